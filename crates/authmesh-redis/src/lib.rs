@@ -71,7 +71,7 @@
 //!
 //! # When Redis fails
 //!
-//! | fault | what callers get (a [`PortError`](authmesh_core::ports::PortError), except in the last row) |
+//! | fault | what callers get (a [`PortError`], except in the last row) |
 //! | --- | --- |
 //! | no connection within 1 s, or refused | `Unavailable`; the next attempt waits 50 ms, doubling up to 1 s |
 //! | no reply within 1 s, or the connection broke | `Unknown`: the request may have been executed |
@@ -94,7 +94,7 @@
 //! Heads, logs, L2 values and counters have one key each, and stay available. A commit uses two keys, and Redis rejects
 //! it while they are on two servers. After three attempts within 100 ms, the statement is appended as a log-only entry,
 //! which invalidates the channel's L2 entries. That completes a cache invalidation. For a revocation the caller gets
-//! [`PortError::Partly`](authmesh_core::ports::PortError::Partly), and a later retry of the commit adds it to the
+//! [`PortError::Partly`], and a later retry of the commit adds it to the
 //! table. Single-flight locks and L2 writes in that channel fail meanwhile, which counts as a miss. A channel without a
 //! log gets its log only after the slot has moved.
 

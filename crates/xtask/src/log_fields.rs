@@ -4,7 +4,7 @@ use crate::rules::Finding;
 
 /// Finds the fields of `tracing` calls in a product crate that have the form `?value`.
 pub(crate) fn check(path: &str, text: &str) -> Vec<Finding> {
-    if !(path.starts_with("crates/") && path.contains("/src/") && path.ends_with(".rs")) {
+    if !(path.starts_with("crates/authmesh") && path.contains("/src/") && path.ends_with(".rs")) {
         return Vec::new();
     }
     let mut findings = Vec::new();
@@ -40,7 +40,7 @@ mod tests {
     #[test]
     fn only_debug_fields_of_log_calls_are_found() {
         let text = "tracing::info!(\n    %address,\n    ?admin,\n    \"why ?not\");\nquery(?other);";
-        let lines: Vec<usize> = check("crates/a/src/lib.rs", text)
+        let lines: Vec<usize> = check("crates/authmesh/src/lib.rs", text)
             .iter()
             .map(|found| found.line)
             .collect();

@@ -7,7 +7,7 @@
 //   listener: accept, idle, transport, certificate, header_limit, slots, service, startup, wake
 //   node:     bootstrap, sign_out, mesh, issuer, token_table, database, node_file, state_dir, redis_note
 //   observe:  rejection_log, logging, trail, telemetry, followers
-//   base:     credential, reload, problems, replies, limits, peer, error
+//   base:     credential, reload, problems, replies, limits, peer, task, error
 
 /// Starts and stops the server.
 mod run {

@@ -3,9 +3,9 @@
 use std::hint::black_box;
 use std::time::Instant;
 
-use authmesh_test_support::rng::Rng;
 use authmesh_test_support::bench::issuer::{Issuer, TOKEN_BYTES, node};
 use authmesh_test_support::bench::{Figure, runtime};
+use authmesh_test_support::rng::Rng;
 
 use crate::RunSize;
 use crate::verifiers::{

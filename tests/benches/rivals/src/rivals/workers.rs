@@ -3,8 +3,8 @@
 use std::sync::{Barrier, Mutex};
 use std::time::{Duration, Instant};
 
-use authmesh_test_support::rng::Rng;
 use authmesh_test_support::bench::{Figure, median};
+use authmesh_test_support::rng::Rng;
 use rustix::time::{ClockId, clock_gettime};
 use tokio::runtime::Handle;
 
