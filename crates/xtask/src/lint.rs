@@ -3,11 +3,10 @@
 use std::process::Command;
 
 use crate::deny::Deny;
-use crate::shell::{self, capture};
 use crate::steps::{Outcome, Steps};
 use crate::tools::{Task, Tools, install_components};
 use crate::workspace::Workspace;
-use crate::{Error, Exit, Result, addresses, features, layers, log_fields, pages, probe, python, rules};
+use crate::{Exit, Result, addresses, features, layers, log_fields, pages, probe, python, rules, shell};
 
 /// Runs every check; a failed one does not stop the others.
 pub(crate) fn run(workspace: &Workspace) -> Result<Exit> {
@@ -45,9 +44,6 @@ pub(crate) fn run(workspace: &Workspace) -> Result<Exit> {
     });
     steps.run("shell", "lints of the shell scripts", || {
         lint_shell(workspace, &tools).into()
-    });
-    steps.run("go", "format and lints of the manual's middleware", || {
-        lint_go(workspace, &tools).into()
     });
     steps.run("clippy", "no lint fires", || clippy(workspace, &tools).into());
     steps.run("documentation", "it builds without a warning", || {
@@ -110,19 +106,6 @@ fn lint_shell(workspace: &Workspace, tools: &Tools) -> Result<()> {
     // Newer versions of ShellCheck add hints about style, which must not fail a build.
     shellcheck.args(["--severity=warning", ".cargo/runner", ".ci/run"]);
     shell::run(shellcheck.args(scripts))
-}
-
-fn lint_go(workspace: &Workspace, tools: &Tools) -> Result<()> {
-    let file = "docs/snippets/middleware.go";
-    let mut vet = tools.program(workspace, "go");
-    // Uses the same Go build cache as the tests of the middleware.
-    vet.env("GOCACHE", workspace.tools().join("go-cache"));
-    shell::run(vet.args(["vet", file]))?;
-    let unformatted = capture(tools.program(workspace, "gofmt").args(["-l", file]))?;
-    match unformatted.ok && unformatted.stdout.is_empty() {
-        true => Ok(()),
-        false => Err(Error(format!("run `gofmt -w {file}`"))),
-    }
 }
 
 /// Cargo with clippy in place of the compiler, as `cargo clippy` runs it, so that rustdoc can reuse clippy's results.

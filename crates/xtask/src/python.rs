@@ -57,7 +57,7 @@ fn prepare_venv(workspace: &Workspace, tools: &Tools) -> Result<PathBuf> {
         shell::run(system_python.args(["-m", "venv"]).arg(&environment))?;
     }
     let mut pip = tools.program(workspace, &python);
-    pip.args(["-m", "pip", "install", "--disable-pip-version-check", "--quiet"])
+    pip.args(["-m", "pip", "install", "--disable-pip-version-check", "--quiet", "--no-compile"])
         // Wheels run no scripts when they are installed.
         .args(["--only-binary=:all:", "--requirement=tests/support/tools/suite-requirements.txt"]);
     shell::run(&mut pip)?;

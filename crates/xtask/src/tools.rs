@@ -135,7 +135,7 @@ const LINUX_TOOLS: &[Tool] = &[
     tool(SOAK, "skopeo", &["skopeo"], "puts the image into a registry"),
     tool(SOAK, "docker-registry", &["docker-registry"], "is that registry"),
     tool(
-        &[Task::Lint, Task::Providers, Task::Soak],
+        &[Task::Providers, Task::Soak],
         "go",
         &["golang-go"],
         "compiles the middleware of the manual",

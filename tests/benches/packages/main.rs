@@ -85,6 +85,7 @@ async fn measure(options: &Options) -> Vec<Figure> {
     if options.wants("Go") {
         let program = folder.path().join("service");
         run(tools::go()
+            .env_remove("GOFLAGS")
             .args(["build", "-o"])
             .arg(&program)
             .current_dir(sources.join("go")));

@@ -61,19 +61,21 @@ fn the_go_modules_are_formatted_and_free_of_lint() {
     let go = |arguments: &[&str], module: &str| run(tools::go().args(arguments).current_dir(root().join(module)));
     let go_root = go(&["env", "GOROOT"], ".");
     let go_bin = Path::new(go_root.trim()).join("bin");
-    let staticcheck = go(&["tool", "-n", "staticcheck"], "tests/support/tools/go");
+    let gofmt = |path: &Path| assert_eq!(run(command(go_bin.join("gofmt")).arg("-l").arg(path)), "", "run gofmt");
+    // The manual's middleware belongs to no module.
+    let middleware = "docs/snippets/middleware.go";
+    gofmt(&root().join(middleware));
+    go(&["vet", middleware], ".");
+
     let search_path = format!("{}:{}", go_bin.display(), std::env::var("PATH").unwrap());
     for module in ["clients/go", "docs/examples/go-grpc", "tests/benches/packages/go"] {
         let folder = root().join(module);
-        assert_eq!(
-            run(command(go_bin.join("gofmt")).arg("-l").arg(&folder)),
-            "",
-            "run gofmt"
-        );
+        gofmt(&folder);
         go(&["vet", "./..."], module);
-        let mut lint = command(staticcheck.trim());
-        lint.env("PATH", &search_path)
-            .env("GOCACHE", go(&["env", "GOCACHE"], ".").trim());
+        let mut lint = command(tools::conda("staticcheck"));
+        // It calls Go, which reuses its builds only with the same settings.
+        lint.envs(tools::go().get_envs().filter_map(|(name, value)| Some((name, value?))));
+        lint.env("PATH", &search_path);
         lint.env("STATICCHECK_CACHE", tools::target_dir().join("tools/staticcheck-cache"));
         run(lint.arg("./...").current_dir(folder));
     }

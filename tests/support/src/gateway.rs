@@ -268,17 +268,15 @@ fn traefik(scratch: &TempDir, port: &Port, authmesh: SocketAddr) -> Command {
 }
 
 fn go(scratch: &TempDir, port: &Port, authmesh: SocketAddr, upstream: SocketAddr) -> Command {
-    tools::require("go");
     let folder = scratch.path();
     let middleware = repository::read("docs/snippets/middleware.go").replace("func main()", "func example()");
     fs::write(folder.join("middleware.go"), middleware).expect("middleware.go");
     fs::write(folder.join("main.go"), GO_MAIN).expect("main.go");
-    let mut build = Command::new("go");
+    let mut build = tools::go();
     // Only the standard library is needed, so nothing is downloaded.
     build
         .args(["build", "-o", "service", "main.go", "middleware.go"])
         .current_dir(folder)
-        .env("GOCACHE", tools::target_dir().join("tools/go-cache"))
         .env("GOPROXY", "off");
     process::run(&mut build);
     let mut service = command(folder.join("service"));

@@ -1,5 +1,6 @@
 //! Finds and installs programs for tests.
 
+use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::OnceLock;
@@ -128,20 +129,31 @@ pub fn conda(program: &str) -> PathBuf {
     PathBuf::from(String::from_utf8_lossy(&output.stdout).trim())
 }
 
-/// Returns a command for a recent Go, which Debian 12 lacks.
+/// Returns a command for a recent Go, which Debian 12 lacks. It builds without optimization, unless the caller removes
+/// `GOFLAGS`.
 pub fn go() -> Command {
     static PROGRAM: OnceLock<PathBuf> = OnceLock::new();
-    let program = PROGRAM.get_or_init(|| {
+    go_at(PROGRAM.get_or_init(|| {
         let version = Command::new("go").args(["env", "GOVERSION"]).output().ok();
         let minor = version.and_then(|output| String::from_utf8(output.stdout).ok()?.split('.').nth(1)?.parse().ok());
-        match minor.is_some_and(|minor: u32| minor >= MIN_GO_MINOR_VERSION) {
+        let program = match minor.is_some_and(|minor: u32| minor >= MIN_GO_MINOR_VERSION) {
             true => "go".into(),
             false => conda("go"),
-        }
-    });
+        };
+        // Builds that start at the same time would each compile the standard library.
+        let _lock = lock("go");
+        process::run(go_at(&program).args(["build", "net/http", "log/slog", "testing"]));
+        program
+    }))
+}
+
+fn go_at(program: &Path) -> Command {
     let mut go = process::command(program);
     go.env("GOCACHE", target_dir().join("tools/go-cache"));
-    go.env("GOTOOLCHAIN", "local").env("CC", "cc");
+    go.env("GOTOOLCHAIN", "local").env("CC", "cc").env("CGO_ENABLED", "0");
+    // Together, these halve the compiler's time.
+    go.env("GOFLAGS", "'-gcflags=all=-N -l -dwarf=false'");
+    go.env("GOGC", "off").env("GOMEMLIMIT", "1GiB");
     go
 }
 
@@ -218,8 +230,9 @@ fn install_python() -> PathBuf {
             }
         };
         run(Path::new("python3"), &["-m", "venv", "."]);
-        // Install only wheels, because they run no scripts.
-        let pip = "-m pip install --disable-pip-version-check --quiet --only-binary :all: -r requirements.txt";
+        // Wheels run no scripts when they are installed. Python compiles the few modules that the tests import.
+        let pip =
+            "-m pip install --disable-pip-version-check --quiet --no-compile --only-binary :all: -r requirements.txt";
         run(&staging_dir.join("bin/python"), &pip.split(' ').collect::<Vec<_>>());
     })
 }
@@ -245,26 +258,30 @@ fn install_node_modules() -> PathBuf {
 /// Returns `target/tools/NAME-HASH/RESULT`, where HASH is the hash of `version_source`. If that path is missing,
 /// `create` first makes `result` in an empty folder.
 ///
-/// Several test programs may do this at the same time. Each uses a separate folder and renames it when it is complete.
-/// The first rename wins.
+/// The folder gets its name only when it is complete.
 fn install(name: &str, version_source: &str, result: &str, create: impl FnOnce(&Path)) -> PathBuf {
     let hash = hex::encode(&digest(&SHA256, version_source.as_bytes()).as_ref()[..8]);
     let tools = target_dir().join("tools");
     let installed = tools.join(format!("{name}-{hash}"));
-    if !installed.join(result).exists() {
-        std::fs::create_dir_all(&tools).expect("target/tools");
+    let _lock = lock(name);
+    if !installed.exists() {
         let staging_dir = tempfile::Builder::new()
             .prefix(&format!("{name}-"))
             .tempdir_in(&tools)
             .expect("a fresh folder for packages");
         create(staging_dir.path());
-        let staging_dir = staging_dir.keep();
-        if std::fs::rename(&staging_dir, &installed).is_err() {
-            // Another process was faster. The assertion below catches other errors.
-            let _ = std::fs::remove_dir_all(&staging_dir);
-        }
+        std::fs::rename(staging_dir.keep(), &installed).expect("a folder in target/tools");
     }
     let result = installed.join(result);
     assert!(result.exists(), "there is no {}", result.display());
     result
+}
+
+/// Waits until no other test program prepares the tool `name`. Dropping the file lets the next one continue.
+fn lock(name: &str) -> File {
+    let tools = target_dir().join("tools");
+    std::fs::create_dir_all(&tools).expect("target/tools");
+    let file = File::create(tools.join(format!("{name}.lock"))).expect("a lock file");
+    file.lock().expect("a lock");
+    file
 }

@@ -39,6 +39,7 @@ PROGRAMS = {
     "kube-scheduler": Package("kubernetes-server", KUBERNETES_VERSION, "kube-scheduler"),
     "kubectl": Package("kubernetes-client", KUBERNETES_VERSION, "kubectl"),
     "oauth2-proxy": Package("oauth2-proxy", "7.15.1", "oauth2-proxy"),
+    "staticcheck": Package("staticcheck", "2026.1", "staticcheck"),
     "traefik": Package("traefik", "3.7.1", "traefik"),
     "valkey-cli": Package("valkey-server", "9.1.0", "valkey-cli"),
     "valkey-server": Package("valkey-server", "9.1.0", "valkey-server"),
