@@ -247,4 +247,11 @@ mod tests {
             );
         }
     }
+
+    #[test]
+    fn a_failed_connection_reports_the_reason_of_the_operating_system() {
+        let error = from_connect("r", &RedisError::from(io::Error::other("no route to host")));
+        let expected = "r cannot be reached: no route to host";
+        assert_eq!(error, PortError::Unavailable(expected.to_owned()));
+    }
 }

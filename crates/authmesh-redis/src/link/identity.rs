@@ -216,3 +216,16 @@ impl RedisServer {
         Ok(info.unwrap_or_default())
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_failed_setup_never_says_that_the_callers_request_may_have_run() {
+        let setup = |error| setup_error(Failure::from(error));
+        let text = || "no reply".to_owned();
+        assert_eq!(setup(PortError::Unknown(text())), PortError::Unavailable(text()));
+        assert_eq!(setup(PortError::Refused(text())), PortError::Refused(text()));
+    }
+}

@@ -11,8 +11,7 @@ mod smoke_test;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use authmesh_core::ports::BoxFuture;
-use authmesh_core::ports::PortError;
+use authmesh_core::ports::{BoxFuture, PortError};
 use redis::{AsyncConnectionConfig, Value};
 
 use crate::address::Address;
