@@ -144,9 +144,9 @@ impl Defect {
     /// Defects that leave nodes blind after an outage.
     pub const FOR_OUTAGES: [Self; 1] = [Self::LapsedAsksAll];
 
-    /// Defects that need more random seeds than a test can run: two primaries must alternate while a tag invalidation
-    /// is lost.
-    pub const RARELY_SEEN: [Self; 1] = [Self::TagsUnsettled];
+    /// Defects that need more random seeds than a test can run. For the first, two primaries must alternate while a tag
+    /// invalidation is lost. The second needs a late response just before a cut, and has a test of its own.
+    pub const RARELY_SEEN: [Self; 2] = [Self::TagsUnsettled, Self::LeaseFromAnswer];
 
     /// Defects that show up under random faults in a cluster without gossip.
     pub const FOR_LOG: [Self; 16] = [

@@ -302,6 +302,20 @@ fn the_checker_notices_ignored_conditions_and_claims() {
 }
 
 #[test]
+fn the_checker_notices_a_lease_that_starts_at_the_response() {
+    let late_responses = |seed| {
+        let mut scenario = Scenario::demoted(seed);
+        let slow_then_cut = |second| (second * SECOND, Fault::SlowThenCut(0, 0, 1500 * MS, 4 * SECOND));
+        let seconds = (4..scenario.faults_end / SECOND - 5).step_by(7);
+        scenario.faults = seconds.map(slow_then_cut).collect();
+        scenario.shards = 1;
+        scenario
+    };
+    assert_seeds_hold(0..SEEDS / 4, late_responses);
+    assert_noticed(Defect::LeaseFromAnswer, 0, late_responses);
+}
+
+#[test]
 fn the_same_seed_gives_the_same_trace() {
     let run = |seed| {
         let outcome = simulate(&Scenario::mixed(seed), Rules::default());
