@@ -14,7 +14,8 @@ from contextlib import suppress
 from typing import Any, cast
 from urllib.parse import urlsplit
 
-from ._errors import SetupError
+from ._forks import delay_forks
+from ._tls import TlsSession
 
 
 class Endpoint:
@@ -57,6 +58,7 @@ class ProcessSocket:
         self._buffer_bytes = buffer_bytes
         self._pid = os.getpid()
         self._socket = _connect(endpoint, timeout)
+        self._tls = self._start_tls(timeout) if endpoint.is_tls else None
 
     def __enter__(self) -> None:
         pass
@@ -80,18 +82,14 @@ class ProcessSocket:
 
     def sendall(self, data: bytes) -> None:
         self._check_process()
-        self._apply_deadline()
-        self._socket.sendall(data)
+        if self._tls:
+            self._tls.write(data)
+        else:
+            self._send(data)
 
-    def recv_into(self, buffer: memoryview) -> int:
+    def recv(self, max_bytes: int) -> bytes:
         self._check_process()
-        self._apply_deadline()
-        # A fork can happen during the wait, so this waits with MSG_PEEK. TLS sockets do not support that flag. They
-        # do not need it either: if the child takes a TLS record, the parent's connection fails.
-        if not isinstance(self._socket, ssl.SSLSocket):
-            self._socket.recv(1, socket.MSG_PEEK)
-            self._check_process()
-        return self._socket.recv_into(buffer)
+        return self._tls.read(max_bytes) if self._tls else self._receive(max_bytes)
 
     def makefile(self, _mode: str) -> io.BufferedReader:
         return io.BufferedReader(_SocketReader(self), self._buffer_bytes)
@@ -102,6 +100,30 @@ class ProcessSocket:
     def shutdown(self) -> None:
         with suppress(OSError):
             self._socket.shutdown(socket.SHUT_RDWR)
+
+    def _start_tls(self, timeout: float) -> TlsSession:
+        self.deadline = time.monotonic() + timeout
+        try:
+            session = TlsSession(self.endpoint.ssl_context, self.endpoint.hostname, self._send, self._receive)
+        except BaseException:
+            self.release()
+            raise
+        self.deadline = None
+        self._socket.settimeout(timeout)
+        return session
+
+    def _send(self, data: bytes) -> None:
+        self._check_process()
+        self._apply_deadline()
+        self._socket.sendall(data)
+
+    def _receive(self, max_bytes: int) -> bytes:
+        self._check_process()
+        self._apply_deadline()
+        # A fork can happen during the wait, so the wait takes no data.
+        self._socket.recv(1, socket.MSG_PEEK)
+        self._check_process()
+        return self._socket.recv(max_bytes)
 
     def _apply_deadline(self) -> None:
         if self.deadline is not None:
@@ -122,22 +144,30 @@ class _SocketReader(io.RawIOBase):
         return True
 
     def readinto(self, buffer: Any) -> int:
-        return self._socket.recv_into(buffer)
+        data = self._socket.recv(len(buffer))
+        buffer[: len(data)] = data
+        return len(data)
 
 
 def _connect(endpoint: Endpoint, timeout: float) -> socket.socket:
-    sock = socket.create_connection((endpoint.hostname, endpoint.port), timeout)
-    # `http.client` writes the head and the body separately, and the body would wait for a delayed ACK.
-    sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-    if not endpoint.is_tls:
-        return sock
-    # `wrap_socket` takes over the file descriptor, so this closes it only after an early failure.
-    with sock:
-        context = endpoint.ssl_context or ssl.create_default_context()
-        try:
-            return context.wrap_socket(sock, server_hostname=endpoint.hostname)
-        except (ssl.SSLEOFError, ssl.SSLZeroReturnError):
-            raise
-        except ssl.SSLError as error:
-            problem = getattr(error, "verify_message", None) or error.reason
-            raise SetupError(f"TLS failed ({problem}): check the scheme of the address, and ssl_context") from error
+    """Like `socket.create_connection`, but a fork waits for the name lookup, and only for that."""
+    with delay_forks():
+        addresses = socket.getaddrinfo(endpoint.hostname, endpoint.port, type=socket.SOCK_STREAM)
+    *others, last = addresses
+    for family, _, _, _, address in others:
+        with suppress(OSError):
+            return _connect_to(family, address, timeout)
+    return _connect_to(last[0], last[4], timeout)
+
+
+def _connect_to(family: int, address: Any, timeout: float) -> socket.socket:
+    sock = socket.socket(family, socket.SOCK_STREAM)
+    try:
+        sock.settimeout(timeout)
+        sock.connect(address)
+        # `http.client` writes the head and the body separately, and the body would wait for a delayed ACK.
+        sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+    except BaseException:
+        sock.close()
+        raise
+    return sock

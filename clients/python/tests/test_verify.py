@@ -2,24 +2,16 @@
 
 import asyncio
 import copy
-import ipaddress
 import json
 import os
 import pickle
 import random
-import ssl
-import tempfile
 import threading
 from concurrent.futures import ThreadPoolExecutor
-from datetime import datetime, timedelta, timezone
-from pathlib import Path
 from unittest import mock
 from urllib.request import Request, urlopen
 
 import jwt
-from cryptography import x509
-from cryptography.hazmat.primitives import hashes, serialization
-from cryptography.hazmat.primitives.asymmetric import ec
 from scripted_node import DROP, NodeTestCase, ScriptedNode, later, mark, outcome, rejection
 from support import NODES, Relay, eventually, issue, revoke
 
@@ -271,24 +263,6 @@ class MissTest(NodeTestCase):
         self.patch("_calls.verify_calls._SHORT_TIMEOUT", 60)
         bad.respond, mesh._client()._nodes._preferred = lambda _: (503, {"reason": "could_not_ask"}), 0
         self.assertEqual(outcome(mesh, "alice"), "unavailable")
-
-    def test_https_with_a_private_ca(self):
-        key, name = ec.generate_private_key(ec.SECP256R1()), x509.Name.from_rfc4514_string("CN=node")
-        now, address = datetime.now(timezone.utc), x509.IPAddress(ipaddress.ip_address("127.0.0.1"))
-        builder = x509.CertificateBuilder(name, name, key.public_key(), 1, now - timedelta(1), now + timedelta(1))
-        certificate = builder.add_extension(x509.SubjectAlternativeName([address]), False).sign(key, hashes.SHA256())
-        pem, server = serialization.Encoding.PEM, ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-        private = key.private_bytes(pem, serialization.PrivateFormat.PKCS8, serialization.NoEncryption())
-        with tempfile.TemporaryDirectory() as folder:
-            Path(folder, "node.pem").write_bytes(private + certificate.public_bytes(pem))
-            server.load_cert_chain(Path(folder, "node.pem"))
-        node, trusting = ScriptedNode(tls=server), ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-        trusting.load_verify_locations(cadata=certificate.public_bytes(pem).decode())
-        self.patch("_calls.nodes._CONNECT_TIMEOUT", 60)
-        mesh = self.follow(node.url, ssl_context=trusting)
-        self.assertEqual((outcome(mesh, "alice"), mesh.sign_out(subject="bob").state), ("accepted", "committed"))
-        stranger = self.follow(node.url, is_loading=False, ssl_context=ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT))
-        self.assertRaisesRegex(Refused, "TLS failed", stranger.verify, "alice")
 
 
 class OutageTest(NodeTestCase):

@@ -6,7 +6,6 @@ import http.client
 import json
 import re
 import socket
-import ssl
 from collections.abc import Iterator
 from typing import Any
 
@@ -45,7 +44,7 @@ class Connection:
                         yield _parse_message(line.removeprefix(b"data:")), sent_at
         except socket.timeout:
             raise TimeoutError("no data for 3 s: the node is unreachable, or a proxy buffers the stream") from None
-        except (http.client.IncompleteRead, http.client.RemoteDisconnected, ssl.SSLEOFError):
+        except (http.client.IncompleteRead, http.client.RemoteDisconnected):
             raise ConnectionError("the connection broke") from None
         except http.client.BadStatusLine:
             raise SetupError(f"the response is not HTTP: {_ADDRESS_HINT}") from None
