@@ -53,7 +53,8 @@ impl Tokens {
     /// [`Tokens::end`] without the metric.
     pub(super) async fn revoke_by_id(&self, id: TokenId) -> Result<Ended, Error> {
         let kind = self.0.cache.cached_by_id(id).map(|cached| cached.record.kind);
-        let (started_at, was_revoked) = (self.now(), self.is_revoked_in_mesh(id));
+        let started_at = self.now();
+        let unrevoked_kinds = self.kinds_unrevoked_in_mesh(id, started_at);
         // Revoke in the mesh first, so that a stolen token is rejected even while the database is down.
         let confirmed = self.revoke_in_mesh([(id, kind.as_deref())]).await?;
         let row = self.store().get(id).await;
@@ -63,7 +64,8 @@ impl Tokens {
         let row = row.ok_or(Error::Refused(Refusal::Unknown))?;
         // A node that sees a revocation in the mesh can end the row too. If one has done so since `started_at`, the
         // token still counts as revoked by this call.
-        let is_ended_by_this_call = !was_revoked && row.ended_at.is_none_or(|at| at >= started_at);
+        let is_new_revocation = unrevoked_kinds.contains(&&*row.kind);
+        let is_ended_by_this_call = is_new_revocation && row.ended_at.is_none_or(|at| at >= started_at);
         if row.kind == API_KEY && (row.ended_at.is_none() || is_ended_by_this_call) {
             audit_key_revocation(id, "its ID was revoked");
         }
@@ -74,13 +76,19 @@ impl Tokens {
         })
     }
 
-    /// Whether this node knows a revocation of exactly this API key or session.
-    fn is_revoked_in_mesh(&self, id: TokenId) -> bool {
+    /// Of API key and session, the kinds as which this node would accept a token with this ID that is issued `now`.
+    fn kinds_unrevoked_in_mesh(&self, id: TokenId, now: Unix) -> Vec<&'static str> {
         let (inner, id) = (&self.0, id.to_string());
-        // An API key is revoked as a JWT ID, and a session as a session ID, each under its own issuer. The 0 is the
-        // token's issue time, which is before every cutoff.
-        let is_revoked = |issuer, kind| inner.mesh.revoked_by(issuer, 0, &[(kind, id.as_bytes())]).is_some();
-        is_revoked(&inner.api_key_issuer, ScopeKind::JwtId) || is_revoked(inner.signing.issuer(), ScopeKind::Session)
+        // An API key is revoked as a JWT ID, and a session as a session ID, each under its own issuer.
+        let kinds = [
+            (API_KEY, &*inner.api_key_issuer, ScopeKind::JwtId),
+            (SESSION, inner.signing.issuer(), ScopeKind::Session),
+        ];
+        let unless_revoked = |(kind, issuer, scope)| {
+            let revocation = inner.mesh.revoked_by(issuer, now, &[(scope, id.as_bytes())]);
+            revocation.is_none().then_some(kind)
+        };
+        kinds.into_iter().filter_map(unless_revoked).collect()
     }
 
     /// Sets `ended_at` in the table. Returns `false` if the row had already ended, or is gone.
