@@ -95,9 +95,12 @@ async fn reloading_needs_only_the_shell() {
     let unit = read(UNIT);
     let reload = unit.lines().find_map(|line| line.strip_prefix("ExecReload=")).unwrap();
     assert!(reload.starts_with("/bin/sh "), "{reload}");
-    let mut sleep = command("sleep");
-    sleep.arg("600");
+    // Under `nohup`, the process would inherit that SIGHUP is ignored.
+    let mut sleep = command("env");
+    sleep.args(["--default-signal=HUP", "sh", "-c", "echo started; exec sleep 600"]);
     let mut process = Process::spawn("sleep", sleep);
+    let has_started = |log: &str| log.contains("started").then_some(());
+    process.printed("started", TIMEOUT, has_started).await.unwrap();
     // systemd reads `$$` as one dollar sign, and splits these words as a shell does.
     let reload = reload.replace("$$", "$").replace("$MAINPID", &process.id().to_string());
     let status = std::process::Command::new("/bin/sh")
