@@ -162,6 +162,9 @@ pub(crate) fn conclude(command: &str, counts: &Counts, may_skip: bool) -> Exit {
     for skipped in &counts.skipped {
         println!("skipped {}: {}", skipped.test, skipped.text);
     }
+    for failure in &counts.failed {
+        println!("FAILED {}", failure.test);
+    }
     // A test that lacks only an optional input may always be skipped.
     let lacks_program = |skipped: &TestProblem| !skipped.text.starts_with(OPTIONAL_INPUT_MARKER);
     let has_forbidden_skips = !may_skip && counts.skipped.iter().any(lacks_program);
