@@ -74,7 +74,7 @@ async fn the_package_for_python_passes_its_tests() {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_package_for_go_passes_its_tests_under_the_race_detector() {
     let mut go = tools::go();
-    go.args(["test", "-race", "-count=1", "./..."]).env("CGO_ENABLED", "1");
+    go.args(["test", "-race", "-count=1", "./..."]);
     go.current_dir(source("go"));
     run_all(vec![go]).await;
 }

@@ -129,8 +129,8 @@ pub fn conda(program: &str) -> PathBuf {
     PathBuf::from(String::from_utf8_lossy(&output.stdout).trim())
 }
 
-/// Returns a command for a recent Go, which Debian 12 lacks. It builds without optimization, unless the caller removes
-/// `GOFLAGS`.
+/// Returns a command for a recent Go, which Debian 12 lacks. It builds with the race detector and without
+/// optimization, unless the caller removes `GOFLAGS`.
 pub fn go() -> Command {
     static PROGRAM: OnceLock<PathBuf> = OnceLock::new();
     go_at(PROGRAM.get_or_init(|| {
@@ -150,9 +150,10 @@ pub fn go() -> Command {
 fn go_at(program: &Path) -> Command {
     let mut go = process::command(program);
     go.env("GOCACHE", target_dir().join("tools/go-cache"));
-    go.env("GOTOOLCHAIN", "local").env("CC", "cc").env("CGO_ENABLED", "0");
-    // Together, these halve the compiler's time.
-    go.env("GOFLAGS", "'-gcflags=all=-N -l -dwarf=false'");
+    go.env("GOTOOLCHAIN", "local").env("CC", "cc").env("CGO_ENABLED", "1");
+    // With the same flags everywhere, the standard library is compiled once. The compiler's flags and the settings of
+    // its garbage collector halve that time.
+    go.env("GOFLAGS", "-race '-gcflags=all=-N -l -dwarf=false'");
     go.env("GOGC", "off").env("GOMEMLIMIT", "1GiB");
     go
 }
