@@ -23,15 +23,32 @@ const KEY_GENERATIONS: &str = "4";
 /// The identity provider. It keeps its keys and port after a [`stop`](Idp::stop).
 #[derive(Debug)]
 pub struct Idp {
-    process: Option<Process>,
+    running: Option<Running>,
     port: Port,
-    /// The port of the API through which tests rotate keys, inject faults and read counters.
-    control: Port,
     /// The folder with the provider's scripts and keys.
     project: PathBuf,
     http: Client,
     _keys: KeyFile,
     _scratch: TempDir,
+}
+
+/// A process of Node.js that has loaded the provider's library. The next provider reuses it, because that is slow.
+#[derive(Debug)]
+struct Running {
+    _process: Process,
+    /// The port of the API through which tests rotate keys, inject faults and read counters.
+    control: Port,
+}
+
+static SPARE_PROCESSES: Mutex<Vec<Running>> = Mutex::new(Vec::new());
+
+impl Drop for Idp {
+    fn drop(&mut self) {
+        // After a failure, dropping the process prints its log.
+        if !std::thread::panicking() {
+            SPARE_PROCESSES.lock().extend(self.running.take());
+        }
+    }
 }
 
 /// The contents of a generated `keys.json`. The next provider reuses them, because RSA keys are slow to generate.
@@ -172,11 +189,9 @@ impl Idp {
             let scratch = tempfile::tempdir().expect("a scratch folder");
             let project = tools::node_project(scratch.path());
             let keys = KeyFile::write(&project);
-            let (port, control) = (Port::reserve_on(ip), Port::reserve());
             let mut idp = Self {
-                process: None,
-                port,
-                control,
+                running: None,
+                port: Port::reserve_on(ip),
                 project,
                 http: http(),
                 _keys: keys,
@@ -189,23 +204,31 @@ impl Idp {
     }
 
     async fn launch(&mut self) -> Result<(), NotReady> {
-        let mut node = command("node");
-        node.args(["idp.mjs", "--keys", "keys.json"])
-            .args([
-                "--port",
-                &self.port.number().to_string(),
-                "--control",
-                &self.control.number().to_string(),
-                "--host",
-                &self.port.address().ip().to_string(),
-            ])
+        let (port, host) = (self.port.number().to_string(), self.port.address().ip().to_string());
+        self.running = SPARE_PROCESSES.lock().pop();
+        if self.running.is_some() {
+            let keys = self.project.join("keys.json");
+            self.post_control("/replace", json!({ "keys": keys, "port": port, "host": host }))
+                .await;
+            return Ok(());
+        }
+        let (control, mut node) = (Port::reserve(), command("node"));
+        node.args(["idp.mjs", "--keys", "keys.json", "--port", &port, "--host", &host])
+            .args(["--control", &control.number().to_string()])
             .current_dir(&self.project);
-        let process = self.process.insert(Process::spawn("oidc-provider", node));
-        process
-            .printed("that it is ready", READY_TIMEOUT, |log| {
-                log.contains(r#"{"ready":true"#).then_some(())
-            })
-            .await
+        let mut process = Process::spawn("oidc-provider", node);
+        let is_ready = |log: &str| log.contains(r#"{"ready":true"#).then_some(());
+        process.printed("that it is ready", READY_TIMEOUT, is_ready).await?;
+        self.running = Some(Running {
+            _process: process,
+            control,
+        });
+        Ok(())
+    }
+
+    fn control_url(&self, path: &str) -> String {
+        let running = self.running.as_ref().expect("the identity provider is stopped");
+        running.control.url(path)
     }
 
     /// The value of `iss`.
@@ -215,13 +238,13 @@ impl Idp {
 
     /// Kills the provider. Connections are refused afterwards.
     pub fn stop(&mut self) {
-        self.process = None;
+        self.running = None;
     }
 
     /// Restarts a stopped provider with the same port and keys.
     pub async fn restart(&mut self) {
         assert!(
-            self.process.is_none(),
+            self.running.is_none(),
             "the identity provider is running: stop it first"
         );
         self.launch().await.unwrap_or_else(|error| panic!("{error}"));
@@ -336,18 +359,18 @@ impl Idp {
         if let Some(order) = order.as_object_mut() {
             order.retain(|_, value| !value.is_null());
         }
-        let response = client::send(self.http.post(self.control.url("/logout")).json(&order)).await;
+        let response = client::send(self.http.post(self.control_url("/logout")).json(&order)).await;
         serde_json::from_value(response.expect(200, "/logout").json()).expect("a logout request and its response")
     }
 
     /// Returns the numbers of requests since the start.
     pub async fn counters(&self) -> Counters {
-        let response = client::send(self.http.get(self.control.url("/counters"))).await;
+        let response = client::send(self.http.get(self.control_url("/counters"))).await;
         serde_json::from_value(response.expect(200, "counters").json()).expect("counters")
     }
 
     async fn post_control(&self, path: &str, body: Value) {
-        client::send(self.http.post(self.control.url(path)).json(&body))
+        client::send(self.http.post(self.control_url(path)).json(&body))
             .await
             .expect(200, path);
     }
