@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 use std::fmt;
 use std::io::{BufRead, BufReader, Read};
 use std::net::SocketAddr;
+use std::os::unix::process::CommandExt as _;
 use std::path::Path;
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::mpsc::{Sender, SyncSender, channel, sync_channel};
@@ -12,6 +13,7 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
+use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process_group, waitid};
 use tokio::net::TcpStream;
 
 /// Maximum number of stored log lines per process. Older ones are deleted.
@@ -23,7 +25,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// Maximum number of attempts to start a program if another one uses the port.
 const START_ATTEMPTS: usize = 3;
 
-/// A running program. It is killed when this value is dropped or the test process ends.
+/// A running program. It is killed when this value is dropped or the test process ends. Its own children, such as the
+/// workers of a server, are in its process group and end with it.
 pub struct Process {
     name: String,
     child: Child,
@@ -74,6 +77,8 @@ pub fn command(program: impl AsRef<std::ffi::OsStr>) -> Command {
             command.env_remove(&variable);
         }
     }
+    // Node.js would parse these certificates at every start.
+    command.env_remove("NODE_EXTRA_CA_CERTS");
     // Keep nodes from writing state files to the home directory of whoever runs the tests.
     command.env("XDG_STATE_HOME", "/dev/null");
     command
@@ -98,6 +103,7 @@ impl Process {
     /// Starts a [`command`] and records its output. `name` labels it in logs and messages.
     pub fn spawn(name: &str, mut command: Command) -> Self {
         command
+            .process_group(0)
             .stdin(Stdio::null())
             .stdout(Stdio::piped())
             .stderr(Stdio::piped());
@@ -214,10 +220,6 @@ impl Process {
                     continue;
                 }
             };
-            if ended.is_some() {
-                // The last lines of the log contain the reason.
-                self.join_log_readers();
-            }
             let log = self.log.tail(LINES_PRINTED_ON_FAILURE);
             let port_conflict = ended.is_some()
                 && ["EADDRINUSE", "ddress already in use"]
@@ -262,7 +264,6 @@ impl Process {
         let started = Instant::now();
         loop {
             if let Some(status) = self.status() {
-                self.join_log_readers();
                 return status;
             }
             assert!(
@@ -275,31 +276,29 @@ impl Process {
         }
     }
 
-    /// Kills the process (SIGKILL).
+    /// Kills the process and its children (SIGKILL).
     pub fn kill(&mut self) {
-        if self.status().is_none() {
-            // An error means that the process has just ended. `wait` works in both cases.
-            let _ = self.child.kill();
+        if self.exit_status.is_none() {
+            // The ID cannot belong to another group, because the process has not been reaped yet.
+            let _ = kill_process_group(Pid::from_child(&self.child), Signal::KILL);
             self.exit_status = self.child.wait().ok();
         }
-        self.join_log_readers();
-    }
-
-    fn status(&mut self) -> Option<ExitStatus> {
-        if self.exit_status.is_none() {
-            self.exit_status = self
-                .child
-                .try_wait()
-                .expect("could not read the state of a child process");
-        }
-        self.exit_status
-    }
-
-    fn join_log_readers(&mut self) {
         for reader in self.log_readers.drain(..) {
-            // Readers end with the process, because no tested program leaves child processes behind.
             let _ = reader.join();
         }
+    }
+
+    /// Once this has returned a status, the log is complete.
+    fn status(&mut self) -> Option<ExitStatus> {
+        let without_reaping = WaitIdOptions::EXITED | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT;
+        if self.exit_status.is_none()
+            && waitid(WaitId::Pid(Pid::from_child(&self.child)), without_reaping)
+                .expect("could not read the state of a child process")
+                .is_some()
+        {
+            self.kill();
+        }
+        self.exit_status
     }
 }
 

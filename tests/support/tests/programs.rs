@@ -45,6 +45,18 @@ fn dropping_a_process_kills_it() {
     );
 }
 
+/// A child that survived would keep the pipes open, and the end of the log would never come.
+#[tokio::test]
+async fn children_end_with_their_process() {
+    let mut killed = shell("sleep 30 && echo survived & echo started; wait");
+    let has_started = |log: &str| log.contains("started").then_some(());
+    killed.printed("started", TIMEOUT, has_started).await.unwrap();
+    killed.kill();
+    let mut ended = shell("sleep 30 && echo survived & echo started; exit 3");
+    assert_eq!(ended.ended(TIMEOUT).await.code(), Some(3));
+    assert_eq!([killed.log(), ended.log()], ["out | started\n"; 2]);
+}
+
 #[test]
 fn processes_end_with_a_killed_test_run() {
     let mut parent = Command::new(env!("CARGO_BIN_EXE_harness-parent"))
@@ -223,6 +235,13 @@ async fn identity_provider_supports_rotations_and_faults() {
     assert!(http().get(&jwks).send().await.unwrap_err().is_connect());
     idp.restart().await;
     assert_eq!(idp.jwks().await, before, "the keys must survive the restart");
+
+    // The next provider gets the same process, and nothing else.
+    idp.fail(Failure::Error).await;
+    drop(idp);
+    let next = Idp::start().await;
+    assert_eq!(next.counters().await.jwks, 0);
+    assert_eq!(forge::claims(&next.token(Order::default()).await)["iss"], next.issuer());
 }
 
 /// Tests the snippet of the documentation with a mock of authmesh that returns all kinds of responses.
