@@ -88,11 +88,14 @@ class ForkTest(TlsTestCase):
                         time.sleep(0.1)
                     return real(*arguments, **options)
 
-            with self.subTest(name), mock.patch.object(owner, name, slow):
-                with self.follow(self.node.url, is_loading=False, ssl_context=self.trusting) as mesh:
-                    self.assertTrue(has_begun.wait(60))
-                    self.assertTrue(holds_in_a_child(lambda lock=lock: not lock.locked()))
-                    self.assertTrue(mesh.ready(60))
+            with (
+                self.subTest(name),
+                mock.patch.object(owner, name, slow),
+                self.follow(self.node.url, is_loading=False, ssl_context=self.trusting) as mesh,
+            ):
+                self.assertTrue(has_begun.wait(60))
+                self.assertTrue(holds_in_a_child(lambda lock=lock: not lock.locked()))
+                self.assertTrue(mesh.ready(60))
 
     def test_a_fork_does_not_wait_for_a_silent_node(self):
         self.patch("_forks._MAX_FORK_DELAY", 3600)
