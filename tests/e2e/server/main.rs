@@ -1,6 +1,8 @@
-//! End-to-end tests with real programs: authmesh, `oidc-provider`, nginx and curl.
+//! Tests the server with real programs, such as `oidc-provider`, nginx and curl. `cargo xtask integration` runs this.
 //!
 //! Each test starts separate programs on separate ports, so tests can run in parallel.
+#![forbid(unsafe_code)]
+#![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
 mod abuse;
 mod behind_nginx;
