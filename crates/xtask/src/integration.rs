@@ -19,7 +19,7 @@ pub(crate) const TARGETS: [&str; 11] = [
     "--bin=authmesh",
     "--bin=authmesh-dist",
     "--bin=harness-parent",
-    "--test=integration",
+    "--test=integration*",
     "--test=allocations",
     "--test=weights",
     "--bin=hit-probe",
@@ -27,7 +27,10 @@ pub(crate) const TARGETS: [&str; 11] = [
 ];
 
 pub(crate) fn run(workspace: &Workspace, selection: &TestSelection) -> Result<Exit> {
-    let tools = Tools::prepare(workspace, Task::Integration)?;
+    let mut tools = Tools::prepare(workspace, Task::Integration)?;
+    if selection.clippy {
+        tools.compile_with_clippy(workspace)?;
+    }
     let build = BuildArtifacts::build(workspace, &tools, &TARGETS, |_| {})?;
     let run_options = RunOptions {
         filter: selection.filter.as_deref(),

@@ -1,20 +1,58 @@
 //! `cargo xtask lint`: all checks that need no test run.
 
-use std::process::Command;
+use clap::{Args, ValueEnum};
 
 use crate::deny::Deny;
 use crate::steps::{Outcome, Steps};
 use crate::tools::{Task, Tools, install_components};
 use crate::workspace::Workspace;
-use crate::{Exit, Result, addresses, features, layers, log_fields, pages, probe, python, rules, shell};
+use crate::{Exit, Result, addresses, clippy, features, layers, log_fields, pages, probe, python, rules, shell};
 
-/// Runs every check; a failed one does not stop the others.
-pub(crate) fn run(workspace: &Workspace) -> Result<Exit> {
-    let tools = Tools::prepare(workspace, Task::Lint)?;
+/// Arguments of `cargo xtask lint`.
+#[derive(Debug, Default, Args)]
+pub(crate) struct LintOptions {
+    /// Run only one of the two parts that CI runs. Neither builds the documentation.
+    #[arg(long)]
+    part: Option<Part>,
+}
+
+#[derive(Debug, Clone, Copy, ValueEnum)]
+enum Part {
+    /// The checks that do not compile the workspace.
+    Files,
+    /// Clippy, as the compiler of every target. This is quick after `cargo xtask test --clippy`.
+    Build,
+}
+
+/// Runs the checks; a failed one does not stop the others.
+pub(crate) fn run(workspace: &Workspace, options: &LintOptions) -> Result<Exit> {
+    let mut tools = Tools::prepare(workspace, Task::Lint)?;
     install_components(workspace, &tools)?;
     let mut steps = Steps::default();
+    if !matches!(options.part, Some(Part::Build)) {
+        check_files(workspace, &tools, &mut steps);
+    }
+    match options.part {
+        Some(Part::Files) => {}
+        Some(Part::Build) => {
+            tools.compile_with_clippy(workspace)?;
+            steps.run("clippy", "no lint fires", || clippy::build(workspace, &tools).into());
+        }
+        None => {
+            tools.compile_with_clippy(workspace)?;
+            steps.run("clippy", "no lint fires", || clippy::check(workspace, &tools).into());
+            steps.run("documentation", "it builds without a warning", || {
+                clippy::build_docs(workspace, &tools).into()
+            });
+        }
+    }
+    println!("\n{}", steps.summary("lint"));
+    Ok(if steps.any_failed() { Exit::Failed } else { Exit::Passed })
+}
+
+fn check_files(workspace: &Workspace, tools: &Tools, steps: &mut Steps) {
     steps.run("format", "the code is formatted", || {
-        check_format(workspace, &tools).into()
+        check_format(workspace, tools).into()
     });
     steps.run("rules", "rules for files of this repository", || rules::run(workspace));
     steps.run("addresses", "no addresses of other projects under our name", || {
@@ -30,27 +68,19 @@ pub(crate) fn run(workspace: &Workspace) -> Result<Exit> {
         || layers::run(workspace),
     );
     steps.run("lock files", "they fit the manifests", || {
-        check_lock_files(workspace, &tools).into()
+        check_lock_files(workspace, tools).into()
     });
     steps.run("features", "the tests reuse the build of `cargo run`", || {
-        features::check(workspace, &tools).into()
+        features::check(workspace, tools).into()
     });
-    check_dependencies(workspace, &tools, &mut steps);
-    steps.run("purity", "authmesh-proto needs no std", || {
-        probe::run(workspace, &tools)
-    });
+    check_dependencies(workspace, tools, steps);
+    steps.run("purity", "authmesh-proto needs no std", || probe::run(workspace, tools));
     steps.run("python", "format, lints and types of the test suites", || {
-        python::lint(workspace, &tools).into()
+        python::lint(workspace, tools).into()
     });
     steps.run("shell", "lints of the shell scripts", || {
-        lint_shell(workspace, &tools).into()
+        lint_shell(workspace, tools).into()
     });
-    steps.run("clippy", "no lint fires", || clippy(workspace, &tools).into());
-    steps.run("documentation", "it builds without a warning", || {
-        build_docs(workspace, &tools).into()
-    });
-    println!("\n{}", steps.summary("lint"));
-    Ok(if steps.any_failed() { Exit::Failed } else { Exit::Passed })
 }
 
 fn check_format(workspace: &Workspace, tools: &Tools) -> Result<()> {
@@ -106,30 +136,4 @@ fn lint_shell(workspace: &Workspace, tools: &Tools) -> Result<()> {
     // Newer versions of ShellCheck add hints about style, which must not fail a build.
     shellcheck.args(["--severity=warning", ".cargo/runner", ".ci/run"]);
     shell::run(shellcheck.args(scripts))
-}
-
-/// Cargo with clippy in place of the compiler, as `cargo clippy` runs it, so that rustdoc can reuse clippy's results.
-/// It has a target directory of its own, so that it can run while tests are built.
-fn cargo_with_clippy(workspace: &Workspace, tools: &Tools) -> Command {
-    let mut cargo = tools.cargo(workspace);
-    cargo
-        .env("CARGO_TARGET_DIR", workspace.target().join("lint"))
-        .env("RUSTC_WORKSPACE_WRAPPER", "clippy-driver")
-        .env("RUSTFLAGS", "-D warnings")
-        .env("RUSTDOCFLAGS", "-D warnings");
-    cargo
-}
-
-fn clippy(workspace: &Workspace, tools: &Tools) -> Result<()> {
-    // `--all-targets` omits the test programs that `cargo test` does not run by default.
-    let extra_targets = ["--test=integration", "--test=soak", "--test=searches", "--test=suite"];
-    let lint = |targets: &[&str]| {
-        let mut clippy = cargo_with_clippy(workspace, tools);
-        shell::run(clippy.args(["check", "--workspace", "--keep-going"]).args(targets))
-    };
-    lint(&["--all-targets"]).and(lint(&extra_targets))
-}
-
-fn build_docs(workspace: &Workspace, tools: &Tools) -> Result<()> {
-    shell::run(cargo_with_clippy(workspace, tools).args(["doc", "--workspace", "--no-deps", "--lib"]))
 }

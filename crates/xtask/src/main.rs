@@ -7,6 +7,7 @@
 //! | [`watchdog`], [`libtest`] | kill a test program that hangs; read its output |
 //! | [`instructions`] | counts the instructions of a cache hit |
 //! | [`lint`] | checks that need no test run |
+//! | [`mod@clippy`] | lints the Rust code and its documentation |
 //! | [`deny`], [`rules`] | check the dependencies; check the repository's files |
 //! | [`log_fields`] | checks that no log line has `Debug` output |
 //! | [`probe`] | checks that `authmesh-proto` needs no std |
@@ -31,6 +32,7 @@ mod api;
 mod artifacts;
 mod bench;
 mod chaos;
+mod clippy;
 mod deny;
 mod dist;
 mod features;
@@ -98,7 +100,7 @@ enum Command {
     /// std.
     ///
     /// Exit codes: 0 all passed, 1 a check failed.
-    Lint,
+    Lint(lint::LintOptions),
     /// Check that every public crate still has the API of the last release.
     ///
     /// The first run compiles cargo-semver-checks into the target directory.
@@ -190,7 +192,7 @@ fn main() -> ExitCode {
         Command::Test(options) => test::run(&workspace, &options),
         Command::Integration(selection) => integration::run(&workspace, &selection),
         Command::Providers(options) => providers::run(&workspace, &options),
-        Command::Lint => lint::run(&workspace),
+        Command::Lint(options) => lint::run(&workspace, &options),
         Command::Api => api::run(&workspace),
         Command::Soak => soak::run(&workspace),
         Command::Bench(options) => bench::run(&workspace, &options),

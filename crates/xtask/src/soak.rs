@@ -7,7 +7,7 @@ use crate::steps::{Outcome, Steps};
 use crate::suite::{self, RunOptions};
 use crate::tools::{Task, Tools};
 use crate::workspace::Workspace;
-use crate::{Error, Exit, Result, api, bench, chaos, dist, kubernetes, previous, providers, test};
+use crate::{Error, Exit, Result, api, bench, chaos, dist, kubernetes, lint, previous, providers, test};
 
 const ALL_TESTS: [&str; 2] = ["--", "--include-ignored"];
 
@@ -19,6 +19,9 @@ pub(crate) fn run(workspace: &Workspace) -> Result<Exit> {
     }
     let mut steps = Steps::default();
     let cargo = |arguments: &[&str]| Outcome::from(run_command(tools.cargo(workspace).args(arguments)));
+    steps.run("lint", "all lints, including those of the documentation", || {
+        to_outcome(lint::run(workspace, &lint::LintOptions::default()))
+    });
     // In a build of the whole workspace, crates get features that only other members enable. An installed server is
     // built alone and lacks them.
     steps.run(

@@ -29,6 +29,9 @@ pub(crate) struct TestSelection {
     /// Fail if a test lacks a program or a privilege, instead of skipping it.
     #[arg(long)]
     pub(crate) no_skip: bool,
+    /// Compile with clippy, so that `cargo xtask lint --part build` can reuse the build.
+    #[arg(long)]
+    pub(crate) clippy: bool,
 }
 
 #[derive(Debug, Clone, Copy)]

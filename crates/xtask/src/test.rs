@@ -37,6 +37,7 @@ impl TestOptions {
             selection: TestSelection {
                 filter: None,
                 no_skip: true,
+                clippy: false,
             },
             all: false,
             seed: Some(seed),
@@ -57,7 +58,10 @@ const TARGETS: [&str; 7] = [
 ];
 
 pub(crate) fn run(workspace: &Workspace, options: &TestOptions) -> Result<Exit> {
-    let tools = Tools::prepare(workspace, Task::Test)?;
+    let mut tools = Tools::prepare(workspace, Task::Test)?;
+    if options.selection.clippy {
+        tools.compile_with_clippy(workspace)?;
+    }
     let run_options = RunOptions {
         filter: options.selection.filter.as_deref(),
         parallel_programs: suite::cpu_count() + 1,

@@ -153,6 +153,7 @@ const LINUX_TOOLS: &[Tool] = &[
 #[derive(Debug)]
 pub(crate) struct Tools {
     path: OsString,
+    compiles_with_clippy: bool,
 }
 
 impl Tools {
@@ -160,6 +161,7 @@ impl Tools {
     pub(crate) fn installed() -> Result<Self> {
         Ok(Self {
             path: search_path(None)?,
+            compiles_with_clippy: false,
         })
     }
 
@@ -167,7 +169,17 @@ impl Tools {
     pub(crate) fn cargo(&self, workspace: &Workspace) -> Command {
         let mut command = shell::cargo();
         command.current_dir(workspace.root()).env("PATH", &self.path);
+        if self.compiles_with_clippy {
+            command.env("RUSTC_WORKSPACE_WRAPPER", "clippy-driver");
+        }
         command
+    }
+
+    /// Makes [`Tools::cargo`] compile the workspace's own crates with clippy, as `cargo clippy` does.
+    pub(crate) fn compile_with_clippy(&mut self, workspace: &Workspace) -> Result<()> {
+        install_components(workspace, self)?;
+        self.compiles_with_clippy = true;
+        Ok(())
     }
 
     /// Another program with these tools on its `PATH`, in the workspace root.
@@ -311,6 +323,9 @@ pub(crate) fn make_dir(path: &Path) -> Result<()> {
 
 /// Installs rustfmt and clippy, which minimal toolchains lack.
 pub(crate) fn install_components(workspace: &Workspace, tools: &Tools) -> Result<()> {
+    // rustup must not run twice at the same time. The lock ends when the file is closed.
+    let lock = fs::File::open(workspace.root()).and_then(|folder| folder.lock().map(|()| folder));
+    let _lock = lock.map_err(|e| Error(format!("could not lock the workspace: {e}")))?;
     let is_missing = |name: &&str| !shell::succeeds(tools.cargo(workspace).args([name, "--version"]));
     let missing: Vec<&str> = ["fmt", "clippy"].into_iter().filter(is_missing).collect();
     if missing.is_empty() {
