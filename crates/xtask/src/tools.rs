@@ -323,9 +323,6 @@ pub(crate) fn make_dir(path: &Path) -> Result<()> {
 
 /// Installs rustfmt and clippy, which minimal toolchains lack.
 pub(crate) fn install_components(workspace: &Workspace, tools: &Tools) -> Result<()> {
-    // rustup must not run twice at the same time. The lock ends when the file is closed.
-    let lock = fs::File::open(workspace.root()).and_then(|folder| folder.lock().map(|()| folder));
-    let _lock = lock.map_err(|e| Error(format!("could not lock the workspace: {e}")))?;
     let is_missing = |name: &&str| !shell::succeeds(tools.cargo(workspace).args([name, "--version"]));
     let missing: Vec<&str> = ["fmt", "clippy"].into_iter().filter(is_missing).collect();
     if missing.is_empty() {
