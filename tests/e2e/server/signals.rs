@@ -95,7 +95,7 @@ async fn reloading_needs_only_the_shell() {
     let unit = read(UNIT);
     let reload = unit.lines().find_map(|line| line.strip_prefix("ExecReload=")).unwrap();
     assert!(reload.starts_with("/bin/sh "), "{reload}");
-    // Under `nohup`, the process would inherit that SIGHUP is ignored.
+    // `nohup` makes all child processes ignore SIGHUP, so restore the signal's default action.
     let mut sleep = command("env");
     sleep.args(["--default-signal=HUP", "sh", "-c", "echo started; exec sleep 600"]);
     let mut process = Process::spawn("sleep", sleep);

@@ -32,7 +32,7 @@ pub struct Idp {
     _scratch: TempDir,
 }
 
-/// A process of Node.js that has loaded the provider's library. The next provider reuses it, because that is slow.
+/// A Node.js process that has loaded the provider's library. Loading is slow, so the next provider reuses the process.
 #[derive(Debug)]
 struct Running {
     _process: Process,

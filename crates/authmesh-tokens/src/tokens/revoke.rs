@@ -76,7 +76,7 @@ impl Tokens {
         })
     }
 
-    /// Of API key and session, the kinds as which this node would accept a token with this ID that is issued `now`.
+    /// Checks the ID as an API key and as a session, both issued `now`. Returns the kinds that no revocation covers.
     fn kinds_unrevoked_in_mesh(&self, id: TokenId, now: Unix) -> Vec<&'static str> {
         let (inner, id) = (&self.0, id.to_string());
         // An API key is revoked as a JWT ID, and a session as a session ID, each under its own issuer.
