@@ -1,9 +1,9 @@
-//! Tests that cache hits do not allocate memory. dhat counts the allocations, and must be the allocator of the whole
-//! binary.
+//! Tests that cache hits do not allocate memory. The counting allocator applies to the whole binary.
 
 #![forbid(unsafe_code)]
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
+use std::alloc::System;
 use std::future::Future;
 use std::pin::pin;
 use std::task::{Context, Poll, Waker};
@@ -11,9 +11,10 @@ use std::time::Duration;
 
 use authmesh_core::{AuthMesh, Cache, Namespace, Outcome, Verifier};
 use authmesh_testkit::TestIssuer;
+use stats_alloc::{INSTRUMENTED_SYSTEM, Region, StatsAlloc};
 
 #[global_allocator]
-static ALLOCATOR: dhat::Alloc = dhat::Alloc;
+static ALLOCATOR: &StatsAlloc<System> = &INSTRUMENTED_SYSTEM;
 
 const TOKENS: usize = 200;
 const HITS_PER_TOKEN: usize = 50;
@@ -46,10 +47,11 @@ fn ready<T>(future: impl Future<Output = T>) -> T {
 }
 
 /// Counts the allocations during `work`.
-fn blocks(work: impl FnOnce()) -> u64 {
-    let before = dhat::HeapStats::get().total_blocks;
+fn blocks(work: impl FnOnce()) -> usize {
+    let region = Region::new(ALLOCATOR);
     work();
-    dhat::HeapStats::get().total_blocks - before
+    let change = region.change();
+    change.allocations + change.reallocations
 }
 
 fn hit(verifier: &Verifier, token: &str) {
@@ -57,11 +59,10 @@ fn hit(verifier: &Verifier, token: &str) {
     assert_eq!(answer.outcome, Outcome::Hit);
 }
 
-// There is only one test, because dhat would also count the allocations of parallel ones. On a single thread, the tasks
+// There is only one test, because the allocations of parallel ones would be counted too. On a single thread, the tasks
 // of the node do not run during the measurements.
 #[tokio::test]
 async fn cache_hits_do_not_allocate() {
-    let _profiler = dhat::Profiler::builder().testing().build();
     let issuer = TestIssuer::new();
     let tokens = tokens(&issuer);
     let spacious = mesh(&issuer, 64 << 20).await;
@@ -118,5 +119,5 @@ async fn cache_hits_do_not_allocate() {
         assert_eq!(blocks, 0, "{what}");
     }
     // The counter works.
-    assert!(blocks(|| drop(tokens.clone())) > TOKENS as u64);
+    assert!(blocks(|| drop(tokens.clone())) > TOKENS);
 }

@@ -1,16 +1,18 @@
-//! Tests that the size of verdicts, which limits the memory and appears in the stats, covers the allocated bytes. dhat
-//! counts them, and must be the allocator of the whole binary. Real allocators round each block up, which the size
-//! includes.
+//! Tests that the size of verdicts, which limits the memory and appears in the stats, covers the allocated bytes. The
+//! counting allocator applies to the whole binary. Real allocators round each block up, which the size includes.
 
 #![forbid(unsafe_code)]
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
+use std::alloc::System;
+
 use authmesh_core::AuthMesh;
 use authmesh_testkit::TestIssuer;
 use serde_json::{Value, json};
+use stats_alloc::{INSTRUMENTED_SYSTEM, Region, StatsAlloc};
 
 #[global_allocator]
-static ALLOCATOR: dhat::Alloc = dhat::Alloc;
+static ALLOCATOR: &StatsAlloc<System> = &INSTRUMENTED_SYSTEM;
 
 const ISSUER: &str = "https://login.example.com/realms/main";
 const TOKENS: usize = 900;
@@ -53,11 +55,10 @@ fn tokens(issuer: &TestIssuer, shape: ClaimsFactory) -> (Vec<String>, u64) {
     (tokens.collect(), bytes)
 }
 
-// There is only one test, because dhat would also count the allocations of parallel ones. On a single thread, the tasks
+// There is only one test, because the allocations of parallel ones would be counted too. On a single thread, the tasks
 // of the node do not run during the measurements.
 #[tokio::test]
 async fn sizes_of_verdicts_match_the_allocated_bytes() {
-    let _profiler = dhat::Profiler::builder().testing().trim_backtraces(Some(1)).build();
     let issuer = TestIssuer::builder().url(ISSUER).audience("orders-api").build();
     let shapes: [(&str, ClaimsFactory); 3] = [("small", small), ("common", common), ("rich", rich)];
     let mut wrong = Vec::new();
@@ -70,23 +71,23 @@ async fn sizes_of_verdicts_match_the_allocated_bytes() {
         verifier.verify(&tokens[0]).await.unwrap();
         let size = |mesh: &AuthMesh| (mesh.stats().verdicts, mesh.stats().verdict_bytes);
         let (_, weight_before) = size(&mesh);
-        let before = dhat::HeapStats::get();
+        let region = Region::new(ALLOCATOR);
         for token in &tokens[1..] {
             verifier.verify(token).await.unwrap();
         }
         let (count, weight) = size(&mesh);
-        let after = dhat::HeapStats::get();
+        let change = region.change();
         assert_eq!(count, TOKENS as u64, "{name}: all verdicts are in memory");
 
         let each = |total: u64| total / (TOKENS as u64 - 1);
-        let live = (after.curr_bytes - before.curr_bytes) as u64;
+        let live = (change.bytes_allocated - change.bytes_deallocated) as u64;
         let weight = weight - weight_before;
         let overhead = each(live) - claims / TOKENS as u64;
         println!(
             "{name}: claims {} bytes, allocated {} in {} blocks, overhead {overhead}, counted {}",
             claims / TOKENS as u64,
             each(live),
-            (after.curr_blocks - before.curr_blocks) as f64 / (TOKENS - 1) as f64,
+            (change.allocations - change.deallocations) as f64 / (TOKENS - 1) as f64,
             each(weight),
         );
         if !(live * (100 - MAX_UNDERCOUNT_PERCENT)..=live * (100 + MAX_OVERCOUNT_PERCENT)).contains(&(weight * 100)) {
