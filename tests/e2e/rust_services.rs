@@ -1,146 +1,56 @@
-//! Services as Rust programmers write them: outside of this repository, beside a clone.
+//! The programs of the package `tests/e2e/fixtures/services`: those of the guide, and those with typical mistakes.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::os::unix::fs::symlink;
-use std::path::{Path, PathBuf};
+use std::collections::BTreeSet;
+use std::path::PathBuf;
 use std::process::Command;
 use std::sync::LazyLock;
 
 use authmesh_manual_tests::Reader;
 use authmesh_test_support::manual::block;
 use authmesh_test_support::process::run;
-use authmesh_test_support::repository::{files, read, root};
+use authmesh_test_support::repository::root;
 use authmesh_test_support::tools::target_dir;
 
-/// The project `tests/e2e/fixtures/services` with the programs of the guide, which was built once for all tests.
-static PROJECT: LazyLock<PathBuf> = LazyLock::new(|| {
-    let folder = target_dir().join("tmp/services");
-    let _ = std::fs::remove_dir_all(&folder);
-    let project = folder.join("services");
-    for file in files(&root().join("tests/e2e/fixtures/services")) {
-        let copy = project.join(file.strip_prefix(root().join("tests/e2e/fixtures/services")).unwrap());
-        std::fs::create_dir_all(copy.parent().unwrap()).unwrap();
-        std::fs::copy(file, copy).unwrap();
-    }
-    symlink(root(), folder.join("authmesh")).unwrap();
-    reuse_dependencies_of_the_workspace(&project);
-
+/// The folder with the compiled programs of the guide.
+static GUIDE_PROGRAMS: LazyLock<PathBuf> = LazyLock::new(|| {
     let page = "docs/rust/sdk.md";
     let first = block(page, "fn list").text;
     let (before, statement) = first.split_once("    let mesh = ").unwrap();
     let (_, after) = statement.split_once(";\n").unwrap();
     let login = block(page, "oidc_through").text;
-    std::fs::create_dir(project.join("src")).unwrap();
-    std::fs::create_dir(project.join("src/bin")).unwrap();
+    let dev = format!("use authmesh::oidc::HttpClient;\n{before}{login}{after}");
+
+    let sources = target_dir().join("tmp/guide");
+    std::fs::create_dir_all(&sources).unwrap();
     for (name, text) in [
-        ("guide-whole", block(page, "fn sign_out").text),
-        (
-            "guide-dev",
-            format!("use authmesh::oidc::HttpClient;\n{before}{login}{after}"),
-        ),
-        ("guide-first", first.clone()),
+        ("first", first),
+        ("dev", dev),
+        ("whole", block(page, "fn sign_out").text),
     ] {
-        std::fs::write(project.join(format!("src/bin/{name}.rs")), text).unwrap();
+        std::fs::write(sources.join(format!("{name}.rs")), text).unwrap();
     }
-    run(cargo(&project).args(["test", "--quiet", "--no-run", "--test=services"]));
-    project
+    run(build("guide-*").env("GUIDE_PROGRAMS", sources));
+    target_dir().join("debug")
 });
 
-fn cargo(project: &Path) -> Command {
+fn build(programs: &str) -> Command {
     let mut cargo = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
-    cargo.current_dir(project).env("CARGO_TARGET_DIR", target_dir());
-    cargo.arg("--offline");
+    cargo.current_dir(root()).env("CARGO_TARGET_DIR", target_dir());
+    cargo.args(["build", "--offline", "--quiet", "--bin", programs]);
+    cargo.args(["--package=services", "--features=services/programs"]);
+    // With these, the dependencies have the same features as in the tests, and are already compiled. The whole
+    // workspace would also enable the features of `authmesh` that must stay off.
+    cargo.args(["--package=authmesh-server", "--package=authmesh-test-features"]);
     cargo
 }
 
-/// Gives the project the versions, profiles and features of the workspace, so that cargo finds its dependencies
-/// compiled. A generated crate enables the features.
-fn reuse_dependencies_of_the_workspace(project: &Path) {
-    let workspace = read("Cargo.toml");
-    let (_, profiles) = workspace.split_once("[profile.dev]").unwrap();
-    // Our own crates are built again anyway, and quicker without optimization.
-    let profiles: Vec<&str> = profiles.lines().filter(|line| !line.starts_with("authmesh")).collect();
-    let manifest = format!(
-        "{}workspace-features.path = \"workspace-features\"\n[profile.dev]{}",
-        read("tests/e2e/fixtures/services/Cargo.toml"),
-        profiles.join("\n")
-    );
-    std::fs::write(project.join("Cargo.toml"), manifest).unwrap();
-    let helper = project.join("workspace-features");
-    std::fs::create_dir_all(helper.join("src")).unwrap();
-    std::fs::write(helper.join("src/lib.rs"), "").unwrap();
-
-    // The packages that `cargo xtask integration` selects.
-    let compiled = libraries(&root(), &["--locked", "--workspace", "--exclude=authmesh-chaos"]);
-    let mut needed = BTreeMap::new();
-    // A feature may bring more libraries, which need their features too.
-    loop {
-        let mut manifest = "[package]\nname = \"workspace-features\"\nedition = \"2024\"\n[dependencies]\n".to_owned();
-        let shared = compiled.iter().filter(|(library, _)| needed.contains_key(*library));
-        for (number, ((name, version), features)) in shared.enumerate() {
-            manifest += &format!(
-                "library-{number} = {{ package = {name:?}, version = \"={version}\", default-features = false, \
-                 features = {features:?} }}\n"
-            );
-        }
-        std::fs::write(helper.join("Cargo.toml"), manifest).unwrap();
-        // Each time, because cargo removes the packages that are not needed yet.
-        std::fs::copy(root().join("Cargo.lock"), project.join("Cargo.lock")).unwrap();
-        let previous = std::mem::replace(&mut needed, libraries(project, &[]));
-        if needed.len() == previous.len() {
-            return;
-        }
-    }
-}
-
-/// The features of each library from the registry, by name and version.
-fn libraries(folder: &Path, selection: &[&str]) -> BTreeMap<(String, String), Vec<String>> {
-    let tree = [
-        "tree",
-        "--edges=normal,dev,no-proc-macro",
-        "--prefix=none",
-        "--format={p}|{f}",
-    ];
-    let tree = run(cargo(folder).args(tree).args(selection));
-    let parse = |line: &str| {
-        let (package, features) = line.trim_end_matches(" (*)").split_once('|')?;
-        let (name, version) = package.split_once(" v")?;
-        let features = features.split_terminator(',').map(str::to_owned).collect();
-        // A path follows the version of a local package. A requirement must not have build metadata.
-        let library = (name.to_owned(), version.split('+').next()?.to_owned());
-        (!version.contains(' ')).then_some((library, features))
-    };
-    tree.lines().filter_map(parse).collect()
-}
-
-/// Otherwise a new release of some library could fail these tests.
-#[test]
-fn services_need_only_packages_that_the_workspace_has_locked() {
-    let workspace = read("Cargo.lock");
-    let project = std::fs::read_to_string(PROJECT.join("Cargo.lock")).unwrap();
-    let is_unlocked = |package: &&str| {
-        let checksum = package.lines().find(|line| line.starts_with("checksum = "));
-        checksum.is_some_and(|checksum| !workspace.contains(checksum))
-    };
-    let unlocked: String = project.split("[[package]]").filter(is_unlocked).collect();
-    assert!(unlocked.is_empty(), "{unlocked}");
-}
-
 fn program(name: &str) -> String {
-    LazyLock::force(&PROJECT);
-    target_dir().join("debug").join(name).display().to_string()
-}
-
-#[test]
-fn services_with_other_libraries_work() {
-    run(cargo(&PROJECT).args(["test", "--quiet", "--test=services"]));
+    GUIDE_PROGRAMS.join(name).display().to_string()
 }
 
 /// What the compiler says about a program that must not compile.
 fn compile_errors(program: &str) -> String {
-    let mut build = cargo(&PROJECT);
-    build.args(["build", "--quiet", "--features=mistakes", "--bin", program]);
-    let output = build.output().unwrap();
+    let output = build(program).output().unwrap();
     assert!(!output.status.success(), "{program} compiles");
     String::from_utf8(output.stderr).unwrap()
 }

@@ -91,9 +91,6 @@ fn check_format(workspace: &Workspace, tools: &Tools) -> Result<()> {
         "tests/benches/rivals/src/main.rs",
         "tests/benches/rivals/src/memory.rs",
         "tests/benches/rivals/src/rivals/main.rs",
-        "tests/e2e/fixtures/services/mistakes/feature_off.rs",
-        "tests/e2e/fixtures/services/mistakes/no_prelude.rs",
-        "tests/e2e/fixtures/services/tests/services/main.rs",
     ];
     let mut rustfmt = tools.program(workspace, "rustfmt");
     let extra_result = shell::run(rustfmt.args(["--check", "--edition", "2024"]).args(extra_files));

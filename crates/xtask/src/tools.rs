@@ -168,14 +168,11 @@ impl Tools {
     /// Cargo with these tools on its `PATH`, in the workspace root.
     pub(crate) fn cargo(&self, workspace: &Workspace) -> Command {
         let mut command = shell::cargo();
-        command.current_dir(workspace.root()).env("PATH", &self.path);
-        if self.compiles_with_clippy {
-            command.env("RUSTC_WORKSPACE_WRAPPER", "clippy-driver");
-        }
+        self.configure(&mut command, workspace.root());
         command
     }
 
-    /// Makes [`Tools::cargo`] compile the workspace's own crates with clippy, as `cargo clippy` does.
+    /// Makes cargo compile the workspace's own crates with clippy, as `cargo clippy` does.
     pub(crate) fn compile_with_clippy(&mut self, workspace: &Workspace) -> Result<()> {
         install_components(workspace, self)?;
         self.compiles_with_clippy = true;
@@ -189,8 +186,16 @@ impl Tools {
 
     pub(crate) fn program_in(&self, folder: &Path, name: impl Into<OsString>) -> Command {
         let mut command = program(name);
-        command.current_dir(folder).env("PATH", &self.path);
+        self.configure(&mut command, folder);
         command
+    }
+
+    fn configure(&self, command: &mut Command, folder: &Path) {
+        command.current_dir(folder).env("PATH", &self.path);
+        // Also for tests: those that call cargo can reuse the build only with the same compiler.
+        if self.compiles_with_clippy {
+            command.env("RUSTC_WORKSPACE_WRAPPER", "clippy-driver");
+        }
     }
 
     /// Installs the missing programs that a command needs, where possible. Prints those that are still missing: tests

@@ -134,7 +134,7 @@ fn guide_names_all_dependencies() {
     run(cargo(&project).args(["check", "--quiet"]));
 }
 
-/// `rust_services` runs the tests that need only libraries of the workspace.
+/// `cargo xtask test` runs the tests that need only libraries of the workspace.
 #[test]
 fn services_work_with_other_cryptography_and_newest_libraries() {
     let folder = folder("services");
@@ -144,8 +144,9 @@ fn services_work_with_other_cryptography_and_newest_libraries() {
         .arg("-R")
         .arg(root().join("tests/e2e/fixtures/services"))
         .arg(&project));
-    let manifest = ["Cargo.toml", "other-libraries.toml"].map(|file| std::fs::read(project.join(file)).unwrap());
-    std::fs::write(project.join("Cargo.toml"), manifest.concat()).unwrap();
+    let parts = ["Cargo.toml", "other-libraries.toml"].map(|file| std::fs::read_to_string(project.join(file)).unwrap());
+    let manifest = parts.concat().replace("../../../../", "../authmesh/") + "[workspace]\n";
+    std::fs::write(project.join("Cargo.toml"), manifest).unwrap();
     let printed = run(cargo(&project).args(["test", "--features=other-libraries", "--test=services"]));
     for test in ["cryptography::", "with_tower_http_07"] {
         assert!(printed.contains(test), "{printed}");
