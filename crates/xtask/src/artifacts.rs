@@ -51,8 +51,8 @@ impl BuildArtifacts {
         arguments: &[&str],
         mut on_test: impl FnMut(&Program),
     ) -> Result<Self> {
-        let mut command = tools.cargo(workspace);
-        command.arg("build").args(arguments);
+        let mut command = tools.cargo_build(workspace);
+        command.args(arguments);
         command.args(["--message-format", "json-render-diagnostics"]);
         println!("    $ {}", shell::command_line(&command));
         // Cargo writes its progress and diagnostics to stderr, which is not captured, so the user sees them.

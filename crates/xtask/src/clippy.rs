@@ -23,11 +23,7 @@ pub(crate) fn check(workspace: &Workspace, tools: &Tools) -> Result<()> {
 
 /// Builds what the tests have not built. Cargo repeats the warnings about the rest.
 pub(crate) fn build(workspace: &Workspace, tools: &Tools) -> Result<()> {
-    lint_all_targets(|| {
-        let mut cargo = tools.cargo(workspace);
-        cargo.arg("build");
-        cargo
-    })
+    lint_all_targets(|| tools.cargo_build(workspace))
 }
 
 /// Reuses the results of [`check`].

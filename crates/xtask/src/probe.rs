@@ -35,9 +35,9 @@ fn copy_lock_file(workspace: &Workspace) -> Result<()> {
 }
 
 fn build(workspace: &Workspace, tools: &Tools, extra_args: &[&str]) -> Result<CommandOutput> {
-    let mut command = tools.cargo(workspace);
+    let mut command = tools.cargo_build(workspace);
     command
-        .args(["build", "--manifest-path", PROBE_MANIFEST, "--target-dir"])
+        .args(["--manifest-path", PROBE_MANIFEST, "--target-dir"])
         .arg(workspace.target().join("probe"));
     command.args(extra_args);
     println!("    $ {}", command_line(&command));

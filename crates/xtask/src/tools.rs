@@ -172,6 +172,23 @@ impl Tools {
         command
     }
 
+    /// `cargo build`. On Linux, the compiler and the linker ask for huge pages, which saves most of their page faults.
+    /// Commands that run our programs do not get these settings, because they would distort measurements.
+    pub(crate) fn cargo_build(&self, workspace: &Workspace) -> Command {
+        let mut command = self.cargo(workspace);
+        command.arg("build");
+        // The compiler allocates with jemalloc, and the other programs with the C library.
+        for (name, value) in [
+            ("MALLOC_CONF", "thp:always,metadata_thp:always"),
+            ("GLIBC_TUNABLES", "glibc.malloc.hugetlb=1"),
+        ] {
+            if cfg!(target_os = "linux") && env::var_os(name).is_none() {
+                command.env(name, value);
+            }
+        }
+        command
+    }
+
     /// Makes cargo compile the workspace's own crates with clippy, as `cargo clippy` does.
     pub(crate) fn compile_with_clippy(&mut self, workspace: &Workspace) -> Result<()> {
         install_components(workspace, self)?;
