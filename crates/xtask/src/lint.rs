@@ -26,7 +26,10 @@ enum Part {
 
 /// Runs the checks; a failed one does not stop the others.
 pub(crate) fn run(workspace: &Workspace, options: &LintOptions) -> Result<Exit> {
-    let mut tools = Tools::prepare(workspace, Task::Lint)?;
+    let mut tools = match options.part {
+        Some(Part::Build) => Tools::installed()?,
+        Some(Part::Files) | None => Tools::prepare(workspace, Task::Lint)?,
+    };
     install_components(workspace, &tools)?;
     let mut steps = Steps::default();
     if !matches!(options.part, Some(Part::Build)) {

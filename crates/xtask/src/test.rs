@@ -58,7 +58,7 @@ const TARGETS: [&str; 7] = [
 ];
 
 pub(crate) fn run(workspace: &Workspace, options: &TestOptions) -> Result<Exit> {
-    let mut tools = Tools::prepare(workspace, Task::Test)?;
+    let mut tools = Tools::installed()?;
     if options.selection.clippy {
         tools.compile_with_clippy(workspace)?;
     }
@@ -85,6 +85,8 @@ pub(crate) fn run(workspace: &Workspace, options: &TestOptions) -> Result<Exit> 
             let start_test = move |program: &Program| drop(sender.send(program.clone()));
             build_result = BuildArtifacts::build(workspace, &tools, &arguments, start_test).map(drop);
         });
+        // The build needs none of the programs, so they are installed in the meantime.
+        let tools = tools.clone().with_programs_for(workspace, Task::Test)?;
         suite::run(&tools, programs.into_iter(), run_options)
     });
     build_result?;
