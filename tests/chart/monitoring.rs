@@ -41,11 +41,8 @@ fn alerts_only_fire_when_they_should() {
         rule.as_object_mut().unwrap().remove("annotations");
     }
     fs::write(folder.path().join("alerts.yaml"), groups.to_string()).unwrap();
-    fs::write(
-        folder.path().join("test.yaml"),
-        repository::read("helm/authmesh/alerts_test.yaml"),
-    )
-    .unwrap();
+    let cases = repository::read("helm/authmesh/alerts_test.yaml");
+    fs::write(folder.path().join("test.yaml"), &cases).unwrap();
     let (good, text) = promtool(folder.path(), &["test", "rules", "test.yaml"]);
     assert!(good, "{text}");
 
@@ -56,6 +53,10 @@ fn alerts_only_fire_when_they_should() {
         }
     }
     fs::write(folder.path().join("alerts.yaml"), groups.to_string()).unwrap();
+    let next_case = "\n  - name: ";
+    let is_needed = |part: &&str| part.contains("rule_files:") || part.contains("AuthmeshNodeBlind");
+    let needed: Vec<&str> = cases.split(next_case).filter(is_needed).collect();
+    fs::write(folder.path().join("test.yaml"), needed.join(next_case)).unwrap();
     let (good, text) = promtool(folder.path(), &["test", "rules", "test.yaml"]);
     assert!(!good && text.contains("AuthmeshNodeBlind"), "{text}");
 }
