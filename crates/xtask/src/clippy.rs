@@ -9,8 +9,12 @@ use crate::tools::Tools;
 use crate::workspace::Workspace;
 use crate::{Error, Result};
 
-/// Selects every target. `--all-targets` alone omits the test programs that `cargo test` does not run by default.
-const TARGETS: [&[&str]; 2] = [&["--all-targets"], &["--test=*"]];
+/// Selects every target. `--tests` omits the test programs that `cargo test` does not run by default. `--all-targets`
+/// would also compile each library and program without tests a second time, as a benchmark.
+const TARGETS: [&[&str]; 2] = [
+    &["--lib", "--bins", "--examples", "--tests"],
+    &["--test=*", "--bench=*"],
+];
 
 /// Lints without generating code.
 pub(crate) fn check(workspace: &Workspace, tools: &Tools) -> Result<()> {
@@ -86,7 +90,8 @@ mod tests {
         write(
             "Cargo.toml",
             "package = { name = 'a', edition = '2024' }\nlib.path = 'lib.rs'\n\
-             test = [{ name = 'slow', path = 'slow.rs', test = false }]\n[workspace]\n",
+             test = [{ name = 'slow', path = 'slow.rs', test = false }]\n\
+             bench = [{ name = 'fast', path = 'fast.rs' }]\n[workspace]\n",
         );
         let lint = || {
             lint_all_targets(|| {
@@ -100,8 +105,9 @@ mod tests {
         };
         write("lib.rs", "fn unused() {}");
         write("slow.rs", "fn unused_in_a_test() {}");
+        write("fast.rs", "fn unused_in_a_benchmark() {}");
         for _ in 0..2 {
-            assert_eq!(lint().unwrap_err().to_string(), "warnings and errors: 2");
+            assert_eq!(lint().unwrap_err().to_string(), "warnings and errors: 3");
         }
     }
 }
