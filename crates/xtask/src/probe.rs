@@ -1,4 +1,4 @@
-//! Proves that `authmesh-proto` needs no standard library, by linking it into the probe: a `no_std` static library.
+//! Proves that `authmesh-proto` needs no standard library, by importing it into the probe: a `no_std` static library.
 
 use std::fs;
 
@@ -35,9 +35,10 @@ fn copy_lock_file(workspace: &Workspace) -> Result<()> {
 }
 
 fn build(workspace: &Workspace, tools: &Tools, extra_args: &[&str]) -> Result<CommandOutput> {
-    let mut command = tools.cargo_build(workspace);
+    let mut command = tools.cargo(workspace);
+    // The compiler finds a second panic handler before it generates any code.
     command
-        .args(["--manifest-path", PROBE_MANIFEST, "--target-dir"])
+        .args(["check", "--manifest-path", PROBE_MANIFEST, "--target-dir"])
         .arg(workspace.target().join("probe"));
     command.args(extra_args);
     println!("    $ {}", command_line(&command));

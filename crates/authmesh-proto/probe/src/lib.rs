@@ -3,7 +3,7 @@
 //! `#![no_std]` on a crate says nothing about its dependencies. This static library defines its own panic handler. If
 //! any dependency links std, there are two handlers, and the compiler stops with E0152.
 //!
-//! The library is only linked, never run.
+//! The library is only checked, never run.
 #![no_std]
 
 use core::alloc::{GlobalAlloc, Layout};
@@ -21,7 +21,7 @@ fn on_panic(_: &core::panic::PanicInfo<'_>) -> ! {
     }
 }
 
-/// `alloc` needs an allocator to link, which std would provide.
+/// `alloc` needs an allocator, which std would provide.
 struct NoMemory;
 
 // SAFETY: `alloc` always returns null, which the contract of `GlobalAlloc` allows as "out of memory". So no block ever
