@@ -17,6 +17,9 @@ use crate::{Exit, Result};
 pub(crate) struct TestOptions {
     #[command(flatten)]
     selection: TestSelection,
+    /// Also install the programs for `lint` and `integration`, while the tests compile.
+    #[arg(long)]
+    install_all: bool,
     /// Has no effect: all tests always run.
     #[arg(long, hide = true)]
     all: bool,
@@ -39,6 +42,7 @@ impl TestOptions {
                 no_skip: true,
                 clippy: false,
             },
+            install_all: false,
             all: false,
             seed: Some(seed),
             fast: false,
@@ -86,6 +90,9 @@ pub(crate) fn run(workspace: &Workspace, options: &TestOptions) -> Result<Exit> 
             build_result = BuildArtifacts::build(workspace, &tools, &arguments, start_test).map(drop);
         });
         // The build needs none of the programs, so they are installed in the meantime.
+        if options.install_all {
+            tools.install_programs(&[Task::Test, Task::Lint, Task::Integration]);
+        }
         let tools = tools.clone().with_programs_for(workspace, Task::Test)?;
         suite::run(&tools, programs.into_iter(), run_options)
     });

@@ -223,7 +223,7 @@ impl Tools {
     /// Installs the missing programs that a command needs, where possible. Prints those that are still missing: tests
     /// that need them are skipped.
     pub(crate) fn with_programs_for(mut self, workspace: &Workspace, task: Task) -> Result<Self> {
-        try_install(&self.missing(task));
+        self.install_programs(&[task]);
         // The folder of PostgreSQL may be new.
         self.path = search_path(None)?;
         let still_missing = self.missing(task);
@@ -238,6 +238,12 @@ impl Tools {
             }
         }
         Ok(self)
+    }
+
+    /// Installs the missing programs of these commands in one step, where possible.
+    pub(crate) fn install_programs(&self, tasks: &[Task]) {
+        let missing: Vec<&Tool> = tasks.iter().flat_map(|&task| self.missing(task)).collect();
+        try_install(&missing);
     }
 
     /// Installs the named programs if they are missing, where possible. Fails if any are still missing, and lists them.
