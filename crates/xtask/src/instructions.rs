@@ -1,11 +1,10 @@
-//! Counts the CPU instructions of a cache hit with callgrind. Unlike a timing, the count does not depend on other load.
+//! Counts the CPU instructions of a cache hit with callgrind. Unlike a timing, the count hardly depends on other load.
 //!
 //! The program `hit-probe` causes hits in the L1 cache, and `endpoint-probe` causes them through each endpoint of the
 //! server. Neither count includes the start-up.
 
-use std::panic::resume_unwind;
+use std::fs;
 use std::path::Path;
-use std::{fs, thread};
 
 use crate::artifacts::BuildArtifacts;
 use crate::shell::{CommandOutput, capture};
@@ -28,13 +27,11 @@ pub(crate) fn run(workspace: &Workspace, tools: &Tools, bins: &BuildArtifacts) -
         return Outcome::Skipped("the limits apply to Linux on x86-64 only".into());
     }
     let outcome = read_limits(workspace.root()).and_then(|limits| {
-        let hit_probe = bins.program("hit-probe")?;
-        let (hit, endpoints) = thread::scope(|scope| {
-            let hit = scope.spawn(|| count_l1_hit(workspace, tools, hit_probe));
-            let endpoints = count_endpoint_hits(workspace, tools, bins);
-            (hit.join().unwrap_or_else(|panic| resume_unwind(panic)), endpoints)
-        });
-        let counts = [vec![("hit".to_owned(), hit?)], endpoints?].concat();
+        let mut counts = vec![(
+            "hit".to_owned(),
+            count_l1_hit(workspace, tools, bins.program("hit-probe")?)?,
+        )];
+        counts.extend(count_endpoint_hits(workspace, tools, bins)?);
         for (name, count) in &counts {
             println!("    {count} instructions for {name}");
         }

@@ -2,6 +2,9 @@
 //! of a cache hit.
 
 use std::cmp::Reverse;
+use std::panic::resume_unwind;
+use std::sync::mpsc;
+use std::{iter, thread};
 
 use crate::artifacts::{BuildArtifacts, Program};
 use crate::suite::{self, RunOptions, TestSelection};
@@ -45,9 +48,21 @@ pub(crate) fn run(workspace: &Workspace, selection: &TestSelection) -> Result<Ex
     let mut programs: Vec<Program> = build.tests().collect();
     // The largest program takes the longest, so it starts first.
     programs.sort_by_key(|program| Reverse(program.path.metadata().map_or(0, |file| file.len())));
-    let mut counts = suite::run(&tools, programs.into_iter(), run_options)?;
-    if selection.filter.is_none() {
-        counts.add_check("instructions of a hit", instructions::run(workspace, &tools, &build));
+    // The instructions are counted beside the last program. More load would distort the counts.
+    let (report_free_slot, free_slot) = mpsc::channel();
+    let queue = programs.into_iter().chain(iter::from_fn(move || {
+        let _ = report_free_slot.send(());
+        None
+    }));
+    let (counts, instructions) = thread::scope(|scope| {
+        let tests = scope.spawn(|| suite::run(&tools, queue, run_options));
+        let should_count = selection.filter.is_none() && free_slot.recv().is_ok();
+        let instructions = should_count.then(|| instructions::run(workspace, &tools, &build));
+        (tests.join().unwrap_or_else(|panic| resume_unwind(panic)), instructions)
+    });
+    let mut counts = counts?;
+    if let Some(outcome) = instructions {
+        counts.add_check("instructions of a hit", outcome);
     }
     Ok(suite::conclude("integration", &counts, !selection.no_skip))
 }
