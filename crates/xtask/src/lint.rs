@@ -1,6 +1,6 @@
 //! `cargo xtask lint`: all checks that need no test run.
 
-use clap::{Args, ValueEnum};
+use clap::Args;
 
 use crate::deny::Deny;
 use crate::steps::{Outcome, Steps};
@@ -11,43 +11,23 @@ use crate::{Exit, Result, addresses, clippy, features, layers, log_fields, pages
 /// Arguments of `cargo xtask lint`.
 #[derive(Debug, Default, Args)]
 pub(crate) struct LintOptions {
-    /// Run only one of the two parts that CI runs. Neither builds the documentation.
+    /// Run only the checks that do not compile the workspace.
     #[arg(long)]
-    part: Option<Part>,
-}
-
-#[derive(Debug, Clone, Copy, ValueEnum)]
-enum Part {
-    /// The checks that do not compile the workspace.
-    Files,
-    /// Clippy, as the compiler of every target. This is quick after `cargo xtask test --clippy`.
-    Build,
+    files: bool,
 }
 
 /// Runs the checks; a failed one does not stop the others.
 pub(crate) fn run(workspace: &Workspace, options: &LintOptions) -> Result<Exit> {
-    let mut tools = match options.part {
-        Some(Part::Build) => Tools::installed()?,
-        Some(Part::Files) | None => Tools::prepare(workspace, Task::Lint)?,
-    };
+    let mut tools = Tools::prepare(workspace, Task::Lint)?;
     install_components(workspace, &tools)?;
     let mut steps = Steps::default();
-    if !matches!(options.part, Some(Part::Build)) {
-        check_files(workspace, &tools, &mut steps);
-    }
-    match options.part {
-        Some(Part::Files) => {}
-        Some(Part::Build) => {
-            tools.compile_with_clippy(workspace)?;
-            steps.run("clippy", "no lint fires", || clippy::build(workspace, &tools).into());
-        }
-        None => {
-            tools.compile_with_clippy(workspace)?;
-            steps.run("clippy", "no lint fires", || clippy::check(workspace, &tools).into());
-            steps.run("documentation", "it builds without a warning", || {
-                clippy::build_docs(workspace, &tools).into()
-            });
-        }
+    check_files(workspace, &tools, &mut steps);
+    if !options.files {
+        tools.compile_with_clippy(workspace)?;
+        steps.run("clippy", "no lint fires", || clippy::check(workspace, &tools).into());
+        steps.run("documentation", "it builds without a warning", || {
+            clippy::build_docs(workspace, &tools).into()
+        });
     }
     println!("\n{}", steps.summary("lint"));
     Ok(if steps.any_failed() { Exit::Failed } else { Exit::Passed })

@@ -29,7 +29,7 @@ pub(crate) struct TestSelection {
     /// Fail if a test lacks a program or a privilege, instead of skipping it.
     #[arg(long)]
     pub(crate) no_skip: bool,
-    /// Compile with clippy, so that `cargo xtask lint --part build` can reuse the build.
+    /// Compile with clippy. Without a filter, `test` then also builds all other targets, and fails on any warning.
     #[arg(long)]
     pub(crate) clippy: bool,
 }

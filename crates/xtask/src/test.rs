@@ -10,7 +10,7 @@ use crate::artifacts::{BuildArtifacts, Program};
 use crate::suite::{self, RunOptions, TestSelection};
 use crate::tools::{Task, Tools};
 use crate::workspace::Workspace;
-use crate::{Exit, Result};
+use crate::{Exit, Result, clippy};
 
 /// Arguments of `cargo xtask test`.
 #[derive(Debug, Args)]
@@ -82,12 +82,15 @@ pub(crate) fn run(workspace: &Workspace, options: &TestOptions) -> Result<Exit> 
         arguments.push("--config=profile.dev.debug-assertions=true");
     }
     let (sender, programs) = mpsc::channel();
-    let mut build_result = Ok(());
+    let (mut build_result, mut lint_result) = (Ok(()), None);
     let counts = thread::scope(|scope| {
         scope.spawn(|| {
             // This closure owns the sender, so the channel closes when the build ends, and `suite::run` can return.
             let start_test = move |program: &Program| drop(sender.send(program.clone()));
             build_result = BuildArtifacts::build(workspace, &tools, &arguments, start_test).map(drop);
+            if options.selection.clippy && options.selection.filter.is_none() && build_result.is_ok() {
+                lint_result = Some(clippy::build(workspace, &tools));
+            }
         });
         // The build needs none of the programs, so they are installed in the meantime.
         if options.install_all {
@@ -97,5 +100,9 @@ pub(crate) fn run(workspace: &Workspace, options: &TestOptions) -> Result<Exit> 
         suite::run(&tools, programs.into_iter(), run_options)
     });
     build_result?;
-    Ok(suite::conclude("test", &counts?, !options.selection.no_skip))
+    let mut counts = counts?;
+    if let Some(result) = lint_result {
+        counts.add_check("clippy", result.into());
+    }
+    Ok(suite::conclude("test", &counts, !options.selection.no_skip))
 }
