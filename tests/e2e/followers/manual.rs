@@ -125,6 +125,7 @@ async fn the_examples_for_go_run_as_printed() {
     fs::write(project.join("main.go"), routes).unwrap();
     fs::write(project.join("main_test.go"), unit_test).unwrap();
     let routes = build("routes");
+    go(&["vet"]);
     go(&["test"]);
 
     let mut cluster = DevCluster::start(1).await;

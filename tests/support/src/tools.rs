@@ -152,8 +152,7 @@ fn go_at(program: &Path) -> Command {
     go.env("GOCACHE", target_dir().join("tools/go-cache"));
     go.env("GOTOOLCHAIN", "local").env("CC", "cc").env("CGO_ENABLED", "1");
     // With the same flags everywhere, the standard library is compiled once. The compiler's flags and the settings of
-    // its garbage collector halve that time.
-    // `go vet` has a test of its own.
+    // its garbage collector halve that time. Tests call `go vet` themselves.
     go.env("GOFLAGS", "-race -vet=off '-gcflags=all=-N -l -dwarf=false'");
     go.env("GOGC", "off").env("GOMEMLIMIT", "1GiB");
     go
