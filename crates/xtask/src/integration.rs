@@ -7,6 +7,7 @@ use std::sync::mpsc;
 use std::{iter, thread};
 
 use crate::artifacts::{BuildArtifacts, Program};
+use crate::steps::Outcome;
 use crate::suite::{self, RunOptions, TestSelection};
 use crate::tools::{Task, Tools};
 use crate::workspace::Workspace;
@@ -48,20 +49,25 @@ pub(crate) fn run(workspace: &Workspace, selection: &TestSelection) -> Result<Ex
     let mut programs: Vec<Program> = build.tests().collect();
     // The largest program takes the longest, so it starts first.
     programs.sort_by_key(|program| Reverse(program.path.metadata().map_or(0, |file| file.len())));
-    // The instructions are counted beside the last program. More load would distort the counts.
+    // The instructions are counted beside the last program, which leaves a core unused.
     let (report_free_slot, free_slot) = mpsc::channel();
     let queue = programs.into_iter().chain(iter::from_fn(move || {
         let _ = report_free_slot.send(());
         None
     }));
+    let count_instructions = || instructions::run(workspace, &tools, &build);
     let (counts, instructions) = thread::scope(|scope| {
         let tests = scope.spawn(|| suite::run(&tools, queue, run_options));
         let should_count = selection.filter.is_none() && free_slot.recv().is_ok();
-        let instructions = should_count.then(|| instructions::run(workspace, &tools, &build));
+        let instructions = should_count.then(count_instructions);
         (tests.join().unwrap_or_else(|panic| resume_unwind(panic)), instructions)
     });
     let mut counts = counts?;
-    if let Some(outcome) = instructions {
+    if let Some(mut outcome) = instructions {
+        // Under load, a count includes more of the node's periodic work. Only a count without load may fail.
+        if matches!(outcome, Outcome::Failed(_)) {
+            outcome = count_instructions();
+        }
         counts.add_check("instructions of a hit", outcome);
     }
     Ok(suite::conclude("integration", &counts, !selection.no_skip))
