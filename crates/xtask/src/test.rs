@@ -96,7 +96,7 @@ pub(crate) fn run(workspace: &Workspace, options: &TestOptions) -> Result<Exit> 
         if options.install_all {
             tools.install_programs(&[Task::Test, Task::Lint, Task::Integration]);
         }
-        let tools = tools.clone().with_programs_for(workspace, Task::Test)?;
+        let tools = Tools::prepare(workspace, Task::Test)?;
         suite::run(&tools, programs.into_iter(), run_options)
     });
     build_result?;

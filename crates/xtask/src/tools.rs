@@ -150,7 +150,7 @@ const LINUX_TOOLS: &[Tool] = &[
 ];
 
 /// Creates commands whose `PATH` includes the installed programs.
-#[derive(Debug, Clone)]
+#[derive(Debug)]
 pub(crate) struct Tools {
     path: OsString,
     compiles_with_clippy: bool,
@@ -215,29 +215,24 @@ impl Tools {
         }
     }
 
-    /// Shorthand for [`Tools::installed`] and [`Tools::with_programs_for`].
-    pub(crate) fn prepare(workspace: &Workspace, task: Task) -> Result<Self> {
-        Self::installed()?.with_programs_for(workspace, task)
-    }
-
     /// Installs the missing programs that a command needs, where possible. Prints those that are still missing: tests
     /// that need them are skipped.
-    pub(crate) fn with_programs_for(mut self, workspace: &Workspace, task: Task) -> Result<Self> {
-        self.install_programs(&[task]);
-        // The folder of PostgreSQL may be new.
-        self.path = search_path(None)?;
-        let still_missing = self.missing(task);
+    pub(crate) fn prepare(workspace: &Workspace, task: Task) -> Result<Self> {
+        Self::installed()?.install_programs(&[task]);
+        // Looks again, because the folder of PostgreSQL may be new.
+        let mut tools = Self::installed()?;
+        let still_missing = tools.missing(task);
         if !still_missing.is_empty() {
             println!("{}    Tests that need one of them are skipped.", advice(&still_missing));
         }
         // `None` (no Node.js) also compares as less.
-        if matches!(task, Task::Integration | Task::Soak) && self.node_version(workspace) < Some(MIN_NODE_VERSION) {
-            match self.install_node(workspace) {
-                Ok(bin) => self.path = search_path(Some(&bin))?,
+        if matches!(task, Task::Integration | Task::Soak) && tools.node_version(workspace) < Some(MIN_NODE_VERSION) {
+            match tools.install_node(workspace) {
+                Ok(bin) => tools.path = search_path(Some(&bin))?,
                 Err(error) => println!("    {error}"),
             }
         }
-        Ok(self)
+        Ok(tools)
     }
 
     /// Installs the missing programs of these commands in one step, where possible.
