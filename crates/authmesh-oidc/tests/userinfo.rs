@@ -1,12 +1,14 @@
 //! The userinfo endpoint.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use crate::fixture::{OPENID, assert_error, local};
 use crate::recording::{HYDRA, KEYCLOAKS};
 use authmesh_core::ports::{ActiveToken, TokenSource, TokenState, UpstreamError, UpstreamFault};
+use authmesh_core::{AuthMesh, Rules, UpstreamRules};
 use authmesh_oidc::{UserInfo, presets};
 use authmesh_test_support::mock_provider::{MockProvider, Reply, Request, answer, json, json_with, status};
 use base64::Engine as _;
@@ -84,8 +86,7 @@ impl ResponseRow {
             .claims
             .clone()
             .unwrap_or_else(|| serde_json::json!({"scope": "openid"}));
-        let parts = [r#"{"alg":"RS256"}"#, &claims.to_string(), "signature"];
-        parts.map(|part| URL_SAFE_NO_PAD.encode(part)).join(".")
+        signed_token(&claims)
     }
 
     fn reply(&self) -> Reply {
@@ -106,13 +107,18 @@ impl ResponseRow {
     }
 }
 
+fn signed_token(claims: &Value) -> String {
+    let parts = [r#"{"alg":"RS256"}"#, &claims.to_string(), "signature"];
+    parts.map(|part| URL_SAFE_NO_PAD.encode(part)).join(".")
+}
+
 fn describe(result: Result<Option<TokenState>, UpstreamError>) -> &'static str {
     match result {
         Ok(Some(TokenState::Active(_))) => "active",
         Ok(Some(TokenState::Inactive)) => "inactive",
         Ok(None) => "unsupported",
         Err(error) => {
-            assert_eq!(error.fault, UpstreamFault::Answer, "{}", error.what);
+            assert_eq!(error.fault.code(), "answer", "{}", error.what);
             "failure"
         }
     }
@@ -140,6 +146,35 @@ async fn the_responses_of_each_provider_are_understood() {
         }
     }
     assert!(wrong.is_empty(), "{wrong:#?}");
+}
+
+/// zitadel/oidc responds with 403 to every error of its storage, including a revoked token (`pkg/op/userinfo.go`).
+#[tokio::test]
+async fn an_ambiguous_denial_counts_once_the_endpoint_has_confirmed_another_token() {
+    let provider = MockProvider::scripted(|request| match request.header("authorization") {
+        Some("Bearer ben") => json(r#"{"sub":"ben"}"#),
+        _ => answer("403 Forbidden", "application/json", "", r#"{"error":"access_denied"}"#),
+    })
+    .await;
+    let rules = UpstreamRules::new(Rules::danger_any_audience().danger_without_issued_at().opaque(true));
+    let builder = AuthMesh::builder().upstream(provider.issuer(), Arc::new(source(&provider)), rules);
+    let mesh = builder.start().await.unwrap();
+    let verifier = mesh.verifier().max_age(Duration::ZERO);
+    // One denied token does not open the circuit breaker.
+    for _ in 0..20 {
+        assert_eq!(verifier.verify("ann").await.unwrap_err().code(), "could_not_ask");
+    }
+    verifier.verify("ben").await.unwrap();
+    assert_eq!(verifier.verify("ann").await.unwrap_err().code(), "inactive");
+
+    // A valid token without `openid` may be denied for that reason alone.
+    let source = source(&provider);
+    for (scope, expected) in [("openid", "inactive"), ("orders", "failure")] {
+        let token = signed_token(&serde_json::json!({ "scope": scope }));
+        assert_eq!(describe(source.recheck(&token).await), "failure");
+        assert_eq!(describe(source.recheck("ben").await), "active");
+        assert_eq!(describe(source.recheck(&token).await), expected);
+    }
 }
 
 #[tokio::test]

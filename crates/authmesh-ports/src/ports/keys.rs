@@ -77,6 +77,9 @@ pub enum UpstreamFault {
     /// The local configuration is wrong: a URL that policy forbids, or credentials that the upstream rejects. Retrying
     /// does not help.
     Configuration,
+    /// Like [`Self::Answer`], for a token that the upstream has denied before without saying why. This is no new sign
+    /// of an outage, so it does not open the circuit breaker.
+    RepeatedDenial,
 }
 
 impl UpstreamFault {
@@ -86,7 +89,7 @@ impl UpstreamFault {
         match self {
             Self::Unreachable => "unreachable",
             Self::Timeout => "timeout",
-            Self::Answer => "answer",
+            Self::Answer | Self::RepeatedDenial => "answer",
             Self::Configuration => "configuration",
         }
     }

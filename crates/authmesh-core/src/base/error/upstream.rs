@@ -40,7 +40,8 @@ pub(crate) fn describe_token_error(error: UpstreamError) -> UpstreamError {
 
 /// Only an invalid response ([`UpstreamFault::Answer`]) gets a headline, and only once.
 fn prepend_headline(mut error: UpstreamError, headline: &str) -> UpstreamError {
-    if error.fault == UpstreamFault::Answer && !is_invalid_response(&error.what) {
+    if matches!(error.fault, UpstreamFault::Answer | UpstreamFault::RepeatedDenial) && !is_invalid_response(&error.what)
+    {
         error.what = format!("{headline}: {}", error.what);
     }
     error

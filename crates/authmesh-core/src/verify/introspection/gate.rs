@@ -14,7 +14,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::breaker::{Breaker, BreakerRules};
 use super::rules::UpstreamRules;
-use crate::ports::UpstreamError;
+use crate::ports::{UpstreamError, UpstreamFault};
 
 #[derive(Debug)]
 pub(crate) struct Gate {
@@ -153,6 +153,9 @@ impl CallPermit {
     /// Records a failed request.
     pub(crate) fn failed(mut self, error: &UpstreamError, now: Moment, jitter: u32) {
         let is_probe = std::mem::take(&mut self.is_probe);
+        if error.fault == UpstreamFault::RepeatedDenial && !is_probe {
+            return;
+        }
         let record = |lane: &Lane, is_probe| lane.breaker.lock().failed(now, error.retry_after, jitter, is_probe);
         record(&self.lane, is_probe);
         if self.is_known_token {

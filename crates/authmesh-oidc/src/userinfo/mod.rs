@@ -1,14 +1,18 @@
 //! Validates opaque tokens at the provider's userinfo endpoint (OpenID Connect Core 1.0 section 5.3).
 
+mod denials;
+
 use std::fmt;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use authmesh_core::jose::{CompactJws, json};
 use authmesh_core::ports::{ActiveToken, BoxFuture, TokenSource, TokenState, UpstreamError, UpstreamFault};
+use parking_lot::Mutex;
 use reqwest::StatusCode;
 use reqwest::header::AUTHORIZATION;
 use serde_json::Value;
 
+use self::denials::{Denial, Denials};
 use crate::client::HttpClient;
 use crate::credentials;
 use crate::discovery::{EndpointKind, Location};
@@ -42,22 +46,32 @@ const INSUFFICIENT_SCOPE: (StatusCode, &str) = (StatusCode::FORBIDDEN, "insuffic
 /// - 401 with the error `invalid_token` (RFC 6750 section 3.1) in `WWW-Authenticate` or in the body, or the errors that
 ///   Ory Hydra and Supabase send instead: the token is inactive. So is text that cannot be a bearer token, which is not
 ///   sent.
+/// - Any other 401 or 403: the token is inactive if it was denied before, and the endpoint has confirmed another token
+///   since. This does not apply to a token that has scopes but not `openid`.
 /// - Everything else is an [`UpstreamError`].
 ///
 /// In a [recheck](TokenSource::recheck), 403 with `insufficient_scope` means that the endpoint cannot check the token.
 /// So does a 401, except Hydra's, if the token has scopes but not `openid`.
 pub struct UserInfo {
     location: Location,
+    denials: Mutex<Denials>,
 }
 
 impl UserInfo {
+    fn new(location: Location) -> Self {
+        Self {
+            location,
+            denials: Mutex::default(),
+        }
+    }
+
     /// Finds the endpoint by discovery, as [`Introspection::discover`](crate::Introspection::discover) does.
     ///
     /// # Errors
     /// [`UpstreamFault::Configuration`] when `http` does not allow the URL `issuer`, or when it has a query.
     pub fn discover(issuer: &str, http: &HttpClient) -> Result<Self, UpstreamError> {
         let location = Location::discover(EndpointKind::UserInfo, issuer, None, http)?;
-        Ok(Self { location })
+        Ok(Self::new(location))
     }
 
     /// Like [`discover`](Self::discover), for an issuer whose discovery document has a non-standard URL.
@@ -66,7 +80,7 @@ impl UserInfo {
     /// [`UpstreamFault::Configuration`] when `http` does not allow `metadata_url`.
     pub fn discover_at(issuer: &str, metadata_url: &str, http: &HttpClient) -> Result<Self, UpstreamError> {
         let location = Location::discover(EndpointKind::UserInfo, issuer, Some(metadata_url), http)?;
-        Ok(Self { location })
+        Ok(Self::new(location))
     }
 
     /// Uses this endpoint, without discovery.
@@ -75,7 +89,7 @@ impl UserInfo {
     /// [`UpstreamFault::Configuration`] when `http` does not allow `url`.
     pub fn at(url: &str, http: &HttpClient) -> Result<Self, UpstreamError> {
         let location = Location::at(EndpointKind::UserInfo, url, http)?;
-        Ok(Self { location })
+        Ok(Self::new(location))
     }
 
     /// How long to use the discovered endpoint before discovery runs again; see
@@ -86,6 +100,32 @@ impl UserInfo {
     pub fn rediscover_after(mut self, age: Duration) -> Self {
         self.location.set_rediscover_after(age);
         self
+    }
+
+    /// Interprets the result of a call that began at `sent_at`.
+    fn interpret(
+        &self,
+        token: &str,
+        sent_at: Instant,
+        result: Result<TokenState, Failure>,
+    ) -> Result<TokenState, UpstreamError> {
+        if let Ok(TokenState::Active(_)) = result {
+            self.denials.lock().record_confirmation(token, sent_at, Instant::now());
+        }
+        result.or_else(|failure| {
+            if is_one_of(&failure, &[INVALID_TOKEN]) || is_one_of(&failure, &VENDOR_INACTIVE_ERRORS) {
+                return Ok(TokenState::Inactive);
+            }
+            let is_denial = matches!(failure.status, Some(StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN));
+            if !is_denial || failure.error.retry_after.is_some() {
+                return Err(failure.into());
+            }
+            match self.denials.lock().record_denial(token, sent_at, Instant::now()) {
+                Denial::First => Err(failure.into()),
+                Denial::AboutTheToken if has_openid_scope(token) != Some(false) => Ok(TokenState::Inactive),
+                _ => Err(UpstreamError::new(UpstreamFault::RepeatedDenial, failure.error.what)),
+            }
+        })
     }
 
     /// Every error status is a [`Failure`] here, including those that report an inactive token.
@@ -140,13 +180,6 @@ fn is_one_of(failure: &Failure, errors: &[(StatusCode, &str)]) -> bool {
     errors.any(|(status, code)| failure.status == Some(*status) && failure.has_code(&[*code]))
 }
 
-fn inactive_or_error(failure: Failure) -> Result<TokenState, UpstreamError> {
-    if is_one_of(&failure, &[INVALID_TOKEN]) || is_one_of(&failure, &VENDOR_INACTIVE_ERRORS) {
-        return Ok(TokenState::Inactive);
-    }
-    Err(failure.into())
-}
-
 /// Whether the endpoint works, but declined to check this token.
 fn is_declined(failure: &Failure, token: &str) -> bool {
     // Amazon Cognito responds to a valid token without `openid` exactly as it does to an inactive token.
@@ -167,14 +200,18 @@ fn has_openid_scope(token: &str) -> Option<bool> {
 
 impl TokenSource for UserInfo {
     fn ask<'a>(&'a self, token: &'a str) -> BoxFuture<'a, Result<TokenState, UpstreamError>> {
-        Box::pin(async move { self.fetch(token).await.or_else(inactive_or_error) })
+        Box::pin(async move {
+            let sent_at = Instant::now();
+            self.interpret(token, sent_at, self.fetch(token).await)
+        })
     }
 
     fn recheck<'a>(&'a self, token: &'a str) -> BoxFuture<'a, Result<Option<TokenState>, UpstreamError>> {
         Box::pin(async move {
+            let sent_at = Instant::now();
             match self.fetch(token).await {
                 Err(failure) if is_declined(&failure, token) => Ok(None),
-                result => result.or_else(inactive_or_error).map(Some),
+                result => self.interpret(token, sent_at, result).map(Some),
             }
         })
     }
