@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use authmesh_core::memory::Cluster;
-use authmesh_core::{Level, Policy, RevokeError, Subject, VerifyError};
+use authmesh_core::{Client, Level, Policy, RevokeError, SigningKey, Subject, Target, VerifyError, WholeIssuer};
 use authmesh_testkit::{Op, soon};
 use serde_json::json;
 
@@ -37,6 +37,29 @@ async fn at_the_cap_revoking_fails_and_no_revocation_is_evicted() {
         let token = issuer.token_with(json!({"sub": format!("user-{n}")}));
         assert_eq!(mesh.verifier().verify(&token).await.is_err(), n < CAP, "user-{n}");
     }
+}
+
+#[tokio::test]
+async fn a_full_table_has_room_for_clients_keys_and_issuers() {
+    let issuer = TestIssuer::new();
+    let mesh = join(builder("a", &issuer).mark_cap(1), &Cluster::new()).await;
+    mesh.revoke(Subject::new(issuer.url(), "ann")).await.unwrap();
+    let targets: [Target; 3] = [
+        Client::new(issuer.url(), "shop").into(),
+        SigningKey::thumbprint(issuer.url(), "A".repeat(43)).into(),
+        WholeIssuer::new(issuer.url()).into(),
+    ];
+    let token = issuer.token("ben");
+    for target in targets {
+        accepted(&mesh, &token).await;
+        mesh.revoke(target.clone()).await.unwrap();
+        let with_user = [target, Subject::new(issuer.url(), "ben").into()];
+        assert_eq!(
+            mesh.revoke_all(with_user).await.unwrap_err().error,
+            RevokeError::Full { cap: 1 }
+        );
+    }
+    assert_eq!(refused(&mesh, &token).await.code(), "revoked");
 }
 
 /// The second caller asks while the first one's revocation is still being applied.

@@ -119,11 +119,13 @@ impl<S: Rules> NodeMachine<S> {
         if !self.has_room(bodies.len()) {
             return Err(Rejected::Busy);
         }
-        let keys = bodies.iter().filter_map(|body| match body {
-            StatementBody::Revocation(revocation) => Some(&revocation.key),
+        let revocations = bodies.iter().filter_map(|body| match body {
+            StatementBody::Revocation(revocation) => Some(revocation),
             StatementBody::KeyInvalidation(_) => None,
         });
-        shared.read(|table| table.admit_all(keys)).map_err(Rejected::Full)?;
+        shared
+            .read(|table| table.admit_all(revocations))
+            .map_err(Rejected::Full)?;
         let ids = bodies
             .into_iter()
             .map(|body| self.originate(now, body, shared))

@@ -29,6 +29,10 @@ use table::{PackedRevocation, RevocationStore, RevocationValue, saturate};
 
 pub use scopes::TokenScopes;
 
+/// The room beyond the cap for the revocations that an incident needs. It is generous, because nodes that revoke at the
+/// same time can overshoot the cap together.
+pub const RESERVE: usize = 50_000;
+
 #[cfg(test)]
 mod tests;
 
@@ -224,24 +228,27 @@ impl RevocationTable {
         self.cap
     }
 
-    /// Checks that a new revocation fits. Call it before the revocation gets its sequence number. If a number is
+    /// Checks that new revocations fit, all or none. Call it before they get their sequence numbers. If a number is
     /// skipped, other nodes assume that they have lost a message.
     ///
     /// # Errors
-    /// [`Full`] at the cap.
-    pub fn admit(&self, key: &RevocationKey) -> Result<(), Full> {
-        self.admit_all([key])
-    }
+    /// [`Full`] if they would exceed the cap. Those of clients, signing keys and issuers may exceed it by [`RESERVE`].
+    pub fn admit_all<'a>(&self, revocations: impl IntoIterator<Item = &'a Revocation>) -> Result<(), Full> {
+        use ScopeKind::{Client, Issuer, KeySet, SigningKey};
 
-    /// Checks for space for several revocations, which are admitted together or not at all.
-    ///
-    /// # Errors
-    /// [`Full`] if not all of them fit below the cap.
-    pub fn admit_all<'a>(&self, keys: impl IntoIterator<Item = &'a RevocationKey>) -> Result<(), Full> {
-        let is_missing = |key: &&RevocationKey| self.table.find(key).is_none();
-        let new_keys: BTreeSet<&RevocationKey> = keys.into_iter().filter(is_missing).collect();
+        let mut new_keys = BTreeSet::new();
+        let mut limit = self.cap.saturating_add(RESERVE);
+        for revocation in revocations
+            .into_iter()
+            .filter(|new| self.table.find(&new.key).is_none())
+        {
+            new_keys.insert(revocation.key);
+            if !matches!(revocation.kind, Client | SigningKey | KeySet | Issuer) {
+                limit = self.cap;
+            }
+        }
         // A revocation that merges needs no space, even if other nodes' revocations have exceeded the cap.
-        let fits = new_keys.is_empty() || self.len().saturating_add(new_keys.len()) <= self.cap;
+        let fits = new_keys.is_empty() || self.len().saturating_add(new_keys.len()) <= limit;
         if fits { Ok(()) } else { Err(Full { cap: self.cap }) }
     }
 

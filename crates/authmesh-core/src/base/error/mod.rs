@@ -265,9 +265,11 @@ pub enum RevokeError {
     /// The token to revoke, or to exempt from the revocation, is not valid.
     #[error("only a valid token can be revoked or excluded: {0}")]
     Token(#[from] VerifyError),
-    /// The revocation table is full. No revocation is dropped to make room: raise the cap, or revoke a wider scope,
-    /// such as a client instead of its users.
-    #[error("the limit of {cap} revocations is reached; raise the cap, or revoke a wider scope")]
+    /// The revocation table is full. No revocation is dropped to make room. A client, a signing key or a whole issuer
+    /// can still be revoked.
+    #[error(
+        "the limit of {cap} revocations is reached: wait until some expire, or revoke a client, a signing key or the whole issuer"
+    )]
     Full {
         /// The maximum number of revocations.
         cap: usize,

@@ -367,7 +367,8 @@ impl Builder {
         self
     }
 
-    /// The node creates no more revocations once the cluster has this many. Default: 1,000,000.
+    /// The node creates no more revocations once the cluster has this many, except those of clients, signing keys and
+    /// issuers. Default: 1,000,000.
     pub fn mark_cap(mut self, cap: usize) -> Self {
         self.max_revocations = cap;
         self

@@ -172,11 +172,11 @@ fn the_cap_binds_the_origin_and_not_other_nodes() {
     let mut revocations = RevocationTable::new(1);
     let first = subject(&namer, 100, None);
     let second = subject(&namer, 100, Some(ScopeId([3; 16])));
-    assert_eq!(revocations.admit(&first.key), Ok(()));
+    assert_eq!(revocations.admit_all([&first]), Ok(()));
     revocations.apply(NOW, first.clone(), None, &namer);
-    assert_eq!(revocations.admit(&second.key), Err(Full { cap: 1 }));
+    assert_eq!(revocations.admit_all([&second]), Err(Full { cap: 1 }));
     assert_eq!(
-        revocations.admit(&first.key),
+        revocations.admit_all([&first]),
         Ok(()),
         "a revocation that merges needs no space"
     );
@@ -446,6 +446,20 @@ fn a_scope_has_revocations_with_and_without_an_exception() {
 }
 
 #[test]
+fn the_reserve_for_clients_is_limited_too() {
+    let template = subject(&namer(), 1, None);
+    let client = |number: usize| Revocation {
+        key: ScopeId((number as u128).to_be_bytes()).into(),
+        kind: ScopeKind::Client,
+        ..template.clone()
+    };
+    let clients: Vec<_> = (0..RESERVE + 4).map(client).collect();
+    let table = RevocationTable::new(3);
+    assert_eq!(table.admit_all(&clients[1..]), Ok(()));
+    assert_eq!(table.admit_all(&clients), Err(Full { cap: 3 }));
+}
+
+#[test]
 fn several_revocations_are_admitted_together_or_not_at_all() {
     let namer = namer();
     let key = |n: u8| RevocationKey::from(namer.scope(ScopeKind::Subject, "iss", &[n]));
@@ -456,8 +470,8 @@ fn several_revocations_are_admitted_together_or_not_at_all() {
     let mut revocations = RevocationTable::new(3);
     revocations.apply(NOW, revocation(0), None, &namer);
     let admits = |revocations: &RevocationTable, numbers: &[u8]| {
-        let keys: Vec<RevocationKey> = numbers.iter().map(|n| key(*n)).collect();
-        revocations.admit_all(&keys)
+        let batch: Vec<Revocation> = numbers.iter().map(|n| revocation(*n)).collect();
+        revocations.admit_all(&batch)
     };
     assert_eq!(admits(&revocations, &[1, 2]), Ok(()));
     assert_eq!(
