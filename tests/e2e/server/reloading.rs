@@ -26,3 +26,22 @@ async fn no_request_fails_while_routes_are_reloaded() {
     }
     load.finish().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn sighup_removes_the_last_route_and_the_trail_records_it() {
+    let idp = MockProvider::start().await;
+    let node = Authmesh::start_quiet(&idp.issuer()).await;
+    let token = idp.token("alice");
+    node.verify_path("/admin", &token).await.expect(403, "with the route");
+    let config = std::fs::read_to_string(node.config_file()).unwrap();
+    let sections = config.split("\n[").filter(|section| !section.starts_with("[routes]]"));
+    node.edit_config(&config, &Vec::from_iter(sections).join("\n["));
+    eventually("the trail names the route", async || {
+        let trail = node.admin_json("/v1/trail").await.to_string();
+        trail.contains("a route was removed")
+    })
+    .await;
+    node.verify_path("/admin", &token)
+        .await
+        .expect(200, "without the route");
+}

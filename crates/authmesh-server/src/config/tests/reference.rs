@@ -51,6 +51,14 @@ An invalid file changes nothing, and is a [problem](../run/troubleshooting.md#fi
 any other setting is a [problem](../run/troubleshooting.md#restart_needed) until you restart the node. To be sure that
 the node never reads half a file, write a new file and rename it.
 
+These rules keep a reload from opening a route by accident:
+
+- If the file also changes which tokens or requests are accepted, such as an issuer's `audience`, its routes and its new
+  clients and followers wait for the restart. Removing a client, a follower or its permission always takes effect.
+- Routes always use the `cluster.when_blind` of their own file.
+- A file without settings is invalid.
+- Only SIGHUP removes the last route. The audit trail records each route that is removed.
+
 SIGTERM and SIGINT shut the node down gracefully.
 
 ## Environment variables

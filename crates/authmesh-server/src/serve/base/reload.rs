@@ -46,7 +46,8 @@ pub(crate) struct FileStatus {
 /// Reads a file. An error is the end of a sentence that begins with the setting's name.
 pub(crate) type ReadFn<T> = fn(&Path) -> Result<T, String>;
 type BoxedReadFn<T> = Box<dyn Fn(&Path) -> Result<T, String> + Send>;
-type OnChange<T> = Box<dyn Fn(&T) -> Result<(), String> + Send>;
+/// Its second argument says whether SIGHUP has caused the reload.
+type OnChange<T> = Box<dyn Fn(&T, bool) -> Result<(), String> + Send>;
 
 pub(crate) struct WatchedFile<T> {
     setting: String,
@@ -108,10 +109,10 @@ impl WatchedFiles {
         file: WatchedFile<T>,
         on_change: impl Fn(&T) -> Result<(), String> + Send + 'static,
     ) {
-        self.watch_boxed(file, Box::new(on_change));
+        self.watch_with_cause(file, Box::new(move |content, _| on_change(content)));
     }
 
-    fn watch_boxed<T: FileContent>(&self, file: WatchedFile<T>, on_change: OnChange<T>) {
+    pub(crate) fn watch_with_cause<T: FileContent>(&self, file: WatchedFile<T>, on_change: OnChange<T>) {
         let status = FileStatus {
             setting: file.setting.clone(),
             file: file.path.display().to_string(),
@@ -261,7 +262,7 @@ impl<T: FileContent> Watcher<T> {
         let result = (self.file.read)(path).and_then(|new_content| {
             let has_changed = new_content != self.file.content;
             if has_changed {
-                (self.on_change)(&new_content)?;
+                (self.on_change)(&new_content, is_sighup)?;
             }
             Ok((new_content, has_changed))
         });

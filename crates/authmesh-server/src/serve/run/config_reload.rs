@@ -1,5 +1,7 @@
 //! Applies changes of the configuration file to a running node. Routes, clients and followers take effect. Any other
 //! change is a problem until the node is restarted.
+//!
+//! A file may omit a route because its issuers are stricter, so its routes never apply beside another file's issuers.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -7,8 +9,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use authmesh_core::AuthMesh;
+use parking_lot::Mutex;
 
-use crate::config::{Config, EffectiveSetting, LoadedConfig, Source, file_content};
+use crate::config::{Client, Config, EffectiveSetting, LoadedConfig, Route, Server, Source, file_content};
 use crate::serve::api::forward::ForwardState;
 use crate::serve::base::problems::RESTART_NEEDED;
 use crate::serve::base::reload::{FileContent, WatchedFile, WatchedFiles};
@@ -40,42 +43,71 @@ impl ConfigReloader {
         };
         let content = ComparableConfig(self.started_with.clone());
         let file = WatchedFile::new("--config", path, "configuration", content, read);
-        files.watch(file, move |ComparableConfig(loaded)| self.apply(loaded));
+        let in_effect = Mutex::new(self.started_with.config.clone());
+        let apply = move |new: &ComparableConfig, is_sighup| self.apply(&mut in_effect.lock(), &new.0, is_sighup);
+        files.watch_with_cause(file, Box::new(apply));
     }
 
-    fn apply(&self, loaded: &LoadedConfig) -> Result<(), String> {
+    fn apply(&self, in_effect: &mut Config, loaded: &LoadedConfig, is_sighup: bool) -> Result<(), String> {
+        // A script that fails leaves an empty or truncated file, which may be valid.
+        if !loaded.effective.iter().any(is_in_file) {
+            return Err("names a file that has no settings".to_owned());
+        }
         let pending = settings_that_need_a_restart(&self.started_with.effective, &loaded.effective);
-        let pending = pending.map(|settings| format!("a restart is needed for {settings}"));
-        let config = self.with_reloadable_settings(loaded);
+        let has_same_access_rules = pending.iter().all(|setting| is_independent_of_routes(setting));
+        let config = match has_same_access_rules {
+            true => with_reloadable_settings(in_effect.clone(), loaded.config.clone()),
+            false => without_removed_services(in_effect.clone(), &loaded.config.server),
+        };
+        if config.routes.is_empty() && !in_effect.routes.is_empty() && !is_sighup {
+            return Err("names a file without routes: to remove the last route, send SIGHUP".to_owned());
+        }
         let result = require_ring_for_secrets(&config).and_then(|()| self.forward.settings.reload(&config, &self.mesh));
-        result.map_err(|error| match &pending {
-            // A new route may depend on a new issuer.
-            Some(pending) => format!("cannot be applied, because {pending}: {error}"),
-            None => format!("cannot be applied: {error}"),
-        })?;
-        self.mesh.set_problem(RESTART_NEEDED, None, pending.as_deref());
+        result.map_err(|error| format!("cannot be applied: {error}"))?;
+        log_removed_routes(&in_effect.routes, &config.routes);
+        *in_effect = config;
+        let problem = describe_pending(&pending).map(|settings| match has_same_access_rules {
+            true => format!("a restart is needed for {settings}"),
+            false => format!("a restart is needed for {settings}. Until then, the node keeps its routes, and adds no client or follower"),
+        });
+        self.mesh.set_problem(RESTART_NEEDED, None, problem.as_deref());
         for warning in loaded.warnings.iter().filter(|warning| is_reloadable(&warning.setting)) {
             tracing::warn!(target: "authmesh::serve", "{warning}");
         }
         Ok(())
     }
+}
 
-    /// The configuration of the start, with the routes, clients and followers of `loaded`.
-    fn with_reloadable_settings(&self, loaded: &LoadedConfig) -> Config {
-        let (mut config, new) = (self.started_with.config.clone(), loaded.config.clone());
-        config.server.clients = new.server.clients;
-        config.server.followers = new.server.followers;
-        config.server.followers_may_sign_out = new.server.followers_may_sign_out;
-        config.routes = new.routes;
-        // Routes inherit `cluster.when_blind`, whose new value is not in effect.
-        let defaults = loaded.effective.iter().filter(|entry| entry.source == Source::Default);
-        let defaults: BTreeSet<&str> = defaults.map(|entry| entry.setting.as_str()).collect();
-        for (index, route) in config.routes.iter_mut().enumerate() {
-            if !route.sensitive && defaults.contains(format!("routes[{index}].when_blind").as_str()) {
-                route.when_blind = config.cluster.when_blind;
-            }
+fn with_reloadable_settings(mut config: Config, new: Config) -> Config {
+    config.server.clients = new.server.clients;
+    config.server.followers = new.server.followers;
+    config.server.followers_may_sign_out = new.server.followers_may_sign_out;
+    config.routes = new.routes;
+    // This is the default of the routes. Clients and followers get the new value only after a restart.
+    config.cluster.when_blind = new.cluster.when_blind;
+    config
+}
+
+/// Removing a service or its permission is safe under the rules of any file.
+fn without_removed_services(mut config: Config, new: &Server) -> Config {
+    let is_listed = |list: &[Client], service: &Client| list.iter().any(|other| other.name == service.name);
+    let server = &mut config.server;
+    server.clients.retain(|client| is_listed(&new.clients, client));
+    server.followers.retain(|follower| is_listed(&new.followers, follower));
+    server
+        .followers_may_sign_out
+        .retain(|name| new.followers_may_sign_out.contains(name));
+    config
+}
+
+fn log_removed_routes(old: &[Route], new: &[Route]) {
+    for route in old {
+        let is_same =
+            |other: &Route| (&other.host, &other.path, &other.methods) == (&route.host, &route.path, &route.methods);
+        if !new.iter().any(is_same) {
+            let methods = Some(route.methods.join(",")).filter(|methods| !methods.is_empty());
+            tracing::warn!(target: "authmesh::audit", host = route.host, path = route.path, methods, "a route was removed");
         }
-        config
     }
 }
 
@@ -103,17 +135,36 @@ fn is_reloadable(setting: &str) -> bool {
         .any(|prefix| setting.starts_with(prefix))
 }
 
+/// Whether a file's routes mean the same while a change of this setting is not in effect.
+fn is_independent_of_routes(setting: &str) -> bool {
+    let (section, name) = setting.split_once('.').unwrap_or_default();
+    match section.split('[').next().unwrap_or_default() {
+        "admin" | "audit" | "cache_api" | "cluster" | "gossip" | "log" | "logout" | "redis" | "revocations"
+        | "telemetry" | "tls" => true,
+        "cache" => ["memory", "verdict_bytes", "entry_bytes"].contains(&name),
+        "server" => ["listen", "explain", "drain", "max_connections", "request_timeout"].contains(&name),
+        "issuers" => ["http.", "logout.", "sign_out."]
+            .iter()
+            .any(|part| name.starts_with(part)),
+        _ => false,
+    }
+}
+
+const fn is_in_file(entry: &EffectiveSetting) -> bool {
+    matches!(entry.source, Source::File { .. })
+}
+
 /// Lists the changed settings that are not reloadable. Omits defaults, which change only with a setting in the file.
-fn settings_that_need_a_restart(old: &[EffectiveSetting], new: &[EffectiveSetting]) -> Option<String> {
+fn settings_that_need_a_restart<'a>(old: &'a [EffectiveSetting], new: &'a [EffectiveSetting]) -> BTreeSet<&'a str> {
     let (old_values, new_values) = (values(old), values(new));
-    let in_file = new
-        .iter()
-        .chain(old)
-        .filter(|entry| matches!(entry.source, Source::File { .. }));
-    let changed: BTreeSet<&str> = in_file
+    let in_file = new.iter().chain(old).filter(|entry| is_in_file(entry));
+    in_file
         .map(|entry| entry.setting.as_str())
         .filter(|setting| !is_reloadable(setting) && old_values.get(setting) != new_values.get(setting))
-        .collect();
+        .collect()
+}
+
+fn describe_pending(changed: &BTreeSet<&str>) -> Option<String> {
     let named: Vec<&str> = changed.iter().copied().take(MAX_NAMED_SETTINGS).collect();
     match changed.len() - named.len() {
         _ if named.is_empty() => None,

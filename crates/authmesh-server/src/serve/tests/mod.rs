@@ -21,6 +21,8 @@ use authmesh_core::memory::{Cluster, FixedKeys};
 use authmesh_core::{AuthMesh, KeyRing, Policy, Subject};
 use axum::Router;
 use axum::body::Body;
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use http::{Request, Response, StatusCode};
 use http_body_util::BodyExt as _;
 use serde_json::{Value, json};
@@ -167,6 +169,10 @@ fn config(settings: &[(&str, &str)]) -> Config {
     Config::load(None, environment)
         .unwrap_or_else(|problems| panic!("{problems}"))
         .config
+}
+
+fn basic(name: &str, secret: &str) -> String {
+    format!("Basic {}", STANDARD.encode(format!("{name}:{secret}")))
 }
 
 /// Sends a request with only these headers.

@@ -1,7 +1,5 @@
 //! Tests changes of the configuration file while the node runs.
 
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
 use tokio_stream::StreamExt as _;
 
 use super::files::MountedFile;
@@ -9,6 +7,7 @@ use super::*;
 use crate::serve::run::config_reload::ConfigReloader;
 
 const ADMIN_ROUTE: &str = "[[routes]]\npath = \"/admin\"\nscopes = \"admin\"\n";
+const OTHER_ROUTE: &str = "[[routes]]\npath = \"/other\"\n";
 
 struct ReloadFixture {
     setup: TestServer,
@@ -21,8 +20,13 @@ fn config_text(more: &str) -> String {
 
 impl ReloadFixture {
     async fn new(has_key_ring: bool) -> Self {
-        let (setup, file) = (TestServer::new(&[]).await, MountedFile::new(&config_text("")));
-        let mut started_with = Config::load(Some(&file.path()), std::iter::empty()).unwrap();
+        Self::with(&config_text(""), Vec::new(), has_key_ring).await
+    }
+
+    async fn with(text: &str, env: Vec<(String, String)>, has_key_ring: bool) -> Self {
+        let setup = TestServer::new(&[]).await;
+        let file = MountedFile::new(text);
+        let mut started_with = Config::load(Some(&file.path()), env.iter().cloned()).unwrap();
         // As if it came from the state directory.
         started_with.config.cluster.key_ring_file = has_key_ring.then(|| "key-ring.toml".into());
         let (forward, mesh, files) = (
@@ -36,7 +40,7 @@ impl ReloadFixture {
             forward,
             mesh,
         }
-        .watch(&file.path(), Vec::new(), &files);
+        .watch(&file.path(), env, &files);
         Self { setup, file }
     }
 
@@ -78,10 +82,6 @@ impl ReloadFixture {
     }
 }
 
-fn basic(name: &str, secret: &str) -> String {
-    format!("Basic {}", STANDARD.encode(format!("{name}:{secret}")))
-}
-
 #[tokio::test]
 async fn routes_change_unless_the_file_is_invalid() {
     let mut node = ReloadFixture::new(true).await;
@@ -93,12 +93,13 @@ async fn routes_change_unless_the_file_is_invalid() {
     for (mistake, named) in [
         ("[[routes]", "is not valid TOML"),
         ("[[routes]]\npath = 7", "routes[0].path"),
+        ("", "SIGHUP"),
     ] {
         node.change(mistake).await;
         assert_eq!(node.admin_status().await, 403, "{mistake}");
         node.assert_problem("file_unusable", named);
     }
-    node.change("").await;
+    node.change(OTHER_ROUTE).await;
     assert_eq!(node.admin_status().await, 200);
     assert_eq!(causes(&node.setup.mesh, "file_unusable"), [""; 0]);
 }
@@ -113,10 +114,10 @@ async fn a_change_that_needs_a_restart_does_not_hold_up_routes() {
     assert_eq!(node.admin_status().await, 403);
     node.assert_problem("restart_needed", "for cluster.when_blind, server.drain");
     let routes = node.setup.get("/v1/routes").await.1;
-    assert_eq!(routes["routes"][0]["serves_blind_seconds"], Value::Null, "{routes}");
+    assert_eq!(routes["routes"][0]["serves_blind_seconds"], 0, "{routes}");
 
     // The same value as the default is not a change.
-    node.change("server.drain = \"5s\"").await;
+    node.change(&format!("server.drain = \"5s\"\n{ADMIN_ROUTE}")).await;
     assert_eq!(causes(&node.setup.mesh, "restart_needed"), [""; 0]);
 }
 
@@ -128,9 +129,52 @@ async fn a_route_that_needs_a_new_issuer_changes_nothing() {
     node.file.replace(&text).await;
     assert_eq!(node.admin_status().await, 200);
     node.assert_problem(
-        "file_unusable",
+        "restart_needed",
         "a restart is needed for issuers[1].audience, issuers[1].url",
     );
+}
+
+#[tokio::test]
+async fn routes_and_new_services_wait_for_the_rules_of_their_own_file() {
+    let old =
+        format!("server.followers = [\"orders\", \"stock\"]\nserver.clients = \"billing=dev-api\"\n{ADMIN_ROUTE}");
+    let new = config_text(&format!("server.followers = [\"orders\", \"mail\"]\n{OTHER_ROUTE}"));
+    let mut node = ReloadFixture::new(true).await;
+    for stricter in [
+        new.replace("dev-api", "staff-api"),
+        format!("{new}required_claims = \"staff\"\n"),
+        format!("cache.max_verdict_age = \"5s\"\n{new}"),
+    ] {
+        node.change(&old).await;
+        assert_eq!(node.follow("stock").await.status(), 200);
+        node.file.replace(&stricter).await;
+        assert_eq!(node.admin_status().await, 403, "{stricter}");
+        node.assert_problem("restart_needed", "keeps its routes");
+        for (name, status) in [("orders", 200), ("stock", 401), ("mail", 401)] {
+            assert_eq!(node.follow(name).await.status(), status, "{name}");
+        }
+        assert_eq!(node.introspect("billing").await, 404);
+    }
+}
+
+#[tokio::test]
+async fn a_file_without_settings_changes_nothing() {
+    let env = [
+        ("ISSUERS_0_URL", ISSUER),
+        ("ISSUERS_0_AUDIENCE", "dev-api"),
+        ("DANGER_ALLOW_HTTP", "true"),
+    ];
+    let env = env.map(|(name, value)| (format!("AUTHMESH_{name}"), value.to_owned()));
+    let mut node = ReloadFixture::with("", env.into(), true).await;
+    node.file
+        .replace(&format!("server.followers = \"orders\"\n{ADMIN_ROUTE}"))
+        .await;
+    for text in ["", "\u{feff}# generated\r\n[server]\r\n"] {
+        node.file.replace(text).await;
+        assert_eq!(node.admin_status().await, 403);
+        assert_eq!(node.follow("orders").await.status(), 200);
+        node.assert_problem("file_unusable", "has no settings");
+    }
 }
 
 #[tokio::test]

@@ -93,8 +93,9 @@ impl ForwardSettings {
     pub(crate) fn reload(&self, config: &Config, mesh: &AuthMesh) -> Result<(), ServeError> {
         let Self { routes, clients, .. } = Self::from_config(config, mesh)?;
         // Routes that have not changed keep the counters of their rollouts.
-        if self.routes.load().configured != config.routes {
-            self.routes.store(routes.into_inner());
+        let (old, new) = (self.routes.load(), routes.into_inner());
+        if old.configured != new.configured || old.fallback != new.fallback {
+            self.routes.store(new);
         }
         self.clients.send_replace(Arc::clone(&clients.borrow()));
         Ok(())
