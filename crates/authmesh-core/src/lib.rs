@@ -167,6 +167,8 @@ pub use revoke::revoker::{
     MarkPage, MarkQuery, Receipt, Revocation, RevocationBatch, RevocationOrder, Session, SigningKey, Subject, Target,
     Token, WholeIssuer,
 };
+#[doc(hidden)]
+pub use verify::claims::CallerIds;
 pub use verify::claims::{Doubt, NamedClaims, claim_has};
 pub use verify::introspection::{UpstreamRules, UpstreamStatus};
 pub use verify::issuer::{IssuerStatus, IssuerTemplate, SigningKeys};

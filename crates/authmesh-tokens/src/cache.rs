@@ -17,7 +17,7 @@ use tokio::sync::oneshot;
 
 use crate::error::Error;
 use crate::new::{DAY, HOUR};
-use crate::record::{Record, SIGNING_KEY, Secret};
+use crate::record::{API_KEY, CODE, LINK, Record, SESSION, SIGNING_KEY, Secret};
 use crate::store::{Row, Store, StoreError};
 use crate::value::{TokenId, constant_time_eq};
 
@@ -38,6 +38,13 @@ pub(crate) struct CachedRecord {
 }
 
 impl CachedRecord {
+    /// A link or code has both its purpose and the kind with which it was created.
+    pub(crate) fn has_kind(&self, kind: &str) -> bool {
+        let is_single_use = ![API_KEY, SESSION, SIGNING_KEY].contains(&&*self.record.kind);
+        let created_as = if self.digest.is_some() { LINK } else { CODE };
+        self.record.kind == kind || (is_single_use && created_as == kind)
+    }
+
     pub(crate) fn has_digest(&self, digest: &[u8; 32]) -> bool {
         let hash = self.digest.as_ref().and_then(|hash| base64url::decode(hash.as_bytes()));
         hash.is_some_and(|hash| constant_time_eq(&hash, digest))

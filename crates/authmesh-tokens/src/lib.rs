@@ -68,6 +68,8 @@ pub use elsewhere::Elsewhere;
 pub use error::{Done, Error, Refusal};
 pub use new::New;
 pub use record::Record;
+#[doc(hidden)]
+pub use record::SERVICE_SCOPE_PREFIX;
 pub use signing::{Claims, Signature};
 #[doc(hidden)]
 pub use store::PostgresUrl;

@@ -7,7 +7,7 @@ use serde_json::Value as Json;
 
 use crate::access::Access;
 use crate::error::Error;
-use crate::record::{API_KEY, RowData, SESSION, SIGNING_KEY};
+use crate::record::{API_KEY, CODE, LINK, RowData, SESSION, SIGNING_KEY};
 use crate::store::{MAX_OWNER_BYTES, NEVER, Row};
 use crate::value::TokenId;
 
@@ -33,8 +33,8 @@ impl TokenType {
     pub(crate) const fn as_str(self) -> &'static str {
         match self {
             Self::ApiKey => API_KEY,
-            Self::Link => "link",
-            Self::Code => "code",
+            Self::Link => LINK,
+            Self::Code => CODE,
             Self::Session => SESSION,
         }
     }
@@ -118,8 +118,9 @@ impl New {
         self
     }
 
-    /// Consuming this link or code also revokes the owner's tokens of this kind: `session`, `api-key` or a purpose.
-    /// Default: none.
+    /// Consuming this link or code also revokes the owner's tokens of this kind, as
+    /// [`Tokens::end_all`](crate::Tokens::end_all) does. Except with `consume_in`, API keys with `tokens:` scopes stay
+    /// valid. Default: none.
     pub fn ends(mut self, kind: impl Into<String>) -> Self {
         self.row_data.ends = Some(kind.into());
         self

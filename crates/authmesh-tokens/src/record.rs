@@ -15,6 +15,12 @@ use crate::value::TokenId;
 pub(crate) const API_KEY: &str = "api-key";
 pub(crate) const SESSION: &str = "session";
 pub(crate) const SIGNING_KEY: &str = "signing-key";
+/// These kinds select links or codes of any purpose.
+pub(crate) const LINK: &str = "link";
+pub(crate) const CODE: &str = "code";
+
+/// The prefix of the scopes that let a service call the server's token API.
+pub const SERVICE_SCOPE_PREFIX: &str = "tokens:";
 
 /// A token's record in the token table, without the token's secret value.
 ///
@@ -54,6 +60,13 @@ impl Record {
     #[must_use]
     pub fn is_live(&self, now: Unix) -> bool {
         self.ended_at.is_none() && self.expires_at.is_none_or(|at| now < at)
+    }
+
+    /// Whether this is an API key with which a service calls the server's token API.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_service_key(&self) -> bool {
+        self.kind == API_KEY && self.scopes.iter().any(|scope| scope.starts_with(SERVICE_SCOPE_PREFIX))
     }
 }
 

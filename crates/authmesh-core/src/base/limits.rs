@@ -8,6 +8,10 @@ pub(crate) const TOKEN_LIFETIME: Duration = Duration::from_secs(7 * 86_400);
 
 /// The default limit on the active revocations of a cluster.
 pub(crate) const REVOCATIONS: usize = 1_000_000;
+/// The share of the revocation table that followers and OAuth clients can fill. The rest is left for operators.
+pub(crate) const SERVICE_REVOCATIONS_PERCENT: usize = 95;
+/// The share of the revocation table that one node can fill with tokens that their provider has not confirmed.
+pub(crate) const UNVERIFIED_REVOCATIONS_PERCENT: usize = 1;
 /// The maximum number of revocations in one batch.
 pub(crate) const BATCH: usize = 1000;
 /// The longest subject, session ID or other value that can be revoked, in bytes.
@@ -74,6 +78,18 @@ mod tests {
                 bytes(MAX_REVOKED_VALUE_BYTES),
             ),
             ("length of a revocation's reason", bytes(MAX_NOTE_BYTES)),
+            (
+                "further revocations of clients, signing keys and issuers",
+                thousands(authmesh_proto::revocations::RESERVE),
+            ),
+            (
+                "share of the revocations that followers and OAuth clients can fill",
+                format!("{SERVICE_REVOCATIONS_PERCENT} %"),
+            ),
+            (
+                "share of the revocations that one node fills with unverified tokens",
+                format!("{UNVERIFIED_REVOCATIONS_PERCENT} %"),
+            ),
             ("revocations in an atomic batch", thousands(BATCH)),
             (
                 "single tokens of one subject that one node revokes",

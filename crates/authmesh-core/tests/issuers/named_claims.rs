@@ -98,3 +98,15 @@ async fn a_named_session_can_be_revoked_by_either_claim() {
     let odd = testbed.issuer.token_with(json!({"ext": {"sid": ["s"]}}));
     assert_eq!(mesh.verifier().verify(odd).await.unwrap_err().code(), "wrong_claim");
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_second_user_id_applies_under_every_policy() {
+    let issuer = TestIssuer::new();
+    let builder = AuthMesh::builder().issuer(issuer.url(), issuer.source(), issuer.rules().also_subject("/oid"));
+    let mesh = builder.start().await.unwrap();
+    let verifier = mesh.verifier_for(policy(issuer.url(), issuer.rules())).unwrap();
+    let token = issuer.token_with(json!({"oid": "ann"}));
+    verifier.verify(&token).await.unwrap();
+    mesh.revoke(Subject::new(issuer.url(), "ann")).await.unwrap();
+    assert_eq!(verifier.verify(&token).await.unwrap_err().code(), "revoked");
+}

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use authmesh_core::ports::{UpstreamError, UpstreamFault};
-use authmesh_core::{Decision, Fault, Level, Outcome, Status, Subject, VerifyError, WhenBlind};
+use authmesh_core::{Decision, Fault, Level, Outcome, Status, Subject, Token, VerifyError, WhenBlind};
 use serde_json::json;
 use tokio::time::Instant;
 
@@ -266,4 +266,44 @@ async fn no_stale_response_for_an_invalidated_token() {
         pass(SECOND).await;
         assert_eq!(outcome(&a, "good").await, "could_not_ask", "clears_all: {clears_all}");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_token_that_another_node_serves_stale_can_be_revoked() {
+    for outage in [Provider::go_down, Provider::block] {
+        let (setup, a, b) = UpstreamSetup::with_two_nodes().await;
+        outcome(&a, "good").await;
+        pass(LIFETIME + 10 * SECOND).await;
+        outage(&setup.provider);
+        assert_eq!(outcome(&a, "good").await, "stale");
+        let asked = Instant::now();
+        b.revoke(Token::new("good")).await.unwrap();
+        assert!(asked.elapsed() < 4 * SECOND);
+        assert_eq!(outcome(&a, "good").await, "revoked");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn unverified_tokens_fill_only_a_small_share_of_the_revocation_table() {
+    let setup = UpstreamSetup::new();
+    let mesh = setup.start(setup.builder("a").mark_cap(200), rules()).await;
+    setup.provider.go_down();
+    for (token, fits) in [("a", true), ("b", true), ("c", false)] {
+        assert_eq!(mesh.revoke(Token::new(token)).await.is_ok(), fits, "{token}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_kept_stale_answer_does_not_satisfy_a_verifier_that_serves_none() {
+    let (setup, mesh) = UpstreamSetup::with_warm_node().await;
+    pass(LIFETIME + 10 * SECOND).await;
+    setup.provider.go_down();
+    let kept = mesh.verifier().keep("good", answer(&mesh, "good").await);
+    assert!(mesh.verifier().recall("good", &kept).is_some());
+    assert!(
+        mesh.verifier()
+            .when_blind(WhenBlind::Deny)
+            .recall("good", &kept)
+            .is_none()
+    );
 }

@@ -115,3 +115,23 @@ async fn two_providers_share_no_response_and_no_subject() {
     let b = b.start().await.unwrap();
     assert_eq!(answer(&b, "good").await.verdict.subject(), Some("bob"));
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_policy_that_omits_an_issuer_sends_its_tokens_to_no_other() {
+    let setup = UpstreamSetup::new();
+    let mut key_rules = jws_only_rules();
+    key_rules.tokens = key_rules.tokens.opaque_prefix("acme_");
+    let builder = setup
+        .builder("a")
+        .upstream("https://keys.test", Provider::named("keys"), key_rules);
+    let mesh = setup.start(builder, rules()).await;
+    let mut policy = mesh.verifier().policy().clone();
+    policy.issuers.remove("https://keys.test");
+    let error = mesh
+        .verifier_for(policy)
+        .unwrap()
+        .verify("acme_secret")
+        .await
+        .unwrap_err();
+    assert_eq!((error, setup.provider.calls()), (VerifyError::WrongIssuer, 0));
+}

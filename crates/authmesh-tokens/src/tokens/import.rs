@@ -148,7 +148,7 @@ impl Tokens {
     /// Builds tombstones for an owner's imported keys. They outlive the owner's deletion, and contain no user data.
     pub(super) async fn import_tombstones(&self, owner: &str) -> Result<Vec<Row>, Error> {
         let now = self.now();
-        let rows = self.list_all_api_keys(owner).await?;
+        let rows = self.list_all(owner, Some(API_KEY)).await?;
         let anonymize = |row| Row {
             owner: String::new(),
             version: 1,

@@ -12,7 +12,7 @@ use super::{MAX_SWAP_ATTEMPTS, Tokens};
 use crate::cache::MAX_ROWS;
 use crate::error::{Error, Refusal};
 use crate::new::check_owner;
-use crate::record::{API_KEY, Record, RowData, SESSION, Secret};
+use crate::record::{API_KEY, CODE, LINK, Record, RowData, SESSION, Secret};
 use crate::ring::Ring;
 use crate::store::Row;
 #[cfg(feature = "sql")]
@@ -167,7 +167,14 @@ impl Tokens {
 
     /// Sets `ended_at` on a link or code, on all others with its owner and purpose, and on the tokens that it revokes.
     async fn consume_row(&self, row: Row, now: Unix) -> Result<Record, Error> {
-        let (store, owner, kinds) = (Arc::clone(self.store()), row.owner.clone(), kinds_to_revoke(&row));
+        let store = Arc::clone(self.store());
+        let owner = row.owner.clone();
+        let mut kinds = kinds_to_revoke(&row);
+        let goes_row_by_row = match RowData::from_row(&row).ends.as_deref() {
+            Some(API_KEY) => self.count_service_keys(&owner).await? > 0,
+            ends => matches!(ends, Some(LINK | CODE)),
+        };
+        let row_by_row_kind = goes_row_by_row.then(|| std::mem::replace(&mut kinds[1], row.kind.clone()));
         let revoked_kind = kinds[1].clone();
         // `store.end` returns the IDs of links and API keys together. List the links, to audit only the API keys.
         let links = match revoked_kind == API_KEY {
@@ -185,6 +192,12 @@ impl Tokens {
             // Nodes may have cached verdicts for these tokens, so the cluster needs revocations too.
             self.revoke_in_mesh(ended_ids.iter().map(|id| (*id, Some(&*revoked_kind))))
                 .await?;
+        }
+        if revoked_kind == SESSION {
+            self.revoke_access_tokens(&record.owner).await?;
+        }
+        if let Some(kind) = row_by_row_kind {
+            self.revoke_each(&record.owner, Some(&kind)).await?;
         }
         Ok(record)
     }

@@ -5,6 +5,7 @@ mod background;
 mod import;
 mod keys;
 mod links;
+mod owners;
 mod restored;
 mod revoke;
 mod revoked;
@@ -26,7 +27,7 @@ use crate::access::Access;
 use crate::cache::{MAX_ROWS, RecordCache};
 use crate::error::Error;
 use crate::new::{HOUR, New, TokenType};
-use crate::record::{API_KEY, Record, SESSION, Secret, with_json_field};
+use crate::record::{Record, SESSION, Secret, with_json_field};
 use crate::refresh::{Chain, Tags};
 use crate::signing::{Claims, SigningKeys};
 use crate::store::{Row, Store, StoreError};
@@ -163,12 +164,12 @@ impl Tokens {
         &self.0.table.store
     }
 
-    /// Reads every API key of an owner, newest first. [`Store::list`] has no cursor, so the limit grows until it is not
+    /// Reads every row of an owner, newest first. [`Store::list`] has no cursor, so the limit grows until it is not
     /// reached.
-    async fn list_all_api_keys(&self, owner: &str) -> Result<Vec<Row>, StoreError> {
+    async fn list_all(&self, owner: &str, kind: Option<&str>) -> Result<Vec<Row>, StoreError> {
         let mut limit = MAX_ROWS as u32;
         loop {
-            let rows = self.store().list(owner, Some(API_KEY), limit).await?;
+            let rows = self.store().list(owner, kind, limit).await?;
             if rows.len() < limit as usize {
                 return Ok(rows);
             }
@@ -320,13 +321,13 @@ impl Tokens {
         Ok(cached_records.iter().map(|cached| cached.record.clone()).collect())
     }
 
-    /// Like [`Tokens::list`], for one kind: `api-key`, `session`, or the purpose of a link or code, such as `reset`.
+    /// Like [`Tokens::list`], for one kind: `api-key`, `session`, `link`, `code`, or a purpose such as `reset`.
     ///
     /// # Errors
     /// As [`Tokens::get`].
     pub async fn list_kind(&self, owner: &str, kind: &str) -> Result<Vec<Record>, Error> {
-        let mut records = self.list(owner).await?;
-        records.retain(|record| record.kind == kind);
-        Ok(records)
+        let cached_records = self.0.cache.by_owner(owner).await?;
+        let of_kind = cached_records.iter().filter(|cached| cached.has_kind(kind));
+        Ok(of_kind.map(|cached| cached.record.clone()).collect())
     }
 }

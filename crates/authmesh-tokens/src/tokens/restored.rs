@@ -111,7 +111,7 @@ impl Tokens {
         let rows = match ended {
             EndedEarlier::Key(id) => store.get(*id).await?.into_iter().collect(),
             EndedEarlier::Owner { owner, at } => {
-                let rows = self.list_all_api_keys(owner).await?;
+                let rows = self.list_all(owner, Some(API_KEY)).await?;
                 // If the owner has no newer key, one revocation covers all keys.
                 if rows.iter().all(|row| row.created_at <= *at) {
                     return Ok(self.revoke_kind(owner, API_KEY).await?.rows);

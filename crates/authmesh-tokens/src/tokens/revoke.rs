@@ -3,20 +3,19 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use authmesh_core::{CommitState, JwtId, RevocationOrder, Session, Subject};
+use authmesh_core::{CommitState, JwtId, RevocationOrder, Session};
 use authmesh_proto::crypto::ScopeKind;
 use authmesh_proto::time::Unix;
 
-use super::{DELETE_BATCH_ROWS, MAX_SWAP_ATTEMPTS, Tokens};
+use super::{MAX_SWAP_ATTEMPTS, Tokens};
 use crate::cache::MAX_ROWS;
 use crate::error::{Error, Refusal};
-use crate::new::{DAY, check_kind, check_owner};
-use crate::record::{API_KEY, Record, SESSION, SIGNING_KEY};
-use crate::store::{Row, StoreError, Sweep};
+use crate::record::{API_KEY, SESSION, SIGNING_KEY};
+use crate::store::{Row, StoreError};
 use crate::value::TokenId;
 
 /// How long to wait for the cluster to confirm a revocation. On this node it takes effect immediately.
-const CONFIRM_TIMEOUT: Duration = Duration::from_millis(250);
+pub(super) const CONFIRM_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// The result of revoking tokens.
 #[derive(Debug, Clone, PartialEq, Eq, serde::Serialize)]
@@ -28,6 +27,10 @@ pub struct Ended {
     /// Whether the cluster confirmed the revocation in time. If not, the revocation is in effect on this node, which
     /// keeps sending it to the other nodes.
     pub confirmed: bool,
+    /// Number of the owner's API keys that stay valid, because they have `tokens:` scopes and a service made the
+    /// request. The owner's other records are then revoked, but not deleted. Present only if there are such keys.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub spared: Option<u64>,
 }
 
 /// Writes the revocation to the audit log. After the database is restored from a backup, `authmesh tokens restored`
@@ -73,6 +76,7 @@ impl Tokens {
         Ok(Ended {
             rows: (has_changed || is_ended_by_this_call).into(),
             confirmed,
+            spared: None,
         })
     }
 
@@ -115,107 +119,6 @@ impl Tokens {
             Err(StoreError::Unavailable("too many concurrent changes to the row".into()))
         };
         self.0.cache.write_and_invalidate(&owner, end_row).await
-    }
-
-    /// Revokes an owner's tokens of one kind: `session`, `api-key`, or the purpose of single-use links and codes, such
-    /// as `reset`. Also revokes the access tokens of sessions whose rows ended within the last day, for example
-    /// because the user consumed a link that revokes sessions ([`New::ends`](crate::New::ends)).
-    ///
-    /// # Errors
-    /// As [`Tokens::end`].
-    pub async fn end_all(&self, owner: &str, kind: &str) -> Result<Ended, Error> {
-        self.count_call("end", "all", self.revoke_kind(owner, kind).await)
-    }
-
-    /// [`Tokens::end_all`] without the metric.
-    pub(super) async fn revoke_kind(&self, owner: &str, kind: &str) -> Result<Ended, Error> {
-        check_owner(owner)?;
-        check_kind(kind)?;
-        let now = self.now();
-        // Access tokens and cached verdicts can outlive the end of their record by a day.
-        let may_still_be_accepted = |record: &&Record| {
-            let is_recent = |at: Unix| now < at.saturating_add(DAY.as_secs());
-            record.kind == kind && record.ended_at.is_none_or(is_recent)
-        };
-        let cached_records = match self.0.cache.by_owner(owner).await {
-            Ok(cached_records) => cached_records,
-            Err(error) if kind == SESSION => {
-                // The session IDs cannot be read, so revoke the access tokens by their subject, which is the owner.
-                let subject = Subject::exact(self.0.signing.issuer(), owner);
-                let revocation = self.0.mesh.revoke(subject).why("the sessions were ended");
-                revocation.deadline(CONFIRM_TIMEOUT).await?;
-                return Err(error.with_revocation_in_effect());
-            }
-            Err(error) => return Err(error),
-        };
-        let records = || {
-            cached_records
-                .iter()
-                .map(|cached| &cached.record)
-                .filter(may_still_be_accepted)
-        };
-        let revoked_ids: Vec<TokenId> = records().map(|record| record.id).collect();
-        let mut confirmed = self
-            .revoke_in_mesh(revoked_ids.iter().map(|id| (*id, Some(kind))))
-            .await?;
-        let (store, owner_id, kind_name) = (Arc::clone(self.store()), owner.to_owned(), kind.to_owned());
-        // `end` takes two kinds. Only one is needed here, so it is passed twice.
-        let end = async move { store.end(&owner_id, [&kind_name, &kind_name], now).await };
-        let ended_ids = self.0.cache.write_and_invalidate(owner, end).await;
-        let ended_ids = ended_ids.map_err(Error::with_revocation_in_effect)?;
-        // Tokens that were created meanwhile, or that were beyond the `MAX_ROWS` limit of the cached list.
-        let missed_ids = ended_ids.iter().filter(|id| !revoked_ids.contains(id));
-        if kind == API_KEY {
-            for id in revoked_ids.iter().chain(missed_ids.clone()) {
-                audit_key_revocation(*id, "all keys of its owner were revoked");
-            }
-        }
-        confirmed &= self.revoke_in_mesh(missed_ids.map(|id| (*id, Some(kind)))).await?;
-        // Another node may have seen the revocation and updated the rows first.
-        let ended_elsewhere = records().filter(|record| record.is_live(now) && !ended_ids.contains(&record.id));
-        Ok(Ended {
-            rows: (ended_ids.len() + ended_elsewhere.count()) as u64,
-            confirmed,
-        })
-    }
-
-    /// Deletes all records of an owner, for a user who was deleted. The tokens are rejected immediately.
-    ///
-    /// # Errors
-    /// As [`Tokens::end`].
-    pub async fn delete_owner(&self, owner: &str) -> Result<Ended, Error> {
-        if owner == self.issuer() {
-            return Err(Error::Invalid(
-                "the issuer owns the signing keys, so it cannot be deleted".into(),
-            ));
-        }
-        let mut confirmed = true;
-        for kind in [API_KEY, SESSION] {
-            confirmed &= self.revoke_kind(owner, kind).await?.confirmed;
-        }
-        // Imported keys leave anonymous rows (tombstones) behind, so that a repeated import does not revive them.
-        let tombstones = self
-            .import_tombstones(owner)
-            .await
-            .map_err(Error::with_revocation_in_effect)?;
-        let (store, owner_id) = (Arc::clone(self.store()), owner.to_owned());
-        let delete = async move {
-            let mut rows = 0;
-            loop {
-                let deleted = store.sweep(Sweep::Owner(&owner_id), DELETE_BATCH_ROWS).await?;
-                rows += deleted;
-                if deleted < DELETE_BATCH_ROWS.into() {
-                    break;
-                }
-            }
-            for row in &tombstones {
-                store.insert(row).await?;
-            }
-            Ok(rows)
-        };
-        let rows = self.0.cache.write_and_invalidate(owner, delete).await;
-        let rows = rows.map_err(Error::with_revocation_in_effect)?;
-        Ok(Ended { rows, confirmed })
     }
 
     /// Revokes API keys and sessions in the mesh, and returns whether the cluster confirmed. Links and codes have no

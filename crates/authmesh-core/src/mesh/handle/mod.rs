@@ -66,7 +66,7 @@ impl AuthMesh {
     /// # Errors
     /// When the policy is invalid, names an unknown issuer, or accepts tokens with a longer lifetime than revocations
     /// are kept.
-    pub fn verifier_for(&self, policy: Policy) -> Result<Verifier, BuildError> {
+    pub fn verifier_for(&self, mut policy: Policy) -> Result<Verifier, BuildError> {
         let longest = policy.issuers.values().map(|rules| rules.max_token_lifetime).max();
         let limit = self.0.revoker.max_token_lifetime;
         if longest.is_some_and(|longest| longest > limit) {
@@ -74,6 +74,16 @@ impl AuthMesh {
                 "is longer than {limit:?}, the time for which the mesh keeps revocations; raise it in the builder"
             );
             return Err(BuildError::new("max_token_lifetime", problem));
+        }
+        // A revocation by the user's second ID must apply under every policy.
+        for (issuer, configured) in &self.0.revoker.verifier.policy().issuers {
+            if let Some(rules) = policy
+                .issuers
+                .get_mut(issuer)
+                .filter(|rules| rules.also_subject.is_none())
+            {
+                rules.also_subject.clone_from(&configured.also_subject);
+            }
         }
         Verifier::new(Arc::clone(&self.0.shared), policy)
     }
@@ -279,6 +289,24 @@ impl AuthMesh {
     #[must_use]
     pub fn follow(&self) -> Option<Follower> {
         Follower::new(&self.0.revoker.verifier)
+    }
+
+    /// Whether the revocation table has room for a sign-out that a service requests. For authmesh's own crates.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn has_room_for_services(&self) -> bool {
+        let table = self.node().revocations();
+        table.len().saturating_mul(100)
+            < table
+                .cap()
+                .saturating_mul(crate::base::limits::SERVICE_REVOCATIONS_PERCENT)
+    }
+
+    /// The key of the scope names, as on the stream. For authmesh's own crates.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn follower_key(&self) -> String {
+        crate::revoke::follow::encode_key(self.node())
     }
 
     /// Finds the scopes of an order, so that a follower can get its revocations ahead of the stream. Call this before

@@ -311,7 +311,7 @@ impl Follower {
     }
 }
 
-fn encode_key(node: &Node) -> String {
+pub(crate) fn encode_key(node: &Node) -> String {
     base64url::encode(node.codec.namer.scope_key())
 }
 

@@ -62,12 +62,6 @@ pub struct SignOutScopes {
 }
 
 impl SignOutScopes {
-    /// The key of the scope names, as on the stream.
-    #[must_use]
-    pub fn key(&self) -> String {
-        encode_key(&self.node)
-    }
-
     /// The current revocations of these scopes, as on the stream.
     #[must_use]
     pub fn revocations(&self) -> Vec<Value> {

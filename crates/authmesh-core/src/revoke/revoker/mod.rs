@@ -17,6 +17,7 @@ mod order;
 mod revocations;
 mod submission;
 mod target;
+mod unverified;
 
 use std::future::IntoFuture;
 use std::sync::Arc;
@@ -52,6 +53,7 @@ use revocations::NewestCache;
 pub use revocations::{BadMarkId, MarkId, MarkInfo, MarkPage, MarkQuery};
 use submission::SubmittedOrder;
 pub use target::{Client, JwtId, Session, SigningKey, Subject, Target, Token, WholeIssuer};
+use unverified::UnverifiedRevocations;
 
 /// How far a revocation's cutoff may be in the future: as far as an accepted token's `iat`.
 pub(crate) const MAX_TIME_AHEAD: Duration = Duration::from_secs(300);
@@ -68,6 +70,7 @@ pub(crate) struct Revoker {
     pub(crate) reminders: Reminders,
     /// Counts each subject's revoked tokens. Too many are collapsed into one revocation of the whole subject.
     subjects: SubjectCounts,
+    unverified: UnverifiedRevocations,
     /// Throttles all bulk revocations together.
     pace: tokio::sync::Mutex<Pace>,
     /// The cached list of the newest revocations.
@@ -82,6 +85,7 @@ impl Revoker {
             max_token_lifetime,
             allows_claim_revocations,
             subjects: SubjectCounts::default(),
+            unverified: UnverifiedRevocations::default(),
             pace: tokio::sync::Mutex::default(),
             newest: Mutex::default(),
         }

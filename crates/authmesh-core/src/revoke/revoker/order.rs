@@ -24,7 +24,10 @@ pub struct RevocationOrder {
     pub(super) why: Option<String>,
     except_session: Option<String>,
     except_token: Option<Token>,
+    spares_records: bool,
     not_before: Option<Unix>,
+    /// The `iat` of a token that the default cutoff should cover.
+    known_issued_at: Unix,
     /// Zero if the revocation is not repeated.
     repeat_after: Duration,
 }
@@ -45,7 +48,9 @@ impl RevocationOrder {
             why: None,
             except_session: None,
             except_token: None,
+            spares_records: false,
             not_before: None,
+            known_issued_at: 0,
             repeat_after: Duration::ZERO,
         }
     }
@@ -85,6 +90,23 @@ impl RevocationOrder {
     #[must_use]
     pub fn not_before(mut self, at: Unix) -> Self {
         self.not_before = Some(at);
+        self
+    }
+
+    /// Also covers a token with this `iat`, which this node may not have seen, if the issuer's leeway allows that time.
+    /// For authmesh's own crates.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn covering(mut self, issued_at: Unix) -> Self {
+        self.known_issued_at = issued_at;
+        self
+    }
+
+    /// Revokes only access tokens, and no session or API key of the token records. For authmesh's own crates.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn sparing_records(mut self) -> Self {
+        self.spares_records = true;
         self
     }
 
@@ -136,6 +158,7 @@ impl RevocationOrder {
         let why = self.why.clone().unwrap_or_default();
         let (session, token) = (self.except_session.as_deref(), self.except_token.as_ref());
         let except = exception_scope(revoker, &scope, session, token).await?;
+        let except = except.or(self.spares_records.then_some(TOKEN_RECORDS_SCOPE));
         let condition = match (scope.only, except) {
             (None, None) => Condition::None,
             (None, Some(except)) => Condition::Except(except),
@@ -168,11 +191,19 @@ impl RevocationOrder {
                 });
             }
             Some(at) => at,
-            None => revoker
-                .issuer_time(&scope.issuer, now, max_cutoff)
-                .ok_or(RevokeError::UnknownIssuer)?,
+            None => {
+                let issuer_time = revoker.issuer_time(&scope.issuer, now, max_cutoff);
+                let rules = revoker.verifier.rules_by_issuer(&scope.issuer);
+                let max_issued_at = now.wall.saturating_add(rules.map_or(0, |rules| rules.leeway.as_secs()));
+                issuer_time
+                    .ok_or(RevokeError::UnknownIssuer)?
+                    .max(self.known_issued_at.min(max_issued_at))
+            }
         };
         let expires = node.revocation_expires(now, not_before);
+        if scope.is_unverified {
+            revoker.unverified.add(expires);
+        }
         let mut revocation = Revocation {
             key: RevocationKey {
                 scope: scope.id,

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
 use authmesh_proto::crypto::ScopeKind;
 use authmesh_proto::ident::ScopeId;
@@ -17,6 +18,10 @@ use crate::jose::{self, CompactJws, base64url};
 use crate::verify::claims::{self, Doubt};
 use crate::verify::issuer::Issuer;
 use crate::verify::verdict::Verdict;
+use crate::verify::verifier::ProviderQuery;
+
+/// How long the revocation of a token waits for the token's provider.
+const PROVIDER_WAIT: Duration = Duration::from_secs(1);
 
 macro_rules! targets {
     ($($(#[$doc:meta])* $name:ident => $kind:ident;)*) => {
@@ -226,7 +231,8 @@ impl From<WholeIssuer> for Target {
     }
 }
 
-/// One token. It is verified first, since only valid tokens can be revoked.
+/// One token. It is verified first, since only valid tokens can be revoked. If the provider of an opaque token is
+/// unavailable, the token is revoked without that check.
 #[derive(Clone)]
 pub struct Token(Vec<u8>);
 
@@ -239,11 +245,23 @@ impl Token {
 
     /// Verifies the token, and returns what identifies it. `Revoked` and `Blind` are not errors here, because they are
     /// only reported after the signature and the claims have passed.
-    pub(super) async fn resolve(&self, revoker: &Revoker) -> Result<VerifiedToken, RevokeError> {
+    pub(super) async fn resolve(&self, revoker: &Revoker) -> Result<TokenIdentity, RevokeError> {
         let verifier = &revoker.verifier;
         // Revoking a key-bound token needs no DPoP proof. `provider_query` is `None` for a token that is verified by
         // its signature, and `Some` for one that the provider validates.
-        let mut answer = verifier.answer_without_proof(&self.0).await;
+        let verification = verifier.answer_without_proof(&self.0);
+        let table_cap = revoker.node().revocations().cap();
+        verifier.check_size(&self.0)?;
+        let query = verifier.provider_query(&self.0)?;
+        let mut answer = match &query {
+            Some(query) if revoker.unverified.has_room(revoker.node().now().wall, table_cap) => {
+                match tokio::time::timeout(PROVIDER_WAIT, verification).await {
+                    Ok(Err(VerifyError::CouldNotAsk { .. })) | Err(_) => return Ok(TokenIdentity::unverified(query)),
+                    Ok(answer) => answer,
+                }
+            }
+            _ => verification.await,
+        };
         if matches!(answer, Err(VerifyError::BadSignature | VerifyError::Unsupported(_)))
             && let Some(issuer) = self.unverified_issuer(revoker)
             && issuer.await_replaced_key(verifier.shared.now()).await
@@ -254,10 +272,10 @@ impl Token {
             Ok(answer) => Some(answer.verdict),
             Err(VerifyError::Revoked(_) | VerifyError::Blind { .. }) => None,
             // A signed token that is inactive at the provider may become active again, so it is worth revoking.
-            Err(VerifyError::Inactive) if verifier.provider_query(&self.0)?.is_none() => None,
+            Err(VerifyError::Inactive) if query.is_none() => None,
             Err(error) => return Err(error.into()),
         };
-        let (issuer, token_hash, subject, issued_at) = match verifier.provider_query(&self.0)? {
+        let (issuer, token_hash, subject, issued_at) = match query {
             Some(query) => (
                 query.upstream.issuer().to_owned(),
                 query.token_hash().to_vec(),
@@ -289,11 +307,12 @@ impl Token {
             subject: namer.scope(ScopeKind::Subject, &issuer, subject.as_bytes()),
             issued_at,
         });
-        Ok(VerifiedToken {
+        Ok(TokenIdentity {
             issuer,
             token_hash,
             subject,
             token_subject,
+            is_unverified: false,
         })
     }
 
@@ -324,13 +343,26 @@ impl From<Token> for Target {
     }
 }
 
-pub(super) struct VerifiedToken {
+pub(super) struct TokenIdentity {
     pub(super) issuer: String,
     /// The hash of the token's signing input, or of the whole opaque token.
     pub(super) token_hash: Vec<u8>,
     subject: Option<String>,
     /// `None` if the token's revocation must never be replaced by a revocation of its whole subject.
     token_subject: Option<TokenSubject>,
+    is_unverified: bool,
+}
+
+impl TokenIdentity {
+    fn unverified(query: &ProviderQuery<'_>) -> Self {
+        Self {
+            issuer: query.upstream.issuer().to_owned(),
+            token_hash: query.token_hash().to_vec(),
+            subject: None,
+            token_subject: None,
+            is_unverified: true,
+        }
+    }
 }
 
 /// A resolved target.
@@ -342,6 +374,8 @@ pub(crate) struct Scope {
     pub(crate) audit_id: Option<String>,
     /// The keyed hash of the kind, the issuer and the revoked ID, made by the node's `namer`.
     pub(crate) id: ScopeId,
+    /// Whether this is a single token whose provider was unavailable.
+    pub(super) is_unverified: bool,
     /// Set for a single token whose revocation may be replaced by a revocation of its subject.
     pub(super) token_subject: Option<TokenSubject>,
     /// For a combination of two targets: the second scope, which a token must also match.
@@ -391,27 +425,35 @@ impl Target {
 
     /// Finds the scope of one form. If the target is a token, verifies it, which may fetch a JWKS.
     async fn resolve(&self, revoker: &Revoker) -> Result<Scope, RevokeError> {
-        let mut token_subject = None;
-        let (kind, issuer, value, audit_id) = match &self.0 {
-            TargetKind::Both(both) => {
-                return Scope::combine(both.0.resolve_id(revoker)?, both.1.resolve_id(revoker)?);
-            }
-            TargetKind::Exact(..) | TargetKind::AnySpelling(..) | TargetKind::Claim(_) => {
-                return self.resolve_id(revoker);
-            }
+        match &self.0 {
+            TargetKind::Both(both) => Scope::combine(both.0.resolve_id(revoker)?, both.1.resolve_id(revoker)?),
+            TargetKind::Exact(..) | TargetKind::AnySpelling(..) | TargetKind::Claim(_) => self.resolve_id(revoker),
             TargetKind::Key(key) => {
                 let audit_id = Some(key.name().to_owned());
                 let thumbprint = key.resolve_thumbprint(revoker)?;
-                (ScopeKind::SigningKey, key.issuer.clone(), thumbprint, audit_id)
+                Scope::new(
+                    revoker,
+                    ScopeKind::SigningKey,
+                    key.issuer.clone(),
+                    &thumbprint,
+                    audit_id,
+                )
             }
             TargetKind::Token(token) => {
-                let verified = token.resolve(revoker).await?;
-                token_subject = verified.token_subject;
-                (ScopeKind::Token, verified.issuer, verified.token_hash, verified.subject)
+                let token = token.resolve(revoker).await?;
+                Ok(Scope {
+                    token_subject: token.token_subject,
+                    is_unverified: token.is_unverified,
+                    ..Scope::new(
+                        revoker,
+                        ScopeKind::Token,
+                        token.issuer,
+                        &token.token_hash,
+                        token.subject,
+                    )?
+                })
             }
-        };
-        let scope = Scope::new(revoker, kind, issuer, &value, audit_id)?;
-        Ok(Scope { token_subject, ..scope })
+        }
     }
 
     /// A warning if the target probably matches no token, because its ID does not look like those in recent tokens.
@@ -469,6 +511,7 @@ impl Scope {
             id: revoker.node().codec.namer.scope(kind, &issuer, value),
             issuer,
             audit_id,
+            is_unverified: false,
             token_subject: None,
             only: None,
             claims: Vec::new(),

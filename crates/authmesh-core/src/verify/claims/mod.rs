@@ -1,6 +1,7 @@
 //! Checks of a token's claims, by RFC 7519 and the policy.
 
 mod binding;
+mod caller;
 mod forms;
 mod named;
 mod subjects;
@@ -19,6 +20,7 @@ use crate::jose::json::{JsonError, parse_object};
 use crate::verify::policy::{AUDIENCE, Rules};
 
 pub use binding::Binding;
+pub use caller::CallerIds;
 pub use forms::Doubt;
 pub(crate) use forms::IdFormats;
 pub(crate) use named::read_at;

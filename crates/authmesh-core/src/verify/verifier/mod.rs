@@ -139,6 +139,14 @@ impl Verifier {
         self
     }
 
+    /// Like [`Verifier::max_age`], but keeps an earlier limit that is stricter. For authmesh's own crates.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn lower_max_age(mut self, age: Duration) -> Self {
+        self.max_age = age.min(self.max_age);
+        self
+    }
+
     /// The policy under which tokens are verified.
     #[must_use]
     pub fn policy(&self) -> &Policy {
@@ -164,8 +172,20 @@ impl Verifier {
         self.rules_by_issuer(issuer).is_some()
     }
 
+    /// Reads a caller's IDs by the issuer's rules. `None` if the policy does not accept the issuer. For authmesh's own
+    /// crates.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn caller_ids(
+        &self,
+        issuer: &str,
+        claims: &serde_json::Map<String, serde_json::Value>,
+    ) -> Option<claims::CallerIds> {
+        Some(claims::CallerIds::read(self.rules_by_issuer(issuer)?, claims))
+    }
+
     /// Like [`Verifier::rules_for`], for an issuer that has not been looked up yet.
-    fn rules_by_issuer(&self, issuer: &str) -> Option<&Rules> {
+    pub(crate) fn rules_by_issuer(&self, issuer: &str) -> Option<&Rules> {
         let exact = self.policy().issuers.get(issuer);
         exact.or_else(|| self.rules_for(issuer, &self.shared.find_issuer(issuer)?))
     }

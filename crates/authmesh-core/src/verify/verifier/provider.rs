@@ -83,6 +83,18 @@ impl Verifier {
         let (Some(upstream), Some(rules)) = (self.shared.upstreams.get(issuer), policy.issuers.get(issuer)) else {
             return Ok(None);
         };
+        // The policy may omit the issuer whose prefix the token has. No other provider may see that token.
+        let has_prefix = |rules: &Rules| {
+            rules
+                .opaque_prefix
+                .as_ref()
+                .is_some_and(|prefix| token.starts_with(prefix.as_bytes()))
+        };
+        let is_omitted_owner =
+            |other: &Arc<Upstream>| has_prefix(&other.rules.tokens) && !policy.issuers.contains_key(other.issuer());
+        if jws.is_none() && !has_prefix(rules) && self.shared.upstreams.values().any(is_omitted_owner) {
+            return Err(VerifyError::WrongIssuer);
+        }
         // RFC 6749 appendix A.12, without the space.
         if token.is_empty() || !token.iter().all(u8::is_ascii_graphic) {
             return Err(VerifyError::Malformed(

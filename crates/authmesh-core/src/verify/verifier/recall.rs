@@ -10,7 +10,7 @@ use authmesh_proto::time::Moment;
 use super::Verifier;
 use crate::base::error::VerifyError;
 use crate::cluster::l1::RowKey;
-use crate::cluster::node::Coherence;
+use crate::cluster::node::{Coherence, WhenBlind};
 use crate::verify::policy::CompiledPolicy;
 use crate::verify::verdict::{Answer, Ended, Level, Outcome};
 
@@ -169,7 +169,7 @@ impl Verifier {
         let has_stricter_age_limit = self.max_age < self.policy.policy.max_verdict_age;
         if kept.answer.outcome == Outcome::Stale {
             // The time limit for stale-serve was already checked, but not every route accepts stale results.
-            if self.sensitive || has_stricter_age_limit {
+            if self.sensitive || self.when_blind == WhenBlind::Deny || has_stricter_age_limit {
                 return None;
             }
         } else if age >= limit {

@@ -20,6 +20,7 @@ use parking_lot::Mutex;
 use serde_json::json;
 use serde_json::value::RawValue;
 
+use super::rest::handler_types::{reject_body, reject_query};
 use super::rest::problem::{self, Problem};
 use super::rest::responses::ChangeResult;
 use crate::config::parse_duration;
@@ -56,10 +57,18 @@ pub(crate) fn router(mesh: AuthMesh, credential: Credential, limits: Limits) -> 
         limits,
         namespaces: Mutex::default(),
     });
+    let no_body = middleware::map_request(reject_body);
+    let no_input = (middleware::map_request(reject_query), no_body.clone());
     Router::new()
-        .route("/v1/cache/{namespace}", delete(invalidate))
-        .route("/v1/cache/{namespace}/{key}", get(read).put(write).delete(remove))
-        .route("/v1/cache/{namespace}/{key}/increment", post(increment))
+        .route("/v1/cache/{namespace}", delete(invalidate).route_layer(no_body.clone()))
+        .route(
+            "/v1/cache/{namespace}/{key}",
+            get(read).delete(remove).route_layer(no_input).put(write),
+        )
+        .route(
+            "/v1/cache/{namespace}/{key}/increment",
+            post(increment).route_layer(no_body),
+        )
         .fallback(|| async {
             Problem::new(
                 problem::NOT_FOUND,

@@ -89,7 +89,7 @@ macro_rules! target_request {
     };
 }
 
-fn validate_id(field: &str, id: &str) -> Result<(), Problem> {
+pub(crate) fn validate_id(field: &str, id: &str) -> Result<(), Problem> {
     match ids::find_error(id) {
         Some(reason) => Err(Problem::new(problem::BAD_VALUE, format!("`{field}` {reason}"))),
         None => Ok(()),
@@ -149,15 +149,18 @@ target_request! {
 }
 
 /// The revocations that a service may request. None of them affects more than one user.
-#[derive(Deserialize)]
+#[derive(Clone, Default, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct UserRequest {
     pub(crate) subject: Option<String>,
     pub(crate) session: Option<String>,
     pub(crate) token: Option<String>,
     pub(crate) issuer: Option<String>,
-    except_session: Option<String>,
-    why: Option<String>,
+    pub(crate) except_session: Option<String>,
+    pub(crate) why: Option<String>,
+    /// The ID of an API key. Only the node sets it.
+    #[serde(skip)]
+    pub(crate) jti: Option<String>,
 }
 
 impl From<UserRequest> for RevokeRequest {
@@ -169,6 +172,9 @@ impl From<UserRequest> for RevokeRequest {
             issuer: request.issuer,
             except_session: request.except_session,
             why: request.why,
+            jti: request.jti,
+            // Users may choose their IDs, so another spelling can be another user.
+            exact: true,
             ..Self::default()
         }
     }
@@ -481,6 +487,7 @@ impl RevokeRequest {
             issuer,
             subjects,
             has_cutoff: self.not_before.is_some(),
+            issued_at: None,
             id_check,
             sessions,
             records,

@@ -76,7 +76,9 @@ impl Routes {
         for route in &routes {
             let verifier = match &*route.audience {
                 [] => base_verifier.clone(),
-                audiences => restrict_to_audiences(mesh, &base_verifier, audiences)?,
+                audiences => mesh
+                    .verifier_for(policy_for_audiences(&base_verifier, audiences))
+                    .map_err(ServeError::new)?,
             };
             let accepted_issuers = &verifier.policy().issuers;
             let issuers = issuers.iter().map(|issuer| &issuer.url);
@@ -302,17 +304,8 @@ impl RouteRule {
     }
 }
 
-/// Returns a verifier that accepts only those of `audiences` that the token's issuer is also configured for.
-pub(crate) fn restrict_to_audiences(
-    mesh: &AuthMesh,
-    base_verifier: &Verifier,
-    audiences: &[String],
-) -> Result<Verifier, ServeError> {
-    mesh.verifier_for(policy_for_audiences(base_verifier, audiences))
-        .map_err(ServeError::new)
-}
-
-/// The policy of [`restrict_to_audiences`]. It has no issuers if none accepts one of the audiences.
+/// A policy that requires one of `audiences`, for which the token's issuer must also be configured. It has no issuers if
+/// none accepts one of the audiences.
 pub(crate) fn policy_for_audiences(base_verifier: &Verifier, audiences: &[String]) -> authmesh_core::Policy {
     let mut policy = base_verifier.policy().clone();
     for rules in policy.issuers.values_mut() {

@@ -95,3 +95,18 @@ async fn invalid_requests_change_nothing() {
     assert_eq!(client.send("POST", "p/n/increment", &[], "").await.0, 503);
     assert_eq!(client.send("PUT", "p/x", &[("If-None-Match", "*")], "1").await.0, 503);
 }
+
+#[tokio::test]
+async fn a_parameter_that_does_not_apply_is_rejected() {
+    let (_setup, client) = client().await;
+    assert_eq!(client.send("PUT", "p/a", &[], "1").await.0, 204);
+    for (method, path, body) in [
+        ("GET", "p/a?tag=x", ""),
+        ("DELETE", "p/a?tag=x", ""),
+        ("DELETE", "p", r#"{"tag":"x"}"#),
+        ("POST", "p/n/increment", r#"{"by":5}"#),
+    ] {
+        assert_eq!(client.send(method, path, &[], body).await.0, 400, "{method} {path}");
+    }
+    assert_eq!(client.send("GET", "p/a", &[], "").await.0, 200);
+}

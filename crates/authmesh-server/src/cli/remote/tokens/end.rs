@@ -24,7 +24,7 @@ pub(crate) struct EndArgs {
     /// without surrounding white space and quotation marks. Requires --kind
     #[arg(long, value_name = "ID", requires = "kind")]
     owner: Option<String>,
-    /// With --owner: the kind of tokens to revoke. Use session, api-key, or the purpose of a link or code
+    /// With --owner: the kind of tokens to revoke. Use session, api-key, link, code, or the purpose of a link or code
     #[arg(long, value_name = "KIND", conflicts_with = "id")]
     kind: Option<String>,
     #[command(flatten)]
@@ -76,7 +76,7 @@ fn revoke_by_owner(admin: &AdminClient, owner: &str, kind: &str, io: &mut Io<'_>
             continue;
         }
         // If the kind is built in or the owner has records of it, it is not a typo: there was just nothing to revoke.
-        if kinds.contains(kind) || ["api-key", "session"].contains(&kind) {
+        if kinds.contains(kind) || ["api-key", "session", "link", "code"].contains(&kind) {
             return print(&result, io);
         }
         io.note(&format!(

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
-use authmesh_core::{AuthMesh, Topic, Verifier};
+use authmesh_core::{AuthMesh, Policy, Topic, Verifier};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use http::header::AUTHORIZATION;
@@ -17,7 +17,7 @@ use crate::config;
 use crate::serve::ServeError;
 use crate::serve::base::peer::PeerAddr;
 use crate::serve::base::replies::{oauth_error, with_challenge};
-use crate::serve::routing::routes::{policy_for_audiences, restrict_to_audiences};
+use crate::serve::routing::routes::policy_for_audiences;
 
 /// How often rejected credentials are logged. Each reason for a rejection has its own limit.
 const MAX_LOGS_PER_MINUTE: u32 = 10;
@@ -74,7 +74,9 @@ impl Clients {
             let client = OAuthClient {
                 name: name.to_owned(),
                 secret: mesh.client_secret(name),
-                verifier: restrict_to_audiences(mesh, &mesh.verifier(), &audiences)?,
+                verifier: mesh
+                    .verifier_for(service_policy(mesh, &audiences))
+                    .map_err(ServeError::new)?,
             };
             Ok((name.to_owned(), Arc::new(client)))
         });
@@ -91,7 +93,7 @@ impl Clients {
         may_sign_out: &[String],
     ) -> Result<Self, ServeError> {
         for (name, audiences) in audiences_by_name(followers) {
-            let policy = policy_for_audiences(&mesh.verifier(), &audiences);
+            let policy = service_policy(mesh, &audiences);
             let verifier = (!policy.issuers.is_empty()).then(|| mesh.verifier_for(policy));
             let follower = Follower {
                 name: name.to_owned(),
@@ -147,6 +149,20 @@ impl Clients {
         check_secret(client.map(|client| &client.secret), decoy, secret)?;
         client.cloned().ok_or(ClientAuthError::Unauthorized("unknown client"))
     }
+}
+
+/// A service accepts what `/verify` accepts, except tokens for other audiences. Unlike a route's `audience`, this keeps
+/// each issuer's rule for tokens that have no audience.
+fn service_policy(mesh: &AuthMesh, audiences: &[String]) -> Policy {
+    let base_verifier = mesh.verifier();
+    let mut policy = policy_for_audiences(&base_verifier, audiences);
+    for (issuer, base_rules) in &base_verifier.policy().issuers {
+        let is_optional = base_rules.accepts_without_audience() || base_rules.audiences().is_none();
+        if let Some(rules) = policy.issuers.get_mut(issuer).filter(|_| is_optional) {
+            *rules = rules.clone().danger_without_audience();
+        }
+    }
+    policy
 }
 
 fn audiences_by_name(entries: &[config::Client]) -> BTreeMap<&str, Vec<String>> {

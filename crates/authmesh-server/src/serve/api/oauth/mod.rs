@@ -24,6 +24,7 @@ use http::{HeaderMap, Method, StatusCode};
 use tokio::sync::watch;
 use tracing::{Instrument as _, Span};
 
+use self::follower_api::sign_out;
 use crate::serve::Limits;
 use crate::serve::base::replies::{oauth_error, oauth_no_store, respond, unavailable};
 use crate::serve::node::sign_out::SignOutService;
@@ -60,17 +61,19 @@ pub(crate) fn router(
     let revoke = post(revoke::handle).layer(from_fn(|request, next| traced("/revoke", request, next)));
     let body_limit = DefaultBodyLimit::max(follower_api::BODY_LIMIT);
     let verify = post(follower_api::verify::handle).layer(body_limit);
-    let sign_out: MethodRouter<_> = post(follower_api::sign_out::handle).layer(from_fn(|request, next| {
-        traced(follower_api::sign_out::PATH, request, next)
-    }));
-    let sign_out = sign_out.layer(body_limit);
+    let sign_out_route = |path: &'static str, method: MethodRouter<_>| {
+        let method: MethodRouter<_> = method.layer(from_fn(move |request, next| traced(path, request, next)));
+        (path, EndpointLabel::FollowSignOut, method.layer(body_limit))
+    };
     let mut router = Router::new();
     for (path, label, method) in [
         ("/introspect", EndpointLabel::Introspect, post(introspect::handle)),
         ("/revoke", EndpointLabel::Revoke, revoke),
         (follow::PATH, EndpointLabel::Follow, get(follow::handle)),
         (follower_api::verify::PATH, EndpointLabel::FollowVerify, verify),
-        (follower_api::sign_out::PATH, EndpointLabel::FollowSignOut, sign_out),
+        sign_out_route(sign_out::PATH, post(sign_out::by_id)),
+        sign_out_route(sign_out::USER_PATH, post(sign_out::user)),
+        sign_out_route(sign_out::SESSION_PATH, post(sign_out::session)),
     ] {
         let hint = match label {
             EndpointLabel::Follow => "use GET",
@@ -141,6 +144,11 @@ fn log_rejection(verifier: &Verifier, error: &VerifyError, token: &[u8], path: &
 fn verify_unavailable(error: &VerifyError) -> Response {
     let delay = error.retry_after().unwrap_or(Duration::from_secs(1));
     unavailable(delay, "the token cannot be verified at the moment: try again later")
+}
+
+fn table_full() -> Response {
+    let description = "the revocation table is almost full, and the remaining room is left for operators";
+    unavailable(Duration::from_secs(60), description)
 }
 
 fn timed_out() -> Response {

@@ -10,7 +10,7 @@ use http::StatusCode;
 use tokio::time::timeout;
 
 use super::clients::OAuthClient;
-use super::{OAuthState, timed_out, verify_unavailable};
+use super::{OAuthState, table_full, timed_out, verify_unavailable};
 use crate::serve::base::peer::PeerAddr;
 use crate::serve::base::replies::{oauth_error, unavailable};
 use crate::serve::node::sign_out::{SignOutRequest, SignOutResult, Wait};
@@ -24,6 +24,9 @@ pub(super) async fn handle(State(app): State<Arc<OAuthState>>, request: Request)
         Ok(request) => request,
         Err(response) => return response,
     };
+    if !app.node.mesh.has_room_for_services() {
+        return table_full();
+    }
     let (target, records) = app.node.resolve_token(&request.token);
     // `records` names an issuer only for a refresh token from the token records, and such a token has no audience to
     // check.
@@ -41,6 +44,15 @@ pub(super) async fn handle(State(app): State<Arc<OAuthState>>, request: Request)
                 );
             }
             Err(_) => return timed_out(),
+        }
+    }
+    let is_refresh = request.form.token_type_hint.as_deref() == Some("refresh_token");
+    // During an outage, a provider's refresh token would be revoked unverified, and would still work at the provider.
+    if is_refresh && !is_own_refresh_token {
+        match app.verify(&request.client.verifier, request.token.as_bytes()).await {
+            Ok(Err(error @ VerifyError::CouldNotAsk { .. })) => return verify_unavailable(&error),
+            Err(response) => return response,
+            Ok(_) => {}
         }
     }
     let order = RevocationOrder::new(target).by(format!("client {}", request.client.name));
@@ -67,7 +79,6 @@ pub(super) async fn handle(State(app): State<Arc<OAuthState>>, request: Request)
             // An invalid token is not an error (RFC 7009 section 2.2). A provider's refresh token also looks invalid to
             // this node, but still works at the provider, so success must not be reported for it. A node with token
             // records assumes that refresh tokens are its own.
-            let is_refresh = request.form.token_type_hint.as_deref() == Some("refresh_token");
             if is_refresh && app.node.tokens.is_none() && !is_invalid_everywhere(&error) {
                 return oauth_error(
                     StatusCode::BAD_REQUEST,

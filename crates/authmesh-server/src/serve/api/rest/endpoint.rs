@@ -7,10 +7,11 @@ use std::time::Duration;
 use axum::Router;
 use axum::extract::{MatchedPath, Request};
 use axum::handler::Handler;
+use axum::middleware::map_request;
 use axum::routing::{MethodFilter, MethodRouter, on};
 use http::Method;
 
-use super::handler_types::{Input, Output};
+use super::handler_types::{Input, Output, reject_body, reject_query};
 use super::openapi::{Operation, Schemas};
 use super::problem::{self, Problem, ProblemKind};
 use crate::config::Role;
@@ -123,7 +124,7 @@ impl<S: Clone + Send + Sync + 'static> Endpoint<S> {
             summary: summary.trim_start(),
             problems: Vec::new(),
             describe: H::describe,
-            route: on(filter, handler),
+            route: reject_unread_input(on(filter, handler), H::READS_QUERY, H::READS_BODY),
         }
     }
 
@@ -158,6 +159,20 @@ impl<S: Clone + Send + Sync + 'static> Endpoint<S> {
     }
 }
 
+fn reject_unread_input<S: Clone + Send + Sync + 'static>(
+    mut route: MethodRouter<S>,
+    reads_query: bool,
+    reads_body: bool,
+) -> MethodRouter<S> {
+    if !reads_query {
+        route = route.route_layer(map_request(reject_query));
+    }
+    if !reads_body {
+        route = route.route_layer(map_request(reject_body));
+    }
+    route
+}
+
 /// The rules of a table, for the middleware around its routes.
 #[derive(Debug, Clone)]
 pub(crate) struct EndpointRules(Arc<[EndpointRule]>);
@@ -180,6 +195,9 @@ impl EndpointRules {
 
 /// A handler whose request and response can be described from its signature. `A` is the tuple of its argument types.
 pub(crate) trait DescribeHandler<A> {
+    const READS_QUERY: bool;
+    const READS_BODY: bool;
+
     fn describe(operation: &mut Operation, schemas: &mut Schemas);
 }
 
@@ -192,6 +210,9 @@ macro_rules! impl_describe_handler {
             O: Output,
             $($input: Input,)*
         {
+            const READS_QUERY: bool = false $(|| $input::READS_QUERY)*;
+            const READS_BODY: bool = false $(|| $input::READS_BODY)*;
+
             fn describe(operation: &mut Operation, schemas: &mut Schemas) {
                 $($input::describe(operation, schemas);)*
                 O::describe(operation, schemas);

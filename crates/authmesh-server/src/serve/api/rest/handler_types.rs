@@ -25,16 +25,10 @@ const JWKS_MEDIA_TYPE: &str = "application/jwk-set+json";
 
 /// An argument of a handler.
 pub(crate) trait Input {
-    fn describe(_: &mut Operation, _: &mut Schemas) {}
-}
+    const READS_QUERY: bool = false;
+    const READS_BODY: bool = false;
 
-/// The handler continues if this extractor fails, so the extractor's problems are not listed.
-impl<T: Input> Input for Result<T, Problem> {
-    fn describe(operation: &mut Operation, schemas: &mut Schemas) {
-        let problem_count = operation.problems.len();
-        T::describe(operation, schemas);
-        operation.problems.truncate(problem_count);
-    }
+    fn describe(_: &mut Operation, _: &mut Schemas) {}
 }
 
 impl<T> Input for State<T> {}
@@ -55,8 +49,27 @@ impl<T: DeserializeOwned, S: Send + Sync> FromRequest<S> for JsonBody<T> {
 }
 
 impl<T: JsonSchema> Input for JsonBody<T> {
+    const READS_BODY: bool = true;
+
     fn describe(operation: &mut Operation, schemas: &mut Schemas) {
         operation.body = Some(schemas.request_schema::<T>());
+    }
+}
+
+/// Middleware for a handler that reads no query. A parameter may be meant as a restriction, so none is ignored.
+pub(crate) async fn reject_query(request: Request) -> Result<Request, Problem> {
+    match request.uri().query() {
+        None | Some("") => Ok(request),
+        Some(_) => Err(Problem::new(problem::QUERY, "this endpoint takes no query parameters")),
+    }
+}
+
+/// Like [`reject_query`], for the body. Some clients always send one, so it may be empty JSON.
+pub(crate) async fn reject_body(mut request: Request) -> Result<Request, Problem> {
+    let body = read_body(std::mem::take(request.body_mut())).await?;
+    match body.trim_ascii().is_empty() || parse::<Value>(&body).is_ok_and(|json| json.is_null() || json == json!({})) {
+        true => Ok(request),
+        false => Err(Problem::new(problem::BODY, "this endpoint takes no body")),
     }
 }
 
@@ -121,9 +134,10 @@ impl<T: DeserializeOwned + JsonSchema, S: Sync> FromRequestParts<S> for Params<T
 }
 
 impl<T: JsonSchema> Input for Params<T> {
+    const READS_QUERY: bool = true;
+
     fn describe(operation: &mut Operation, schemas: &mut Schemas) {
         operation.parameters.extend(schemas.parameters::<T>());
-        operation.problems.push(problem::QUERY);
     }
 }
 

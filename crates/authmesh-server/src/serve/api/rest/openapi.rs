@@ -180,9 +180,10 @@ fn describe<S>(info: &ApiInfo, endpoint: &Endpoint<S>, schemas: &mut Schemas) ->
     if !operation.parameters.is_empty() {
         object["parameters"] = operation.parameters.into();
     }
-    let mut problems = [info.problems, &operation.problems, &endpoint.problems].concat();
+    // An endpoint also rejects a query or a body that it does not read.
+    let input_problems = [problem::QUERY, problem::BODY, problem::BODY_TOO_LARGE];
+    let problems = [info.problems, &operation.problems, &endpoint.problems, &input_problems].concat();
     if let Some(schema) = operation.body {
-        problems.extend([problem::BODY, problem::BODY_TOO_LARGE]);
         // A missing body counts as `{}`, so a body is optional if its object has no required fields.
         let is_required = schema["type"] != "object" || schema["required"].is_array();
         object["requestBody"] =

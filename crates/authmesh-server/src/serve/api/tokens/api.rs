@@ -7,18 +7,20 @@ use std::sync::LazyLock;
 use std::time::Duration;
 
 use authmesh_core::AuthMesh;
-use authmesh_tokens::{Ended, Error, ImportOutcome, Imported, Record, Refusal, Rotated, TokenId, Tokens};
+use authmesh_tokens::{
+    Ended, Error, ImportOutcome, Imported, Record, Refusal, Rotated, SERVICE_SCOPE_PREFIX, TokenId, Tokens,
+};
 use axum::extract::{FromRef, FromRequestParts, Query};
 use axum::{Extension, Json, Router};
 use http::Uri;
 use http::request::Parts;
 use serde_json::json;
 
-use super::caller::{self, Caller, SCOPE_PREFIX};
+use super::caller::{self, Caller};
 use super::messages::{
-    ConsumeRequest, CreateRequest, ImportConflict, ImportRequest, ImportResponse, ListTokensQuery, OwnerQuery,
-    PeekRequest, RecordPage, RefreshTokenRequest, RestoreRequest, RestoreResponse, RotateRequest, SignRequest,
-    SignResponse, TokenResponse, access_settings,
+    ConsumeRequest, CreateRequest, ImportConflict, ImportRequest, ImportResponse, ListTokensQuery, OwnerCheck,
+    OwnerQuery, PeekRequest, RecordPage, RefreshTokenRequest, RestoreRequest, RestoreResponse, RotateRequest,
+    SignRequest, SignResponse, TokenResponse, access_settings,
 };
 use super::restored::parse_revoked_keys;
 use crate::config::Role;
@@ -82,7 +84,7 @@ const API_INFO: openapi::ApiInfo = openapi::ApiInfo {
         let scopes: Vec<_> = permission
             .scopes
             .iter()
-            .map(|scope| format!("`{SCOPE_PREFIX}{scope}`"))
+            .map(|scope| format!("`{SERVICE_SCOPE_PREFIX}{scope}`"))
             .collect();
         (!scopes.is_empty()).then(|| format!("Scope {}.", scopes.join(" or ")))
     },
@@ -106,7 +108,8 @@ where
         POST "/v1/tokens" as create_token, (Role::Admin, LINK_SCOPES), create,
             problems [problem::BAD_VALUE, problem::TOO_MANY_TOKENS, problem::STORE_UNAVAILABLE];
 
-        /// Revokes all of an owner's tokens of one kind. Without `kind`, deletes all data about the owner.
+        /// Revokes all of an owner's tokens of one kind. Without `kind`, deletes all data about the owner. A
+        /// service cannot revoke API keys with `tokens:` scopes in this way.
         DELETE "/v1/tokens" as end_tokens, (Role::Admin, REVOKE_SCOPES), revoke_all,
             problems [problem::BAD_VALUE, problem::STORE_UNAVAILABLE];
 
@@ -198,9 +201,9 @@ async fn create(
         caller.require_scope(REVOKE_SCOPES)?;
     }
     let is_service = matches!(caller, Caller::Service { .. });
-    if is_service && body.scopes.iter().any(|scope| scope.starts_with(SCOPE_PREFIX)) {
+    if is_service && body.scopes.iter().any(|scope| scope.starts_with(SERVICE_SCOPE_PREFIX)) {
         let detail = format!(
-            "only operators can grant scopes that begin with `{SCOPE_PREFIX}`. Create this key with `authmesh tokens create`"
+            "only operators can grant scopes that begin with `{SERVICE_SCOPE_PREFIX}`. Create this key with `authmesh tokens create`"
         );
         return Err(Problem::new(problem::TOKEN_SCOPE, detail));
     }
@@ -261,14 +264,37 @@ async fn sign(
 }
 
 fn not_found() -> Problem {
-    Problem::new(problem::TOKEN_NOT_FOUND, "no token has this ID")
+    Problem::new(
+        problem::TOKEN_NOT_FOUND,
+        "no token has this ID, or it has another owner",
+    )
 }
 
-async fn show(TokenTable(tokens): TokenTable, PathParam(id): PathParam<TokenId>) -> Result<Json<Record>, Problem> {
-    tokens.get(id).await?.map(Json).ok_or_else(not_found)
+/// `owner` decides about access, so [`owner_with_plus`] does not apply: the user `a b` must not pass as `a+b`.
+async fn find_record(tokens: &Tokens, id: TokenId, owner: Option<String>) -> Result<Record, Problem> {
+    let record = tokens.get(id).await?;
+    record
+        .filter(|record| owner.is_none_or(|owner| owner == record.owner))
+        .ok_or_else(not_found)
 }
 
-async fn revoke(TokenTable(tokens): TokenTable, PathParam(id): PathParam<TokenId>) -> AuditedResult<Ended> {
+async fn show(
+    TokenTable(tokens): TokenTable,
+    PathParam(id): PathParam<TokenId>,
+    Params(OwnerCheck { owner }): Params<OwnerCheck>,
+) -> Result<Json<Record>, Problem> {
+    find_record(&tokens, id, owner).await.map(Json)
+}
+
+async fn revoke(
+    TokenTable(tokens): TokenTable,
+    PathParam(id): PathParam<TokenId>,
+    Params(OwnerCheck { owner }): Params<OwnerCheck>,
+) -> AuditedResult<Ended> {
+    // Without an owner, the token can be revoked even while the database is down.
+    if owner.is_some() {
+        find_record(&tokens, id, owner).await?;
+    }
     match tokens.end(id).await {
         Ok(revoked) => Ok(audited(id, revoked)),
         Err(Error::Refused(Refusal::Unknown)) => Err(not_found()),
@@ -342,18 +368,22 @@ async fn list_or_unused(
 
 async fn revoke_all(
     TokenTable(tokens): TokenTable,
+    Extension(caller): Extension<Caller>,
     uri: Uri,
     Params(OwnerQuery { owner, kind }): Params<OwnerQuery>,
 ) -> AuditedResult<Ended> {
-    let revoke_for = async |owner: &str| match &kind {
-        Some(kind) => tokens.end_all(owner, kind).await,
-        None => tokens.delete_owner(owner).await,
+    let revoke_for = async |owner: &str| match (&caller, kind.as_deref()) {
+        (Caller::Service { .. }, kind) => tokens.end_for_service(owner, kind).await,
+        (Caller::Operator, Some(kind)) => tokens.end_all(owner, kind).await,
+        (Caller::Operator, None) => tokens.delete_owner(owner).await,
     };
     let (owner, revoked) = match (revoke_for(&owner).await?, owner_with_plus(&uri)) {
         (revoked, Some(plus_owner)) if revoked.rows == 0 => (plus_owner.clone(), revoke_for(&plus_owner).await?),
         (revoked, _) => (owner, revoked),
     };
+    // After a restore, the last two forms revoke every API key of the owner.
     let subject = match &kind {
+        _ if revoked.spared.is_some() => format!("tokens of {owner}, except the keys of services"),
         Some(kind) => format!("every {kind} of {owner}"),
         None => format!("everything of {owner}"),
     };

@@ -1,7 +1,7 @@
 //! Checks the API key and scopes of a service that calls the API for token records.
 
 use authmesh_core::{AuthMesh, Fault, Topic, VerifyError, without_tokens};
-use authmesh_tokens::Tokens;
+use authmesh_tokens::{SERVICE_SCOPE_PREFIX, Tokens};
 use axum::Router;
 use axum::extract::{MatchedPath, Request, State};
 use axum::middleware::{self, Next};
@@ -17,7 +17,6 @@ use crate::serve::base::peer::PeerAddr;
 use crate::serve::base::replies::{no_store, with_challenge};
 use crate::serve::observe::telemetry::requests::traced;
 
-pub(super) const SCOPE_PREFIX: &str = "tokens:";
 /// Limits the logging of rejected credentials, for each reason.
 const MAX_LOGS_PER_MINUTE: u32 = 10;
 
@@ -27,7 +26,7 @@ pub(crate) enum Caller {
     /// A user of the admin API, which has already checked the user's role.
     Operator,
     Service {
-        /// The key's scopes for this API, without [`SCOPE_PREFIX`].
+        /// The key's scopes for this API, without [`SERVICE_SCOPE_PREFIX`].
         scopes: Vec<String>,
         owner: String,
     },
@@ -42,11 +41,14 @@ impl Caller {
         }
     }
 
-    /// Requires one of these scopes, given without [`SCOPE_PREFIX`]. An empty list allows every caller.
+    /// Requires one of these scopes, given without [`SERVICE_SCOPE_PREFIX`]. An empty list allows every caller.
     pub(super) fn require_scope(&self, any_of: &[&str]) -> Result<(), Problem> {
         match self {
             Self::Service { scopes, .. } if !any_of.is_empty() && !scopes.iter().any(|s| any_of.contains(&&**s)) => {
-                let any_of: Vec<_> = any_of.iter().map(|scope| format!("{SCOPE_PREFIX}{scope}")).collect();
+                let any_of: Vec<_> = any_of
+                    .iter()
+                    .map(|scope| format!("{SERVICE_SCOPE_PREFIX}{scope}"))
+                    .collect();
                 let detail = format!(
                     "this call requires an API key with the scope {}. Create one with `authmesh tokens create`",
                     any_of.join(" or ")
@@ -127,7 +129,9 @@ impl ServiceGuard {
         if verdict.issuer() != self.tokens.issuer_of_api_keys() {
             return Err(CallerError::Credential("a token that is not an API key"));
         }
-        let scopes = verdict.scopes().filter_map(|scope| scope.strip_prefix(SCOPE_PREFIX));
+        let scopes = verdict
+            .scopes()
+            .filter_map(|scope| scope.strip_prefix(SERVICE_SCOPE_PREFIX));
         let caller = Caller::Service {
             scopes: scopes.map(str::to_owned).collect(),
             owner: verdict.subject().unwrap_or_default().to_owned(),

@@ -325,8 +325,15 @@ impl TokenResponse {
 pub(super) struct OwnerQuery {
     /// The ID of the user who owns the tokens.
     pub(super) owner: String,
-    /// The kind of token: `api-key`, `session`, or the purpose of a link or code.
+    /// The kind of token: `api-key`, `session`, `link`, `code`, or the purpose of a link or code.
     pub(super) kind: Option<String>,
+}
+
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(super) struct OwnerCheck {
+    /// The ID of the user who must own the token, percent-encoded. The response is 404 if the token has another owner.
+    pub(super) owner: Option<String>,
 }
 
 /// An owner, or how long the tokens of all owners were not used.
@@ -335,7 +342,7 @@ pub(super) struct OwnerQuery {
 pub(super) struct ListTokensQuery {
     /// The ID of the user who owns the tokens. Required unless `unused_seconds` is set.
     pub(super) owner: Option<String>,
-    /// The kind of token: `api-key`, `session`, or the purpose of a link or code.
+    /// The kind of token: `api-key`, `session`, `link`, `code`, or the purpose of a link or code.
     pub(super) kind: Option<String>,
     /// Lists the valid tokens of all owners that were neither created nor used in this number of seconds. Cannot be
     /// combined with `owner`. A page may be empty even if more pages follow.

@@ -59,6 +59,11 @@ impl IdCheck {
         }
     }
 
+    pub(super) fn warn_of_unconfirmed_token(&mut self) {
+        let warning = "the issuer has not confirmed that this is an access token. If it is a refresh token of the provider, it still works";
+        self.warning = Some(warning.to_owned());
+    }
+
     /// Returns the reason why the ID probably matches no token, if there is one.
     pub(super) fn mismatch(&self) -> Option<&str> {
         self.doubt.as_deref().filter(|_| self.likely == Some(false))

@@ -3,22 +3,27 @@
 
 mod bulk;
 mod id_check;
+mod one_user;
 mod pending;
 mod providers;
 mod records;
 mod result;
 mod sessions;
+mod success;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use authmesh_core::proto::time::Unix;
-use authmesh_core::{AuthMesh, BatchError, Confirm, Receipt, RevocationBatch, RevocationOrder, Session, Target, Token};
+use authmesh_core::{
+    AuthMesh, BatchError, Confirm, Receipt, RevocationBatch, RevocationOrder, Session, Target, Token, VerifyError,
+};
 use authmesh_tokens::Tokens;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 
 use self::records::{RECORDS_TIMEOUT, RecordsOutcome};
+use self::success::Success;
 
 pub(crate) use self::bulk::BulkResult;
 pub(crate) use self::id_check::IdCheck;
@@ -32,6 +37,8 @@ pub(crate) use self::sessions::{SessionOwner, SessionsProgress};
 /// This node's clock is reported as slow only if the cutoff lags further than this behind the cluster's time. Both
 /// times are rounded estimates.
 const CLOCK_TOLERANCE_SECONDS: u64 = 5;
+/// How long a sign-out waits to learn more about a token that is given in full.
+const INSPECT_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Debug, Clone)]
 pub(crate) struct SignOutService {
@@ -54,6 +61,8 @@ pub(crate) struct SignOutRequest {
     pub(crate) subjects: Vec<String>,
     /// Whether the caller chose the cutoff.
     pub(crate) has_cutoff: bool,
+    /// The `iat` of a token that the revocation must cover.
+    pub(crate) issued_at: Option<Unix>,
     /// Warnings if the ID probably matches no token.
     pub(crate) id_check: IdCheck,
     /// Whose sessions to terminate at the provider. `None` skips that step.
@@ -71,6 +80,7 @@ impl SignOutRequest {
             issuer: None,
             subjects: Vec::new(),
             has_cutoff: false,
+            issued_at: None,
             id_check: IdCheck::default(),
             sessions: None,
             records: None,
@@ -126,8 +136,8 @@ impl SignOutService {
         mut requests: Vec<SignOutRequest>,
         wait: Wait,
     ) -> Result<Vec<SignOutResult>, BatchError> {
-        for records in requests.iter_mut().filter_map(|request| request.records.as_mut()) {
-            self.find_issuer(records).await;
+        for request in &mut requests {
+            self.inspect_token(request).await;
         }
         let requests: Arc<[SignOutRequest]> = requests.into();
         let orders: Vec<_> = requests.iter().map(|request| request.order.clone()).collect();
@@ -160,6 +170,19 @@ impl SignOutService {
         Ok(results
             .map(|(request, result)| self.complete(request, result))
             .collect())
+    }
+
+    /// Verifies a token that is given in full, before it is revoked. A node without the database needs its issuer.
+    async fn inspect_token(&self, request: &mut SignOutRequest) {
+        if let Some(records) = &mut request.records
+            && let [RecordSelector::FullToken(value)] = &records.selectors[..]
+        {
+            match timeout(INSPECT_TIMEOUT, self.mesh.verifier().verify(value)).await {
+                Ok(Ok(verdict)) => records.issuer = Some(verdict.issuer().to_owned()),
+                Ok(Err(VerifyError::CouldNotAsk { .. })) | Err(_) => request.id_check.warn_of_unconfirmed_token(),
+                Ok(Err(_)) => {}
+            }
+        }
     }
 
     /// Revokes the token records of each request, and returns one outcome for each.
@@ -220,13 +243,20 @@ impl SignOutService {
         // if a revocation of the whole subject replaces the requested one. It then has that revocation's cutoff.
         let cutoff = receipt.not_before.filter(|_| !request.has_cutoff && !receipt.collapsed);
         let missed_seconds = cutoff.map(|cutoff| cluster_time.saturating_sub(cutoff));
+        let missed_seconds = missed_seconds.filter(|seconds| *seconds > CLOCK_TOLERANCE_SECONDS);
+        let token_lead = request
+            .issued_at
+            .zip(cutoff)
+            .map(|(at, cutoff)| at.saturating_sub(cutoff));
         let issuer = request.issuer.as_deref().filter(|_| cutoff.is_some());
         SignOutResult {
             receipt,
             at: request.entry_index,
             issuer: request.issuer.clone(),
+            issuers: Vec::new(),
+            success: Success::default(),
             forgotten_at_restart: self.mesh.forgets_at_restart(),
-            clock_behind_seconds: missed_seconds.filter(|seconds| *seconds > CLOCK_TOLERANCE_SECONDS),
+            clock_behind_seconds: missed_seconds.max(token_lead.filter(|seconds| *seconds > 0)),
             clock_ahead_seconds: issuer.and_then(|issuer| self.mesh.clock_lead(issuer)),
             records: RecordsOutcome::default(),
             id_check: request.id_check.clone(),
@@ -246,7 +276,6 @@ impl SignOutService {
             .filter(|issuer| Some(issuer) != request.issuer.as_ref())
             .collect();
         result.other_issuers = others.into_iter().collect();
-        result.effects = result.list_effects();
-        result
+        result.conclude()
     }
 }

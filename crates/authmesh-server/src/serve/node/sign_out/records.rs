@@ -98,14 +98,6 @@ pub(crate) struct RecordsOutcome {
 }
 
 impl SignOutService {
-    /// On a node without the database, sets `records.issuer` by verifying the token, which must not be revoked yet.
-    pub(super) async fn find_issuer(&self, records: &mut RecordSet) {
-        if let (None, [RecordSelector::FullToken(value)]) = (&self.tokens, &records.selectors[..]) {
-            let verdict = self.mesh.verifier().verify(value).await;
-            records.issuer = verdict.ok().map(|verdict| verdict.issuer().to_owned());
-        }
-    }
-
     /// Reports "ended" (revoked) only if the records of every selector were revoked.
     pub(super) async fn revoke_records(&self, records: &RecordSet, deadline: Instant) -> RecordsOutcome {
         let mut states = Vec::new();
@@ -180,7 +172,9 @@ impl SignOutService {
             // An access token, or a token of another issuer.
             Ok(Err(Error::Refused(Refusal::Unknown))) => None,
             Ok(Err(error)) => Some(RecordsState::Pending(Some(error.to_string()))),
-            Err(_) => Some(RecordsState::Pending(None)),
+            Err(_) => Some(RecordsState::Pending(Some(
+                "the database has not finished in time".to_owned(),
+            ))),
         }
     }
 }

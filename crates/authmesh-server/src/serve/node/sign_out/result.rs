@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::id_check::IdCheck;
 use super::records::RecordsOutcome;
+use super::success::Success;
 
 const MAX_LISTED_NAMES: usize = 32;
 
@@ -15,6 +16,8 @@ const MAX_LISTED_NAMES: usize = 32;
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "Receipt")]
 pub(crate) struct SignOutResult {
+    #[serde(flatten, skip_deserializing)]
+    pub(super) success: Success,
     #[serde(flatten)]
     pub(super) receipt: Receipt,
     /// The index of the revocation in the request's list. With `all_issuers`, several receipts have the same index.
@@ -23,6 +26,9 @@ pub(crate) struct SignOutResult {
     /// The issuer whose tokens were revoked. Absent for a token that was given in full.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) issuer: Option<String>,
+    /// Both issuers, if a follower's sign-out has covered a provider and the sessions of the token records.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) issuers: Vec<String>,
     /// Whether the revocation is lost when this node restarts, because the node has no Redis, no gossip and no snapshot
     /// on disk.
     #[serde(default)]
@@ -46,8 +52,7 @@ pub(crate) struct SignOutResult {
     /// Other issuers from which this node has accepted tokens of the subject, and at which the subject is not revoked.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) other_issuers: Vec<String>,
-    /// The other fields in words, for people to read. The sign-out is complete if no effect has the status `warning` or
-    /// `failed`.
+    /// The other fields in words, for people to read.
     #[serde(skip_deserializing)]
     pub(super) effects: Vec<Effect>,
 }
@@ -101,6 +106,7 @@ impl Effect {
     pub(crate) const MISSING_NODES: &str = "missing";
     pub(crate) const OTHER_ISSUERS: &str = "issuers";
     pub(crate) const PROVIDER: &str = "provider";
+    pub(super) const RECORDS: &str = "records";
 
     fn new(name: &'static str, status: EffectStatus, text: impl Into<String>) -> Self {
         Self {
@@ -145,6 +151,8 @@ impl SignOutResult {
             receipt,
             at: _,
             issuer: _,
+            issuers,
+            success: _,
             forgotten_at_restart,
             clock_behind_seconds,
             clock_ahead_seconds,
@@ -168,6 +176,9 @@ impl SignOutResult {
             Some(cutoff) => Effect::new("covers", Info, "tokens issued up to").with_time(*cutoff),
             None => Effect::new("covers", Info, "all matching tokens, whenever they were issued"),
         }];
+        if !issuers.is_empty() {
+            effects.push(Effect::new("at", Info, issuers.join(" and ")));
+        }
         effects.extend(clock_behind_seconds.map(describe_slow_clock));
         effects.extend(clock_ahead_seconds.map(describe_fast_clock));
         effects.extend(describe_id_check(id_check));
@@ -275,7 +286,7 @@ fn describe_records(outcome: &RecordsOutcome) -> Option<Effect> {
     if let Some(command) = records_command {
         text += &format!(". On a node with the token table, `{command}` revokes the records");
     }
-    Some(Effect::new("records", status, text))
+    Some(Effect::new(Effect::RECORDS, status, text))
 }
 
 fn describe_provider(outcome: &ProviderOutcome) -> Effect {

@@ -472,3 +472,35 @@ async fn a_token_that_is_sent_as_an_id_stays_out_of_the_log() {
     }
     assert_eq!(log.with("signed out at the provider").len(), 2);
 }
+
+#[tokio::test]
+async fn a_receipt_says_whether_the_sign_out_has_succeeded() {
+    let (setup, admin, _) = with_provider().await;
+    let check = async |admin: &Router, body: Value, expected: [bool; 2]| {
+        let (_, receipt) = send(admin, "POST", REVOCATIONS, body.to_string()).await;
+        assert_eq!(
+            json!([receipt["succeeded"], receipt["retryable"]]),
+            json!(expected),
+            "{receipt}"
+        );
+        assert_eq!(receipt["failure"].is_null(), expected[0], "{receipt}");
+    };
+    check(&setup.admin, json!({ "subject": "ann" }), [true, false]).await;
+    check(&admin, json!({ "subject": "ann" }), [true, false]).await;
+    check(
+        &admin,
+        json!({ "subject": "mallory", "provider": false }),
+        [true, false],
+    )
+    .await;
+    check(&admin, json!({ "subject": "mallory" }), [false, true]).await;
+    check(&admin, json!({ "subject": "nobody" }), [false, false]).await;
+    check(&admin, json!({ "session": "s1" }), [false, false]).await;
+    setup.cluster.set_up(false);
+    check(
+        &admin,
+        json!({ "subject": "nobody", "deadline_seconds": 0 }),
+        [false, true],
+    )
+    .await;
+}

@@ -16,11 +16,13 @@ use crate::serve::api::revocation_request::{MAX_BATCH, RevokeRequest};
 use crate::serve::node::sign_out::{SignOutResult, Wait};
 
 #[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
 pub(crate) struct RevokeQuery {
     /// Counts the tokens that the revocation evicts from this node's L1 cache, and returns the number as `verdicts`.
     /// Ignored for a batch.
-    #[serde(default)]
-    count: bool,
+    // A string, because a malformed value must not stop a revocation.
+    #[schemars(with = "Option<bool>")]
+    count: Option<String>,
 }
 
 #[derive(Serialize, JsonSchema)]
@@ -37,14 +39,13 @@ pub(crate) enum RevokeResponse {
 
 pub(crate) async fn revoke(
     State(app): State<AdminState>,
-    query: Result<Params<RevokeQuery>, Problem>,
+    Params(query): Params<RevokeQuery>,
     Extension(caller): Extension<AdminCaller>,
     JsonBody(body): JsonBody<OneOrMany<RevokeRequest>>,
 ) -> Result<Json<RevokeResponse>, Problem> {
     match body {
         OneOrMany::One(body) => {
-            // A malformed query must not stop a revocation.
-            let counts_evicted = query.is_ok_and(|Params(query)| query.count);
+            let counts_evicted = query.count.as_deref() == Some("true");
             let wait = body.wait()?;
             let has_all_issuers = body.has_all_issuers();
             let batch_index = None;

@@ -47,6 +47,9 @@ impl OAuthState {
                  audience from issuers[].audience"
             )));
         };
+        if request.uri().query().is_some_and(|query| !query.is_empty()) {
+            return Err(bad_request("send all parameters in the body"));
+        }
         let body = tokio::time::timeout(self.limits.request_timeout, Bytes::from_request(request, &())).await;
         let body = body.map_err(|_| timed_out())?.map_err(|error| match error.status() {
             StatusCode::PAYLOAD_TOO_LARGE => bad_request("the body is larger than 1 MiB"),

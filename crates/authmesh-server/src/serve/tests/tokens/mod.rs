@@ -1,5 +1,8 @@
 //! Tests what services and operators can do with token records.
 
+mod followers;
+mod owners;
+
 use authmesh_core::Builder;
 use authmesh_tokens::{MemoryStore, Table, WithTokens as _};
 
@@ -39,9 +42,24 @@ impl Fixture {
 
     async fn key(&self, scopes: &[&str]) -> String {
         let order = json!({ "kind": "api-key", "owner": "a-service", "scopes": scopes });
-        let (status, created) = send(&self.operators, "POST", "/v1/tokens", order.to_string()).await;
+        self.create(order).await["value"].as_str().unwrap().to_owned()
+    }
+
+    /// Creates a record as an operator.
+    async fn create(&self, request: Value) -> Value {
+        let (status, created) = send(&self.operators, "POST", "/v1/tokens", request.to_string()).await;
         assert_eq!(status, 201, "{created}");
-        created["value"].as_str().unwrap().to_owned()
+        created
+    }
+
+    async fn session(&self, owner: &str) -> Value {
+        let access = json!({ "audience": "orders-api" });
+        self.create(json!({ "kind": "session", "owner": owner, "access": access }))
+            .await
+    }
+
+    async fn accepts(&self, token: &Value) -> bool {
+        self.mesh.verifier().verify(token.as_str().unwrap()).await.is_ok()
     }
 
     async fn call(&self, key: &str, method: &str, path: &str, body: &Value) -> (u16, Value) {

@@ -1,0 +1,235 @@
+//! Revokes the tokens of an owner: those of one kind, or all of them.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use authmesh_core::{CommitState, RevocationOrder, Subject};
+use authmesh_proto::time::Unix;
+use tokio::time::{Instant, sleep};
+
+use super::revoke::{CONFIRM_TIMEOUT, Ended, audit_key_revocation};
+use super::{DELETE_BATCH_ROWS, Tokens};
+use crate::cache::{CachedRecord, MAX_ROWS};
+use crate::error::Error;
+use crate::new::{DAY, check_kind, check_owner};
+use crate::record::{API_KEY, CODE, LINK, Record, SESSION, SIGNING_KEY};
+use crate::store::{Row, Sweep};
+use crate::value::TokenId;
+
+/// Bounds the wait for a revocation's cutoff, which is further ahead if another node's clock is fast.
+const MAX_CUTOFF_WAIT: Duration = Duration::from_secs(2);
+/// The clock counts whole seconds, so it cannot tell when the next one begins.
+const CLOCK_POLL_INTERVAL: Duration = Duration::from_millis(20);
+
+impl Tokens {
+    /// Revokes an owner's tokens of one kind: `session`, `api-key`, `link`, `code`, or the purpose of links and codes,
+    /// such as `reset`.
+    ///
+    /// `session` also revokes all access tokens of the owner, including those without a session. The call then waits
+    /// for the next second, so that the user can sign in again at once.
+    ///
+    /// # Errors
+    /// As [`Tokens::end`].
+    pub async fn end_all(&self, owner: &str, kind: &str) -> Result<Ended, Error> {
+        self.count_call("end", "all", self.revoke_kind(owner, kind).await)
+    }
+
+    /// [`Tokens::end_all`] without the metric.
+    pub(super) async fn revoke_kind(&self, owner: &str, kind: &str) -> Result<Ended, Error> {
+        check_owner(owner)?;
+        check_kind(kind)?;
+        if [LINK, CODE].contains(&kind) {
+            return self.revoke_each(owner, Some(kind)).await;
+        }
+        let now = self.now();
+        // Access tokens and cached verdicts can outlive the end of their record by a day.
+        let may_still_be_accepted = |record: &&Record| {
+            let is_recent = |at: Unix| now < at.saturating_add(DAY.as_secs());
+            record.kind == kind && record.ended_at.is_none_or(is_recent)
+        };
+        let cached_records = match self.0.cache.by_owner(owner).await {
+            Ok(cached_records) => cached_records,
+            Err(error) if kind == SESSION => {
+                // The session IDs cannot be read, so revoke the access tokens by their subject, which is the owner.
+                let subject = Subject::exact(self.0.signing.issuer(), owner);
+                let revocation = self.0.mesh.revoke(subject).why("the sessions were ended");
+                revocation.deadline(CONFIRM_TIMEOUT).await?;
+                return Err(error.with_revocation_in_effect());
+            }
+            Err(error) => return Err(error),
+        };
+        let records = || {
+            cached_records
+                .iter()
+                .map(|cached| &cached.record)
+                .filter(may_still_be_accepted)
+        };
+        let revoked_ids: Vec<TokenId> = records().map(|record| record.id).collect();
+        let mut confirmed = self
+            .revoke_in_mesh(revoked_ids.iter().map(|id| (*id, Some(kind))))
+            .await?;
+        let (store, owner_id, kind_name) = (Arc::clone(self.store()), owner.to_owned(), kind.to_owned());
+        // `end` takes two kinds. Only one is needed here, so it is passed twice.
+        let end = async move { store.end(&owner_id, [&kind_name, &kind_name], now).await };
+        let ended_ids = self.0.cache.write_and_invalidate(owner, end).await;
+        // Tokens that were created meanwhile, or that were beyond the `MAX_ROWS` limit of the cached list.
+        let missed_ids = ended_ids.iter().flatten().filter(|id| !revoked_ids.contains(id));
+        if kind == API_KEY {
+            for id in revoked_ids.iter().chain(missed_ids.clone()) {
+                audit_key_revocation(*id, "all keys of its owner were revoked");
+            }
+        }
+        confirmed &= self.revoke_in_mesh(missed_ids.map(|id| (*id, Some(kind)))).await?;
+        if kind == SESSION {
+            confirmed &= self.revoke_access_tokens(owner).await?;
+        }
+        let ended_ids = ended_ids.map_err(Error::with_revocation_in_effect)?;
+        // Another node may have seen the revocation and updated the rows first.
+        let ended_elsewhere = records().filter(|record| record.is_live(now) && !ended_ids.contains(&record.id));
+        Ok(Ended {
+            rows: (ended_ids.len() + ended_elsewhere.count()) as u64,
+            confirmed,
+            spared: None,
+        })
+    }
+
+    /// Deletes all records of an owner, for a user who was deleted. The tokens are rejected immediately, including
+    /// those from [`Tokens::sign`].
+    ///
+    /// # Errors
+    /// As [`Tokens::end`].
+    pub async fn delete_owner(&self, owner: &str) -> Result<Ended, Error> {
+        if owner == self.issuer() {
+            return Err(Error::Invalid(
+                "the issuer owns the signing keys, so it cannot be deleted".into(),
+            ));
+        }
+        let mut confirmed = true;
+        for kind in [API_KEY, SESSION] {
+            confirmed &= self.revoke_kind(owner, kind).await?.confirmed;
+        }
+        // Imported keys leave anonymous rows (tombstones) behind, so that a repeated import does not revive them.
+        let tombstones = self
+            .import_tombstones(owner)
+            .await
+            .map_err(Error::with_revocation_in_effect)?;
+        let (store, owner_id) = (Arc::clone(self.store()), owner.to_owned());
+        let delete = async move {
+            let mut rows = 0;
+            loop {
+                let deleted = store.sweep(Sweep::Owner(&owner_id), DELETE_BATCH_ROWS).await?;
+                rows += deleted;
+                if deleted < DELETE_BATCH_ROWS.into() {
+                    break;
+                }
+            }
+            for row in &tombstones {
+                store.insert(row).await?;
+            }
+            Ok(rows)
+        };
+        let rows = self.0.cache.write_and_invalidate(owner, delete).await;
+        let rows = rows.map_err(Error::with_revocation_in_effect)?;
+        Ok(Ended {
+            rows,
+            confirmed,
+            spared: None,
+        })
+    }
+
+    /// [`Tokens::end_all`] or, without a kind, [`Tokens::delete_owner`], except that the keys of services stay valid. A
+    /// user may have registered under the name of a service. For the server's token API.
+    ///
+    /// # Errors
+    /// As [`Tokens::end`].
+    #[doc(hidden)]
+    pub async fn end_for_service(&self, owner: &str, kind: Option<&str>) -> Result<Ended, Error> {
+        check_owner(owner)?;
+        let service_keys = match kind {
+            None | Some(API_KEY) => self.count_service_keys(owner).await?,
+            _ => 0,
+        };
+        match (service_keys, kind) {
+            (0, Some(kind)) => self.end_all(owner, kind).await,
+            (0, None) => self.delete_owner(owner).await,
+            _ => {
+                let mut ended = self.revoke_each(owner, kind).await?;
+                if kind.is_none() {
+                    ended.confirmed &= self.revoke_kind(owner, SESSION).await?.confirmed;
+                }
+                ended.spared = Some(service_keys);
+                Ok(ended)
+            }
+        }
+    }
+
+    /// Lists every API key of an owner, even if it is revoked. For the server's follower API.
+    ///
+    /// # Errors
+    /// When the records are not cached and the database is unavailable.
+    #[doc(hidden)]
+    pub async fn api_keys(&self, owner: &str) -> Result<Vec<Record>, Error> {
+        let mut records = self.list(owner).await?;
+        if records.len() >= MAX_ROWS {
+            records = self
+                .list_all(owner, Some(API_KEY))
+                .await?
+                .into_iter()
+                .map(Record::from)
+                .collect();
+        }
+        records.retain(|record| record.kind == API_KEY);
+        Ok(records)
+    }
+
+    pub(super) async fn count_service_keys(&self, owner: &str) -> Result<u64, Error> {
+        let keys = self.api_keys(owner).await?;
+        Ok(keys
+            .iter()
+            .filter(|key| key.is_service_key() && key.is_live(self.now()))
+            .count() as u64)
+    }
+
+    /// Revokes an owner's tokens of one kind or of all kinds, except the keys of services. It goes row by row, because
+    /// the store can select only by the `kind` column.
+    pub(super) async fn revoke_each(&self, owner: &str, kind: Option<&str>) -> Result<Ended, Error> {
+        let is_selected = |row: &Row| {
+            let cached = CachedRecord::from(row.clone());
+            row.kind != SIGNING_KEY && !cached.record.is_service_key() && kind.is_none_or(|kind| cached.has_kind(kind))
+        };
+        let mut rows = self.list_all(owner, None).await?;
+        rows.retain(is_selected);
+        // A repeated call must confirm the rows that have already ended, too.
+        let confirmed = self
+            .revoke_in_mesh(Vec::from_iter(rows.iter().map(|row| (row.id, Some(&*row.kind)))))
+            .await?;
+        rows.retain(|row| row.is_live(self.now()));
+        let ended = Ended {
+            rows: rows.len() as u64,
+            confirmed,
+            spared: None,
+        };
+        for row in rows {
+            if row.kind == API_KEY {
+                audit_key_revocation(row.id, "all keys of its owner were revoked");
+            }
+            self.set_ended_at(row).await?;
+        }
+        Ok(ended)
+    }
+
+    /// Revokes an owner's access tokens, including those that belong to no session. Returns whether the cluster
+    /// confirmed. The revocation covers a whole second, so this returns only when a new token would be accepted.
+    pub(super) async fn revoke_access_tokens(&self, owner: &str) -> Result<bool, Error> {
+        let order = RevocationOrder::new(Subject::exact(self.issuer(), owner));
+        let batch = self.0.mesh.revoke_all([order.sparing_records().covering(self.now())]);
+        let receipts = batch.why("the sessions were ended").deadline(CONFIRM_TIMEOUT).await;
+        let receipts = receipts.map_err(|batch| batch.error)?;
+        let cutoff = receipts.first().and_then(|receipt| receipt.not_before);
+        let deadline = Instant::now() + MAX_CUTOFF_WAIT;
+        while Some(self.now()) <= cutoff && Instant::now() < deadline {
+            sleep(CLOCK_POLL_INTERVAL).await;
+        }
+        Ok(receipts.iter().all(|receipt| receipt.state == CommitState::Committed))
+    }
+}
