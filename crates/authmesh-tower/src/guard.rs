@@ -108,11 +108,13 @@ impl Guard {
         Ok(self.with_demands(demands))
     }
 
-    /// As [`Guard::policy`], for a policy that is already built. Does not check it against other settings.
+    /// As [`Guard::policy`], for a policy that is already built. Does not check it against other settings. If the
+    /// policy has requirements, the token is no longer [optional](Self::optional).
     #[must_use]
     pub fn with_demands(self, demands: Demands) -> Self {
         self.with(|settings| {
             settings.policy_verifier = demands.verifier(settings.verifier.clone());
+            settings.is_token_optional &= !demands.of_the_token();
             settings.demands = demands;
         })
     }

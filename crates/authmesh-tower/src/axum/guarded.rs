@@ -12,8 +12,8 @@ use crate::scope::RequestScope;
 /// Applies the layer in the router's state, then runs the extractor `E`, so that the handler cannot be unprotected.
 ///
 /// The state must be an [`AuthLayer`], or provide one with `FromRef`. If another layer has already admitted the
-/// request, the layer in the state is not used. Otherwise the state's layer applies its policy, but cannot change the
-/// response, so [`explain`](AuthLayer::explain) adds no headers.
+/// request, the layer in the state is used only if its policy has requirements, such as a scope. That layer cannot
+/// change the response, so [`explain`](AuthLayer::explain) adds no headers.
 ///
 /// ```no_run
 /// # use authmesh_core as authmesh;
@@ -71,9 +71,9 @@ where
 
     async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, Self::Rejection> {
         let head = RequestHead::from(&*parts);
+        let layer = AuthLayer::from_ref(state);
         // A layer that has admitted the request has left a `RequestScope` in its extensions.
-        if RequestScope::of(&head).is_none() {
-            let layer = AuthLayer::from_ref(state);
+        if RequestScope::of(&head).is_none() || layer.guard().demands().of_the_token() {
             // The guard decides about requests. `try_admit` uses only the L1 cache, and `admit` handles a miss.
             let decision = match layer.guard().try_admit(&head) {
                 Some(decision) => decision,

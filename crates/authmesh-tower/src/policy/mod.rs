@@ -357,7 +357,7 @@ impl Demands {
             verifier = verifier.sensitive();
         }
         match self.max_age {
-            Some(age) => verifier.max_age(age),
+            Some(age) => verifier.lower_max_age(age),
             None => verifier,
         }
     }

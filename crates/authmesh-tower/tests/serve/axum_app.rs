@@ -328,3 +328,31 @@ async fn guarded_uses_the_layer_in_the_state() {
     assert_eq!(server.request("GET /", &[]).await.problem(), "no-credential");
     assert_eq!(server.get("/", &setup.forged()).await.problem(), "bad-signature");
 }
+
+#[tokio::test]
+async fn another_layer_does_not_lift_the_requirements_of_guarded() {
+    let setup = TestNode::new().await;
+    let app = Router::new().route("/", get(async |_: Guarded<Auth>| "in"));
+    let server = setup.serve(app.with_state(setup.requiring("admin"))).await;
+    assert_eq!(server.get("/", &setup.token(json!({}))).await.status, 403);
+    assert_eq!(
+        server.get("/", &setup.token(json!({"scope": "admin"}))).await.status,
+        200
+    );
+}
+
+#[tokio::test]
+async fn requirements_make_an_optional_token_mandatory() {
+    let setup = TestNode::new().await;
+    let demands = setup.requiring("admin").guard().demands().clone();
+    let guard = setup
+        .mesh
+        .layer()
+        .optional()
+        .unwrap()
+        .guard()
+        .clone()
+        .with_demands(demands);
+    let server = Server::behind(guard.into(), get(async || "in")).await;
+    assert_eq!(server.request("GET /", &[]).await.status, 401);
+}

@@ -149,3 +149,21 @@ async fn reverified_token_must_also_meet_the_policy() {
     let reply = server.get("/fresh", &token).await;
     assert_eq!((reply.status, &*reply.problem()), (403, "insufficient-scope"));
 }
+
+#[tokio::test]
+async fn a_route_does_not_raise_the_maximum_age_of_its_verifier() {
+    let (setup, _cluster, clock) = clustered().await;
+    let lax = RoutePolicy::authenticated().max_age(Duration::from_secs(100));
+    let layer = setup
+        .mesh
+        .verifier()
+        .max_age(Duration::from_secs(1))
+        .layer()
+        .policy(lax)
+        .unwrap();
+    let server = Server::behind(layer, get(async |auth: Auth| auth.answer().age.as_secs().to_string())).await;
+    let token = setup.token(json!({}));
+    server.get("/", &token).await;
+    clock.advance(Duration::from_secs(2));
+    assert_eq!(server.get("/", &token).await.body, "0");
+}
