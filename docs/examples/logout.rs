@@ -20,12 +20,11 @@ async fn hello(auth: Auth) -> String {
     format!("hello, {}", auth.subject().unwrap_or("anonymous"))
 }
 
-/// 204 if the revocation is committed, 202 if that is not yet confirmed. In both cases it is in force on **this** node
-/// and reaches the others by itself.
+/// Until the revocation is committed, other nodes may still accept the tokens, so the caller should retry.
 fn status(receipt: &Receipt) -> StatusCode {
     match receipt.state {
         CommitState::Committed => StatusCode::NO_CONTENT,
-        _ => StatusCode::ACCEPTED,
+        _ => StatusCode::SERVICE_UNAVAILABLE,
     }
 }
 

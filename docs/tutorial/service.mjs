@@ -5,10 +5,12 @@ async function signOut(subject) {
   const answer = await fetch("http://127.0.0.1:8500/v1/revocations", {
     method: "POST",
     headers: { authorization: `Bearer ${process.env.AUTHMESH_ADMIN_TOKEN}` },
-    body: JSON.stringify({ subject, why: "signed out everywhere" }),
+    body: JSON.stringify({ subject: decodeURIComponent(subject), exact: true, why: "signed out everywhere" }),
   });
   if (!answer.ok) throw new Error(`authmesh answered ${answer.status}: ${await answer.text()}`);
-  return (await answer.json()).state;
+  const receipt = await answer.json();
+  if (!receipt.succeeded) throw new Error(receipt.failure);
+  return receipt.state;
 }
 
 createServer(async (request, response) => {

@@ -18,8 +18,9 @@
 //! ```no_run
 //! use authmesh::axum::Auth;
 //! use authmesh::prelude::*;
-//! use authmesh::{AuthMesh, Rules, Subject};
+//! use authmesh::{AuthMesh, CommitState, Rules, Subject};
 //! use axum::extract::State;
+//! use axum::http::StatusCode;
 //! use axum::routing::{get, post};
 //! use axum::Router;
 //!
@@ -30,10 +31,12 @@
 //! }
 //!
 //! /// Every token of the caller is rejected from now on, by every instance.
-//! async fn sign_out(State(mesh): State<AuthMesh>, auth: Auth) -> Result<(), String> {
-//!     let caller = Subject::new(ISSUER, auth.subject().unwrap_or_default());
-//!     mesh.revoke(caller).why("signed out").await.map_err(|error| error.to_string())?;
-//!     Ok(())
+//! async fn sign_out(State(mesh): State<AuthMesh>, auth: Auth) -> StatusCode {
+//!     let caller = Subject::exact(auth.issuer(), auth.subject().unwrap_or_default());
+//!     match mesh.revoke(caller).why("signed out").await {
+//!         Ok(receipt) if receipt.state == CommitState::Committed => StatusCode::NO_CONTENT,
+//!         _ => StatusCode::SERVICE_UNAVAILABLE,
+//!     }
 //! }
 //!
 //! #[tokio::main]
