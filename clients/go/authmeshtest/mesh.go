@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"authmesh.invalid/authmesh"
+	"authmesh.invalid/authmesh/internal/identity"
 	"authmesh.invalid/authmesh/internal/policy"
 )
 
@@ -81,7 +82,7 @@ func (m *Mesh) verify(token string, options []authmesh.Option) (*issuedToken, er
 		m.counts.Misses++
 	}
 	switch {
-	case t == nil, !t.expiry.IsZero() && !time.Now().Before(t.expiry):
+	case t == nil, !isAcceptable(t.claims), !t.expiry.IsZero() && !time.Now().Before(t.expiry):
 		return nil, authmesh.ErrInvalid
 	case t.isRevoked:
 		return nil, authmesh.ErrRevoked
@@ -147,7 +148,7 @@ func (m *Mesh) SignOut(_ context.Context, request authmesh.SignOutRequest) (auth
 	}
 	m.signOuts = append(m.signOuts, request)
 	m.revokeFunc(func(token string, claims authmesh.Claims) bool {
-		session := claims.GetString("sid")
+		session := identity.ID(claims.Get("sid"))
 		switch {
 		case request.Token != "":
 			return token == request.Token
@@ -156,7 +157,7 @@ func (m *Mesh) SignOut(_ context.Context, request authmesh.SignOutRequest) (auth
 		case request.Session != "":
 			return session == request.Session
 		}
-		return claims.Subject() == request.Subject && (session == "" || session != request.ExceptSession)
+		return identity.ID(claims.Get("sub")) == request.Subject && (session == "" || session != request.ExceptSession)
 	})
 	raw := json.RawMessage(`{"state":"committed","effects":[]}`)
 	return authmesh.Receipt{State: "committed", Complete: true, Raw: raw}, nil
@@ -246,16 +247,4 @@ func (t *issuedToken) cancelWatches(cause error) {
 	for _, cancel := range t.watches {
 		cancel(cause)
 	}
-}
-
-func toClaims(values map[string]any) authmesh.Claims {
-	var claims authmesh.Claims
-	data, err := json.Marshal(values)
-	if err == nil {
-		err = json.Unmarshal(data, &claims)
-	}
-	if err != nil {
-		panic(fmt.Sprintf("authmeshtest: the claims cannot be encoded: %v", err))
-	}
-	return claims
 }

@@ -2,6 +2,7 @@
 
 // Validates what users pass to the package.
 
+const { parseClaims } = require('./claims.js');
 const { invalidArgument } = require('./errors.js');
 const { parseScopes } = require('./scopes.js');
 
@@ -18,17 +19,19 @@ const { parseScopes } = require('./scopes.js');
 
 const VERIFY_OPTIONS = ['scopes', 'maxAge', 'whenBlind', 'fallback'];
 const SIGN_OUT_TARGETS = ['subject', 'session', 'token'];
+const SIGN_OUT_FIELDS = [...SIGN_OUT_TARGETS, 'exceptSession', 'issuer', 'why'];
 
 /** @type {Record<string, number>} */
 const UNITS = { ms: 1, s: 1000, m: 60_000, h: 3_600_000 };
 
 /**
  * A misspelled option must not silently get its default, because the default of `whenBlind` is the least strict.
- * @param {unknown} options
+ * @param {any} options
  * @param {string[]} names
  */
 function rejectUnknownOptions(options, names) {
-  if (typeof options !== 'object' || options === null) {
+  // A promise, a Map and a Set have no keys, so they would pass for empty options.
+  if (typeof options !== 'object' || options === null || options.then || options[Symbol.iterator]) {
     throw invalidArgument(`the options must be an object with these keys: ${names.join(', ')}`);
   }
   const unknown = Object.keys(options).find((name) => !names.includes(name));
@@ -81,9 +84,7 @@ function parseBearer(header) {
  * @param {unknown} claims
  */
 function parseToken(token, claims) {
-  if (typeof claims !== 'object' || claims === null || claims instanceof Promise) {
-    throw invalidArgument('the claims must be an object: the payload of the verified token');
-  }
+  parseClaims(claims);
   return stripBearer(token);
 }
 
@@ -122,15 +123,17 @@ function parseWatchOptions(options) {
  * @returns {SignOut}
  */
 function parseSignOut(target) {
-  rejectUnknownOptions(target, [...SIGN_OUT_TARGETS, 'exceptSession', 'issuer', 'why']);
-  const given = Object.entries(target).filter(([, value]) => value !== undefined);
+  rejectUnknownOptions(target, SIGN_OUT_FIELDS);
+  const fields = SIGN_OUT_FIELDS.map((name) => [name, Reflect.get(target, name)]);
+  const given = fields.filter(([, value]) => value !== undefined);
   for (const [name, value] of given) {
     if (typeof value !== 'string') throw invalidArgument(`${name} must be a string`);
   }
   const targets = given.filter(([name]) => SIGN_OUT_TARGETS.includes(name));
   if (targets.length !== 1 || !targets[0][1]) throw invalidArgument('pass exactly one of subject, session and token');
   if (target.exceptSession !== undefined && !target.subject) throw invalidArgument('exceptSession needs a subject');
-  return target.token ? { ...target, token: stripBearer(target.token) } : { ...target };
+  const parsed = Object.fromEntries(given);
+  return target.token ? { ...parsed, token: stripBearer(target.token) } : parsed;
 }
 
 module.exports = {

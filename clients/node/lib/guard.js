@@ -3,6 +3,7 @@
 // Authenticates a request for the Express and Fastify adapters.
 
 const { VERIFY_OPTIONS, parseBearer, parseVerifyOptions, rejectUnknownOptions } = require('./arguments.js');
+const { isClaims, parseClaims } = require('./claims.js');
 const { DESCRIPTIONS, Refused, invalidArgument } = require('./errors.js');
 const { createLocalVerifier } = require('./local.js');
 const { INTERNALS } = require('./mesh.js');
@@ -28,7 +29,7 @@ function createGuard(mesh, options, send) {
   /** @type {(error: unknown, response: Response, next: (error: unknown) => void) => void} */
   const reject = (error, response, next) => {
     if (error instanceof Refused) send(response, toRejection(error));
-    else next(error);
+    else next(toError(error));
   };
   return (request, response, next) => {
     let claims;
@@ -40,18 +41,33 @@ function createGuard(mesh, options, send) {
       reject(error, response, next);
       return;
     }
-    if (claims instanceof Promise) {
-      /** @param {Claims} verified */
-      const accept = (verified) => {
-        request.claims = verified;
-        next();
-      };
-      claims.then(accept, (error) => reject(error, response, next)).catch(next);
-    } else {
+    if (isClaims(claims)) {
       request.claims = claims;
       next();
+      return;
     }
+    /** @param {Claims} verified */
+    const accept = (verified) => {
+      request.claims = verified;
+      next();
+    };
+    awaitClaims(claims)
+      .then(accept, (error) => reject(error, response, next))
+      .catch((error) => next(toError(error)));
   };
+}
+
+/** @param {unknown} pending */
+async function awaitClaims(pending) {
+  return parseClaims(await pending);
+}
+
+/**
+ * Express and Fastify go on with the request if `next` gets a falsy value. Express also does for the string "route".
+ * @param {unknown} thrown
+ */
+function toError(thrown) {
+  return typeof thrown === 'object' && thrown ? thrown : new Error('the token was not verified', { cause: thrown });
 }
 
 /**
@@ -62,8 +78,10 @@ function createGuard(mesh, options, send) {
 function createAuthenticator(mesh, options = {}) {
   if (typeof mesh?.check !== 'function') throw invalidArgument('the first argument must be the result of follow');
   rejectUnknownOptions(options, ['verify', ...VERIFY_OPTIONS]);
-  const { verify, ...verifyOptions } = options;
-  const { whenBlind, scopes, maxAge, fallback } = parseVerifyOptions(verifyOptions);
+  // A rest pattern would drop inherited options, such as the getters of a class.
+  const { verify, whenBlind, maxAge, fallback } = options;
+  const verifyOptions = { scopes: options.scopes, whenBlind, maxAge, fallback };
+  const { scopes } = parseVerifyOptions(verifyOptions);
   const internals = mesh[INTERNALS];
   if (!('verify' in options)) {
     return internals?.bind(verifyOptions) ?? (async (token) => mesh.verify(token, verifyOptions));

@@ -2,8 +2,9 @@
 
 // Verifies a token with the service's own function, which is the option `verify` or `fallback`.
 
+const { rejectBound } = require('./claims.js');
 const { Refused, printable } = require('./errors.js');
-const { requireScopes } = require('./scopes.js');
+const { requireScopes, scopeClaimOf } = require('./scopes.js');
 
 /** @import { Claims, Mesh, Verify, WhenBlind } from '../types/index.js' */
 /** @import { Reporter } from './stream/reporter.js' */
@@ -41,7 +42,8 @@ function createLocalVerifier(mesh, verify, { whenBlind, scopes, reporter, isFall
       throw new Refused(isUndecided ? 'unavailable' : 'invalid', { cause: error });
     }
     mesh.check(token, claims, whenBlind);
-    requireScopes(claims.scope ?? claims.scp, scopes);
+    rejectBound(claims);
+    requireScopes(scopeClaimOf(claims), scopes);
     return claims;
   };
 }

@@ -21,6 +21,7 @@ const { Refused, SetupError, invalidArgument } = require('./errors.js');
 const { createLocalVerifier } = require('./local.js');
 const { signOut } = require('./sign-out.js');
 const { Follower } = require('./stream/follower.js');
+const { hasRevocableIds } = require('./stream/names.js');
 const { Reporter } = require('./stream/reporter.js');
 const { State } = require('./stream/state.js');
 const { Watcher } = require('./watch/watcher.js');
@@ -42,6 +43,7 @@ const START_TIMEOUT = 10_000;
 const POLL_INTERVAL = 5;
 const SWEEP_INTERVAL = 60_000;
 const DEFAULT_CACHE_SIZE = 10_000;
+const NOT_REVOCABLE = 'it is not a JWT with an issuer, or one of its IDs is neither a string nor a safe integer';
 
 /** @type {Logger} */
 const PROCESS_WARNINGS = {
@@ -168,9 +170,10 @@ class Mesh {
   check(token, claims, whenBlind) {
     const maxBlindTime = whenBlind === undefined ? this.#maxBlindTime : parseWhenBlind(whenBlind);
     const [jwt, payload, state] = [parseToken(token, claims), /** @type {Claims} */ (claims), this.#state];
+    if (state.isClosed) throw new Refused('closed');
     const reason = state.table?.judge(jwt, payload);
     if (reason === 'issuer') throw new Refused(reason, { detail: this.#reporter.reportIssuer(payload.iss) });
-    if (reason === 'invalid') throw new Refused(reason, { detail: 'it is not a JWT' });
+    if (reason === 'invalid') throw new Refused(reason, { detail: NOT_REVOCABLE });
     if (reason) throw new Refused(reason);
     if (state.isSignedOutEarly(jwt, payload)) throw new Refused('revoked');
     const blindTime = state.blindTime();
@@ -179,6 +182,9 @@ class Mesh {
     // Until the first table has arrived, every token is rejected, unless `startBlind` applies.
     const hasStarted = state.table || (this.#startBlind && blindTime >= START_TIMEOUT && !state.isMisconfigured());
     if (!hasStarted || blindTime >= maxBlindTime) throw new Refused('blind');
+    if (!state.table && (typeof payload.iss !== 'string' || !hasRevocableIds(payload))) {
+      throw new Refused('invalid', { detail: NOT_REVOCABLE });
+    }
   }
 
   status() {

@@ -30,4 +30,15 @@ function requireScopes(claim, required) {
   }
 }
 
-module.exports = { parseScopes, requireScopes };
+/**
+ * Finds the scopes in a token's own payload as a node does. In the claims from a node, only `scope` counts.
+ * @param {Record<string, unknown>} payload
+ */
+function scopeClaimOf(payload) {
+  const claim = payload.scope ?? payload.scp;
+  if (!Array.isArray(claim)) return claim;
+  if (!claim.every((scope) => typeof scope === 'string')) return undefined;
+  return claim.length === 1 ? claim[0] : claim;
+}
+
+module.exports = { parseScopes, requireScopes, scopeClaimOf };

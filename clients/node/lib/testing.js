@@ -12,10 +12,11 @@ const {
   stripBearer,
 } = require('./arguments.js');
 const { deepFreeze } = require('./cache/entry.js');
+const { rejectBound } = require('./claims.js');
 const { Refused, SignOutError, invalidArgument } = require('./errors.js');
 const { createLocalVerifier } = require('./local.js');
-const { requireScopes } = require('./scopes.js');
-const { claimValues } = require('./stream/names.js');
+const { requireScopes, scopeClaimOf } = require('./scopes.js');
+const { claimValues, hasRevocableIds, toId } = require('./stream/names.js');
 const { Listeners } = require('./watch/listeners.js');
 
 /** @import { Claims, SignOut, VerifyOptions, WatchOptions, WhenBlind } from '../types/index.js' */
@@ -63,6 +64,7 @@ class FakeMesh {
     const { scopes, maxAge, whenBlind, fallback } = parseVerifyOptions(options);
     if (header === undefined || header === null) throw new Refused('missing');
     const token = stripBearer(header);
+    if (this.#isClosed) throw new Refused('closed');
     const isHit = this.#cached.has(token) && (this.coherent ? maxAge !== 0 : maxAge === undefined);
     this.#counters[isHit ? 'hits' : 'misses'] += 1;
     if (!isHit && !this.coherent) {
@@ -72,9 +74,10 @@ class FakeMesh {
     const claims = this.#issued.get(token);
     if (!claims || timeLeft(claims) <= 0) throw new Refused('invalid');
     this.check(token, claims, whenBlind);
+    rejectBound(claims);
     this.#cached.add(token);
     if (!this.coherent) this.#counters.stale += 1;
-    requireScopes(claims.scope ?? claims.scp, scopes);
+    requireScopes(scopeClaimOf(claims), scopes);
     return claims;
   }
 
@@ -87,8 +90,8 @@ class FakeMesh {
     if (token) this.revokeToken(token);
     else {
       this.#revokeUpToNow(({ sub, sid, iss = issuer }) => {
-        const isExempt = (issuer && iss !== issuer) || (exceptSession && sid === exceptSession);
-        return !isExempt && (subject ? sub === subject : sid === session);
+        const isExempt = (issuer && iss !== issuer) || (exceptSession && toId(sid) === exceptSession);
+        return !isExempt && (subject ? toId(sub) === subject : toId(sid) === session);
       });
     }
     return { state: /** @type {const} */ ('committed'), complete: true, effects: [] };
@@ -121,6 +124,8 @@ class FakeMesh {
   check(token, claims, whenBlind) {
     const maxBlindTime = whenBlind === undefined ? this.#maxBlindTime : parseWhenBlind(whenBlind);
     const jwt = parseToken(token, claims);
+    if (this.#isClosed) throw new Refused('closed');
+    if (!hasRevocableIds(/** @type {Claims} */ (claims))) throw new Refused('invalid');
     if (this.#isRevoked(jwt, /** @type {Claims} */ (claims))) throw new Refused('revoked');
     if (this.#blindSince && Date.now() - this.#blindSince.getTime() >= maxBlindTime) throw new Refused('blind');
   }

@@ -10,15 +10,7 @@ import { FakeMesh } from 'authmesh/testing';
 import { jwtVerify } from 'jose';
 import jsonwebtoken from 'jsonwebtoken';
 
-import { jwt, MINUTE, setUp, stopClock, verdict } from './scripted.mjs';
-
-/** Resolves to the status and the challenge of the middleware's response. */
-function send(middleware, token) {
-  return new Promise((resolve) => {
-    const response = { writeHead: (status, headers) => resolve([status, headers['WWW-Authenticate']]), end() {} };
-    middleware({ headers: { authorization: `Bearer ${token}` } }, response, (error) => resolve([error ? 500 : 200]));
-  });
-}
+import { jwt, MINUTE, send, setUp, stopClock, verdict } from './scripted.mjs';
 
 it('passes a hit on before it returns', async (t) => {
   const { mesh } = await setUp(t);

@@ -138,7 +138,7 @@ it('ends running calls when it is closed', async (t) => {
   const pending = ask('bob');
   const { socket } = await node.call(1);
   mesh.close();
-  assert.deepEqual([await pending, await ask('carol'), node.calls.length], ['unavailable', 'unavailable', 2]);
+  assert.deepEqual([await pending, await ask('carol'), node.calls.length], ['closed', 'closed', 2]);
   await until(() => socket.destroyed);
 });
 

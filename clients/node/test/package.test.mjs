@@ -146,10 +146,10 @@ describe('the package', { concurrency: true }, () => {
     assert.deepEqual([table.size, table.judge(token, claims)], [marks.length, 'revoked']);
     table.apply({ past: marks[0][2] });
     assert.deepEqual([table.size, table.judge(token, claims)], [0, undefined]);
-    // A cached token is accepted without a look at its claims.
-    assert.equal(table.judge(token, {}), undefined);
+    // The issuer of a cached token is not looked up again.
+    assert.equal(table.judge(token, { iss: 'unknown' }), undefined);
     for (let n = 0; n < 10_000; n++) table.judge(`${token}${n}`, claims);
-    assert.equal(table.judge(token, {}), 'issuer');
+    assert.equal(table.judge(token, { iss: 'unknown' }), 'issuer');
   });
 
   it('has a fake', () => {

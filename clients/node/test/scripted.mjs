@@ -30,6 +30,14 @@ export async function verdict(promise) {
   }
 }
 
+/** Resolves to the status and the challenge of the middleware's response. */
+export function send(middleware, token) {
+  return new Promise((resolve) => {
+    const response = { writeHead: (status, headers) => resolve([status, headers['WWW-Authenticate']]), end() {} };
+    middleware({ headers: { authorization: `Bearer ${token}` } }, response, (error) => resolve([error ? 500 : 200]));
+  });
+}
+
 /** Stops both clocks and the global timers until the end of the test, so that a slow machine changes no result. */
 export function stopClock(t) {
   const timers = new Set();

@@ -4,7 +4,7 @@ export type Claims = Record<string, unknown>;
 /** What happens while revocations may be missing: accept tokens, accept them for some time, or reject them. */
 export type WhenBlind = 'serve' | 'deny' | `serve ${number}${'ms' | 's' | 'm' | 'h'}`;
 
-/** Why a token was rejected. `closed` only ends a watch. */
+/** Why a token was rejected. */
 export type Reason =
   'revoked' | 'issuer' | 'lifetime' | 'invalid' | 'missing' | 'insufficient_scope' | 'blind' | 'unavailable' | 'closed';
 
@@ -147,10 +147,13 @@ export class Mesh {
    * mesh is closed. An outage does not abort it. `options.signal` aborts it too, with its own reason.
    */
   watch(token: string, options?: WatchOptions): AbortSignal;
-  /** Throws `Refused` if a verified token is revoked, or if that cannot be known. */
+  /**
+   * Throws `Refused` if a verified token is revoked, or if that cannot be known. If the token has `cnf`, the caller must
+   * have checked the proof of possession.
+   */
   check(token: string, claims: object, whenBlind?: WhenBlind): void;
   status(): Status;
-  /** Closes the connections, and ends running calls and watches. The mesh becomes blind within 3 s. */
+  /** Closes the connections, and ends running calls and watches. `verify` and `check` then reject every token. */
   close(): void;
 }
 

@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from typing import Any, NoReturn
 
+from ._errors import Reason, Refused
 from ._stream.names import decode_base64url
 
 Claims = Mapping[str, Any]
@@ -40,11 +41,37 @@ def freeze(value: Any) -> Any:
     return _FrozenList(map(freeze, value)) if isinstance(value, list) else value
 
 
-def granted_scopes(claims: Claims) -> list[Any]:
-    scopes = claims.get("scope") or claims.get("scp")
+class NodeClaims(_FrozenDict):
+    """The claims from a node, which has put all scopes that it grants into `scope`."""
+
+    __slots__ = ()
+
+
+def require_scopes(claims: Claims, required: Sequence[str]) -> None:
+    granted = _granted_scopes(claims)
+    for scope in required:
+        if scope not in granted:
+            raise Refused(Reason.INSUFFICIENT_SCOPE, scope, scopes=required)
+
+
+def _granted_scopes(claims: Claims) -> Sequence[str]:
+    scopes = claims.get("scope")
     if isinstance(scopes, str):
         return scopes.split(" ")
-    return list(scopes) if isinstance(scopes, (list, tuple)) else []
+    if isinstance(claims, NodeClaims):
+        return ()
+    # This is a token's own payload, which is read as a node reads it.
+    scopes = claims.get("scp") if scopes is None else scopes
+    names: Sequence[Any] = scopes if isinstance(scopes, (list, tuple)) else [scopes]
+    if not all(isinstance(name, str) for name in names):
+        return ()
+    return str(names[0]).split(" ") if len(names) == 1 else names
+
+
+def reject_bound(claims: Claims) -> None:
+    """A bound token (RFC 7800) needs a proof of possession, which the package never sees."""
+    if claims.get("cnf") is not None:
+        raise Refused(Reason.INVALID, "it is bound to a key or certificate")
 
 
 def unverified_claims(token: str) -> Claims | None:

@@ -7,7 +7,7 @@ import json
 from collections.abc import Collection, Iterable
 
 from ._arguments import parse_bearer, parse_policy, parse_scopes
-from ._claims import Claims, granted_scopes
+from ._claims import Claims, require_scopes
 from ._errors import Reason, Refused
 from ._mesh import Mesh
 from ._own_verify import AsyncVerify, OwnVerify
@@ -51,7 +51,7 @@ class Guard:
         if self._has_shortcut and header[:7] == b"Bearer " and (verifier := self._mesh._latest_verifier):
             claims = verifier.find_unchanged(header[7:], self._max_age_ms)
             if self._scopes and claims is not None:
-                self._check_scopes(claims)
+                require_scopes(claims, self._scopes)
             return claims
         return None
 
@@ -68,7 +68,7 @@ class Guard:
                 fallback=self._fallback,  # type: ignore[arg-type]  # WSGI passes an ordinary function.
             )
         if self._scopes:
-            self._check_scopes(claims)
+            require_scopes(claims, self._scopes)
         return claims
 
     async def authenticate_async(self, header: str) -> Claims:
@@ -81,14 +81,8 @@ class Guard:
                 token, max_age=self._max_age, when_blind=self._when_blind, fallback=self._fallback
             )
         if self._scopes:
-            self._check_scopes(claims)
+            require_scopes(claims, self._scopes)
         return claims
-
-    def _check_scopes(self, claims: Claims) -> None:
-        granted = granted_scopes(claims)
-        for scope in self._scopes:
-            if scope not in granted:
-                raise Refused(Reason.INSUFFICIENT_SCOPE, scope, scopes=self._scopes)
 
 
 def find_authorization(headers: Iterable[tuple[bytes, bytes]]) -> bytes:

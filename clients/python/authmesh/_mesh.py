@@ -21,6 +21,7 @@ from ._claims import Claims
 from ._errors import Reason, Refused, SetupError
 from ._own_verify import AsyncVerify, OwnVerify, Verify
 from ._stream.follower import Follower
+from ._stream.names import has_revocable_ids
 from ._stream.state import State
 from ._transport import Endpoint
 
@@ -34,6 +35,7 @@ _CATCH_UP_MAX_OUTAGE = 0.5
 #: Unlike a lock or an event, polling works across forks, event loops and gevent's monkey patches.
 _POLL_INTERVAL = 0.005
 _DEFAULT_CACHE_SIZE = 10_000
+_NOT_REVOCABLE = "it is not a JWT with an issuer, or one of its IDs is neither a string nor an integer"
 
 _MeshT = TypeVar("_MeshT", bound="Mesh")
 
@@ -265,10 +267,15 @@ class Mesh:
             return await watch.wait_async()
 
     def check(self, token: str | bytes, claims: Mapping[str, Any], when_blind: str | None = None) -> None:
-        """Raises `Refused` if a verified token is revoked, or if that cannot be known."""
+        """Raises `Refused` if a verified token is revoked, or if that cannot be known.
+
+        If the token has `cnf`, the caller must have checked the proof of possession.
+        """
         max_blind_time = self._max_blind_time if when_blind is None else parse_when_blind(when_blind)
         jwt, state = parse_token(token), self._state
         check_claims(claims)
+        if state.is_closed:
+            raise Refused(Reason.CLOSED)
         # Coherence is checked first. A table that is read earlier could lack revocations that arrived in between.
         blind_time = self._blind_time()
         table = state.table
@@ -278,7 +285,7 @@ class Mesh:
         if reason is Reason.ISSUER:
             raise Refused(reason, state.reporter.report_issuer(claims.get("iss")))
         if reason:
-            raise Refused(reason, "it is not a JWT" if reason is Reason.INVALID else "")
+            raise Refused(reason, _NOT_REVOCABLE if reason is Reason.INVALID else "")
         if blind_time < 0:
             return
         state.report()
@@ -287,6 +294,8 @@ class Mesh:
         has_started = table or (self._start_blind and blind_time >= _START_TIMEOUT and not state.is_misconfigured())
         if not has_started or blind_time >= max_blind_time:
             raise Refused(Reason.BLIND)
+        if not table and not (isinstance(claims.get("iss"), str) and has_revocable_ids(claims)):
+            raise Refused(Reason.INVALID, _NOT_REVOCABLE)
 
     def status(self) -> Status:
         """The current state."""
@@ -304,7 +313,7 @@ class Mesh:
         )
 
     def close(self) -> None:
-        """Closes the connections, empties the cache and ends all watches. The mesh becomes blind within 3 s."""
+        """Closes the connections and ends all watches. `verify` and `check` then reject every token."""
         self._state.is_closed = True
         self._stop_follower()
         self._client().close()

@@ -10,7 +10,8 @@ from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager
 from typing import Any, Union
 
-from ._claims import Claims
+from ._arguments import check_claims
+from ._claims import Claims, reject_bound
 from ._errors import Reason, Refused
 from ._stream.reporter import Reporter
 
@@ -45,7 +46,7 @@ class OwnVerify:
             claims = self._function(token)
         if inspect.isawaitable(claims):
             raise TypeError(f"this call cannot wait for a coroutine: {self._name} must be an ordinary function")
-        return claims
+        return _validate(claims)
 
     async def call_async(self, token: str, to_thread: Callable[[AsyncVerify, str], Awaitable[Any]]) -> Claims:
         with self._translate_errors(token):
@@ -55,7 +56,7 @@ class OwnVerify:
                 # The function may fetch the JWKS, which would block the event loop.
                 result = await to_thread(self._function, token)
             claims: Claims = await result if inspect.isawaitable(result) else result
-        return claims
+        return _validate(claims)
 
     @contextmanager
     def _translate_errors(self, token: str) -> Iterator[None]:
@@ -77,6 +78,12 @@ class OwnVerify:
                 # A fallback runs during an outage, in which only a clear verdict may cause a 401.
                 is_undecided |= self._is_fallback
             raise Refused(Reason.UNAVAILABLE if is_undecided else Reason.INVALID) from error
+
+
+def _validate(claims: Claims) -> Claims:
+    check_claims(claims)
+    reject_bound(claims)
+    return claims
 
 
 def _causes(error: BaseException) -> Iterator[BaseException]:

@@ -6,15 +6,18 @@ from typing import Optional
 
 from fastapi import HTTPException, WebSocketException, status
 from fastapi.requests import HTTPConnection
-from fastapi.security import HTTPBearer
+from fastapi.security import HTTPBearer, SecurityScopes
 
-from ._claims import Claims
+from ._claims import Claims, require_scopes
 from ._errors import Refused
 from ._guard import Guard, find_authorization
 from ._mesh import Mesh
 from ._own_verify import AsyncVerify
 
 __all__ = ["Claims", "require_token"]
+
+#: For a service that calls the dependency itself, with only the request.
+_NO_SCOPES = SecurityScopes()
 
 
 def require_token(
@@ -27,6 +30,8 @@ def require_token(
     fallback: Optional[AsyncVerify] = None,
 ) -> Callable[..., Awaitable[Claims]]:
     """Returns a dependency that provides the claims of the request's token, or responds with 401, 403 or 503.
+
+    In `Security(dependency, scopes=[...])`, the token must have those scopes as well as `scopes`.
 
     It checks a WebSocket when it opens. To close the WebSocket later, await `mesh.until_revoked`.
 
@@ -48,10 +53,15 @@ class _Dependency(HTTPBearer):
         super().__init__(scheme_name="HTTPBearer")
         self._guard = guard
 
-    async def __call__(self, request: HTTPConnection) -> Claims:  # type: ignore[override]
+    async def __call__(  # type: ignore[override]
+        self, request: HTTPConnection, security_scopes: SecurityScopes = _NO_SCOPES
+    ) -> Claims:
         header = find_authorization(request.scope["headers"])
         try:
-            return self._guard.find_cached(header) or await self._guard.authenticate_async(header.decode("latin-1"))
+            claims = self._guard.find_cached(header) or await self._guard.authenticate_async(header.decode("latin-1"))
+            if security_scopes.scopes:
+                require_scopes(claims, security_scopes.scopes)
+            return claims
         except Refused as error:
             if request.scope["type"] == "websocket":
                 raise WebSocketException(status.WS_1008_POLICY_VIOLATION, error.reason.description) from error

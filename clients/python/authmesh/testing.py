@@ -14,11 +14,11 @@ from typing import Any
 from ._arguments import Policy, check_claims, parse_policy, parse_token, parse_when_blind
 from ._calls.sign_out import Receipt, SignOutError, SignOutRequest
 from ._calls.watch import Watch
-from ._claims import Claims, freeze
+from ._claims import Claims, freeze, reject_bound
 from ._errors import Reason, Refused
 from ._mesh import Mesh, Status
 from ._own_verify import AsyncVerify, OwnVerify, Verify
-from ._stream.names import claim_values
+from ._stream.names import claim_values, has_revocable_ids
 from ._stream.reporter import Reporter
 
 __all__ = ["FakeMesh"]
@@ -164,6 +164,10 @@ class FakeMesh(Mesh):
     def check(self, token: str | bytes, claims: Mapping[str, Any], when_blind: str | None = None) -> None:
         max_blind_time = self._policy(when_blind, None).max_blind_time
         check_claims(claims)
+        if self._is_closed:
+            raise Refused(Reason.CLOSED)
+        if not has_revocable_ids(claims):
+            raise Refused(Reason.INVALID)
         if self._is_revoked(parse_token(token), claims):
             raise Refused(Reason.REVOKED)
         if self._blind_since is not None and time.time() - self._blind_since >= max_blind_time:
@@ -195,6 +199,8 @@ class FakeMesh(Mesh):
 
     def _look_up(self, token: str, policy: Policy) -> Claims | None:
         """The claims of a token from `issue`, or `None` if the outage hides them."""
+        if self._is_closed:
+            raise Refused(Reason.CLOSED)
         claims = self._issued.get(token)
         is_valid = claims is not None and claims.get("exp", math.inf) > time.time()
         if is_valid and token in self._cached and policy.max_age_ms is None:
@@ -205,6 +211,7 @@ class FakeMesh(Mesh):
             return None
         if not is_valid:
             raise Refused(Reason.INVALID, "it has expired, or is not from FakeMesh.issue")
+        reject_bound(self._issued[token])
         self._cached.add(token)
         return claims
 

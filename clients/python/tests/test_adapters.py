@@ -1,14 +1,17 @@
 """Tests the adapters and the fake."""
 
 import asyncio
+import json
 import time
+from pathlib import Path
 from typing import Annotated
 from unittest import TestCase, mock
 
 import jwt
-from fastapi import Depends, FastAPI, WebSocket, WebSocketDisconnect
+from fastapi import Depends, FastAPI, Request, Security, WebSocket, WebSocketDisconnect
 from fastapi.testclient import TestClient
 from scripted_node import NodeTestCase, later, mark, outcome
+from support import NODES, Relay, issue, judge
 
 from authmesh import Claims, SignOutError, asgi, wsgi
 from authmesh.fastapi import require_token
@@ -61,6 +64,12 @@ def call_all(mesh, header, **options):
         call_wsgi(mesh, header, **options),
         *((each.status_code, each.headers.get("WWW-Authenticate")) for each in responses),
     }
+
+
+def status_of(mesh, token, **options):
+    """The status on which the three adapters agree."""
+    ((status, _),) = call_all(mesh, f"Bearer {token}", **options)
+    return status
 
 
 class AdapterTest(NodeTestCase):
@@ -142,6 +151,71 @@ class AdapterTest(NodeTestCase):
             receive.return_value = {"type": "websocket.receive"}
             asyncio.run(asgi.AuthmeshMiddleware(app, mesh, verify)(scope, receive, send))
             self.assertEqual(received + [call[0][0]["type"] for call in send.call_args_list], expected)
+
+
+class VerdictTest(NodeTestCase):
+    def test_fastapi_requires_the_scopes_of_security(self):
+        node, mesh = self.scripted()
+        node.respond = lambda request: node.accept(request, claims={"scope": request["token"].replace(",", " ")})
+        authenticate = require_token(mesh, scopes=["read"])
+        # FastAPI must not reuse this result, which lacks the scopes of the route.
+        app = FastAPI(dependencies=[Depends(authenticate)])
+
+        def user(claims: Annotated[Claims, Depends(authenticate)]):
+            return claims
+
+        async def by_hand(request: Request):
+            return await authenticate(request)
+
+        app.get("/direct", dependencies=[Security(authenticate, scopes=["admin"])])(lambda: None)
+        app.get("/nested", dependencies=[Depends(user), Security(user, scopes=["admin"])])(lambda: None)
+        app.get("/by-hand")(by_hand)
+        for token, expected in [("read", [403, 403, 200]), ("admin", [403] * 3), ("read,admin", [200] * 3)]:
+            client = TestClient(app, headers={"Authorization": f"Bearer {token}"})
+            self.assertEqual([client.get(path).status_code for path in ("/direct", "/nested", "/by-hand")], expected)
+
+    def test_scopes_agree_with_the_vectors(self):
+        (node, mesh), fake = self.scripted(), FakeMesh()
+        for vector in json.loads(Path("vectors.json").read_text())["scopes"]:
+            claims, scopes = vector["claims"], [vector["required"]]
+            node.respond = lambda request, claims=claims: node.accept(request, claims=claims)
+            statuses = [
+                status_of(mesh, "alice", scopes=scopes, max_age=0),
+                status_of(fake, "alice", scopes=scopes, verify=mock.Mock(return_value=claims)),
+                status_of(fake, fake.issue(**claims), scopes=scopes),
+            ]
+            expected = [200 if vector[name] else 403 for name in ("in_response", "in_token", "in_token")]
+            self.assertEqual(statuses, expected, claims)
+
+    def test_only_check_accepts_a_bound_token(self):
+        mesh, fake, (token, claims) = self.follow(NODES), FakeMesh(), issue("python-bound")
+        self.patch("_calls.nodes.Nodes._exchange", mock.Mock(side_effect=ConnectionError))
+        for cnf, expected in [(None, 200), ({"jkt": "a"}, 401), ({}, 401)]:
+            own = mock.Mock(return_value={**claims, "cnf": cnf})
+            self.assertEqual(status_of(mesh, token, fallback=own), expected)
+            self.assertEqual(status_of(mesh, token, verify=own), expected)
+            self.assertEqual(status_of(fake, fake.issue(cnf=cnf)), expected)
+            self.assertEqual(judge(mesh, token, own()), "accepted")
+
+    def test_a_closed_mesh_rejects_every_token(self):
+        fake, (token, claims) = FakeMesh(), issue("python-closed")
+        for mesh, cached in [(self.follow(NODES), token), (fake, fake.issue())]:
+            mesh.verify(cached)
+            mesh.close()
+            self.assertEqual((outcome(mesh, cached), judge(mesh, token, claims)), ("closed", "closed"))
+            self.assertEqual(status_of(mesh, cached), 503)
+
+    def test_no_other_result_of_verify_passes_for_claims(self):
+        self.patch("_mesh._START_TIMEOUT", 0)
+        token, claims = issue("python-results")
+        for mesh in (self.follow(NODES), self.follow(Relay(None).url, is_loading=False, start_blind=True)):
+            for result, expected in [(claims, 200), ({}, 401), ({"active": False}, 401)]:
+                self.assertEqual(status_of(mesh, token, verify=mock.Mock(return_value=result)), expected)
+
+    def test_a_token_that_cannot_be_revoked_is_rejected(self):
+        node, mesh = self.scripted()
+        node.respond = lambda request: node.accept(request, names=[])
+        self.assertEqual((outcome(mesh, "alice"), judge(FakeMesh(), "a", {"sub": 1.5})), ("unavailable", "invalid"))
 
 
 class FakeTest(TestCase):

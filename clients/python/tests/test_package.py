@@ -193,11 +193,11 @@ class OfflineTest(TestCase):
         self.assertEqual((table.size, table.judge(token, claims)), (len(marks), "revoked"))
         table.apply({"past": marks[0][2]})
         self.assertEqual((table.size, table.judge(token, claims)), (0, None))
-        # A cached token is accepted without a look at its claims.
-        self.assertIsNone(table.judge(token, {}))
+        # The issuer of a cached token is not looked up again.
+        self.assertIsNone(table.judge(token, {"iss": "unknown"}))
         for number in range(10_000):
             table.judge(f"{token}{number}", claims)
-        self.assertEqual(table.judge(token, {}), "issuer")
+        self.assertEqual(table.judge(token, {"iss": "unknown"}), "issuer")
 
     def test_a_warning_is_repeated_every_minute_and_for_a_new_cause(self):
         reporter = Reporter()

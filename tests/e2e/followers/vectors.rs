@@ -18,7 +18,7 @@ const NOW: u64 = 500_000 * HOUR;
 /// Why a token with these claims is refused, if it is. Revocations are those of [`vectors`]. A `kid`
 /// goes into the token's header.
 fn cases() -> Vec<(Value, Option<&'static str>)> {
-    let revoked = Some("revoked");
+    let (revoked, invalid) = (Some("revoked"), Some("invalid"));
     vec![
         (json!({}), None),
         (json!({ "sub": "alice" }), revoked),
@@ -26,6 +26,15 @@ fn cases() -> Vec<(Value, Option<&'static str>)> {
         (json!({ "sub": "alice", "iat": NOW as f64 + 0.9 }), revoked),
         (json!({ "sub": "J\u{f6}rg \u{1f600}" }), revoked),
         (json!({ "sub": 7 }), None),
+        (json!({ "sub": 42 }), revoked),
+        (json!({ "sub": 42.0 }), revoked),
+        (json!({ "sub": null }), None),
+        (json!({ "sub": 4.2 }), invalid),
+        (json!({ "sub": true }), invalid),
+        (json!({ "sub": ["alice"] }), invalid),
+        (json!({ "sid": { "id": "s1" } }), invalid),
+        (json!({ "cid": ["shop"] }), invalid),
+        (json!({ "jti": 7 }), revoked),
         (json!({ "jti": "7", "iat": NOW + 1 }), revoked),
         (json!({ "client_id": null, "azp": "shop" }), revoked),
         (json!({ "client_id": "web", "azp": "shop" }), None),
@@ -52,6 +61,27 @@ fn cases() -> Vec<(Value, Option<&'static str>)> {
     ]
 }
 
+/// Whether claims grant an OAuth scope: as a token's own payload, and in a node's response.
+fn scope_vectors() -> Vec<Value> {
+    let cases = [
+        (json!({ "scope": "read refunds" }), true, true),
+        (json!({ "scope": "read\trefunds refunds:read" }), false, false),
+        (json!({ "scope": ["read", "refunds"] }), true, false),
+        (json!({ "scope": "", "scp": ["refunds"] }), false, false),
+        (json!({ "scope": [], "scp": ["refunds"] }), false, false),
+        (json!({ "scope": null, "scp": ["refunds"] }), true, false),
+        (json!({ "scp": "read refunds" }), true, false),
+        (json!({ "scp": ["read refunds"] }), true, false),
+        (json!({ "scp": ["read refunds", "write"] }), false, false),
+        (json!({ "scp": ["refunds", 1] }), false, false),
+        (json!({ "scp": { "refunds": true } }), false, false),
+    ];
+    let vectors = cases.map(|(claims, in_token, in_response): (Value, bool, bool)| {
+        json!({ "claims": claims, "required": "refunds", "in_token": in_token, "in_response": in_response })
+    });
+    vectors.into()
+}
+
 fn vectors() -> Value {
     let ring = KeyRing::new([0xa0; 32], [[0x0b; 32]]).unwrap();
     let namer = Namer::new(&ring, "orders");
@@ -61,6 +91,7 @@ fn vectors() -> Value {
     let expires = NOW + 26 * HOUR;
     let revocations = json!([
         [subject("alice"), NOW, expires],
+        [subject("42"), NOW, expires],
         [subject("J\u{f6}rg \u{1f600}"), NOW, expires],
         [name(ScopeKind::JwtId, ISSUER, b"7"), null, expires],
         [name(ScopeKind::Client, ISSUER, b"shop"), NOW, expires],
@@ -108,6 +139,7 @@ fn vectors() -> Value {
             { "until": 3000 },
         ],
         "tokens": tokens.collect::<Vec<_>>(),
+        "scopes": scope_vectors(),
     })
 }
 

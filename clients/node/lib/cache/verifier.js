@@ -41,6 +41,7 @@ class Verifier {
    * @returns {Claims | Promise<Claims>}
    */
   verify(token, policy) {
+    if (this.#state.isClosed) throw new Refused('closed');
     const digest = digestOf(token);
     const entry = this.#store.get(digest, policy.maxAge);
     const now = new Instant();
@@ -72,6 +73,7 @@ class Verifier {
       maxBlindTime: this.#state.blindTime() < policy.maxBlindTime ? policy.maxBlindTime : 0,
       canServeStale: this.#canServeStale(this.#store.get(digest, policy.maxAge), policy),
     });
+    if (this.#state.isClosed) throw new Refused('closed');
     if ('failure' in outcome) return this.#verifyWithoutNode(token, digest, policy, outcome);
     if ('reason' in outcome) throw new Refused(outcome.reason, { detail: outcome.detail });
     if (this.#state.assess(outcome) === 'revoked') throw new Refused('revoked');
@@ -115,7 +117,7 @@ class Verifier {
  * @param {Policy} policy
  */
 function accept({ claims }, { scopes }) {
-  requireScopes(claims.scope, scopes);
+  requireScopes(typeof claims.scope === 'string' ? claims.scope : undefined, scopes);
   return claims;
 }
 

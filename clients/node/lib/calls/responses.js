@@ -2,6 +2,7 @@
 
 // Interprets the responses of a node. docs/reference/follower-api.md specifies them.
 
+const { isClaims } = require('../claims.js');
 const { printable } = require('../errors.js');
 
 /** @import { Response } from './endpoint.js' */
@@ -35,9 +36,10 @@ function toFailure({ status, body }) {
 /** @param {any} body */
 function isVerifyResult(body) {
   if (body?.active !== true) return body?.active === false && typeof body.reason === 'string';
-  const hasClaims = typeof body.claims === 'object' && body.claims !== null;
-  const hasTimes = Number.isFinite(body.ttl_ms) && Number.isFinite(body.expires_in_ms);
-  return hasClaims && hasTimes && typeof body.key === 'string' && Array.isArray(body.names);
+  const hasTimes = [body.ttl_ms, body.expires_in_ms, body.iat ?? 0].every(Number.isFinite);
+  // No revocation could cover a token without names.
+  const hasNames = Array.isArray(body.names) && body.names.length > 0;
+  return isClaims(body.claims) && hasTimes && hasNames && typeof body.key === 'string';
 }
 
 /** @param {any} body */

@@ -22,7 +22,7 @@ const NAME_BYTES = 16;
  * @param {Iterable<string>} pointers JSON pointers to the claims by which tokens have been revoked.
  * @param {string} token
  * @param {Claims} claims
- * @returns {string[] | undefined} `undefined` if the token is not a JWT.
+ * @returns {string[] | undefined} `undefined` if the token is not a JWT, or has an ID that cannot be revoked.
  */
 function scopeNames(key, rule, pointers, token, claims) {
   const header = parseJwtPart(token, 0);
@@ -33,16 +33,14 @@ function scopeNames(key, rule, pointers, token, claims) {
     [Kind.TOKEN, createHash('sha256').update(signedPart).digest()],
     [Kind.ISSUER, ''],
   ];
-  /** @type {(kind: number, id: unknown) => void} */
-  const addId = (kind, id) => {
-    if (typeof id === 'string') scopes.push([kind, id]);
-  };
-  addId(Kind.JWT_ID, claims.jti);
-  addId(Kind.SESSION, claims.sid);
-  addId(Kind.SUBJECT, claims.sub);
-  addId(Kind.CLIENT, claims.client_id ?? claims.azp);
-  addId(Kind.KEY, header.kid);
-  for (const [kind, pointer] of rule.extraClaims) addId(kind, resolvePointer(claims, pointer));
+  const ids = standardIds(claims);
+  ids.push([Kind.KEY, header.kid]);
+  for (const [kind, pointer] of rule.extraClaims) ids.push([kind, resolvePointer(claims, pointer)]);
+  for (const [kind, value] of ids) {
+    if (!isIdOrMissing(value)) return undefined;
+    const id = toId(value);
+    if (id !== undefined) scopes.push([kind, id]);
+  }
   for (const pointer of pointers) {
     for (const value of claimValues(resolvePointer(claims, pointer))) scopes.push([Kind.CLAIM, frame(pointer, value)]);
   }
@@ -57,6 +55,38 @@ function scopeNames(key, rule, pointers, token, claims) {
     }
   }
   return [...names];
+}
+
+/**
+ * @param {Claims} claims
+ * @returns {[kind: number, value: unknown][]}
+ */
+function standardIds(claims) {
+  return [
+    [Kind.JWT_ID, claims.jti],
+    [Kind.SESSION, claims.sid],
+    [Kind.SUBJECT, claims.sub],
+    [Kind.CLIENT, claims.client_id ?? claims.azp],
+  ];
+}
+
+/**
+ * The string by which an ID is revoked. An unsafe integer has none, because parsing may have rounded it.
+ * @param {unknown} value
+ */
+function toId(value) {
+  const isExact = typeof value === 'string' || typeof value === 'bigint' || Number.isSafeInteger(value);
+  return isExact ? String(value) : undefined;
+}
+
+/** @param {unknown} value */
+function isIdOrMissing(value) {
+  return value === undefined || value === null || toId(value) !== undefined;
+}
+
+/** @param {Claims} claims */
+function hasRevocableIds(claims) {
+  return standardIds(claims).every(([, value]) => isIdOrMissing(value));
 }
 
 /**
@@ -87,7 +117,7 @@ function claimValues(claim) {
   }
   return [claim]
     .flat()
-    .filter((value) => typeof value === 'string' || typeof value === 'boolean' || Number.isSafeInteger(value))
+    .filter((value) => typeof value === 'boolean' || toId(value) !== undefined)
     .map(String);
 }
 
@@ -128,4 +158,4 @@ function frame(...parts) {
   return Buffer.concat(buffers);
 }
 
-module.exports = { claimValues, parseJwtPart, scopeNames };
+module.exports = { claimValues, hasRevocableIds, parseJwtPart, scopeNames, toId };

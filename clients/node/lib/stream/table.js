@@ -103,7 +103,8 @@ class Table {
   judge(token, claims) {
     const digest = digestOf(token);
     const cached = this.#newerCache.get(digest) ?? this.#olderCache.get(digest);
-    if (cached?.version === this.#version) return undefined;
+    // The service's function may report a token that it once accepted with a result such as `{ active: false }`.
+    if (cached?.version === this.#version && claims.iss) return undefined;
 
     const { iss, iat, exp } = claims;
     const rule = this.#ruleFor(iss);

@@ -9,7 +9,7 @@ from collections.abc import Mapping
 from contextlib import suppress
 from typing import Any
 
-from .._claims import Claims, freeze
+from .._claims import Claims, NodeClaims, freeze
 from .._stream.instant import Instant
 from .._stream.state import State
 
@@ -42,9 +42,11 @@ class Entry:
         claims, names, lifetime = response["claims"], response["names"], response["expires_in_ms"]
         if not isinstance(claims, dict) or not isinstance(names, list):
             raise TypeError("the claims or the names have the wrong type")
+        if not names:
+            raise ValueError("no revocation could cover a token without names")
         lifetime = math.inf if lifetime is None else lifetime
         ttl = min(response["ttl_ms"], lifetime, math.inf if max_age_ms is None else max_age_ms)
-        self.claims: Claims = freeze(claims)
+        self.claims: Claims = NodeClaims(freeze(claims))
         self.names = tuple(map(str, names))
         self.issued_at = int(response["iat"] or 0)
         self.key: str = response["key"]

@@ -105,6 +105,8 @@ class Verifier:
 
     def _settle(self, token: str, policy: Policy, outcome: Outcome) -> Claims | None:
         """Returns `None` if the call must be repeated."""
+        if self._state.is_closed:
+            raise Refused(Reason.CLOSED)
         if isinstance(outcome, Rejection):
             raise Refused(outcome.reason, outcome.description)
         if isinstance(outcome, Failure):

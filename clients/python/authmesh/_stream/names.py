@@ -41,7 +41,10 @@ class IssuerRule(NamedTuple):
 def scope_names(
     key: bytes, rule: IssuerRule, pointers: Iterable[str], token: str, claims: Mapping[str, Any]
 ) -> frozenset[str] | None:
-    """`pointers` locate the claims by which tokens have been revoked. Returns `None` if the token is not a JWT."""
+    """`pointers` locate the claims by which tokens have been revoked.
+
+    Returns `None` if the token is not a JWT, or has an ID that cannot be revoked.
+    """
     signed_part = token.rpartition(".")[0]
     try:
         header = json.loads(decode_base64url(signed_part.partition(".")[0]))
@@ -49,16 +52,17 @@ def scope_names(
         return None
     if not isinstance(header, dict):
         return None
-    client = claims.get("client_id")
     ids: list[tuple[int, object]] = [
-        (_Kind.JWT_ID, claims.get("jti")),
-        (_Kind.SESSION, claims.get("sid")),
-        (_Kind.SUBJECT, claims.get("sub")),
-        (_Kind.CLIENT, claims.get("azp") if client is None else client),
+        *_standard_ids(claims),
         (_Kind.KEY, header.get("kid")),
         *((kind, _resolve_pointer(claims, pointer)) for kind, pointer in rule.extra_claims),
     ]
-    scopes: list[tuple[int, str | bytes]] = [(kind, value) for kind, value in ids if isinstance(value, str)]
+    scopes: list[tuple[int, str | bytes]] = []
+    for kind, value in ids:
+        if (text := to_id(value)) is not None:
+            scopes.append((kind, text))
+        elif value is not None:
+            return None
     scopes += [(_Kind.TOKEN, hashlib.sha256(_encode(signed_part)).digest()), (_Kind.ISSUER, "")]
     for pointer in pointers:
         scopes += [(_Kind.CLAIM, _frame(pointer, value)) for value in claim_values(_resolve_pointer(claims, pointer))]
@@ -70,6 +74,20 @@ def scope_names(
     framed = (_frame(bytes([kind]), spelling, value) for spelling in spellings for kind, value in scopes)
     digests = (hmac.new(key, parts, "sha256").digest()[:_NAME_BYTES] for parts in framed)
     return frozenset(base64.urlsafe_b64encode(digest).rstrip(b"=").decode() for digest in digests)
+
+
+def to_id(value: object) -> str | None:
+    """The string by which an ID is revoked, or `None` if the value is neither a string nor an integer."""
+    # JSON does not tell 42.0 from 42. Parsing may have rounded a larger float.
+    if isinstance(value, float) and value.is_integer() and abs(value) < 2**53:
+        value = int(value)
+    if isinstance(value, int) and not isinstance(value, bool):
+        return str(int(value))
+    return value if isinstance(value, str) else None
+
+
+def has_revocable_ids(claims: Mapping[str, Any]) -> bool:
+    return all(value is None or to_id(value) is not None for _, value in _standard_ids(claims))
 
 
 def claim_values(claim: object) -> list[str]:
@@ -85,6 +103,16 @@ def claim_values(claim: object) -> list[str]:
 
 def decode_base64url(text: str) -> bytes:
     return base64.urlsafe_b64decode(text + "=" * (-len(text) % 4))
+
+
+def _standard_ids(claims: Mapping[str, Any]) -> list[tuple[int, object]]:
+    client = claims.get("client_id")
+    return [
+        (_Kind.JWT_ID, claims.get("jti")),
+        (_Kind.SESSION, claims.get("sid")),
+        (_Kind.SUBJECT, claims.get("sub")),
+        (_Kind.CLIENT, claims.get("azp") if client is None else client),
+    ]
 
 
 def _resolve_pointer(value: object, pointer: str) -> object:

@@ -94,7 +94,8 @@ class Table:
         version, rules = self._version + self._sign_outs.version, self._rules
         digest = hashlib.sha256(token.encode(errors="surrogatepass")).digest()
         cached = self._newer_cache.get(digest) or self._older_cache.get(digest)
-        if cached and cached.rules is rules:
+        # The service's function may report a token that it once accepted with a result such as `{"active": False}`.
+        if cached and cached.rules is rules and "iss" in claims:
             if cached.version == version:
                 return None
             names: frozenset[str] | None = cached.names
