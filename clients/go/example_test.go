@@ -53,6 +53,27 @@ func ExampleRequireToken() {
 	// 403 {"error":"insufficient_scope","error_description":"the token lacks a required scope"}
 }
 
+func ExampleMesh_SignOutUser() {
+	mesh := new(authmeshtest.Mesh)
+	handler := authmesh.RequireToken(mesh)(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		claims, _ := authmesh.FromContext(r.Context())
+		if _, err := mesh.SignOutUser(r.Context(), claims, "signed out"); err != nil {
+			http.Error(w, "the sign-out failed", http.StatusServiceUnavailable)
+		}
+	}))
+
+	request := httptest.NewRequest("POST", "/sign-out", nil)
+	request.Header.Set("Authorization", "Bearer "+mesh.Issue(map[string]any{"sub": "alice"}))
+	for range 2 {
+		response := httptest.NewRecorder()
+		handler.ServeHTTP(response, request)
+		fmt.Println(response.Code)
+	}
+	// Output:
+	// 200
+	// 401
+}
+
 func ExampleMesh_SignOut() {
 	ctx, mesh := context.Background(), new(authmeshtest.Mesh)
 	token := mesh.Issue(map[string]any{"sub": "alice"})
@@ -62,8 +83,8 @@ func ExampleMesh_SignOut() {
 		log.Fatal(err)
 	}
 	_, err = mesh.Verify(ctx, token)
-	fmt.Println(receipt.State, errors.Is(err, authmesh.ErrRevoked), authmesh.ReasonOf(err).HTTPStatus())
-	// Output: committed true 401
+	fmt.Println(receipt.Succeeded, errors.Is(err, authmesh.ErrRevoked), authmesh.ReasonOf(err).HTTPStatus())
+	// Output: true true 401
 }
 
 func ExampleMesh_Watch() {

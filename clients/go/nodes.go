@@ -31,6 +31,7 @@ const (
 
 var (
 	errNoResponse = errors.New("no node responds")
+	errTooOld     = errors.New("upgrade the nodes")
 	errTimeout    = errors.New("no response in time")
 )
 
@@ -126,6 +127,12 @@ type endpoint struct {
 	preferred *atomic.Int32
 }
 
+// below returns the endpoint for a subpath, which shares the connections.
+func (e endpoint) below(name string) *endpoint {
+	e.path += "/" + name
+	return &e
+}
+
 // A reply is the body of a response with status 200.
 type reply interface {
 	// isComplete tells the response of a node from that of another program.
@@ -178,7 +185,7 @@ func post[R reply](ctx context.Context, e *endpoint, request any, timeout, lastT
 		case status == http.StatusForbidden, status == http.StatusNotFound && p.Description != "":
 			return none, setupError("%s: %v", host, p)
 		case status == http.StatusNotFound:
-			tooOld = setupError("%s has no %s: upgrade the nodes, and %s", host, e.path, addressHint)
+			tooOld = fmt.Errorf("%w: %w, and %s", setupError("%s has no %s", host, e.path), errTooOld, addressHint)
 		case status == http.StatusServiceUnavailable && p.Reason != "":
 			undecided = fmt.Errorf("%w: %s: %v", undecidedReason(p.Reason), host, p)
 			// The provider has failed, so another node would only add to its load.

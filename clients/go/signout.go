@@ -1,6 +1,7 @@
 package authmesh
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -8,6 +9,8 @@ import (
 	"slices"
 	"strings"
 	"unicode/utf8"
+
+	"authmesh.invalid/authmesh/internal/identity"
 )
 
 // A SignOutRequest says whom to sign out. Set exactly one of Subject, Session and Token.
@@ -20,7 +23,7 @@ type SignOutRequest struct {
 	Token string `json:"token,omitempty"`
 	// ExceptSession is a session of Subject that stays valid.
 	ExceptSession string `json:"except_session,omitempty"`
-	// Issuer is the issuer of Subject or Session. It is required if several issuers accept the service's audience.
+	// Issuer is the issuer of Subject or Session. It is required if several providers accept the service's audience.
 	Issuer string `json:"issuer,omitempty"`
 	// Why is the reason, for the audit trail.
 	Why string `json:"why,omitempty"`
@@ -45,12 +48,28 @@ func (r SignOutRequest) Validate() error {
 type Receipt struct {
 	// State is "committed" if the revocation is durable, and reaches every coherent node.
 	State string `json:"state"`
+	// Succeeded says that the revocation is committed, and every configured step has succeeded. Check this field.
+	Succeeded bool `json:"succeeded"`
+	// Retryable says that the sign-out has not succeeded, and that repeating it can help.
+	Retryable bool `json:"retryable"`
+	// Failure says why the sign-out has not succeeded. Older nodes leave it empty.
+	Failure string `json:"failure,omitempty"`
 	// Complete says that no effect has the status "warning" or "failed".
 	Complete bool `json:"complete"`
 	// Effects describe the parts of the sign-out, such as ending the sessions at the identity provider.
 	Effects []Effect `json:"effects"`
 	// Raw is the node's receipt with all of its fields.
 	Raw json.RawMessage `json:"-"`
+}
+
+func (r *Receipt) shortfalls() (shortfalls []string) {
+	for _, effect := range r.Effects {
+		if effect.Status == "warning" || effect.Status == "failed" {
+			// The text is left out, because it can contain the user's ID.
+			shortfalls = append(shortfalls, effect.Name+": "+effect.Status)
+		}
+	}
+	return shortfalls
 }
 
 // An Effect is one part of a sign-out.
@@ -75,50 +94,106 @@ func (r signOutReply) isComplete() bool {
 // watches. The nodes must list the service in server.followers_may_sign_out. Repeating a sign-out is safe.
 //
 // The error is nil only if the revocation is committed. With [ErrUnconfirmed], SignOut also returns the receipt.
+// Another step may have failed, so check [Receipt.Succeeded]. To sign out the caller, use [Mesh.SignOutUser] instead.
 //
 // If ctx ends first, the outcome is unknown. Use [context.WithoutCancel] to sign a client out even if it disconnects.
 func (m *Mesh) SignOut(ctx context.Context, request SignOutRequest) (Receipt, error) {
 	if err := request.Validate(); err != nil {
-		return Receipt{}, err
+		return Receipt{}, &SignOutError{Err: err}
 	}
+	receipt, err := m.sendSignOut(ctx, m.signOutEndpoint, request)
+	if shortfalls := receipt.shortfalls(); len(shortfalls) > 0 {
+		m.reporter.log().Warn("authmesh: a sign-out is not complete", "effects", shortfalls)
+	}
+	return receipt, err
+}
+
+// SignOutUser signs the user of these verified claims out of all sessions. The user of an API key is its owner, and no
+// key is revoked. The reason why is for the audit trail, and may be empty.
+//
+// It returns a [*SignOutError] unless the revocation is committed and every configured step has succeeded, such as the
+// call to the identity provider. In all other respects, it is like [Mesh.SignOut].
+func (m *Mesh) SignOutUser(ctx context.Context, claims Claims, why string) (Receipt, error) {
+	return m.signOutCaller(ctx, identity.User, claims, why)
+}
+
+// SignOutSession is like [Mesh.SignOutUser], for only the session of these claims. It fails if they have no session ID.
+func (m *Mesh) SignOutSession(ctx context.Context, claims Claims, why string) (Receipt, error) {
+	return m.signOutCaller(ctx, identity.Session, claims, why)
+}
+
+type callerRequest struct {
+	Claims Claims `json:"claims"`
+	Why    string `json:"why,omitempty"`
+}
+
+func (m *Mesh) signOutCaller(ctx context.Context, kind identity.Kind, claims Claims, why string) (Receipt, error) {
+	receipt, err := m.sendSignOut(ctx, m.signOutEndpoint.below(kind.Name), callerRequest{claims, why})
+	if errors.Is(err, errTooOld) {
+		var request SignOutRequest
+		if request, err = equivalentRequest(m.state.view.Load(), kind, claims, why); err != nil {
+			return Receipt{}, errorWithoutReceipt(err)
+		}
+		receipt, err = m.sendSignOut(ctx, m.signOutEndpoint, request)
+	}
+	if err == nil && !receipt.Succeeded {
+		cause := cmp.Or(receipt.Failure, strings.Join(receipt.shortfalls(), "; "), "see its receipt")
+		err = errorWithReceipt(errors.New(printable(cause)), receipt)
+		m.reporter.log().Warn("authmesh: a sign-out has failed", "error", err)
+	}
+	return receipt, err
+}
+
+// sendSignOut calls a node and applies the revocations. It fails unless they are committed.
+func (m *Mesh) sendSignOut(ctx context.Context, e *endpoint, request any) (Receipt, error) {
 	if m.isClosed.Load() {
-		return Receipt{}, signOutError{errMeshClosed}
+		return Receipt{}, errorWithoutReceipt(errMeshClosed)
 	}
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	defer context.AfterFunc(m.lifetime, func() { cancel(ErrClosed) })()
 
-	reply, err := post[signOutReply](ctx, m.signOutEndpoint, request, m.timing.signOut, m.timing.signOut)
+	reply, err := post[signOutReply](ctx, e, request, m.timing.signOut, m.timing.signOut)
 	if err != nil {
-		return Receipt{}, signOutError{err}
+		return Receipt{}, errorWithoutReceipt(err)
 	}
 	m.state.applySignOut(reply.Key, reply.Marks)
 
 	receipt := Receipt{Raw: reply.Receipt}
 	if err := json.Unmarshal(reply.Receipt, &receipt); err != nil {
-		return receipt, fmt.Errorf("%w: the receipt is malformed: %w", ErrUnconfirmed, err)
+		return receipt, errorWithReceipt(fmt.Errorf("%w: the receipt is malformed: %w", ErrUnconfirmed, err), receipt)
 	}
-	var shortfalls []string
-	for _, effect := range receipt.Effects {
-		if effect.Status == "warning" || effect.Status == "failed" {
-			// The text is left out, because it can contain the user's ID.
-			shortfalls = append(shortfalls, effect.Name+": "+effect.Status)
-		}
-	}
-	if receipt.Complete = len(shortfalls) == 0; !receipt.Complete {
-		m.reporter.log().Warn("authmesh: a sign-out is not complete", "effects", shortfalls)
-	}
+	receipt.Complete = len(receipt.shortfalls()) == 0
+	receipt.inferOutcome()
 	if receipt.State != "committed" {
-		return receipt, fmt.Errorf("%w: its state is %q", ErrUnconfirmed, receipt.State)
+		return receipt, errorWithReceipt(fmt.Errorf("%w: its state is %q", ErrUnconfirmed, receipt.State), receipt)
 	}
 	return receipt, nil
 }
 
-// A signOutError omits the description of [ErrUnavailable], which is about verifying a token.
-type signOutError struct{ cause error }
-
-func (e signOutError) Error() string {
-	return "the sign-out failed: " + strings.TrimPrefix(e.cause.Error(), ErrUnavailable.Error()+": ")
+// A SignOutError is the error of every sign-out that fails. Get it with [errors.As].
+type SignOutError struct {
+	// Err is the cause.
+	Err error
+	// Receipt is nil unless a node has applied the revocation.
+	Receipt *Receipt
+	// Retryable says that repeating the call can help.
+	Retryable bool
 }
 
-func (e signOutError) Unwrap() error { return e.cause }
+// Error omits the description of [ErrUnavailable], which is about verifying a token.
+func (e *SignOutError) Error() string {
+	return "the sign-out failed: " + strings.TrimPrefix(fmt.Sprint(e.Err), ErrUnavailable.Error()+": ")
+}
+
+// Unwrap returns the cause.
+func (e *SignOutError) Unwrap() error { return e.Err }
+
+func errorWithReceipt(cause error, receipt Receipt) error {
+	return &SignOutError{Err: cause, Receipt: &receipt, Retryable: receipt.Retryable}
+}
+
+func errorWithoutReceipt(cause error) error {
+	isTemporary := errors.As(cause, new(Reason)) && !errors.Is(cause, ErrSetup) && !errors.Is(cause, ErrClosed)
+	return &SignOutError{Err: cause, Retryable: isTemporary}
+}

@@ -1,8 +1,11 @@
 package authmesh
 
 import (
+	"encoding/json"
 	"errors"
 	"fmt"
+	"net/http"
+	"os"
 	"testing"
 	"time"
 )
@@ -86,5 +89,92 @@ func TestASignOutNeedsOneTarget(t *testing.T) {
 		if _, err := f.SignOut(t.Context(), request); err == nil {
 			t.Errorf("SignOut(%+v) succeeded", request)
 		}
+	}
+}
+
+type signOutVectors struct {
+	Issuers  any
+	Receipts []struct {
+		Receipt              object
+		Succeeded, Retryable bool
+	}
+	OldNodes []struct {
+		Kind    string
+		Claims  Claims
+		Request SignOutRequest
+	} `json:"old_nodes"`
+}
+
+func readSignOutVectors(t *testing.T) signOutVectors {
+	var vectors struct {
+		SignOuts *signOutVectors `json:"sign_outs"`
+	}
+	data, err := os.ReadFile("../vectors.json")
+	if err != nil || json.Unmarshal(data, &vectors) != nil || vectors.SignOuts == nil {
+		t.Fatal("the vectors cannot be read:", err)
+	}
+	return *vectors.SignOuts
+}
+
+func expectFailure(t *testing.T, err error, hasReceipt, isRetryable bool) {
+	t.Helper()
+	var failure *SignOutError
+	if !errors.As(err, &failure) || (failure.Receipt != nil) != hasReceipt || failure.Retryable != isRetryable {
+		t.Fatalf("got %v (%#v), want a receipt: %v, retryable: %v", err, failure, hasReceipt, isRetryable)
+	}
+}
+
+func TestTheSignOutOfACallerAppliesItsMarksAndFailsUnlessItHasSucceeded(t *testing.T) {
+	node := newNode(t)
+	f := followNode(t, node)
+	for i, v := range readSignOutVectors(t).Receipts {
+		user := fmt.Sprint("user", i)
+		node.setSignOut(replyWith(object{"receipt": v.Receipt, "marks": revocationOf(user)["marks"]}))
+		receipt, err := f.SignOutUser(t.Context(), Claims{}, "")
+		expectEqual(t, fmt.Sprint(v.Receipt), [2]bool{receipt.Succeeded, err == nil}, [2]bool{v.Succeeded, v.Succeeded})
+		if !v.Succeeded {
+			expectFailure(t, err, true, v.Retryable)
+		}
+		f.expect(user, ErrRevoked)
+	}
+}
+
+func TestAnErrorWithoutAReceiptSaysWhetherRepeatingCanHelp(t *testing.T) {
+	node := newNode(t)
+	f := followNode(t, node)
+	for _, status := range []int{400, 401, 403, 404, 502, 503} {
+		node.setSignOut(respond(status, ""))
+		_, err := f.SignOutUser(t.Context(), Claims{}, "")
+		expectFailure(t, err, false, status > 500)
+		_, err = f.SignOut(t.Context(), SignOutRequest{Subject: "alice"})
+		expectFailure(t, err, false, status > 500)
+	}
+	f.Close()
+	_, err := f.SignOutUser(t.Context(), Claims{}, "")
+	expectFailure(t, err, false, false)
+}
+
+func TestAnOldNodeGetsOnlyAnEquivalentRequest(t *testing.T) {
+	node, vectors := newNode(t), readSignOutVectors(t)
+	f := followNode(t, node)
+	f.deliver(node, object{"issuers": vectors.Issuers})
+	node.setSignOut(func(w http.ResponseWriter, r *http.Request, reply object) {
+		if r.PathValue("kind") != "" {
+			http.NotFound(w, r)
+			return
+		}
+		replyWith(nil)(w, r, reply)
+	})
+	for _, v := range vectors.OldNodes {
+		call := f.SignOutUser
+		if v.Kind == "session" {
+			call = f.SignOutSession
+		}
+		if _, err := call(t.Context(), v.Claims, ""); v.Request == (SignOutRequest{}) {
+			expectFailure(t, err, false, false)
+		} else {
+			expectEqual(t, "error", err, nil)
+		}
+		node.locked(func() { expectEqual(t, "request", node.lastSignOut, v.Request) })
 	}
 }

@@ -39,6 +39,7 @@ type view struct {
 	early *markSet
 	// leaseEnd is the time until which the table is guaranteed to be complete. It starts as the time of creation.
 	leaseEnd instant
+	issuers  []issuerRule
 }
 
 func (w *view) check(v *verdict) standing {
@@ -136,7 +137,7 @@ func (s *state) apply(t *table, msg *message, sentAt instant) {
 				w.leaseEnd = now
 			}
 		}
-		w.pointers, w.withdrawn = t.pointers, t.withdrawn
+		w.pointers, w.withdrawn, w.issuers = t.pointers, t.withdrawn, t.issuers
 		if msg.Until != nil {
 			if end := sentAt.add(fromMilliseconds(*msg.Until)); now.before(end) {
 				clear(s.failures)

@@ -92,6 +92,7 @@ type scriptedNode struct {
 	streams             []chan object
 	cursors             []string
 	requests            []verifyRequest
+	lastSignOut         SignOutRequest
 	onStream            script
 	onVerify, onSignOut script
 }
@@ -102,6 +103,7 @@ func newNode(t testing.TB, setUp ...func(*scriptedNode)) *scriptedNode {
 	mux.HandleFunc("GET /follow", n.stream)
 	mux.HandleFunc("POST /follow/verify", n.verify)
 	mux.HandleFunc("POST /follow/sign-out", n.signOut)
+	mux.HandleFunc("POST /follow/sign-out/{kind}", n.signOut)
 	n.Server = httptest.NewUnstartedServer(mux)
 	n.Config.ErrorLog = log.New(io.Discard, "", 0)
 	for _, f := range setUp {
@@ -223,7 +225,7 @@ func (n *scriptedNode) signOut(w http.ResponseWriter, r *http.Request) {
 	reply := revocationOf(request.Subject + request.Token)
 	reply["receipt"] = object{"state": "committed", "effects": []Effect{{Name: "revoked", Status: "done"}}}
 	var s script
-	n.locked(func() { s, reply["key"] = n.onSignOut, n.key })
+	n.locked(func() { n.lastSignOut, s, reply["key"] = request, n.onSignOut, n.key })
 	s(w, r, reply)
 }
 

@@ -99,15 +99,16 @@ func (s *markSet) deleteFunc(shouldDelete func(mark) bool) {
 	}
 }
 
-// A message is one event of the stream. The node applies the rules for issuers and lifetimes, so they are not read.
+// A message is one event of the stream. The node applies the rules for lifetimes, so they are not read.
 type message struct {
-	Key       string   `json:"key"`
-	Past      int64    `json:"past"`
-	Marks     []mark   `json:"marks"`
-	Pointers  []string `json:"claims"`
-	Withdrawn []string `json:"withdrawn"`
-	Cursor    string   `json:"cursor"`
-	Until     *float64 `json:"until"`
+	Key       string       `json:"key"`
+	Issuers   []issuerRule `json:"issuers"`
+	Past      int64        `json:"past"`
+	Marks     []mark       `json:"marks"`
+	Pointers  []string     `json:"claims"`
+	Withdrawn []string     `json:"withdrawn"`
+	Cursor    string       `json:"cursor"`
+	Until     *float64     `json:"until"`
 }
 
 // A table holds the revocations of one cluster. Lookups read only key and marks, and find the rest in a view.
@@ -118,6 +119,7 @@ type table struct {
 	pointers []string
 	// withdrawn has the names of revoked signing keys that are no longer in the JWKS.
 	withdrawn   []string
+	issuers     []issuerRule
 	prunedUntil int64
 	cursor      string
 }
@@ -138,6 +140,9 @@ func (t *table) apply(msg *message) (hasChanged bool) {
 	if msg.Withdrawn != nil && !slices.Equal(msg.Withdrawn, t.withdrawn) {
 		t.withdrawn = msg.Withdrawn
 		hasChanged = true
+	}
+	if msg.Issuers != nil {
+		t.issuers = msg.Issuers
 	}
 	if msg.Cursor != "" {
 		t.cursor = msg.Cursor

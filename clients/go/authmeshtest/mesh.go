@@ -8,6 +8,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -16,7 +17,10 @@ import (
 	"authmesh.invalid/authmesh/internal/policy"
 )
 
-var errClosed = fmt.Errorf("%w: %w", authmesh.ErrUnavailable, authmesh.ErrClosed)
+var (
+	errClosed = fmt.Errorf("%w: %w", authmesh.ErrUnavailable, authmesh.ErrClosed)
+	errOutage = fmt.Errorf("%w: the outage is simulated", authmesh.ErrUnavailable)
+)
 
 // A Mesh accepts the tokens that it has issued, until they are revoked or expire. It is safe for concurrent use.
 // The zero value is ready to use.
@@ -136,15 +140,15 @@ func (m *Mesh) Watch(
 // SignOut is like [authmesh.Mesh.SignOut]. It finds a session in the claim "sid". It fails during a simulated outage.
 func (m *Mesh) SignOut(_ context.Context, request authmesh.SignOutRequest) (authmesh.Receipt, error) {
 	if err := request.Validate(); err != nil {
-		return authmesh.Receipt{}, err
+		return authmesh.Receipt{}, &authmesh.SignOutError{Err: err}
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	switch {
 	case m.isClosed:
-		return authmesh.Receipt{}, errClosed
+		return authmesh.Receipt{}, &authmesh.SignOutError{Err: errClosed}
 	case !m.blindSince.IsZero():
-		return authmesh.Receipt{}, authmesh.ErrUnavailable
+		return authmesh.Receipt{}, &authmesh.SignOutError{Err: errOutage, Retryable: true}
 	}
 	m.signOuts = append(m.signOuts, request)
 	m.revokeFunc(func(token string, claims authmesh.Claims) bool {
@@ -154,16 +158,38 @@ func (m *Mesh) SignOut(_ context.Context, request authmesh.SignOutRequest) (auth
 			return token == request.Token
 		case request.Issuer != "" && claims.Issuer() != "" && claims.Issuer() != request.Issuer:
 			return false
+		case request.Issuer == "" && strings.HasSuffix(claims.Issuer(), identity.APIKeysSuffix):
+			return false
 		case request.Session != "":
 			return session == request.Session
 		}
 		return identity.ID(claims.Get("sub")) == request.Subject && (session == "" || session != request.ExceptSession)
 	})
-	raw := json.RawMessage(`{"state":"committed","effects":[]}`)
-	return authmesh.Receipt{State: "committed", Complete: true, Raw: raw}, nil
+	raw := json.RawMessage(`{"state":"committed","succeeded":true,"retryable":false,"effects":[]}`)
+	return authmesh.Receipt{State: "committed", Succeeded: true, Complete: true, Raw: raw}, nil
 }
 
-// SignOuts returns the requests of all successful calls of [Mesh.SignOut].
+// SignOutUser is like [authmesh.Mesh.SignOutUser]. It fails during a simulated outage.
+func (m *Mesh) SignOutUser(ctx context.Context, claims authmesh.Claims, why string) (authmesh.Receipt, error) {
+	return m.signOutCaller(ctx, identity.User, claims, why)
+}
+
+// SignOutSession is like [authmesh.Mesh.SignOutSession]. It fails during a simulated outage.
+func (m *Mesh) SignOutSession(ctx context.Context, claims authmesh.Claims, why string) (authmesh.Receipt, error) {
+	return m.signOutCaller(ctx, identity.Session, claims, why)
+}
+
+func (m *Mesh) signOutCaller(
+	ctx context.Context, kind identity.Kind, claims authmesh.Claims, why string,
+) (authmesh.Receipt, error) {
+	t, err := identity.TargetOf(kind, claims.Get)
+	if err != nil {
+		return authmesh.Receipt{}, &authmesh.SignOutError{Err: err}
+	}
+	return m.SignOut(ctx, authmesh.SignOutRequest{Subject: t.Subject, Session: t.Session, Issuer: t.Issuer, Why: why})
+}
+
+// SignOuts returns each successful sign-out, as a request for [Mesh.SignOut].
 func (m *Mesh) SignOuts() []authmesh.SignOutRequest {
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -16,6 +16,8 @@ var _ = []interface {
 	authmesh.Verifier
 	Watch(context.Context, string, ...authmesh.Option) (context.Context, context.CancelFunc)
 	SignOut(context.Context, authmesh.SignOutRequest) (authmesh.Receipt, error)
+	SignOutUser(context.Context, authmesh.Claims, string) (authmesh.Receipt, error)
+	SignOutSession(context.Context, authmesh.Claims, string) (authmesh.Receipt, error)
 	Status() authmesh.Status
 	Close() error
 }{(*authmesh.Mesh)(nil), (*authmeshtest.Mesh)(nil)}
@@ -99,5 +101,33 @@ func TestWatchesEndWithExpiryAndClose(t *testing.T) {
 	if first, second := context.Cause(expiring), context.Cause(lasting); !errors.Is(first, authmesh.ErrInvalid) ||
 		!errors.Is(second, authmesh.ErrClosed) {
 		t.Errorf("the causes are %v and %v, want ErrInvalid and ErrClosed", first, second)
+	}
+}
+
+func TestCallersAreSignedOutButNotTheirKeys(t *testing.T) {
+	mesh := new(authmeshtest.Mesh)
+	laptop := mesh.Issue(map[string]any{"iss": "own", "sub": "alice", "sid": "a"})
+	phone := mesh.Issue(map[string]any{"iss": "own", "sub": "alice", "sid": "b"})
+	key := mesh.Issue(map[string]any{"iss": "own/api-keys", "sub": "alice"})
+	claims, _ := mesh.Verify(t.Context(), laptop)
+	if receipt, err := mesh.SignOutSession(t.Context(), claims, ""); err != nil || !receipt.Succeeded {
+		t.Fatal(receipt, err)
+	}
+	expect(t, mesh, laptop, authmesh.ErrRevoked)
+	expect(t, mesh, phone, nil)
+
+	var failure *authmesh.SignOutError
+	claims, _ = mesh.Verify(t.Context(), key)
+	if _, err := mesh.SignOutSession(t.Context(), claims, ""); !errors.As(err, &failure) || failure.Retryable {
+		t.Errorf("the session of a key: %v", err)
+	}
+	if _, err := mesh.SignOutUser(t.Context(), claims, ""); err != nil {
+		t.Fatal(err)
+	}
+	expect(t, mesh, phone, authmesh.ErrRevoked)
+	expect(t, mesh, key, nil)
+	mesh.GoBlind(0)
+	if _, err := mesh.SignOutUser(t.Context(), claims, ""); !errors.As(err, &failure) || !failure.Retryable {
+		t.Errorf("during an outage: %v", err)
 	}
 }

@@ -3,10 +3,12 @@
 // Validates what users pass to the package.
 
 const { parseClaims } = require('./claims.js');
-const { invalidArgument } = require('./errors.js');
+const { SignOutError, invalidArgument } = require('./errors.js');
 const { parseScopes } = require('./scopes.js');
+const { hasRevocableIds } = require('./stream/names.js');
 
-/** @import { Claims, SignOut, VerifyOptions, WatchOptions } from '../types/index.js' */
+/** @import { Claims, SignOut, SignOutOptions, VerifyOptions, WatchOptions } from '../types/index.js' */
+/** @import { CallerSignOut } from './caller.js' */
 
 /**
  * The options of `verify`, with their defaults applied.
@@ -136,10 +138,28 @@ function parseSignOut(target) {
   return target.token ? { ...parsed, token: stripBearer(target.token) } : parsed;
 }
 
+/**
+ * @param {'user' | 'session'} kind
+ * @param {unknown} claims
+ * @param {SignOutOptions} options
+ * @returns {CallerSignOut}
+ */
+function parseCallerSignOut(kind, claims, options) {
+  rejectUnknownOptions(options, ['why']);
+  const { why } = options;
+  if (why !== undefined && typeof why !== 'string') throw invalidArgument('why must be a string');
+  if (!hasRevocableIds(parseClaims(claims))) {
+    throw new SignOutError('an ID in the claims is neither a string nor a safe integer');
+  }
+  const json = JSON.stringify(claims, (_, value) => (typeof value === 'bigint' ? String(value) : value));
+  return { kind, claims: JSON.parse(json), why };
+}
+
 module.exports = {
   VERIFY_OPTIONS,
   parseAddress,
   parseBearer,
+  parseCallerSignOut,
   parseSignOut,
   parseToken,
   parseVerifyOptions,

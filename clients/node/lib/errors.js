@@ -61,11 +61,12 @@ class SignOutError extends Error {
 
   /**
    * @param {string} message
-   * @param {{ receipt?: Receipt }} [options]
+   * @param {{ receipt?: Receipt, retryable?: boolean }} [options]
    */
   constructor(message, options = {}) {
     super(message);
     this.receipt = options.receipt;
+    this.retryable = options.retryable ?? options.receipt?.retryable ?? false;
   }
 }
 

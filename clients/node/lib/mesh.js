@@ -4,6 +4,7 @@ const { setTimeout: sleep } = require('node:timers/promises');
 
 const {
   parseAddress,
+  parseCallerSignOut,
   parseSignOut,
   parseToken,
   parseVerifyOptions,
@@ -19,14 +20,14 @@ const { Endpoint } = require('./calls/endpoint.js');
 const { Nodes } = require('./calls/nodes.js');
 const { Refused, SetupError, invalidArgument } = require('./errors.js');
 const { createLocalVerifier } = require('./local.js');
-const { signOut } = require('./sign-out.js');
+const { signOut, signOutCaller } = require('./sign-out.js');
 const { Follower } = require('./stream/follower.js');
 const { hasRevocableIds } = require('./stream/names.js');
 const { Reporter } = require('./stream/reporter.js');
 const { State } = require('./stream/state.js');
 const { Watcher } = require('./watch/watcher.js');
 
-/** @import { Claims, Logger, Options, ReadyOptions, SignOut } from '../types/index.js' */
+/** @import { Claims, Logger, Options, ReadyOptions, SignOut, SignOutOptions } from '../types/index.js' */
 /** @import { VerifyOptions, WatchOptions, WhenBlind } from '../types/index.js' */
 /** @import { Policy } from './arguments.js' */
 
@@ -146,6 +147,22 @@ class Mesh {
     // A request without an `Authorization` header is not a bug of the service.
     if (token === undefined || token === null) throw new Refused('missing');
     return this.#verifier.verify(stripBearer(token), policy);
+  }
+
+  /**
+   * @param {object} claims
+   * @param {SignOutOptions} [options]
+   */
+  async signOutUser(claims, options = {}) {
+    return signOutCaller(parseCallerSignOut('user', claims, options), this.#nodes, this.#state, this.#reporter);
+  }
+
+  /**
+   * @param {object} claims
+   * @param {SignOutOptions} [options]
+   */
+  async signOutSession(claims, options = {}) {
+    return signOutCaller(parseCallerSignOut('session', claims, options), this.#nodes, this.#state, this.#reporter);
   }
 
   /** @param {SignOut} target */

@@ -3,6 +3,7 @@
 const { randomUUID } = require('node:crypto');
 
 const {
+  parseCallerSignOut,
   parseSignOut,
   parseToken,
   parseVerifyOptions,
@@ -12,6 +13,7 @@ const {
   stripBearer,
 } = require('./arguments.js');
 const { deepFreeze } = require('./cache/entry.js');
+const { isApiKey, toTarget } = require('./caller.js');
 const { rejectBound } = require('./claims.js');
 const { Refused, SignOutError, invalidArgument } = require('./errors.js');
 const { createLocalVerifier } = require('./local.js');
@@ -19,7 +21,7 @@ const { requireScopes, scopeClaimOf } = require('./scopes.js');
 const { claimValues, hasRevocableIds, toId } = require('./stream/names.js');
 const { Listeners } = require('./watch/listeners.js');
 
-/** @import { Claims, SignOut, VerifyOptions, WatchOptions, WhenBlind } from '../types/index.js' */
+/** @import { Claims, SignOut, SignOutOptions, VerifyOptions, WatchOptions, WhenBlind } from '../types/index.js' */
 
 const OUTAGE = 'the outage is simulated';
 const MAX_TIMER_DELAY = 2 ** 31 - 1;
@@ -81,20 +83,44 @@ class FakeMesh {
     return claims;
   }
 
+  /**
+   * @param {object} claims
+   * @param {SignOutOptions} [options]
+   */
+  async signOutUser(claims, options = {}) {
+    return this.signOut(toTarget(parseCallerSignOut('user', claims, options)));
+  }
+
+  /**
+   * @param {object} claims
+   * @param {SignOutOptions} [options]
+   */
+  async signOutSession(claims, options = {}) {
+    return this.signOut(toTarget(parseCallerSignOut('session', claims, options)));
+  }
+
   /** @param {SignOut} target */
   async signOut(target) {
     const parsed = parseSignOut(target);
-    if (!this.coherent) throw new SignOutError(`the sign-out failed: ${OUTAGE}`);
+    if (this.#isClosed) throw new SignOutError('the sign-out failed: the mesh is closed');
+    if (!this.coherent) throw new SignOutError(`the sign-out failed: ${OUTAGE}`, { retryable: true });
     const { subject, session, token, exceptSession, issuer } = parsed;
     this.signOuts.push(parsed);
     if (token) this.revokeToken(token);
     else {
       this.#revokeUpToNow(({ sub, sid, iss = issuer }) => {
-        const isExempt = (issuer && iss !== issuer) || (exceptSession && toId(sid) === exceptSession);
+        const isExempt =
+          (issuer ? iss !== issuer : isApiKey({ iss })) || (exceptSession && toId(sid) === exceptSession);
         return !isExempt && (subject ? toId(sub) === subject : toId(sid) === session);
       });
     }
-    return { state: /** @type {const} */ ('committed'), complete: true, effects: [] };
+    return {
+      state: /** @type {const} */ ('committed'),
+      succeeded: true,
+      retryable: false,
+      complete: true,
+      effects: [],
+    };
   }
 
   /**

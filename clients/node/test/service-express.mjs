@@ -34,6 +34,14 @@ app.post('/sign-out', express.json({ type: () => true }), async (request, respon
     response.status(502).json({ error: error.message });
   }
 });
+app.post('/sign-out/:kind', express.json(), async ({ params, body: claims }, response) => {
+  try {
+    const receipt = await mesh[params.kind === 'user' ? 'signOutUser' : 'signOutSession'](claims, { why: 'a test' });
+    response.json({ succeeded: receipt.succeeded });
+  } catch ({ message, retryable, receipt }) {
+    response.status(502).json({ error: message, retryable, succeeded: receipt?.succeeded });
+  }
+});
 app.get('/status', (_, response) => {
   const { coherent, hits, misses, stale, cached } = mesh.status();
   response.json({ pid: process.pid, coherent, hits, misses, stale, cached });

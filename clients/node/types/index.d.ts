@@ -66,6 +66,11 @@ export interface WatchOptions {
   signal?: AbortSignal;
 }
 
+export interface SignOutOptions {
+  /** The reason, for the audit trail. */
+  why?: string;
+}
+
 /** Whom to sign out. It must have exactly one of `subject`, `session` and `token`. */
 export interface SignOut {
   /** A user's `sub`. */
@@ -76,7 +81,7 @@ export interface SignOut {
   token?: string;
   /** A session of the subject that stays valid. */
   exceptSession?: string;
-  /** The issuer of the subject or session. Required if several issuers accept this service's audience. */
+  /** The issuer of the subject or session. Required if several providers accept this service's audience. */
   issuer?: string;
   /** The reason, for the audit trail. */
   why?: string;
@@ -92,6 +97,12 @@ export interface Effect {
 /** The result of a sign-out. It also has the other fields of the admin API's receipt, under the same names. */
 export interface Receipt {
   state: 'committed' | 'unconfirmed';
+  /** Whether the revocation is committed, and every configured step has succeeded. This is the field to check. */
+  succeeded: boolean;
+  /** Whether the sign-out has not succeeded, and repeating it can help. */
+  retryable: boolean;
+  /** Why the sign-out has not succeeded. */
+  failure?: string;
   /** Whether no effect has the status `warning` or `failed`. */
   complete: boolean;
   effects: Effect[];
@@ -140,7 +151,17 @@ export class Mesh {
    * are frozen. Rejects with `Refused`.
    */
   verify(token: string | null | undefined, options?: VerifyOptions): Promise<Readonly<Claims>>;
-  /** Revokes tokens. This process rejects them as soon as the call has resolved. Rejects with `SignOutError`. */
+  /**
+   * Signs the user of these verified claims out of all sessions. For an API key, that is its owner, and no key is revoked.
+   * Rejects with `SignOutError` unless the revocation is committed, and every configured step has succeeded.
+   */
+  signOutUser(claims: object, options?: SignOutOptions): Promise<Receipt>;
+  /** Like `signOutUser`, for only the session of these claims. It fails if they have no session ID. */
+  signOutSession(claims: object, options?: SignOutOptions): Promise<Receipt>;
+  /**
+   * Revokes a token, or the tokens of an ID from elsewhere. This process rejects them as soon as the call has resolved.
+   * Rejects with `SignOutError` only if the revocation is not committed, so check the receipt's `succeeded`.
+   */
   signOut(target: SignOut): Promise<Receipt>;
   /**
    * Returns a signal that is aborted with `Refused` when the token is revoked, expires or becomes invalid, or when the
@@ -175,11 +196,13 @@ export class SetupError extends Error {
   readonly code: 'ERR_AUTHMESH_SETUP';
 }
 
-/** No node has responded, a node has refused the sign-out, or the revocation is not committed. Repeating it is safe. */
+/** A sign-out has failed. Repeating it is safe. */
 export class SignOutError extends Error {
-  constructor(message: string, options?: { receipt?: Receipt });
+  constructor(message: string, options?: { receipt?: Receipt; retryable?: boolean });
   readonly code: 'ERR_AUTHMESH_SIGN_OUT';
-  /** Set if a node has applied the revocation, but could not commit it in time. */
+  /** Whether repeating the call can help. */
+  readonly retryable: boolean;
+  /** Set if a node has applied the revocation. */
   readonly receipt: Receipt | undefined;
 }
 

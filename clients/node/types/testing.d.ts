@@ -4,6 +4,7 @@ import type {
   ReadyOptions,
   Receipt,
   SignOut,
+  SignOutOptions,
   Status,
   VerifyOptions,
   WatchOptions,
@@ -14,10 +15,12 @@ import type {
 export class FakeMesh implements Mesh {
   constructor(options?: { whenBlind?: WhenBlind });
   readonly coherent: boolean;
-  /** The arguments of the successful calls of `signOut`. */
+  /** Each successful sign-out, as an argument of `signOut`. */
   readonly signOuts: readonly SignOut[];
   ready(options?: ReadyOptions): Promise<boolean>;
   verify(token: string | null | undefined, options?: VerifyOptions): Promise<Readonly<Claims>>;
+  signOutUser(claims: object, options?: SignOutOptions): Promise<Receipt>;
+  signOutSession(claims: object, options?: SignOutOptions): Promise<Receipt>;
   signOut(target: SignOut): Promise<Receipt>;
   watch(token: string, options?: WatchOptions): AbortSignal;
   check(token: string, claims: object, whenBlind?: WhenBlind): void;
@@ -29,7 +32,7 @@ export class FakeMesh implements Mesh {
   revoke(claims: Claims): void;
   /** Revokes one token. */
   revokeToken(token: string): void;
-  /** Simulates an outage that began `milliseconds` ago. Default: 0. Tokens count as cached once verified. */
+  /** Simulates an outage that began `milliseconds` ago. Default: 0. Sign-outs fail, and only verified tokens are cached. */
   goBlind(milliseconds?: number): void;
   /** Ends the outage. */
   recover(): void;

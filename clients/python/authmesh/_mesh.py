@@ -13,6 +13,7 @@ from datetime import datetime
 from typing import Any, TypeVar
 
 from ._arguments import check_claims, parse_policy, parse_token, parse_when_blind
+from ._calls.caller import CallerSignOut
 from ._calls.client import Client
 from ._calls.sign_out import Receipt, SignOutRequest
 from ._calls.verifier import NoResponse, Verifier
@@ -217,6 +218,28 @@ class Mesh:
         self.check(text, claims, when_blind)
         return claims
 
+    def sign_out_user(self, claims: Claims, *, why: str | None = None) -> Receipt:
+        """Signs the user of these verified claims out of all sessions. This process rejects their tokens at once.
+
+        The user of an API key is its owner, and no key is revoked. `why` is the reason, for the audit trail.
+
+        Raises:
+            SignOutError: The revocation is not committed, or a step such as the call to the provider has failed.
+        """
+        return self._client().sign_outs.submit(CallerSignOut.parse("user", claims, why)).result()
+
+    async def sign_out_user_async(self, claims: Claims, *, why: str | None = None) -> Receipt:
+        """Like `sign_out_user`, without blocking the event loop. It continues if the caller is cancelled."""
+        return await asyncio.wrap_future(self._client().sign_outs.submit(CallerSignOut.parse("user", claims, why)))
+
+    def sign_out_session(self, claims: Claims, *, why: str | None = None) -> Receipt:
+        """Like `sign_out_user`, for only the session of these claims. It fails if they have no session ID."""
+        return self._client().sign_outs.submit(CallerSignOut.parse("session", claims, why)).result()
+
+    async def sign_out_session_async(self, claims: Claims, *, why: str | None = None) -> Receipt:
+        """Like `sign_out_session`, without blocking the event loop. It continues if the caller is cancelled."""
+        return await asyncio.wrap_future(self._client().sign_outs.submit(CallerSignOut.parse("session", claims, why)))
+
     def sign_out(
         self,
         *,
@@ -229,9 +252,11 @@ class Mesh:
     ) -> Receipt:
         """Revokes the tokens of a subject or a session, or one token. This process rejects them at once.
 
+        Check the receipt's `succeeded`. To sign out the caller of a request, use `sign_out_user` instead.
+
         Args:
             except_session: A session of the subject that stays valid.
-            issuer: Required for a subject or a session if several issuers accept this service's audience.
+            issuer: Required for a subject or a session if several providers accept this service's audience.
             why: The reason, for the audit trail.
 
         Raises:

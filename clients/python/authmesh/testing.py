@@ -12,13 +12,14 @@ from datetime import datetime, timezone
 from typing import Any
 
 from ._arguments import Policy, check_claims, parse_policy, parse_token, parse_when_blind
+from ._calls.caller import CallerSignOut, is_api_key
 from ._calls.sign_out import Receipt, SignOutError, SignOutRequest
 from ._calls.watch import Watch
 from ._claims import Claims, freeze, reject_bound
 from ._errors import Reason, Refused
 from ._mesh import Mesh, Status
 from ._own_verify import AsyncVerify, OwnVerify, Verify
-from ._stream.names import claim_values, has_revocable_ids
+from ._stream.names import claim_values, has_revocable_ids, to_id
 from ._stream.reporter import Reporter
 
 __all__ = ["FakeMesh"]
@@ -30,7 +31,7 @@ class FakeMesh(Mesh):
     def __init__(self, when_blind: str = "serve") -> None:
         # The base class is not initialized, because it would connect. This class overrides all of its methods.
         parse_when_blind(when_blind)
-        #: The arguments of each successful sign-out.
+        #: Each successful sign-out, as arguments of `sign_out`.
         self.sign_outs: list[dict[str, str]] = []
         self._when_blind = when_blind
         # One predicate for each revocation, which returns whether it covers a token.
@@ -53,17 +54,11 @@ class FakeMesh(Mesh):
         """Revokes the tokens that have all of these claims and were issued up to now, for example `sub="alice"`."""
         if not wanted:
             raise TypeError('revoke needs claims, such as sub="alice"')
-        self._revoke_claims(wanted)
+        self._revoke_up_to_now(lambda claims: _has_claims(claims, wanted))
 
-    def _revoke_claims(self, wanted: Mapping[str, str | int], except_session: str | None = None) -> None:
+    def _revoke_up_to_now(self, matches: Callable[[Claims], bool]) -> None:
         cutoff = int(time.time()) + 1
-
-        def covers(_: str, claims: Mapping[str, Any]) -> bool:
-            matches = (set(claim_values(value)) & set(claim_values(claims.get(name))) for name, value in wanted.items())
-            is_exempt = except_session is not None and claims.get("sid") == except_session
-            return all(matches) and not is_exempt and bool(claims.get("iat", 0) < cutoff)
-
-        self._revocations.append(covers)
+        self._revocations.append(lambda _, claims: matches(claims) and claims.get("iat", 0) < cutoff)
         self._review_watches()
 
     def revoke_token(self, token: str | bytes) -> None:
@@ -75,7 +70,7 @@ class FakeMesh(Mesh):
     def go_blind(self, seconds: float = 0) -> None:
         """Simulates an outage that began `seconds` ago. The mesh is then "blind": revocations may be missing.
 
-        No node responds, so `sign_out` fails, and `verify` knows only the tokens that it has accepted before.
+        No node responds, so sign-outs fail, and `verify` knows only the tokens that it has accepted before.
         """
         self._blind_since = time.time() - seconds
 
@@ -124,6 +119,18 @@ class FakeMesh(Mesh):
         self._stale += not self.coherent
         return claims
 
+    def sign_out_user(self, claims: Claims, *, why: str | None = None) -> Receipt:
+        return self._sign_out_caller(CallerSignOut.parse("user", claims, why))
+
+    async def sign_out_user_async(self, claims: Claims, *, why: str | None = None) -> Receipt:
+        return self.sign_out_user(claims, why=why)
+
+    def sign_out_session(self, claims: Claims, *, why: str | None = None) -> Receipt:
+        return self._sign_out_caller(CallerSignOut.parse("session", claims, why))
+
+    async def sign_out_session_async(self, claims: Claims, *, why: str | None = None) -> Receipt:
+        return self.sign_out_session(claims, why=why)
+
     def sign_out(
         self,
         *,
@@ -135,11 +142,12 @@ class FakeMesh(Mesh):
         why: str | None = None,
     ) -> Receipt:
         request = SignOutRequest.parse(subject, session, token, except_session, issuer, why)
+        if self._is_closed:
+            raise SignOutError("the mesh is closed")
         if not self.coherent:
-            raise SignOutError("the sign-out has failed: the outage is simulated")
+            raise SignOutError("the sign-out has failed: the outage is simulated", retryable=True)
         if token is None:
-            wanted = {"sub": subject, "sid": session, "iss": issuer}
-            self._revoke_claims({name: value for name, value in wanted.items() if value is not None}, except_session)
+            self._revoke_up_to_now(lambda claims: _is_target(claims, request))
         else:
             self.revoke_token(token)
         self.sign_outs.append(request.to_json())
@@ -191,6 +199,11 @@ class FakeMesh(Mesh):
         self._is_closed = True
         self._review_watches()
 
+    def _sign_out_caller(self, request: CallerSignOut) -> Receipt:
+        if (target := request.to_target()) is None:
+            raise SignOutError(f"the sign-out has failed: the claims have no {request.kind} ID")
+        return self.sign_out(**target)
+
     def _policy(self, when_blind: str | None, max_age: float | None) -> Policy:
         return parse_policy(self._when_blind if when_blind is None else when_blind, max_age)
 
@@ -228,6 +241,18 @@ class FakeMesh(Mesh):
         _, timer = self._watches.pop(watch, ("", None))
         if timer:
             timer.cancel()
+
+
+def _has_claims(claims: Claims, wanted: Mapping[str, str | int]) -> bool:
+    return all(set(claim_values(value)) & set(claim_values(claims.get(name))) for name, value in wanted.items())
+
+
+def _is_target(claims: Claims, request: SignOutRequest) -> bool:
+    is_of_issuer = claims.get("iss", request.issuer) == request.issuer if request.issuer else not is_api_key(claims)
+    session = to_id(claims.get("sid"))
+    if not is_of_issuer or (session is not None and session == request.except_session):
+        return False
+    return session == request.session if request.subject is None else to_id(claims.get("sub")) == request.subject
 
 
 def _own_verify(fallback: AsyncVerify | None) -> OwnVerify:

@@ -30,6 +30,11 @@ def status():
     }
 
 
+def describe(error):
+    succeeded = error.receipt and error.receipt.succeeded
+    return {"error": str(error), "retryable": error.retryable, "succeeded": succeeded}
+
+
 async def lines(token):
     yield "open\n"
     await mesh.until_revoked(token)

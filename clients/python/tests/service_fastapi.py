@@ -4,7 +4,7 @@ from typing import Annotated
 
 from fastapi import Depends, FastAPI, Request
 from fastapi.responses import JSONResponse, StreamingResponse
-from service_common import ROUTES, lines, mesh, status, with_pid
+from service_common import ROUTES, describe, lines, mesh, status, with_pid
 
 from authmesh import Claims, SignOutError
 from authmesh.fastapi import require_token
@@ -31,3 +31,12 @@ async def sign_out(request: Request):
         return {"state": (await mesh.sign_out_async(**await request.json())).state}
     except (SignOutError, TypeError) as error:
         return JSONResponse({"error": str(error)}, 502)
+
+
+@app.post("/sign-out/{kind}")
+async def sign_out_by_claims(kind: str, request: Request):
+    try:
+        receipt = await getattr(mesh, f"sign_out_{kind}_async")(await request.json(), why="a test")
+    except SignOutError as error:
+        return JSONResponse(describe(error), 502)
+    return {"succeeded": receipt.succeeded}

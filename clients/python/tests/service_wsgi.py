@@ -3,7 +3,7 @@
 import os
 
 from flask import Flask, Response, request
-from service_common import ROUTES, mesh, status
+from service_common import ROUTES, describe, mesh, status
 
 from authmesh import SignOutError
 from authmesh.wsgi import AuthmeshMiddleware
@@ -37,6 +37,14 @@ def sign_out():
         return {"state": mesh.sign_out(**request.get_json(force=True)).state}
     except (SignOutError, TypeError) as error:
         return {"error": str(error)}, 502
+
+
+@flask.post("/sign-out/<kind>")
+def sign_out_by_claims(kind):
+    try:
+        return {"succeeded": getattr(mesh, f"sign_out_{kind}")(request.get_json()).succeeded}
+    except SignOutError as error:
+        return describe(error), 502
 
 
 protected = {path: AuthmeshMiddleware(flask, mesh, **options) for path, options in {**ROUTES, "/stream": {}}.items()}

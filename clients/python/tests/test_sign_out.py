@@ -1,12 +1,15 @@
-"""Tests `sign_out`, and the watches that close streams."""
+"""Tests sign-outs, and the watches that close streams."""
 
 import asyncio
 import gc
+import json
 import pickle
 import threading
 import time
 import uuid
 import weakref
+from pathlib import Path
+from types import MappingProxyType
 from unittest import mock
 
 from scripted_node import DROP, KEY, NodeTestCase, ScriptedNode, later, mark, outcome, rejection
@@ -15,6 +18,10 @@ from support import NODES, Relay, eventually, issue, judge, revoke
 from authmesh import SignOutError
 from authmesh._calls.watcher import _Stream
 from authmesh._stream.revocations import SignOuts
+from authmesh.testing import FakeMesh
+
+VECTORS = json.loads(Path("vectors.json").read_text())["sign_outs"]
+ALICE = {"iss": "https://login.example", "sub": "alice"}
 
 
 class SignOutTest(NodeTestCase):
@@ -76,6 +83,64 @@ class SignOutTest(NodeTestCase):
         for number in range(10_000):
             sign_outs.add(KEY, [mark(number)])
         self.assertEqual([sign_outs.covers([number], 0) for number in (0, 5000, 9999)], [False, True, True])
+
+
+class CallerTest(NodeTestCase):
+    def failure(self, call, *arguments, **options):
+        with self.assertRaises(SignOutError) as caught:
+            call(*arguments, **options)
+        return pickle.loads(pickle.dumps(caught.exception))
+
+    def test_the_marks_apply_and_the_call_fails_unless_the_sign_out_has_succeeded(self):
+        node, mesh = self.scripted()
+        for index, vector in enumerate(VECTORS["receipts"]):
+            response = {"receipt": vector["receipt"], "marks": [mark(f"user{index}")], "key": KEY}
+            node.sign_out = mock.Mock(return_value=(200, response))
+            if vector["succeeded"]:
+                self.assertTrue(mesh.sign_out_user(MappingProxyType(ALICE), why="left").succeeded, vector)
+            else:
+                error = self.failure(mesh.sign_out_user, ALICE, why="left")
+                self.assertEqual((error.receipt.succeeded, error.retryable), (False, vector["retryable"]), vector)
+            node.sign_out.assert_called_once_with({"claims": ALICE, "why": "left"})
+            self.assertEqual(outcome(mesh, f"user{index}"), "revoked")
+
+    def test_an_error_without_a_receipt_says_whether_repeating_can_help(self):
+        node, mesh = self.scripted()
+        for status in (400, 401, 403, 404, 502, 503):
+            node.sign_out = mock.Mock(return_value=(status, {}))
+            for error in (self.failure(mesh.sign_out_user, ALICE), self.failure(mesh.sign_out, subject="alice")):
+                self.assertEqual((error.receipt, error.retryable), (None, status > 500), status)
+        self.assertRaises(TypeError, mesh.sign_out_user, "alice")
+        mesh.close()
+        self.assertFalse(self.failure(mesh.sign_out_user, ALICE).retryable)
+
+    def test_an_old_node_gets_only_an_equivalent_request(self):
+        node, mesh = self.scripted()
+        node.deliver(mesh, issuers=VECTORS["issuers"])
+        response = {"receipt": node.receipt, "marks": [], "key": KEY}
+        node.sign_out = lambda request: (404, {}) if "claims" in request else (200, response)
+        for vector in VECTORS["old_nodes"]:
+            call, claims = getattr(mesh, f"sign_out_{vector['kind']}"), vector["claims"]
+            if vector["request"]:
+                call(claims)
+            else:
+                self.assertFalse(self.failure(call, claims).retryable)
+            self.assertEqual(node.requests[-1], vector["request"] or {"claims": claims, "why": None})
+
+    def test_the_fake(self):
+        mesh, key = FakeMesh(), {**ALICE, "iss": ALICE["iss"] + "/api-keys"}
+        tokens = [mesh.issue(**ALICE, sid="a"), mesh.issue(**ALICE, sid="b"), mesh.issue(**key)]
+        self.assertTrue(asyncio.run(mesh.sign_out_session_async(mesh.verify(tokens[0]))).succeeded)
+        self.assertEqual([outcome(mesh, token) for token in tokens], ["revoked", "accepted", "accepted"])
+        self.assertFalse(self.failure(mesh.sign_out_session, key).retryable)
+        for claims in (key, {"sub": "alice"}):
+            asyncio.run(mesh.sign_out_user_async(claims, why="left"))
+            self.assertEqual([outcome(mesh, token) for token in tokens], ["revoked", "revoked", "accepted"])
+        self.assertEqual(mesh.sign_outs[1], {"subject": "alice", "issuer": ALICE["iss"], "why": "left"})
+        mesh.go_blind()
+        self.assertTrue(self.failure(mesh.sign_out_user, ALICE).retryable)
+        mesh.close()
+        self.assertFalse(self.failure(mesh.sign_out_user, ALICE).retryable)
 
 
 class WatchTest(NodeTestCase):

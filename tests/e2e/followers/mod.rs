@@ -6,6 +6,7 @@ mod leases;
 mod manual;
 mod services;
 mod setups;
+mod sign_out_vectors;
 mod slow_link;
 mod sources;
 mod unit_tests;

@@ -140,6 +140,7 @@ fn vectors() -> Value {
         ],
         "tokens": tokens.collect::<Vec<_>>(),
         "scopes": scope_vectors(),
+        "sign_outs": super::sign_out_vectors::all(),
     })
 }
 

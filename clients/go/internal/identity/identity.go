@@ -3,6 +3,7 @@ package identity
 
 import (
 	"encoding/json"
+	"fmt"
 	"strings"
 )
 
@@ -13,4 +14,38 @@ func ID(claim any) string {
 	}
 	id, _ := claim.(string)
 	return id
+}
+
+// A Kind says what a sign-out of a caller covers.
+type Kind struct {
+	// Name is the last part of the endpoint's path.
+	Name string
+	// Claim is the standard claim with the ID.
+	Claim string
+	// Number stands for this kind of ID on the stream.
+	Number int
+}
+
+// The kinds.
+var (
+	User    = Kind{"user", "sub", 4}
+	Session = Kind{"session", "sid", 3}
+)
+
+// APIKeysSuffix ends the issuer of API keys. The sessions of their owners are at the issuer without it.
+const APIKeysSuffix = "/api-keys"
+
+// A Target has either a subject or a session.
+type Target struct{ Subject, Session, Issuer string }
+
+// TargetOf finds whom to sign out by the standard claims, which get returns.
+func TargetOf(kind Kind, get func(claim string) any) (Target, error) {
+	issuer, isAPIKey := strings.CutSuffix(ID(get("iss")), APIKeysSuffix)
+	switch id := ID(get(kind.Claim)); {
+	case id != "" && kind == User:
+		return Target{Subject: id, Issuer: issuer}, nil
+	case id != "" && !isAPIKey:
+		return Target{Session: id, Issuer: issuer}, nil
+	}
+	return Target{}, fmt.Errorf("the claims have no %s ID", kind.Name)
 }

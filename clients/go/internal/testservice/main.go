@@ -2,9 +2,11 @@
 package main
 
 import (
+	"context"
 	"crypto/tls"
 	"crypto/x509"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"log"
 	"net/http"
@@ -55,6 +57,8 @@ func main() {
 		}
 		sendJSON(w, http.StatusOK, map[string]string{"state": receipt.State})
 	})
+	mux.Handle("POST /sign-out/user", signOutCaller(mesh.SignOutUser))
+	mux.Handle("POST /sign-out/session", signOutCaller(mesh.SignOutSession))
 	mux.HandleFunc("GET /status", func(w http.ResponseWriter, _ *http.Request) {
 		sendJSON(w, http.StatusOK, struct {
 			PID int `json:"pid"`
@@ -68,6 +72,27 @@ func main() {
 		mux.ServeHTTP(w, r)
 	}
 	log.Fatal(http.ListenAndServe("127.0.0.1:"+os.Getenv("PORT"), http.HandlerFunc(withPID)))
+}
+
+func signOutCaller(call func(context.Context, authmesh.Claims, string) (authmesh.Receipt, error)) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
+		var claims authmesh.Claims
+		if err := json.NewDecoder(r.Body).Decode(&claims); err != nil {
+			http.Error(w, err.Error(), http.StatusBadRequest)
+			return
+		}
+		receipt, err := call(r.Context(), claims, "a test")
+		var failure *authmesh.SignOutError
+		if !errors.As(err, &failure) {
+			sendJSON(w, http.StatusOK, map[string]any{"succeeded": receipt.Succeeded})
+			return
+		}
+		body := map[string]any{"error": err.Error(), "retryable": failure.Retryable}
+		if failure.Receipt != nil {
+			body["succeeded"] = failure.Receipt.Succeeded
+		}
+		sendJSON(w, http.StatusBadGateway, body)
+	}
 }
 
 func sendClaims(w http.ResponseWriter, r *http.Request) {

@@ -69,13 +69,14 @@ class Nodes {
   }
 
   /**
+   * @param {string} action
    * @param {object} request
    * @returns {Promise<Response | Failure>}
    */
-  async signOut(request) {
+  async signOut(action, request) {
     if ((await this.#signOuts.acquire(SIGN_OUT_TIMEOUT)) !== 'acquired') return BUSY;
     try {
-      return await this.#call('sign-out', request, isSignOutResult, () => SIGN_OUT_TIMEOUT);
+      return await this.#call(action, request, isSignOutResult, () => SIGN_OUT_TIMEOUT);
     } finally {
       this.#signOuts.release();
     }

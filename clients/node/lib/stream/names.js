@@ -158,4 +158,4 @@ function frame(...parts) {
   return Buffer.concat(buffers);
 }
 
-module.exports = { claimValues, hasRevocableIds, parseJwtPart, scopeNames, toId };
+module.exports = { Kind, claimValues, hasRevocableIds, parseJwtPart, resolvePointer, scopeNames, toId };

@@ -107,7 +107,7 @@ class Table {
     if (cached?.version === this.#version && claims.iss) return undefined;
 
     const { iss, iat, exp } = claims;
-    const rule = this.#ruleFor(iss);
+    const rule = this.ruleFor(iss);
     if (!rule) return 'issuer';
     const names = cached?.names ?? scopeNames(this.#secret, rule, this.pointers, token, claims);
     if (!names) return 'invalid';
@@ -129,7 +129,7 @@ class Table {
    */
   describe(token, claims) {
     const { key, pointers } = this;
-    const rule = this.#ruleFor(claims.iss);
+    const rule = this.ruleFor(claims.iss);
     const names = rule && scopeNames(this.#secret, rule, pointers, token, claims);
     return names && { names, issuedAt: toSeconds(claims.iat) ?? 0, key, pointers, checkedVersion: -1 };
   }
@@ -151,7 +151,7 @@ class Table {
   }
 
   /** @param {unknown} issuer */
-  #ruleFor(issuer) {
+  ruleFor(issuer) {
     return this.#issuers.find(({ pattern }) => typeof issuer === 'string' && pattern.test(issuer));
   }
 

@@ -14,7 +14,9 @@ from .._errors import AuthmeshError
 from .._stream.instant import Instant
 from .._stream.state import State
 from .._threads import PoolFull, ThreadPool
-from .nodes import Failure, Nodes, printable
+from .caller import CallerSignOut
+from .nodes import Failure, Nodes, Problem, printable
+from .old_nodes import infer_outcome, to_equivalent_target
 
 #: For each node, in seconds. A node may wait 16 s for the sign-out at the provider.
 _TIMEOUT = 20.0
@@ -45,18 +47,35 @@ class Receipt:
     fields: Mapping[str, Any] = field(default_factory=dict, repr=False)
 
     @property
+    def succeeded(self) -> bool:
+        """Whether the revocation is committed, and every configured step has succeeded. This is the field to check."""
+        return self._outcome().get("succeeded") is True
+
+    @property
+    def retryable(self) -> bool:
+        """Whether the sign-out has not succeeded, and repeating it can help."""
+        return self._outcome().get("retryable") is True
+
+    @property
     def complete(self) -> bool:
         """Whether no effect is a warning or has failed."""
         return not _problems(self)
+
+    def _outcome(self) -> Mapping[str, Any]:
+        if "succeeded" in self.fields:
+            return self.fields
+        return infer_outcome(self.state, any(effect.status == "failed" for effect in self.effects), self.fields)
 
 
 class SignOutError(AuthmeshError):
     """The sign-out has failed, or may not be durable. Repeating it is safe."""
 
-    def __init__(self, message: str, receipt: Receipt | None = None) -> None:
+    def __init__(self, message: str, receipt: Receipt | None = None, *, retryable: bool = False) -> None:
         super().__init__(message)
-        #: Set if a node has accepted the sign-out, but has not committed it yet.
+        #: Set if a node has applied the revocation.
         self.receipt = receipt
+        #: Whether repeating the call can help.
+        self.retryable = retryable or (receipt is not None and receipt.retryable)
 
 
 class SignOutRequest(NamedTuple):
@@ -100,29 +119,51 @@ class SignOutSender:
         self._pool = ThreadPool("authmesh-sign-out", _MAX_CONNECTIONS, _MAX_WAITING_CALLS)
         self._lock = threading.Lock()
 
-    def submit(self, request: SignOutRequest) -> Future[Receipt]:
+    def submit(self, request: SignOutRequest | CallerSignOut) -> Future[Receipt]:
         if self._state.is_closed:
             raise SignOutError("the mesh is closed")
         try:
             return self._pool.submit(lambda: self._send(request))
         except PoolFull:
-            raise SignOutError("too many sign-outs are waiting for a node") from None
+            raise SignOutError("too many sign-outs are waiting for a node", retryable=True) from None
 
     def close(self) -> None:
         self._pool.close()
 
-    def _send(self, request: SignOutRequest) -> Receipt:
-        receipt = self._nodes.post("/sign-out", request.to_json(), self._apply, _TIMEOUT, _TIMEOUT)
-        if isinstance(receipt, Failure):
-            message = f"the sign-out has failed: {receipt.message}"
-            # A caller that was cancelled does not see the exception.
-            self._state.reporter.warn("sign-out", message)
-            raise SignOutError(message)
+    def _send(self, request: SignOutRequest | CallerSignOut) -> Receipt:
+        return self._send_claims(request) if isinstance(request, CallerSignOut) else self._send_target(request)
+
+    def _send_claims(self, request: CallerSignOut) -> Receipt:
+        outcome = self._post(f"/sign-out/{request.kind}", {"claims": request.claims, "why": request.why})
+        if isinstance(outcome, Failure) and outcome.problem is Problem.TOO_OLD:
+            target = to_equivalent_target(request, self._state.table)
+            outcome = target if isinstance(target, Failure) else self._post("/sign-out", target)
+        receipt = self._require_receipt(outcome)
+        if not receipt.succeeded:
+            cause = receipt.fields.get("failure") or "; ".join(_problems(receipt)) or "see its receipt"
+            message = f"the sign-out has failed: {printable(cause)}"
+            _logger.warning("%s", message)
+            raise SignOutError(message, receipt)
+        return receipt
+
+    def _send_target(self, request: SignOutRequest) -> Receipt:
+        receipt = self._require_receipt(self._post("/sign-out", request.to_json()))
         if problems := _problems(receipt):
             _logger.warning("a sign-out is incomplete: %s", "; ".join(problems))
         if receipt.state != "committed":
             raise SignOutError(f"the sign-out is {printable(receipt.state)}, and may not reach every node", receipt)
         return receipt
+
+    def _post(self, path: str, body: Mapping[str, Any]) -> Receipt | Failure:
+        return self._nodes.post(path, body, self._apply, _TIMEOUT, _TIMEOUT)
+
+    def _require_receipt(self, outcome: Receipt | Failure) -> Receipt:
+        if isinstance(outcome, Receipt):
+            return outcome
+        message = f"the sign-out has failed: {outcome.message}"
+        # A caller that was cancelled does not see the exception.
+        self._state.reporter.warn("sign-out", message)
+        raise SignOutError(message, retryable=outcome.problem in (Problem.NO_RESPONSE, Problem.UNDECIDED))
 
     def _apply(self, response: Mapping[str, Any], _sent_at: Instant) -> Receipt:
         with self._lock:

@@ -14,7 +14,7 @@ from typing import Any, NamedTuple
 _NAME_BYTES = 16
 
 
-class _Kind(enum.IntEnum):
+class Kind(enum.IntEnum):
     """What a revocation identifies its tokens by. docs/reference/stream.md specifies the numbers."""
 
     TOKEN = 1
@@ -32,7 +32,7 @@ class IssuerRule(NamedTuple):
 
     #: A regular expression for the whole `iss`.
     pattern: str
-    #: Other claims that hold a session, subject or client ID, as pairs of `_Kind` and JSON pointer.
+    #: Other claims that hold a session, subject or client ID, as pairs of `Kind` and JSON pointer.
     extra_claims: Sequence[tuple[int, str]]
     #: Whether revocations may spell the issuer with or without a trailing slash.
     ignores_slash: bool = False
@@ -54,8 +54,8 @@ def scope_names(
         return None
     ids: list[tuple[int, object]] = [
         *_standard_ids(claims),
-        (_Kind.KEY, header.get("kid")),
-        *((kind, _resolve_pointer(claims, pointer)) for kind, pointer in rule.extra_claims),
+        (Kind.KEY, header.get("kid")),
+        *((kind, resolve_pointer(claims, pointer)) for kind, pointer in rule.extra_claims),
     ]
     scopes: list[tuple[int, str | bytes]] = []
     for kind, value in ids:
@@ -63,9 +63,9 @@ def scope_names(
             scopes.append((kind, text))
         elif value is not None:
             return None
-    scopes += [(_Kind.TOKEN, hashlib.sha256(_encode(signed_part)).digest()), (_Kind.ISSUER, "")]
+    scopes += [(Kind.TOKEN, hashlib.sha256(_encode(signed_part)).digest()), (Kind.ISSUER, "")]
     for pointer in pointers:
-        scopes += [(_Kind.CLAIM, _frame(pointer, value)) for value in claim_values(_resolve_pointer(claims, pointer))]
+        scopes += [(Kind.CLAIM, _frame(pointer, value)) for value in claim_values(resolve_pointer(claims, pointer))]
 
     issuer: str = claims["iss"]
     spellings = [issuer]
@@ -108,14 +108,14 @@ def decode_base64url(text: str) -> bytes:
 def _standard_ids(claims: Mapping[str, Any]) -> list[tuple[int, object]]:
     client = claims.get("client_id")
     return [
-        (_Kind.JWT_ID, claims.get("jti")),
-        (_Kind.SESSION, claims.get("sid")),
-        (_Kind.SUBJECT, claims.get("sub")),
-        (_Kind.CLIENT, claims.get("azp") if client is None else client),
+        (Kind.JWT_ID, claims.get("jti")),
+        (Kind.SESSION, claims.get("sid")),
+        (Kind.SUBJECT, claims.get("sub")),
+        (Kind.CLIENT, claims.get("azp") if client is None else client),
     ]
 
 
-def _resolve_pointer(value: object, pointer: str) -> object:
+def resolve_pointer(value: object, pointer: str) -> object:
     """The value at a JSON pointer (RFC 6901), or `None`."""
     for part in pointer.split("/")[1:]:
         name = part.replace("~1", "/").replace("~0", "~")

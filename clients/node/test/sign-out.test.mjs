@@ -1,0 +1,70 @@
+// Tests the sign-out of a caller: its failures, older nodes and the fake.
+
+import assert from 'node:assert/strict';
+import { readFileSync } from 'node:fs';
+import { it } from 'node:test';
+
+import { FakeMesh } from 'authmesh/testing';
+
+import { ISSUER, mark, setUp, verdict } from './scripted.mjs';
+
+const VECTORS = JSON.parse(readFileSync('vectors.json')).sign_outs;
+const ALICE = { iss: ISSUER, sub: 'alice' };
+
+it('applies the marks, and fails unless the sign-out has succeeded', async (t) => {
+  const { node, mesh, ask } = await setUp(t);
+  for (const [index, { receipt, succeeded, retryable }] of VECTORS.receipts.entries()) {
+    node.onCall = (call) => (call.body.token ? call.accept() : call.signOut([mark(`user${index}`)], receipt));
+    const result = await mesh.signOutUser(ALICE, { why: 'left' }).catch((error) => error);
+    const outcome = [!(result instanceof Error), (result.receipt ?? result).succeeded, result.retryable];
+    assert.deepEqual(outcome, [succeeded, succeeded, retryable], JSON.stringify(receipt));
+    assert.equal(await ask(`user${index}`), 'revoked');
+  }
+  assert.deepEqual(node.calls[0].body, { claims: ALICE, why: 'left' });
+});
+
+it('says whether repeating a call without a receipt can help', async (t) => {
+  const { node, mesh } = await setUp(t);
+  for (const status of [400, 401, 403, 404, 502, 503]) {
+    node.onCall = (call) => call.respond(status);
+    const expected = { retryable: status > 500, receipt: undefined };
+    await assert.rejects(mesh.signOutUser(ALICE), expected);
+    await assert.rejects(mesh.signOut({ subject: 'alice' }), expected);
+  }
+  await assert.rejects(mesh.signOutUser({ ...ALICE, sub: 2 ** 53 }), { retryable: false });
+  for (const args of [['alice'], [ALICE, { exceptSession: 's' }], [ALICE, 'left']]) {
+    await assert.rejects(mesh.signOutUser(...args), { code: 'ERR_AUTHMESH_ARGUMENT' });
+  }
+  mesh.close();
+  await assert.rejects(mesh.signOutUser(ALICE), { retryable: false });
+});
+
+it('sends an old node only an equivalent request', async (t) => {
+  const { node, mesh, deliver } = await setUp(t);
+  await deliver({ issuers: VECTORS.issuers });
+  node.onCall = (call) => (call.body.claims ? call.respond(404) : call.signOut([]));
+  for (const { kind, claims, request } of VECTORS.old_nodes) {
+    const call = kind === 'user' ? mesh.signOutUser(claims) : mesh.signOutSession(claims);
+    await (request ? call : assert.rejects(call, { retryable: false }));
+    assert.deepEqual(node.calls.at(-1).body, request ?? { claims });
+  }
+});
+
+it('has a fake that signs out callers', async () => {
+  const mesh = new FakeMesh();
+  const key = { ...ALICE, iss: `${ISSUER}/api-keys` };
+  const tokens = [{ ...ALICE, sid: 'a' }, { ...ALICE, sid: 'b' }, key].map((claims) => mesh.issue(claims));
+  const verdicts = () => Promise.all(tokens.map((token) => verdict(mesh.verify(token))));
+  assert.equal((await mesh.signOutSession(await mesh.verify(tokens[0]))).succeeded, true);
+  assert.deepEqual(await verdicts(), ['revoked', 'accepted', 'accepted']);
+  await assert.rejects(mesh.signOutSession(key), { retryable: false });
+  for (const claims of [key, { sub: 'alice' }]) {
+    await mesh.signOutUser(claims, { why: 'left' });
+    assert.deepEqual(await verdicts(), ['revoked', 'revoked', 'accepted']);
+  }
+  assert.deepEqual(mesh.signOuts[1], { subject: 'alice', issuer: ISSUER, why: 'left' });
+  mesh.goBlind();
+  await assert.rejects(mesh.signOutUser(ALICE), { retryable: true });
+  mesh.close();
+  await assert.rejects(mesh.signOutUser(ALICE), { retryable: false });
+});

@@ -1,0 +1,49 @@
+"""A sign-out that identifies its target by the verified claims of a caller."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Mapping
+from typing import Literal, NamedTuple
+
+from .._arguments import check_claims
+from .._claims import Claims
+from .._stream.names import to_id
+
+_API_KEYS_SUFFIX = "/api-keys"
+
+
+class CallerSignOut(NamedTuple):
+    kind: Literal["user", "session"]
+    claims: Claims
+    why: str | None
+
+    @classmethod
+    def parse(cls, kind: Literal["user", "session"], claims: Claims, why: str | None) -> CallerSignOut:
+        check_claims(claims)
+        if why is not None and not isinstance(why, str):
+            raise TypeError("why must be a string")
+        return cls(kind, json.loads(json.dumps(claims, default=_to_json)), why)
+
+    @property
+    def standard_id(self) -> str | None:
+        return to_id(self.claims.get("sub" if self.kind == "user" else "sid"))
+
+    def to_target(self) -> dict[str, str] | None:
+        """The arguments of `sign_out` by the standard claims, for the fake and older nodes. `None` without an ID."""
+        if not self.standard_id or (self.kind == "session" and is_api_key(self.claims)):
+            return None
+        target = {"subject" if self.kind == "user" else "session": self.standard_id}
+        if isinstance(issuer := self.claims.get("iss"), str):
+            # The sessions of an API key's owner are at the issuer without the suffix.
+            target["issuer"] = issuer.removesuffix(_API_KEYS_SUFFIX)
+        return target if self.why is None else {**target, "why": self.why}
+
+
+def is_api_key(claims: Claims) -> bool:
+    return str(claims.get("iss")).endswith(_API_KEYS_SUFFIX)
+
+
+def _to_json(value: object) -> object:
+    """A service's own function may add any object to the claims. As an empty one, it cannot pass for an ID."""
+    return dict(value) if isinstance(value, Mapping) else {}
