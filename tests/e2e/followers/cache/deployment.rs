@@ -5,16 +5,20 @@ use std::time::Duration;
 use authmesh_test_support::authmesh::Authmesh;
 use authmesh_test_support::client::{Answer, Method, http, send};
 use authmesh_test_support::cluster::Cluster;
-use authmesh_test_support::fleet::{Fleet, key_ring};
+use authmesh_test_support::fleet::{Fleet, Program, key_ring};
 use authmesh_test_support::mock_provider::MockProvider;
+use authmesh_test_support::node_builder::NodeBuilder;
+use authmesh_test_support::now;
 use authmesh_test_support::packages::Service;
+use authmesh_test_support::ports::Port;
 use authmesh_test_support::process::{command, run};
-use authmesh_test_support::{now, tools};
 use serde_json::{Value, json};
 
 use crate::followers::{NAME, SETTINGS, secret};
 
 pub(super) const READY_TIMEOUT: Duration = Duration::from_secs(60);
+/// The token records also sign tokens for this service.
+pub(super) const OTHER_AUDIENCE: &str = "billing-api";
 const OWN_ISSUER: &str = "https://auth.example.com";
 pub(super) const API_KEYS_ISSUER: &str = "https://auth.example.com/api-keys";
 
@@ -25,11 +29,22 @@ pub(super) struct Deployment {
     /// Issues opaque tokens.
     pub(super) introspected: MockProvider,
     pub(super) secret: String,
+    records_api: Port,
 }
 
 impl Deployment {
     /// Starts one node. It caches the responses about opaque tokens for `lifetime`.
     pub(super) async fn start(lifetime: &str) -> Self {
+        Self::start_with(&Program::authmesh(), lifetime, |node| node).await
+    }
+
+    /// Like [`Self::start`], with another program or more settings.
+    pub(super) async fn start_with(
+        program: &Program,
+        lifetime: &str,
+        configure: impl FnOnce(NodeBuilder) -> NodeBuilder,
+    ) -> Self {
+        let records_api = Port::reserve();
         let (cluster, introspected) = (Cluster::start().await, MockProvider::start().await);
         let path = cluster.folder().display();
         std::fs::create_dir(cluster.folder().join("tokens")).unwrap();
@@ -37,27 +52,28 @@ impl Deployment {
         let secret_file = cluster.write("secret", "a-secret-at-the-provider");
         let tokens = format!(
             "[tokens]\ndatabase = \"sqlite://{path}/tokens.db\"\nkey_ring_file = {tokens_ring:?}\n\
-             issuer = {OWN_ISSUER:?}\naudience = {NAME:?}\n"
+             issuer = {OWN_ISSUER:?}\naudience = [{NAME:?}, {OTHER_AUDIENCE:?}]\n"
         );
         let sections = format!(
             "[[issuers]]\nurl = {:?}\naudience = {NAME:?}\nvalidate = \"introspection\"\n\
              [issuers.upstream]\nclient_id = \"authmesh\"\nclient_secret_file = {secret_file:?}\n\
-             lifetime = {lifetime:?}\n{tokens}",
+             lifetime = {lifetime:?}\n{tokens}listen = \"{}\"\n",
             introspected.issuer(),
+            records_api.address(),
         );
         let server = format!("{SETTINGS}followers_may_sign_out = [{NAME:?}]\n");
         let node = cluster.node("a").log_level("info").server(&server).sections(&sections);
+        let node = configure(node);
         let file = cluster.write("migrate.toml", &tokens);
-        run(command(tools::authmesh_binary())
-            .args(["tokens", "migrate", "--config"])
-            .arg(file));
-        let mut fleet = Fleet::start(1, |site| node.config(site)).await;
+        run(command(&program.path).args(["tokens", "migrate", "--config"]).arg(file));
+        let mut fleet = Fleet::start_programs(1, |_| program.clone(), |site| node.config(site)).await;
         fleet.ready(READY_TIMEOUT).await;
         Self {
             secret: secret(fleet.node(0)),
             fleet,
             cluster,
             introspected,
+            records_api,
         }
     }
 
@@ -76,6 +92,26 @@ impl Deployment {
         claims["aud"] = NAME.into();
         self.introspected.activate(&token, claims);
         token
+    }
+
+    /// Calls the API of the token records as a sign-in service.
+    pub(super) async fn call_records(&self, path: &str, body: &Value) -> Answer {
+        let request = json!({ "kind": "api-key", "owner": "sign-in", "scopes": ["tokens:issue", "tokens:sign"] });
+        let key = self
+            .node()
+            .admin(Method::POST, "/v1/tokens", Some(&request))
+            .await
+            .json();
+        let call = http().post(self.records_api.url(path)).json(body);
+        send(call.bearer_auth(key["value"].as_str().unwrap())).await
+    }
+
+    /// The access token and the refresh token of a new session in the token records.
+    pub(super) async fn session(&self, owner: &str) -> [String; 2] {
+        let request = json!({ "kind": "session", "owner": owner, "access": { "audience": NAME } });
+        let created = self.call_records("/v1/tokens", &request).await;
+        let session = created.expect(201, "a session").json();
+        ["access_token", "value"].map(|field| session[field].as_str().unwrap().to_owned())
     }
 
     /// The record of a new API key, with its `id` and `value`.

@@ -1,6 +1,8 @@
 //! The behavior that all packages share. Each test runs against the same small service in every language.
 
+mod callers;
 mod deployment;
+mod issuers;
 mod outages;
 mod revocations;
 mod servers;
@@ -11,11 +13,16 @@ use self::servers::Language;
 macro_rules! behavior_tests {
     ($($module:ident: $language:expr,)*) => {$(
         mod $module {
-            use super::{Language, outages, revocations, tls};
+            use super::{Language, callers, outages, revocations, tls};
 
             #[tokio::test(flavor = "multi_thread")]
             async fn agrees_with_the_node_about_every_revocation() {
                 revocations::run($language).await;
+            }
+
+            #[tokio::test(flavor = "multi_thread")]
+            async fn signs_callers_out() {
+                callers::run($language).await;
             }
 
             #[tokio::test(flavor = "multi_thread")]
@@ -34,8 +41,8 @@ macro_rules! behavior_tests {
             }
 
             #[tokio::test(flavor = "multi_thread")]
-            async fn says_to_upgrade_an_old_node() {
-                outages::with_an_old_node($language).await;
+            async fn signs_callers_out_at_the_previous_release() {
+                callers::with_the_previous_release($language).await;
             }
         }
     )*};

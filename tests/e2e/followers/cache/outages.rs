@@ -1,8 +1,8 @@
-//! What services do when the provider changes its mind or stops, and when the nodes stop or are too old.
+//! What services do when the provider changes its mind or stops, and when the nodes stop.
 
 use authmesh_test_support::cluster::Cluster;
 use authmesh_test_support::fleet::Program;
-use authmesh_test_support::{eventually, now, tools};
+use authmesh_test_support::{eventually, now};
 use serde_json::json;
 
 use super::deployment::{Deployment, READY_TIMEOUT, Stream, cache, count, sign_out, status};
@@ -103,24 +103,5 @@ pub(super) async fn without_the_provider(language: Language) {
             .get(Some(&idp.token("bob")))
             .await
             .expect(200, "without the provider");
-    }
-}
-
-pub(super) async fn with_an_old_node(language: Language) {
-    let Some(program) = Program::previous() else {
-        tools::missing_input("AUTHMESH_PREVIOUS_BIN is not set");
-    };
-    let servers = Servers::install(language);
-    let cluster = Cluster::start().await;
-    let idp = &cluster.idp;
-    let fleet = start_nodes(&cluster, 1, &program).await;
-    let (url, secret) = (format!("http://{}", fleet.node(0).address()), secret(fleet.node(0)));
-    for worker in servers.start_workers(1, &url, &secret).await {
-        eventually("the stream works", async || status(&worker, "coherent").await == true).await;
-        worker.get(Some(&idp.token("alice"))).await.expect(503, "an old node");
-        eventually("the log has advice", async || {
-            worker.process.log().to_lowercase().contains("upgrade")
-        })
-        .await;
     }
 }

@@ -53,6 +53,14 @@ impl Servers {
         self.start(self.names(), url, secret, None).await
     }
 
+    /// Starts one service for each set of calls. Python has synchronous and asynchronous ones.
+    pub(super) async fn start_each_api(&self, url: &str, secret: &str) -> Vec<Service> {
+        match self {
+            Self::Python(_) => self.start(&["gunicorn", "FastAPI"], url, secret, None).await,
+            _ => self.start_workers(1, url, secret).await,
+        }
+    }
+
     /// Starts `count` equal workers.
     pub(super) async fn start_workers(&self, count: usize, url: &str, secret: &str) -> Vec<Service> {
         self.start(&vec![self.names()[0]; count], url, secret, None).await
