@@ -22,7 +22,8 @@ pub(super) fn normalized(verdict: &Verdict) -> Map<String, Value> {
             claims.entry(name).or_insert_with(|| value.clone());
         }
     }
-    let scopes: Vec<&str> = verdict.scopes().collect();
+    // A scope from a list may contain a space, which would split it in two.
+    let scopes: Vec<String> = verdict.scopes().map(|scope| scope.replace(' ', "%20")).collect();
     // RFC 7662 requires a string, but some issuers use a list or another claim.
     match scopes.is_empty() {
         true => claims.remove("scope"),

@@ -311,3 +311,10 @@ async fn services_leave_room_in_the_table_for_operators() {
     let (status, receipt) = send(&node.apis.operators, "POST", "/v1/revocations", user(40).to_string()).await;
     assert_eq!(status, 200, "{receipt}");
 }
+
+#[tokio::test]
+async fn a_scope_with_a_space_does_not_become_two_scopes() {
+    let node = FollowerFixture::new().await;
+    let token = node.token(json!({ "scope": ["read refunds", "write"] }));
+    assert_eq!(node.verify(&token).await["claims"]["scope"], "read%20refunds write");
+}
