@@ -1,4 +1,4 @@
-//! A node of the previous version beside new ones on one Redis. It obeys the revocations that it knows, and does not
+//! A node of the first version beside new ones on one Redis. It obeys the revocations that it knows, and does not
 //! serve a token that is revoked in a way that it does not know.
 #![forbid(unsafe_code)]
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
@@ -20,11 +20,15 @@ async fn revoke(fleet: &Fleet, what: &Value) -> (u16, Value) {
     (answer.status, answer.json())
 }
 
-/// Set `AUTHMESH_PREVIOUS_BIN` to a version without revocations by claims.
+/// Set `AUTHMESH_OLDEST_BIN` to a version without revocations by claims.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_older_node_stops_serving_rather_than_accepting_a_revoked_token() {
-    let Some(previous) = Program::previous() else {
-        authmesh_test_support::tools::missing_input("AUTHMESH_PREVIOUS_BIN is not set");
+    let Some(path) = std::env::var_os("AUTHMESH_OLDEST_BIN") else {
+        authmesh_test_support::tools::missing_input("AUTHMESH_OLDEST_BIN is not set");
+    };
+    let oldest = Program {
+        path: path.into(),
+        environment: Vec::new(),
     };
     let _cluster_lock = lock_test_cluster().await;
     let cluster = Cluster::start().await;
@@ -34,13 +38,13 @@ async fn an_older_node_stops_serving_rather_than_accepting_a_revoked_token() {
         if site.index != OLD {
             return node.cluster("claim_revocations = true\n").config(site);
         }
-        // The previous version has no settings for claims.
+        // The first version has no settings for claims.
         let config = node.config(site);
         Vec::from_iter(config.lines().filter(|line| !line.contains("claim"))).join("\n")
     };
     let program = |index| {
         if index == OLD {
-            previous.clone()
+            oldest.clone()
         } else {
             Program::authmesh()
         }

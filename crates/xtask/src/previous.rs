@@ -8,7 +8,7 @@ use crate::workspace::Workspace;
 use crate::{Error, Result};
 
 /// What counts as the last release until the first tag exists.
-const FALLBACK_COMMIT: &str = "6f96507733e11e50279fb3cb8772d95fbaf98ac9";
+const FALLBACK_COMMIT: &str = "3c2828bcbe358be064e77be7fc64d7901735ce1b";
 
 /// The oldest version whose data must still open. It has no revocations by claims, which one test depends on.
 const OLDEST_COMMIT: &str = "4b633e2751aa21d706440dd5e53321caa13112a7";
@@ -30,9 +30,21 @@ pub(crate) fn check_out(workspace: &Workspace, tools: &Tools, commit: &str) -> R
     Ok(sources)
 }
 
-/// Builds the server of [`OLDEST_COMMIT`], and returns its path.
-pub(crate) fn oldest_server(workspace: &Workspace, tools: &Tools) -> Result<PathBuf> {
-    build_server(workspace, tools, OLDEST_COMMIT, Profile::Debug)
+/// The paths of the servers that compatibility tests run beside the current one.
+#[derive(Debug)]
+pub(crate) struct EarlierServers {
+    pub(crate) last_release: PathBuf,
+    pub(crate) oldest: PathBuf,
+}
+
+impl EarlierServers {
+    pub(crate) fn build(workspace: &Workspace, tools: &Tools) -> Result<Self> {
+        let build = |commit: &str| build_server(workspace, tools, commit, Profile::Debug);
+        Ok(Self {
+            last_release: build(&last_release(workspace, tools)?)?,
+            oldest: build(OLDEST_COMMIT)?,
+        })
+    }
 }
 
 #[derive(Debug, Clone, Copy)]

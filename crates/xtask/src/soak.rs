@@ -7,9 +7,10 @@ use crate::steps::{Outcome, Steps};
 use crate::suite::{self, RunOptions};
 use crate::tools::{Task, Tools};
 use crate::workspace::Workspace;
-use crate::{Error, Exit, Result, api, bench, chaos, dist, kubernetes, lint, previous, providers, test};
+use crate::{Error, Exit, Result, api, bench, chaos, dist, integration, kubernetes, lint, previous, providers, test};
 
 const ALL_TESTS: [&str; 2] = ["--", "--include-ignored"];
+const NODE_TARGETS: [&str; 5] = ["--workspace", "--bin=authmesh", "--test=soak", "--test=suite", "--bins"];
 
 /// Runs everything; a failed step does not stop the others.
 pub(crate) fn run(workspace: &Workspace) -> Result<Exit> {
@@ -102,8 +103,11 @@ pub(crate) fn run(workspace: &Workspace) -> Result<Exit> {
     steps.run(
         "nodes",
         "several nodes under load, and what the release installs",
-        || run_node_tests(workspace, &tools),
+        || run_node_tests(workspace, &tools, &NODE_TARGETS, None),
     );
+    steps.run("compatibility", "the packages with a node of the last release", || {
+        run_node_tests(workspace, &tools, &integration::TARGETS, Some("previous_release"))
+    });
     steps.run("providers", "real identity providers and clients", || {
         to_outcome(providers::run(workspace, &providers::ProvidersOptions::default()))
     });
@@ -146,16 +150,15 @@ fn to_outcome(result: Result<Exit>) -> Outcome {
 }
 
 /// Runs the tests with several nodes. Runs one test program at a time, because each starts many processes.
-fn run_node_tests(workspace: &Workspace, tools: &Tools) -> Outcome {
-    let targets = ["--workspace", "--bin=authmesh", "--test=soak", "--test=suite", "--bins"];
-    let result = BuildArtifacts::build(workspace, tools, &targets, |_| {}).and_then(|artifacts| {
-        let oldest_server = previous::oldest_server(workspace, tools)?;
+fn run_node_tests(workspace: &Workspace, tools: &Tools, targets: &[&str], filter: Option<&str>) -> Outcome {
+    let result = BuildArtifacts::build(workspace, tools, targets, |_| {}).and_then(|artifacts| {
+        let earlier_servers = previous::EarlierServers::build(workspace, tools)?;
         let run_options = RunOptions {
-            filter: None,
+            filter,
             parallel_programs: 1,
             threads: suite::cpu_count(),
             server: Some(artifacts.program("authmesh")?),
-            previous: Some(&oldest_server),
+            previous: Some(&earlier_servers),
             hang_timeout: 12 * suite::HANG_TIMEOUT,
             seed: None,
         };

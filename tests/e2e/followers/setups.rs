@@ -20,6 +20,8 @@ use super::{Packages, SETTINGS, secret};
 const COMMIT_WITHOUT_CURSOR: &str = "5c3da4aac703c146292e3a6f34fe36a17bd309a4";
 /// The last commit whose packages had no cache, and whose nodes could not verify tokens for them.
 pub(super) const COMMIT_WITHOUT_CACHE: &str = "6f96507733e11e50279fb3cb8772d95fbaf98ac9";
+/// The last commit whose packages could not sign a caller out by their claims.
+const COMMIT_WITHOUT_CALLERS: &str = "3c2828bcbe358be064e77be7fc64d7901735ce1b";
 const READY_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub(super) async fn start_nodes(cluster: &Cluster<impl Provider>, count: usize, program: &Program) -> Fleet {
@@ -53,7 +55,7 @@ async fn assert_compatible(packages: &Packages, program: &Program) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn old_packages_follow_a_new_node() {
-    for commit in [COMMIT_WITHOUT_CURSOR, COMMIT_WITHOUT_CACHE] {
+    for commit in [COMMIT_WITHOUT_CURSOR, COMMIT_WITHOUT_CACHE, COMMIT_WITHOUT_CALLERS] {
         match Packages::install_from(commit) {
             Some(packages) => assert_compatible(&packages, &Program::authmesh()).await,
             None => tools::missing_input(&format!("this clone does not have the commit {commit}")),
@@ -62,7 +64,7 @@ async fn old_packages_follow_a_new_node() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn new_packages_follow_an_old_node() {
+async fn new_packages_follow_the_previous_release() {
     match Program::previous() {
         Some(program) => assert_compatible(&Packages::install(), &program).await,
         None => tools::missing_input("AUTHMESH_PREVIOUS_BIN is not set"),
