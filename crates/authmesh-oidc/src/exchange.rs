@@ -201,6 +201,7 @@ async fn status_failure(mut response: Response, endpoint: &Endpoint, document: D
     );
     let mut failure = Failure::bad_response(status, message);
     failure.code = code;
+    failure.is_page = headers::content(response.headers()) == Content::Html;
     failure.error.retry_after = headers::retry_delay(status, response.headers(), SystemTime::now());
     failure
 }

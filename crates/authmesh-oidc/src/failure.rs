@@ -21,6 +21,8 @@ pub(crate) struct Failure {
     pub(crate) code: Option<String>,
     /// Whether the connection was established, but the response timed out.
     pub(crate) is_response_timeout: bool,
+    /// Whether the response is an HTML page, as firewalls send.
+    pub(crate) is_page: bool,
 }
 
 impl Failure {
@@ -99,6 +101,7 @@ impl From<UpstreamError> for Failure {
             status: None,
             code: None,
             is_response_timeout: false,
+            is_page: false,
         }
     }
 }

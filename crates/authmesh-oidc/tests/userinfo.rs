@@ -153,6 +153,7 @@ async fn the_responses_of_each_provider_are_understood() {
 async fn an_ambiguous_denial_counts_once_the_endpoint_has_confirmed_another_token() {
     let provider = MockProvider::scripted(|request| match request.header("authorization") {
         Some("Bearer ben") => json(r#"{"sub":"ben"}"#),
+        Some("Bearer blocked") => answer("403 Forbidden", "text/html", "", "<h1>Blocked</h1>"),
         _ => answer("403 Forbidden", "application/json", "", r#"{"error":"access_denied"}"#),
     })
     .await;
@@ -164,12 +165,21 @@ async fn an_ambiguous_denial_counts_once_the_endpoint_has_confirmed_another_toke
     for _ in 0..20 {
         assert_eq!(verifier.verify("ann").await.unwrap_err().code(), "could_not_ask");
     }
+    verifier.verify("blocked").await.unwrap_err();
     verifier.verify("ben").await.unwrap();
+    // A firewall's page says nothing about a token, and a made-up token says nothing about the endpoint.
+    for token in ["blocked", "made-up"] {
+        assert_eq!(verifier.verify(token).await.unwrap_err().code(), "could_not_ask");
+    }
     assert_eq!(verifier.verify("ann").await.unwrap_err().code(), "inactive");
 
     // A valid token without `openid` may be denied for that reason alone.
     let source = source(&provider);
-    for (scope, expected) in [("openid", "inactive"), ("orders", "failure")] {
+    for (scope, expected) in [
+        (Some("openid"), "inactive"),
+        (Some("orders"), "failure"),
+        (None, "failure"),
+    ] {
         let token = signed_token(&serde_json::json!({ "scope": scope }));
         assert_eq!(describe(source.recheck(&token).await), "failure");
         assert_eq!(describe(source.recheck("ben").await), "active");

@@ -1,15 +1,15 @@
 //! Decides whether a 401 or 403 without a known error code is about the token, or comes from a firewall or an outage.
 //!
 //! It is about the token if the endpoint denies the token, then confirms another one, and then denies the first again.
-//! An outage denies new tokens all the time, so each newly denied token requires a new confirmation.
+//! If a token that used to work is newly denied, an outage may have begun, so another confirmation is needed.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::hash::BuildHasher as _;
 use std::time::{Duration, Instant};
 
-const MAX_TOKENS: usize = 10_000;
+const MAX_TOKENS: usize = 100_000;
 /// After this time, a denial no longer counts as evidence.
-const DENIAL_LIFETIME: Duration = Duration::from_secs(3600);
+const DENIAL_LIFETIME: Duration = Duration::from_secs(600);
 
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Denial {
@@ -19,39 +19,56 @@ pub(super) enum Denial {
     AboutTheToken,
 }
 
+/// Knows tokens only by a keyed hash.
 #[derive(Default)]
 pub(super) struct Denials {
-    /// When each token was last denied, by a keyed hash of the token.
-    denied_at: HashMap<u64, Instant>,
-    newest_first_denial: Option<Instant>,
-    /// When the endpoint first confirmed a token in a call that began after `newest_first_denial`.
-    confirmed_at: Option<Instant>,
+    /// For each token, the times of its first and its latest denial.
+    denied: HashMap<u64, (Instant, Instant)>,
+    confirmed: HashSet<u64>,
+    /// When the latest confirming call began.
+    last_confirmation: Option<Instant>,
 }
 
 impl Denials {
-    pub(super) fn record_confirmation(&mut self, token: &str, sent_at: Instant, now: Instant) {
-        // If a denied token works again, the denials came from an outage.
-        if self.denied_at.contains_key(&self.denied_at.hasher().hash_one(token)) {
-            *self = Self::default();
-        } else if self.newest_first_denial.is_some_and(|denied_at| denied_at < sent_at) {
-            self.confirmed_at.get_or_insert(now);
-        }
+    fn hash(&self, token: &str) -> u64 {
+        self.denied.hasher().hash_one(token)
     }
 
-    pub(super) fn record_denial(&mut self, token: &str, sent_at: Instant, now: Instant) -> Denial {
-        if self.denied_at.len() >= MAX_TOKENS {
-            *self = Self::default();
+    pub(super) fn was_confirmed(&self, token: &str) -> bool {
+        self.confirmed.contains(&self.hash(token))
+    }
+
+    pub(super) fn record_confirmation(&mut self, token: &str, sent_at: Instant) {
+        let hash = self.hash(token);
+        // If a denied token works again, the denials came from an outage.
+        if self.denied.contains_key(&hash) {
+            self.denied.clear();
         }
-        let previous = self.denied_at.insert(self.denied_at.hasher().hash_one(token), now);
-        if previous.is_none_or(|denied_at| now.duration_since(denied_at) >= DENIAL_LIFETIME) {
-            self.newest_first_denial = Some(now);
-            self.confirmed_at = None;
-            return Denial::First;
+        if self.confirmed.len() >= MAX_TOKENS {
+            self.confirmed.clear();
         }
-        match self.confirmed_at.is_some_and(|confirmed_at| confirmed_at < sent_at) {
-            true => Denial::AboutTheToken,
-            false => Denial::Repeated,
+        self.confirmed.insert(hash);
+        self.last_confirmation = self.last_confirmation.max(Some(sent_at));
+    }
+
+    pub(super) fn record_denial(&mut self, token: &str, now: Instant) -> Denial {
+        let hash = self.hash(token);
+        if let Some((first, latest)) = self.denied.get_mut(&hash)
+            && now.duration_since(std::mem::replace(latest, now)) < DENIAL_LIFETIME
+        {
+            return match self.last_confirmation > Some(*first) {
+                true => Denial::AboutTheToken,
+                false => Denial::Repeated,
+            };
         }
+        if self.denied.len() >= MAX_TOKENS {
+            self.denied.clear();
+        }
+        self.denied.insert(hash, (now, now));
+        if self.confirmed.contains(&hash) {
+            self.last_confirmation = None;
+        }
+        Denial::First
     }
 }
 
@@ -68,8 +85,8 @@ mod tests {
         for (call, second) in calls {
             let [sent_at, now] = [0, 2].map(|delay| start + Duration::from_secs(second + delay));
             match call.split_at(1) {
-                ("+", token) => denials.record_confirmation(token, sent_at, now),
-                (_, token) => last = Some(denials.record_denial(token, sent_at, now)),
+                ("+", token) => denials.record_confirmation(token, sent_at),
+                (_, token) => last = Some(denials.record_denial(token, now)),
             }
         }
         last
@@ -81,25 +98,27 @@ mod tests {
             (&[("-a", 0), ("+b", 3), ("-a", 6)][..], AboutTheToken),
             (&[("-a", 0), ("-c", 0), ("+b", 3), ("-c", 6), ("-a", 6)], AboutTheToken),
             (&[("+b", 0), ("-a", 3), ("-a", 6)], Repeated),
-            // Calls overlap at the start and at the end of an outage.
+            // Calls overlap at the start of an outage.
             (&[("-a", 0), ("+b", 1), ("-a", 6)], Repeated),
-            (&[("-a", 0), ("+b", 3), ("-a", 4)], Repeated),
+            // A made-up token is no sign of an outage.
+            (&[("-a", 0), ("+b", 3), ("-x", 6), ("-a", 9)], AboutTheToken),
             // A second outage.
             (&[("-a", 0), ("+b", 3), ("-b", 6), ("-a", 9)], Repeated),
             (&[("-a", 0), ("-b", 0), ("+b", 3), ("-a", 6)], First),
-            (&[("-a", 0), ("+b", 3), ("-a", 3600)], First),
+            (&[("-a", 0), ("+b", 3), ("-a", 600)], First),
         ] {
             assert_eq!(last_denial(calls), Some(expected), "{calls:?}");
         }
     }
 
     #[test]
-    fn made_up_tokens_take_bounded_memory() {
+    fn many_tokens_take_bounded_memory() {
         let mut denials = Denials::default();
         let now = Instant::now();
         for number in 0..=MAX_TOKENS {
-            denials.record_denial(&number.to_string(), now, now);
+            denials.record_confirmation(&number.to_string(), now);
+            denials.record_denial(&number.to_string(), now);
         }
-        assert!(denials.denied_at.len() <= MAX_TOKENS);
+        assert!(denials.denied.len() <= MAX_TOKENS && denials.confirmed.len() <= MAX_TOKENS);
     }
 }

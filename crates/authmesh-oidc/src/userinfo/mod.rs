@@ -46,8 +46,8 @@ const INSUFFICIENT_SCOPE: (StatusCode, &str) = (StatusCode::FORBIDDEN, "insuffic
 /// - 401 with the error `invalid_token` (RFC 6750 section 3.1) in `WWW-Authenticate` or in the body, or the errors that
 ///   Ory Hydra and Supabase send instead: the token is inactive. So is text that cannot be a bearer token, which is not
 ///   sent.
-/// - Any other 401 or 403: the token is inactive if it was denied before, and the endpoint has confirmed another token
-///   since. This does not apply to a token that has scopes but not `openid`.
+/// - Any other 401 or 403 that is not an HTML page: the token is inactive if it was denied before, and the endpoint has
+///   confirmed another token since. A JWT must also have the scope `openid`, or have been confirmed earlier.
 /// - Everything else is an [`UpstreamError`].
 ///
 /// In a [recheck](TokenSource::recheck), 403 with `insufficient_scope` means that the endpoint cannot check the token.
@@ -110,19 +110,24 @@ impl UserInfo {
         result: Result<TokenState, Failure>,
     ) -> Result<TokenState, UpstreamError> {
         if let Ok(TokenState::Active(_)) = result {
-            self.denials.lock().record_confirmation(token, sent_at, Instant::now());
+            self.denials.lock().record_confirmation(token, sent_at);
         }
         result.or_else(|failure| {
             if is_one_of(&failure, &[INVALID_TOKEN]) || is_one_of(&failure, &VENDOR_INACTIVE_ERRORS) {
                 return Ok(TokenState::Inactive);
             }
             let is_denial = matches!(failure.status, Some(StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN));
-            if !is_denial || failure.error.retry_after.is_some() {
+            if !is_denial || failure.is_page || failure.error.retry_after.is_some() {
                 return Err(failure.into());
             }
-            match self.denials.lock().record_denial(token, sent_at, Instant::now()) {
+            let mut denials = self.denials.lock();
+            // The endpoint may always deny the valid JWT of a service. An opaque token has no other way to be valid.
+            let is_for_userinfo = has_openid_scope(token) == Some(true)
+                || denials.was_confirmed(token)
+                || CompactJws::parse(token.as_bytes()).is_err();
+            match denials.record_denial(token, Instant::now()) {
                 Denial::First => Err(failure.into()),
-                Denial::AboutTheToken if has_openid_scope(token) != Some(false) => Ok(TokenState::Inactive),
+                Denial::AboutTheToken if is_for_userinfo => Ok(TokenState::Inactive),
                 _ => Err(UpstreamError::new(UpstreamFault::RepeatedDenial, failure.error.what)),
             }
         })
