@@ -126,6 +126,7 @@ impl WatchedFiles {
             content_hash: None,
             hasher: RandomState::new(),
             last_error: None,
+            is_partly_applied: false,
         };
         let mut hangups = signal(SignalKind::hangup()).ok();
         task::spawn(async move {
@@ -241,6 +242,8 @@ struct Watcher<T> {
     content_hash: Option<u64>,
     hasher: RandomState,
     last_error: Option<String>,
+    /// Whether `on_change` has failed, so that even the previous content has to be applied again.
+    is_partly_applied: bool,
 }
 
 impl<T: FileContent> Watcher<T> {
@@ -261,8 +264,10 @@ impl<T: FileContent> Watcher<T> {
         let file = path.display();
         let result = (self.file.read)(path).and_then(|new_content| {
             let has_changed = new_content != self.file.content;
-            if has_changed {
-                (self.on_change)(&new_content, is_sighup)?;
+            if has_changed || self.is_partly_applied {
+                let result = (self.on_change)(&new_content, is_sighup);
+                self.is_partly_applied = result.is_err();
+                result?;
             }
             Ok((new_content, has_changed))
         });

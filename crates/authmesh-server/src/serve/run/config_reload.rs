@@ -55,13 +55,11 @@ impl ConfigReloader {
         }
         let pending = settings_that_need_a_restart(&self.started_with.effective, &loaded.effective);
         let has_same_access_rules = pending.iter().all(|setting| is_independent_of_routes(setting));
-        let config = match has_same_access_rules {
+        let keeps_last_route = loaded.config.routes.is_empty() && !in_effect.routes.is_empty() && !is_sighup;
+        let config = match has_same_access_rules && !keeps_last_route {
             true => with_reloadable_settings(in_effect.clone(), loaded.config.clone()),
             false => without_removed_services(in_effect.clone(), &loaded.config.server),
         };
-        if config.routes.is_empty() && !in_effect.routes.is_empty() && !is_sighup {
-            return Err("names a file without routes: to remove the last route, send SIGHUP".to_owned());
-        }
         let result = require_ring_for_secrets(&config).and_then(|()| self.forward.settings.reload(&config, &self.mesh));
         result.map_err(|error| format!("cannot be applied: {error}"))?;
         log_removed_routes(&in_effect.routes, &config.routes);
@@ -71,6 +69,9 @@ impl ConfigReloader {
             false => format!("a restart is needed for {settings}. Until then, the node keeps its routes, and adds no client or follower"),
         });
         self.mesh.set_problem(RESTART_NEEDED, None, problem.as_deref());
+        if keeps_last_route && has_same_access_rules {
+            return Err("names a file without routes: to remove the last route, send SIGHUP".to_owned());
+        }
         for warning in loaded.warnings.iter().filter(|warning| is_reloadable(&warning.setting)) {
             tracing::warn!(target: "authmesh::serve", "{warning}");
         }
@@ -90,14 +91,25 @@ fn with_reloadable_settings(mut config: Config, new: Config) -> Config {
 
 /// Removing a service or its permission is safe under the rules of any file.
 fn without_removed_services(mut config: Config, new: &Server) -> Config {
-    let is_listed = |list: &[Client], service: &Client| list.iter().any(|other| other.name == service.name);
     let server = &mut config.server;
-    server.clients.retain(|client| is_listed(&new.clients, client));
-    server.followers.retain(|follower| is_listed(&new.followers, follower));
+    server.clients = remaining_entries(&server.clients, &new.clients);
+    server.followers = remaining_entries(&server.followers, &new.followers);
     server
         .followers_may_sign_out
         .retain(|name| new.followers_may_sign_out.contains(name));
     config
+}
+
+/// A service whose audiences are all replaced keeps the old ones, because the new ones may need the new issuers.
+fn remaining_entries(old: &[Client], new: &[Client]) -> Vec<Client> {
+    let is_replaced = |name: &str| {
+        let mut entries = new.iter().filter(|entry| entry.name == name).peekable();
+        entries.peek().is_some() && entries.all(|entry| !old.contains(entry))
+    };
+    old.iter()
+        .filter(|entry| new.contains(entry) || is_replaced(&entry.name))
+        .cloned()
+        .collect()
 }
 
 fn log_removed_routes(old: &[Route], new: &[Route]) {
@@ -142,8 +154,17 @@ fn is_independent_of_routes(setting: &str) -> bool {
         "admin" | "audit" | "cache_api" | "cluster" | "gossip" | "log" | "logout" | "redis" | "revocations"
         | "telemetry" | "tls" => true,
         "cache" => ["memory", "verdict_bytes", "entry_bytes"].contains(&name),
-        "server" => ["listen", "explain", "drain", "max_connections", "request_timeout"].contains(&name),
-        "issuers" => ["http.", "logout.", "sign_out."]
+        "server" if name.starts_with("headers.") => true,
+        "server" => [
+            "claim_headers",
+            "listen",
+            "explain",
+            "drain",
+            "max_connections",
+            "request_timeout",
+        ]
+        .contains(&name),
+        "issuers" => ["http.", "keys.", "logout.", "sign_out."]
             .iter()
             .any(|part| name.starts_with(part)),
         _ => false,

@@ -215,3 +215,35 @@ async fn only_the_stream_of_a_removed_follower_is_closed() {
     assert_eq!(node.follow("orders").await.status(), 401);
     assert_eq!(node.setup.get("/v1/followers").await.1["followers"][0]["name"], "stock");
 }
+
+#[tokio::test]
+async fn a_follower_is_removed_although_the_last_route_stays() {
+    let mut node = ReloadFixture::new(true).await;
+    let whole = format!("server.followers = \"orders\"\n{ADMIN_ROUTE}");
+    for (text, status) in [(&*whole, 200), ("", 404), (&whole, 200)] {
+        node.change(text).await;
+        assert_eq!(node.follow("orders").await.status(), status);
+        assert_eq!(node.admin_status().await, 403);
+    }
+}
+
+#[tokio::test]
+async fn a_follower_loses_an_audience_before_the_restart() {
+    let mut node = ReloadFixture::new(true).await;
+    let basic = basic("orders", &node.setup.mesh.follower_secret("orders"));
+    for (text, status) in [
+        ("server.followers = [\"orders=dev-api\", \"orders\"]", 200),
+        ("server.followers = \"orders\"\ncache.max_verdict_age = \"5s\"", 403),
+    ] {
+        node.change(text).await;
+        let response = call(
+            &node.setup.forward,
+            "POST",
+            "/follow/verify",
+            &[("Authorization", &basic)],
+            r#"{"token":"x"}"#,
+        )
+        .await;
+        assert_eq!(response.status(), status);
+    }
+}
