@@ -16,7 +16,7 @@ use crate::record::{API_KEY, CODE, LINK, Record, SESSION, SIGNING_KEY};
 use crate::store::{Row, Sweep};
 use crate::value::TokenId;
 
-/// Bounds the wait for a revocation's cutoff, which is further ahead if another node's clock is fast.
+/// Bounds the wait for a revocation's cutoff, which is further ahead if another clock is fast.
 const MAX_CUTOFF_WAIT: Duration = Duration::from_secs(2);
 /// The clock counts whole seconds, so it cannot tell when the next one begins.
 const CLOCK_POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -104,10 +104,10 @@ impl Tokens {
                 "the issuer owns the signing keys, so it cannot be deleted".into(),
             ));
         }
-        let mut confirmed = true;
-        for kind in [API_KEY, SESSION] {
-            confirmed &= self.revoke_kind(owner, kind).await?.confirmed;
-        }
+        // If the database is down, both calls fail, but each still revokes what it can.
+        let api_keys = self.revoke_kind(owner, API_KEY).await;
+        let sessions = self.revoke_kind(owner, SESSION).await;
+        let confirmed = api_keys?.confirmed & sessions?.confirmed;
         // Imported keys leave anonymous rows (tombstones) behind, so that a repeated import does not revive them.
         let tombstones = self
             .import_tombstones(owner)
@@ -219,17 +219,24 @@ impl Tokens {
     }
 
     /// Revokes an owner's access tokens, including those that belong to no session. Returns whether the cluster
-    /// confirmed. The revocation covers a whole second, so this returns only when a new token would be accepted.
+    /// confirmed.
     pub(super) async fn revoke_access_tokens(&self, owner: &str) -> Result<bool, Error> {
         let order = RevocationOrder::new(Subject::exact(self.issuer(), owner));
-        let batch = self.0.mesh.revoke_all([order.sparing_records().covering(self.now())]);
+        // The default cutoff follows the clock of Redis, which may be ahead of the one that dates the tokens.
+        let cutoff = self.now().min(self.revocation_cutoff());
+        let batch = self.0.mesh.revoke_all([order.sparing_records().not_before(cutoff)]);
         let receipts = batch.why("the sessions were ended").deadline(CONFIRM_TIMEOUT).await;
         let receipts = receipts.map_err(|batch| batch.error)?;
-        let cutoff = receipts.first().and_then(|receipt| receipt.not_before);
+        self.wait_until_after(cutoff).await;
+        Ok(receipts.iter().all(|receipt| receipt.state == CommitState::Committed))
+    }
+
+    /// Waits until a revocation with this cutoff no longer covers new tokens, so that its user can sign in again.
+    #[doc(hidden)]
+    pub async fn wait_until_after(&self, cutoff: Unix) {
         let deadline = Instant::now() + MAX_CUTOFF_WAIT;
-        while Some(self.now()) <= cutoff && Instant::now() < deadline {
+        while self.now() <= cutoff && Instant::now() < deadline {
             sleep(CLOCK_POLL_INTERVAL).await;
         }
-        Ok(receipts.iter().all(|receipt| receipt.state == CommitState::Committed))
     }
 }

@@ -1,13 +1,15 @@
-//! Nodes that start with a clock that is ahead.
+//! Nodes that start with a wrong clock.
 
+use std::sync::Arc;
 use std::time::Duration;
 
-use authmesh_testkit::TestClock;
-use authmesh_tokens::{New, Row, Store, Table};
+use authmesh_core::Builder;
+use authmesh_testkit::{TestClock, TestMesh, key_ring};
+use authmesh_tokens::{Claims, MemoryStore, New, Row, Store, Table, WithTokens as _};
 
 use crate::faulty_store::FaultyStore;
 use crate::month::cluster::Cluster;
-use crate::setup::{TokenCluster, row};
+use crate::setup::{AUDIENCE, ISSUER, TokenCluster, row};
 
 const DAY: Duration = Duration::from_secs(86_400);
 
@@ -25,15 +27,10 @@ async fn insert_old(store: &impl Store) -> Row {
 #[cfg(feature = "sql")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_clock_of_the_database_protects_records() {
-    use std::sync::Arc;
-
-    use authmesh_core::Builder;
     use authmesh_test_support::eventually;
     use authmesh_test_support::postgres::Postgres;
-    use authmesh_testkit::{TestMesh, key_ring};
-    use authmesh_tokens::{SqlStore, WithTokens as _};
+    use authmesh_tokens::SqlStore;
 
-    use crate::setup::{AUDIENCE, ISSUER};
     use crate::signing::kids;
 
     let server = Postgres::start().await;
@@ -106,4 +103,28 @@ async fn a_wrong_clock_signs_no_one_out() {
     cluster.pass(2).await;
     let newest = one.create(New::code("login", "alice")).await.unwrap();
     one.consume_code("login", "alice", &newest.value).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_user_signs_in_again_although_the_clock_of_redis_is_ahead() {
+    let behind = Arc::new(TestClock::at(TestClock::new().unix() - 10));
+    let table = Table::new(MemoryStore::default())
+        .ring(key_ring())
+        .clock(behind.clone());
+    let build = {
+        let table = table.clone();
+        move |_, builder: Builder| builder.clock(behind.clone()).tokens(&table, ISSUER, AUDIENCE)
+    };
+    let mesh = TestMesh::builder()
+        .nodes(1)
+        .gossip(false)
+        .customize(build)
+        .start()
+        .await;
+    let tokens = table.on(&mesh[0]).await.unwrap();
+    let sign = || tokens.sign(Claims::new("alice", AUDIENCE)).unwrap();
+    let old = sign();
+    tokens.end_all("alice", "session").await.unwrap();
+    mesh[0].verifier().verify(old).await.unwrap_err();
+    mesh[0].verifier().verify(sign()).await.unwrap();
 }

@@ -130,3 +130,18 @@ async fn read_only_or_full_database_still_serves_reads() {
         setup.mesh.shutdown().await;
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn deleting_an_owner_without_the_database_revokes_their_access_tokens() {
+    let mut server = Postgres::start().await;
+    let setup = TokenCluster::on(1, store_of(&server, Duration::from_secs(4)).await).await;
+    let tokens = &setup.tokens[0];
+    let token = tokens.sign(Claims::new("alice", AUDIENCE)).unwrap();
+    setup.node(0).verifier().verify(&token).await.unwrap();
+    server.stop().await;
+    tokens.delete_owner("alice").await.unwrap_err();
+    assert_eq!(
+        setup.node(0).verifier().verify(&token).await.unwrap_err().code(),
+        "revoked"
+    );
+}

@@ -62,6 +62,11 @@ fn revoke_by_owner(admin: &AdminClient, owner: &str, kind: &str, io: &mut Io<'_>
     let other_spellings = id::forms(owner).into_iter().filter(|spelling| spelling != owner);
     for spelling in [owner.to_owned()].into_iter().chain(other_spellings) {
         let path = format!("v1/tokens?owner={}", url_encode(&spelling));
+        let list = || -> Result<TokenRecordPage, Failure> { admin.get(&path)?.check_status(&[])?.parse() };
+        // Revoking sessions also revokes the signed tokens of an owner who has no records.
+        if spelling != owner && list()?.tokens.is_empty() {
+            continue;
+        }
         let response = admin.delete(&format!("{path}&kind={}", url_encode(kind)))?;
         let Some(result) = parse_unless_rejected::<RevokeResponse>(&response, io)? else {
             return Ok(Exit::CheckFailed);
@@ -70,7 +75,7 @@ fn revoke_by_owner(admin: &AdminClient, owner: &str, kind: &str, io: &mut Io<'_>
             return print(&result, io);
         }
         // Nothing was revoked. List the owner's records to find out whether the owner or the kind is wrong.
-        let page: TokenRecordPage = admin.get(&path)?.check_status(&[])?.parse()?;
+        let page = list()?;
         let kinds: BTreeSet<_> = page.tokens.iter().filter_map(|token| token["kind"].as_str()).collect();
         if kinds.is_empty() {
             continue;
@@ -85,7 +90,7 @@ fn revoke_by_owner(admin: &AdminClient, owner: &str, kind: &str, io: &mut Io<'_>
         ))?;
         return Ok(Exit::Warning);
     }
-    io.note("nothing was revoked, because no record has this owner. Check the ID, including upper and lower case")?;
+    io.note("no record was revoked, because no record has this owner. Check the ID, including upper and lower case")?;
     Ok(Exit::Warning)
 }
 

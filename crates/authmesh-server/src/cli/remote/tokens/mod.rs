@@ -27,7 +27,7 @@ Exit codes:
   0  done
   1  the node rejected the request or a key to import, or an imported key differs from its record
   2  usage error, or the request to the node or the database failed
-  3  nothing was revoked, because no record has this owner or kind
+  3  no record was revoked, because none has this owner or kind
 
 Examples:
   authmesh tokens migrate --config authmesh.toml

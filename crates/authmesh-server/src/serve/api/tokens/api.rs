@@ -270,7 +270,7 @@ fn not_found() -> Problem {
     )
 }
 
-/// `owner` decides about access, so [`owner_with_plus`] does not apply: the user `a b` must not pass as `a+b`.
+/// `owner` decides about access, so [`choose_owner`] does not apply: the user `a b` must not pass as `a+b`.
 async fn find_record(tokens: &Tokens, id: TokenId, owner: Option<String>) -> Result<Record, Problem> {
     let record = tokens.get(id).await?;
     record
@@ -302,13 +302,23 @@ async fn revoke(
     }
 }
 
-/// Returns the owner with `+` read literally, to try if the decoded owner has no tokens. In a query, `+` means a space,
-/// but many clients do not encode it in an address such as `ann+work@example.com`.
+/// In a query, `+` means a space, but many clients do not encode it in an address such as `ann+work@example.com`. It is
+/// read literally if only that owner has records.
+async fn choose_owner(tokens: &Tokens, decoded: String, uri: &Uri) -> String {
+    let has_records = async |owner: &str| tokens.list(owner).await.map(|records| !records.is_empty()).ok();
+    match owner_with_plus(uri).filter(|literal| *literal != decoded) {
+        Some(literal) if has_records(&decoded).await == Some(false) && has_records(&literal).await == Some(true) => {
+            literal
+        }
+        _ => decoded,
+    }
+}
+
 fn owner_with_plus(uri: &Uri) -> Option<String> {
     let encoded = uri.query().filter(|query| query.contains('+'))?.replace('+', "%2B");
     let uri = format!("/?{encoded}").parse().ok()?;
     let Query(OwnerQuery { owner, .. }) = Query::try_from_uri(&uri).ok()?;
-    Some(owner).filter(|owner| owner.contains('+'))
+    Some(owner)
 }
 
 async fn list(
@@ -316,13 +326,10 @@ async fn list(
     uri: Uri,
     Params(OwnerQuery { owner, kind }): Params<OwnerQuery>,
 ) -> Result<Json<RecordPage>, Problem> {
-    let list = async |owner: &str| match &kind {
-        Some(kind) => tokens.list_kind(owner, kind).await,
-        None => tokens.list(owner).await,
-    };
-    let tokens = match (list(&owner).await?, owner_with_plus(&uri)) {
-        (records, Some(plus_owner)) if records.is_empty() => list(&plus_owner).await?,
-        (records, _) => records,
+    let owner = choose_owner(&tokens, owner, &uri).await;
+    let tokens = match &kind {
+        Some(kind) => tokens.list_kind(&owner, kind).await?,
+        None => tokens.list(&owner).await?,
     };
     Ok(Json(RecordPage { tokens, next: None }))
 }
@@ -372,14 +379,11 @@ async fn revoke_all(
     uri: Uri,
     Params(OwnerQuery { owner, kind }): Params<OwnerQuery>,
 ) -> AuditedResult<Ended> {
-    let revoke_for = async |owner: &str| match (&caller, kind.as_deref()) {
-        (Caller::Service { .. }, kind) => tokens.end_for_service(owner, kind).await,
-        (Caller::Operator, Some(kind)) => tokens.end_all(owner, kind).await,
-        (Caller::Operator, None) => tokens.delete_owner(owner).await,
-    };
-    let (owner, revoked) = match (revoke_for(&owner).await?, owner_with_plus(&uri)) {
-        (revoked, Some(plus_owner)) if revoked.rows == 0 => (plus_owner.clone(), revoke_for(&plus_owner).await?),
-        (revoked, _) => (owner, revoked),
+    let owner = choose_owner(&tokens, owner, &uri).await;
+    let revoked = match (caller, kind.as_deref()) {
+        (Caller::Service { .. }, kind) => tokens.end_for_service(&owner, kind).await?,
+        (Caller::Operator, Some(kind)) => tokens.end_all(&owner, kind).await?,
+        (Caller::Operator, None) => tokens.delete_owner(&owner).await?,
     };
     // After a restore, the last two forms revoke every API key of the owner.
     let subject = match &kind {

@@ -156,3 +156,19 @@ async fn only_an_operator_revokes_the_keys_of_a_service_by_their_owner() {
     send(&apis.operators, "DELETE", "/v1/tokens?owner=a-service", String::new()).await;
     assert!(!apis.accepts(&json!(key)).await);
 }
+
+#[tokio::test]
+async fn a_plus_sign_selects_only_one_owner() {
+    let apis = Fixture::open().await;
+    let key = apis.key(&ALL_SCOPES).await;
+    let sign = |owner| {
+        json!(
+            apis.tokens
+                .sign(authmesh_tokens::Claims::new(owner, "orders-api"))
+                .unwrap()
+        )
+    };
+    let [with_space, with_plus] = ["a b", "a+b"].map(sign);
+    apis.delete(&key, "?owner=a+b&kind=session").await;
+    assert!(!apis.accepts(&with_space).await && apis.accepts(&with_plus).await);
+}
