@@ -15,7 +15,7 @@ use schemars::JsonSchema;
 use serde::de::{DeserializeOwned, Error as _};
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::value::RawValue;
-use serde_json::{Value, json};
+use serde_json::{Map, Value, json};
 
 use super::openapi::{Operation, Schemas};
 use super::problem::{self, Problem};
@@ -64,10 +64,13 @@ pub(crate) async fn reject_query(request: Request) -> Result<Request, Problem> {
     }
 }
 
-/// Like [`reject_query`], for the body. Some clients always send one, so it may be empty JSON.
+/// Like [`reject_query`], for the body. Some clients always send one, so it may be JSON that is empty or has only the
+/// notes `why` and `by`, which restrict nothing.
 pub(crate) async fn reject_body(mut request: Request) -> Result<Request, Problem> {
     let body = read_body(std::mem::take(request.body_mut())).await?;
-    match body.trim_ascii().is_empty() || parse::<Value>(&body).is_ok_and(|json| json.is_null() || json == json!({})) {
+    let has_only_notes =
+        |fields: Option<Map<String, Value>>| fields.iter().flatten().all(|(name, _)| name == "why" || name == "by");
+    match body.trim_ascii().is_empty() || parse(&body).is_ok_and(has_only_notes) {
         true => Ok(request),
         false => Err(Problem::new(problem::BODY, "this endpoint takes no body")),
     }
