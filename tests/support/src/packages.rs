@@ -56,11 +56,16 @@ impl Packages {
     /// Installs the packages of an earlier commit. Returns `None` if the clone does not have that commit.
     pub fn install_from(commit: &str) -> Option<Self> {
         let packages = Self::empty();
-        let (folder, tree) = (packages.folder.path(), format!("{commit}:{OLD_FOLDER}"));
-        let mut git = command("git");
-        git.args(["archive", "--prefix=old/", "--output"]);
-        git.arg(folder.join("old.tar")).arg(tree).current_dir(root());
-        if !git.output().unwrap().status.success() {
+        let folder = packages.folder.path();
+        let archive = |source: &str| {
+            let mut git = command("git");
+            git.args(["archive", "--prefix=old/", "--output"]);
+            git.arg(folder.join("old.tar"))
+                .arg(format!("{commit}:{source}"))
+                .current_dir(root());
+            git.output().unwrap().status.success()
+        };
+        if !archive("clients") && !archive(OLD_FOLDER) {
             return None;
         }
         run(command("tar").args(["-xf", "old.tar"]).current_dir(folder));
