@@ -11,7 +11,7 @@ use authmesh_proto::time::Unix;
 use super::collapse::TOKEN_RECORDS_SCOPE;
 use super::combined::NewClaims;
 use super::submission::PreparedOrder;
-use super::target::Scope;
+use super::target::{Scope, TargetKind};
 use super::{DraftReceipt, MAX_TIME_AHEAD, Revoker, Target, Token};
 use crate::base::error::RevokeError;
 
@@ -99,6 +99,17 @@ impl RevocationOrder {
     #[must_use]
     pub const fn covering(mut self, issued_at: Unix) -> Self {
         self.known_issued_at = issued_at;
+        self
+    }
+
+    /// Also revokes a [`Token`] that its provider reports as inactive, because caches may still hold it. For authmesh's
+    /// own crates.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn even_if_inactive(mut self) -> Self {
+        if let TargetKind::Token(token) = &mut self.target.0 {
+            token.may_be_inactive = true;
+        }
         self
     }
 

@@ -234,13 +234,19 @@ impl From<WholeIssuer> for Target {
 /// One token. It is verified first, since only valid tokens can be revoked. If the provider of an opaque token is
 /// unavailable, the token is revoked without that check.
 #[derive(Clone)]
-pub struct Token(Vec<u8>);
+pub struct Token {
+    value: Vec<u8>,
+    pub(super) may_be_inactive: bool,
+}
 
 impl Token {
     /// The token, as in an `Authorization` header.
     #[must_use]
     pub fn new(token: impl Into<Vec<u8>>) -> Self {
-        Self(token.into())
+        Self {
+            value: token.into(),
+            may_be_inactive: false,
+        }
     }
 
     /// Verifies the token, and returns what identifies it. `Revoked` and `Blind` are not errors here, because they are
@@ -249,14 +255,19 @@ impl Token {
         let verifier = &revoker.verifier;
         // Revoking a key-bound token needs no DPoP proof. `provider_query` is `None` for a token that is verified by
         // its signature, and `Some` for one that the provider validates.
-        let verification = verifier.answer_without_proof(&self.0);
+        let verification = verifier.answer_without_proof(&self.value);
         let table_cap = revoker.node().revocations().cap();
-        verifier.check_size(&self.0)?;
-        let query = verifier.provider_query(&self.0)?;
+        let has_room = |table_cap| revoker.unverified.has_room(revoker.node().now().wall, table_cap);
+        verifier.check_size(&self.value)?;
+        let query = verifier.provider_query(&self.value)?;
         let mut answer = match &query {
-            Some(query) if revoker.unverified.has_room(revoker.node().now().wall, table_cap) => {
+            Some(query) if has_room(table_cap) => {
                 match tokio::time::timeout(PROVIDER_WAIT, verification).await {
                     Ok(Err(VerifyError::CouldNotAsk { .. })) | Err(_) => return Ok(TokenIdentity::unverified(query)),
+                    // Made-up tokens are inactive too, so half of the room is left for outages.
+                    Ok(Err(VerifyError::Inactive)) if self.may_be_inactive && has_room(table_cap / 2) => {
+                        return Ok(TokenIdentity::unverified(query));
+                    }
                     Ok(answer) => answer,
                 }
             }
@@ -266,7 +277,7 @@ impl Token {
             && let Some(issuer) = self.unverified_issuer(revoker)
             && issuer.await_replaced_key(verifier.shared.now()).await
         {
-            answer = verifier.answer_without_proof(&self.0).await;
+            answer = verifier.answer_without_proof(&self.value).await;
         }
         let verdict = match answer {
             Ok(answer) => Some(answer.verdict),
@@ -284,7 +295,7 @@ impl Token {
                 verdict.as_ref().and_then(|verdict| verdict.issued_at()),
             ),
             None => {
-                let jws = CompactJws::parse(&self.0).map_err(VerifyError::from)?;
+                let jws = CompactJws::parse(&self.value).map_err(VerifyError::from)?;
                 let claims = jose::json::parse_object(jws.payload())
                     .map_err(|_| VerifyError::Malformed("its payload is not a JSON object"))?;
                 (
@@ -317,14 +328,14 @@ impl Token {
     }
 
     fn unverified_issuer(&self, revoker: &Revoker) -> Option<Arc<Issuer>> {
-        let claims = claims::parse(&CompactJws::parse(&self.0).ok()?).ok()?;
+        let claims = claims::parse(&CompactJws::parse(&self.value).ok()?).ok()?;
         revoker.verifier.shared.issuer(claims::issuer(&claims).ok()?)
     }
 
     /// The token's `sid`, if that session is a token record. Such IDs are UUIDs of version 8, so a node without the
     /// database recognizes them too. Does not verify the token.
     pub(super) fn token_record_session(&self) -> Option<String> {
-        let claims = jose::json::parse_object(CompactJws::parse(&self.0).ok()?.payload()).ok()?;
+        let claims = jose::json::parse_object(CompactJws::parse(&self.value).ok()?.payload()).ok()?;
         let session = claims.get("sid")?.as_str()?;
         let is_uuid = session.split('-').map(str::len).eq([8, 4, 4, 4, 12]);
         (is_uuid && session.as_bytes().get(14) == Some(&b'8')).then(|| session.to_owned())
@@ -374,7 +385,7 @@ pub(crate) struct Scope {
     pub(crate) audit_id: Option<String>,
     /// The keyed hash of the kind, the issuer and the revoked ID, made by the node's `namer`.
     pub(crate) id: ScopeId,
-    /// Whether this is a single token whose provider was unavailable.
+    /// Whether this is a single token that its provider has not confirmed.
     pub(super) is_unverified: bool,
     /// Set for a single token whose revocation may be replaced by a revocation of its subject.
     pub(super) token_subject: Option<TokenSubject>,

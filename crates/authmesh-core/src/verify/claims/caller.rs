@@ -8,10 +8,8 @@ use crate::verify::policy::Rules;
 
 /// The IDs by which a caller's tokens can be revoked.
 pub struct CallerIds {
-    /// Every ID of the user, without duplicates. Another token of the user may carry only one of them.
+    /// The user's second ID if there is one, and then the subject. The provider knows the user by the first entry.
     pub user: Vec<String>,
-    /// The IDs by which the provider may know the user. The last one is the most likely.
-    pub user_at_provider: Vec<String>,
     /// The ID of the session.
     pub session: Option<String>,
     /// When the caller's token was issued.
@@ -34,16 +32,12 @@ impl CallerIds {
             _ => None,
         };
         let named_id = |name| rules.claims.pointer(name).and_then(id_at);
-        let mut user: Vec<String> = id_at("/sub").into_iter().chain(named_id("subject")).collect();
-        user.dedup();
-        // Presets set the second ID if the provider's API does not take `sub`.
         let second_id = rules.also_subject.as_deref().and_then(id_at);
-        let user_at_provider = second_id.clone().map_or_else(|| user.clone(), |id| vec![id]);
-        user.retain(|id| Some(id) != second_id.as_ref());
-        user.extend(second_id);
+        let subject = named_id("subject").or_else(|| id_at("/sub"));
+        let mut user: Vec<String> = second_id.into_iter().chain(subject).collect();
+        user.dedup();
         Self {
             user,
-            user_at_provider,
             session: named_id("session").or_else(|| id_at("/sid")),
             issued_at: super::time(claims, "iat").ok().flatten(),
         }

@@ -436,6 +436,31 @@ impl RevokeRequest {
         ))
     }
 
+    /// Fails if the request has both a token and an issuer, and the token is known to be another issuer's.
+    async fn check_issuer_of_token(&self, node: &SignOutService) -> Result<(), Problem> {
+        let (Some(token), Some(named)) = (&self.token, &self.issuer) else {
+            return Ok(());
+        };
+        let token = parse_token("token", token)?;
+        let actual = match node.resolve_token(&token).1.issuer {
+            None => node
+                .verify_briefly(&token)
+                .await
+                .and_then(Result::ok)
+                .map(|verdict| verdict.issuer().to_owned()),
+            issuer => issuer,
+        };
+        // The issuer of the token records also stands for their API keys.
+        let is_named = |issuer: &str| issuer.trim_end_matches('/') == named.trim_end_matches('/');
+        match actual.is_none_or(|actual| is_named(&actual) || is_named(actual.trim_end_matches(API_KEYS_SUFFIX))) {
+            true => Ok(()),
+            false => Err(Problem::new(
+                problem::BAD_VALUE,
+                "the token is not from the issuer in `issuer`",
+            )),
+        }
+    }
+
     async fn into_sign_out(
         self,
         node: &SignOutService,
@@ -443,6 +468,7 @@ impl RevokeRequest {
         count_cached: bool,
     ) -> Result<SignOutRequest, Problem> {
         let ParsedTarget { target, broad, records } = self.parse_target(node)?;
+        self.check_issuer_of_token(node).await?;
         let is_confirmation = |name: &str, confirm: &str| confirm == name || confirm == id::cleaned(name);
         let confirm = self.confirm.as_deref();
         if let Some(broad) = broad

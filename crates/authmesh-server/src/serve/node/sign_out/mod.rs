@@ -17,7 +17,8 @@ use std::time::Duration;
 
 use authmesh_core::proto::time::Unix;
 use authmesh_core::{
-    AuthMesh, BatchError, Confirm, Receipt, RevocationBatch, RevocationOrder, Session, Target, Token, VerifyError,
+    AuthMesh, BatchError, Confirm, Receipt, RevocationBatch, RevocationOrder, Session, Target, Token, Verdict,
+    VerifyError,
 };
 use authmesh_tokens::Tokens;
 use tokio::time::{Instant, timeout};
@@ -177,12 +178,19 @@ impl SignOutService {
         if let Some(records) = &mut request.records
             && let [RecordSelector::FullToken(value)] = &records.selectors[..]
         {
-            match timeout(INSPECT_TIMEOUT, self.mesh.verifier().verify(value)).await {
-                Ok(Ok(verdict)) => records.issuer = Some(verdict.issuer().to_owned()),
-                Ok(Err(VerifyError::CouldNotAsk { .. })) | Err(_) => request.id_check.warn_of_unconfirmed_token(),
-                Ok(Err(_)) => {}
+            match self.verify_briefly(value).await {
+                Some(Ok(verdict)) => records.issuer = Some(verdict.issuer().to_owned()),
+                Some(Err(VerifyError::CouldNotAsk { .. } | VerifyError::Inactive)) | None => {
+                    request.id_check.warn_of_unconfirmed_token()
+                }
+                Some(Err(_)) => {}
             }
         }
+    }
+
+    /// `None` if the token's provider is slow, which must not hold up a sign-out.
+    pub(crate) async fn verify_briefly(&self, token: &str) -> Option<Result<Arc<Verdict>, VerifyError>> {
+        timeout(INSPECT_TIMEOUT, self.mesh.verifier().verify(token)).await.ok()
     }
 
     /// Revokes the token records of each request, and returns one outcome for each.

@@ -21,10 +21,11 @@ impl SignOutService {
     pub(crate) async fn sign_out_user(&self, mut requests: Vec<SignOutRequest>) -> Result<UserSignOut, RevokeError> {
         let key = self.mesh.follower_key();
         let mut scopes = Vec::new();
-        for request in &requests {
+        for request in &mut requests {
+            request.order = request.order.clone().even_if_inactive();
             match self.mesh.sign_out_scopes(&request.order).await {
-                Err(RevokeError::Token(error @ (VerifyError::Expired { .. } | VerifyError::Inactive))) => {
-                    let receipt = self.result_for_ended_token(request, &error);
+                Err(RevokeError::Token(VerifyError::Expired { .. })) => {
+                    let receipt = self.result_for_expired_token(request);
                     return Ok(UserSignOut {
                         receipt,
                         marks: Vec::new(),
@@ -39,6 +40,18 @@ impl SignOutService {
             .sign_out(requests, Wait::default())
             .await
             .map_err(|batch| batch.error)?;
+        if let Some(tokens) = &self.tokens {
+            let covers_new_sessions = |result: &&SignOutResult| {
+                result.issuer.as_deref() == Some(tokens.issuer()) && result.scope() == ScopeKind::Subject.as_str()
+            };
+            if let Some(cutoff) = results
+                .iter()
+                .find(covers_new_sessions)
+                .and_then(|result| result.receipt.not_before)
+            {
+                tokens.wait_until_after(cutoff).await;
+            }
+        }
         let receipt = results.into_iter().reduce(merge);
         Ok(UserSignOut {
             receipt: receipt.ok_or(RevokeError::UnknownIssuer)?.conclude(),
@@ -47,8 +60,8 @@ impl SignOutService {
         })
     }
 
-    /// Nothing is stored, because a provider also reports made-up tokens as inactive.
-    fn result_for_ended_token(&self, request: &SignOutRequest, cause: &VerifyError) -> SignOutResult {
+    /// Nothing is stored, because no node or service accepts the token any more.
+    fn result_for_expired_token(&self, request: &SignOutRequest) -> SignOutResult {
         let now = self.mesh.cluster_time();
         let receipt = Receipt {
             state: CommitState::Committed,
@@ -62,9 +75,6 @@ impl SignOutService {
         };
         let mut result = self.new_result(request, receipt, now);
         result.forgotten_at_restart = false;
-        if *cause == VerifyError::Inactive {
-            result.id_check.warn_of_unconfirmed_token();
-        }
         result.conclude()
     }
 }
@@ -86,6 +96,9 @@ fn merge(mut first: SignOutResult, next: SignOutResult) -> SignOutResult {
     }
     if first.issuer != next.issuer {
         first.issuers = first.issuer.iter().cloned().chain(next.issuer).collect();
+        if let Some(outcome) = first.provider.as_mut().filter(|outcome| outcome.state == "not found") {
+            *outcome.reason.get_or_insert_default() += ". For a user of the token records, set `issuer`";
+        }
     }
     first
 }

@@ -191,6 +191,10 @@ async fn an_id_without_an_issuer_covers_the_provider_and_the_sessions() {
     assert_eq!(response["receipt"]["issuers"], json!([node.provider.url(), ISSUER]));
     assert_eq!(response["receipt"]["records"], "ended");
     assert_eq!(response["marks"].as_array().unwrap().len(), 2);
+    assert_eq!(
+        node.accepts([&node.apis.session("ann").await["access_token"]]).await,
+        [true]
+    );
 }
 
 #[tokio::test]
@@ -216,24 +220,54 @@ async fn an_expired_token_counts_as_signed_out() {
     node.sign_out("", json!({ "token": expired })).await;
     assert_eq!(node.accepts([&node.token(json!({}))]).await, [true]);
     assert_eq!(node.post("sign-out", json!({ "token": "no-token" })).await.0, 400);
+}
 
-    // A provider reports an expired token as inactive, like a made-up one.
+/// Services and other nodes may have cached the token, and the provider may enable it again.
+#[tokio::test]
+async fn a_token_that_its_provider_calls_inactive_is_revoked() {
     let node = FollowerFixture::with_opaque_tokens(Rules::for_audiences([NAME])).await;
-    let response = node.sign_out("", json!({ "token": "expired" })).await;
-    assert!(
-        node.apis
-            .mesh
-            .marks(authmesh_core::MarkQuery::default())
-            .marks
-            .iter()
-            .all(|mark| !mark.by.contains(NAME))
-    );
+    let token = node.provider.mint().opaque();
+    let names = node.verify(&json!(token)).await["names"].take();
+    node.provider.opaque_tokens().end(&token);
+    node.apis.mesh.clear().await.unwrap();
+    let response = node.sign_out("", json!({ "token": token })).await;
+    assert!(names.as_array().unwrap().contains(&response["marks"][0][0]));
     assert!(
         response["receipt"]["warning"]
             .as_str()
             .unwrap()
             .contains("refresh token")
     );
+}
+
+#[tokio::test]
+async fn an_issuer_beside_a_token_must_match() {
+    let node = FollowerFixture::new().await;
+    let token = node.token(json!({}));
+    for (issuer, expected) in [(ISSUER, 400), (node.provider.url(), 200)] {
+        assert_eq!(
+            node.post("sign-out", json!({ "token": token, "issuer": issuer }))
+                .await
+                .0,
+            expected
+        );
+        assert_eq!(node.accepts([&token]).await, [expected != 200]);
+    }
+}
+
+#[tokio::test]
+async fn a_named_subject_replaces_the_callers_sub() {
+    let node = FollowerFixture::with(|builder, provider| {
+        builder.issuer(
+            provider.url(),
+            provider.source(),
+            provider.rules().named_claim("subject", "/uid"),
+        )
+    })
+    .await;
+    let [caller, other] = [["17", "42"], ["5", "17"]].map(|[sub, uid]| node.token(json!({ "sub": sub, "uid": uid })));
+    node.sign_out_caller("/user", &caller).await;
+    assert_eq!(node.accepts([&caller, &other]).await, [false, true]);
 }
 
 #[tokio::test]

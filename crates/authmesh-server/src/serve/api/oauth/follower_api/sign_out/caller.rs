@@ -7,7 +7,7 @@ use serde_json::{Map, Value};
 use super::SignOutError::{Forbidden, Invalid};
 use super::{PlanResult, Planner, SignOutError};
 use crate::serve::api::revocation_request::UserRequest;
-use crate::serve::node::sign_out::{IdCheck, ProviderId};
+use crate::serve::node::sign_out::IdCheck;
 
 /// Not `Debug`, because claims must not be logged.
 #[derive(Deserialize)]
@@ -20,19 +20,16 @@ pub(super) struct CallerRequest {
 impl Planner {
     pub(super) async fn plan_for_user(self, request: CallerRequest) -> PlanResult {
         let (ids, common) = self.identify(request)?;
-        let requests = ids.user.iter().rev().map(|id| UserRequest {
+        let requests = ids.user.iter().map(|id| UserRequest {
             subject: Some(id.clone()),
             ..common.clone()
         });
         let mut sign_outs = self.prepare_for_caller(requests.collect(), &ids).await?;
-        let Some((first, others)) = sign_outs.split_first_mut() else {
+        let Some((_, others)) = sign_outs.split_first_mut() else {
             return Err(Invalid(
                 "the claims name no user (`sub`): sign out the token instead".into(),
             ));
         };
-        if let Some(owner) = &mut first.sessions {
-            owner.ids = ids.user_at_provider.into_iter().map(ProviderId::Subject).collect();
-        }
         others.iter_mut().for_each(|sign_out| sign_out.sessions = None);
         Ok(sign_outs)
     }
