@@ -17,7 +17,7 @@ use crate::store::{Row, Sweep};
 use crate::value::TokenId;
 
 /// Bounds the wait for a revocation's cutoff, which is further ahead if another clock is fast.
-const MAX_CUTOFF_WAIT: Duration = Duration::from_secs(2);
+const MAX_CUTOFF_WAIT: Duration = Duration::from_secs(5);
 /// The clock counts whole seconds, so it cannot tell when the next one begins.
 const CLOCK_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
@@ -31,10 +31,14 @@ impl Tokens {
     /// # Errors
     /// As [`Tokens::end`].
     pub async fn end_all(&self, owner: &str, kind: &str) -> Result<Ended, Error> {
-        self.count_call("end", "all", self.revoke_kind(owner, kind).await)
+        let result = match kind {
+            SESSION => self.with_access_tokens(owner, self.revoke_kind(owner, kind)).await,
+            _ => self.revoke_kind(owner, kind).await,
+        };
+        self.count_call("end", "all", result)
     }
 
-    /// [`Tokens::end_all`] without the metric.
+    /// The part of [`Tokens::end_all`] that concerns records.
     pub(super) async fn revoke_kind(&self, owner: &str, kind: &str) -> Result<Ended, Error> {
         check_owner(owner)?;
         check_kind(kind)?;
@@ -72,18 +76,15 @@ impl Tokens {
         // `end` takes two kinds. Only one is needed here, so it is passed twice.
         let end = async move { store.end(&owner_id, [&kind_name, &kind_name], now).await };
         let ended_ids = self.0.cache.write_and_invalidate(owner, end).await;
+        let ended_ids = ended_ids.map_err(Error::with_revocation_in_effect)?;
         // Tokens that were created meanwhile, or that were beyond the `MAX_ROWS` limit of the cached list.
-        let missed_ids = ended_ids.iter().flatten().filter(|id| !revoked_ids.contains(id));
+        let missed_ids = ended_ids.iter().filter(|id| !revoked_ids.contains(id));
         if kind == API_KEY {
             for id in revoked_ids.iter().chain(missed_ids.clone()) {
                 audit_key_revocation(*id, "all keys of its owner were revoked");
             }
         }
         confirmed &= self.revoke_in_mesh(missed_ids.map(|id| (*id, Some(kind)))).await?;
-        if kind == SESSION {
-            confirmed &= self.revoke_access_tokens(owner).await?;
-        }
-        let ended_ids = ended_ids.map_err(Error::with_revocation_in_effect)?;
         // Another node may have seen the revocation and updated the rows first.
         let ended_elsewhere = records().filter(|record| record.is_live(now) && !ended_ids.contains(&record.id));
         Ok(Ended {
@@ -99,14 +100,17 @@ impl Tokens {
     /// # Errors
     /// As [`Tokens::end`].
     pub async fn delete_owner(&self, owner: &str) -> Result<Ended, Error> {
+        self.with_access_tokens(owner, self.delete_records(owner)).await
+    }
+
+    async fn delete_records(&self, owner: &str) -> Result<Ended, Error> {
         if owner == self.issuer() {
             return Err(Error::Invalid(
                 "the issuer owns the signing keys, so it cannot be deleted".into(),
             ));
         }
         // If the database is down, both calls fail, but each still revokes what it can.
-        let api_keys = self.revoke_kind(owner, API_KEY).await;
-        let sessions = self.revoke_kind(owner, SESSION).await;
+        let (api_keys, sessions) = tokio::join!(self.revoke_kind(owner, API_KEY), self.revoke_kind(owner, SESSION));
         let confirmed = api_keys?.confirmed & sessions?.confirmed;
         // Imported keys leave anonymous rows (tombstones) behind, so that a repeated import does not revive them.
         let tombstones = self
@@ -145,21 +149,20 @@ impl Tokens {
     #[doc(hidden)]
     pub async fn end_for_service(&self, owner: &str, kind: Option<&str>) -> Result<Ended, Error> {
         check_owner(owner)?;
-        let service_keys = match kind {
-            None | Some(API_KEY) => self.count_service_keys(owner).await?,
-            _ => 0,
-        };
-        match (service_keys, kind) {
-            (0, Some(kind)) => self.end_all(owner, kind).await,
-            (0, None) => self.delete_owner(owner).await,
-            _ => {
-                let mut ended = self.revoke_each(owner, kind).await?;
-                if kind.is_none() {
-                    ended.confirmed &= self.revoke_kind(owner, SESSION).await?.confirmed;
-                }
-                ended.spared = Some(service_keys);
-                Ok(ended)
+        let records = async {
+            match (self.count_service_keys(owner).await?, kind) {
+                (0, Some(kind)) => self.end_all(owner, kind).await,
+                (0, None) => self.delete_records(owner).await,
+                (count, _) => Ok(Ended {
+                    spared: Some(count),
+                    ..self.revoke_each(owner, kind).await?
+                }),
             }
+        };
+        match kind {
+            None => self.with_access_tokens(owner, records).await,
+            Some(API_KEY) => records.await,
+            Some(kind) => self.end_all(owner, kind).await,
         }
     }
 
@@ -218,16 +221,31 @@ impl Tokens {
         Ok(ended)
     }
 
+    /// Revokes an owner's access tokens while `records` runs, so that a database that hangs cannot keep them valid.
+    async fn with_access_tokens(
+        &self,
+        owner: &str,
+        records: impl Future<Output = Result<Ended, Error>>,
+    ) -> Result<Ended, Error> {
+        check_owner(owner)?;
+        let (is_confirmed, ended) = tokio::join!(self.revoke_access_tokens(owner), records);
+        let is_confirmed = is_confirmed?;
+        ended.map(|ended| Ended {
+            confirmed: ended.confirmed && is_confirmed,
+            ..ended
+        })
+    }
+
     /// Revokes an owner's access tokens, including those that belong to no session. Returns whether the cluster
     /// confirmed.
     pub(super) async fn revoke_access_tokens(&self, owner: &str) -> Result<bool, Error> {
         let order = RevocationOrder::new(Subject::exact(self.issuer(), owner));
-        // The default cutoff follows the clock of Redis, which may be ahead of the one that dates the tokens.
-        let cutoff = self.now().min(self.revocation_cutoff());
-        let batch = self.0.mesh.revoke_all([order.sparing_records().not_before(cutoff)]);
+        let batch = self.0.mesh.revoke_all([order.sparing_records().covering(self.now())]);
         let receipts = batch.why("the sessions were ended").deadline(CONFIRM_TIMEOUT).await;
         let receipts = receipts.map_err(|batch| batch.error)?;
-        self.wait_until_after(cutoff).await;
+        for cutoff in receipts.iter().filter_map(|receipt| receipt.not_before) {
+            self.wait_until_after(cutoff).await;
+        }
         Ok(receipts.iter().all(|receipt| receipt.state == CommitState::Committed))
     }
 

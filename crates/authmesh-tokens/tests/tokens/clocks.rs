@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use authmesh_core::Builder;
 use authmesh_testkit::{TestClock, TestMesh, key_ring};
-use authmesh_tokens::{Claims, MemoryStore, New, Row, Store, Table, WithTokens as _};
+use authmesh_tokens::{Claims, New, Row, Store, Table, WithTokens as _};
 
 use crate::faulty_store::FaultyStore;
 use crate::month::cluster::Cluster;
@@ -106,25 +106,25 @@ async fn a_wrong_clock_signs_no_one_out() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_user_signs_in_again_although_the_clock_of_redis_is_ahead() {
-    let behind = Arc::new(TestClock::at(TestClock::new().unix() - 10));
-    let table = Table::new(MemoryStore::default())
-        .ring(key_ring())
-        .clock(behind.clone());
-    let build = {
-        let table = table.clone();
-        move |_, builder: Builder| builder.clock(behind.clone()).tokens(&table, ISSUER, AUDIENCE)
+async fn a_slow_node_revokes_the_newest_signed_tokens_and_none_of_the_next_sign_in() {
+    let store = FaultyStore::default();
+    let clocks = [3, 0].map(|lag| Arc::new(TestClock::at(TestClock::new().unix() - lag)));
+    let tables = clocks
+        .clone()
+        .map(|clock| Table::new(store.for_another_node()).ring(key_ring()).clock(clock));
+    let builder = TestMesh::builder().nodes(2).gossip(false).clock(clocks[1].clone());
+    let of_nodes = tables.clone();
+    let build = move |node: usize, builder: Builder| {
+        builder
+            .clock(clocks[node].clone())
+            .tokens(&of_nodes[node], ISSUER, AUDIENCE)
     };
-    let mesh = TestMesh::builder()
-        .nodes(1)
-        .gossip(false)
-        .customize(build)
-        .start()
-        .await;
-    let tokens = table.on(&mesh[0]).await.unwrap();
-    let sign = || tokens.sign(Claims::new("alice", AUDIENCE)).unwrap();
-    let old = sign();
-    tokens.end_all("alice", "session").await.unwrap();
-    mesh[0].verifier().verify(old).await.unwrap_err();
-    mesh[0].verifier().verify(sign()).await.unwrap();
+    let mesh = builder.customize(build).start().await;
+    let slow = tables[0].on(&mesh[0]).await.unwrap();
+    let other = tables[1].on(&mesh[1]).await.unwrap();
+    let claims = Claims::new("alice", AUDIENCE);
+    let old = other.sign(claims.clone()).unwrap();
+    slow.end_all("alice", "session").await.unwrap();
+    assert_eq!(mesh[0].verifier().verify(old).await.unwrap_err().code(), "revoked");
+    mesh[0].verifier().verify(slow.sign(claims).unwrap()).await.unwrap();
 }

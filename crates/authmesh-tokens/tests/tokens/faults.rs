@@ -131,17 +131,25 @@ async fn read_only_or_full_database_still_serves_reads() {
     }
 }
 
+/// The server cancels a request that waits too long.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn deleting_an_owner_without_the_database_revokes_their_access_tokens() {
+async fn deleting_an_owner_revokes_their_access_tokens_before_the_database_responds() {
     let mut server = Postgres::start().await;
-    let setup = TokenCluster::on(1, store_of(&server, Duration::from_secs(4)).await).await;
+    let setup = TokenCluster::on_postgres(1, &server).await;
     let tokens = &setup.tokens[0];
-    let token = tokens.sign(Claims::new("alice", AUDIENCE)).unwrap();
-    setup.node(0).verifier().verify(&token).await.unwrap();
+    let signed = ["alice", "bob"].map(|owner| tokens.sign(Claims::new(owner, AUDIENCE)).unwrap());
+    for token in &signed {
+        setup.node(0).verifier().verify(token).await.unwrap();
+    }
     server.stop().await;
-    tokens.delete_owner("alice").await.unwrap_err();
-    assert_eq!(
-        setup.node(0).verifier().verify(&token).await.unwrap_err().code(),
-        "revoked"
-    );
+    let refusals = async {
+        for token in &signed {
+            setup.until_refused(0, token, "the token is revoked").await;
+        }
+    };
+    tokio::select! {
+        result = tokens.delete_owner("alice") => panic!("{result:?}"),
+        result = tokens.end_for_service("bob", None) => panic!("{result:?}"),
+        () = refusals => {}
+    }
 }
