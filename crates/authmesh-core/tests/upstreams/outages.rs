@@ -292,7 +292,7 @@ async fn unverified_tokens_fill_only_a_small_share_of_the_revocation_table() {
         assert_eq!(mesh.revoke_all([order]).await.is_ok(), fits, "{token}");
     }
     setup.provider.go_down();
-    for (token, fits) in [("b", true), ("c", false)] {
+    for (token, fits) in [("a", true), ("b", true), ("c", false)] {
         assert_eq!(mesh.revoke(Token::new(token)).await.is_ok(), fits, "{token}");
     }
 }

@@ -212,7 +212,8 @@ impl RevocationOrder {
             }
         };
         let expires = node.revocation_expires(now, not_before);
-        if scope.is_unverified {
+        // A repeated revocation takes no more room.
+        if scope.is_unverified && node.revocations().of_scope(scope.id).next().is_none() {
             revoker.unverified.add(expires);
         }
         let mut revocation = Revocation {
