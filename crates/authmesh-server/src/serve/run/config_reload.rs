@@ -70,7 +70,7 @@ impl ConfigReloader {
         });
         self.mesh.set_problem(RESTART_NEEDED, None, problem.as_deref());
         if keeps_last_route && has_same_access_rules {
-            return Err("names a file without routes: to remove the last route, send SIGHUP".to_owned());
+            return Err("names a file without routes, so only its removals of clients and followers apply: to remove the last route, send SIGHUP".to_owned());
         }
         for warning in loaded.warnings.iter().filter(|warning| is_reloadable(&warning.setting)) {
             tracing::warn!(target: "authmesh::serve", "{warning}");
