@@ -100,15 +100,20 @@ impl Tokens {
     /// # Errors
     /// As [`Tokens::end`].
     pub async fn delete_owner(&self, owner: &str) -> Result<Ended, Error> {
+        self.check_deletable(owner)?;
         self.with_access_tokens(owner, self.delete_records(owner)).await
     }
 
-    async fn delete_records(&self, owner: &str) -> Result<Ended, Error> {
+    fn check_deletable(&self, owner: &str) -> Result<(), Error> {
         if owner == self.issuer() {
             return Err(Error::Invalid(
                 "the issuer owns the signing keys, so it cannot be deleted".into(),
             ));
         }
+        Ok(())
+    }
+
+    async fn delete_records(&self, owner: &str) -> Result<Ended, Error> {
         // If the database is down, both calls fail, but each still revokes what it can.
         let (api_keys, sessions) = tokio::join!(self.revoke_kind(owner, API_KEY), self.revoke_kind(owner, SESSION));
         let confirmed = api_keys?.confirmed & sessions?.confirmed;
@@ -160,7 +165,10 @@ impl Tokens {
             }
         };
         match kind {
-            None => self.with_access_tokens(owner, records).await,
+            None => {
+                self.check_deletable(owner)?;
+                self.with_access_tokens(owner, records).await
+            }
             Some(API_KEY) => records.await,
             Some(kind) => self.end_all(owner, kind).await,
         }
