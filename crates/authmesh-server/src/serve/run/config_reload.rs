@@ -66,11 +66,18 @@ impl ConfigReloader {
         *in_effect = config;
         let problem = describe_pending(&pending).map(|settings| match has_same_access_rules {
             true => format!("a restart is needed for {settings}"),
-            false => format!("a restart is needed for {settings}. Until then, the node keeps its routes, and adds no client or follower"),
+            false => format!(
+                "a restart is needed for {settings}. Until then, the node keeps its \
+                 routes, and adds no client or follower"
+            ),
         });
         self.mesh.set_problem(RESTART_NEEDED, None, problem.as_deref());
         if keeps_last_route && has_same_access_rules {
-            return Err("names a file without routes, so only its removals of clients and followers apply: to remove the last route, send SIGHUP".to_owned());
+            return Err(
+                "names a file without routes, so only its removals of clients and followers \
+                 apply: to remove the last route, send SIGHUP"
+                    .to_owned(),
+            );
         }
         for warning in loaded.warnings.iter().filter(|warning| is_reloadable(&warning.setting)) {
             tracing::warn!(target: "authmesh::serve", "{warning}");
@@ -118,7 +125,8 @@ fn log_removed_routes(old: &[Route], new: &[Route]) {
             |other: &Route| (&other.host, &other.path, &other.methods) == (&route.host, &route.path, &route.methods);
         if !new.iter().any(is_same) {
             let methods = Some(route.methods.join(",")).filter(|methods| !methods.is_empty());
-            tracing::warn!(target: "authmesh::audit", host = route.host, path = route.path, methods, "a route was removed");
+            tracing::warn!(target: "authmesh::audit", host = route.host, path = route.path, methods, "a \
+                 route was removed");
         }
     }
 }

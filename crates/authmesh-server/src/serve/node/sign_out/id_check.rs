@@ -60,7 +60,8 @@ impl IdCheck {
     }
 
     pub(super) fn warn_of_unconfirmed_token(&mut self) {
-        let warning = "the issuer has not confirmed that this is an access token. If it is a refresh token of the provider, it still works";
+        let warning = "the issuer has not confirmed that this is an access token. If it is a refresh \
+             token of the provider, it still works";
         self.warning = Some(warning.to_owned());
     }
 

@@ -7,8 +7,8 @@ use super::result::{Effect, EffectStatus, SignOutResult};
 
 #[derive(Debug, Clone, Default, Serialize, JsonSchema)]
 pub(crate) struct Success {
-    /// Whether the revocation is committed, and every configured step has succeeded. An issuer without a sign-out at the
-    /// provider is no failure.
+    /// Whether the revocation is committed, and every configured step has succeeded. An issuer without a sign-out at
+    /// the provider is no failure.
     succeeded: bool,
     /// Whether repeating the request can help. False if the sign-out has succeeded.
     retryable: bool,
