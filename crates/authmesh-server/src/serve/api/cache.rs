@@ -20,7 +20,7 @@ use parking_lot::Mutex;
 use serde_json::json;
 use serde_json::value::RawValue;
 
-use super::rest::handler_types::{reject_body, reject_query};
+use super::rest::handler_types::{reject_body, reject_body_except, reject_query};
 use super::rest::problem::{self, Problem};
 use super::rest::responses::ChangeResult;
 use crate::config::parse_duration;
@@ -60,14 +60,15 @@ pub(crate) fn router(mesh: AuthMesh, credential: Credential, limits: Limits) -> 
     let no_body = middleware::map_request(reject_body);
     let no_input = (middleware::map_request(reject_query), no_body.clone());
     Router::new()
-        .route("/v1/cache/{namespace}", delete(invalidate).route_layer(no_body.clone()))
+        .route("/v1/cache/{namespace}", delete(invalidate).route_layer(no_body))
         .route(
             "/v1/cache/{namespace}/{key}",
             get(read).delete(remove).route_layer(no_input).put(write),
         )
         .route(
             "/v1/cache/{namespace}/{key}/increment",
-            post(increment).route_layer(no_body),
+            // Here, `by` is the amount, which belongs in the query.
+            post(increment).route_layer(middleware::map_request(|request| reject_body_except(&[], request))),
         )
         .fallback(|| async {
             Problem::new(

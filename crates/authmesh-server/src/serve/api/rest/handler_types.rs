@@ -64,13 +64,21 @@ pub(crate) async fn reject_query(request: Request) -> Result<Request, Problem> {
     }
 }
 
-/// Like [`reject_query`], for the body. Some clients always send one, so it may be JSON that is empty or has only the
-/// notes `why` and `by`, which restrict nothing.
-pub(crate) async fn reject_body(mut request: Request) -> Result<Request, Problem> {
+/// Like [`reject_query`], for the body. It may have the notes `why` and `by`, which restrict nothing.
+pub(crate) async fn reject_body(request: Request) -> Result<Request, Problem> {
+    reject_body_except(&["why", "by"], request).await
+}
+
+/// Some clients always send a body, so it may be JSON that is empty or has only the `ignored` fields.
+pub(crate) async fn reject_body_except(ignored: &[&str], mut request: Request) -> Result<Request, Problem> {
     let body = read_body(std::mem::take(request.body_mut())).await?;
-    let has_only_notes =
-        |fields: Option<Map<String, Value>>| fields.iter().flatten().all(|(name, _)| name == "why" || name == "by");
-    match body.trim_ascii().is_empty() || parse(&body).is_ok_and(has_only_notes) {
+    let has_no_input = |fields: Option<Map<String, Value>>| {
+        fields
+            .iter()
+            .flatten()
+            .all(|(name, _)| ignored.contains(&name.as_str()))
+    };
+    match body.trim_ascii().is_empty() || parse(&body).is_ok_and(has_no_input) {
         true => Ok(request),
         false => Err(Problem::new(problem::BODY, "this endpoint takes no body")),
     }
