@@ -286,13 +286,13 @@ async fn a_token_that_another_node_serves_stale_can_be_revoked() {
 #[tokio::test(start_paused = true)]
 async fn unverified_tokens_fill_only_a_small_share_of_the_revocation_table() {
     let setup = UpstreamSetup::new();
-    let mesh = setup.start(setup.builder("a").mark_cap(200), rules()).await;
-    for (token, fits) in [("a", true), ("x", false)] {
+    let mesh = setup.start(setup.builder("a").mark_cap(400), rules()).await;
+    for (token, fits) in [("a", true), ("a", true), ("b", true), ("c", false)] {
         let order = authmesh_core::RevocationOrder::new(Token::new(token)).even_if_inactive();
         assert_eq!(mesh.revoke_all([order]).await.is_ok(), fits, "{token}");
     }
     setup.provider.go_down();
-    for (token, fits) in [("a", true), ("b", true), ("c", false)] {
+    for (token, fits) in [("x", true), ("x", true), ("y", true), ("z", false)] {
         assert_eq!(mesh.revoke(Token::new(token)).await.is_ok(), fits, "{token}");
     }
 }
