@@ -268,8 +268,8 @@ pub enum RevokeError {
     /// The revocation table is full. No revocation is dropped to make room. A client, a signing key or a whole issuer
     /// can still be revoked.
     #[error(
-        "the limit of {cap} revocations is reached: wait until some expire, or revoke a client, a \
-             signing key or the whole issuer"
+        "the limit of {cap} revocations is reached: wait until some expire, or revoke a client, a signing key or the \
+         whole issuer"
     )]
     Full {
         /// The maximum number of revocations.

@@ -304,8 +304,8 @@ impl RouteRule {
     }
 }
 
-/// A policy that requires one of `audiences`, for which the token's issuer must also be configured. It has no issuers if
-/// none accepts one of the audiences.
+/// A policy that requires one of `audiences`, for which the token's issuer must also be configured. It has no issuers
+/// if none accepts one of the audiences.
 pub(crate) fn policy_for_audiences(base_verifier: &Verifier, audiences: &[String]) -> authmesh_core::Policy {
     let mut policy = base_verifier.policy().clone();
     for rules in policy.issuers.values_mut() {

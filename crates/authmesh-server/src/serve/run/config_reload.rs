@@ -125,8 +125,13 @@ fn log_removed_routes(old: &[Route], new: &[Route]) {
             |other: &Route| (&other.host, &other.path, &other.methods) == (&route.host, &route.path, &route.methods);
         if !new.iter().any(is_same) {
             let methods = Some(route.methods.join(",")).filter(|methods| !methods.is_empty());
-            tracing::warn!(target: "authmesh::audit", host = route.host, path = route.path, methods, "a \
-                 route was removed");
+            tracing::warn!(
+                target: "authmesh::audit",
+                host = route.host,
+                path = route.path,
+                methods,
+                "a route was removed"
+            );
         }
     }
 }

@@ -203,8 +203,8 @@ async fn create(
     let is_service = matches!(caller, Caller::Service { .. });
     if is_service && body.scopes.iter().any(|scope| scope.starts_with(SERVICE_SCOPE_PREFIX)) {
         let detail = format!(
-            "only operators can grant scopes that begin with `{SERVICE_SCOPE_PREFIX}`. Create this key \
-                 with `authmesh tokens create`"
+            "only operators can grant scopes that begin with `{SERVICE_SCOPE_PREFIX}`. Create this key with \
+             `authmesh tokens create`"
         );
         return Err(Problem::new(problem::TOKEN_SCOPE, detail));
     }
