@@ -2,6 +2,7 @@
 
 mod cache;
 mod comparison;
+mod decision_vectors;
 mod leases;
 mod manual;
 mod services;

@@ -3,8 +3,8 @@
 use std::fs::File;
 use std::io::Write as _;
 
-use authmesh_core::KeyRing;
 use authmesh_core::jose::base64url;
+use authmesh_core::{KeyRing, claim_has};
 use authmesh_proto::crypto::{Namer, ScopeKind, claim_value};
 use authmesh_test_support::process::run;
 use serde_json::{Value, json};
@@ -82,6 +82,32 @@ fn scope_vectors() -> Vec<Value> {
     vectors.into()
 }
 
+/// Whether a claim has a required value, by the rule of the node's routes.
+fn claim_vectors() -> Vec<Value> {
+    let cases = [
+        (json!("admin"), "admin"),
+        (json!("Admin"), "admin"),
+        (json!("admin user"), "admin"),
+        (json!(7), "7"),
+        (json!(7), "07"),
+        (json!(true), "true"),
+        (json!(false), "false"),
+        (json!(null), "null"),
+        (json!(["user", "admin"]), "admin"),
+        (json!([7, true]), "7"),
+        (json!([["admin"], { "admin": true }]), "admin"),
+        (json!([{}, "admin"]), "admin"),
+        (json!({ "admin": { "id": 1 } }), "admin"),
+        (json!({ "admin": 0 }), "admin"),
+        (json!({ "admin": false }), "admin"),
+        (json!({ "admin": null }), "admin"),
+        (json!({ "role": "admin" }), "admin"),
+        (json!({}), "constructor"),
+    ];
+    let vector = |(claim, value)| json!({ "matches": claim_has(&claim, value), "claim": claim, "value": value });
+    cases.map(vector).into()
+}
+
 fn vectors() -> Value {
     let ring = KeyRing::new([0xa0; 32], [[0x0b; 32]]).unwrap();
     let namer = Namer::new(&ring, "orders");
@@ -140,6 +166,8 @@ fn vectors() -> Value {
         ],
         "tokens": tokens.collect::<Vec<_>>(),
         "scopes": scope_vectors(),
+        "required_claims": claim_vectors(),
+        "decisions": super::decision_vectors::all(),
         "sign_outs": super::sign_out_vectors::all(),
     })
 }
