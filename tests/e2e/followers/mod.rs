@@ -18,9 +18,8 @@ use authmesh_test_support::authmesh::Authmesh;
 use authmesh_test_support::cluster::{Cluster, NoRedis, Provider};
 use authmesh_test_support::manual::blocks;
 use authmesh_test_support::packages::{Packages, source};
+use authmesh_test_support::servers::NAME;
 
-/// The name of the service.
-const NAME: &str = "orders-api";
 const SETTINGS: &str = "followers = [\"orders-api\"]\n";
 
 /// The programs on the page of a package.

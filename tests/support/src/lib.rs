@@ -24,6 +24,7 @@
 //! | [`rng`] | reproducible random numbers |
 //! | [`redis_cluster`] | a Redis Cluster with six nodes and faults |
 //! | [`packages`] | the installed packages for Node.js and Python, and services that use a package |
+//! | [`servers`] | the test service of each package, under each of its servers and frameworks |
 //! | [`postgres`] | a PostgreSQL server with faults |
 //! | [`pgbouncer`] | a connection pooler in front of PostgreSQL |
 //! | [`certificates`] | a certificate authority |
@@ -73,6 +74,7 @@ pub mod redis_server;
 pub mod relay;
 pub mod repository;
 pub mod rng;
+pub mod servers;
 pub mod spellings;
 pub mod stack;
 pub mod tools;

@@ -4,11 +4,11 @@ use authmesh_test_support::client::{Answer, http, send};
 use authmesh_test_support::fleet::Program;
 use authmesh_test_support::mock_provider::{self, MockProvider};
 use authmesh_test_support::packages::Service;
+use authmesh_test_support::servers::{Language, Servers};
 use authmesh_test_support::{forge, now, tools};
 use serde_json::{Value, json};
 
 use super::deployment::{Deployment, cache, sign_out};
-use super::servers::{Language, Servers};
 use crate::followers::NAME;
 
 struct Scenario<'a> {

@@ -2,11 +2,11 @@
 
 use authmesh_test_support::fleet::Program;
 use authmesh_test_support::mock_provider::{self, Endpoint, MockProvider, Reply, Request};
+use authmesh_test_support::servers::{Language, Servers};
 use authmesh_test_support::{forge, now};
 use serde_json::json;
 
 use super::deployment::{Deployment, OTHER_AUDIENCE};
-use super::servers::{Language, Servers};
 use crate::followers::NAME;
 
 /// The status at `/verify`, and that in the packages.

@@ -5,10 +5,9 @@ mod deployment;
 mod issuers;
 mod outages;
 mod revocations;
-mod servers;
 mod tls;
 
-use self::servers::Language;
+use authmesh_test_support::servers::Language;
 
 macro_rules! behavior_tests {
     ($($module:ident: $language:expr,)*) => {$(

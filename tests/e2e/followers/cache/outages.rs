@@ -2,11 +2,11 @@
 
 use authmesh_test_support::cluster::Cluster;
 use authmesh_test_support::fleet::Program;
+use authmesh_test_support::servers::{Language, Servers};
 use authmesh_test_support::{eventually, now};
 use serde_json::json;
 
 use super::deployment::{Deployment, READY_TIMEOUT, Stream, cache, count, sign_out, status};
-use super::servers::{Language, Servers};
 use crate::followers::secret;
 use crate::followers::setups::start_nodes;
 

@@ -5,10 +5,10 @@ use std::time::Duration;
 use authmesh_test_support::client::Method;
 use authmesh_test_support::now;
 use authmesh_test_support::packages::Service;
+use authmesh_test_support::servers::{Language, Servers};
 use serde_json::{Value, json};
 
 use super::deployment::{API_KEYS_ISSUER, Deployment, Stream, cache, count, sign_out};
-use super::servers::{Language, Servers};
 use crate::followers::slow_link::SlowLink;
 
 struct Scenario {

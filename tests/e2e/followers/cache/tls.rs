@@ -4,10 +4,10 @@ use authmesh_test_support::certificates::Authority;
 use authmesh_test_support::cluster::{Cluster, NoRedis};
 use authmesh_test_support::eventually;
 use authmesh_test_support::mock_provider::MockProvider;
+use authmesh_test_support::servers::{Language, Servers};
 use serde_json::json;
 
 use super::deployment::{Stream, cache, status};
-use super::servers::{Language, Servers};
 use crate::followers::{SETTINGS, node};
 
 pub(super) async fn run(language: Language) {

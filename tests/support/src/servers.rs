@@ -2,41 +2,69 @@
 
 use std::path::Path;
 use std::process::Command;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
-use authmesh_test_support::packages::{Packages, Service, source};
-use authmesh_test_support::process::{command, run};
-use authmesh_test_support::tools;
+use parking_lot::Mutex;
 use tempfile::TempDir;
 
-use crate::followers::NAME;
+use crate::packages::{Packages, Service, source};
+use crate::process::{command, run};
+use crate::tools;
 
-#[derive(Clone, Copy)]
-pub(super) enum Language {
+/// The name under which the services follow a node.
+pub const NAME: &str = "orders-api";
+
+/// The language of a package.
+#[derive(Clone, Copy, Debug)]
+pub enum Language {
     Python,
     Node,
     Go,
 }
 
 /// The installed test services of one language.
-pub(super) enum Servers {
+#[derive(Debug)]
+pub enum Servers {
     Python(Arc<Packages>),
     Node(Arc<Packages>),
-    Go(TempDir),
+    Go(Arc<TempDir>),
+}
+
+/// Starts one service for each set of calls of each package. They need the installed `servers` while they run.
+pub async fn start_all(servers: &[Servers], url: &str, secret: &str) -> Vec<Service> {
+    let mut services = Vec::new();
+    for language in servers {
+        services.extend(language.start_each_api(url, secret).await);
+    }
+    services
+}
+
+fn build_go_service() -> Arc<TempDir> {
+    static SHARED: Mutex<Weak<TempDir>> = Mutex::new(Weak::new());
+    let mut shared = SHARED.lock();
+    shared.upgrade().unwrap_or_else(|| {
+        let folder = Arc::new(tempfile::tempdir().unwrap());
+        let mut go = tools::go();
+        go.args(["build", "-o"]).arg(folder.path());
+        run(go.arg("./internal/testservice").current_dir(source("go")));
+        *shared = Arc::downgrade(&folder);
+        folder
+    })
 }
 
 impl Servers {
-    pub(super) fn install(language: Language) -> Self {
+    /// Installs a package and its services. Values that exist at the same time share the installation.
+    pub fn install(language: Language) -> Self {
         match language {
             Language::Python => Self::Python(Packages::install()),
             Language::Node => Self::Node(Packages::install()),
-            Language::Go => {
-                let (folder, mut go) = (tempfile::tempdir().unwrap(), tools::go());
-                go.args(["build", "-o"]).arg(folder.path());
-                run(go.arg("./internal/testservice").current_dir(source("go")));
-                Self::Go(folder)
-            }
+            Language::Go => Self::Go(build_go_service()),
         }
+    }
+
+    /// Installs the packages for Python, Node.js and Go, in this order.
+    pub fn install_all() -> [Self; 3] {
+        [Language::Python, Language::Node, Language::Go].map(Self::install)
     }
 
     /// The first server starts fastest.
@@ -49,12 +77,12 @@ impl Servers {
     }
 
     /// Starts one service under each server. Each has one worker, so that its counters can be read.
-    pub(super) async fn start_each(&self, url: &str, secret: &str) -> Vec<Service> {
+    pub async fn start_each(&self, url: &str, secret: &str) -> Vec<Service> {
         self.start(self.names(), url, secret, None).await
     }
 
     /// Starts one service for each set of calls. Python has synchronous and asynchronous ones.
-    pub(super) async fn start_each_api(&self, url: &str, secret: &str) -> Vec<Service> {
+    pub async fn start_each_api(&self, url: &str, secret: &str) -> Vec<Service> {
         match self {
             Self::Python(_) => self.start(&["gunicorn", "FastAPI"], url, secret, None).await,
             _ => self.start_workers(1, url, secret).await,
@@ -62,12 +90,12 @@ impl Servers {
     }
 
     /// Starts `count` equal workers.
-    pub(super) async fn start_workers(&self, count: usize, url: &str, secret: &str) -> Vec<Service> {
+    pub async fn start_workers(&self, count: usize, url: &str, secret: &str) -> Vec<Service> {
         self.start(&vec![self.names()[0]; count], url, secret, None).await
     }
 
     /// Starts one worker, which passes the certificate of a private CA to the package.
-    pub(super) async fn start_with_ca(&self, url: &str, secret: &str, ca_file: &Path) -> Service {
+    pub async fn start_with_ca(&self, url: &str, secret: &str, ca_file: &Path) -> Service {
         self.start(&self.names()[..1], url, secret, Some(ca_file))
             .await
             .remove(0)
