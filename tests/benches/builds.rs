@@ -43,6 +43,14 @@ pub fn run(program: &str, environment: &[(&str, PathBuf)]) -> ExitCode {
     }
 }
 
+/// Returns the server to measure: `$AUTHMESH_BIN`, or else a release build.
+pub fn server() -> Option<PathBuf> {
+    match std::env::var_os("AUTHMESH_BIN") {
+        Some(_) => Some(tools::authmesh_binary()),
+        None => build_server(),
+    }
+}
+
 /// Builds `authmesh` itself in release mode.
 pub fn build_server() -> Option<PathBuf> {
     let mut build = cargo();

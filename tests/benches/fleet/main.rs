@@ -139,10 +139,7 @@ fn measure(options: &Options) -> Result<Vec<Comparison>, String> {
     if open_file_limit().is_some_and(|limit| limit < files) {
         return Err(format!("too few open files are allowed: run `ulimit -n {files}`"));
     }
-    let server = match std::env::var_os("AUTHMESH_BIN") {
-        Some(_) => tools::authmesh_binary(),
-        None => builds::build_server().ok_or("could not build the server (see above)")?,
-    };
+    let server = builds::server().ok_or("could not build the server (see above)")?;
     let reference_server = tools::previous_binary();
     if reference_server.is_none() {
         eprintln!("fleet: measuring without a reference, because AUTHMESH_PREVIOUS_BIN is not set");

@@ -44,7 +44,7 @@ impl Connection {
 }
 
 /// Sends the requests on keep-alive connections. Each must succeed.
-pub(crate) fn send_all(address: SocketAddr, requests: &[&str]) {
+pub(crate) fn send_all(address: SocketAddr, requests: &[String]) {
     let mut connections: Vec<_> = (0..CONNECTIONS).map(|_| Connection::open(address)).collect();
     for index in 0..requests.len() + CONNECTIONS {
         let connection = &mut connections[index % CONNECTIONS];

@@ -2,6 +2,9 @@
 //!
 //! Parts: `FastAPI`, `Express` and `Go`. Each is one process that contains all variants. The variants take turns in
 //! short rounds, and a ratio is the median of the rounds' ratios. CPU time includes the node and Redis.
+//!
+//! On a miss, the node has the token in its own cache, as it does for all but the first worker that sees a token.
+//! `AUTHMESH_BIN` selects the server.
 
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
@@ -21,25 +24,31 @@ use authmesh_test_support::packages::{Packages, Service};
 use authmesh_test_support::process::{command, run};
 use authmesh_test_support::redis_server::RedisServer;
 use authmesh_test_support::repository::root;
-use authmesh_test_support::tools;
+use authmesh_test_support::{eventually, tools};
 use serde_json::{Value, json};
 
 use self::load::{Connection, request, send_all};
 
-const BUSY_TOKENS: usize = 200;
+const BUSY_TOKENS: usize = 2_000;
+/// In the variant `mix`, one of this many requests is a miss.
+const REQUESTS_PER_MISS: usize = 10;
+/// Each service has meshes for `hit`, `miss` and `fill`, and each of them holds all revocations.
+const MESHES: usize = 3;
 const CACHE_SIZE: usize = 10_000;
 const WORKERS: usize = 8;
 const MAX_HIT_RATIO: f64 = 1.1;
+const MAX_REVOCATION_BYTES: f64 = 120.0;
 
 /// A way to check a token: its name in the service, its description, and the variant that it is compared with.
 type Variant = (&'static str, &'static str, &'static str);
 
-const COMMON_VARIANTS: [Variant; 5] = [
+const COMMON_VARIANTS: [Variant; 6] = [
     ("none", "no auth", "none"),
     ("hit", "authmesh, hit", "none"),
     ("local", "hand-written TTL cache", "none"),
     ("library", "JWT library alone", "none"),
     ("miss", "authmesh, miss", "none"),
+    ("mix", "authmesh, 90 % hits", "none"),
 ];
 const REDIS_VARIANT: Variant = ("redis", "hand-written cache in Redis", "none");
 const DEPENDENCY_VARIANTS: [Variant; 2] = [
@@ -54,7 +63,9 @@ fn main() -> ExitCode {
 }
 
 async fn measure(options: &Options) -> Vec<Figure> {
-    let (packages, folder) = (Packages::install(), tempfile::tempdir().unwrap());
+    authmesh_benches::server().expect("the server builds");
+    let packages = Packages::install();
+    let folder = tempfile::tempdir().unwrap();
     let sources = root().join("tests/benches/packages");
     for file in ["with_fastapi.py", "with-express.mjs"] {
         std::fs::copy(sources.join(file), packages.app().join(file)).unwrap();
@@ -71,7 +82,7 @@ async fn measure(options: &Options) -> Vec<Figure> {
         ];
         let start = |port: &str| packages.python(&[&uvicorn[..], &["--port", port, "with_fastapi:app"]].concat());
         let variants = [&COMMON_VARIANTS[..], &[REDIS_VARIANT], &DEPENDENCY_VARIANTS].concat();
-        figures.extend(measure_service("FastAPI", &variants, 400, start, options).await);
+        figures.extend(measure_service("FastAPI", &variants, 400, 1.0, start, options).await);
     }
     if options.wants("Express") {
         let start = |_: &str| {
@@ -80,7 +91,7 @@ async fn measure(options: &Options) -> Vec<Figure> {
             node
         };
         let variants = [&COMMON_VARIANTS[..], &[REDIS_VARIANT]].concat();
-        figures.extend(measure_service("Express", &variants, 600, start, options).await);
+        figures.extend(measure_service("Express", &variants, 600, 1.2, start, options).await);
     }
     if options.wants("Go") {
         let program = folder.path().join("service");
@@ -89,7 +100,7 @@ async fn measure(options: &Options) -> Vec<Figure> {
             .args(["build", "-o"])
             .arg(&program)
             .current_dir(sources.join("go")));
-        figures.extend(measure_service("Go", &COMMON_VARIANTS, 2000, |_| command(&program), options).await);
+        figures.extend(measure_service("Go", &COMMON_VARIANTS, 2000, 2.0, |_| command(&program), options).await);
     }
     figures
 }
@@ -107,10 +118,12 @@ async fn start_node(idp: &MockProvider, folder: &Path) -> Fleet {
     fleet
 }
 
+/// `max_miss_ratio` is the goal for a miss, as a multiple of the JWT library.
 async fn measure_service(
     name: &'static str,
     variants: &[Variant],
     requests_per_round: usize,
+    max_miss_ratio: f64,
     start: impl Fn(&str) -> Command,
     options: &Options,
 ) -> Vec<Figure> {
@@ -144,16 +157,18 @@ async fn measure_service(
         processes: [service.process.id(), node.id(), redis.id()],
         tokens: (0..BUSY_TOKENS).map(|user| issuer.rs256(user)).collect(),
         requests_per_round,
+        max_miss_ratio,
     };
     let mut figures = load.cpu_time(variants, if options.quick { 3 } else { 41 }).await;
-    figures.push(memory(&service, &issuer));
-    drop(service);
+    figures.push(token_memory(&service, &issuer));
 
     let mut workers = Vec::new();
     for _ in 0..WORKERS {
         workers.push(start_worker().await);
     }
     figures.push(revocation_time(&workers, node, &issuer, if options.quick { 3 } else { 21 }).await);
+    drop(workers);
+    figures.push(revocation_memory(&service, node, &issuer, if options.quick { 5_000 } else { 100_000 }).await);
     figures
 }
 
@@ -163,13 +178,14 @@ struct Load<'a> {
     processes: [u32; 3],
     tokens: Vec<String>,
     requests_per_round: usize,
+    max_miss_ratio: f64,
 }
 
 impl Load<'_> {
     async fn cpu_time(&self, variants: &[Variant], rounds: usize) -> Vec<Figure> {
         // The warm-up fills the caches, and lets Node.js optimize the code.
-        for _ in 0..5 {
-            variants.iter().for_each(|(variant, ..)| _ = self.round(variant));
+        for round in 0..BUSY_TOKENS.div_ceil(self.requests_per_round) + 3 {
+            variants.iter().for_each(|(variant, ..)| _ = self.round(variant, round));
         }
         let calls_before = self.calls_to_the_node().await;
         let mut times = vec![Vec::new(); variants.len()];
@@ -181,42 +197,45 @@ impl Load<'_> {
                 order.reverse();
             }
             for index in order {
-                times[index].push(self.round(variants[index].0));
+                times[index].push(self.round(variants[index].0, round));
             }
         }
-        let calls = (self.calls_to_the_node().await - calls_before) / (rounds * self.requests_per_round) as f64;
+        let misses = rounds * (self.requests_per_round + self.requests_per_round / REQUESTS_PER_MISS);
+        let calls = (self.calls_to_the_node().await - calls_before) / misses as f64;
         assert!(
             (0.95..1.2).contains(&calls),
             "only misses call the node, but there were {calls} calls per miss"
         );
 
-        let figures = variants
-            .iter()
-            .zip(&times)
-            .map(|((variant, description, reference), own)| {
-                let index = variants.iter().position(|(other, ..)| other == reference).unwrap();
-                let ratios = own.iter().zip(&times[index]).map(|(own, reference)| own / reference);
-                let ratio = median(&ratios.collect::<Vec<_>>());
-                let name = format!("{}: {description}", self.service.name);
-                let figure = Figure::new(name, median(own), "µs of CPU");
-                let figure = figure.share_of(variants[index].1, median(&times[index]), ratio);
-                match *variant {
-                    "hit" | "dependency" => figure.at_most_times(MAX_HIT_RATIO),
-                    _ => figure,
-                }
-            });
-        figures.collect()
+        let index_of = |variant: &str| variants.iter().position(|(other, ..)| *other == variant).unwrap();
+        let compare = |variant: &str, reference: &str, suffix: &str| {
+            let [own, reference] = [variant, reference].map(index_of);
+            let ratios = times[own].iter().zip(&times[reference]).map(|(own, other)| own / other);
+            let ratio = median(&ratios.collect::<Vec<_>>());
+            let name = format!("{}: {}{suffix}", self.service.name, variants[own].1);
+            let figure = Figure::new(name, median(&times[own]), "µs of CPU");
+            figure.share_of(variants[reference].1, median(&times[reference]), ratio)
+        };
+        let figures = variants.iter().map(|(variant, _, reference)| match *variant {
+            "hit" | "dependency" => compare(variant, reference, "").at_most_times(MAX_HIT_RATIO),
+            _ => compare(variant, reference, ""),
+        });
+        let [miss, mix] = ["miss", "mix"].map(|variant| compare(variant, "library", ", against the library"));
+        figures.chain([miss.at_most_times(self.max_miss_ratio), mix]).collect()
     }
 
-    /// The CPU time of one request, in microseconds.
-    fn round(&self, variant: &str) -> f64 {
-        let requests: Vec<String> = self.tokens.iter().map(|token| request(variant, token)).collect();
-        let requests: Vec<&str> = requests
-            .iter()
-            .map(String::as_str)
-            .cycle()
-            .take(self.requests_per_round)
-            .collect();
+    /// The CPU time of one request, in microseconds. Each round continues with the next tokens.
+    fn round(&self, variant: &str, round: usize) -> f64 {
+        let first = round * self.requests_per_round;
+        let requests = (first..first + self.requests_per_round).map(|number| {
+            let variant = match variant {
+                "mix" if number.is_multiple_of(REQUESTS_PER_MISS) => "miss",
+                "mix" => "hit",
+                other => other,
+            };
+            request(variant, &self.tokens[number % BUSY_TOKENS])
+        });
+        let requests: Vec<String> = requests.collect();
         let before = self.processes.map(CpuTimes::read);
         send_all(self.service.port.address(), &requests);
         let times = self
@@ -238,23 +257,41 @@ impl Load<'_> {
     }
 }
 
+fn get(service: &Service, variant: &str, token: &str) -> (u16, Vec<u8>) {
+    let mut connection = Connection::open(service.port.address());
+    connection.send(&request(variant, token));
+    connection.receive()
+}
+
+/// The bytes on the heap, and the number of tokens that the variant `fill` has cached.
+fn read_heap(service: &Service) -> [f64; 2] {
+    let heap: Value = serde_json::from_slice(&get(service, "heap", "").1).unwrap();
+    ["bytes", "cached"].map(|field| heap[field].as_f64().unwrap())
+}
+
+/// How much the heap grows for each revocation.
+async fn revocation_memory(service: &Service, node: &Authmesh, issuer: &Issuer, count: usize) -> Figure {
+    // Once a mesh rejects this cached token, it has received the earlier revocations too.
+    let last = issuer.rs256(CACHE_SIZE);
+    let statuses = || ["hit", "miss", "fill"].map(|variant| get(service, variant, &last).0);
+    assert_eq!(statuses(), [200; MESHES]);
+    let [bytes_before, _] = read_heap(service);
+    bench::revoke_users(node, count).await;
+    node.revoke(&json!({ "token": last })).await;
+    eventually("the revocations arrive", async || statuses() == [401; MESHES]).await;
+    let [bytes, _] = read_heap(service);
+    let name = format!("{}: memory for each revocation", service.name);
+    Figure::new(name, (bytes - bytes_before) / (count * MESHES) as f64, "bytes").at_most(MAX_REVOCATION_BYTES)
+}
+
 /// How much the heap grows when a cache is filled.
-fn memory(service: &Service, issuer: &Issuer) -> Figure {
-    let read_heap = || {
-        let mut connection = Connection::open(service.port.address());
-        connection.send(&request("heap", ""));
-        let heap: Value = serde_json::from_slice(&connection.receive().1).unwrap();
-        ["bytes", "cached"].map(|field| heap[field].as_f64().unwrap())
-    };
+fn token_memory(service: &Service, issuer: &Issuer) -> Figure {
     let requests: Vec<String> = (0..CACHE_SIZE)
         .map(|user| request("fill", &issuer.ed25519(user)))
         .collect();
-    let [bytes_before, _] = read_heap();
-    send_all(
-        service.port.address(),
-        &requests.iter().map(String::as_str).collect::<Vec<_>>(),
-    );
-    let [bytes, cached] = read_heap();
+    let [bytes_before, _] = read_heap(service);
+    send_all(service.port.address(), &requests);
+    let [bytes, cached] = read_heap(service);
     // A cache that is split into parts starts to evict before all of them are full.
     let megabytes = (bytes - bytes_before) / cached * CACHE_SIZE as f64 / 1e6;
     Figure::new(format!("{}: memory for 10,000 tokens", service.name), megabytes, "MB")

@@ -8,7 +8,7 @@ import { requireToken } from 'authmesh/express';
 import express from 'express';
 import { importJWK, jwtVerify } from 'jose';
 
-const TTL_SECONDS = 60;
+const TTL_SECONDS = 3600;
 
 const { AUTHMESH_URL, AUTHMESH_SECRET, ISSUER, JWK, PORT, REDIS_URL } = process.env;
 const key = await importJWK(JSON.parse(JWK), 'RS256');

@@ -17,7 +17,7 @@ from authmesh import Mesh, follow
 from authmesh.asgi import AuthmeshMiddleware
 from authmesh.fastapi import require_token
 
-TTL_SECONDS = 60
+TTL_SECONDS = 3600
 
 key = jwt.PyJWK.from_json(os.environ["JWK"])
 local_cache: dict[bytes, tuple[object, float]] = {}

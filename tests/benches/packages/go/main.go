@@ -19,7 +19,7 @@ import (
 	"github.com/golang-jwt/jwt/v5"
 )
 
-const ttl = time.Minute
+const ttl = time.Hour
 
 type claimsKey struct{}
 

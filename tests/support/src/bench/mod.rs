@@ -14,8 +14,15 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Instant;
 
+use rustix::process::{Resource, getrlimit, setrlimit};
 use serde::Serialize;
+use serde_json::json;
 use tokio::runtime::{Builder, Runtime};
+
+use crate::authmesh::Authmesh;
+
+/// The most revocations that a node takes in one request.
+const MAX_BATCH: usize = 1_000;
 
 /// The arguments of a benchmark.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -217,6 +224,22 @@ pub fn runtime(threads: usize) -> Runtime {
     };
     let builder = builder.worker_threads(threads.max(1)).enable_all();
     builder.build().expect("a runtime")
+}
+
+/// Revokes `count` users who have no tokens, in one batch after the other.
+pub async fn revoke_users(node: &Authmesh, count: usize) {
+    for first in (0..count).step_by(MAX_BATCH) {
+        let users = first..count.min(first + MAX_BATCH);
+        let batch = users.map(|user| json!({ "subject": format!("leaver-{user}"), "why": "left" }));
+        node.revoke(&batch.collect()).await;
+    }
+}
+
+/// Allows this process and its later children as many open files as the system permits.
+pub fn raise_open_file_limit() {
+    let mut limit = getrlimit(Resource::Nofile);
+    limit.current = limit.maximum;
+    setrlimit(Resource::Nofile, limit).expect("a process may raise its soft limit");
 }
 
 /// Returns the quantile of the values for `share`, which is from 0 to 1.
