@@ -19,11 +19,13 @@ use authmesh_test_support::mock_provider::{MockBehavior, MockProvider};
 use authmesh_test_support::netns::Namespaces;
 use authmesh_test_support::ports::Port;
 use authmesh_test_support::redis_cluster::{NODES as REDIS_NODES, RedisCluster};
+use authmesh_test_support::servers::NAME;
 use authmesh_test_support::tools;
 use tempfile::TempDir;
 
 use crate::database::Database;
 use crate::history::{EventKind, Recorder};
+use crate::workers::Workers;
 
 /// How long the cluster may take to become healthy on a busy machine.
 const HEALTHY_TIMEOUT: Duration = Duration::from_secs(90);
@@ -95,6 +97,10 @@ impl ClusterSpec {
         }
     }
 
+    pub fn servers(&self) -> Range<usize> {
+        0..self.embedded_nodes().start
+    }
+
     pub fn embedded_nodes(&self) -> Range<usize> {
         self.nodes.saturating_sub(self.embedded)..self.nodes
     }
@@ -104,6 +110,7 @@ impl ClusterSpec {
 pub struct Deployment {
     /// The authmesh nodes.
     pub fleet: Fleet,
+    pub workers: Workers,
     pub redis: Option<RedisCluster>,
     /// The simulated identity providers.
     pub idps: Vec<Arc<MockProvider>>,
@@ -185,6 +192,7 @@ impl Deployment {
         let fleet = Fleet::start_programs(placement, program, config).await;
         let mut deployment = Self {
             fleet,
+            workers: Workers::default(),
             redis,
             idps,
             real_idp,
@@ -201,6 +209,8 @@ impl Deployment {
         };
         deployment.fleet.ready(HEALTHY_TIMEOUT).await;
         deployment.until_healthy().await;
+        deployment.workers = Workers::start(&deployment.fleet, deployment.spec.servers().len()).await;
+        deployment.workers.until_coherent().await;
         Ok(deployment)
     }
 
@@ -246,6 +256,13 @@ impl Deployment {
         pairs
             .map(|(node, redis)| self.namespaces().affected_packets(node, redis))
             .sum()
+    }
+
+    /// Drops all packets between a node and the other nodes and Redis. The load and the workers still reach it.
+    pub fn isolate(&self, node: usize) {
+        for namespace in (0..self.namespaces().count()).filter(|namespace| *namespace != node) {
+            self.namespaces().cut(node, namespace);
+        }
     }
 
     /// Kills a node (SIGKILL).
@@ -368,6 +385,10 @@ fn node_config(
     let mut text = node_site
         .base_config(&issuers[0], "info")
         .replace("leeway = \"0s\"\n", &format!("{leeway}{}\n", spec.issuer_settings));
+    if spec.servers().contains(&node_site.index) {
+        let followers = format!("[server]\nfollowers = [{NAME:?}]\nfollowers_may_sign_out = [{NAME:?}]");
+        text = text.replace("[server]", &followers);
+    }
     for issuer in &issuers[1..] {
         text += &format!("\n[[issuers]]\nurl = \"{issuer}\"\naudience = \"orders-api\"\n{leeway}");
     }

@@ -24,7 +24,7 @@ pub struct Event {
     pub from: u64,
     /// End, in microseconds since the beginning of the history.
     pub to: u64,
-    /// The index of the authmesh node involved, if any.
+    /// The number of the node or [worker](EventKind::Worker) involved, if any.
     pub node: Option<usize>,
     pub what: EventKind,
 }
@@ -32,6 +32,8 @@ pub struct Event {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum EventKind {
+    /// Declares that this number belongs to a worker that uses a package, and not to a node.
+    Worker { name: String },
     Issued {
         token: TokenId,
         subject: u32,

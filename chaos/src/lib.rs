@@ -10,6 +10,7 @@
 //! | [`scenarios`] | the faults |
 //! | [`runner`] | runs one scenario, and takes its measurements |
 //! | [`deployment`] | the processes and the network of one scenario |
+//! | [`workers`] | services that use the packages for Python, Node.js and Go |
 //! | [`load`], [`tokens`] | requests, revocations, users |
 //! | [`database`] | the records that services cache |
 //! | [`history`], [`checker`] | all events, and the rules that they must obey |
@@ -32,3 +33,4 @@ pub mod runner;
 pub mod scenarios;
 pub mod shift;
 pub mod tokens;
+pub mod workers;

@@ -14,6 +14,7 @@ use authmesh_chaos::history::Recorder;
 use authmesh_chaos::report::{Report, Row};
 use authmesh_chaos::runner::{Outcome, RunningScenario, Scenario, Status, panic_message, run_until_staged};
 use authmesh_chaos::scenarios;
+use authmesh_test_support::servers::Servers;
 use clap::Parser;
 
 const AFTER_HELP: &str = "\
@@ -81,6 +82,8 @@ fn main() -> ExitCode {
     let is_selected =
         |scenario: &&Scenario| options.only.is_empty() || options.only.iter().any(|name| has_name(scenario, name));
     let selected: Vec<&Scenario> = all_scenarios.iter().filter(is_selected).collect();
+    // All scenarios share this installation.
+    let _packages = Servers::install_all();
     let mut report = Report::new(options.seed);
     for (index, scenario) in selected.iter().enumerate() {
         let label = format!(
@@ -180,10 +183,11 @@ fn summary(label: &str, outcome: &Outcome, duration: Duration) -> String {
     };
     let findings = &outcome.findings;
     let mut text = format!(
-        "{clear_line}{label}  {result} in {} s: {} answers, {} revocations, {} changed records, healthy again after {} ms\n",
+        "{clear_line}{label}  {result} in {} s: {} answers, {} revocations ({} by workers), {} changed records, healthy again after {} ms\n",
         duration.as_secs(),
         findings.verifications,
         findings.revocations,
+        findings.worker_sign_outs,
         findings.changes,
         outcome.healed_in,
     );

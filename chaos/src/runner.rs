@@ -24,6 +24,9 @@ const WARM_UP: Duration = Duration::from_secs(2);
 /// and 0.5 s for the request itself on a busy machine.
 pub const MAX_STALENESS: Duration = Duration::from_millis(7_100);
 
+/// For how long after the failure of one node a worker may give no verdict, if another node is coherent.
+pub const MAX_FAILOVER: Duration = Duration::from_secs(5);
+
 /// How many times a scenario is tried while it is [`Status::NotStaged`].
 pub const MAX_ATTEMPTS: usize = 3;
 
@@ -59,13 +62,14 @@ pub struct Measurement {
 
 // Names of the measurements that every scenario reports.
 const UNANSWERED: &str = "requests on ordinary routes without a verdict";
+const UNANSWERED_AT_WORKERS: &str = "requests on ordinary routes of workers without a verdict";
 const MEMORY: &str = "memory growth of a node";
 const FILES: &str = "additional open files of a node";
 
 impl Measurement {
     /// Whether every scenario reports this measurement.
     pub fn is_common(&self) -> bool {
-        [UNANSWERED, MEMORY, FILES].contains(&self.name.as_str())
+        [UNANSWERED, UNANSWERED_AT_WORKERS, MEMORY, FILES].contains(&self.name.as_str())
     }
 
     pub fn is_within_limit(&self) -> bool {
@@ -172,6 +176,8 @@ pub struct RunningScenario {
     bounds: Bounds,
     /// Set by [`RunningScenario::tolerate_errors`].
     tolerates_errors: bool,
+    /// Set by [`RunningScenario::expect_failover`].
+    expects_failover: bool,
     /// Resources of each process before the first fault.
     initial_resources: Vec<Resources>,
 }
@@ -242,6 +248,7 @@ impl RunningScenario {
                 max_staleness: MAX_STALENESS,
             },
             tolerates_errors: false,
+            expects_failover: false,
             initial_resources: Vec::new(),
         };
         scenario.wait(WARM_UP).await;
@@ -341,6 +348,19 @@ impl RunningScenario {
         self.tolerates_errors = true;
     }
 
+    /// Declares that one server stays coherent. Workers may then fail for [`MAX_FAILOVER`] after each fault begins, and
+    /// at no other time. That includes their sensitive routes and their sign-outs.
+    pub fn expect_failover(&mut self) {
+        self.expects_failover = true;
+    }
+
+    /// The events of the nodes, without those of the workers.
+    fn node_events(&self) -> Vec<Event> {
+        let mut events = self.recorder.events();
+        events.retain(|event| event.node.is_some_and(|node| node < self.deployment.spec.nodes));
+        events
+    }
+
     /// Waits for a condition and returns how long it took. After `deadline`, panics with the description `goal`.
     pub async fn until(&self, goal: &str, deadline: Duration, mut is_met: impl AsyncFnMut() -> bool) -> Duration {
         let began = Instant::now();
@@ -374,7 +394,7 @@ impl RunningScenario {
     pub fn latency(&self, since: Instant, fraction: f64) -> Duration {
         let since = self.recorder.micros_at(since);
         let mut latencies: Vec<u64> = Vec::new();
-        for event in self.recorder.events() {
+        for event in self.node_events() {
             if event.from >= since && matches!(event.what, EventKind::Verify { .. }) {
                 latencies.push(event.to - event.from);
             }
@@ -394,7 +414,7 @@ impl RunningScenario {
             } => Some(event.from.checked_sub(since)?),
             _ => None,
         };
-        Duration::from_micros(self.recorder.events().iter().filter_map(failed_at).max().unwrap_or(0))
+        Duration::from_micros(self.node_events().iter().filter_map(failed_at).max().unwrap_or(0))
     }
 
     /// Time from `since` until the node last accepted a token on a sensitive route, which only a coherent node does.
@@ -408,7 +428,7 @@ impl RunningScenario {
             } if event.node == Some(node) => event.to.checked_sub(since),
             _ => None,
         };
-        Duration::from_micros(self.recorder.events().iter().filter_map(accepted_at).max().unwrap_or(0))
+        Duration::from_micros(self.node_events().iter().filter_map(accepted_at).max().unwrap_or(0))
     }
 
     /// Number of accepted tokens since an instant, including those that a blind node accepted.
@@ -429,7 +449,7 @@ impl RunningScenario {
                     }
                 )
         };
-        self.recorder.events().iter().filter(is_accepted).count() as u64
+        self.node_events().iter().filter(is_accepted).count() as u64
     }
 
     /// How often a text occurs in the logs of all nodes.
@@ -489,10 +509,12 @@ impl RunningScenario {
         checker::check(&self.recorder.events(), &self.bounds)
     }
 
-    /// Checks only the events since an instant. Keeps earlier `Issued` events, because the checker needs every token.
+    /// Checks only the events since an instant. Keeps the earlier events that declare tokens and workers.
     pub fn findings_since(&self, since: Instant) -> Findings {
         let (since, mut events) = (self.recorder.micros_at(since), self.recorder.events());
-        events.retain(|event| event.from >= since || matches!(event.what, EventKind::Issued { .. }));
+        events.retain(|event| {
+            event.from >= since || matches!(event.what, EventKind::Issued { .. } | EventKind::Worker { .. })
+        });
         checker::check(&events, &self.bounds)
     }
 
@@ -549,9 +571,31 @@ impl RunningScenario {
         // A node may claim to be coherent until its lease ends, even if it has missed something. So wait that long.
         self.wait(LEASE + Duration::from_millis(500)).await;
         self.deployment.until_healthy().await;
+        self.deployment.workers.until_coherent().await;
         self.load.stop().await;
         self.recorder.record_since(Instant::now(), None, EventKind::Recovered);
         self.load.sweep(&self.deployment.fleet.running()).await;
+        for defect in self.deployment.workers.defects().await {
+            self.report_violation("worker", defect);
+        }
+    }
+
+    #[allow(clippy::cast_precision_loss)]
+    fn report_worker_failures(&mut self, history: &[Event]) {
+        let findings = &self.outcome.findings;
+        if self.expects_failover {
+            let millis = checker::failover_time(history, &findings.worker_failures).div_ceil(1_000);
+            let limit = Some(MAX_FAILOVER.as_secs_f64() * 1e3);
+            self.add_measurement(
+                "from a fault to the last failure at a worker",
+                millis as f64,
+                "ms",
+                limit,
+                true,
+            );
+        } else if !self.tolerates_errors {
+            self.record_count(UNANSWERED_AT_WORKERS, findings.worker_errors as u64, 0);
+        }
     }
 
     /// Checks the history. `Err` is the scenario's panic message, which is reported as a violation of rule "ended".
@@ -573,13 +617,15 @@ impl RunningScenario {
             self.record_count(UNANSWERED, errors, 0);
         }
         if is_complete {
+            self.report_worker_failures(&history);
             self.report_growth();
         }
         self.outcome.idp_calls = self.idp_calls();
         self.outcome.history = history;
         if !self.outcome.passed() {
             let logs = self.deployment.fleet.write_logs();
-            self.report_violation("logs", format!("the nodes' logs are in {}", logs.display()));
+            self.deployment.workers.write_logs(&logs);
+            self.report_violation("logs", format!("the logs are in {}", logs.display()));
         }
         self.outcome
     }

@@ -13,16 +13,26 @@
 //! | `disagreement` | nodes disagree about a token after the cluster has recovered |
 //! | `stale-record` | a node returns an old record more than [`Bounds::max_staleness`] after a committed change |
 //! | `stale-record` | a node returns an old record after its own change, or after the cluster has recovered |
+//!
+//! The same rules apply to a worker that uses a package, with these differences:
+//!
+//! - Its responses do not show whether it is blind. So `revoked` applies to every response on a sensitive route, and to
+//!   all responses after its status has said "coherent" later than the bound.
+//! - It passes on the rejection of a node that is ahead of the others, and it outlives a node that loses an uncommitted
+//!   revocation. So its rejections count neither for `regression` nor for `disagreement`.
 
 mod records;
 #[cfg(test)]
 mod tests;
+mod workers;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use self::workers::Workers;
+pub use self::workers::failover_time;
 use crate::history::{Decision, Event, EventKind, ReceiptState, Scope, TokenId, micros};
 
 /// Violations listed per rule. The rest are only counted.
@@ -58,6 +68,15 @@ pub struct Findings {
     pub blind: usize,
     /// Requests with valid tokens on sensitive routes that got 503 or no response from a running node.
     pub withheld: usize,
+    /// Like `errors`, at the workers.
+    #[serde(default)]
+    pub worker_errors: usize,
+    /// When a worker gave a valid token no verdict on any route, or began a sign-out that was not committed.
+    #[serde(skip)]
+    pub worker_failures: Vec<u64>,
+    /// Committed revocations that workers sent.
+    #[serde(default)]
+    pub worker_sign_outs: usize,
     /// Committed revocations.
     pub revocations: usize,
     /// Completed changes of database records that the nodes cache.
@@ -124,6 +143,7 @@ pub fn check(history: &[Event], bounds: &Bounds) -> Findings {
     let mut findings = Findings::default();
     let mut violations = ViolationLog::default();
     let downtimes = Downtimes::from_history(history);
+    let workers = Workers::from_history(history);
     let recovered_at = history
         .iter()
         .find(|event| event.what == EventKind::Recovered)
@@ -151,6 +171,13 @@ pub fn check(history: &[Event], bounds: &Bounds) -> Findings {
     let mut revocations_by_token: BTreeMap<TokenId, Vec<Revocation>> = BTreeMap::new();
     for (revocation, token_ids) in &revocations {
         findings.revocations += usize::from(revocation.is_committed());
+        if workers.contains(revocation.node) {
+            if revocation.is_committed() {
+                findings.worker_sign_outs += 1;
+            } else {
+                findings.worker_failures.push(revocation.from);
+            }
+        }
         for token in token_ids {
             revocations_by_token.entry(*token).or_default().push(*revocation);
         }
@@ -167,6 +194,7 @@ pub fn check(history: &[Event], bounds: &Bounds) -> Findings {
             bounds,
             recovered_at,
             downtimes: &downtimes,
+            workers: &workers,
             findings: &mut findings,
             violations: &mut violations,
         };
@@ -174,8 +202,13 @@ pub fn check(history: &[Event], bounds: &Bounds) -> Findings {
         checker.check_regressions(requests);
         checker.check_agreement(requests);
     }
-    for (revocation, token_ids) in &revocations {
+    // The load polls only nodes, and only after a revocation at a node.
+    for (revocation, token_ids) in revocations
+        .iter()
+        .filter(|(revocation, _)| !workers.contains(revocation.node))
+    {
         let requests = token_ids.iter().filter_map(|token| requests_by_token.get(token));
+        let requests = requests.flatten().filter(|request| !workers.contains(request.node));
         findings
             .propagation
             .extend(propagation_time(revocation, requests).map(|time| (time, revocation.from)));
@@ -193,13 +226,10 @@ pub fn check(history: &[Event], bounds: &Bounds) -> Findings {
 
 /// The time until the last node rejected a token covered by a revocation. `None` if some node got its first request too
 /// late to tell.
-fn propagation_time<'a>(
-    revocation: &Revocation,
-    requests: impl Iterator<Item = &'a Vec<VerifyRequest>>,
-) -> Option<u64> {
+fn propagation_time<'a>(revocation: &Revocation, requests: impl Iterator<Item = &'a VerifyRequest>) -> Option<u64> {
     // For each node: when its first request was sent, and when its first rejection arrived.
     let mut nodes: BTreeMap<usize, (u64, Option<u64>)> = BTreeMap::new();
-    for request in requests.flatten().filter(|request| request.from >= revocation.from) {
+    for request in requests.filter(|request| request.from >= revocation.from) {
         let (first_request, rejected_at) = nodes.entry(request.node).or_insert((u64::MAX, None));
         *first_request = request.from.min(*first_request);
         if request.decision == Decision::Revoked {
@@ -222,6 +252,7 @@ struct TokenChecker<'a> {
     /// When the cluster was healthy again after the last fault; `None` if the history ends earlier.
     recovered_at: Option<u64>,
     downtimes: &'a Downtimes,
+    workers: &'a Workers<'a>,
     findings: &'a mut Findings,
     violations: &'a mut ViolationLog,
 }
@@ -239,7 +270,12 @@ impl TokenChecker<'_> {
         self.findings.blind += usize::from(decision == Decision::AcceptedBlind);
         if is_accepted && !self.token.is_good {
             self.violations.add("never-issued", || {
-                format!("node {node} accepted token {} at {}", self.id, seconds(from))
+                format!(
+                    "{} accepted token {} at {}",
+                    self.workers.describe(node),
+                    self.id,
+                    seconds(from)
+                )
             });
         }
         if decision == Decision::AcceptedBlind && sensitive {
@@ -255,7 +291,8 @@ impl TokenChecker<'_> {
         if is_valid && matches!(decision, Decision::Refused | Decision::Revoked) {
             self.violations.add("wronged", || {
                 format!(
-                    "node {node} refused token {}, which was not revoked, at {}",
+                    "{} refused token {}, which was not revoked, at {}",
+                    self.workers.describe(node),
                     self.id,
                     seconds(from)
                 )
@@ -263,7 +300,10 @@ impl TokenChecker<'_> {
         }
         let is_undecided =
             matches!(decision, Decision::Unavailable | Decision::Unknown) && !self.downtimes.overlaps(node, from, to);
-        if is_valid && is_undecided {
+        if is_valid && is_undecided && self.workers.contains(node) {
+            self.findings.worker_errors += usize::from(!sensitive);
+            self.findings.worker_failures.push(to);
+        } else if is_valid && is_undecided {
             let counter = if sensitive {
                 &mut self.findings.withheld
             } else {
@@ -279,12 +319,19 @@ impl TokenChecker<'_> {
             from, node, decision, ..
         } = *request;
         let bound = micros(self.bounds.max_staleness);
+        let coherent_at = if self.workers.contains(node) && !request.sensitive {
+            self.workers.last_coherent(node, from)
+        } else {
+            (decision == Decision::Accepted).then_some(from)
+        };
         for revocation in self.revocations {
             let delay = from.saturating_sub(revocation.to);
             let describe = || {
-                let (id, at, revoker) = (self.id, seconds(from), revocation.node);
+                let [acceptor, revoker] = [node, revocation.node].map(|number| self.workers.describe(number));
                 format!(
-                    "node {node} accepted token {id} at {at}, {} after node {revoker} had committed its revocation ({decision:?})",
+                    "{acceptor} accepted token {} at {}, {} after {revoker} had committed its revocation ({decision:?})",
+                    self.id,
+                    seconds(from),
                     seconds(delay)
                 )
             };
@@ -292,7 +339,7 @@ impl TokenChecker<'_> {
                 self.findings.oldest_stale = self.findings.oldest_stale.max(delay);
                 // The bound does not apply to `SingleCopy`: only one server has the revocation, and it may be cut off.
                 let is_late =
-                    delay > bound && decision == Decision::Accepted && revocation.receipt == ReceiptState::Committed;
+                    coherent_at > Some(revocation.to + bound) && revocation.receipt == ReceiptState::Committed;
                 if is_late || self.recovered_at.is_some_and(|recovered_at| from > recovered_at) {
                     self.violations.add("revoked", describe);
                     continue;
@@ -313,7 +360,7 @@ impl TokenChecker<'_> {
         let mut rejected_since: BTreeMap<usize, u64> = BTreeMap::new();
         for request in requests {
             match request.decision {
-                Decision::Revoked => {
+                Decision::Revoked if !self.workers.contains(request.node) => {
                     rejected_since.entry(request.node).or_insert(request.to);
                 }
                 Decision::Accepted | Decision::AcceptedBlind => {
@@ -343,7 +390,7 @@ impl TokenChecker<'_> {
         for request in requests.iter().filter(|request| request.from > recovered_at) {
             match request.decision {
                 Decision::Accepted | Decision::AcceptedBlind => accepting.insert(request.node),
-                Decision::Revoked => rejecting.insert(request.node),
+                Decision::Revoked if !self.workers.contains(request.node) => rejecting.insert(request.node),
                 _ => continue,
             };
         }

@@ -306,3 +306,69 @@ fn failed_reads_count_only_while_a_node_runs() {
     let history = [read(10, 0, None), down, read(150, 0, None)];
     assert_eq!(findings(&history).errors, 1);
 }
+
+const WORKER: usize = 9;
+
+/// A history with a worker and one valid token.
+fn with_worker(events: &[Event]) -> Vec<Event> {
+    let worker = event(0, 0, WORKER, EventKind::Worker { name: "Go".into() });
+    [&[worker, issued(1, 1, 1, true)], events].concat()
+}
+
+#[test]
+fn a_worker_must_reject_once_it_claims_to_be_coherent_after_the_bound() {
+    let late = 1_101 + BOUND;
+    for (checked_at, coherent, sensitive, rules) in [
+        (late, true, false, &["revoked"][..]),
+        (late - 1, true, false, &[]),
+        (late + 1_000, true, false, &[]),
+        (late, false, false, &[]),
+        (late, false, true, &["revoked"]),
+    ] {
+        let coherent = Some(coherent);
+        let accepted = EventKind::Verify {
+            token: 1,
+            sensitive,
+            decision: Decision::Accepted,
+        };
+        let history = with_worker(&[
+            revoke(1_000, 0, Scope::Token(1), ReceiptState::Committed),
+            event(checked_at, checked_at + 10, WORKER, EventKind::HealthCheck { coherent }),
+            event(late + 100, late + 110, WORKER, accepted),
+        ]);
+        assert_eq!(broken_rules(&history), rules, "{checked_at} {coherent:?} {sensitive}");
+    }
+}
+
+#[test]
+fn a_worker_is_bound_by_its_own_sign_out_but_not_by_a_rejection_that_it_passed_on() {
+    for (revoker, rules) in [(WORKER, &["origin"][..]), (0, &[])] {
+        let history = with_worker(&[
+            revoke(1_000, revoker, Scope::Token(1), ReceiptState::Committed),
+            verify(1_200, WORKER, 1, Decision::Revoked),
+            verify(1_300, WORKER, 1, Decision::Accepted),
+        ]);
+        assert_eq!(broken_rules(&history), rules);
+    }
+}
+
+#[test]
+fn failures_of_a_worker_count_from_the_latest_fault() {
+    let history = with_worker(&[
+        event(
+            1_000,
+            9_000,
+            0,
+            EventKind::Fault {
+                name: "restarts".into(),
+            },
+        ),
+        verify(1_500, WORKER, 1, Decision::Unavailable),
+        event(5_000, 6_000, 1, EventKind::Down { killed: true }),
+        revoke(5_700, WORKER, Scope::Token(1), ReceiptState::Unknown),
+    ]);
+    let findings = findings(&history);
+    assert_eq!((findings.errors, findings.worker_errors), (0, 1));
+    assert_eq!(findings.worker_failures, [5_700, 1_510]);
+    assert_eq!(failover_time(&history, &findings.worker_failures), 700);
+}

@@ -3,6 +3,7 @@
 
 mod records;
 mod storm;
+mod workers;
 
 use std::net::SocketAddr;
 use std::ops::Range;
@@ -23,6 +24,7 @@ use crate::shift::Shift;
 use crate::tokens::Tokens;
 
 pub use self::storm::StormCounts;
+use self::workers::WorkerClient;
 
 /// After this timeout, the outcome of a request is unknown.
 const VERIFY_TIMEOUT: Duration = Duration::from_secs(5);
@@ -160,6 +162,7 @@ fn parse_decision(response: &Answer) -> Decision {
 #[derive(Debug)]
 struct LoadState {
     clients: Vec<NodeClient>,
+    workers: Vec<WorkerClient>,
     tokens: Tokens,
     recorder: Recorder,
     /// The pause between verifications at one node.
@@ -181,7 +184,7 @@ pub struct Load {
 }
 
 impl Load {
-    /// Prepares clients and tokens without sending requests yet.
+    /// Prepares clients and tokens, and fills the caches of the workers.
     pub async fn new(deployment: &Deployment, recorder: &Recorder) -> Self {
         let client = |node| NodeClient {
             node,
@@ -195,8 +198,12 @@ impl Load {
             tokens.add_user().await;
         }
         tokens.add_invalid_tokens();
-        let shared = LoadState {
+        let services = (deployment.fleet.count()..).zip(&deployment.workers.services);
+        let shared = Arc::new(LoadState {
             clients: (0..deployment.fleet.count()).map(client).collect(),
+            workers: services
+                .map(|(number, service)| WorkerClient::new(number, service, recorder))
+                .collect(),
             tokens,
             recorder: recorder.clone(),
             verify_pause_micros: AtomicU64::new(25_000),
@@ -204,9 +211,10 @@ impl Load {
             change_pause_micros: AtomicU64::new(500_000),
             caching_nodes: deployment.spec.embedded_nodes(),
             running: watch::Sender::new(true),
-        };
+        });
+        workers::sweep(&shared).await;
         Self {
-            shared: Arc::new(shared),
+            shared,
             tasks: JoinSet::new(),
         }
     }
@@ -241,6 +249,7 @@ impl Load {
         }
         self.tasks
             .spawn(revoke_loop(Arc::clone(&self.shared), Rng::new(seed, &[2])));
+        workers::start(&self.shared, &mut self.tasks, seed);
         for node in self.shared.caching_nodes.clone() {
             let rng = Rng::new(seed, &[4, node as u64]);
             self.tasks
@@ -261,7 +270,7 @@ impl Load {
     }
 
     /// Verifies every token at each of these nodes, or at one of them if there are very many tokens. Then reads every
-    /// cached database record.
+    /// cached database record, and sends the tokens to the workers.
     pub async fn sweep(&self, nodes: &[usize]) {
         let tokens: Arc<[TokenId]> = self.shared.tokens.all().into();
         let uses_one_node = tokens.len() * nodes.len() > MAX_SWEEP_REQUESTS;
@@ -280,6 +289,7 @@ impl Load {
         }
         sweepers.join_all().await;
         records::sweep(&self.shared, nodes).await;
+        workers::sweep(&self.shared).await;
     }
 
     /// Revokes a random user, session or token at a node. Returns one of the revoked tokens and the receipt. Background

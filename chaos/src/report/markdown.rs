@@ -7,19 +7,20 @@ use crate::runner::{Measurement, Status};
 
 pub(super) fn page(report: &Report) -> String {
     let mut page = format!(
-        "{}; seed {}.\n\n| | fault | evidence | result | requests without a verdict | revocations: number; median and worst time to the last node | figures |\n\
+        "{}; seed {}.\n\n| | fault | evidence | result | requests without a verdict: at nodes; at workers | revocations: number; median and worst time to the last node | figures |\n\
          | --- | --- | --- | --- | --- | --- | --- |\n",
         report.machine, report.seed
     );
     for row in &report.rows {
         let _ = writeln!(
             page,
-            "| {} | {} | {} | {} | {} | {} | {} |",
+            "| {} | {} | {} | {} | {}; {} | {} | {} |",
             row.number,
             escape_cell(&row.fault),
             evidence(row),
             result(row),
             row.outcome.findings.errors,
+            row.outcome.findings.worker_errors,
             revocations(row),
             measurements(row)
         );

@@ -109,12 +109,11 @@ async fn cut_one_direction(scenario: &mut RunningScenario) {
 }
 
 async fn isolate_node(scenario: &mut RunningScenario) {
+    scenario.expect_failover();
     let node = scenario.deployment.spec.nodes - 1;
     let fault = scenario.begin_fault("one node is cut off");
     let began = Instant::now();
-    for namespace in (0..scenario.deployment.namespaces().count()).filter(|namespace| *namespace != node) {
-        scenario.deployment.namespaces().cut(node, namespace);
-    }
+    scenario.deployment.isolate(node);
     // The links were cut one by one, so the node is isolated only from now on.
     let isolated_at = Instant::now();
     scenario.wait(Duration::from_secs(10)).await;

@@ -263,6 +263,7 @@ async fn bogus_kids(scenario: &mut RunningScenario) {
 }
 
 async fn fetcher_killed(scenario: &mut RunningScenario) {
+    scenario.expect_failover();
     scenario.load.set_revocation_rate(0).set_verification_rate(10);
     scenario.wait(Duration::from_secs(2)).await;
     let idp = Arc::clone(&scenario.deployment.idps[0]);

@@ -11,9 +11,11 @@
 //! | `hostile` | attacks |
 //! | `clocks` | clocks show the wrong time |
 //! | `nodes` | authmesh nodes are starved of CPU time, restarted, or replaced |
+//! | `failover` | the servers that the workers follow fail in turn |
 //! | `random` | random combinations |
 
 mod clocks;
+mod failover;
 mod gossip;
 mod hostile;
 mod issuer;
@@ -54,6 +56,7 @@ pub fn all() -> Vec<Scenario> {
         clocks::scenarios(),
         hostile::scenarios(),
         nodes::scenarios(),
+        failover::scenarios(),
         random::scenarios(),
     ]
     .into_iter()

@@ -43,6 +43,7 @@ pub(super) fn scenarios() -> Vec<Scenario> {
 }
 
 async fn starve_node(scenario: &mut RunningScenario) {
+    scenario.expect_failover();
     let victim = scenario.deployment.spec.nodes - 1;
     let fault = scenario.begin_fault("a node repeatedly runs for 10 ms and stops for 190 ms");
     let (began, mut freezes, mut declared_dead) = (Instant::now(), 0, 0);
@@ -63,13 +64,13 @@ async fn starve_node(scenario: &mut RunningScenario) {
 }
 
 async fn rolling_restart(scenario: &mut RunningScenario) {
+    scenario.expect_failover();
     let (began, reads_before) = (Instant::now(), redis_reads(scenario).await);
     scenario.wait(Duration::from_secs(5)).await;
     let base_rate = per_second(redis_reads(scenario).await - reads_before, began);
     let (began, reads_before) = (Instant::now(), redis_reads(scenario).await);
     let (calls_before, nodes) = (scenario.idp_calls(), scenario.deployment.spec.nodes);
-    // The first nodes are servers, and the others are services that embed the SDK.
-    let server_count = scenario.deployment.spec.embedded_nodes().start;
+    let server_count = scenario.deployment.spec.servers().len();
     let fault = scenario.begin_fault("each node shuts down and is replaced");
     for node in 0..nodes {
         if node < server_count {
@@ -127,6 +128,7 @@ async fn replace(scenario: &mut RunningScenario, node: usize) {
 }
 
 async fn reuse_address(scenario: &mut RunningScenario) {
+    scenario.expect_failover();
     let victim = scenario.deployment.spec.nodes - 1;
     let fault = scenario.begin_fault("a node is killed, and another starts at its address at once");
     let old_id = scenario.origin(victim).await;

@@ -196,6 +196,7 @@ async fn subscriptions(redis: &RedisCluster) -> usize {
 }
 
 async fn slow_subscriber(scenario: &mut RunningScenario) {
+    scenario.expect_failover();
     let (victim, redis) = (scenario.deployment.spec.nodes - 1, scenario.deployment.redis());
     // Smallest possible kernel buffers, so that unread messages pile up in Redis.
     let namespaces = scenario.deployment.namespaces();

@@ -95,7 +95,8 @@ pub(super) fn scenarios() -> Vec<Scenario> {
             "connections for cached values are cut while 16 nodes read and write",
             "no node is blind, and L2 is used again",
             || ClusterSpec {
-                nodes: 16,
+                // The additional node is a server for the workers.
+                nodes: 17,
                 embedded: 16,
                 issuers: 1,
                 ..ClusterSpec::default()
@@ -116,6 +117,9 @@ async fn control(scenario: &mut RunningScenario) {
     }
     scenario.check(findings.revocations > 20, "load", || {
         format!("only {} revocations", findings.revocations)
+    });
+    scenario.check(findings.worker_sign_outs > 4, "load", || {
+        format!("only {} sign-outs by workers", findings.worker_sign_outs)
     });
 }
 
@@ -357,6 +361,7 @@ async fn lost_writes(scenario: &mut RunningScenario) {
 }
 
 async fn isolate_primary(scenario: &mut RunningScenario) {
+    scenario.expect_failover();
     let fault = scenario.begin_fault("one primary and one authmesh node are cut off from all others");
     let primary = scenario.deployment.redis().primary_of(0).await;
     let namespaces = scenario.deployment.namespaces();
