@@ -38,6 +38,7 @@ pub(crate) fn run(workspace: &Workspace, selection: &TestSelection) -> Result<Ex
     let build = BuildArtifacts::build(workspace, &tools, &TARGETS, |_| {})?;
     let run_options = RunOptions {
         filter: selection.filter.as_deref(),
+        ignored: false,
         parallel_programs: 2,
         // These tests mostly wait for other programs.
         threads: 2 * suite::cpu_count(),

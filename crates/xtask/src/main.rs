@@ -19,6 +19,7 @@
 //! | [`api`] | compares the API of each public crate with that of the last release |
 //! | [`mod@chaos`], [`mod@simulate`] | inject faults into real processes; simulate clusters in virtual time |
 //! | [`providers`], [`python`] | scenarios with real identity providers; running and linting suites in Python |
+//! | [`frameworks`] | runs the packages in Django, Flask, Channels, NestJS and MCP servers |
 //! | [`dist`] | makes the packages of a release |
 //! | [`kubernetes`] | installs, upgrades and rolls back the Helm chart on a real control plane |
 //! | [`manual`], [`pages`] | build the manual as a site; check the links between pages |
@@ -36,6 +37,7 @@ mod clippy;
 mod deny;
 mod dist;
 mod features;
+mod frameworks;
 mod instructions;
 mod integration;
 mod kubernetes;
@@ -110,8 +112,12 @@ enum Command {
     /// Run everything that takes hours or needs an idle machine: searches, long simulations, several nodes under load,
     /// the chaos suite.
     ///
-    /// Exit codes: 0 all passed, 1 something failed, 2 a program is missing.
-    Soak,
+    /// Exit codes: 0 all passed, 1 something failed, 2 a step is unknown or a program is missing.
+    Soak(soak::SoakOptions),
+    /// Run the behavior tests of the packages in Django, Flask, Channels, NestJS and MCP servers.
+    ///
+    /// Exit codes: 0 all passed, 1 a test failed or a program is missing.
+    Frameworks,
     /// Run scenarios with real Keycloak, Ory Hydra, Kubernetes, Spring Security and oauth2-proxy.
     ///
     /// The first run installs them into the user's cache directory, or into AUTHMESH_CACHE. If AUTHMESH_BIN is set,
@@ -194,7 +200,8 @@ fn main() -> ExitCode {
         Command::Providers(options) => providers::run(&workspace, &options),
         Command::Lint(options) => lint::run(&workspace, &options),
         Command::Api => api::run(&workspace),
-        Command::Soak => soak::run(&workspace),
+        Command::Soak(options) => soak::run(&workspace, &options),
+        Command::Frameworks => frameworks::run(&workspace),
         Command::Bench(options) => bench::run(&workspace, &options),
         Command::Chaos(options) => chaos::run(&workspace, &options),
         Command::Kubernetes(options) => kubernetes::run(&workspace, &options),

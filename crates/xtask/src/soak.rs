@@ -1,5 +1,8 @@
 //! `cargo xtask soak`: checks that take hours or need an idle machine.
 
+use clap::Args;
+use clap::builder::{PossibleValue, PossibleValuesParser};
+
 use crate::artifacts::BuildArtifacts;
 use crate::shell::run as run_command;
 use crate::simulate::{self, Scenario};
@@ -7,119 +10,224 @@ use crate::steps::{Outcome, Steps};
 use crate::suite::{self, RunOptions};
 use crate::tools::{Task, Tools};
 use crate::workspace::Workspace;
-use crate::{Error, Exit, Result, api, bench, chaos, dist, integration, kubernetes, lint, previous, providers, test};
+use crate::{
+    Error, Exit, Result, api, bench, chaos, dist, frameworks, integration, kubernetes, lint, previous, providers, test,
+};
 
 const ALL_TESTS: [&str; 2] = ["--", "--include-ignored"];
 const NODE_TARGETS: [&str; 5] = ["--workspace", "--bin=authmesh", "--test=soak", "--test=suite", "--bins"];
+const SDK: [&str; 3] = ["--package=authmesh-core", "--lib", "--test=sdk"];
 
-/// Runs everything; a failed step does not stop the others.
-pub(crate) fn run(workspace: &Workspace) -> Result<Exit> {
+/// Arguments of `cargo xtask soak`.
+#[derive(Debug, Args)]
+pub(crate) struct SoakOptions {
+    /// Run only these steps, in the order of this list. Default: all.
+    #[arg(value_name = "STEP", value_parser = step_names())]
+    steps: Vec<String>,
+}
+
+impl SoakOptions {
+    fn selected(&self) -> impl Iterator<Item = &'static Step> {
+        let is_selected = |step: &&Step| self.steps.is_empty() || self.steps.iter().any(|name| name == step.name);
+        STEPS.iter().filter(is_selected)
+    }
+}
+
+fn step_names() -> PossibleValuesParser {
+    PossibleValuesParser::new(
+        STEPS
+            .iter()
+            .map(|step| PossibleValue::new(step.name).help(step.description)),
+    )
+}
+
+struct Step {
+    name: &'static str,
+    description: &'static str,
+    run: fn(&Workspace, &Tools) -> Outcome,
+}
+
+const STEPS: &[Step] = &[
+    Step {
+        name: "lint",
+        description: "all lints, including those of the documentation",
+        run: |workspace, _| to_outcome(lint::run(workspace, &lint::LintOptions::default())),
+    },
+    // In a build of the whole workspace, crates get features that only other members enable. An installed server is
+    // built alone and lacks them.
+    Step {
+        name: "alone",
+        description: "the server builds without features that only tests enable",
+        run: |workspace, tools| cargo(workspace, tools, &["check", "--package", "authmesh-server"]),
+    },
+    Step {
+        name: "packages",
+        description: "each published crate builds from its package",
+        run: |workspace, tools| build_packages(workspace, tools).into(),
+    },
+    Step {
+        name: "api",
+        description: "the public API has everything of the last release",
+        run: |workspace, _| to_outcome(api::run(workspace)),
+    },
+    Step {
+        name: "features",
+        description: "the SDK works without OpenTelemetry",
+        run: |workspace, tools| {
+            cargo(
+                workspace,
+                tools,
+                &[&["test", "--no-default-features"][..], &SDK].concat(),
+            )
+        },
+    },
+    Step {
+        name: "databases",
+        description: "the server builds without databases",
+        run: |workspace, tools| {
+            cargo(
+                workspace,
+                tools,
+                &["check", "--package=authmesh-server", "--no-default-features"],
+            )
+        },
+    },
+    Step {
+        name: "examples",
+        description: "examples in the API documentation",
+        run: |workspace, tools| cargo(workspace, tools, &["test", "--doc", "--workspace", "--no-fail-fast"]),
+    },
+    Step {
+        name: "properties",
+        description: "the quick tests, with fresh cases for property tests",
+        run: |workspace, _| to_outcome(test::run(workspace, &test::TestOptions::with_fresh_seed())),
+    },
+    Step {
+        name: "searches",
+        description: "every interleaving of small clusters",
+        run: |workspace, tools| {
+            let arguments = ["test", "--release", "--package", "authmesh-proto", "--test", "searches"];
+            run_command(tools.cargo(workspace).args(arguments).env("AUTHMESH_EXPLORE", "full")).into()
+        },
+    },
+    // The simulation's control tests inject defects on purpose, to show that its checks notice them.
+    Step {
+        name: "optimized",
+        description: "tests that only optimized builds run, such as the simulation's controls",
+        run: |workspace, tools| {
+            let sim = ["--package=authmesh-sim", "--package=authmesh-gossip", "--test=seeds"];
+            let arguments = [&["test", "--release", "--no-fail-fast"][..], &SDK, &sim, &ALL_TESTS];
+            cargo(workspace, tools, &arguments.concat())
+        },
+    },
+    Step {
+        name: "cluster",
+        description: "a Redis Cluster under load and faults, in real time",
+        run: |workspace, tools| {
+            let target = ["test", "--package=authmesh-redis", "--test=redis"];
+            // One at a time, because they measure time.
+            let harness = ["--", "--ignored", "--test-threads=1"];
+            cargo(workspace, tools, &[target, harness].concat())
+        },
+    },
+    Step {
+        name: "simulation",
+        description: "10,000 clusters in virtual time",
+        run: |workspace, _| to_outcome(simulate::run_seeds(workspace, 10_000, Scenario::Minute)),
+    },
+    Step {
+        name: "days",
+        description: "a cluster in virtual time for a whole day",
+        run: |workspace, _| to_outcome(simulate::run_seeds(workspace, 2, Scenario::Day)),
+    },
+    Step {
+        name: "months",
+        description: "1,000 clusters in virtual time for a month",
+        run: |workspace, _| to_outcome(simulate::run_seeds(workspace, 1000, Scenario::Month)),
+    },
+    Step {
+        name: "keys",
+        description: "issuers' keys in virtual time for a month, 1,000 times",
+        run: |workspace, _| to_outcome(simulate::run_seeds(workspace, 1000, Scenario::MonthOfKeys)),
+    },
+    Step {
+        name: "records",
+        description: "token records in virtual time for a month, 1,000 times",
+        run: |workspace, _| to_outcome(simulate::run_seeds(workspace, 1000, Scenario::MonthOfRecords)),
+    },
+    Step {
+        name: "rechecks",
+        description: "rechecks in virtual time, 1,000 times",
+        run: |workspace, _| to_outcome(simulate::run_seeds(workspace, 1000, Scenario::Rechecks)),
+    },
+    // The test turns off each safety rule of the token table in turn, and expects the checks to fail.
+    Step {
+        name: "rules",
+        description: "each missing rule about token records is noticed",
+        run: |workspace, tools| {
+            let tokens = ["--package=authmesh-tokens", "--test=tokens"];
+            let arguments = [&["test", "--release"][..], &tokens, &["missing_rule"], &ALL_TESTS];
+            cargo(workspace, tools, &arguments.concat())
+        },
+    },
+    Step {
+        name: "release",
+        description: "packages, image and chart, twice with the same bytes",
+        run: |workspace, tools| dist::check_reproducible(workspace, tools).into(),
+    },
+    Step {
+        name: "nodes",
+        description: "several nodes under load, and what the step `release` has built",
+        run: |workspace, tools| run_node_tests(workspace, tools, &NODE_TARGETS, None),
+    },
+    Step {
+        name: "compatibility",
+        description: "the packages with a node of the last release",
+        run: |workspace, tools| run_node_tests(workspace, tools, &integration::TARGETS, Some("previous_release")),
+    },
+    Step {
+        name: "frameworks",
+        description: "the packages in Django, Flask, Channels, NestJS and MCP servers",
+        run: |workspace, _| to_outcome(frameworks::run(workspace)),
+    },
+    Step {
+        name: "providers",
+        description: "real identity providers and clients",
+        run: |workspace, _| to_outcome(providers::run(workspace, &providers::ProvidersOptions::default())),
+    },
+    Step {
+        name: "benchmarks",
+        description: "each one runs, quickly",
+        run: |workspace, _| to_outcome(bench::run(workspace, &bench::BenchOptions::quick())),
+    },
+    Step {
+        name: "kubernetes",
+        description: "the chart on a real control plane",
+        run: |workspace, _| to_outcome(kubernetes::run(workspace, &kubernetes::KubernetesOptions::default())),
+    },
+    Step {
+        name: "chaos",
+        description: "every scenario",
+        run: |workspace, _| to_outcome(chaos::run_all(workspace)),
+    },
+];
+
+/// Runs the selected steps; a failed step does not stop the others.
+pub(crate) fn run(workspace: &Workspace, options: &SoakOptions) -> Result<Exit> {
     let tools = Tools::prepare(workspace, Task::Soak)?;
     if tools.lacks(Task::Soak) {
         return Ok(Exit::Unusable);
     }
     let mut steps = Steps::default();
-    let cargo = |arguments: &[&str]| Outcome::from(run_command(tools.cargo(workspace).args(arguments)));
-    steps.run("lint", "all lints, including those of the documentation", || {
-        to_outcome(lint::run(workspace, &lint::LintOptions::default()))
-    });
-    // In a build of the whole workspace, crates get features that only other members enable. An installed server is
-    // built alone and lacks them.
-    steps.run(
-        "alone",
-        "the server builds without features that only tests enable",
-        || cargo(&["check", "--package", "authmesh-server"]),
-    );
-    steps.run("packages", "each published crate builds from its package", || {
-        build_packages(workspace, &tools).into()
-    });
-    steps.run("api", "the public API has everything of the last release", || {
-        to_outcome(api::run(workspace))
-    });
-    let sdk = ["--package=authmesh-core", "--lib", "--test=sdk"];
-    steps.run("features", "the SDK works without OpenTelemetry", || {
-        cargo(&[&["test", "--no-default-features"][..], &sdk].concat())
-    });
-    steps.run("databases", "the server builds without databases", || {
-        cargo(&["check", "--package=authmesh-server", "--no-default-features"])
-    });
-    steps.run("examples", "examples in the API documentation", || {
-        cargo(&["test", "--doc", "--workspace", "--no-fail-fast"])
-    });
-    steps.run(
-        "properties",
-        "the quick tests, with fresh cases for property tests",
-        || to_outcome(test::run(workspace, &test::TestOptions::with_fresh_seed())),
-    );
-    steps.run("searches", "every interleaving of small clusters", || {
-        let arguments = ["test", "--release", "--package", "authmesh-proto", "--test", "searches"];
-        let mut model_checker = tools.cargo(workspace);
-        run_command(model_checker.args(arguments).env("AUTHMESH_EXPLORE", "full")).into()
-    });
-    // The simulation's control tests inject defects on purpose, to show that its checks notice them.
-    steps.run(
-        "optimized",
-        "tests that only optimized builds run, such as the simulation's controls",
-        || {
-            let sim = ["--package=authmesh-sim", "--package=authmesh-gossip", "--test=seeds"];
-            cargo(&[&["test", "--release", "--no-fail-fast"][..], &sdk, &sim, &ALL_TESTS].concat())
-        },
-    );
-    steps.run("cluster", "a Redis Cluster under load and faults, in real time", || {
-        // One at a time, because they measure time.
-        let harness = ["--", "--ignored", "--test-threads=1"];
-        cargo(&[&["test", "--package=authmesh-redis", "--test=redis"][..], &harness].concat())
-    });
-    steps.run("simulation", "10,000 clusters in virtual time", || {
-        to_outcome(simulate::run_seeds(workspace, 10_000, Scenario::Minute))
-    });
-    steps.run("days", "a cluster in virtual time for a whole day", || {
-        to_outcome(simulate::run_seeds(workspace, 2, Scenario::Day))
-    });
-    steps.run("months", "1,000 clusters in virtual time for a month", || {
-        to_outcome(simulate::run_seeds(workspace, 1000, Scenario::Month))
-    });
-    steps.run("keys", "issuers' keys in virtual time for a month, 1,000 times", || {
-        to_outcome(simulate::run_seeds(workspace, 1000, Scenario::MonthOfKeys))
-    });
-    steps.run(
-        "records",
-        "token records in virtual time for a month, 1,000 times",
-        || to_outcome(simulate::run_seeds(workspace, 1000, Scenario::MonthOfRecords)),
-    );
-    steps.run("rechecks", "rechecks in virtual time, 1,000 times", || {
-        to_outcome(simulate::run_seeds(workspace, 1000, Scenario::Rechecks))
-    });
-    // The test turns off each safety rule of the token table in turn, and expects the checks to fail.
-    steps.run("rules", "each missing rule about token records is noticed", || {
-        let tokens = ["--package=authmesh-tokens", "--test=tokens"];
-        cargo(&[&["test", "--release"][..], &tokens, &["missing_rule"], &ALL_TESTS].concat())
-    });
-    steps.run(
-        "release",
-        "packages, image and chart, twice with the same bytes",
-        || dist::check_reproducible(workspace, &tools).into(),
-    );
-    steps.run(
-        "nodes",
-        "several nodes under load, and what the release installs",
-        || run_node_tests(workspace, &tools, &NODE_TARGETS, None),
-    );
-    steps.run("compatibility", "the packages with a node of the last release", || {
-        run_node_tests(workspace, &tools, &integration::TARGETS, Some("previous_release"))
-    });
-    steps.run("providers", "real identity providers and clients", || {
-        to_outcome(providers::run(workspace, &providers::ProvidersOptions::default()))
-    });
-    steps.run("benchmarks", "each one runs, quickly", || {
-        to_outcome(bench::run(workspace, &bench::BenchOptions::quick()))
-    });
-    steps.run("kubernetes", "the chart on a real control plane", || {
-        to_outcome(kubernetes::run(workspace, &kubernetes::KubernetesOptions::default()))
-    });
-    steps.run("chaos", "every scenario", || to_outcome(chaos::run_all(workspace)));
+    for step in options.selected() {
+        steps.run(step.name, step.description, || (step.run)(workspace, &tools));
+    }
     println!("\n{}", steps.summary("soak"));
     Ok(if steps.any_failed() { Exit::Failed } else { Exit::Passed })
+}
+
+fn cargo(workspace: &Workspace, tools: &Tools, arguments: &[&str]) -> Outcome {
+    run_command(tools.cargo(workspace).args(arguments)).into()
 }
 
 /// Packages each published crate and builds it from that package, as a user outside the workspace would.
@@ -155,6 +263,7 @@ fn run_node_tests(workspace: &Workspace, tools: &Tools, targets: &[&str], filter
         let earlier_servers = previous::EarlierServers::build(workspace, tools)?;
         let run_options = RunOptions {
             filter,
+            ignored: false,
             parallel_programs: 1,
             threads: suite::cpu_count(),
             server: Some(artifacts.program("authmesh")?),
@@ -175,5 +284,27 @@ fn run_node_tests(workspace: &Workspace, tools: &Tools, targets: &[&str], filter
             let (failed, skipped) = (counts.failed.len(), counts.skipped.len());
             Error(format!("{failed} failed, {skipped} skipped")).into()
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser as _;
+
+    use super::STEPS;
+    use crate::{Cli, Command};
+
+    fn selected(names: &[&str]) -> Option<Vec<&'static str>> {
+        match Cli::try_parse_from([&["xtask", "soak"], names].concat()).ok()?.command {
+            Command::Soak(options) => Some(options.selected().map(|step| step.name).collect()),
+            _ => None,
+        }
+    }
+
+    #[test]
+    fn named_steps_run_once_in_their_usual_order() {
+        assert_eq!(selected(&["nodes", "release", "nodes"]).unwrap(), ["release", "nodes"]);
+        assert_eq!(selected(&[]).unwrap().len(), STEPS.len());
+        assert_eq!(selected(&["lint", "unknown"]), None);
     }
 }

@@ -38,6 +38,8 @@ pub(crate) struct TestSelection {
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct RunOptions<'a> {
     pub(crate) filter: Option<&'a str>,
+    /// Whether to run the tests with `#[ignore]` instead of the others.
+    pub(crate) ignored: bool,
     pub(crate) parallel_programs: usize,
     /// How many tests of one program run in parallel.
     pub(crate) threads: usize,
@@ -138,6 +140,7 @@ fn run_one(
 ) -> Result<Counts> {
     let mut test = tools.program_in(&program.folder, &program.path);
     test.args(run_options.filter)
+        .args(run_options.ignored.then_some("--ignored"))
         .arg(format!("--test-threads={}", run_options.threads));
     for (name, path) in [
         ("AUTHMESH_BIN", run_options.server),

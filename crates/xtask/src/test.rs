@@ -68,6 +68,7 @@ pub(crate) fn run(workspace: &Workspace, options: &TestOptions) -> Result<Exit> 
     }
     let run_options = RunOptions {
         filter: options.selection.filter.as_deref(),
+        ignored: false,
         parallel_programs: suite::cpu_count() + 1,
         // Most tests wait for servers and timers.
         threads: 2 * suite::cpu_count(),
