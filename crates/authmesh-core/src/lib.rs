@@ -158,7 +158,7 @@ pub use mesh::cleanup::Cleaned;
 pub use mesh::handle::{AuthMesh, Health, RedisHealth, Stats, Status, Validations};
 pub use mesh::observer::{Checked, Explained, Findings, Inconsistency, Observation, ObserveError, Report};
 #[doc(hidden)]
-pub use revoke::follow::{CacheTerms, Follower, SignOutScopes};
+pub use revoke::follow::{CacheTerms, Follower, FollowerCall, FollowerRules, SignOutScopes};
 pub use revoke::logout::{LogoutError, LogoutRules};
 #[doc(hidden)]
 pub use revoke::revoker::API_KEYS_SUFFIX;

@@ -2,15 +2,14 @@
 
 use std::time::Duration;
 
-use authmesh_core::Verifier;
+use authmesh_core::{FollowerRules, Verifier};
 use serde_json::{Value, json};
 
 use super::setup::{Condition, LIFETIME, RecheckSetup, SECOND};
 use crate::support::{builder, pass};
 
 async fn terms(verifier: &Verifier, token: &str) -> Value {
-    let answer = verifier.answer(token).await.unwrap();
-    json!(verifier.cache_terms(token.as_bytes(), &answer, &[]))
+    crate::followers::terms(&FollowerRules::new(verifier.clone(), false), token, None).await
 }
 
 async fn ttl(verifier: &Verifier, token: &str) -> Duration {
@@ -48,6 +47,11 @@ async fn a_follower_returns_in_time_for_a_recheck_in_the_background() {
         assert_eq!(began.elapsed(), Duration::ZERO, "the request does not wait");
         pass(SECOND).await;
     }
+    let terms = terms(&verifier, &token).await;
+    assert_eq!(
+        terms["tag_ttl_ms"], terms["ttl_ms"],
+        "no tag reports the result of a recheck"
+    );
     let strict = ttl(&verifier.clone().max_age(2 * SECOND), &token).await;
     assert!(!strict.is_zero() && strict <= 2 * SECOND, "{strict:?}");
 }
@@ -59,4 +63,5 @@ async fn a_stale_result_is_not_cached() {
     setup.provider.set(Condition::Down);
     let terms = terms(&mesh.verifier(), &setup.old_token("alice")).await;
     assert_eq!((&terms["stale"], &terms["ttl_ms"]), (&json!(true), &json!(0)));
+    assert_eq!(terms["blind"], false);
 }

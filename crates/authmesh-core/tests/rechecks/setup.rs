@@ -4,13 +4,13 @@ use std::collections::HashSet;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use authmesh_core::memory::{Cluster, Limits};
+use authmesh_core::memory::Cluster;
 use authmesh_core::ports::{BoxFuture, TokenSource, TokenState, UpstreamError, UpstreamFault};
 use authmesh_core::{AuthMesh, Builder, UpstreamRules, Verifier};
-use authmesh_testkit::{TestClock, TestIssuer};
+use authmesh_testkit::TestIssuer;
 use tokio::time::Instant;
 
-use crate::support::{START, Wire, builder_with, faulty_wire, outcome_of, pass};
+use crate::support::{Wire, builder_with, faulty_wire, outcome_of, pass, paused_cluster};
 
 pub(super) const SECOND: Duration = Duration::from_secs(1);
 pub(super) const LIFETIME: Duration = Duration::from_secs(30);
@@ -140,11 +140,10 @@ pub(super) struct RecheckSetup {
 
 impl RecheckSetup {
     pub(super) fn new() -> Self {
-        let clock = Arc::new(TestClock::at(START));
-        let issuer = TestIssuer::builder().algorithm(authmesh_core::jose::Algorithm::ES256);
+        let (cluster, issuer) = paused_cluster();
         Self {
-            cluster: Cluster::with(Limits::default(), Arc::clone(&clock) as _),
-            issuer: issuer.clock(clock).build(),
+            cluster,
+            issuer,
             provider: Arc::new(Provider(Mutex::new(ProviderState {
                 condition: Condition::UP,
                 disabled: HashSet::new(),

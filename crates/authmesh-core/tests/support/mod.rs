@@ -63,6 +63,14 @@ pub(crate) fn manual_clock_cluster() -> (Arc<ManualClock>, Cluster, TestIssuer) 
     (Arc::clone(&clock), cluster, TestIssuer::at(clock))
 }
 
+/// A cluster and an issuer whose clock follows tokio's paused time.
+pub(crate) fn paused_cluster() -> (Cluster, TestIssuer) {
+    let clock = Arc::new(authmesh_testkit::TestClock::at(START));
+    let cluster = Cluster::with(Limits::default(), Arc::clone(&clock) as _);
+    let issuer = TestIssuer::builder().algorithm(Algorithm::ES256).clock(clock);
+    (cluster, issuer.build())
+}
+
 /// Derives the same names as the nodes of [`ring`].
 pub(crate) fn namer() -> Namer {
     Namer::new(&ring(), "authmesh")

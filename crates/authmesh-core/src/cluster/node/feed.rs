@@ -16,7 +16,7 @@ pub(crate) struct RevocationFeed {
     /// Wakes the followers.
     added: watch::Sender<()>,
     /// When the node started.
-    pub(super) started_at: Now,
+    pub(crate) started_at: Now,
 }
 
 #[derive(Debug, Default)]

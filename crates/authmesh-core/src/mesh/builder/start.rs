@@ -30,6 +30,7 @@ use crate::mesh::handle::{AuthMesh, Inner};
 use crate::mesh::observer::{Observer, ObserverResponder};
 use crate::mesh::review::keep_reviewing_problems;
 use crate::ports::{BoxFuture, Gossip, GossipStream};
+use crate::revoke::follow::OnDemand;
 use crate::revoke::revoker::Revoker;
 use crate::verify::claims::IdFormats;
 use crate::verify::introspection::Upstream;
@@ -279,6 +280,7 @@ impl Builder {
             observer,
             logouts: self.logouts,
             started: now,
+            fanout: OnDemand::default(),
         })))
     }
 

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use authmesh_proto::crypto::{KeyRing, ScopeKind};
 use authmesh_proto::node::RevocationSummary;
+use authmesh_proto::statement::StatementBody;
 use authmesh_proto::time::{Moment, Unix};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -18,11 +19,11 @@ use crate::base::error::{BuildError, RevokeError, VerifyError};
 use crate::base::limits;
 use crate::base::reports::Topic;
 use crate::cluster::cache::{self, Cache, Namespace};
-use crate::cluster::node::{Member, Node};
+use crate::cluster::node::{COMMIT_WAIT, Member, Node};
 use crate::mesh::cleanup::{Cleaned, clean};
 use crate::mesh::observer::{Observation, ObserveError, Observer, Report};
 use crate::ports::PortError;
-use crate::revoke::follow::{Follower, SignOutScopes};
+use crate::revoke::follow::{ControlScopes, Fanout, Follower, OnDemand, SignOutScopes};
 use crate::revoke::logout::{LogoutError, LogoutRules};
 use crate::revoke::revoker::{
     BulkRevocation, MarkInfo, MarkPage, MarkQuery, Receipt, Revocation, RevocationBatch, RevocationOrder, Revoker,
@@ -52,6 +53,7 @@ pub(crate) struct Inner {
     /// The issuers whose logout tokens are accepted.
     pub(crate) logouts: BTreeMap<String, LogoutRules>,
     pub(crate) started: Moment,
+    pub(crate) fanout: OnDemand<Fanout>,
 }
 
 impl AuthMesh {
@@ -288,7 +290,7 @@ impl AuthMesh {
     #[doc(hidden)]
     #[must_use]
     pub fn follow(&self) -> Option<Follower> {
-        Follower::new(&self.0.revoker.verifier)
+        Follower::new(&self.0.revoker.verifier, self.0.fanout.get())
     }
 
     /// Whether the revocation table has room for a sign-out that a service requests. For authmesh's own crates.
@@ -359,7 +361,8 @@ impl AuthMesh {
     pub async fn clear(&self) -> Result<bool, RevokeError> {
         // Every verdict has the cache tag `all_verdicts`. `tag_revocation` builds the message that invalidates a tag.
         let invalidation = cache::tag_revocation(self.node(), self.0.shared.all_verdicts);
-        let confirmed = self.node().submit_and_wait(invalidation).await?;
+        let announcement = ControlScopes::new(self.node()).announce_clear(self.node());
+        let confirmed = self.submit(vec![invalidation, announcement])?.await;
         let remove_invalidated = true;
         clean(&self.0.shared, remove_invalidated).await;
         Ok(confirmed)
@@ -376,6 +379,31 @@ impl AuthMesh {
     /// served meanwhile, so a provider outage causes errors.
     pub fn limit_verdict_age(&self, max_age: Duration, duration: Duration) {
         self.0.shared.limit_age(max_age, duration);
+    }
+
+    /// Like [`AuthMesh::limit_verdict_age`], for the followers of all nodes. The future says whether the limit was
+    /// committed in time. For authmesh's own crates.
+    #[doc(hidden)]
+    pub fn limit_follower_caches(
+        &self,
+        max_age: Duration,
+        duration: Duration,
+    ) -> Result<impl Future<Output = bool> + use<>, RevokeError> {
+        let announcement = ControlScopes::new(self.node()).announce_limit(self.node(), max_age, duration);
+        self.submit(vec![announcement])
+    }
+
+    /// The statements are in effect on this node at once. The future says whether all were committed in time.
+    fn submit(&self, bodies: Vec<StatementBody>) -> Result<impl Future<Output = bool> + use<>, RevokeError> {
+        let statements = self.node().submit_all(bodies)?;
+        let deadline = tokio::time::Instant::now() + COMMIT_WAIT;
+        Ok(async move {
+            let mut are_committed = true;
+            for mut statement in statements {
+                are_committed &= statement.wait(deadline, |progress| progress.committed).await.committed;
+            }
+            are_committed
+        })
     }
 
     /// The limit that [`AuthMesh::limit_verdict_age`] has set, while it is in effect.

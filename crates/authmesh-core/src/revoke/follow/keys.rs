@@ -8,7 +8,8 @@ use authmesh_proto::ident::ScopeId;
 use authmesh_proto::statement::{Revocation, RevocationKey};
 use serde_json::{Value, json};
 
-use super::{encode_scope, row};
+use super::batch::row;
+use super::encode_scope;
 use crate::verify::verifier::Verifier;
 
 /// The revocations of signing keys that were sent to one follower.

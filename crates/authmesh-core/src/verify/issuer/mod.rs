@@ -168,6 +168,11 @@ impl Issuer {
         Moment::from_nanos(self.trusted_until.load(Ordering::Acquire))
     }
 
+    /// Whether a timer refreshes the JWKS. Otherwise only a request does.
+    pub(crate) fn refreshes_ahead(&self) -> bool {
+        self.machine.lock().policy().refresh_ahead_percent > 0
+    }
+
     /// Reports each completed refresh, after its JWKS is installed.
     pub(crate) fn refreshes(&self) -> watch::Receiver<CompletedRefresh> {
         self.completed.subscribe()

@@ -11,6 +11,7 @@
 mod age_limit;
 mod entry;
 mod explain;
+mod followers;
 mod hints;
 mod provider;
 mod recall;
@@ -18,7 +19,6 @@ mod recheck;
 mod refusals;
 mod shared;
 mod spelling;
-mod ttl;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -244,7 +244,7 @@ impl Verifier {
     pub async fn answer_directly(&self, presentation: &Presentation<'_>) -> Result<Answer, VerifyError> {
         let token = presentation.token();
         // A maximum age of zero would also discard the recheck's result, and so call the provider on every request.
-        if self.check_size(token).is_ok() && self.rechecker_for(token).is_some() {
+        if self.is_rechecked(token) {
             return self.answer_after_miss(presentation).await;
         }
         self.clone()

@@ -22,7 +22,7 @@ Example:
   authmesh cache cleanup";
 
 const CLEAR_HELP: &str = "\
-Use this command in an emergency. Every node drops its cached tokens, frees their memory, and verifies
+Use this command in an emergency. Every node and every follower drops its cached tokens, and verifies
 each token again on its next use. Users stay signed in, and revocations stay in effect. A provider that
 validates tokens by introspection or userinfo receives a burst of requests.
 
@@ -34,9 +34,10 @@ Example:
   authmesh cache clear";
 
 const LIMIT_HELP: &str = "\
-Use `cache off` and `cache limit` for debugging. They affect one node and expire automatically.
-`authmesh status` and the status page show an active limit. While a limit is active, the node cannot
-serve stale results during an outage of the provider.
+Use `cache off` and `cache limit` for debugging. They affect one node and the followers of all nodes,
+and expire automatically. That node's `authmesh status` and status page show an active limit, and
+`cache on` must go to the same node. While a limit is active, stale results are not served during an
+outage of the provider.
 
 Exit codes:
   0  done
@@ -65,7 +66,7 @@ pub(crate) struct CleanupArgs {
     client: ClientArgs,
 }
 
-/// Clear the token cache on all nodes
+/// Clear the token cache on all nodes and followers
 #[derive(Args)]
 #[command(after_help = CLEAR_HELP)]
 pub(crate) struct ClearArgs {
@@ -73,7 +74,7 @@ pub(crate) struct ClearArgs {
     client: ClientArgs,
 }
 
-/// Temporarily disable a node's token cache
+/// Temporarily disable the token cache of a node and of all followers
 #[derive(Args)]
 #[command(after_help = LIMIT_HELP)]
 pub(crate) struct OffArgs {
@@ -83,7 +84,7 @@ pub(crate) struct OffArgs {
     client: ClientArgs,
 }
 
-/// Temporarily limit how long a node caches tokens
+/// Temporarily limit how long a node and all followers cache tokens
 #[derive(Args)]
 #[command(after_help = LIMIT_HELP)]
 pub(crate) struct LimitArgs {
@@ -112,9 +113,15 @@ struct DurationArgs {
 }
 
 #[derive(Deserialize)]
-struct ClearResponse {
-    /// `committed` if the other nodes are certain to clear their caches too.
+struct ChangeResponse {
+    /// `committed` if the change is certain to reach the other nodes.
     state: String,
+}
+
+#[derive(Deserialize)]
+struct LimitResponse {
+    /// Missing if the node is too old to limit its followers.
+    followers: Option<ChangeResponse>,
 }
 
 #[derive(Deserialize)]
@@ -159,7 +166,7 @@ fn cleanup(client: &ClientArgs, io: &mut Io<'_>) -> Result<Exit, Failure> {
 
 fn clear(client: &ClientArgs, io: &mut Io<'_>) -> Result<Exit, Failure> {
     let response = AdminClient::new(client, io)?.post("v1/clear", &json!({}))?;
-    let ClearResponse { state } = response.check_status(&[])?.parse()?;
+    let ChangeResponse { state } = response.check_status(&[])?.parse()?;
     if state == "committed" {
         writeln!(io.stdout, "cleared the token cache on all nodes")?;
         return Ok(Exit::Success);
@@ -174,10 +181,15 @@ fn clear(client: &ClientArgs, io: &mut Io<'_>) -> Result<Exit, Failure> {
 fn limit(age: Duration, duration_args: &DurationArgs, client: &ClientArgs, io: &mut Io<'_>) -> Result<Exit, Failure> {
     let (age, for_seconds) = (age.as_secs(), duration_args.lasting.as_secs());
     let request = json!({ "max_age_seconds": age, "for_seconds": for_seconds });
-    AdminClient::new(client, io)?
-        .post("v1/cache/limit", &request)?
-        .check_status(&[])?;
+    let response = AdminClient::new(client, io)?.post("v1/cache/limit", &request)?;
+    let LimitResponse { followers } = response.check_status(&[])?.parse()?;
     let (duration, effect) = (format_duration(for_seconds), describe_limit(age));
     writeln!(io.stdout, "for the next {duration}, {effect}")?;
+    if followers.is_some_and(|change| change.state != "committed") {
+        writeln!(
+            io.stdout,
+            "the followers of other nodes get the limit when Redis or the network recovers"
+        )?;
+    }
     Ok(Exit::Success)
 }

@@ -247,3 +247,16 @@ async fn a_follower_loses_an_audience_before_the_restart() {
         assert_eq!(response.status(), status);
     }
 }
+
+#[tokio::test]
+async fn an_open_stream_withdraws_its_tags_when_the_follower_gets_another_audience() {
+    let mut node = ReloadFixture::new(true).await;
+    node.change("server.followers = \"orders=dev-api\"").await;
+    let mut events = node.follow("orders").await.into_body().into_data_stream();
+    let mut read_until = async |part: &str| {
+        while !String::from_utf8_lossy(&events.next().await.unwrap().unwrap()).contains(part) {}
+    };
+    read_until(r#""tags":[""#).await;
+    node.change("server.followers = \"orders\"").await;
+    read_until(r#""tags":[]"#).await;
+}

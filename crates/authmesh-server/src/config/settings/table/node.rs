@@ -315,7 +315,7 @@ settings! {
         /// JWT is limited to 256KiB, and /introspect and /revoke accept at most 64KiB.
         pub max_token_bytes: usize = Fixed("16KiB"), size(KIB, MIB);
         /// How long a verdict is used before the token's signature is verified again. Revocations, expiry (exp) and key
-        /// changes always take effect immediately.
+        /// changes always take effect immediately. If you set it, it also limits the caches of followers.
         pub max_verdict_age: Duration = Fixed("5m"), seconds(1, 24 * HOUR);
     }
 }

@@ -7,7 +7,7 @@ use axum::Json;
 use axum::extract::State;
 use axum::response::NoContent;
 use schemars::JsonSchema;
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 
 use super::AdminState;
 use crate::serve::api::rest::handler_types::JsonBody;
@@ -36,10 +36,19 @@ pub(super) struct LimitRequest {
     for_seconds: u64,
 }
 
+#[derive(Serialize, JsonSchema)]
+#[schemars(inline)]
+pub(super) struct LimitResponse {
+    #[serde(flatten)]
+    limit: AgeLimit,
+    /// Whether the limit is certain to reach the followers of the other nodes.
+    followers: ChangeResult,
+}
+
 pub(super) async fn limit(
     State(app): State<AdminState>,
     JsonBody(limit): JsonBody<LimitRequest>,
-) -> Result<Json<AgeLimit>, Problem> {
+) -> Result<Json<LimitResponse>, Problem> {
     if !(1..=MAX_LIMIT_SECONDS).contains(&limit.for_seconds) {
         return Err(Problem::new(
             problem::BODY,
@@ -48,15 +57,21 @@ pub(super) async fn limit(
     }
     let max_age = Duration::from_secs(limit.max_age_seconds);
     let duration = Duration::from_secs(limit.for_seconds);
-    app.node.mesh.limit_verdict_age(max_age, duration);
-    let limit = app.node.mesh.verdict_age_limit();
-    limit
-        .map(Json)
-        .ok_or_else(|| Problem::new(problem::INTERNAL, "a concurrent request has removed the limit"))
+    let mesh = &app.node.mesh;
+    let commit = mesh.limit_follower_caches(max_age, duration)?;
+    mesh.limit_verdict_age(max_age, duration);
+    let removed = || Problem::new(problem::INTERNAL, "a concurrent request has removed the limit");
+    Ok(Json(LimitResponse {
+        limit: mesh.verdict_age_limit().ok_or_else(removed)?,
+        followers: ChangeResult::new(commit.await),
+    }))
 }
 
-pub(super) async fn remove_limit(State(app): State<AdminState>) -> NoContent {
+pub(super) async fn remove_limit(State(app): State<AdminState>) -> Result<NoContent, Problem> {
     // A limit that lasts for no time replaces the current one.
+    let commit = app.node.mesh.limit_follower_caches(Duration::ZERO, Duration::ZERO)?;
     app.node.mesh.limit_verdict_age(Duration::ZERO, Duration::ZERO);
-    NoContent
+    // Without a commit, other nodes' followers only stay stricter, until it succeeds or the limit expires.
+    commit.await;
+    Ok(NoContent)
 }

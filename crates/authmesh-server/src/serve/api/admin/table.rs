@@ -111,11 +111,11 @@ pub(super) fn endpoints() -> Vec<Endpoint<AdminState>> {
         /// Removes expired verdicts and cache entries from this node's L1 cache.
         POST "/v1/cleanup", Admin, cache::cleanup;
 
-        /// Temporarily limits the age of the verdicts that this node uses, for debugging.
-        POST "/v1/cache/limit", Admin, cache::limit;
+        /// Temporarily limits the age of the verdicts that this node and all followers use, for debugging.
+        POST "/v1/cache/limit", Admin, cache::limit, problems [BUSY, SHUTTING_DOWN];
 
-        /// Removes this node's temporary limit on the age of verdicts.
-        DELETE "/v1/cache/limit", Admin, cache::remove_limit;
+        /// Removes the temporary limit of this node and of all followers.
+        DELETE "/v1/cache/limit", Admin, cache::remove_limit, problems [BUSY, SHUTTING_DOWN];
 
         /// Returns an issuer's signing keys as a JWKS (RFC 7517), for services that verify tokens themselves. If `kid`
         /// is not in the cached JWKS, the node fetches the JWKS again.

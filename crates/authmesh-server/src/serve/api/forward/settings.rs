@@ -85,6 +85,7 @@ impl ForwardSettings {
                 mesh,
                 &config.server.followers,
                 &config.server.followers_may_sign_out,
+                config.limits_follower_caches,
             )?)),
         })
     }
@@ -133,7 +134,7 @@ impl ForwardSettings {
                 .with_default_path("/"),
             ),
             clients: watch::Sender::new(Arc::new(
-                Clients::new(mesh, clients)?.with_followers(mesh, clients, &names)?,
+                Clients::new(mesh, clients)?.with_followers(mesh, clients, &names, false)?,
             )),
         })
     }

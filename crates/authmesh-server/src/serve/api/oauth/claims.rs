@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use authmesh_core::Verdict;
 use authmesh_core::proto::time::Unix;
+use authmesh_core::{NamedClaims, Verdict};
 use serde_json::{Map, Value, json};
 
 /// How long clients may use a response. They must not cache it beyond `exp` (RFC 7662 section 4), and many cache it
@@ -12,8 +12,7 @@ pub(super) const MAX_RESPONSE_LIFETIME: Duration = Duration::from_secs(60);
 
 /// The token's claims in standard spelling, with the issuer's named claims, such as `tenant`. Those do not replace a
 /// claim of the same name.
-pub(super) fn normalized(verdict: &Verdict) -> Map<String, Value> {
-    let named_claims = verdict.named_claims();
+fn normalized(verdict: &Verdict, named_claims: &NamedClaims) -> Map<String, Value> {
     // `all` returns every claim of the token, not only the named ones.
     let mut claims = named_claims.all().clone();
     claims.retain(|_, value| !value.is_null());
@@ -43,9 +42,26 @@ pub(super) fn normalized(verdict: &Verdict) -> Map<String, Value> {
     claims
 }
 
+/// The normalized claims, and the values of those named claims that a claim of the same name hides. A follower must
+/// not take the token's own `roles` for the roles that the operator has configured.
+pub(super) fn with_hidden_names(verdict: &Verdict) -> (Map<String, Value>, Map<String, Value>) {
+    let named_claims = verdict.named_claims();
+    let claims = normalized(verdict, &named_claims);
+    let values = named_claims
+        .names()
+        .iter()
+        .map(|(name, _)| (name, named_claims.get(name)));
+    let hidden = values
+        .filter(|(name, value)| claims.get(*name) != *value)
+        .map(|(name, value)| (name.to_owned(), value.cloned().unwrap_or_default()))
+        .collect();
+    (claims, hidden)
+}
+
 /// The introspection response. It has an earlier `exp` than the token, and the real one in `token_exp`.
 pub(super) fn for_response(verdict: &Verdict, now: Unix) -> Map<String, Value> {
-    let (mut claims, token_exp) = (normalized(verdict), verdict.expires_at());
+    let mut claims = normalized(verdict, &verdict.named_claims());
+    let token_exp = verdict.expires_at();
     for (name, value) in [
         ("active", json!(true)),
         ("exp", json!(response_exp(now, verdict.issued_at(), token_exp))),

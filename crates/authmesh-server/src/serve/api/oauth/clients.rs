@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
-use authmesh_core::{AuthMesh, Policy, Topic, Verifier};
+use authmesh_core::{AuthMesh, FollowerRules, Policy, Topic, Verifier};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use http::header::AUTHORIZATION;
@@ -41,8 +41,8 @@ impl fmt::Debug for OAuthClient {
 pub(super) struct Follower {
     pub(super) name: String,
     secret: String,
-    /// Accepts only tokens for the follower's audiences. `None` if no issuer has one of them.
-    pub(super) verifier: Option<Verifier>,
+    /// They accept only tokens for the follower's audiences. `None` if no issuer has one of them.
+    pub(super) rules: Option<Arc<FollowerRules>>,
     pub(super) may_sign_out: bool,
 }
 
@@ -91,14 +91,16 @@ impl Clients {
         mesh: &AuthMesh,
         followers: &[config::Client],
         may_sign_out: &[String],
+        limits_age: bool,
     ) -> Result<Self, ServeError> {
         for (name, audiences) in audiences_by_name(followers) {
             let policy = service_policy(mesh, &audiences);
             let verifier = (!policy.issuers.is_empty()).then(|| mesh.verifier_for(policy));
+            let verifier = verifier.transpose().map_err(ServeError::new)?;
             let follower = Follower {
                 name: name.to_owned(),
                 secret: mesh.follower_secret(name),
-                verifier: verifier.transpose().map_err(ServeError::new)?,
+                rules: verifier.map(|verifier| Arc::new(FollowerRules::new(verifier, limits_age))),
                 may_sign_out: may_sign_out.iter().any(|allowed| allowed == name),
             };
             self.followers.insert(name.to_owned(), Arc::new(follower));
@@ -114,8 +116,8 @@ impl Clients {
         !self.followers.is_empty()
     }
 
-    pub(super) fn has_follower(&self, name: &str) -> bool {
-        self.followers.contains_key(name)
+    pub(super) fn follower(&self, name: &str) -> Option<Arc<Follower>> {
+        self.followers.get(name).cloned()
     }
 
     pub(super) fn authenticate_follower(&self, headers: &HeaderMap) -> Result<Arc<Follower>, ClientAuthError> {

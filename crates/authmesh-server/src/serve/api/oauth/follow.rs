@@ -4,16 +4,17 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
+use authmesh_core::Follower;
 use axum::body::Body;
 use axum::extract::{Request, State};
 use axum::response::{IntoResponse as _, Response};
 use http::header::CONTENT_TYPE;
 use http::{HeaderName, StatusCode};
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 use tokio::time::timeout;
 use tokio_stream::wrappers::ReceiverStream;
 
-use super::OAuthState;
+use super::{Clients, OAuthState};
 use crate::serve::base::peer::PeerAddr;
 use crate::serve::base::replies::{oauth_error, unavailable};
 use crate::serve::base::task;
@@ -58,21 +59,9 @@ pub(super) async fn handle(State(app): State<Arc<OAuthState>>, request: Request)
     let address = request.extensions().get().map(|PeerAddr(address)| *address);
     let listing = app.endpoint_metrics.followers.add(&name, address);
     let (sender, receiver) = mpsc::channel(1);
-    let send_messages = async move {
-        while let Some(message) = stream.next().await {
-            let event = Ok::<_, Infallible>(format!("data: {message}\n\n"));
-            // The follower has disconnected or stopped reading.
-            if !matches!(timeout(SEND_TIMEOUT, sender.send(event)).await, Ok(Ok(()))) {
-                break;
-            }
-        }
-    };
-    let mut clients = app.clients.clone();
+    let clients = app.clients.clone();
     task::spawn(async move {
-        tokio::select! {
-            () = send_messages => {}
-            _ = clients.wait_for(|clients| !clients.has_follower(&name)) => {}
-        }
+        send_messages(stream, &name, clients, sender).await;
         drop((permit, listing));
     });
     let headers = [
@@ -81,4 +70,28 @@ pub(super) async fn handle(State(app): State<Arc<OAuthState>>, request: Request)
         (HeaderName::from_static("x-accel-buffering"), "no"),
     ];
     (headers, Body::from_stream(ReceiverStream::new(receiver))).into_response()
+}
+
+/// Returns when the stream ends, the follower disconnects or stops reading, or a reload removes the follower.
+async fn send_messages(
+    mut stream: Follower,
+    name: &str,
+    mut clients: watch::Receiver<Arc<Clients>>,
+    sender: mpsc::Sender<Result<String, Infallible>>,
+) -> Option<()> {
+    clients.mark_changed();
+    loop {
+        let message = tokio::select! {
+            biased;
+            () = sender.closed() => return None,
+            reloaded = clients.changed() => {
+                reloaded.ok()?;
+                stream.set_rules(clients.borrow_and_update().follower(name)?.rules.clone());
+                continue;
+            }
+            message = stream.next() => message?,
+        };
+        let event = ["data: ", &message, "\n\n"].concat();
+        timeout(SEND_TIMEOUT, sender.send(Ok(event))).await.ok()?.ok()?;
+    }
 }

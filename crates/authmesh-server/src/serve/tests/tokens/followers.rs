@@ -352,3 +352,43 @@ async fn a_scope_with_a_space_does_not_become_two_scopes() {
     let token = node.token(json!({ "scope": ["read refunds", "write"] }));
     assert_eq!(node.verify(&token).await["claims"]["scope"], "read%20refunds write");
 }
+
+#[tokio::test]
+async fn a_call_that_waits_for_the_provider_is_deferred_and_ends_by_its_deadline() {
+    let fixture = FollowerFixture::with_opaque_tokens(Rules::for_audiences([NAME])).await;
+    let token = fixture.provider.mint().opaque();
+    let pending = (202, json!({ "pending": true, "waits_for": fixture.provider.url() }));
+    let uncached = json!({ "token": token, "timeout_ms": 10_000, "max_age_ms": 0 });
+    assert_eq!(fixture.post("verify", uncached.clone()).await, pending);
+    assert_eq!(fixture.post("verify/slow", uncached).await.1["active"], true);
+
+    let _hanging = fixture.provider.hang();
+    let request = json!({ "token": fixture.provider.mint().opaque(), "timeout_ms": 20 });
+    assert_eq!(fixture.post("verify", request.clone()).await, pending);
+    let (status, body) = fixture.post("verify/slow", request).await;
+    assert_eq!((status, &body["reason"]), (503, &json!("could_not_ask")));
+}
+
+#[tokio::test]
+async fn a_claim_of_the_token_does_not_pass_for_a_named_claim() {
+    let fixture = FollowerFixture::with(|builder, provider| {
+        builder.issuer(
+            provider.url(),
+            provider.source(),
+            provider.rules().named_claim("roles", "/groups"),
+        )
+    })
+    .await;
+    for (claims, named) in [
+        (json!({ "groups": ["user"] }), Value::Null),
+        (
+            json!({ "groups": ["user"], "roles": ["admin"] }),
+            json!({ "roles": ["user"] }),
+        ),
+        (json!({ "roles": ["admin"] }), json!({ "roles": null })),
+    ] {
+        let request = json!({ "token": fixture.provider.token_with(claims) });
+        let (_, body) = fixture.post("verify", request).await;
+        assert_eq!((&body["active"], &body["named"]), (&json!(true), &named));
+    }
+}

@@ -6,7 +6,7 @@ pub(super) mod verify;
 
 use std::sync::Arc;
 
-use authmesh_core::Verifier;
+use authmesh_core::FollowerRules;
 use axum::body::Bytes;
 use axum::extract::{FromRequest as _, Request};
 use axum::response::Response;
@@ -23,8 +23,7 @@ pub(super) const BODY_LIMIT: usize = 1 << 20;
 
 struct FollowerRequest<T> {
     follower: Arc<Follower>,
-    /// Accepts only tokens for the follower's audiences.
-    verifier: Verifier,
+    rules: Arc<FollowerRules>,
     headers: HeaderMap,
     body: T,
 }
@@ -40,7 +39,7 @@ impl OAuthState {
         let follower = self.clients.borrow().authenticate_follower(&headers);
         let peer = request.extensions().get::<PeerAddr>();
         let follower = follower.map_err(|error| error.to_response(&self.node.mesh, path, peer))?;
-        let Some(verifier) = follower.verifier.clone() else {
+        let Some(rules) = follower.rules.clone() else {
             let name = &follower.name;
             return Err(forbidden(&format!(
                 "no issuer accepts the audience of this follower: in server.followers, write {name}=AUDIENCE with an \
@@ -62,7 +61,7 @@ impl OAuthState {
         })?;
         Ok(FollowerRequest {
             follower,
-            verifier,
+            rules,
             headers,
             body,
         })

@@ -3,20 +3,23 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use authmesh_core::{Answer, CacheTerms, Fault, Verifier, VerifyError, WhenBlind};
+use authmesh_core::{Answer, CacheTerms, Fault, FollowerCall, VerifyError};
 use axum::Json;
 use axum::extract::{Request, State};
 use axum::response::{IntoResponse as _, Response};
 use http::StatusCode;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
+use tracing::Span;
 
 use super::bad_request;
-use crate::serve::api::oauth::{OAuthState, claims, log_rejection, verify_unavailable};
+use crate::serve::api::oauth::{OAuthState, claims, log_rejection, timed_out, verify_unavailable};
 use crate::serve::base::replies::with_retry_after;
 use crate::serve::observe::telemetry::requests;
 
 pub(crate) const PATH: &str = "/follow/verify";
+/// For calls that wait for a provider. A proxy can give this path a longer timeout.
+pub(crate) const SLOW_PATH: &str = "/follow/verify/slow";
 const MAX_CLAIM_POINTERS: usize = 1024;
 
 /// Unknown fields are ignored, so that newer packages can add some. Not `Debug`, because it contains a token.
@@ -27,17 +30,21 @@ struct VerifyRequest {
     claim_pointers: Vec<String>,
     max_age_ms: Option<u64>,
     max_blind_ms: Option<u64>,
+    timeout_ms: Option<u64>,
 }
 
 #[derive(Serialize)]
 struct ActiveResponse {
     active: bool,
     claims: Map<String, Value>,
+    #[serde(skip_serializing_if = "Map::is_empty")]
+    named: Map<String, Value>,
     #[serde(flatten)]
     terms: CacheTerms,
 }
 
 pub(in crate::serve::api::oauth) async fn handle(State(app): State<Arc<OAuthState>>, request: Request) -> Response {
+    let is_slow = request.uri().path() == SLOW_PATH;
     let request = match app.read_follower_request::<VerifyRequest>(PATH, request).await {
         Ok(request) => request,
         Err(response) => return response,
@@ -46,20 +53,30 @@ pub(in crate::serve::api::oauth) async fn handle(State(app): State<Arc<OAuthStat
     if body.claim_pointers.len() > MAX_CLAIM_POINTERS {
         return bad_request("`claim_pointers` has more than 1,024 entries");
     }
-    let verifier = body.restrict(request.verifier);
-    let (result, span) = app
-        .verify_traced(&verifier, body.token.as_bytes(), PATH, &request.headers)
-        .await;
+    let token = body.token.as_bytes();
+    let max_age = body.max_age_ms.map(Duration::from_millis);
+    let max_blind = body.max_blind_ms.map(Duration::from_millis);
+    let call = FollowerCall::new(&request.rules, token, max_age, max_blind);
+    let may_defer = body.timeout_ms.is_some() && !is_slow;
+    if may_defer && call.always_waits() {
+        return pending_response(&call);
+    }
+    let timeout = body.timeout_ms.map_or(Duration::MAX, Duration::from_millis);
+    let verification = app.verify_traced(call.verifier(), token, PATH, &request.headers);
+    let (result, span) = tokio::time::timeout(timeout, verification)
+        .await
+        .unwrap_or_else(|_| (Err(timed_out()), Span::none()));
     let response = match result {
-        Ok(Ok(answer)) => body.active_response(&verifier, &answer),
+        Ok(Ok(answer)) => body.active_response(&call, &answer),
         Ok(Err(error)) if error.fault() == Fault::Token => {
-            log_rejection(&verifier, &error, body.token.as_bytes(), PATH);
+            log_rejection(call.verifier(), &error, token, PATH);
             inactive_response(&error)
         }
         // This node has not loaded the revocations yet, which is no decision about the request.
         Ok(Err(error @ VerifyError::Blind { blind_for: None })) => verify_unavailable(&error),
         Ok(Err(error)) => undecided_response(error.code(), error.retry_after()),
         // The request has timed out, which only waiting for a provider can cause.
+        Err(_) if may_defer => pending_response(&call),
         Err(_) => undecided_response("could_not_ask", None),
     };
     requests::record_status(&span, response.status());
@@ -67,32 +84,26 @@ pub(in crate::serve::api::oauth) async fn handle(State(app): State<Arc<OAuthStat
 }
 
 impl VerifyRequest {
-    /// A follower can make the node's rules stricter, but not weaker.
-    fn restrict(&self, mut verifier: Verifier) -> Verifier {
-        if let Some(max_age) = self.max_age_ms {
-            verifier = verifier.max_age(Duration::from_millis(max_age));
-        }
-        match (
-            self.max_blind_ms.map(Duration::from_millis),
-            verifier.policy().when_blind,
-        ) {
-            (Some(Duration::ZERO), _) => verifier.sensitive(),
-            (Some(limit), WhenBlind::Serve { at_most }) => verifier.when_blind(WhenBlind::Serve {
-                at_most: at_most.min(limit),
-            }),
-            _ => verifier,
-        }
-    }
-
-    fn active_response(&self, verifier: &Verifier, answer: &Answer) -> Response {
+    fn active_response(&self, call: &FollowerCall<'_>, answer: &Answer) -> Response {
         let pointers: Vec<&str> = self.claim_pointers.iter().map(String::as_str).collect();
+        let (claims, named) = claims::with_hidden_names(&answer.verdict);
         let response = ActiveResponse {
             active: true,
-            claims: claims::normalized(&answer.verdict),
-            terms: verifier.cache_terms(self.token.as_bytes(), answer, &pointers),
+            claims,
+            named,
+            terms: call.cache_terms(answer, &pointers),
         };
         Json(response).into_response()
     }
+}
+
+/// Frees the follower's connection for other tokens. The call to the provider continues, and the repeat joins it.
+fn pending_response(call: &FollowerCall<'_>) -> Response {
+    (
+        StatusCode::ACCEPTED,
+        Json(json!({ "pending": true, "waits_for": call.waits_for() })),
+    )
+        .into_response()
 }
 
 fn inactive_response(error: &VerifyError) -> Response {

@@ -59,7 +59,7 @@ async fn handle<T: DeserializeOwned, F: Future<Output = PlanResult>>(
     }
     let planner = Planner {
         node: app.node.clone(),
-        verifier: request.verifier,
+        verifier: request.rules.verifier().clone(),
         author: format!("follower {name}"),
     };
     let sign_out = with_client_address(client_address, async {
