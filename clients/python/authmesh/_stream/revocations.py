@@ -9,53 +9,59 @@ from typing import Any
 
 #: Sign-outs are kept in two sets of this size. When the newer one is full, it replaces the older one.
 _SIGN_OUTS_PER_SET = 5_000
-
-#: The latest revoked `iat`, and when the revocation expires. A plain tuple costs the garbage collector nothing.
-_Revocation = tuple[float, int]
+_BUCKETS = 4096
 
 
 class Revocations:
-    """One thread at a time writes, and any thread reads."""
+    """One thread at a time writes, and any thread reads.
+
+    Every worker holds all revocations, and as Python objects they would take four times the memory. So a revocation is
+    a line in one of a fixed number of strings: its scope name, condition, latest revoked `iat` and expiry.
+    """
 
     def __init__(self) -> None:
-        #: By scope name.
-        self._unconditional: dict[str, _Revocation] = {}
-        #: By scope name, then by condition (see `covers`).
-        self._conditional: dict[str, dict[str, _Revocation]] = {}
-
-    @property
-    def size(self) -> int:
-        return len(self._unconditional) + sum(map(len, self._conditional.copy().values()))
+        self.size = 0
+        #: A newline precedes and follows each line, and tabs separate its fields.
+        self._buckets = ["\n"] * _BUCKETS
 
     def add(self, marks: Iterable[Sequence[Any]]) -> None:
         for name, not_before, expires, *rest in marks:
-            revocations, key = (
-                (self._conditional.setdefault(name, {}), rest[0]) if rest else (self._unconditional, name)
-            )
-            known = revocations.get(key, (0, 0))
-            revocations[key] = (max(math.inf if not_before is None else not_before, known[0]), max(expires, known[1]))
+            index = hash(name) % _BUCKETS
+            key = f"\n{name}\t{rest[0] if rest else ''}\t"
+            if key.count("\t") + key.count("\n") != 3:
+                raise ValueError("a scope name is malformed")
+            not_before = math.inf if not_before is None else not_before
+            others, found, after = self._buckets[index].partition(key)
+            if found:
+                times, _, after = after.partition("\n")
+                known_not_before, known_expires = map(float, times.split("\t"))
+                not_before = max(not_before, known_not_before)
+                expires = max(expires, known_expires)
+                others += "\n" + after
+            self._buckets[index] = f"{key}{not_before:.0f}\t{expires:.0f}{others}"
+            self.size += not found
 
     def covers(self, names: Collection[str], issued_at: int, past: float = -math.inf) -> bool:
         """Whether a token is revoked. Revocations that expired up to the Unix time `past` do not count."""
+        buckets = self._buckets
         for name in names:
-            if (revocation := self._unconditional.get(name)) and issued_at <= revocation[0] and revocation[1] > past:
-                return True
-            if conditional := self._conditional.get(name):
-                for condition, (not_before, expires) in conditional.copy().items():
+            if name in (bucket := buckets[hash(name) % _BUCKETS]):
+                for rest in bucket.split(f"\n{name}\t")[1:]:
+                    condition, not_before, expires = rest.partition("\n")[0].split("\t")
                     # "+NAME" requires the token to have that scope name, and "-NAME" exempts a token that has it.
-                    is_met = (condition[1:] in names) == condition.startswith("+")
-                    if is_met and issued_at <= not_before and expires > past:
+                    is_met = not condition or (condition[1:] in names) == condition.startswith("+")
+                    if is_met and issued_at <= float(not_before) and float(expires) > past:
                         return True
         return False
 
     def prune(self, past: int) -> None:
         """Deletes the revocations that expired up to this Unix time."""
-
-        def unexpired(revocations: dict[str, _Revocation]) -> dict[str, _Revocation]:
-            return {key: revocation for key, revocation in revocations.items() if revocation[1] > past}
-
-        self._unconditional = unexpired(self._unconditional)
-        self._conditional = {name: kept for name, old in self._conditional.items() if (kept := unexpired(old))}
+        for index, bucket in enumerate(self._buckets):
+            lines = bucket.split("\n")
+            kept = [line for line in lines if not line or float(line.rpartition("\t")[2]) > past]
+            if len(kept) < len(lines):
+                self._buckets[index] = "\n".join(kept)
+                self.size -= len(lines) - len(kept)
 
 
 class SignOuts:
@@ -82,4 +88,4 @@ class SignOuts:
         self.version += 1
 
     def covers(self, names: Collection[str], issued_at: int) -> bool:
-        return any(revocations.covers(names, issued_at, time.time()) for revocations in self._sets)
+        return bool(self._sets) and any(each.covers(names, issued_at, time.time()) for each in self._sets)
