@@ -7,7 +7,8 @@ from ._calls.sign_out import Effect, Receipt, SignOutError
 from ._calls.watch import Watch
 from ._claims import Claims
 from ._errors import AuthmeshError, Reason, Refused, SetupError
-from ._mesh import Mesh, Status, follow
+from ._mesh import Mesh, follow
+from ._status import Status
 
 __all__ = [
     "AuthmeshError",

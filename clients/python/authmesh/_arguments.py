@@ -9,10 +9,9 @@ from functools import lru_cache
 from typing import NamedTuple
 
 _UNITS = {"ms": 0.001, "s": 1, "m": 60, "h": 3600}
-_BEARER = re.compile(r"bearer +(\S+) *", re.IGNORECASE)
 #: RFC 6749, section 3.3.
 _SCOPE = re.compile(r"[!#-\[\]-~]+")
-_VISIBLE_ASCII = re.compile("[!-~]+")
+_VISIBLE_ASCII = bytes(range(ord("!"), ord("~") + 1))
 _MAX_TOKEN_BYTES = 256 * 1024
 
 
@@ -54,8 +53,9 @@ def parse_when_blind(when_blind: str) -> float:
 
 def parse_bearer(header: str) -> str | None:
     """The token in an `Authorization` header, if its scheme is Bearer."""
-    found = _BEARER.fullmatch(header)
-    return found[1] if found else None
+    scheme, _, rest = header.partition(" ")
+    token = rest.strip(" ")
+    return token if token and " " not in token and "\t" not in token and scheme.lower() == "bearer" else None
 
 
 def parse_token(token: str | bytes) -> str:
@@ -63,7 +63,6 @@ def parse_token(token: str | bytes) -> str:
     text = token.decode("latin-1") if isinstance(token, bytes) else token
     if not isinstance(text, str):
         raise TypeError("the token must be str or bytes")
-    # Searching for a space is many times faster than the regular expression.
     return (parse_bearer(text) or text) if " " in text else text
 
 
@@ -73,4 +72,4 @@ def check_claims(claims: object) -> None:
 
 
 def is_bearer_token(token: str) -> bool:
-    return len(token) <= _MAX_TOKEN_BYTES and _VISIBLE_ASCII.fullmatch(token) is not None
+    return 0 < len(token) <= _MAX_TOKEN_BYTES and token.isascii() and not token.encode().translate(None, _VISIBLE_ASCII)

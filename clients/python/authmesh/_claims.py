@@ -11,6 +11,8 @@ from ._stream.names import decode_base64url
 
 Claims = Mapping[str, Any]
 
+_CONTAINERS = frozenset((dict, list))
+
 
 def _refuse_change(*_: object, **__: object) -> NoReturn:
     raise TypeError("the claims are shared between requests: modify a copy.deepcopy() of them")
@@ -44,7 +46,19 @@ def freeze(value: Any) -> Any:
 class NodeClaims(_FrozenDict):
     """The claims from a node, which has put all scopes that it grants into `scope`."""
 
-    __slots__ = ()
+    __slots__ = ("named",)
+    #: The node's named claims that a claim of the token hides.
+    named: Claims | None
+
+
+def to_node_claims(claims: dict[str, Any], named: Claims | None) -> NodeClaims:
+    """Modifies `claims`, which is faster than `freeze`."""
+    for name, value in claims.items():
+        if type(value) in _CONTAINERS:
+            claims[name] = freeze(value)
+    frozen = NodeClaims(claims)
+    frozen.named = named
+    return frozen
 
 
 def require_scopes(claims: Claims, required: Sequence[str]) -> None:

@@ -53,12 +53,15 @@ class Refused(AuthmeshError):
     """The token must not be accepted. Respond with `status` and `headers`."""
 
     reason: Reason
+    #: The node's reason, such as "expired", or "insufficient_claims". Otherwise equal to `reason`.
+    code: str
     status: int
     headers: dict[str, str]
 
-    def __init__(self, reason: Reason | str, detail: str = "", *, scopes: Sequence[str] = ()) -> None:
+    def __init__(self, reason: Reason | str, detail: str = "", *, scopes: Sequence[str] = (), code: str = "") -> None:
         """`detail` is added to the message, but never to a header. `scopes` are those that the route requires."""
         self.reason = Reason(reason)
+        self.code = code or self.reason.value
         self._detail = detail
         # pickle and Celery rebuild an exception from its `args`.
         super().__init__(self.reason.value, detail)

@@ -44,6 +44,8 @@ class Guard:
         self._fallback = fallback
         # A subclass, such as the fake, may have its own `verify`.
         self._has_shortcut = verify is None and type(mesh) is Mesh
+        if self._has_shortcut:
+            mesh._state.needs_verification = True
 
     def find_cached(self, header: bytes) -> Claims | None:
         """A shortcut for a cache hit, without parsing and coroutines. After `None`, call `authenticate`."""

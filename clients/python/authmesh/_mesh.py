@@ -8,19 +8,21 @@ import ssl
 import sys
 import time
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass
-from datetime import datetime
 from typing import Any, TypeVar
 
 from ._arguments import check_claims, parse_policy, parse_token, parse_when_blind
+from ._calls.cache import hash_token
 from ._calls.caller import CallerSignOut
 from ._calls.client import Client
+from ._calls.housekeeper import Housekeeper
 from ._calls.sign_out import Receipt, SignOutRequest
 from ._calls.verifier import NoResponse, Verifier
 from ._calls.watch import Watch
 from ._claims import Claims
+from ._counters import Counters
 from ._errors import Reason, Refused, SetupError
 from ._own_verify import AsyncVerify, OwnVerify, Verify
+from ._status import Status
 from ._stream.follower import Follower
 from ._stream.names import has_revocable_ids
 from ._stream.state import State
@@ -39,30 +41,6 @@ _DEFAULT_CACHE_SIZE = 10_000
 _NOT_REVOCABLE = "it is not a JWT with an issuer, or one of its IDs is neither a string nor an integer"
 
 _MeshT = TypeVar("_MeshT", bound="Mesh")
-
-
-@dataclass(frozen=True)
-class Status:
-    """The state of a mesh, for health checks."""
-
-    #: Whether the revocations have arrived. They stay in memory during an outage.
-    loaded: bool
-    #: Whether every revocation that is older than 3 s is known.
-    coherent: bool
-    #: Why the mesh is blind. `None` while it is coherent.
-    cause: str | None
-    #: When the mesh became blind, in UTC. `None` while it is coherent.
-    blind_since: datetime | None
-    #: The number of revocations in memory.
-    revocations: int
-    #: How often `verify` has found a usable result in this process's cache.
-    hits: int = 0
-    #: How often it has not.
-    misses: int = 0
-    #: How many of the hits and misses accepted a token although a revocation may have been missing.
-    stale: int = 0
-    #: The number of tokens in the cache.
-    cached: int = 0
 
 
 def follow(
@@ -117,7 +95,7 @@ class Mesh:
             raise TypeError("start_blind must be True or False")
         if not isinstance(cache_size, int) or cache_size < 0:
             raise ValueError("cache_size must be a number of tokens")
-        urls = [url] if isinstance(url, str) else url
+        urls = [url] if url is None or isinstance(url, str) else url
         self._endpoints = [Endpoint(each, f"{client}:{secret.strip()}", ssl_context) for each in urls]
         if not self._endpoints:
             raise ValueError("the list of addresses is empty")
@@ -129,6 +107,7 @@ class Mesh:
         # The background threads, by process ID. A fork does not copy threads, so each process starts its own.
         # A fork hook would not do, because uWSGI does not run it.
         self._followers: dict[int, Follower] = {}
+        self._housekeepers: dict[int, Housekeeper] = {}
         self._clients: dict[int, Client] = {}
         # For the adapters' shortcut, which spares the system call for the process ID. A new worker may use its parent's
         # verifier there, because a hit takes no lock, and the inherited lease is as good as in the parent.
@@ -185,14 +164,17 @@ class Mesh:
         """
         text, verifier = parse_token(token), self._client().verifier
         policy = parse_policy(self._when_blind if when_blind is None else when_blind, max_age)
-        if (claims := verifier.find(text, policy)) is not None:
-            return claims
+        digest = hash_token(text)
         try:
-            return verifier.fetch(text, policy)
-        except NoResponse as outage:
-            if fallback is None or not outage.allows_fallback:
-                raise outage.refusal from None
-        claims = OwnVerify(fallback, self._state.reporter, is_fallback=True).call(text)
+            try:
+                claims = verifier.find(digest, policy)
+                return verifier.fetch(text, digest, policy) if claims is None else claims
+            except NoResponse as outage:
+                own_verify = self._require_fallback(fallback, outage)
+            claims = own_verify.call(text)
+        except Refused as error:
+            self._count_rejection(error)
+            raise
         self.check(text, claims, when_blind)
         return claims
 
@@ -207,14 +189,17 @@ class Mesh:
         """Like `verify`, without blocking the event loop. `fallback` may be a coroutine function."""
         text, client = parse_token(token), self._client()
         policy = parse_policy(self._when_blind if when_blind is None else when_blind, max_age)
-        if (claims := client.verifier.find(text, policy)) is not None:
-            return claims
+        digest = hash_token(text)
         try:
-            return await client.verifier.fetch_async(text, policy)
-        except NoResponse as outage:
-            if fallback is None or not outage.allows_fallback:
-                raise outage.refusal from None
-        claims = await OwnVerify(fallback, self._state.reporter, is_fallback=True).call_async(text, client.to_thread)
+            try:
+                claims = client.verifier.find(digest, policy)
+                return await client.verifier.fetch_async(text, digest, policy) if claims is None else claims
+            except NoResponse as outage:
+                own_verify = self._require_fallback(fallback, outage)
+            claims = await own_verify.call_async(text, client.to_thread)
+        except Refused as error:
+            self._count_rejection(error)
+            raise
         self.check(text, claims, when_blind)
         return claims
 
@@ -297,8 +282,15 @@ class Mesh:
         If the token has `cnf`, the caller must have checked the proof of possession.
         """
         max_blind_time = self._max_blind_time if when_blind is None else parse_when_blind(when_blind)
-        jwt, state = parse_token(token), self._state
         check_claims(claims)
+        try:
+            self._check(parse_token(token), claims, max_blind_time)
+        except Refused as error:
+            self._count_rejection(error)
+            raise
+
+    def _check(self, jwt: str, claims: Claims, max_blind_time: float) -> None:
+        state = self._state
         if state.is_closed:
             raise Refused(Reason.CLOSED)
         # Coherence is checked first. A table that is read earlier could lack revocations that arrived in between.
@@ -331,17 +323,24 @@ class Mesh:
             cause=None if coherent else state.cause(),
             blind_since=None if coherent else state.blind_since(),
             revocations=state.table.size if state.table else 0,
-            hits=verifier.hits,
-            misses=verifier.misses,
-            stale=verifier.stale,
+            hits=state.counters.hits,
+            misses=state.counters.misses,
+            stale=state.counters.stale,
             cached=len(verifier.cache),
+            rejections=state.counters.rejections.copy(),
+            miss_time=state.counters.miss_time,
+            blind_time=state.counters.blind_time(),
+            setup_error=state.setup_error,
+            ready=state.is_ready(),
         )
 
     def close(self) -> None:
         """Closes the connections and ends all watches. `verify` and `check` then reject every token."""
         self._state.is_closed = True
-        self._stop_follower()
         self._client().close()
+        if housekeeper := self._housekeepers.pop(os.getpid(), None):
+            housekeeper.close()
+        self._stop_follower()
 
     def __enter__(self: _MeshT) -> _MeshT:
         return self
@@ -365,6 +364,16 @@ class Mesh:
             client = self._clients.setdefault(pid, client)
             self._clients, self._latest_verifier = {pid: client}, client.verifier
         return client
+
+    def _require_fallback(self, fallback: AsyncVerify | None, outage: NoResponse) -> OwnVerify:
+        if fallback is None or not outage.allows_fallback:
+            raise outage.refusal from None
+        return OwnVerify(fallback, self._state.reporter, is_fallback=True)
+
+    def _count_rejection(self, error: Refused) -> None:
+        # This gives a new worker its own counters.
+        self._start_follower()
+        self._state.counters.count_rejection(error)
 
     def _wake_watches(self) -> None:
         if client := self._clients.get(os.getpid()):
@@ -417,6 +426,11 @@ class Mesh:
             return False
         self._followers = {pid: follower}
         try:
+            if pid not in self._housekeepers and not _is_uwsgi_master():
+                self._state.counters = Counters()
+                housekeeper = Housekeeper(self._endpoints, self._state, lambda: self._clients.get(pid))
+                housekeeper.start()
+                self._housekeepers = {pid: housekeeper}
             follower.start()
         except RuntimeError:
             # The system has no thread to spare. The next call tries again.

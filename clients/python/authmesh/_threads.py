@@ -61,6 +61,10 @@ class ThreadPool:
             self._condition.notify()
         return future
 
+    def is_idle(self) -> bool:
+        with self._condition:
+            return not self._jobs and self._idle_threads == self._threads
+
     def close(self) -> None:
         """Lets the threads end once no job is waiting."""
         with self._condition:

@@ -17,8 +17,9 @@ from ._calls.sign_out import Receipt, SignOutError, SignOutRequest
 from ._calls.watch import Watch
 from ._claims import Claims, freeze, reject_bound
 from ._errors import Reason, Refused
-from ._mesh import Mesh, Status
+from ._mesh import Mesh
 from ._own_verify import AsyncVerify, OwnVerify, Verify
+from ._status import Status
 from ._stream.names import claim_values, has_revocable_ids, to_id
 from ._stream.reporter import Reporter
 

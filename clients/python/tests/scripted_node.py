@@ -1,5 +1,6 @@
 """A node that hangs, closes connections and delays its stream on demand. Any token "NAME" is valid for user NAME."""
 
+import asyncio
 import json
 import queue
 import socket
@@ -36,6 +37,18 @@ def outcome(mesh, token, **options):
     return "accepted"
 
 
+async def outcome_async(mesh, token, **options):
+    try:
+        await mesh.verify_async(token, **options)
+    except Refused as error:
+        return error.reason
+    return "accepted"
+
+
+def outcome_on_a_loop(mesh, token, **options):
+    return asyncio.run(outcome_async(mesh, token, **options))
+
+
 @contextmanager
 def later(seconds, clock="time"):
     real = getattr(time, clock)
@@ -53,7 +66,11 @@ class ScriptedNode(ThreadingHTTPServer):
         self.url = f"{'https' if tls else 'http'}://127.0.0.1:{self.server_port}"
         self.lease_seconds, self.key, self.is_streaming = lease_seconds, KEY, True
         self.messages, self.streams, self.requests, self.connections = [], [], [], set()
-        #: Returns the status and the body for a request to verify a token.
+        self.reports, self.paths = [], []
+        #: With `None`, the node is too old to send tags.
+        self.tags = None
+        self.report = lambda _: (200, {})
+        #: Returns the status and the body, or the raw response, for a request to verify a token.
         self.respond = self.accept
         self.receipt = {"state": "committed", "effects": []}
         in_background(self.serve_forever, 60)
@@ -81,6 +98,11 @@ class ScriptedNode(ThreadingHTTPServer):
             stream.put(True)
         eventually(lambda: mesh._state.table.cursor == cursor)
 
+    def deliver_tags(self, mesh, *tags):
+        """Waits for the lease that follows the tags, too."""
+        self.tags = list(tags)
+        self.deliver(mesh, until=self.lease_seconds * 1000)
+
     def cut_streams(self):
         streams, self.streams = self.streams, []
         for stream in streams:
@@ -106,9 +128,13 @@ class _Handler(BaseHTTPRequestHandler):
             return
         node.streams.append(wakeups)
         self.wfile.write(b"HTTP/1.1 200 OK\r\nContent-Type: text/event-stream\r\n\r\n")
-        self._send_event({"key": node.key, "issuers": []})
+        self._send_event({"key": node.key, "issuers": [], "timeouts": True})
+        tags = None
         while True:
-            for message in node.messages[sent:]:
+            messages = node.messages[sent:]
+            if node.tags not in (tags, None):
+                self._send_event({"tags": (tags := node.tags)})
+            for message in messages:
                 self._send_event(message)
                 sent += 1
             self._send_event({"until": node.lease_seconds * 1000})
@@ -118,9 +144,18 @@ class _Handler(BaseHTTPRequestHandler):
 
     def do_POST(self):
         node, request = self.server, json.loads(self.rfile.read(int(self.headers["Content-Length"])))
-        node.connections.add(self.connection)
-        node.requests.append(request)
-        response = node.respond(request) if self.path == "/follow/verify" else node.sign_out(request)
+        if self.path == "/follow/report":
+            response = node.report(request)
+            node.reports.append(request)
+        else:
+            node.connections.add(self.connection)
+            node.paths.append(self.path)
+            node.requests.append(request)
+            response = node.respond(request) if self.path.startswith("/follow/verify") else node.sign_out(request)
+        if isinstance(response, bytes):
+            self.wfile.write(response)
+            self.close_connection = b"close" in response
+            return
         if response is DROP:
             self.close_connection = True
             return
@@ -142,6 +177,12 @@ class NodeTestCase(TestCase):
     def scripted(self, lease_seconds=100_000, **options):
         node = ScriptedNode(lease_seconds)
         return node, self.follow(node.url, **options)
+
+    def pair(self, **options):
+        """Two nodes, and a mesh whose stream is at the first."""
+        first, second = ScriptedNode(), ScriptedNode()
+        second.is_streaming = False
+        return first, second, self.follow([first.url, second.url], **options)
 
     def patch(self, name, value):
         patcher = mock.patch(f"authmesh.{name}", value)

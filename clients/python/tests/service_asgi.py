@@ -1,6 +1,6 @@
 """The service for the behavior tests, with Starlette and the ASGI middleware."""
 
-from service_common import ROUTES, lines, mesh, status, with_pid
+from service_common import ROUTES, lines, mesh, show, status, with_pid
 from starlette.applications import Starlette
 from starlette.middleware import Middleware
 from starlette.responses import JSONResponse, StreamingResponse
@@ -24,7 +24,7 @@ async def stream(request):
 
 async def sign_out(request):
     try:
-        return JSONResponse({"state": (await mesh.sign_out_async(**await request.json())).state})
+        return JSONResponse(show(await mesh.sign_out_async(**await request.json())))
     except (SignOutError, TypeError) as error:
         return JSONResponse({"error": str(error)}, 502)
 

@@ -27,7 +27,12 @@ def status():
     return {
         "pid": os.getpid(),
         **{name: getattr(now, name) for name in ("coherent", "hits", "misses", "stale", "cached")},
+        **{name: getattr(now, name) for name in ("ready", "rejections", "setup_error", "miss_time", "blind_time")},
     }
+
+
+def show(receipt):
+    return {"state": receipt.state, "receipt": dict(receipt.fields)}
 
 
 def describe(error):

@@ -4,7 +4,7 @@ from typing import Annotated
 
 from fastapi import Depends, FastAPI, Request
 from fastapi.responses import JSONResponse, StreamingResponse
-from service_common import ROUTES, describe, lines, mesh, status, with_pid
+from service_common import ROUTES, describe, lines, mesh, show, status, with_pid
 
 from authmesh import Claims, SignOutError
 from authmesh.fastapi import require_token
@@ -28,7 +28,7 @@ async def stream(request: Request):
 @app.post("/sign-out")
 async def sign_out(request: Request):
     try:
-        return {"state": (await mesh.sign_out_async(**await request.json())).state}
+        return show(await mesh.sign_out_async(**await request.json()))
     except (SignOutError, TypeError) as error:
         return JSONResponse({"error": str(error)}, 502)
 

@@ -3,7 +3,7 @@
 import os
 
 from flask import Flask, Response, request
-from service_common import ROUTES, describe, mesh, status
+from service_common import ROUTES, describe, mesh, show, status
 
 from authmesh import SignOutError
 from authmesh.wsgi import AuthmeshMiddleware
@@ -34,7 +34,7 @@ def stream():
 @flask.post("/sign-out")
 def sign_out():
     try:
-        return {"state": mesh.sign_out(**request.get_json(force=True)).state}
+        return show(mesh.sign_out(**request.get_json(force=True)))
     except (SignOutError, TypeError) as error:
         return {"error": str(error)}, 502
 

@@ -189,7 +189,7 @@ class VerdictTest(NodeTestCase):
 
     def test_only_check_accepts_a_bound_token(self):
         mesh, fake, (token, claims) = self.follow(NODES), FakeMesh(), issue("python-bound")
-        self.patch("_calls.nodes.Nodes._exchange", mock.Mock(side_effect=ConnectionError))
+        self.patch("_calls.nodes.Node.exchange", mock.Mock(return_value="down"))
         for cnf, expected in [(None, 200), ({"jkt": "a"}, 401), ({}, 401)]:
             own = mock.Mock(return_value={**claims, "cnf": cnf})
             self.assertEqual(status_of(mesh, token, fallback=own), expected)

@@ -31,6 +31,8 @@ class StartTest(TestCase):
             (NODES[0], {"ssl_context": object()}, "https"),
             ("localhost:8400", {}, "must look like"),
             (",".join(NODES), {}, "as a list"),
+            ([""], {}, "empty or not set"),
+            (None, {}, "empty or not set"),
             ([], {}, "is empty"),
         ]:
             with self.assertRaisesRegex((TypeError, ValueError), message):
@@ -39,7 +41,7 @@ class StartTest(TestCase):
     def test_nothing_is_accepted_if_the_address_or_the_secret_is_wrong(self):
         token = issue("python-wrong")
         wrong = {
-            "check the secret": start(NODES[0], secret="wrong", start_blind=True),
+            "secret is wrong": start(NODES[0], secret="wrong", start_blind=True),
             "status 404.*server.listen": start(f"{NODES[0]}/path", start_blind=True),
             "TLS failed": start(NODES[0].replace("http", "https"), start_blind=True),
             "redirects to /elsewhere": start(serve(308, Location="/elsewhere"), start_blind=True),

@@ -12,8 +12,8 @@ from pathlib import Path
 from types import MappingProxyType
 from unittest import mock
 
-from scripted_node import DROP, KEY, NodeTestCase, ScriptedNode, later, mark, outcome, rejection
-from support import NODES, Relay, eventually, issue, judge, revoke
+from scripted_node import DROP, KEY, NodeTestCase, later, mark, outcome, rejection
+from support import NODES, eventually, issue, judge, revoke
 
 from authmesh import SignOutError
 from authmesh._calls.watcher import _Stream
@@ -41,6 +41,11 @@ class SignOutTest(NodeTestCase):
         mesh.sign_out(session=tokens[2][1]["sid"])
         self.assertEqual((outcome(mesh, tokens[2][0]), watch.wait(60)), ("revoked", "revoked"))
 
+    def test_an_effect_keeps_its_time(self):
+        effects = self.follow(NODES).sign_out(subject="python-time").effects
+        (covers,) = (effect for effect in effects if effect.name == "covers")
+        self.assertAlmostEqual(covers.time.timestamp(), time.time(), delta=120)
+
     def test_a_sign_out_applies_before_the_table_has_loaded(self):
         self.patch("_mesh.Follower", mock.Mock())
         mesh, token = self.follow(NODES, is_loading=False), issue("python-unloaded")
@@ -62,9 +67,8 @@ class SignOutTest(NodeTestCase):
         self.assertEqual(outcome(mesh, "bob"), "revoked")
 
     def test_the_next_node_is_tried_and_a_failure_raises(self):
-        node = ScriptedNode()
-        mesh = self.follow([Relay(None).url, node.url])
-        mesh._client()._nodes._preferred = 0
+        first, node, mesh = self.pair()
+        first.sign_out = lambda _: DROP
         mesh.sign_out(subject="alice")
         for response, message in [(DROP, "failed"), ((403, {"error_description": "not listed"}), "not listed")]:
             node.sign_out = lambda _, response=response: response
@@ -81,8 +85,8 @@ class SignOutTest(NodeTestCase):
         with later(100):
             self.assertFalse(sign_outs.covers(["brief"], 0))
         for number in range(10_000):
-            sign_outs.add(KEY, [mark(number)])
-        self.assertEqual([sign_outs.covers([number], 0) for number in (0, 5000, 9999)], [False, True, True])
+            sign_outs.add(KEY, [mark(str(number))])
+        self.assertEqual([sign_outs.covers([str(number)], 0) for number in (0, 5000, 9999)], [False, True, True])
 
 
 class CallerTest(NodeTestCase):
@@ -101,7 +105,7 @@ class CallerTest(NodeTestCase):
             else:
                 error = self.failure(mesh.sign_out_user, ALICE, why="left")
                 self.assertEqual((error.receipt.succeeded, error.retryable), (False, vector["retryable"]), vector)
-            node.sign_out.assert_called_once_with({"claims": ALICE, "why": "left"})
+            node.sign_out.assert_called_with({"claims": ALICE, "why": "left"})
             self.assertEqual(outcome(mesh, f"user{index}"), "revoked")
 
     def test_an_error_without_a_receipt_says_whether_repeating_can_help(self):
@@ -190,7 +194,7 @@ class WatchTest(NodeTestCase):
 
     def test_a_token_expires_while_a_call_hangs(self):
         node, mesh = self.scripted()
-        self.patch("_calls.verify_calls._LONG_TIMEOUT", 600)
+        self.patch("_calls.verify_call._SHORT_TIMEOUT", 600)
         node.respond = lambda request: node.accept(request, ttl_ms=50, expires_in_ms=200)
         mesh.verify("alice")
         self.addCleanup(node.hold().set)
@@ -199,7 +203,7 @@ class WatchTest(NodeTestCase):
     def test_a_jwt_that_no_node_has_verified_is_watched_too(self):
         tokens = [issue(f"python-watch-{number}")[0] for number in range(2)]
         mesh = self.follow(NODES)
-        self.patch("_calls.nodes.Nodes._exchange", mock.Mock(side_effect=ConnectionError))
+        self.patch("_calls.nodes.Node.exchange", mock.Mock(return_value="down"))
         revoked, expired = map(mesh.watch, tokens)
         revoke("python-watch-0")
         self.assertEqual((revoked.wait(60), expired.reason), ("revoked", None))

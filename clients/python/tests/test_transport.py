@@ -14,7 +14,7 @@ from unittest import mock
 from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
-from scripted_node import DROP, NodeTestCase, ScriptedNode, outcome
+from scripted_node import DROP, NodeTestCase, ScriptedNode, outcome, outcome_on_a_loop
 from support import NODES, eventually
 
 from authmesh import Refused
@@ -55,6 +55,8 @@ class TlsTest(TlsTestCase):
         node, mesh = self.node, self.follow(self.node.url, ssl_context=self.trusting)
         node.respond = lambda request: node.accept(request, padding="x" * (1 << 20))
         self.assertEqual(mesh.verify("alice" * 4000)["sub"], "alice" * 4000)
+        with mock.patch("authmesh._threads.ThreadPool.submit", side_effect=AssertionError):
+            self.assertEqual(outcome_on_a_loop(mesh, "dave"), "accepted")
         node.cut_connections()
         self.assertEqual((outcome(mesh, "bob"), len(node.connections)), ("accepted", 2))
         node.respond = lambda _: DROP

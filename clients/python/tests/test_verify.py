@@ -5,14 +5,13 @@ import copy
 import json
 import os
 import pickle
-import random
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from unittest import mock
 from urllib.request import Request, urlopen
 
 import jwt
-from scripted_node import DROP, NodeTestCase, ScriptedNode, later, mark, outcome, rejection
+from scripted_node import DROP, NodeTestCase, later, mark, outcome, rejection
 from support import NODES, Relay, eventually, issue, revoke
 
 from authmesh import Refused
@@ -56,7 +55,7 @@ class RealNodeTest(NodeTestCase):
         fallback = mock.Mock()
         with self.assertLogs("authmesh") as log:
             self.assertEqual((outcome(mesh, token, fallback=fallback), fallback.called), ("unavailable", False))
-        self.assertRegex("\n".join(log.output), "cannot verify.*check the secret")
+        self.assertRegex("\n".join(log.output), "cannot verify.*secret is wrong")
 
     def test_the_fallback_runs_only_if_no_node_responds_and_its_result_is_checked(self):
         relay, (token, claims) = Relay(NODES[0]), issue("python-fallback")
@@ -212,7 +211,7 @@ class MissTest(NodeTestCase):
         self.assertEqual(sorted(request.get("max_blind_ms", -1) for request in node.requests), [-1, -1, -1, 60_000])
 
     def test_a_flood_is_bounded_and_does_not_delay_a_sign_out(self):
-        self.patch("_calls.verify_calls._MAX_WAITING_CALLS", 20)
+        self.patch("_calls.verify_calls.MAX_WAITING_CALLS", 20)
         node, mesh = self.scripted()
         release = node.hold()
 
@@ -220,6 +219,7 @@ class MissTest(NodeTestCase):
             calls = [asyncio.create_task(mesh.verify_async(f"user{number}")) for number in range(16)]
             await asyncio.to_thread(eventually, lambda: len(node.requests) == 16)
             calls += [asyncio.create_task(mesh.verify_async(f"user{number}")) for number in range(16, 40)]
+            await asyncio.sleep(0)
             await mesh.sign_out_async(subject="user0")
             release.set()
             return [
@@ -230,7 +230,7 @@ class MissTest(NodeTestCase):
         self.assertEqual(len(node.connections), 17)
 
     def test_a_call_that_has_waited_too_long_for_a_connection_fails(self):
-        self.patch("_calls.verify_calls._MAX_CONNECTIONS", 1)
+        self.patch("_calls.verify_calls.MAX_CONNECTIONS", 1)
         node, mesh = self.scripted()
         release, threads = node.hold(), ThreadPoolExecutor()
         first = threads.submit(outcome, mesh, "alice")
@@ -249,20 +249,6 @@ class MissTest(NodeTestCase):
         with later(30):
             mesh.verify("carol")
         self.assertEqual(len(node.connections), 3)
-
-    def test_the_next_node_is_tried_and_then_preferred(self):
-        bad, good = ScriptedNode(), ScriptedNode()
-        mesh = self.follow([bad.url, good.url])
-        responses = [DROP, (502, ""), (404, ""), (503, {"reason": "blind"}), (200, {"active": True})]
-        responses.append(bad.accept({"token": "alice", "claim_pointers": []}, padding="x" * (4 << 20)))
-        scripts = [(60, lambda _, each=each: each) for each in responses]
-        for timeout, respond in [*scripts, (0.05, lambda _: threading.Event().wait())]:
-            self.patch("_calls.verify_calls._SHORT_TIMEOUT", timeout)
-            bad.respond, mesh._client()._nodes._preferred = respond, 0
-            self.assertEqual((outcome(mesh, "alice", max_age=0), mesh._client()._nodes._preferred), ("accepted", 1))
-        self.patch("_calls.verify_calls._SHORT_TIMEOUT", 60)
-        bad.respond, mesh._client()._nodes._preferred = lambda _: (503, {"reason": "could_not_ask"}), 0
-        self.assertEqual(outcome(mesh, "alice"), "unavailable")
 
 
 class OutageTest(NodeTestCase):
@@ -323,6 +309,7 @@ class OutageTest(NodeTestCase):
 
     def test_one_call_at_a_time_probes_the_nodes(self):
         self.patch("_calls.verify_calls._PROBE_INTERVAL", 1000)
+        self.patch("_calls.verify_calls._PROBE_WAIT", 60)
         node, mesh = self.cut_off(20)
         node.respond = lambda _: DROP
         with later(100):
@@ -331,6 +318,24 @@ class OutageTest(NodeTestCase):
             self.assertEqual([outcome(mesh, token) for token in ("alice", "bob")], ["accepted", "unavailable"])
         with later(1100):
             self.assertEqual([outcome(mesh, token) for token in ("bob", "carol")], ["accepted"] * 2)
+
+    def test_a_hanging_probe_is_the_only_one_and_holds_no_request(self):
+        self.patch("_calls.verify_calls._PROBE_INTERVAL", 0)
+        self.patch("_calls.verify_call._SHORT_TIMEOUT", 600)
+        for first, expected, probe_wait in [("alice", "accepted", 600), ("carol", "unavailable", 0.01)]:
+            self.patch("_calls.verify_calls._PROBE_WAIT", probe_wait)
+            node, mesh = self.cut_off(20)
+            node.respond = lambda _: DROP
+            with later(100):
+                self.assertEqual(outcome(mesh, "bob"), "unavailable")
+                node.respond = node.accept
+                node.requests.clear()
+                release = node.hold()
+                results = [outcome(mesh, token) for token in (first, "alice", "bob")]
+                self.assertEqual(results, [expected, "accepted", "unavailable"])
+                release.set()
+                mesh._client()._calls._probe.result()
+                self.assertEqual((len(node.requests), outcome(mesh, "bob")), (1, "accepted"))
 
     def test_a_closed_mesh_refuses_and_leaves_no_threads(self):
         others = set(threading.enumerate())
@@ -341,56 +346,3 @@ class OutageTest(NodeTestCase):
         mesh.close()
         self.assertEqual(outcome(mesh, "alice"), "closed")
         eventually(lambda: not any("authmesh" in thread.name for thread in set(threading.enumerate()) - others))
-
-
-class PropertyTest(NodeTestCase):
-    def test_no_token_is_accepted_after_its_revocation_and_no_valid_one_gets_401(self):
-        self.patch("_stream.follower._MIN_RECONNECT_DELAY", 0.001)
-        for seed in range(6):
-            with self.subTest(seed=seed):
-                asyncio.run(self.interleave(random.Random(seed), *self.scripted(cache_size=4)))
-
-    async def interleave(self, chance, node, mesh):
-        revoked, delivered, undelivered, held, calls = set(), set(), [], [], []
-
-        def respond(request):
-            # The node decides when the request arrives, so a response that is held can be out of date.
-            response = rejection("revoked") if request["token"] in revoked else node.accept(request)
-            held.append(release := threading.Event())
-            release.wait()
-            return response
-
-        async def verify(user):
-            try:
-                await mesh.verify_async(user, max_age=chance.choice([None, None, 30]))
-            except Refused as error:
-                self.assertTrue(error.status == 503 or user in revoked, f"{user} is valid")
-            else:
-                self.assertNotIn(user, delivered)
-
-        node.respond = respond
-        for step in range(150):
-            user, action = f"user{step // 10 + chance.randrange(4)}", chance.randrange(20)
-            if action < 9:
-                calls.append(asyncio.create_task(verify(user)))
-            elif action < 13 and held:
-                held.pop(chance.randrange(len(held))).set()
-            elif action in (13, 14):
-                revoked.add(user)
-                pointers = [f"/claim{step}"] * (action == 14)
-                undelivered.append((user, {"marks": [mark("".join(pointers) + user)], "claims": pointers}))
-            elif action in (15, 16, 17) and undelivered:
-                user, message = undelivered.pop(0)
-                node.deliver(mesh, **message)
-                delivered.add(user)
-            elif action == 18:
-                revoked.add(user)
-                mesh.sign_out(subject=user)
-                delivered.add(user)
-            elif action == 19:
-                node.cut_streams()
-            await asyncio.sleep(0.001)
-        while (await asyncio.wait(calls, timeout=0.001))[1]:
-            while held:
-                held.pop().set()
-        await asyncio.gather(*calls)

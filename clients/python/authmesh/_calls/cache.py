@@ -4,20 +4,30 @@ from __future__ import annotations
 
 import hashlib
 import math
+import sys
+import time
 from collections import OrderedDict
 from collections.abc import Mapping
-from contextlib import suppress
 from typing import Any
 
-from .._claims import Claims, NodeClaims, freeze
+from .._claims import Claims, to_node_claims
 from .._stream.instant import Instant
 from .._stream.state import State
 
 _MAX_ENTRIES_PER_TOKEN = 8
+#: For how many seconds after its deadline an entry may be served while no node responds.
+MAX_OVERDUE_TIME = 300.0
+#: After this many tokens, a sweep pauses for the service's requests.
+_SWEEP_SLICE = 500
+_SWEEP_PAUSE_SECONDS = 0.001
+#: Copying it is faster than letting OpenSSL look up the algorithm again.
+SHA256 = hashlib.sha256()
 
 
 def hash_token(token: str) -> bytes:
-    return hashlib.sha256(token.encode("utf-8", "surrogatepass")).digest()
+    hasher = SHA256.copy()
+    hasher.update(token.encode("utf-8", "surrogatepass"))
+    return hasher.digest()
 
 
 class Entry:
@@ -26,37 +36,64 @@ class Entry:
     __slots__ = (
         "accepted_version",
         "claims",
-        "deadline",
-        "expiry",
         "is_stale",
         "issued_at",
         "key",
+        "lifetime",
         "names",
         "pointers",
+        "sent_at",
+        "tag",
+        "tag_ttl",
+        "ttl",
     )
 
     def __init__(
         self, response: Mapping[str, Any], sent_at: Instant, pointers: frozenset[str], max_age_ms: int | None
     ) -> None:
         """Raises `LookupError`, `TypeError` or `ValueError` if the response is malformed."""
-        claims, names, lifetime = response["claims"], response["names"], response["expires_in_ms"]
-        if not isinstance(claims, dict) or not isinstance(names, list):
+        claims = response["claims"]
+        names = response["names"]
+        named = response.get("named")
+        if not (isinstance(claims, dict) and isinstance(names, list) and (named is None or isinstance(named, dict))):
             raise TypeError("the claims or the names have the wrong type")
-        if not names:
+        # Joining also checks that the names are strings.
+        if not "".join(names):
             raise ValueError("no revocation could cover a token without names")
-        lifetime = math.inf if lifetime is None else lifetime
-        ttl = min(response["ttl_ms"], lifetime, math.inf if max_age_ms is None else max_age_ms)
-        self.claims: Claims = NodeClaims(freeze(claims))
-        self.names = tuple(map(str, names))
+        self.claims: Claims = to_node_claims(claims, named)
+        self.names = tuple(names)
         self.issued_at = int(response["iat"] or 0)
-        self.key: str = response["key"]
+        self.key = sys.intern(response["key"])
+        self.tag = None if (tag := response.get("tag")) is None else sys.intern(tag)
         self.pointers = pointers
         self.is_stale = bool(response.get("stale"))
-        # Both count from the request, so a response that was delayed on its way cannot extend them.
-        self.deadline = sent_at.plus(ttl / 1000)
-        self.expiry = sent_at.plus(lifetime / 1000)
+        # The seconds below count from the request, so a response that was delayed on its way cannot extend them.
+        self.sent_at = sent_at
+        self.lifetime: float = math.inf if (left_ms := response["expires_in_ms"]) is None else left_ms / 1000
+        limit = self.lifetime if max_age_ms is None else min(self.lifetime, max_age_ms / 1000)
+        self.ttl: float = ttl if (ttl := response["ttl_ms"] / 1000) < limit else limit
+        self.tag_ttl: float = ttl if (ttl := response.get("tag_ttl_ms", 0) / 1000) < limit else limit
         #: The version of the state in which the entry was last found to be current and not revoked.
         self.accepted_version: object = None
+
+    def time_left(self) -> float:
+        """The seconds until the token expires."""
+        return self.lifetime - self.sent_at.elapsed()
+
+    def overdue_time(self, state: State) -> float:
+        """The seconds since the entry's deadline. Negative before it."""
+        age = self.sent_at.elapsed()
+        if self.tag in state.tags.listed:
+            return min(age - self.ttl, max(age - self.tag_ttl, state.tags_end.elapsed()))
+        return age - self.ttl
+
+    def is_withdrawn(self, state: State) -> bool:
+        return state.tags.withdraws(self.tag, self.sent_at.monotonic)
+
+    def is_useless(self, state: State) -> bool:
+        """Whether the entry can never be served again."""
+        age = self.sent_at.elapsed()
+        return age >= self.lifetime or age >= max(self.ttl, self.tag_ttl) + MAX_OVERDUE_TIME or self.is_withdrawn(state)
 
     def is_revoked(self, state: State) -> bool:
         return state.covers(self.names, self.issued_at)
@@ -67,11 +104,13 @@ class Entry:
         return table is not None and table.key == self.key and not table.pointers <= self.pointers
 
     def is_acceptable(self, state: State) -> bool:
-        """Whether the table can tell if the token is revoked, and it is not."""
+        """Whether the entry is not withdrawn, and the table proves that its token is not revoked."""
         # The version is read first, so that a change during the check causes another check.
         version, table = state.version, state.table
         if self.accepted_version is not version:
-            if table is None or table.key != self.key or self.lacks_pointer(state) or self.is_revoked(state):
+            if table is None or table.key != self.key or not table.pointers <= self.pointers:
+                return False
+            if self.is_withdrawn(state) or table.covers(self.names, self.issued_at):
                 return False
             self.accepted_version = version
         return True
@@ -89,20 +128,34 @@ class TokenCache:
         return len(self._tokens)
 
     def get(self, digest: bytes, max_age_ms: int | None) -> Entry | None:
+        if (entries := self._tokens.get(digest)) is None:
+            return None
         try:
             self._tokens.move_to_end(digest)
-            return self._tokens[digest][max_age_ms]
         except KeyError:
             return None
+        return entries.get(max_age_ms)
 
     def put(self, digest: bytes, max_age_ms: int | None, entry: Entry) -> None:
         entries = self._tokens.setdefault(digest, {})
         if max_age_ms not in entries and len(entries) >= _MAX_ENTRIES_PER_TOKEN:
             entries.clear()
         entries[max_age_ms] = entry
-        with suppress(KeyError):
+        try:
             while len(self._tokens) > self._max_tokens:
                 self._tokens.popitem(last=False)
+        except KeyError:
+            pass
+
+    def sweep(self, state: State) -> None:
+        for count, digest in enumerate(list(self._tokens), 1):
+            for entry in self._tokens.get(digest, {}).copy().values():
+                if not entry.is_useless(state):
+                    break
+            else:
+                self.delete(digest)
+            if count % _SWEEP_SLICE == 0:
+                time.sleep(_SWEEP_PAUSE_SECONDS)
 
     def delete(self, digest: bytes) -> None:
         self._tokens.pop(digest, None)

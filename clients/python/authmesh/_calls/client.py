@@ -12,6 +12,7 @@ from .._stream.state import State
 from .._threads import PoolFull, ThreadPool
 from .._transport import Endpoint
 from .cache import TokenCache
+from .loop_calls import LoopCalls
 from .nodes import Nodes
 from .sign_out import SignOutSender
 from .verifier import Verifier
@@ -26,11 +27,13 @@ class Client:
     """It is created on first use, so after a server has forked and gevent has patched `threading`."""
 
     def __init__(self, endpoints: Sequence[Endpoint], state: State, cache_size: int, is_stream_starved: bool) -> None:
-        self._nodes = Nodes(endpoints)
+        self._nodes = Nodes(endpoints, state)
+        self._state = state
         self._cache = TokenCache(cache_size)
         self._calls = VerifyCalls(self._nodes, state, self._cache)
+        self._loop_calls = LoopCalls(self._calls, self._nodes, state)
         self._fallbacks = ThreadPool("authmesh-fallback", _MAX_FALLBACK_THREADS, _MAX_WAITING_FALLBACKS)
-        self.verifier = Verifier(self._calls, state, self._cache, is_stream_starved)
+        self.verifier = Verifier(self._calls, self._loop_calls, state, self._cache, is_stream_starved)
         self.sign_outs = SignOutSender(self._nodes, state)
         self.watcher = Watcher(self._calls, state, self._cache)
 
@@ -43,8 +46,14 @@ class Client:
             raise Refused(Reason.UNAVAILABLE, "too many tokens are waiting for the fallback") from None
         return await asyncio.wrap_future(future)
 
+    def sweep(self) -> None:
+        """Frees the entries, threads and connections that are no longer of use."""
+        self._cache.sweep(self._state)
+        for part in (self._calls, self._loop_calls, self._nodes):
+            part.sweep()
+
     def close(self) -> None:
-        for part in (self._calls, self._fallbacks, self.sign_outs, self._nodes):
+        for part in (self._calls, self._fallbacks, self.sign_outs, self._nodes, self._loop_calls):
             part.close()
         self._cache.clear()
         self.watcher.wake()

@@ -8,8 +8,9 @@ from typing import Any
 
 from .._stream.names import Kind, resolve_pointer
 from .._stream.table import Table
+from .call import Failure
 from .caller import CallerSignOut
-from .nodes import Failure, Problem
+from .decision import Outcome
 
 #: For any other ID, such a node may also revoke other spellings, which can belong to other users.
 _PLAIN_ID = re.compile(r"[\w|@.:+/=-]+", re.ASCII)
@@ -19,15 +20,15 @@ _UPGRADE = "upgrade the nodes, which cannot sign out exactly this caller"
 def to_equivalent_target(request: CallerSignOut, table: Table | None) -> dict[str, str] | Failure:
     """Fails unless a sign-out by ID does exactly what the request asks for."""
     if table is None:
-        return Failure(Problem.UNDECIDED, f"{_UPGRADE} before the revocations have loaded")
+        return Failure(Outcome.UNDECIDED, f"{_UPGRADE} before the revocations have loaded")
     rule, standard_id = table.find_issuer(request.claims), request.standard_id
     if rule is None or (standard_id and not _PLAIN_ID.fullmatch(standard_id)):
-        return Failure(Problem.TOO_OLD, _UPGRADE)
+        return Failure(Outcome.TOO_OLD, _UPGRADE)
     wanted_kind = Kind.SUBJECT if request.kind == "user" else Kind.SESSION
     for kind, pointer in rule.extra_claims:
         if kind == wanted_kind and resolve_pointer(request.claims, pointer) not in (None, standard_id):
-            return Failure(Problem.TOO_OLD, _UPGRADE)
-    return request.to_target() or Failure(Problem.SETUP, f"the claims have no {request.kind} ID")
+            return Failure(Outcome.TOO_OLD, _UPGRADE)
+    return request.to_target() or Failure(Outcome.INVALID, f"the claims have no {request.kind} ID")
 
 
 def infer_outcome(state: str, has_failed_effect: bool, fields: Mapping[str, Any]) -> dict[str, bool]:

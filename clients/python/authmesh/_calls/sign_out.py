@@ -2,26 +2,34 @@
 
 from __future__ import annotations
 
+import json
 import logging
 import threading
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from concurrent.futures import Future
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
+from datetime import datetime, timezone
 from typing import Any, NamedTuple
 
 from .._arguments import parse_token
 from .._errors import AuthmeshError
+from .._http import printable
 from .._stream.instant import Instant
 from .._stream.state import State
 from .._threads import PoolFull, ThreadPool
+from .call import Call, Failure
 from .caller import CallerSignOut
-from .nodes import Failure, Nodes, Problem, printable
+from .decision import Outcome
+from .nodes import Nodes
 from .old_nodes import infer_outcome, to_equivalent_target
 
 #: For each node, in seconds. A node may wait 16 s for the sign-out at the provider.
 _TIMEOUT = 20.0
-_MAX_CONNECTIONS = 4
+_MAX_CONNECTIONS = 32
 _MAX_WAITING_CALLS = 10_000
+_RETRYABLE = (Outcome.NO_RESPONSE, Outcome.UNDECIDED, Outcome.PROVIDER_FAILED)
+#: The end of the year 9999, which is the limit of `datetime`.
+_MAX_UNIX_TIME = 253_402_300_799
 
 _logger = logging.getLogger("authmesh")
 
@@ -34,6 +42,8 @@ class Effect:
     #: "done", "info", "warning" or "failed".
     status: str
     text: str
+    #: The time that completes a text such as "tokens issued up to", in UTC.
+    time: datetime | None = None
 
 
 @dataclass(frozen=True)
@@ -134,11 +144,11 @@ class SignOutSender:
         return self._send_claims(request) if isinstance(request, CallerSignOut) else self._send_target(request)
 
     def _send_claims(self, request: CallerSignOut) -> Receipt:
-        outcome = self._post(f"/sign-out/{request.kind}", {"claims": request.claims, "why": request.why})
-        if isinstance(outcome, Failure) and outcome.problem is Problem.TOO_OLD:
+        result = self._post(f"/sign-out/{request.kind}", {"claims": request.claims, "why": request.why})
+        if isinstance(result, Failure) and result.outcome is Outcome.TOO_OLD:
             target = to_equivalent_target(request, self._state.table)
-            outcome = target if isinstance(target, Failure) else self._post("/sign-out", target)
-        receipt = self._require_receipt(outcome)
+            result = target if isinstance(target, Failure) else self._post("/sign-out", target)
+        receipt = self._require_receipt(result)
         if not receipt.succeeded:
             cause = receipt.fields.get("failure") or "; ".join(_problems(receipt)) or "see its receipt"
             message = f"the sign-out has failed: {printable(cause)}"
@@ -155,24 +165,58 @@ class SignOutSender:
         return receipt
 
     def _post(self, path: str, body: Mapping[str, Any]) -> Receipt | Failure:
-        return self._nodes.post(path, body, self._apply, _TIMEOUT, _TIMEOUT)
+        call = _SignOutCall(self._nodes, self._state, path, body, self._apply)
+        while (result := call.attempt()) is None:
+            pass
+        return result
 
-    def _require_receipt(self, outcome: Receipt | Failure) -> Receipt:
-        if isinstance(outcome, Receipt):
-            return outcome
-        message = f"the sign-out has failed: {outcome.message}"
+    def _require_receipt(self, result: Receipt | Failure) -> Receipt:
+        if isinstance(result, Receipt):
+            return result
+        message = f"the sign-out has failed: {result.message}"
         # A caller that was cancelled does not see the exception.
         self._state.reporter.warn("sign-out", message)
-        raise SignOutError(message, retryable=outcome.problem in (Problem.NO_RESPONSE, Problem.UNDECIDED))
+        raise SignOutError(message, retryable=result.outcome in _RETRYABLE)
 
-    def _apply(self, response: Mapping[str, Any], _sent_at: Instant) -> Receipt:
+    def _apply(self, response: Mapping[str, Any]) -> Receipt:
         with self._lock:
             self._state.sign_outs.add(response["key"], response["marks"])
         self._state.announce_change()
         fields = response["receipt"]
-        effects = tuple(Effect(effect["name"], effect["status"], effect["text"]) for effect in fields["effects"])
-        return Receipt(fields["state"], effects, fields)
+        return Receipt(fields["state"], tuple(map(_parse_effect, fields["effects"])), fields)
+
+
+class _SignOutCall(Call[Receipt]):
+    kind = "sign_out"
+
+    def __init__(
+        self, nodes: Nodes, state: State, path: str, body: object, apply: Callable[[Mapping[str, Any]], Receipt]
+    ) -> None:
+        super().__init__(nodes, state)
+        self._path = path.encode()
+        self._body = json.dumps(body).encode()
+        self._apply = apply
+
+    def request(self) -> bytes:
+        return self.node.endpoint.encode_post(self._path, self._body)
+
+    def timeout(self) -> float:
+        return _TIMEOUT
+
+    def _parse(self, body: Mapping[str, Any], sent_at: Instant) -> Receipt:
+        return self._apply(body)
+
+
+def _parse_effect(fields: Mapping[str, Any]) -> Effect:
+    effect = Effect(fields["name"], fields["status"], fields["text"])
+    if (seconds := fields.get("time")) is None:
+        return effect
+    return replace(effect, time=datetime.fromtimestamp(min(seconds, _MAX_UNIX_TIME), timezone.utc))
 
 
 def _problems(receipt: Receipt) -> list[str]:
-    return [printable(f"{each.name}: {each.text}") for each in receipt.effects if each.status in ("warning", "failed")]
+    return [
+        printable(f"{each.name}: {each.text} {each.time or ''}".rstrip())
+        for each in receipt.effects
+        if each.status in ("warning", "failed")
+    ]

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import asyncio
-import hashlib
+import logging
+import math
 import time
 from concurrent.futures import Future
 
@@ -11,17 +12,18 @@ from .._arguments import Policy
 from .._claims import Claims, unverified_claims
 from .._errors import Reason, Refused
 from .._stream.state import State
-from .cache import Entry, TokenCache, hash_token
-from .nodes import Failure, Problem
-from .verify_calls import Outcome, Query, Rejection, VerifyCalls
+from .cache import MAX_OVERDUE_TIME, SHA256, Entry, TokenCache
+from .call import Failure
+from .decision import Outcome
+from .loop_calls import LoopCalls
+from .verify_call import Query, Rejection, Result
+from .verify_calls import VerifyCalls
 
-#: For how many seconds after its deadline an entry may be served while no node responds.
-_MAX_OVERDUE_TIME = 300.0
 #: A call is repeated if a claim pointer has arrived during it.
 _MAX_CALLS = 4
 _TOO_MANY_CALLS = "revocations by new claims keep arriving"
-#: Copying it is faster than letting OpenSSL look up the algorithm again.
-_SHA256 = hashlib.sha256()
+
+_logger = logging.getLogger("authmesh")
 
 
 class NoResponse(Exception):
@@ -34,10 +36,12 @@ class NoResponse(Exception):
 
 
 class Verifier:
-    def __init__(self, calls: VerifyCalls, state: State, cache: TokenCache, is_stream_starved: bool) -> None:
+    def __init__(
+        self, calls: VerifyCalls, loop_calls: LoopCalls, state: State, cache: TokenCache, is_stream_starved: bool
+    ) -> None:
         """`is_stream_starved` says that the stream's thread runs only during requests."""
         self.cache = cache
-        self.hits = self.misses = self.stale = 0
+        self._loop_calls = loop_calls
         self._calls = calls
         self._state = state
         self._is_stream_starved = is_stream_starved
@@ -47,98 +51,129 @@ class Verifier:
 
         It compares the clocks itself, because each function call is a measurable part of a request's time.
         """
-        hasher = _SHA256.copy()
+        hasher = SHA256.copy()
         hasher.update(token)
         entry = self.cache.get(hasher.digest(), max_age_ms)
-        if entry is not None:
-            state, monotonic, wall = self._state, time.monotonic(), time.time()
-            lease, deadline = state.lease_end, entry.deadline
-            if (
-                deadline.monotonic > monotonic < lease.monotonic
-                and deadline.wall > wall < lease.wall
-                and entry.accepted_version is state.version
+        if entry is None:
+            return None
+        state = self._state
+        monotonic = time.monotonic()
+        wall = time.time()
+        lease = state.lease_end
+        if monotonic < lease.monotonic and wall < lease.wall and entry.accepted_version is state.version:
+            sent_at = entry.sent_at
+            if monotonic - sent_at.monotonic < entry.ttl > wall - sent_at.wall or (
+                monotonic - sent_at.monotonic < entry.tag_ttl > wall - sent_at.wall
+                and monotonic < state.tags_end.monotonic
+                and wall < state.tags_end.wall
+                and entry.tag in state.tags.listed
             ):
-                self.hits += 1
+                state.counters.hits += 1
+                if _logger.isEnabledFor(logging.DEBUG):
+                    _logger.debug("cache hit")
                 return entry.claims
         return None
 
-    def find(self, token: str, policy: Policy) -> Claims | None:
+    def find(self, digest: bytes, policy: Policy) -> Claims | None:
         """The cached claims, or `None` for a miss. Raises `Refused` if the cached token is revoked."""
-        entry, state = self.cache.get(hash_token(token), policy.max_age_ms), self._state
-        if entry is not None and entry.deadline.elapsed() < 0:
+        entry = self.cache.get(digest, policy.max_age_ms)
+        state = self._state
+        if entry is not None and entry.overdue_time(state) < 0:
             # The lease is read first. A table that is read earlier could lack revocations that arrived in between.
             blind_time = state.blind_time()
             if entry.is_acceptable(state):
-                if blind_time < 0:
-                    self.hits += 1
-                    return entry.claims
                 # A starved stream is behind after every idle period, so being blind says nothing about the nodes.
-                if blind_time < policy.max_blind_time and not self._is_stream_starved:
-                    self.hits += 1
-                    self.stale += 1
+                if blind_time < 0 or (blind_time < policy.max_blind_time and not self._is_stream_starved):
+                    state.counters.hits += 1
+                    state.counters.stale += blind_time >= 0
+                    _logger.debug("cache hit")
                     return entry.claims
             elif entry.is_revoked(state):
-                self.hits += 1
+                state.counters.hits += 1
+                _logger.debug("cache hit: the token is revoked")
                 raise Refused(Reason.REVOKED)
-        self.misses += 1
+        state.counters.misses += 1
         return None
 
-    def fetch(self, token: str, policy: Policy) -> Claims:
+    def fetch(self, token: str, digest: bytes, policy: Policy) -> Claims:
         """Handles a miss. Raises `Refused` or `NoResponse`."""
-        for _ in range(_MAX_CALLS):
-            if (claims := self._settle(token, policy, self._start(token, policy).result())) is not None:
-                return claims
-        raise Refused(Reason.UNAVAILABLE, _TOO_MANY_CALLS)
+        started_at = time.monotonic()
+        try:
+            for _ in range(_MAX_CALLS):
+                result = self._start_in_thread(token, self._query(digest, policy), policy).result()
+                if (claims := self._settle(token, digest, policy, result)) is not None:
+                    return claims
+            raise Refused(Reason.UNAVAILABLE, _TOO_MANY_CALLS)
+        finally:
+            self._record_miss(started_at)
 
-    async def fetch_async(self, token: str, policy: Policy) -> Claims:
-        for _ in range(_MAX_CALLS):
-            outcome = await asyncio.wrap_future(self._start(token, policy))
-            if (claims := self._settle(token, policy, outcome)) is not None:
-                return claims
-        raise Refused(Reason.UNAVAILABLE, _TOO_MANY_CALLS)
+    async def fetch_async(self, token: str, digest: bytes, policy: Policy) -> Claims:
+        started_at = time.monotonic()
+        try:
+            for _ in range(_MAX_CALLS):
+                query = self._query(digest, policy)
+                waiter = self._loop_calls.start(token, query)
+                progress = self._start_in_thread(token, query, policy) if waiter is None else await waiter
+                result = await asyncio.wrap_future(progress) if isinstance(progress, Future) else progress
+                if (claims := self._settle(token, digest, policy, result)) is not None:
+                    return claims
+            raise Refused(Reason.UNAVAILABLE, _TOO_MANY_CALLS)
+        finally:
+            self._record_miss(started_at)
 
-    def _start(self, token: str, policy: Policy) -> Future[Outcome]:
-        digest, limit = hash_token(token), policy.max_blind_time
-        query = Query(digest, policy.max_age_ms, limit if self._state.blind_time() < limit else 0)
-        entry = self._find_reserve(digest, policy)
-        return self._calls.start(token, query, entry is not None and self._staleness(entry) < limit)
+    def _record_miss(self, started_at: float) -> None:
+        seconds = max(0.0, time.monotonic() - started_at)
+        self._state.counters.miss_time += seconds
+        if _logger.isEnabledFor(logging.DEBUG):
+            _logger.debug("cache miss (%.1f ms)", seconds * 1000)
 
-    def _settle(self, token: str, policy: Policy, outcome: Outcome) -> Claims | None:
+    def _query(self, digest: bytes, policy: Policy) -> Query:
+        limit = policy.max_blind_time
+        if limit < math.inf and self._state.blind_time() >= limit:
+            limit = 0
+        return Query(digest, policy.max_age_ms, limit, self._state.tags.last_removal)
+
+    def _start_in_thread(self, token: str, query: Query, policy: Policy) -> Future[Result]:
+        entry = self._find_reserve(query.digest, policy)
+        return self._calls.start(token, query, entry is not None and self._staleness(entry) < policy.max_blind_time)
+
+    def _settle(self, token: str, digest: bytes, policy: Policy, result: Result) -> Claims | None:
         """Returns `None` if the call must be repeated."""
-        if self._state.is_closed:
+        state = self._state
+        if state.is_closed:
             raise Refused(Reason.CLOSED)
-        if isinstance(outcome, Rejection):
-            raise Refused(outcome.reason, outcome.description)
-        if isinstance(outcome, Failure):
-            return self._serve_stale(token, policy, outcome)
-        if outcome.is_revoked(self._state):
-            raise Refused(Reason.REVOKED)
-        if outcome.lacks_pointer(self._state):
-            return None
-        self.stale += outcome.is_stale
-        return outcome.claims
+        if not isinstance(result, Entry):
+            if isinstance(result, Rejection):
+                raise Refused(result.reason, result.description, code=result.code)
+            return self._serve_stale(token, digest, policy, result)
+        if result.accepted_version is not state.version:
+            if result.is_revoked(state):
+                raise Refused(Reason.REVOKED)
+            if result.lacks_pointer(state):
+                return None
+        state.counters.stale += result.is_stale
+        return result.claims
 
-    def _serve_stale(self, token: str, policy: Policy, failure: Failure) -> Claims:
-        digest = hash_token(token)
+    def _serve_stale(self, token: str, digest: bytes, policy: Policy, failure: Failure) -> Claims:
         if (known := self.cache.get(digest, None)) and known.is_revoked(self._state):
             raise Refused(Reason.REVOKED)
         reason = Reason.BLIND if failure.code == "blind" else Reason.UNAVAILABLE
-        if failure.problem is Problem.NO_RESPONSE and (entry := self._find_reserve(digest, policy)):
+        if failure.outcome is Outcome.NO_RESPONSE and (entry := self._find_reserve(digest, policy)):
             if self._staleness(entry) < policy.max_blind_time:
-                self.stale += 1
+                self._state.counters.stale += 1
                 return entry.claims
             reason = Reason.BLIND
-        if failure.problem > Problem.TOO_OLD:
-            raise Refused(reason, failure.message)
+        if failure.outcome > Outcome.TOO_OLD:
+            raise Refused(reason, failure.message, code=failure.code)
         # Only a JWT can be checked against the revocations. A fallback would answer a valid API key with 401.
         raise NoResponse(Refused(reason, failure.message), allows_fallback=unverified_claims(token) is not None)
 
     def _find_reserve(self, digest: bytes, policy: Policy) -> Entry | None:
         """The entry that can replace a node's response if `when_blind` allows it."""
         entry = self.cache.get(digest, None) if policy.max_age_ms is None else None
-        if entry and entry.deadline.elapsed() < _MAX_OVERDUE_TIME and entry.expiry.elapsed() < 0:
+        if entry and entry.overdue_time(self._state) < MAX_OVERDUE_TIME and entry.time_left() > 0:
             return entry if entry.is_acceptable(self._state) else None
         return None
 
     def _staleness(self, entry: Entry) -> float:
-        return max(self._state.blind_time(), entry.deadline.elapsed())
+        return max(self._state.blind_time(), entry.overdue_time(self._state))

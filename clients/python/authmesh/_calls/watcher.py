@@ -20,7 +20,8 @@ from .._stream.state import State
 from .._stream.table import to_seconds
 from .._threads import create_thread
 from .cache import Entry, TokenCache, hash_token
-from .verify_calls import Outcome, Query, Rejection, VerifyCalls
+from .verify_call import Query, Rejection, Result
+from .verify_calls import VerifyCalls
 from .watch import Watch
 
 # All times are in seconds.
@@ -45,10 +46,18 @@ class _Stream:
         self.retry_delay = _MIN_RETRY_DELAY
         self.timer: int | None = None
 
-    def adopt(self, entry: Entry) -> None:
+    def adopt(self, entry: Entry, state: State) -> None:
         self.entry = entry
-        if entry.deadline.elapsed() < 0:
-            self.due, self.retry_delay = entry.deadline, _MIN_RETRY_DELAY
+        if (overdue_time := entry.overdue_time(state)) < 0 and not entry.is_withdrawn(state):
+            self.due = Instant.now().plus(-overdue_time)
+            self.retry_delay = _MIN_RETRY_DELAY
+
+    def is_outdated(self, state: State) -> bool:
+        """Whether something has changed since the entry's request, so that another call can have another result."""
+        if not (entry := self.entry):
+            return False
+        has_missed_removal = entry.sent_at.monotonic < state.tags.last_removal and entry.is_withdrawn(state)
+        return has_missed_removal or entry.lacks_pointer(state)
 
     def back_off(self) -> None:
         self.due = Instant.now().plus(self.retry_delay)
@@ -56,7 +65,7 @@ class _Stream:
 
     def time_left(self) -> float:
         if self.entry:
-            return -self.entry.expiry.elapsed()
+            return self.entry.time_left()
         expires_at = to_seconds((unverified_claims(self.token) or {}).get("exp"))
         return math.inf if expires_at is None else max(0, min(expires_at, 1 << 53)) - time.time()
 
@@ -131,7 +140,7 @@ class Watcher:
             self._version = self._state.version
             for stream in list(self._streams.values()):
                 if not (stream.entry and stream.entry.is_acceptable(self._state)):
-                    self._review(stream, is_outdated=stream.entry is not None)
+                    self._review(stream, stream.is_outdated(self._state))
         now = time.monotonic()
         while self._schedule and self._schedule[0][0] <= now:
             if timed := self._timers.get(heapq.heappop(self._schedule)[1]):
@@ -152,7 +161,7 @@ class Watcher:
     def _insert(self, stream: _Stream) -> None:
         self._streams[stream.watch] = stream
         if entry := self._cache.get(stream.digest, None):
-            stream.adopt(entry)
+            stream.adopt(entry, self._state)
         self._review(stream, is_outdated=entry is not None and not entry.is_acceptable(self._state))
 
     def _review(self, stream: _Stream, is_outdated: bool = False) -> None:
@@ -172,27 +181,27 @@ class Watcher:
         heapq.heappush(self._schedule, (time.monotonic() + delay, stream.timer))
 
     def _verify(self, stream: _Stream) -> None:
-        # A request or another watch may have renewed the entry.
-        entry = self._cache.get(stream.digest, None)
-        if entry and entry.deadline.elapsed() < 0 and entry.is_acceptable(self._state):
-            return self._apply(stream, entry)
+        # A lease may have extended the entry, or a request or another watch may have renewed it.
+        for entry in (self._cache.get(stream.digest, None), stream.entry):
+            if entry and entry.overdue_time(self._state) < 0 and entry.is_acceptable(self._state):
+                return self._apply(stream, entry)
         self._running_calls += 1
-        call = self._calls.start(stream.token, Query(stream.digest, None, math.inf))
+        call = self._calls.start(stream.token, Query(stream.digest, None, math.inf, self._state.tags.last_removal))
         call.add_done_callback(lambda call: self._post(partial(self._finish_call, stream, call)))
 
-    def _finish_call(self, stream: _Stream, call: Future[Outcome]) -> None:
+    def _finish_call(self, stream: _Stream, call: Future[Result]) -> None:
         self._running_calls -= 1
         if stream.watch in self._streams:
             self._apply(stream, None if call.exception() else call.result())
 
-    def _apply(self, stream: _Stream, outcome: Outcome | None) -> None:
-        if isinstance(outcome, Rejection):
-            return self._end(stream.watch, outcome.reason)
-        if isinstance(outcome, Entry):
-            stream.adopt(outcome)
+    def _apply(self, stream: _Stream, result: Result | None) -> None:
+        if isinstance(result, Rejection):
+            return self._end(stream.watch, result.reason)
+        if isinstance(result, Entry):
+            stream.adopt(result, self._state)
         if stream.due is None:
             stream.back_off()
-        self._review(stream, is_outdated=isinstance(outcome, Entry) and outcome.lacks_pointer(self._state))
+        self._review(stream, is_outdated=isinstance(result, Entry) and stream.is_outdated(self._state))
 
     def _end(self, watch: Watch, reason: Reason) -> None:
         self._remove(watch)

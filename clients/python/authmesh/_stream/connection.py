@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-import http.client
 import json
-import re
 import socket
 from collections.abc import Iterator
+from contextlib import closing, suppress
 from typing import Any
 
 from .._errors import SetupError
+from .._http import NotHttp, Response, printable
 from .._transport import Endpoint, ProcessSocket
 from .instant import Instant
 
@@ -35,18 +35,16 @@ class Connection:
         Raises `SetupError` if trying again will not help.
         """
         try:
-            self._socket = ProcessSocket(self._endpoint, _SILENCE_TIMEOUT, _BUFFER_BYTES)
-            with self._socket:
+            self._socket = ProcessSocket(self._endpoint, _SILENCE_TIMEOUT)
+            with closing(self._socket):
                 # Leases (a node's guarantees of completeness) count from this time, so take it after connecting.
                 sent_at = Instant.now()
-                for line in _read_lines(_request_stream(self._socket, cursor)):
+                for line in _read_lines(_read_body(self._socket, cursor)):
                     if line.startswith(b"data:"):
                         yield _parse_message(line.removeprefix(b"data:")), sent_at
         except socket.timeout:
             raise TimeoutError("no data for 3 s: the node is unreachable, or a proxy buffers the stream") from None
-        except (http.client.IncompleteRead, http.client.RemoteDisconnected):
-            raise ConnectionError("the connection broke") from None
-        except http.client.BadStatusLine:
+        except NotHttp:
             raise SetupError(f"the response is not HTTP: {_ADDRESS_HINT}") from None
 
     def interrupt(self) -> None:
@@ -55,19 +53,24 @@ class Connection:
             self._socket.shutdown()
 
 
-def _request_stream(sock: ProcessSocket, cursor: str | None) -> http.client.HTTPResponse:
-    headers = {"Accept": "text/event-stream"}
-    if cursor:
-        headers["Last-Event-ID"] = cursor
-    response = sock.request("GET", "?v=1", headers)
-    if response.status != 200 or response.headers.get_content_type() != "text/event-stream":
+def _read_body(sock: ProcessSocket, cursor: str | None) -> Iterator[bytes]:
+    sock.send(sock.endpoint.encode_stream_request(cursor))
+    response = Response()
+    while not response.status:
+        response.collect(sock.receive(_MAX_ERROR_BYTES))
+    if response.status != 200 or not response.header("Content-Type").lower().startswith("text/event-stream"):
+        with suppress(OSError, ValueError):
+            while not response.is_complete and len(response.body) < _MAX_ERROR_BYTES:
+                response.collect(sock.receive(_MAX_ERROR_BYTES))
         raise _explain_response(response)
-    return response
+    yield response.body
+    while not response.is_complete:
+        yield response.decode(sock.receive(_BUFFER_BYTES))
 
 
-def _read_lines(response: http.client.HTTPResponse) -> Iterator[bytes]:
+def _read_lines(body: Iterator[bytes]) -> Iterator[bytes]:
     rest = b""
-    while data := response.read1(_BUFFER_BYTES):
+    for data in body:
         *lines, rest = (rest + data).split(b"\n")
         if len(rest) > _MAX_LINE_BYTES:
             raise ValueError("a message is longer than 1 MiB")
@@ -81,18 +84,12 @@ def _parse_message(text: bytes) -> Any:
         raise ValueError("a message is not JSON") from None
 
 
-def _explain_response(response: http.client.HTTPResponse) -> Exception:
+def _explain_response(response: Response) -> Exception:
     """Describes a response that is not a stream."""
-    status = response.status
-    try:
-        description = re.sub("[^ -~]", "?", json.loads(response.read(_MAX_ERROR_BYTES))["error_description"])
-    except (OSError, http.client.HTTPException, ValueError, LookupError, TypeError):
-        description = ""
-    summary = f"status {status} ({description})" if description else f"status {status}"
-    if status >= 500 or status in (408, 429):
-        return ConnectionError(summary)
-    if status == 401:
-        return SetupError(f"{summary}: check the secret, and that server.followers lists the client")
-    if location := response.getheader("Location"):
-        return SetupError(f"{summary}: the address redirects to {location}")
-    return SetupError(summary if description else f"{summary}: {_ADDRESS_HINT}, and set server.followers")
+    if response.status >= 500 or response.status in (408, 429):
+        return ConnectionError(response.describe())
+    if response.status == 401:
+        return SetupError(response.describe("check the secret, and that server.followers lists the client"))
+    if location := response.header("Location"):
+        return SetupError(f"status {response.status}: the address redirects to {printable(location)}")
+    return SetupError(response.describe(f"{_ADDRESS_HINT}, and set server.followers"))

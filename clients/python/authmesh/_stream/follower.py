@@ -64,7 +64,7 @@ class Follower:
         index, failures = _random.randrange(count), 0
         while self._is_active():
             endpoint = self._endpoints[index]
-            session = _Session(endpoint.host, self._state, has_other_nodes=count > 1)
+            session = _Session(endpoint, self._state, has_other_nodes=count > 1)
             try:
                 self._read_stream(endpoint, session)
             except Exception as error:  # Whatever the node has sent, the next attempt may succeed.
@@ -73,6 +73,9 @@ class Follower:
                 message = str(error) or type(error).__name__
                 self._state.record_failure(endpoint.host, message, isinstance(error, SetupError))
                 index = (index + 1) % count
+            if not self._is_active():
+                return
+            self._state.stream_endpoint = None
             failures = 0 if session.has_renewed else failures + 1
             # The delay grows only after every address has failed.
             rounds = 0 if failures % count else min(failures // count, 8)
@@ -104,12 +107,14 @@ class Follower:
 class _Session:
     """Applies the messages of one stream."""
 
-    def __init__(self, host: str, state: State, has_other_nodes: bool) -> None:
+    def __init__(self, endpoint: Endpoint, state: State, has_other_nodes: bool) -> None:
         #: Whether the node has sent its whole table.
         self.has_table = False
         #: Whether the stream has delivered a lease in time.
         self.has_renewed = False
-        self._host = host
+        self._endpoint = endpoint
+        self._host = endpoint.host
+        self._has_tags = False
         self._state = state
         self._has_other_nodes = has_other_nodes
         self._table: Table | None = None
@@ -126,7 +131,13 @@ class _Session:
                 raise SetupError("the stream is not from authmesh")
             # Another key means another cluster. The old table stays in use until the new one is complete.
             self._table = state.table if state.table and state.table.key == key else Table(key, state.sign_outs)
+            if state.table and state.table is not self._table:
+                state.withdraw_results()
+            state.node_takes_timeouts = message.get("timeouts") is True
             state.clear_failure(self._host)
+        if "tags" in message:
+            state.set_tags(state.tags.updated(message["tags"]))
+            self._has_tags = True
         if self._table.apply(message):
             state.announce_change()
         if (until := message.get("until")) is None:
@@ -134,12 +145,14 @@ class _Session:
         self.has_table = True
         # A lease counts from the request, so a message that was delayed on its way cannot extend it.
         lease = sent_at.plus(until / 1000) if until > 0 else None
-        state.confirm(self._table, lease)
+        state.stream_endpoint = self._endpoint if lease else None
+        state.confirm(self._table, lease, self._has_tags)
         if lease is None:
             if self._has_other_nodes:
                 raise ConnectionError(_NODE_IS_BLIND)
             state.record_failure(self._host, _NODE_IS_BLIND)
         elif until > self._last_until:
+            state.stream_count += not self._last_until
             self._last_until = until
             self._check_lateness(lease)
 

@@ -14,11 +14,14 @@ class Instant(NamedTuple):
 
     @classmethod
     def now(cls) -> Instant:
-        return cls(time.monotonic(), time.time())
+        # The generated constructor would take as long as the rest of this method.
+        return tuple.__new__(cls, (time.monotonic(), time.time()))
 
     def plus(self, seconds: float) -> Instant:
         return Instant(self.monotonic + seconds, self.wall + seconds)
 
     def elapsed(self) -> float:
         """The seconds since this instant, on the clock that shows more. Negative if it is in the future on both."""
-        return max(time.monotonic() - self.monotonic, time.time() - self.wall)
+        monotonic = time.monotonic() - self.monotonic
+        wall = time.time() - self.wall
+        return monotonic if monotonic > wall else wall

@@ -7,11 +7,14 @@ from collections.abc import Callable, Collection, Mapping
 from datetime import datetime, timezone
 from typing import Any, NamedTuple
 
+from .._counters import Counters
+from .._transport import Endpoint
 from .instant import Instant
 from .names import IssuerRule, decode_base64url, scope_names
 from .reporter import Reporter
 from .revocations import SignOuts
 from .table import Table, to_seconds
+from .tags import Tags
 
 # All times are in seconds.
 #: During an outage, failures are at most this far apart. A longer gap means that the process was paused.
@@ -20,6 +23,8 @@ _MAX_FAILURE_GAP = 7.0
 _MAX_LEASE_GAP = 1.0
 #: The first load is not worth a warning unless it fails or takes this long.
 _STARTUP_GRACE = 10.0
+#: For how long after their last lease the tags still extend the lifetime of results.
+_TAG_GRACE = 30.0
 
 
 class _Failure(NamedTuple):
@@ -47,6 +52,19 @@ class State:
         self.reporter = Reporter()
         #: Until when a node guarantees that the table is complete (the lease). At first, the time of creation.
         self.lease_end = Instant.now()
+        self.tags = Tags({})
+        self.tags_end = self.lease_end
+        self.counters = Counters()
+        #: The node of the stream, while that delivers leases.
+        self.stream_endpoint: Endpoint | None = None
+        #: The number of streams that have delivered a lease.
+        self.stream_count = 0
+        #: Whether the node of the latest stream responds within `timeout_ms`.
+        self.node_takes_timeouts = False
+        #: Whether an adapter relies on the nodes to verify tokens.
+        self.needs_verification = False
+        #: Why the nodes refuse to verify tokens.
+        self.setup_error: str | None = None
         #: When a node last sent a lease, even an expired one.
         self._last_lease_at: Instant | None = None
         #: The last failure of each host since the last lease.
@@ -77,7 +95,15 @@ class State:
     def blind_since(self) -> datetime:
         return datetime.fromtimestamp(min(self.lease_end.wall, time.time()), timezone.utc)
 
-    def confirm(self, table: Table, lease: Instant | None) -> None:
+    def set_tags(self, tags: Tags) -> None:
+        if tags != self.tags:
+            self.tags = tags
+            self.announce_change()
+
+    def withdraw_results(self) -> None:
+        self.set_tags(Tags({}, time.monotonic()))
+
+    def confirm(self, table: Table, lease: Instant | None, has_tags: bool) -> None:
         """Records that a node has sent its whole table. `lease` is `None` if the node is blind."""
         if table is not self.table:
             if self.blind_time() < 0:
@@ -87,7 +113,13 @@ class State:
             self.announce_change()
         self._last_lease_at = Instant.now()
         if lease and lease.elapsed() < 0:
+            if has_tags:
+                self.tags_end = lease.plus(_TAG_GRACE)
+            elif self.tags.is_cache_off:
+                # An old node would never say that the cache is on again.
+                self.withdraw_results()
             self.lease_end = min(self.lease_end, lease, key=Instant.elapsed)
+            self.counters.record_lease(self.lease_end.monotonic)
             self._failures, self._outage = {}, None
 
     def record_failure(self, host: str, message: str, is_permanent: bool = False) -> None:
@@ -98,6 +130,9 @@ class State:
     def clear_failure(self, host: str) -> None:
         """Records that a host has started a stream, so its last failure no longer explains anything."""
         self._failures = {other: failure for other, failure in self._failures.items() if other != host}
+
+    def is_ready(self) -> bool:
+        return self.table is not None and not self.is_closed and self.setup_error is None
 
     def is_misconfigured(self) -> bool:
         return any(failure.is_permanent for failure in self._failures.values())

@@ -1,0 +1,119 @@
+"""Tests the counters, the readiness and the reports of a process."""
+
+import importlib.metadata
+import os
+import subprocess
+import sys
+from unittest import mock
+
+from scripted_node import DROP, NodeTestCase, ScriptedNode, later, outcome, rejection
+from support import eventually, judge
+
+from authmesh import Refused, wsgi
+
+REFUSAL = (403, {"error_description": "no issuer accepts the audience"})
+PROBLEM = (200, {"problem": "no issuer accepts the audience"})
+
+
+def next_report(node):
+    """Waits until a report has been sent and handled after this call, and returns the one that follows."""
+    count = len(node.reports)
+    eventually(lambda: len(node.reports) > count + 2)
+    return node.reports[-1]
+
+
+class ReportTest(NodeTestCase):
+    def setUp(self):
+        self.patch("_calls.housekeeper._INTERVAL", 0.02)
+        self.patch("_calls.housekeeper._POLL_INTERVAL", 0.02)
+        self.patch("_calls.housekeeper._CLOSE_TIMEOUT", 60)
+
+    def test_reports_are_cumulative_and_say_what_a_node_has_acknowledged(self):
+        first, second, mesh = self.pair()
+        with self.assertLogs("authmesh", "DEBUG") as log:
+            mesh.verify("alice"), mesh.verify("alice")
+        self.assertRegex("".join(log.output), "cache miss.*cache hit")
+        self.assertNotIn("alice", "".join(log.output))
+        report = next_report(first)
+        counts = {"hits": 1, "misses": 1, "stale": 0, "blind_ms": 0, "rejections": {}}
+        self.assertEqual(report["counts"], {**counts, "miss_ms": int(mesh.status().miss_time * 1000)})
+        self.assertGreater(mesh.status().miss_time, 0)
+        self.assertEqual((report["version"], report["cached"]), (importlib.metadata.version("authmesh"), 1))
+
+        first.report = lambda _: DROP
+        mesh.verify("alice")
+        self.assertEqual([next_report(first)[name]["hits"] for name in ("acknowledged", "counts")], [1, 2])
+        first.is_streaming = False
+        first.cut_streams()
+        self.assertEqual(next_report(second)["acknowledged"]["hits"], 2)
+        mesh.close()
+        last = second.reports[-1]
+        self.assertEqual((last["closing"], last["process"], mesh.status().ready), (True, report["process"], False))
+
+    def test_a_fork_starts_from_zero(self):
+        node, mesh = self.scripted()
+        mesh.verify("alice"), mesh.verify("alice")
+        parent = next_report(node)
+        if (child := os.fork()) == 0:
+            try:
+                mesh.verify("bob")
+                mesh.close()
+            finally:
+                os._exit(0)
+        os.waitpid(child, 0)
+        eventually(lambda: any(report["closing"] for report in node.reports))
+        (last,) = (report for report in node.reports if report["closing"])
+        self.assertNotEqual(last["process"], parent["process"])
+        self.assertEqual((last["counts"]["hits"], last["counts"]["misses"], last["acknowledged"]["hits"]), (0, 1, 0))
+
+    def test_a_process_reports_its_exit(self):
+        node = ScriptedNode()
+        program = "import authmesh as a; a._calls.housekeeper._CLOSE_TIMEOUT = 60; a.follow(input(), 'a', 'b').ready()"
+        subprocess.run([sys.executable, "-c", program], input=node.url, text=True, check=True)
+        self.assertTrue(any(report["closing"] for report in node.reports))
+
+    def test_rejections_have_the_code_of_the_node_and_are_bounded(self):
+        node, mesh = self.scripted()
+        node.respond = lambda request: rejection(request["token"])
+        with self.assertRaises(Refused) as caught:
+            mesh.verify("expired")
+        self.assertEqual((caught.exception.reason, caught.exception.code), ("invalid", "expired"))
+        judge(mesh, "a", {})
+        self.assertEqual(mesh.status().rejections, {"expired": 1, "issuer": 1})
+        for number in range(40):
+            outcome(mesh, f"code{number}")
+        rejections = next_report(node)["counts"]["rejections"]
+        self.assertEqual((len(rejections), rejections["other"]), (32, 11))
+
+    def test_blind_time_adds_up_and_an_outage_leaves_the_service_ready(self):
+        node, mesh = self.scripted(1000)
+        node.respond, node.is_streaming = lambda _: DROP, False
+        node.cut_streams()
+        with later(1500, "monotonic"):
+            self.assertEqual((outcome(mesh, "alice"), mesh.status().ready), ("unavailable", True))
+            node.is_streaming = True
+            eventually(lambda: mesh.coherent)
+            self.assertTrue(500 <= mesh.status().blind_time == mesh.status().blind_time < 600)
+
+    def test_a_refused_call_makes_the_service_unready_until_the_node_is_repaired(self):
+        for before, after in [(PROBLEM, (200, {})), ((404, {}), (404, {}))]:
+            node = ScriptedNode()
+            node.respond, node.report = lambda _: REFUSAL, mock.Mock(return_value=before)
+            mesh = self.follow(node.url)
+            self.assertEqual((outcome(mesh, "alice"), mesh.status().ready), ("unavailable", False))
+            self.assertIn("no issuer accepts", mesh.status().setup_error)
+            node.respond, node.report.return_value = lambda _: rejection("malformed"), after
+            eventually(lambda mesh=mesh: mesh.status().ready)
+
+    def test_a_problem_counts_if_an_adapter_needs_the_nodes_and_all_confirm_it(self):
+        first, second, mesh = self.pair()
+        first.report = second.report = lambda _: PROBLEM
+        wsgi.AuthmeshMiddleware(None, mesh, verify=dict)
+        self.assertTrue(next_report(first)["ready"])
+        second.report = lambda _: DROP
+        wsgi.AuthmeshMiddleware(None, mesh)
+        self.assertTrue(next_report(first)["ready"])
+        second.report = lambda _: PROBLEM
+        self.assertFalse(next_report(first)["ready"])
+        second.report = lambda _: (200, {})
+        self.assertTrue(next_report(first)["ready"])
