@@ -7,11 +7,16 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"authmesh.invalid/authmesh/internal/policy"
 )
 
-const maxBuckets = 1 << 20
+const (
+	maxBuckets = 1 << 20
+	// sweepSlice is the number of verdicts that a sweep examines before it lets other writers in.
+	sweepSlice = 256
+)
 
 type digest [sha256.Size]byte
 
@@ -39,9 +44,11 @@ type verdict struct {
 	cacheKey cacheKey
 	claims   Claims
 	deadline instant
-	// checkedVersion is the version of the last view in which the verdict was current.
-	checkedVersion atomic.Uint64
-	isUsed         atomic.Bool
+	// tagExtension is how much longer the verdict lasts while its tag is listed.
+	tagExtension time.Duration
+	// checked is twice the version of the last view in which the verdict was current, plus 1 if its tag was listed.
+	checked atomic.Uint64
+	isUsed  atomic.Bool
 	// next is the next verdict in the cache's bucket.
 	next atomic.Pointer[verdict]
 	// slot is the position in the cache's ring. The cache's lock guards it.
@@ -51,9 +58,12 @@ type verdict struct {
 	names      []string
 	clusterKey string
 	pointers   []string
-	issuedAt   int64
-	expiry     instant
-	isStale    bool
+	tag        string
+	// sentAt is the time of the request on the monotonic clock.
+	sentAt   time.Duration
+	issuedAt int64
+	expiry   instant
+	isStale  bool
 }
 
 // A cache is a bounded hash table with CLOCK eviction. A lookup takes no lock, and writes to a verdict only once for
@@ -112,12 +122,29 @@ func (c *cache) deleteToken(token digest) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for v := range c.verdictsOn(token) {
-		c.unlink(v)
-		last := len(c.ring) - 1
-		c.ring[last].slot = v.slot
-		c.ring[v.slot] = c.ring[last]
-		c.ring = slices.Delete(c.ring, last, last+1)
+		c.remove(v)
 	}
+}
+
+// sweep deletes the dead verdicts. It goes backwards, because a deletion moves the last verdict into the gap.
+func (c *cache) sweep(isDead func(*verdict) bool) {
+	for end := c.size(); end > 0; end -= sweepSlice {
+		c.mu.Lock()
+		for i := min(end, len(c.ring)) - 1; i >= max(end-sweepSlice, 0); i-- {
+			if isDead(c.ring[i]) {
+				c.remove(c.ring[i])
+			}
+		}
+		c.mu.Unlock()
+	}
+}
+
+func (c *cache) remove(v *verdict) {
+	c.unlink(v)
+	last := len(c.ring) - 1
+	c.ring[last].slot = v.slot
+	c.ring[v.slot] = c.ring[last]
+	c.ring = slices.Delete(c.ring, last, last+1)
 }
 
 func (c *cache) size() int {

@@ -4,7 +4,6 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
-	"slices"
 	"strings"
 	"sync"
 )
@@ -15,14 +14,22 @@ type Claims struct {
 	set *claimSet
 }
 
-var noClaims = &claimSet{text: "{}", values: func() map[string]any { return nil }}
+var (
+	noClaims       = &claimSet{text: "{}"}
+	errNotAnObject = errors.New("the claims are not a JSON object")
+)
 
 type claimSet struct {
-	subject, issuer string
-	scopes          []string
-	text            string
-	// values is decoded on first use. Most services never need it, and the garbage collector would have to scan it.
-	values func() map[string]any
+	subject, issuer, scope string
+	text                   string
+	decodeOnce             sync.Once
+	decoded                map[string]any
+}
+
+// values decodes the claims on first use. Most services never need that, and the garbage collector would scan them.
+func (s *claimSet) values() map[string]any {
+	s.decodeOnce.Do(func() { s.decoded = decodeObject(s.text) })
+	return s.decoded
 }
 
 // Subject returns the claim "sub", or "" if the token has none.
@@ -33,7 +40,14 @@ func (c Claims) Issuer() string { return c.orEmpty().issuer }
 
 // HasScope reports whether the token has an OAuth scope.
 func (c Claims) HasScope(name string) bool {
-	return slices.Contains(c.orEmpty().scopes, name)
+	// Only a space separates scopes (RFC 6749, section 3.3).
+	for rest := c.orEmpty().scope; rest != "" && name != ""; {
+		var scope string
+		if scope, rest, _ = strings.Cut(rest, " "); scope == name {
+			return true
+		}
+	}
+	return false
 }
 
 // GetString returns a claim, or "" if the claim is missing or is not a string.
@@ -60,20 +74,33 @@ func (c Claims) MarshalJSON() ([]byte, error) {
 
 // UnmarshalJSON implements [json.Unmarshaler]. It does not affect copies of c.
 func (c *Claims) UnmarshalJSON(data []byte) error {
-	if string(data) == "null" {
+	if !json.Valid(data) {
+		return errNotAnObject
+	}
+	return (*receivedClaims)(c).UnmarshalJSON(data)
+}
+
+// receivedClaims are a field of a response, whose syntax [json.Unmarshal] has already checked.
+type receivedClaims Claims
+
+func (c *receivedClaims) UnmarshalJSON(data []byte) error {
+	set := &claimSet{text: string(data)}
+	if set.text == "null" {
 		return nil
 	}
-	text := string(data)
-	values := decodeObject(text)
-	if values == nil {
-		return errors.New("the claims are not a JSON object")
+	if strings.TrimSpace(set.text)[0] != '{' {
+		return errNotAnObject
 	}
-	set := &claimSet{text: text, values: sync.OnceValue(func() map[string]any { return decodeObject(text) })}
-	set.subject, _ = values["sub"].(string)
-	set.issuer, _ = values["iss"].(string)
-	scope, _ := values["scope"].(string)
-	// Only a space separates scopes (RFC 6749, section 3.3).
-	set.scopes = strings.FieldsFunc(scope, func(r rune) bool { return r == ' ' })
+	for name, value := range members(set.text) {
+		switch name {
+		case "sub":
+			set.subject = unquote(value)
+		case "iss":
+			set.issuer = unquote(value)
+		case "scope":
+			set.scope = unquote(value)
+		}
+	}
 	c.set = set
 	return nil
 }

@@ -120,5 +120,5 @@ func TestClusterRejectsATokenForAnotherAudience(t *testing.T) {
 func TestClusterRejectsAWrongSecret(t *testing.T) {
 	f := followCluster(t, "wrong")
 	f.expect(issue(t, nil), ErrSetup)
-	f.awaitCause("check the secret")
+	f.awaitCause("secret")
 }

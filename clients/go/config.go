@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"math/rand/v2"
 	"net/url"
 	"strings"
 	"time"
@@ -31,7 +32,7 @@ type Config struct {
 	Logger *slog.Logger
 }
 
-func (c Config) parseNodes() ([]node, error) {
+func (c Config) parseNodes() ([]*node, error) {
 	secret := strings.TrimSpace(c.Secret)
 	switch {
 	case len(c.Nodes) == 0:
@@ -42,9 +43,12 @@ func (c Config) parseNodes() ([]node, error) {
 		return nil, fmt.Errorf("authmesh: Config.Secret is empty: run `authmesh client-secret %s --follower`", c.Client)
 	}
 	authorization := "Basic " + base64.StdEncoding.EncodeToString([]byte(c.Client+":"+secret))
-	nodes := make([]node, len(c.Nodes))
+	nodes := make([]*node, len(c.Nodes))
 	for i, address := range c.Nodes {
-		u, err := url.Parse(strings.TrimSpace(address))
+		if address = strings.TrimSpace(address); address == "" {
+			return nil, fmt.Errorf("authmesh: Config.Nodes[%d] is empty: check that its environment variable is set", i)
+		}
+		u, err := url.Parse(address)
 		if err != nil || (u.Scheme != "http" && u.Scheme != "https") || u.Host == "" || strings.Contains(u.Host, ",") {
 			// The message omits the address, which could contain a password.
 			return nil, fmt.Errorf("authmesh: Config.Nodes[%d] must be one address like http://authmesh:8400", i)
@@ -53,29 +57,35 @@ func (c Config) parseNodes() ([]node, error) {
 			return nil, fmt.Errorf("authmesh: Config.TLS is set, but Config.Nodes[%d] does not start with https://", i)
 		}
 		baseURL := u.Scheme + "://" + u.Host + strings.TrimRight(u.EscapedPath(), "/")
-		nodes[i] = node{baseURL: baseURL, host: u.Host, authorization: authorization}
+		nodes[i] = newAddress(i, baseURL, u.Host, authorization)
 	}
 	return nodes, nil
 }
 
-// timing has the clock, and the timeouts that tests shorten.
+// timing has what tests replace: the clock, chance and the timeouts.
 type timing struct {
 	now func() instant
+	// firstNode chooses one of n nodes. A random start spreads the followers over the nodes.
+	firstNode func(n int) int
 	// silence ends a stream without data.
 	silence time.Duration
-	// shortCall applies if another node or an overdue verdict is left, and longCall otherwise.
+	// longCall applies if the node may be waiting for a provider, and shortCall otherwise.
 	shortCall, longCall time.Duration
 	signOut             time.Duration
 	// firstRetry is the first pause of a watch that has got no verdict with a deadline.
 	firstRetry time.Duration
+	// sweep is the pause between sweeps of the cache.
+	sweep time.Duration
 }
 
 var defaultTiming = timing{
 	now:       systemNow,
+	firstNode: rand.IntN,
 	silence:   3 * time.Second,
 	shortCall: 3 * time.Second,
 	// A node may wait 10 s for its provider.
 	longCall:   12 * time.Second,
 	signOut:    20 * time.Second,
 	firstRetry: time.Second,
+	sweep:      10 * time.Second,
 }

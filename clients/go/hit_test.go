@@ -31,7 +31,7 @@ func TestAHitTakesNoLock(t *testing.T) {
 	f.expect("alice", nil)
 	// The next hit has to check the table again.
 	f.deliver(node, revocationOf("bob"))
-	for _, mu := range []*sync.Mutex{&f.state.mu, &f.cache.mu, &f.calls.mu, &f.watches.mu, &f.reporter.mu} {
+	for _, mu := range []*sync.Mutex{&f.state.mu, &f.cache.mu, &f.calls.mu, &f.watches.mu, &f.logger.mu} {
 		mu.Lock()
 		defer mu.Unlock()
 	}

@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math/rand/v2"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -25,10 +24,11 @@ type Mesh struct {
 	cache    *cache
 	calls    *callGroup
 	watches  *watchSet
-	reporter *reporter
+	logger   *logger
+	nodes    *nodeList
+	signOuts *pool
 
-	verifyEndpoint, signOutEndpoint *endpoint
-	hits, misses, stale             *counter
+	hits, misses, stale *counter
 
 	// lifetime ends with Close, which then waits for the goroutines in background.
 	lifetime   context.Context
@@ -42,35 +42,31 @@ func Follow(config Config) (*Mesh, error) {
 }
 
 func follow(config Config, timing timing) (*Mesh, error) {
-	nodes, err := config.parseNodes()
+	addresses, err := config.parseNodes()
 	if err != nil {
 		return nil, err
 	}
 	if config.CacheSize < 0 {
 		return nil, errors.New("authmesh: Config.CacheSize is negative")
 	}
-	preferred := new(atomic.Int32)
-	// A random start spreads the followers over the nodes.
-	preferred.Store(rand.Int32N(int32(len(nodes))))
-	newEndpoint := func(path string) *endpoint {
-		return &endpoint{path: path, nodes: nodes, transport: newTransport(config.TLS), preferred: preferred}
-	}
+	nodes := &nodeList{all: addresses, tls: config.TLS.Clone(), now: timing.now}
+	nodes.lastCoherent.Store(addresses[timing.firstNode(len(addresses))])
 	m := &Mesh{
-		timing:          timing,
-		maxBlind:        policy.Limit(config.WhenBlind),
-		cache:           newCache(cmp.Or(config.CacheSize, defaultCacheSize)),
-		calls:           newCallGroup(),
-		watches:         newWatchSet(),
-		verifyEndpoint:  newEndpoint("/follow/verify"),
-		signOutEndpoint: newEndpoint("/follow/sign-out"),
-		hits:            newCounter(),
-		misses:          newCounter(),
-		stale:           newCounter(),
-		background:      new(sync.WaitGroup),
+		timing:     timing,
+		maxBlind:   policy.Limit(config.WhenBlind),
+		cache:      newCache(cmp.Or(config.CacheSize, defaultCacheSize)),
+		calls:      newCallGroup(nodes),
+		watches:    newWatchSet(),
+		nodes:      nodes,
+		signOuts:   newPool(nodes),
+		hits:       newCounter(),
+		misses:     newCounter(),
+		stale:      newCounter(),
+		background: new(sync.WaitGroup),
 	}
 	m.lifetime, m.end = context.WithCancelCause(context.Background())
 	m.state = newState(timing.now, m.checkWatches)
-	m.reporter = newReporter(config.Logger, m.state)
+	m.logger = newLogger(config.Logger, m.state)
 
 	f := &follower{nodes: nodes, transport: newTransport(config.TLS), state: m.state, silenceTimeout: timing.silence}
 	f.transport.DisableKeepAlives = true
@@ -79,7 +75,9 @@ func follow(config Config, timing timing) (*Mesh, error) {
 		// This also ends an attempt to connect, which outlives its request.
 		f.transport.CloseIdleConnections()
 	})
-	m.spawn(func() { m.reporter.run(m.lifetime) })
+	// The log polls the state, because no event announces the end of a lease.
+	m.repeat(logInterval, m.logger.logState)
+	m.repeat(timing.sweep, m.sweep)
 	return m, nil
 }
 
@@ -89,6 +87,27 @@ func (m *Mesh) spawn(task func()) {
 		defer m.background.Done()
 		task()
 	}()
+}
+
+func (m *Mesh) repeat(interval time.Duration, task func()) {
+	m.spawn(func() {
+		ticker := time.NewTicker(interval)
+		defer ticker.Stop()
+		for {
+			select {
+			case <-m.lifetime.Done():
+				return
+			case <-ticker.C:
+				task()
+			}
+		}
+	})
+}
+
+func (m *Mesh) sweep() {
+	now := m.timing.now()
+	m.cache.sweep(func(v *verdict) bool { return m.state.view.Load().isDead(v, now) })
+	m.calls.dropIdleQueues()
 }
 
 // Close closes the connections, stops the mesh's goroutines, and cancels all watches. Running and later calls fail with
@@ -102,8 +121,8 @@ func (m *Mesh) Close() error {
 	m.checkWatches()
 	m.background.Wait()
 	m.state.endLease()
-	m.verifyEndpoint.transport.CloseIdleConnections()
-	m.signOutEndpoint.transport.CloseIdleConnections()
+	m.calls.closeConnections()
+	m.signOuts.close()
 	return nil
 }
 

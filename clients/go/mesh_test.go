@@ -77,6 +77,7 @@ func TestFollowRejectsAnInvalidConfig(t *testing.T) {
 		{"Nodes is empty", func(c *Config) { c.Nodes = nil }},
 		{"Nodes[0]", func(c *Config) { c.Nodes = []string{"user:password@127.0.0.1:8400"} }},
 		{"Nodes[0]", func(c *Config) { c.Nodes = []string{c.Nodes[0] + "," + c.Nodes[0]} }},
+		{"Nodes[0] is empty", func(c *Config) { c.Nodes = strings.Split("", ",") }},
 		{"Client", func(c *Config) { c.Client = "" }},
 		{"Secret", func(c *Config) { c.Secret = "\n" }},
 		{"CacheSize", func(c *Config) { c.CacheSize = -1 }},

@@ -1,15 +1,10 @@
 package authmesh
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"crypto/tls"
-	"encoding/json"
-	"errors"
 	"fmt"
-	"io"
-	"net"
 	"net/http"
 	"strings"
 	"sync/atomic"
@@ -17,222 +12,138 @@ import (
 )
 
 const (
-	connectTimeout   = time.Second
-	handshakeTimeout = 3 * time.Second
-	idleTimeout      = time.Minute
-	maxConnections   = 16
-	maxHeaderBytes   = 64 << 10
-	maxResponseBytes = 2 << 20
-	maxErrorBytes    = 4 << 10
-
-	addressHint = "use the node's server.listen address, without a path"
-	secretHint  = "check the secret, and that server.followers lists the client"
-)
-
-var (
-	errNoResponse = errors.New("no node responds")
-	errTooOld     = errors.New("upgrade the nodes")
-	errTimeout    = errors.New("no response in time")
+	// demotionTime is for how long a node goes last after it has failed to respond.
+	demotionTime = 5 * time.Second
+	// maxMoveTime is for how long a mesh can be blind while its stream moves to a coherent node.
+	maxMoveTime = 3 * time.Second
+	// maxAttemptsAtOneAddress applies to a single address, which may be that of a load balancer.
+	maxAttemptsAtOneAddress = 3
 )
 
 type node struct {
+	index         int
 	baseURL, host string
 	authorization string
+	// All calls share postHeader, which the transport only reads.
+	postHeader http.Header
+	// failedAt is nil if the node has responded to the last call.
+	failedAt atomic.Pointer[instant]
 }
 
-func (n node) newRequest(ctx context.Context, method, path string, body io.Reader) (*http.Request, error) {
-	request, err := http.NewRequestWithContext(ctx, method, n.baseURL+path, body)
-	if err == nil {
-		request.Header.Set("Authorization", n.authorization)
-	}
-	return request, err
+func newAddress(index int, baseURL, host, authorization string) *node {
+	return &node{index: index, baseURL: baseURL, host: host, authorization: authorization, postHeader: http.Header{
+		"Authorization": {authorization},
+		"Content-Type":  {"application/json"},
+		// This header is not sent. It lets the transport retry if the node has closed a keep-alive connection.
+		"Idempotency-Key": nil,
+	}}
 }
 
-// newTransport returns a transport without a proxy. It is used without an [http.Client], which would follow redirects.
-func newTransport(config *tls.Config) *http.Transport {
-	if config != nil {
-		config = config.Clone()
-		// A configuration that the service also uses elsewhere may offer HTTP/2, which this transport does not speak.
-		config.NextProtos = nil
-	}
-	return &http.Transport{
-		DialContext:            (&net.Dialer{Timeout: connectTimeout}).DialContext,
-		TLSClientConfig:        config,
-		TLSHandshakeTimeout:    handshakeTimeout,
-		DisableCompression:     true,
-		MaxConnsPerHost:        maxConnections,
-		MaxIdleConnsPerHost:    maxConnections,
-		IdleConnTimeout:        idleTimeout,
-		MaxResponseHeaderBytes: maxHeaderBytes,
-	}
+// A nodeList knows in which order to call the nodes.
+type nodeList struct {
+	all []*node
+	tls *tls.Config
+	now func() instant
+	// streaming is the node whose stream grants leases, or nil. lastCoherent is never nil.
+	streaming, lastCoherent atomic.Pointer[node]
+	// hasTimeouts says that the node of the latest stream responds within a call's timeout_ms.
+	hasTimeouts atomic.Bool
 }
 
-func explainTransportError(ctx context.Context, err error) error {
-	var certificate *tls.CertificateVerificationError
-	var record tls.RecordHeaderError
-	var network *net.OpError
+func (l *nodeList) inOrder() []*node {
+	if len(l.all) == 1 {
+		return l.all
+	}
+	first := cmp.Or(l.streaming.Load(), l.lastCoherent.Load())
+	order := make([]*node, 0, len(l.all))
+	var demoted []*node
+	for i := range l.all {
+		n := l.all[(first.index+i)%len(l.all)]
+		if failedAt := n.failedAt.Load(); failedAt != nil && l.now().since(*failedAt) < demotionTime {
+			demoted = append(demoted, n)
+		} else {
+			order = append(order, n)
+		}
+	}
+	return append(order, demoted...)
+}
+
+// hasNext reports whether another attempt is left after this number of attempts, of which the last had the outcome o.
+func (l *nodeList) hasNext(attempts int, o outcome, expectsCoherent bool) bool {
+	if len(l.all) > 1 {
+		return attempts < len(l.all)
+	}
+	mayDiffer := o == outcomeRefused || o == outcomeUndecided || (o == outcomeBlind && expectsCoherent)
+	return mayDiffer && attempts < maxAttemptsAtOneAddress
+}
+
+// learn lets an attempt affect where the later ones go.
+func (l *nodeList) learn(r *response, o outcome, expectsCoherent bool) {
+	if o == outcomeNoResponse {
+		now := l.now()
+		r.node.failedAt.Store(&now)
+	} else {
+		r.node.failedAt.Store(nil)
+	}
 	switch {
-	case ctx.Err() != nil:
-		return context.Cause(ctx)
-	case errors.As(err, &certificate), errors.As(err, &record):
-		return fmt.Errorf("%w: check the scheme of the address, and Config.TLS", err)
-	case errors.As(err, &network):
-		// The full text has the local port, which would make each failure look like a new cause in the log.
-		return network.Err
+	case o == outcomeAnswer:
+		l.lastCoherent.Store(r.node)
+	case o == outcomeBlind && !expectsCoherent && r.Receipt == nil:
+		// In a blind cluster, every request is a miss, and would need a new connection.
+	case o <= outcomeBlind:
+		r.transport.retire()
 	}
-	return err
 }
 
-// A problem is a response with a status other than 200.
-type problem struct {
-	status      int
-	Reason      string `json:"reason"`
-	Description string `json:"error_description"`
+// A nodeCall makes the attempts of one call.
+type nodeCall struct {
+	kind callKind
+	send func(n *node, isLastNode bool) *response
+	// wait repeats a request to which the node has responded that it is pending. Only a verification needs it.
+	wait func(pending *response) (*response, error)
 }
 
-func parseProblem(status int, body []byte) problem {
-	var p problem
-	if json.Unmarshal(body, &p) != nil {
-		// The body is from a proxy or another program.
-		p = problem{}
-	}
-	p.status = status
-	return p
-}
-
-func (p problem) String() string {
-	if p.Description == "" {
-		return fmt.Sprintf("status %d", p.status)
-	}
-	return fmt.Sprintf("status %d (%s)", p.status, printable(p.Description))
-}
-
-// printable makes a string from the network fit for one line of a log.
-func printable(s string) string {
-	return strings.Map(func(r rune) rune {
-		if r < ' ' || r > '~' {
-			return '?'
-		}
-		return r
-	}, s[:min(len(s), maxErrorBytes)])
-}
-
-// An endpoint sends requests for one path to the first node that decides. Each endpoint has its own connections, so a
-// flood of tokens cannot delay a sign-out.
-type endpoint struct {
-	path      string
-	nodes     []node
-	transport *http.Transport
-	// preferred is the index of the node that decided last. The endpoints share it.
-	preferred *atomic.Int32
-}
-
-// below returns the endpoint for a subpath, which shares the connections.
-func (e endpoint) below(name string) *endpoint {
-	e.path += "/" + name
-	return &e
-}
-
-// A reply is the body of a response with status 200.
-type reply interface {
-	// isComplete tells the response of a node from that of another program.
-	isComplete() bool
-}
-
-// post returns the first complete reply. The last node gets lastTimeout to respond, and each other node gets timeout.
-// The error wraps errNoResponse if no node has responded.
-func post[R reply](ctx context.Context, e *endpoint, request any, timeout, lastTimeout time.Duration) (R, error) {
-	var none R
-	var body bytes.Buffer
-	encoder := json.NewEncoder(&body)
-	// Escaping could make a token six times as long, and so exceed the node's limit.
-	encoder.SetEscapeHTML(false)
-	if err := encoder.Encode(request); err != nil {
-		return none, err
-	}
-
-	var undecided, tooOld error
+// callNodes returns the response to use. The error wraps errNoResponse if no node has responded.
+func (m *Mesh) callNodes(ctx context.Context, c nodeCall) (*response, error) {
+	var best *response
+	var bestOutcome outcome
 	var failures []string
-	first := int(e.preferred.Load())
-	for attempt := range e.nodes {
-		index := (first + attempt) % len(e.nodes)
-		host := e.nodes[index].host
-		if attempt == len(e.nodes)-1 {
-			timeout = lastTimeout
+	order := m.nodes.inOrder()
+	r := c.send(order[0], len(order) == 1)
+	for attempts := 1; ; {
+		if r.err != nil && ctx.Err() != nil {
+			return nil, fmt.Errorf("%w: %w", ErrUnavailable, context.Cause(ctx))
 		}
-		status, data, err := e.exchange(ctx, e.nodes[index], body.Bytes(), timeout)
-		if err != nil {
-			if ctx.Err() != nil {
-				return none, fmt.Errorf("%w: %w", ErrUnavailable, context.Cause(ctx))
+		r.discardIfIncomplete(c.kind)
+		expectsCoherent := m.state.view.Load().blindTime(m.timing.now()) < maxMoveTime
+		hasNext := m.nodes.hasNext(attempts, classify(c.kind, r), expectsCoherent)
+		o, action := decide(c.kind, r, bestOutcome, hasNext, expectsCoherent)
+		m.nodes.learn(r, o, expectsCoherent)
+		switch action {
+		case actionUse:
+			return r, nil
+		case actionUseEarlier:
+			return best, nil
+		case actionWait:
+			var err error
+			if r, err = c.wait(r); err != nil {
+				return nil, err
 			}
-			failures = append(failures, fmt.Sprintf("%s: %v", host, err))
 			continue
 		}
-		if status == http.StatusOK {
-			var result R
-			if json.Unmarshal(data, &result) == nil && result.isComplete() {
-				e.preferred.Store(int32(index))
-				return result, nil
-			}
-			failures = append(failures, fmt.Sprintf("%s: the response is not from authmesh: %s", host, addressHint))
-			continue
+
+		if o >= bestOutcome {
+			best, bestOutcome = r, o
 		}
-		switch p := parseProblem(status, data); {
-		case status == http.StatusBadRequest:
-			return none, fmt.Errorf("%s rejects the request: %v", host, p)
-		case status == http.StatusUnauthorized:
-			return none, setupError("%s: %v: %s", host, p, secretHint)
-		case status == http.StatusForbidden, status == http.StatusNotFound && p.Description != "":
-			return none, setupError("%s: %v", host, p)
-		case status == http.StatusNotFound:
-			tooOld = fmt.Errorf("%w: %w, and %s", setupError("%s has no %s", host, e.path), errTooOld, addressHint)
-		case status == http.StatusServiceUnavailable && p.Reason != "":
-			undecided = fmt.Errorf("%w: %s: %v", undecidedReason(p.Reason), host, p)
-			// The provider has failed, so another node would only add to its load.
-			if p.Reason == "could_not_ask" {
-				e.preferred.Store(int32(index))
-				return none, undecided
-			}
+		failures = append(failures, r.node.host+": "+r.explain())
+		switch {
+		case action == actionNext:
+			r = c.send(order[attempts%len(order)], attempts+1 >= len(order))
+			attempts++
+		case bestOutcome == outcomeNoResponse:
+			return nil, fmt.Errorf("%w: %w: %s", ErrUnavailable, errNoResponse, strings.Join(failures, "; "))
 		default:
-			failures = append(failures, fmt.Sprintf("%s: %v", host, p))
+			return nil, best.failure(bestOutcome)
 		}
 	}
-	noResponse := fmt.Errorf("%w: %w: %s", ErrUnavailable, errNoResponse, strings.Join(failures, "; "))
-	return none, cmp.Or(undecided, tooOld, noResponse)
-}
-
-func (e *endpoint) exchange(ctx context.Context, n node, body []byte, timeout time.Duration) (int, []byte, error) {
-	ctx, cancel := context.WithTimeoutCause(ctx, timeout, errTimeout)
-	defer cancel()
-	request, err := n.newRequest(ctx, http.MethodPost, e.path, bytes.NewReader(body))
-	if err != nil {
-		return 0, nil, err
-	}
-	request.Header.Set("Content-Type", "application/json")
-	// This header is not sent. It lets the transport retry if the node has closed a keep-alive connection.
-	request.Header["Idempotency-Key"] = nil
-	response, err := e.transport.RoundTrip(request)
-	if err != nil {
-		return 0, nil, explainTransportError(ctx, err)
-	}
-	defer response.Body.Close()
-	data, err := io.ReadAll(io.LimitReader(response.Body, maxResponseBytes+1))
-	if err != nil {
-		return 0, nil, explainTransportError(ctx, err)
-	}
-	if len(data) > maxResponseBytes {
-		return 0, nil, errors.New("the response is longer than 2 MiB")
-	}
-	return response.StatusCode, data, nil
-}
-
-func setupError(format string, args ...any) error {
-	return fmt.Errorf("%w: %w: %s", ErrUnavailable, ErrSetup, fmt.Sprintf(format, args...))
-}
-
-func undecidedReason(code string) Reason {
-	if code == "blind" {
-		return ErrBlind
-	}
-	return ErrUnavailable
 }

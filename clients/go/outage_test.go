@@ -72,9 +72,10 @@ func TestEachResponseHasItsConsequence(t *testing.T) {
 		message string
 	}{
 		"invalid request": {respond(400, problem), false, ErrUnavailable, "details"},
-		"wrong secret":    {respond(401, problem), false, ErrSetup, "check the secret"},
-		"forbidden":       {respond(403, problem), false, ErrSetup, "details"},
-		"no followers":    {respond(404, problem), false, ErrSetup, "details"},
+		"wrong secret":    {respond(401, problem), true, ErrSetup, "details"},
+		"wrong scheme":    {respond(400, "use https"), true, ErrSetup, "use https"},
+		"forbidden":       {respond(403, problem), true, ErrSetup, "details"},
+		"no followers":    {respond(404, problem), true, ErrSetup, "details"},
 		"too old":         {respond(404, "not found"), true, ErrSetup, "upgrade the nodes"},
 		"provider down":   {respond(503, `{"reason":"could_not_ask"}`), false, ErrUnavailable, "status 503"},
 		"blind":           {respond(503, `{"reason":"blind"}`), true, ErrBlind, "status 503"},
@@ -112,13 +113,35 @@ func TestAHangingNodeIsSkippedAndThenAvoided(t *testing.T) {
 	f.signOut(SignOutRequest{Subject: "alice"})
 }
 
-func TestAnOverdueVerdictShortensTheWaitForTheLastNode(t *testing.T) {
-	node := newNode(t)
-	f := followNode(t, node, func(_ *Config, t *timing) { t.shortCall = time.Millisecond })
+func TestOnlyAnOldNodeGetsTheLongTimeout(t *testing.T) {
+	short := func(_ *Config, t *timing) { t.shortCall = time.Nanosecond }
+	followNode(t, newNode(t, withTimeouts), short).expect("alice", errNoResponse)
+
+	old := newNode(t)
+	f := followNode(t, old, short)
 	f.expect("alice", nil)
 	f.advance(time.Minute)
-	node.setVerify(hang)
+	// The node may be waiting for its provider, so an overdue verdict must not shorten the wait.
+	old.setVerify(respond(503, `{"reason":"could_not_ask"}`))
+	f.expect("alice", ErrUnavailable)
+}
+
+func TestNoRequestThatTheCacheCanServeWaitsForAProbe(t *testing.T) {
+	node := newNode(t, withLease(3*time.Second))
+	f := followNode(t, node)
 	f.expect("alice", nil)
+	f.advance(time.Minute)
+	node.setVerify(respond(502, ""))
+	f.expect("alice", nil)
+
+	node.setVerify(hang)
+	for range 3 {
+		f.advance(probeInterval)
+		f.expect("alice", nil)
+		f.expect("bob", ErrUnavailable)
+		node.awaitCalls(t, 3)
+	}
+	expectEqual(t, "calls", len(node.calls()), 3)
 }
 
 func TestTheWaitsForAConnectionAndForTheLastNodeEnd(t *testing.T) {
@@ -127,7 +150,7 @@ func TestTheWaitsForAConnectionAndForTheLastNodeEnd(t *testing.T) {
 	node.setVerify(hang)
 	f.expect("alice", ErrUnavailable)
 	for range maxConnections {
-		f.calls.connections <- struct{}{}
+		f.calls.fast.connections <- struct{}{}
 	}
 	f.expect("alice", errOverloaded)
 }
@@ -164,6 +187,7 @@ func TestDuringAnOutageOneCallPerSecondProbes(t *testing.T) {
 	f.advance(probeInterval)
 	probe := f.begin(t.Context(), "alice")
 	node.awaitCalls(t, 2)
+	f.advance(probeInterval)
 	f.expect("alice", ErrUnavailable)
 	f.expect("bob", ErrUnavailable)
 	release()

@@ -6,12 +6,15 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"net/http"
 	"slices"
 	"strings"
 	"unicode/utf8"
 
 	"authmesh.invalid/authmesh/internal/identity"
 )
+
+const signOutPath = "/follow/sign-out"
 
 // A SignOutRequest says whom to sign out. Set exactly one of Subject, Session and Token.
 type SignOutRequest struct {
@@ -78,16 +81,27 @@ type Effect struct {
 	// Status is "done", "info", "warning" or "failed".
 	Status string `json:"status"`
 	Text   string `json:"text"`
+	// Time is a Unix time that completes a text such as "tokens issued up to", or 0.
+	Time int64 `json:"time,omitzero"`
 }
 
-type signOutReply struct {
-	Receipt json.RawMessage `json:"receipt"`
-	Marks   []mark          `json:"marks"`
-	Key     string          `json:"key"`
+// A receivedReceipt is a Receipt that fills in the fields that a node does not send.
+type receivedReceipt struct {
+	Receipt
+	// err says that a field has the wrong type.
+	err error
 }
 
-func (r signOutReply) isComplete() bool {
-	return r.Receipt != nil && r.Key != ""
+func (r *receivedReceipt) UnmarshalJSON(data []byte) error {
+	if data[0] != '{' {
+		return errors.New("the receipt is not a JSON object")
+	}
+	r.Raw = slices.Clone(data)
+	if r.err = json.Unmarshal(data, &r.Receipt); r.err == nil {
+		r.Complete = len(r.shortfalls()) == 0
+		r.inferOutcome()
+	}
+	return nil
 }
 
 // SignOut revokes tokens in the whole cluster. When it returns, this mesh already rejects them and has cancelled their
@@ -101,9 +115,9 @@ func (m *Mesh) SignOut(ctx context.Context, request SignOutRequest) (Receipt, er
 	if err := request.Validate(); err != nil {
 		return Receipt{}, &SignOutError{Err: err}
 	}
-	receipt, err := m.sendSignOut(ctx, m.signOutEndpoint, request)
+	receipt, err := m.sendSignOut(ctx, signOutPath, request)
 	if shortfalls := receipt.shortfalls(); len(shortfalls) > 0 {
-		m.reporter.log().Warn("authmesh: a sign-out is not complete", "effects", shortfalls)
+		m.logger.log().Warn("authmesh: a sign-out is not complete", "effects", shortfalls)
 	}
 	return receipt, err
 }
@@ -128,24 +142,24 @@ type callerRequest struct {
 }
 
 func (m *Mesh) signOutCaller(ctx context.Context, kind identity.Kind, claims Claims, why string) (Receipt, error) {
-	receipt, err := m.sendSignOut(ctx, m.signOutEndpoint.below(kind.Name), callerRequest{claims, why})
+	receipt, err := m.sendSignOut(ctx, signOutPath+"/"+kind.Name, callerRequest{claims, why})
 	if errors.Is(err, errTooOld) {
 		var request SignOutRequest
 		if request, err = equivalentRequest(m.state.view.Load(), kind, claims, why); err != nil {
 			return Receipt{}, errorWithoutReceipt(err)
 		}
-		receipt, err = m.sendSignOut(ctx, m.signOutEndpoint, request)
+		receipt, err = m.sendSignOut(ctx, signOutPath, request)
 	}
 	if err == nil && !receipt.Succeeded {
 		cause := cmp.Or(receipt.Failure, strings.Join(receipt.shortfalls(), "; "), "see its receipt")
 		err = errorWithReceipt(errors.New(printable(cause)), receipt)
-		m.reporter.log().Warn("authmesh: a sign-out has failed", "error", err)
+		m.logger.log().Warn("authmesh: a sign-out has failed", "error", err)
 	}
 	return receipt, err
 }
 
 // sendSignOut calls a node and applies the revocations. It fails unless they are committed.
-func (m *Mesh) sendSignOut(ctx context.Context, e *endpoint, request any) (Receipt, error) {
+func (m *Mesh) sendSignOut(ctx context.Context, path string, request any) (Receipt, error) {
 	if m.isClosed.Load() {
 		return Receipt{}, errorWithoutReceipt(errMeshClosed)
 	}
@@ -153,18 +167,21 @@ func (m *Mesh) sendSignOut(ctx context.Context, e *endpoint, request any) (Recei
 	defer cancel(nil)
 	defer context.AfterFunc(m.lifetime, func() { cancel(ErrClosed) })()
 
-	reply, err := post[signOutReply](ctx, e, request, m.timing.signOut, m.timing.signOut)
+	r, err := m.callNodes(ctx, nodeCall{kind: signOutCall, send: func(n *node, _ bool) *response {
+		r := m.signOuts.post(ctx, n, path, request, m.timing.signOut)
+		// The revocations hold even if the call goes on to another node.
+		if r.status == http.StatusOK && r.Key != "" {
+			m.state.applySignOut(r.Key, r.Marks)
+		}
+		return r
+	}})
 	if err != nil {
 		return Receipt{}, errorWithoutReceipt(err)
 	}
-	m.state.applySignOut(reply.Key, reply.Marks)
-
-	receipt := Receipt{Raw: reply.Receipt}
-	if err := json.Unmarshal(reply.Receipt, &receipt); err != nil {
+	receipt := r.Receipt.Receipt
+	if err := r.Receipt.err; err != nil {
 		return receipt, errorWithReceipt(fmt.Errorf("%w: the receipt is malformed: %w", ErrUnconfirmed, err), receipt)
 	}
-	receipt.Complete = len(receipt.shortfalls()) == 0
-	receipt.inferOutcome()
 	if receipt.State != "committed" {
 		return receipt, errorWithReceipt(fmt.Errorf("%w: its state is %q", ErrUnconfirmed, receipt.State), receipt)
 	}

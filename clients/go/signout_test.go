@@ -1,11 +1,9 @@
 package authmesh
 
 import (
-	"encoding/json"
 	"errors"
 	"fmt"
 	"net/http"
-	"os"
 	"testing"
 	"time"
 )
@@ -46,7 +44,7 @@ func TestSignOutsOutsideTheTableAreBoundedAndExpire(t *testing.T) {
 	s.applySignOut("key", marks)
 	early := s.view.Load().early
 	expectEqual(t, "size", early.size, maxEarlyMarks*9/10)
-	s.apply(s.tableFor("key"), &message{Past: maxEarlyMarks}, instant{})
+	s.apply(s.tableFor("key"), &message{Past: maxEarlyMarks}, instant{}, false)
 	expectEqual(t, "size", early.size, 1)
 }
 
@@ -56,11 +54,12 @@ func TestAReceiptSaysWhatIsMissing(t *testing.T) {
 	receipt, err := f.SignOut(t.Context(), SignOutRequest{Subject: "alice"})
 	expectEqual(t, "outcome", fmt.Sprint(receipt.Complete, err, f.timesLogged("not complete")), "true <nil> 0")
 
-	effects := []Effect{{Name: "provider", Status: "failed"}}
+	effects := []object{{"name": "provider", "status": "failed", "time": issuedAt}}
 	node.setSignOut(replyWith(object{"receipt": object{"state": "committed", "effects": effects, "missing": 1}}))
 	receipt, err = f.SignOut(t.Context(), SignOutRequest{Subject: "bob"})
 	expectEqual(t, "outcome", fmt.Sprint(receipt.Complete, err, f.timesLogged("not complete")), "false <nil> 1")
 	expectContains(t, string(receipt.Raw), "missing")
+	expectEqual(t, "time", receipt.Effects[0].Time, issuedAt)
 
 	node.setSignOut(replyWith(object{"receipt": object{"state": "unconfirmed"}}))
 	receipt, err = f.SignOut(t.Context(), SignOutRequest{Subject: "carol"})
@@ -105,17 +104,6 @@ type signOutVectors struct {
 	} `json:"old_nodes"`
 }
 
-func readSignOutVectors(t *testing.T) signOutVectors {
-	var vectors struct {
-		SignOuts *signOutVectors `json:"sign_outs"`
-	}
-	data, err := os.ReadFile("../vectors.json")
-	if err != nil || json.Unmarshal(data, &vectors) != nil || vectors.SignOuts == nil {
-		t.Fatal("the vectors cannot be read:", err)
-	}
-	return *vectors.SignOuts
-}
-
 func expectFailure(t *testing.T, err error, hasReceipt, isRetryable bool) {
 	t.Helper()
 	var failure *SignOutError
@@ -127,7 +115,7 @@ func expectFailure(t *testing.T, err error, hasReceipt, isRetryable bool) {
 func TestTheSignOutOfACallerAppliesItsMarksAndFailsUnlessItHasSucceeded(t *testing.T) {
 	node := newNode(t)
 	f := followNode(t, node)
-	for i, v := range readSignOutVectors(t).Receipts {
+	for i, v := range readVectors[signOutVectors](t, "sign_outs").Receipts {
 		user := fmt.Sprint("user", i)
 		node.setSignOut(replyWith(object{"receipt": v.Receipt, "marks": revocationOf(user)["marks"]}))
 		receipt, err := f.SignOutUser(t.Context(), Claims{}, "")
@@ -155,7 +143,7 @@ func TestAnErrorWithoutAReceiptSaysWhetherRepeatingCanHelp(t *testing.T) {
 }
 
 func TestAnOldNodeGetsOnlyAnEquivalentRequest(t *testing.T) {
-	node, vectors := newNode(t), readSignOutVectors(t)
+	node, vectors := newNode(t), readVectors[signOutVectors](t, "sign_outs")
 	f := followNode(t, node)
 	f.deliver(node, object{"issuers": vectors.Issuers})
 	node.setSignOut(func(w http.ResponseWriter, r *http.Request, reply object) {

@@ -7,65 +7,10 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
-	"time"
 )
 
 // maxEarlyMarks bounds the revocations of this process's sign-outs that are kept outside the table.
 const maxEarlyMarks = 10_000
-
-// A standing is the result of checking a verdict against the revocations.
-type standing int
-
-const (
-	current standing = iota
-	revoked
-	// lacksPointer means that tokens have been revoked by a claim for which the verdict has no names.
-	lacksPointer
-	// lacksTable means that the revocations of the verdict's cluster are not loaded.
-	lacksTable
-)
-
-// A view is what a lookup reads from the state, with one atomic load.
-//
-// A revocation is added to its markSet before the view with the next version is published. A lookup loads the view
-// first, so it cannot record a version without having seen that version's revocations.
-type view struct {
-	version uint64
-	// table is nil until a node has sent all revocations.
-	table     *table
-	pointers  []string
-	withdrawn []string
-	// early has the sign-outs of this process for which no table was loaded.
-	early *markSet
-	// leaseEnd is the time until which the table is guaranteed to be complete. It starts as the time of creation.
-	leaseEnd instant
-	issuers  []issuerRule
-}
-
-func (w *view) check(v *verdict) standing {
-	if v.checkedVersion.Load() == w.version {
-		return current
-	}
-	isWithdrawn := func(name string) bool { return slices.Contains(w.withdrawn, name) }
-	isLacking := func(pointer string) bool { return !slices.Contains(v.pointers, pointer) }
-	switch {
-	case w.early.covers(v):
-		return revoked
-	case w.table == nil || w.table.key != v.clusterKey:
-		return lacksTable
-	case w.table.marks.covers(v) || slices.ContainsFunc(v.names, isWithdrawn):
-		return revoked
-	case !slices.Equal(w.pointers, v.pointers) && slices.ContainsFunc(w.pointers, isLacking):
-		return lacksPointer
-	}
-	v.checkedVersion.Store(w.version)
-	return current
-}
-
-// blindTime returns for how long revocations may have been missing. It is negative while the lease lasts.
-func (w *view) blindTime(now instant) time.Duration {
-	return now.since(w.leaseEnd)
-}
 
 // The state is what the mesh has learned from the nodes: the revocations, the lease, and the failures of the stream.
 type state struct {
@@ -81,7 +26,7 @@ type state struct {
 
 func newState(now func() instant, onChange func()) *state {
 	s := &state{now: now, onChange: onChange, failures: map[string]string{}}
-	s.view.Store(&view{version: 1, early: &markSet{}, leaseEnd: now()})
+	s.view.Store(&view{version: 1, early: &markSet{}, leaseEnd: now(), tagsEnd: now(), tags: noTags})
 	return s
 }
 
@@ -103,10 +48,15 @@ func (s *state) update(edit func(*view) bool) {
 // tableFor returns the table for a stream that has started. The table of another cluster stays in use until the new
 // one is complete.
 func (s *state) tableFor(key string) *table {
-	if t := s.view.Load().table; t != nil && t.key == key {
+	switch t := s.view.Load().table; {
+	case t == nil:
+		return &table{key: key, tags: noTags}
+	case t.key != key:
+		// If the mesh has followed this cluster before, the verdicts from then must not come back to life.
+		return &table{key: key, tags: &tagSet{lastRemoval: s.now().monotonic}}
+	default:
 		return t
 	}
-	return &table{key: key}
 }
 
 func (s *state) cursor() string {
@@ -119,30 +69,34 @@ func (s *state) cursor() string {
 }
 
 // apply adds a message to t. A lease counts from sentAt, the time of the stream's request, so that a message that was
-// delayed on its way cannot extend it.
-func (s *state) apply(t *table, msg *message, sentAt instant) {
+// delayed on its way cannot extend it. hasTags says that the stream has sent tags.
+func (s *state) apply(t *table, msg *message, sentAt instant, hasTags bool) {
 	s.update(func(w *view) bool {
-		hasChanged := t.apply(msg)
-		if msg.Past > 0 {
-			w.early.deleteFunc(func(m mark) bool { return m.expires <= msg.Past })
-		}
 		now := s.now()
+		hasChanged := t.apply(msg, hasTags, now)
+		if msg.Past > 0 {
+			w.early.deleteFunc(func(m *mark) bool { return m.expires <= msg.Past })
+		}
 		if w.table != t {
 			if msg.Until == nil {
 				return false
 			}
 			w.table, hasChanged = t, true
 			// The lease was for the table of another cluster.
+			w.tagsEnd = now
 			if now.before(w.leaseEnd) {
 				w.leaseEnd = now
 			}
 		}
-		w.pointers, w.withdrawn, w.issuers = t.pointers, t.withdrawn, t.issuers
+		w.pointers, w.withdrawn, w.issuers, w.tags = t.pointers, t.withdrawn, t.issuers, t.tags
 		if msg.Until != nil {
 			if end := sentAt.add(fromMilliseconds(*msg.Until)); now.before(end) {
 				clear(s.failures)
 				if now.since(end) < w.blindTime(now) {
 					w.leaseEnd = end
+				}
+				if hasTags {
+					w.tagsEnd = end.add(tagGrace)
 				}
 			}
 		}
@@ -169,16 +123,8 @@ func trimEarlyMarks(set *markSet, now int64) {
 	if set.size <= maxEarlyMarks {
 		return
 	}
-	var all []mark
-	for _, marks := range set.byName.Range {
-		all = append(all, marks.([]mark)...)
-	}
-	slices.SortFunc(all, func(a, b mark) int { return cmp.Compare(a.expires, b.expires) })
-	oldest := map[mark]bool{}
-	for _, m := range all[:len(all)-maxEarlyMarks*9/10] {
-		oldest[m] = true
-	}
-	set.deleteFunc(func(m mark) bool { return m.expires <= now || oldest[m] })
+	all := slices.SortedFunc(set.all(), func(a, b *mark) int { return cmp.Compare(b.expires, a.expires) })
+	set.rebuild(slices.DeleteFunc(all[:maxEarlyMarks*9/10], func(m *mark) bool { return m.expires <= now }))
 }
 
 func (s *state) endLease() {

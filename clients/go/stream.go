@@ -34,20 +34,19 @@ var (
 
 // A follower keeps a stream open to one of the nodes, and applies its messages to the state.
 type follower struct {
-	nodes          []node
+	nodes          *nodeList
 	transport      *http.Transport
 	state          *state
 	silenceTimeout time.Duration
 }
 
 func (f *follower) run(ctx context.Context) {
-	// A random start spreads the followers over the nodes.
-	index := rand.IntN(len(f.nodes))
+	index := f.nodes.lastCoherent.Load().index
 	for failures := 0; ; {
-		s := &session{follower: f, node: f.nodes[index]}
+		s := &session{follower: f, node: f.nodes.all[index]}
 		if err := s.read(ctx); err != nil {
 			f.state.recordFailure(s.node.host, err)
-			index = (index + 1) % len(f.nodes)
+			index = (index + 1) % len(f.nodes.all)
 		}
 		failures++
 		if s.hasRenewed {
@@ -56,7 +55,7 @@ func (f *follower) run(ctx context.Context) {
 		select {
 		case <-ctx.Done():
 			return
-		case <-time.After(rand.N(reconnectDelay(failures, len(f.nodes)))):
+		case <-time.After(rand.N(reconnectDelay(failures, len(f.nodes.all)))):
 		}
 	}
 }
@@ -72,11 +71,12 @@ func reconnectDelay(failures, nodes int) time.Duration {
 // A session reads one stream.
 type session struct {
 	*follower
-	node   node
+	node   *node
 	sentAt instant
 	table  *table
 	// hasTable says that the node has sent all revocations, and hasRenewed that a lease has arrived in time.
 	hasTable, hasRenewed bool
+	hasTags              bool
 	lastUntil            time.Duration
 	lateSince            *instant
 }
@@ -87,13 +87,16 @@ func (s *session) read(ctx context.Context) error {
 	defer cancel(nil)
 	silence := time.AfterFunc(s.silenceTimeout, func() { cancel(errSilence) })
 	defer silence.Stop()
+	defer s.nodes.streaming.Store(nil)
 
 	// Leases count from the request, so the time that connecting takes would shorten each of them.
 	trace := &httptrace.ClientTrace{GotConn: func(httptrace.GotConnInfo) { s.sentAt = s.state.now() }}
-	request, err := s.node.newRequest(httptrace.WithClientTrace(ctx, trace), http.MethodGet, "/follow?v=1", nil)
+	ctx = httptrace.WithClientTrace(ctx, trace)
+	request, err := http.NewRequestWithContext(ctx, http.MethodGet, s.node.baseURL+"/follow?v=1", nil)
 	if err != nil {
 		return err
 	}
+	request.Header.Set("Authorization", s.node.authorization)
 	request.Header.Set("Accept", "text/event-stream")
 	if cursor := s.state.cursor(); cursor != "" {
 		request.Header.Set("Last-Event-ID", cursor)
@@ -109,8 +112,11 @@ func (s *session) read(ctx context.Context) error {
 	if !strings.HasPrefix(response.Header.Get("Content-Type"), "text/event-stream") {
 		return errNotAStream
 	}
+	return s.receiveAll(ctx, &timedReader{response.Body, silence, s.silenceTimeout})
+}
 
-	lines := bufio.NewScanner(&timedReader{response.Body, silence, s.silenceTimeout})
+func (s *session) receiveAll(ctx context.Context, stream io.Reader) error {
+	lines := bufio.NewScanner(stream)
 	lines.Buffer(nil, maxMessageBytes)
 	lines.Split(scanCompleteLines)
 	for lines.Scan() {
@@ -134,7 +140,7 @@ func (s *session) read(ctx context.Context) error {
 // receive returns an error if the stream should be closed.
 func (s *session) receive(data []byte) error {
 	var msg message
-	if json.Unmarshal(data, &msg) != nil {
+	if json.Unmarshal(data, &msg) != nil || len(msg.Tags) > maxTags {
 		// The parser's error could quote the message, which may contain the cluster's key.
 		return errors.New("a message is malformed")
 	}
@@ -144,14 +150,19 @@ func (s *session) receive(data []byte) error {
 		}
 		s.table = s.state.tableFor(msg.Key)
 		s.state.clearFailure(s.node.host)
+		s.nodes.hasTimeouts.Store(msg.Timeouts)
 	}
-	s.state.apply(s.table, &msg, s.sentAt)
+	if msg.grantsLease() {
+		s.nodes.streaming.Store(s.node)
+	}
+	s.hasTags = s.hasTags || msg.Tags != nil
+	s.state.apply(s.table, &msg, s.sentAt, s.hasTags)
 	if msg.Until == nil {
 		return nil
 	}
 	s.hasTable = true
 	switch until := fromMilliseconds(*msg.Until); {
-	case until == 0 && len(s.nodes) > 1:
+	case until == 0 && len(s.nodes.all) > 1:
 		return errNodeIsBlind
 	case until == 0:
 		s.state.recordFailure(s.node.host, errNodeIsBlind)
@@ -178,16 +189,14 @@ func (s *session) checkLateness(leaseEnd instant) error {
 	return nil
 }
 
-func explainStreamStatus(response *http.Response) error {
-	body, _ := io.ReadAll(io.LimitReader(response.Body, maxErrorBytes))
-	problem := parseProblem(response.StatusCode, body)
-	switch status := response.StatusCode; {
-	case status == http.StatusUnauthorized:
-		return fmt.Errorf("%v: %s", problem, secretHint)
-	case status < 500 && problem.Description == "":
-		return fmt.Errorf("%v: %s, and set server.followers", problem, addressHint)
+func explainStreamStatus(received *http.Response) error {
+	body, _ := io.ReadAll(io.LimitReader(received.Body, maxErrorBytes))
+	var r response
+	r.parse(received.StatusCode, body)
+	if r.status == http.StatusNotFound && r.ErrorDescription == "" {
+		return fmt.Errorf("%s: %s, and set server.followers", r.explain(), addressHint)
 	}
-	return errors.New(problem.String())
+	return errors.New(r.explain())
 }
 
 // scanCompleteLines differs from [bufio.ScanLines] in that it drops the partial line at the end of a broken stream.

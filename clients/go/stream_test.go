@@ -49,7 +49,7 @@ func TestAStreamResumesAndKeepsItsRevocations(t *testing.T) {
 	node.locked(func() { node.history = []object{{"cursor": "resumed"}} })
 	node.endStreams()
 	eventually(t, "the stream resumes", func() bool { return f.state.cursor() == "resumed" })
-	expectEqual(t, "Last-Event-ID", node.streamCursors()[1], "cursor-0")
+	expectEqual(t, "Last-Event-ID", node.streamCursors()[1], node.URL+"/0")
 	f.expect("alice", ErrRevoked)
 }
 
@@ -104,7 +104,8 @@ func TestAFailedStreamNamesItsCause(t *testing.T) {
 		<-r.Context().Done()
 	}
 	for cause, s := range map[string]script{
-		"check the secret":         respond(401, ""),
+		"(wrong secret)":           respond(401, `{"error_description":"wrong secret"}`),
+		"(use https?)":             respond(400, "use https\x1b\n"),
 		"set server.followers":     respond(404, ""),
 		"not a stream of authmesh": respond(200, "data: {}\n\n"),
 		"malformed":                respond(200, start+"data: {\"marks\":[[\"a\"]]}\n\n"),

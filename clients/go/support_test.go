@@ -10,6 +10,7 @@ import (
 	"log/slog"
 	"net/http"
 	"net/http/httptest"
+	"os"
 	"slices"
 	"strings"
 	"sync"
@@ -21,6 +22,7 @@ import (
 const (
 	// patience is how long a test waits before it fails. No timeout of a mesh is shorter, unless a test sets it.
 	patience  = 30 * time.Second
+	never     = time.Hour
 	longLease = 24 * time.Hour
 	farFuture = 4_000_000_000
 	issuedAt  = 1000
@@ -85,8 +87,11 @@ func hold() (s script, release func()) {
 type scriptedNode struct {
 	*httptest.Server
 
-	mu                  sync.Mutex
-	key                 string
+	mu          sync.Mutex
+	key         string
+	hasTimeouts bool
+	// tags is nil on an old node.
+	tags                []string
 	lease               time.Duration
 	history             []object
 	streams             []chan object
@@ -102,6 +107,7 @@ func newNode(t testing.TB, setUp ...func(*scriptedNode)) *scriptedNode {
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /follow", n.stream)
 	mux.HandleFunc("POST /follow/verify", n.verify)
+	mux.HandleFunc("POST /follow/verify/slow", n.verify)
 	mux.HandleFunc("POST /follow/sign-out", n.signOut)
 	mux.HandleFunc("POST /follow/sign-out/{kind}", n.signOut)
 	n.Server = httptest.NewUnstartedServer(mux)
@@ -119,6 +125,11 @@ func newNode(t testing.TB, setUp ...func(*scriptedNode)) *scriptedNode {
 func withLease(d time.Duration) func(*scriptedNode) { return func(n *scriptedNode) { n.lease = d } }
 
 func withStream(s script) func(*scriptedNode) { return func(n *scriptedNode) { n.onStream = s } }
+
+func withTimeouts(n *scriptedNode) { n.hasTimeouts = true }
+
+// withTags gives all verdicts the first tag.
+func withTags(tags ...string) func(*scriptedNode) { return func(n *scriptedNode) { n.tags = tags } }
 
 func (n *scriptedNode) locked(f func()) {
 	n.mu.Lock()
@@ -144,9 +155,14 @@ func (n *scriptedNode) streamCursors() (cursors []string) {
 // send adds a message to the running streams and to all later ones. It returns the message's cursor.
 func (n *scriptedNode) send(msg object) (cursor string) {
 	n.locked(func() {
-		cursor = fmt.Sprint("cursor-", len(n.history))
+		cursor = fmt.Sprint(n.URL, "/", len(n.history))
 		msg["cursor"] = cursor
-		n.history = append(n.history, msg)
+		if tags, ok := msg["tags"].([]string); ok {
+			n.tags = tags
+			n.history = append(n.history, object{"cursor": cursor})
+		} else {
+			n.history = append(n.history, msg)
+		}
 		for _, stream := range n.streams {
 			stream <- msg
 		}
@@ -169,11 +185,11 @@ func (n *scriptedNode) stream(w http.ResponseWriter, r *http.Request) {
 	n.locked(func() {
 		n.cursors = append(n.cursors, r.Header.Get("Last-Event-ID"))
 		if override = n.onStream; override == nil {
-			messages <- object{"key": n.key}
+			messages <- object{"key": n.key, "timeouts": n.hasTimeouts}
 			for _, msg := range n.history {
 				messages <- msg
 			}
-			messages <- object{"until": n.lease.Milliseconds()}
+			messages <- object{"until": n.lease.Milliseconds(), "tags": n.tags}
 			n.streams = append(n.streams, messages)
 		}
 	})
@@ -214,7 +230,12 @@ func (n *scriptedNode) verify(w http.ResponseWriter, r *http.Request) {
 		"ttl_ms": 60_000, "expires_in_ms": 3_600_000, "stale": false,
 	}
 	var s script
-	n.locked(func() { n.requests, s, reply["key"] = append(n.requests, request), n.onVerify, n.key })
+	n.locked(func() {
+		n.requests, s, reply["key"] = append(n.requests, request), n.onVerify, n.key
+		if len(n.tags) > 0 {
+			reply["tag"], reply["tag_ttl_ms"] = n.tags[0], 3_600_000
+		}
+	})
 	s(w, r, reply)
 }
 
@@ -245,11 +266,14 @@ type fixture struct {
 
 type setting func(*Config, *timing)
 
-// startMesh returns a mesh that prefers the first node for its calls.
+// startMesh returns a mesh that starts at the first node.
 func startMesh(t testing.TB, addresses []string, settings ...setting) *fixture {
 	f := &fixture{t: t}
 	config := Config{Nodes: addresses, Client: "dev", Secret: "secret", Logger: slog.New(slog.NewTextHandler(f, nil))}
-	timing := timing{f.now, 2 * patience, 2 * patience, 2 * patience, 2 * patience, time.Millisecond}
+	timing := timing{
+		now: f.now, firstNode: func(int) int { return 0 }, firstRetry: time.Millisecond,
+		silence: never, shortCall: never, longCall: never, signOut: never, sweep: never,
+	}
 	for _, s := range settings {
 		s(&config, &timing)
 	}
@@ -257,7 +281,6 @@ func startMesh(t testing.TB, addresses []string, settings ...setting) *fixture {
 	if f.Mesh, err = follow(config, timing); err != nil {
 		t.Fatal(err)
 	}
-	f.verifyEndpoint.preferred.Store(0)
 	t.Cleanup(func() { f.Close() })
 	return f
 }
@@ -294,6 +317,19 @@ func (f *fixture) deliver(n *scriptedNode, msg object) {
 	eventually(f.t, "the message arrives", func() bool { return f.state.cursor() == cursor })
 }
 
+// moveStream returns when the mesh has a lease from the other node.
+func (f *fixture) moveStream(from, to *scriptedNode) {
+	f.t.Helper()
+	to.locked(func() { to.onStream = nil })
+	from.locked(func() { from.onStream = respond(503, "") })
+	from.endStreams()
+	eventually(f.t, "the stream has moved", func() bool {
+		n := f.nodes.streaming.Load()
+		return n != nil && n.baseURL == to.URL
+	})
+	f.deliver(to, object{})
+}
+
 func (f *fixture) expect(token string, want error, options ...Option) {
 	f.t.Helper()
 	expectResult(f.t, f.begin(f.t.Context(), token, options...), want)
@@ -314,7 +350,7 @@ func (f *fixture) awaitWaiting(count int) {
 	eventually(f.t, fmt.Sprint(count, " callers wait"), func() bool {
 		f.calls.mu.Lock()
 		defer f.calls.mu.Unlock()
-		return f.calls.waiting == count
+		return f.calls.fast.waiting == count
 	})
 }
 
@@ -334,6 +370,19 @@ func (f *fixture) signOut(request SignOutRequest) {
 func (n *scriptedNode) awaitCalls(t testing.TB, count int) {
 	t.Helper()
 	eventually(t, fmt.Sprint(count, " calls arrive"), func() bool { return len(n.calls()) >= count })
+}
+
+func readVectors[T any](t testing.TB, section string) (vectors T) {
+	t.Helper()
+	var sections map[string]json.RawMessage
+	data, err := os.ReadFile("../vectors.json")
+	if err = errors.Join(err, json.Unmarshal(data, &sections)); err == nil {
+		err = json.Unmarshal(sections[section], &vectors)
+	}
+	if err != nil {
+		t.Fatal("the vectors cannot be read:", err)
+	}
+	return vectors
 }
 
 func expectResult(t testing.TB, result <-chan error, want error) {

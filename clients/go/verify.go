@@ -55,7 +55,7 @@ func (m *Mesh) lookUp(ctx context.Context, token string, p policy.Policy) (*verd
 	}
 	key := cacheKey{digest: hashToken(token), maxAge: p.MaxAge}
 	if v := m.cache.get(key); v != nil {
-		if view, now := m.state.view.Load(), m.timing.now(); now.before(v.deadline) {
+		if view, now := m.state.view.Load(), m.timing.now(); view.overdue(v, now) < 0 {
 			switch standing, blindTime := view.check(v), view.blindTime(now); {
 			case standing == revoked:
 				m.hits.increment()
@@ -79,7 +79,7 @@ func (m *Mesh) lookUp(ctx context.Context, token string, p policy.Policy) (*verd
 
 func (m *Mesh) lookUpAtNode(ctx context.Context, token string, key cacheKey, maxBlind policy.Limit) (*verdict, error) {
 	for range maxAttempts {
-		request := callKey{cacheKey: key, maxBlind: maxBlind}
+		request := callKey{cacheKey: key, maxBlind: maxBlind, tags: m.state.view.Load().tags}
 		if m.isTooBlind(maxBlind) {
 			request.maxBlind = policy.AtMost(0)
 		}
@@ -94,7 +94,7 @@ func (m *Mesh) lookUpAtNode(ctx context.Context, token string, key cacheKey, max
 		switch m.state.view.Load().check(v) {
 		case revoked:
 			return nil, ErrRevoked
-		case current, lacksTable:
+		case current, lacksTable, tagWithdrawn:
 			if v.isStale {
 				m.stale.increment()
 			}
@@ -135,7 +135,7 @@ func (m *Mesh) overdueVerdict(key cacheKey, maxBlind policy.Limit) *verdict {
 		return nil
 	}
 	view, now := m.state.view.Load(), m.timing.now()
-	overdue := now.since(v.deadline)
+	overdue := view.overdue(v, now)
 	isRecent := overdue <= maxOverdue && now.before(v.expiry) && maxBlind.Allows(max(overdue, view.blindTime(now)))
 	if !isRecent || view.check(v) != current {
 		return nil

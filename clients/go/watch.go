@@ -63,9 +63,15 @@ func (m *Mesh) checkWatches() {
 	m.watches.mu.Lock()
 	defer m.watches.mu.Unlock()
 	for w := range m.watches.all {
-		// Stop fails if the refresh has started, and that checks its own result.
-		if standing := w.check(); (standing == lacksPointer || standing == lacksTable) && w.refreshTimer.Stop() {
-			w.refreshTimer.Reset(0)
+		view := m.state.view.Load()
+		switch standing := w.check(view); {
+		case standing == lacksPointer, standing == lacksTable:
+			w.refreshNow()
+		// While the cache is off, every verdict is withdrawn. Each revocation would then refresh all watches.
+		case standing == tagWithdrawn && w.tags != view.tags:
+			w.tags = view.tags
+			w.retryDelay = m.timing.firstRetry
+			w.refreshNow()
 		}
 	}
 }
@@ -80,11 +86,13 @@ type watch struct {
 	verdict                   *verdict
 	refreshTimer, expiryTimer *time.Timer
 	retryDelay                time.Duration
+	// tags is the last set that the watch has reacted to.
+	tags *tagSet
 }
 
 // check ends the watch if its token is revoked or the mesh is closed.
-func (w *watch) check() standing {
-	standing := w.mesh.state.view.Load().check(w.verdict)
+func (w *watch) check(view *view) standing {
+	standing := view.check(w.verdict)
 	if standing == revoked {
 		w.end(ErrRevoked)
 	} else if w.mesh.isClosed.Load() {
@@ -95,20 +103,29 @@ func (w *watch) check() standing {
 
 // adopt sets the timers for a new verdict.
 func (w *watch) adopt(v *verdict) {
+	view := w.mesh.state.view.Load()
 	w.verdict = v
+	w.tags = view.tags
 	now := w.mesh.timing.now()
 	if w.expiryTimer != nil {
 		w.expiryTimer.Stop()
 	}
 	w.expiryTimer = time.AfterFunc(-now.since(v.expiry), func() { w.lockAndEnd(errExpired) })
-	if now.before(v.deadline) {
+	if overdue := view.overdue(v, now); overdue < 0 && !view.tags.withdraws(v) {
 		w.retryDelay = w.mesh.timing.firstRetry
-		w.refreshTimer = time.AfterFunc(-now.since(v.deadline), w.refresh)
+		w.refreshTimer = time.AfterFunc(-overdue, w.refresh)
 	} else {
 		w.retryLater()
 	}
 	// The revocations may have changed since the lookup.
-	if w.check() == lacksPointer && w.refreshTimer.Stop() {
+	if w.check(view) == lacksPointer {
+		w.refreshNow()
+	}
+}
+
+func (w *watch) refreshNow() {
+	// Stop fails if the refresh has started, and that checks its own result.
+	if w.refreshTimer.Stop() {
 		w.refreshTimer.Reset(0)
 	}
 }
@@ -127,8 +144,13 @@ func (w *watch) refresh() {
 	}
 	set.mu.Lock()
 	token := w.token
+	v := w.verdict
 	set.mu.Unlock()
-	v, err := w.mesh.verify(w.ctx, token, w.policy)
+	var err error
+	// Each lease moves the deadline of a verdict with a listed tag.
+	if view := w.mesh.state.view.Load(); view.check(v) != current || view.overdue(v, w.mesh.timing.now()) >= 0 {
+		v, err = w.mesh.verify(w.ctx, token, w.policy)
+	}
 	<-set.refreshes
 
 	set.mu.Lock()

@@ -1,0 +1,180 @@
+package authmesh
+
+import (
+	"fmt"
+	"math"
+	"time"
+
+	"authmesh.invalid/authmesh/internal/policy"
+)
+
+const (
+	verifyPath     = "/follow/verify"
+	slowVerifyPath = "/follow/verify/slow"
+	// These are the times for which a node may wait for an issuer: at first, and once the call is in a slow queue.
+	fastWait = 50 * time.Millisecond
+	slowWait = 10 * time.Second
+)
+
+var errStillPending = fmt.Errorf("%w: the node is still waiting for the issuer", ErrUnavailable)
+
+// A miss verifies one token at the nodes.
+type miss struct {
+	mesh    *Mesh
+	call    *call
+	request verifyRequest
+	// held is the queue in which the miss has a connection, or nil.
+	held *queue
+}
+
+// run waits for a connection, calls the nodes, and updates the cache.
+func (x *miss) run(token string, key callKey) (*verdict, error) {
+	m := x.mesh
+	defer x.release()
+	if err := x.acquire(); err != nil {
+		return nil, err
+	}
+	// The outage may have begun during the wait.
+	if !m.maySend(x.call) {
+		return nil, errStillDown
+	}
+	x.request = verifyRequest{
+		Token:    token,
+		Pointers: m.state.view.Load().pointers,
+		MaxAge:   toMilliseconds(key.maxAge),
+		MaxBlind: toMilliseconds(key.maxBlind),
+	}
+	r, err := m.callNodes(m.lifetime, nodeCall{kind: verifyCall, send: x.send, wait: x.wait})
+	m.recordResult(err)
+	if err != nil {
+		return nil, err
+	}
+	if !*r.Active {
+		m.cache.deleteToken(key.digest)
+		return nil, m.rejection(r)
+	}
+	v := r.verdict(key.cacheKey, x.request.Pointers)
+	if r.sentAt.before(v.deadline) && m.state.view.Load().check(v) == current {
+		m.cache.put(v)
+	}
+	return v, nil
+}
+
+func (x *miss) send(n *node, isLastNode bool) *response {
+	timeout := x.mesh.timing.shortCall
+	if isLastNode && !x.mesh.nodes.hasTimeouts.Load() {
+		timeout = x.mesh.timing.longCall
+	}
+	return x.post(n, verifyPath, fastWait, timeout)
+}
+
+func (x *miss) wait(pending *response) (*response, error) {
+	m := x.mesh
+	if x.held == m.calls.fast {
+		x.release()
+		if err := m.calls.moveToSlowQueue(x.call, pending.WaitsFor); err != nil {
+			return nil, err
+		}
+		if err := x.acquire(); err != nil {
+			return nil, err
+		}
+	}
+	r := x.post(pending.node, slowVerifyPath, slowWait, m.timing.longCall)
+	if classify(verifyCall, r) == outcomeTooOld {
+		// A load balancer has chosen an old node this time.
+		r = x.post(pending.node, verifyPath, 0, m.timing.longCall)
+	}
+	if classify(verifyCall, r) == outcomePending {
+		return nil, errStillPending
+	}
+	return r, nil
+}
+
+func (x *miss) post(n *node, path string, nodeWait, timeout time.Duration) *response {
+	x.request.Timeout = nodeWait.Milliseconds()
+	return x.held.post(x.mesh.lifetime, n, path, &x.request, timeout)
+}
+
+func (x *miss) acquire() error {
+	err := x.call.queue.acquire(x.mesh.lifetime, x.mesh.timing.longCall)
+	if err == nil {
+		x.held = x.call.queue
+	}
+	return err
+}
+
+func (x *miss) release() {
+	if x.held != nil {
+		x.held.release()
+		x.held = nil
+	}
+}
+
+func (m *Mesh) rejection(r *response) error {
+	description := printable(r.Description)
+	reason := ErrInvalid
+	switch r.Reason {
+	case "revoked", "inactive":
+		reason = ErrRevoked
+	case "wrong_issuer":
+		reason = ErrIssuer
+	case "lifetime_too_long":
+		reason = ErrLifetime
+	}
+	switch r.Reason {
+	case "wrong_audience", "wrong_issuer", "bound":
+		m.logger.warn("authmesh: a token was rejected as "+r.Reason+": check the set-up", "detail", description)
+	}
+	if description == "" || description == reason.Error() {
+		return reason
+	}
+	return fmt.Errorf("%w: %s", reason, description)
+}
+
+type verifyRequest struct {
+	Token    string   `json:"token"`
+	Pointers []string `json:"claim_pointers,omitempty"`
+	MaxAge   *int64   `json:"max_age_ms,omitempty"`
+	MaxBlind *int64   `json:"max_blind_ms,omitempty"`
+	Timeout  int64    `json:"timeout_ms,omitempty"`
+}
+
+func toMilliseconds(limit policy.Limit) *int64 {
+	if !limit.IsSet {
+		return nil
+	}
+	ms := limit.Max.Milliseconds()
+	return &ms
+}
+
+func (r *response) verdict(key cacheKey, pointers []string) *verdict {
+	expiresIn := maxSpan
+	if r.ExpiresIn != nil {
+		expiresIn = fromMilliseconds(*r.ExpiresIn)
+	}
+	maxTTL := expiresIn
+	if key.maxAge.IsSet {
+		maxTTL = min(maxTTL, key.maxAge.Max)
+	}
+	ttl := min(fromMilliseconds(r.TTL), maxTTL)
+	tagTTL := min(fromMilliseconds(r.TagTTL), maxTTL)
+	// Every revocation of its names covers a token without a time of issue.
+	issuedAt := int64(math.MinInt64)
+	if r.IssuedAt != nil {
+		issuedAt = int64(math.Floor(min(max(*r.IssuedAt, -1<<62), 1<<62)))
+	}
+	return &verdict{
+		cacheKey:     key,
+		claims:       Claims(r.Claims),
+		names:        r.Names,
+		clusterKey:   r.Key,
+		pointers:     pointers,
+		issuedAt:     issuedAt,
+		deadline:     r.sentAt.add(ttl),
+		tag:          r.Tag,
+		tagExtension: max(tagTTL-ttl, 0),
+		sentAt:       r.sentAt.monotonic,
+		expiry:       r.sentAt.add(expiresIn),
+		isStale:      r.Stale,
+	}
+}
