@@ -7,7 +7,6 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
-	"time"
 
 	"authmesh.invalid/authmesh/internal/policy"
 )
@@ -36,34 +35,6 @@ func hashToken(token string) (sum digest) {
 type cacheKey struct {
 	digest digest
 	maxAge policy.Limit
-}
-
-// A verdict is a node's response to a valid token.
-type verdict struct {
-	// The fields that a hit reads come first, so that they share cache lines.
-	cacheKey cacheKey
-	claims   Claims
-	deadline instant
-	// tagExtension is how much longer the verdict lasts while its tag is listed.
-	tagExtension time.Duration
-	// checked is twice the version of the last view in which the verdict was current, plus 1 if its tag was listed.
-	checked atomic.Uint64
-	isUsed  atomic.Bool
-	// next is the next verdict in the cache's bucket.
-	next atomic.Pointer[verdict]
-	// slot is the position in the cache's ring. The cache's lock guards it.
-	slot int
-
-	// names are the keyed hashes by which the token can be revoked. They were computed with clusterKey and pointers.
-	names      []string
-	clusterKey string
-	pointers   []string
-	tag        string
-	// sentAt is the time of the request on the monotonic clock.
-	sentAt   time.Duration
-	issuedAt int64
-	expiry   instant
-	isStale  bool
 }
 
 // A cache is a bounded hash table with CLOCK eviction. A lookup takes no lock, and writes to a verdict only once for

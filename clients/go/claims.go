@@ -1,7 +1,6 @@
 package authmesh
 
 import (
-	"context"
 	"encoding/json"
 	"errors"
 	"strings"
@@ -142,17 +141,4 @@ func cloneValue(value any) any {
 		return clone
 	}
 	return value
-}
-
-type claimsKey struct{}
-
-// NewContext returns a context that carries the claims.
-func NewContext(ctx context.Context, claims Claims) context.Context {
-	return context.WithValue(ctx, claimsKey{}, claims)
-}
-
-// FromContext returns the claims that [RequireToken], [Mesh.Watch] or [NewContext] has stored in ctx, if any.
-func FromContext(ctx context.Context) (Claims, bool) {
-	claims, ok := ctx.Value(claimsKey{}).(Claims)
-	return claims, ok
 }

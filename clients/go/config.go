@@ -28,7 +28,8 @@ type Config struct {
 	CacheSize int
 	// TLS sets a private certificate authority or a client certificate for https addresses.
 	TLS *tls.Config
-	// Logger gets warnings about outages and mistakes in the configuration, never a token. Default: [slog.Default].
+	// Logger gets warnings about outages and mistakes in the configuration, and each hit and miss at debug level.
+	// It never gets a token. Default: [slog.Default].
 	Logger *slog.Logger
 }
 
@@ -76,6 +77,8 @@ type timing struct {
 	firstRetry time.Duration
 	// sweep is the pause between sweeps of the cache.
 	sweep time.Duration
+	// firstReport is the pause after a new stream, and report the pause after a report. lastReport is a timeout.
+	firstReport, report, lastReport time.Duration
 }
 
 var defaultTiming = timing{
@@ -84,8 +87,11 @@ var defaultTiming = timing{
 	silence:   3 * time.Second,
 	shortCall: 3 * time.Second,
 	// A node may wait 10 s for its provider.
-	longCall:   12 * time.Second,
-	signOut:    20 * time.Second,
-	firstRetry: time.Second,
-	sweep:      10 * time.Second,
+	longCall:    12 * time.Second,
+	signOut:     20 * time.Second,
+	firstRetry:  time.Second,
+	sweep:       10 * time.Second,
+	firstReport: time.Second,
+	report:      10 * time.Second,
+	lastReport:  500 * time.Millisecond,
 }

@@ -3,6 +3,8 @@ package authmesh
 import (
 	"errors"
 	"net/http"
+
+	"authmesh.invalid/authmesh/internal/refusal"
 )
 
 // A Reason says why a token was not accepted. Every error of [Mesh.Verify] wraps one. Test for a reason with
@@ -16,7 +18,7 @@ const (
 	ErrRevoked     Reason = "revoked"            // The token is revoked, or its provider reports it as inactive.
 	ErrIssuer      Reason = "issuer"             // The nodes do not accept the token's issuer.
 	ErrLifetime    Reason = "lifetime"           // The token lives longer than the nodes keep revocations.
-	ErrScope       Reason = "insufficient_scope" // The token is valid, but lacks one of the required [Scopes].
+	ErrScope       Reason = "insufficient_scope" // The token is valid, but lacks a required scope, role or claim.
 	ErrBlind       Reason = "blind"              // Revocations may be missing, and the [BlindPolicy] forbids that.
 	ErrUnavailable Reason = "unavailable"        // No node has decided.
 )
@@ -38,6 +40,23 @@ func ReasonOf(err error) Reason {
 	reason := ErrUnavailable
 	errors.As(err, &reason)
 	return reason
+}
+
+// CodeOf is more precise than [ReasonOf]. It returns the node's own reason, such as "expired" or "wrong_audience", or
+// "insufficient_claims" if the token lacks a required role or claim. Otherwise, it returns the value of the [Reason].
+func CodeOf(err error) string {
+	var coded *refusal.Error
+	if errors.As(err, &coded) {
+		return coded.Code
+	}
+	return string(ReasonOf(err))
+}
+
+func withCode(err error, code string) error {
+	if code == string(ReasonOf(err)) {
+		return err
+	}
+	return &refusal.Error{Reason: err, Code: printable(code), Message: err.Error()}
 }
 
 // Error returns a description that is safe to send to the client.

@@ -1,6 +1,7 @@
 package authmesh_test
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -27,8 +28,8 @@ func ExampleFollow() {
 	}
 	defer mesh.Close()
 	http.HandleFunc("GET /ready", func(w http.ResponseWriter, _ *http.Request) {
-		if status := mesh.Status(); !status.Loaded {
-			http.Error(w, status.Cause, http.StatusServiceUnavailable)
+		if status := mesh.Status(); !status.Ready {
+			http.Error(w, cmp.Or(status.SetupError, status.Cause), http.StatusServiceUnavailable)
 		}
 	})
 	log.Print(http.ListenAndServe("127.0.0.1:3000", nil))

@@ -2,8 +2,10 @@ package authmesh
 
 import (
 	"cmp"
+	"context"
 	"log/slog"
 	"sync"
+	"sync/atomic"
 	"time"
 )
 
@@ -16,10 +18,12 @@ const (
 	startupGrace = 10 * time.Second
 )
 
-// A logger writes the log, at a rate that neither an outage nor a client can raise.
+// A logger writes the log. Its warnings come at a rate that neither an outage nor a client can raise.
 type logger struct {
 	target *slog.Logger
 	state  *state
+	// isDebugging saves each hit the call to the service's handler, which may take a lock.
+	isDebugging atomic.Bool
 
 	// blindCause is the cause in the last warning about the stream, unless the mesh has recovered since.
 	blindCause    string
@@ -30,7 +34,13 @@ type logger struct {
 }
 
 func newLogger(target *slog.Logger, state *state) *logger {
-	return &logger{target: target, state: state, warnedAt: map[string]instant{}}
+	l := &logger{target: target, state: state, warnedAt: map[string]instant{}}
+	l.readLevel()
+	return l
+}
+
+func (l *logger) readLevel() {
+	l.isDebugging.Store(l.log().Enabled(context.Background(), slog.LevelDebug))
 }
 
 // log looks up the default each time, because a service may set it after it has called Follow.
@@ -54,6 +64,7 @@ func (l *logger) warn(message string, args ...any) {
 }
 
 func (l *logger) logState() {
+	l.readLevel()
 	view, now := l.state.view.Load(), l.state.now()
 	blindTime := view.blindTime(now)
 	if blindTime < 0 {

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"authmesh.invalid/authmesh/internal/policy"
+	"authmesh.invalid/authmesh/internal/refusal"
 )
 
 var errMeshClosed = fmt.Errorf("%w: %w", ErrUnavailable, ErrClosed)
@@ -27,13 +28,19 @@ type Mesh struct {
 	logger   *logger
 	nodes    *nodeList
 	signOuts *pool
+	reporter *reporter
 
 	hits, misses, stale *counter
+	// These are pointers, so that misses and rejections do not write to a cache line that hits read.
+	missTime   *atomic.Int64
+	rejections *refusal.Counts
+	setupError atomic.Pointer[string]
 
 	// lifetime ends with Close, which then waits for the goroutines in background.
 	lifetime   context.Context
 	end        context.CancelCauseFunc
 	background *sync.WaitGroup
+	closeOnce  sync.Once
 }
 
 // Follow returns a mesh, which connects in the background and can be used at once. It fails only if config is invalid.
@@ -51,6 +58,7 @@ func follow(config Config, timing timing) (*Mesh, error) {
 	}
 	nodes := &nodeList{all: addresses, tls: config.TLS.Clone(), now: timing.now}
 	nodes.lastCoherent.Store(addresses[timing.firstNode(len(addresses))])
+	nodes.lastStream.Store(nodes.lastCoherent.Load())
 	m := &Mesh{
 		timing:     timing,
 		maxBlind:   policy.Limit(config.WhenBlind),
@@ -62,19 +70,29 @@ func follow(config Config, timing timing) (*Mesh, error) {
 		hits:       newCounter(),
 		misses:     newCounter(),
 		stale:      newCounter(),
+		missTime:   new(atomic.Int64),
+		rejections: new(refusal.Counts),
 		background: new(sync.WaitGroup),
 	}
 	m.lifetime, m.end = context.WithCancelCause(context.Background())
 	m.state = newState(timing.now, m.checkWatches)
 	m.logger = newLogger(config.Logger, m.state)
+	m.reporter = newReporter(m)
 
-	f := &follower{nodes: nodes, transport: newTransport(config.TLS), state: m.state, silenceTimeout: timing.silence}
+	f := &follower{
+		nodes:          nodes,
+		transport:      newTransport(config.TLS),
+		state:          m.state,
+		silenceTimeout: timing.silence,
+		onFirstLease:   m.reporter.onNewStream,
+	}
 	f.transport.DisableKeepAlives = true
 	m.spawn(func() {
 		f.run(m.lifetime)
 		// This also ends an attempt to connect, which outlives its request.
 		f.transport.CloseIdleConnections()
 	})
+	m.spawn(func() { m.reporter.run(m.lifetime) })
 	// The log polls the state, because no event announces the end of a lease.
 	m.repeat(logInterval, m.logger.logState)
 	m.repeat(timing.sweep, m.sweep)
@@ -112,6 +130,8 @@ func (m *Mesh) sweep() {
 
 // Close closes the connections, stops the mesh's goroutines, and cancels all watches. Running and later calls fail with
 // [ErrClosed]. Close may be called more than once, and always returns nil.
+//
+// Call it before the process exits. It spends at most 0.5 s on telling a node that this is no failure.
 func (m *Mesh) Close() error {
 	// Calls start under this lock, so none starts during the wait.
 	m.calls.mu.Lock()
@@ -120,51 +140,9 @@ func (m *Mesh) Close() error {
 	m.calls.mu.Unlock()
 	m.checkWatches()
 	m.background.Wait()
+	m.closeOnce.Do(m.reporter.close)
 	m.state.endLease()
 	m.calls.closeConnections()
 	m.signOuts.close()
 	return nil
-}
-
-// Status describes a mesh, for health checks and metrics.
-type Status struct {
-	// Loaded says that the revocations have arrived. It stays true during an outage, so it suits a readiness probe.
-	Loaded bool `json:"loaded"`
-	// Coherent says that a node guarantees that the mesh has every revocation.
-	Coherent bool `json:"coherent"`
-	// Cause says why the mesh is not coherent.
-	Cause string `json:"cause,omitzero"`
-	// BlindSince is the time since which the mesh has not been coherent.
-	BlindSince time.Time `json:"blind_since,omitzero"`
-	// Revocations is the number of revocations in memory.
-	Revocations int `json:"revocations"`
-	// Hits counts the lookups that the cache has decided.
-	Hits uint64 `json:"hits"`
-	// Misses counts the lookups that needed a node.
-	Misses uint64 `json:"misses"`
-	// Stale counts the hits and misses that accepted a token although the mesh or the node was blind or cut off.
-	Stale uint64 `json:"stale"`
-	// Cached is the number of cached tokens.
-	Cached int `json:"cached"`
-}
-
-// Status returns the current status. It makes no network call.
-func (m *Mesh) Status() Status {
-	view, now := m.state.view.Load(), m.timing.now()
-	status := Status{
-		Loaded:      view.table != nil,
-		Coherent:    view.blindTime(now) < 0,
-		Revocations: m.state.revocationCount(),
-		Hits:        m.hits.total(),
-		Misses:      m.misses.total(),
-		Stale:       m.stale.total(),
-		Cached:      m.cache.size(),
-	}
-	if !status.Coherent {
-		status.BlindSince = now.time().Add(-view.blindTime(now))
-		if status.Cause, _ = m.state.cause(); m.isClosed.Load() {
-			status.Cause = ErrClosed.Error()
-		}
-	}
-	return status
 }

@@ -3,7 +3,6 @@ package authmesh
 import (
 	"crypto/tls"
 	"net/http"
-	"net/http/httptest"
 	"runtime"
 	"strings"
 	"testing"
@@ -88,51 +87,5 @@ func TestFollowRejectsAnInvalidConfig(t *testing.T) {
 		_, err := Follow(config)
 		expectContains(t, err, test.want)
 		expectEqual(t, "the error has the password", strings.Contains(err.Error(), "password"), false)
-	}
-}
-
-func TestTheMiddlewareRespondsAsInRFC6750(t *testing.T) {
-	node := newNode(t)
-	f := followNode(t, node)
-	for _, test := range []struct {
-		authorization, scope string
-		script               script
-		status               int
-		header, value, body  string
-	}{
-		{"bearer  alice ", "write", replyWith(nil), 200, "WWW-Authenticate", "", "alice"},
-		{"", "write", hangUp, 401, "WWW-Authenticate", "Bearer", `"error":"missing"`},
-		{"Basic alice", "write", hangUp, 401, "WWW-Authenticate", "Bearer", `"error":"missing"`},
-		{
-			"Bearer alice", "writ", hangUp, 403,
-			"WWW-Authenticate", `Bearer error="insufficient_scope", scope="read writ"`, `"error":"insufficient_scope"`,
-		},
-		{
-			"Bearer bob", "write", inactive("revoked"), 401,
-			"WWW-Authenticate", `Bearer error="invalid_token", error_description="the token is revoked"`,
-			`{"error":"revoked","error_description":"the token is revoked"}`,
-		},
-		{"Bearer bob", "write", respond(401, ""), 503, "Retry-After", "1", `"error":"unavailable"`},
-	} {
-		node.setVerify(test.script)
-		request, response := httptest.NewRequest("GET", "/", nil), httptest.NewRecorder()
-		request.Header.Set("Authorization", test.authorization)
-		authenticate := RequireToken(f, Scopes("read"), Scopes(test.scope))
-		authenticate(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-			claims, _ := FromContext(r.Context())
-			w.Write([]byte(claims.Subject()))
-		})).ServeHTTP(response, request)
-		expectEqual(t, "status", response.Code, test.status)
-		expectEqual(t, test.header, response.Header().Get(test.header), test.value)
-		expectContains(t, response.Body, test.body)
-	}
-}
-
-func TestTheMiddlewareRejectsInvalidScopeNames(t *testing.T) {
-	for _, scope := range []string{"", "read write", `"`, "\r\n"} {
-		func() {
-			defer func() { expectContains(t, recover(), "is not a scope") }()
-			RequireToken(nil, Scopes(scope))
-		}()
 	}
 }

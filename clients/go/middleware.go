@@ -2,12 +2,15 @@ package authmesh
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net/http"
+	"net/url"
 	"slices"
 	"strings"
 
 	"authmesh.invalid/authmesh/internal/policy"
+	"authmesh.invalid/authmesh/internal/refusal"
 )
 
 // A Verifier verifies tokens. [Mesh] and the fake in package authmeshtest implement it.
@@ -18,59 +21,125 @@ type Verifier interface {
 // RequireToken returns middleware that verifies the bearer token of each request. It responds with 401, 403 or 503 as
 // in RFC 6750, or calls the next handler, which gets the claims from [FromContext].
 //
-// It panics if one of the [Scopes] is not a valid name for a scope.
+// If the verifier has a method like [Mesh.Watch], the middleware aborts a response of the type text/event-stream when
+// a watch would end: it cancels the request's context, and further writes fail. For that, the handler gets a wrapper of
+// the [http.ResponseWriter], which has the standard library's optional methods and Unwrap.
+//
+// It panics if an option is invalid, or if two options contradict each other.
 func RequireToken(verifier Verifier, options ...Option) func(http.Handler) http.Handler {
-	options = slices.Clone(options)
-	scopes := policy.Resolve(policy.Limit{}, options).Scopes
-	for _, scope := range scopes {
-		if !isVisibleASCII(scope) || strings.ContainsAny(scope, `"\`) {
-			panic(fmt.Sprintf("authmesh: %q is not a scope: pass each scope as an argument of its own", scope))
-		}
+	g := newGuard(verifier, slices.Clone(options))
+	if err := validate(&g.policy); err != nil {
+		panic("authmesh: " + err.Error())
 	}
 	return func(next http.Handler) http.Handler {
-		return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-			claims, err := verifier.Verify(r.Context(), BearerToken(r.Header.Get("Authorization")), options...)
-			if err != nil {
-				writeRejection(w, ReasonOf(err), scopes)
-				return
-			}
-			next.ServeHTTP(w, r.WithContext(NewContext(r.Context(), claims)))
-		})
+		return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { g.serve(w, r, next) })
 	}
 }
 
-// BearerToken returns the token in the value of an Authorization header, or "" if the scheme is not Bearer.
-func BearerToken(authorization string) string {
-	scheme, token, _ := strings.Cut(authorization, " ")
-	if !strings.EqualFold(scheme, "Bearer") {
-		return ""
-	}
-	return strings.Trim(token, " ")
+// A guard is the middleware for one set of options.
+type guard struct {
+	authority authority
+	canWatch  bool
+	policy    policy.Policy
 }
 
-func writeRejection(w http.ResponseWriter, reason Reason, scopes []string) {
-	header := w.Header()
+func newGuard(verifier Verifier, options []Option) *guard {
+	if m, ok := verifier.(*Mesh); ok && m != nil {
+		g := &guard{canWatch: true, policy: policy.Resolve(m.maxBlind, options)}
+		g.authority = &meshAuthority{m, &g.policy}
+		return g
+	}
+	_, canWatch := verifier.(watcher)
+	return &guard{&otherAuthority{verifier, options}, canWatch, policy.Resolve(policy.Limit{}, options)}
+}
+
+func validate(p *policy.Policy) error {
+	isQuotable := func(s string) bool { return isVisibleASCII(s) && !strings.ContainsAny(s, `"\`) }
+	for _, scope := range p.Scopes {
+		if !isQuotable(scope) {
+			return fmt.Errorf("%q is not a scope: pass each scope as an argument of its own", scope)
+		}
+	}
+	for _, claim := range p.Claims {
+		if claim.Name == "" || len(claim.Values) == 0 {
+			return fmt.Errorf("the required claim %q needs a name and at least one value", claim.Name)
+		}
+	}
+	if p.IsOptional && len(p.Scopes)+len(p.Claims) > 0 {
+		return errors.New("an anonymous request has no scopes, roles or claims: remove them or the option Optional")
+	}
+	if p.Cookie != nil && (&http.Cookie{Name: *p.Cookie}).Valid() != nil {
+		return fmt.Errorf("%q is not a name for a cookie", *p.Cookie)
+	}
+	if address := p.ResourceMetadata; address != nil {
+		u, err := url.Parse(*address)
+		if err != nil || (u.Scheme != "http" && u.Scheme != "https") || u.Host == "" || !isQuotable(*address) {
+			return fmt.Errorf("the option ResourceMetadata needs an http or https URL, not %q", *address)
+		}
+	}
+	return nil
+}
+
+func (g *guard) serve(w http.ResponseWriter, r *http.Request, next http.Handler) {
+	token, err := g.findToken(r)
+	if err == nil && token == "" && g.policy.IsOptional {
+		next.ServeHTTP(w, r)
+		return
+	}
+	var v *verdict
+	if err == nil {
+		v, err = g.authority.admit(r.Context(), token)
+	}
+	if err != nil {
+		g.authority.countRejection(err)
+		g.writeRejection(w, err)
+		return
+	}
+
+	// The request, its context and its writer take one allocation together.
+	admitted := &struct {
+		responseWriter
+		request http.Request
+	}{}
+	admitted.responseWriter = responseWriter{
+		ResponseWriter: w,
+		guard:          g,
+		ctx:            requestContext{Context: r.Context(), token: token, verdict: v},
+	}
+	admitted.request = *r.WithContext(&admitted.ctx)
+	if g.canWatch {
+		w = admitted.withOptionalMethods()
+		defer admitted.finish()
+	}
+	next.ServeHTTP(w, &admitted.request)
+}
+
+func (g *guard) writeRejection(w http.ResponseWriter, err error) {
+	reason := ReasonOf(err)
+	description := reason.Error()
+	var parameters []string
 	switch {
 	case reason == ErrMissing:
 		// A request without a token gets no error code (RFC 6750, section 3.1).
-		header.Set("WWW-Authenticate", "Bearer")
+	case reason == ErrScope && CodeOf(err) == refusal.InsufficientClaims:
+		description = policy.LacksClaim
+		parameters = []string{`error="insufficient_scope"`}
 	case reason == ErrScope:
-		header.Set("WWW-Authenticate", `Bearer error="insufficient_scope", scope="`+strings.Join(scopes, " ")+`"`)
-	case isOutage(reason):
-		header.Set("Retry-After", "1")
+		parameters = []string{`error="insufficient_scope"`, `scope="` + strings.Join(g.policy.Scopes, " ") + `"`}
 	default:
-		header.Set("WWW-Authenticate", `Bearer error="invalid_token", error_description="`+reason.Error()+`"`)
+		parameters = []string{`error="invalid_token"`, `error_description="` + description + `"`}
+	}
+	if address := g.policy.ResourceMetadata; address != nil {
+		parameters = append(parameters, `resource_metadata="`+*address+`"`)
+	}
+
+	header := w.Header()
+	if isOutage(reason) {
+		header.Set("Retry-After", "1")
+	} else {
+		header.Set("WWW-Authenticate", strings.TrimSpace("Bearer "+strings.Join(parameters, ", ")))
 	}
 	header.Set("Content-Type", "application/json")
 	w.WriteHeader(reason.HTTPStatus())
-	fmt.Fprintf(w, `{"error":%q,"error_description":%q}`, string(reason), reason.Error())
-}
-
-func isVisibleASCII(s string) bool {
-	for i := range len(s) {
-		if s[i] <= ' ' || s[i] > '~' {
-			return false
-		}
-	}
-	return s != ""
+	fmt.Fprintf(w, `{"error":%q,"error_description":%q}`, string(reason), description)
 }

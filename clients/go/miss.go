@@ -2,7 +2,6 @@ package authmesh
 
 import (
 	"fmt"
-	"math"
 	"time"
 
 	"authmesh.invalid/authmesh/internal/policy"
@@ -46,6 +45,7 @@ func (x *miss) run(token string, key callKey) (*verdict, error) {
 	}
 	r, err := m.callNodes(m.lifetime, nodeCall{kind: verifyCall, send: x.send, wait: x.wait})
 	m.recordResult(err)
+	m.recordSetup(err)
 	if err != nil {
 		return nil, err
 	}
@@ -126,9 +126,9 @@ func (m *Mesh) rejection(r *response) error {
 		m.logger.warn("authmesh: a token was rejected as "+r.Reason+": check the set-up", "detail", description)
 	}
 	if description == "" || description == reason.Error() {
-		return reason
+		return withCode(reason, r.Reason)
 	}
-	return fmt.Errorf("%w: %s", reason, description)
+	return withCode(fmt.Errorf("%w: %s", reason, description), r.Reason)
 }
 
 type verifyRequest struct {
@@ -145,36 +145,4 @@ func toMilliseconds(limit policy.Limit) *int64 {
 	}
 	ms := limit.Max.Milliseconds()
 	return &ms
-}
-
-func (r *response) verdict(key cacheKey, pointers []string) *verdict {
-	expiresIn := maxSpan
-	if r.ExpiresIn != nil {
-		expiresIn = fromMilliseconds(*r.ExpiresIn)
-	}
-	maxTTL := expiresIn
-	if key.maxAge.IsSet {
-		maxTTL = min(maxTTL, key.maxAge.Max)
-	}
-	ttl := min(fromMilliseconds(r.TTL), maxTTL)
-	tagTTL := min(fromMilliseconds(r.TagTTL), maxTTL)
-	// Every revocation of its names covers a token without a time of issue.
-	issuedAt := int64(math.MinInt64)
-	if r.IssuedAt != nil {
-		issuedAt = int64(math.Floor(min(max(*r.IssuedAt, -1<<62), 1<<62)))
-	}
-	return &verdict{
-		cacheKey:     key,
-		claims:       Claims(r.Claims),
-		names:        r.Names,
-		clusterKey:   r.Key,
-		pointers:     pointers,
-		issuedAt:     issuedAt,
-		deadline:     r.sentAt.add(ttl),
-		tag:          r.Tag,
-		tagExtension: max(tagTTL-ttl, 0),
-		sentAt:       r.sentAt.monotonic,
-		expiry:       r.sentAt.add(expiresIn),
-		isStale:      r.Stale,
-	}
 }

@@ -46,9 +46,13 @@ type nodeList struct {
 	now func() instant
 	// streaming is the node whose stream grants leases, or nil. lastCoherent is never nil.
 	streaming, lastCoherent atomic.Pointer[node]
+	// lastStream is the last node that has sent all revocations, even if it is blind. It is never nil.
+	lastStream atomic.Pointer[node]
 	// hasTimeouts says that the node of the latest stream responds within a call's timeout_ms.
 	hasTimeouts atomic.Bool
 }
+
+func (l *nodeList) after(n *node, steps int) *node { return l.all[(n.index+steps)%len(l.all)] }
 
 func (l *nodeList) inOrder() []*node {
 	if len(l.all) == 1 {
@@ -58,7 +62,7 @@ func (l *nodeList) inOrder() []*node {
 	order := make([]*node, 0, len(l.all))
 	var demoted []*node
 	for i := range l.all {
-		n := l.all[(first.index+i)%len(l.all)]
+		n := l.after(first, i)
 		if failedAt := n.failedAt.Load(); failedAt != nil && l.now().since(*failedAt) < demotionTime {
 			demoted = append(demoted, n)
 		} else {

@@ -25,14 +25,48 @@ type Option func(policy.Policy) policy.Policy
 
 // Scopes requires all of the given OAuth scopes. A token that lacks one is rejected with [ErrScope].
 func Scopes(names ...string) Option {
-	// Without spare capacity, a later append cannot write to the slice that all calls share.
-	names = slices.Clip(slices.Clone(names))
+	names = slices.Clone(names)
 	return func(p policy.Policy) policy.Policy {
-		if p.Scopes == nil {
-			p.Scopes = names
-		} else {
-			p.Scopes = append(p.Scopes, names...)
-		}
+		p.Scopes = extend(p.Scopes, names)
+		return p
+	}
+}
+
+// extend allocates only for the second option of a kind.
+func extend[T any](list, shared []T) []T {
+	if list == nil {
+		// Without spare capacity, a later append cannot write to the slice that all calls share.
+		return slices.Clip(shared)
+	}
+	return append(list, shared...)
+}
+
+// RolesAll is [ClaimAll] for the claim "roles".
+func RolesAll(roles ...string) Option { return ClaimAll("roles", roles...) }
+
+// RolesAny is [ClaimAny] for the claim "roles".
+func RolesAny(roles ...string) Option { return ClaimAny("roles", roles...) }
+
+// ClaimAny requires that a claim matches at least one of the values. Any other token is rejected with [ErrScope].
+//
+// The name is that of one of the node's named claims, or else of a top-level claim. As in the node's routes, a value
+// matches an equal string, number or boolean, an element of an array, or a key of an object.
+func ClaimAny(name string, values ...string) Option {
+	return requireClaims([]policy.Claim{{Name: name, Values: slices.Clone(values)}})
+}
+
+// ClaimAll is like [ClaimAny], but requires all of the values.
+func ClaimAll(name string, values ...string) Option {
+	var claims []policy.Claim
+	for _, value := range values {
+		claims = append(claims, policy.Claim{Name: name, Values: []string{value}})
+	}
+	return requireClaims(claims)
+}
+
+func requireClaims(claims []policy.Claim) Option {
+	return func(p policy.Policy) policy.Policy {
+		p.Claims = extend(p.Claims, claims)
 		return p
 	}
 }
@@ -49,6 +83,41 @@ func MaxAge(d time.Duration) Option {
 func WhenBlind(b BlindPolicy) Option {
 	return func(p policy.Policy) policy.Policy {
 		p.MaxBlind = policy.Limit(b)
+		return p
+	}
+}
+
+// Optional lets [RequireToken] pass a request without a token, for which [FromContext] then returns false. A bad token
+// is still rejected. It cannot be combined with required scopes, roles or claims.
+func Optional() Option {
+	return func(p policy.Policy) policy.Policy {
+		p.IsOptional = true
+		return p
+	}
+}
+
+// Cookie lets [RequireToken] also read the token from the cookie with this name. Browsers send cookies by themselves,
+// so protect the service against cross-site request forgery, and check the Origin of a WebSocket.
+func Cookie(name string) Option {
+	return func(p policy.Policy) policy.Policy {
+		p.Cookie = &name
+		return p
+	}
+}
+
+// WebSocketSubprotocol lets [RequireToken] also read the token that a browser offers after the subprotocol "bearer".
+// The handler must select one of the other offered subprotocols, and never the token.
+func WebSocketSubprotocol() Option {
+	return func(p policy.Policy) policy.Policy {
+		p.HasSubprotocol = true
+		return p
+	}
+}
+
+// ResourceMetadata makes [RequireToken] name this URL in WWW-Authenticate (RFC 9728), as MCP clients expect.
+func ResourceMetadata(url string) Option {
+	return func(p policy.Policy) policy.Policy {
+		p.ResourceMetadata = &url
 		return p
 	}
 }

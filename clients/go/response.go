@@ -41,6 +41,7 @@ type response struct {
 type responseBody struct {
 	Active      *bool          `json:"active"`
 	Claims      receivedClaims `json:"claims"`
+	Named       receivedClaims `json:"named"`
 	Names       []string       `json:"names"`
 	IssuedAt    *float64       `json:"iat"`
 	Key         string         `json:"key"`
@@ -59,6 +60,7 @@ type responseBody struct {
 	Receipt *receivedReceipt `json:"receipt"`
 	Marks   []mark           `json:"marks"`
 
+	Problem          string `json:"problem"`
 	ErrorDescription string `json:"error_description"`
 }
 
@@ -126,7 +128,7 @@ func (r *response) failure(o outcome) error {
 	if r.Reason == "blind" {
 		reason = ErrBlind
 	}
-	return fmt.Errorf("%w: %s: %s", reason, r.node.host, r.explain())
+	return withCode(fmt.Errorf("%w: %s: %s", reason, r.node.host, r.explain()), r.Reason)
 }
 
 func setupError(format string, args ...any) error {

@@ -93,6 +93,8 @@ func (s *state) apply(t *table, msg *message, sentAt instant, hasTags bool) {
 			if end := sentAt.add(fromMilliseconds(*msg.Until)); now.before(end) {
 				clear(s.failures)
 				if now.since(end) < w.blindTime(now) {
+					w.pastBlindTime = w.totalBlindTime(now)
+					w.hasHadLease = true
 					w.leaseEnd = end
 				}
 				if hasTags {

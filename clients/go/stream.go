@@ -11,7 +11,6 @@ import (
 	"math/rand/v2"
 	"net/http"
 	"net/http/httptrace"
-	"strings"
 	"time"
 )
 
@@ -38,6 +37,7 @@ type follower struct {
 	transport      *http.Transport
 	state          *state
 	silenceTimeout time.Duration
+	onFirstLease   func()
 }
 
 func (f *follower) run(ctx context.Context) {
@@ -97,7 +97,7 @@ func (s *session) read(ctx context.Context) error {
 		return err
 	}
 	request.Header.Set("Authorization", s.node.authorization)
-	request.Header.Set("Accept", "text/event-stream")
+	request.Header.Set("Accept", eventStreamType)
 	if cursor := s.state.cursor(); cursor != "" {
 		request.Header.Set("Last-Event-ID", cursor)
 	}
@@ -109,7 +109,7 @@ func (s *session) read(ctx context.Context) error {
 	if response.StatusCode != http.StatusOK {
 		return explainStreamStatus(response)
 	}
-	if !strings.HasPrefix(response.Header.Get("Content-Type"), "text/event-stream") {
+	if !isEventStream(response.Header) {
 		return errNotAStream
 	}
 	return s.receiveAll(ctx, &timedReader{response.Body, silence, s.silenceTimeout})
@@ -152,6 +152,9 @@ func (s *session) receive(data []byte) error {
 		s.state.clearFailure(s.node.host)
 		s.nodes.hasTimeouts.Store(msg.Timeouts)
 	}
+	if msg.Until != nil {
+		s.nodes.lastStream.Store(s.node)
+	}
 	if msg.grantsLease() {
 		s.nodes.streaming.Store(s.node)
 	}
@@ -167,6 +170,9 @@ func (s *session) receive(data []byte) error {
 	case until == 0:
 		s.state.recordFailure(s.node.host, errNodeIsBlind)
 	case until > s.lastUntil:
+		if s.lastUntil == 0 {
+			s.onFirstLease()
+		}
 		s.lastUntil = until
 		return s.checkLateness(s.sentAt.add(until))
 	}

@@ -97,6 +97,8 @@ type scriptedNode struct {
 	streams             []chan object
 	cursors             []string
 	requests            []verifyRequest
+	reports             []report
+	onReport            script
 	lastSignOut         SignOutRequest
 	onStream            script
 	onVerify, onSignOut script
@@ -104,7 +106,9 @@ type scriptedNode struct {
 
 func newNode(t testing.TB, setUp ...func(*scriptedNode)) *scriptedNode {
 	n := &scriptedNode{key: "key", lease: longLease, onVerify: replyWith(nil), onSignOut: replyWith(nil)}
+	n.onReport = respond(200, "{}")
 	mux := http.NewServeMux()
+	mux.HandleFunc("POST /follow/report", n.report)
 	mux.HandleFunc("GET /follow", n.stream)
 	mux.HandleFunc("POST /follow/verify", n.verify)
 	mux.HandleFunc("POST /follow/verify/slow", n.verify)
@@ -250,6 +254,15 @@ func (n *scriptedNode) signOut(w http.ResponseWriter, r *http.Request) {
 	s(w, r, reply)
 }
 
+func (n *scriptedNode) report(w http.ResponseWriter, r *http.Request) {
+	var request report
+	body, _ := io.ReadAll(r.Body)
+	json.Unmarshal(body, &request)
+	var s script
+	n.locked(func() { n.reports, s = append(n.reports, request), n.onReport })
+	s(w, r, nil)
+}
+
 func revocationOf(name string) object {
 	return object{"marks": [][]any{{name, issuedAt, farFuture}}}
 }
@@ -273,6 +286,7 @@ func startMesh(t testing.TB, addresses []string, settings ...setting) *fixture {
 	timing := timing{
 		now: f.now, firstNode: func(int) int { return 0 }, firstRetry: time.Millisecond,
 		silence: never, shortCall: never, longCall: never, signOut: never, sweep: never,
+		firstReport: never, report: never, lastReport: patience,
 	}
 	for _, s := range settings {
 		s(&config, &timing)

@@ -1,6 +1,7 @@
 package authmesh
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -24,14 +25,16 @@ var errNotAToken = fmt.Errorf("%w: it is too long, or has characters that a bear
 // The error wraps a [Reason]. If ctx ends while Verify waits for a node, the error wraps [ErrUnavailable] and the
 // context's error.
 func (m *Mesh) Verify(ctx context.Context, token string, options ...Option) (Claims, error) {
-	v, err := m.verify(ctx, token, policy.Resolve(m.maxBlind, options))
+	p := policy.Resolve(m.maxBlind, options)
+	v, err := m.verify(ctx, token, &p)
 	if err != nil {
+		m.countRejection(err)
 		return Claims{}, err
 	}
 	return v.claims, nil
 }
 
-func (m *Mesh) verify(ctx context.Context, token string, p policy.Policy) (*verdict, error) {
+func (m *Mesh) verify(ctx context.Context, token string, p *policy.Policy) (*verdict, error) {
 	v, err := m.lookUp(ctx, token, p)
 	if err != nil {
 		return nil, err
@@ -41,10 +44,13 @@ func (m *Mesh) verify(ctx context.Context, token string, p policy.Policy) (*verd
 			return nil, fmt.Errorf("%w: %s", ErrScope, scope)
 		}
 	}
+	if err := p.CheckClaims(v.claim, ErrScope); err != nil {
+		return nil, err
+	}
 	return v, nil
 }
 
-func (m *Mesh) lookUp(ctx context.Context, token string, p policy.Policy) (*verdict, error) {
+func (m *Mesh) lookUp(ctx context.Context, token string, p *policy.Policy) (*verdict, error) {
 	switch {
 	case token == "":
 		return nil, ErrMissing
@@ -58,10 +64,10 @@ func (m *Mesh) lookUp(ctx context.Context, token string, p policy.Policy) (*verd
 		if view, now := m.state.view.Load(), m.timing.now(); view.overdue(v, now) < 0 {
 			switch standing, blindTime := view.check(v), view.blindTime(now); {
 			case standing == revoked:
-				m.hits.increment()
+				m.countHit(ctx, ErrRevoked)
 				return nil, ErrRevoked
 			case standing == current && p.MaxBlind.Allows(blindTime):
-				m.hits.increment()
+				m.countHit(ctx, nil)
 				if blindTime >= 0 {
 					m.stale.increment()
 				}
@@ -74,7 +80,21 @@ func (m *Mesh) lookUp(ctx context.Context, token string, p policy.Policy) (*verd
 		return nil, errNotAToken
 	}
 	m.misses.increment()
-	return m.lookUpAtNode(ctx, token, key, p.MaxBlind)
+	start := m.timing.now()
+	v, err := m.lookUpAtNode(ctx, token, key, p.MaxBlind)
+	elapsed := m.timing.now().monotonic - start.monotonic
+	m.missTime.Add(int64(elapsed))
+	if m.logger.isDebugging.Load() {
+		m.logger.log().DebugContext(ctx, "authmesh: cache miss", "result", cmp.Or(CodeOf(err), "valid"), "took", elapsed)
+	}
+	return v, err
+}
+
+func (m *Mesh) countHit(ctx context.Context, err error) {
+	m.hits.increment()
+	if m.logger.isDebugging.Load() {
+		m.logger.log().DebugContext(ctx, "authmesh: cache hit", "result", cmp.Or(CodeOf(err), "valid"))
+	}
 }
 
 func (m *Mesh) lookUpAtNode(ctx context.Context, token string, key cacheKey, maxBlind policy.Limit) (*verdict, error) {

@@ -16,7 +16,7 @@ func TestAVerdictIsCachedUntilItsDeadlineOnEitherClock(t *testing.T) {
 	f.expect("alice", nil)
 	f.advance(time.Minute - 1)
 	f.expect("alice", nil)
-	expectEqual(t, "status", f.Status(), Status{Loaded: true, Coherent: true, Hits: 1, Misses: 1, Cached: 1})
+	expectEqual(t, "status", f.Status(), Status{Loaded: true, Coherent: true, Ready: true, Hits: 1, Misses: 1, Cached: 1})
 	f.monotonic.Add(1)
 	f.expect("alice", nil)
 	f.wall.Add(int64(time.Minute))
@@ -188,6 +188,7 @@ func TestRejectionsHaveAReasonAndSomeAreLogged(t *testing.T) {
 		f.expect("alice", want)
 		_, err := f.Verify(t.Context(), "alice")
 		expectContains(t, err, "details")
+		expectEqual(t, "code", CodeOf(err), code)
 	}
 	expectEqual(t, "warnings", f.timesLogged("was rejected"), 3)
 	f.advance(reminderInterval)

@@ -37,6 +37,9 @@ type view struct {
 	// early has the sign-outs of this process for which no table was loaded.
 	early   *markSet
 	issuers []issuerRule
+	// pastBlindTime is the sum of the gaps between leases.
+	pastBlindTime time.Duration
+	hasHadLease   bool
 }
 
 func (w *view) check(v *verdict) standing {
@@ -87,4 +90,12 @@ func (w *view) isDead(v *verdict, now instant) bool {
 // blindTime returns for how long revocations may have been missing. It is negative while the lease lasts.
 func (w *view) blindTime(now instant) time.Duration {
 	return now.since(w.leaseEnd)
+}
+
+// totalBlindTime uses only the monotonic clock, so that it never falls.
+func (w *view) totalBlindTime(now instant) time.Duration {
+	if !w.hasHadLease {
+		return 0
+	}
+	return w.pastBlindTime + max(now.monotonic-w.leaseEnd.monotonic, 0)
 }

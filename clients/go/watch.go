@@ -15,7 +15,7 @@ const (
 	maxRefreshes = maxConnections / 2
 )
 
-var errExpired = fmt.Errorf("%w: it has expired", ErrInvalid)
+var errExpired = withCode(fmt.Errorf("%w: it has expired", ErrInvalid), "expired")
 
 // Watch verifies a token, and returns a context for a long-lived request such as a WebSocket. The context carries the
 // claims for [FromContext]. It is cancelled when the token is revoked or expires, when a node rejects the token on a
@@ -27,12 +27,20 @@ var errExpired = fmt.Errorf("%w: it has expired", ErrInvalid)
 // Call the returned function to release the watch. A watch needs no goroutine while it waits.
 func (m *Mesh) Watch(ctx context.Context, token string, options ...Option) (context.Context, context.CancelFunc) {
 	p := policy.Resolve(m.maxBlind, options)
-	v, err := m.verify(ctx, token, p)
-	ctx, cancel := context.WithCancelCause(ctx)
+	v, err := m.verify(ctx, token, &p)
 	if err != nil {
+		m.countRejection(err)
+		ctx, cancel := context.WithCancelCause(ctx)
 		cancel(err)
 		return ctx, func() {}
 	}
+	return m.startWatch(ctx, token, &p, v)
+}
+
+func (m *Mesh) startWatch(
+	ctx context.Context, token string, p *policy.Policy, v *verdict,
+) (context.Context, context.CancelFunc) {
+	ctx, cancel := context.WithCancelCause(ctx)
 	w := &watch{mesh: m, ctx: ctx, cancel: cancel, token: token, policy: p, retryDelay: m.timing.firstRetry}
 	m.watches.mu.Lock()
 	m.watches.all[w] = struct{}{}
@@ -80,7 +88,7 @@ type watch struct {
 	mesh   *Mesh
 	ctx    context.Context
 	cancel context.CancelCauseFunc
-	policy policy.Policy
+	policy *policy.Policy
 
 	token                     string
 	verdict                   *verdict

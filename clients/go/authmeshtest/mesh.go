@@ -15,11 +15,13 @@ import (
 	"authmesh.invalid/authmesh"
 	"authmesh.invalid/authmesh/internal/identity"
 	"authmesh.invalid/authmesh/internal/policy"
+	"authmesh.invalid/authmesh/internal/refusal"
 )
 
 var (
-	errClosed = fmt.Errorf("%w: %w", authmesh.ErrUnavailable, authmesh.ErrClosed)
-	errOutage = fmt.Errorf("%w: the outage is simulated", authmesh.ErrUnavailable)
+	errClosed  = fmt.Errorf("%w: %w", authmesh.ErrUnavailable, authmesh.ErrClosed)
+	errExpired = &refusal.Error{Reason: authmesh.ErrInvalid, Code: "expired", Message: authmesh.ErrInvalid.Error()}
+	errOutage  = fmt.Errorf("%w: the outage is simulated", authmesh.ErrUnavailable)
 )
 
 // A Mesh accepts the tokens that it has issued, until they are revoked or expire. It is safe for concurrent use.
@@ -34,6 +36,7 @@ type Mesh struct {
 	blindSince time.Time
 	isClosed   bool
 	counts     authmesh.Status
+	rejections refusal.Counts
 }
 
 type issuedToken struct {
@@ -73,7 +76,14 @@ func (m *Mesh) Verify(_ context.Context, token string, options ...authmesh.Optio
 }
 
 func (m *Mesh) verify(token string, options []authmesh.Option) (*issuedToken, error) {
-	p := policy.Resolve(policy.Limit(m.WhenBlind), options)
+	t, err := m.check(token, policy.Resolve(policy.Limit(m.WhenBlind), options))
+	if err != nil {
+		m.rejections.Add(authmesh.CodeOf(err))
+	}
+	return t, err
+}
+
+func (m *Mesh) check(token string, p policy.Policy) (*issuedToken, error) {
 	t, isBlind := m.tokens[token], !m.blindSince.IsZero()
 	switch {
 	case token == "":
@@ -86,8 +96,10 @@ func (m *Mesh) verify(token string, options []authmesh.Option) (*issuedToken, er
 		m.counts.Misses++
 	}
 	switch {
-	case t == nil, !isAcceptable(t.claims), !t.expiry.IsZero() && !time.Now().Before(t.expiry):
+	case t == nil, !isAcceptable(t.claims):
 		return nil, authmesh.ErrInvalid
+	case !t.expiry.IsZero() && !time.Now().Before(t.expiry):
+		return nil, errExpired
 	case t.isRevoked:
 		return nil, authmesh.ErrRevoked
 	case isBlind && !p.MaxBlind.Allows(time.Since(m.blindSince)):
@@ -106,7 +118,7 @@ func (m *Mesh) verify(token string, options []authmesh.Option) (*issuedToken, er
 			return nil, fmt.Errorf("%w: %s", authmesh.ErrScope, scope)
 		}
 	}
-	return t, nil
+	return t, p.CheckClaims(t.claims.Get, authmesh.ErrScope)
 }
 
 // Watch is like [authmesh.Mesh.Watch].
@@ -124,7 +136,7 @@ func (m *Mesh) Watch(
 	t.watches[ctx] = cancel
 	var expiry *time.Timer
 	if !t.expiry.IsZero() {
-		expiry = time.AfterFunc(time.Until(t.expiry), func() { cancel(authmesh.ErrInvalid) })
+		expiry = time.AfterFunc(time.Until(t.expiry), func() { cancel(errExpired) })
 	}
 	context.AfterFunc(ctx, func() {
 		if expiry != nil {
@@ -238,7 +250,15 @@ func (m *Mesh) GoBlind(d time.Duration) {
 func (m *Mesh) Recover() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
+	m.counts.BlindTime += m.blindTime()
 	m.blindSince = time.Time{}
+}
+
+func (m *Mesh) blindTime() time.Duration {
+	if m.blindSince.IsZero() {
+		return 0
+	}
+	return time.Since(m.blindSince)
 }
 
 // Status is like [authmesh.Mesh.Status].
@@ -247,6 +267,10 @@ func (m *Mesh) Status() authmesh.Status {
 	defer m.mu.Unlock()
 	status := m.counts
 	status.Loaded, status.BlindSince = true, m.blindSince
+	status.Ready = !m.isClosed
+	status.BlindTime += m.blindTime()
+	rejections, _ := json.Marshal(m.rejections.ByCode())
+	status.Rejections.UnmarshalJSON(rejections)
 	switch {
 	case m.isClosed:
 		status.Cause = authmesh.ErrClosed.Error()

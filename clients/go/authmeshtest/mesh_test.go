@@ -37,7 +37,10 @@ func TestVerifyAcceptsOnlyIssuedTokens(t *testing.T) {
 	expect(t, mesh, "", authmesh.ErrMissing)
 	expect(t, mesh, "forged", authmesh.ErrInvalid)
 	expect(t, mesh, mesh.Issue(map[string]any{"exp": time.Now().Unix() - 1}), authmesh.ErrInvalid)
-	want := authmesh.Status{Loaded: true, Coherent: true, Hits: 1, Misses: 3, Cached: 1}
+	expect(t, mesh, token, nil, authmesh.ClaimAny("sub", "bob", "alice"))
+	expect(t, mesh, token, authmesh.ErrScope, authmesh.RolesAny("admin"))
+	want := authmesh.Status{Loaded: true, Coherent: true, Ready: true, Hits: 3, Misses: 3, Cached: 1}
+	want.Rejections.UnmarshalJSON([]byte(`{"invalid":1,"expired":1,"insufficient_scope":1,"insufficient_claims":1}`))
 	if got := mesh.Status(); got != want {
 		t.Errorf("Status() = %+v, want %+v", got, want)
 	}

@@ -24,6 +24,11 @@ type Policy struct {
 	Scopes   []string
 	MaxAge   Limit
 	MaxBlind Limit
+	Claims   []Claim
+
+	// Only the middleware reads these fields.
+	IsOptional, HasSubprotocol bool
+	Cookie, ResourceMetadata   *string
 }
 
 // Resolve applies options to the defaults. The options pass a Policy by value, so that a cache hit does not allocate.

@@ -11,8 +11,11 @@ import (
 	"log"
 	"net/http"
 	"os"
+	"os/signal"
 	"strconv"
 	"strings"
+	"syscall"
+	"time"
 
 	"authmesh.invalid/authmesh"
 )
@@ -35,8 +38,15 @@ func main() {
 	protect("GET /refunds", sendClaims, authmesh.Scopes("refunds"))
 	protect("GET /deny", sendClaims, authmesh.WhenBlind(authmesh.Deny()))
 	protect("GET /fresh", sendClaims, authmesh.MaxAge(0))
+	protect("GET /role", sendClaims, authmesh.RolesAny("admin"))
+	protect("GET /tenant", sendClaims, authmesh.ClaimAny("tenant", "acme"))
+	protect("GET /optional", func(w http.ResponseWriter, r *http.Request) {
+		claims, _ := authmesh.FromContext(r.Context())
+		sendJSON(w, http.StatusOK, map[string]any{"sub": claims.Get("sub")})
+	}, authmesh.Optional())
+	protect("GET /events", sendEvents)
 	protect("GET /stream", func(w http.ResponseWriter, r *http.Request) {
-		ctx, stop := mesh.Watch(r.Context(), authmesh.BearerToken(r.Header.Get("Authorization")))
+		ctx, stop := mesh.Watch(r.Context(), authmesh.TokenFromContext(r.Context()))
 		defer stop()
 		fmt.Fprintln(w, "open")
 		if http.NewResponseController(w).Flush() == nil {
@@ -55,7 +65,7 @@ func main() {
 			sendJSON(w, http.StatusBadGateway, map[string]string{"error": err.Error()})
 			return
 		}
-		sendJSON(w, http.StatusOK, map[string]string{"state": receipt.State})
+		sendJSON(w, http.StatusOK, map[string]any{"state": receipt.State, "receipt": receipt.Raw})
 	})
 	mux.Handle("POST /sign-out/user", signOutCaller(mesh.SignOutUser))
 	mux.Handle("POST /sign-out/session", signOutCaller(mesh.SignOutSession))
@@ -71,7 +81,11 @@ func main() {
 		w.Header().Set("X-Pid", pid)
 		mux.ServeHTTP(w, r)
 	}
-	log.Fatal(http.ListenAndServe("127.0.0.1:"+os.Getenv("PORT"), http.HandlerFunc(withPID)))
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
+	defer stop()
+	go func() { log.Fatal(http.ListenAndServe("127.0.0.1:"+os.Getenv("PORT"), http.HandlerFunc(withPID))) }()
+	<-ctx.Done()
+	mesh.Close()
 }
 
 func signOutCaller(call func(context.Context, authmesh.Claims, string) (authmesh.Receipt, error)) http.HandlerFunc {
@@ -98,6 +112,19 @@ func signOutCaller(call func(context.Context, authmesh.Claims, string) (authmesh
 func sendClaims(w http.ResponseWriter, r *http.Request) {
 	claims, _ := authmesh.FromContext(r.Context())
 	sendJSON(w, http.StatusOK, claims)
+}
+
+func sendEvents(w http.ResponseWriter, r *http.Request) {
+	w.Header().Set("Content-Type", "text/event-stream")
+	for {
+		fmt.Fprint(w, ": tick\n\n")
+		w.(http.Flusher).Flush()
+		select {
+		case <-r.Context().Done():
+			return
+		case <-time.After(200 * time.Millisecond):
+		}
+	}
 }
 
 func sendJSON(w http.ResponseWriter, status int, body any) {

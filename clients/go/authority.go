@@ -1,0 +1,68 @@
+package authmesh
+
+import (
+	"context"
+	"slices"
+
+	"authmesh.invalid/authmesh/internal/policy"
+)
+
+// An authority is a [Verifier] with the options of one middleware.
+type authority interface {
+	// identify is like admit, but requires no scopes or claims.
+	identify(ctx context.Context, token string) (Claims, error)
+	admit(ctx context.Context, token string) (*verdict, error)
+	watch(ctx context.Context, token string, admitted *verdict) (context.Context, context.CancelFunc)
+	countRejection(err error)
+}
+
+// A meshAuthority starts a watch from the request's verdict. A second lookup would count twice, and could fail.
+type meshAuthority struct {
+	*Mesh
+	policy *policy.Policy
+}
+
+func (a *meshAuthority) identify(ctx context.Context, token string) (Claims, error) {
+	v, err := a.lookUp(ctx, token, a.policy)
+	if err != nil {
+		return Claims{}, err
+	}
+	return v.claims, nil
+}
+
+func (a *meshAuthority) admit(ctx context.Context, token string) (*verdict, error) {
+	return a.verify(ctx, token, a.policy)
+}
+
+func (a *meshAuthority) watch(ctx context.Context, token string, v *verdict) (context.Context, context.CancelFunc) {
+	return a.startWatch(ctx, token, a.policy, v)
+}
+
+type watcher interface {
+	Watch(ctx context.Context, token string, options ...Option) (context.Context, context.CancelFunc)
+}
+
+// An otherAuthority uses only public methods, so it serves the fake and a service's own wrapper of a mesh.
+type otherAuthority struct {
+	verifier Verifier
+	options  []Option
+}
+
+func (a *otherAuthority) identify(ctx context.Context, token string) (Claims, error) {
+	return a.verifier.Verify(ctx, token, append(slices.Clip(a.options), func(p policy.Policy) policy.Policy {
+		p.Scopes, p.Claims = nil, nil
+		return p
+	})...)
+}
+
+func (a *otherAuthority) admit(ctx context.Context, token string) (*verdict, error) {
+	claims, err := a.verifier.Verify(ctx, token, a.options...)
+	return &verdict{claims: claims}, err
+}
+
+func (a *otherAuthority) watch(ctx context.Context, token string, _ *verdict) (context.Context, context.CancelFunc) {
+	return a.verifier.(watcher).Watch(ctx, token, a.options...)
+}
+
+// countRejection does nothing, because Verify has counted.
+func (a *otherAuthority) countRejection(error) {}

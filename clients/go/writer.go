@@ -1,0 +1,154 @@
+package authmesh
+
+import (
+	"bufio"
+	"context"
+	"io"
+	"net"
+	"net/http"
+	"strings"
+	"time"
+)
+
+const eventStreamType = "text/event-stream"
+
+// A responseWriter watches the request's token once the response turns out to be an event stream.
+type responseWriter struct {
+	http.ResponseWriter
+	ctx requestContext
+	// guard is nil once the header has been written.
+	guard  *guard
+	stream *eventStream
+}
+
+type eventStream struct {
+	watch context.Context
+	// release returns when no other goroutine uses the response any more.
+	release func()
+}
+
+// Handlers test for these methods, so a wrapper has them only if the original does.
+type (
+	hijackingWriter struct{ *responseWriter }
+	pushingWriter   struct{ *responseWriter }
+)
+
+func (w *responseWriter) withOptionalMethods() http.ResponseWriter {
+	switch w.ResponseWriter.(type) {
+	case http.Hijacker:
+		return hijackingWriter{w}
+	case http.Pusher:
+		return pushingWriter{w}
+	}
+	return w
+}
+
+func (w hijackingWriter) Hijack() (net.Conn, *bufio.ReadWriter, error) {
+	return w.ResponseWriter.(http.Hijacker).Hijack()
+}
+
+func (w pushingWriter) Push(target string, options *http.PushOptions) error {
+	return w.ResponseWriter.(http.Pusher).Push(target, options)
+}
+
+// CloseNotify is obsolete, but Gin needs it for its streams.
+func (w *responseWriter) CloseNotify() <-chan bool {
+	closed := make(chan bool, 1)
+	context.AfterFunc(&w.ctx, func() { closed <- true })
+	return closed
+}
+
+// Unwrap is for [http.ResponseController].
+func (w *responseWriter) Unwrap() http.ResponseWriter { return w.ResponseWriter }
+
+func (w *responseWriter) WriteHeader(status int) {
+	if status >= http.StatusOK {
+		w.inspectHeader()
+	}
+	w.ResponseWriter.WriteHeader(status)
+}
+
+func (w *responseWriter) Write(p []byte) (int, error) {
+	if err := w.beforeWrite(); err != nil {
+		return 0, err
+	}
+	return w.ResponseWriter.Write(p)
+}
+
+func (w *responseWriter) WriteString(s string) (int, error) {
+	if err := w.beforeWrite(); err != nil {
+		return 0, err
+	}
+	return io.WriteString(w.ResponseWriter, s)
+}
+
+func (w *responseWriter) ReadFrom(source io.Reader) (int64, error) {
+	// An empty source writes no header, so this only looks at it.
+	if original, ok := w.ResponseWriter.(io.ReaderFrom); ok && w.stream == nil && !isEventStream(w.Header()) {
+		return original.ReadFrom(source)
+	}
+	return io.Copy(struct{ io.Writer }{w}, source)
+}
+
+func (w *responseWriter) Flush() { w.FlushError() }
+
+func (w *responseWriter) FlushError() error {
+	if err := w.beforeWrite(); err != nil {
+		return err
+	}
+	return http.NewResponseController(w.ResponseWriter).Flush()
+}
+
+func isEventStream(header http.Header) bool {
+	values := header["Content-Type"]
+	const length = len(eventStreamType)
+	return len(values) > 0 && len(values[0]) >= length && strings.EqualFold(values[0][:length], eventStreamType)
+}
+
+func (w *responseWriter) inspectHeader() {
+	if w.guard != nil && isEventStream(w.Header()) {
+		w.startWatch()
+	}
+	w.guard = nil
+}
+
+func (w *responseWriter) startWatch() {
+	// A handler may go on writing after the request's context has ended.
+	watch, stopWatch := w.guard.authority.watch(context.WithoutCancel(w.ctx.Context), w.ctx.token, w.ctx.verdict)
+	aborted := make(chan struct{})
+	stopAbort := context.AfterFunc(watch, func() {
+		w.ctx.cancellable().cancel(context.Cause(watch))
+		w.failConnection()
+		close(aborted)
+	})
+	w.stream = &eventStream{watch: watch, release: func() {
+		if !stopAbort() {
+			<-aborted
+		}
+		stopWatch()
+	}}
+}
+
+// failConnection also ends a write that waits for a slow client.
+func (w *responseWriter) failConnection() (hasFailed bool) {
+	return http.NewResponseController(w.ResponseWriter).SetWriteDeadline(time.Unix(1, 0)) == nil
+}
+
+func (w *responseWriter) beforeWrite() error {
+	if w.inspectHeader(); w.stream == nil || w.stream.watch.Err() == nil {
+		return nil
+	}
+	// The handler may ignore all errors, and the server closes an HTTP/1 connection only when it sees writes fail.
+	if w.failConnection() {
+		io.WriteString(w.ResponseWriter, ":")
+		http.NewResponseController(w.ResponseWriter).Flush()
+	}
+	return context.Cause(w.stream.watch)
+}
+
+// finish runs when the handler has returned.
+func (w *responseWriter) finish() {
+	if w.stream != nil {
+		w.stream.release()
+	}
+}

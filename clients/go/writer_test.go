@@ -1,0 +1,140 @@
+package authmesh
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"testing"
+	"time"
+)
+
+// open requests a protected handler with the token "alice".
+func open(t *testing.T, verifier Verifier, isHTTP2 bool, handler http.HandlerFunc) io.Reader {
+	t.Helper()
+	server := httptest.NewUnstartedServer(RequireToken(verifier)(handler))
+	if server.EnableHTTP2 = isHTTP2; isHTTP2 {
+		server.StartTLS()
+	} else {
+		server.Start()
+	}
+	t.Cleanup(server.Close)
+	request, _ := http.NewRequestWithContext(t.Context(), "GET", server.URL, nil)
+	request.Header.Set("Authorization", "Bearer alice")
+	received, err := server.Client().Do(request)
+	expectEqual(t, "error", err, nil)
+	t.Cleanup(func() { received.Body.Close() })
+	return received.Body
+}
+
+func startEvents(w http.ResponseWriter) {
+	w.WriteHeader(http.StatusEarlyHints)
+	w.Header().Set("Content-Type", "Text/Event-Stream; charset=utf-8")
+	w.(http.Flusher).Flush()
+}
+
+func expectAbort(t *testing.T, body io.Reader) {
+	t.Helper()
+	result := make(chan error, 1)
+	go func() {
+		if _, err := io.Copy(io.Discard, body); err == nil {
+			result <- errors.New("the stream has ended normally")
+		}
+		close(result)
+	}()
+	expectResult(t, result, nil)
+}
+
+type endless struct{}
+
+func (endless) Read(p []byte) (int, error) { return len(p), nil }
+
+func TestARevocationAbortsAnEventStream(t *testing.T) {
+	t.Parallel()
+	handlers := map[string]func(t *testing.T, w http.ResponseWriter, r *http.Request){
+		"waits for an earlier context": func(t *testing.T, w http.ResponseWriter, r *http.Request) {
+			ctx, cancel := context.WithCancel(r.Context())
+			defer cancel()
+			startEvents(w)
+			if <-ctx.Done(); context.Cause(ctx) != ErrRevoked {
+				t.Error("the cause is", context.Cause(ctx))
+			}
+		},
+		"waits for CloseNotify": func(_ *testing.T, w http.ResponseWriter, _ *http.Request) {
+			startEvents(w)
+			<-w.(interface{ CloseNotify() <-chan bool }).CloseNotify()
+		},
+		"copies": func(_ *testing.T, w http.ResponseWriter, _ *http.Request) {
+			w.Header().Set("Content-Type", eventStreamType)
+			w.(io.ReaderFrom).ReadFrom(endless{})
+		},
+		"ignores everything": func(t *testing.T, w http.ResponseWriter, _ *http.Request) {
+			startEvents(w)
+			for ticks := time.Tick(time.Millisecond); t.Context().Err() == nil; <-ticks {
+				http.NewResponseController(w).SetWriteDeadline(time.Time{})
+				io.WriteString(w, "data: a\n\n")
+			}
+		},
+	}
+	for name, handler := range handlers {
+		for _, isHTTP2 := range []bool{false, true} {
+			t.Run(fmt.Sprint(name, ", HTTP/2: ", isHTTP2), func(t *testing.T) {
+				node := newNode(t)
+				f := followNode(t, node)
+				body := open(t, f.Mesh, isHTTP2, func(w http.ResponseWriter, r *http.Request) { handler(t, w, r) })
+				f.deliver(node, revocationOf("alice"))
+				expectAbort(t, body)
+				expectEqual(t, "lookups", f.Status().Hits+f.Status().Misses, 1)
+			})
+		}
+	}
+}
+
+func TestNoEventIsWrittenAfterASignOut(t *testing.T) {
+	for _, isBeforeTheHeader := range []bool{false, true} {
+		f := followNode(t, newNode(t))
+		request, recorder := httptest.NewRequest("GET", "/", nil), httptest.NewRecorder()
+		request.Header.Set("Authorization", "Bearer alice")
+		RequireToken(f)(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			if w.Header().Set("Content-Type", eventStreamType); !isBeforeTheHeader {
+				w.WriteHeader(http.StatusOK)
+			}
+			f.signOut(SignOutRequest{Subject: "alice"})
+			fmt.Fprint(w, "data: a\n\n")
+			expectEnd(t, r.Context(), ErrRevoked)
+			expectEqual(t, "the context prints the token", strings.Contains(fmt.Sprint(r.Context()), "alice"), false)
+		})).ServeHTTP(recorder, request)
+		expectEqual(t, "body", recorder.Body.String(), "")
+	}
+}
+
+func TestOnlyARunningEventStreamHasAWatch(t *testing.T) {
+	f := followNode(t, newNode(t))
+	for contentType, want := range map[string]string{eventStreamType: "1", "text/plain": "0"} {
+		body, err := io.ReadAll(open(t, f.Mesh, false, func(w http.ResponseWriter, _ *http.Request) {
+			w.Header().Set("Content-Type", contentType)
+			w.(http.Flusher).Flush()
+			fmt.Fprint(w, f.watchCount())
+		}))
+		expectEqual(t, "error", err, nil)
+		expectEqual(t, "watches during the response", string(body), want)
+		expectEqual(t, "watches after it", f.watchCount(), 0)
+	}
+}
+
+func TestTheWriterKeepsItsOptionalMethods(t *testing.T) {
+	f := followNode(t, newNode(t))
+	for isHTTP2, want := range map[bool]string{false: "true false <nil>", true: "false true <nil>"} {
+		body, _ := io.ReadAll(open(t, f.Mesh, isHTTP2, func(w http.ResponseWriter, _ *http.Request) {
+			_, canHijack := w.(http.Hijacker)
+			_, canPush := w.(http.Pusher)
+			c := http.NewResponseController(w)
+			err := errors.Join(c.EnableFullDuplex(), c.SetReadDeadline(time.Time{}), c.Flush())
+			w.(io.ReaderFrom).ReadFrom(strings.NewReader(fmt.Sprint(canHijack, canPush, err)))
+		}))
+		expectEqual(t, "body", string(body), want)
+	}
+}
