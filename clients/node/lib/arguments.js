@@ -4,22 +4,25 @@
 
 const { parseClaims } = require('./claims.js');
 const { SignOutError, invalidArgument } = require('./errors.js');
+const { parseRequirements } = require('./required-claims.js');
 const { parseScopes } = require('./scopes.js');
 const { hasRevocableIds } = require('./stream/names.js');
 
 /** @import { Claims, SignOut, SignOutOptions, VerifyOptions, WatchOptions } from '../types/index.js' */
 /** @import { CallerSignOut } from './caller.js' */
+/** @import { Requirement } from './required-claims.js' */
 
 /**
  * The options of `verify`, with their defaults applied.
  * @typedef {object} Policy
  * @property {string[]} scopes
+ * @property {Requirement[]} requirements
  * @property {number | undefined} maxAge
  * @property {number} maxBlindTime
  * @property {((token: string) => Promise<Claims>) | undefined} fallback
  */
 
-const VERIFY_OPTIONS = ['scopes', 'maxAge', 'whenBlind', 'fallback'];
+const VERIFY_OPTIONS = ['scopes', 'rolesAll', 'rolesAny', 'claims', 'claimsAll', 'maxAge', 'whenBlind', 'fallback'];
 const SIGN_OUT_TARGETS = ['subject', 'session', 'token'];
 const SIGN_OUT_FIELDS = [...SIGN_OUT_TARGETS, 'exceptSession', 'issuer', 'why'];
 
@@ -41,10 +44,20 @@ function rejectUnknownOptions(options, names) {
 }
 
 /**
+ * @param {unknown} value
+ * @param {string} name
+ */
+function parseFlag(value, name) {
+  if (value !== undefined && typeof value !== 'boolean') throw invalidArgument(`${name} must be true or false`);
+  return value === true;
+}
+
+/**
  * The URL of the stream at a node's address.
  * @param {string | URL} address
  */
 function parseAddress(address) {
+  if (!String(address ?? '').trim()) throw invalidArgument('an address is empty: is its environment variable set?');
   // The message omits the address, which could contain a password.
   const message = 'an address must look like http://authmesh:8400. Pass several addresses as an array';
   let url;
@@ -107,7 +120,10 @@ function parseVerifyOptions(options) {
     throw invalidArgument('fallback must be a function that returns the claims');
   }
   const maxBlindTime = whenBlind === undefined ? undefined : parseWhenBlind(whenBlind);
-  return { scopes: parseScopes(scopes), maxAge, whenBlind, maxBlindTime, fallback };
+  const requirements = parseRequirements(options);
+  // Only a node knows where the named claims are, so a fallback cannot decide about required claims.
+  const usableFallback = requirements.length === 0 ? fallback : undefined;
+  return { scopes: parseScopes(scopes), requirements, maxAge, whenBlind, maxBlindTime, fallback: usableFallback };
 }
 
 /** @param {WatchOptions} options */
@@ -160,6 +176,7 @@ module.exports = {
   parseAddress,
   parseBearer,
   parseCallerSignOut,
+  parseFlag,
   parseSignOut,
   parseToken,
   parseVerifyOptions,

@@ -1,6 +1,6 @@
 'use strict';
 
-const crypto = require('node:crypto');
+const { crypto } = require('./builtins.js');
 
 /**
  * The SHA-256 of a token, as a key for a `Map`. The faster `crypto.hash` needs Node.js 20.12.

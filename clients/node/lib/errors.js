@@ -1,6 +1,6 @@
 'use strict';
 
-/** @import { Reason, Receipt } from '../types/index.js' */
+/** @import { Reason, Receipt, RefusedOptions } from '../types/index.js' */
 
 /** @type {Record<Reason, string>} */
 const DESCRIPTIONS = {
@@ -20,15 +20,15 @@ const MAX_QUOTE_LENGTH = 500;
 class Refused extends Error {
   /**
    * @param {Reason} reason
-   * @param {{ detail?: string, cause?: unknown, scopes?: readonly string[] }} [options] `detail` is added to the
-   *   message, but never to a header.
+   * @param {RefusedOptions} [options]
    */
   constructor(reason, options = {}) {
-    const description = DESCRIPTIONS[reason];
+    const description = describeReason(reason, options.reasonCode);
     super(options.detail ? `${description}: ${options.detail}` : description, options);
     const isOutage = reason === 'blind' || reason === 'unavailable' || reason === 'closed';
     this.name = 'Refused';
     this.reason = reason;
+    this.reasonCode = options.reasonCode ?? reason;
     this.code = `ERR_AUTHMESH_${reason.toUpperCase()}`;
     this.status = isOutage ? 503 : reason === 'insufficient_scope' ? 403 : 401;
     this.statusCode = this.status;
@@ -39,11 +39,20 @@ class Refused extends Error {
 }
 
 /**
+ * @param {Reason} reason
+ * @param {string | undefined} reasonCode
+ */
+function describeReason(reason, reasonCode) {
+  return reasonCode === 'insufficient_claims' ? 'the token lacks a required claim' : DESCRIPTIONS[reason];
+}
+
+/**
  * A request without a token gets no error code (RFC 6750, section 3.1).
  * @param {Reason} reason
  * @param {readonly string[]} scopes
  */
 function challenge(reason, scopes = []) {
+  if (reason === 'insufficient_scope' && scopes.length === 0) return 'Bearer error="insufficient_scope"';
   if (reason === 'insufficient_scope') return `Bearer error="insufficient_scope", scope="${scopes.join(' ')}"`;
   return reason === 'missing' ? 'Bearer' : `Bearer error="invalid_token", error_description="${DESCRIPTIONS[reason]}"`;
 }
@@ -70,6 +79,25 @@ class SignOutError extends Error {
   }
 }
 
+// Bundlers such as that of Next.js load several copies of the package, and `instanceof` must work across them.
+for (const [name, errorClass] of Object.entries({ Refused, SetupError, SignOutError })) {
+  const brand = Symbol.for(`authmesh.${name}`);
+  Object.defineProperty(errorClass.prototype, brand, { value: true });
+  Object.defineProperty(errorClass, Symbol.hasInstance, {
+    /** @param {any} error */
+    value(error) {
+      // A user's subclass inherits this method.
+      return this === errorClass ? error?.[brand] === true : Function.prototype[Symbol.hasInstance].call(this, error);
+    },
+  });
+}
+
+/** @param {NodeJS.ErrnoException & { reason?: string }} error */
+function describeSocketError(error) {
+  // An AggregateError has no message.
+  return error.reason ?? (error.message.trim() || String(error.code));
+}
+
 /**
  * Makes text from elsewhere fit for one line of a log.
  * @param {string} text
@@ -83,4 +111,4 @@ function invalidArgument(message) {
   return Object.assign(new TypeError(message), { code: 'ERR_AUTHMESH_ARGUMENT' });
 }
 
-module.exports = { DESCRIPTIONS, Refused, SetupError, SignOutError, invalidArgument, printable };
+module.exports = { Refused, SetupError, SignOutError, describeReason, describeSocketError, invalidArgument, printable };

@@ -4,9 +4,11 @@
 
 const { rejectBound } = require('./claims.js');
 const { Refused, printable } = require('./errors.js');
+const { requireClaims } = require('./required-claims.js');
 const { requireScopes, scopeClaimOf } = require('./scopes.js');
 
 /** @import { Claims, Mesh, Verify, WhenBlind } from '../types/index.js' */
+/** @import { Requirement } from './required-claims.js' */
 /** @import { Reporter } from './stream/reporter.js' */
 
 /** The error codes of the `jose` library for a failed JWKS fetch. The generic one covers statuses such as 500. */
@@ -18,13 +20,14 @@ const MAX_CAUSE_DEPTH = 8;
 const MIN_SECRET_LENGTH = 8;
 
 /**
- * Returns a function that verifies a token, and checks its revocations and scopes.
- * @param {Pick<Mesh, 'check'>} mesh
+ * Returns a function that verifies a token, and checks its revocations, scopes and claims.
+ * @param {Mesh['check']} check
  * @param {Verify} verify
- * @param {{ whenBlind?: WhenBlind, scopes: string[], reporter?: Reporter, isFallback?: boolean }} options
+ * @param {{ whenBlind?: WhenBlind, scopes: string[], requirements?: Requirement[], reporter?: Reporter,
+ *   isFallback?: boolean }} options
  * @returns {(token: string) => Promise<Claims>}
  */
-function createLocalVerifier(mesh, verify, { whenBlind, scopes, reporter, isFallback }) {
+function createLocalVerifier(check, verify, { whenBlind, scopes, requirements = [], reporter, isFallback }) {
   return async (token) => {
     let claims;
     try {
@@ -41,9 +44,10 @@ function createLocalVerifier(mesh, verify, { whenBlind, scopes, reporter, isFall
       const isUndecided = isFallback ? !isVerdict(error) : causesOf(error).some(isOutage);
       throw new Refused(isUndecided ? 'unavailable' : 'invalid', { cause: error });
     }
-    mesh.check(token, claims, whenBlind);
+    check(token, claims, whenBlind);
     rejectBound(claims);
     requireScopes(scopeClaimOf(claims), scopes);
+    requireClaims(requirements, claims);
     return claims;
   };
 }

@@ -1,10 +1,10 @@
 'use strict';
 
-const { setTimeout: sleep } = require('node:timers/promises');
-
+const { INTERNALS } = require('./adapters/internals.js');
 const {
   parseAddress,
   parseCallerSignOut,
+  parseFlag,
   parseSignOut,
   parseToken,
   parseVerifyOptions,
@@ -13,13 +13,18 @@ const {
   rejectUnknownOptions,
   stripBearer,
 } = require('./arguments.js');
+const { sleep } = require('./builtins.js');
 const { Loader } = require('./cache/loader.js');
 const { Store } = require('./cache/store.js');
 const { Verifier } = require('./cache/verifier.js');
 const { Endpoint } = require('./calls/endpoint.js');
 const { Nodes } = require('./calls/nodes.js');
+const { Router } = require('./calls/router.js');
+const { isClaims } = require('./claims.js');
 const { Refused, SetupError, invalidArgument } = require('./errors.js');
 const { createLocalVerifier } = require('./local.js');
+const { Counters } = require('./reports/counters.js');
+const { ReportSender } = require('./reports/sender.js');
 const { signOut, signOutCaller } = require('./sign-out.js');
 const { Follower } = require('./stream/follower.js');
 const { hasRevocableIds } = require('./stream/names.js');
@@ -29,20 +34,13 @@ const { Watcher } = require('./watch/watcher.js');
 
 /** @import { Claims, Logger, Options, ReadyOptions, SignOut, SignOutOptions } from '../types/index.js' */
 /** @import { VerifyOptions, WatchOptions, WhenBlind } from '../types/index.js' */
+/** @import { Internals } from './adapters/internals.js' */
 /** @import { Policy } from './arguments.js' */
-
-/**
- * What the adapters need beyond the public methods.
- * @typedef {object} Internals
- * @property {(options: VerifyOptions) => (token: string) => Claims | Promise<Claims>} bind A hit needs no promise.
- * @property {Reporter} reporter
- */
-const INTERNALS = Symbol('authmesh.internals');
 
 /** The default timeout of `ready`, and the time before `startBlind` applies. All times are in milliseconds. */
 const START_TIMEOUT = 10_000;
 const POLL_INTERVAL = 5;
-const SWEEP_INTERVAL = 60_000;
+const SWEEP_INTERVAL = 10_000;
 const DEFAULT_CACHE_SIZE = 10_000;
 const NOT_REVOCABLE = 'it is not a JWT with an issuer, or one of its IDs is neither a string nor a safe integer';
 
@@ -57,7 +55,18 @@ const PROCESS_WARNINGS = {
  * complete, and "blind" otherwise. `types/index.d.ts` documents the methods.
  */
 class Mesh {
-  #state = new State(() => this.#watcher.onRevocations());
+  #state = new State({
+    onChange: () => this.#watcher.onRevocations(),
+    onNewTable: () => this.#store.clear(),
+    onNewStream: () => {
+      this.#nodes.onNewStream();
+      this.#reports.onNewStream();
+    },
+  });
+  #counters = new Counters();
+  #endpoints;
+  /** @type {ReportSender} */
+  #reports;
   #reporter;
   #follower;
   #nodes;
@@ -75,7 +84,7 @@ class Mesh {
    */
   constructor(addresses, options) {
     rejectUnknownOptions(options, ['client', 'secret', 'whenBlind', 'startBlind', 'logger', 'tls', 'cacheSize']);
-    const { client, secret, whenBlind = 'serve', startBlind = false, logger = PROCESS_WARNINGS, tls } = options;
+    const { client, secret, whenBlind = 'serve', startBlind, logger = PROCESS_WARNINGS, tls } = options;
     const { cacheSize = DEFAULT_CACHE_SIZE } = options;
     const urls = [addresses].flat().map(parseAddress);
     if (urls.length === 0) throw invalidArgument('the list of addresses is empty');
@@ -83,7 +92,6 @@ class Mesh {
     if (typeof secret !== 'string' || !secret.trim()) {
       throw invalidArgument(`secret is empty: \`authmesh client-secret ${client} --follower\` prints it`);
     }
-    if (typeof startBlind !== 'boolean') throw invalidArgument('startBlind must be true or false');
     if (typeof logger?.info !== 'function' || typeof logger.warn !== 'function') {
       throw invalidArgument('logger must have the methods info and warn');
     }
@@ -92,17 +100,23 @@ class Mesh {
     }
     if (!Number.isSafeInteger(cacheSize) || cacheSize < 1) throw invalidArgument('cacheSize must be 1 or more');
     this.#maxBlindTime = parseWhenBlind(whenBlind);
-    this.#startBlind = startBlind;
+    this.#startBlind = parseFlag(startBlind, 'startBlind');
 
-    const [state, credentials] = [this.#state, { auth: `${client}:${secret.trim()}`, tls }];
-    const endpoints = urls.map((url) => new Endpoint(url, credentials));
+    const state = this.#state;
+    const credentials = { auth: `${client}:${secret.trim()}`, tls };
+    this.#endpoints = urls.map((url) => new Endpoint(url, credentials));
+    const router = new Router(this.#endpoints, state);
     this.#reporter = new Reporter(state, logger);
-    this.#nodes = new Nodes(endpoints, state);
+    this.#nodes = new Nodes(router, state);
     this.#store = new Store(cacheSize);
     const loader = new Loader(this.#nodes, this.#store, state, this.#reporter);
-    this.#verifier = new Verifier(this.#store, loader, state);
+    this.#verifier = new Verifier(this.#store, loader, state, this.#counters, this.#reporter);
     this.#watcher = new Watcher(this.#store, loader, state);
-    this.#sweepTimer = setInterval(() => this.#store.deleteDead(), SWEEP_INTERVAL).unref();
+    this.#reports = new ReportSender(router, this.#nodes, () => this.status());
+    this.#sweepTimer = setInterval(
+      () => this.#store.sweep((entry) => entry.isDead(state.tags)),
+      SWEEP_INTERVAL,
+    ).unref();
     this.#follower = new Follower(urls, credentials, state, this.#reporter);
   }
 
@@ -111,8 +125,12 @@ class Mesh {
     return {
       bind: (options) => {
         const policy = this.#toPolicy(options);
+        this.#reports.needsAudience = true;
         return (token) => this.#verifier.verify(token, policy);
       },
+      check: this.#check.bind(this),
+      watch: (token, signal, ownClaims) => this.#watcher.watch(token, signal, ownClaims),
+      counters: this.#counters,
       reporter: this.#reporter,
     };
   }
@@ -146,7 +164,12 @@ class Mesh {
     const policy = this.#toPolicy(options);
     // A request without an `Authorization` header is not a bug of the service.
     if (token === undefined || token === null) throw new Refused('missing');
-    return this.#verifier.verify(stripBearer(token), policy);
+    try {
+      const claims = this.#verifier.verify(stripBearer(token), policy);
+      return isClaims(claims) ? claims : await claims;
+    } catch (error) {
+      throw this.#counters.count(error);
+    }
   }
 
   /**
@@ -167,7 +190,7 @@ class Mesh {
 
   /** @param {SignOut} target */
   async signOut(target) {
-    return signOut(parseSignOut(target), this.#nodes, this.#state, this.#reporter);
+    return signOut(parseSignOut(target), this.#nodes, this.#reporter);
   }
 
   /**
@@ -185,6 +208,15 @@ class Mesh {
    * @param {WhenBlind} [whenBlind]
    */
   check(token, claims, whenBlind) {
+    try {
+      this.#check(token, claims, whenBlind);
+    } catch (error) {
+      throw this.#counters.count(error);
+    }
+  }
+
+  /** @type {Internals['check']} */
+  #check(token, claims, whenBlind) {
     const maxBlindTime = whenBlind === undefined ? this.#maxBlindTime : parseWhenBlind(whenBlind);
     const [jwt, payload, state] = [parseToken(token, claims), /** @type {Claims} */ (claims), this.#state];
     if (state.isClosed) throw new Refused('closed');
@@ -206,20 +238,28 @@ class Mesh {
 
   status() {
     const [state, coherent] = [this.#state, this.coherent];
-    const { hits, misses, stale } = this.#verifier;
-    const health = {
+    const { setupError } = this.#nodes;
+    return {
+      ready: state.table !== undefined && !state.isClosed && setupError === null,
+      setupError,
       loaded: state.table !== undefined,
       coherent,
       cause: coherent ? null : state.cause(),
       blindSince: coherent ? null : state.blindSince(),
       revocations: state.table?.size ?? 0,
+      ...this.#counters.snapshot(),
+      blindTime: Math.floor(state.totalBlindTime()),
+      cached: this.#store.size,
     };
-    return { ...health, hits, misses, stale, cached: this.#store.size };
   }
 
   close() {
+    if (this.#state.isClosed) return;
     this.#follower.stop();
-    this.#nodes.close();
+    for (const endpoint of this.#endpoints) endpoint.closeBusy();
+    void this.#reports.close().then(() => {
+      for (const endpoint of this.#endpoints) endpoint.closeIdle();
+    });
     this.#watcher.close();
     clearInterval(this.#sweepTimer);
   }
@@ -229,11 +269,11 @@ class Mesh {
    * @returns {Policy}
    */
   #toPolicy(options) {
-    const { scopes, maxAge, whenBlind, maxBlindTime = this.#maxBlindTime, fallback } = parseVerifyOptions(options);
+    const { scopes, requirements, maxAge, whenBlind, maxBlindTime, fallback } = parseVerifyOptions(options);
     const context = { whenBlind, scopes, reporter: this.#reporter, isFallback: true };
-    const local = fallback && createLocalVerifier(this, fallback, context);
-    return { scopes, maxAge, maxBlindTime, fallback: local };
+    const local = fallback && createLocalVerifier(this.#check.bind(this), fallback, context);
+    return { scopes, requirements, maxAge, maxBlindTime: maxBlindTime ?? this.#maxBlindTime, fallback: local };
   }
 }
 
-module.exports = { INTERNALS, Mesh };
+module.exports = { Mesh };

@@ -11,17 +11,16 @@ const { inferOutcome, toEquivalentTarget } = require('./old-nodes.js');
 /** @import { Reporter } from './stream/reporter.js' */
 /** @import { State } from './stream/state.js' */
 
-const TEMPORARY_FAILURES = ['silent', 'undecided', 'busy'];
+const TEMPORARY_FAILURES = ['no_response', 'undecided', 'provider_failed', 'busy'];
 
 /**
  * Signs out by ID or token. Fails only if the revocation is not committed.
  * @param {SignOut} target
  * @param {Nodes} nodes
- * @param {State} state
  * @param {Reporter} reporter
  */
-async function signOut({ exceptSession, ...target }, nodes, state, reporter) {
-  const receipt = apply(await nodes.signOut('sign-out', { ...target, except_session: exceptSession }), state);
+async function signOut({ exceptSession, ...target }, nodes, reporter) {
+  const receipt = toReceipt(await nodes.signOut('sign-out', { ...target, except_session: exceptSession }));
   if (!receipt.complete) reporter.warn(`a sign-out is not complete: ${describeProblems(receipt.effects)}`);
   if (receipt.state !== 'committed') {
     throw new SignOutError(`the sign-out is ${receipt.state}, and could be lost: repeat it`, { receipt });
@@ -38,10 +37,10 @@ async function signOut({ exceptSession, ...target }, nodes, state, reporter) {
  */
 async function signOutCaller(request, nodes, state, reporter) {
   let response = await nodes.signOut(`sign-out/${request.kind}`, { claims: request.claims, why: request.why });
-  if ('failure' in response && response.failure === 'old') {
+  if ('failure' in response && response.failure === 'too_old') {
     response = await nodes.signOut('sign-out', toEquivalentTarget(request, state.table));
   }
-  const receipt = apply(response, state);
+  const receipt = toReceipt(response);
   if (receipt.succeeded) return receipt;
   const cause = receipt.failure || describeProblems(receipt.effects) || 'see its receipt';
   const message = `the sign-out failed: ${printable(cause)}`;
@@ -50,18 +49,15 @@ async function signOutCaller(request, nodes, state, reporter) {
 }
 
 /**
- * Applies the revocations to this process without waiting for the stream.
  * @param {Response | Failure} response
- * @param {State} state
  * @returns {Receipt}
  */
-function apply(response, state) {
+function toReceipt(response) {
   if ('failure' in response) {
     const retryable = TEMPORARY_FAILURES.includes(response.failure);
     throw new SignOutError(`the sign-out failed: ${response.cause}`, { retryable });
   }
-  const { key, marks, receipt } = response.body;
-  state.addOwnMarks(key, marks);
+  const { receipt } = response.body;
   const { succeeded, retryable } = 'succeeded' in receipt ? receipt : inferOutcome(receipt);
   const complete = describeProblems(receipt.effects) === '';
   return { ...receipt, succeeded: succeeded === true, retryable: retryable === true, complete };

@@ -1,7 +1,6 @@
 'use strict';
 
-const { randomUUID } = require('node:crypto');
-
+const { INTERNALS } = require('./adapters/internals.js');
 const {
   parseCallerSignOut,
   parseSignOut,
@@ -12,16 +11,20 @@ const {
   rejectUnknownOptions,
   stripBearer,
 } = require('./arguments.js');
+const { crypto } = require('./builtins.js');
 const { deepFreeze } = require('./cache/entry.js');
 const { isApiKey, toTarget } = require('./caller.js');
 const { rejectBound } = require('./claims.js');
 const { Refused, SignOutError, invalidArgument } = require('./errors.js');
 const { createLocalVerifier } = require('./local.js');
+const { Counters } = require('./reports/counters.js');
+const { requireClaims } = require('./required-claims.js');
 const { requireScopes, scopeClaimOf } = require('./scopes.js');
 const { claimValues, hasRevocableIds, toId } = require('./stream/names.js');
 const { Listeners } = require('./watch/listeners.js');
 
 /** @import { Claims, SignOut, SignOutOptions, VerifyOptions, WatchOptions, WhenBlind } from '../types/index.js' */
+/** @import { Internals } from './adapters/internals.js' */
 
 const OUTAGE = 'the outage is simulated';
 const MAX_TIMER_DELAY = 2 ** 31 - 1;
@@ -34,8 +37,9 @@ class FakeMesh {
   #issued = new Map();
   /** @type {Set<string>} The tokens that a real mesh would have cached. */
   #cached = new Set();
-  #counters = { hits: 0, misses: 0, stale: 0 };
-  /** @type {Map<Listeners, string>} The watched tokens. */
+  #counters = new Counters();
+  #pastBlindTime = 0;
+  /** @type {Map<Listeners, { token: string, claims?: Claims }>} The watched tokens. */
   #watched = new Map();
   #isClosed = false;
   /** @type {((token: string, claims: Claims) => boolean)[]} Each returns whether a token is revoked. */
@@ -48,6 +52,11 @@ class FakeMesh {
   constructor(options = {}) {
     rejectUnknownOptions(options, ['whenBlind']);
     this.#maxBlindTime = parseWhenBlind(options.whenBlind ?? 'serve');
+  }
+
+  /** @returns {Partial<Internals>} For the rest, adapters call the public methods, which a test may have replaced. */
+  get [INTERNALS]() {
+    return { watch: this.#watch.bind(this) };
   }
 
   get coherent() {
@@ -63,23 +72,37 @@ class FakeMesh {
    * @param {VerifyOptions} [options]
    */
   async verify(header, options = {}) {
-    const { scopes, maxAge, whenBlind, fallback } = parseVerifyOptions(options);
+    try {
+      return await this.#verify(header, options);
+    } catch (error) {
+      throw this.#counters.count(error);
+    }
+  }
+
+  /**
+   * @param {string} header
+   * @param {VerifyOptions} options
+   */
+  #verify(header, options) {
+    const { scopes, requirements, maxAge, whenBlind, fallback } = parseVerifyOptions(options);
     if (header === undefined || header === null) throw new Refused('missing');
     const token = stripBearer(header);
     if (this.#isClosed) throw new Refused('closed');
     const isHit = this.#cached.has(token) && (this.coherent ? maxAge !== 0 : maxAge === undefined);
     this.#counters[isHit ? 'hits' : 'misses'] += 1;
     if (!isHit && !this.coherent) {
-      if (fallback) return createLocalVerifier(this, fallback, { whenBlind, scopes, isFallback: true })(token);
-      throw new Refused('unavailable', { detail: OUTAGE });
+      if (!fallback) throw new Refused('unavailable', { detail: OUTAGE });
+      return createLocalVerifier(this.#check.bind(this), fallback, { whenBlind, scopes, isFallback: true })(token);
     }
     const claims = this.#issued.get(token);
-    if (!claims || timeLeft(claims) <= 0) throw new Refused('invalid');
-    this.check(token, claims, whenBlind);
+    if (!claims) throw new Refused('invalid');
+    if (timeLeft(claims) <= 0) throw new Refused('invalid', { reasonCode: 'expired' });
+    this.#check(token, claims, whenBlind);
     rejectBound(claims);
     this.#cached.add(token);
     if (!this.coherent) this.#counters.stale += 1;
     requireScopes(scopeClaimOf(claims), scopes);
+    requireClaims(requirements, claims);
     return claims;
   }
 
@@ -129,15 +152,22 @@ class FakeMesh {
    */
   watch(header, options = {}) {
     const [token, { signal }] = [stripBearer(header), parseWatchOptions(options)];
-    if (signal?.aborted) return signal;
+    return signal?.aborted ? signal : this.#watch(token, signal);
+  }
+
+  /**
+   * @param {string} token
+   * @param {AbortSignal | undefined} signal
+   */
+  #watch(token, signal, claims = this.#issued.get(token)) {
     const listeners = new Listeners(() => {
       clearTimeout(timer);
       this.#watched.delete(listeners);
     });
-    const delay = timeLeft(this.#issued.get(token) ?? {});
-    const expire = () => listeners.abortAll(new Refused('invalid'));
+    const delay = timeLeft(claims ?? {});
+    const expire = () => listeners.abortAll(new Refused('invalid', { reasonCode: 'expired' }));
     const timer = delay <= MAX_TIMER_DELAY ? setTimeout(expire, Math.max(delay, 0)).unref() : undefined;
-    this.#watched.set(listeners, token);
+    this.#watched.set(listeners, { token, claims });
     queueMicrotask(() => this.#reviewWatches());
     return listeners.add(signal);
   }
@@ -148,6 +178,15 @@ class FakeMesh {
    * @param {WhenBlind} [whenBlind]
    */
   check(token, claims, whenBlind) {
+    try {
+      this.#check(token, claims, whenBlind);
+    } catch (error) {
+      throw this.#counters.count(error);
+    }
+  }
+
+  /** @type {Internals['check']} */
+  #check(token, claims, whenBlind) {
     const maxBlindTime = whenBlind === undefined ? this.#maxBlindTime : parseWhenBlind(whenBlind);
     const jwt = parseToken(token, claims);
     if (this.#isClosed) throw new Refused('closed');
@@ -157,14 +196,18 @@ class FakeMesh {
   }
 
   status() {
-    const health = {
+    return {
+      ready: !this.#isClosed,
+      setupError: null,
       loaded: true,
       coherent: this.coherent,
       cause: this.coherent ? null : OUTAGE,
       blindSince: this.#blindSince,
       revocations: this.#revocations.length,
+      ...this.#counters.snapshot(),
+      blindTime: this.#pastBlindTime + (this.#blindSince ? Date.now() - this.#blindSince.getTime() : 0),
+      cached: this.#cached.size,
     };
-    return { ...health, ...this.#counters, cached: this.#cached.size };
   }
 
   close() {
@@ -175,7 +218,7 @@ class FakeMesh {
   /** @param {Claims} claims */
   issue(claims) {
     if (typeof claims !== 'object' || !claims) throw invalidArgument("issue needs claims, such as { sub: 'alice' }");
-    const token = `fake-${randomUUID()}`;
+    const token = `fake-${crypto.randomUUID()}`;
     this.#issued.set(token, deepFreeze(JSON.parse(JSON.stringify(claims))));
     return token;
   }
@@ -199,6 +242,7 @@ class FakeMesh {
   }
 
   recover() {
+    this.#pastBlindTime = this.status().blindTime;
     this.#blindSince = null;
   }
 
@@ -221,8 +265,7 @@ class FakeMesh {
   }
 
   #reviewWatches() {
-    for (const [listeners, token] of [...this.#watched]) {
-      const claims = this.#issued.get(token);
+    for (const [listeners, { token, claims }] of [...this.#watched]) {
       if (this.#isClosed) listeners.abortAll(new Refused('closed'));
       else if (this.#isRevoked(token, claims ?? {})) listeners.abortAll(new Refused('revoked'));
       else if (!claims && this.coherent) listeners.abortAll(new Refused('invalid'));

@@ -218,7 +218,7 @@ it('serves stale or runs the fallback only if no node has responded', async (t) 
     node.onCall = (call) => call.respond(status, body);
     assert.deepEqual([await ask('alice'), await ask(token, { fallback })], expected, `${status}`);
   }
-  assert.equal(mesh.lines.length, 4);
+  assert.equal(mesh.lines.length, 5);
   assert.match(mesh.lines.join('\n'), /as described[\s\S]*upgrade the node/);
   assert.equal(await ask(token, { fallback, scopes: ['read'] }), 'insufficient_scope');
   // A JWT library would reject a valid API key, and a broken one would reject every token.

@@ -6,31 +6,19 @@ import { it } from 'node:test';
 import { SignOutError } from 'authmesh';
 
 import {
+  deliverTo,
   HOUR,
   jwt,
   MINUTE,
   mark,
   SECOND,
   setUp,
-  startNode,
-  stopClock,
+  setUpPair,
   unreachable,
   until,
   verdict,
 } from './scripted.mjs';
-import { judge, start } from './support.mjs';
-
-/** Two nodes, of which the mesh calls the first one first. */
-async function setUpPair(t) {
-  const clock = stopClock(t);
-  const nodes = [await startNode(t), await startNode(t)];
-  const addresses = nodes.map(({ url }) => url);
-  const mesh = start(t, addresses);
-  await until(() => mesh.coherent);
-  await mesh.verify('first');
-  nodes.sort((a, b) => b.calls.length - a.calls.length);
-  return { clock, nodes, mesh };
-}
+import { judge } from './support.mjs';
 
 it('reuses a connection, and retries once if the node has closed it', async (t) => {
   const { node, ask } = await setUp(t);
@@ -42,7 +30,7 @@ it('reuses a connection, and retries once if the node has closed it', async (t) 
   assert.deepEqual([await ask('d'), node.calls.length], ['unavailable', 6]);
 });
 
-it('tries the next node after 3 s, and stays with it', async (t) => {
+it('tries the next node after 3 s, and returns after 5 s', async (t) => {
   const { clock, nodes, mesh } = await setUpPair(t);
   nodes[0].hold();
   const pending = mesh.verify('alice');
@@ -51,6 +39,10 @@ it('tries the next node after 3 s, and stays with it', async (t) => {
   await pending;
   await mesh.verify('bob');
   assert.deepEqual([nodes[0].calls.length, nodes[1].calls.length], [2, 2]);
+  await clock.advance(5 * SECOND);
+  await deliverTo(mesh, nodes[0], {});
+  void verdict(mesh.verify('carol'));
+  await nodes[0].call(2);
 });
 
 it('tries the next node unless the provider is unavailable', async (t) => {
@@ -63,16 +55,13 @@ it('tries the next node unless the provider is unavailable', async (t) => {
   assert.deepEqual([await verdict(mesh.verify('alice', { fallback })), nodes[1].calls.length], ['unavailable', 1]);
 });
 
-it('waits 12 s for the last node, or 3 s if it can serve an overdue entry', async (t) => {
+it('waits 12 s for the last node if that is an old one', async (t) => {
   const { clock, node, mesh, ask } = await setUp(t);
-  await ask('alice');
-  await clock.advance(MINUTE);
   node.hold();
-  const [overdue, slow, hung] = [ask('alice'), ask('slow'), mesh.verify('hung').catch((error) => error)];
-  await node.call(3);
-  await clock.advance(3 * SECOND);
-  assert.equal(await overdue, 'accepted');
-  await clock.advance(9 * SECOND - 1);
+  const slow = ask('slow');
+  const hung = mesh.verify('hung').catch((error) => error);
+  await node.call(1);
+  await clock.advance(12 * SECOND - 1);
   node.calls.find(({ body }) => body.token === 'slow').accept();
   assert.equal(await slow, 'accepted');
   await clock.advance(1);
@@ -120,7 +109,7 @@ it('bounds a flood, which blocks neither known tokens nor sign-outs', async (t) 
 });
 
 it('serves an overdue entry if all connections hang', async (t) => {
-  const { clock, node, ask } = await setUp(t);
+  const { clock, node, ask } = await setUp(t, { lease: SECOND, timeouts: true });
   await ask('alice');
   await clock.advance(MINUTE);
   node.hold();

@@ -51,8 +51,8 @@ it('rejects an API key after it or its owner is revoked', async (t) => {
 
 it('responds with 503 if the secret is wrong', async (t) => {
   const mesh = start(t, NODES, { secret: 'wrong' });
-  await assert.rejects(mesh.verify('token'), { status: 503, message: /check the secret/ });
-  await assert.rejects(mesh.signOut({ subject: 'nobody' }), { name: 'SignOutError', message: /check the secret/ });
+  await assert.rejects(mesh.verify('token'), { status: 503, message: /status 401.*secret/ });
+  await assert.rejects(mesh.signOut({ subject: 'nobody' }), { name: 'SignOutError', message: /status 401.*secret/ });
 });
 
 it('keeps a process alive only while a call runs', async () => {

@@ -27,6 +27,7 @@ describe('the package', { concurrency: true }, () => {
       [NODES[0], undefined, /must be an object/],
       ['localhost:8400', good, /must look like/],
       [NODES.join(), good, /as an array/],
+      [[''], good, /an address is empty/],
       [[], good, /is empty/],
     ]) {
       assert.throws(() => follow(address, options), { name: 'TypeError', code: 'ERR_AUTHMESH_ARGUMENT', message });
@@ -54,7 +55,7 @@ describe('the package', { concurrency: true }, () => {
     const redirect = await serve(t, (_, response) => response.writeHead(308, { Location: '/elsewhere' }).end());
     const page = await serve(t, (_, response) => response.end('<html>'));
     const wrong = [
-      [NODES[0], { secret: 'wrong' }, /check the secret/],
+      [NODES[0], { secret: 'wrong' }, /status 401.*secret/],
       [`${NODES[0]}/path`, {}, /status 404.*server\.listen/],
       [NODES[0].replace('http', 'https'), {}, /TLS failed/],
       [redirect, {}, /redirects to \/elsewhere/],
@@ -76,15 +77,16 @@ describe('the package', { concurrency: true }, () => {
     const [relay, [token, claims]] = [await startRelay(t, NODES[0]), await issue('node-outage')];
     const mesh = start(t, relay.url);
     assert.equal(await mesh.ready(PATIENT), true);
-    const { revocations, ...status } = mesh.status();
-    const counters = { hits: 0, misses: 0, stale: 0, cached: 0 };
-    assert.deepEqual(status, { loaded: true, coherent: true, cause: null, blindSince: null, ...counters });
+    const { revocations, blindTime, ...status } = mesh.status();
+    const counters = { hits: 0, misses: 0, stale: 0, cached: 0, missTime: 0, rejections: {} };
+    const health = { ready: true, setupError: null, loaded: true, coherent: true, cause: null, blindSince: null };
+    assert.deepEqual(status, { ...health, ...counters });
     assert.ok(revocations >= 2000);
 
     relay.target = null;
     relay.cut();
     await eventually(() => mesh.lines.some((line) => line.includes(`may be missing: ${new URL(relay.url).host}`)));
-    assert.ok(mesh.status().loaded && mesh.status().cause && mesh.status().blindSince <= new Date());
+    assert.ok(mesh.status().ready && mesh.status().cause && mesh.status().blindSince <= new Date());
     assert.deepEqual(
       ['serve', 'serve 1h', 'serve 0ms', 'deny'].map((whenBlind) => judge(mesh, token, claims, whenBlind)),
       ['accepted', 'accepted', 'blind', 'blind'],
@@ -96,6 +98,7 @@ describe('the package', { concurrency: true }, () => {
     assert.ok(relay.received.at(-1) < relay.received[0] / 3, `${relay.received}`);
     await eventually(() => mesh.lines.at(-1) === 'revocations are complete again');
 
+    assert.ok(mesh.status().blindTime > blindTime);
     mesh.close();
     await eventually(() => mesh.status().cause === 'the mesh is closed');
   });

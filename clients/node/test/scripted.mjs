@@ -42,8 +42,8 @@ export function send(middleware, token) {
 export function stopClock(t) {
   const timers = new Set();
   let [monotonic, wallOffset] = [0, 1_800_000_000_000];
-  const schedule = (callback, delay, repeats) => {
-    const timer = { callback, delay, repeats, at: monotonic + delay, unref: () => timer };
+  const schedule = (callback, delay, repeats, args = []) => {
+    const timer = { callback, args, delay, repeats, at: monotonic + delay, unref: () => timer };
     timer.refresh = () => Object.assign(timer, { at: monotonic + delay });
     timers.add(timer);
     return timer;
@@ -51,7 +51,7 @@ export function stopClock(t) {
   for (const [object, name, replacement] of [
     [performance, 'now', () => monotonic],
     [Date, 'now', () => monotonic + wallOffset],
-    [globalThis, 'setTimeout', (callback, delay, ...rest) => schedule(() => callback(...rest), delay, false)],
+    [globalThis, 'setTimeout', (callback, delay, ...args) => schedule(callback, delay, false, args)],
     [globalThis, 'setInterval', (callback, delay) => schedule(callback, delay, true)],
     [globalThis, 'clearTimeout', (timer) => timers.delete(timer)],
     [globalThis, 'clearInterval', (timer) => timers.delete(timer)],
@@ -70,7 +70,7 @@ export function stopClock(t) {
         if (timer.at > monotonic || !timers.has(timer)) continue;
         if (timer.repeats) timer.refresh();
         else timers.delete(timer);
-        timer.callback();
+        timer.callback(...timer.args);
       }
       await nextTurn();
     },
@@ -96,6 +96,9 @@ export async function startNode(t, settings) {
     leaseEnd: performance.now() + 24 * HOUR,
     hasStream: true,
     calls: [],
+    reports: [],
+    streams,
+    onReport: (call) => call.respond(200, {}),
     onCall: (call) => call.accept(),
     ...settings,
     publish({ marks = [], claims = [], ...rest }) {
@@ -120,13 +123,17 @@ export async function startNode(t, settings) {
   node.url = await serve(t, async (request, response) => {
     if (request.method === 'POST') {
       const call = toCall(node, JSON.parse(await text(request)), response);
+      if (request.url.endsWith('/report')) {
+        node.reports.push(call.body);
+        return node.onReport(call);
+      }
       node.calls.push(call);
       return node.onCall(call);
     }
     if (!node.hasStream) return response.writeHead(503).end();
     streams.add(response.writeHead(200, { 'Content-Type': 'text/event-stream' }));
     response.on('close', () => streams.delete(response));
-    send(response, { key: node.key, issuers: [[ISSUER, []]], lifetimes: [[0, 86_400]] });
+    send(response, { key: node.key, timeouts: node.timeouts, issuers: [[ISSUER, []]], lifetimes: [[0, 86_400]] });
     send(response, { ...node.table, until: Math.max(node.leaseEnd - performance.now(), 0) });
   });
   return node;
@@ -145,23 +152,54 @@ function toCall(node, body, response) {
   const signOut = (marks, receipt) => {
     respond(200, { key: node.key, marks, receipt: { state: 'committed', effects: [], ...receipt } });
   };
-  return { body, response, socket: response.socket, respond, accept, reject, signOut };
+  return { path: response.req.url, body, response, socket: response.socket, respond, accept, reject, signOut };
 }
 
 /** A stopped clock, a scripted node, and a mesh that follows it. `lease` is in milliseconds. */
-export async function setUp(t, { lease = 24 * HOUR, hasStream = true, ...options } = {}) {
+export async function setUp(t, { lease = 24 * HOUR, hasStream = true, timeouts, tags, ...options } = {}) {
   const clock = stopClock(t);
-  const node = await startNode(t, { leaseEnd: lease, hasStream });
+  const node = await startNode(t, { leaseEnd: lease, hasStream, timeouts, table: { marks: [], claims: [], tags } });
   const mesh = start(t, node.url, options);
   if (hasStream) await until(() => mesh.status().loaded);
-  /** Returns when the mesh has received the message. */
-  const deliver = async ({ marks = [], ...message }) => {
-    const sentinel = mark(`sentinel ${node.table.marks.length}`);
-    const before = mesh.status().revocations;
-    node.publish({ marks: [...marks, sentinel], ...message });
-    await until(() => mesh.status().revocations > before);
-  };
+  const deliver = (message) => deliverTo(mesh, node, message);
   return { clock, node, mesh, deliver, ask: (token, settings) => verdict(mesh.verify(token, settings)) };
+}
+
+/** Two nodes. The mesh follows the first one, and has called it once. */
+export async function setUpPair(t, options) {
+  const clock = stopClock(t);
+  const nodes = [await startNode(t), await startNode(t, { hasStream: false })];
+  const addresses = nodes.map(({ url }) => url);
+  const mesh = start(t, addresses, options);
+  await until(() => mesh.coherent);
+  await mesh.verify('first');
+  return { clock, nodes, mesh };
+}
+
+/** Moves the stream, and returns when the mesh has a lease from the new node. */
+export async function move(mesh, from, to) {
+  from.hasStream = false;
+  to.hasStream = true;
+  from.endStreams();
+  await deliverTo(mesh, to, {});
+}
+
+let sentinels = 0;
+
+/** Returns when the mesh has received the message. */
+export async function deliverTo(mesh, node, { marks = [], ...message }) {
+  const before = mesh.status().revocations;
+  node.publish({ marks: [...marks, mark(`sentinel ${sentinels++}`)], ...message });
+  await until(() => mesh.status().revocations > before);
+}
+
+/** A linear congruential generator of integers below a limit. */
+export function createRandom(seed) {
+  let state = seed;
+  return (limit) => {
+    state = (Math.imul(state, 1_664_525) + 1_013_904_223) >>> 0;
+    return Math.floor((state / 2 ** 32) * limit);
+  };
 }
 
 /** Makes a node respond like a proxy that cannot reach it. */

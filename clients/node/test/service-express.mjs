@@ -1,13 +1,10 @@
 // The service for the behavior tests that all packages share. It works with Express 4 and 5.
 
-import { readFileSync } from 'node:fs';
-import { follow } from 'authmesh';
 import { requireToken } from 'authmesh/express';
 import express from 'express';
 
-const { AUTHMESH_URL, AUTHMESH_CLIENT, AUTHMESH_SECRET, AUTHMESH_CA_FILE, PORT } = process.env;
-const tls = AUTHMESH_CA_FILE ? { ca: readFileSync(AUTHMESH_CA_FILE) } : undefined;
-const mesh = follow(AUTHMESH_URL.split(','), { client: AUTHMESH_CLIENT, secret: AUTHMESH_SECRET, tls });
+import { mesh, ROUTES, sendEvents, sendWatched, signOut, signOutCaller, status } from './routes.mjs';
+
 const app = express();
 const sendClaims = (request, response) => response.json(request.claims);
 
@@ -15,36 +12,14 @@ app.use((_, response, next) => {
   response.set('X-Pid', String(process.pid));
   next();
 });
-app.get('/orders', requireToken(mesh), sendClaims);
-app.get('/refunds', requireToken(mesh, { scopes: ['refunds'] }), sendClaims);
-app.get('/deny', requireToken(mesh, { whenBlind: 'deny' }), sendClaims);
-app.get('/fresh', requireToken(mesh, { maxAge: 0 }), sendClaims);
-app.get('/stream', requireToken(mesh), (request, response) => {
-  const closed = new AbortController();
-  response.on('close', () => closed.abort());
-  response.type('text').write('open\n');
-  const watch = mesh.watch(request.headers.authorization, { signal: closed.signal });
-  watch.addEventListener('abort', () => response.end('closed\n'));
+for (const [path, options] of Object.entries(ROUTES)) app.get(path, requireToken(mesh, options), sendClaims);
+app.get('/optional', requireToken(mesh, { optional: true }), (request, response) => {
+  response.json({ sub: request.claims?.sub ?? null });
 });
-app.post('/sign-out', express.json({ type: () => true }), async (request, response) => {
-  const { except_session: exceptSession, ...target } = request.body ?? {};
-  try {
-    response.json({ state: (await mesh.signOut({ ...target, exceptSession })).state });
-  } catch (error) {
-    response.status(502).json({ error: error.message });
-  }
-});
-app.post('/sign-out/:kind', express.json(), async ({ params, body: claims }, response) => {
-  try {
-    const receipt = await mesh[params.kind === 'user' ? 'signOutUser' : 'signOutSession'](claims, { why: 'a test' });
-    response.json({ succeeded: receipt.succeeded });
-  } catch ({ message, retryable, receipt }) {
-    response.status(502).json({ error: message, retryable, succeeded: receipt?.succeeded });
-  }
-});
-app.get('/status', (_, response) => {
-  const { coherent, hits, misses, stale, cached } = mesh.status();
-  response.json({ pid: process.pid, coherent, hits, misses, stale, cached });
-});
+app.get('/stream', requireToken(mesh), sendWatched);
+app.get('/events', requireToken(mesh), (_, response) => sendEvents(response));
+app.post('/sign-out', express.json({ type: () => true }), ({ body }, response) => signOut(body, response));
+app.post('/sign-out/:kind', express.json(), ({ params, body }, response) => signOutCaller(params.kind, body, response));
+app.get('/status', (_, response) => response.json(status()));
 
-app.listen(Number(PORT), '127.0.0.1');
+app.listen(Number(process.env.PORT), '127.0.0.1');

@@ -1,11 +1,10 @@
 // The service for the behavior tests that all packages share.
 
-import { follow } from 'authmesh';
 import { requireToken } from 'authmesh/fastify';
 import Fastify from 'fastify';
 
-const { AUTHMESH_URL, AUTHMESH_CLIENT, AUTHMESH_SECRET, PORT } = process.env;
-const mesh = follow(AUTHMESH_URL.split(','), { client: AUTHMESH_CLIENT, secret: AUTHMESH_SECRET });
+import { mesh, ROUTES, sendEvents, sendWatched, signOut, signOutCaller, status } from './routes.mjs';
+
 const app = Fastify();
 const guarded = (options) => ({ onRequest: requireToken(mesh, options) });
 const sendClaims = (request) => request.claims;
@@ -14,28 +13,12 @@ app.addHook('onRequest', (_, reply, done) => {
   reply.raw.setHeader('X-Pid', process.pid);
   done();
 });
-app.get('/orders', guarded(), sendClaims);
-app.get('/refunds', guarded({ scopes: ['refunds'] }), sendClaims);
-app.get('/deny', guarded({ whenBlind: 'deny' }), sendClaims);
-app.get('/fresh', guarded({ maxAge: 0 }), sendClaims);
-app.get('/stream', guarded(), (request, reply) => {
-  const [response, closed] = [reply.hijack().raw, new AbortController()];
-  response.on('close', () => closed.abort());
-  response.writeHead(200, { 'Content-Type': 'text/plain' }).write('open\n');
-  const watch = mesh.watch(request.headers.authorization, { signal: closed.signal });
-  watch.addEventListener('abort', () => response.end('closed\n'));
-});
-app.post('/sign-out', async (request, reply) => {
-  const { except_session: exceptSession, ...target } = request.body ?? {};
-  try {
-    return { state: (await mesh.signOut({ ...target, exceptSession })).state };
-  } catch (error) {
-    return reply.code(502).send({ error: error.message });
-  }
-});
-app.get('/status', () => {
-  const { coherent, hits, misses, stale, cached } = mesh.status();
-  return { pid: process.pid, coherent, hits, misses, stale, cached };
-});
+for (const [path, options] of Object.entries(ROUTES)) app.get(path, guarded(options), sendClaims);
+app.get('/optional', guarded({ optional: true }), (request) => ({ sub: request.claims?.sub ?? null }));
+app.get('/stream', guarded(), (request, reply) => sendWatched(request, reply.hijack().raw));
+app.get('/events', guarded(), (_, reply) => sendEvents(reply.hijack().raw));
+app.post('/sign-out', ({ body }, reply) => signOut(body, reply));
+app.post('/sign-out/:kind', ({ params, body }, reply) => signOutCaller(params.kind, body, reply));
+app.get('/status', status);
 
-await app.listen({ port: Number(PORT), host: '127.0.0.1' });
+await app.listen({ port: Number(process.env.PORT), host: '127.0.0.1' });

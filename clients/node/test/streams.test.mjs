@@ -13,7 +13,8 @@ async function endOf(signal) {
 
 /** Waits until a watch has processed a response, and will next act after `delay`. */
 function timerIn(clock, delay) {
-  return until(() => [...clock.timers].some((timer) => timer.delay === delay && timer.at > performance.now()));
+  const isOfWatch = (timer) => String(timer.callback).includes('review');
+  return until(() => [...clock.timers].some((timer) => isOfWatch(timer) && timer.delay === delay));
 }
 
 it('ends the streams of a token as soon as it is revoked or signed out', async (t) => {

@@ -52,7 +52,8 @@ export async function eventually(condition) {
   }
 }
 
-async function listen(t, server) {
+/** Starts a server, and returns its address. */
+export async function listen(t, server) {
   await once(server.listen(0, '127.0.0.1'), 'listening');
   t.after(() => server.close());
   return `http://127.0.0.1:${server.address().port}`;

@@ -1,9 +1,9 @@
-import type { Claims, GuardOptions, Mesh } from './index.js';
+import type { Claims, GuardOptions, Mesh, RequestHeaders } from './index.js';
 
 declare global {
   namespace Express {
     interface Request {
-      /** The claims of the token. Set only on routes behind `requireToken`. */
+      /** The claims of the token. Set only on routes behind `requireToken`, and with `optional` only if there is one. */
       claims: Claims;
     }
   }
@@ -11,10 +11,10 @@ declare global {
 
 /** The parts of a request and a response that the middleware uses. Node's own `http` module has them, too. */
 export type Middleware = (
-  request: { headers: { authorization?: string }; claims?: Claims },
+  request: { headers: RequestHeaders; claims?: Claims },
   response: { writeHead(status: number, headers: Record<string, string>): unknown; end(body: string): unknown },
   next: (error?: unknown) => void,
 ) => void;
 
-/** Middleware for Express 4 and 5 and for NestJS. It sets `request.claims`, or responds with 401, 403 or 503. */
+/** Middleware for Express 4 and 5. It sets `request.claims`, or responds with 401, 403 or 503. */
 export function requireToken(mesh: Mesh, options?: GuardOptions): Middleware;

@@ -1,8 +1,8 @@
-import type { Claims, GuardOptions, Mesh } from './index.js';
+import type { Claims, GuardOptions, Mesh, RequestHeaders } from './index.js';
 
 declare module 'fastify' {
   interface FastifyRequest {
-    /** The claims of the token. Set only on routes behind `requireToken`. */
+    /** The claims of the token. Set only on routes behind `requireToken`, and with `optional` only if there is one. */
     claims: Claims;
   }
 }
@@ -15,7 +15,7 @@ export interface Reply {
 }
 
 export type Hook = (
-  request: { headers: { authorization?: string }; claims?: Claims },
+  request: { headers: RequestHeaders; claims?: Claims },
   reply: Reply,
   done: (error?: Error) => void,
 ) => void;

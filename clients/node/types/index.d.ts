@@ -1,5 +1,22 @@
-/** The claims of a verified token. */
-export type Claims = Record<string, unknown>;
+/** The claims of a verified token. To type your own claims, add them to this interface in `declare module 'authmesh'`. */
+export interface Claims {
+  iss?: string;
+  sub?: string;
+  aud?: string | string[];
+  exp?: number;
+  nbf?: number;
+  iat?: number;
+  jti?: string;
+  sid?: string;
+  client_id?: string;
+  azp?: string;
+  /** The OAuth scopes, with spaces between them. */
+  scope?: string;
+  [claim: string]: unknown;
+}
+
+/** A claim matches a value if it equals the value, or has it as an element or as a key. */
+export type ClaimValue = string | number | boolean;
 
 /** What happens while revocations may be missing: accept tokens, accept them for some time, or reject them. */
 export type WhenBlind = 'serve' | 'deny' | `serve ${number}${'ms' | 's' | 'm' | 'h'}`;
@@ -12,6 +29,9 @@ export type Reason =
 export interface Logger {
   info(message: string): void;
   warn(message: string): void;
+  /** Gets each hit and miss while `isLevelEnabled('debug')` is true. With other loggers, set `NODE_DEBUG=authmesh`. */
+  debug?(message: string): void;
+  isLevelEnabled?(level: 'debug'): boolean;
 }
 
 /** PEM text, or the bytes of a file. */
@@ -53,11 +73,22 @@ export type Verify = (token: string) => object | Promise<object>;
 export interface VerifyOptions {
   /** The OAuth scopes that the token must all have. */
   scopes?: readonly string[];
+  /** The token must have all of these in its claim `roles`. */
+  rolesAll?: readonly string[];
+  /** The token must have one of these in its claim `roles`. */
+  rolesAny?: readonly string[];
+  /** Each of these claims must match one of its values. The node's named claims count. */
+  claims?: Readonly<Record<string, ClaimValue | readonly ClaimValue[]>>;
+  /** Each of these claims must match all of its values, as for Auth0's `permissions`. */
+  claimsAll?: Readonly<Record<string, readonly ClaimValue[]>>;
   /** The maximum age of the node's verdict, in milliseconds. With 0, every call goes to a node. */
   maxAge?: number;
   /** Overrides `whenBlind` of `follow`. */
   whenBlind?: WhenBlind;
-  /** Runs if no node responds and the cache cannot serve the token. Its result goes through `check`. */
+  /**
+   * Runs if no node responds and the cache cannot serve the token, unless roles or claims are required. Its result goes
+   * through `check`.
+   */
   fallback?: Verify;
 }
 
@@ -114,8 +145,12 @@ export interface ReadyOptions {
   timeout?: number;
 }
 
-/** The state of a mesh, for health checks. `JSON.stringify` includes the cache's counters, but a spread does not. */
+/** The state of a mesh, for health checks. */
 export interface Status {
+  /** For readiness probes: the mesh is loaded and open, and has no `setupError`. It stays true during an outage. */
+  ready: boolean;
+  /** Why no node will verify this service's tokens until someone corrects the configuration. */
+  setupError: string | null;
   /** Whether the revocations have arrived. They stay in memory during an outage. */
   loaded: boolean;
   /** Whether every revocation that is older than 3 s is known. */
@@ -132,6 +167,12 @@ export interface Status {
   readonly misses: number;
   /** How many of the hits and misses were served while the mesh or the node was blind, or from an overdue result. */
   readonly stale: number;
+  /** The number of rejected tokens, by `reasonCode`. */
+  readonly rejections: Readonly<Record<string, number>>;
+  /** The milliseconds that all misses have waited for nodes. */
+  readonly missTime: number;
+  /** The milliseconds for which the mesh has been blind, since it was first coherent. */
+  readonly blindTime: number;
   /** The number of tokens in the cache. */
   readonly cached: number;
 }
@@ -174,14 +215,27 @@ export class Mesh {
    */
   check(token: string, claims: object, whenBlind?: WhenBlind): void;
   status(): Status;
-  /** Closes the connections, and ends running calls and watches. `verify` and `check` then reject every token. */
+  /**
+   * Closes the connections, ends running calls and watches, and tells the node that this worker leaves on purpose.
+   * `verify` and `check` then reject every token.
+   */
   close(): void;
+}
+
+export interface RefusedOptions {
+  /** Added to the message, but never to a header. */
+  detail?: string;
+  cause?: unknown;
+  scopes?: readonly string[];
+  reasonCode?: string;
 }
 
 /** The token must not be accepted. The error handlers of Express, Fastify, Koa and NestJS use its status. */
 export class Refused extends Error {
-  constructor(reason: Reason, options?: { detail?: string; cause?: unknown; scopes?: readonly string[] });
+  constructor(reason: Reason, options?: RefusedOptions);
   readonly reason: Reason;
+  /** The node's own reason such as `expired`, or `insufficient_claims`. Otherwise it equals `reason`. */
+  readonly reasonCode: string;
   readonly code: `ERR_AUTHMESH_${Uppercase<Reason>}`;
   readonly status: 401 | 403 | 503;
   readonly statusCode: 401 | 403 | 503;
@@ -206,8 +260,30 @@ export class SignOutError extends Error {
   readonly receipt: Receipt | undefined;
 }
 
-/** Options of the adapters for Express and Fastify. */
-export interface GuardOptions extends VerifyOptions {
+/** The headers that can hold a token. */
+export interface RequestHeaders {
+  authorization?: string | undefined;
+  cookie?: string | undefined;
+  'sec-websocket-protocol'?: string | undefined;
+}
+
+/** Where to look for a token besides `Authorization`. */
+export interface TokenOptions {
+  /** The name of a cookie. The service then needs protection against CSRF, and must check the `Origin` of WebSockets. */
+  cookie?: string;
+  /** Reads the token after the subprotocol `bearer` in `Sec-WebSocket-Protocol`. Default: false. */
+  websocketSubprotocol?: boolean;
+}
+
+/** The token of a request, such as a WebSocket's handshake. Throws `Refused` if it is malformed, or not the only one. */
+export function findToken(request: { headers: RequestHeaders }, options?: TokenOptions): string | undefined;
+
+/** Options of the adapters for Express, Fastify and NestJS. */
+export interface GuardOptions extends VerifyOptions, TokenOptions {
+  /** Admits a request without a token, and leaves its `claims` undefined. It excludes scopes, roles and claims. */
+  optional?: boolean;
+  /** The URL of the service's metadata (RFC 9728), which is added to `WWW-Authenticate`. */
+  resourceMetadata?: string | URL;
   /** Verifies every token in this process, instead of a node and the cache. It excludes `maxAge` and `fallback`. */
   verify?: Verify;
 }

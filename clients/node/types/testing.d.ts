@@ -27,9 +27,9 @@ export class FakeMesh implements Mesh {
   status(): Status;
   close(): void;
   /** Returns a new token with these claims. It expires only if they include `exp`. */
-  issue(claims: Claims): string;
+  issue(claims: Record<string, unknown>): string;
   /** Revokes the tokens that have all of these claims and were issued up to now, for example `{ sub: 'alice' }`. */
-  revoke(claims: Claims): void;
+  revoke(claims: Record<string, unknown>): void;
   /** Revokes one token. */
   revokeToken(token: string): void;
   /** Simulates an outage that began `milliseconds` ago. Default: 0. Sign-outs fail, and only verified tokens are cached. */

@@ -1,7 +1,10 @@
 'use strict';
 
+const { Instant } = require('../stream/instant.js');
+
 /** @import { Claims } from '../../types/index.js' */
 /** @import { Response } from '../calls/endpoint.js' */
+/** @import { Tags } from '../stream/tags.js' */
 
 /** For how many milliseconds after its deadline an entry may be served while no node responds. */
 const MAX_OVERDUE_TIME = 300_000;
@@ -10,6 +13,11 @@ const MAX_OVERDUE_TIME = 300_000;
 class Entry {
   /** See `Revocable`. */
   checkedVersion = -1;
+  #sent;
+  // These are milliseconds since the request.
+  #ttl;
+  #tagTtl;
+  #lifetime;
 
   /**
    * @param {Response} response
@@ -17,9 +25,13 @@ class Entry {
    * @param {number | undefined} maxAge The maximum age of the request.
    */
   constructor({ body, sentAt }, pointers, maxAge) {
-    const ttl = Math.min(body.ttl_ms, body.expires_in_ms, maxAge ?? Infinity);
+    const maxTtl = Math.min(body.expires_in_ms, maxAge ?? Infinity);
     /** @type {Claims} */
     this.claims = deepFreeze(body.claims);
+    /** @type {Record<string, unknown> | undefined} */
+    this.named = body.named;
+    /** @type {string | undefined} */
+    this.tag = body.tag;
     /** @type {string[]} */
     this.names = body.names;
     /** @type {string} */
@@ -27,15 +39,42 @@ class Entry {
     this.issuedAt = Math.floor(body.iat ?? 0);
     this.pointers = pointers;
     this.maxAge = maxAge;
-    this.isCacheable = ttl > 0;
     this.isStale = body.stale === true;
-    this.deadline = sentAt.plus(ttl);
-    this.expiry = sentAt.plus(body.expires_in_ms);
+    this.#sent = sentAt;
+    this.#ttl = Math.min(body.ttl_ms, maxTtl);
+    this.#tagTtl = Math.min(body.tag_ttl_ms ?? 0, maxTtl);
+    this.#lifetime = body.expires_in_ms;
   }
 
-  /** Whether the entry is of no use any more, even during an outage. */
-  isDead() {
-    return this.expiry.elapsed() >= 0 || this.deadline.elapsed() >= (this.maxAge === undefined ? MAX_OVERDUE_TIME : 0);
+  get isCacheable() {
+    return this.#ttl > 0;
+  }
+
+  get sentAt() {
+    return this.#sent.monotonic;
+  }
+
+  get expiry() {
+    return this.#sent.plus(this.#lifetime);
+  }
+
+  /**
+   * The milliseconds since the deadline, which is later while the stream lists the tag. Negative before the deadline.
+   * @param {Tags | undefined} tags
+   */
+  overdueTime(tags, now = new Instant()) {
+    const age = this.#sent.elapsed(now);
+    if (!tags?.isListed(this.tag)) return age - this.#ttl;
+    return Math.min(age - this.#ttl, Math.max(age - this.#tagTtl, tags.trustedUntil.elapsed(now)));
+  }
+
+  /**
+   * Whether the entry is of no use any more, even during an outage.
+   * @param {Tags | undefined} tags
+   */
+  isDead(tags, now = new Instant()) {
+    if (this.#sent.elapsed(now) >= this.#lifetime || tags?.isWithdrawn(this)) return true;
+    return this.overdueTime(tags, now) >= (this.maxAge === undefined ? MAX_OVERDUE_TIME : 0);
   }
 }
 

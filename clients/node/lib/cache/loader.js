@@ -10,7 +10,7 @@ const { Entry } = require('./entry.js');
 /** @import { State } from '../stream/state.js' */
 /** @import { Store } from './store.js' */
 
-/** @typedef {{ reason: Reason, detail?: string }} Rejection */
+/** @typedef {{ reason: Reason, reasonCode?: string, detail?: string }} Rejection */
 /** @typedef {Entry | Rejection | Failure} Outcome */
 /** @typedef {{ maxAge?: number, maxBlindTime: number, canServeStale: boolean }} Query */
 
@@ -56,31 +56,38 @@ class Loader {
    * @returns {Outcome | Promise<Outcome>}
    */
   load(token, digest, query) {
-    if (token.length > MAX_TOKEN_LENGTH || !/^[!-~]+$/.test(token)) {
-      return { reason: 'invalid', detail: 'it is not a bearer token' };
-    }
-    if (query.maxAge === 0) return this.#call(token, digest, query);
-    const key = `${query.maxAge} ${query.maxBlindTime} ${digest}`;
+    const literal = toJsonString(token);
+    if (!literal) return { reason: 'invalid', detail: 'it is not a bearer token' };
+    if (query.maxAge === 0) return this.#call(literal, digest, query, false);
+    const outage = this.#nodes.outage();
+    // A request must not join a call from before a `cache clear`.
+    const key = `${query.maxAge} ${query.maxBlindTime} ${this.#state.tags?.lastRemoval} ${digest}`;
     const running = this.#running.get(key);
-    if (running) return this.#nodes.outage() ?? running;
-    const outcome = this.#call(token, digest, query).finally(() => this.#running.delete(key));
+    if (running) return outage ?? running;
+    const isBackground = outage !== undefined && query.canServeStale;
+    const outcome = this.#call(literal, digest, query, isBackground);
+    const forget = () => this.#running.delete(key);
     this.#running.set(key, outcome);
-    return outcome;
+    outcome.then(forget, forget);
+    return isBackground ? outage : outcome;
   }
 
   /**
-   * @param {string} token
+   * @param {string} literal The token in JSON.
    * @param {string} digest
    * @param {Query} query
+   * @param {boolean} isBackground Whether no request waits for the call.
    * @returns {Promise<Outcome>}
    */
-  async #call(token, digest, { maxAge, maxBlindTime, canServeStale }) {
-    const limits = { max_age_ms: maxAge, max_blind_ms: Number.isSafeInteger(maxBlindTime) ? maxBlindTime : undefined };
+  async #call(literal, digest, { maxAge, maxBlindTime }, isBackground) {
+    let fields = `"token":${literal}`;
+    if (maxAge !== undefined) fields += `,"max_age_ms":${maxAge}`;
+    if (Number.isSafeInteger(maxBlindTime)) fields += `,"max_blind_ms":${maxBlindTime}`;
     const isKnown = this.#store.latest(digest) !== undefined;
     for (let calls = 0; calls < MAX_CALLS; calls++) {
       const pointers = this.#state.table?.pointers ?? [];
-      const request = { token, claim_pointers: pointers, ...limits };
-      const response = await this.#nodes.verify(request, { isKnown, canServeStale });
+      const request = `${fields},"claim_pointers":${JSON.stringify(pointers)}`;
+      const response = await this.#nodes.verify(request, { isKnown, isBackground });
       if ('failure' in response) return this.#report(response);
       if (!response.body.active) {
         this.#store.delete(digest);
@@ -109,8 +116,17 @@ class Loader {
   #toRejection({ reason, description }) {
     const detail = printable(String(description ?? reason));
     if (SETUP_MISTAKES.has(reason)) this.#reporter.warnRarely(reason, `a token was rejected (${reason}): ${detail}`);
-    return { reason: REASONS.get(reason) ?? 'invalid', detail };
+    return { reason: REASONS.get(reason) ?? 'invalid', reasonCode: printable(reason), detail };
   }
+}
+
+/**
+ * Returns `undefined` for what cannot be a token. `JSON.stringify` is slow, and hardly any token needs escaping.
+ * @param {string} token
+ */
+function toJsonString(token) {
+  if (token.length > MAX_TOKEN_LENGTH || !/^[!-~]+$/.test(token)) return undefined;
+  return token.includes('"') || token.includes('\\') ? JSON.stringify(token) : `"${token}"`;
 }
 
 module.exports = { Loader };

@@ -1,15 +1,21 @@
 'use strict';
 
 /** @import { Entry } from './entry.js' */
+/** @typedef {{ entries: Entry[], wasUsed: boolean }} Token */
 
 /** A token has one entry for each maximum age with which it was verified. */
 const MAX_ENTRIES_PER_TOKEN = 8;
+/** A sweep lets requests run after this many tokens. */
+const SWEEP_SLICE = 2000;
 
 /** The entries of a bounded number of tokens. Eviction gives a token that was used a second chance. */
 class Store {
-  /** @type {Map<string, { entries: Entry[], wasUsed: boolean }>} By the token's digest, oldest first. */
+  /** @type {Map<string, Token>} By the token's digest, oldest first. */
   #tokens = new Map();
   #capacity;
+  /** @type {Iterator<[string, Token]> | undefined} Kept because a new iterator would pass all deleted slots again. */
+  #oldest;
+  #isSweeping = false;
 
   /** @param {number} capacity */
   constructor(capacity) {
@@ -62,15 +68,30 @@ class Store {
     this.#tokens.delete(digest);
   }
 
-  deleteDead() {
+  clear() {
+    this.#tokens.clear();
+  }
+
+  /** @param {(entry: Entry) => boolean} isDead */
+  async sweep(isDead) {
+    // An iterator that does not advance keeps every earlier hash table of its map in memory.
+    this.#oldest = undefined;
+    if (this.#isSweeping) return;
+    this.#isSweeping = true;
+    let left = this.#tokens.size;
     for (const [digest, { entries }] of this.#tokens) {
-      if (entries.every((entry) => entry.isDead())) this.#tokens.delete(digest);
+      if (entries.every(isDead)) this.#tokens.delete(digest);
+      if (--left === 0) break;
+      if (left % SWEEP_SLICE === 0) await new Promise((resolve) => setTimeout(resolve, 1).unref());
     }
+    this.#isSweeping = false;
   }
 
   #evict() {
-    // The loop also visits the tokens that it moves to the end.
-    for (const [digest, token] of this.#tokens) {
+    this.#oldest ??= this.#tokens.entries();
+    // Every token is ahead of the iterator, including those that the loop moves to the end.
+    for (;;) {
+      const [digest, token] = this.#oldest.next().value;
       this.#tokens.delete(digest);
       if (!token.wasUsed) return;
       token.wasUsed = false;

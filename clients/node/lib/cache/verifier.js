@@ -1,7 +1,9 @@
 'use strict';
 
+const { performance } = require('../builtins.js');
 const { digestOf } = require('../digest.js');
 const { Refused } = require('../errors.js');
+const { requireClaims } = require('../required-claims.js');
 const { requireScopes } = require('../scopes.js');
 const { Instant } = require('../stream/instant.js');
 const { parseJwtPart } = require('../stream/names.js');
@@ -9,6 +11,8 @@ const { parseJwtPart } = require('../stream/names.js');
 /** @import { Claims } from '../../types/index.js' */
 /** @import { Policy } from '../arguments.js' */
 /** @import { Failure } from '../calls/responses.js' */
+/** @import { Counters } from '../reports/counters.js' */
+/** @import { Reporter } from '../stream/reporter.js' */
 /** @import { State } from '../stream/state.js' */
 /** @import { Entry } from './entry.js' */
 /** @import { Loader } from './loader.js' */
@@ -16,22 +20,25 @@ const { parseJwtPart } = require('../stream/names.js');
 
 /** Decides between the cache, a node and the fallback. docs/reference/follower-api.md has the rules. */
 class Verifier {
-  hits = 0;
-  misses = 0;
-  stale = 0;
   #store;
   #loader;
   #state;
+  #counters;
+  #reporter;
 
   /**
    * @param {Store} store
    * @param {Loader} loader
    * @param {State} state
+   * @param {Counters} counters
+   * @param {Reporter} reporter
    */
-  constructor(store, loader, state) {
+  constructor(store, loader, state, counters, reporter) {
     this.#store = store;
     this.#loader = loader;
     this.#state = state;
+    this.#counters = counters;
+    this.#reporter = reporter;
   }
 
   /**
@@ -45,39 +52,41 @@ class Verifier {
     const digest = digestOf(token);
     const entry = this.#store.get(digest, policy.maxAge);
     const now = new Instant();
-    if (entry && entry.deadline.elapsed(now) < 0) {
+    if (entry && entry.overdueTime(this.#state.tags, now) < 0) {
       const standing = this.#state.assess(entry);
-      if (standing === 'revoked') {
-        this.hits += 1;
-        throw new Refused('revoked');
-      }
       const blindTime = this.#state.blindTime(now);
-      if (standing === 'current' && blindTime < policy.maxBlindTime) {
-        this.hits += 1;
-        if (blindTime >= 0) this.stale += 1;
+      if (standing === 'revoked' || (standing === 'current' && blindTime < policy.maxBlindTime)) {
+        this.#counters.hits += 1;
+        this.#reporter.debug?.('cache hit');
+        if (standing === 'revoked') throw new Refused('revoked');
+        if (blindTime >= 0) this.#counters.stale += 1;
         return accept(entry, policy);
       }
     }
-    this.misses += 1;
-    return this.#verifyAtNode(token, digest, policy);
+    this.#counters.misses += 1;
+    return this.#verifyAtNode(token, digest, policy, now);
   }
 
   /**
    * @param {string} token
    * @param {string} digest
    * @param {Policy} policy
+   * @param {Instant} start
    */
-  async #verifyAtNode(token, digest, policy) {
+  async #verifyAtNode(token, digest, policy, start) {
     const outcome = await this.#loader.load(token, digest, {
       maxAge: policy.maxAge,
-      maxBlindTime: this.#state.blindTime() < policy.maxBlindTime ? policy.maxBlindTime : 0,
+      maxBlindTime: this.#state.blindTime(start) < policy.maxBlindTime ? policy.maxBlindTime : 0,
       canServeStale: this.#canServeStale(this.#store.get(digest, policy.maxAge), policy),
     });
+    const duration = performance.now() - start.monotonic;
+    this.#counters.missTime += duration;
+    this.#reporter.debug?.(`cache miss, ${duration.toFixed(1)} ms`);
     if (this.#state.isClosed) throw new Refused('closed');
     if ('failure' in outcome) return this.#verifyWithoutNode(token, digest, policy, outcome);
-    if ('reason' in outcome) throw new Refused(outcome.reason, { detail: outcome.detail });
+    if ('reason' in outcome) throw new Refused(outcome.reason, outcome);
     if (this.#state.assess(outcome) === 'revoked') throw new Refused('revoked');
-    if (outcome.isStale) this.stale += 1;
+    if (outcome.isStale) this.#counters.stale += 1;
     return accept(outcome, policy);
   }
 
@@ -91,14 +100,14 @@ class Verifier {
     const latest = this.#store.latest(digest);
     if (latest && this.#state.assess(latest) === 'revoked') throw new Refused('revoked');
     const entry = this.#store.get(digest, policy.maxAge);
-    if (failure === 'silent' && entry && this.#canServeStale(entry, policy)) {
-      this.stale += 1;
+    if (failure === 'no_response' && entry && this.#canServeStale(entry, policy)) {
+      this.#counters.stale += 1;
       return accept(entry, policy);
     }
     // Only a JWT can be checked against the revocations. A fallback would answer a valid API key with 401.
-    const allowsFallback = (failure === 'silent' || failure === 'old') && parseJwtPart(token, 1) !== undefined;
+    const allowsFallback = (failure === 'no_response' || failure === 'too_old') && parseJwtPart(token, 1) !== undefined;
     if (policy.fallback && allowsFallback) return policy.fallback(token);
-    const isBlind = failure === 'silent' && this.#state.blindTime() >= policy.maxBlindTime;
+    const isBlind = failure === 'no_response' && this.#state.blindTime() >= policy.maxBlindTime;
     throw new Refused(isBlind ? 'blind' : 'unavailable', { detail: cause });
   }
 
@@ -107,8 +116,9 @@ class Verifier {
    * @param {Policy} policy
    */
   #canServeStale(entry, { maxAge, maxBlindTime }) {
-    if (!entry || maxAge !== undefined || entry.isDead() || this.#state.assess(entry) !== 'current') return false;
-    return Math.max(this.#state.blindTime(), entry.deadline.elapsed()) < maxBlindTime;
+    const { tags } = this.#state;
+    if (!entry || maxAge !== undefined || entry.isDead(tags) || this.#state.assess(entry) !== 'current') return false;
+    return Math.max(this.#state.blindTime(), entry.overdueTime(tags)) < maxBlindTime;
   }
 }
 
@@ -116,8 +126,9 @@ class Verifier {
  * @param {Entry} entry
  * @param {Policy} policy
  */
-function accept({ claims }, { scopes }) {
+function accept({ claims, named }, { scopes, requirements }) {
   requireScopes(typeof claims.scope === 'string' ? claims.scope : undefined, scopes);
+  requireClaims(requirements, claims, named);
   return claims;
 }
 

@@ -1,138 +1,124 @@
 'use strict';
 
-const http = require('node:http');
-const https = require('node:https');
-
 const { Instant } = require('../stream/instant.js');
+const { ClosedWhileIdle, Connection } = require('./connection.js');
+const { ResponseParser } = require('./parser.js');
+const { parseObject } = require('./responses.js');
 
 /** @import { Credentials } from '../stream/connection.js' */
-/** @typedef {{ status: number, body: any, sentAt: Instant }} Response `body` is undefined unless it is JSON. */
+/** @import { Exchange } from './connection.js' */
 
-// All times are in milliseconds.
-const CONNECT_TIMEOUT = 1000;
-/** Firewalls forget idle connections without notice, and a request on such a connection would hang. */
+/**
+ * @typedef {object} Response
+ * @property {number} status 0 if the node has not responded.
+ * @property {any} body `null` unless it is a JSON object.
+ * @property {string} text The body, or why there is no response.
+ * @property {Instant} sentAt
+ */
+
+/** In milliseconds. Firewalls forget idle connections without notice, and a request on such a connection would hang. */
 const IDLE_TIMEOUT = 30_000;
-const MAX_IDLE_CONNECTIONS = 16;
-const MAX_RESPONSE_BYTES = 4 << 20;
+const MAX_IDLE_CONNECTIONS = 64;
 
-class ClosedWhileIdle extends Error {}
-
-/** Sends requests to one node, on keep-alive connections. Only a running request keeps the process alive. */
+/** Sends requests to one address, on keep-alive connections. */
 class Endpoint {
-  #transport;
-  #agent;
-  #streamUrl;
-  #authorization;
-  #isClosed = false;
+  /** @type {Set<Connection>} */
+  #open = new Set();
+  /** @type {Connection[]} The most recently used is last. */
+  #idle = [];
+  #tls;
+  #path;
+  #headers;
 
   /**
    * @param {URL} streamUrl
    * @param {Credentials} credentials
    */
   constructor(streamUrl, { auth, tls }) {
-    const pooling = { keepAlive: true, maxFreeSockets: MAX_IDLE_CONNECTIONS, timeout: IDLE_TIMEOUT };
-    this.host = streamUrl.host;
-    this.#transport = streamUrl.protocol === 'https:' ? https : http;
-    this.#agent = new this.#transport.Agent(/** @type {https.AgentOptions} */ ({ ...tls, ...pooling }));
-    this.#streamUrl = streamUrl;
-    this.#authorization = `Basic ${Buffer.from(auth).toString('base64')}`;
+    this.streamUrl = streamUrl;
+    this.#tls = tls;
+    this.#path = streamUrl.pathname;
+    const authorization = `Authorization: Basic ${Buffer.from(auth).toString('base64')}`;
+    this.#headers = [`Host: ${streamUrl.host}`, authorization, 'Content-Type: application/json'].join('\r\n');
   }
 
   /**
-   * Rejects if the node does not respond.
+   * Never rejects.
    * @param {string} action The path below `/follow`.
    * @param {string} json
-   * @param {number} timeout
+   * @param {number} timeout In milliseconds.
+   * @param {boolean} isBackground Whether the process may exit meanwhile.
+   * @returns {Promise<Response>}
    */
-  async post(action, json, timeout) {
+  post(action, json, timeout, isBackground = false) {
+    const head = `POST ${this.#path}/${action} HTTP/1.1\r\n${this.#headers}`;
+    const request = `${head}\r\nContent-Length: ${Buffer.byteLength(json)}\r\n\r\n${json}`;
+    const sentAt = new Instant();
+    return new Promise((resolve) => {
+      /** @param {Error} error */
+      const fail = (error) => resolve({ status: 0, body: null, text: error.message, sentAt });
+      /** @type {Exchange['onEnd']} */
+      const onEnd = (connection, result) => {
+        if (result instanceof ResponseParser) {
+          if (result.isReusable) this.#keep(connection, sentAt);
+          const { status, text } = result;
+          resolve({ status, body: parseObject(text), text, sentAt });
+          return;
+        }
+        // The idle connections have probably met the same fate.
+        this.closeIdle();
+        if (result instanceof ClosedWhileIdle) this.#connect(exchange, fail);
+        else fail(result);
+      };
+      const exchange = { request, timeout, isBackground, onEnd };
+      while (this.#idle.length > 0 && sentAt.monotonic - this.#idle[0].usedAt >= IDLE_TIMEOUT) this.#idle[0].close();
+      const connection = this.#idle.pop();
+      if (connection) connection.reuse(exchange);
+      else this.#connect(exchange, fail);
+    });
+  }
+
+  /** A load balancer can then choose another node for the next request. */
+  closeIdle() {
+    for (const connection of this.#idle.splice(0)) connection.close();
+  }
+
+  /** Ends the running requests. */
+  closeBusy() {
+    // A failed request would also close the idle connections.
+    const idle = this.#idle.splice(0);
+    for (const connection of this.#open) {
+      if (!idle.includes(connection)) connection.close();
+    }
+    this.#idle = idle;
+  }
+
+  /**
+   * @param {Exchange} exchange
+   * @param {(error: Error) => void} fail Gets the error for invalid TLS options.
+   */
+  #connect(exchange, fail) {
     try {
-      return await this.#send(action, json, timeout);
+      this.#open.add(new Connection(this.streamUrl, this.#tls, exchange, this.#forget));
     } catch (error) {
-      if (!(error instanceof ClosedWhileIdle) || this.#isClosed) throw error;
-      // The other idle connections are at least as old.
-      for (const socket of Object.values(this.#agent.freeSockets).flat()) socket?.destroy();
-      return this.#send(action, json, timeout);
+      fail(/** @type {Error} */ (error));
     }
   }
 
-  close() {
-    this.#isClosed = true;
-    this.#agent.destroy();
-  }
-
   /**
-   * @param {string} action
-   * @param {string} json
-   * @param {number} timeout
-   * @returns {Promise<Response>}
+   * @param {Connection} connection
+   * @param {Instant} usedAt
    */
-  #send(action, json, timeout) {
-    return new Promise((resolve, reject) => {
-      const sentAt = new Instant();
-      const headers = { Authorization: this.#authorization, 'Content-Type': 'application/json' };
-      const path = `${this.#streamUrl.pathname}/${action}`;
-      const request = this.#transport.request(this.#streamUrl, { method: 'POST', path, headers, agent: this.#agent });
-
-      /** @param {Error} error */
-      const fail = (error) => {
-        clearTimeout(responseTimer);
-        request.destroy();
-        reject(error);
-      };
-      const responseTimer = afterPendingIo(timeout, () => fail(new Error(`no response within ${timeout / 1000} s`)));
-
-      request.on('socket', limitConnectTime);
-      request.on('error', (/** @type {NodeJS.ErrnoException & { reason?: string }} */ error) => {
-        const wasIdle = request.reusedSocket && (error.code === 'ECONNRESET' || error.code === 'EPIPE');
-        // An AggregateError has no message.
-        fail(new (wasIdle ? ClosedWhileIdle : Error)(error.reason ?? (error.message.trim() || error.code)));
-      });
-      request.on('response', (response) => {
-        /** @type {Buffer[]} */
-        const chunks = [];
-        let length = 0;
-        response.on('error', () => fail(new Error('the connection broke')));
-        response.on('data', (chunk) => {
-          length += chunk.length;
-          if (length > MAX_RESPONSE_BYTES) fail(new Error('the response is longer than 4 MiB'));
-          else chunks.push(chunk);
-        });
-        response.on('end', () => {
-          clearTimeout(responseTimer);
-          resolve({ status: response.statusCode ?? 0, body: parseJson(Buffer.concat(chunks)), sentAt });
-        });
-      });
-      request.end(json);
-    });
+  #keep(connection, usedAt) {
+    connection.usedAt = usedAt.monotonic;
+    if (this.#idle.push(connection) > MAX_IDLE_CONNECTIONS) this.#idle[0].close();
   }
-}
 
-/** @param {import('node:net').Socket} socket */
-function limitConnectTime(socket) {
-  if (!socket.connecting) return;
-  const timer = afterPendingIo(CONNECT_TIMEOUT, () => {
-    if (socket.connecting) socket.destroy(new Error(`no connection within ${CONNECT_TIMEOUT / 1000} s`));
-  });
-  socket.once('lookup', () => timer.refresh());
-  socket.once('connect', () => clearTimeout(timer));
-}
-
-/**
- * After a blocked event loop, timers run before sockets are read. This timer lets the sockets have their turn first.
- * @param {number} delay
- * @param {() => void} callback
- */
-function afterPendingIo(delay, callback) {
-  return setTimeout(() => setImmediate(callback), delay).unref();
-}
-
-/** @param {Buffer} bytes */
-function parseJson(bytes) {
-  try {
-    return JSON.parse(bytes.toString());
-  } catch {
-    return undefined;
-  }
+  /** @param {Connection} connection */
+  #forget = (connection) => {
+    this.#open.delete(connection);
+    this.#idle = this.#idle.filter((other) => other !== connection);
+  };
 }
 
 module.exports = { Endpoint };

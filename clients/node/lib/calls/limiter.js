@@ -2,7 +2,8 @@
 
 /** Limits the number of calls that run at the same time, and the number that wait for their turn. */
 class Limiter {
-  #free;
+  #running = 0;
+  #maxRunning;
   #maxWaiting;
   /** @type {Set<() => void>} */
   #urgent = new Set();
@@ -14,39 +15,46 @@ class Limiter {
    * @param {number} maxWaiting Applies to urgent and to ordinary calls separately.
    */
   constructor(maxRunning, maxWaiting) {
-    this.#free = maxRunning;
+    this.#maxRunning = maxRunning;
     this.#maxWaiting = maxWaiting;
   }
 
+  get isIdle() {
+    return this.#running === 0;
+  }
+
+  /** Like `acquire`, without waiting. */
+  tryAcquire() {
+    if (this.#running >= this.#maxRunning) return false;
+    this.#running += 1;
+    return true;
+  }
+
   /**
-   * After "acquired", the caller must call `release`.
+   * After `true`, the caller must call `release`.
    * @param {number} timeout In milliseconds.
    * @param {boolean} isUrgent
-   * @returns {Promise<'acquired' | 'full' | 'timeout'>}
+   * @returns {Promise<boolean>}
    */
   async acquire(timeout, isUrgent = false) {
-    if (this.#free > 0) {
-      this.#free -= 1;
-      return 'acquired';
-    }
+    if (this.tryAcquire()) return true;
     const queue = isUrgent ? this.#urgent : this.#ordinary;
-    if (queue.size >= this.#maxWaiting) return 'full';
+    if (queue.size >= this.#maxWaiting) return false;
     return new Promise((resolve) => {
-      /** @param {'acquired' | 'timeout'} result */
-      const leave = (result = 'acquired') => {
+      const leave = (isAcquired = true) => {
         clearTimeout(timer);
         queue.delete(leave);
-        resolve(result);
+        resolve(isAcquired);
       };
-      const timer = setTimeout(leave, timeout, 'timeout').unref();
+      const timer = setTimeout(leave, timeout, false);
       queue.add(leave);
     });
   }
 
   release() {
-    const [next] = this.#urgent.size > 0 ? this.#urgent : this.#ordinary;
-    if (next) next();
-    else this.#free += 1;
+    const queue = this.#urgent.size > 0 ? this.#urgent : this.#ordinary;
+    if (queue.size > 0) queue.values().next().value?.();
+    else this.#running -= 1;
   }
 }
 

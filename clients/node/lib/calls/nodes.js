@@ -1,136 +1,178 @@
 'use strict';
 
+const { performance } = require('../builtins.js');
+const { Call } = require('./call.js');
+const { classify } = require('./decide.js');
 const { Limiter } = require('./limiter.js');
-const { isSignOutResult, isVerifyResult, toFailure } = require('./responses.js');
 
 /** @import { State } from '../stream/state.js' */
 /** @import { Endpoint, Response } from './endpoint.js' */
 /** @import { Failure } from './responses.js' */
+/** @import { Router } from './router.js' */
 
 // All times are in milliseconds.
-const SHORT_TIMEOUT = 3000;
-/** A node may wait 10 s for its provider. */
-const LONG_TIMEOUT = 12_000;
+/** How long a node may wait for its provider in the first request, and in the repeated one. */
+const FAST_NODE_TIMEOUT = 50;
+const SLOW_NODE_TIMEOUT = 10_000;
+const FAST_TIMEOUT = 3000;
+const SLOW_TIMEOUT = 12_000;
 /** A node may wait 16 s for the sign-out at the provider. */
 const SIGN_OUT_TIMEOUT = 20_000;
 const PROBE_INTERVAL = 1000;
 const MAX_RUNNING = 16;
+const MAX_RUNNING_SLOW = 32;
+const MAX_SLOW_POOLS = 16;
 const MAX_WAITING = 1000;
 
-/** If nodes fail in different ways, the first of these decides, because it allows the caller the least. */
-const PRECEDENCE = /** @type {const} */ (['refused', 'undecided', 'old', 'silent']);
 /** @type {Failure} */
 const BUSY = { failure: 'busy', cause: 'too many calls are waiting for a node' };
 /** @type {Failure} */
 const CLOSED = { failure: 'closed', cause: 'the mesh is closed' };
+/** @type {Failure} */
+const STILL_PENDING = { failure: 'provider_failed', cause: 'the node is still waiting for the provider' };
 
-/** Calls the nodes, one after the other, until one has a result. */
+/** Runs calls to the nodes. Sign-outs, quick verifications and those that wait for each issuer have separate limits. */
 class Nodes {
-  #endpoints;
+  /** @type {string | null} Why verifications will fail until someone corrects the configuration. */
+  setupError = null;
+  #router;
   #state;
-  #preferred;
-  #verifications = new Limiter(MAX_RUNNING, MAX_WAITING);
   #signOuts = new Limiter(MAX_RUNNING, MAX_WAITING);
-  /** @type {Failure | undefined} Set if the last call reached no node. */
+  #fast = new Limiter(MAX_RUNNING, MAX_WAITING);
+  /** @type {Map<string, Limiter>} By the issuer that the node waits for. */
+  #slow = new Map();
+  /** @type {Failure | undefined} Set if the last verification reached no node. */
   #outage;
+  /** Infinity while a probe runs. */
   #nextProbeAt = 0;
 
   /**
-   * @param {Endpoint[]} endpoints
+   * @param {Router} router
    * @param {State} state
    */
-  constructor(endpoints, state) {
-    this.#endpoints = endpoints;
+  constructor(router, state) {
+    this.#router = router;
     this.#state = state;
-    // A random start spreads the followers over the nodes.
-    this.#preferred = Math.floor(Math.random() * endpoints.length);
   }
 
   /**
-   * @param {object} request
-   * @param {{ isKnown: boolean, canServeStale: boolean }} token Known tokens go first, so a flood cannot lock them out.
+   * @param {string} fields The fields of the request in JSON, without braces.
+   * @param {{ isKnown: boolean, isBackground: boolean }} options Known tokens go first, so a flood cannot lock them out.
    * @returns {Promise<Response | Failure>}
    */
-  async verify(request, { isKnown, canServeStale }) {
-    const outage = this.#outageBeforeProbe();
-    if (outage) return outage;
-    const timeout = canServeStale ? SHORT_TIMEOUT : LONG_TIMEOUT;
-    const turn = await this.#verifications.acquire(timeout, isKnown);
-    if (turn === 'timeout' && canServeStale) return { failure: 'silent', cause: 'no running call has ended in time' };
-    if (turn !== 'acquired') return BUSY;
+  async verify(fields, { isKnown, isBackground }) {
+    const outage = this.outage();
+    if (outage && performance.now() < this.#nextProbeAt) return outage;
+    const isProbe = outage !== undefined;
+    if (isProbe) this.#nextProbeAt = Infinity;
+    const call = new Call('verify', this.#router, this.#state);
     try {
-      const outageWhileWaiting = this.#outageBeforeProbe();
-      if (outageWhileWaiting) return outageWhileWaiting;
-      this.#nextProbeAt = performance.now() + PROBE_INTERVAL;
-      return await this.#call('verify', request, isVerifyResult, (isLast) => (isLast ? timeout : SHORT_TIMEOUT));
+      for (;;) {
+        const isFirst = call.tried.length === 0;
+        if (!this.#fast.tryAcquire() && !(await this.#fast.acquire(SLOW_TIMEOUT, isKnown || !isFirst))) {
+          return call.usable ?? (isFirst ? this.#outage : undefined) ?? BUSY;
+        }
+        const obstacle = this.#state.isClosed ? CLOSED : isFirst && !isProbe && this.outage();
+        if (obstacle) {
+          this.#fast.release();
+          return obstacle;
+        }
+        const endpoint = call.nextEndpoint();
+        // An old node ignores `timeout_ms`, and waits for its provider.
+        const timeout = call.hasTriedAll && !this.#state.hasTimeouts ? SLOW_TIMEOUT : FAST_TIMEOUT;
+        const json = `{${fields},"timeout_ms":${FAST_NODE_TIMEOUT}}`;
+        const response = await endpoint.post('verify', json, timeout, isBackground);
+        this.#fast.release();
+        let step = call.receive(endpoint, response);
+        if (step === 'wait') {
+          this.#outage = undefined;
+          const repeated = await this.#repeatSlowly(endpoint, fields, String(response.body.waits_for), isKnown);
+          step = 'failure' in repeated ? (call.usable ?? repeated) : call.receive(endpoint, repeated);
+        }
+        if (step !== 'next') return this.#conclude(step === 'wait' ? STILL_PENDING : step);
+      }
     } finally {
-      this.#verifications.release();
+      if (isProbe) this.#nextProbeAt = performance.now() + PROBE_INTERVAL;
     }
   }
 
   /**
+   * Also applies the revocations to this process, without waiting for the stream.
    * @param {string} action
    * @param {object} request
    * @returns {Promise<Response | Failure>}
    */
   async signOut(action, request) {
-    if ((await this.#signOuts.acquire(SIGN_OUT_TIMEOUT)) !== 'acquired') return BUSY;
+    if (!(await this.#signOuts.acquire(SIGN_OUT_TIMEOUT))) return BUSY;
+    const call = new Call('sign_out', this.#router, this.#state);
     try {
-      return await this.#call(action, request, isSignOutResult, () => SIGN_OUT_TIMEOUT);
+      while (!this.#state.isClosed) {
+        const endpoint = call.nextEndpoint();
+        const response = await endpoint.post(action, JSON.stringify(request), SIGN_OUT_TIMEOUT);
+        const step = call.receive(endpoint, response);
+        if (call.usable === response) {
+          this.#outage = undefined;
+          this.#state.addOwnMarks(response.body.key, response.body.marks);
+        }
+        if (typeof step === 'object' && !this.#state.isClosed) return step;
+      }
+      return call.usable ?? CLOSED;
     } finally {
       this.#signOuts.release();
     }
   }
 
-  close() {
-    for (const endpoint of this.#endpoints) endpoint.close();
-  }
-
-  /** Set while neither the stream nor calls reach a node. Only about one request per second then waits for a call. */
+  /** Set while neither the stream nor calls reach a node. Only one call at a time then probes the nodes. */
   outage() {
-    return this.#state.blindTime() >= 0 ? this.#outage : undefined;
+    return this.#outage && this.#state.blindTime() >= 0 ? this.#outage : undefined;
   }
 
-  #outageBeforeProbe() {
-    if (this.#state.isClosed) return CLOSED;
-    return performance.now() < this.#nextProbeAt ? this.outage() : undefined;
+  /** A node that has started a stream responds again. */
+  onNewStream() {
+    this.#outage = undefined;
   }
 
   /**
-   * @param {string} action
-   * @param {object} request
-   * @param {(body: unknown) => boolean} isResult
-   * @param {(isLastNode: boolean) => number} timeoutFor
+   * @param {Endpoint} endpoint
+   * @param {string} fields
+   * @param {string} issuer
+   * @param {boolean} isKnown
    * @returns {Promise<Response | Failure>}
    */
-  async #call(action, request, isResult, timeoutFor) {
-    const [json, first, count] = [JSON.stringify(request), this.#preferred, this.#endpoints.length];
-    /** @type {Failure[]} */
-    const failures = [];
-    while (failures.length < count && !failures.at(-1)?.isFinal && !this.#state.isClosed) {
-      const index = (first + failures.length) % count;
-      const endpoint = this.#endpoints[index];
-      /** @type {Failure} */
-      let failure;
-      try {
-        const response = await endpoint.post(action, json, timeoutFor(failures.length === count - 1));
-        if (response.status === 200 && isResult(response.body)) {
-          this.#preferred = index;
-          this.#outage = undefined;
-          return response;
-        }
-        failure = toFailure(response);
-      } catch (error) {
-        failure = { failure: 'silent', cause: /** @type {Error} */ (error).message };
-      }
-      if (failure.isFinal) this.#preferred = index;
-      failures.push({ ...failure, cause: `${endpoint.host}: ${failure.cause}` });
+  async #repeatSlowly(endpoint, fields, issuer, isKnown) {
+    const name = this.#slow.has(issuer) || this.#slow.size < MAX_SLOW_POOLS ? issuer : '';
+    const pool = this.#slow.get(name) ?? new Limiter(MAX_RUNNING_SLOW, MAX_WAITING);
+    this.#slow.set(name, pool);
+    if (!(await pool.acquire(SLOW_TIMEOUT, isKnown))) return BUSY;
+    try {
+      if (this.#state.isClosed) return CLOSED;
+      const response = await endpoint.post(
+        'verify/slow',
+        `{${fields},"timeout_ms":${SLOW_NODE_TIMEOUT}}`,
+        SLOW_TIMEOUT,
+      );
+      if (classify('verify', response) !== 'too_old') return response;
+      // A proxy has chosen an old node this time.
+      return await endpoint.post('verify', `{${fields}}`, SLOW_TIMEOUT);
+    } finally {
+      pool.release();
+      if (pool.isIdle) this.#slow.delete(name);
     }
+  }
+
+  /** @param {Response | Failure} result The result of a verification. */
+  #conclude(result) {
     if (this.#state.isClosed) return CLOSED;
-    const failure = PRECEDENCE.find((kind) => failures.some((one) => one.failure === kind)) ?? 'silent';
-    const summary = { failure, cause: failures.map(({ cause }) => cause).join('; ') };
-    this.#outage = failure === 'silent' ? summary : undefined;
-    return summary;
+    this.#outage = undefined;
+    if (!('failure' in result)) {
+      this.setupError = null;
+    } else if (result.failure === 'refused' || result.failure === 'too_old') {
+      this.setupError = result.cause;
+    } else if (result.failure === 'no_response') {
+      this.#outage = result;
+      this.#nextProbeAt = Math.max(this.#nextProbeAt, performance.now() + PROBE_INTERVAL);
+    }
+    return result;
   }
 }
 

@@ -5,41 +5,52 @@
 const { isClaims } = require('../claims.js');
 const { printable } = require('../errors.js');
 
+/** @import { Outcome } from './decide.js' */
 /** @import { Response } from './endpoint.js' */
 
+/** @typedef {{ failure: Outcome | 'busy' | 'closed', cause: string }} Failure Why a call has no result. */
+
+const MAX_PLAIN_TEXT_LENGTH = 300;
+
+/** @param {string} text */
+function parseObject(text) {
+  try {
+    const value = JSON.parse(text);
+    return isClaims(value) ? /** @type {any} */ (value) : null;
+  } catch {
+    return null;
+  }
+}
+
 /**
- * Why a call has no result.
- * @typedef {object} Failure
- * @property {'silent' | 'old' | 'undecided' | 'refused' | 'busy' | 'closed'} failure
- * @property {string} cause
- * @property {boolean} [isFinal] Whether another node would respond in the same way.
+ * The node's own explanation in the body of an error. The error page of a proxy is none.
+ * @param {string} text
  */
+function explanationIn(text) {
+  const description = parseObject(text)?.error_description;
+  if (typeof description === 'string') return printable(description);
+  return text.length <= MAX_PLAIN_TEXT_LENGTH && /^\s*\w/.test(text) ? printable(text.trim()) : undefined;
+}
 
 /**
  * @param {Response} response Any response but a well-formed result.
- * @returns {Failure}
+ * @param {Outcome} outcome
  */
-function toFailure({ status, body }) {
-  const description = typeof body?.error_description === 'string' ? printable(body.error_description) : undefined;
-  const cause = description ? `status ${status} (${description})` : `status ${status}`;
-  if (status === 200) return { failure: 'silent', cause: 'the response is not from authmesh' };
-  if (status === 400) return { failure: 'refused', cause, isFinal: true };
-  if (status === 401) {
-    return { failure: 'refused', cause: `${cause}: check the secret, and that server.followers lists the client` };
-  }
-  if (status === 403 || (status === 404 && description)) return { failure: 'refused', cause };
-  if (status === 404) return { failure: 'old', cause: `${cause}: upgrade the node, or check the address and proxy` };
-  if (status === 503 && body?.reason) return { failure: 'undecided', cause, isFinal: body.reason === 'could_not_ask' };
-  return { failure: 'silent', cause };
+function explain({ status, text }, outcome) {
+  if (status === 0) return text;
+  if (status === 200) return 'the response is not from authmesh';
+  const explanation = explanationIn(text);
+  const cause = explanation ? `status ${status} (${explanation})` : `status ${status}`;
+  return outcome === 'too_old' ? `${cause}: upgrade the node, or check the address and proxy` : cause;
 }
 
 /** @param {any} body */
 function isVerifyResult(body) {
   if (body?.active !== true) return body?.active === false && typeof body.reason === 'string';
-  const hasTimes = [body.ttl_ms, body.expires_in_ms, body.iat ?? 0].every(Number.isFinite);
+  const hasTimes = [body.ttl_ms, body.expires_in_ms, body.iat ?? 0, body.tag_ttl_ms ?? 0].every(Number.isFinite);
   // No revocation could cover a token without names.
   const hasNames = Array.isArray(body.names) && body.names.length > 0;
-  return isClaims(body.claims) && hasTimes && hasNames && typeof body.key === 'string';
+  return isClaims(body.claims) && isClaims(body.named ?? {}) && hasTimes && hasNames && typeof body.key === 'string';
 }
 
 /** @param {any} body */
@@ -48,4 +59,4 @@ function isSignOutResult(body) {
   return hasReceipt && typeof body.key === 'string' && Array.isArray(body.marks) && body.marks.every(Array.isArray);
 }
 
-module.exports = { isSignOutResult, isVerifyResult, toFailure };
+module.exports = { explain, explanationIn, isSignOutResult, isVerifyResult, parseObject };

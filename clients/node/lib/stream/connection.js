@@ -2,10 +2,10 @@
 
 // Reads one stream of Server-Sent Events from one node.
 
-const http = require('node:http');
-const https = require('node:https');
-
-const { SetupError, printable } = require('../errors.js');
+const { http, https, net } = require('../builtins.js');
+const { LOOKUP_TIMEOUT } = require('../calls/connection.js');
+const { explanationIn, parseObject } = require('../calls/responses.js');
+const { SetupError, describeSocketError } = require('../errors.js');
 const { Instant } = require('./instant.js');
 
 /** @import { TlsOptions } from '../../types/index.js' */
@@ -29,10 +29,17 @@ function readStream(url, { auth, tls, cursor, signal }, onMessage) {
   return new Promise((resolve, reject) => {
     const isTls = url.protocol === 'https:';
     const headers = { Accept: 'text/event-stream', ...(cursor && { 'Last-Event-ID': cursor }) };
-    const options = /** @type {https.RequestOptions} */ ({ ...tls, agent: false, auth, headers, signal });
+    const options = /** @type {import('node:https').RequestOptions} */ ({
+      ...tls,
+      agent: false,
+      auth,
+      headers,
+      signal,
+    });
     const request = (isTls ? https : http).request(url, options);
     let sentAt = new Instant();
     let isInHandshake = false;
+    let isInLookup = !url.hostname.startsWith('[') && !net.isIP(url.hostname);
     let eventCount = 0;
 
     /** @param {unknown} [error] */
@@ -47,6 +54,7 @@ function readStream(url, { auth, tls, cursor, signal }, onMessage) {
       silence.refresh();
     };
     const silence = setTimeout(() => {
+      if (isInLookup && sentAt.elapsed() < LOOKUP_TIMEOUT) return onActivity();
       // After a blocked event loop, timers run before sockets are read. So let the sockets have their turn first.
       const before = eventCount;
       setImmediate(() => {
@@ -57,7 +65,12 @@ function readStream(url, { auth, tls, cursor, signal }, onMessage) {
 
     request.on('socket', (socket) => {
       socket.unref();
+      socket.once('lookup', () => {
+        isInLookup = false;
+        onActivity();
+      });
       socket.once('connect', () => {
+        isInLookup = false;
         isInHandshake = isTls;
         onActivity();
       });
@@ -114,12 +127,11 @@ function parseLines(text, onMessage) {
 }
 
 /**
- * @param {NodeJS.ErrnoException & { reason?: string }} error
+ * @param {NodeJS.ErrnoException} error
  * @param {boolean} isInHandshake
  */
 function explainError(error, isInHandshake) {
-  // An AggregateError has no message.
-  const message = error.reason ?? (error.message.trim() || error.code);
+  const message = describeSocketError(error);
   if (isInHandshake && !['ECONNRESET', 'EPIPE', 'ETIMEDOUT'].includes(error.code ?? '')) {
     return new SetupError(`TLS failed (${message}): check the scheme of the address, and the option tls`);
   }
@@ -129,29 +141,17 @@ function explainError(error, isInHandshake) {
 
 /**
  * Describes a response that is not a stream.
- * @param {http.IncomingMessage} response
+ * @param {import('node:http').IncomingMessage} response
  * @param {string} body
  */
 function explainResponse({ statusCode: status = 0, headers }, body) {
-  const description = parseDescription(body);
+  const description = explanationIn(body);
   const summary = description ? `status ${status} (${description})` : `status ${status}`;
   if (status >= 500 || status === 408 || status === 429) return new Error(summary);
-  if (status === 401) return new SetupError(`${summary}: check the secret, and that server.followers lists the client`);
   if (headers.location) return new SetupError(`${summary}: the address redirects to ${headers.location}`);
-  return new SetupError(description ? summary : `${summary}: ${ADDRESS_HINT}, and set server.followers`);
-}
-
-/**
- * The text of an OAuth error response.
- * @param {string} body
- * @returns {string | undefined}
- */
-function parseDescription(body) {
-  try {
-    return printable(JSON.parse(body).error_description);
-  } catch {
-    return undefined;
-  }
+  // A node describes its own 404 in JSON, and its 200 is a stream.
+  const isOtherServer = status === 200 || (status === 404 && !parseObject(body)?.error_description);
+  return new SetupError(isOtherServer ? `${summary}: ${ADDRESS_HINT}, and set server.followers` : summary);
 }
 
 module.exports = { readStream };

@@ -1,7 +1,6 @@
 'use strict';
 
-const { setTimeout: sleep } = require('node:timers/promises');
-
+const { sleep } = require('../builtins.js');
 const { SetupError } = require('../errors.js');
 const { readStream } = require('./connection.js');
 const { Table } = require('./table.js');
@@ -63,7 +62,7 @@ class Follower {
     let failures = 0;
     while (!signal.aborted) {
       const url = urls[index];
-      const session = new Session(url.host, state, urls.length > 1);
+      const session = new Session(url, state, urls.length > 1);
       try {
         const options = { ...this.#credentials, cursor: state.table?.cursor, signal };
         await readStream(url, options, (message, sentAt) => session.receive(message, sentAt));
@@ -72,6 +71,7 @@ class Follower {
         state.recordFailure(url.host, /** @type {Error} */ (error).message, error instanceof SetupError);
         index = (index + 1) % urls.length;
       }
+      state.streamUrl = undefined;
       failures = session.hasRenewed ? 0 : failures + 1;
       // The delay grows only after every address has failed.
       const rounds = Math.floor(failures / urls.length);
@@ -88,7 +88,8 @@ class Session {
   hasTable = false;
   /** Whether the stream has delivered a lease in time. */
   hasRenewed = false;
-  #host;
+  /** Whether the node has sent its tags. An old node never does. */
+  hasTags = false;
   #state;
   #hasOtherNodes;
   /** @type {Table | undefined} */
@@ -99,12 +100,12 @@ class Session {
   #lateSince;
 
   /**
-   * @param {string} host
+   * @param {URL} url
    * @param {State} state
    * @param {boolean} hasOtherNodes
    */
-  constructor(host, state, hasOtherNodes) {
-    this.#host = host;
+  constructor(url, state, hasOtherNodes) {
+    this.url = url;
     this.#state = state;
     this.#hasOtherNodes = hasOtherNodes;
   }
@@ -120,18 +121,20 @@ class Session {
       if (typeof message?.key !== 'string') throw new SetupError('the stream is not from authmesh');
       // Another key means another cluster. The old table stays in use until the new one is complete.
       this.#table = message.key === state.table?.key ? state.table : new Table(message.key);
-      state.clearFailure(this.#host);
+      state.clearFailure(this.url.host);
+      state.hasTimeouts = message.timeouts === true;
     }
     state.apply(this.#table, message);
+    if (message.tags) this.hasTags = true;
     const { until } = message;
     if (until === undefined) return;
     this.hasTable = true;
     // A lease counts from the request, so a message that was delayed on its way cannot extend it.
     const lease = until > 0 ? sentAt.plus(until) : undefined;
-    state.confirm(this.#table, lease);
+    state.confirm(this.#table, lease, this);
     if (!lease) {
       if (this.#hasOtherNodes) throw new Error(NODE_IS_BLIND);
-      state.recordFailure(this.#host, NODE_IS_BLIND);
+      state.recordFailure(this.url.host, NODE_IS_BLIND);
     } else if (until > this.#lastUntil) {
       this.#lastUntil = until;
       this.#checkLateness(lease);
@@ -147,7 +150,7 @@ class Session {
     }
     this.#lateSince ??= performance.now();
     if (performance.now() - this.#lateSince >= MAX_LATE_TIME) throw new Error(LEASES_ARE_LATE);
-    this.#state.recordFailure(this.#host, LEASES_ARE_LATE);
+    this.#state.recordFailure(this.url.host, LEASES_ARE_LATE);
   }
 }
 

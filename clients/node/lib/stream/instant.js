@@ -1,7 +1,6 @@
 'use strict';
 
-// The global of this name is a getter, which would be a measurable part of a hit.
-const { performance } = require('node:perf_hooks');
+const { performance } = require('../builtins.js');
 
 /** A time on two clocks, because the monotonic clock can stop while a machine sleeps, and the wall clock can jump. */
 class Instant {

@@ -2,7 +2,7 @@
 
 // Computes the scope names of a token: the keyed hashes under which it can be revoked. See docs/reference/stream.md.
 
-const { createHash, createHmac } = require('node:crypto');
+const { createHash, createHmac } = require('../builtins.js').crypto;
 
 /** @import { Claims } from '../../types/index.js' */
 

@@ -1,5 +1,7 @@
 'use strict';
 
+const { util } = require('../builtins.js');
+
 /** @import { Logger } from '../../types/index.js' */
 /** @import { State } from './state.js' */
 
@@ -14,8 +16,12 @@ const MAX_REPORTED_ISSUERS = 16;
 const MAX_ISSUER_LENGTH = 200;
 const MAX_TOPICS = 64;
 
+const nodeDebug = util.debuglog('authmesh');
+
 /** Writes the package's log, and limits its rate. The mesh is "blind" while revocations may be missing. */
 class Reporter {
+  /** @type {((message: string) => void) | undefined} Unset while debug logging is off, so that it costs a hit nothing. */
+  debug;
   #state;
   #logger;
   /** @type {{ cause: string, at: number } | undefined} The last warning, unless the mesh has recovered since. */
@@ -32,9 +38,11 @@ class Reporter {
   constructor(state, logger) {
     this.#state = state;
     this.#logger = logger;
+    this.#readLevel();
   }
 
   reportState() {
+    this.#readLevel();
     const state = this.#state;
     const blindTime = state.blindTime();
     if (blindTime < 0) {
@@ -85,13 +93,23 @@ class Reporter {
     this.warn(message);
   }
 
+  /** `console` has a method `debug` but no level, and must not print a line for each request. */
+  #readLevel() {
+    this.debug = nodeDebug.enabled ? nodeDebug : undefined;
+    try {
+      if (this.#logger.isLevelEnabled?.('debug')) this.debug = (message) => this.#log('debug', message);
+    } catch {
+      // The logger has no such level.
+    }
+  }
+
   /**
-   * @param {keyof Logger} level
+   * @param {'debug' | 'info' | 'warn'} level
    * @param {string} message
    */
   #log(level, message) {
     try {
-      this.#logger[level](message);
+      this.#logger[level]?.(message);
     } catch {
       // A broken logger must not stop the stream of revocations.
       process.emitWarning(message, 'AuthmeshWarning');

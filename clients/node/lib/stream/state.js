@@ -1,5 +1,6 @@
 'use strict';
 
+const { performance } = require('../builtins.js');
 const { EarlyMarks } = require('./early-marks.js');
 const { Instant } = require('./instant.js');
 
@@ -8,8 +9,8 @@ const { Instant } = require('./instant.js');
 
 /**
  * How a token's names compare with the revocations. They are "outdated" if they lack a claim pointer of the table, and
- * "foreign" if no table with their key has been loaded.
- * @typedef {'current' | 'revoked' | 'outdated' | 'foreign'} Standing
+ * "foreign" if no table with their key has been loaded. A node's result is "withdrawn" if its tag no longer counts.
+ * @typedef {'current' | 'revoked' | 'outdated' | 'foreign' | 'withdrawn'} Standing
  */
 
 /** During an outage, failures are at most this many milliseconds apart. A longer gap means that the process was paused. */
@@ -25,6 +26,12 @@ class State {
   /** @type {Table | undefined} Set once a node has sent all revocations. */
   table;
   isClosed = false;
+  /** @type {URL | undefined} The stream that is open and has delivered a lease. */
+  streamUrl;
+  /** Whether the node of the latest stream responds within the `timeout_ms` of a call. */
+  hasTimeouts = false;
+  /** @type {number | undefined} The sum of the gaps between leases, in milliseconds. Set by the first lease. */
+  #pastBlindTime;
   /** The end of the lease. Before the first lease, the time when this state was created. */
   #leaseEnd = new Instant();
   /** @type {Instant | undefined} When a node last sent a lease, even an expired one. */
@@ -37,11 +44,20 @@ class State {
   #earlyMarks;
   /** Increases whenever the standing of a token may have changed. */
   #version = 0;
-  #onChange;
+  #owner;
 
-  /** @param {() => void} onChange Called whenever the standing of a token may have changed. */
-  constructor(onChange) {
-    this.#onChange = onChange;
+  /**
+   * @param {object} owner
+   * @param {() => void} owner.onChange Called whenever the standing of a token may have changed.
+   * @param {() => void} owner.onNewTable Called when the table of another cluster takes effect.
+   * @param {() => void} owner.onNewStream Called at the first lease of each stream.
+   */
+  constructor(owner) {
+    this.#owner = owner;
+  }
+
+  get tags() {
+    return this.table?.tags;
   }
 
   /**
@@ -54,6 +70,7 @@ class State {
     if (table?.isRevoked(token.names, token.issuedAt)) return 'revoked';
     if (!table || table !== this.table) return 'foreign';
     if (!table.pointers.every((pointer) => token.pointers.includes(pointer))) return 'outdated';
+    if (table.tags.isWithdrawn(token)) return 'withdrawn';
     token.checkedVersion = this.#version;
     return 'current';
   }
@@ -83,7 +100,8 @@ class State {
    */
   apply(table, message) {
     table.apply(message);
-    if (table === this.table && (message.marks || message.claims || message.withdrawn)) this.#recordChange();
+    const { marks, claims, withdrawn, tags } = message;
+    if (table === this.table && (marks || claims || withdrawn || tags)) this.#recordChange();
   }
 
   /**
@@ -102,6 +120,12 @@ class State {
     return this.#leaseEnd.elapsed(now);
   }
 
+  /** The milliseconds without a lease since the first lease. It never decreases. */
+  totalBlindTime() {
+    if (this.#pastBlindTime === undefined) return 0;
+    return this.#pastBlindTime + Math.max(performance.now() - this.#leaseEnd.monotonic, 0);
+  }
+
   blindSince() {
     return new Date(Math.min(this.#leaseEnd.wall, Date.now()));
   }
@@ -110,14 +134,25 @@ class State {
    * Records that a node has sent its whole table.
    * @param {Table} table
    * @param {Instant | undefined} lease `undefined` if the node is blind.
+   * @param {{ url: URL, hasTags: boolean }} stream
    */
-  confirm(table, lease) {
+  confirm(table, lease, { url, hasTags }) {
     if (table !== this.table) this.#replaceTable(table);
     this.#lastLeaseAt = new Instant();
     if (!lease || lease.elapsed() >= 0) return;
-    if (lease.elapsed() < this.blindTime()) this.#leaseEnd = lease;
+    if (lease.elapsed() < this.blindTime()) {
+      this.#pastBlindTime = this.totalBlindTime();
+      this.#leaseEnd = lease;
+    }
     this.#failures.clear();
     this.#outage = undefined;
+    if (hasTags) table.tags.confirm(lease);
+    // An old node would never turn the cache on again.
+    else if (table.tags.isCacheOff) table.tags.replace(undefined);
+    if (this.streamUrl !== url) {
+      this.streamUrl = url;
+      this.#owner.onNewStream();
+    }
   }
 
   /**
@@ -166,6 +201,7 @@ class State {
     // A different table means a different cluster, so the old lease ends now.
     if (this.blindTime() < 0) this.#leaseEnd = new Instant();
     this.table = table;
+    this.#owner.onNewTable();
     if (this.#earlyMarks?.key === table.key) {
       table.apply({ marks: this.#earlyMarks.marks });
       this.#earlyMarks = undefined;
@@ -181,7 +217,7 @@ class State {
 
   #recordChange() {
     this.#version += 1;
-    this.#onChange();
+    this.#owner.onChange();
   }
 
   #currentOutage() {

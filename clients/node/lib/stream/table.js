@@ -2,6 +2,8 @@
 
 const { digestOf } = require('../digest.js');
 const { scopeNames } = require('./names.js');
+const { Revocations } = require('./revocations.js');
+const { Tags } = require('./tags.js');
 
 /** @import { Claims, Reason } from '../../types/index.js' */
 /** @import { IssuerRule } from './names.js' */
@@ -16,11 +18,12 @@ const { scopeNames } = require('./names.js');
  * @property {string[]} [claims]
  * @property {string[]} [withdrawn]
  * @property {[since: number, seconds: number][]} [lifetimes]
+ * @property {string[]} [tags]
+ * @property {boolean} [timeouts]
  * @property {number} [until]
  * @property {string} [cursor]
  */
 
-/** @typedef {{ notBefore: number, expires: number }} Revocation Revokes tokens with `iat <= notBefore`. */
 /** @typedef {[name: string, notBefore: number | null, expires: number, condition?: string]} Mark */
 /** @typedef {{ names: string[], version: number }} CacheEntry */
 
@@ -31,6 +34,8 @@ const { scopeNames } = require('./names.js');
  * @property {number} issuedAt
  * @property {string} key The key of the names.
  * @property {readonly string[]} pointers The claim pointers that the names cover.
+ * @property {string} [tag] The tag of a node's result.
+ * @property {number} [sentAt] When the request for a node's result was sent, on the monotonic clock.
  * @property {number} checkedVersion The last version of the state in which the token was found to be "current".
  */
 
@@ -39,8 +44,7 @@ const CACHE_SIZE = 5000;
 
 /** The revocations of one cluster, by "scope name": the keyed hash of a revoked subject, session or other ID. */
 class Table {
-  /** The number of revocations. */
-  size = 0;
+  tags = new Tags();
   /** @type {string | undefined} Tells a node which revocations this table already has. */
   cursor;
   /** @type {readonly string[]} JSON pointers to the claims by which tokens have been revoked. Never modified. */
@@ -50,10 +54,10 @@ class Table {
   #issuers = [];
   /** @type {[since: number, seconds: number][]} A token issued at or after `since` may live for `seconds`. */
   #lifetimes = [];
-  /** @type {Map<string, Revocation>} By scope name. */
-  #unconditional = new Map();
-  /** @type {Map<string, Map<string, Revocation>>} By scope name, then by condition (see `isRevoked`). */
-  #conditional = new Map();
+  /** By scope name, followed by the condition if there is one. */
+  #revocations = new Revocations();
+  /** @type {Map<string, string[]>} The keys of the revocations with a condition, by scope name. */
+  #conditionalKeys = new Map();
   /** @type {Set<string>} The scope names of revoked signing keys that are no longer in the JWKS. */
   #withdrawnKeys = new Set();
   /** Revocations that expired up to this Unix time have been deleted. */
@@ -71,8 +75,13 @@ class Table {
     this.#secret = Buffer.from(key, 'base64url');
   }
 
+  /** The number of revocations. */
+  get size() {
+    return this.#revocations.size;
+  }
+
   /** @param {Message} message Its `marks` are revocations. */
-  apply({ issuers, past, claims, marks, withdrawn, lifetimes, cursor }) {
+  apply({ issuers, past, claims, marks, withdrawn, lifetimes, tags, cursor }) {
     if (marks || withdrawn || lifetimes) this.#version += 1;
     if (issuers || claims) {
       // The cached scope names depend on the issuers and the claims.
@@ -87,10 +96,14 @@ class Table {
     if (past && past > this.#prunedUntil) this.#prune(past);
     if (claims) this.pointers = [...new Set([...this.pointers, ...claims])];
     for (const [name, notBefore, expires, condition] of marks ?? []) {
-      this.#add(name, condition, { notBefore: notBefore ?? Infinity, expires });
+      const key = condition ? [name, condition].join('') : name;
+      if (this.#revocations.add(key, notBefore ?? Infinity, expires) && condition) {
+        this.#conditionalKeys.set(name, this.#conditionalKeys.get(name)?.concat(key) ?? [key]);
+      }
     }
     if (withdrawn) this.#withdrawnKeys = new Set(withdrawn);
     if (lifetimes) this.#lifetimes = lifetimes;
+    if (tags) this.tags.replace(tags);
     if (cursor) this.cursor = cursor;
   }
 
@@ -141,10 +154,11 @@ class Table {
   isRevoked(names, issuedAt) {
     for (const name of names) {
       if (this.#withdrawnKeys.has(name)) return true;
-      if (issuedAt <= (this.#unconditional.get(name)?.notBefore ?? -Infinity)) return true;
-      for (const [condition, { notBefore }] of this.#conditional.get(name) ?? []) {
+      if (this.#revocations.covers(name, issuedAt)) return true;
+      for (const key of this.#conditionalKeys.get(name) ?? []) {
         // "+NAME" requires the token to have that scope name, and "-NAME" exempts a token that has it.
-        if (issuedAt <= notBefore && names.includes(condition.slice(1)) === condition.startsWith('+')) return true;
+        const isMet = names.includes(key.slice(name.length + 1)) === (key[name.length] === '+');
+        if (isMet && this.#revocations.covers(key, issuedAt)) return true;
       }
     }
     return false;
@@ -155,37 +169,14 @@ class Table {
     return this.#issuers.find(({ pattern }) => typeof issuer === 'string' && pattern.test(issuer));
   }
 
-  /**
-   * @param {string} name
-   * @param {string | undefined} condition
-   * @param {Revocation} revocation
-   */
-  #add(name, condition, revocation) {
-    let revocations = this.#unconditional;
-    if (condition) {
-      revocations = this.#conditional.get(name) ?? new Map();
-      this.#conditional.set(name, revocations);
-    }
-    const known = revocations.get(condition || name);
-    if (known) {
-      known.notBefore = Math.max(known.notBefore, revocation.notBefore);
-      known.expires = Math.max(known.expires, revocation.expires);
-    } else {
-      revocations.set(condition || name, revocation);
-      this.size += 1;
-    }
-  }
-
   /** @param {number} past Revocations that expired up to this Unix time are deleted. */
   #prune(past) {
     this.#prunedUntil = past;
-    for (const revocations of [this.#unconditional, ...this.#conditional.values()]) {
-      for (const [key, { expires }] of revocations) {
-        if (expires <= past && revocations.delete(key)) this.size -= 1;
-      }
-    }
-    for (const [name, revocations] of this.#conditional) {
-      if (revocations.size === 0) this.#conditional.delete(name);
+    this.#revocations.prune(past);
+    for (const [name, keys] of this.#conditionalKeys) {
+      const left = keys.filter((key) => this.#revocations.has(key));
+      if (left.length === 0) this.#conditionalKeys.delete(name);
+      else if (left.length < keys.length) this.#conditionalKeys.set(name, left);
     }
   }
 }

@@ -15,6 +15,7 @@ const MIN_RETRY_DELAY = 1000;
 const MAX_RETRY_DELAY = 30_000;
 /** Timers do not notice a jump of the wall clock, and overflow after 25 days. */
 const MAX_TIMER_DELAY = 60_000;
+const EXPIRED = { reasonCode: 'expired', detail: 'it has expired' };
 
 /** Decides when one watched token must be verified again, and when its streams end. */
 class Watch {
@@ -52,19 +53,29 @@ class Watch {
     this.#review();
   }
 
+  /**
+   * Starts a watch that calls no node.
+   * @param {Claims} claims The result of the service's own function.
+   */
+  startLocally(claims) {
+    this.#dueAt = undefined;
+    this.#adoptPayload(claims);
+    this.#review();
+  }
+
   /** @param {Outcome} outcome */
   update(outcome) {
     if (this.#isStopped) return;
-    if ('reason' in outcome) return this.#owner.onEnd(new Refused(outcome.reason, { detail: outcome.detail }));
+    if ('reason' in outcome) return this.#owner.onEnd(new Refused(outcome.reason, outcome));
     if ('claims' in outcome) this.#adopt(outcome);
-    else if (!this.#revocable) this.#adoptPayload();
-    if ('claims' in outcome && outcome.isCacheable) {
+    else if (!this.#revocable) this.#adoptPayload(parseJwtPart(this.token, 1));
+    this.#standing = this.#assess();
+    if ('claims' in outcome && outcome.isCacheable && this.#standing !== 'withdrawn') {
       this.#retryDelay = MIN_RETRY_DELAY;
     } else {
       this.#dueAt = new Instant().plus(this.#retryDelay);
       this.#retryDelay = Math.min(this.#retryDelay * 2, MAX_RETRY_DELAY);
     }
-    this.#standing = this.#assess();
     this.#review();
   }
 
@@ -82,12 +93,15 @@ class Watch {
     this.#revocable = entry;
     this.#payload = undefined;
     this.#expiry = entry.expiry;
-    this.#dueAt = entry.deadline;
+    this.#dueAt = new Instant().plus(-entry.overdueTime(this.#state.tags));
   }
 
-  /** A stream that the fallback has admitted must also end on revocation and expiry. */
-  #adoptPayload() {
-    this.#payload = parseJwtPart(this.token, 1);
+  /**
+   * A stream that the service's own function has admitted must also end on revocation and expiry.
+   * @param {Claims | undefined} payload
+   */
+  #adoptPayload(payload) {
+    this.#payload = payload;
     const exp = this.#payload?.exp;
     if (typeof exp === 'number') this.#expiry = new Instant().plus(exp * 1000 - Date.now());
   }
@@ -104,11 +118,11 @@ class Watch {
     const standing = this.#assess();
     const untilExpiry = -(this.#expiry?.elapsed() ?? -Infinity);
     if (standing === 'revoked') return this.#owner.onEnd(new Refused('revoked'));
-    if (untilExpiry <= 0) return this.#owner.onEnd(new Refused('invalid', { detail: 'it has expired' }));
+    if (untilExpiry <= 0) return this.#owner.onEnd(new Refused('invalid', EXPIRED));
 
-    const needsNewNames = standing !== 'current' && standing !== this.#standing;
+    const needsNewResult = standing !== 'current' && standing !== this.#standing;
     this.#standing = standing;
-    if (this.#dueAt && (needsNewNames || this.#dueAt.elapsed() >= 0)) {
+    if (this.#dueAt && (needsNewResult || this.#dueAt.elapsed() >= 0)) {
       this.#dueAt = undefined;
       this.#owner.onDue();
     }

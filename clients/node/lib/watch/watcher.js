@@ -5,6 +5,7 @@ const { Refused } = require('../errors.js');
 const { Listeners } = require('./listeners.js');
 const { Watch } = require('./watch.js');
 
+/** @import { Claims } from '../../types/index.js' */
 /** @import { Loader } from '../cache/loader.js' */
 /** @import { Store } from '../cache/store.js' */
 /** @import { State } from '../stream/state.js' */
@@ -37,10 +38,11 @@ class Watcher {
   /**
    * @param {string} token
    * @param {AbortSignal | undefined} cancellation
+   * @param {Claims} [ownClaims] Set if the service verifies the token itself. A node might judge it differently.
    */
-  watch(token, cancellation) {
-    const digest = digestOf(token);
-    return (this.#tokens.get(digest) ?? this.#add(token, digest)).listeners.add(cancellation);
+  watch(token, cancellation, ownClaims) {
+    const digest = ownClaims ? `own ${digestOf(token)}` : digestOf(token);
+    return (this.#tokens.get(digest) ?? this.#add(token, digest, ownClaims)).listeners.add(cancellation);
   }
 
   onRevocations() {
@@ -54,8 +56,9 @@ class Watcher {
   /**
    * @param {string} token
    * @param {string} digest
+   * @param {Claims | undefined} ownClaims
    */
-  #add(token, digest) {
+  #add(token, digest, ownClaims) {
     const listeners = new Listeners(() => {
       watch.stop();
       this.#tokens.delete(digest);
@@ -73,6 +76,7 @@ class Watcher {
     // The caller needs the chance to add a listener before the signal is aborted.
     queueMicrotask(() => {
       if (this.#state.isClosed) listeners.abortAll(new Refused('closed'));
+      else if (ownClaims) watch.startLocally(ownClaims);
       else watch.start(this.#store.latest(digest));
     });
     return watched;
@@ -83,9 +87,9 @@ class Watcher {
     for (const [digest, watch] of this.#due) {
       this.#due.delete(digest);
       const entry = this.#store.get(digest, undefined);
-      const isRenewed = entry && entry.deadline.elapsed() < 0 && this.#state.assess(entry) === 'current';
-      // An outage ends no stream, so a blind node may decide. Requests may join the call, and inherit its timeout.
-      const query = { maxBlindTime: Infinity, canServeStale: entry !== undefined };
+      const isRenewed = entry && entry.overdueTime(this.#state.tags) < 0 && this.#state.assess(entry) === 'current';
+      // An outage ends no stream, so a blind node may decide.
+      const query = { maxBlindTime: Infinity, canServeStale: false };
       watch.update(await (isRenewed ? entry : this.#loader.load(watch.token, digest, query)));
     }
     this.#running -= 1;

@@ -1,0 +1,34 @@
+'use strict';
+
+/** @import { Claims, Mesh, VerifyOptions } from '../../types/index.js' */
+/** @import { Counters } from '../reports/counters.js' */
+/** @import { Reporter } from '../stream/reporter.js' */
+
+/**
+ * What the adapters need from a mesh.
+ * @typedef {object} Internals
+ * @property {(options: VerifyOptions) => (token: string) => Claims | Promise<Claims>} bind A hit needs no promise.
+ * @property {Mesh['check']} check
+ * @property {(token: string, signal: AbortSignal, ownClaims?: Claims) => AbortSignal | undefined} watch With
+ *   `ownClaims`, the service has verified the token, and no node is called.
+ * @property {Counters} [counters] If set, `bind` and `check` leave it to the adapter to count rejections.
+ * @property {Reporter} [reporter]
+ */
+
+/** All copies of the package in a process share this symbol. Its number must change with the type `Internals`. */
+const INTERNALS = Symbol.for('authmesh.internals.1');
+
+/**
+ * @param {Mesh & { [INTERNALS]?: Partial<Internals> }} mesh A user's wrapper or mock has only public methods.
+ * @returns {Internals}
+ */
+function internalsOf(mesh) {
+  return {
+    bind: (options) => async (token) => mesh.verify(token, options),
+    check: (token, claims, whenBlind) => mesh.check(token, claims, whenBlind),
+    watch: (token, signal, ownClaims) => (ownClaims ? undefined : mesh.watch?.(token, { signal })),
+    ...mesh[INTERNALS],
+  };
+}
+
+module.exports = { INTERNALS, internalsOf };

@@ -1,0 +1,134 @@
+'use strict';
+
+const { crypto, performance } = require('../builtins.js');
+const { classify } = require('../calls/decide.js');
+const { printable } = require('../errors.js');
+
+/** @import { Status } from '../../types/index.js' */
+/** @import { Endpoint } from '../calls/endpoint.js' */
+/** @import { Nodes } from '../calls/nodes.js' */
+/** @import { Router } from '../calls/router.js' */
+
+/** As in package.json, which not every bundler can import. */
+const VERSION = '0.1.0';
+// All times are in milliseconds.
+const FIRST_DELAY = 1000;
+const MAX_INTERVAL = 11_000;
+const JITTER = 2000;
+const TIMEOUT = 3000;
+const CLOSING_TIMEOUT = 500;
+
+/** @type {Set<ReportSender>} They share a listener, because Node.js warns of more than ten. */
+const running = new Set();
+
+/** @param {number} exitCode After a crash, the node should miss the worker. */
+function closeAll(exitCode) {
+  if (exitCode === 0) for (const sender of running) void sender.close();
+}
+
+/** Reports the counters to a node. The responses keep `setupError` up to date while the service gets no requests. */
+class ReportSender {
+  /** Whether an adapter lets the nodes verify its tokens. Other services need no audience. */
+  needsAudience = false;
+  #router;
+  #nodes;
+  #status;
+  #process = crypto.randomBytes(16).toString('hex');
+  #sequence = 0;
+  #acknowledged = { hits: 0, misses: 0, stale: 0, miss_ms: 0, blind_ms: 0, rejections: {} };
+  #isNodeTooOld = false;
+  #isSending = false;
+  #dueAt = Infinity;
+  /** @type {NodeJS.Timeout | undefined} */
+  #timer;
+
+  /**
+   * @param {Router} router
+   * @param {Nodes} nodes
+   * @param {() => Status} status
+   */
+  constructor(router, nodes, status) {
+    this.#router = router;
+    this.#nodes = nodes;
+    this.#status = status;
+    if (running.add(this).size === 1) process.on('exit', closeAll);
+    this.#sendWithin(MAX_INTERVAL);
+  }
+
+  onNewStream() {
+    this.#isNodeTooOld = false;
+    this.#sendWithin(FIRST_DELAY);
+  }
+
+  /** On an idle connection, the last report is written before this returns, so the process may exit at once. */
+  async close() {
+    if (!running.delete(this)) return;
+    if (running.size === 0) process.off('exit', closeAll);
+    clearTimeout(this.#timer);
+    if (this.#isNodeTooOld || !this.#status().loaded) return;
+    const [endpoint] = this.#router.order();
+    const timer = setTimeout(() => endpoint.closeBusy(), CLOSING_TIMEOUT);
+    await this.#post(endpoint, true);
+    clearTimeout(timer);
+  }
+
+  /** @param {number} delay */
+  #sendWithin(delay) {
+    const dueAt = performance.now() + delay;
+    if (dueAt >= this.#dueAt || !running.has(this)) return;
+    this.#dueAt = dueAt;
+    clearTimeout(this.#timer);
+    this.#timer = setTimeout(() => this.#onDue(), delay).unref();
+  }
+
+  async #onDue() {
+    this.#dueAt = Infinity;
+    this.#sendWithin(this.#isSending ? FIRST_DELAY : MAX_INTERVAL - Math.random() * JITTER);
+    if (this.#isSending || !this.#status().loaded) return;
+    this.#isSending = true;
+    if (!this.#isNodeTooOld) await this.#report();
+    if (this.#isNodeTooOld && this.#nodes.setupError) {
+      // Only a verdict, on any token, shows that an old node accepts this service again.
+      await this.#nodes.verify('"token":"probe"', { isKnown: false, isBackground: true });
+    }
+    this.#isSending = false;
+  }
+
+  /** One node's problem is no set-up error, because calls move on to the next address. */
+  async #report() {
+    const nodes = this.#nodes;
+    let problem;
+    let isConfirmed = true;
+    for (const [index, endpoint] of this.#router.order().entries()) {
+      const response = await this.#post(endpoint, false);
+      const outcome = classify('verify', response);
+      if (index === 0 && outcome === 'too_old') this.#isNodeTooOld = true;
+      if (response.status !== 200 || !response.body) {
+        isConfirmed &&= outcome === 'refused';
+      } else if (typeof response.body.problem === 'string') {
+        problem = printable(response.body.problem);
+      } else {
+        nodes.setupError = null;
+        return;
+      }
+      if (!running.has(this) || !(nodes.setupError || (problem && this.needsAudience))) return;
+    }
+    if (problem && isConfirmed) nodes.setupError = problem;
+  }
+
+  /**
+   * @param {Endpoint} endpoint
+   * @param {boolean} closing
+   */
+  async #post(endpoint, closing) {
+    const { hits, misses, stale, missTime, blindTime, rejections, cached, coherent, ready } = this.#status();
+    const counts = { hits, misses, stale, miss_ms: missTime, blind_ms: blindTime, rejections };
+    const sender = { process: this.#process, sequence: ++this.#sequence, package: 'node', version: VERSION };
+    const report = { ...sender, counts, acknowledged: this.#acknowledged, cached, coherent, ready, closing };
+    const response = await endpoint.post('report', JSON.stringify(report), TIMEOUT, true);
+    if (response.status === 200 && response.body) this.#acknowledged = counts;
+    return response;
+  }
+}
+
+module.exports = { ReportSender };
