@@ -1,13 +1,15 @@
 """Caches verified tokens inside a service, and rejects them as soon as they are revoked.
 
-The adapters are in `authmesh.fastapi`, `authmesh.asgi` and `authmesh.wsgi`, and a fake is in `authmesh.testing`.
+The adapters are the modules `fastapi`, `flask`, `django`, `rest_framework`, `asgi` and `wsgi`. `testing` has a fake.
 """
 
+from ._adapters.options import Options
 from ._calls.sign_out import Effect, Receipt, SignOutError
 from ._calls.watch import Watch
 from ._claims import Claims
 from ._errors import AuthmeshError, Reason, Refused, SetupError
 from ._mesh import Mesh, follow
+from ._protocol import MeshProtocol
 from ._status import Status
 
 __all__ = [
@@ -15,6 +17,8 @@ __all__ = [
     "Claims",
     "Effect",
     "Mesh",
+    "MeshProtocol",
+    "Options",
     "Reason",
     "Receipt",
     "Refused",

@@ -43,6 +43,11 @@ def freeze(value: Any) -> Any:
     return _FrozenList(map(freeze, value)) if isinstance(value, list) else value
 
 
+def is_frozen(claims: Claims) -> bool:
+    """Whether the claims are from a node or the fake, and not from a function of the service."""
+    return isinstance(claims, _FrozenDict)
+
+
 class NodeClaims(_FrozenDict):
     """The claims from a node, which has put all scopes that it grants into `scope`."""
 

@@ -68,7 +68,7 @@ class Refused(AuthmeshError):
         if self.reason in (Reason.BLIND, Reason.UNAVAILABLE, Reason.CLOSED):
             self.status, self.headers = 503, {"Retry-After": "1"}
         elif self.reason is Reason.INSUFFICIENT_SCOPE:
-            challenge = f'Bearer error="insufficient_scope", scope="{" ".join(scopes)}"'
+            challenge = 'Bearer error="insufficient_scope"' + (f', scope="{" ".join(scopes)}"' if scopes else "")
             self.status, self.headers = 403, {"WWW-Authenticate": challenge}
         elif self.reason is Reason.MISSING:
             # A request without a token gets no error code (RFC 6750, section 3.1).

@@ -8,7 +8,7 @@ import ssl
 import sys
 import time
 from collections.abc import Iterator, Mapping, Sequence
-from typing import Any, TypeVar
+from typing import Any
 
 from ._arguments import check_claims, parse_policy, parse_token, parse_when_blind
 from ._calls.cache import hash_token
@@ -22,6 +22,7 @@ from ._claims import Claims
 from ._counters import Counters
 from ._errors import Reason, Refused, SetupError
 from ._own_verify import AsyncVerify, OwnVerify, Verify
+from ._protocol import MeshProtocol
 from ._status import Status
 from ._stream.follower import Follower
 from ._stream.names import has_revocable_ids
@@ -39,8 +40,6 @@ _CATCH_UP_MAX_OUTAGE = 0.5
 _POLL_INTERVAL = 0.005
 _DEFAULT_CACHE_SIZE = 10_000
 _NOT_REVOCABLE = "it is not a JWT with an issuer, or one of its IDs is neither a string nor an integer"
-
-_MeshT = TypeVar("_MeshT", bound="Mesh")
 
 
 def follow(
@@ -70,7 +69,7 @@ def follow(
     )
 
 
-class Mesh:
+class Mesh(MeshProtocol):
     """A token cache and a cluster's revocations. Threads, event loops and forked workers can share it.
 
     `follow` creates it. As a context manager, it closes itself at the end of the block.
@@ -342,18 +341,6 @@ class Mesh:
             housekeeper.close()
         self._stop_follower()
 
-    def __enter__(self: _MeshT) -> _MeshT:
-        return self
-
-    def __exit__(self, *_: object) -> None:
-        self.close()
-
-    async def __aenter__(self: _MeshT) -> _MeshT:
-        return self
-
-    async def __aexit__(self, *_: object) -> None:
-        self.close()
-
     def _client(self) -> Client:
         """The client of this process. That of a parent has no threads here, and its locks may be held forever."""
         pid = os.getpid()
@@ -369,6 +356,18 @@ class Mesh:
         if fallback is None or not outage.allows_fallback:
             raise outage.refusal from None
         return OwnVerify(fallback, self._state.reporter, is_fallback=True)
+
+    def _rely_on_nodes(self) -> None:
+        """Records that an adapter needs the nodes to verify tokens, so that their refusal makes the service unready."""
+        self._state.needs_verification = True
+
+    def _watch_verified(self, token: str | bytes, claims: Claims) -> Watch:
+        """Watches a token that the service has verified itself. No node is called, because it might refuse."""
+        return self._client().watcher.add(parse_token(token), claims)
+
+    def _report_departure(self) -> None:
+        if housekeeper := self._housekeepers.get(os.getpid()):
+            housekeeper.report_departure()
 
     def _count_rejection(self, error: Refused) -> None:
         # This gives a new worker its own counters.

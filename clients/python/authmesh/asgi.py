@@ -1,15 +1,22 @@
-"""Middleware for Starlette, Django and other ASGI applications."""
+"""Middleware for Starlette, FastAPI, Channels and other ASGI applications."""
 
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Collection, MutableMapping
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
+from ._adapters.event_streams import WatchedResponse, is_event_stream
+from ._adapters.guard import CLAIMS_KEY, Guard, render
+from ._adapters.options import Options, parse_public_paths
+from ._adapters.tokens import find_authorization
+from ._adapters.websocket import WatchedWebSocket, is_disconnection
 from ._errors import Refused
-from ._guard import CLAIMS_KEY, Guard, find_authorization, parse_public_paths, render
 from ._mesh import Mesh
 from ._own_verify import AsyncVerify
-from ._websocket import WatchedWebSocket
+from ._protocol import MeshProtocol
+
+if TYPE_CHECKING:
+    from typing_extensions import Unpack
 
 __all__ = ["AuthmeshMiddleware"]
 
@@ -19,53 +26,98 @@ _Send = Callable[[Any], Awaitable[None]]
 class AuthmeshMiddleware:
     """Puts the claims of the request's token into `scope["authmesh.claims"]`, or responds with 401, 403 or 503.
 
-    If the token of a new WebSocket is rejected, the ASGI server responds with 403. An open WebSocket is closed when
-    its token is revoked or expires, unless you pass `verify`.
+    If the token of a new WebSocket is rejected, the ASGI server responds with 403. An event stream ends when its token
+    is revoked or expires. So does a WebSocket, unless you pass `verify`.
 
     Args:
         verify: Verifies tokens instead of a node: the signature, expiry, issuer and audience. Returns the claims, and
             raises if the token is invalid. An ordinary function runs in a thread.
-        public_paths: Paths that need no token. They must match exactly.
-        scopes: The token must have all of these OAuth scopes.
-        max_age: The maximum age of a cached result, in seconds. With 0, every request goes to a node.
-        when_blind: What to do while revocations may be missing. Default: the value that was passed to `follow`.
-        fallback: Like `verify`, but it runs only if no node responds.
+        public_paths: Paths that need no token. They must match exactly, with or without the root path.
+        optional: Lets a request without a token pass. Its claims are `None`.
+        options: See `authmesh.Options`.
     """
 
     def __init__(
         self,
         app: Callable[[Any, Any, Any], Awaitable[None]],
-        mesh: Mesh,
+        mesh: MeshProtocol,
         verify: AsyncVerify | None = None,
         *,
         public_paths: Collection[str] = (),
-        scopes: Collection[str] = (),
-        max_age: float | None = None,
-        when_blind: str | None = None,
-        fallback: AsyncVerify | None = None,
+        optional: bool = False,
+        **options: Unpack[Options],
     ) -> None:
         self._app = app
-        self._guard = Guard(mesh, verify, scopes=scopes, max_age=max_age, when_blind=when_blind, fallback=fallback)
+        self._mesh = mesh
+        self._guard = Guard(mesh, verify, optional, options)
         self._public_paths = parse_public_paths(public_paths)
-        self._watch = mesh.watch if verify is None else None
+        self._watches_websockets = verify is None
 
     async def __call__(self, scope: MutableMapping[str, Any], receive: Any, send: _Send) -> None:
         protocol = scope["type"]
-        if protocol == "lifespan" or scope["path"] in self._public_paths:
-            await self._app(scope, receive, send)
-            return
-        header = find_authorization(scope["headers"])
+        if protocol == "lifespan":
+            return await self._serve_lifespan(scope, receive, send)
+        if (public := self._public_paths) and (
+            scope["path"] in public or ((root := scope.get("root_path")) and scope["path"].removeprefix(root) in public)
+        ):
+            return await self._app(scope, receive, send)
+        guard = self._guard
+        token: str | bytes
+        token = header = find_authorization(scope["headers"])
         try:
-            claims = self._guard.find_cached(header) or await self._guard.authenticate_async(header.decode("latin-1"))
+            claims = guard.find_cached(header)
+            if claims is None and (
+                caller := await guard.authenticate_async(guard.to_environ(header, scope["headers"]))
+            ):
+                claims = caller.claims
+                token = caller.token
         except Refused as error:
-            await _reject(protocol, error, send)
-            return
+            return await _reject(protocol, error, send)
         scope = {**scope, CLAIMS_KEY: claims}
-        if protocol == "websocket" and self._watch:
-            with self._watch(header) as watch:
-                await WatchedWebSocket(watch, receive, send).serve(self._app, scope)
-        else:
-            await self._app(scope, receive, send)
+        if claims is None:
+            return await self._app(scope, receive, send)
+        if protocol == "websocket" and self._watches_websockets:
+            with guard.watch(token, claims) as watch:
+                return await WatchedWebSocket(watch, receive, send).serve(self._app, scope)
+        stream: WatchedResponse | None = None
+
+        # Every response passes here, so this creates no coroutine, and compares lengths first.
+        def send_and_watch(message: Any) -> Awaitable[None]:
+            nonlocal stream
+            if stream is not None:
+                return stream.send(message)
+            if "headers" in message:
+                if type(headers := message["headers"]) is not list:
+                    headers = message["headers"] = list(headers)
+                for name, value in headers:
+                    if len(value) >= 17 and len(name) == 12 and _starts_event_stream(message, name, value):
+                        stream = WatchedResponse(guard.watch(token, claims), send)
+                        return stream.start(message)
+            return send(message)
+
+        try:
+            await self._app(scope, receive, send_and_watch)
+        except Exception as error:
+            if stream is None or not is_disconnection(error):
+                raise
+        finally:
+            if stream is not None:
+                await stream.close()
+
+    async def _serve_lifespan(self, scope: Any, receive: Any, send: _Send) -> None:
+        # uvicorn ends its process with a signal, so `atexit` does not run.
+        async def receive_and_report() -> Any:
+            message = await receive()
+            if message["type"] == "lifespan.shutdown" and isinstance(self._mesh, Mesh):
+                self._mesh._report_departure()
+            return message
+
+        await self._app(scope, receive_and_report, send)
+
+
+def _starts_event_stream(message: Any, name: bytes, value: bytes) -> bool:
+    is_content_type = message["type"] == "http.response.start" and name.lower() == b"content-type"
+    return is_content_type and is_event_stream(value.decode("latin-1"))
 
 
 async def _reject(protocol: str, error: Refused, send: _Send) -> None:

@@ -1,18 +1,24 @@
-"""A dependency for FastAPI. This is the only module that imports another package."""
+"""A dependency for FastAPI."""
 
 # No `from __future__ import annotations`: older versions of FastAPI cannot resolve them on a callable object.
-from collections.abc import Awaitable, Callable, Collection
-from typing import Optional
+from collections.abc import Awaitable, Callable
+from typing import TYPE_CHECKING, Literal, Optional, overload
 
 from fastapi import HTTPException, WebSocketException, status
 from fastapi.requests import HTTPConnection
 from fastapi.security import HTTPBearer, SecurityScopes
 
-from ._claims import Claims, require_scopes
+from ._adapters.guard import Guard
+from ._adapters.options import Options
+from ._adapters.requirements import Requirements
+from ._adapters.tokens import find_authorization
+from ._claims import Claims
 from ._errors import Refused
-from ._guard import Guard, find_authorization
-from ._mesh import Mesh
 from ._own_verify import AsyncVerify
+from ._protocol import MeshProtocol
+
+if TYPE_CHECKING:
+    from typing_extensions import Unpack
 
 __all__ = ["Claims", "require_token"]
 
@@ -20,30 +26,35 @@ __all__ = ["Claims", "require_token"]
 _NO_SCOPES = SecurityScopes()
 
 
+@overload
 def require_token(
-    mesh: Mesh,
+    mesh: MeshProtocol,
     verify: Optional[AsyncVerify] = None,
     *,
-    scopes: Collection[str] = (),
-    max_age: Optional[float] = None,
-    when_blind: Optional[str] = None,
-    fallback: Optional[AsyncVerify] = None,
-) -> Callable[..., Awaitable[Claims]]:
+    optional: Literal[False] = False,
+    **options: "Unpack[Options]",
+) -> Callable[..., Awaitable[Claims]]: ...
+@overload
+def require_token(
+    mesh: MeshProtocol, verify: Optional[AsyncVerify] = None, *, optional: bool, **options: "Unpack[Options]"
+) -> Callable[..., Awaitable[Optional[Claims]]]: ...
+def require_token(
+    mesh: MeshProtocol, verify: Optional[AsyncVerify] = None, *, optional: bool = False, **options: "Unpack[Options]"
+) -> Callable[..., Awaitable[Optional[Claims]]]:
     """Returns a dependency that provides the claims of the request's token, or responds with 401, 403 or 503.
 
     In `Security(dependency, scopes=[...])`, the token must have those scopes as well as `scopes`.
 
-    It checks a WebSocket when it opens. To close the WebSocket later, await `mesh.until_revoked`.
+    It checks a WebSocket or an event stream only when it opens. To close it later, use the middleware of
+    `authmesh.asgi`, or await `mesh.until_revoked`.
 
     Args:
         verify: Verifies tokens instead of a node: the signature, expiry, issuer and audience. Returns the claims, and
             raises if the token is invalid. An ordinary function runs in a thread.
-        scopes: The token must have all of these OAuth scopes.
-        max_age: The maximum age of a cached result, in seconds. With 0, every request goes to a node.
-        when_blind: What to do while revocations may be missing. Default: the value that was passed to `follow`.
-        fallback: Like `verify`, but it runs only if no node responds.
+        optional: Provides `None` for a request without a token.
+        options: See `authmesh.Options`.
     """
-    return _Dependency(Guard(mesh, verify, scopes=scopes, max_age=max_age, when_blind=when_blind, fallback=fallback))
+    return _Dependency(Guard(mesh, verify, optional, options))
 
 
 class _Dependency(HTTPBearer):
@@ -55,12 +66,16 @@ class _Dependency(HTTPBearer):
 
     async def __call__(  # type: ignore[override]
         self, request: HTTPConnection, security_scopes: SecurityScopes = _NO_SCOPES
-    ) -> Claims:
-        header = find_authorization(request.scope["headers"])
+    ) -> Optional[Claims]:
+        guard = self._guard
+        headers = request.scope["headers"]
+        header = find_authorization(headers)
         try:
-            claims = self._guard.find_cached(header) or await self._guard.authenticate_async(header.decode("latin-1"))
+            claims = guard.find_cached(header)
+            if claims is None and (caller := await guard.authenticate_async(guard.to_environ(header, headers))):
+                claims = caller.claims
             if security_scopes.scopes:
-                require_scopes(claims, security_scopes.scopes)
+                guard.authorize(claims, Requirements(tuple(security_scopes.scopes)))
             return claims
         except Refused as error:
             if request.scope["type"] == "websocket":

@@ -7,30 +7,39 @@ import math
 import secrets
 import threading
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import contextmanager
 from datetime import datetime, timezone
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from ._arguments import Policy, check_claims, parse_policy, parse_token, parse_when_blind
 from ._calls.caller import CallerSignOut, is_api_key
 from ._calls.sign_out import Receipt, SignOutError, SignOutRequest
 from ._calls.watch import Watch
 from ._claims import Claims, freeze, reject_bound
+from ._counters import Counters
 from ._errors import Reason, Refused
 from ._mesh import Mesh
 from ._own_verify import AsyncVerify, OwnVerify, Verify
+from ._protocol import MeshProtocol
 from ._status import Status
 from ._stream.names import claim_values, has_revocable_ids, to_id
 from ._stream.reporter import Reporter
 
 __all__ = ["FakeMesh"]
 
+# The fake inherits nothing from `Mesh`. It still passes for one, both with type checkers and with `isinstance`.
+if TYPE_CHECKING:
+    _Base = Mesh
+else:
+    _Base = MeshProtocol
 
-class FakeMesh(Mesh):
+
+@Mesh.register
+class FakeMesh(_Base):
     """A mesh that needs no node. `verify` accepts the tokens from `issue`, and `check` accepts any string."""
 
     def __init__(self, when_blind: str = "serve") -> None:
-        # The base class is not initialized, because it would connect. This class overrides all of its methods.
         parse_when_blind(when_blind)
         #: Each successful sign-out, as arguments of `sign_out`.
         self.sign_outs: list[dict[str, str]] = []
@@ -40,9 +49,9 @@ class FakeMesh(Mesh):
         self._blind_since: float | None = None
         self._issued: dict[str, Claims] = {}
         self._cached: set[str] = set()
-        self._hits = self._misses = self._stale = 0
-        #: The token of each watch, and the timer for its expiry.
-        self._watches: dict[Watch, tuple[str, threading.Timer | None]] = {}
+        self._counters = Counters()
+        #: The token and claims of each watch, and the timer for its expiry.
+        self._watches: dict[Watch, tuple[str, Claims | None, threading.Timer | None]] = {}
         self._is_closed = False
 
     def issue(self, **claims: Any) -> str:
@@ -74,10 +83,12 @@ class FakeMesh(Mesh):
         No node responds, so sign-outs fail, and `verify` knows only the tokens that it has accepted before.
         """
         self._blind_since = time.time() - seconds
+        self._counters.record_lease(time.monotonic() - seconds)
 
     def recover(self) -> None:
         """Ends the outage."""
         self._blind_since = None
+        self._counters.record_lease(math.inf)
         self._review_watches()
 
     @property
@@ -99,10 +110,11 @@ class FakeMesh(Mesh):
         fallback: Verify | None = None,
     ) -> Claims:
         text = parse_token(token)
-        if (claims := self._look_up(text, self._policy(when_blind, max_age))) is None:
-            claims = _own_verify(fallback).call(text)
+        with self._counting_rejections():
+            if (claims := self._look_up(text, self._policy(when_blind, max_age))) is None:
+                claims = _own_verify(fallback).call(text)
         self.check(text, claims, when_blind)
-        self._stale += not self.coherent
+        self._counters.stale += not self.coherent
         return claims
 
     async def verify_async(
@@ -114,10 +126,11 @@ class FakeMesh(Mesh):
         fallback: AsyncVerify | None = None,
     ) -> Claims:
         text = parse_token(token)
-        if (claims := self._look_up(text, self._policy(when_blind, max_age))) is None:
-            claims = await _own_verify(fallback).call_async(text, asyncio.to_thread)
+        with self._counting_rejections():
+            if (claims := self._look_up(text, self._policy(when_blind, max_age))) is None:
+                claims = await _own_verify(fallback).call_async(text, asyncio.to_thread)
         self.check(text, claims, when_blind)
-        self._stale += not self.coherent
+        self._counters.stale += not self.coherent
         return claims
 
     def sign_out_user(self, claims: Claims, *, why: str | None = None) -> Receipt:
@@ -158,26 +171,35 @@ class FakeMesh(Mesh):
         return self.sign_out(**arguments)
 
     def watch(self, token: str | bytes) -> Watch:
-        watch, text, timer = Watch(self._forget_watch), parse_token(token), None
-        if (expires_at := self._issued.get(text, {}).get("exp")) is not None:
+        return self._watch_verified(token, self._issued.get(parse_token(token)))
+
+    def _watch_verified(self, token: str | bytes, claims: Claims | None) -> Watch:
+        watch = Watch(self._forget_watch)
+        timer = None
+        if (expires_at := (claims or {}).get("exp")) is not None:
             timer = threading.Timer(min(expires_at - time.time(), threading.TIMEOUT_MAX), watch._end, [Reason.INVALID])
             timer.daemon = True
             timer.start()
-        self._watches[watch] = (text, timer)
+        self._watches[watch] = (parse_token(token), claims, timer)
         self._review_watches()
         return watch
 
     async def until_revoked(self, token: str | bytes) -> Reason:
-        return await super().until_revoked(token)
+        with self.watch(token) as watch:
+            return await watch.wait_async()
 
     def check(self, token: str | bytes, claims: Mapping[str, Any], when_blind: str | None = None) -> None:
         max_blind_time = self._policy(when_blind, None).max_blind_time
         check_claims(claims)
+        with self._counting_rejections():
+            self._check(parse_token(token), claims, max_blind_time)
+
+    def _check(self, jwt: str, claims: Claims, max_blind_time: float) -> None:
         if self._is_closed:
             raise Refused(Reason.CLOSED)
         if not has_revocable_ids(claims):
             raise Refused(Reason.INVALID)
-        if self._is_revoked(parse_token(token), claims):
+        if self._is_revoked(jwt, claims):
             raise Refused(Reason.REVOKED)
         if self._blind_since is not None and time.time() - self._blind_since >= max_blind_time:
             raise Refused(Reason.BLIND)
@@ -190,15 +212,35 @@ class FakeMesh(Mesh):
             cause=None if since is None else "the outage is simulated",
             blind_since=None if since is None else datetime.fromtimestamp(since, timezone.utc),
             revocations=len(self._revocations),
-            hits=self._hits,
-            misses=self._misses,
-            stale=self._stale,
+            hits=self._counters.hits,
+            misses=self._counters.misses,
+            stale=self._counters.stale,
             cached=len(self._cached),
+            rejections=self._counters.rejections.copy(),
+            blind_time=self._counters.blind_time(),
+            ready=not self._is_closed,
         )
 
     def close(self) -> None:
         self._is_closed = True
         self._review_watches()
+
+    def _rely_on_nodes(self) -> None:
+        """The fake has no nodes that could refuse the service."""
+
+    def _report_departure(self) -> None:
+        """The fake sends no reports."""
+
+    def _count_rejection(self, error: Refused) -> None:
+        self._counters.count_rejection(error)
+
+    @contextmanager
+    def _counting_rejections(self) -> Iterator[None]:
+        try:
+            yield
+        except Refused as error:
+            self._count_rejection(error)
+            raise
 
     def _sign_out_caller(self, request: CallerSignOut) -> Receipt:
         if (target := request.to_target()) is None:
@@ -218,28 +260,30 @@ class FakeMesh(Mesh):
         claims = self._issued.get(token)
         is_valid = claims is not None and claims.get("exp", math.inf) > time.time()
         if is_valid and token in self._cached and policy.max_age_ms is None:
-            self._hits += 1
+            self._counters.hits += 1
             return claims
-        self._misses += 1
+        self._counters.misses += 1
         if not self.coherent:
             return None
+        if claims is None:
+            raise Refused(Reason.INVALID, "it is not from FakeMesh.issue")
         if not is_valid:
-            raise Refused(Reason.INVALID, "it has expired, or is not from FakeMesh.issue")
+            raise Refused(Reason.INVALID, "it has expired", code="expired")
         reject_bound(self._issued[token])
         self._cached.add(token)
         return claims
 
     def _review_watches(self) -> None:
-        for watch, (token, _) in self._watches.copy().items():
+        for watch, (token, claims, _) in self._watches.copy().items():
             if self._is_closed:
                 watch.close()
-            elif self._is_revoked(token, self._issued.get(token, {})):
+            elif self._is_revoked(token, claims or {}):
                 watch._end(Reason.REVOKED)
-            elif token not in self._issued and self.coherent:
+            elif claims is None and self.coherent:
                 watch._end(Reason.INVALID)
 
     def _forget_watch(self, watch: Watch) -> None:
-        _, timer = self._watches.pop(watch, ("", None))
+        _, _, timer = self._watches.pop(watch, ("", None, None))
         if timer:
             timer.cancel()
 

@@ -1,6 +1,6 @@
 """The service for the behavior tests, with Starlette and the ASGI middleware."""
 
-from service_common import ROUTES, lines, mesh, show, status, with_pid
+from service_common import ROUTES, lifespan, lines, mesh, show, status, subject, ticks, with_pid
 from starlette.applications import Starlette
 from starlette.middleware import Middleware
 from starlette.responses import JSONResponse, StreamingResponse
@@ -32,7 +32,9 @@ async def sign_out(request):
 routes = [
     *(protected(path, show_claims, **options) for path, options in ROUTES.items()),
     protected("/stream", stream),
+    protected("/optional", lambda request: JSONResponse(subject(request.scope["authmesh.claims"])), optional=True),
+    protected("/events", lambda _: StreamingResponse(ticks(), media_type="text/event-stream")),
     Route("/sign-out", sign_out, methods=["POST"]),
     Route("/status", lambda _: JSONResponse(status())),
 ]
-app = Starlette(routes=routes, middleware=[Middleware(with_pid)])
+app = Starlette(routes=routes, lifespan=lifespan, middleware=[Middleware(with_pid)])

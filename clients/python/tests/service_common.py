@@ -1,9 +1,12 @@
-"""What the three services for the behavior tests share. Their settings are in the environment."""
+"""What the services for the behavior tests share. Their settings are in the environment."""
 
+import asyncio
 import os
 import ssl
+import time
+from contextlib import asynccontextmanager
 
-from authmesh import follow
+from authmesh import SignOutError, follow
 
 CA_FILE = os.environ.get("AUTHMESH_CA_FILE")
 mesh = follow(
@@ -19,7 +22,10 @@ ROUTES = {
     "/refunds": {"scopes": ["refunds"]},
     "/deny": {"when_blind": "deny"},
     "/fresh": {"max_age": 0},
+    "/role": {"roles_any": ["admin"]},
+    "/tenant": {"claims": {"tenant": "acme"}},
 }
+ORIGIN = "https://app.example.com"
 
 
 def status():
@@ -40,10 +46,51 @@ def describe(error):
     return {"error": str(error), "retryable": error.retryable, "succeeded": succeeded}
 
 
+def sign_out(kind, body):
+    """The body and the status of the response. With a kind, the body of the request has claims."""
+    try:
+        if kind:
+            return {"succeeded": getattr(mesh, f"sign_out_{kind}")(body).succeeded}, 200
+        return show(mesh.sign_out(**body)), 200
+    except SignOutError as error:
+        return describe(error), 502
+    except TypeError as error:
+        return {"error": str(error)}, 502
+
+
+def subject(claims):
+    return {"sub": claims and claims["sub"]}
+
+
+def blocking_ticks():
+    while True:
+        yield ": tick\n\n"
+        time.sleep(0.2)
+
+
+async def ticks():
+    while True:
+        yield ": tick\n\n"
+        await asyncio.sleep(0.2)
+
+
+def blocking_lines(token):
+    with mesh.watch(token) as watch:
+        yield "open\n"
+        watch.wait()
+    yield "closed\n"
+
+
 async def lines(token):
     yield "open\n"
     await mesh.until_revoked(token)
     yield "closed\n"
+
+
+@asynccontextmanager
+async def lifespan(_):
+    with mesh:
+        yield
 
 
 def with_pid(app):

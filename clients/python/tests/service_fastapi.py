@@ -1,15 +1,16 @@
 """The service for the behavior tests, with FastAPI and the dependency."""
 
-from typing import Annotated
+from typing import Annotated, Optional
 
 from fastapi import Depends, FastAPI, Request
 from fastapi.responses import JSONResponse, StreamingResponse
-from service_common import ROUTES, describe, lines, mesh, show, status, with_pid
+from service_common import ROUTES, describe, lifespan, lines, mesh, show, status, subject, ticks, with_pid
 
 from authmesh import Claims, SignOutError
+from authmesh.asgi import AuthmeshMiddleware
 from authmesh.fastapi import require_token
 
-app = FastAPI()
+app = FastAPI(lifespan=lifespan)
 app.add_middleware(with_pid)
 app.get("/status")(status)
 
@@ -18,6 +19,17 @@ for path, options in ROUTES.items():
     @app.get(path)
     async def show_claims(claims: Annotated[Claims, Depends(require_token(mesh, **options))]):
         return claims
+
+
+@app.get("/optional")
+async def optional(claims: Annotated[Optional[Claims], Depends(require_token(mesh, optional=True))]):
+    return subject(claims)
+
+
+events = FastAPI()
+events.get("/events")(lambda: StreamingResponse(ticks(), media_type="text/event-stream"))
+events.add_middleware(AuthmeshMiddleware, mesh=mesh)
+app.router.add_route("/events", events)
 
 
 @app.get("/stream", dependencies=[Depends(require_token(mesh))])

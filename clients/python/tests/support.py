@@ -3,11 +3,13 @@
 import base64
 import json
 import os
+import re
 import socket
 import threading
 import time
 from contextlib import suppress
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from pathlib import Path
 from urllib.parse import urlsplit
 from urllib.request import Request, urlopen
 
@@ -32,6 +34,13 @@ def revoke(subject):
     urlopen(
         Request(f"{os.environ['ADMIN']}/v1/revocations", json.dumps({"subject": subject}).encode(), headers)
     ).close()
+
+
+def recipe(marker):
+    """The code block of the manual that contains the marker."""
+    page = Path(os.environ["MANUAL"], "services/python.md").read_text()
+    (block,) = (block for block in re.findall(r"```py\n(.*?)```", page, re.DOTALL) if marker in block)
+    return block
 
 
 def judge(mesh, *arguments):

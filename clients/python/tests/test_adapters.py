@@ -4,14 +4,15 @@ import asyncio
 import json
 import time
 from pathlib import Path
-from typing import Annotated
+from typing import Annotated, Optional
 from unittest import TestCase, mock
 
 import jwt
 from fastapi import Depends, FastAPI, Request, Security, WebSocket, WebSocketDisconnect
+from fastapi.responses import StreamingResponse
 from fastapi.testclient import TestClient
 from scripted_node import NodeTestCase, later, mark, outcome
-from support import NODES, Relay, issue, judge
+from support import NODES, Relay, eventually, issue, judge, revoke
 
 from authmesh import Claims, SignOutError, asgi, wsgi
 from authmesh.fastapi import require_token
@@ -22,7 +23,7 @@ def fastapi_client(mesh, **options):
     app, authenticate = FastAPI(), require_token(mesh, **options)
 
     @app.get("/")
-    async def show(claims: Annotated[Claims, Depends(authenticate)]) -> Claims:
+    async def show(claims: Annotated[Claims, Depends(authenticate)]) -> Optional[Claims]:
         return claims
 
     @app.websocket("/", dependencies=[Depends(authenticate)])
@@ -47,21 +48,22 @@ def asgi_client(mesh, **options):
     return TestClient(app)
 
 
-def call_wsgi(mesh, header, **options):
+def call_wsgi(mesh, header, more=(), **options):
+    environ = {"HTTP_" + name.upper().replace("-", "_"): value for name, value in more}
     started = mock.Mock()
     wsgi.AuthmeshMiddleware(lambda _, start: start("200 OK", []), mesh, **options)(
-        {"HTTP_AUTHORIZATION": header}, started
+        {"HTTP_AUTHORIZATION": header, **environ}, started
     )
     status, headers = started.call_args[0]
     return int(status[:3]), dict(headers).get("WWW-Authenticate")
 
 
-def call_all(mesh, header, **options):
+def call_all(mesh, header, more=(), **options):
     """The distinct statuses and challenges of the three adapters."""
     clients = fastapi_client(mesh, **options), asgi_client(mesh, **options)
-    responses = [client.get("/", headers={"Authorization": header}) for client in clients]
+    responses = [client.get("/", headers=[("Authorization", header), *more]) for client in clients]
     return {
-        call_wsgi(mesh, header, **options),
+        call_wsgi(mesh, header, more, **options),
         *((each.status_code, each.headers.get("WWW-Authenticate")) for each in responses),
     }
 
@@ -106,6 +108,18 @@ class AdapterTest(NodeTestCase):
             {"scopes": ['a"b']},
             {"max_age": float("nan")},
             {"fallback": "yes"},
+            {"role": ["admin"]},
+            {"roles_any": []},
+            {"roles_any": None},
+            {"roles_all": "admin"},
+            {"claims": {"tenant": []}},
+            {"claims": {"tenant": None}},
+            {"claims_all": ["permissions"]},
+            {"optional": "false"},
+            {"optional": True, "scopes": ["a"]},
+            {"optional": True, "roles_any": ["a"]},
+            {"cookie": True},
+            {"resource_metadata": 'https://api.example.com/"'},
             {"verify": dict, "fallback": dict},
             {"verify": dict, "max_age": 0},
         ):
@@ -216,6 +230,129 @@ class VerdictTest(NodeTestCase):
         node, mesh = self.scripted()
         node.respond = lambda request: node.accept(request, names=[])
         self.assertEqual((outcome(mesh, "alice"), judge(FakeMesh(), "a", {"sub": 1.5})), ("unavailable", "invalid"))
+
+
+class OptionTest(NodeTestCase):
+    def test_required_claims_agree_with_the_vectors(self):
+        node, mesh = self.scripted()
+        for number, vector in enumerate(json.loads(Path("vectors.json").read_text())["required_claims"]):
+            node.respond = lambda request, claim=vector["claim"]: node.accept(request, claims={"tenant": claim})
+            status = status_of(mesh, f"user{number}", claims={"tenant": vector["value"]})
+            self.assertEqual(status, 200 if vector["matches"] else 403, vector)
+
+    def test_any_or_all_values_are_required(self):
+        mesh = FakeMesh()
+        token = mesh.issue(roles=["a", "b"], level=7, verified=True)
+        for option, met, unmet in [
+            ("roles_any", ["b", "c"], ["c"]),
+            ("roles_all", ["a", "b"], ["b", "c"]),
+            ("claims", {"level": [6, 7], "verified": True}, {"level": 7, "verified": 1}),
+            ("claims_all", {"roles": ["a", "b"]}, {"roles": ["a", "c"]}),
+        ]:
+            self.assertEqual([status_of(mesh, token, **{option: each}) for each in (met, unmet)], [200, 403], option)
+        self.assertEqual(mesh.status().rejections, {"insufficient_scope": 12})
+
+    def test_a_claim_of_the_token_cannot_stand_in_for_a_named_claim(self):
+        (node, mesh), fake = self.scripted(), FakeMesh()
+        claims = {"roles": ["admin"]}
+        for named, expected in [({"roles": None}, 403), ({"roles": ["user"]}, 403), ({"tenant": None}, 200)]:
+            node.respond = lambda request, named=named: node.accept(request, claims=claims, named=named)
+            self.assertEqual(status_of(mesh, "alice", roles_any=["admin"], max_age=0, fallback=dict), expected)
+        fake.go_blind()
+        for name, expected in [("verify", 200), ("fallback", 503)]:
+            self.assertEqual(status_of(fake, "alice", roles_any=["admin"], **{name: lambda _: claims}), expected)
+
+    def test_optional_admits_no_bad_token(self):
+        mesh = FakeMesh()
+        for header in ("", "Basic YTpi", f"Bearer {mesh.issue()}"):
+            self.assertEqual(call_all(mesh, header, optional=True), {(200, None)})
+        for header in ("Bearer unknown", "Bearer", "bearer a b", "Bearer\ta", "Basic YTpi, Bearer a"):
+            self.assertEqual([status for status, _ in call_all(mesh, header, optional=True)], [401], header)
+        app = FastAPI(dependencies=[Security(require_token(mesh, optional=True), scopes=["admin"])])
+        app.get("/")(lambda: None)
+        self.assertEqual(TestClient(app).get("/").status_code, 401)
+
+    def test_a_browser_sends_its_token_as_to_forward_auth(self):
+        mesh = FakeMesh()
+        ann, ben, old = mesh.issue(sub="ann", scope="a"), mesh.issue(sub="ben"), mesh.issue(sub="ann", exp=1 << 40)
+        options = {"cookie": "id", "websocket_subprotocol": True, "scopes": ["a"]}
+        for header, cookie, offers, expected in [
+            ("", "", f"feed, Bearer, {ann}", 200),
+            ("", "", f"bearer, {ann}, bearer", 401),
+            ("", f"id={ann}", "bearer", 401),
+            (ann, "", f"bearer, {ann}", 401),
+            ("", f'xid={ben}; id=; id="{ann}"', "feed", 200),
+            ("", f"id=bad; id={old}; id={ann}", "", 200),
+            (old, f"id={ann}", "", 403),
+            (ann, f"id={ben}", "", 401),
+            ("bad", f"id={ann}", "", 401),
+            (ann, "id=a; id=b; id=c", "", 200),
+            (ann, "id=a; id=b; id=c; id=d", "", 401),
+        ]:
+            more = [("Cookie", cookie), ("Sec-WebSocket-Protocol", offers)]
+            found = call_all(mesh, header and f"Bearer {header}", more, **options)
+            self.assertEqual([status for status, _ in found], [expected], (header, more))
+            self.assertEqual(call_wsgi(mesh, "", more), (401, "Bearer"))
+        mesh.go_blind()
+        self.assertEqual(status_of(mesh, ann, more=[("Cookie", "id=unseen")], **options), 503)
+
+    def test_every_challenge_has_the_resource_metadata(self):
+        mesh = FakeMesh()
+        for header, start in [("", "Bearer "), ("Bearer bad", 'expired", '), (f"Bearer {mesh.issue()}", '_scope", ')]:
+            ((_, challenge),) = call_all(mesh, header, roles_any=["a"], resource_metadata="https://api.example.com/m")
+            self.assertTrue(challenge.endswith(start + 'resource_metadata="https://api.example.com/m"'), challenge)
+
+    def test_a_public_path_matches_with_and_without_the_root_path(self):
+        for public, expected in [("/", 200), ("/api/", 200), ("/api", 401)]:
+            client = TestClient(asgi_client(FakeMesh(), public_paths=[public]).app, root_path="/api")
+            self.assertEqual(client.get("/api/").status_code, expected)
+
+    def test_the_end_of_the_lifespan_is_reported_and_leaves_the_mesh_open(self):
+        self.patch("_calls.housekeeper._CLOSE_TIMEOUT", 60)
+        node, mesh = self.scripted()
+        with asgi_client(mesh):
+            pass
+        self.assertTrue(mesh.status().ready and any(report["closing"] for report in node.reports))
+
+
+class EventStreamTest(NodeTestCase):
+    def test_asgi_ends_a_busy_and_an_idle_stream_but_no_other_response(self):
+        async def chunks(kind):
+            yield "a"
+            mesh.revoke(sub="alice")
+            if kind == "idle":
+                await asyncio.Event().wait()
+            yield "b"
+
+        def respond(kind):
+            return StreamingResponse(chunks(kind), media_type="text/plain" if kind == "plain" else "text/event-stream")
+
+        for kind, expected in [("busy", "a"), ("idle", "a"), ("plain", "ab")]:
+            client = asgi_client(mesh := FakeMesh())
+            client.app.get("/{kind}")(respond)
+            response = client.get(f"/{kind}", headers={"Authorization": f"Bearer {mesh.issue(sub='alice')}"})
+            self.assertEqual((response.text, mesh._watches), (expected, {}))
+
+    def test_wsgi_ends_and_closes_a_stream_without_a_call_if_the_service_verifies(self):
+        def app(_, start):
+            start("200 OK", [("content-type", "Text/Event-Stream; charset=utf-8")])
+            try:
+                while True:
+                    yield b"tick"
+            finally:
+                closed()
+
+        closed, call = mock.Mock(), mock.Mock()
+        self.patch("_calls.verify_calls.VerifyCalls.start", call)
+        token, claims = issue("python-events")
+        middleware = wsgi.AuthmeshMiddleware(app, self.follow(NODES), lambda _: claims)
+        body = middleware({"HTTP_AUTHORIZATION": f"Bearer {token}"}, mock.Mock())
+        chunks = iter(body)
+        self.assertEqual(next(chunks), b"tick")
+        revoke("python-events")
+        eventually(lambda: next(chunks, None) is None)
+        body.close()
+        self.assertEqual((closed.called, call.called), (True, False))
 
 
 class FakeTest(TestCase):

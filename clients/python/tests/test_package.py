@@ -16,7 +16,7 @@ from unittest import TestCase, mock
 import jwt
 from support import NODES, Relay, eventually, issue, judge, revoke, serve, start
 
-from authmesh import Mesh, Reason, Refused, SetupError, asgi, wsgi
+from authmesh import Mesh, MeshProtocol, Reason, Refused, SetupError, asgi, wsgi
 from authmesh._stream.reporter import Reporter
 from authmesh._stream.table import Table
 from authmesh.testing import FakeMesh
@@ -153,7 +153,9 @@ class OfflineTest(TestCase):
 
         def call(verify, path="/"):
             started = mock.Mock()
-            app = wsgi.AuthmeshMiddleware(lambda _, start: start("200 OK"), FakeMesh(), verify, public_paths=["/open"])
+            app = wsgi.AuthmeshMiddleware(
+                lambda _, start: start("200 OK", []), FakeMesh(), verify, public_paths=["/open"]
+            )
             app({"PATH_INFO": path, "HTTP_AUTHORIZATION": f"bearer {token}"}, started)
             return started.call_args[0][0][:3]
 
@@ -211,7 +213,9 @@ class OfflineTest(TestCase):
         self.assertEqual(endings, [": a", " (blind for 60 s): a", " (blind for 65 s): b"])
 
     def test_the_fake(self):
-        self.assertLessEqual({name for name in vars(Mesh) if not name.startswith("_")}, set(vars(FakeMesh)))
+        public = {name for name in vars(Mesh) if not name.startswith("_")}
+        self.assertLessEqual(public, vars(FakeMesh).keys() & vars(MeshProtocol).keys())
+        self.assertTrue(isinstance(FakeMesh(), Mesh) and Mesh not in FakeMesh.__mro__)
         with FakeMesh("serve 1m") as mesh:
             mesh.revoke(sub="alice", roles="admin")
             mesh.revoke_token("stolen")

@@ -13,7 +13,7 @@ from collections.abc import Callable
 from concurrent.futures import Future
 from functools import partial
 
-from .._claims import unverified_claims
+from .._claims import Claims, unverified_claims
 from .._errors import Reason
 from .._stream.instant import Instant
 from .._stream.state import State
@@ -36,13 +36,15 @@ _MAX_CALLS = 8
 class _Stream:
     """What is known about the token of a watch."""
 
-    def __init__(self, watch: Watch, token: str) -> None:
+    def __init__(self, watch: Watch, token: str, own_claims: Claims | None = None) -> None:
         self.watch = watch
         self.token = token
         self.digest = hash_token(token)
+        #: Set if the service has verified the token itself. The token then never becomes due.
+        self.own_claims = own_claims
         self.entry: Entry | None = None
         #: When to verify the token again. `None` while it waits for a call.
-        self.due: Instant | None = Instant.now()
+        self.due: Instant | None = Instant.now() if own_claims is None else None
         self.retry_delay = _MIN_RETRY_DELAY
         self.timer: int | None = None
 
@@ -66,7 +68,7 @@ class _Stream:
     def time_left(self) -> float:
         if self.entry:
             return self.entry.time_left()
-        expires_at = to_seconds((unverified_claims(self.token) or {}).get("exp"))
+        expires_at = to_seconds((self.own_claims or unverified_claims(self.token) or {}).get("exp"))
         return math.inf if expires_at is None else max(0, min(expires_at, 1 << 53)) - time.time()
 
     def is_revoked(self, state: State) -> bool:
@@ -75,7 +77,7 @@ class _Stream:
         if self.entry and self.entry.is_revoked(state):
             return True
         # No node has supplied current scope names, as after a fallback. Those of a JWT can be computed here.
-        claims = unverified_claims(self.token)
+        claims = self.own_claims or unverified_claims(self.token)
         return claims is not None and state.covers_jwt(self.token, claims)
 
 
@@ -102,7 +104,7 @@ class Watcher:
         self._backlog: dict[Watch, _Stream] = {}
         self._running_calls = 0
 
-    def add(self, token: str) -> Watch:
+    def add(self, token: str, own_claims: Claims | None = None) -> Watch:
         watch = Watch(lambda watch: self._post(partial(self._remove, watch)))
         with self._lock:
             if self._state.is_closed:
@@ -111,7 +113,7 @@ class Watcher:
             if not self._is_running:
                 create_thread("authmesh-watch", self._run).start()
                 self._is_running = True
-            self._post(partial(self._insert, _Stream(watch, token)))
+            self._post(partial(self._insert, _Stream(watch, token, own_claims)))
         return watch
 
     def wake(self) -> None:
@@ -160,7 +162,8 @@ class Watcher:
 
     def _insert(self, stream: _Stream) -> None:
         self._streams[stream.watch] = stream
-        if entry := self._cache.get(stream.digest, None):
+        entry = self._cache.get(stream.digest, None) if stream.own_claims is None else None
+        if entry:
             stream.adopt(entry, self._state)
         self._review(stream, is_outdated=entry is not None and not entry.is_acceptable(self._state))
 

@@ -3,20 +3,32 @@
 from __future__ import annotations
 
 import asyncio
+import logging
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from typing import Any
 
-from ._calls.watch import Watch
-from ._errors import Reason
+from .._calls.watch import Watch
+from .._errors import Reason
 
 # Close codes of RFC 6455.
 _GOING_AWAY = 1001
 _POLICY_VIOLATION = 1008
+#: Daphne lets an application send only 1000, and codes from 3000, which IANA lists as "Unauthorized".
+_SUBSTITUTES = {_GOING_AWAY: 1000, _POLICY_VIOLATION: 3000}
+
+_logger = logging.getLogger("authmesh")
 
 
-class _Disconnected(OSError):
+class Disconnected(OSError):
     """ASGI specifies an `OSError` for a message to a closed connection."""
+
+
+def is_disconnection(error: BaseException) -> bool:
+    """Whether an error is `Disconnected`, or what a framework has made of it."""
+    if members := getattr(error, "exceptions", None):
+        return all(map(is_disconnection, members))
+    return isinstance(error, Disconnected) or (error.__context__ is not None and is_disconnection(error.__context__))
 
 
 class WatchedWebSocket:
@@ -31,8 +43,11 @@ class WatchedWebSocket:
     async def serve(self, app: Callable[[Any, Any, Any], Awaitable[None]], scope: Any) -> None:
         closer = asyncio.ensure_future(self._close_when_watch_ends())
         try:
-            with suppress(_Disconnected):
+            try:
                 await app(scope, self._receive, self._send)
+            except Exception as error:
+                if not is_disconnection(error):
+                    raise
             if reason := self._watch.reason:
                 await (closer if self._is_closed else self._close(reason))
         finally:
@@ -42,11 +57,19 @@ class WatchedWebSocket:
         await self._close(await self._watch.wait_async())
 
     async def _close(self, reason: Reason) -> None:
-        if not self._is_closed:
-            self._is_closed = True
-            # The client may have left already. Depending on the server, that raises either exception.
-            with suppress(OSError, RuntimeError):
-                await self._server_send(_closing_message("websocket.close", reason))
+        if self._is_closed:
+            return
+        self._is_closed = True
+        message = _closing_message("websocket.close", reason)
+        for code in (message["code"], _SUBSTITUTES[message["code"]]):
+            try:
+                # The client may have left already. Depending on the server, that raises either exception.
+                with suppress(OSError, RuntimeError):
+                    await self._server_send({**message, "code": code})
+                return
+            except Exception:  # Daphne's error has no class of its own.
+                if code != message["code"]:
+                    _logger.exception("cannot close a WebSocket whose token is no longer valid")
 
     async def _receive(self) -> Any:
         if not (reason := self._watch.reason):
@@ -58,7 +81,7 @@ class WatchedWebSocket:
     async def _send(self, message: Any) -> None:
         if self._watch.reason:
             if message["type"] != "websocket.close":
-                raise _Disconnected("the token is no longer valid")
+                raise Disconnected("the token is no longer valid")
             return
         if message["type"] in ("websocket.close", "websocket.http.response.start"):
             self._is_closed = True

@@ -1,0 +1,1 @@
+"""What the adapters share. `guard` decides, and an adapter only translates for its framework."""

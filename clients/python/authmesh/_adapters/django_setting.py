@@ -1,0 +1,88 @@
+"""Builds the guards for Django and REST framework from the setting `AUTHMESH`."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from functools import cache
+from typing import Any, cast
+
+from django.conf import settings
+from django.core.exceptions import ImproperlyConfigured
+from django.core.signals import setting_changed
+from django.utils.module_loading import import_string
+
+from .guard import CLAIMS_KEY, Guard
+from .options import Options, check_options, parse_public_paths
+from .requirements import Requirements
+from .tokens import Caller
+
+_REQUIREMENTS = frozenset(("scopes", "roles_all", "roles_any", "claims", "claims_all"))
+
+
+class Setting:
+    def __init__(self, values: Mapping[str, Any]) -> None:
+        options = {name.lower(): value for name, value in values.items()}
+        for name in ("mesh", "verify", "fallback"):
+            if isinstance(options.get(name), str):
+                options[name] = import_string(options[name])
+        self.public_paths = parse_public_paths(options.pop("public_paths", ()))
+        arguments = (options.pop("mesh"), options.pop("verify", None), options.pop("optional", False))
+        self.guard = Guard(*arguments, cast(Options, options))
+        #: REST framework leaves anonymous requests to its permissions, unless the setting requires scopes or claims.
+        self.lenient_guard = self.guard.refine({}, optional=not self.guard.requirements)
+        self.view_guards: dict[ViewOptions, Guard] = {}
+
+
+class ViewOptions:
+    """The options of one view. They are checked at once, and combined with the setting at the first request."""
+
+    def __init__(self, options: Options) -> None:
+        check_options(options)
+        self._requirements = Requirements.parse(options)
+        self._options = options
+
+    def guard(self) -> Guard:
+        setting = load_setting()
+        if self not in setting.view_guards:
+            setting.view_guards[self] = setting.guard.refine(self._options)
+        return setting.view_guards[self]
+
+    def authorize_known(self, request: Any) -> Caller | None:
+        """Checks a caller that the setting has accepted. Returns `None` if the view's guard has to verify the token."""
+        if self._options.keys() <= _REQUIREMENTS and (caller := known_caller(request)):
+            load_setting().guard.authorize(caller.claims, self._requirements)
+            return caller
+        return None
+
+
+@cache
+def load_setting() -> Setting:
+    values = getattr(settings, "AUTHMESH", None)
+    if not isinstance(values, Mapping) or "MESH" not in values:
+        raise ImproperlyConfigured('set AUTHMESH = {"MESH": "PATH"}, with the dotted path to the result of follow')
+    try:
+        return Setting(values)
+    except (TypeError, ValueError) as error:
+        raise ImproperlyConfigured(f"AUTHMESH: {error}") from error
+
+
+def set_claims(request: Any, caller: Caller | None) -> None:
+    request.claims = request.META[CLAIMS_KEY] = caller and caller.claims
+
+
+def remember_caller(request: Any, caller: Caller | None) -> None:
+    """Records the result of the setting's guard, so that a request is verified and counted once."""
+    request._authmesh_caller = caller
+    set_claims(request, caller)
+
+
+def known_caller(request: Any) -> Caller | None:
+    return getattr(request, "_authmesh_caller", None)
+
+
+def _forget_setting(setting: str, **_: object) -> None:
+    if setting == "AUTHMESH":
+        load_setting.cache_clear()
+
+
+setting_changed.connect(_forget_setting)

@@ -1,0 +1,195 @@
+"""Authenticates and authorizes a request."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+from collections.abc import Iterable
+from typing import cast
+
+from .._arguments import parse_policy
+from .._calls.watch import Watch
+from .._claims import Claims, is_frozen
+from .._errors import Reason, Refused
+from .._mesh import Mesh
+from .._own_verify import AsyncVerify, OwnVerify, Verify
+from .._protocol import MeshProtocol
+from .._stream.reporter import Reporter
+from .options import Options, check_options
+from .requirements import Requirements
+from .tokens import Caller, Environ, choose, find_browser_headers, find_callers, require_valid
+
+#: The key of the claims in an ASGI scope or a WSGI environment.
+CLAIMS_KEY = "authmesh.claims"
+
+
+class Guard:
+    """Its methods raise `Refused`. A caller of `None` is anonymous."""
+
+    def __init__(self, mesh: MeshProtocol, verify: AsyncVerify | None, optional: bool, options: Options) -> None:
+        check_options(options)
+        self.requirements = Requirements.parse(options) or None
+        self._mesh = mesh
+        self._verify = verify
+        self._is_optional = optional
+        self._options = options
+        self._max_age = options.get("max_age")
+        self._when_blind = options.get("when_blind")
+        self._fallback = options.get("fallback")
+        self._cookie = options.get("cookie")
+        self._reads_subprotocol = options.get("websocket_subprotocol", False)
+        if not hasattr(mesh, "check"):
+            raise TypeError("mesh must be the result of authmesh.follow, or a FakeMesh")
+        if verify is not None and not callable(verify):
+            raise TypeError("verify must be a function that returns the claims")
+        if verify is not None and (self._fallback is not None or self._max_age is not None):
+            raise TypeError("fallback and max_age apply only if a node verifies the tokens: omit verify")
+        if not isinstance(optional, bool):
+            raise TypeError("optional must be True or False")
+        if optional and self.requirements:
+            raise TypeError("an anonymous request has no scopes or claims: omit them, or omit optional")
+        self._max_age_ms = parse_policy("serve", self._max_age).max_age_ms
+        self._own_verify = None if verify is None else OwnVerify(verify, Reporter())
+        self._reads_browser_headers = bool(self._cookie or self._reads_subprotocol)
+        self._shortcut: Mesh | None = None
+        if verify is None and isinstance(mesh, Mesh):
+            mesh._rely_on_nodes()
+            # A subclass may have its own `verify`.
+            self._shortcut = mesh if type(mesh) is Mesh and not self._reads_browser_headers else None
+
+    def refine(self, options: Options, optional: bool = False) -> Guard:
+        """A guard with further scopes and claims. Its other options replace those of this one."""
+        guard = Guard(self._mesh, self._verify, optional, {**self._options, **options})
+        if self.requirements:
+            guard.requirements = self.requirements + Requirements.parse(options)
+        return guard
+
+    def to_environ(self, authorization: bytes, headers: Iterable[tuple[bytes, bytes]]) -> Environ:
+        """Translates the headers of an ASGI request."""
+        environ = find_browser_headers(headers) if self._reads_browser_headers else {}
+        environ["HTTP_AUTHORIZATION"] = authorization.decode("latin-1")
+        return environ
+
+    def find_cached(self, header: bytes) -> Claims | None:
+        """A shortcut for a cache hit, without parsing and coroutines. After `None`, authenticate the request."""
+        # Only valid tokens are in the cache, so a hit proves that the rest of the header is well-formed.
+        if (mesh := self._shortcut) and header[:7] == b"Bearer " and (verifier := mesh._latest_verifier):
+            claims = verifier.find_unchanged(header[7:], self._max_age_ms)
+            if self.requirements is not None and claims is not None:
+                self.authorize(claims, self.requirements)
+            return claims
+        return None
+
+    def authenticate(self, environ: Environ) -> Caller | None:
+        header = environ.get("HTTP_AUTHORIZATION", "")
+        if claims := self.find_cached(header.encode("utf-8", "surrogatepass")):
+            caller = Caller(header[7:])
+            caller.claims = claims
+            return caller
+        callers = self._find_callers(environ)
+        errors = {}
+        for caller in callers:
+            try:
+                if self._own_verify:
+                    caller.claims = self._call_own_verify(self._own_verify, caller.token)
+                else:
+                    fallback = cast("Verify | None", self._fallback)
+                    caller.claims = self._mesh.verify(
+                        caller.token, max_age=self._max_age, when_blind=self._when_blind, fallback=fallback
+                    )
+            except Refused as error:
+                errors[caller] = self._add_metadata(error)
+        return self._decide(callers, errors)
+
+    async def authenticate_async(self, environ: Environ) -> Caller | None:
+        callers = self._find_callers(environ)
+        errors = {}
+        for caller in callers:
+            try:
+                if self._own_verify:
+                    caller.claims = await self._call_own_verify_async(self._own_verify, caller.token)
+                else:
+                    caller.claims = await self._mesh.verify_async(
+                        caller.token, max_age=self._max_age, when_blind=self._when_blind, fallback=self._fallback
+                    )
+            except Refused as error:
+                errors[caller] = self._add_metadata(error)
+        return self._decide(callers, errors)
+
+    def authorize(self, claims: Claims | None, requirements: Requirements) -> None:
+        if claims is None:
+            raise self.refuse_anonymous()
+        try:
+            if requirements.claims and self._fallback and not is_frozen(claims):
+                raise Refused(Reason.UNAVAILABLE, "only a node knows the named claims that the route requires")
+            requirements.check(claims)
+        except Refused as error:
+            self._record(error)
+            raise
+
+    def refuse_anonymous(self) -> Refused:
+        return self._add_metadata(Refused(Reason.MISSING))
+
+    def watch(self, token: str | bytes, claims: Claims) -> Watch:
+        if self._own_verify and isinstance(self._mesh, Mesh):
+            return self._mesh._watch_verified(token, claims)
+        return self._mesh.watch(token)
+
+    def _decide(self, callers: list[Caller], errors: dict[Caller, Refused]) -> Caller | None:
+        if not callers:
+            if self._is_optional:
+                return None
+            raise self.refuse_anonymous()
+        valid = require_valid(callers, errors) if errors else callers
+        try:
+            caller = choose(valid) if len(valid) > 1 else valid[0]
+        except Refused as error:
+            self._record(error)
+            raise
+        if self.requirements is not None:
+            self.authorize(caller.claims, self.requirements)
+        return caller
+
+    def _find_callers(self, environ: Environ) -> list[Caller]:
+        try:
+            return find_callers(environ, self._cookie, self._reads_subprotocol)
+        except Refused as error:
+            self._record(error)
+            raise
+
+    def _call_own_verify(self, own_verify: OwnVerify, token: str) -> Claims:
+        try:
+            claims = own_verify.call(token)
+        except Refused as error:
+            self._record(error)
+            raise
+        self._mesh.check(token, claims, self._when_blind)
+        return claims
+
+    async def _call_own_verify_async(self, own_verify: OwnVerify, token: str) -> Claims:
+        try:
+            claims = await own_verify.call_async(token, asyncio.to_thread)
+        except Refused as error:
+            self._record(error)
+            raise
+        self._mesh.check(token, claims, self._when_blind)
+        return claims
+
+    def _record(self, error: Refused) -> None:
+        """Completes and counts a refusal that the mesh has not seen."""
+        self._add_metadata(error)
+        if isinstance(self._mesh, Mesh):
+            self._mesh._count_rejection(error)
+
+    def _add_metadata(self, error: Refused) -> Refused:
+        url = self._options.get("resource_metadata")
+        if url and (challenge := error.headers.get("WWW-Authenticate")) and 'resource_metadata="' not in challenge:
+            separator = " " if challenge == "Bearer" else ", "
+            error.headers["WWW-Authenticate"] = f'{challenge}{separator}resource_metadata="{url}"'
+        return error
+
+
+def render(error: Refused) -> tuple[list[tuple[str, str]], bytes]:
+    """The headers and the body of the response."""
+    body = json.dumps({"error": error.reason.value, "error_description": error.reason.description}).encode()
+    return [*error.headers.items(), ("Content-Type", "application/json"), ("Content-Length", str(len(body)))], body

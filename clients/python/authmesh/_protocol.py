@@ -1,0 +1,96 @@
+"""The interface that `Mesh` and the fake implement."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any, Protocol, TypeVar
+
+from ._calls.sign_out import Receipt
+from ._calls.watch import Watch
+from ._claims import Claims
+from ._errors import Reason
+from ._own_verify import AsyncVerify, Verify
+from ._status import Status
+
+_MeshT = TypeVar("_MeshT", bound="MeshProtocol")
+
+
+class MeshProtocol(Protocol):
+    """The type for code that takes a real mesh or a fake. `Mesh` documents the methods."""
+
+    @property
+    def coherent(self) -> bool: ...
+
+    def ready(self, timeout: float | None = None) -> bool: ...
+
+    async def ready_async(self, timeout: float | None = None) -> bool: ...
+
+    def verify(
+        self,
+        token: str | bytes,
+        *,
+        max_age: float | None = None,
+        when_blind: str | None = None,
+        fallback: Verify | None = None,
+    ) -> Claims: ...
+
+    async def verify_async(
+        self,
+        token: str | bytes,
+        *,
+        max_age: float | None = None,
+        when_blind: str | None = None,
+        fallback: AsyncVerify | None = None,
+    ) -> Claims: ...
+
+    def sign_out_user(self, claims: Claims, *, why: str | None = None) -> Receipt: ...
+
+    async def sign_out_user_async(self, claims: Claims, *, why: str | None = None) -> Receipt: ...
+
+    def sign_out_session(self, claims: Claims, *, why: str | None = None) -> Receipt: ...
+
+    async def sign_out_session_async(self, claims: Claims, *, why: str | None = None) -> Receipt: ...
+
+    def sign_out(
+        self,
+        *,
+        subject: str | None = None,
+        session: str | None = None,
+        token: str | bytes | None = None,
+        except_session: str | None = None,
+        issuer: str | None = None,
+        why: str | None = None,
+    ) -> Receipt: ...
+
+    async def sign_out_async(
+        self,
+        *,
+        subject: str | None = None,
+        session: str | None = None,
+        token: str | bytes | None = None,
+        except_session: str | None = None,
+        issuer: str | None = None,
+        why: str | None = None,
+    ) -> Receipt: ...
+
+    def watch(self, token: str | bytes) -> Watch: ...
+
+    async def until_revoked(self, token: str | bytes) -> Reason: ...
+
+    def check(self, token: str | bytes, claims: Mapping[str, Any], when_blind: str | None = None) -> None: ...
+
+    def status(self) -> Status: ...
+
+    def close(self) -> None: ...
+
+    def __enter__(self: _MeshT) -> _MeshT:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+    async def __aenter__(self: _MeshT) -> _MeshT:
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        self.close()

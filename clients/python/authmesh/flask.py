@@ -1,0 +1,83 @@
+"""Protects a Flask application, a blueprint or a view. Flask-CORS and error handlers see the responses."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection
+from functools import partial, wraps
+from typing import TYPE_CHECKING, Any
+
+from flask import Blueprint, Flask, abort, after_this_request, current_app, g, request
+
+from ._adapters.event_streams import WatchedBody, is_event_stream
+from ._adapters.guard import CLAIMS_KEY, Guard, render
+from ._adapters.options import Options, parse_public_paths
+from ._adapters.tokens import Caller
+from ._errors import Refused
+from ._own_verify import Verify
+from ._protocol import MeshProtocol
+
+if TYPE_CHECKING:
+    from typing_extensions import Unpack
+
+__all__ = ["protect", "require_token"]
+
+_View = Callable[..., Any]
+
+
+def protect(
+    app: Flask | Blueprint,
+    mesh: MeshProtocol,
+    verify: Verify | None = None,
+    *,
+    public_paths: Collection[str] = (),
+    optional: bool = False,
+    **options: Unpack[Options],
+) -> None:
+    """Puts the claims of each request's token into `g.claims`, or aborts with 401, 403 or 503.
+
+    The arguments are those of `authmesh.wsgi.AuthmeshMiddleware`, and event streams end in the same way.
+    """
+    guard = Guard(mesh, verify, optional, options)
+    public = parse_public_paths(public_paths)
+
+    @app.before_request
+    def authenticate() -> None:
+        # Flask responds to such a request, as to a CORS preflight, without calling the view.
+        is_automatic = request.method == "OPTIONS" and getattr(request.url_rule, "provide_automatic_options", False)
+        if not is_automatic and request.path not in public:
+            _authenticate(guard)
+
+
+def require_token(
+    mesh: MeshProtocol, verify: Verify | None = None, *, optional: bool = False, **options: Unpack[Options]
+) -> Callable[[_View], _View]:
+    """Like `protect`, as a decorator for one view. Put it below the decorator of the route."""
+    guard = Guard(mesh, verify, optional, options)
+
+    def decorate(view: _View) -> _View:
+        @wraps(view)
+        def protected(*args: Any, **kwargs: Any) -> Any:
+            _authenticate(guard)
+            return current_app.ensure_sync(view)(*args, **kwargs)
+
+        return protected
+
+    return decorate
+
+
+def _authenticate(guard: Guard) -> None:
+    environ = request.environ
+    try:
+        caller = guard.authenticate(environ)
+    except Refused as error:
+        headers, body = render(error)
+        abort(error.status, error.reason.description, current_app.response_class(body, error.status, headers))
+    g.claims = environ[CLAIMS_KEY] = caller and caller.claims
+    if caller:
+        after_this_request(partial(_watch, guard, caller))
+
+
+def _watch(guard: Guard, caller: Caller, response: Any) -> Any:
+    if response.is_streamed and is_event_stream(response.content_type or ""):
+        response.response = WatchedBody(response.response, partial(guard.watch, caller.token, caller.claims))
+    return response

@@ -1,0 +1,92 @@
+"""Authentication and permissions for Django REST framework. They read the same setting as `authmesh.django`."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any
+
+from rest_framework.authentication import BaseAuthentication, SessionAuthentication
+from rest_framework.exceptions import APIException
+from rest_framework.permissions import BasePermission
+
+from ._adapters.django_setting import ViewOptions, known_caller, load_setting, remember_caller
+from ._adapters.options import Options
+from ._claims import Claims
+from ._errors import Refused
+
+if TYPE_CHECKING:
+    from typing_extensions import Unpack
+
+__all__ = ["AuthmeshAuthentication", "TokenUser", "has_token"]
+
+
+class TokenUser:
+    """A user without a row in the database, and without any of Django's permissions."""
+
+    is_authenticated = is_active = True
+    is_anonymous = is_staff = is_superuser = False
+
+    def __init__(self, claims: Claims) -> None:
+        self.claims = claims
+        self.pk = self.id = self.username = claims.get("sub")
+
+    def __str__(self) -> str:
+        return str(self.pk)
+
+    def has_perm(self, perm: str, obj: object = None) -> bool:
+        return False
+
+    def has_perms(self, perm_list: list[str], obj: object = None) -> bool:
+        return not perm_list
+
+
+class AuthmeshAuthentication(BaseAuthentication):
+    """Puts the claims into `request.auth`. A request without a token is left to the view's permissions."""
+
+    def get_user(self, claims: Claims) -> Any:
+        """Returns `request.user`. Override this to load one of your own users."""
+        return TokenUser(claims)
+
+    def authenticate(self, request: Any) -> tuple[Any, Claims] | None:
+        try:
+            caller = known_caller(request) or load_setting().lenient_guard.authenticate(request.META)
+        except Refused as error:
+            raise _Rejection(error) from error
+        if caller and caller.is_from_cookie:
+            SessionAuthentication().enforce_csrf(request)
+        remember_caller(request, caller)
+        return (self.get_user(caller.claims), caller.claims) if caller else None
+
+    def authenticate_header(self, request: Any) -> str:
+        return load_setting().guard.refuse_anonymous().headers["WWW-Authenticate"]
+
+
+def has_token(**options: Unpack[Options]) -> Any:
+    """Returns a permission class that requires a token, with these scopes and claims as well as the setting's."""
+    rules = ViewOptions(options)
+
+    class HasToken(BasePermission):
+        def has_permission(self, request: Any, view: Any) -> bool:
+            if not isinstance(request.successful_authenticator, AuthmeshAuthentication):
+                return False
+            try:
+                return bool(rules.authorize_known(request) or rules.guard().authenticate(request.META))
+            except Refused as error:
+                if error.status != 403:
+                    raise _Rejection(error) from error
+                # An exception would keep `|` from trying the other permission.
+                self.message = error.reason.description
+                self.code = error.code
+                view.headers.update(error.headers)
+                return False
+
+    return HasToken
+
+
+class _Rejection(APIException):
+    """Unlike `AuthenticationFailed`, it keeps its status and challenge whichever authentication class comes first."""
+
+    def __init__(self, error: Refused) -> None:
+        super().__init__(error.reason.description, error.code)
+        self.status_code = error.status
+        self.auth_header = error.headers.get("WWW-Authenticate")
+        self.wait = int(error.headers.get("Retry-After", 0))

@@ -1,0 +1,177 @@
+"""Tests the adapters for Flask, Django and REST framework in their test clients, with the manual's Django code."""
+
+import asyncio
+from unittest import TestCase
+
+import django
+from django import conf
+from django.core.exceptions import ImproperlyConfigured
+from django.http import HttpResponse, StreamingHttpResponse
+from django.test import AsyncClient, Client, override_settings
+from django.urls import path
+from flask import Flask, Response, g
+from flask_cors import CORS
+from support import recipe
+
+from authmesh import flask
+from authmesh.django import require_token
+from authmesh.testing import FakeMesh
+
+ORIGIN = {"Origin": "https://app.example.com"}
+PREFLIGHT = {**ORIGIN, "Access-Control-Request-Method": "GET"}
+urlpatterns = []
+
+
+class FrameworkTestCase(TestCase):
+    def setUp(self):
+        self.mesh = FakeMesh()
+
+    def bearer(self, **claims):
+        return {"Authorization": f"Bearer {self.mesh.issue(sub='alice', **claims)}"}
+
+    def revoking_chunks(self):
+        yield "a"
+        self.mesh.revoke(sub="alice")
+        yield "b"
+
+
+class FlaskTest(FrameworkTestCase):
+    def setUp(self):
+        super().setUp()
+        self.app = Flask(__name__)
+        self.client = self.app.test_client()
+        flask.protect(self.app, self.mesh, public_paths=["/open"])
+
+    def test_cors_sees_preflights_and_refusals_and_no_view_runs_without_a_token(self):
+        CORS(self.app)
+        for route, method in [("/", "GET"), ("/open", "GET"), ("/own", "OPTIONS")]:
+            self.app.add_url_rule(route, route, lambda: "ok", methods=[method])
+        responses = [self.client.options(route, headers=PREFLIGHT) for route in ("/", "/own")]
+        responses += [self.client.get(route, headers=ORIGIN) for route in ("/open", "/")]
+        self.assertEqual([response.status_code for response in responses], [200, 401, 200, 401])
+        self.assertTrue(all("Access-Control-Allow-Origin" in response.headers for response in responses))
+        self.assertEqual(responses[-1].headers["WWW-Authenticate"], "Bearer")
+
+    def test_the_decorator_works_with_coroutines_and_error_handlers(self):
+        @self.app.get("/")
+        @flask.require_token(self.mesh, roles_any=["admin"])
+        async def view():
+            return g.claims["sub"]
+
+        self.app.errorhandler(403)(lambda _: ("handled", 403))
+        texts = [self.client.get("/", headers=self.bearer(roles=role)).text for role in ("admin", "user")]
+        self.assertEqual(texts, ["alice", "handled"])
+        self.mesh.go_blind()
+        self.assertEqual(self.client.get("/", headers=self.bearer()).status_code, 503)
+
+    def test_an_event_stream_ends(self):
+        self.app.get("/")(lambda: Response(self.revoking_chunks(), mimetype="text/event-stream"))
+        with self.client.get("/", headers=self.bearer()) as response:
+            self.assertEqual(response.text, "a")
+        self.assertEqual(self.mesh._watches, {})
+
+
+class DjangoTest(FrameworkTestCase):
+    @classmethod
+    def setUpClass(cls):
+        documented, views = {}, {"__name__": "views"}
+        exec(recipe("MIDDLEWARE"), {}, documented)
+        apps = ["django.contrib.auth", "django.contrib.contenttypes"]
+        conf.settings.configure(
+            ROOT_URLCONF=__name__, ALLOWED_HOSTS=["*"], SECRET_KEY="a", INSTALLED_APPS=apps, **documented
+        )
+        django.setup()
+        exec(recipe("APIView"), views)
+        # REST framework reads the settings when it is imported.
+        from rest_framework.permissions import IsAuthenticated
+
+        has_token, refunds = views["has_token"], views["Refunds"]
+        permissions = {
+            "user": IsAuthenticated,
+            "either": has_token(roles_any=["a"]) | has_token(roles_any=["b"]),
+            "deny": has_token(when_blind="deny"),
+        }
+
+        @require_token(scopes=["orders"])
+        async def coroutine(request):
+            return HttpResponse(request.claims["sub"])
+
+        urlpatterns[:] = [
+            *(path(name, refunds.as_view(permission_classes=[each])) for name, each in permissions.items()),
+            *(path(name, lambda request: HttpResponse(str(request.claims))) for name in ("plain", "healthz")),
+            path("orders", views["orders"]),
+            path("refunds", refunds.as_view()),
+            path("async", coroutine),
+            path("events", lambda _: StreamingHttpResponse(cls.body, content_type="text/event-stream")),
+        ]
+
+    def configure(self, has_middleware=True, **options):
+        changed = override_settings(
+            AUTHMESH={**conf.settings.AUTHMESH, "MESH": self.mesh, **options},
+            MIDDLEWARE=conf.settings.MIDDLEWARE if has_middleware else [],
+            CORS_ALLOWED_ORIGINS=[ORIGIN["Origin"]],
+        )
+        changed.enable()
+        self.addCleanup(changed.disable)
+
+    def post(self, route, *requests):
+        """The status for each set of headers."""
+        return [Client(enforce_csrf_checks=True).post(route, headers=headers).status_code for headers in requests]
+
+    def test_the_middleware_works_with_cors_and_verifies_a_request_once(self):
+        self.configure()
+        responses = [Client().options("/plain", headers=PREFLIGHT), Client().get("/plain", headers=ORIGIN)]
+        found = [(response.status_code, "Access-Control-Allow-Origin" in response) for response in responses]
+        self.assertEqual((found, Client().get("/healthz").status_code), ([(200, True), (401, True)], 200))
+        self.assertEqual(self.post("/refunds", self.bearer(roles="admin")), [200])
+        self.assertEqual((self.mesh.status().hits, self.mesh.status().misses), (0, 1))
+
+    def test_only_a_token_in_the_header_replaces_the_csrf_token(self):
+        self.configure(COOKIE="id", OPTIONAL=True)
+        cookie = {"Cookie": f"id={self.mesh.issue(sub='alice')}"}
+        with_csrf = {"Cookie": f"{cookie['Cookie']}; csrftoken={'a' * 32}", "X-CSRFToken": "a" * 32}
+        for route, anonymous in [("/plain", 403), ("/user", 401)]:
+            self.assertEqual(self.post(route, self.bearer(), cookie, with_csrf, {}), [200, 403, 200, anonymous])
+
+    def test_a_view_adds_to_the_requirements_of_the_setting(self):
+        requests = [self.bearer(scope=scope) for scope in ("api orders", "api", "orders")]
+        for has_middleware in (True, False):
+            self.configure(has_middleware, SCOPES=["api"])
+            for route in ("/orders", "/async"):
+                self.assertEqual(self.post(route, *requests, {}), [200, 403, 403, 401])
+                statuses = [asyncio.run(AsyncClient().get(route, headers=each)).status_code for each in requests]
+                self.assertEqual(statuses, [200, 403, 403])
+
+    def test_rest_framework_needs_no_middleware(self):
+        self.configure(has_middleware=False)
+        user = self.bearer(roles="b")
+        self.assertEqual(self.post("/user", user, {}, {"Authorization": "Bearer bad"}), [200, 401, 401])
+        self.assertEqual(self.post("/either", user, self.bearer(), {}), [200, 403, 401])
+        self.assertEqual(Client().post("/refunds", headers=user).data["detail"].code, "insufficient_claims")
+        self.mesh.go_blind()
+        self.assertEqual(self.post("/user", user, self.bearer()), [200, 503])
+        self.assertEqual(Client().post("/deny", headers=user)["Retry-After"], "1")
+
+    def test_a_wrong_setting_is_an_error(self):
+        for value in ({}, {"MESH": None}, {"MESH": self.mesh, "SCOPE": ["a"]}):
+            with override_settings(AUTHMESH=value):
+                self.assertRaises(ImproperlyConfigured, Client().get, "/plain")
+        self.assertRaises(TypeError, require_token, role="admin")
+
+    def test_an_event_stream_ends(self):
+        self.configure()
+        DjangoTest.body = self.revoking_chunks()
+        self.assertEqual((Client().get("/events", headers=self.bearer()).getvalue(), self.mesh._watches), (b"a", {}))
+
+    def test_an_idle_asynchronous_event_stream_ends(self):
+        async def chunks():
+            yield "a"
+            self.mesh.revoke(sub="alice")
+            await asyncio.Event().wait()
+
+        async def read():
+            return [chunk async for chunk in await AsyncClient().get("/events", headers=self.bearer())]
+
+        self.configure()
+        DjangoTest.body = chunks()
+        self.assertEqual((asyncio.run(asyncio.wait_for(read(), 60)), self.mesh._watches), ([b"a"], {}))
