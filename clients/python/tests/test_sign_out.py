@@ -160,6 +160,7 @@ class WatchTest(NodeTestCase):
         node.deliver(mesh, marks=[mark("alice")])
         self.assertEqual({watch.wait(60) for watch in watches[::2]}, {"revoked"})
         self.assertEqual(({watch.wait(0) for watch in watches[1::2]}, len(node.requests)), ({None}, 2))
+        self.assertEqual(mesh.watch("alice").reason, "revoked")
         mesh.close()
         self.assertEqual({watch.wait(60) for watch in [*watches[1::2], mesh.watch("bob")]}, {"closed"})
 

@@ -22,12 +22,13 @@ class WatchedBody(Generic[_T]):
     """A WSGI body. A thread cannot be interrupted, so the body ends in place of its next chunk."""
 
     def __init__(self, body: Iterable[_T], start_watch: Callable[[], Watch | None]) -> None:
-        """`start_watch` runs after the first chunk, because an application may send its headers only then."""
+        """`start_watch` is repeated until it returns a watch, because an application may send its headers late."""
         self._body = body
         self._start_watch = start_watch
         self._watch: Watch | None = None
 
     def __iter__(self) -> Iterator[_T]:
+        self._watch = self._watch or self._start_watch()
         for chunk in self._body:
             self._watch = self._watch or self._start_watch()
             if self._watch and self._watch.reason:

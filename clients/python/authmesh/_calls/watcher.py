@@ -82,7 +82,7 @@ class _Stream:
 
 
 class Watcher:
-    """Only its thread touches the streams and timers. Other threads send it tasks."""
+    """Only its thread touches the timers and the inserted streams. Other threads send it tasks."""
 
     def __init__(self, calls: VerifyCalls, state: State, cache: TokenCache) -> None:
         self._calls = calls
@@ -106,14 +106,21 @@ class Watcher:
 
     def add(self, token: str, own_claims: Claims | None = None) -> Watch:
         watch = Watch(lambda watch: self._post(partial(self._remove, watch)))
+        stream = _Stream(watch, token, own_claims)
+        if own_claims is None and (entry := self._cache.get(stream.digest, None)):
+            stream.adopt(entry, self._state)
         with self._lock:
             if self._state.is_closed:
                 watch._end(Reason.CLOSED)
                 return watch
+            # The thread would notice this only after the caller has sent its first message.
+            if stream.is_revoked(self._state):
+                watch._end(Reason.REVOKED)
+                return watch
             if not self._is_running:
                 create_thread("authmesh-watch", self._run).start()
                 self._is_running = True
-            self._post(partial(self._insert, _Stream(watch, token, own_claims)))
+            self._post(partial(self._insert, stream))
         return watch
 
     def wake(self) -> None:
@@ -162,10 +169,7 @@ class Watcher:
 
     def _insert(self, stream: _Stream) -> None:
         self._streams[stream.watch] = stream
-        entry = self._cache.get(stream.digest, None) if stream.own_claims is None else None
-        if entry:
-            stream.adopt(entry, self._state)
-        self._review(stream, is_outdated=entry is not None and not entry.is_acceptable(self._state))
+        self._review(stream, stream.is_outdated(self._state))
 
     def _review(self, stream: _Stream, is_outdated: bool = False) -> None:
         """Ends the watch, or sets its timer."""
