@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import re
 import sys
+from functools import lru_cache
 from typing import Any
 
 _MAX_HEAD_BYTES = 1 << 16
@@ -15,7 +16,7 @@ _STATUS_LINE = re.compile(rb"HTTP/1\.([01]) ([1-9][0-9][0-9])(?![^ \r])")
 _FRAMING_HEADER = re.compile(rb"\n(content-length|transfer-encoding|connection):[ \t]*([^\r]*)")
 #: The line break that ends a chunk counts as the start of the next one.
 _CHUNK_START = re.compile(rb"\r\n([0-9A-Fa-f]{1,15})[ \t]*(?:;[^\r]*)?\r\n")
-_decode_json = json.JSONDecoder().decode
+_decode_json = json.JSONDecoder().raw_decode
 
 
 class NotHttp(ValueError):
@@ -38,14 +39,15 @@ class Response:
     _head = b""
     _unparsed = b""
     _is_chunked = False
-    _ends_with_connection = False
+    #: `None` if the body ends with the connection.
+    _length: int | None = 0
     #: The bytes that the body, or its current chunk, still lacks.
     _missing = 0
 
     def decode(self, data: bytes) -> bytes:
         """Returns the part of the body that has arrived with this data."""
         if not data:
-            if not self._ends_with_connection:
+            if self._length is not None:
                 raise ConnectionError("the connection broke")
             self.is_complete = True
             return b""
@@ -59,7 +61,9 @@ class Response:
                     raise NotHttp("the response is not HTTP")
                 self._keep(head)
                 return b""
-            self._parse_head(head)
+            self._head = head
+            self.status, self._length, self._is_chunked, self.is_reusable = _parse_head(head)
+            self._missing = sys.maxsize if self._length is None else self._length
             if self._is_chunked:
                 data = b"\r\n" + data
         if self._is_chunked:
@@ -85,10 +89,11 @@ class Response:
     def json(self) -> dict[str, Any] | None:
         """`None` for anything but a JSON object, such as a proxy's error page."""
         try:
-            value = _decode_json(self.body.decode())
+            text = self.body.strip().decode()
+            value, length = _decode_json(text)
         except (ValueError, RecursionError):
             return None
-        return value if isinstance(value, dict) else None
+        return value if isinstance(value, dict) and length == len(text) else None
 
     def describe(self, advice: str = "") -> str:
         """The status, with the peer's own explanation. `advice` replaces a missing explanation."""
@@ -100,35 +105,6 @@ class Response:
         if explanation:
             return f"status {self.status} ({printable(explanation)})"
         return f"status {self.status}: {advice}" if advice else f"status {self.status}"
-
-    def _parse_head(self, head: bytes) -> None:
-        if not (line := _STATUS_LINE.match(head)):
-            raise NotHttp("the response is not HTTP")
-        if (status := int(line[2])) < 200:
-            return
-        self.status = status
-        self._head = head
-        self.is_reusable = line[1] == b"1"
-        length = None
-        for name, value in _FRAMING_HEADER.findall(head.lower()):
-            if name == b"content-length" and value.rstrip().isdigit() and length in (None, int(value)):
-                length = int(value)
-            elif name == b"transfer-encoding" and value.rstrip() == b"chunked":
-                self._is_chunked = True
-            elif name != b"connection":
-                raise ValueError("the length of the response is invalid")
-            elif b"close" in value:
-                self.is_reusable = False
-        if status in (204, 304):
-            self._is_chunked = False
-        elif self._is_chunked:
-            self.is_reusable &= length is None
-        elif length is None:
-            self._ends_with_connection = True
-            self._missing = sys.maxsize
-            self.is_reusable = False
-        else:
-            self._missing = length
 
     def _decode_chunks(self, data: bytes) -> bytes:
         parts = []
@@ -157,6 +133,34 @@ class Response:
         if len(unparsed) > _MAX_HEAD_BYTES:
             raise ValueError("the headers of the response are longer than 64 KiB")
         self._unparsed = unparsed
+
+
+# Within one second, the heads of a node differ only in the length.
+@lru_cache(maxsize=32)
+def _parse_head(head: bytes) -> tuple[int, int | None, bool, bool]:
+    """The status (0 for an interim response), the length, whether there are chunks, and whether to keep alive."""
+    if not (line := _STATUS_LINE.match(head)):
+        raise NotHttp("the response is not HTTP")
+    status = int(line[2])
+    is_reusable = line[1] == b"1"
+    is_chunked = False
+    length = None
+    for name, value in _FRAMING_HEADER.findall(head.lower()):
+        if name == b"content-length" and value.rstrip().isdigit() and length in (None, int(value)):
+            length = int(value)
+        elif name == b"transfer-encoding" and value.rstrip() == b"chunked":
+            is_chunked = True
+        elif name != b"connection":
+            raise ValueError("the length of the response is invalid")
+        elif b"close" in value:
+            is_reusable = False
+    if status < 200:
+        return 0, 0, False, False
+    if status in (204, 304):
+        return status, 0, False, is_reusable
+    if is_chunked:
+        return status, 0, True, is_reusable and length is None
+    return status, length, False, is_reusable and length is not None
 
 
 def printable(text: object) -> str:

@@ -130,7 +130,7 @@ class CacheTest(NodeTestCase):
         self.assertEqual(len(node.requests), 5)
         for max_age in range(100, 120):
             mesh.verify("alice", max_age=max_age)
-        self.assertLessEqual(len(*mesh._client()._cache._tokens.values()), 8)
+        self.assertLessEqual(len(*mesh._client()._cache.tokens.values()), 8)
         mesh.verify("alice")
         node.respond = lambda _: rejection("inactive")
         self.assertEqual([outcome(mesh, "alice", max_age=max_age) for max_age in (0, None)], ["revoked"] * 2)

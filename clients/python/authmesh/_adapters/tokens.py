@@ -38,7 +38,7 @@ def find_authorization(headers: Iterable[tuple[bytes, bytes]]) -> bytes:
     """The `Authorization` headers of an ASGI request, joined as WSGI servers do, so that two tokens are rejected."""
     found = None
     for name, value in headers:
-        if len(name) == 13 and name.lower() == b"authorization":
+        if len(name) == 13 and (name == b"authorization" or name.lower() == b"authorization"):
             found = value if found is None else found + b", " + value
     return found or b""
 

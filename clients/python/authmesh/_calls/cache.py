@@ -122,34 +122,34 @@ class TokenCache:
     def __init__(self, max_tokens: int) -> None:
         self._max_tokens = max_tokens
         #: By the token's hash, then by the maximum age of the request.
-        self._tokens: OrderedDict[bytes, dict[int | None, Entry]] = OrderedDict()
+        self.tokens: OrderedDict[bytes, dict[int | None, Entry]] = OrderedDict()
 
     def __len__(self) -> int:
-        return len(self._tokens)
+        return len(self.tokens)
 
     def get(self, digest: bytes, max_age_ms: int | None) -> Entry | None:
-        if (entries := self._tokens.get(digest)) is None:
+        if (entries := self.tokens.get(digest)) is None:
             return None
         try:
-            self._tokens.move_to_end(digest)
+            self.tokens.move_to_end(digest)
         except KeyError:
             return None
         return entries.get(max_age_ms)
 
     def put(self, digest: bytes, max_age_ms: int | None, entry: Entry) -> None:
-        entries = self._tokens.setdefault(digest, {})
+        entries = self.tokens.setdefault(digest, {})
         if max_age_ms not in entries and len(entries) >= _MAX_ENTRIES_PER_TOKEN:
             entries.clear()
         entries[max_age_ms] = entry
         try:
-            while len(self._tokens) > self._max_tokens:
-                self._tokens.popitem(last=False)
+            while len(self.tokens) > self._max_tokens:
+                self.tokens.popitem(last=False)
         except KeyError:
             pass
 
     def sweep(self, state: State) -> None:
-        for count, digest in enumerate(list(self._tokens), 1):
-            for entry in self._tokens.get(digest, {}).copy().values():
+        for count, digest in enumerate(list(self.tokens), 1):
+            for entry in self.tokens.get(digest, {}).copy().values():
                 if not entry.is_useless(state):
                     break
             else:
@@ -158,7 +158,7 @@ class TokenCache:
                 time.sleep(_SWEEP_PAUSE_SECONDS)
 
     def delete(self, digest: bytes) -> None:
-        self._tokens.pop(digest, None)
+        self.tokens.pop(digest, None)
 
     def clear(self) -> None:
-        self._tokens.clear()
+        self.tokens.clear()

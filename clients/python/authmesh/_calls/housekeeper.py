@@ -58,6 +58,7 @@ class Housekeeper:
     def _run(self) -> None:
         due = time.monotonic() + _INTERVAL
         while self._is_active():
+            self._state.reporter.read_level()
             if time.monotonic() >= due:
                 due = time.monotonic() + _INTERVAL * _random.uniform(0.9, 1.05)
                 self._work()

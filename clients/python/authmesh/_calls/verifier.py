@@ -49,12 +49,18 @@ class Verifier:
     def find_unchanged(self, token: bytes, max_age_ms: int | None) -> Claims | None:
         """A shortcut for the usual hit: the mesh is coherent, and nothing has changed since the entry was checked.
 
-        It compares the clocks itself, because each function call is a measurable part of a request's time.
+        It reads the cache and the clocks itself, because each function call is a measurable part of a request's time.
         """
         hasher = SHA256.copy()
         hasher.update(token)
-        entry = self.cache.get(hasher.digest(), max_age_ms)
-        if entry is None:
+        digest = hasher.digest()
+        tokens = self.cache.tokens
+        if digest not in tokens:
+            return None
+        try:
+            tokens.move_to_end(digest)
+            entry = tokens[digest][max_age_ms]
+        except KeyError:
             return None
         state = self._state
         monotonic = time.monotonic()
@@ -69,7 +75,7 @@ class Verifier:
                 and entry.tag in state.tags.listed
             ):
                 state.counters.hits += 1
-                if _logger.isEnabledFor(logging.DEBUG):
+                if state.reporter.is_debugging:
                     _logger.debug("cache hit")
                 return entry.claims
         return None
@@ -122,16 +128,18 @@ class Verifier:
             self._record_miss(started_at)
 
     def _record_miss(self, started_at: float) -> None:
-        seconds = max(0.0, time.monotonic() - started_at)
+        seconds = time.monotonic() - started_at
         self._state.counters.miss_time += seconds
         if _logger.isEnabledFor(logging.DEBUG):
+            self._state.reporter.is_debugging = True
             _logger.debug("cache miss (%.1f ms)", seconds * 1000)
 
     def _query(self, digest: bytes, policy: Policy) -> Query:
         limit = policy.max_blind_time
         if limit < math.inf and self._state.blind_time() >= limit:
             limit = 0
-        return Query(digest, policy.max_age_ms, limit, self._state.tags.last_removal)
+        # This is faster than the generated constructor.
+        return tuple.__new__(Query, (digest, policy.max_age_ms, limit, self._state.tags.last_removal))
 
     def _start_in_thread(self, token: str, query: Query, policy: Policy) -> Future[Result]:
         entry = self._find_reserve(query.digest, policy)

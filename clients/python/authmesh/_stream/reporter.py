@@ -27,6 +27,11 @@ class Reporter:
         self._reported_issuers: set[str] = set()
         #: When each topic was last logged.
         self._topics: dict[str, float] = {}
+        #: Whether hits are logged. Asking the logger each time would be a measurable part of a hit.
+        self.is_debugging = False
+
+    def read_level(self) -> None:
+        self.is_debugging = _logger.isEnabledFor(logging.DEBUG)
 
     def warn(self, topic: str, message: str) -> None:
         """Logs a warning, at most once a minute for each topic."""
