@@ -44,6 +44,7 @@ mod remote {
     pub(super) mod problems;
     pub(super) mod revocations;
     pub(super) mod revoke;
+    mod services;
     pub(super) mod status;
     pub(super) mod tokens;
     pub(super) mod warm;

@@ -6,7 +6,7 @@
 //   routing:  routes, path_aliases, method_overrides, resources, original, interpretations
 //   listener: accept, idle, transport, certificate, header_limit, slots, service, startup, wake
 //   node:     bootstrap, sign_out, mesh, issuer, token_table, database, node_file, state_dir, redis_note
-//   observe:  rejection_log, logging, trail, telemetry, followers
+//   observe:  rejection_log, logging, trail, telemetry, services, followers
 //   base:     credential, reload, problems, replies, limits, peer, task, error
 
 /// Starts and stops the server.
@@ -71,6 +71,7 @@ mod observe {
     pub(crate) mod followers;
     pub(crate) mod logging;
     pub(crate) mod rejection_log;
+    pub(crate) mod services;
     pub(crate) mod telemetry;
     pub(crate) mod trail;
 }

@@ -13,6 +13,8 @@ pub struct ProblemKind {
     pub severity: Severity,
     /// How long the condition must last before it is a problem.
     pub delay: Duration,
+    /// For a condition that only traffic reveals: the problem ends if it has not been raised again for this long.
+    pub expiry: Option<Duration>,
     /// What is wrong, and its effect.
     pub summary: &'static str,
     /// What an operator should do.
@@ -43,6 +45,7 @@ macro_rules! problem_kinds {
         name: $name:literal,
         severity: $severity:ident,
         $(delay_seconds: $delay:literal,)?
+        $(expiry_seconds: $expiry:literal,)?
         log: ($level:ident, $target:literal $(, $field:ident)?),
         summary: $summary:literal,
         remedy: $remedy:literal,
@@ -55,6 +58,7 @@ macro_rules! problem_kinds {
             name: $name,
             severity: $crate::Severity::$severity,
             delay: ::std::time::Duration::from_secs(0 $(+ $delay)?),
+            expiry: [$(::std::time::Duration::from_secs($expiry))?].first().copied(),
             summary: $summary,
             remedy: $remedy,
             log: |line| match line.cause {

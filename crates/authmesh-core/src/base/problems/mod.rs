@@ -2,7 +2,8 @@
 //! for operators come from this list.
 //!
 //! To add a kind of problem, add a row to [`kinds`]. If the condition can be read from the node's state, raise it in a
-//! [`Problems::review`], which also clears it. Otherwise call [`Problems::set`] after each attempt that may fail.
+//! [`Problems::review`], which also clears it. Otherwise call [`Problems::set`] after each attempt that may fail,
+//! and schedule the next attempt. If only traffic reveals the condition, give the kind an expiry instead.
 
 pub(crate) mod kinds;
 
@@ -99,6 +100,7 @@ struct Entry {
     since: Now,
     cause: String,
     cause_since: Moment,
+    last_raised: Moment,
     source: Source,
     /// Whether the problem is a normal step of the startup, and therefore is not logged.
     is_expected: bool,
@@ -108,7 +110,7 @@ struct Entry {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Source {
-    /// The problem lasts until [`Problems::set`] clears it.
+    /// The problem lasts until [`Problems::set`] clears it, or until it expires.
     Set,
     /// The problem lasts until a review does not raise it.
     Review,
@@ -177,7 +179,11 @@ impl Problems {
         find(&mut Review { kinds: &mut kinds, now });
         let mut problems = Vec::new();
         for state in kinds.values_mut() {
-            state.clear(now.boot, |entry| entry.source == Source::EarlierReview);
+            let expiry = state.kind.expiry.unwrap_or(Duration::MAX);
+            let has_expired = |entry: &Entry| now.boot.since(entry.last_raised) >= expiry;
+            state.clear(now.boot, |entry| {
+                entry.source == Source::EarlierReview || has_expired(entry)
+            });
             state.log_due(now.boot);
             problems.extend(state.problems(now.boot));
         }
@@ -219,6 +225,7 @@ impl KindState {
                     (entry.cause, entry.cause_since) = (cause, now.boot);
                 }
                 (entry.source, entry.is_expected) = (source, is_expected);
+                entry.last_raised = now.boot;
             }
             None if is_full => {}
             None => self.entries.push(Entry {
@@ -226,6 +233,7 @@ impl KindState {
                 since: now,
                 cause: shortened(),
                 cause_since: now.boot,
+                last_raised: now.boot,
                 source,
                 is_expected,
                 logged: None,

@@ -111,6 +111,7 @@ const OUTCOMES: &[&str] = &[
     "blind_denied",
 ];
 const LEVEL: MetricAttribute = described("level", &["l1", "l2", "source"], "accepted tokens only");
+const FOLLOWER: MetricAttribute = described("follower", &[], "a name in `server.followers`");
 const ISSUER: MetricAttribute = described(
     "issuer",
     &[],
@@ -177,7 +178,7 @@ const METRICS: &[Metric] = &[
         .alarm("the 99th percentile exceeds what your callers accept"),
     metric(Counter, "authmesh.requests", "{request}")
         .attributes(&[
-            described("endpoint", &["verify", "check", "introspect", "revoke", "follow", "follow_verify", "follow_sign_out"], "server only"),
+            described("endpoint", &["verify", "check", "introspect", "revoke", "follow", "follow_verify", "follow_sign_out", "follow_report"], "server only"),
             described("status", &[], "the HTTP status code"),
         ])
         .meaning("Requests from proxies and services")
@@ -186,6 +187,39 @@ const METRICS: &[Metric] = &[
     metric(UpDownCounter, "authmesh.waiting", "{request}")
         .meaning("Introspection requests that are waiting for a token to become invalid, plus services that follow the revocations")
         .alarm("it approaches 4,096: further requests get 503"),
+    metric(Counter, "authmesh.follower.checks", "{check}")
+        .attributes(&[FOLLOWER, enumerated("outcome", &["hit", "miss"])])
+        .meaning("Token checks in a service that uses a package. `hit`: the package's cache had the result")
+        .alarm("the share of `miss` grows: the package's cache is too small, or clients do not reuse their tokens"),
+    metric(Counter, "authmesh.follower.stale", "{check}")
+        .attributes(&[FOLLOWER])
+        .meaning("Hits and misses of a service whose result was stale")
+        .alarm("it grows: the service or its node is blind, or a provider is unavailable"),
+    metric(Counter, "authmesh.follower.rejections", "{token}")
+        .attributes(&[FOLLOWER, described("reason", &[], "the `code` of the package's error, or `other`")])
+        .meaning("Tokens that a service rejected, or could not verify")
+        .alarm("`unavailable` or `blind` grows: users of the service get 503"),
+    metric(Counter, "authmesh.follower.miss_time", "s")
+        .attributes(&[FOLLOWER])
+        .meaning("Time that a service spent on cache misses"),
+    metric(Counter, "authmesh.follower.blind_time", "s")
+        .attributes(&[FOLLOWER])
+        .meaning("Time for which the workers of a service were blind, summed over the workers")
+        .alarm("it grows while the nodes are coherent: a proxy or the network interrupts the streams"),
+    metric(UpDownCounter, "authmesh.follower.workers", "{worker}")
+        .attributes(&[FOLLOWER, enumerated("state", &["coherent", "blind"])])
+        .meaning("Processes of a service that have reported to this node in the last 30 s, and have not closed")
+        .alarm("`blind` is above 0 for minutes: the service may accept revoked tokens"),
+    metric(UpDownCounter, "authmesh.follower.streams", "{stream}")
+        .attributes(&[FOLLOWER])
+        .meaning("Open revocation streams of a service, including those of packages that do not report"),
+    metric(UpDownCounter, "authmesh.follower.cached_tokens", "{token}")
+        .attributes(&[FOLLOWER])
+        .meaning("Tokens in the caches of a service's workers"),
+    metric(Gauge, "authmesh.follower.last_report", "s")
+        .attributes(&[FOLLOWER, enumerated("kind", &["running", "closing"])])
+        .meaning("Unix time of the last report from a running or a closing worker of a service, or 0")
+        .alarm("no node has workers of the service, and the last report was `running`: the service is cut off"),
     metric(Counter, "authmesh.connections.refused", "{connection}")
         .meaning("Connections that exceeded the limit and got 503 (server only)")
         .alarm("it grows: raise `server.max_connections` or the limit of open files, or start more nodes"),

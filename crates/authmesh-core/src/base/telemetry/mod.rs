@@ -26,6 +26,12 @@ impl Counter {
         self.0.fetch_add(1, Ordering::Relaxed);
     }
 
+    /// Adds a number from outside. The counter stops at a value that leaves room for sums with other counters.
+    pub(crate) fn add_reported(&self, count: u64) {
+        let add = |sum: u64| Some(sum.saturating_add(count).min(u64::MAX / 4));
+        let _ = self.0.fetch_update(Ordering::Relaxed, Ordering::Relaxed, add);
+    }
+
     pub(crate) fn get(&self) -> u64 {
         self.0.load(Ordering::Relaxed)
     }
@@ -77,6 +83,7 @@ macro_rules! counters {
         #[derive(Debug, Default)]
         pub(crate) struct Counters {
             $(pub(crate) $field: counter!($($kind)?),)*
+            pub(crate) follower_hits: Counter,
         }
 
         /// A node's counters since it started.
@@ -85,17 +92,19 @@ macro_rules! counters {
         #[cfg_attr(feature = "schemars", derive(schemars::JsonSchema), schemars(inline))]
         pub struct Counts {
             $($(#[$doc])* pub $field: u64,)*
+            /// Tokens that followers accepted from their own L1 caches, as they have reported to this node.
+            pub follower_hits: u64,
         }
 
         impl Counters {
             pub(crate) fn read(&self) -> Counts {
-                Counts { $($field: self.$field.get(),)* }
+                Counts { $($field: self.$field.get(),)* follower_hits: self.follower_hits.get() }
             }
         }
 
         impl Counts {
             pub(crate) const fn l1_hits(&self) -> u64 {
-                self.hits + self.blind_hits
+                self.hits + self.blind_hits + self.follower_hits
             }
 
             pub(crate) const fn accepted(&self) -> u64 {
@@ -273,6 +282,7 @@ mod tests {
         let elsewhere = |metric: &&Metric| {
             metric.name.starts_with("authmesh.gossip.") && metric.name != "authmesh.gossip.malformed"
                 || metric.name.starts_with("authmesh.tokens.")
+                || metric.name.starts_with("authmesh.follower.")
                 || [
                     "authmesh.requests",
                     "authmesh.connections.refused",

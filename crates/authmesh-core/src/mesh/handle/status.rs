@@ -35,8 +35,8 @@ pub struct Stats {
     ///
     /// Counts only requests that an adapter rejected, such as the tower layer or the server.
     pub refusals: BTreeMap<&'static str, u64>,
-    /// The share of accepted tokens that were served from L1 (the in-process cache), from 0 to 1. `None` until a token
-    /// has been accepted.
+    /// The share of accepted tokens that were served from L1 (the in-process cache), from 0 to 1. It includes the hits
+    /// that followers have reported. `None` until a token has been accepted.
     pub hit_rate: Option<f64>,
     /// Approximate number of verdicts (cached results of token checks) in L1.
     pub verdicts: u64,
@@ -270,6 +270,12 @@ impl AuthMesh {
     #[doc(hidden)]
     pub fn set_problem(&self, kind: &'static ProblemKind, subject: Option<&str>, cause: Option<&str>) {
         self.node().problems.set(self.node().now(), kind, subject, cause);
+    }
+
+    /// Adds the cache hits that a follower has reported to the node's hit rate. For authmesh's own crates.
+    #[doc(hidden)]
+    pub fn count_follower_hits(&self, hits: u64) {
+        self.node().counters.follower_hits.add_reported(hits);
     }
 
     /// The clients, issuers and user agents that caused the most L1 misses in the last hour, with advice. The usual

@@ -177,12 +177,12 @@ impl AdminClient {
         self.runtime.block_on(self.send(request))
     }
 
-    /// Sends three `GET`s concurrently.
-    pub(crate) fn get_all(&self, paths: [&str; 3]) -> Result<[AdminResponse; 3], Failure> {
-        let [a, b, c] = paths.map(|path| self.request(Method::GET, path));
-        let (a, b, c) = (self.send(a?), self.send(b?), self.send(c?));
-        let (a, b, c) = self.runtime.block_on(async { tokio::join!(a, b, c) });
-        Ok([a?, b?, c?])
+    /// Sends four `GET`s concurrently.
+    pub(crate) fn get_all(&self, paths: [&str; 4]) -> Result<[AdminResponse; 4], Failure> {
+        let [a, b, c, d] = paths.map(|path| self.request(Method::GET, path));
+        let [a, b, c, d] = [a?, b?, c?, d?].map(|request| self.send(request));
+        let (a, b, c, d) = self.runtime.block_on(async { tokio::join!(a, b, c, d) });
+        Ok([a?, b?, c?, d?])
     }
 
     fn request(&self, method: Method, path: &str) -> Result<Request, Failure> {

@@ -185,6 +185,13 @@ impl<const N: usize> TextTable<N> {
     }
 }
 
+pub(crate) fn format_percent(rate: Option<f64>) -> String {
+    match rate {
+        Some(rate) if (0.0..=1.0).contains(&rate) => format!("{:.1} %", rate * 100.0),
+        _ => "-".to_owned(),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

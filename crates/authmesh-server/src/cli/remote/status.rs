@@ -10,11 +10,12 @@ use serde_json::{Value, json};
 use super::cache::describe_limit;
 use super::members::{Member, MemberList};
 use super::problems::Problem;
+use super::services::{Service, ServiceList, services_table};
 use crate::cli::common::client::{AdminClient, ClientArgs};
 use crate::cli::common::io::{Exit, Failure, Io};
 use crate::cli::common::text::{
-    TextTable, count, format_duration, format_size, format_time, or_dash, row, sanitize, sanitize_up_to, thousands,
-    yes_or_no,
+    TextTable, count, format_duration, format_percent, format_size, format_time, or_dash, row, sanitize,
+    sanitize_up_to, thousands, yes_or_no,
 };
 
 /// A node shortens causes to this length.
@@ -35,11 +36,11 @@ Examples:
   authmesh status --admin-url https://authmesh-0.prod.example:8500 --token-file /run/secrets/authmesh-admin
   authmesh status --json | jq .health.issuers";
 
-/// Show the problems and the state of a node, its issuers and the members of its cluster
+/// Show the problems and the state of a node, its issuers, its services and the members of its cluster
 #[derive(Args)]
 #[command(after_help = AFTER_HELP)]
 pub(crate) struct StatusArgs {
-    /// Print the node's responses as one JSON object with the fields `stats`, `health` and `members`
+    /// Print the node's responses as one JSON object with the fields `stats`, `health`, `members` and `services`
     #[arg(long)]
     json: bool,
     #[command(flatten)]
@@ -48,7 +49,7 @@ pub(crate) struct StatusArgs {
 
 pub(crate) fn run(args: &StatusArgs, io: &mut Io<'_>) -> Result<Exit, Failure> {
     let admin = AdminClient::new(&args.client, io)?;
-    let [stats, health, members] = admin.get_all(["v1/stats", "v1/health", "v1/members"])?;
+    let [stats, health, members, followers] = admin.get_all(["v1/stats", "v1/health", "v1/members", "v1/followers"])?;
     stats.check_status(&[])?;
     // A node may not know its members while Redis is unavailable. The rest of its state matters even more then.
     let members_error = (members.status == 503).then(|| members.problem(&[]));
@@ -59,6 +60,8 @@ pub(crate) fn run(args: &StatusArgs, io: &mut Io<'_>) -> Result<Exit, Failure> {
     if health.status != 503 {
         health.check_status(&[])?;
     }
+    // Older nodes lack this endpoint.
+    let has_services = followers.status == 200;
     let state: Health = health.parse()?;
     if args.json {
         let output = json!({
@@ -68,6 +71,10 @@ pub(crate) fn run(args: &StatusArgs, io: &mut Io<'_>) -> Result<Exit, Failure> {
                 Some(_) => None,
                 None => members.parse::<Value>()?.get("members").cloned(),
             },
+            "services": match has_services {
+                true => followers.parse::<Value>()?.get("services").cloned(),
+                false => None,
+            },
         });
         writeln!(io.stdout, "{output}")?;
     } else {
@@ -75,7 +82,11 @@ pub(crate) fn run(args: &StatusArgs, io: &mut Io<'_>) -> Result<Exit, Failure> {
             Some(reason) => Err(reason),
             None => Ok(members.parse()?),
         };
-        print(io.stdout, &stats.parse()?, &state, members.as_ref(), io.now)?;
+        let ServiceList { services } = match has_services {
+            true => followers.parse()?,
+            false => ServiceList::default(),
+        };
+        print(io.stdout, &stats.parse()?, &state, members.as_ref(), &services, io.now)?;
     }
     Ok(if state.status == "ok" {
         Exit::Success
@@ -146,6 +157,8 @@ struct Counts {
     /// The same two outcomes while the node was blind.
     blind_hits: u64,
     blind_verified: u64,
+    /// Hits in the caches of services.
+    follower_hits: u64,
     #[serde(rename = "refused")]
     rejected: u64,
     revoked: u64,
@@ -268,6 +281,7 @@ fn print(
     stats: &Stats,
     health: &Health,
     members: Result<&MemberList, &String>,
+    services: &[Service],
     now: u64,
 ) -> io::Result<()> {
     let coherence = match (health.coherent, health.blind_for_seconds) {
@@ -339,7 +353,17 @@ fn print(
         sanitize(&stats.version)
     );
     row(out, "uptime", &uptime)?;
-    row(out, "hit rate", &format_percent(stats.hit_rate))?;
+    let mut hit_rate = vec![format_percent(stats.hit_rate)];
+    if counts.follower_hits > 0 {
+        hit_rate.push(format!(
+            "with {} in services",
+            count(counts.follower_hits, "hit", "hits")
+        ));
+    }
+    if services.iter().any(Service::is_silent) {
+        hit_rate.push("without the hits of services that do not report".to_owned());
+    }
+    row(out, "hit rate", &hit_rate.join(", "))?;
     row(out, "requests", &requests)?;
     row(out, "memory", &memory)?;
     if let Some(limit) = &stats.verdict_age_limit {
@@ -381,6 +405,10 @@ fn print(
         }
         Ok(_) => {}
         Err(reason) => row(out, "members", reason)?,
+    }
+    if !services.is_empty() {
+        writeln!(out)?;
+        services_table(services).print(out)?;
     }
     if !health.issuers.is_empty() {
         writeln!(out)?;
@@ -507,11 +535,4 @@ fn rechecks_table(rechecks: &[RecheckHealth]) -> TextTable<5> {
 
 fn describe_circuit(is_open: bool) -> String {
     if is_open { "open" } else { "closed" }.to_owned()
-}
-
-fn format_percent(rate: Option<f64>) -> String {
-    match rate {
-        Some(rate) if (0.0..=1.0).contains(&rate) => format!("{:.1} %", rate * 100.0),
-        _ => "-".to_owned(),
-    }
 }

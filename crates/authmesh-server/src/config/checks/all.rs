@@ -39,7 +39,7 @@ pub(crate) fn run(
         let message = "has no effect, because server.cookie is not set: set server.cookie, or remove this setting.";
         warnings.report(settings, "server.header_first", message);
     }
-    clients::check(settings, problems);
+    clients::check(settings, problems, warnings);
     check_issuers(settings, problems, warnings);
     certificates::check(settings, problems);
     tls::check(settings, problems);

@@ -9,7 +9,7 @@ const CLIENTS: &str = "server.clients";
 const FOLLOWERS: &str = "server.followers";
 const MAY_SIGN_OUT: &str = "server.followers_may_sign_out";
 
-pub(crate) fn check(settings: &ValueMap, problems: &mut Diagnostics) {
+pub(crate) fn check(settings: &ValueMap, problems: &mut Diagnostics, warnings: &mut Diagnostics) {
     let (followers, may_sign_out) = (settings.list(FOLLOWERS), settings.list(MAY_SIGN_OUT));
     let mut report = |setting: &str, number: usize, message: &str| {
         problems.push(settings.location(setting), format!("{setting}[{number}]"), message);
@@ -35,13 +35,23 @@ pub(crate) fn check(settings: &ValueMap, problems: &mut Diagnostics) {
     }
     for (number, entry) in followers.iter().enumerate() {
         let follower = Client::parse(entry);
+        if audiences.contains(&follower.audience) {
+            continue;
+        }
         // A follower that only reads the stream has a name, but needs no audience.
-        let needs_audience = entry.contains('=') || may_sign_out.contains(&follower.name);
-        if needs_audience && !audiences.contains(&follower.audience) {
+        if entry.contains('=') || may_sign_out.contains(&follower.name) {
             let message = "has an audience that no issuer has in issuers[].audience, so this follower could neither \
                            verify a token nor sign a user out: write NAME=AUDIENCE with one of those audiences, or \
                            also add it there.";
             report(FOLLOWERS, number, message);
+        } else if !followers
+            .iter()
+            .any(|other| other != entry && Client::parse(other).name == follower.name)
+        {
+            let message = "is not an audience in issuers[].audience, so the node verifies no token for this follower: \
+                           write NAME=AUDIENCE with one of those audiences. Only a service that verifies tokens itself \
+                           works without one.";
+            warnings.push(settings.location(FOLLOWERS), format!("{FOLLOWERS}[{number}]"), message);
         }
     }
 }

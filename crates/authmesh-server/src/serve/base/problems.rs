@@ -100,4 +100,13 @@ authmesh_core::problem_kinds! {
         remedy: "Check the database, the node's connection to it, and the permissions of the node's user.",
         recovery: "this node can use the database of its token records again",
     }
+    FOLLOWER_REFUSED {
+        name: "follower_refused",
+        severity: Degraded,
+        expiry_seconds: 600,
+        log: (WARN, "authmesh::serve", follower),
+        summary: "this node refuses the calls of a service, so the service cannot verify tokens",
+        remedy: "Give the service an audience in `server.followers` that an issuer accepts.",
+        recovery: "this node no longer refuses calls of the service",
+    }
 }

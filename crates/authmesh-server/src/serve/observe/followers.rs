@@ -60,6 +60,15 @@ impl ConnectedFollowers {
         FollowerGuard { followers, id }
     }
 
+    /// The number of streams for each name.
+    pub(crate) fn counts(&self) -> BTreeMap<String, u64> {
+        let mut counts = BTreeMap::new();
+        for stream in self.0.lock().by_id.values() {
+            *counts.entry(stream.name.clone()).or_default() += 1;
+        }
+        counts
+    }
+
     /// Ordered by name, and then by age, oldest first.
     pub(crate) fn list(&self) -> Vec<ConnectedFollower> {
         let describe = |stream: &Stream| ConnectedFollower {

@@ -17,6 +17,7 @@ use rcgen::KeyPair;
 use tempfile::TempDir;
 use tokio::time::{Instant, advance, sleep};
 
+use super::forward::reports::with_followers;
 use super::listener::tls::certificate;
 use super::logs::CapturedLog;
 use super::telemetry::collector::export_span;
@@ -28,7 +29,7 @@ use crate::serve::base::problems::{SERVER_PROBLEM_KINDS, watch_queue};
 use crate::serve::base::reload::WatchedFile;
 use crate::serve::observe::telemetry::Exporters;
 use crate::serve::run::config_reload::ConfigReloader;
-use crate::serve::{Node, RunningNode, ServerCertificate, Sockets};
+use crate::serve::{Node, RunningNode, ServerCertificate, Sockets, api};
 
 const PARTNER: &str = "https://partner.test";
 const RECHECK_LIFETIME: Duration = Duration::from_secs(10);
@@ -49,6 +50,7 @@ struct Conditions {
     days_until_expiry: Option<i64>,
     is_output_broken: bool,
     is_collector_down: bool,
+    is_refused_service_running: bool,
     clock_lead_seconds: u64,
     is_jwks_down: bool,
     has_trailing_slash_in_discovery: bool,
@@ -84,6 +86,7 @@ enum Traffic {
     TokenRevocations,
     Lines,
     Spans,
+    FollowerCalls,
 }
 
 /// The kind of problem, a part of its cause, the traffic, and what goes wrong.
@@ -120,6 +123,7 @@ const CASES: &[Case] = &[
     ("log_lines_dropped", "no space", Traffic::Lines, |c| c.is_output_broken = true),
     ("telemetry_failing", "HTTP 401", Traffic::Spans, |c| c.is_collector_down = true),
     ("database_failing", "no route", Traffic::ApiKeys, |c| c.is_database_down = true),
+    ("follower_refused", "orders=AUDIENCE", Traffic::FollowerCalls, |c| c.is_refused_service_running = true),
 ];
 
 /// A clock, a JWKS endpoint, a provider, a revocation log, a store or a log file that follows the conditions.
@@ -351,6 +355,8 @@ struct Fixture {
     metrics: Metrics,
     files: WatchedFiles,
     admin: Router,
+    /// The forward-auth API, with the settings that a case needs.
+    forward: Router,
     admin_url: String,
     config_file: String,
     conditions: Arc<Mutex<Conditions>>,
@@ -433,6 +439,7 @@ impl Fixture {
         Self {
             admin: admin_router(node.sign_out.clone(), admin_access(CREDENTIAL), files.clone()),
             node: RunningNode::start(node, sockets, settings.unwrap(), Limits::default()),
+            forward: Router::new(),
             admin_url: format!("http://{address}"),
             config_file: environment.path("authmesh.toml").display().to_string(),
             token: issuer.issue(&DevClaims::default(), DevAlg::Es256).unwrap(),
@@ -481,6 +488,11 @@ impl Fixture {
                 self.exporters = Arc::new(Exporters::new(&config, |_| None).unwrap());
                 self.exporters.report_to(&mesh);
             }
+            "follower_refused" => {
+                let settings = ForwardSettings::from_config(&with_followers(&["orders"]), &mesh).unwrap();
+                let metrics = Metrics::new().unwrap();
+                self.forward = api::forward::service(service_for(&mesh), settings, metrics, Limits::default()).router;
+            }
             _ => {}
         }
     }
@@ -516,6 +528,17 @@ impl Fixture {
                 self.lines.finish(Duration::MAX);
             }
             Traffic::Spans => export_span(&self.exporters).await,
+            Traffic::FollowerCalls if self.conditions.lock().is_refused_service_running => {
+                let basic = basic("orders", &mesh.follower_secret("orders"));
+                call(
+                    &self.forward,
+                    "POST",
+                    "/follow/verify",
+                    &[("Authorization", &basic)],
+                    "{}",
+                )
+                .await;
+            }
             _ => {}
         }
     }
@@ -611,6 +634,9 @@ async fn check(kind: &'static ProblemKind, (name, cause, traffic, fault): Case, 
     assert_eq!(fixture.views(kind, cause).await, [true; 6], "{name}:\n{}", log.text());
 
     environment.change(|_| {});
+    if let Some(expiry) = kind.expiry {
+        advance(expiry).await;
+    }
     until_logged(traffic, &[" INFO "], "").await;
     for step in 0..1000 {
         if fixture.node.mesh.health().problems.is_empty() {

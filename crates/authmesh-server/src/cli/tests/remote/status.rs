@@ -134,7 +134,12 @@ fn healthy_nodes_give_exit_code_0() {
         .collect();
     assert_eq!(
         targets,
-        [("GET", "/v1/health"), ("GET", "/v1/members"), ("GET", "/v1/stats")]
+        [
+            ("GET", "/v1/followers"),
+            ("GET", "/v1/health"),
+            ("GET", "/v1/members"),
+            ("GET", "/v1/stats")
+        ]
     );
     assert!(seen.iter().all(|seen| seen.bearer == format!("Bearer {CREDENTIAL}")));
 }
@@ -247,14 +252,14 @@ fn problems_follow_the_headline() {
 }
 
 #[test]
-fn json_combines_the_three_responses() {
+fn json_combines_the_responses() {
     let stub = node((200, &stats()), (200, &health()), (200, &members()));
     let output = stub.run(&["status", "--json"]);
     output.assert_exit(Exit::Success);
     let combined = output.json();
     assert_eq!(
         combined,
-        json!({ "stats": stats(), "health": health(), "members": members()["members"] })
+        json!({ "stats": stats(), "health": health(), "members": members()["members"], "services": null })
     );
 }
 
@@ -299,4 +304,29 @@ fn plain_http_to_other_machines_gives_a_warning() {
         output.assert_error("add --yes");
         assert!(!output.stderr.contains("warning"), "{output:?}");
     }
+}
+
+#[test]
+fn services_are_listed_and_the_hit_rate_says_whose_hits_it_has() {
+    let services = json!([
+        { "name": "legacy", "streams": 1 },
+        { "name": "orders", "streams": 3, "workers": 4, "blind_workers": 1, "packages": ["go 1.2.3"],
+          "counts": { "hits": 995, "misses": 5, "stale": 2, "rejections": { "expired": 6, "revoked": 1 } } },
+    ]);
+    let mut stats = stats();
+    stats["counts"]["follower_hits"] = json!(995);
+    let stub = Stub::start(&[
+        ("/v1/stats", 200, stats.to_string()),
+        ("/v1/health", 200, health().to_string()),
+        ("/v1/members", 200, members().to_string()),
+        ("/v1/followers", 200, json!({ "services": services }).to_string()),
+    ]);
+    stub.run(&["status"])
+        .assert_stdout_has("98.7 %, with 995 hits in services, without the hits of services that do not report")
+        .assert_stdout_has(
+            "service (at this node)   streams   workers   blind   checks   hit rate   stale   rejected   package\n\
+             legacy                   1         0         0       0        -          0       0          -\n\
+             orders                   3         4         1       1,000    99.5 %     2       7          go 1.2.3\n",
+        );
+    assert_eq!(stub.run(&["status", "--json"]).json()["services"], services);
 }

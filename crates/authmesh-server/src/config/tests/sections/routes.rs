@@ -114,7 +114,8 @@ fn max_age_without_effect_gives_a_warning() {
 #[test]
 fn followers_need_an_audience_only_if_they_name_one_or_may_sign_out() {
     let server = |settings: &str| file(&format!("[server]\n{settings}"));
-    server("followers = [\"reads-the-stream\"]").loaded(&[]);
+    server("followers = [\"reads-the-stream\"]")
+        .assert_warning("5: server.followers[0] is not an audience in issuers[].audience");
     server("followers = [\"orders=unknown\"]")
         .assert_rejected("5: server.followers[0] has an audience that no issuer has");
     server("followers = [\"orders\"]\nfollowers_may_sign_out = [\"orders\"]")

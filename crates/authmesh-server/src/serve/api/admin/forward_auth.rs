@@ -10,6 +10,7 @@ use serde::Serialize;
 use crate::config::{Access, Route, WhenBlind, is_every_method};
 use crate::serve::api::forward::ForwardState;
 use crate::serve::observe::followers::ConnectedFollower;
+use crate::serve::observe::services::ServiceSummary;
 
 /// The routes that this node applies.
 #[derive(Serialize, JsonSchema)]
@@ -92,9 +93,12 @@ pub(super) async fn routes(Extension(forward): Extension<Arc<ForwardState>>) -> 
 pub(super) struct FollowersResponse {
     /// One entry for each open stream, ordered by name.
     followers: Vec<ConnectedFollower>,
+    /// One entry for each name in `server.followers`, ordered by name.
+    services: Vec<ServiceSummary>,
 }
 
 pub(super) async fn followers(Extension(forward): Extension<Arc<ForwardState>>) -> Json<FollowersResponse> {
     let followers = forward.endpoint_metrics.followers.list();
-    Json(FollowersResponse { followers })
+    let services = forward.endpoint_metrics.service_summaries();
+    Json(FollowersResponse { followers, services })
 }

@@ -69,7 +69,7 @@ pub(super) fn endpoints() -> Vec<Endpoint<AdminState>> {
         /// Lists the routes that this node has loaded, in the order in which they are matched.
         GET "/v1/routes", Read, forward_auth::routes;
 
-        /// Lists the followers whose revocation streams are open on this node.
+        /// Lists the followers whose revocation streams are open on this node, and what each service has reported to it.
         GET "/v1/followers", Read, forward_auth::followers;
 
         /// Lists the members of the cluster that are registered in Redis or known through gossip.

@@ -27,7 +27,7 @@ use crate::serve::base::replies::{no_store, respond};
 use crate::serve::listener::service::{FastPath, ListenerService};
 use crate::serve::node::sign_out::SignOutService;
 use crate::serve::observe::telemetry::endpoints::{EndpointLabel, EndpointMetrics};
-use crate::serve::observe::telemetry::requests;
+use crate::serve::observe::telemetry::{requests, service_metrics};
 use crate::serve::routing::{original, resources};
 use crate::serve::{Limits, Metrics};
 
@@ -72,6 +72,7 @@ pub(crate) fn service(
         limits,
     });
     rollouts::export(&app, &node_name, &app.metrics.meter());
+    service_metrics::export(&app.endpoint_metrics, &app.metrics.meter());
     process_metrics::export(&node_name, &app.metrics.meter());
     let router = Router::new()
         .route(VERIFY_PATH, any(verify_routed))

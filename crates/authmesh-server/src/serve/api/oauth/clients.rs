@@ -116,6 +116,10 @@ impl Clients {
         !self.followers.is_empty()
     }
 
+    pub(super) fn followers(&self) -> impl Iterator<Item = &Arc<Follower>> {
+        self.followers.values()
+    }
+
     pub(super) fn follower(&self, name: &str) -> Option<Arc<Follower>> {
         self.followers.get(name).cloned()
     }

@@ -42,7 +42,7 @@ pub(super) async fn handle(State(app): State<Arc<OAuthState>>, request: Request)
         Ok(Ok(answer)) => active_response(&answer, client.verifier.unix_time()),
         // The token is invalid. Any other fault means that the node cannot decide.
         Ok(Err(error)) if error.fault() == Fault::Token => {
-            log_rejection(&client.verifier, &error, token, PATH);
+            log_rejection(&client.verifier, &error, token, PATH, &client.name);
             inactive_response()
         }
         Ok(Err(error)) => verify_unavailable(&error),

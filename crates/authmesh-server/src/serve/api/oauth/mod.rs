@@ -24,7 +24,7 @@ use http::{HeaderMap, Method, StatusCode};
 use tokio::sync::watch;
 use tracing::{Instrument as _, Span};
 
-use self::follower_api::sign_out;
+use self::follower_api::{report, sign_out};
 use crate::serve::Limits;
 use crate::serve::base::replies::{oauth_error, oauth_no_store, respond, unavailable};
 use crate::serve::node::sign_out::SignOutService;
@@ -58,6 +58,7 @@ pub(crate) fn router(
         endpoint_metrics,
         limits,
     });
+    report::track_configured_followers(&app);
     let revoke = post(revoke::handle).layer(from_fn(|request, next| traced("/revoke", request, next)));
     let body_limit = DefaultBodyLimit::max(follower_api::BODY_LIMIT);
     let verify = post(follower_api::verify::handle).layer(body_limit);
@@ -75,6 +76,11 @@ pub(crate) fn router(
         sign_out_route(sign_out::PATH, post(sign_out::by_id)),
         sign_out_route(sign_out::USER_PATH, post(sign_out::user)),
         sign_out_route(sign_out::SESSION_PATH, post(sign_out::session)),
+        (
+            report::PATH,
+            EndpointLabel::FollowReport,
+            post(report::handle).layer(body_limit),
+        ),
     ] {
         let hint = match label {
             EndpointLabel::Follow => "use GET",
@@ -130,10 +136,10 @@ impl OAuthState {
     }
 }
 
-fn log_rejection(verifier: &Verifier, error: &VerifyError, token: &[u8], path: &str) {
+fn log_rejection(verifier: &Verifier, error: &VerifyError, token: &[u8], path: &str, service: &str) {
     verifier.log_refusal(&Refusal {
         reason: error.code(),
-        what: &error.to_string(),
+        what: &format!("{error} (service {service})"),
         token: Some(token),
         method: None,
         host: None,

@@ -9,6 +9,7 @@ use opentelemetry::metrics::{AsyncInstrumentBuilder, Meter};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::serve::observe::followers::ConnectedFollowers;
+use crate::serve::observe::services::{ServiceSummary, Services};
 
 /// Maximum number of long-lived requests: long polls (`/introspect` with `wait`) and revocation streams (`/follow`).
 const MAX_LONG_POLLS: usize = 4096;
@@ -17,7 +18,7 @@ const FIRST_STATUS: usize = 100;
 const STATUS_COUNT: usize = 500;
 
 /// The values of the label `endpoint`, in the order of [`EndpointLabel`].
-const LABELS: [&str; 7] = [
+const LABELS: [&str; 8] = [
     "verify",
     "check",
     "introspect",
@@ -25,6 +26,7 @@ const LABELS: [&str; 7] = [
     "follow",
     "follow_verify",
     "follow_sign_out",
+    "follow_report",
 ];
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -38,16 +40,18 @@ pub(crate) enum EndpointLabel {
     Follow,
     FollowVerify,
     FollowSignOut,
+    FollowReport,
 }
 
 #[derive(Debug)]
 pub(crate) struct EndpointMetrics {
     /// The node's name, for the label `node`.
-    node: String,
+    pub(super) node: String,
     /// By endpoint and status.
     counts: Box<[[AtomicU64; STATUS_COUNT]]>,
     long_polls: Arc<Semaphore>,
     pub(crate) followers: ConnectedFollowers,
+    pub(crate) services: Services,
 }
 
 impl EndpointMetrics {
@@ -59,6 +63,7 @@ impl EndpointMetrics {
             counts: LABELS.iter().map(|_| zeros()).collect(),
             long_polls: Arc::new(Semaphore::new(MAX_LONG_POLLS)),
             followers: ConnectedFollowers::default(),
+            services: Services::default(),
         });
         let weak = Arc::downgrade(&endpoints);
         with_metadata(meter.u64_observable_counter("authmesh.requests"))
@@ -93,6 +98,11 @@ impl EndpointMetrics {
         if let Some(count) = count {
             count.fetch_add(1, Ordering::Relaxed);
         }
+    }
+
+    pub(crate) fn service_summaries(&self) -> Vec<ServiceSummary> {
+        self.services
+            .summaries(&self.followers.counts(), tokio::time::Instant::now())
     }
 
     /// Admits a long-lived request for as long as the permit is held. Returns `None` if there are too many.

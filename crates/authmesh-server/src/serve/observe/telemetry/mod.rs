@@ -5,6 +5,7 @@ mod client;
 pub(crate) mod endpoints;
 mod exporters;
 pub(crate) mod requests;
+pub(crate) mod service_metrics;
 mod variables;
 
 use opentelemetry::metrics::{Meter, MeterProvider as _};

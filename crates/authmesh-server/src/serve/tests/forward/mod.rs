@@ -5,5 +5,6 @@ mod claims;
 mod clients;
 pub(super) mod ext_authz;
 mod follow;
+pub(super) mod reports;
 mod resources;
 mod routes;

@@ -19,6 +19,7 @@ use prost::Message as _;
 
 use super::super::{DevAlg, DevClaims, DevIssuer, ISSUER, config, fetch_jwks, service_for, verify};
 use super::mocks::{CLIENT_SECRET, MockCollector, MockIntrospection, OPAQUE};
+use crate::config::Client;
 use crate::manual::{cell, check_generated};
 use crate::serve::api::forward;
 use crate::serve::observe::telemetry::Exporters;
@@ -151,7 +152,7 @@ async fn exercise(metrics: &Metrics) -> [AuthMesh; 2] {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn exported_metrics_match_the_table() {
     let collector = MockCollector::start(true).await;
-    let config = config(&[
+    let mut config = config(&[
         ("ISSUERS_0_URL", ISSUER),
         ("ISSUERS_0_AUDIENCE", "dev-api"),
         ("DANGER_ALLOW_HTTP", "true"),
@@ -160,6 +161,7 @@ async fn exported_metrics_match_the_table() {
         ("TELEMETRY_ENDPOINT", &collector.url),
         ("TELEMETRY_TRACES", "false"),
     ]);
+    config.server.followers = vec![Client::parse("dev-api")];
     let exporters = Exporters::new(&config, |_| None).unwrap();
     let metrics = Metrics::with_exporters(&exporters).unwrap();
     let nodes = exercise(&metrics).await;

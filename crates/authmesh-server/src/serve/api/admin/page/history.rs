@@ -26,8 +26,8 @@ const MAX_CHECKPOINTS: usize = 6;
 pub(crate) struct Sample {
     /// Seconds since the Unix epoch.
     at: u64,
-    // Token checks by outcome, in this order: L1 hits, full verifications, L2 hits, stale-serve, rejections, and 503
-    // responses.
+    // Token checks by outcome, in this order: L1 hits of the node and its followers, full verifications, L2 hits,
+    // stale-serve, rejections, and 503 responses.
     hits: u64,
     verified: u64,
     l2: u64,
@@ -136,7 +136,7 @@ impl HistoryState {
         };
         let sample = Sample {
             at: SystemClock.exactly().wall,
-            hits: counts.hits + counts.blind_hits,
+            hits: counts.hits + counts.blind_hits + counts.follower_hits,
             verified: counts.verified + counts.blind_verified,
             l2: counts.l2,
             stale: counts.stale,

@@ -1,6 +1,7 @@
-//! The endpoints with which a follower verifies tokens and signs users out. `docs/reference/follower-api.md` describes
-//! them.
+//! The endpoints with which a follower verifies tokens, signs users out and reports its counters.
+//! `docs/reference/follower-api.md` describes them.
 
+pub(super) mod report;
 pub(super) mod sign_out;
 pub(super) mod verify;
 
@@ -17,6 +18,7 @@ use serde_json::error::Category;
 use super::clients::Follower;
 use super::{OAuthState, timed_out};
 use crate::serve::base::peer::PeerAddr;
+use crate::serve::base::problems::FOLLOWER_REFUSED;
 use crate::serve::base::replies::oauth_error;
 
 pub(super) const BODY_LIMIT: usize = 1 << 20;
@@ -40,12 +42,23 @@ impl OAuthState {
         let peer = request.extensions().get::<PeerAddr>();
         let follower = follower.map_err(|error| error.to_response(&self.node.mesh, path, peer))?;
         let Some(rules) = follower.rules.clone() else {
-            let name = &follower.name;
-            return Err(forbidden(&format!(
-                "no issuer accepts the audience of this follower: in server.followers, write {name}=AUDIENCE with an \
-                 audience from issuers[].audience"
-            )));
+            let description = unknown_audience(&follower.name);
+            self.node
+                .mesh
+                .set_problem(FOLLOWER_REFUSED, Some(&follower.name), Some(&description));
+            return Err(forbidden(&description));
         };
+        let body = self.read_json(request).await?;
+        Ok(FollowerRequest {
+            follower,
+            rules,
+            headers,
+            body,
+        })
+    }
+
+    /// The error is the response.
+    async fn read_json<T: DeserializeOwned>(&self, request: Request) -> Result<T, Response> {
         if request.uri().query().is_some_and(|query| !query.is_empty()) {
             return Err(bad_request("send all parameters in the body"));
         }
@@ -55,17 +68,18 @@ impl OAuthState {
             _ => bad_request("the body could not be read"),
         })?;
         // The message of serde_json can contain a value, such as a token.
-        let body = serde_json::from_slice(&body).map_err(|error| match error.classify() {
+        serde_json::from_slice(&body).map_err(|error| match error.classify() {
             Category::Data => bad_request("the body has a missing or unknown field, or a field of the wrong type"),
             _ => bad_request("the body is not valid JSON"),
-        })?;
-        Ok(FollowerRequest {
-            follower,
-            rules,
-            headers,
-            body,
         })
     }
+}
+
+fn unknown_audience(name: &str) -> String {
+    format!(
+        "no issuer accepts the audience of this follower: in server.followers, write {name}=AUDIENCE with an \
+         audience from issuers[].audience"
+    )
 }
 
 fn bad_request(description: &str) -> Response {

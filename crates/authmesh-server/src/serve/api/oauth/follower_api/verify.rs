@@ -69,7 +69,7 @@ pub(in crate::serve::api::oauth) async fn handle(State(app): State<Arc<OAuthStat
     let response = match result {
         Ok(Ok(answer)) => body.active_response(&call, &answer),
         Ok(Err(error)) if error.fault() == Fault::Token => {
-            log_rejection(call.verifier(), &error, token, PATH);
+            log_rejection(call.verifier(), &error, token, PATH, &request.follower.name);
             inactive_response(&error)
         }
         // This node has not loaded the revocations yet, which is no decision about the request.

@@ -1,0 +1,72 @@
+//! The table of services in `authmesh status`.
+
+use std::collections::BTreeMap;
+
+use serde::Deserialize;
+
+use crate::cli::common::text::{TextTable, format_percent, or_dash, thousands};
+
+/// The response of `GET /v1/followers`. Older nodes have no `services`.
+#[derive(Deserialize, Default)]
+#[serde(default)]
+pub(super) struct ServiceList {
+    pub(super) services: Vec<Service>,
+}
+
+#[derive(Deserialize, Default)]
+#[serde(default)]
+pub(super) struct Service {
+    name: String,
+    workers: u64,
+    blind_workers: u64,
+    streams: u64,
+    packages: Vec<String>,
+    counts: Counts,
+}
+
+#[derive(Deserialize, Default)]
+#[serde(default)]
+struct Counts {
+    hits: u64,
+    misses: u64,
+    stale: u64,
+    rejections: BTreeMap<String, u64>,
+}
+
+impl Service {
+    /// Whether the service is connected but does not report, as is the case with older packages.
+    pub(super) const fn is_silent(&self) -> bool {
+        self.streams > 0 && self.workers == 0
+    }
+}
+
+pub(super) fn services_table(services: &[Service]) -> TextTable<9> {
+    let mut table = TextTable::new([
+        "service (at this node)",
+        "streams",
+        "workers",
+        "blind",
+        "checks",
+        "hit rate",
+        "stale",
+        "rejected",
+        "package",
+    ]);
+    for service in services {
+        let counts = &service.counts;
+        let checks = counts.hits.saturating_add(counts.misses);
+        let packages = (!service.packages.is_empty()).then(|| service.packages.join(", "));
+        table.row([
+            service.name.clone(),
+            thousands(service.streams),
+            thousands(service.workers),
+            thousands(service.blind_workers),
+            thousands(checks),
+            format_percent((checks > 0).then(|| counts.hits as f64 / checks as f64)),
+            thousands(counts.stale),
+            thousands(counts.rejections.values().copied().fold(0, u64::saturating_add)),
+            or_dash(packages.as_ref()),
+        ]);
+    }
+    table
+}
