@@ -38,6 +38,7 @@ files! {
     "refused.js": "text/javascript; charset=utf-8",
     "revocations.js": "text/javascript; charset=utf-8",
     "routes.js": "text/javascript; charset=utf-8",
+    "services.js": "text/javascript; charset=utf-8",
     "target.js": "text/javascript; charset=utf-8",
     "trail.js": "text/javascript; charset=utf-8",
 }

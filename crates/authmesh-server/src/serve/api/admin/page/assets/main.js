@@ -8,17 +8,19 @@ import overview from "./overview.js";
 import refused from "./refused.js";
 import revocations from "./revocations.js";
 import routes from "./routes.js";
+import services from "./services.js";
 import trail from "./trail.js";
 
-const VIEWS = { overview, refused, revocations, misses, nodes, issuers, routes, trail };
+const VIEWS = { overview, services, refused, revocations, misses, nodes, issuers, routes, trail };
 const NAMES = {
   overview: "Overview",
+  services: "Services",
   refused: "Rejections",
   revocations: "Revocations",
   misses: "Cache misses",
   nodes: "Nodes",
   issuers: "Issuers",
-  routes: "Routes and followers",
+  routes: "Routes",
   trail: "Audit trail",
 };
 

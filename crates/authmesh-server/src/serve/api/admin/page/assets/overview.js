@@ -3,6 +3,7 @@ import { api, repeat } from "./api.js";
 import { bytes, chart, count, duration, h, micros, note, number, numberCell, rate, share, table } from "./dom.js";
 import { clientName, topClientSummary } from "./misses.js";
 import { renderHealth } from "./problems.js";
+import { renderTopServices } from "./services.js";
 
 const MAX_SAMPLES = 360;
 
@@ -63,7 +64,7 @@ function tiles(samples, { latency, refusals }, stats) {
     { class: "tiles" },
     rateTile("Checks per second", checkCount),
     tile(
-      "L1 hit rate",
+      stats.counts.follower_hits > 0 ? "L1 hit rate, with services" : "L1 hit rate",
       share(
         hourTotal((sample) => sample.hits),
         hourTotal(acceptedCount),
@@ -117,6 +118,7 @@ function missesByClient(report) {
 
 export default function overview({ container, heading, may, read }) {
   const [health, figures, causes] = [h("div", {}), h("div", {}), h("div", { class: "halves" })];
+  const services = h("div", {});
   // Screen readers announce only this, because the ages in the list change all the time.
   const announcement = h("p", { class: "hidden-visually", "aria-live": "polite" });
   const nodeCount = h("a", { href: "#nodes" });
@@ -127,7 +129,7 @@ export default function overview({ container, heading, may, read }) {
   heading.append(nodeCount);
   if (may("revoke"))
     heading.append(h("button", { type: "button", class: "primary", onclick: openForm }, "Sign a user out"));
-  container.append(announcement, health, figures, causes);
+  container.append(announcement, health, figures, services, causes);
   let samples = [];
   // Without Redis and gossip, the node has no list of members. Its list of problems then says why.
   const stopMemberPolling = repeat(15, async () => {
@@ -136,13 +138,14 @@ export default function overview({ container, heading, may, read }) {
   });
   const stopPolling = repeat(3, () =>
     read(async () => {
-      const paths = ["health?troubled=true", `history?after=${samples.at(-1)?.at ?? 0}`, "stats", "misses"];
-      const [report, lastHour, stats, misses] = await Promise.all(paths.map((path) => api(path)));
+      const paths = ["health?troubled=true", `history?after=${samples.at(-1)?.at ?? 0}`, "stats", "misses", "followers"];
+      const [report, lastHour, stats, misses, followers] = await Promise.all(paths.map((path) => api(path)));
       health.replaceChildren(renderHealth(report));
       const summary = `Status: ${report.status}, ${count(report.problems.length, "problem")}`;
       if (announcement.textContent !== summary) announcement.textContent = summary;
       samples = [...samples, ...lastHour.samples].slice(-MAX_SAMPLES);
       if (samples.length > 0) figures.replaceChildren(tiles(samples, lastHour, stats));
+      services.replaceChildren(...renderTopServices(followers, report));
       causes.replaceChildren(reasons(lastHour.refusals), missesByClient(misses));
     }),
   );

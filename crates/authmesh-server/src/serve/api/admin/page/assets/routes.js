@@ -1,13 +1,11 @@
-// The view of the routes that the node has loaded, and of the services that follow its revocations.
+// The view of the routes that the node has loaded.
 import { api, repeat } from "./api.js";
-import { duration, h, note, number, table } from "./dom.js";
+import { duration, h, table } from "./dom.js";
 
-const MAX_ADDRESSES = 10;
 const ROUTE_COLUMNS = ["Route", "Methods", "Requires", "While blind", "Options"];
 const ROUTES_NOTE = "The first route that matches a request applies. A path also covers the paths below it.";
-const FOLLOWERS_NOTE = "Services that use a package, and stream the revocations from this node.";
 
-/** The node limits the number of routes and of streams, and this view has no filter, so its tables show all rows. */
+/** The node limits the number of routes, and this view has no filter, so its table shows all rows. */
 const maxRows = Infinity;
 
 const lines = (items) =>
@@ -71,34 +69,8 @@ function renderRoutes({ routes, fallback }) {
   return table(ROUTE_COLUMNS, [...rows, routeRow(fallback, others)], { maxRows });
 }
 
-/** One row for each service, because a service may have thousands of processes. */
-function renderFollowers({ followers }) {
-  const rows = [...Map.groupBy(followers, (follower) => follower.name)].map(([name, streams]) => {
-    const addresses = [...new Set(streams.map((stream) => stream.address?.replace(/:\d+$/, "") ?? "unknown"))];
-    const more = addresses.length > MAX_ADDRESSES ? ` and ${number(addresses.length - MAX_ADDRESSES)} more` : "";
-    const [oldest, newest] = [streams[0], streams.at(-1)].map((stream) => duration(stream.connected_seconds));
-    const age = oldest === newest ? oldest : `${newest} to ${oldest}`;
-    return [name, number(streams.length), addresses.slice(0, MAX_ADDRESSES).join(", ") + more, age];
-  });
-  const empty = "No follower is connected to this node.";
-  return table(["Follower", "Streams", "From", "Connected for"], rows, { empty, maxRows });
-}
-
 export default function routes({ container, read }) {
-  const [routeList, followerList] = [h("div", {}), h("div", {})];
-  container.append(
-    h("h2", {}, "Loaded routes"),
-    note(ROUTES_NOTE),
-    routeList,
-    h("h2", {}, "Connected followers"),
-    note(FOLLOWERS_NOTE),
-    followerList,
-  );
-  return repeat(5, () =>
-    read(async () => {
-      const [loaded, connected] = await Promise.all([api("routes"), api("followers")]);
-      routeList.replaceChildren(renderRoutes(loaded));
-      followerList.replaceChildren(renderFollowers(connected));
-    }),
-  );
+  const list = h("div", {});
+  container.append(h("p", { class: "dim lead" }, ROUTES_NOTE), list);
+  return repeat(5, () => read(async () => list.replaceChildren(renderRoutes(await api("routes")))));
 }
