@@ -444,3 +444,127 @@ tests:
         eval_time: 12m
         exp_alerts:
           - exp_labels: {severity: "warning", node: "a"}
+  - name: a service is cut off after an earlier scale-down, and returns
+    interval: 1m
+    input_series:
+      - {series: 'authmesh_follower_workers{job="orders-authmesh", node="a", follower="orders", state="coherent"}', values: '4 4 2x3 0x6 2x5'}
+      - {series: 'authmesh_follower_workers{job="orders-authmesh", node="a", follower="orders", state="blind"}', values: '0x18'}
+      - {series: 'authmesh_follower_last_report_seconds{job="orders-authmesh", node="a", follower="orders", kind="running"}', values: '0+60x5 300x6 780+60x5'}
+      - {series: 'authmesh_follower_last_report_seconds{job="orders-authmesh", node="a", follower="orders", kind="closing"}', values: '0 0 100x16'}
+      - {series: 'authmesh_follower_workers{job="orders-authmesh", node="a", follower="stock", state="coherent"}', values: '2x18'}
+      - {series: 'authmesh_follower_workers{job="orders-authmesh", node="a", follower="stock", state="blind"}', values: '0x18'}
+      - {series: 'authmesh_follower_last_report_seconds{job="orders-authmesh", node="a", follower="stock", kind="running"}', values: '0+60x18'}
+      - {series: 'authmesh_follower_last_report_seconds{job="orders-authmesh", node="a", follower="stock", kind="closing"}', values: '0x18'}
+    alert_rule_test:
+      - alertname: AuthmeshServiceCutOff
+        eval_time: 7m
+        exp_alerts: []
+      - alertname: AuthmeshServiceCutOff
+        eval_time: 9m
+        exp_alerts:
+          - exp_labels: {severity: "critical", follower: "orders"}
+      - alertname: AuthmeshServiceCutOff
+        eval_time: 14m
+        exp_alerts: []
+  - name: a service does not reach the node that replaces its node
+    interval: 1m
+    input_series:
+      - {series: 'authmesh_follower_workers{job="orders-authmesh", node="a", follower="orders", state="coherent"}', values: '2x5 stale'}
+      - {series: 'authmesh_follower_last_report_seconds{job="orders-authmesh", node="a", follower="orders", kind="running"}', values: '0+60x5 stale'}
+      - {series: 'authmesh_follower_last_report_seconds{job="orders-authmesh", node="a", follower="orders", kind="closing"}', values: '0x5 stale'}
+      - {series: 'authmesh_follower_workers{job="orders-authmesh", node="b", follower="orders", state="coherent"}', values: '_x6 0x12'}
+      - {series: 'authmesh_follower_last_report_seconds{job="orders-authmesh", node="b", follower="orders", kind="running"}', values: '_x6 0x12'}
+      - {series: 'authmesh_follower_last_report_seconds{job="orders-authmesh", node="b", follower="orders", kind="closing"}', values: '_x6 0x12'}
+    alert_rule_test:
+      - alertname: AuthmeshServiceCutOff
+        eval_time: 5m
+        exp_alerts: []
+      - alertname: AuthmeshServiceCutOff
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: {severity: "critical", follower: "orders"}
+  - name: one worker stays blind, and one is blind for a moment
+    interval: 1m
+    input_series:
+      - {series: 'authmesh_follower_workers{job="orders-authmesh", node="a", follower="orders", state="coherent"}', values: '4x2 3x12'}
+      - {series: 'authmesh_follower_workers{job="orders-authmesh", node="a", follower="orders", state="blind"}', values: '0x2 1x12'}
+      - {series: 'authmesh_follower_last_report_seconds{job="orders-authmesh", node="a", follower="orders", kind="running"}', values: '0+60x15'}
+      - {series: 'authmesh_follower_last_report_seconds{job="orders-authmesh", node="a", follower="orders", kind="closing"}', values: '0x15'}
+      - {series: 'authmesh_follower_workers{job="orders-authmesh", node="a", follower="stock", state="coherent"}', values: '2x4 1 1 2x8'}
+      - {series: 'authmesh_follower_workers{job="orders-authmesh", node="a", follower="stock", state="blind"}', values: '0x4 1 1 0x8'}
+      - {series: 'authmesh_follower_last_report_seconds{job="orders-authmesh", node="a", follower="stock", kind="running"}', values: '0+60x15'}
+      - {series: 'authmesh_follower_last_report_seconds{job="orders-authmesh", node="a", follower="stock", kind="closing"}', values: '0x15'}
+    alert_rule_test:
+      - alertname: AuthmeshServiceCutOff
+        eval_time: 4m
+        exp_alerts: []
+      - alertname: AuthmeshServiceCutOff
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: {severity: "critical", follower: "orders"}
+  - name: a healthy fleet, in which a service moves to another node and one has never run
+    interval: 1m
+    input_series:
+      - {series: 'authmesh_follower_workers{job="orders-authmesh", node="a", follower="orders", state="coherent"}', values: '2x5 0x10'}
+      - {series: 'authmesh_follower_workers{job="orders-authmesh", node="a", follower="orders", state="blind"}', values: '0x16'}
+      - {series: 'authmesh_follower_last_report_seconds{job="orders-authmesh", node="a", follower="orders", kind="running"}', values: '0+60x5 300x10'}
+      - {series: 'authmesh_follower_last_report_seconds{job="orders-authmesh", node="a", follower="orders", kind="closing"}', values: '0x16'}
+      - {series: 'authmesh_follower_workers{job="orders-authmesh", node="b", follower="orders", state="coherent"}', values: '0x5 2x10'}
+      - {series: 'authmesh_follower_workers{job="orders-authmesh", node="b", follower="orders", state="blind"}', values: '0x16'}
+      - {series: 'authmesh_follower_last_report_seconds{job="orders-authmesh", node="b", follower="orders", kind="running"}', values: '0x5 360+60x10'}
+      - {series: 'authmesh_follower_last_report_seconds{job="orders-authmesh", node="b", follower="orders", kind="closing"}', values: '0x16'}
+      - {series: 'authmesh_follower_workers{job="orders-authmesh", node="a", follower="unused", state="coherent"}', values: '0x16'}
+      - {series: 'authmesh_follower_workers{job="orders-authmesh", node="a", follower="unused", state="blind"}', values: '0x16'}
+      - {series: 'authmesh_follower_last_report_seconds{job="orders-authmesh", node="a", follower="unused", kind="running"}', values: '0x16'}
+      - {series: 'authmesh_follower_last_report_seconds{job="orders-authmesh", node="a", follower="unused", kind="closing"}', values: '0x16'}
+    alert_rule_test:
+      - alertname: AuthmeshServiceCutOff
+        eval_time: 4m
+        exp_alerts: []
+      - alertname: AuthmeshServiceCutOff
+        eval_time: 9m
+        exp_alerts: []
+      - alertname: AuthmeshServiceCutOff
+        eval_time: 15m
+        exp_alerts: []
+  - name: a scale-down that kills workers, and one to zero after which the node restarts
+    interval: 1m
+    input_series:
+      - {series: 'authmesh_follower_workers{job="orders-authmesh", node="a", follower="stock", state="coherent"}', values: '8x5 1x10'}
+      - {series: 'authmesh_follower_workers{job="orders-authmesh", node="a", follower="stock", state="blind"}', values: '0x16'}
+      - {series: 'authmesh_follower_last_report_seconds{job="orders-authmesh", node="a", follower="stock", kind="running"}', values: '0+60x16'}
+      - {series: 'authmesh_follower_last_report_seconds{job="orders-authmesh", node="a", follower="stock", kind="closing"}', values: '0x16'}
+      - {series: 'authmesh_follower_workers{job="orders-authmesh", node="a", follower="orders", state="coherent"}', values: '2x2 0x13'}
+      - {series: 'authmesh_follower_last_report_seconds{job="orders-authmesh", node="a", follower="orders", kind="running"}', values: '0+60x2 120x13'}
+      - {series: 'authmesh_follower_last_report_seconds{job="orders-authmesh", node="a", follower="orders", kind="closing"}', values: '0x16'}
+      - {series: 'authmesh_follower_workers{job="orders-authmesh", node="b", follower="orders", state="coherent"}', values: '2x5 0x10'}
+      - {series: 'authmesh_follower_last_report_seconds{job="orders-authmesh", node="b", follower="orders", kind="running"}', values: '0+60x5 310x3 0x6'}
+      - {series: 'authmesh_follower_last_report_seconds{job="orders-authmesh", node="b", follower="orders", kind="closing"}', values: '0x5 310x3 0x6'}
+    alert_rule_test:
+      - alertname: AuthmeshServiceCutOff
+        eval_time: 4m
+        exp_alerts: []
+      - alertname: AuthmeshServiceCutOff
+        eval_time: 9m
+        exp_alerts: []
+      - alertname: AuthmeshServiceCutOff
+        eval_time: 15m
+        exp_alerts: []
+  - name: the nodes see only the misses of services with a high hit rate
+    interval: 1m
+    input_series:
+      - {series: 'authmesh_verify_answers_total{job="orders-authmesh", node="a", outcome="verified", level="source"}', values: '0+200x40'}
+      - {series: 'authmesh_verify_answers_total{job="orders-authmesh", node="a", outcome="could_not_ask"}', values: '0+10x40'}
+      - {series: 'authmesh_follower_checks_total{job="orders-authmesh", node="a", follower="orders", outcome="hit"}', values: '0+3800x40'}
+      - {series: 'authmesh_l1_size_bytes{job="orders-authmesh", node="a"}', values: '99x40'}
+      - {series: 'authmesh_l1_limit_bytes{job="orders-authmesh", node="a"}', values: '100x40'}
+    alert_rule_test:
+      - alertname: AuthmeshMissRateHigh
+        eval_time: 30m
+        exp_alerts: []
+      - alertname: AuthmeshMemoryFull
+        eval_time: 30m
+        exp_alerts: []
+      - alertname: AuthmeshCouldNotAsk
+        eval_time: 30m
+        exp_alerts: []

@@ -197,7 +197,8 @@ async fn alerts_and_dashboard_use_exported_metrics() {
         provider.issuer(),
         cluster.write("secret", "alice-test-secret").display(),
     );
-    let node = cluster.node("a").sections(&more).start().await;
+    let node = cluster.node("a").server("followers = [\"orders-api\"]\n");
+    let node = node.sections(&more).start().await;
     let token = cluster.token("alice").await;
     node.verify(&token).await.expect(200, "a good token");
     let metrics = node.get("/metrics").await.expect(200, "metrics").body.clone();

@@ -45,6 +45,22 @@
     Redis responds, but the node's commits have been failing for {{ "{{ $value }}" }} s. Other nodes may accept tokens that were revoked
     on this node.
 
+# A service that was scaled to zero has sent a closing report last. The ranges keep the times of nodes that have restarted.
+- alert: AuthmeshServiceCutOff
+  severity: critical
+  for: 2m
+  expr: >-
+    sum by (follower) (authmesh_follower_workers{ {{- .job -}} , state="blind"}) > 0
+    or (
+    sum by (follower) (authmesh_follower_workers{ {{- .job -}} }) == 0
+    and (max by (follower) (max_over_time(authmesh_follower_last_report_seconds{ {{- .job -}} , kind="running"}[1d])) > time() - 86400)
+    > max by (follower) (max_over_time(authmesh_follower_last_report_seconds{ {{- .job -}} , kind="closing"}[1d]))
+    )
+  summary: "The service {{ "{{ $labels.follower }}" }} is cut off from the revocations"
+  description: >-
+    Some workers of the service are blind, or all have stopped reporting without closing. The service may accept revoked tokens, and
+    returns 503 for new tokens if it reaches no node.
+
 - alert: AuthmeshProblem
   severity: warning
   for: 5m
@@ -172,7 +188,8 @@
   for: 2m
   expr: >-
     sum(rate(authmesh_verify_answers_total{ {{- .job -}} , outcome=~"could_not_ask|blind_denied"}[5m]))
-    / sum(rate(authmesh_verify_answers_total{ {{- .job -}} }[5m])) > {{ .t.couldNotAskRatio }}
+    / sum(rate(authmesh_verify_answers_total{ {{- .job -}} }[5m])
+    or rate(authmesh_follower_checks_total{ {{- .job -}} , outcome="hit"}[5m])) > {{ .t.couldNotAskRatio }}
   summary: "{{ "{{ $value | humanizePercentage }}" }} of requests get 503"
   description: >-
     Nodes cannot verify these tokens. Either a provider is unavailable, or a node is blind (it cannot prove that it has every
@@ -183,8 +200,10 @@
   for: 15m
   expr: >-
     sum(rate(authmesh_verify_answers_total{ {{- .job -}} , level="source"}[10m]))
-    / sum(rate(authmesh_verify_answers_total{ {{- .job -}} , level=~".+"}[10m])) > {{ .t.missRatio }}
-    and sum(rate(authmesh_verify_answers_total{ {{- .job -}} , level=~".+"}[10m])) > 1
+    / sum(rate(authmesh_verify_answers_total{ {{- .job -}} , level=~".+"}[10m])
+    or rate(authmesh_follower_checks_total{ {{- .job -}} , outcome="hit"}[10m])) > {{ .t.missRatio }}
+    and sum(rate(authmesh_verify_answers_total{ {{- .job -}} , level=~".+"}[10m])
+    or rate(authmesh_follower_checks_total{ {{- .job -}} , outcome="hit"}[10m])) > 1
   summary: "{{ "{{ $value | humanizePercentage }}" }} of accepted tokens missed the cache"
   description: >-
     Each miss costs a signature check or a call to the provider. The L1 cache may be too small, tokens may be very short-lived, or
@@ -195,7 +214,8 @@
   for: 15m
   expr: >-
     sum by (node) (rate(authmesh_verify_answers_total{ {{- .job -}} , level="source"}[10m]))
-    / sum by (node) (rate(authmesh_verify_answers_total{ {{- .job -}} , level=~".+"}[10m])) > {{ .t.missRatio }}
+    / sum by (node) (rate(authmesh_verify_answers_total{ {{- .job -}} , level=~".+"}[10m])
+    or rate(authmesh_follower_checks_total{ {{- .job -}} , outcome="hit"}[10m])) > {{ .t.missRatio }}
     and on (node) authmesh_l1_size_bytes{ {{- .job -}} } / authmesh_l1_limit_bytes{ {{- .job -}} } > 0.9
   summary: "The L1 cache of {{ "{{ $labels.node }}" }} is too small"
   description: >-
