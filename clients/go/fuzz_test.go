@@ -62,6 +62,20 @@ func (s *streamModel) apply(msg message) {
 	}
 }
 
+// render turns every three bytes into a valid message, because few mutations of JSON are valid.
+func render(script []byte) (stream []byte) {
+	for b := script; len(b) >= 3; b = b[3:] {
+		condition := []string{"", "+0", "-1"}[b[0]/32%3]
+		msg := object{"key": "key", "marks": [][]any{{fmt.Sprint(b[0] % 32), b[1], b[2], condition}}}
+		if b[0] >= 224 {
+			msg = object{"key": "key", "past": b[1], "until": b[2], "tags": []string{"a", "b", "c"}[b[0]%4:]}
+		}
+		data, _ := json.Marshal(msg)
+		stream = fmt.Appendf(stream, "data: %s\n\n", data)
+	}
+	return stream
+}
+
 // Whatever bytes arrive, in whatever pieces, the mesh has exactly the revocations, the tags and the lease of the
 // complete messages before the first malformed one. So no lease ever vouches for a revocation that was skipped.
 func FuzzStream(f *testing.F) {
@@ -70,15 +84,16 @@ func FuzzStream(f *testing.F) {
 		data, _ := json.Marshal(msg)
 		recorded = fmt.Appendf(recorded, "data: %s\n\n", data)
 	}
-	f.Add(append(recorded, "data: {\"until\":3000}\n\n"...))
+	f.Add(append(recorded, "data: {\"until\":3000}\n\n"...), []byte{})
 	for _, rest := range []string{
 		`{"marks":[["a",1,10],["a",null,11,"-b"],["c",1,11],["c",2,5]],"until":0}` + "\ndata: {\"past\":9}\n",
 		`{"tags":["a","b"],"until":3000}` + "\r\n: comment\ndata: {\"tags\":[]}\ndata: {\"until\":4000}",
 		`{"marks":[["a"]]}` + "\ndata: {\"until\":3000}\n",
 	} {
-		f.Add([]byte("data: {\"key\":\"key\"}\n\ndata: {}\n\ndata: " + rest))
+		f.Add([]byte("data: {\"key\":\"key\"}\n\ndata: {}\n\ndata: "+rest), make([]byte, 12))
 	}
-	f.Fuzz(func(t *testing.T, stream []byte) {
+	f.Fuzz(func(t *testing.T, raw, script []byte) {
+		stream := append(render(script), raw...)
 		if len(stream) >= maxMessageBytes {
 			t.Skip()
 		}
