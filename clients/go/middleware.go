@@ -101,11 +101,11 @@ func (g *guard) serve(w http.ResponseWriter, r *http.Request, next http.Handler)
 		responseWriter
 		request http.Request
 	}{}
-	admitted.responseWriter = responseWriter{
-		ResponseWriter: w,
-		guard:          g,
-		ctx:            requestContext{Context: r.Context(), token: token, verdict: v},
-	}
+	admitted.ResponseWriter = w
+	admitted.guard = g
+	admitted.ctx.Context = r.Context()
+	admitted.ctx.token = token
+	admitted.ctx.verdict = v
 	admitted.request = *r.WithContext(&admitted.ctx)
 	if g.canWatch {
 		w = admitted.withOptionalMethods()

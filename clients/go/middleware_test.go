@@ -103,7 +103,8 @@ func TestAllRequirementsApplyAndNamedClaimsComeFirst(t *testing.T) {
 	}))
 	f.expect("alice", nil, RolesAll("a", "b"), RolesAny("c", "b"), ClaimAny("tenant", "named"))
 	for _, unmet := range []Option{
-		RolesAll("a", "c"), RolesAny("c"), RolesAny(), ClaimAny("tenant", "own"), ClaimAny("plan", "own"), Scopes("read"),
+		RolesAll("a", "c"), RolesAny("c"), RolesAny(),
+		ClaimAny("tenant", "own"), ClaimAny("plan", "own"), Scopes("read"),
 	} {
 		f.expect("alice", ErrScope, RolesAny("a"), unmet, RolesAny("b"))
 		expectEnd(t, f.watch("alice", unmet), ErrScope)

@@ -22,7 +22,8 @@ var (
 
 func TestDecisionsAgreeWithTheVectors(t *testing.T) {
 	outcomes := []string{
-		"", "no_response", "too_old", "refused", "undecided", "blind", "pending", "invalid", "provider_failed", "answer",
+		"", "no_response", "too_old", "refused", "undecided", "blind",
+		"pending", "invalid", "provider_failed", "answer",
 	}
 	actions := []string{"fail", "use", "use_earlier", "next", "wait", "cache"}
 	kinds := map[string]callKind{"verify": verifyCall, "sign_out": signOutCall}

@@ -52,7 +52,10 @@ func TestReportsAreCumulativeAndFollowTheStream(t *testing.T) {
 	f.expect("", ErrMissing)
 	want := reportCounts{Hits: 1, Misses: 1, MissTime: 7, Rejections: Rejections{`{"insufficient_scope":1}`}}
 	before := first.nextReport(t)
-	expectEqual(t, "report", before, report{before.Process, before.Sequence, "go", version, want, want, 1, true, true, false})
+	expectEqual(t, "report", before, report{
+		Process: before.Process, Sequence: before.Sequence, Package: "go", Version: version,
+		Counts: want, Acknowledged: want, Cached: 1, Coherent: true, Ready: true,
+	})
 
 	second.setReport(respond(503, ""))
 	f.moveStream(first, second)
@@ -72,7 +75,9 @@ func TestReportsAreCumulativeAndFollowTheStream(t *testing.T) {
 func TestAHangingReportDelaysNeitherRequestsNorClose(t *testing.T) {
 	node := newNode(t)
 	node.setReport(hang)
-	f := followNode(t, node, func(_ *Config, t *timing) { t.firstReport, t.lastReport = time.Millisecond, time.Millisecond })
+	f := followNode(t, node, func(_ *Config, t *timing) {
+		t.firstReport, t.lastReport = time.Millisecond, time.Millisecond
+	})
 	eventually(t, "a report arrives", func() bool { return len(node.allReports()) == 1 })
 	f.expect("alice", nil)
 	closed := make(chan error, 1)

@@ -85,7 +85,8 @@ func (m *Mesh) lookUp(ctx context.Context, token string, p *policy.Policy) (*ver
 	elapsed := m.timing.now().monotonic - start.monotonic
 	m.missTime.Add(int64(elapsed))
 	if m.logger.isDebugging.Load() {
-		m.logger.log().DebugContext(ctx, "authmesh: cache miss", "result", cmp.Or(CodeOf(err), "valid"), "took", elapsed)
+		result := cmp.Or(CodeOf(err), "valid")
+		m.logger.log().DebugContext(ctx, "authmesh: cache miss", "result", result, "took", elapsed)
 	}
 	return v, err
 }

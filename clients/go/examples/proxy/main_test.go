@@ -36,7 +36,8 @@ func TestARevocationClosesBothSides(t *testing.T) {
 			}))
 			defer upstream.Close()
 			mesh := new(authmeshtest.Mesh)
-			proxy := httptest.NewServer(newProxy(mesh, &url.URL{Scheme: "http", Host: upstream.Listener.Addr().String()}))
+			target, _ := url.Parse(upstream.URL)
+			proxy := httptest.NewServer(newProxy(mesh, target))
 			defer proxy.Close()
 
 			client, err := net.Dial("tcp", proxy.Listener.Addr().String())
