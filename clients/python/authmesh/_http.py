@@ -99,7 +99,8 @@ class Response:
         """The status, with the peer's own explanation. `advice` replaces a missing explanation."""
         explanation = None
         if (fields := self.json()) is not None:
-            explanation = fields.get("error_description")
+            # A node's `detail` for an unknown path says no more than the status.
+            explanation = fields.get("error_description") or (self.status != 404 and fields.get("detail"))
         elif len(self.body) <= _MAX_DESCRIPTION_LENGTH and self.header("Content-Type").startswith("text/plain"):
             explanation = " ".join(self.body.decode("latin-1").split())
         if explanation:

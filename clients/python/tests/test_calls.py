@@ -157,6 +157,8 @@ class CallTest(NodeTestCase):
         node, mesh = self.scripted()
         node.respond = lambda _: b"HTTP/1.1 400 -\r\nContent-Type: text/plain\r\nConnection: close\r\n\r\nuse\x1b TLS\n"
         self.assertRaisesRegex(Refused, r"status 400 \(use\? TLS\)$", mesh.verify, "alice")
+        node.respond = lambda _: (400, {"detail": "use https"})
+        self.assertRaisesRegex(Refused, "use https", mesh.verify, "alice")
 
     def test_a_slow_name_lookup_is_no_outage(self):
         _, mesh = self.scripted()
