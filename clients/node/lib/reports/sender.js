@@ -17,13 +17,16 @@ const MAX_INTERVAL = 11_000;
 const JITTER = 2000;
 const TIMEOUT = 3000;
 const CLOSING_TIMEOUT = 500;
+const EXIT_DELAY = 50;
 
-/** @type {Set<ReportSender>} They share a listener, because Node.js warns of more than ten. */
+/** @type {Set<ReportSender>} Those whose last report is not done. They share a listener, as Node.js warns of many. */
 const running = new Set();
 
 /** @param {number} exitCode After a crash, the node should miss the worker. */
 function closeAll(exitCode) {
   if (exitCode === 0) for (const sender of running) void sender.close();
+  // A node drops a request if the connection closes at once, and no timer runs any more.
+  if (running.size > 0) Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, EXIT_DELAY);
 }
 
 /** Reports the counters to a node. The responses keep `setupError` up to date while the service gets no requests. */
@@ -38,6 +41,7 @@ class ReportSender {
   #acknowledged = { hits: 0, misses: 0, stale: 0, miss_ms: 0, blind_ms: 0, rejections: {} };
   #isNodeTooOld = false;
   #isSending = false;
+  #isClosed = false;
   #dueAt = Infinity;
   /** @type {NodeJS.Timeout | undefined} */
   #timer;
@@ -62,20 +66,23 @@ class ReportSender {
 
   /** On an idle connection, the last report is written before this returns, so the process may exit at once. */
   async close() {
-    if (!running.delete(this)) return;
-    if (running.size === 0) process.off('exit', closeAll);
+    if (this.#isClosed) return;
+    this.#isClosed = true;
     clearTimeout(this.#timer);
-    if (this.#isNodeTooOld || !this.#status().loaded) return;
-    const [endpoint] = this.#router.order();
-    const timer = setTimeout(() => endpoint.closeBusy(), CLOSING_TIMEOUT);
-    await this.#post(endpoint, true);
-    clearTimeout(timer);
+    if (!this.#isNodeTooOld && this.#status().loaded) {
+      const [endpoint] = this.#router.order();
+      const timer = setTimeout(() => endpoint.closeBusy(), CLOSING_TIMEOUT);
+      await this.#post(endpoint, true);
+      clearTimeout(timer);
+    }
+    running.delete(this);
+    if (running.size === 0) process.off('exit', closeAll);
   }
 
   /** @param {number} delay */
   #sendWithin(delay) {
     const dueAt = performance.now() + delay;
-    if (dueAt >= this.#dueAt || !running.has(this)) return;
+    if (dueAt >= this.#dueAt || this.#isClosed) return;
     this.#dueAt = dueAt;
     clearTimeout(this.#timer);
     this.#timer = setTimeout(() => this.#onDue(), delay).unref();
@@ -111,7 +118,7 @@ class ReportSender {
         nodes.setupError = null;
         return;
       }
-      if (!running.has(this) || !(nodes.setupError || (problem && this.needsAudience))) return;
+      if (this.#isClosed || !(nodes.setupError || (problem && this.needsAudience))) return;
     }
     if (problem && isConfirmed) nodes.setupError = problem;
   }
