@@ -140,9 +140,10 @@ it('waits for a slow name lookup, but not forever', async (t) => {
   assert.match((await hung).message, /name lookup within 10 s/);
 });
 
-it("passes on a node's plain explanation, but no error page", async (t) => {
+it("passes on a node's own explanation, but no error page", async (t) => {
   for (const [body, message] of [
     ['this port needs https\n', /status 400 \(this port needs https\)$/],
+    ['{"detail":"use https"}', /status 400 \(use https\)$/],
     ['<html>', /status 400$/],
   ]) {
     const mesh = start(t, await serve(t, (_, response) => response.writeHead(400).end(body)));

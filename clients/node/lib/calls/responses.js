@@ -27,7 +27,9 @@ function parseObject(text) {
  * @param {string} text
  */
 function explanationIn(text) {
-  const description = parseObject(text)?.error_description;
+  const body = parseObject(text);
+  // The listener's own errors are problem details (RFC 9457).
+  const description = body?.error_description ?? body?.detail;
   if (typeof description === 'string') return printable(description);
   return text.length <= MAX_PLAIN_TEXT_LENGTH && /^\s*\w/.test(text) ? printable(text.trim()) : undefined;
 }
