@@ -154,9 +154,9 @@ fn check_reachable(settings: &ValueMap, index: usize, problems: &mut Diagnostics
 
 fn check_max_age(settings: &ValueMap, index: usize, warnings: &mut Diagnostics) {
     let key = setting_name(index, "max_age");
-    if let (Some(age), Some(limit)) = (settings.duration(&key), settings.duration("cache.max_verdict_age"))
-        && age > limit
-    {
+    let default_limit = authmesh_core::Policy::default().max_verdict_age;
+    let limit = settings.duration("cache.max_verdict_age").unwrap_or(default_limit);
+    if settings.duration(&key).is_some_and(|age| age > limit) {
         let message = "has no effect, because it is longer than cache.max_verdict_age, which applies to every route.";
         warnings.report(settings, &key, message);
     }

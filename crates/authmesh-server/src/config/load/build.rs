@@ -37,7 +37,6 @@ pub(crate) fn config(
         gossip: section_if(settings, "gossip.bind")?,
         revocations: section(settings)?, // The section `[revocations]`.
         cache: section(settings)?,
-        limits_follower_caches: settings.is_set("cache.max_verdict_age"),
         cache_api: CacheApi {
             token: cache_api::read_credential(settings)
                 .map_err(|_| ConfigProblem::internal_error("cache_api.token_file"))?,

@@ -35,8 +35,6 @@ pub struct Config {
     pub revocations: Revocations,
     /// Sizes and lifetimes of data in memory.
     pub cache: Cache,
-    /// Whether `cache.max_verdict_age` is set. Its default does not limit the caches of followers.
-    pub limits_follower_caches: bool,
     pub cache_api: CacheApi,
     /// Token records. Default: none.
     pub tokens: Option<Tokens>,

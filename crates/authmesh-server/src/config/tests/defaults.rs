@@ -93,7 +93,7 @@ fn defaults_match_the_documentation() {
     assert_eq!(config.cache.verdict_bytes, 64 << 20);
     assert_eq!(config.cache.entry_bytes, 64 << 20);
     assert_eq!(config.cache.max_token_bytes, 16 << 10);
-    assert_eq!(config.cache.max_verdict_age, Duration::from_secs(300));
+    assert_eq!(config.cache.max_verdict_age, None);
     let issuer = &config.issuers[0];
     assert_eq!(issuer.audience, ["orders-api"]);
     assert_eq!(issuer.algorithms.len(), 9);

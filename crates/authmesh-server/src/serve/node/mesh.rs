@@ -49,7 +49,10 @@ pub(crate) fn builder(
         .entry_bytes(config.cache.entry_bytes)
         .policy(Policy {
             max_token_bytes: config.cache.max_token_bytes,
-            max_verdict_age: config.cache.max_verdict_age,
+            max_verdict_age: config
+                .cache
+                .max_verdict_age
+                .unwrap_or(Policy::default().max_verdict_age),
             when_blind: config.cluster.when_blind.into(),
             dpop: config.possession.dpop_rules(),
             ..Policy::default()

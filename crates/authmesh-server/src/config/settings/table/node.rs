@@ -315,8 +315,9 @@ settings! {
         /// JWT is limited to 256KiB, and /introspect and /revoke accept at most 64KiB.
         pub max_token_bytes: usize = Fixed("16KiB"), size(KIB, MIB);
         /// How long a verdict is used before the token's signature is verified again. Revocations, expiry (exp) and key
-        /// changes always take effect immediately. If you set it, it also limits the caches of followers.
-        pub max_verdict_age: Duration = Fixed("5m"), seconds(1, 24 * HOUR);
+        /// changes always take effect immediately. If not set, nodes use 5m, and followers keep a signed token until
+        /// it expires.
+        pub max_verdict_age: Option<Duration> = Unset { example: "5m" }, seconds(1, 24 * HOUR);
     }
 }
 

@@ -85,7 +85,7 @@ impl ForwardSettings {
                 mesh,
                 &config.server.followers,
                 &config.server.followers_may_sign_out,
-                config.limits_follower_caches,
+                config.cache.max_verdict_age.is_some(),
             )?)),
         })
     }
