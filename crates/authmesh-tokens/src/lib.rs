@@ -79,6 +79,6 @@ pub use store::{MemoryStore, NEVER, Row, Store, StoreError, Sweep, conformance};
 pub use table::{Audiences, Table, WithTokens};
 pub use tokens::{Ended, EndedEarlier, Imported, Issued, Restored, Revoked, Rotated, Tokens, Unused};
 #[doc(hidden)]
-pub use tokens::{ImportOutcome, ScanReport};
+pub use tokens::{Consumed, ImportOutcome, ScanReport};
 pub use uses::{KeyUse, KeyUses};
 pub use value::{BadId, TokenId, Value};

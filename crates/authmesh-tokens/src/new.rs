@@ -77,7 +77,7 @@ impl New {
     }
 
     /// A secret for a single-use link. The purpose, such as `reset` or `confirm-email`, has up to 32 lower-case
-    /// letters, digits and hyphens. The link is valid for an hour by default, and for at most 30 days.
+    /// letters, digits, hyphens and underscores. The link is valid for an hour by default, and for at most 30 days.
     pub fn link(purpose: impl Into<String>, owner: impl Into<String>) -> Self {
         Self::with_type(TokenType::Link, purpose, owner, Some(HOUR))
     }
@@ -234,11 +234,12 @@ pub(crate) fn check_kind(kind: &str) -> Result<(), Error> {
 }
 
 pub(crate) fn check_purpose(purpose: &str) -> Result<(), Error> {
-    let is_allowed = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-';
-    let is_reserved = [API_KEY, SESSION, SIGNING_KEY].contains(&purpose);
+    let is_allowed = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || matches!(byte, b'-' | b'_');
+    // As a purpose, `api_key` would let a misspelled revocation of API keys succeed without revoking any.
+    let is_reserved = [API_KEY, SESSION, SIGNING_KEY].contains(&&*purpose.replace('_', "-"));
     if !(1..=32).contains(&purpose.len()) || !purpose.bytes().all(is_allowed) || is_reserved {
-        let problem = "a purpose must have 1 to 32 lower-case letters, digits and hyphens, such as confirm-email; api-key, \
-             session and signing-key are reserved";
+        let problem = "a purpose must have 1 to 32 lower-case letters, digits, hyphens and underscores, such as \
+             confirm-email; api-key, session and signing-key are reserved, also with an underscore";
         return Err(Error::Invalid(problem.into()));
     }
     Ok(())

@@ -31,6 +31,19 @@ const ZERO_DIGITS: [u32; 20] = [
     0x0f20, 0x1040, 0x17e0, 0x1810, 0xabf0, 0xff10,
 ];
 
+/// The record of a link or code that was consumed.
+#[doc(hidden)]
+#[derive(Debug, Clone, serde::Serialize)]
+#[non_exhaustive]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
+pub struct Consumed {
+    #[serde(flatten)]
+    pub record: Record,
+    /// False if the link or code has `ends`, and the cluster has not confirmed that revocation in time. The node keeps
+    /// sending it to the other nodes.
+    pub confirmed: bool,
+}
+
 impl Tokens {
     /// Generates a code. Also returns what the database stores: the code's MAC, and the ID of the MAC's key.
     pub(super) fn new_code(&self, id: TokenId) -> Result<(Value, Secret, SealKeyId), Error> {
@@ -88,6 +101,15 @@ impl Tokens {
     /// # Errors
     /// [`Error::Refused`] gives the reason.
     pub async fn consume(&self, purpose: &str, value: &str) -> Result<Record, Error> {
+        Ok(self.consume_and_confirm(purpose, value).await?.record)
+    }
+
+    /// [`Tokens::consume`] for the server's token API.
+    ///
+    /// # Errors
+    /// As [`Tokens::consume`].
+    #[doc(hidden)]
+    pub async fn consume_and_confirm(&self, purpose: &str, value: &str) -> Result<Consumed, Error> {
         let attempt = async {
             let (id, digest) = self.parse_link(value)?;
             let now = self.now();
@@ -127,10 +149,19 @@ impl Tokens {
     /// # Errors
     /// [`Refusal::Unknown`] if the code is wrong, used or expired, or there were too many guesses.
     pub async fn consume_code(&self, purpose: &str, owner: &str, code: &str) -> Result<Record, Error> {
+        Ok(self.consume_code_and_confirm(purpose, owner, code).await?.record)
+    }
+
+    /// [`Tokens::consume_code`] for the server's token API.
+    ///
+    /// # Errors
+    /// As [`Tokens::consume_code`].
+    #[doc(hidden)]
+    pub async fn consume_code_and_confirm(&self, purpose: &str, owner: &str, code: &str) -> Result<Consumed, Error> {
         self.count_call("consume", "code", self.guess_code(purpose, owner, code).await)
     }
 
-    async fn guess_code(&self, purpose: &str, owner: &str, code: &str) -> Result<Record, Error> {
+    async fn guess_code(&self, purpose: &str, owner: &str, code: &str) -> Result<Consumed, Error> {
         check_owner(owner)?;
         let (ring, store) = (self.ring()?, self.store());
         let code = normalize_code(code);
@@ -166,7 +197,7 @@ impl Tokens {
     }
 
     /// Sets `ended_at` on a link or code, on all others with its owner and purpose, and on the tokens that it revokes.
-    async fn consume_row(&self, row: Row, now: Unix) -> Result<Record, Error> {
+    async fn consume_row(&self, row: Row, now: Unix) -> Result<Consumed, Error> {
         let store = Arc::clone(self.store());
         let owner = row.owner.clone();
         let mut kinds = kinds_to_revoke(&row);
@@ -188,18 +219,20 @@ impl Tokens {
             audit_key_revocation(*id, "its owner used a link or code");
         }
         let record = confirm_consumed(row, &ended_ids, now)?;
+        let mut confirmed = true;
         if [API_KEY, SESSION].contains(&&*revoked_kind) {
             // Nodes may have cached verdicts for these tokens, so the cluster needs revocations too.
-            self.revoke_in_mesh(ended_ids.iter().map(|id| (*id, Some(&*revoked_kind))))
+            confirmed &= self
+                .revoke_in_mesh(ended_ids.iter().map(|id| (*id, Some(&*revoked_kind))))
                 .await?;
         }
         if revoked_kind == SESSION {
-            self.revoke_access_tokens(&record.owner).await?;
+            confirmed &= self.revoke_access_tokens(&record.owner).await?;
         }
         if let Some(kind) = row_by_row_kind {
-            self.revoke_each(&record.owner, Some(&kind)).await?;
+            confirmed &= self.revoke_each(&record.owner, Some(&kind)).await?.confirmed;
         }
-        Ok(record)
+        Ok(Consumed { record, confirmed })
     }
 }
 

@@ -24,10 +24,10 @@ use parking_lot::RwLock;
 use tokio::sync::Notify;
 
 use crate::access::Access;
-use crate::cache::{MAX_ROWS, RecordCache};
+use crate::cache::{CachedRecord, MAX_ROWS, RecordCache};
 use crate::error::Error;
 use crate::new::{HOUR, New, TokenType};
-use crate::record::{Record, SESSION, Secret, with_json_field};
+use crate::record::{Record, SESSION, SIGNING_KEY, Secret, with_json_field};
 use crate::refresh::{Chain, Tags};
 use crate::signing::{Claims, SigningKeys};
 use crate::store::{Row, Store, StoreError};
@@ -37,6 +37,7 @@ use crate::value::{TokenId, Value, ValueKind, digest, random};
 
 pub use import::{ImportOutcome, Imported};
 pub use keys::Rotated;
+pub use links::Consumed;
 pub use restored::{EndedEarlier, Restored};
 pub use revoke::Ended;
 pub use revoked::{Revoked, ScanReport};
@@ -202,6 +203,9 @@ impl Tokens {
 
     /// Creates a token. Its value is returned only once.
     ///
+    /// A revocation of a user covers its whole second. Right after one, this call waits for the next second, so that
+    /// the new session or API key is valid.
+    ///
     /// Cancel safety: the token may exist, but its value is lost.
     ///
     /// # Errors
@@ -219,14 +223,13 @@ impl Tokens {
     }
 
     async fn create_inner(&self, new: New) -> Result<Issued, Error> {
-        let (store, now) = (self.store(), self.now());
-        let mut row = new.to_row(now, random()?)?;
-        let (value, secret, key_id) = self.generate_secret(&new, row.id)?;
-        row.secret = secret.to_bytes();
-        if let Some(key_id) = key_id {
-            // Records which key of the key ring is needed to verify this token.
-            row.data = with_json_field(&row.data, MAC_KEYS_FIELD, MacKeys::new(row.version, &[key_id]));
+        let store = self.store();
+        let (mut row, mut value) = self.generate_row(&new)?;
+        if let Some(cutoff) = self.imminent_cutoff(&row) {
+            self.wait_until_after(cutoff).await;
+            (row, value) = self.generate_row(&new)?;
         }
+        let now = row.created_at;
         let is_rate_limited = matches!(new.token_type, TokenType::Link | TokenType::Code);
         if is_rate_limited {
             self.check_link_rate_limit(&row, now).await?;
@@ -268,6 +271,17 @@ impl Tokens {
         let oldest_at = rows.iter().map(|other| other.created_at).min().unwrap_or(now);
         let retry_after = Duration::from_secs((oldest_at + hour).saturating_sub(now));
         Err(Error::TooMany { retry_after })
+    }
+
+    fn generate_row(&self, new: &New) -> Result<(Row, Value), Error> {
+        let mut row = new.to_row(self.now(), random()?)?;
+        let (value, secret, key_id) = self.generate_secret(new, row.id)?;
+        row.secret = secret.to_bytes();
+        if let Some(key_id) = key_id {
+            // Records which key of the key ring is needed to verify this token.
+            row.data = with_json_field(&row.data, MAC_KEYS_FIELD, MacKeys::new(row.version, &[key_id]));
+        }
+        Ok((row, value))
     }
 
     /// Generates a token's value. Also returns what the table stores to verify the value (`Secret`). Codes and refresh
@@ -326,8 +340,33 @@ impl Tokens {
     /// # Errors
     /// As [`Tokens::get`].
     pub async fn list_kind(&self, owner: &str, kind: &str) -> Result<Vec<Record>, Error> {
-        let cached_records = self.0.cache.by_owner(owner).await?;
-        let of_kind = cached_records.iter().filter(|cached| cached.has_kind(kind));
-        Ok(of_kind.map(|cached| cached.record.clone()).collect())
+        self.list_matching(owner, |cached| cached.has_kind(kind)).await
+    }
+
+    /// Like [`Tokens::list_kind`] or, without a kind, [`Tokens::list`], but omits the tokens that are revoked, consumed
+    /// or expired.
+    ///
+    /// # Errors
+    /// As [`Tokens::get`].
+    pub async fn list_live(&self, owner: &str, kind: Option<&str>) -> Result<Vec<Record>, Error> {
+        let now = self.now();
+        let matches =
+            |cached: &CachedRecord| cached.record.is_live(now) && kind.is_none_or(|kind| cached.has_kind(kind));
+        self.list_matching(owner, matches).await
+    }
+
+    async fn list_matching(&self, owner: &str, matches: impl Fn(&CachedRecord) -> bool) -> Result<Vec<Record>, Error> {
+        let mut records = self.0.cache.by_owner(owner).await?;
+        // The cache has only the newest records, so many sessions would hide an old API key.
+        if records.len() >= MAX_ROWS {
+            let rows = self.list_all(owner, None).await?.into_iter();
+            records = Arc::new(
+                rows.filter(|row| row.kind != SIGNING_KEY)
+                    .map(CachedRecord::from)
+                    .collect(),
+            );
+        }
+        let matching = records.iter().filter(|cached| matches(cached)).take(MAX_ROWS);
+        Ok(matching.map(|cached| cached.record.clone()).collect())
     }
 }

@@ -257,6 +257,17 @@ impl Tokens {
         Ok(receipts.iter().all(|receipt| receipt.state == CommitState::Committed))
     }
 
+    /// The last second in which a revocation covers this new row. `None` if no revocation does, or if that second is
+    /// too far ahead to wait for.
+    pub(super) fn imminent_cutoff(&self, row: &Row) -> Option<Unix> {
+        self.covering_revocation(row)?;
+        let mut later_row = row.clone();
+        (row.created_at..row.created_at + MAX_CUTOFF_WAIT.as_secs()).find(|cutoff| {
+            later_row.created_at = cutoff + 1;
+            self.covering_revocation(&later_row).is_none()
+        })
+    }
+
     /// Waits until a revocation with this cutoff no longer covers new tokens, so that its user can sign in again.
     #[doc(hidden)]
     pub async fn wait_until_after(&self, cutoff: Unix) {

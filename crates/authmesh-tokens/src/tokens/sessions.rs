@@ -1,13 +1,14 @@
 //! Issues and exchanges the refresh tokens of sessions. [`crate::refresh`] has the rotation rules.
 
 use authmesh_proto::crypto::SealKeyId;
+use authmesh_proto::time::Unix;
 
 use super::{Issued, MAX_SWAP_ATTEMPTS, Tokens};
 use crate::access::{ACCESS_FIELD, Access};
 use crate::error::{Error, Refusal};
-use crate::new::{SESSION_IDLE_TIMEOUT, session_deadline};
-use crate::record::{REPLACED_TOKENS_FIELD, RowData, SESSION, Secret, recently_replaced, with_json_field};
-use crate::refresh::Tags;
+use crate::new::{DAY, SESSION_IDLE_TIMEOUT, session_deadline};
+use crate::record::{REPLACED_TOKENS_FIELD, Record, RowData, SESSION, Secret, recently_replaced, with_json_field};
+use crate::refresh::{Chain, ReplacedTokens, Tags};
 use crate::store::Row;
 use crate::uses::{MAC_KEYS_FIELD, MacKeys};
 use crate::value::{Brand, TokenId, Value, ValueKind, random};
@@ -63,6 +64,58 @@ impl Tokens {
         self.count_call("refresh", "session", self.exchange(value, Some(changes)).await)
     }
 
+    /// Returns the session of a refresh token without exchanging the token, so that you can look up its user first.
+    ///
+    /// A reused token revokes the session here too, because a service does not refresh a token that this call rejects.
+    ///
+    /// # Errors
+    /// As [`Tokens::refresh`].
+    pub async fn peek_session(&self, value: &str) -> Result<Record, Error> {
+        let (id, tags, _) = self.read_refresh_token(value)?;
+        let now = self.now();
+        let row = self.read_live_session(id, now).await?;
+        self.advance_or_end(&row, tags, now).await?;
+        Ok(row.into())
+    }
+
+    async fn read_live_session(&self, id: TokenId, now: Unix) -> Result<Row, Error> {
+        let row = self.store().get(id).await?.filter(|row| row.kind == SESSION);
+        let row = row.ok_or(Error::Refused(Refusal::Unknown))?;
+        if row.ended_at.is_some() {
+            return Err(Error::Refused(Refusal::Ended));
+        }
+        if now >= row.expires_at {
+            return Err(Error::Refused(Refusal::Expired));
+        }
+        self.end_if_revoked(&row, RowData::from_row(&row).access.as_ref())
+            .await?;
+        Ok(row)
+    }
+
+    /// A revocation of the access tokens, such as a back-channel logout, ends the session too.
+    async fn end_if_revoked(&self, row: &Row, access: Option<&Access>) -> Result<(), Error> {
+        if self.session_revocation(row, access).is_some() {
+            self.set_ended_at(row.clone()).await?;
+            return Err(Error::Refused(Refusal::Ended));
+        }
+        Ok(())
+    }
+
+    /// Returns the session's state after an exchange, without storing it. Revokes the session if the token was reused.
+    async fn advance_or_end(&self, row: &Row, tags: Tags, now: Unix) -> Result<(Chain, ReplacedTokens), Error> {
+        if let Some(state) = recently_replaced(row).advance(read_chain(row)?, tags, now, random()?) {
+            return Ok(state);
+        }
+        tracing::warn!(
+            target: "authmesh::audit",
+            session = %row.id,
+            "a refresh token was reused after its successor, so someone has a copy: the session was revoked"
+        );
+        self.0.table.metrics.record_reuse();
+        self.revoke_by_id(row.id).await?;
+        Err(Error::Refused(Refusal::Copied))
+    }
+
     /// Exchanges the refresh token `value`. `changes` overrides the stored settings of the session's access tokens.
     async fn exchange(&self, value: &str, changes: Option<Access>) -> Result<Issued, Error> {
         let (id, tags, presented_mac_key) = self.read_refresh_token(value)?;
@@ -70,14 +123,7 @@ impl Tokens {
         for _ in 0..MAX_SWAP_ATTEMPTS {
             // Take the time before reading the row, so that a later revocation covers the access token.
             let now = self.now();
-            let row = store.get(id).await?.filter(|row| row.kind == SESSION);
-            let row = row.ok_or(Error::Refused(Refusal::Unknown))?;
-            if row.ended_at.is_some() {
-                return Err(Error::Refused(Refusal::Ended));
-            }
-            if now >= row.expires_at {
-                return Err(Error::Refused(Refusal::Expired));
-            }
+            let row = self.read_live_session(id, now).await?;
             let old_access = RowData::from_row(&row).access;
             let access = match (changes.clone(), old_access.clone()) {
                 // Settings that `changes` leaves out keep their old values.
@@ -86,26 +132,11 @@ impl Tokens {
                 (changes, None) => changes.filter(|changes| changes.audience.is_some()),
                 (None, old_access) => old_access,
             };
-            // A revocation of the access tokens, such as a back-channel logout, ends the session too.
-            let is_revoked = |access: &Option<Access>| self.session_revocation(&row, access.as_ref()).is_some();
-            if is_revoked(&old_access) || (access != old_access && is_revoked(&access)) {
-                self.set_ended_at(row).await?;
-                return Err(Error::Refused(Refusal::Ended));
+            if access != old_access {
+                self.end_if_revoked(&row, access.as_ref()).await?;
             }
-            let Some(Secret::Session(chain)) = Secret::from_row(&row) else {
-                return Err(Error::unavailable("the row of a session is damaged"));
-            };
-            // `None` means reuse. A token that was replaced only recently does not count as reused.
-            let Some((new_chain, replaced)) = recently_replaced(&row).advance(chain, tags, now, random()?) else {
-                tracing::warn!(
-                    target: "authmesh::audit",
-                    session = %id,
-                    "a refresh token was reused after its successor, so someone has a copy: the session was revoked"
-                );
-                self.0.table.metrics.record_reuse();
-                self.revoke_by_id(id).await?;
-                return Err(Error::Refused(Refusal::Copied));
-            };
+            let chain = read_chain(&row)?;
+            let (new_chain, replaced) = self.advance_or_end(&row, tags, now).await?;
             let (value, next_mac_key) = self.build_refresh_token(id, new_chain.successor())?;
             // The row lists the ring keys that its tokens' MACs depend on. A retry that changes neither that list, the
             // chain nor the settings needs no write.
@@ -117,6 +148,7 @@ impl Tokens {
                     if access != old_access {
                         data = with_json_field(&data, ACCESS_FIELD, &access);
                     }
+                    let expires_soon = row.expires_at < session_deadline(&row).min(now + DAY.as_secs());
                     let new_row = Row {
                         version: row.version + 1,
                         expires_at: session_deadline(&row).min(now + SESSION_IDLE_TIMEOUT.as_secs()),
@@ -128,6 +160,10 @@ impl Tokens {
                     // The compare-and-swap fails if a concurrent refresh won. The retry returns the winner's successor.
                     if !store.swap(&new_row).await? {
                         continue;
+                    }
+                    // Otherwise a cached list would soon omit the session as expired.
+                    if expires_soon {
+                        self.0.cache.invalidate_owner(&new_row.owner).await;
                     }
                     new_row
                 }
@@ -143,5 +179,12 @@ impl Tokens {
         Err(Error::unavailable(
             "too many concurrent changes to the session; try again",
         ))
+    }
+}
+
+fn read_chain(row: &Row) -> Result<Chain, Error> {
+    match Secret::from_row(row) {
+        Some(Secret::Session(chain)) => Ok(chain),
+        _ => Err(Error::unavailable("the row of a session is damaged")),
     }
 }

@@ -52,6 +52,7 @@ async fn new_tokens_have_limits() {
         (New::api_key(&long), "owner"),
         (New::link("Reset", "a"), "purpose"),
         (New::link("session", "a"), "reserved"),
+        (New::link("reset", "a").ends("api_key"), "reserved"),
         (New::link("reset", "a").ends("x y"), "purpose"),
         (New::link("reset", "a").lifetime(31 * day), "lifetime"),
         (New::code("phone", "a").lifetime(day), "lifetime"),

@@ -16,6 +16,7 @@ mod faulty_store;
 #[cfg(feature = "sql")]
 mod imports;
 mod links;
+mod lists;
 mod memory;
 mod month;
 #[cfg(feature = "sql")]

@@ -235,3 +235,33 @@ async fn records_beyond_the_first_page_are_revoked_when_the_call_returns() {
         setup.mesh.shutdown().await;
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn tokens_that_are_created_right_after_a_sign_out_work() {
+    let setup = TokenCluster::in_memory(1).await;
+    let mesh = setup.node(0);
+    let tokens = &setup.tokens[0];
+    // The cutoff is ahead if the clock of the revoking node is.
+    for lead in [0, 3] {
+        let cutoff = || setup.mesh.clock().now().wall + lead;
+        let old = tokens.create(New::session("alice")).await.unwrap();
+        mesh.revoke(Subject::new(ISSUER, "alice"))
+            .not_before(cutoff())
+            .await
+            .unwrap();
+        let new = tokens.create(New::session("alice")).await.unwrap();
+        mesh.verifier()
+            .verify(tokens.sign(new.claims(AUDIENCE)).unwrap())
+            .await
+            .unwrap();
+        tokens.refresh(&new.value).await.unwrap();
+        assert_eq!(refused(tokens.peek_session(&old.value).await), Refusal::Ended);
+
+        mesh.revoke(Subject::new(API_KEYS, "alice"))
+            .not_before(cutoff())
+            .await
+            .unwrap();
+        let key = tokens.create(New::api_key("alice")).await.unwrap();
+        mesh.verifier().verify(&key.value).await.unwrap();
+    }
+}

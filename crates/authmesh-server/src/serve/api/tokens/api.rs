@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use authmesh_core::AuthMesh;
 use authmesh_tokens::{
-    Ended, Error, ImportOutcome, Imported, Record, Refusal, Rotated, SERVICE_SCOPE_PREFIX, TokenId, Tokens,
+    Consumed, Ended, Error, ImportOutcome, Imported, Record, Refusal, Rotated, SERVICE_SCOPE_PREFIX, TokenId, Tokens,
 };
 use axum::extract::{FromRef, FromRequestParts, Query};
 use axum::{Extension, Json, Router};
@@ -19,8 +19,8 @@ use serde_json::json;
 use super::caller::{self, Caller};
 use super::messages::{
     ConsumeRequest, CreateRequest, ImportConflict, ImportRequest, ImportResponse, ListTokensQuery, OwnerCheck,
-    OwnerQuery, PeekRequest, RecordPage, RefreshTokenRequest, RestoreRequest, RestoreResponse, RotateRequest,
-    SignRequest, SignResponse, TokenResponse, access_settings,
+    OwnerListQuery, OwnerQuery, PeekRequest, RecordPage, RefreshTokenRequest, RestoreRequest, RestoreResponse,
+    RotateRequest, SignRequest, SignResponse, TokenResponse, access_settings,
 };
 use super::restored::parse_revoked_keys;
 use crate::config::Role;
@@ -91,7 +91,7 @@ const API_INFO: openapi::ApiInfo = openapi::ApiInfo {
     renamed: &[],
 };
 
-static DOCUMENT: LazyLock<String> = LazyLock::new(|| openapi::document(&API_INFO, &service_endpoints()));
+pub(crate) static DOCUMENT: LazyLock<String> = LazyLock::new(|| openapi::document(&API_INFO, &service_endpoints()));
 
 async fn openapi() -> OpenApiJson {
     OpenApiJson(&DOCUMENT)
@@ -129,6 +129,8 @@ fn service_endpoints() -> Vec<Endpoint<TokensState>> {
         GET "/v1/tokens" as list_tokens, &["read"], list, problems [problem::STORE_UNAVAILABLE];
 
         /// Checks whether a link is valid, without consuming it. Call this endpoint from the page that the link opens.
+        /// Without `purpose`, returns the session of a refresh token without exchanging the token. That requires the
+        /// scope `tokens:issue`. A reused refresh token revokes its session, as in a refresh.
         POST "/v1/tokens/peek" as peek, LINK_SCOPES, peek,
             problems [problem::BAD_VALUE, problem::TOKEN_REFUSED, problem::STORE_UNAVAILABLE];
 
@@ -225,35 +227,35 @@ async fn refresh(
 
 async fn peek(
     TokenTable(tokens): TokenTable,
-    JsonBody(PeekRequest(body)): JsonBody<PeekRequest>,
+    Extension(caller): Extension<Caller>,
+    JsonBody(body): JsonBody<PeekRequest>,
 ) -> Result<Json<Record>, Problem> {
-    // `resolve_alias` accepts `value` as another name for `token` or `code`.
-    match body.resolve_alias()? {
-        ConsumeRequest {
-            purpose,
-            token: Some(token),
-            owner: None,
-            code: None,
-            ..
-        } => Ok(Json(tokens.peek(&purpose, &token).await?)),
-        _ => Err(Problem::new(
-            problem::BAD_VALUE,
-            "send `purpose` and `token`: this endpoint checks only links, not codes",
-        )),
-    }
+    let (Some(token), None, None) = (body.token, body.owner, body.code) else {
+        let detail =
+            "send `purpose` and `token` for a link, or only `token` for a session: this endpoint checks no codes";
+        return Err(Problem::new(problem::BAD_VALUE, detail));
+    };
+    let record = match body.purpose {
+        Some(purpose) => tokens.peek(&purpose, &token).await?,
+        None => {
+            caller.require_scope(ISSUE_SCOPES)?;
+            tokens.peek_session(&token).await?
+        }
+    };
+    Ok(Json(record))
 }
 
-async fn consume(TokenTable(tokens): TokenTable, JsonBody(body): JsonBody<ConsumeRequest>) -> AuditedResult<Record> {
+async fn consume(TokenTable(tokens): TokenTable, JsonBody(body): JsonBody<ConsumeRequest>) -> AuditedResult<Consumed> {
     let body = body.resolve_alias()?;
-    let record = match (body.token, body.owner, body.code) {
-        (Some(token), None, None) => tokens.consume(&body.purpose, &token).await?,
-        (None, Some(owner), Some(code)) => tokens.consume_code(&body.purpose, &owner, &code).await?,
+    let consumed = match (body.token, body.owner, body.code) {
+        (Some(token), None, None) => tokens.consume_and_confirm(&body.purpose, &token).await?,
+        (None, Some(owner), Some(code)) => tokens.consume_code_and_confirm(&body.purpose, &owner, &code).await?,
         _ => {
             let detail = "send `purpose` and `token` for a link, or `purpose`, `owner` and `code` for a code";
             return Err(Problem::new(problem::BAD_VALUE, detail));
         }
     };
-    Ok(audited(record.id, record))
+    Ok(audited(consumed.record.id, consumed))
 }
 
 async fn sign(
@@ -318,17 +320,18 @@ async fn choose_owner(tokens: &Tokens, decoded: String, uri: &Uri) -> String {
 fn owner_with_plus(uri: &Uri) -> Option<String> {
     let encoded = uri.query().filter(|query| query.contains('+'))?.replace('+', "%2B");
     let uri = format!("/?{encoded}").parse().ok()?;
-    let Query(OwnerQuery { owner, .. }) = Query::try_from_uri(&uri).ok()?;
+    let Query(OwnerListQuery { owner, .. }) = Query::try_from_uri(&uri).ok()?;
     Some(owner)
 }
 
 async fn list(
     TokenTable(tokens): TokenTable,
     uri: Uri,
-    Params(OwnerQuery { owner, kind }): Params<OwnerQuery>,
+    Params(OwnerListQuery { owner, kind, live }): Params<OwnerListQuery>,
 ) -> Result<Json<RecordPage>, Problem> {
     let owner = choose_owner(&tokens, owner, &uri).await;
-    let tokens = match &kind {
+    let tokens = match kind.as_deref() {
+        kind if live == Some(true) => tokens.list_live(&owner, kind).await?,
         Some(kind) => tokens.list_kind(&owner, kind).await?,
         None => tokens.list(&owner).await?,
     };
@@ -344,12 +347,14 @@ async fn list_or_unused(
         ListTokensQuery {
             owner: Some(owner),
             kind,
+            live,
             unused_seconds: None,
             after: None,
-        } => list(TokenTable(tokens), uri, Params(OwnerQuery { owner, kind })).await,
+        } => list(TokenTable(tokens), uri, Params(OwnerListQuery { owner, kind, live })).await,
         ListTokensQuery {
             owner: None,
             kind: None,
+            live: None,
             unused_seconds: Some(seconds),
             after,
         } => {
@@ -367,8 +372,8 @@ async fn list_or_unused(
             }))
         }
         _ => {
-            let detail = "the query must contain either `owner` (optionally with `kind`) or `unused_seconds` \
-                (optionally with `after`)";
+            let detail = "the query must contain either `owner` (optionally with `kind` and `live`) or \
+                `unused_seconds` (optionally with `after`)";
             Err(Problem::new(problem::QUERY, detail))
         }
     }

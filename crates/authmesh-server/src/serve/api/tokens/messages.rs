@@ -10,6 +10,7 @@ use serde_json::{Map, Value};
 use crate::serve::api::rest::problem::{self, Problem};
 
 const DEFAULT_ACCESS_SECONDS: u64 = 600;
+const PURPOSE_PATTERN: &str = "^[a-z0-9_-]{1,32}$";
 
 fn bad_value(detail: impl Into<String>) -> Problem {
     Problem::new(problem::BAD_VALUE, detail)
@@ -42,6 +43,7 @@ const MAX_ACCESS_SECONDS: u64 = 86_400;
 pub(super) struct AccessTokenRequest {
     /// The service that the token is for (the `aud` claim).
     audience: String,
+    /// The access token's lifetime in seconds.
     #[schemars(range(min = 1, max = MAX_ACCESS_SECONDS), extend("default" = DEFAULT_ACCESS_SECONDS))]
     lifetime_seconds: Option<u64>,
     /// Custom claims, at most 4 KiB.
@@ -81,6 +83,7 @@ fn sign(tokens: &Tokens, access: &Access, claims: Claims) -> Result<SignResponse
 #[derive(Serialize, JsonSchema)]
 #[schemars(inline)]
 pub(super) struct SignResponse {
+    /// The access token, a JWT.
     access_token: String,
     /// Lifetime of the access token in seconds.
     expires_in: u64,
@@ -97,7 +100,7 @@ pub(super) struct CreateRequest {
     #[schemars(length(min = 1, max = 256))]
     owner: String,
     /// What the link or code is for, such as `reset` or `confirm-email`. Required for links and codes.
-    #[schemars(pattern(r"^[a-z0-9-]{1,32}$"))]
+    #[schemars(pattern(PURPOSE_PATTERN))]
     purpose: Option<String>,
     /// The token's scopes. Only operators can grant scopes that begin with `tokens:`.
     #[serde(default)]
@@ -202,11 +205,24 @@ pub(super) struct ConsumeRequest {
     value: Option<String>,
 }
 
-// Reads a link's record without consuming the link.
-/// A link's token.
+/// A link's token, or a refresh token.
 #[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
 #[schemars(inline)]
-pub(super) struct PeekRequest(#[schemars(with = "LinkFields")] pub(super) ConsumeRequest);
+pub(super) struct PeekRequest {
+    /// The purpose of the link. Omit it for a refresh token.
+    #[schemars(pattern(PURPOSE_PATTERN))]
+    pub(super) purpose: Option<String>,
+    /// The token from the link, or the refresh token.
+    #[serde(alias = "value")]
+    #[schemars(with = "String")]
+    pub(super) token: Option<String>,
+    // These two are read only to explain that codes cannot be checked.
+    #[schemars(skip)]
+    pub(super) owner: Option<String>,
+    #[schemars(skip)]
+    pub(super) code: Option<String>,
+}
 
 /// A link's token, or a code and its owner.
 ///
@@ -215,7 +231,9 @@ pub(super) struct PeekRequest(#[schemars(with = "LinkFields")] pub(super) Consum
 #[schemars(inline, untagged)]
 #[expect(dead_code, reason = "only its schema is used")]
 enum LinkOrCode {
+    /// For a link.
     Link(LinkFields),
+    /// For a code.
     Code(CodeFields),
 }
 
@@ -224,7 +242,7 @@ enum LinkOrCode {
 #[expect(dead_code, reason = "only its schema is used")]
 struct LinkFields {
     /// What a link or code is for, such as `reset` or `confirm-email`.
-    #[schemars(pattern(r"^[a-z0-9-]{1,32}$"))]
+    #[schemars(pattern(PURPOSE_PATTERN))]
     purpose: String,
     /// The token from the link.
     token: String,
@@ -235,7 +253,7 @@ struct LinkFields {
 #[expect(dead_code, reason = "only its schema is used")]
 struct CodeFields {
     /// What a link or code is for, such as `reset` or `confirm-email`.
-    #[schemars(pattern(r"^[a-z0-9-]{1,32}$"))]
+    #[schemars(pattern(PURPOSE_PATTERN))]
     purpose: String,
     /// The ID of the user who owns the token, at most 256 bytes.
     #[schemars(length(min = 1, max = 256))]
@@ -267,12 +285,16 @@ impl ConsumeRequest {
 #[serde(deny_unknown_fields)]
 #[schemars(inline)]
 pub(super) struct SignRequest {
+    /// The ID of the user (the `sub` claim).
     #[schemars(length(max = 256))]
     subject: String,
+    /// The service that the token is for (the `aud` claim).
     audience: String,
+    /// The token's scopes.
     #[serde(default)]
     #[schemars(length(max = 64), inner(length(max = 128)))]
     scopes: Vec<String>,
+    /// The access token's lifetime in seconds.
     #[schemars(range(min = 1, max = MAX_ACCESS_SECONDS), extend("default" = DEFAULT_ACCESS_SECONDS))]
     lifetime_seconds: Option<u64>,
     /// Custom claims, at most 4 KiB.
@@ -331,6 +353,17 @@ pub(super) struct OwnerQuery {
 
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
+pub(super) struct OwnerListQuery {
+    /// The ID of the user who owns the tokens.
+    pub(super) owner: String,
+    /// The kind of token: `api-key`, `session`, `link`, `code`, or the purpose of a link or code.
+    pub(super) kind: Option<String>,
+    /// If true, omits the tokens that are revoked, used up or expired.
+    pub(super) live: Option<bool>,
+}
+
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
 pub(super) struct OwnerCheck {
     /// The ID of the user who must own the token, percent-encoded. The response is 404 if the token has another owner.
     pub(super) owner: Option<String>,
@@ -344,6 +377,8 @@ pub(super) struct ListTokensQuery {
     pub(super) owner: Option<String>,
     /// The kind of token: `api-key`, `session`, `link`, `code`, or the purpose of a link or code.
     pub(super) kind: Option<String>,
+    /// If true, omits the tokens that are revoked, used up or expired. Only for use with `owner`.
+    pub(super) live: Option<bool>,
     /// Lists the valid tokens of all owners that were neither created nor used in this number of seconds. Cannot be
     /// combined with `owner`. A page may be empty even if more pages follow.
     pub(super) unused_seconds: Option<u64>,
@@ -355,8 +390,10 @@ pub(super) struct ListTokensQuery {
 #[derive(Serialize, JsonSchema)]
 #[schemars(inline)]
 pub(super) struct RecordPage {
+    /// The records.
     pub(super) tokens: Vec<Record>,
-    /// The value of `after` for the next page. Null on the last page. Present only with `unused_seconds`.
+    /// The value of `after` for the next page. Null on the last page. Present only with the admin API's
+    /// `unused_seconds`.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<String>", extend("nullable" = true))]
     pub(super) next: Option<Option<TokenId>>,

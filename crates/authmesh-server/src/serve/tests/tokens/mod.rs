@@ -640,3 +640,13 @@ async fn a_receipt_says_that_sessions_with_unknown_claims_stay_valid() {
     }
     apis.tokens.refresh(&session.value).await.unwrap();
 }
+
+#[tokio::test]
+async fn only_a_service_that_may_refresh_peeks_at_a_refresh_token() {
+    let apis = Fixture::open().await;
+    let body = json!({ "token": apis.session("alice").await["value"] });
+    for (scope, status) in [("tokens:link", 403), ("tokens:issue", 200)] {
+        let key = apis.key(&[scope]).await;
+        assert_eq!(apis.call(&key, "POST", "/v1/tokens/peek", &body).await.0, status);
+    }
+}

@@ -172,3 +172,23 @@ async fn a_plus_sign_selects_only_one_owner() {
     apis.delete(&key, "?owner=a+b&kind=session").await;
     assert!(!apis.accepts(&with_space).await && apis.accepts(&with_plus).await);
 }
+
+#[tokio::test]
+async fn a_list_omits_ended_records_on_request() {
+    let apis = Fixture::open().await;
+    let key = apis.key(&ALL_SCOPES).await;
+    apis.session("ann+work").await;
+    assert_eq!(apis.consume_link(&key, "ann+work", "code").await, 200);
+    for (query, count) in [
+        ("", 2),
+        ("&live=false", 2),
+        ("&live=true", 1),
+        ("&live=true&kind=link", 0),
+    ] {
+        let path = format!("/v1/tokens?owner=ann+work{query}");
+        let (_, listed) = apis.call(&key, "GET", &path, &Value::Null).await;
+        assert_eq!(listed["tokens"].as_array().unwrap().len(), count, "{query}");
+        assert_eq!(send(&apis.operators, "GET", &path, String::new()).await.1, listed);
+    }
+    assert_eq!(apis.delete(&key, "?owner=ann&live=true").await.0, 400);
+}
