@@ -28,7 +28,8 @@ pub(crate) fn check_generated_part(name: &str, part: &str) {
     });
 }
 
-fn check(name: &str, page: impl FnOnce(&str) -> String) {
+/// Compares a file in `docs` with what `page` returns for its current text.
+pub(crate) fn check(name: &str, page: impl FnOnce(&str) -> String) {
     let path = repository_root().join("docs").join(name);
     let existing = std::fs::read_to_string(&path).unwrap_or_default();
     let page = page(&existing);

@@ -123,8 +123,11 @@ pub(crate) struct ProblemSchema {
     /// Identifies the type of the problem. The meaning of a type never changes.
     #[schemars(extend("format" = "uri"))]
     r#type: String,
+    /// A short summary.
     title: String,
+    /// The HTTP status.
     status: u64,
+    /// What went wrong, for people.
     detail: String,
     /// For `confirmation` problems: the value to send as `confirm`.
     confirm: Option<String>,

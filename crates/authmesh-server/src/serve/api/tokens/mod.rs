@@ -11,6 +11,8 @@ mod messages;
 mod public;
 mod restored;
 
+#[cfg(test)]
+pub(crate) use api::DOCUMENT;
 pub(crate) use api::{TokensState, for_operators, for_services};
 pub(crate) use caller::Caller;
 pub(crate) use public::router as public_router;

@@ -2,3 +2,4 @@
 
 mod reference;
 mod threats;
+mod token_api;

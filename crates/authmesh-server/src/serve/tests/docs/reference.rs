@@ -48,7 +48,7 @@ fn reference_of_the_problems_of_a_node_is_up_to_date() {
 }
 
 /// Follows a reference inside the document.
-fn resolve<'a>(document: &'a Value, value: &'a Value) -> &'a Value {
+pub(super) fn resolve<'a>(document: &'a Value, value: &'a Value) -> &'a Value {
     match value["$ref"].as_str() {
         Some(path) => document.pointer(path.trim_start_matches('#')).unwrap(),
         None => value,
@@ -56,7 +56,7 @@ fn resolve<'a>(document: &'a Value, value: &'a Value) -> &'a Value {
 }
 
 /// A type in one or two words.
-fn kind(document: &Value, schema: &Value) -> String {
+pub(super) fn kind(document: &Value, schema: &Value) -> String {
     let schema = resolve(document, schema);
     let words = |list: &Value| {
         let words = list.as_array().into_iter().flatten().filter_map(Value::as_str);
