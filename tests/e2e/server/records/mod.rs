@@ -2,6 +2,7 @@
 
 mod configuration;
 mod database;
+mod go_package;
 mod imports;
 mod revocations;
 mod sessions;

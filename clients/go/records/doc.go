@@ -1,0 +1,13 @@
+// Package records issues and revokes API keys, sessions with refresh tokens, single-use links, one-time codes and
+// signed access tokens. The nodes keep a record of each in your database, and cache it.
+//
+// A [Client] calls the nodes' token API. To verify the API keys and access tokens, use package authmesh. For unit
+// tests, use package recordstest.
+//
+// # Failures
+//
+// If a node fails, a call moves on to the next one. A call that creates or consumes a token does so only if it could
+// not connect. Otherwise it returns [ErrOutcomeUnknown], so neither ever happens twice.
+//
+// A call that revokes tokens returns nil only if the cluster has confirmed the revocation.
+package records

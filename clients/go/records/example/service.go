@@ -1,0 +1,97 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"net/http"
+
+	"authmesh.invalid/authmesh"
+	"authmesh.invalid/authmesh/records"
+)
+
+func newService(tokens *records.Client, mesh authmesh.Verifier, users *userStore, mail mailer) http.Handler {
+	mux := http.NewServeMux()
+	public := func(pattern string, h handler) { mux.Handle(pattern, h) }
+	// Only sessions have this scope, so a leaked API key cannot take over the account.
+	requireSession := authmesh.RequireToken(mesh, authmesh.Scopes("account"))
+	signedIn := func(pattern string, h handler) { mux.Handle(pattern, requireSession(h)) }
+
+	// sendLink responds alike whether or not the address has an account.
+	sendLink := func(purpose string, needsAccount bool) handler {
+		return func(ctx context.Context, in input) (any, error) {
+			if users.exists(in.Email) != needsAccount {
+				return nil, nil
+			}
+			link, err := tokens.CreateLink(ctx, records.Link{Owner: in.Email, Purpose: purpose})
+			if err == nil {
+				mail(in.Email, "https://app.example.com/"+purpose+"?token="+link.Value)
+			} else if !errors.Is(err, records.ErrTooMany) {
+				return nil, err
+			}
+			return nil, nil
+		}
+	}
+	public("POST /sign-up", sendLink("confirm_email", false))
+	public("POST /forgot-password", sendLink("reset", true))
+
+	public("POST /confirm-email", func(ctx context.Context, in input) (any, error) {
+		link, err := tokens.ConsumeLink(ctx, "confirm_email", in.Token)
+		if err != nil {
+			return nil, err
+		}
+		return nil, users.setPassword(link.Owner, in.Password)
+	})
+	public("POST /reset", func(ctx context.Context, in input) (any, error) {
+		link, err := tokens.ConsumeLink(ctx, "reset", in.Token)
+		if err != nil {
+			return nil, err
+		}
+		// In this order, a thief can get neither a new session with the old password, nor a key with an old session.
+		if err := users.setPassword(link.Owner, in.Password); err != nil {
+			return nil, err
+		}
+		_, sessionsErr := tokens.EndAll(ctx, link.Owner, records.KindSession)
+		_, keysErr := tokens.EndAll(ctx, link.Owner, records.KindAPIKey)
+		return nil, errors.Join(sessionsErr, keysErr)
+	})
+	public("POST /sign-in", func(ctx context.Context, in input) (any, error) {
+		return users.withPassword(in.Email, in.Password, func() (any, error) {
+			return tokens.CreateSession(ctx, records.Session{
+				Owner: in.Email, Scopes: []string{"account"}, Access: &records.Access{Audience: "orders-api"},
+			})
+		})
+	})
+	public("POST /refresh", func(ctx context.Context, in input) (any, error) {
+		session, err := tokens.PeekSession(ctx, in.Token)
+		if err != nil {
+			return nil, err
+		}
+		if !users.exists(session.Owner) {
+			return nil, records.ErrRefused
+		}
+		return tokens.Refresh(ctx, in.Token, nil)
+	})
+
+	signedIn("POST /keys", func(ctx context.Context, in input) (any, error) {
+		return tokens.CreateAPIKey(ctx, records.APIKey{Owner: in.Caller, Label: in.Label})
+	})
+	signedIn("GET /keys", func(ctx context.Context, in input) (any, error) {
+		return tokens.List(ctx, in.Caller, records.KindAPIKey)
+	})
+	signedIn("DELETE /keys/{id}", func(ctx context.Context, in input) (any, error) {
+		return nil, tokens.End(ctx, in.Caller, in.ID)
+	})
+	signedIn("DELETE /account", func(ctx context.Context, in input) (any, error) {
+		undo := users.delete(in.Caller)
+		_, err := tokens.DeleteOwner(ctx, in.Caller)
+		if err != nil {
+			// The user can sign in and try again.
+			undo()
+		}
+		return nil, err
+	})
+	mux.Handle("GET /me", authmesh.RequireToken(mesh)(handler(func(_ context.Context, in input) (any, error) {
+		return in.Caller, nil
+	})))
+	return mux
+}

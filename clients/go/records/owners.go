@@ -1,0 +1,105 @@
+package records
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+	"net/url"
+	"regexp"
+	"slices"
+	"time"
+
+	"authmesh.invalid/authmesh/records/internal/wire"
+)
+
+// An ID usually comes from a user, and becomes part of a path.
+var idPattern = regexp.MustCompile(`^[[:xdigit:]]{8}(-[[:xdigit:]]{4}){3}-[[:xdigit:]]{12}$`)
+
+// Get returns one of the owner's records, even if it has ended. Scope: tokens:read.
+func (c *Client) Get(ctx context.Context, owner, id string) (Record, error) {
+	if !idPattern.MatchString(id) {
+		return Record{}, ErrNotFound
+	}
+	r := request{method: http.MethodGet, path: tokensPath + "/" + id, query: ownerQuery(owner, "")}
+	record, err := call[wire.Record](ctx, c, r)
+	// An older node ignores the owner.
+	if err == nil && record.Owner != owner {
+		return Record{}, ErrNotFound
+	}
+	return toRecord(record), err
+}
+
+// List returns up to 1,000 of the owner's valid tokens, newest first. With an empty kind, it lists all kinds.
+// Scope: tokens:read.
+func (c *Client) List(ctx context.Context, owner, kind string) ([]Record, error) {
+	query := ownerQuery(owner, kind)
+	query.Set("live", "true")
+	list, err := c.list(ctx, query)
+	if isProblem(err, "query") {
+		// An older node cannot filter.
+		list, err = c.ListWithEnded(ctx, owner, kind)
+		list = slices.DeleteFunc(list, func(r Record) bool {
+			return !r.EndedAt.IsZero() || !r.ExpiresAt.IsZero() && time.Until(r.ExpiresAt) <= 0
+		})
+	}
+	return list, err
+}
+
+// ListWithEnded is like [Client.List], but includes the revoked, consumed and expired tokens that the table still has.
+func (c *Client) ListWithEnded(ctx context.Context, owner, kind string) ([]Record, error) {
+	return c.list(ctx, ownerQuery(owner, kind))
+}
+
+func (c *Client) list(ctx context.Context, query url.Values) ([]Record, error) {
+	response, err := call[wire.List](ctx, c, request{method: http.MethodGet, path: tokensPath, query: query})
+	if err != nil {
+		return nil, err
+	}
+	list := make([]Record, len(response.Tokens))
+	for i, record := range response.Tokens {
+		list[i] = toRecord(record)
+	}
+	return list, nil
+}
+
+// End revokes one of the owner's tokens. Revoking a session also revokes its access tokens. It is no error if the token
+// has already ended. Scopes: tokens:read and tokens:end.
+func (c *Client) End(ctx context.Context, owner, id string) error {
+	// An older node would revoke another owner's token.
+	if _, err := c.Get(ctx, owner, id); err != nil {
+		return err
+	}
+	_, err := c.end(ctx, tokensPath+"/"+id, ownerQuery(owner, ""))
+	return err
+}
+
+// EndAll revokes the owner's tokens of one kind. [KindSession] also revokes the owner's tokens from [Client.Sign], and
+// waits for the next second, so that the user can sign in again at once. Scope: tokens:end.
+func (c *Client) EndAll(ctx context.Context, owner, kind string) (Ended, error) {
+	// Without a kind, the request would delete the owner.
+	if kind == "" {
+		return Ended{}, fmt.Errorf("%w: the kind is empty", ErrInvalid)
+	}
+	return c.end(ctx, tokensPath, ownerQuery(owner, kind))
+}
+
+// DeleteOwner revokes all tokens of the owner, and deletes their records. Scope: tokens:end.
+func (c *Client) DeleteOwner(ctx context.Context, owner string) (Ended, error) {
+	return c.end(ctx, tokensPath, ownerQuery(owner, ""))
+}
+
+func (c *Client) end(ctx context.Context, path string, query url.Values) (Ended, error) {
+	ended, err := call[wire.Ended](ctx, c, request{method: http.MethodDelete, path: path, query: query})
+	if err == nil && !*ended.Confirmed {
+		err = ErrUnconfirmed
+	}
+	return Ended{Count: ended.Rows, Spared: ended.Spared}, err
+}
+
+func ownerQuery(owner, kind string) url.Values {
+	query := url.Values{"owner": {owner}}
+	if kind != "" {
+		query.Set("kind", kind)
+	}
+	return query
+}
