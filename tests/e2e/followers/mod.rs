@@ -5,6 +5,7 @@ mod comparison;
 mod decision_vectors;
 mod leases;
 mod manual;
+mod nginx;
 mod services;
 mod setups;
 mod sign_out_vectors;

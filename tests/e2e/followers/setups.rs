@@ -1,18 +1,16 @@
 //! Tests followers with other versions, behind nginx, and after a key was stolen.
 
-use std::fs;
 use std::time::Duration;
 
 use authmesh_test_support::authmesh::NodeSite;
 use authmesh_test_support::certificates::Authority;
 use authmesh_test_support::cluster::{Cluster, Provider};
 use authmesh_test_support::fleet::{Fleet, Program};
-use authmesh_test_support::manual::block;
 use authmesh_test_support::ports::Port;
-use authmesh_test_support::process::{Process, command};
 use authmesh_test_support::tools;
 use serde_json::json;
 
+use super::nginx::{self, layer};
 use super::watcher::Watchers;
 use super::{Packages, SETTINGS, secret};
 
@@ -103,23 +101,12 @@ async fn a_later_follower_of_a_restarted_node_rejects_the_tokens_of_a_withdrawn_
 
 #[tokio::test(flavor = "multi_thread")]
 async fn two_layers_of_nginx_with_tls_pass_the_stream_on_during_a_rolling_restart() {
-    tools::require("nginx");
     let cluster = Cluster::start().await;
     let idp = &cluster.idp;
     let packages = Packages::install();
     let mut fleet = start_nodes(&cluster, 2, &Program::authmesh()).await;
     let (authority, inner, outer) = (Authority::new(), Port::reserve(), Port::reserve());
-    let (snippet, identity) = (
-        block("docs/reference/stream.md", "max_fails").text,
-        authority.sign("nginx"),
-    );
-    let layer = |name: &str, listen: &str, servers: [std::net::SocketAddr; 2]| {
-        snippet
-            .replace("authmesh_stream", name)
-            .replace("listen 8400", &format!("listen {listen}"))
-            .replace("10.0.0.11:8400", &servers[0].to_string())
-            .replace("10.0.0.12:8400", &servers[1].to_string())
-    };
+    let identity = authority.sign("nginx");
     let (certificate, key) = (&identity.certificate, &identity.key);
     let tls = format!(
         "{} ssl; ssl_certificate {certificate:?}; ssl_certificate_key {key:?}",
@@ -127,18 +114,7 @@ async fn two_layers_of_nginx_with_tls_pass_the_stream_on_during_a_rolling_restar
     );
     let nodes = [0, 1].map(|index| fleet.node(index).address());
     let layers = layer("inner", &inner.address().to_string(), nodes) + &layer("outer", &tls, [inner.address(); 2]);
-    let folders = ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"].map(|name| format!("{name}_temp_path {name};"));
-    let folders = folders.concat();
-    let config =
-        format!("daemon off; master_process off; pid pid; events {{}} http {{ access_log off; {folders} {layers} }}");
-    fs::write(cluster.folder().join("nginx.conf"), config).unwrap();
-    let mut nginx = command("nginx");
-    nginx
-        .arg("-p")
-        .arg(cluster.folder())
-        .args(["-c", "nginx.conf", "-e", "stderr"]);
-    let mut nginx = Process::spawn("nginx", nginx);
-    nginx.accepting(outer.address(), READY_TIMEOUT).await.unwrap();
+    let _nginx = nginx::start(cluster.folder(), &layers, outer.address()).await;
 
     let (url, secret, token) = (
         format!("https://{}", outer.address()),

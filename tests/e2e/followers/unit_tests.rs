@@ -5,6 +5,7 @@ use std::process::Command;
 use authmesh_test_support::client::{http, send};
 use authmesh_test_support::dev::DevCluster;
 use authmesh_test_support::process::run;
+use authmesh_test_support::repository::root;
 use authmesh_test_support::tools;
 use serde_json::{Value, json};
 
@@ -26,7 +27,7 @@ async fn run_all(commands: Vec<Command>) {
         for mut command in commands {
             command.env("NODES", &nodes).env("ISSUER", &printed.issuer);
             command.env("ADMIN", admin).env("ADMIN_TOKEN", credential);
-            command.envs(variables.clone());
+            command.envs(variables.clone()).env("MANUAL", root().join("docs"));
             scope.spawn(move || run(&mut command));
         }
     });

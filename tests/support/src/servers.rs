@@ -22,6 +22,17 @@ pub enum Language {
     Go,
 }
 
+/// A group of servers and frameworks.
+#[derive(Clone, Copy, Debug)]
+pub enum ServerSet {
+    /// Those that CI runs.
+    Basic,
+    /// Those that start slowly. They allow CORS requests from `https://app.example.com`.
+    Frameworks,
+    /// An MCP server at `/mcp`. Of the other routes, it has only `/status`.
+    Mcp,
+}
+
 /// The installed test services of one language.
 #[derive(Debug)]
 pub enum Servers {
@@ -67,18 +78,23 @@ impl Servers {
         [Language::Python, Language::Node, Language::Go].map(Self::install)
     }
 
-    /// The first server starts fastest.
-    fn names(&self) -> &'static [&'static str] {
-        match self {
-            Self::Python(_) => &["gunicorn", "gevent", "uWSGI", "FastAPI", "Starlette"],
-            Self::Node(_) => &["Express 5", "Express 4", "Fastify"],
-            Self::Go(_) => &["net/http"],
+    /// The first of the basic servers starts fastest.
+    fn names(&self, set: ServerSet) -> &'static [&'static str] {
+        match (self, set) {
+            (Self::Python(_), ServerSet::Basic) => &["gunicorn", "gevent", "uWSGI", "FastAPI", "Starlette"],
+            (Self::Python(_), ServerSet::Frameworks) => &["Django", "Flask", "Channels"],
+            (Self::Python(_), ServerSet::Mcp) => &["MCP in Python"],
+            (Self::Node(_), ServerSet::Basic) => &["Express 5", "Express 4", "Fastify"],
+            (Self::Node(_), ServerSet::Frameworks) => &["NestJS on Express", "NestJS on Fastify"],
+            (Self::Node(_), ServerSet::Mcp) => &["MCP in TypeScript"],
+            (Self::Go(_), ServerSet::Basic) => &["net/http"],
+            (Self::Go(_), _) => panic!("the package for Go has no {set:?}"),
         }
     }
 
-    /// Starts one service under each server. Each has one worker, so that its counters can be read.
-    pub async fn start_each(&self, url: &str, secret: &str) -> Vec<Service> {
-        self.start(self.names(), url, secret, None).await
+    /// Starts one service under each server of a set. Each has one worker, so that its counters can be read.
+    pub async fn start_each(&self, set: ServerSet, url: &str, secret: &str) -> Vec<Service> {
+        self.start(self.names(set), url, secret, None).await
     }
 
     /// Starts one service for each set of calls. Python has synchronous and asynchronous ones.
@@ -91,12 +107,13 @@ impl Servers {
 
     /// Starts `count` equal workers.
     pub async fn start_workers(&self, count: usize, url: &str, secret: &str) -> Vec<Service> {
-        self.start(&vec![self.names()[0]; count], url, secret, None).await
+        self.start(&vec![self.names(ServerSet::Basic)[0]; count], url, secret, None)
+            .await
     }
 
     /// Starts one worker, which passes the certificate of a private CA to the package.
     pub async fn start_with_ca(&self, url: &str, secret: &str, ca_file: &Path) -> Service {
-        self.start(&self.names()[..1], url, secret, Some(ca_file))
+        self.start(&self.names(ServerSet::Basic)[..1], url, secret, Some(ca_file))
             .await
             .remove(0)
     }
@@ -122,29 +139,46 @@ impl Servers {
     }
 
     fn command(&self, name: &str, port: &str) -> Command {
-        let bind = format!("--bind=127.0.0.1:{port}");
-        match (self, name) {
-            (Self::Python(packages), "gunicorn") => {
-                packages.python(&["-m", "gunicorn", &bind, "--preload", "--threads=8", "service_wsgi:app"])
-            }
-            (Self::Python(packages), "gevent") => {
-                packages.python(&["-m", "gunicorn", &bind, "--worker-class=gevent", "service_wsgi:app"])
-            }
-            (Self::Python(packages), "uWSGI") => packages.uwsgi(port, &["--threads=8", "--module=service_wsgi:app"]),
-            (Self::Python(packages), "FastAPI") => {
-                packages.python(&["-m", "uvicorn", "--port", port, "--loop=uvloop", "service_fastapi:app"])
-            }
-            (Self::Python(packages), _) => {
-                packages.python(&["-m", "uvicorn", "--port", port, "--loop=asyncio", "service_asgi:app"])
-            }
-            (Self::Node(packages), "Express 5") => packages.run("service-express.mjs"),
-            (Self::Node(packages), "Express 4") => {
-                let copy = packages.express4().join(format!("service-{port}.mjs"));
-                std::fs::copy(packages.app().join("service-express.mjs"), &copy).unwrap();
-                packages.run(copy.to_str().unwrap())
-            }
-            (Self::Node(packages), _) => packages.run("service-fastify.mjs"),
-            (Self::Go(folder), _) => command(folder.path().join("testservice")),
+        match self {
+            Self::Python(packages) => python_command(packages, name, port),
+            Self::Node(packages) => node_command(packages, name, port),
+            Self::Go(folder) => command(folder.path().join("testservice")),
         }
+    }
+}
+
+fn python_command(packages: &Packages, name: &str, port: &str) -> Command {
+    let bind = format!("--bind=127.0.0.1:{port}");
+    let arguments: &[&str] = match name {
+        "gunicorn" => &["gunicorn", &bind, "--preload", "--threads=8", "service_wsgi:app"],
+        "gevent" => &["gunicorn", &bind, "--worker-class=gevent", "service_wsgi:app"],
+        "uWSGI" => return packages.uwsgi(port, &["--threads=8", "--module=service_wsgi:app"]),
+        "FastAPI" => &["uvicorn", "--port", port, "--loop=uvloop", "service_fastapi:app"],
+        "Starlette" => &["uvicorn", "--port", port, "--loop=asyncio", "service_asgi:app"],
+        "Django" => &["gunicorn", &bind, "--preload", "--threads=8", "service_django:app"],
+        "Flask" => &["gunicorn", &bind, "--preload", "--threads=8", "service_flask:app"],
+        "Channels" => &["daphne", "--bind=127.0.0.1", "--port", port, "service_channels:app"],
+        "MCP in Python" => &["uvicorn", "--port", port, "service_mcp:app"],
+        _ => panic!("unknown server {name}"),
+    };
+    packages.python(&[&["-m"], arguments].concat())
+}
+
+fn node_command(packages: &Packages, name: &str, port: &str) -> Command {
+    match name {
+        "Express 5" => packages.run("service-express.mjs"),
+        "Express 4" => {
+            let folder = packages.express4().join(port);
+            std::fs::create_dir_all(&folder).unwrap();
+            for file in ["service-express.mjs", "routes.mjs"] {
+                std::fs::copy(packages.app().join(file), folder.join(file)).unwrap();
+            }
+            packages.run(folder.join("service-express.mjs").to_str().unwrap())
+        }
+        "Fastify" => packages.run("service-fastify.mjs"),
+        "NestJS on Express" => packages.run("service-nest-express.mjs"),
+        "NestJS on Fastify" => packages.run("service-nest-fastify.mjs"),
+        "MCP in TypeScript" => packages.run("service-mcp.mjs"),
+        _ => panic!("unknown server {name}"),
     }
 }

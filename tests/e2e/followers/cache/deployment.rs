@@ -8,10 +8,10 @@ use authmesh_test_support::cluster::Cluster;
 use authmesh_test_support::fleet::{Fleet, Program, key_ring};
 use authmesh_test_support::mock_provider::MockProvider;
 use authmesh_test_support::node_builder::NodeBuilder;
-use authmesh_test_support::now;
 use authmesh_test_support::packages::Service;
 use authmesh_test_support::ports::Port;
 use authmesh_test_support::process::{command, run};
+use authmesh_test_support::{eventually, now};
 use serde_json::{Value, json};
 
 use crate::followers::{NAME, SETTINGS, secret};
@@ -132,12 +132,25 @@ pub(super) async fn count(service: &Service, counter: &str) -> u64 {
     status(service, counter).await.as_u64().unwrap()
 }
 
+/// Sends a valid token, and returns whether the service accepted it from its cache.
+pub(super) async fn is_hit(service: &Service, path: &str, token: &str) -> bool {
+    let hits = count(service, "hits").await;
+    service.get_path(path, Some(token)).await.expect(200, service.name);
+    count(service, "hits").await > hits
+}
+
+/// Waits until a field of each service's status has this value.
+pub(super) async fn until_status(services: &[Service], field: &str, value: bool) {
+    for service in services {
+        let goal = format!("`{field}` of {} is {value}", service.name);
+        eventually(&goal, async || status(service, field).await == value).await;
+    }
+}
+
 /// Requests `/orders` until the service has cached the token, which it does once its stream has loaded.
 pub(super) async fn cache(service: &Service, token: &str) {
-    authmesh_test_support::eventually(&format!("{} has a hit", service.name), async || {
-        let hits = count(service, "hits").await;
-        service.get(Some(token)).await.expect(200, service.name);
-        count(service, "hits").await > hits
+    eventually(&format!("{} has a hit", service.name), async || {
+        is_hit(service, "/orders", token).await
     })
     .await;
 }

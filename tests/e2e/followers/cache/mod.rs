@@ -2,21 +2,28 @@
 
 mod callers;
 mod deployment;
+mod failover;
+mod frameworks;
 mod issuers;
+mod metrics;
+mod options;
 mod outages;
+mod pair;
 mod revocations;
+mod slow_providers;
+mod tags;
 mod tls;
 
-use authmesh_test_support::servers::Language;
+use authmesh_test_support::servers::{Language, ServerSet};
 
 macro_rules! behavior_tests {
     ($($module:ident: $language:expr,)*) => {$(
         mod $module {
-            use super::{Language, callers, outages, revocations, tls};
+            use super::{Language, ServerSet, callers, outages, revocations, tls};
 
             #[tokio::test(flavor = "multi_thread")]
             async fn agrees_with_the_node_about_every_revocation() {
-                revocations::run($language).await;
+                revocations::run($language, ServerSet::Basic).await;
             }
 
             #[tokio::test(flavor = "multi_thread")]
@@ -26,7 +33,7 @@ macro_rules! behavior_tests {
 
             #[tokio::test(flavor = "multi_thread")]
             async fn follows_the_provider_and_outlasts_the_nodes() {
-                outages::without_nodes($language).await;
+                outages::without_nodes($language, ServerSet::Basic).await;
             }
 
             #[tokio::test(flavor = "multi_thread")]

@@ -2,7 +2,7 @@
 
 use authmesh_test_support::cluster::Cluster;
 use authmesh_test_support::fleet::Program;
-use authmesh_test_support::servers::{Language, Servers};
+use authmesh_test_support::servers::{Language, ServerSet, Servers};
 use authmesh_test_support::{eventually, now};
 use serde_json::json;
 
@@ -10,10 +10,10 @@ use super::deployment::{Deployment, READY_TIMEOUT, Stream, cache, count, sign_ou
 use crate::followers::secret;
 use crate::followers::setups::start_nodes;
 
-pub(super) async fn without_nodes(language: Language) {
+pub(super) async fn without_nodes(language: Language, set: ServerSet) {
     let servers = Servers::install(language);
     let mut deployment = Deployment::start("2s").await;
-    let services = servers.start_each(&deployment.url(), &deployment.secret).await;
+    let services = servers.start_each(set, &deployment.url(), &deployment.secret).await;
     let opaque = |name: &str| deployment.opaque_token(json!({ "sub": name, "jti": name }));
     let (disabled, overdue) = (opaque("disabled"), opaque("overdue"));
     let [cached, revoked, unseen] = ["cached", "revoked", "unseen"].map(|name| deployment.cluster.idp.token(name));
@@ -55,6 +55,7 @@ pub(super) async fn without_nodes(language: Language) {
             status(service, "coherent").await == false
         })
         .await;
+        assert_eq!(status(service, "ready").await, true, "{name}");
         let stale = count(service, "stale").await;
         for token in [&cached, &overdue] {
             service.get(Some(token)).await.expect(200, name);

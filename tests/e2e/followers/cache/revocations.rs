@@ -5,10 +5,11 @@ use std::time::Duration;
 use authmesh_test_support::client::Method;
 use authmesh_test_support::now;
 use authmesh_test_support::packages::Service;
-use authmesh_test_support::servers::{Language, Servers};
+use authmesh_test_support::servers::{Language, ServerSet, Servers};
 use serde_json::{Value, json};
 
 use super::deployment::{API_KEYS_ISSUER, Deployment, Stream, cache, count, sign_out};
+use super::options;
 use crate::followers::slow_link::SlowLink;
 
 struct Scenario {
@@ -17,17 +18,18 @@ struct Scenario {
     link: SlowLink,
 }
 
-pub(super) async fn run(language: Language) {
+pub(super) async fn run(language: Language, set: ServerSet) {
     let servers = Servers::install(language);
     let deployment = Deployment::start("5m").await;
     let link = SlowLink::to(deployment.node().address()).await;
-    let services = servers.start_each(&link.url(), &deployment.secret).await;
+    let services = servers.start_each(set, &link.url(), &deployment.secret).await;
     let scenario = Scenario {
         deployment,
         services,
         link,
     };
     scenario.invalid_tokens_and_route_rules().await;
+    options::run(&scenario.deployment, &scenario.services).await;
     scenario.streams_close().await;
     scenario.revocations_of_api_keys().await;
     scenario.revocations_of_tokens().await;
