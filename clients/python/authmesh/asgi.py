@@ -32,7 +32,7 @@ class AuthmeshMiddleware:
     Args:
         verify: Verifies tokens instead of a node: the signature, expiry, issuer and audience. Returns the claims, and
             raises if the token is invalid. An ordinary function runs in a thread.
-        public_paths: Paths that need no token. They must match exactly, with or without the root path.
+        public_paths: Paths that need no token. They must match exactly, with or without the server's root path.
         optional: Lets a request without a token pass. Its claims are `None`.
         options: See `authmesh.Options`.
     """
@@ -58,7 +58,7 @@ class AuthmeshMiddleware:
         if protocol == "lifespan":
             return await self._serve_lifespan(scope, receive, send)
         if (public := self._public_paths) and (
-            scope["path"] in public or ((root := scope.get("root_path")) and scope["path"].removeprefix(root) in public)
+            scope["path"] in public or (scope.get("root_path") and _without_root_path(scope) in public)
         ):
             return await self._app(scope, receive, send)
         guard = self._guard
@@ -113,6 +113,16 @@ class AuthmeshMiddleware:
             return message
 
         await self._app(scope, receive_and_report, send)
+
+
+def _without_root_path(scope: MutableMapping[str, Any]) -> str:
+    path: str = scope["path"]
+    # Daphne, which states no `spec_version`, lets the client choose the root path. That is harmless only if the router
+    # removes it too, as that of Starlette does, which sets `app`.
+    if "app" not in scope and "spec_version" not in scope.get("asgi", ()):
+        return path
+    # In a mounted application, `root_path` includes the mount, but the public path "/" must not open "/admin/".
+    return path.removeprefix(scope.get("app_root_path", scope["root_path"]))
 
 
 def _starts_event_stream(message: Any, name: bytes, value: bytes) -> bool:
