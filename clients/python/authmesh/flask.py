@@ -46,6 +46,8 @@ def protect(
         is_automatic = request.method == "OPTIONS" and getattr(request.url_rule, "provide_automatic_options", False)
         if not is_automatic and request.path not in public:
             _authenticate(guard)
+        else:
+            g.claims = request.environ.get(CLAIMS_KEY)
 
 
 def require_token(

@@ -11,7 +11,7 @@ from rest_framework.permissions import BasePermission
 from ._adapters.django_setting import ViewOptions, known_caller, load_setting, remember_caller
 from ._adapters.options import Options
 from ._claims import Claims
-from ._errors import Refused
+from ._errors import Reason, Refused
 
 if TYPE_CHECKING:
     from typing_extensions import Unpack
@@ -50,6 +50,8 @@ class AuthmeshAuthentication(BaseAuthentication):
         try:
             caller = known_caller(request) or load_setting().lenient_guard.authenticate(request.META)
         except Refused as error:
+            if error.reason is Reason.MISSING and request.path_info in load_setting().public_paths:
+                return None
             raise _Rejection(error) from error
         if caller and caller.is_from_cookie:
             SessionAuthentication().enforce_csrf(request)

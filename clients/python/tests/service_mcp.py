@@ -7,14 +7,18 @@ from mcp.server.mcpserver import MCPServer
 from service_common import mesh, status
 from starlette.responses import JSONResponse
 
+from authmesh import Refused
 from authmesh.asgi import AuthmeshMiddleware
 
 SITE, METADATA = "https://api.example.com", "/.well-known/oauth-protected-resource/mcp"
 
 
 class Verifier:
-    async def verify_token(self, token: str) -> AccessToken:
-        claims = await mesh.verify_async(token)
+    async def verify_token(self, token: str) -> "AccessToken | None":
+        try:
+            claims = await mesh.verify_async(token)
+        except Refused:  # The middleware lets any token pass on a public path.
+            return None
         client, scopes = claims.get("client_id", ""), claims.get("scope", "").split()
         return AccessToken(token=token, client_id=client, scopes=scopes, subject=claims.get("sub"), claims=claims)
 

@@ -78,3 +78,4 @@ class ServerTest(TestCase):
         self.assertTrue(stream.status == 200 and len(stream.read(200)) < 200)
         node.respond = lambda _: DROP
         self.assertEqual([self.request("/mcp", user, call, **session).status for user in ("alice", "new")], [401, 503])
+        self.assertEqual(self.request(metadata, "alice").status, 200)

@@ -30,7 +30,6 @@ class Setting:
         self.guard = Guard(*arguments, cast(Options, options))
         #: REST framework leaves anonymous requests to its permissions, unless the setting requires scopes or claims.
         self.lenient_guard = self.guard.refine({}, optional=not self.guard.requirements)
-        self.view_guards: dict[ViewOptions, Guard] = {}
 
 
 class ViewOptions:
@@ -40,12 +39,14 @@ class ViewOptions:
         check_options(options)
         self._requirements = Requirements.parse(options)
         self._options = options
+        self._setting: Setting | None = None
 
     def guard(self) -> Guard:
         setting = load_setting()
-        if self not in setting.view_guards:
-            setting.view_guards[self] = setting.guard.refine(self._options)
-        return setting.view_guards[self]
+        if self._setting is not setting:
+            self._guard = setting.guard.refine(self._options)
+            self._setting = setting
+        return self._guard
 
     def authorize_known(self, request: Any) -> Caller | None:
         """Checks a caller that the setting has accepted. Returns `None` if the view's guard has to verify the token."""
