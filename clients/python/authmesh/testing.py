@@ -174,7 +174,7 @@ class FakeMesh(_Base):
         return self._watch_verified(token, self._issued.get(parse_token(token)))
 
     def _watch_verified(self, token: str | bytes, claims: Claims | None) -> Watch:
-        watch = Watch(self._forget_watch)
+        watch = Watch(self._forget_watch, parse_token(token))
         timer = None
         if (expires_at := (claims or {}).get("exp")) is not None:
             timer = threading.Timer(min(expires_at - time.time(), threading.TIMEOUT_MAX), watch._end, [Reason.INVALID])
@@ -276,6 +276,7 @@ class FakeMesh(_Base):
     def _review_watches(self) -> None:
         for watch, (token, claims, _) in self._watches.copy().items():
             if self._is_closed:
+                watch._end(Reason.CLOSED)
                 watch.close()
             elif self._is_revoked(token, claims or {}):
                 watch._end(Reason.REVOKED)

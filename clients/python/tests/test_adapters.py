@@ -307,6 +307,19 @@ class OptionTest(NodeTestCase):
             client = TestClient(asgi_client(FakeMesh(), public_paths=[public]).app, root_path="/api")
             self.assertEqual(client.get("/api/").status_code, expected)
 
+    def test_a_public_path_includes_the_mount(self):
+        for public, expected in [("/", 401), ("/admin/", 200), ("/api/admin/", 200)]:
+            app = FastAPI()
+            app.mount("/admin", asgi_client(FakeMesh(), public_paths=[public]).app)
+            self.assertEqual(TestClient(app, root_path="/api").get("/api/admin/").status_code, expected)
+
+    def test_a_root_path_that_the_client_may_have_chosen_opens_no_path(self):
+        for server, is_open in [({"version": "3.0"}, False), ({"version": "3.0", "spec_version": "2.3"}, True)]:
+            app = mock.AsyncMock()
+            scope = {"type": "http", "asgi": server, "path": "/admin/", "root_path": "/admin", "headers": []}
+            asyncio.run(asgi.AuthmeshMiddleware(app, FakeMesh(), public_paths=["/"])(scope, None, mock.AsyncMock()))
+            self.assertEqual(app.called, is_open)
+
     def test_the_end_of_the_lifespan_is_reported_and_leaves_the_mesh_open(self):
         self.patch("_calls.housekeeper._CLOSE_TIMEOUT", 60)
         node, mesh = self.scripted()
@@ -331,6 +344,24 @@ class EventStreamTest(NodeTestCase):
             client = asgi_client(mesh := FakeMesh())
             client.app.get("/{kind}")(respond)
             response = client.get(f"/{kind}", headers={"Authorization": f"Bearer {mesh.issue(sub='alice')}"})
+            self.assertEqual((response.text, mesh._watches), (expected, {}))
+
+    def test_a_handler_with_its_own_watch_has_a_limited_time_for_a_last_event(self):
+        async def chunks(kind):
+            with mesh.watch(token) as watch:
+                if kind == "released":
+                    watch.close()
+                mesh.revoke(sub="alice")
+            await asyncio.sleep(0.01)
+            yield "bye"
+            if kind == "stuck":
+                await asyncio.Event().wait()
+
+        for kind, expected in [("done", "bye"), ("stuck", "bye"), ("released", "")]:
+            client = asgi_client(mesh := FakeMesh())
+            token = mesh.issue(sub="alice")
+            client.app.get("/{kind}")(lambda kind: StreamingResponse(chunks(kind), media_type="text/event-stream"))
+            response = client.get(f"/{kind}", headers={"Authorization": f"Bearer {token}"})
             self.assertEqual((response.text, mesh._watches), (expected, {}))
 
     def test_wsgi_ends_and_closes_a_stream_without_a_call_if_the_service_verifies(self):

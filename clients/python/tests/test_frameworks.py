@@ -1,6 +1,8 @@
 """Tests the adapters for Flask, Django and REST framework in their test clients, with the manual's Django code."""
 
 import asyncio
+import gc
+import weakref
 from unittest import TestCase
 
 import django
@@ -14,6 +16,7 @@ from flask_cors import CORS
 from support import recipe
 
 from authmesh import flask
+from authmesh._adapters.django_setting import ViewOptions
 from authmesh.django import require_token
 from authmesh.testing import FakeMesh
 
@@ -51,6 +54,20 @@ class FlaskTest(FrameworkTestCase):
         self.assertEqual([response.status_code for response in responses], [200, 401, 200, 401])
         self.assertTrue(all("Access-Control-Allow-Origin" in response.headers for response in responses))
         self.assertEqual(responses[-1].headers["WWW-Authenticate"], "Bearer")
+
+    def test_a_public_path_has_no_claims(self):
+        self.app.get("/open")(lambda: str(g.claims))
+        self.assertEqual(self.client.get("/open").text, "None")
+
+    def test_a_view_with_its_own_watch_sends_a_last_event(self):
+        def chunks():
+            with self.mesh.watch(headers["Authorization"]):
+                yield from self.revoking_chunks()
+            yield "bye"
+
+        headers = self.bearer()
+        self.app.get("/")(lambda: Response(chunks(), mimetype="text/event-stream"))
+        self.assertEqual(self.client.get("/", headers=headers).text, "abbye")
 
     def test_the_decorator_works_with_coroutines_and_error_handlers(self):
         @self.app.get("/")
@@ -101,6 +118,8 @@ class DjangoTest(FrameworkTestCase):
             *(path(name, lambda request: HttpResponse(str(request.claims))) for name in ("plain", "healthz")),
             path("orders", views["orders"]),
             path("refunds", refunds.as_view()),
+            path("default", views["APIView"].as_view()),
+            path("anyone", views["APIView"].as_view(permission_classes=[])),
             path("async", coroutine),
             path("events", lambda _: StreamingHttpResponse(cls.body, content_type="text/event-stream")),
         ]
@@ -151,6 +170,21 @@ class DjangoTest(FrameworkTestCase):
         self.mesh.go_blind()
         self.assertEqual(self.post("/user", user, self.bearer()), [200, 503])
         self.assertEqual(Client().post("/deny", headers=user)["Retry-After"], "1")
+
+    def test_a_view_of_rest_framework_needs_a_token_by_default(self):
+        self.configure(has_middleware=False)
+        self.assertEqual(Client().options("/default").status_code, 401)
+
+    def test_rest_framework_requires_no_scopes_on_a_public_path(self):
+        for public, expected in [(["/anyone"], 200), ([], 401)]:
+            self.configure(has_middleware=False, SCOPES=["api"], PUBLIC_PATHS=public)
+            self.assertEqual(Client().options("/anyone").status_code, expected)
+
+    def test_options_that_are_created_for_one_request_are_released(self):
+        self.configure()
+        guard = weakref.ref(ViewOptions({"max_age": 0}).guard())
+        gc.collect()
+        self.assertIsNone(guard())
 
     def test_a_wrong_setting_is_an_error(self):
         for value in ({}, {"MESH": None}, {"MESH": self.mesh, "SCOPE": ["a"]}):

@@ -31,7 +31,7 @@ class WatchedBody(Generic[_T]):
         self._watch = self._watch or self._start_watch()
         for chunk in self._body:
             self._watch = self._watch or self._start_watch()
-            if self._watch and self._watch.reason:
+            if self._watch and self._watch._is_overdue():
                 return
             yield chunk
 
@@ -47,18 +47,18 @@ async def watch_async_body(body: AsyncIterator[_T], start_watch: Callable[[], Wa
     reader: asyncio.Task[Any] | None = None
 
     async def interrupt() -> None:
-        await watch.wait_async()
+        await watch._wait_until_overdue()
         if reader:
             reader.cancel()
 
     with start_watch() as watch:
         interrupter = asyncio.ensure_future(interrupt())
         try:
-            while not watch.reason:
+            while not watch._is_overdue():
                 reader = asyncio.current_task()
                 chunk = await body.__anext__()
                 reader = None
-                if not watch.reason:
+                if not watch._is_overdue():
                     yield chunk
         except StopAsyncIteration:
             pass
@@ -84,7 +84,7 @@ class WatchedResponse:
 
     async def send(self, message: Any) -> None:
         if not self._is_complete:
-            if self._watch.reason:
+            if self._watch._is_overdue():
                 raise Disconnected("the token is no longer valid")
             self._is_complete = message["type"] == "http.response.body" and not message.get("more_body")
         await self._server_send(message)
@@ -92,13 +92,13 @@ class WatchedResponse:
     async def close(self) -> None:
         """Call this when the application has returned."""
         with self._watch:
-            if self._closer and self._watch.reason:
+            if self._closer and self._watch.reason and not self._is_complete:
                 await self._closer
             elif self._closer:
                 self._closer.cancel()
 
     async def _complete_when_watch_ends(self) -> None:
-        await self._watch.wait_async()
+        await self._watch._wait_until_overdue()
         if not self._is_complete:
             # The server then passes `http.disconnect` to the application. The client may have left already.
             with suppress(OSError):

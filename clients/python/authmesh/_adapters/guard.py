@@ -132,8 +132,11 @@ class Guard:
 
     def watch(self, token: str | bytes, claims: Claims) -> Watch:
         if self._own_verify and isinstance(self._mesh, Mesh):
-            return self._mesh._watch_verified(token, claims)
-        return self._mesh.watch(token)
+            watch = self._mesh._watch_verified(token, claims)
+        else:
+            watch = self._mesh.watch(token)
+        watch._disown()
+        return watch
 
     def _decide(self, callers: list[Caller], errors: dict[Caller, Refused]) -> Caller | None:
         if not callers:

@@ -3,13 +3,21 @@
 from __future__ import annotations
 
 import asyncio
+import math
 import threading
+import time
 from collections.abc import Callable
 from concurrent.futures import Future
 from contextlib import suppress
+from weakref import WeakValueDictionary
 
 from .._errors import Reason
 from .._threads import create_future
+
+#: For how many seconds the middleware leaves an event stream to a service that also watches the token.
+_FAREWELL_TIME = 2.0
+#: By the hash of a token, the IDs of the service's own watches, except for those that it has closed before their end.
+_own_watches: WeakValueDictionary[int, set[int]] = WeakValueDictionary()
 
 
 class Watch:
@@ -18,8 +26,11 @@ class Watch:
     `Mesh.watch` creates it. As a context manager, it closes itself at the end of the block.
     """
 
-    def __init__(self, on_close: Callable[[Watch], None]) -> None:
+    def __init__(self, on_close: Callable[[Watch], None], token: str = "") -> None:
         self._on_close = on_close
+        self._own_watches = _own_watches.setdefault(hash(token), set())
+        self._own_watches.add(id(self))
+        self._ended_at = 0.0
         #: The first one counts. Unlike a comparison followed by an assignment, appending is atomic.
         self._reasons: list[Reason] = []
         self._has_ended = threading.Event()
@@ -48,6 +59,8 @@ class Watch:
         return self._reasons[0]
 
     def close(self) -> None:
+        if not self._reasons:
+            self._disown()
         self._end(Reason.CLOSED)
         self._on_close(self)
 
@@ -57,7 +70,23 @@ class Watch:
     def __exit__(self, *_: object) -> None:
         self.close()
 
+    def _disown(self) -> None:
+        """Records that the service will not react to the end of this watch."""
+        self._own_watches.discard(id(self))
+
+    def _is_overdue(self) -> bool:
+        """Whether the middleware must end its event stream."""
+        return bool(self._reasons) and (not self._own_watches or time.monotonic() - self._ended_at >= _FAREWELL_TIME)
+
+    async def _wait_until_overdue(self) -> None:
+        await self.wait_async()
+        if not self._is_overdue():
+            await asyncio.sleep(self._ended_at + _FAREWELL_TIME - time.monotonic())
+        # A timer may fire early, and the service may start another watch.
+        self._ended_at = -math.inf
+
     def _end(self, reason: Reason) -> None:
+        self._ended_at = self._ended_at or time.monotonic()
         self._reasons.append(reason)
         self._has_ended.set()
         with suppress(KeyError):

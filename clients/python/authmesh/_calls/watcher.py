@@ -105,7 +105,7 @@ class Watcher:
         self._running_calls = 0
 
     def add(self, token: str, own_claims: Claims | None = None) -> Watch:
-        watch = Watch(lambda watch: self._post(partial(self._remove, watch)))
+        watch = Watch(lambda watch: self._post(partial(self._remove, watch)), token)
         stream = _Stream(watch, token, own_claims)
         if own_claims is None and (entry := self._cache.get(stream.digest, None)):
             stream.adopt(entry, self._state)
