@@ -30,6 +30,7 @@ const { Follower } = require('./stream/follower.js');
 const { hasRevocableIds } = require('./stream/names.js');
 const { Reporter } = require('./stream/reporter.js');
 const { State } = require('./stream/state.js');
+const { OwnWatches } = require('./watch/own-watches.js');
 const { Watcher } = require('./watch/watcher.js');
 
 /** @import { Claims, Logger, Options, ReadyOptions, SignOut, SignOutOptions } from '../types/index.js' */
@@ -64,6 +65,7 @@ class Mesh {
     },
   });
   #counters = new Counters();
+  #ownWatches = new OwnWatches();
   #endpoints;
   /** @type {ReportSender} */
   #reports;
@@ -130,6 +132,7 @@ class Mesh {
       },
       check: this.#check.bind(this),
       watch: (token, signal, ownClaims) => this.#watcher.watch(token, signal, ownClaims),
+      hasOwnWatch: this.#ownWatches.has,
       counters: this.#counters,
       reporter: this.#reporter,
     };
@@ -199,7 +202,7 @@ class Mesh {
    */
   watch(token, options = {}) {
     const [bare, { signal }] = [stripBearer(token), parseWatchOptions(options)];
-    return signal?.aborted ? signal : this.#watcher.watch(bare, signal);
+    return signal?.aborted ? signal : this.#ownWatches.add(bare, this.#watcher.watch(bare, signal));
   }
 
   /**

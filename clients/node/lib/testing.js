@@ -22,6 +22,7 @@ const { requireClaims } = require('./required-claims.js');
 const { requireScopes, scopeClaimOf } = require('./scopes.js');
 const { claimValues, hasRevocableIds, toId } = require('./stream/names.js');
 const { Listeners } = require('./watch/listeners.js');
+const { OwnWatches } = require('./watch/own-watches.js');
 
 /** @import { Claims, SignOut, SignOutOptions, VerifyOptions, WatchOptions, WhenBlind } from '../types/index.js' */
 /** @import { Internals } from './adapters/internals.js' */
@@ -41,6 +42,7 @@ class FakeMesh {
   #pastBlindTime = 0;
   /** @type {Map<Listeners, { token: string, claims?: Claims }>} The watched tokens. */
   #watched = new Map();
+  #ownWatches = new OwnWatches();
   #isClosed = false;
   /** @type {((token: string, claims: Claims) => boolean)[]} Each returns whether a token is revoked. */
   #revocations = [];
@@ -56,7 +58,7 @@ class FakeMesh {
 
   /** @returns {Partial<Internals>} For the rest, adapters call the public methods, which a test may have replaced. */
   get [INTERNALS]() {
-    return { watch: this.#watch.bind(this) };
+    return { watch: this.#watch.bind(this), hasOwnWatch: this.#ownWatches.has };
   }
 
   get coherent() {
@@ -152,7 +154,7 @@ class FakeMesh {
    */
   watch(header, options = {}) {
     const [token, { signal }] = [stripBearer(header), parseWatchOptions(options)];
-    return signal?.aborted ? signal : this.#watch(token, signal);
+    return signal?.aborted ? signal : this.#ownWatches.add(token, this.#watch(token, signal));
   }
 
   /**

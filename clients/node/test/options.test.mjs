@@ -105,6 +105,31 @@ it('finds the one token of a request, and admits none only if that is optional',
   }
 });
 
+it('tolerates stale cookies as forward auth does', async () => {
+  const mesh = new FakeMesh();
+  const old = mesh.issue({ sub: 'ann', exp: 2 ** 40 });
+  const ann = mesh.issue({ sub: 'ann', exp: 2 ** 41, scope: 'a' });
+  const guard = requireToken(mesh, { cookie: 'id', scopes: ['a'] });
+  const status = (token, cookies) =>
+    new Promise((resolve) => {
+      const headers = { authorization: token && `Bearer ${token}`, cookie: `id=${cookies.join('; id=')}` };
+      guard({ headers }, { writeHead: resolve, end() {} }, (error) => resolve(error ?? 200));
+    });
+  for (const [token, cookies, expected] of [
+    ['', ['bad', old, ann], 200],
+    ['', ['a', 'b'], 401],
+    [old, [ann], 403],
+    ['bad', [ann], 401],
+    [ann, [mesh.issue({ sub: 'ben' })], 401],
+    [ann, ['a', 'b', 'c'], 200],
+    [ann, ['a', 'b', 'c', 'd'], 401],
+  ]) {
+    assert.equal(await status(token, cookies), expected);
+  }
+  mesh.goBlind();
+  assert.equal(await status(ann, ['unseen']), 503);
+});
+
 it('adds the resource metadata to a challenge', async () => {
   const [, challenge] = await send(requireToken(new FakeMesh(), { resourceMetadata: 'https://a.example/m' }), 'bad');
   assert.match(challenge, /^Bearer error="invalid_token", .*", resource_metadata="https:\/\/a.example\/m"$/);
@@ -145,12 +170,24 @@ it('aborts only the event streams of a revoked token', async (t) => {
     ].map((setHeaders) => open(t, guard, 'alice', setHeaders)),
   );
   const kept = [await open(t, guard, 'bob'), await open(t, guard, 'alice', (response) => response.writeHead(200))];
-  const withOwnWatch = await open(t, guard, 'alice');
-  mesh.watch('alice').addEventListener('abort', () => withOwnWatch.sent.end(', bye'));
   await deliver({ marks: [mark('alice')] });
   for (const { ended } of aborted) assert.equal(await ended, 'aborted');
   for (const { sent } of kept) sent.end(', bye');
-  for (const { ended } of [...kept, withOwnWatch]) assert.equal(await ended, 'open, bye');
+  for (const { ended } of kept) assert.equal(await ended, 'open, bye');
+});
+
+it('gives a handler with its own watch a limited time for a last event', async (t) => {
+  const { clock, mesh, deliver } = await setUp(t);
+  const [polite, stuck, plain] = await Promise.all(
+    ['ann', 'ann', 'ben'].map((one) => open(t, requireToken(mesh), one)),
+  );
+  mesh.watch('ann');
+  await deliver({ marks: [mark('ann'), mark('ben')] });
+  await plain.ended;
+  polite.sent.end(', bye');
+  assert.equal(await polite.ended, 'open, bye');
+  await clock.advance(2000);
+  assert.equal(await stuck.ended, 'aborted');
 });
 
 it('calls no node for the event stream of a token that the service has verified', async (t) => {

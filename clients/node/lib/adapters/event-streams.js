@@ -3,9 +3,11 @@
 // Aborts a response of Server-Sent Events when the watch of its token ends.
 
 /** @import { ServerResponse } from 'node:http' */
-/** @typedef {(cancellation: AbortSignal) => AbortSignal | undefined} StartWatch */
+/** @typedef {(cancellation: AbortSignal) => { signal?: AbortSignal, hasOwnWatch(): unknown }} StartWatch */
 
 const EVENT_STREAM = /^\s*text\/event-stream\s*(?:;|$)/i;
+/** For how many milliseconds a stream is left to a service that also watches the token. */
+const FAREWELL_TIME = 2000;
 
 /**
  * Every response calls `writeHead`, at the latest with its first byte. The request's `Accept` would be no guide,
@@ -49,12 +51,13 @@ function abortWhenWatchEnds(response, startWatch) {
   if (response.destroyed || response.stream?.destroyed) return;
   const closed = new AbortController();
   response.once('close', () => closed.abort());
-  startWatch(closed.signal)?.addEventListener('abort', () => {
-    // A handler with a watch of its own may first end the stream in its own way. After `end` instead of `destroy`, the
-    // handler's next write would be an uncaught error.
-    setImmediate(() => {
-      if (!response.writableEnded) response.destroy();
-    });
+  // After `end` instead of `destroy`, the handler's next write would be an uncaught error.
+  const abort = () => response.writableEnded || response.destroy();
+  const { signal, hasOwnWatch } = startWatch(closed.signal);
+  signal?.addEventListener('abort', () => {
+    if (closed.signal.aborted) return;
+    if (hasOwnWatch()) setTimeout(abort, FAREWELL_TIME).unref();
+    else setImmediate(abort);
   });
 }
 

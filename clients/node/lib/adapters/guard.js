@@ -8,7 +8,7 @@ const { Refused, describeReason, invalidArgument } = require('../errors.js');
 const { createLocalVerifier } = require('../local.js');
 const { guardEventStream } = require('./event-streams.js');
 const { internalsOf } = require('./internals.js');
-const { TOKEN_OPTIONS, createTokenFinder } = require('./tokens.js');
+const { TOKEN_OPTIONS, chooseToken, createTokenFinder } = require('./tokens.js');
 
 /** @import { Claims, GuardOptions, Mesh, RequestHeaders } from '../../types/index.js' */
 /** @import { Internals } from './internals.js' */
@@ -46,12 +46,20 @@ function createGuard(framework, mesh, options = {}) {
   const strictFinder = createTokenFinder(options);
   const findToken = isOptional || options.cookie || options.websocketSubprotocol ? strictFinder : findBearer;
   const authenticate = createAuthenticator(internals, options);
+  const { verify, fallback, maxAge, whenBlind } = options;
+  const identify = createAuthenticator(
+    internals,
+    hasOwnVerify ? { verify, whenBlind } : { fallback, maxAge, whenBlind },
+  );
 
   /** @type {(request: Request, response: Response, token: string, claims: Claims) => void} */
   const admit = (request, response, token, claims) => {
     request.claims = claims;
     const ownClaims = hasOwnVerify ? claims : undefined;
-    guardEventStream(framework.rawResponse(response), (signal) => internals.watch(token, signal, ownClaims));
+    guardEventStream(framework.rawResponse(response), (cancellation) => ({
+      signal: internals.watch(token, cancellation, ownClaims),
+      hasOwnWatch: () => internals.hasOwnWatch?.(token),
+    }));
   };
   /** @type {(error: unknown, response: Response, next: Next) => void} */
   const reject = (error, response, next) => {
@@ -69,9 +77,19 @@ function createGuard(framework, mesh, options = {}) {
     next();
   };
 
-  return (request, response, next) => {
+  /** @type {(request: Request, response: Response, next: Next, chosen?: string) => void} */
+  const decide = (request, response, next, chosen) => {
     try {
-      const token = findToken(request.headers);
+      const token = chosen ?? findToken(request.headers);
+      if (typeof token === 'object') {
+        chooseToken(token, identify)
+          .then(
+            (one) => decide(request, response, next, one),
+            (error) => reject(error, response, next),
+          )
+          .catch((error) => next(toError(error)));
+        return;
+      }
       if (token) {
         const claims = authenticate(token);
         if (!isClaims(claims)) {
@@ -88,6 +106,8 @@ function createGuard(framework, mesh, options = {}) {
     }
     next();
   };
+  // Express takes a function with four parameters for an error handler.
+  return (request, response, next) => decide(request, response, next);
 }
 
 /**

@@ -11,6 +11,7 @@
  * @property {Mesh['check']} check
  * @property {(token: string, signal: AbortSignal, ownClaims?: Claims) => AbortSignal | undefined} watch With
  *   `ownClaims`, the service has verified the token, and no node is called.
+ * @property {(token: string) => boolean} [hasOwnWatch] Whether the service watches the token itself.
  * @property {Counters} [counters] If set, `bind` and `check` leave it to the adapter to count rejections.
  * @property {Reporter} [reporter]
  */

@@ -4,10 +4,15 @@
 
 const { parseBearer, parseFlag, rejectUnknownOptions } = require('../arguments.js');
 const { Refused, invalidArgument } = require('../errors.js');
+const { toId } = require('../stream/names.js');
 
-/** @import { RequestHeaders, TokenOptions } from '../../types/index.js' */
+/** @import { Claims, RequestHeaders, TokenOptions } from '../../types/index.js' */
+/** @typedef {{ tokens: string[], explicit: string | undefined }} Candidates `explicit` is not from a cookie. */
 
 const TOKEN_OPTIONS = ['cookie', 'websocketSubprotocol'];
+/** Bounds the calls that one request can cause. */
+const MAX_TOKENS = 4;
+const CONFLICT = { detail: 'the request has more than one token' };
 /** RFC 6750, section 2.1. */
 const TOKEN = /^[\w.~+/-]+=*$/;
 const COOKIE_NAME = /^[\w!#$%&'*+.^`|~-]+$/;
@@ -15,7 +20,7 @@ const COOKIE_NAME = /^[\w!#$%&'*+.^`|~-]+$/;
 /**
  * The function throws `Refused` if a token is malformed, or if it is unclear which one counts.
  * @param {TokenOptions} options
- * @returns {(headers: RequestHeaders) => string | undefined}
+ * @returns {(headers: RequestHeaders) => string | Candidates | undefined}
  */
 function createTokenFinder({ cookie, websocketSubprotocol }) {
   const readsProtocols = parseFlag(websocketSubprotocol, 'websocketSubprotocol');
@@ -27,18 +32,46 @@ function createTokenFinder({ cookie, websocketSubprotocol }) {
     const inProtocols = readsProtocols ? fromProtocols(headers['sec-websocket-protocol'] ?? '') : undefined;
     const inCookies = cookie ? fromCookies(headers.cookie ?? '', cookie) : [];
     const token = inHeader ?? inProtocols ?? inCookies[0];
-    // Only a cookie may repeat a token, because browsers always send cookies.
-    if ((inHeader && inProtocols) || inCookies.some((other) => other !== token)) {
-      throw new Refused('invalid', { detail: 'the request has more than one token' });
-    }
-    return token;
+    if (inHeader && inProtocols) throw new Refused('invalid', CONFLICT);
+    if (inCookies.every((other) => other === token)) return token;
+    const tokens = [...new Set([token, ...inCookies])];
+    if (tokens.length > MAX_TOKENS) throw new Refused('invalid', CONFLICT);
+    return { tokens, explicit: inHeader ?? inProtocols };
   };
+}
+
+/**
+ * Tolerates stale cookies, which signing in again does not remove. It prefers the explicit token, and then the valid
+ * cookie that expires last. All valid tokens must belong to one user.
+ * @param {Candidates} candidates
+ * @param {(token: string) => Claims | Promise<Claims>} identify
+ */
+async function chooseToken({ tokens, explicit }, identify) {
+  const valid = [];
+  let rejection;
+  for (const token of tokens) {
+    try {
+      const { iss, sub, exp } = await identify(token);
+      valid.push({ token, iss, sub: toId(sub), exp: exp ?? Infinity });
+    } catch (error) {
+      // A token that could not be verified may be valid.
+      if (token === explicit || !(error instanceof Refused) || error.status === 503) throw error;
+      rejection ??= error;
+    }
+  }
+  const [first, ...others] = valid;
+  if (!first) throw rejection;
+  if (others.some(({ iss, sub }) => !sub || sub !== first.sub || iss !== first.iss))
+    throw new Refused('invalid', CONFLICT);
+  return explicit ?? valid.reduce((latest, other) => (other.exp >= latest.exp ? other : latest)).token;
 }
 
 /** @type {typeof import('../../types/index.js').findToken} */
 const findToken = (request, options = {}) => {
   rejectUnknownOptions(options, TOKEN_OPTIONS);
-  return createTokenFinder(options)(request.headers);
+  const token = createTokenFinder(options)(request.headers);
+  if (typeof token === 'object') throw new Refused('invalid', CONFLICT);
+  return token;
 };
 
 /** @param {string} header */
@@ -71,4 +104,4 @@ function fromCookies(header, name) {
   });
 }
 
-module.exports = { TOKEN_OPTIONS, createTokenFinder, findToken };
+module.exports = { TOKEN_OPTIONS, chooseToken, createTokenFinder, findToken };
