@@ -2,8 +2,10 @@ package authmesh
 
 import (
 	"context"
+	"errors"
 	"slices"
 
+	"authmesh.invalid/authmesh/internal/ownwatch"
 	"authmesh.invalid/authmesh/internal/policy"
 )
 
@@ -61,7 +63,14 @@ func (a *otherAuthority) admit(ctx context.Context, token string) (*verdict, err
 }
 
 func (a *otherAuthority) watch(ctx context.Context, token string, _ *verdict) (context.Context, context.CancelFunc) {
-	return a.verifier.(watcher).Watch(ctx, token, a.options...)
+	watch, stop := a.verifier.(watcher).Watch(ownwatch.Hide(ctx), token, a.options...)
+	if cause := context.Cause(watch); errors.Is(cause, ErrInvalid) || errors.Is(cause, ErrIssuer) {
+		// A verifier that embeds a mesh inherits Watch, but may also accept tokens that the mesh does not know.
+		if _, err := a.admit(ctx, token); err == nil {
+			return ctx, stop
+		}
+	}
+	return watch, stop
 }
 
 // countRejection does nothing, because Verify has counted.

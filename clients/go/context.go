@@ -3,6 +3,8 @@ package authmesh
 import (
 	"context"
 	"sync/atomic"
+
+	"authmesh.invalid/authmesh/internal/ownwatch"
 )
 
 type (
@@ -34,6 +36,8 @@ type requestContext struct {
 	token   string
 	verdict *verdict
 	child   atomic.Pointer[cancellableContext]
+	// hasOwnWatch says that the handler has called Watch for the token.
+	hasOwnWatch atomic.Bool
 }
 
 type cancellableContext struct {
@@ -67,8 +71,18 @@ func (c *requestContext) Value(key any) any {
 		return c.verdict.claims
 	case tokenKey:
 		return c.token
+	case ownwatch.Key:
+		return c.recordOwnWatch
 	}
 	return c.current().Value(key)
+}
+
+func (c *requestContext) recordOwnWatch(token string) {
+	if token == c.token {
+		c.hasOwnWatch.Store(true)
+	}
+	// The request may have passed several middlewares.
+	ownwatch.Announce(c.Context, token)
 }
 
 // String keeps the token out of a log that prints the context.

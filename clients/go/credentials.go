@@ -33,7 +33,10 @@ func isBearer(s string) bool { return strings.EqualFold(s, "Bearer") }
 // findToken returns the request's token, or "" if it has none. The rules are those of the node's forward auth.
 func (g *guard) findToken(r *http.Request) (token string, err error) {
 	if values := r.Header["Authorization"]; len(values) > 0 {
-		token = BearerToken(values[0])
+		if token = BearerToken(values[0]); token == "" && strings.HasPrefix(strings.ToLower(values[0]), "bearer\t") {
+			// The request must not pass as anonymous.
+			return "", ErrMissing
+		}
 	}
 	if g.policy.HasSubprotocol {
 		switch offered, err := subprotocolToken(r.Header); {

@@ -23,7 +23,8 @@ type Verifier interface {
 //
 // If the verifier has a method like [Mesh.Watch], the middleware aborts a response of the type text/event-stream when
 // a watch would end: it cancels the request's context, and further writes fail. For that, the handler gets a wrapper of
-// the [http.ResponseWriter], which has the standard library's optional methods and Unwrap.
+// the [http.ResponseWriter], which has the standard library's optional methods and Unwrap. A handler that has passed
+// the request's context to Watch has 2 s to send a last event.
 //
 // It panics if an option is invalid, or if two options contradict each other.
 func RequireToken(verifier Verifier, options ...Option) func(http.Handler) http.Handler {

@@ -172,3 +172,11 @@ func TestTheTokenIsFoundAsInForwardAuth(t *testing.T) {
 		expectEqual(t, "two users, of whom one has the claim", twoUsers.Code, 401)
 	}
 }
+
+func TestAMalformedBearerTokenIsNotAnonymous(t *testing.T) {
+	request := httptest.NewRequest("GET", "/", nil)
+	request.Header.Set("Authorization", "Bearer\talice")
+	recorder := httptest.NewRecorder()
+	RequireToken(followNode(t, newNode(t)), Optional())(http.NotFoundHandler()).ServeHTTP(recorder, request)
+	expectEqual(t, "status", recorder.Code, http.StatusUnauthorized)
+}

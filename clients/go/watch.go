@@ -6,6 +6,7 @@ import (
 	"sync"
 	"time"
 
+	"authmesh.invalid/authmesh/internal/ownwatch"
 	"authmesh.invalid/authmesh/internal/policy"
 )
 
@@ -26,6 +27,7 @@ var errExpired = withCode(fmt.Errorf("%w: it has expired", ErrInvalid), "expired
 //
 // Call the returned function to release the watch. A watch needs no goroutine while it waits.
 func (m *Mesh) Watch(ctx context.Context, token string, options ...Option) (context.Context, context.CancelFunc) {
+	ownwatch.Announce(ctx, token)
 	p := policy.Resolve(m.maxBlind, options)
 	v, err := m.verify(ctx, token, &p)
 	if err != nil {

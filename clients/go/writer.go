@@ -7,10 +7,15 @@ import (
 	"net"
 	"net/http"
 	"strings"
+	"sync/atomic"
 	"time"
 )
 
-const eventStreamType = "text/event-stream"
+const (
+	eventStreamType = "text/event-stream"
+	// farewellTime is for how long a stream is left to a handler that also watches the token.
+	farewellTime = 2 * time.Second
+)
 
 // A responseWriter watches the request's token once the response turns out to be an event stream.
 type responseWriter struct {
@@ -22,7 +27,8 @@ type responseWriter struct {
 }
 
 type eventStream struct {
-	watch context.Context
+	watch     context.Context
+	isAborted atomic.Bool
 	// release returns when no other goroutine uses the response any more.
 	release func()
 }
@@ -116,17 +122,28 @@ func (w *responseWriter) startWatch() {
 	// A handler may go on writing after the request's context has ended.
 	watch, stopWatch := w.guard.authority.watch(context.WithoutCancel(w.ctx.Context), w.ctx.token, w.ctx.verdict)
 	aborted := make(chan struct{})
+	released := make(chan struct{})
+	w.stream = &eventStream{watch: watch}
 	stopAbort := context.AfterFunc(watch, func() {
+		defer close(aborted)
+		if w.ctx.hasOwnWatch.Load() {
+			select {
+			case <-released:
+				return
+			case <-time.After(farewellTime):
+			}
+		}
+		w.stream.isAborted.Store(true)
 		w.ctx.cancellable().cancel(context.Cause(watch))
 		w.failConnection()
-		close(aborted)
 	})
-	w.stream = &eventStream{watch: watch, release: func() {
+	w.stream.release = func() {
+		close(released)
 		if !stopAbort() {
 			<-aborted
 		}
 		stopWatch()
-	}}
+	}
 }
 
 // failConnection also ends a write that waits for a slow client.
@@ -136,6 +153,9 @@ func (w *responseWriter) failConnection() (hasFailed bool) {
 
 func (w *responseWriter) beforeWrite() error {
 	if w.inspectHeader(); w.stream == nil || w.stream.watch.Err() == nil {
+		return nil
+	}
+	if w.ctx.hasOwnWatch.Load() && !w.stream.isAborted.Load() {
 		return nil
 	}
 	// The handler may ignore all errors, and the server closes an HTTP/1 connection only when it sees writes fail.

@@ -138,3 +138,44 @@ func TestTheWriterKeepsItsOptionalMethods(t *testing.T) {
 		expectEqual(t, "body", string(body), want)
 	}
 }
+
+func TestAHandlerWithItsOwnWatchHasALimitedTimeForALastEvent(t *testing.T) {
+	t.Parallel()
+	for _, isStuck := range []bool{false, true} {
+		node := newNode(t)
+		f := followNode(t, node)
+		nested := RequireToken(f)(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			ctx, stop := f.Watch(r.Context(), "alice")
+			defer stop()
+			startEvents(w)
+			<-ctx.Done()
+			fmt.Fprint(w, "bye")
+			if w.(http.Flusher).Flush(); isStuck {
+				<-r.Context().Done()
+			}
+		}))
+		body := open(t, f.Mesh, false, nested.ServeHTTP)
+		f.deliver(node, revocationOf("alice"))
+		text, err := io.ReadAll(body)
+		expectEqual(t, "body", string(text), "bye")
+		expectEqual(t, "is aborted", err != nil, isStuck)
+	}
+}
+
+// A legacyVerifier accepts a token that its mesh rejects.
+type legacyVerifier struct{ *Mesh }
+
+func (legacyVerifier) Verify(context.Context, string, ...Option) (Claims, error) {
+	return Claims{}, nil
+}
+
+func TestATokenThatOnlyAWrapperKnowsKeepsItsStream(t *testing.T) {
+	request := httptest.NewRequest("GET", "/", nil)
+	request.Header.Set("Authorization", "Bearer legacy key")
+	verifier := legacyVerifier{followNode(t, newNode(t)).Mesh}
+	RequireToken(verifier)(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		w.Header().Set("Content-Type", eventStreamType)
+		_, err := fmt.Fprint(w, "data: a\n\n")
+		expectEqual(t, "error", err, nil)
+	})).ServeHTTP(httptest.NewRecorder(), request)
+}

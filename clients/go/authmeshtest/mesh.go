@@ -14,6 +14,7 @@ import (
 
 	"authmesh.invalid/authmesh"
 	"authmesh.invalid/authmesh/internal/identity"
+	"authmesh.invalid/authmesh/internal/ownwatch"
 	"authmesh.invalid/authmesh/internal/policy"
 	"authmesh.invalid/authmesh/internal/refusal"
 )
@@ -125,6 +126,7 @@ func (m *Mesh) check(token string, p policy.Policy) (*issuedToken, error) {
 func (m *Mesh) Watch(
 	ctx context.Context, token string, options ...authmesh.Option,
 ) (context.Context, context.CancelFunc) {
+	ownwatch.Announce(ctx, token)
 	ctx, cancel := context.WithCancelCause(ctx)
 	m.mu.Lock()
 	defer m.mu.Unlock()
