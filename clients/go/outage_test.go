@@ -74,6 +74,7 @@ func TestEachResponseHasItsConsequence(t *testing.T) {
 		"invalid request": {respond(400, problem), false, ErrUnavailable, "details"},
 		"wrong secret":    {respond(401, problem), true, ErrSetup, "details"},
 		"wrong scheme":    {respond(400, "use https"), true, ErrSetup, "use https"},
+		"problem details": {respond(400, `{"detail":"use https"}`), true, ErrSetup, "use https"},
 		"forbidden":       {respond(403, problem), true, ErrSetup, "details"},
 		"no followers":    {respond(404, problem), true, ErrSetup, "details"},
 		"too old":         {respond(404, "not found"), true, ErrSetup, "upgrade the nodes"},

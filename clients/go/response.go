@@ -62,6 +62,8 @@ type responseBody struct {
 
 	Problem          string `json:"problem"`
 	ErrorDescription string `json:"error_description"`
+	// The listener's own errors are problem details (RFC 9457).
+	Detail string `json:"detail"`
 }
 
 // parse keeps no reference to body.
@@ -103,7 +105,7 @@ func (r *response) isBlind() bool {
 
 // explain says what went wrong, in the node's own words if it has sent any.
 func (r *response) explain() string {
-	switch text := cmp.Or(r.ErrorDescription, r.plainText); {
+	switch text := cmp.Or(r.ErrorDescription, r.Detail, r.plainText); {
 	case r.err != nil:
 		return r.err.Error()
 	case text == "":
