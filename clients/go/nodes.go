@@ -6,6 +6,7 @@ import (
 	"crypto/tls"
 	"fmt"
 	"net/http"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"time"
@@ -18,6 +19,8 @@ const (
 	maxMoveTime = 3 * time.Second
 	// maxAttemptsAtOneAddress applies to a single address, which may be that of a load balancer.
 	maxAttemptsAtOneAddress = 3
+	// streamCheckInterval is how often a slow sign-out checks where the stream is.
+	streamCheckInterval = 250 * time.Millisecond
 )
 
 type node struct {
@@ -79,6 +82,21 @@ func (l *nodeList) hasNext(attempts int, o outcome, expectsCoherent bool) bool {
 	}
 	mayDiffer := o == outcomeRefused || o == outcomeUndecided || (o == outcomeBlind && expectsCoherent)
 	return mayDiffer && attempts < maxAttemptsAtOneAddress
+}
+
+// cancelForBetterNode ends an attempt after minWait, once the stream is at a node that the call has not tried. Only
+// the stream tells a frozen node from one that waits for the provider.
+func (l *nodeList) cancelForBetterNode(ctx context.Context, cancel func(error), tried []*node, minWait time.Duration) {
+	for wait := minWait; ; wait = streamCheckInterval {
+		select {
+		case <-ctx.Done():
+			return
+		case <-time.After(wait):
+			if n := l.streaming.Load(); n != nil && !slices.Contains(tried, n) {
+				cancel(errTimeout)
+			}
+		}
+	}
 }
 
 // learn lets an attempt affect where the later ones go.

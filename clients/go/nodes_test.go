@@ -72,6 +72,27 @@ func TestANodeThatHasNotRespondedGoesLastForAWhile(t *testing.T) {
 	expectEqual(t, "calls", len(first.calls()), 2)
 }
 
+func TestASignOutWaitsForANodeOnlyUntilTheStreamHasLeftIt(t *testing.T) {
+	t.Parallel()
+	first, second := newNode(t), newNode(t)
+	f := startMesh(t, []string{first.URL, second.URL}, func(_ *Config, t *timing) { t.shortCall = time.Millisecond })
+	f.awaitTable()
+	result := make(chan error, 1)
+	first.setSignOut(func(w http.ResponseWriter, r *http.Request, reply object) {
+		result <- nil
+		hang(w, r, reply)
+	})
+	go func() {
+		_, err := f.SignOut(t.Context(), SignOutRequest{Subject: "alice"})
+		result <- err
+	}()
+	expectResult(t, result, nil)
+	time.Sleep(streamCheckInterval)
+	expectEqual(t, "results while the node has the stream", len(result), 0)
+	f.moveStream(first, second)
+	expectResult(t, result, nil)
+}
+
 func TestABlindAnswerIsTheLastResort(t *testing.T) {
 	f, first, second := followTwo(t)
 	first.setVerify(blindVerdict)

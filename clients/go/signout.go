@@ -167,7 +167,12 @@ func (m *Mesh) sendSignOut(ctx context.Context, path string, request any) (Recei
 	defer cancel(nil)
 	defer context.AfterFunc(m.lifetime, func() { cancel(ErrClosed) })()
 
+	var tried []*node
 	r, err := m.callNodes(ctx, nodeCall{kind: signOutCall, send: func(n *node, _ bool) *response {
+		tried = append(tried, n)
+		ctx, cancel := context.WithCancelCause(ctx)
+		defer cancel(nil)
+		go m.nodes.cancelForBetterNode(ctx, cancel, tried, m.timing.shortCall)
 		r := m.signOuts.post(ctx, n, path, request, m.timing.signOut)
 		// The revocations hold even if the call goes on to another node.
 		if r.status == http.StatusOK && r.Key != "" {

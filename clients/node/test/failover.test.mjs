@@ -44,6 +44,26 @@ it('repeats an unconfirmed sign-out at the next node, and applies the marks of b
   assert.deepEqual([(await mesh.signOut({ subject: 'a' })).state, mesh.status().revocations], ['committed', 2]);
 });
 
+it('waits for a sign-out only until the stream has left its node', async (t) => {
+  const { clock, nodes, mesh } = await setUpPair(t);
+  nodes[0].hold();
+  nodes[1].onCall = (call) => call.signOut([]);
+  const receipt = mesh.signOut({ subject: 'a' });
+  await nodes[0].call(1);
+  await clock.advance(3 * SECOND);
+  await move(mesh, ...nodes);
+  assert.equal(nodes[1].calls.length, 0);
+  await clock.advance(SECOND);
+  await nodes[1].call(0);
+  assert.equal((await receipt).state, 'committed');
+});
+
+it('does not stay connected to a failed node behind a load balancer', async (t) => {
+  const { node, ask } = await setUp(t);
+  node.onCall = (call) => (call.socket === node.calls[0].socket ? call.respond(503, {}) : call.accept());
+  assert.deepEqual([await ask('alice'), await ask('alice')], ['unavailable', 'accepted']);
+});
+
 it('tries three connections to a load balancer, unless all nodes are probably blind', async (t) => {
   const { clock, node, ask } = await setUp(t, { lease: SECOND });
   const connections = () => new Set(node.calls.splice(0).map(({ socket }) => socket)).size;

@@ -5,7 +5,7 @@ import json
 import socket
 import threading
 import time
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import ThreadPoolExecutor, wait
 from pathlib import Path
 from unittest import TestCase, mock
 
@@ -120,6 +120,16 @@ class ChoiceTest(NodeTestCase):
         node.respond = mock.Mock(side_effect=[blind, (401, {}), (503, {"reason": "blind"})])
         self.assertEqual((self.outcome(mesh, "alice"), len(node.connections), mesh.status().stale), ("accepted", 3, 1))
 
+    def test_no_connection_to_a_failed_node_behind_a_load_balancer_is_used_again(self):
+        node, mesh = self.scripted()
+        release = node.hold()
+        with ThreadPoolExecutor() as pool:
+            pool.map(mesh.verify, "abc")
+            eventually(lambda: len(node.connections) == 3)
+            release.set()
+        node.respond = lambda request: node.accept(request) if len(node.connections) > 3 else (503, {})
+        self.assertEqual([self.outcome(mesh, "alice") for _ in range(2)], ["unavailable", "accepted"])
+
     def test_a_slow_call_is_repeated_with_its_deadline_and_is_no_outage(self):
         node, mesh = self.scripted()
         mesh.verify("alice")
@@ -152,6 +162,22 @@ class CallTest(NodeTestCase):
         receipt = {"state": "unconfirmed", "effects": []}
         first.sign_out = lambda _: (200, {"receipt": receipt, "marks": [mark("alias")], "key": first.key})
         self.assertEqual((mesh.sign_out(subject="alice").state, outcome(mesh, "alias")), ("committed", "revoked"))
+
+    def test_a_sign_out_waits_for_a_node_only_until_the_stream_has_left_it(self):
+        self.patch("_calls.sign_out._TIMEOUT", 600)
+        first, second, mesh = self.pair()
+        with ThreadPoolExecutor() as pool:
+            release = threading.Event()
+            first.sign_out = lambda _: release.wait() and DROP
+            try:
+                receipt = pool.submit(mesh.sign_out, subject="alice")
+                eventually(lambda: first.requests)
+                self.assertFalse(wait([receipt], 3.5).done)
+                first.is_streaming, second.is_streaming = False, True
+                first.cut_streams()
+                self.assertEqual(receipt.result(30).state, "committed")
+            finally:
+                release.set()
 
     def test_the_explanation_of_the_node_is_passed_on(self):
         node, mesh = self.scripted()

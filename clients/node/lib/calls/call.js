@@ -43,6 +43,12 @@ class Call {
     return this.tried.length >= this.#router.endpoints.length;
   }
 
+  /** Whether the stream is at a node that this call has not tried yet. */
+  get hasBetterNode() {
+    const { streamUrl } = this.#state;
+    return streamUrl !== undefined && this.tried.every((endpoint) => endpoint.streamUrl !== streamUrl);
+  }
+
   /** Starts an attempt. */
   nextEndpoint() {
     const order = this.#router.order();
@@ -70,7 +76,7 @@ class Call {
     const { action } = decide({ call, response, earlier: this.#earlier, hasNext, expectsCoherent });
 
     this.#router.record(endpoint, outcome);
-    if (wantsOtherNode) endpoint.closeIdle();
+    if (wantsOtherNode || outcome === 'no_response') endpoint.closeIdle();
     if (outcome === 'answer' || outcome === 'blind') this.usable = received;
     if (action === 'use' || action === 'use_earlier') return /** @type {Response} */ (this.usable);
     if (action === 'wait') return action;

@@ -1,6 +1,6 @@
 'use strict';
 
-const { net, tls } = require('../builtins.js');
+const { net, performance, tls } = require('../builtins.js');
 const { describeSocketError } = require('../errors.js');
 const { ResponseParser } = require('./parser.js');
 
@@ -11,6 +11,7 @@ const { ResponseParser } = require('./parser.js');
  * @property {string} request
  * @property {number} timeout It starts when the connection is established.
  * @property {boolean} isBackground Whether the process may exit meanwhile.
+ * @property {() => boolean} [isAbandoned] Whether to stop waiting before the timeout.
  * @property {(connection: Connection, result: ResponseParser | Error) => void} onEnd
  */
 
@@ -18,6 +19,9 @@ const { ResponseParser } = require('./parser.js');
 /** A name lookup waits for the thread pool, which the service may keep busy. */
 const LOOKUP_TIMEOUT = 10_000;
 const CONNECT_TIMEOUT = 1000;
+/** A request that can be abandoned waits at least this long, and then checks at the interval whether it is. */
+const MIN_WAIT = 3000;
+const CHECK_INTERVAL = 250;
 /** All connections read into this buffer, and copy the bytes at once. */
 const READ_BUFFER = Buffer.alloc(64 << 10);
 
@@ -112,16 +116,23 @@ class Connection {
   /**
    * @param {number} timeout
    * @param {string} awaited
+   * @param {number} waited
    */
-  #limit(timeout, awaited) {
+  #limit(timeout, awaited, waited = 0) {
     if (!this.#exchange) return;
+    const { isAbandoned } = this.#exchange;
+    const start = performance.now() - waited;
+    const delay = isAbandoned ? Math.min(timeout - waited, waited ? CHECK_INTERVAL : MIN_WAIT) : timeout;
     clearTimeout(this.#timer);
     const timer = setTimeout(() => {
       // After a blocked event loop, timers run before sockets are read. So let the socket have its turn first.
       setImmediate(() => {
-        if (this.#timer === timer) this.#end(new Error(`no ${awaited} within ${timeout / 1000} s`));
+        if (this.#timer !== timer) return;
+        const elapsed = isAbandoned ? Math.min(performance.now() - start, timeout) : timeout;
+        if (elapsed < timeout && !isAbandoned?.()) this.#limit(timeout, awaited, elapsed);
+        else this.#end(new Error(`no ${awaited} within ${Math.round(elapsed / 1000)} s`));
       });
-    }, timeout);
+    }, delay);
     this.#timer = this.#exchange.isBackground ? timer.unref() : timer;
   }
 }

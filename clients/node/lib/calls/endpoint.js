@@ -48,9 +48,10 @@ class Endpoint {
    * @param {string} json
    * @param {number} timeout In milliseconds.
    * @param {boolean} isBackground Whether the process may exit meanwhile.
+   * @param {Exchange['isAbandoned']} [isAbandoned]
    * @returns {Promise<Response>}
    */
-  post(action, json, timeout, isBackground = false) {
+  post(action, json, timeout, isBackground = false, isAbandoned = undefined) {
     const head = `POST ${this.#path}/${action} HTTP/1.1\r\n${this.#headers}`;
     const request = `${head}\r\nContent-Length: ${Buffer.byteLength(json)}\r\n\r\n${json}`;
     const sentAt = new Instant();
@@ -70,7 +71,7 @@ class Endpoint {
         if (result instanceof ClosedWhileIdle) this.#connect(exchange, fail);
         else fail(result);
       };
-      const exchange = { request, timeout, isBackground, onEnd };
+      const exchange = { request, timeout, isBackground, isAbandoned, onEnd };
       while (this.#idle.length > 0 && sentAt.monotonic - this.#idle[0].usedAt >= IDLE_TIMEOUT) this.#idle[0].close();
       const connection = this.#idle.pop();
       if (connection) connection.reuse(exchange);

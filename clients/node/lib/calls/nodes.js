@@ -105,10 +105,12 @@ class Nodes {
   async signOut(action, request) {
     if (!(await this.#signOuts.acquire(SIGN_OUT_TIMEOUT))) return BUSY;
     const call = new Call('sign_out', this.#router, this.#state);
+    // Only the stream tells a frozen node from one that waits for the provider.
+    const isAbandoned = () => call.hasBetterNode;
     try {
       while (!this.#state.isClosed) {
         const endpoint = call.nextEndpoint();
-        const response = await endpoint.post(action, JSON.stringify(request), SIGN_OUT_TIMEOUT);
+        const response = await endpoint.post(action, JSON.stringify(request), SIGN_OUT_TIMEOUT, false, isAbandoned);
         const step = call.receive(endpoint, response);
         if (call.usable === response) {
           this.#outage = undefined;

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import abc
 import time
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from typing import Any, Generic, NamedTuple, TypeVar
 
 from .._http import Response, printable
@@ -57,10 +57,14 @@ class Call(abc.ABC, Generic[_T]):
     def _wait(self, body: Mapping[str, Any]) -> None:
         """Prepares the request that follows a 202."""
 
-    def attempt(self) -> _T | Failure | None:
+    def attempt(self, is_abandoned: Callable[[], bool] | None = None) -> _T | Failure | None:
         """Makes the current attempt in this thread."""
         sent_at = Instant.now()
-        return self.receive(self.node.exchange(self.request(), self.timeout()), sent_at)
+        return self.receive(self.node.exchange(self.request(), self.timeout(), is_abandoned), sent_at)
+
+    def has_better_node(self) -> bool:
+        """Whether the stream is at a node that this call has not tried yet."""
+        return any(node.endpoint is self._state.stream_endpoint for node in self._order[self._attempts :])
 
     def receive(self, response: Response | str, sent_at: Instant) -> _T | Failure | None:
         """Takes a response, or the reason why there is none. Returns `None` if the call needs another attempt."""
@@ -79,7 +83,7 @@ class Call(abc.ABC, Generic[_T]):
         if action == "next":
             if outcome is Outcome.NO_RESPONSE:
                 self.node.failed_at = time.monotonic()
-            elif outcome is not Outcome.TOO_OLD:
+            if outcome is not Outcome.TOO_OLD:
                 self.node.disconnect()
             if not self._has_next(outcome, expects_coherent):
                 _, action = decide(self.kind, received, self._highest, False, expects_coherent)

@@ -8,7 +8,7 @@ import socket
 import ssl
 import time
 from collections import deque
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 
 from .._errors import SetupError
@@ -23,6 +23,9 @@ _CONNECT_TIMEOUT = 1.0
 _MAX_IDLE_TIME = 30.0
 #: For how long a node that has not responded is tried last.
 _AVOID_TIME = 5.0
+#: A request that can be abandoned waits at least this long, and then checks at the interval whether it is.
+_MIN_WAIT = 3.0
+_CHECK_INTERVAL = 0.25
 RECEIVE_BYTES = 1 << 14
 TIMED_OUT = "no response in time"
 
@@ -52,14 +55,16 @@ class Node:
         self._state = state
         self._idle: deque[CallSocket] = deque()
 
-    def exchange(self, request: bytes, timeout: float) -> Response | str:
+    def exchange(
+        self, request: bytes, timeout: float, is_abandoned: Callable[[], bool] | None = None
+    ) -> Response | str:
         """Blocks until it has the response, or the reason why there is none."""
         try:
             if sock := self.take_idle():
                 # The node may have closed the connection in the meantime.
                 with suppress(ConnectionError, ssl.SSLError):
-                    return self._send(sock, request, timeout)
-            return self._send(CallSocket(self), request, timeout)
+                    return self._send(sock, request, timeout, is_abandoned)
+            return self._send(CallSocket(self), request, timeout, is_abandoned)
         except socket.timeout:
             return TIMED_OUT
         except (OSError, SetupError, ValueError) as error:
@@ -87,14 +92,24 @@ class Node:
             while not self._idle[0].is_current():
                 self._idle.popleft().close()
 
-    def _send(self, sock: CallSocket, request: bytes, timeout: float) -> Response:
+    def _send(
+        self, sock: CallSocket, request: bytes, timeout: float, is_abandoned: Callable[[], bool] | None
+    ) -> Response:
         response = Response()
         sock.used_at = Instant.now()
-        sock.set_deadline(sock.used_at.monotonic + timeout)
+        deadline = sock.used_at.monotonic + timeout
+        sock.set_deadline(deadline)
         try:
             sock.send(request)
-            while not response.collect(sock.receive(RECEIVE_BYTES)):
-                pass
+            if is_abandoned:
+                sock.set_deadline(min(deadline, sock.used_at.monotonic + _MIN_WAIT))
+            while not response.is_complete:
+                try:
+                    response.collect(sock.receive(RECEIVE_BYTES))
+                except socket.timeout:
+                    if not is_abandoned or is_abandoned() or time.monotonic() >= deadline:
+                        raise
+                    sock.set_deadline(min(deadline, time.monotonic() + _CHECK_INTERVAL))
         except BaseException:
             sock.close()
             raise

@@ -166,7 +166,8 @@ class SignOutSender:
 
     def _post(self, path: str, body: Mapping[str, Any]) -> Receipt | Failure:
         call = _SignOutCall(self._nodes, self._state, path, body, self._apply)
-        while (result := call.attempt()) is None:
+        # Only the stream tells a frozen node from one that waits for the provider.
+        while (result := call.attempt(call.has_better_node)) is None:
             pass
         return result
 
