@@ -27,6 +27,7 @@ mod tests;
 mod workers;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -71,9 +72,9 @@ pub struct Findings {
     /// Like `errors`, at the workers.
     #[serde(default)]
     pub worker_errors: usize,
-    /// When a worker gave a valid token no verdict on any route, or began a sign-out that was not committed.
+    /// When a worker gave a valid token no verdict on any route, or ran a sign-out that was not committed.
     #[serde(skip)]
-    pub worker_failures: Vec<u64>,
+    pub worker_failures: Vec<RangeInclusive<u64>>,
     /// Committed revocations that workers sent.
     #[serde(default)]
     pub worker_sign_outs: usize,
@@ -175,7 +176,7 @@ pub fn check(history: &[Event], bounds: &Bounds) -> Findings {
             if revocation.is_committed() {
                 findings.worker_sign_outs += 1;
             } else {
-                findings.worker_failures.push(revocation.from);
+                findings.worker_failures.push(revocation.from..=revocation.to);
             }
         }
         for token in token_ids {
@@ -302,7 +303,7 @@ impl TokenChecker<'_> {
             matches!(decision, Decision::Unavailable | Decision::Unknown) && !self.downtimes.overlaps(node, from, to);
         if is_valid && is_undecided && self.workers.contains(node) {
             self.findings.worker_errors += usize::from(!sensitive);
-            self.findings.worker_failures.push(to);
+            self.findings.worker_failures.push(to..=to);
         } else if is_valid && is_undecided {
             let counter = if sensitive {
                 &mut self.findings.withheld

@@ -369,6 +369,7 @@ fn failures_of_a_worker_count_from_the_latest_fault() {
     ]);
     let findings = findings(&history);
     assert_eq!((findings.errors, findings.worker_errors), (0, 1));
-    assert_eq!(findings.worker_failures, [5_700, 1_510]);
+    assert_eq!(findings.worker_failures, [5_700..=5_800, 1_510..=1_510]);
+    assert_eq!(failover_time(&history, &[900..=1_100, 4_900..=5_100]), 0);
     assert_eq!(failover_time(&history, &findings.worker_failures), 700);
 }

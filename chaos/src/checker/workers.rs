@@ -1,6 +1,7 @@
 //! What a history says about the workers that use a package.
 
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 
 use crate::history::{Event, EventKind};
 
@@ -52,11 +53,14 @@ impl<'a> Workers<'a> {
     }
 }
 
-/// The longest time from the start of a fault until one of these failures. A failure before all faults counts from
-/// the start of the history.
-pub fn failover_time(history: &[Event], failures: &[u64]) -> u64 {
+/// The longest time from the start of a fault until one of these failures began. A failure belongs to the last fault
+/// before its end, or else counts from the start of the history.
+pub fn failover_time(history: &[Event], failures: &[RangeInclusive<u64>]) -> u64 {
     let is_fault = |event: &&Event| matches!(event.what, EventKind::Fault { .. } | EventKind::Down { .. });
     let starts: Vec<u64> = history.iter().filter(is_fault).map(|event| event.from).collect();
-    let delay = |failure: &u64| failure - starts.iter().filter(|start| *start <= failure).max().unwrap_or(&0);
-    failures.iter().map(delay).max().unwrap_or(0)
+    let delays = failures.iter().map(|failure| {
+        let fault = starts.iter().filter(|start| *start <= failure.end()).max();
+        failure.start().saturating_sub(*fault.unwrap_or(&0))
+    });
+    delays.max().unwrap_or(0)
 }

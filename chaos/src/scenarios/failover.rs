@@ -53,8 +53,8 @@ async fn kill(scenario: &mut RunningScenario) {
 async fn fail_each_server(scenario: &mut RunningScenario, state: &str, inject: fn(&mut Deployment, usize)) {
     scenario.expect_failover();
     for node in scenario.deployment.spec.servers() {
-        inject(&mut scenario.deployment, node);
         let fault = scenario.begin_fault(&format!("node {node} is {state}"));
+        inject(&mut scenario.deployment, node);
         scenario.wait(FAULT_DURATION).await;
         let evidence = match scenario.load.client(node).admin("/v1/health").await {
             Some(health) => evidence_if(health["coherent"] == false, format!("node {node} was blind")),
