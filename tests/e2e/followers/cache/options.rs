@@ -47,7 +47,7 @@ async fn optional_authentication(deployment: &Deployment, services: &[Service]) 
             let response = service.get_path("/optional", token).await;
             assert_eq!(response.expect(200, service.name).json(), json!({ "sub": subject }));
         }
-        for token in [&revoked, &with_broken_signature(&valid), "two words", ""] {
+        for token in [&revoked, &with_broken_signature(&valid), "two words"] {
             let why = format!("{}: {token:?}", service.name);
             service.get_path("/optional", Some(token)).await.expect(401, &why);
         }

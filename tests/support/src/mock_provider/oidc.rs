@@ -53,7 +53,7 @@ pub enum Edge {
 
 pub(super) async fn respond(server: &MockServer, request: &Request) -> Reply {
     match request.endpoint() {
-        Endpoint::Introspection if *server.behavior.borrow() == MockBehavior::Normal => introspection(server, request),
+        Endpoint::Introspection if unpaused(server).await == MockBehavior::Normal => introspection(server, request),
         Endpoint::Jwks | Endpoint::Introspection => jwks_response(server, request).await,
         Endpoint::Discovery => json(&discovery(
             &server.base_url,
@@ -64,11 +64,16 @@ pub(super) async fn respond(server: &MockServer, request: &Request) -> Reply {
     }
 }
 
-/// Waits as the current behavior requires, and returns the response for the JWKS.
-async fn jwks_response(server: &MockServer, request: &Request) -> Reply {
+/// Waits while the mock is paused, and returns its behavior.
+async fn unpaused(server: &MockServer) -> MockBehavior {
     let mut changes = server.behavior.subscribe();
     let released = changes.wait_for(|behavior| *behavior != MockBehavior::Paused).await;
-    let behavior = released.map_or(MockBehavior::Silent, |behavior| *behavior);
+    released.map_or(MockBehavior::Silent, |behavior| *behavior)
+}
+
+/// Waits as the current behavior requires, and returns the response for the JWKS.
+async fn jwks_response(server: &MockServer, request: &Request) -> Reply {
+    let behavior = unpaused(server).await;
     let jwks = || current_jwks(server, request, "application/json");
     match behavior {
         MockBehavior::Silent => Reply::Silence,
