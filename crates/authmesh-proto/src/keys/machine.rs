@@ -16,7 +16,7 @@ pub enum RefreshReason {
     Cold,
     /// The current JWKS is due for its periodic refresh.
     Due,
-    /// The current JWKS came from another node and is old, so the issuer must confirm that it is still current.
+    /// The issuer must confirm the current JWKS, because it is an old one from another node, or a refresh has failed.
     Confirm,
     /// A token needs a key that the current JWKS does not have: see [`KeyMachine::wanted_kid`].
     UnknownKid,
@@ -121,7 +121,8 @@ pub struct KeyMachine {
     trusted_until: Moment,
     /// When the periodic refresh is due.
     refresh_at: Moment,
-    /// When to check with the issuer that an old JWKS from another node is still current.
+    /// When to check with the issuer that the JWKS is still current: it is an old one from another node, or the last
+    /// refresh has failed.
     confirm_at: Option<Moment>,
     generation: u64,
     announced_generation: u64,
@@ -439,7 +440,7 @@ impl KeyMachine {
                         let _ = self.budget.take(now, Spender::Request);
                     }
                 }
-                // Otherwise one forged token would cause retries for as long as the issuer is down.
+                // Otherwise the retries would use up the budget for unknown kids.
                 self.signature_failed_at = None;
                 self.failed_at = Some(now);
                 let wait = self.policy.backoff(self.consecutive_failures, jitter);
@@ -460,6 +461,10 @@ impl KeyMachine {
                     self.retry_at = until;
                 }
             }
+        }
+        if self.consecutive_failures > 0 && self.fetched_at.is_some() {
+            // A failure is a problem of the node until a refresh succeeds, and the next periodic one may be hours away.
+            self.confirm_at = Some(self.retry_at);
         }
         if self.announced_generation > self.generation {
             // The refresh did not bring the announced generation. The next attempt must wait.

@@ -79,7 +79,10 @@ fn a_failed_signature_needs_a_later_fetch() {
     machine.signature_failed(at(30));
     machine.tick(at(30)).unwrap();
     failed(&mut machine, at(30), 0);
-    assert_eq!(machine.poll_timeout(), at(616), "one token causes one refresh");
+    assert_eq!(machine.poll_timeout(), machine.retry_at(), "a failure is retried");
+    assert_eq!(machine.tick(at(31)).unwrap().reason, RefreshReason::Confirm);
+    fetched(&mut machine, at(31));
+    assert_eq!(machine.poll_timeout(), at(631));
 }
 
 #[test]
@@ -94,6 +97,8 @@ fn a_failed_signature_waits_for_the_budget_of_unknown_kids() {
     fetched(&mut machine, at(0));
     refresh(machine.want_kid(at(20), "x"));
     failed(&mut machine, at(20), 0);
+    machine.tick(at(21)).unwrap();
+    shared(&mut machine, at(21), 15, 1, 0);
     machine.signature_failed(at(22));
     assert_eq!((machine.tick(at(22)), machine.poll_timeout()), (None, at(30)));
     machine.tick(at(30)).unwrap();
