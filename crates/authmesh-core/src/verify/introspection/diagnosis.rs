@@ -24,6 +24,7 @@ pub(super) struct InactiveStreak {
     tokens: Vec<EntryName>,
     /// When this node last got a response about an active token, from the provider or from L2.
     last_active: Option<Moment>,
+    last_inactive: Option<Moment>,
     /// Whether the streak points to a wrong setup.
     is_suspect: bool,
 }
@@ -34,6 +35,11 @@ impl InactiveStreak {
         (self.last_active, self.is_suspect) = (Some(now), false);
     }
 
+    /// Ends the suspicion if no token was inactive within `memory`. The next inactive token renews it.
+    pub(super) fn expire(&mut self, now: Moment, memory: Duration) {
+        self.is_suspect &= self.last_inactive.is_some_and(|at| now.since(at) < memory);
+    }
+
     /// Adds an inactive token.
     ///
     /// A streak is not suspect within `lifetime` after an active token. Valid tokens are cached for that long, so even
@@ -42,6 +48,7 @@ impl InactiveStreak {
         if self.tokens.len() < MIN_TOKENS && !self.tokens.contains(&token) {
             self.tokens.push(token);
         }
+        self.last_inactive = Some(now);
         let was_active_recently = self
             .last_active
             .is_some_and(|at| now.since(at) < lifetime.max(MIN_GRACE_PERIOD));

@@ -108,6 +108,11 @@ impl Gate {
         (breaker.failures(), breaker.is_open())
     }
 
+    pub(crate) fn close_breakers(&self) {
+        self.known_tokens.breaker.lock().succeeded();
+        self.unknown_tokens.breaker.lock().succeeded();
+    }
+
     pub(crate) fn is_open_for_known_tokens(&self) -> bool {
         self.known_tokens.breaker.lock().is_open()
     }

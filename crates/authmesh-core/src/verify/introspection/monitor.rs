@@ -11,6 +11,7 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::Upstream;
+use super::gate::Gate;
 use crate::base::error::upstream;
 use crate::base::problems::{Review, kinds};
 use crate::cluster::node::Node;
@@ -21,8 +22,8 @@ const MIN_RETRY_DELAY: Duration = Duration::from_secs(1);
 const MAX_RETRY_DELAY: Duration = Duration::from_secs(30);
 /// The pause after a test call that found no problem. It bounds the calls that invalid tokens can cause.
 const MIN_TEST_INTERVAL: Duration = Duration::from_secs(5);
-/// Tokens that pass without a recheck are a problem for at least this long after the last one.
-const UNSUPPORTED_MEMORY: Duration = Duration::from_secs(300);
+/// A fault that only clients' tokens reveal is a problem for at least this long after the last such token.
+const MIN_MEMORY: Duration = Duration::from_secs(300);
 
 #[derive(Debug, Default)]
 pub(super) struct Monitor {
@@ -34,6 +35,8 @@ pub(super) struct Monitor {
 struct MonitorState {
     /// The error of the last call about a client's token, if it failed.
     call_error: Option<UpstreamError>,
+    /// When a review first saw `call_error`.
+    call_error_seen_at: Option<Moment>,
     /// The error of the last test call, unless a call has succeeded since.
     test_error: Option<UpstreamError>,
     has_call_succeeded: bool,
@@ -52,6 +55,7 @@ impl Monitor {
     pub(super) fn record_call(&self, error: Option<&UpstreamError>) {
         let mut state = self.state.lock();
         state.call_error = error.cloned();
+        state.call_error_seen_at = None;
         match error {
             Some(_) => self.call_failed.notify_one(),
             None => (state.test_error, state.has_call_succeeded) = (None, true),
@@ -62,9 +66,15 @@ impl Monitor {
         self.state.lock().call_error.as_ref().map(|error| error.what.clone())
     }
 
-    /// Returns whether the result of the test call shows a problem.
-    fn record_test(&self, error: Option<UpstreamError>) -> bool {
+    /// Returns whether the result of the test call shows a problem. Closes the breakers if it shows a recovery.
+    fn record_test(&self, error: Option<UpstreamError>, gate: &Gate) -> bool {
         let mut state = self.state.lock();
+        // A provider may fail or be slow only for real tokens. A test refutes only the failures that it would share.
+        let was_unreachable = |error: &UpstreamError| error.fault == UpstreamFault::Unreachable;
+        if error.is_none() && (state.test_error.is_some() || state.call_error.as_ref().is_some_and(was_unreachable)) {
+            state.call_error = None;
+            gate.close_breakers();
+        }
         state.has_test_succeeded |= error.is_none();
         // Against RFC 7662 section 2.2, some providers respond to every unknown token with an error.
         let may_reject_test_tokens = state.has_call_succeeded && !state.has_test_succeeded;
@@ -90,7 +100,10 @@ impl Upstream {
             tokio::time::sleep(delay).await;
             let mut retry_delay = MIN_RETRY_DELAY;
             loop {
-                if self.monitor.record_test(self.test_call(&node, &*source).await) {
+                if self
+                    .monitor
+                    .record_test(self.test_call(&node, &*source).await, &self.gate)
+                {
                     tokio::time::sleep(retry_delay).await;
                     retry_delay = MAX_RETRY_DELAY.min(2 * retry_delay);
                 } else {
@@ -127,6 +140,7 @@ impl Upstream {
             let discovered = || self.source.other_issuer_name();
             self.provider.spelling.find_problem(review, issuer, discovered);
         }
+        self.forget_old_faults(review.now.boot);
         if let Some(diagnosis) = self.diagnosis() {
             review.raise(all_inactive, subject, &diagnosis);
         }
@@ -149,15 +163,28 @@ impl Upstream {
         true
     }
 
+    /// A token that stays in use causes one call per lifetime.
+    fn memory(&self) -> Duration {
+        MIN_MEMORY.max(self.rules.lifetime.saturating_mul(2))
+    }
+
+    /// Without further tokens, no call would show that these faults have ended.
+    fn forget_old_faults(&self, now: Moment) {
+        self.streak.lock().expire(now, self.memory());
+        let mut state = self.monitor.state.lock();
+        let age = now.since(*state.call_error_seen_at.get_or_insert(now));
+        if age >= self.memory() && state.test_error.is_none() && state.call_error.take().is_some() {
+            self.gate.close_breakers();
+        }
+    }
+
     /// Raises a problem if the total of tokens that passed without a recheck has grown recently.
     pub(crate) fn find_unsupported_tokens(&self, review: &mut Review<'_>, unchecked_tokens: u64) {
         let (now, mut state) = (review.now.boot, self.monitor.state.lock());
         if unchecked_tokens > state.unsupported.map_or(0, |(known_count, _)| known_count) {
             state.unsupported = Some((unchecked_tokens, now));
         }
-        // A token that stays in use is counted once per lifetime.
-        let memory = UNSUPPORTED_MEMORY.max(self.rules.lifetime.saturating_mul(2));
-        if state.unsupported.is_some_and(|(_, at)| now.since(at) < memory) {
+        if state.unsupported.is_some_and(|(_, at)| now.since(at) < self.memory()) {
             let cause = "a userinfo endpoint only accepts bearer tokens with the scope `openid`";
             review.raise(kinds::RECHECKS_UNSUPPORTED, Some(self.issuer()), cause);
         }
