@@ -92,7 +92,7 @@ macro_rules! counters {
         #[cfg_attr(feature = "schemars", derive(schemars::JsonSchema), schemars(inline))]
         pub struct Counts {
             $($(#[$doc])* pub $field: u64,)*
-            /// Tokens that followers accepted from their own L1 caches, as they have reported to this node.
+            /// Token checks that followers answered from their own L1 caches, as they have reported to this node.
             pub follower_hits: u64,
         }
 

@@ -233,7 +233,11 @@ impl AuthMesh {
             let problem = find(kinds::COMMITS_FAILING).or(find(kinds::CLOCK_WRONG))?;
             Some(format!("{}: {}", problem.summary, problem.cause))
         });
-        let counts = self.node().counters.read();
+        // Only the node's own checks, because a follower's hit may be a token that it then rejects as revoked.
+        let counts = Counts {
+            follower_hits: 0,
+            ..self.node().counters.read()
+        };
         Health {
             status: match problems.iter().map(|problem| problem.severity).max() {
                 None | Some(Severity::Warning) => Status::Ok,

@@ -111,7 +111,9 @@ impl History {
         let baseline = state.checkpoints.front().cloned().unwrap_or_default();
         let refusals = state.latest.refusals.iter().filter_map(|(reason, count)| {
             let count = count - baseline.refusals.get(reason).unwrap_or(&0);
-            let problem_type = problem_types().iter().find(|problem| problem.name == *reason);
+            // The endpoints for services write a reason with underscores.
+            let name = reason.replace('_', "-");
+            let problem_type = problem_types().iter().find(|problem| problem.name == name);
             let title = problem_type.map_or(*reason, |problem| problem.title);
             (count > 0).then_some(RejectionCount { reason, title, count })
         });

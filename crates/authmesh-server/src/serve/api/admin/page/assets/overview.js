@@ -49,7 +49,7 @@ function tiles(samples, { latency, refusals }, stats) {
     tile(
       name,
       micros(p50),
-      p50 == null ? "none in the last hour" : `p99: ${micros(p99)}`,
+      p50 == null ? "none measured" : `p99: ${micros(p99)}`,
       samples.map((sample) => sample[field]),
     );
   const [verified, stale] = [hourTotal((sample) => sample.verified), hourTotal((sample) => sample.stale)];
@@ -64,7 +64,7 @@ function tiles(samples, { latency, refusals }, stats) {
     { class: "tiles" },
     rateTile("Checks per second", checkCount),
     tile(
-      stats.counts.follower_hits > 0 ? "L1 hit rate, with services" : "L1 hit rate",
+      stats.counts.follower_hits > 0 ? "Hit rate with services" : "L1 hit rate",
       share(
         hourTotal((sample) => sample.hits),
         hourTotal(acceptedCount),
@@ -96,7 +96,7 @@ function reasons(refusals) {
   return h(
     "div",
     {},
-    h("h2", {}, "Rejections by reason"),
+    h("h2", {}, "Rejections by this node"),
     table(["Reason", "Last hour"], rows, { empty: "No requests were rejected in the last hour.", layout: "grid" }),
     rows.length > 0 &&
       note("To investigate one user or request, see ", h("a", { href: "#refused" }, "Rejections"), "."),

@@ -4,7 +4,7 @@ import { duration, h, micros, note, number, numberCell, share, table } from "./d
 
 const MAX_ADDRESSES = 10;
 const MAX_OVERVIEW_ROWS = 6;
-const COLUMNS = ["Service", "State", "Workers", "Checks", "Hit rate", "Mean miss", "Rejected", "Package"];
+const COLUMNS = ["Service", "State", "Package", "Workers", "Checks", "Hit rate", "Mean miss", "Rejected"];
 const SCOPE_NOTE =
   "This view shows only the workers that follow this node, and counts from the node’s start. " +
   "For the whole cluster, add up the nodes’ metrics.";
@@ -33,7 +33,7 @@ function renderServices(services, problems) {
       number(reasons(service).reduce((sum, [, count]) => sum + count, 0)),
     ];
     const badge = h("span", { class: `badge ${tone}` }, state);
-    return [service.name, badge, ...figures.map(numberCell), service.packages.join(", ")];
+    return [service.name, badge, service.packages.join(", "), ...figures.map(numberCell)];
   });
   return table(COLUMNS, rows, { empty: NO_SERVICES });
 }
