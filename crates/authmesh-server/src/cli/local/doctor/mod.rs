@@ -7,6 +7,7 @@ mod keyring;
 mod node;
 mod redis;
 mod report;
+mod snapshot;
 mod tls;
 
 use std::path::PathBuf;
@@ -66,6 +67,7 @@ pub(crate) fn run(args: &DoctorArgs, io: &mut Io<'_>) -> Result<Exit, Failure> {
     }
     runtime()?.block_on(async {
         let ring = keyring::check(&loaded.config, &mut report);
+        snapshot::check(&loaded.config, &mut report);
         tls::check(&loaded.config, io.now, &mut report);
         redis::check(&loaded.config, ring.as_ref(), io.now, &mut report).await;
         gossip::check(&loaded.config, &mut report).await;

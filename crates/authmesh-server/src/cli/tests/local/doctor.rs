@@ -102,3 +102,27 @@ fn doctor_shows_the_errors_of_a_node_without_a_list_of_problems() {
         ]
     );
 }
+
+#[test]
+fn doctor_fails_if_the_snapshot_keeps_the_node_from_starting() {
+    let stub = Stub::start(&[]);
+    let folder = tempfile::tempdir().unwrap();
+    let file = folder.path().join("authmesh.toml");
+    for (snapshot, level) in [("marks", "ok"), ("missing/marks", "fail")] {
+        let text = format!(
+            "admin.listen = \"off\"\ndanger.allow_http = true\nrevocations.snapshot = {snapshot:?}\n\
+             [[issuers]]\nurl = {:?}\naudience = \"x\"\n",
+            stub.url
+        );
+        std::fs::write(&file, text).unwrap();
+        let report = authmesh(&["doctor", "--json", "--config", file.to_str().unwrap()])
+            .run()
+            .json();
+        let mut checks = report["checks"].as_array().unwrap().iter();
+        assert_eq!(
+            checks.find(|check| check["topic"] == "snapshot").unwrap()["level"],
+            level
+        );
+        assert_eq!(folder.path().read_dir().unwrap().count(), 1, "no file is left behind");
+    }
+}
