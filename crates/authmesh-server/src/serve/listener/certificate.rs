@@ -7,7 +7,6 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use authmesh_core::AuthMesh;
 use authmesh_core::text::tls_in_words;
-use time::OffsetDateTime;
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::rustls::client::verify_server_cert_signed_by_trust_anchor;
 use tokio_rustls::rustls::crypto::aws_lc_rs;
@@ -16,9 +15,10 @@ use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
 use tokio_rustls::rustls::server::ParsedCertificate;
 use tokio_rustls::rustls::{CertificateError, Error, RootCertStore, ServerConfig};
 
-use crate::config::{Tls, read_certificate_chain, read_private_key};
+use crate::config::{Tls, read_private_key};
 use crate::serve::base::problems::{CERTIFICATE_EXPIRING, CERTIFICATE_INVALID, keep_checking};
 use crate::serve::base::reload::{FileContent, WatchedFile, WatchedFiles};
+use crate::serve::base::validity::{Validity, read_chain};
 
 /// The certificate in `[tls]`.
 #[derive(Debug)]
@@ -32,9 +32,7 @@ pub(crate) struct ServerCertificate {
 struct Version {
     chain: Vec<CertificateDer<'static>>,
     config: Arc<ServerConfig>,
-    /// In seconds since the Unix epoch, like `not_after`.
-    not_before: u64,
-    not_after: u64,
+    validity: Validity,
 }
 
 impl ServerCertificate {
@@ -54,20 +52,18 @@ impl ServerCertificate {
 
     /// Why clients reject the certificate at the time `now`.
     pub(crate) fn date_error(&self, now: u64) -> Option<String> {
-        let error = self.current.load().date_error(now)?;
+        let error = self.current.load().validity.error(now)?;
         Some(format!("the certificate in tls.cert_file {error}"))
     }
 
     /// States when the certificate expires, if it is valid at the time `now` but not after `tls.expiry_warning`.
     pub(crate) fn expiry_warning(&self, now: u64) -> Option<String> {
-        let current = self.current.load();
-        let is_expiring = current.not_after < now.saturating_add(self.settings.expiry_warning.as_secs());
-        (is_expiring && current.date_error(now).is_none()).then(|| {
-            format!(
-                "the certificate in tls.cert_file expires at {}",
-                format_time(current.not_after)
-            )
-        })
+        let warning = self
+            .current
+            .load()
+            .validity
+            .warning(now, self.settings.expiry_warning)?;
+        Some(format!("the certificate in tls.cert_file {warning}"))
     }
 
     /// Reloads the files and checks the dates, for as long as `files` are watched. Open connections are not affected.
@@ -77,7 +73,7 @@ impl ServerCertificate {
         let file = WatchedFile::new("tls.cert_file", &self.settings.cert_file, "certificate", content, read);
         let (this, verifier) = (Arc::clone(self), mesh.verifier());
         files.watch(file.with_companion(self.settings.key_file.clone()), move |version| {
-            if let Some(error) = version.date_error(verifier.unix_time()) {
+            if let Some(error) = version.obstacle_to_replacing(&this.current.load(), verifier.unix_time()) {
                 return Err(format!("names a certificate that {error}"));
             }
             this.current.store(Arc::new(version.clone()));
@@ -96,17 +92,14 @@ impl Version {
     /// The error continues a sentence that begins with `tls.cert_file`.
     fn read(cert_file: &Path, key_file: &Path) -> Result<Self, String> {
         let key_error = |error: &str| format!("cannot be used, because tls.key_file {error}");
-        let pem = read_certificate_chain(cert_file)?;
-        let chain: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem.as_bytes()).collect();
-        let chain = chain.map_err(|_| "names a file that is not valid PEM")?;
+        let chain = read_chain(cert_file)?;
         let key = read_private_key(key_file).map_err(|error| key_error(&error))?;
         if key.contains("ENCRYPTED PRIVATE KEY") || key.contains("Proc-Type:") {
             return Err(key_error("names an encrypted key: decrypt it with `openssl pkey`"));
         }
         let key = PrivateKeyDer::from_pem_slice(key.as_bytes());
         let key = key.map_err(|_| key_error("names a file that is not valid PEM"))?;
-        let leaf = chain.first().ok_or("names a file without a certificate")?;
-        let (not_before, not_after) = read_validity(leaf).map_err(describe_error)?;
+        let validity = Validity::new(&chain).map_err(describe_error)?;
         let builder = ServerConfig::builder_with_provider(Arc::new(aws_lc_rs::default_provider()));
         let builder = builder.with_safe_default_protocol_versions().map_err(describe_error)?;
         let config = builder.with_no_client_auth().with_single_cert(chain.clone(), key);
@@ -115,17 +108,42 @@ impl Version {
         Ok(Self {
             chain,
             config: Arc::new(config),
-            not_before,
-            not_after,
+            validity,
         })
     }
 
-    /// Continues a sentence about the certificate.
-    fn date_error(&self, now: u64) -> Option<String> {
-        if now < self.not_before {
-            return Some(format!("is not valid before {}", format_time(self.not_before)));
+    /// Continues a sentence about the certificate. Some clients work around a faulty chain, so a fault that `current`
+    /// has too must not keep the certificate from being renewed.
+    fn obstacle_to_replacing(&self, current: &Self, now: u64) -> Option<String> {
+        let is_worse = !self.validity.is_leaf_valid(now) || current.handshake_error(now).is_none();
+        self.handshake_error(now).filter(|_| is_worse)
+    }
+
+    /// Verifies the chain as a client does in a handshake. The clients' roots are unknown, so this trusts the
+    /// certificates in the file.
+    fn handshake_error(&self, now: u64) -> Option<String> {
+        if let Some(error) = self.validity.error(now) {
+            return Some(error);
         }
-        (now > self.not_after).then(|| format!("expired at {}", format_time(self.not_after)))
+        let leaf = ParsedCertificate::try_from(self.chain.first()?).ok()?;
+        let mut roots = RootCertStore::empty();
+        roots.add_parsable_certificates(self.chain.iter().cloned());
+        let time = UnixTime::since_unix_epoch(Duration::from_secs(now));
+        let algorithms = self.config.crypto_provider().signature_verification_algorithms.all;
+        let result = verify_server_cert_signed_by_trust_anchor(&leaf, &roots, &[], time, algorithms);
+        let Err(Error::InvalidCertificate(error)) = result else {
+            return None;
+        };
+        match error {
+            CertificateError::UnknownIssuer | CertificateError::BadSignature if self.chain.len() > 1 => {
+                Some("is not signed by any of the intermediate certificates in the file".to_owned())
+            }
+            CertificateError::InvalidPurpose | CertificateError::InvalidPurposeContext { .. } => {
+                Some("lacks the extended key usage serverAuth".to_owned())
+            }
+            // Other TLS libraries accept more than rustls does, such as a self-signed authority.
+            _ => None,
+        }
     }
 }
 
@@ -137,26 +155,6 @@ impl PartialEq for Version {
 }
 
 impl FileContent for Version {}
-
-/// Returns `notBefore` and `notAfter`. rustls has no accessor for them, but checks them before anything else and puts
-/// them into its error. That saves a second X.509 parser.
-fn read_validity(certificate: &CertificateDer<'_>) -> Result<(u64, u64), Error> {
-    let parsed = ParsedCertificate::try_from(certificate)?;
-    let verify_at = |seconds| {
-        let time = UnixTime::since_unix_epoch(Duration::from_secs(seconds));
-        verify_server_cert_signed_by_trust_anchor(&parsed, &RootCertStore::empty(), &[], time, &[])
-    };
-    let not_before = match verify_at(0) {
-        Err(Error::InvalidCertificate(CertificateError::NotValidYetContext { not_before, .. })) => not_before.as_secs(),
-        _ => 0,
-    };
-    match verify_at(u64::MAX) {
-        Err(Error::InvalidCertificate(CertificateError::ExpiredContext { not_after, .. })) => {
-            Ok((not_before, not_after.as_secs()))
-        }
-        other => Err(other.err().unwrap_or(CertificateError::BadEncoding.into())),
-    }
-}
 
 fn describe_error(error: Error) -> String {
     match error {
@@ -176,14 +174,4 @@ fn describe_error(error: Error) -> String {
         }
         error => format!("cannot be used with tls.key_file: {}", tls_in_words(&error.to_string())),
     }
-}
-
-fn format_time(unix: u64) -> String {
-    let time = i64::try_from(unix)
-        .ok()
-        .and_then(|unix| OffsetDateTime::from_unix_timestamp(unix).ok());
-    time.map_or_else(
-        || unix.to_string(),
-        |time| format!("{} {:02}:{:02} UTC", time.date(), time.hour(), time.minute()),
-    )
 }

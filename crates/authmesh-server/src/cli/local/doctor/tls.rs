@@ -1,14 +1,22 @@
-//! The `authmesh doctor` check of the listeners' certificate.
+//! The `authmesh doctor` check of the certificates that the node presents.
 
 use super::report::Findings;
 use crate::config::Config;
-use crate::serve::ServerCertificate;
+use crate::serve::{ClientCertificate, ServerCertificate};
 
 const ADVICE: &str = "Replace the files in tls.cert_file and tls.key_file.";
+const CLIENT_ADVICE: &str = "Replace the certificate and its key.";
 
 pub(super) fn check(config: &Config, now: u64, report: &mut Findings) {
-    let Some(settings) = &config.tls else { return };
     report.topic = "tls";
+    for check in ClientCertificate::all(config).filter_map(|certificate| certificate.check(now)) {
+        if let Some(error) = check.error {
+            report.fail(error, CLIENT_ADVICE);
+        } else if let Some(warning) = check.warning {
+            report.warn(warning, CLIENT_ADVICE);
+        }
+    }
+    let Some(settings) = &config.tls else { return };
     match ServerCertificate::load(settings) {
         Err(error) => report.fail(error, ADVICE),
         Ok(certificate) => match (certificate.date_error(now), certificate.expiry_warning(now)) {

@@ -2,12 +2,15 @@
 
 use std::net::SocketAddr;
 
+use authmesh_core::keyring::RingFile;
 use rcgen::{CertificateParams, KeyPair};
 use reqwest::tls::TlsInfo;
 use time::OffsetDateTime;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
+use crate::config::tests::clustered_config_with;
+use crate::serve::node::client_certificates;
 use crate::serve::tests::files::MountedFile;
 use crate::serve::tests::*;
 use crate::serve::{Node, RunningNode, ServerCertificate, Sockets};
@@ -18,6 +21,19 @@ pub(in crate::serve::tests) fn certificate(key: &KeyPair, [first_day, last_day]:
     let day = |number| OffsetDateTime::now_utc() + time::Duration::days(number);
     (params.not_before, params.not_after) = (day(first_day), day(last_day));
     params.self_signed(key).unwrap()
+}
+
+/// The PEM of a valid certificate, and that of its authority, which is valid until `last_day`.
+fn chain(key: &KeyPair, last_day: i64) -> [String; 2] {
+    let mut params = CertificateParams::default();
+    params
+        .distinguished_name
+        .push(rcgen::DnType::CommonName, "intermediate");
+    params.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
+    params.not_after = OffsetDateTime::now_utc() + time::Duration::days(last_day);
+    let authority = rcgen::CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap();
+    let leaf = CertificateParams::new(["127.0.0.1".to_owned()]).unwrap();
+    [leaf.signed_by(key, &authority).unwrap().pem(), authority.pem()]
 }
 
 const VALID: [i64; 2] = [-1, 90];
@@ -104,6 +120,11 @@ async fn a_certificate_is_replaced_only_by_a_usable_one() {
         (String::new(), "contains no certificate"),
         (certificate(&tls.key, [-9, -1]).pem(), "expired at"),
         (certificate(&tls.key, [1, 90]).pem(), "is not valid before"),
+        (chain(&tls.key, -1).concat(), "(number 2 in the file) that expired at"),
+        (
+            chain(&tls.key, 90)[0].clone() + &chain(&tls.key, 90)[1],
+            "is not signed by any",
+        ),
         (
             renewed.pem(),
             "does not begin with the certificate for the key in tls.key_file",
@@ -121,6 +142,54 @@ async fn a_certificate_is_replaced_only_by_a_usable_one() {
     // The next restart would fail, so a broken key is a problem even if the certificate has not changed.
     tls.key_file.replace("").await;
     assert!(causes(&tls.node.mesh, "file_unusable")[0].contains("tls.key_file names a file that contains no"));
+}
+
+#[tokio::test]
+async fn a_chain_expires_with_its_intermediate_certificate() {
+    let mut tls = TlsFixture::start(&[]).await;
+    let first = tls.served_certificate().await;
+    tls.cert_file.replace(&chain(&tls.key, 3).concat()).await;
+    assert_ne!(tls.served_certificate().await, first);
+    let settings = tls_config(&tls.cert_file, &tls.key_file, &[]).tls.unwrap();
+    let certificate = ServerCertificate::load(&settings).unwrap();
+    assert!(certificate.expiry_warning(now()).unwrap().contains("intermediate"));
+    assert!(
+        certificate
+            .date_error(now() + 4 * 86_400)
+            .unwrap()
+            .contains("intermediate")
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn client_certificates_are_a_problem_until_they_are_renewed() {
+    let key = KeyPair::generate().unwrap();
+    let folder = tempfile::tempdir().unwrap();
+    let [pem, ring] = ["client.pem", "ring"].map(|name| folder.path().join(name).display().to_string());
+    let write = |days| std::fs::write(&pem, certificate(&key, days).pem() + &key.serialize_pem()).unwrap();
+    write(VALID);
+    RingFile::generate().unwrap().create(ring.as_ref()).unwrap();
+    let config = clustered_config_with(&[
+        ("REDIS_URL", "rediss://127.0.0.1:1"),
+        ("REDIS_CLIENT_CERT_FILE", &pem),
+        ("REDIS_CLIENT_KEY_FILE", &pem),
+        (
+            "TOKENS_DATABASE",
+            &format!("postgres://127.0.0.1:1,127.0.0.1:2/auth?sslcert={pem}&sslkey={pem}"),
+        ),
+        ("TOKENS_ISSUER", "https://own.test"),
+        ("TOKENS_AUDIENCE", "dev-api"),
+        ("TOKENS_KEY_RING_FILE", &ring),
+    ]);
+    let mesh = TestServer::new(&[]).await.mesh;
+    client_certificates::watch(&config, &mesh, &WatchedFiles::default().stop_token());
+    // The last certificate is short-lived, and not due for renewal.
+    for (days, expected) in [([-80, 10], [2, 0]), ([-90, -1], [0, 2]), ([-1, 1], [0, 0])] {
+        write(days);
+        tokio::time::sleep(Duration::from_secs(6)).await;
+        let listed = ["certificate_expiring", "certificate_invalid"].map(|kind| causes(&mesh, kind).len());
+        assert_eq!(listed, expected, "{days:?}");
+    }
 }
 
 #[tokio::test]

@@ -1,0 +1,123 @@
+//! The dates between which a chain of certificates is valid.
+
+use std::path::Path;
+use std::time::Duration;
+
+use time::OffsetDateTime;
+use tokio_rustls::rustls::client::verify_server_cert_signed_by_trust_anchor;
+use tokio_rustls::rustls::pki_types::pem::PemObject as _;
+use tokio_rustls::rustls::pki_types::{CertificateDer, UnixTime};
+use tokio_rustls::rustls::server::ParsedCertificate;
+use tokio_rustls::rustls::{CertificateError, Error, RootCertStore};
+
+use crate::config::read_certificate_chain;
+
+/// The dates of each certificate, starting with the node's own. Times are in seconds since the Unix epoch.
+#[derive(Debug, Clone)]
+pub(crate) struct Validity(Vec<Dates>);
+
+#[derive(Debug, Clone, Copy)]
+struct Dates {
+    position: usize,
+    not_before: u64,
+    not_after: u64,
+}
+
+/// The error continues a sentence that begins with the setting's name.
+pub(crate) fn read_chain(path: &Path) -> Result<Vec<CertificateDer<'static>>, String> {
+    let pem = read_certificate_chain(path)?;
+    let chain: Result<_, _> = CertificateDer::pem_slice_iter(pem.as_bytes()).collect();
+    chain.map_err(|_| "names a file that is not valid PEM".to_owned())
+}
+
+impl Validity {
+    /// Only the first certificate must be readable. A chain may end with an old root, which peers ignore.
+    pub(crate) fn new(chain: &[CertificateDer<'_>]) -> Result<Self, Error> {
+        let mut dates = Vec::new();
+        for (position, certificate) in chain.iter().enumerate() {
+            match read_validity(certificate) {
+                Ok((not_before, not_after)) => dates.push(Dates {
+                    position,
+                    not_before,
+                    not_after,
+                }),
+                Err(error) if position == 0 => return Err(error),
+                Err(_) => {}
+            }
+        }
+        Ok(Self(dates))
+    }
+
+    /// The whole lifetime of the node's own certificate.
+    pub(crate) fn lifetime(&self) -> Duration {
+        Duration::from_secs(
+            self.0
+                .first()
+                .map_or(0, |own| own.not_after.saturating_sub(own.not_before)),
+        )
+    }
+
+    pub(crate) fn is_leaf_valid(&self, now: u64) -> bool {
+        self.0.first().is_some_and(|own| own.error(now).is_none())
+    }
+
+    /// Why peers reject the chain at the time `now`. Continues a sentence about the certificate.
+    pub(crate) fn error(&self, now: u64) -> Option<String> {
+        self.0.iter().find_map(|dates| dates.error(now))
+    }
+
+    /// States the earliest expiry, if the chain is valid at the time `now` but not `margin` later. Continues a sentence
+    /// about the certificate.
+    pub(crate) fn warning(&self, now: u64, margin: Duration) -> Option<String> {
+        let earliest = self.0.iter().min_by_key(|dates| dates.not_after)?;
+        let is_expiring = earliest.not_after < now.saturating_add(margin.as_secs());
+        (is_expiring && self.error(now).is_none()).then(|| earliest.describe("expires at", earliest.not_after))
+    }
+}
+
+impl Dates {
+    fn error(&self, now: u64) -> Option<String> {
+        if now < self.not_before {
+            return Some(self.describe("is not valid before", self.not_before));
+        }
+        (now > self.not_after).then(|| self.describe("expired at", self.not_after))
+    }
+
+    fn describe(&self, event: &str, time: u64) -> String {
+        let time = format_time(time);
+        match self.position + 1 {
+            1 => format!("{event} {time}"),
+            number => format!("has an intermediate certificate (number {number} in the file) that {event} {time}"),
+        }
+    }
+}
+
+/// Returns `notBefore` and `notAfter`. rustls has no accessor for them, but checks them before anything else and puts
+/// them into its error. That saves a second X.509 parser.
+fn read_validity(certificate: &CertificateDer<'_>) -> Result<(u64, u64), Error> {
+    let parsed = ParsedCertificate::try_from(certificate)?;
+    let verify_at = |seconds| {
+        let time = UnixTime::since_unix_epoch(Duration::from_secs(seconds));
+        verify_server_cert_signed_by_trust_anchor(&parsed, &RootCertStore::empty(), &[], time, &[])
+    };
+    let not_before = match verify_at(0) {
+        Err(Error::InvalidCertificate(CertificateError::NotValidYetContext { not_before, .. })) => not_before.as_secs(),
+        _ => 0,
+    };
+    match verify_at(u64::MAX) {
+        Err(Error::InvalidCertificate(CertificateError::ExpiredContext { not_after, .. })) => {
+            Ok((not_before, not_after.as_secs()))
+        }
+        other => Err(other.err().unwrap_or(CertificateError::BadEncoding.into())),
+    }
+}
+
+fn format_time(unix: u64) -> String {
+    let time = i64::try_from(unix)
+        .ok()
+        .and_then(|unix| OffsetDateTime::from_unix_timestamp(unix).ok());
+    time.map_or_else(
+        || unix.to_string(),
+        |time| format!("{} {:02}:{:02} UTC", time.date(), time.hour(), time.minute()),
+    )
+}
