@@ -202,7 +202,7 @@ impl RedisAdapter {
         }
     }
 
-    /// Warns if the script could not publish its notifications. With `is_importing`, the script ran on a server that
+    /// Notes if the script could not publish its notifications. With `is_importing`, the script ran on a server that
     /// does not own the slot yet, so this publishes them again at the owner, which has the subscribers.
     async fn ensure_published(&self, channel: ChannelId, replies: &[Reply], is_importing: bool) {
         let entries = replies.iter().filter_map(|reply| match reply {
@@ -219,11 +219,8 @@ impl RedisAdapter {
             }
         }
         if entries.clone().any(|(_, is_published)| !is_published) {
-            tracing::warn!(
-                %channel,
-                "committed, but the pub/sub message was not published, so other nodes apply the entry up to a second \
-                 later: allow the Redis user to run SPUBLISH on the channels of authmesh"
-            );
+            let error = format!("{} stored a commit, but rejected its SPUBLISH", self.link().peer());
+            self.0.pubsub_errors.lock().publish = Some(error);
         }
     }
 }

@@ -153,6 +153,7 @@ struct AdapterState {
     scripts: Scripts,
     /// The commits that wait to be sent, for each channel.
     queues: Queues,
+    pubsub_errors: parking_lot::Mutex<bus::PubSubErrors>,
 }
 
 impl RedisAdapter {
@@ -189,6 +190,7 @@ impl RedisAdapter {
             link,
             scripts: Scripts::new(),
             queues: Queues::default(),
+            pubsub_errors: parking_lot::Mutex::default(),
         })))
     }
 

@@ -20,6 +20,10 @@ const SUMMARY_FIELD: &[u8] = b"d";
 const VALUE_HEADER_BYTES: usize = 8 + 16;
 
 impl Log for RedisAdapter {
+    fn replication_warning(&self) -> Option<String> {
+        self.link().replication_warning()
+    }
+
     fn commit(&self, commit: Commit) -> BoxFuture<'_, Result<Committed, PortError>> {
         Box::pin(async move {
             check_commit(&commit)?;

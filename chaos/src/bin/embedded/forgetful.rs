@@ -21,6 +21,10 @@ impl<L: Log> Log for ForgetfulLog<L> {
         self.0.is_in_memory()
     }
 
+    fn replication_warning(&self) -> Option<String> {
+        self.0.replication_warning()
+    }
+
     fn commit(&self, mut commit: Commit) -> BoxFuture<'_, Result<Committed, PortError>> {
         // A revocation's rank is the Unix time up to which it revokes tokens.
         if let Effect::Mark(revocation) = &commit.effect

@@ -33,6 +33,11 @@ pub trait Bus: fmt::Debug + Send + Sync {
         self.subscribe()
     }
 
+    /// Why subscribing or publishing fails now, for the node's list of problems. It must not block. Default: `None`.
+    fn current_error(&self) -> Option<String> {
+        None
+    }
+
     /// Sends a notice to a member, best effort: the notice may be lost, and an adapter may drop all notices without an
     /// error.
     ///

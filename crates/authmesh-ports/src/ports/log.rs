@@ -95,6 +95,12 @@ pub trait Log: fmt::Debug + Send + Sync {
         nonce: Nonce,
     ) -> BoxFuture<'_, Result<bool, PortError>>;
 
+    /// Why a failover of the store is known to be unsafe now, for the node's list of problems. It must not block.
+    /// Default: `None`.
+    fn replication_warning(&self) -> Option<String> {
+        None
+    }
+
     /// Removes invalid elements, which no node with the key ring can have written, from a channel's table. Elements
     /// that have changed since are kept. The head keeps its root digest, so start a new epoch afterwards.
     ///

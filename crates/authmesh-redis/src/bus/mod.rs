@@ -35,6 +35,15 @@ const INITIAL_BACKOFF: Duration = Duration::from_millis(50);
 const MAX_BACKOFF: Duration = Duration::from_secs(1);
 /// How often to check for changes in the cluster that no error revealed.
 const MAP_REFRESH_INTERVAL: Duration = Duration::from_secs(60);
+/// How often a message is published as a test, after one could not be published.
+const PUBLISH_TEST_INTERVAL: Duration = Duration::from_secs(10);
+
+/// The errors of the last attempts.
+#[derive(Default)]
+pub(crate) struct PubSubErrors {
+    subscribe: Option<String>,
+    pub(crate) publish: Option<String>,
+}
 
 impl Bus for RedisAdapter {
     fn subscribe(&self) -> BoxFuture<'_, Result<BusStream, PortError>> {
@@ -43,6 +52,11 @@ impl Bus for RedisAdapter {
 
     fn subscribe_as(&self, member: Origin) -> BoxFuture<'_, Result<BusStream, PortError>> {
         Box::pin(self.listen(Some(member)))
+    }
+
+    fn current_error(&self) -> Option<String> {
+        let errors = self.0.pubsub_errors.lock();
+        errors.subscribe.as_ref().or(errors.publish.as_ref()).cloned()
     }
 
     fn tell(&self, member: Origin, message: Vec<u8>) -> BoxFuture<'_, Result<(), PortError>> {
@@ -56,6 +70,17 @@ impl Bus for RedisAdapter {
 }
 
 impl RedisAdapter {
+    /// Clears the error of a publication without waiting for the next commit. No member has the ID that it sends to.
+    async fn keep_testing_publication(&self) {
+        loop {
+            tokio::time::sleep(PUBLISH_TEST_INTERVAL).await;
+            let has_failed = self.0.pubsub_errors.lock().publish.is_some();
+            if has_failed && self.tell(Origin([0; 16]), Vec::new()).await.is_ok() {
+                self.0.pubsub_errors.lock().publish = None;
+            }
+        }
+    }
+
     /// Subscribes to every channel, and to the messages that other nodes send to the node `member`.
     async fn listen(&self, member: Option<Origin>) -> Result<BusStream, PortError> {
         let (notifications, stream) = mpsc::channel(QUEUE_CAPACITY);
@@ -96,7 +121,9 @@ struct Subscription {
 impl Subscription {
     async fn run(mut self) {
         let notifications = self.state.notifications.clone();
+        let adapter = self.adapter.clone();
         tokio::select! {
+            () = adapter.keep_testing_publication() => {}
             () = notifications.closed() => {}
             () = self.maintain() => {}
         }
@@ -155,8 +182,10 @@ impl Subscription {
         is_renewal
     }
 
-    /// Closes the retired connections after they have delivered their pending notifications.
-    fn close_retired(&mut self) {
+    /// Call when every channel is subscribed. Closes the retired connections after they have delivered their pending
+    /// notifications.
+    fn on_complete(&mut self) {
+        self.adapter.0.pubsub_errors.lock().subscribe = None;
         for connection in self.retired.drain(..).filter(|connection| !connection.has_ended()) {
             tokio::spawn(connection.close());
         }
@@ -186,7 +215,7 @@ impl Subscription {
         loop {
             if let Ok(map) = link.map().await {
                 if self.is_complete(&map) {
-                    self.close_retired();
+                    self.on_complete();
                     return true;
                 }
                 let (made_progress, error) = tokio::select! {
@@ -288,8 +317,10 @@ impl Subscription {
                 Err(connect_error) => error = Some(connect_error),
             }
         }
-        if error.is_none() && self.is_complete(map) {
-            self.close_retired();
+        if let Some(error) = &error {
+            self.adapter.0.pubsub_errors.lock().subscribe = Some(format!("cannot subscribe: {error}"));
+        } else if self.is_complete(map) {
+            self.on_complete();
         }
         (made_progress, error)
     }

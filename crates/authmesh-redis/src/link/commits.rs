@@ -20,6 +20,8 @@ use crate::reply::number;
 /// Limit on concurrent commits to a server with replicas. Further commits wait.
 const MAX_CONCURRENT: usize = 8;
 const REPLICA_COUNT_TTL: Duration = Duration::from_secs(1);
+/// How long a failed `WAIT` is a problem if no further commit follows.
+const WAIT_ERROR_TTL: Duration = Duration::from_secs(600);
 
 /// The connections for commits to one server.
 pub(super) struct CommitPool {
@@ -35,7 +37,8 @@ struct PoolState {
     idle: Vec<(u64, CommandConnection)>,
     replicas: u32,
     replicas_counted_at: Option<Instant>,
-    has_warned_about_wait: bool,
+    /// When and why the last `WAIT` failed. `None` if it succeeded.
+    wait_error: Option<(Instant, PortError)>,
 }
 
 impl Default for CommitPool {
@@ -52,6 +55,17 @@ impl CommitPool {
         let mut state = self.state.lock();
         state.replicas = replicas;
         state.replicas_counted_at = Some(Instant::now());
+    }
+
+    pub(super) fn wait_warning(&self) -> Option<String> {
+        let state = self.state.lock();
+        let (_, error) = state
+            .wait_error
+            .as_ref()
+            .filter(|(at, _)| at.elapsed() < WAIT_ERROR_TTL)?;
+        Some(format!(
+            "Redis rejects WAIT, so no replica confirms a revocation: {error}"
+        ))
     }
 
     pub(super) fn clear(&self) {
@@ -140,15 +154,12 @@ impl RedisServer {
         let script_reply = replies.next().ok_or_else(unreadable)??;
         let confirmations = if has_wait {
             match replies.next() {
-                Some(Ok(count)) => number(&count).and_then(|count| u32::try_from(count).ok()).unwrap_or(0),
+                Some(Ok(count)) => {
+                    self.commits().state.lock().wait_error = None;
+                    number(&count).and_then(|count| u32::try_from(count).ok()).unwrap_or(0)
+                }
                 Some(Err(CallError::Failed(failure))) => {
-                    if !std::mem::replace(&mut self.commits().state.lock().has_warned_about_wait, true) {
-                        tracing::warn!(
-                            error = %failure.error,
-                            "Redis rejects WAIT. Revocations work, but receipts report `single_copy`, because no replica \
-                             confirms them"
-                        );
-                    }
+                    self.commits().state.lock().wait_error = Some((Instant::now(), failure.error));
                     0
                 }
                 Some(Err(_)) | None => 0,

@@ -130,6 +130,11 @@ impl Link {
         &self.0.config
     }
 
+    pub(crate) fn replication_warning(&self) -> Option<String> {
+        let servers: Vec<RedisServer> = self.0.servers.lock().values().cloned().collect();
+        servers.iter().find_map(RedisServer::replication_warning)
+    }
+
     pub(crate) fn known_map(&self) -> Option<Arc<SlotMap>> {
         self.0.map.borrow().clone()
     }

@@ -46,7 +46,6 @@ struct ServerState {
     certificate_name: CertificateName,
     config: Arc<RedisConfig>,
     state: Mutex<ConnectionState>,
-    has_warned_of_split_brain: AtomicBool,
     /// A new connection is being opened while the old one still works.
     is_renewing: AtomicBool,
     /// Counts replacements of the shared connection, to notify the pub/sub subscriptions.
@@ -151,7 +150,6 @@ impl RedisServer {
             certificate_name: CertificateName::default(),
             config,
             state: Mutex::default(),
-            has_warned_of_split_brain: AtomicBool::new(false),
             is_renewing: AtomicBool::new(false),
             reconnections,
             attempts: tokio::sync::Mutex::new(ConnectBackoff {
@@ -201,6 +199,18 @@ impl RedisServer {
     /// Whether there is a shared connection. It may have broken unnoticed.
     pub(super) fn is_connected(&self) -> bool {
         self.0.state.lock().current.is_some()
+    }
+
+    /// Each renewal of the connection reads the server's settings again.
+    pub(super) fn replication_warning(&self) -> Option<String> {
+        let facts = self.0.state.lock().current.as_ref()?.facts;
+        match facts.accepts_isolated_writes {
+            true => Some(format!(
+                "{} keeps accepting writes if it is cut off from its replicas",
+                self.peer()
+            )),
+            false => self.commits().wait_warning(),
+        }
     }
 
     /// The number of the shared connection. Connections opened under a lower number may lead to another server.
@@ -482,14 +492,6 @@ impl RedisServer {
                 let number = state.number;
                 drop(state);
                 self.0.reconnections.send_modify(|count| *count += 1);
-                if facts.accepts_isolated_writes && !self.0.has_warned_of_split_brain.swap(true, Ordering::Relaxed) {
-                    tracing::warn!(
-                        server = self.peer(),
-                        "if this primary is cut off from its replicas, it keeps accepting writes, and nodes on its \
-                         side may accept revoked tokens: set min-replicas-to-write to 1, and min-replicas-max-lag to \
-                         10 or less"
-                    );
-                }
                 Ok(SharedConnection {
                     connection,
                     facts,

@@ -14,6 +14,7 @@ mod hostile;
 mod max_clients;
 mod model;
 mod nodes;
+mod problems;
 mod proxy;
 mod receipts;
 mod refusals;

@@ -106,6 +106,25 @@ problem_kinds! {
             commits.",
         recovery: "commits to Redis no longer fail",
     }
+    PUBSUB_FAILING {
+        name: "pubsub_failing",
+        severity: Warning,
+        delay_seconds: 5,
+        log: (WARN, "authmesh::reports::redis"),
+        summary: "Redis pub/sub fails, so revocations can take up to a second longer to reach other nodes",
+        remedy: "Allow the Redis user to run SSUBSCRIBE and SPUBLISH on the channels of authmesh. `authmesh doctor` \
+            lists the missing permissions.",
+        recovery: "Redis pub/sub no longer fails",
+    }
+    REPLICATION_UNSAFE {
+        name: "replication_unsafe",
+        severity: Warning,
+        log: (WARN, "authmesh::reports::redis"),
+        summary: "a failover of Redis can let revoked tokens pass for a time",
+        remedy: "Set `min-replicas-to-write 1` and `min-replicas-max-lag 10` outside a Redis Cluster, and allow the \
+            Redis user to run WAIT.",
+        recovery: "the replication of Redis is no longer known to be unsafe",
+    }
     GOSSIP_UNREACHABLE {
         name: "gossip_unreachable",
         severity: Warning,
@@ -123,6 +142,14 @@ problem_kinds! {
         remedy: "Check that the volume is writable and has free space. Until then, a restart loses the revocations \
             that only this node has.",
         recovery: "the revocation snapshot was written again",
+    }
+    SNAPSHOT_SHARED {
+        name: "snapshot_shared",
+        severity: Warning,
+        log: (WARN, "authmesh::snapshot", path),
+        summary: "another process is writing the revocation snapshot, so this node cannot store its revocations",
+        remedy: "Give every node its own file. The node takes the file over when the other process exits.",
+        recovery: "this node has taken over writing the revocation snapshot",
     }
     REVOCATIONS_NEAR_LIMIT {
         name: "revocations_near_limit",
@@ -166,6 +193,15 @@ problem_kinds! {
             `keys.max_trust_age`.",
         recovery: "this node no longer uses a JWKS that it could not refresh",
     }
+    KEY_REFUSED {
+        name: "key_refused",
+        severity: Degraded,
+        log: (WARN, "authmesh::issuer", issuer),
+        summary: "this node refuses a key in an issuer's JWKS, so tokens that are signed with it get 401",
+        remedy: "Make the issuer publish only public keys, and give each new key a new `kid`. If the issuer has \
+            published a private key, replace that key.",
+        recovery: "this node no longer refuses a key of the issuer",
+    }
     KEY_STORE_FAILING {
         name: "key_store_failing",
         severity: Degraded,
@@ -182,6 +218,16 @@ problem_kinds! {
         remedy: "Configure the issuer exactly as it appears in the `iss` claim of its tokens, with or without the \
             trailing slash. Tokens with the other spelling get 401.",
         recovery: "a token with the configured spelling of the issuer was accepted",
+    }
+    LOGOUTS_INEFFECTIVE {
+        name: "logouts_ineffective",
+        severity: Warning,
+        expiry_seconds: 3600,
+        log: (WARN, "authmesh::audit", issuer),
+        summary: "back-channel logouts revoke less than expected",
+        remedy: "Check the issuer's `logout.covers`, and that its access tokens have a session ID. Until then, revoke \
+            users yourself where it matters.",
+        recovery: "no recent logout has revoked less than expected",
     }
     CREDENTIALS_REJECTED {
         name: "credentials_rejected",

@@ -15,6 +15,7 @@ const fn kind(name: &'static str, severity: Severity, delay_seconds: u64) -> Pro
         name,
         severity,
         delay: Duration::from_secs(delay_seconds),
+        expiry: None,
         summary: "",
         remedy: "",
         log: |line| {

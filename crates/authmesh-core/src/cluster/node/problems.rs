@@ -22,6 +22,11 @@ impl Node {
         }
         if let Some(error) = self.redis_error(now) {
             review.raise_at_startup(kinds::REDIS_UNAVAILABLE, None, &error, is_starting);
+        } else if let Some(error) = self.ports.bus.current_error() {
+            review.raise(kinds::PUBSUB_FAILING, None, &error);
+        }
+        if let Some(warning) = self.ports.log.replication_warning() {
+            review.raise(kinds::REPLICATION_UNSAFE, None, &warning);
         }
         if self.log_error().is_some() {
             // An outage does not show that commits work again.

@@ -23,6 +23,7 @@ use authmesh_proto::crypto::{OpenError, Sealer};
 use authmesh_proto::snapshot::SnapshotError;
 
 use crate::base::error::BuildError;
+use crate::base::problems::kinds;
 use crate::cluster::node::{Node, SnapshotState};
 use file::ReadError;
 use owner::Owner;
@@ -70,11 +71,15 @@ impl Snapshot {
         match &owner {
             // `on_disk` says that the node's revocations survive a restart.
             Owner::ThisNode(_) => node.on_disk.store(is_readable, Ordering::Relaxed),
-            Owner::OtherNode => tracing::warn!(
-                target: "authmesh::snapshot", path = %self.0.display(),
-                "another process is writing this revocation snapshot, so this node only reads it until that process \
-                 exits: give every node its own file"
-            ),
+            Owner::OtherNode => {
+                let path = self.0.to_string_lossy();
+                node.problems.set(
+                    node.now(),
+                    kinds::SNAPSHOT_SHARED,
+                    Some(&path),
+                    Some("the file is locked"),
+                );
+            }
             Owner::Unknown(error) => tracing::warn!(
                 target: "authmesh::snapshot", path = %self.0.display(), %error,
                 "the revocation snapshot cannot be locked: make sure that no other node uses this file"

@@ -97,7 +97,8 @@ impl SnapshotWriter {
             _ => None,
         });
         if let Ok(Some((owner, state))) = attempt.await {
-            tracing::info!(target: "authmesh::snapshot", path = %self.snapshot.0.display(), "this node has taken over writing the revocation snapshot");
+            let path = self.snapshot.0.to_string_lossy();
+            node.problems.set(node.now(), kinds::SNAPSHOT_SHARED, Some(&path), None);
             self.owner = owner;
             self.is_readable = state.is_readable();
         }

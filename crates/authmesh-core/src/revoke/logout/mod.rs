@@ -16,6 +16,7 @@ use authmesh_proto::crypto::ScopeKind;
 use authmesh_proto::statement::{Note, Revocation, RevocationKey};
 
 use crate::base::error::VerifyError;
+use crate::base::problems::kinds;
 use crate::base::reports::Topic;
 use crate::jose::{CompactJws, JwsError};
 use crate::revoke::revoker::{CommitState, DraftReceipt, Receipt, Revoker, Wait};
@@ -79,37 +80,33 @@ impl Revoker {
         Ok(receipt.wait_once(self.node(), submitted, &Wait::default()).await)
     }
 
-    /// Warns if the logout of a single session revokes less than the operator expects.
+    /// Raises a problem if the logout of a single session revokes less than the operator expects.
     fn warn_if_ineffective(&self, issuer: &Issuer, logout: &token::Logout) {
         let node = self.node();
         let tokens_lack_session_ids = self.verifier.shared.id_formats.lacks_sessions(&issuer.url);
         if tokens_lack_session_ids {
             node.counters.logouts_without_session.add();
         }
-        let (reason, message) = match (tokens_lack_session_ids, logout.has_subject) {
-            (true, true) => (
-                "without_session",
+        let cause = match (tokens_lack_session_ids, logout.has_subject) {
+            (true, true) => Some(
                 "a logout token revokes only a session, but this issuer's access tokens have no session ID, so the \
                  logout probably revoked nothing: set issuers[].logout.covers = \"subject\", or configure the session \
                  claim in issuers[].claims",
             ),
-            (true, false) => (
-                "without_session",
+            (true, false) => Some(
                 "a logout token has a session ID but no subject (sub), and this issuer's access tokens have no \
                  session ID, so the logout probably revoked nothing. Without sub, covers = \"subject\" has no effect. \
                  Make the provider put the session ID into access tokens (Hydra: session.access_token.sid), and \
                  configure that claim in issuers[].claims",
             ),
-            (false, false) if logout.wants_subject => (
-                "without_subject",
+            (false, false) if logout.wants_subject => Some(
                 "a logout token has no subject (sub), so covers = \"subject\" has no effect: the logout revoked only \
                  the token's session",
             ),
-            (false, _) => return,
+            (false, _) => None,
         };
-        if node.reports.admits(node.monotonic_now(), Topic::Logout, reason, 1) {
-            tracing::warn!(target: "authmesh::audit", issuer = &*issuer.url, "{message}");
-        }
+        node.problems
+            .set(node.now(), kinds::LOGOUTS_INEFFECTIVE, Some(&issuer.url), cause);
     }
 
     /// Builds the revocation for a logout. Apart from its expiry, it depends only on the token.

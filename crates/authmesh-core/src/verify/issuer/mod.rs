@@ -487,6 +487,8 @@ pub(crate) struct Keys {
     pub(crate) shared: Arc<keys::JwksRecord>,
     source: Source,
     pub(crate) signers: Signers,
+    /// See [`ParsedJwks::reused_kids`].
+    reused_kids: Arc<[Arc<str>]>,
 }
 
 impl Keys {
@@ -547,6 +549,7 @@ impl Issuer {
             shared: Arc::clone(&parsed.shared),
             source,
             signers: Signers::default(),
+            reused_kids: Arc::clone(&parsed.reused_kids),
         })));
         // Stored after the JWKS, so that a reader of the new JWKS version finds the new JWKS.
         self.jwks_version.store(jwks_version, Ordering::Release);

@@ -19,6 +19,9 @@ impl Issuer {
             self.spelling.find_problem(review, &self.url, discovered);
         }
         let (now, subject) = (review.now.boot, Some(&*self.url));
+        if let Some(cause) = self.describe_refused_key() {
+            review.raise(kinds::KEY_REFUSED, subject, &cause);
+        }
         let is_first_fetch = self.completed.borrow().number == 0;
         let error = self.last_error.lock().clone();
         match (
@@ -41,6 +44,17 @@ impl Issuer {
                 );
             }
         }
+    }
+
+    fn describe_refused_key(&self) -> Option<String> {
+        let keys = self.current_keys()?;
+        if let Some(kid) = keys.reused_kids.first() {
+            return Some(format!(
+                "a new key reuses the kid {kid:?}, and `keys.refuse_changed_keys` is set"
+            ));
+        }
+        let exposed = keys.jwks.skipped().iter().find(|key| key.reason.exposes_secret())?;
+        Some(format!("keys[{}] contains secret key material", exposed.index))
     }
 
     /// Logs the first failed fetch for an issuer that has had no valid token yet, which `find_problems` skips.

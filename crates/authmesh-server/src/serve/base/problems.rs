@@ -10,6 +10,33 @@ use crate::output::LineQueue;
 
 const CHECK_PERIOD: Duration = Duration::from_secs(1);
 
+/// Faults that a node finds before it has a list of problems. It then runs without the failed part, so they last until
+/// it is restarted.
+#[derive(Debug, Default)]
+pub(crate) struct StartupProblems(Vec<(&'static ProblemKind, String)>);
+
+impl StartupProblems {
+    /// Keeps only the first cause of each kind, from which the later ones follow.
+    pub(crate) fn add(&mut self, kind: &'static ProblemKind, cause: String) {
+        if self.0.iter().all(|(known, _)| known.name != kind.name) {
+            self.0.push((kind, cause));
+        }
+    }
+
+    pub(crate) fn report_to(&self, mesh: &AuthMesh) {
+        for (kind, cause) in &self.0 {
+            mesh.set_problem(kind, None, Some(cause));
+        }
+    }
+
+    /// For an error that keeps the node from starting, and that may follow from these faults.
+    pub(crate) fn log(&self) {
+        for (kind, cause) in &self.0 {
+            tracing::warn!(target: "authmesh::serve", cause, "{}", kind.summary);
+        }
+    }
+}
+
 /// Calls `check` now, and then periodically until `stop`. For conditions that no event announces.
 pub(crate) fn keep_checking(stop: CancellationToken, check: impl Fn() + Send + 'static) {
     check();
@@ -54,18 +81,18 @@ authmesh_core::problem_kinds! {
     CERTIFICATE_EXPIRING {
         name: "certificate_expiring",
         severity: Warning,
-        log: (WARN, "authmesh::serve::tls"),
-        summary: "this node's TLS certificate expires soon",
-        remedy: "Replace the files in `tls.cert_file` and `tls.key_file`. If the certificate is short-lived and is \
+        log: (WARN, "authmesh::serve::tls", setting),
+        summary: "a TLS certificate of this node expires soon",
+        remedy: "Replace the certificate and its key. If the certificate in `tls.cert_file` is short-lived and is \
             renewed automatically, lower `tls.expiry_warning`.",
         recovery: "the TLS certificate was renewed, or a more severe problem replaces this one",
     }
     CERTIFICATE_INVALID {
         name: "certificate_invalid",
         severity: Degraded,
-        log: (ERROR, "authmesh::serve::tls"),
-        summary: "clients reject this node's TLS certificate, because it has expired or is not valid yet",
-        remedy: "Replace the files in `tls.cert_file` and `tls.key_file`. The node reloads them within seconds.",
+        log: (ERROR, "authmesh::serve::tls", setting),
+        summary: "a TLS certificate of this node is not valid now, so new connections fail",
+        remedy: "Replace the certificate, its intermediate certificates and its key. The node needs no restart.",
         recovery: "this node has a valid TLS certificate again",
     }
     AUDIT_FILE_FAILING {
@@ -99,6 +126,52 @@ authmesh_core::problem_kinds! {
         summary: "this node cannot use the database of its token records",
         remedy: "Check the database, the node's connection to it, and the permissions of the node's user.",
         recovery: "this node can use the database of its token records again",
+    }
+    SIGN_OUTS_FAILING {
+        name: "sign_outs_failing",
+        severity: Degraded,
+        log: (WARN, "authmesh::serve", issuer),
+        summary: "sign-outs fail at the provider, so revoked users can get new tokens",
+        remedy: "Check the provider, and the credentials and permissions in the issuer's `sign_out`. Then repeat the \
+            sign-outs that the audit trail lists as failed.",
+        recovery: "the provider accepts sign-outs again",
+    }
+    STATE_DIR_UNUSABLE {
+        name: "state_dir_unusable",
+        severity: Degraded,
+        log: (WARN, "authmesh::serve::state"),
+        summary: "this node could not write to its state directory when it started",
+        remedy: "Make the directory writable for the user that runs the server, and restart the node. A single node \
+            loses the revocations that it could not store, so repeat them afterwards.",
+        recovery: "this node uses its state directory",
+    }
+    ADMIN_API_DISABLED {
+        name: "admin_api_disabled",
+        severity: Degraded,
+        log: (WARN, "authmesh::serve"),
+        summary: "the admin API is disabled, so operators cannot revoke tokens at this node",
+        remedy: "Set `admin.listen` to a free address, and make sure that the node has an admin credential. Then \
+            restart the node.",
+        recovery: "the admin API is enabled",
+    }
+    CONNECTIONS_REFUSED {
+        name: "connections_refused",
+        severity: Warning,
+        expiry_seconds: 60,
+        log: (WARN, "authmesh::serve::listener"),
+        summary: "this node cannot accept all connections",
+        remedy: "Raise the limit of open files (`LimitNOFILE=` in systemd, `--ulimit nofile=` in Docker), or start \
+            more nodes.",
+        recovery: "this node has accepted all recent connections",
+    }
+    PROXY_HEADERS_MISSING {
+        name: "proxy_headers_missing",
+        severity: Warning,
+        expiry_seconds: 240,
+        log: (WARN, "authmesh::serve::routes"),
+        summary: "the routes depend on the method or host, so some tokens must satisfy every route that could apply",
+        remedy: "Configure the proxy to set `X-Forwarded-Method` and `X-Forwarded-Host`.",
+        recovery: "all recent requests had a method and a host",
     }
     FOLLOWER_REFUSED {
         name: "follower_refused",

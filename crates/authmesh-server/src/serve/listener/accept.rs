@@ -26,6 +26,7 @@ use super::transport::Transport;
 use super::wake::poll_on_wake;
 use crate::serve::Limits;
 use crate::serve::base::peer::{OverTls, PeerAddr};
+use crate::serve::base::problems::CONNECTIONS_REFUSED;
 
 /// Pause after a failed accept, which usually means that the process has no file descriptors left.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(50);
@@ -56,13 +57,12 @@ pub(crate) async fn serve<F: FastPath>(
         .max_concurrent_streams(256)
         .max_header_list_size(u32::try_from(limits.max_header_bytes()).unwrap_or(u32::MAX));
     let (builder, uses_tls) = (Arc::new(builder), certificate.is_some());
-    let header_limit = Arc::new(HeaderLimit::new(mesh, &limits));
+    let header_limit = Arc::new(HeaderLimit::new(mesh.clone(), &limits));
     let permits = Arc::new(ConnectionPermits::new(&limits));
     let serve_overflow = middleware::from_fn_with_state(Arc::clone(&permits), slots::serve_overflow::<F>);
     let overflow_service = Arc::new(ListenerService::new(service.router.clone().layer(serve_overflow)));
     let service = Arc::new(service);
     let connections = TaskTracker::new();
-    let mut is_failing = false;
     loop {
         let permit = tokio::select! {
             () = stop.cancelled() => break,
@@ -74,21 +74,19 @@ pub(crate) async fn serve<F: FastPath>(
             accepted = listener.accept() => match accepted {
                 Ok(accepted) => accepted,
                 Err(error) => {
-                    if !std::mem::replace(&mut is_failing, true) {
-                        tracing::warn!(
-                            target: "authmesh::serve::listener",
-                            %error, "could not accept a connection; retrying"
-                        );
-                    }
+                    mesh.set_problem(CONNECTIONS_REFUSED, None, Some(&error.to_string()));
                     tokio::time::sleep(ACCEPT_RETRY_DELAY).await;
                     continue;
                 }
             },
         };
-        is_failing = false;
         // A regular permit may have become free during the wait for a client.
         let permit = permits.try_upgrade(permit);
         let overflow = permit.overflow().cloned();
+        if overflow.is_some() && limits.overflow_wait.is_zero() {
+            let cause = format!("the limit of open files allows only {} connections", limits.connections);
+            mesh.set_problem(CONNECTIONS_REFUSED, None, Some(&cause));
+        }
         let service = match overflow {
             Some(_) => &overflow_service,
             None => &service,

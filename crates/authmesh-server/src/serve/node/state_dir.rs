@@ -12,6 +12,7 @@ use authmesh_core::keyring::{self, RingFile};
 use crate::config::{Config, Secret};
 use crate::random;
 use crate::serve::ServeError;
+use crate::serve::base::problems::{ADMIN_API_DISABLED, STATE_DIR_UNUSABLE, StartupProblems};
 
 /// The data directory of the container image and the packages.
 const VOLUME: &str = "/var/lib/authmesh";
@@ -34,6 +35,7 @@ pub(crate) struct StateDirStatus {
     pub(crate) has_generated_credential: bool,
     /// Why the snapshot cannot be read, and how to fix that.
     pub(crate) snapshot_error: Option<String>,
+    pub(crate) problems: StartupProblems,
 }
 
 /// Fills in unset settings from the state directory. A single node without that directory still serves requests, but
@@ -63,13 +65,15 @@ pub(crate) fn apply_defaults(config: &mut Config, state_dir_flag: Option<&Path>)
             folder.display()
         )));
     }
+    let mut problems = StartupProblems::default();
     Ok(StateDirStatus {
-        snapshot_error: apply_defaults_in(config, folder.as_deref()).err(),
+        snapshot_error: apply_defaults_in(config, folder.as_deref(), &mut problems).err(),
         has_generated_credential: folder
             .as_ref()
-            .is_some_and(|folder| use_generated_credential(config, folder)),
+            .is_some_and(|folder| use_generated_credential(config, folder, &mut problems)),
         folder: folder.filter(|_| !is_in_use),
         _lock: lock,
+        problems,
     })
 }
 
@@ -126,7 +130,7 @@ pub(super) fn single_node_ring(config: &Config) -> Option<PathBuf> {
 
 /// Falls back to a generated admin credential, without which no one could revoke at this node. Applies only if the
 /// admin API listens on loopback. Returns whether the generated credential is used.
-fn use_generated_credential(config: &mut Config, folder: &Path) -> bool {
+fn use_generated_credential(config: &mut Config, folder: &Path, problems: &mut StartupProblems) -> bool {
     let is_local = config.admin.listen.is_some_and(|address| address.ip().is_loopback());
     let has_operators = config.admin.operators_file.is_some() || !config.operators.is_empty();
     if !is_local || config.admin.token.is_some() || has_operators {
@@ -134,18 +138,17 @@ fn use_generated_credential(config: &mut Config, folder: &Path) -> bool {
     }
     match load_or_create_credential(folder) {
         Ok(credential) => config.admin.token = Some(credential),
-        Err(error) => tracing::warn!(
-            target: "authmesh::serve::state",
-            folder = %folder.display(), %error,
-            "the admin API is disabled because this node cannot store a credential in its state folder: set \
-             admin.token_file"
-        ),
+        Err(error) => problems.add(ADMIN_API_DISABLED, format!("cannot store a credential: {error}")),
     }
     config.admin.token.is_some()
 }
 
 /// Puts the snapshot and key ring into `folder`, unless configured. Fails if a snapshot there lacks its key ring.
-fn apply_defaults_in(config: &mut Config, folder: Option<&Path>) -> Result<(), String> {
+pub(crate) fn apply_defaults_in(
+    config: &mut Config,
+    folder: Option<&Path>,
+    problems: &mut StartupProblems,
+) -> Result<(), String> {
     if config.revocations.snapshot.is_some() {
         return Ok(());
     }
@@ -164,11 +167,9 @@ fn apply_defaults_in(config: &mut Config, folder: Option<&Path>) -> Result<(), S
     // An error counts as an existing snapshot, because an inaccessible directory may contain one.
     if !snapshot.try_exists().unwrap_or(true) {
         if let Err(error) = prepare(folder, needs_ring) {
-            tracing::warn!(
-                target: "authmesh::serve::state",
-                folder = %folder.display(), %error,
-                "this node does not store revocations on disk because it cannot use its state folder: make the folder \
-                 writable for the user that runs the server"
+            problems.add(
+                STATE_DIR_UNUSABLE,
+                format!("revocations are not stored on disk: {error}"),
             );
             return Ok(());
         }
@@ -272,16 +273,20 @@ mod tests {
     use super::*;
     use crate::config::tests::config_with;
 
+    fn apply_in(config: &mut Config, folder: Option<&Path>) -> Result<(), String> {
+        apply_defaults_in(config, folder, &mut StartupProblems::default())
+    }
+
     #[test]
     fn single_node_uses_its_state_directory() {
         let folder = tempfile::tempdir().unwrap();
         let mut first = config_with(&[]);
-        apply_defaults_in(&mut first, Some(folder.path())).unwrap();
+        apply_in(&mut first, Some(folder.path())).unwrap();
         assert_eq!(first.revocations.snapshot, Some(folder.path().join("marks")));
         let ring = first.cluster.key_ring_file.unwrap();
         let text = fs::read(&ring).unwrap();
         let mut second = config_with(&[]);
-        apply_defaults_in(&mut second, Some(folder.path())).unwrap();
+        apply_in(&mut second, Some(folder.path())).unwrap();
         assert_eq!(second.cluster.key_ring_file, Some(ring.clone()));
         assert_eq!(
             fs::read(&ring).unwrap(),
@@ -298,7 +303,7 @@ mod tests {
         fs::write(broken.join("key-ring.toml"), "garbage").unwrap();
         for place in [None, Some(folder.path().join("missing")), Some(broken)] {
             let mut config = config_with(&[]);
-            apply_defaults_in(&mut config, place.as_deref()).unwrap();
+            apply_in(&mut config, place.as_deref()).unwrap();
             assert_eq!(
                 (config.revocations.snapshot, config.cluster.key_ring_file),
                 (None, None),
@@ -312,7 +317,7 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let credential = |more: &[(&str, &str)]| {
             let mut config = config_with(more);
-            let is_own = use_generated_credential(&mut config, folder.path());
+            let is_own = use_generated_credential(&mut config, folder.path(), &mut StartupProblems::default());
             (is_own, config.admin.token)
         };
         let (is_own, first) = credential(&[]);
@@ -344,7 +349,7 @@ mod tests {
             (("LOG_LEVEL", "info"), own.as_path()),
         ] {
             let mut config = config_with(&[("CLUSTER_KEY_RING_FILE", ring.to_str().unwrap()), more]);
-            apply_defaults_in(&mut config, Some(folder.path())).unwrap();
+            apply_in(&mut config, Some(folder.path())).unwrap();
             assert_eq!(config.revocations.snapshot.as_deref(), Some(snapshot), "{more:?}");
             assert_eq!(config.cluster.key_ring_file.as_deref(), Some(&*ring));
         }

@@ -5,7 +5,7 @@
 //! [`MatchModes`] apply.
 
 use std::iter;
-use std::sync::Once;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use authmesh_core::{AuthMesh, Verifier};
 use authmesh_tower::policy::RoutePolicy;
@@ -48,7 +48,7 @@ pub(crate) struct Routes {
     pub(crate) resources: Resources,
     /// Assumed if the proxy sends no path. With `None`, such requests are rejected if any rule depends on the path.
     default_path: Option<&'static str>,
-    missing_headers_warning: Once,
+    has_missed_headers: AtomicBool,
 }
 
 impl Routes {
@@ -95,7 +95,7 @@ impl Routes {
             resources,
             modes: path_aliases::modes(ignore_case),
             default_path: None,
-            missing_headers_warning: Once::new(),
+            has_missed_headers: AtomicBool::new(false),
         })
     }
 
@@ -105,6 +105,11 @@ impl Routes {
         self.rules
             .iter()
             .filter_map(|rule| Some((rule.path.as_str(), rule.guard.rollout()?)))
+    }
+
+    /// Whether a proxy's request since the last call has lacked the method or host that would select one route.
+    pub(crate) fn take_missing_headers(&self) -> bool {
+        self.has_missed_headers.swap(false, Ordering::Relaxed)
     }
 
     /// Assumes `path` for requests that have none. Safe only without a proxy in front.
@@ -121,6 +126,7 @@ impl Routes {
         &self,
         original: &OriginalRequest<'_>,
         headers: &HeaderMap,
+        is_from_proxy: bool,
     ) -> Result<Vec<&RouteRule>, &'static str> {
         let override_methods = match original.method() {
             Some(method) if self.differ_by_method => method_overrides::methods(headers, method)?,
@@ -139,16 +145,14 @@ impl Routes {
                 );
             }
         };
-        // Warn only if the proxy's configuration causes the ambiguity, and not the client's request.
-        if indexes.len() > 1 && !original.has_method_and_host() && (self.differ_by_method || self.differ_by_host()) {
-            self.missing_headers_warning.call_once(|| {
-                tracing::warn!(
-                    target: "authmesh::serve::routes",
-                    "the routes depend on the method or host, but the proxy does not send exactly one method and one \
-                     host, so tokens must satisfy every route that could apply. Configure the proxy to set \
-                     X-Forwarded-Method and X-Forwarded-Host"
-                );
-            });
+        // It is a problem only if the proxy's configuration causes the ambiguity, and not the client's request.
+        if indexes.len() > 1
+            && is_from_proxy
+            && !self.has_missed_headers.load(Ordering::Relaxed)
+            && !original.has_method_and_host()
+            && (self.differ_by_method || self.differ_by_host())
+        {
+            self.has_missed_headers.store(true, Ordering::Relaxed);
         }
         let rules = indexes.into_iter().filter_map(|index| self.rules.get(index));
         Ok(rules.filter(|rule| !rule.guard.is_public()).collect())

@@ -12,6 +12,7 @@ use crate::serve::Limits;
 use crate::serve::api::admin::page::history::History;
 use crate::serve::api::forward::{self, ForwardSettings, ForwardState};
 use crate::serve::api::{admin, cache, logout, tokens};
+use crate::serve::base::problems::{PROXY_HEADERS_MISSING, keep_checking};
 use crate::serve::base::task;
 use crate::serve::listener::accept;
 use crate::serve::listener::service::ListenerService;
@@ -37,6 +38,8 @@ impl RunningNode {
         let mesh = sign_out.mesh.clone();
         let stop = CancellationToken::new();
         files.report_to(&mesh);
+        sockets.problems.report_to(&mesh);
+        sign_out.providers.report_to(&mesh, &stop);
         if let Some(tokens) = sign_out.tokens.clone() {
             task::spawn(database::keep_checking(mesh.clone(), tokens, stop.clone()));
         }
@@ -52,6 +55,15 @@ impl RunningNode {
         let startup = Startup::begin(&mesh, &stop);
         let service = forward::service(sign_out.clone(), settings, metrics, limits);
         let forward_state = service.fast_path();
+        if let Some(state) = forward_state.clone() {
+            let mesh = mesh.clone();
+            keep_checking(stop.clone(), move || {
+                if state.settings.routes.load().take_missing_headers() {
+                    let cause = "the proxy does not send exactly one method and one host";
+                    mesh.set_problem(PROXY_HEADERS_MISSING, None, Some(cause));
+                }
+            });
+        }
         let forward_auth = accept::serve(
             sockets.forward,
             certificate_for("server"),

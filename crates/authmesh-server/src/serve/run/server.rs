@@ -12,11 +12,11 @@ use super::systemd;
 use crate::config::Config;
 use crate::output;
 use crate::serve::api::forward::ForwardSettings;
-use crate::serve::base::problems::{AUDIT_FILE_FAILING, LOG_LINES_DROPPED, watch_queue};
+use crate::serve::base::problems::{AUDIT_FILE_FAILING, LOG_LINES_DROPPED, STATE_DIR_UNUSABLE, watch_queue};
 use crate::serve::base::reload::WatchedFiles;
 use crate::serve::node::bootstrap::NodeBuilder;
 use crate::serve::node::node_file::NodeFile;
-use crate::serve::node::state_dir;
+use crate::serve::node::{client_certificates, state_dir};
 use crate::serve::observe::logging;
 use crate::serve::observe::telemetry::Exporters;
 use crate::serve::observe::trail::Sinks;
@@ -50,7 +50,7 @@ pub(crate) async fn run(
     ];
     logging::init(&loaded.config.log, &exporters, sinks);
     state_dir::use_ring_beside_snapshot(&mut loaded.config)?;
-    let state = state_dir::apply_defaults(&mut loaded.config, source.state_dir.as_deref())?;
+    let mut state = state_dir::apply_defaults(&mut loaded.config, source.state_dir.as_deref())?;
     // The only warning about a loopback address of the admin API is that it may have no credential.
     loaded
         .warnings
@@ -80,15 +80,17 @@ pub(crate) async fn run(
             state.has_generated_credential,
         );
         if let Err(error) = file.write(folder) {
-            tracing::warn!(
-                target: "authmesh::serve::state",
-                folder = %folder.display(), %error, "commands will not find this node with --state-dir"
+            let cause = format!(
+                "commands will not find this node with --state-dir {}: {error}",
+                folder.display()
             );
+            state.problems.add(STATE_DIR_UNUSABLE, cause);
         }
     }
     let limits = Limits::new(config, open_file_limit, sockets.optional_listener_count());
 
-    let builder = NodeBuilder::new(config, address, state.snapshot_error, &metrics, &watched).await?;
+    let builder = NodeBuilder::new(config, address, state.snapshot_error, &metrics, &watched).await;
+    let builder = builder.inspect_err(|_| state.problems.log())?;
     // From here on, other nodes may know this node, so it has to leave the cluster before it exits.
     let stop = signals.enable_graceful_stop();
     let node = builder.start().await?;
@@ -97,6 +99,8 @@ pub(crate) async fn run(
     let mesh = node.sign_out.mesh.clone();
     let settings = ForwardSettings::from_config(config, &mesh)?;
     exporters.report_to(&mesh);
+    state.problems.report_to(&mesh);
+    client_certificates::watch(config, &mesh, &watched.stop_token());
     for (kind, queue) in queues {
         if let Some(queue) = queue {
             watch_queue(&mesh, watched.stop_token(), kind, queue);

@@ -11,6 +11,7 @@ use crate::serve::ServeError;
 use crate::serve::api::admin::auth::access::{AdminAccess, load_access};
 use crate::serve::api::logout::Budget;
 use crate::serve::base::credential::Credential;
+use crate::serve::base::problems::{ADMIN_API_DISABLED, StartupProblems};
 use crate::serve::base::reload::WatchedFiles;
 use crate::serve::listener::certificate::ServerCertificate;
 
@@ -24,10 +25,11 @@ pub(crate) struct Sockets {
     pub(super) cache: Option<(TcpListener, Credential)>,
     pub(super) tokens: Option<TcpListener>,
     pub(super) certificate: Option<Arc<ServerCertificate>>,
+    pub(crate) problems: StartupProblems,
 }
 
 impl Sockets {
-    pub(crate) const fn new(forward: TcpListener, admin: Option<(TcpListener, Arc<AdminAccess>)>) -> Self {
+    pub(crate) fn new(forward: TcpListener, admin: Option<(TcpListener, Arc<AdminAccess>)>) -> Self {
         Self {
             forward,
             admin,
@@ -35,6 +37,7 @@ impl Sockets {
             cache: None,
             tokens: None,
             certificate: None,
+            problems: StartupProblems::default(),
         }
     }
 
@@ -47,7 +50,12 @@ impl Sockets {
         let certificate = config.tls.as_ref().map(ServerCertificate::load);
         let certificate = certificate.transpose().map_err(ServeError::new)?;
         let forward = bind(config.server.listen).await?;
-        let mut sockets = Self::new(forward, bind_admin(config, is_admin_optional, files).await?);
+        let mut sockets = Self::new(forward, None);
+        match bind_admin(config, files).await {
+            Ok(admin) => sockets.admin = admin,
+            Err(error) if is_admin_optional => sockets.problems.add(ADMIN_API_DISABLED, error.to_string()),
+            Err(error) => return Err(error),
+        }
         sockets.certificate = certificate.map(Arc::new);
         if let Some(address) = config.logout.listen {
             sockets.logout = Some((bind(address).await?, logout_budget(config)));
@@ -86,7 +94,6 @@ impl Sockets {
 
 async fn bind_admin(
     config: &Config,
-    is_optional: bool,
     files: &WatchedFiles,
 ) -> Result<Option<(TcpListener, Arc<AdminAccess>)>, ServeError> {
     let access = load_access(config, files);
@@ -100,15 +107,7 @@ async fn bind_admin(
         );
         return Ok(None);
     };
-    match bind(address).await {
-        Ok(listener) => Ok(Some((listener, access))),
-        Err(error) if is_optional => {
-            // The error ends in "choose another address", which this message continues.
-            tracing::warn!(target: "authmesh::serve", "the admin API is disabled: {error} with admin.listen");
-            Ok(None)
-        }
-        Err(error) => Err(error),
-    }
+    Ok(Some((bind(address).await?, access)))
 }
 
 fn logout_budget(config: &Config) -> Budget {

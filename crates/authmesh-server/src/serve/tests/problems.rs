@@ -1,16 +1,21 @@
 //! Causes every kind of problem, and checks that every view shows it until its cause is removed. Time is virtual, and
 //! stands still while a command runs.
 
+use std::fs::File;
+use std::net::{SocketAddr, TcpStream};
 use std::path::PathBuf;
 
+use authmesh_core::jose::{Algorithm, pair};
 use authmesh_core::memory::{self, Hub, HubGossip};
 use authmesh_core::ports::{
-    ActiveToken, BoxFuture, ChannelId, Clock, Commit, Committed, Digests, Epoch, Fetched, Gossip as _, Head, KeyFetch,
-    KeySource, KeyStore, Log, LogSlice, MarkTable, Nonce, PortError, Position, StoredMark, TokenSource, TokenState,
-    UpstreamError, UpstreamFault,
+    ActiveToken, BoxFuture, Bus, BusStream, ChannelId, Clock, Commit, Committed, Digests, Epoch, Fetched, Gossip as _,
+    Head, KeyFetch, KeySource, KeyStore, Log, LogSlice, MarkTable, Nonce, PortError, Position, StoredMark, TokenSource,
+    TokenState, UpstreamError, UpstreamFault,
 };
+use authmesh_core::proto::keys::KeyPolicy;
 use authmesh_core::proto::time::{Moment, Now, Unix};
-use authmesh_core::{PROBLEM_KINDS, ProblemKind, Rules, Severity, Status, Token, UpstreamRules};
+use authmesh_core::{LogoutRules, PROBLEM_KINDS, ProblemKind, Rules, Severity, Status, Token, UpstreamRules};
+use authmesh_oidc::{HttpClient, SignOut};
 use authmesh_tokens::{MemoryStore, New, Row, Store, StoreError, Sweep, Table, TokenId, Tokens, WithTokens as _};
 use parking_lot::Mutex;
 use rcgen::KeyPair;
@@ -24,10 +29,13 @@ use super::telemetry::collector::export_span;
 use super::*;
 use crate::cli::tests::run_at;
 use crate::config::read_password;
+use crate::config::tests::config_with;
 use crate::output::{Destination, DropCounts, LineKind, LineQueue};
-use crate::serve::base::problems::{SERVER_PROBLEM_KINDS, watch_queue};
+use crate::serve::base::problems::{SERVER_PROBLEM_KINDS, StartupProblems, watch_queue};
 use crate::serve::base::reload::WatchedFile;
+use crate::serve::node::state_dir;
 use crate::serve::observe::telemetry::Exporters;
+use crate::serve::routing::original::OriginalRequest;
 use crate::serve::run::config_reload::ConfigReloader;
 use crate::serve::{Node, RunningNode, ServerCertificate, Sockets, api};
 
@@ -50,6 +58,16 @@ struct Conditions {
     days_until_expiry: Option<i64>,
     is_output_broken: bool,
     is_collector_down: bool,
+    does_proxy_omit_method: bool,
+    are_connections_too_many: bool,
+    is_admin_port_taken: bool,
+    is_state_dir_missing: bool,
+    are_sign_outs_denied: bool,
+    do_logouts_lack_sub: bool,
+    is_kid_reused: bool,
+    is_snapshot_locked: bool,
+    is_wait_denied: bool,
+    is_pubsub_denied: bool,
     is_refused_service_running: bool,
     clock_lead_seconds: u64,
     is_jwks_down: bool,
@@ -87,6 +105,12 @@ enum Traffic {
     Lines,
     Spans,
     FollowerCalls,
+    Logouts,
+    SignOuts,
+    Connections,
+    ProxyRequests,
+    /// The fault is there at the start, and only a restart ends the problem.
+    NoneUntilRestart,
 }
 
 /// The kind of problem, a part of its cause, the traffic, and what goes wrong.
@@ -97,15 +121,20 @@ const CASES: &[Case] = &[
     ("blind", "unavailable", Traffic::None, |c| (c.is_redis_down, c.is_gossip_cut) = (true, true)),
     ("redis_unavailable", "unavailable", Traffic::None, |c| c.is_redis_down = true),
     ("commits_failing", "NOPERM", Traffic::Revocations, |c| c.are_commits_refused = true),
+    ("pubsub_failing", "NOPERM", Traffic::None, |c| c.is_pubsub_denied = true),
+    ("replication_unsafe", "rejects WAIT", Traffic::None, |c| c.is_wait_denied = true),
     ("gossip_unreachable", "UDP", Traffic::None, |c| c.is_gossip_cut = true),
     ("snapshot_failing", "No such file", Traffic::Revocations, |c| c.is_snapshot_folder_gone = true),
+    ("snapshot_shared", "is locked", Traffic::NoneSinceStart, |c| c.is_snapshot_locked = true),
     ("revocations_near_limit", "limit of 10", Traffic::TokenRevocations, |c| c.is_flooded_with_revocations = true),
     ("clock_wrong", "differ by", Traffic::None, |c| c.clock_lead_seconds = 600),
     ("clock_skew", "ahead of Redis", Traffic::None, |c| c.clock_lead_seconds = 10),
     ("keys_missing", "no route", Traffic::NoneSinceStart, |c| c.is_jwks_down = true),
     ("keys_refresh_failing", "trusted for another", Traffic::KeyRefreshes, |c| c.is_jwks_down = true),
+    ("key_refused", "reuses the kid", Traffic::KeyRefreshes, |c| c.is_kid_reused = true),
     ("key_store_failing", "no route", Traffic::NoneSinceStart, |c| c.is_key_store_down = true),
     ("issuer_mismatch", "discovery document", Traffic::NoneSinceStart, |c| c.has_trailing_slash_in_discovery = true),
+    ("logouts_ineffective", "no subject (sub)", Traffic::Logouts, |c| c.do_logouts_lack_sub = true),
     ("credentials_rejected", "no route", Traffic::NoneSinceStart, |c| c.rechecks = Response::Fails(UpstreamFault::Configuration)),
     ("provider_failing", "no route", Traffic::NoneSinceStart, |c| c.introspection = Response::Fails(UpstreamFault::Unreachable)),
     // Anyone can cause these two with invalid tokens.
@@ -123,6 +152,11 @@ const CASES: &[Case] = &[
     ("log_lines_dropped", "no space", Traffic::Lines, |c| c.is_output_broken = true),
     ("telemetry_failing", "HTTP 401", Traffic::Spans, |c| c.is_collector_down = true),
     ("database_failing", "no route", Traffic::ApiKeys, |c| c.is_database_down = true),
+    ("sign_outs_failing", "403", Traffic::SignOuts, |c| c.are_sign_outs_denied = true),
+    ("state_dir_unusable", "No such file", Traffic::NoneUntilRestart, |c| c.is_state_dir_missing = true),
+    ("admin_api_disabled", "cannot listen", Traffic::NoneUntilRestart, |c| c.is_admin_port_taken = true),
+    ("connections_refused", "open files", Traffic::Connections, |c| c.are_connections_too_many = true),
+    ("proxy_headers_missing", "one method", Traffic::ProxyRequests, |c| c.does_proxy_omit_method = true),
     ("follower_refused", "orders=AUDIENCE", Traffic::FollowerCalls, |c| c.is_refused_service_running = true),
 ];
 
@@ -140,11 +174,13 @@ impl Clock for Mock<(Instant, Unix)> {
     }
 }
 
-impl KeySource for Mock<FixedKeys> {
+/// The second JWKS has another key under a `kid` of the first.
+impl KeySource for Mock<[FixedKeys; 2]> {
     fn fetch(&self, request: KeyFetch) -> BoxFuture<'_, Result<Fetched, UpstreamError>> {
-        match self.0.lock().is_jwks_down {
+        let conditions = self.0.lock();
+        match conditions.is_jwks_down {
             true => Box::pin(async { Err(UpstreamError::new(UpstreamFault::Unreachable, "no route")) }),
-            false => self.1.fetch(request),
+            false => self.1[usize::from(conditions.is_kid_reused)].fetch(request),
         }
     }
 
@@ -193,7 +229,21 @@ impl TokenSource for Mock<SelectResponse> {
 
 type LogResult<'a, T> = BoxFuture<'a, Result<T, PortError>>;
 
+impl Bus for Mock<Arc<Cluster>> {
+    fn subscribe(&self) -> LogResult<'_, BusStream> {
+        self.1.subscribe()
+    }
+
+    fn current_error(&self) -> Option<String> {
+        self.0.lock().is_pubsub_denied.then(|| "NOPERM".to_owned())
+    }
+}
+
 impl Log for Mock<Arc<Cluster>> {
+    fn replication_warning(&self) -> Option<String> {
+        self.0.lock().is_wait_denied.then(|| "Redis rejects WAIT".to_owned())
+    }
+
     fn commit(&self, commit: Commit) -> LogResult<'_, Committed> {
         match self.0.lock().are_commits_refused {
             true => Box::pin(async { Err(PortError::Refused("NOPERM".into())) }),
@@ -288,6 +338,7 @@ struct Environment {
     gossip: [Arc<HubGossip>; 2],
     folder: TempDir,
     tls_key: KeyPair,
+    snapshot_lock: Mutex<Option<File>>,
 }
 
 impl Environment {
@@ -302,6 +353,7 @@ impl Environment {
             gossip: [(); 2].map(|()| Arc::new(hub.node())),
             hub,
             folder: tempfile::tempdir().unwrap(),
+            snapshot_lock: Mutex::default(),
             tls_key: KeyPair::generate().unwrap(),
         };
         std::fs::create_dir(this.path("state")).unwrap();
@@ -331,6 +383,11 @@ impl Environment {
         if let [Some(a), Some(b)] = self.gossip.each_ref().map(|gossip| gossip.address()) {
             self.hub.cut(a, b, new.is_gossip_cut);
         }
+        *self.snapshot_lock.lock() = new.is_snapshot_locked.then(|| {
+            let file = File::create(self.path("state/marks.lock")).unwrap();
+            file.lock().unwrap();
+            file
+        });
         let password = if new.is_password_file_empty { "" } else { "a-password" };
         self.write("password", password);
         let certificate = certificate(&self.tls_key, [-9, new.days_until_expiry.unwrap_or(15)]);
@@ -346,6 +403,16 @@ impl Environment {
     }
 }
 
+/// A logout token without `sub`.
+fn logout_token(key: &pair::KeyPair, issuer: &str, now: Unix) -> String {
+    let header = json!({ "alg": "EdDSA", "kid": "logout", "typ": "logout+jwt" });
+    let claims = json!({
+        "iss": issuer, "aud": "web", "iat": now, "exp": now + 120, "jti": "j1", "sid": "s1",
+        "events": { "http://schemas.openid.net/event/backchannel-logout": {} },
+    });
+    key.jws(&header, claims.to_string().as_bytes()).unwrap()
+}
+
 struct Fixture {
     node: RunningNode,
     member: AuthMesh,
@@ -357,6 +424,8 @@ struct Fixture {
     admin: Router,
     /// The forward-auth API, with the settings that a case needs.
     forward: Router,
+    forward_address: SocketAddr,
+    logout_token: String,
     admin_url: String,
     config_file: String,
     conditions: Arc<Mutex<Conditions>>,
@@ -384,7 +453,12 @@ impl Fixture {
         let builder = |name, index: usize| {
             let builder = AuthMesh::builder().name(name).key_ring(ring());
             builder
-                .join_through(Arc::new(environment.mock(redis())), redis(), redis(), redis())
+                .join_through(
+                    Arc::new(environment.mock(redis())),
+                    Arc::new(environment.mock(redis())),
+                    redis(),
+                    redis(),
+                )
                 .gossip(Arc::clone(&environment.gossip[index]) as _)
         };
         let (rules, keys) = (Rules::for_audiences(["dev-api"]), || FixedKeys::new(jwks.clone()));
@@ -394,12 +468,28 @@ impl Fixture {
         let provider = |select: SelectResponse| Arc::new(environment.mock(select));
         let table = Table::new(environment.mock(MemoryStore::default())).ring(ring());
         let table = table.clock(Arc::new(Mock(Arc::default(), environment.started)));
+        let signing_keys = [(); 2].map(|()| pair::KeyPair::generate(Algorithm::EdDSA).unwrap());
+        let key_sets = signing_keys.each_ref().map(|key| {
+            let mut jwks: Value = serde_json::from_slice(&jwks).unwrap();
+            jwks["keys"].as_array_mut().unwrap().push(key.jwk("logout"));
+            FixedKeys::new(jwks.to_string())
+        });
+        let mut key_policy = KeyPolicy::DEFAULT;
+        key_policy.refuse_changed_keys = true;
+        let mut logout_rules = LogoutRules::for_clients(["web"]);
+        logout_rules.whole_subject = true;
         let mesh = builder("a", 0)
             .clock(Arc::new(environment.mock(environment.started)))
             .mark_cap(10)
             .publish_keys(Arc::new(environment.mock(())))
             .snapshot(environment.path("state/marks"))
-            .issuer(issuer_url, Arc::new(environment.mock(keys())), rules.clone())
+            .issuer_with(
+                issuer_url,
+                Arc::new(environment.mock(key_sets)),
+                key_policy,
+                rules.clone(),
+            )
+            .logout(issuer_url, logout_rules)
             .recheck(issuer_url, provider(|c| c.rechecks), recheck_rules)
             .upstream(
                 PARTNER,
@@ -435,11 +525,20 @@ impl Fixture {
             metrics: metrics.clone(),
             files: files.clone(),
         };
+        let forward_address = forward_listener.local_addr().unwrap();
+        // As with a limit of open files that leaves no room for clients.
+        let limits = Limits {
+            connections: 0,
+            overflow_wait: Duration::ZERO,
+            ..Limits::default()
+        };
         let sockets = Sockets::new(forward_listener, Some((admin_listener, admin_access(CREDENTIAL))));
         Self {
             admin: admin_router(node.sign_out.clone(), admin_access(CREDENTIAL), files.clone()),
-            node: RunningNode::start(node, sockets, settings.unwrap(), Limits::default()),
+            node: RunningNode::start(node, sockets, settings.unwrap(), limits),
             forward: Router::new(),
+            forward_address,
+            logout_token: logout_token(&signing_keys[0], issuer_url, environment.started.1),
             admin_url: format!("http://{address}"),
             config_file: environment.path("authmesh.toml").display().to_string(),
             token: issuer.issue(&DevClaims::default(), DevAlg::Es256).unwrap(),
@@ -488,6 +587,49 @@ impl Fixture {
                 self.exporters = Arc::new(Exporters::new(&config, |_| None).unwrap());
                 self.exporters.report_to(&mesh);
             }
+            "sign_outs_failing" => {
+                let conditions = Arc::clone(&self.conditions);
+                let respond = async move || match conditions.lock().are_sign_outs_denied {
+                    true => StatusCode::FORBIDDEN,
+                    false => StatusCode::NO_CONTENT,
+                };
+                let request = format!("POST {}/{{subject}}", serve(Router::new().fallback(respond)).await);
+                let http = HttpClient::builder().danger_allow_http(true).build().unwrap();
+                let providers = Providers::for_issuer(PARTNER, SignOut::new(&http).subject([request]).unwrap());
+                providers.report_to(&mesh, &self.files.stop_token());
+                let service = SignOutService::new(mesh, None, providers);
+                self.admin = admin_router(service, admin_access(CREDENTIAL), self.files.clone());
+            }
+            "state_dir_unusable" => {
+                let folder = environment.path(if self.conditions.lock().is_state_dir_missing {
+                    "missing"
+                } else {
+                    ""
+                });
+                let mut problems = StartupProblems::default();
+                state_dir::apply_defaults_in(&mut config_with(&[]), Some(&folder), &mut problems).unwrap();
+                problems.report_to(&mesh);
+            }
+            "admin_api_disabled" => {
+                let mut config = config_with(&[("SERVER_LISTEN", "127.0.0.1:0"), ("ADMIN_TOKEN", CREDENTIAL)]);
+                let is_taken = self.conditions.lock().is_admin_port_taken;
+                config.admin.listen = Some(if is_taken {
+                    self.forward_address
+                } else {
+                    config.server.listen
+                });
+                let sockets = Sockets::bind(&config, true, &self.files).await;
+                sockets.unwrap().problems.report_to(&mesh);
+            }
+            "proxy_headers_missing" => {
+                let route = [
+                    ("ROUTES_0_PATH", "/"),
+                    ("ROUTES_0_METHODS", "POST"),
+                    ("ROUTES_0_SCOPES", "write"),
+                ];
+                let settings = &self.node.forward_state.as_ref().unwrap().settings;
+                settings.reload(&config_with(&route), &mesh).unwrap();
+            }
             "follower_refused" => {
                 let settings = ForwardSettings::from_config(&with_followers(&["orders"]), &mesh).unwrap();
                 let metrics = Metrics::new().unwrap();
@@ -495,6 +637,11 @@ impl Fixture {
             }
             _ => {}
         }
+    }
+
+    async fn stop(self) {
+        self.files.stop();
+        tokio::join!(self.node.stop(), self.member.shutdown());
     }
 
     /// Sends the traffic of one step. Its results do not matter.
@@ -528,6 +675,24 @@ impl Fixture {
                 self.lines.finish(Duration::MAX);
             }
             Traffic::Spans => export_span(&self.exporters).await,
+            Traffic::Logouts if self.conditions.lock().do_logouts_lack_sub => {
+                mesh.back_channel_logout(&self.logout_token).await.unwrap();
+            }
+            // No further sign-out is needed to notice the recovery.
+            Traffic::SignOuts if self.conditions.lock().are_sign_outs_denied => {
+                let body = json!({ "subject": "alice", "issuer": PARTNER });
+                send(&self.admin, "POST", "/v1/revocations", body.to_string()).await;
+            }
+            Traffic::Connections if self.conditions.lock().are_connections_too_many => {
+                TcpStream::connect(self.forward_address).unwrap();
+            }
+            Traffic::ProxyRequests if step == 0 && self.conditions.lock().does_proxy_omit_method => {
+                let headers = http::HeaderMap::new();
+                let routes = self.node.forward_state.as_ref().unwrap().settings.routes.load();
+                routes
+                    .rules_for(&OriginalRequest::parse(&headers).unwrap(), &headers, true)
+                    .unwrap();
+            }
             Traffic::FollowerCalls if self.conditions.lock().is_refused_service_running => {
                 let basic = basic("orders", &mesh.follower_secret("orders"));
                 call(
@@ -599,9 +764,10 @@ impl Fixture {
 }
 
 async fn check(kind: &'static ProblemKind, (name, cause, traffic, fault): Case, log: &CapturedLog) {
-    let environment = Environment::new();
+    let mut environment = Environment::new();
     let is_since_start = [
         Traffic::NoneSinceStart,
+        Traffic::NoneUntilRestart,
         Traffic::OpaqueSinceStart,
         Traffic::SignedSinceStart,
     ]
@@ -637,7 +803,14 @@ async fn check(kind: &'static ProblemKind, (name, cause, traffic, fault): Case, 
     if let Some(expiry) = kind.expiry {
         advance(expiry).await;
     }
-    until_logged(traffic, &[" INFO "], "").await;
+    if traffic == Traffic::NoneUntilRestart {
+        fixture.stop().await;
+        environment = Environment::new();
+        fixture = Fixture::start(&environment).await;
+        fixture.start_part(&environment, kind).await;
+    } else {
+        until_logged(traffic, &[" INFO "], "").await;
+    }
     for step in 0..1000 {
         if fixture.node.mesh.health().problems.is_empty() {
             break;
@@ -646,8 +819,7 @@ async fn check(kind: &'static ProblemKind, (name, cause, traffic, fault): Case, 
         sleep(STEP).await;
     }
     assert_eq!(fixture.views(kind, cause).await, [false; 6], "{name}:\n{}", log.text());
-    fixture.files.stop();
-    tokio::join!(fixture.node.stop(), fixture.member.shutdown());
+    fixture.stop().await;
 }
 
 #[test]
@@ -676,4 +848,39 @@ fn every_problem_is_in_every_view_until_its_cause_is_removed() {
     };
     let failed = kinds.into_iter().zip(CASES).filter(fails).map(|(kind, _)| kind.name);
     assert_eq!(failed.collect::<Vec<_>>(), [""; 0]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn problems_with_a_provider_end_without_further_tokens() {
+    use Traffic::{KeyRefreshes, OpaqueSinceStart as Opaque};
+    use UpstreamFault::{Answer, Unreachable};
+    // The second field is the time in seconds within which the problem must end.
+    type Recovery = (&'static str, u64, Traffic, fn(&mut Conditions));
+    #[rustfmt::skip]
+    let cases: [Recovery; 5] = [
+        ("keys_refresh_failing", 35, KeyRefreshes, |c| c.is_jwks_down = true),
+        ("provider_failing", 35, Opaque, |c| c.introspection = Response::Fails(Answer)),
+        ("provider_failing", 35, Opaque, |c| c.introspection = Response::FailsForClients(Unreachable)),
+        ("token_checks_failing", 640, Opaque, |c| c.introspection = Response::FailsForClients(Answer)),
+        ("tokens_inactive", 640, Opaque, |c| c.introspection = Response::Inactive),
+    ];
+    for (kind, seconds, traffic, fault) in cases {
+        let environment = Environment::new();
+        let fixture = Fixture::start(&environment).await;
+        let mesh = &fixture.node.mesh;
+        sleep(Duration::from_secs(10)).await;
+        environment.change(fault);
+        for step in 0..15 {
+            fixture.send(traffic, step).await;
+            sleep(STEP / 2).await;
+        }
+        assert_eq!(causes(mesh, kind).len(), 1, "{kind}: {:#?}", mesh.health());
+        environment.change(|_| {});
+        advance(Duration::from_secs(seconds - 30)).await;
+        sleep(Duration::from_secs(30)).await;
+        let health = mesh.health();
+        let is_open = health.upstreams.iter().any(|upstream| upstream.open);
+        assert!(health.problems.is_empty() && !is_open, "{kind}: {health:#?}");
+        fixture.stop().await;
+    }
 }

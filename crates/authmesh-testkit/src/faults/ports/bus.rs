@@ -15,6 +15,10 @@ impl<T: Bus + ?Sized> Bus for Faulty<T> {
         Box::pin(self.subscribe_with_faults(move || self.inner.subscribe_as(me)))
     }
 
+    fn current_error(&self) -> Option<String> {
+        self.inner.current_error()
+    }
+
     fn tell(&self, member: Origin, message: Vec<u8>) -> BoxFuture<'_, Result<(), PortError>> {
         let call = Call::Tell {
             member,

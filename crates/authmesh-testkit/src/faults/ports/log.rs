@@ -15,6 +15,10 @@ impl<T: Log + ?Sized> Log for Faulty<T> {
         self.inner.is_in_memory()
     }
 
+    fn replication_warning(&self) -> Option<String> {
+        self.inner.replication_warning()
+    }
+
     fn commit(&self, commit: Commit) -> BoxFuture<'_, Result<Committed, PortError>> {
         let call = Call::Commit(commit.clone());
         let forward = move || self.inner.commit(commit.clone());

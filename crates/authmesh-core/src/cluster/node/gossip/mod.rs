@@ -16,6 +16,7 @@ use tracing::Instrument as _;
 
 use super::ports::split_result;
 use super::{Codec, Node};
+use crate::base::problems::kinds;
 use crate::base::random::reservoir;
 use crate::base::telemetry::{Empty, Timing, attr_value, span};
 use crate::ports::{DatagramSeal, GossipEvent, GossipNode, GossipPeer, GossipStream};
@@ -81,13 +82,14 @@ pub(crate) fn gossip_node(node: &Node) -> GossipNode {
 
 /// Opens the gossip adapter. Returns `None` without gossip, or on a failure, after which the caller retries.
 pub(super) async fn open(node: &Node) -> Option<GossipStream> {
-    match node.gossip()?.open(gossip_node(node)).await {
-        Ok(stream) => Some(stream),
-        Err(error) => {
-            tracing::error!(target: TARGET, %error, "gossip could not be started; retrying");
-            None
-        }
-    }
+    let result = node.gossip()?.open(gossip_node(node)).await;
+    let cause = result
+        .as_ref()
+        .err()
+        .map(|error| format!("gossip could not be started on this node: {error}"));
+    node.problems
+        .set(node.now(), kinds::GOSSIP_UNREACHABLE, None, cause.as_deref());
+    result.ok()
 }
 
 /// Converts a gossip event into an input for the machine, with a response channel if the event is a request

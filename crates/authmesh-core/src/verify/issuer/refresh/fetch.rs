@@ -91,7 +91,7 @@ impl Issuer {
                     keys.shared.document.clone(),
                     response.etag.or_else(|| keys.shared.etag.clone()),
                 )),
-                reused_kids: Arc::default(),
+                reused_kids: Arc::clone(&keys.reused_kids),
             },
             (FetchedBody::NotModified, _) => {
                 let what = "304 to a request without an entity tag";

@@ -12,7 +12,7 @@ use tokio::task::JoinSet;
 use super::report::Findings;
 use crate::cli::common::text::count;
 use crate::config::{Config, Issuer, IssuerSignOut, IssuerUpstream, Validate};
-use crate::serve::IssuerClients;
+use crate::serve::{IssuerClients, Providers};
 
 const TOPIC: &str = "issuers";
 const OKTA_DOMAINS: [&str; 3] = [".okta.com", ".oktapreview.com", ".okta-emea.com"];
@@ -133,7 +133,6 @@ fn check_keycloak_client(issuer: &Issuer, upstream: &IssuerUpstream, report: &mu
     }
 }
 
-/// Signs out a user and a session that do not exist, which tests our credentials without side effects.
 async fn check_sign_out(issuer: &Issuer, settings: &IssuerSignOut, allow_http: bool, report: &mut Findings) {
     let url = &issuer.url;
     let (client, plan) = match IssuerClients::new(issuer, allow_http).and_then(|clients| clients.sign_out(settings)) {
@@ -143,28 +142,7 @@ async fn check_sign_out(issuer: &Issuer, settings: &IssuerSignOut, allow_http: b
             return;
         }
     };
-    let mut random = [0; 16];
-    if getrandom::fill(&mut random).is_err() {
-        report.unknown(format!("issuer {url}: the system provides no random numbers"), "");
-        return;
-    }
-    // Some providers reject IDs that are not UUIDs.
-    let hex = format!("{:032x}", u128::from_be_bytes(random));
-    let parts = [0..8, 8..12, 12..16, 16..20, 20..32].map(|part| hex.get(part).unwrap_or_default().to_owned());
-    let random_uuid = parts.join("-");
-    let result = async {
-        if client.ends_subjects() {
-            client.end_subject(&random_uuid).await?;
-        }
-        // Clerk and WorkOS have no request for a whole user, so `end_subject` has listed the user's sessions. That has
-        // tested the credentials, and these providers may reject a made-up session ID as malformed.
-        let has_listed_sessions = plan.subject.is_empty() && client.lists_sessions();
-        if client.ends_sessions() && !has_listed_sessions {
-            client.end_session(&random_uuid).await?;
-        }
-        Ok::<_, authmesh_core::ports::UpstreamError>(())
-    };
-    match result.await {
+    match Providers::test(&client, &plan).await {
         Ok(()) => report.ok(format!(
             "issuer {url}: sign_out works: it ends users' sessions at the provider"
         )),

@@ -45,8 +45,8 @@ fn receipts_are_printed_as_text() {
             "revoked: subject alice\n\
              \x20 covers   tokens issued up to 12:30:40 UTC\n\
              \x20 kept     until 2026-11-22 13:30:40 UTC\n\
-             \x20 state    held only in this node's memory, and lost when the node stops. Set revocations.snapshot to save \
-             revocations to disk\n",
+             \x20 state    held only in this node's memory, and lost when the node stops. Give the node a writable \
+             state directory, or a writable file in revocations.snapshot\n",
         ),
     ] {
         let output = node(changes).run(&["revoke", "--subject", "alice"]);

@@ -86,7 +86,7 @@ struct AuthRequest<'a> {
 impl<'a> AuthRequest<'a> {
     fn parse(settings: &'a ForwardSettings, routes: &'a Routes, head: &'a RequestHead<'a>) -> Result<Self, Rejection> {
         let original = OriginalRequest::parse(head.headers).map_err(|error| Rejection::bad_request(error.0))?;
-        let rules = routes.rules_for(&original, head.headers);
+        let rules = routes.rules_for(&original, head.headers, true);
         Ok(Self {
             rules: rules.map_err(Rejection::bad_request)?,
             settings,

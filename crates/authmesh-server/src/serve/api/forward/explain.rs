@@ -24,7 +24,7 @@ impl ForwardState {
         let mut last_acceptance = None;
         // The request may match several routes. The token must then satisfy the rule of each, which its `guard` checks.
         let routes = self.settings.routes.load_full();
-        for rule in routes.rules_for(&original, &headers)? {
+        for rule in routes.rules_for(&original, &headers, false)? {
             let verifier = rule.guard.policy_verifier();
             let (mut explanation, verdict) = verifier.explain_with_verdict(token.as_bytes()).await;
             if let Some(Err(rejection)) = verdict.map(|verdict| self.check_rule(&rule.guard, &verdict)) {

@@ -46,7 +46,7 @@ pub(crate) struct SignOutService {
     pub(crate) mesh: AuthMesh,
     /// The token records. `None` if this node has no database for them.
     pub(crate) tokens: Option<Tokens>,
-    providers: Providers,
+    pub(crate) providers: Providers,
 }
 
 /// A sign-out at one issuer.

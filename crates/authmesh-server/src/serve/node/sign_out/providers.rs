@@ -5,13 +5,19 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use authmesh_core::AuthMesh;
+use authmesh_core::ports::{UpstreamError, UpstreamFault};
 use authmesh_oidc::presets::SignOutPlan;
 use authmesh_oidc::{SignOut, SignedOut};
-use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore};
-use tokio::time::{Instant, sleep_until, timeout_at};
+use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore, watch};
+use tokio::time::{Instant, sleep_until, timeout, timeout_at};
+use tokio_util::sync::CancellationToken;
 
 use super::SessionOwner;
+use crate::random;
 use crate::serve::ServeError;
+use crate::serve::base::problems::SIGN_OUTS_FAILING;
+use crate::serve::base::task;
 use crate::serve::node::issuer::IssuerClients;
 
 /// Timeout for signing out one user.
@@ -21,6 +27,8 @@ const START_WINDOW: Duration = Duration::from_secs(8);
 pub(crate) const PROVIDER_TIMEOUT: Duration = START_WINDOW.saturating_add(CALL_TIMEOUT);
 /// Bounds the effect of one `Retry-After` on the sign-outs of other users.
 const MAX_PAUSE: Duration = Duration::from_secs(60);
+/// After a failed call, the provider is tested whenever there has been no call for this long.
+const TEST_INTERVAL: Duration = Duration::from_secs(20);
 
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct CallLimits {
@@ -67,6 +75,8 @@ struct ProviderClient {
     earliest_call: Mutex<Option<Instant>>,
     free_places: Arc<Semaphore>,
     turn: Arc<Mutex<()>>,
+    /// The error of the last call, if it failed.
+    last_error: watch::Sender<Option<String>>,
 }
 
 /// The user or session whose sign-out is requested from the provider.
@@ -126,6 +136,39 @@ impl Providers {
         let provider = ProviderClient::new(Arc::new(client), SignOutPlan::default(), 100, limits);
         let by_issuer = Arc::new(BTreeMap::from([(issuer.to_owned(), provider)]));
         Self { by_issuer, limits }
+    }
+
+    /// Lists each provider whose last call has failed as a problem, until `stop`.
+    pub(crate) fn report_to(&self, mesh: &AuthMesh, stop: &CancellationToken) {
+        for issuer in self.by_issuer.keys() {
+            let issuer = issuer.clone();
+            let providers = Arc::clone(&self.by_issuer);
+            let mesh = mesh.clone();
+            let stop = stop.clone();
+            task::spawn(async move {
+                stop.run_until_cancelled(providers[&issuer].keep_reporting(&issuer, &mesh))
+                    .await;
+            });
+        }
+    }
+
+    /// Signs out a user and a session that do not exist, which tests the credentials without side effects.
+    pub(crate) async fn test(client: &SignOut, plan: &SignOutPlan) -> Result<(), String> {
+        // Some providers reject IDs that are not UUIDs.
+        let hex = random::hex::<16>().map_err(|error| error.to_string())?;
+        let uuid = [0..8, 8..12, 12..16, 16..20, 20..32]
+            .map(|part| hex.get(part).unwrap_or_default())
+            .join("-");
+        if client.ends_subjects() {
+            client.end_subject(&uuid).await.map_err(|error| error.to_string())?;
+        }
+        // Clerk and WorkOS have no request for a whole user, so `end_subject` has listed the user's sessions. That has
+        // tested the credentials, and these providers may reject a made-up session ID as malformed.
+        let has_listed_sessions = plan.subject.is_empty() && client.lists_sessions();
+        if client.ends_sessions() && !has_listed_sessions {
+            client.end_session(&uuid).await.map_err(|error| error.to_string())?;
+        }
+        Ok(())
     }
 
     pub(super) fn is_configured(&self, issuer: &str) -> bool {
@@ -220,6 +263,28 @@ impl ProviderClient {
             earliest_call: Mutex::default(),
             free_places: Arc::new(Semaphore::new(limits.max_pending)),
             turn: Arc::default(),
+            last_error: watch::Sender::new(None),
+        }
+    }
+
+    async fn keep_reporting(&self, issuer: &str, mesh: &AuthMesh) {
+        let mut calls = self.last_error.subscribe();
+        loop {
+            let error = calls.borrow_and_update().clone();
+            mesh.set_problem(SIGN_OUTS_FAILING, Some(issuer), error.as_deref());
+            let test = async {
+                tokio::time::sleep(TEST_INTERVAL).await;
+                timeout(CALL_TIMEOUT, Providers::test(&self.client, &self.plan)).await
+            };
+            tokio::select! {
+                biased;
+                _ = calls.changed() => {}
+                result = test, if error.is_some() => {
+                    if result == Ok(Ok(())) {
+                        self.last_error.send_replace(None);
+                    }
+                }
+            }
         }
     }
 
@@ -237,7 +302,15 @@ impl ProviderClient {
             }
         };
         let response = timeout_at(deadline, call).await;
-        let response = response.map_err(|_| ProviderError::Other("the provider did not respond in time".into()))?;
+        let timed_out = |_| {
+            Err(UpstreamError::new(
+                UpstreamFault::Timeout,
+                "the provider did not respond in time",
+            ))
+        };
+        let response = response.unwrap_or_else(timed_out);
+        self.last_error
+            .send_replace(response.as_ref().err().map(|error| error.what.clone()));
         // The next users would run into the provider's rate limit too.
         if let Some(pause) = response.as_ref().err().and_then(|error| error.retry_after) {
             let mut earliest_call = self.earliest_call.lock().await;

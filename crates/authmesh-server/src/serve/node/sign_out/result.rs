@@ -237,8 +237,8 @@ fn describe_commit(state: CommitState, is_single_copy: bool, is_forgotten_at_res
     let (status, text) = match state {
         CommitState::Committed if is_forgotten_at_restart => (
             Warning,
-            "held only in this node's memory, and lost when the node stops. Set revocations.snapshot to save \
-             revocations to disk",
+            "held only in this node's memory, and lost when the node stops. Give the node a writable state \
+             directory, or a writable file in revocations.snapshot",
         ),
         CommitState::Committed if is_single_copy => (
             Done,

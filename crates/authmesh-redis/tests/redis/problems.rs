@@ -1,0 +1,63 @@
+//! What the adapter reports for the node's list of problems.
+
+use std::time::Duration;
+
+use authmesh_core::ports::{Bus as _, Log as _};
+
+use crate::demoted::pair;
+use crate::fixture::{commit_ok, eventually, invalidation, subscribe};
+use crate::server::Server;
+
+#[tokio::test]
+async fn denied_pubsub_is_reported_until_it_is_allowed() {
+    let (server, adapter) = Server::connected().await;
+    let set_rule = |rule| assert_eq!(server.cli(&["ACL", "SETUSER", "default", rule]), "OK");
+    let has_error = |part| adapter.current_error().is_some_and(|error| error.contains(part));
+    set_rule("resetchannels");
+    assert!(adapter.subscribe().await.is_err() && has_error("cannot subscribe"));
+    set_rule("allchannels");
+    let _notifications = subscribe(&adapter).await;
+    assert_eq!(adapter.current_error(), None);
+
+    set_rule("-spublish");
+    commit_ok(&adapter, invalidation(1)).await;
+    assert!(has_error("SPUBLISH"));
+    set_rule("+spublish");
+    eventually("the error ends without a commit", async || {
+        adapter.current_error().is_none()
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn unsafe_replication_is_reported_until_it_is_fixed() {
+    let (primary, _replica) = pair().await;
+    let adapter = primary
+        .adapter(primary.config().reconnect_after(Duration::from_secs(1)))
+        .await;
+    let commit_until = async |part: &str| {
+        eventually(part, async || {
+            let is_committed = adapter.commit(invalidation(1)).await.is_ok();
+            is_committed
+                && adapter
+                    .replication_warning()
+                    .as_deref()
+                    .unwrap_or("no warning")
+                    .contains(part)
+        })
+        .await;
+    };
+    commit_until("cut off from its replicas").await;
+    primary.cli(&["CONFIG", "SET", "min-replicas-to-write", "1"]);
+    for (rule, part) in [
+        ("-wait", "rejects WAIT"),
+        ("+wait", "no warning"),
+        ("-wait", "rejects WAIT"),
+    ] {
+        primary.cli(&["ACL", "SETUSER", "default", rule]);
+        commit_until(part).await;
+    }
+    tokio::time::pause();
+    tokio::time::advance(Duration::from_secs(600)).await;
+    assert_eq!(adapter.replication_warning(), None);
+}
