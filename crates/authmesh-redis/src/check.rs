@@ -138,6 +138,11 @@ pub(crate) fn sentinel_error(peer: &str, info: &str) -> Option<String> {
     }
     let mut fields = field(info, "master0").unwrap_or_default().split(',');
     let address = fields.find_map(|field| field.strip_prefix("address="));
+    // Sentinel writes an IPv6 address without the brackets that a URL needs.
+    let address = address.map(|address| match address.rsplit_once(':') {
+        Some((host, port)) if host.contains(':') && !host.starts_with('[') => format!("[{host}]:{port}"),
+        _ => address.to_owned(),
+    });
     let address_hint = address.map_or_else(String::new, |address| format!(", which is at {address} now"));
     Some(format!(
         "{peer} is a Sentinel, which holds no data: set redis.url to the primary{address_hint}"
@@ -230,6 +235,10 @@ mod tests {
             (
                 "redis_version:7.0.15\r\nredis_mode:sentinel\r\nmaster0:name=m,status=ok,address=10.0.0.1:6379,slaves=1".into(),
                 "a Sentinel, which holds no data: set redis.url to the primary, which is at 10.0.0.1:6379 now",
+            ),
+            (
+                "redis_version:7.0.15\r\nredis_mode:sentinel\r\nmaster0:name=m,status=ok,address=::1:6379,slaves=1".into(),
+                "which is at [::1]:6379 now",
             ),
         ];
         for (info, word) in cases {
