@@ -7,6 +7,7 @@ use authmesh_oidc::presets::{self, PresetError, Provider};
 use super::catalog;
 use super::fields::IssuerPreset;
 use crate::config::base::problem::Diagnostics;
+use crate::config::base::rules::MULTI_TENANT_ADVICE;
 use crate::config::base::units::format_duration;
 use crate::config::engine::inputs::Inputs;
 use crate::config::engine::kind::{InputValue, RawValue};
@@ -144,10 +145,7 @@ fn describe_error(error: &PresetError) -> (String, String) {
         } => {
             let mut message = format!("must be {pattern}, such as \"{example}\", for the preset {preset}");
             if presets::Preset::named(preset).is_ok_and(|preset| preset.is_multi_tenant()) {
-                message.push_str(
-                    ". To accept several tenants, add one [[issuers]] section for each. Only the Rust SDK can accept \
-                     all tenants",
-                );
+                message = format!("{message}. {MULTI_TENANT_ADVICE}");
             }
             (parameter.clone(), message)
         }

@@ -339,8 +339,17 @@ pub(crate) fn output_file(text: &str) -> RuleResult {
     }
 }
 
+pub(crate) const MULTI_TENANT_ADVICE: &str =
+    "To accept several tenants, add one [[issuers]] section for each. Only the Rust SDK can accept all tenants";
+
 /// An issuer identifier (OpenID Connect Discovery 1.0 section 3).
 pub(crate) fn issuer_url(text: &str) -> RuleResult {
+    // The discovery document of Entra ID's shared endpoints has this placeholder in its issuer.
+    if text.contains("{tenantid}") {
+        return Err(format!(
+            "has a placeholder (\"{{...}}\"): fill in the ID of your tenant. {MULTI_TENANT_ADVICE}"
+        ));
+    }
     url(text)?;
     if text.contains('?') {
         return Err("has a query: an issuer is a plain URL (OpenID Connect Discovery 1.0 section 3)".into());
@@ -628,6 +637,7 @@ mod tests {
                 ("https://a)", "full stop"),
                 ("https://a/.well-known/openid-configuration", "write the issuer"),
                 ("https://a/{tenant}/v2.0", "a placeholder"),
+                ("https://a/{tenantid}/v2.0", "one [[issuers]] section for each"),
             ],
         );
         assert_rule(
