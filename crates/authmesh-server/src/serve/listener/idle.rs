@@ -36,6 +36,7 @@ pub(crate) struct Activity {
     has_had_request: AtomicBool,
     in_flight: AtomicUsize,
     is_stopping: AtomicBool,
+    was_asked_to_close: AtomicBool,
     last_response: Mutex<Option<Instant>>,
     /// Number of writes to the socket. Only the connection's own task updates it.
     write_count: AtomicUsize,
@@ -86,18 +87,28 @@ impl Activity {
 
     /// Resolves when the connection times out. One timer per connection is cheaper than hyper's timer per request.
     pub(crate) async fn wait_for_close(&self, permits: &ConnectionPermits) -> CloseMode {
-        let (mut last_write_count, mut last_active) = (0, Instant::now());
+        let mut last_write_count = self.write_count.load(Ordering::Relaxed);
+        let mut last_active = Instant::now();
         loop {
             sleep(SHORT_IDLE_TIMEOUT).await;
             let write_count = self.write_count.load(Ordering::Relaxed);
-            if write_count != last_write_count || self.in_flight.load(Ordering::Relaxed) > 0 {
+            let is_active = write_count != last_write_count || self.in_flight.load(Ordering::Relaxed) > 0;
+            if is_active {
                 (last_write_count, last_active) = (write_count, Instant::now());
             }
-            let has_timed_out = !self.has_had_request.load(Ordering::Relaxed) || last_active.elapsed() >= IDLE_TIMEOUT;
-            if self.is_http1.load(Ordering::Relaxed) && has_timed_out {
+            let is_unused = !self.has_had_request.load(Ordering::Relaxed);
+            if self.is_http1.load(Ordering::Relaxed) && (is_unused || last_active.elapsed() >= IDLE_TIMEOUT) {
                 return CloseMode::Now;
             }
-            if permits.is_full() && self.is_idle() {
+            if !permits.is_full() {
+                continue;
+            }
+            // A graceful close needs the client's help, which a silent client does not give.
+            if is_unused || !is_active && self.was_asked_to_close.load(Ordering::Relaxed) {
+                return CloseMode::Now;
+            }
+            if self.is_idle() {
+                self.was_asked_to_close.store(true, Ordering::Relaxed);
                 return CloseMode::AfterRequests;
             }
         }

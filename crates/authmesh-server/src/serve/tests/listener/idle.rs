@@ -35,6 +35,25 @@ async fn idle_connections_are_closed_only_if_others_need_their_permits() {
     let responded_at = Instant::now();
     assert_eq!(activity.wait_for_close(&permits).await, CloseMode::AfterRequests);
     assert!(responded_at.elapsed() >= Duration::from_secs(10));
+    assert_eq!(
+        activity.wait_for_close(&permits).await,
+        CloseMode::Now,
+        "the client has ignored that"
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_silent_connection_gives_up_its_permit() {
+    let limits = Limits {
+        connections: 1,
+        ..Limits::default()
+    };
+    let permits = ConnectionPermits::new(&limits);
+    let activity = Activity::default();
+    assert!(timeout(HOUR, activity.wait_for_close(&permits)).await.is_err());
+    let _last = permits.next().await;
+    let close = timeout(Duration::from_secs(11), activity.wait_for_close(&permits));
+    assert_eq!(close.await, Ok(CloseMode::Now));
 }
 
 /// Clients of HTTP/2 may connect before they have a request.
