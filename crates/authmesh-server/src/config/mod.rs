@@ -4,7 +4,7 @@
 //! variables, and the output of `config print` and `config default`. `declare` has the macro that declares settings.
 //!
 //! `file` and `env` collect unchecked values. `resolve` selects one for each setting and validates it by its `kind`.
-//! `checks` compares settings with each other, and `build` creates the typed [`Config`].
+//! `checks` compares settings with each other, and `build` creates the typed [`Config`]. `draft` runs these steps.
 //!
 //! Rules for the whole module:
 //! - All problems are reported at once, at most [`Problems::MAX`] of them.
@@ -14,7 +14,7 @@
 
 // The layers, from the top, each with its modules. A module imports only from those after it. `cargo xtask lint` reads this list.
 //   output:   print, describe, shape
-//   load:     build, resolve, order, file, env
+//   load:     draft, build, resolve, order, file, env
 //   checks:   all, empty_vars, cache_api, certificates, claims, clients, routes, gossip, tokens, tls, redis, issuers, common
 //   settings: typed, operators, preset, catalog, table, fields
 //   engine:   declare, value_map, inputs, alias, schema, kind, value
@@ -30,6 +30,7 @@ mod output {
 /// Reads the file and the environment, and builds the typed configuration.
 mod load {
     pub(crate) mod build;
+    pub(crate) mod draft;
     pub(crate) mod env;
     pub(crate) mod file;
     pub(crate) mod order;
@@ -102,6 +103,8 @@ pub(crate) use checks::redis::read_password;
 pub(crate) use checks::routes::covers;
 pub(crate) use engine::kind::parse_address;
 pub use engine::value::WhenBlind;
+pub use load::draft::LoadedConfig;
+pub(crate) use load::draft::{DraftConfig, Reloadable};
 pub use load::env::process_environment;
 pub use load::resolve::{EffectiveSetting, Source};
 pub use output::describe::settings_as_json;
@@ -118,23 +121,7 @@ pub use settings::table::{
 pub use settings::typed::Config;
 pub(crate) use settings::typed::local_url;
 
-use std::path::{Path, PathBuf};
-
-use base::{problem::Diagnostics, source};
-use engine::inputs::Inputs;
-use load::{build, env, file, resolve};
-
-/// A valid configuration, with the source of every value.
-#[derive(Debug, Clone)]
-pub struct LoadedConfig {
-    pub config: Config,
-    /// The file that was read, if any.
-    pub file: Option<PathBuf>,
-    /// Warnings, such as enabled `danger` options. Log them at startup.
-    pub warnings: Vec<ConfigProblem>,
-    /// Every setting with its value and its source, in the order of the documentation. Secrets are redacted.
-    pub effective: Vec<EffectiveSetting>,
-}
+use std::path::Path;
 
 impl LoadedConfig {
     /// The effective configuration as TOML, with the source of each value in a comment.
@@ -158,29 +145,6 @@ impl Config {
     /// [`Problems`] with all problems, in the order of the file. If the file cannot be read or is not TOML, only that
     /// is reported.
     pub fn load(file: Option<&Path>, env: impl Iterator<Item = (String, String)>) -> Result<LoadedConfig, Problems> {
-        let env = env::Environment::new(env);
-        let (mut problems, mut warnings) = (Diagnostics::default(), Diagnostics::default());
-
-        let path = file.or_else(|| env.file());
-        let source_file = path.map(source::read).transpose().map_err(Problems::one)?;
-        let mut inputs = match &source_file {
-            Some(source_file) => file::collect(source_file, &mut problems)?,
-            None => Inputs::default(),
-        };
-        env::collect(&env, &mut inputs, &mut problems, &mut warnings);
-
-        let values = resolve::resolve(&inputs, &env, source_file.as_ref(), &mut problems);
-        checks::empty_vars::check(&inputs, &values, &mut problems, &mut warnings);
-        let effective = values.effective();
-        let operators = settings::operators::read(&values, &mut problems);
-        let admin_token = checks::all::run(&values, !operators.is_empty(), &mut problems, &mut warnings);
-        problems.into_result()?;
-
-        Ok(LoadedConfig {
-            config: build::config(&values, admin_token, operators).map_err(Problems::one)?,
-            file: path.map(Path::to_owned),
-            warnings: warnings.into_list(),
-            effective,
-        })
+        DraftConfig::read(file, env)?.into_complete()
     }
 }

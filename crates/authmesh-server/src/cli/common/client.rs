@@ -70,7 +70,7 @@ impl AdminClient {
         let config = args.config.as_deref();
         let (endpoint, config_credential) = match (LocalNode::find(args.state_dir.as_deref())?, config) {
             (Some(node), _) => state_dir_endpoint(&node)?,
-            (None, Some(path)) => config_file_endpoint(path, io)?,
+            (None, Some(path)) => config_file_endpoint(path, args.token_file.is_none(), io)?,
             (None, None) => match args.admin_url.as_deref().or_else(|| io.var(URL_VARIABLE)) {
                 Some(url) => (Endpoint::parse(url)?, None),
                 None => local_endpoint(io)?,
@@ -328,35 +328,56 @@ fn state_dir_endpoint(node: &LocalNode) -> Result<(Endpoint, Option<String>), Fa
     Ok((endpoint, generated.or_else(configured)))
 }
 
-/// Returns the admin API that a configuration file describes, and its credential.
-fn config_file_endpoint(path: &Path, io: &Io<'_>) -> Result<(Endpoint, Option<String>), Failure> {
-    let loaded = io.load_config(Some(path))?;
-    let Some((endpoint, credential)) = config_endpoint(&loaded.config)? else {
-        return Err(Failure::new(format!(
-            "{}: the admin API is disabled because it has no credential: set admin.token_file or {TOKEN_VARIABLE}. If \
-             the node has a state directory, pass --state-dir",
+/// Returns the admin API that a configuration file describes, and its credential if that is needed.
+fn config_file_endpoint(
+    path: &Path,
+    needs_credential: bool,
+    io: &Io<'_>,
+) -> Result<(Endpoint, Option<String>), Failure> {
+    let config = io.read_config(Some(path))?;
+    let disabled = |reason: &str| {
+        Failure::new(format!(
+            "{}: the admin API is disabled because {reason}",
             path_name(path)
-        )));
+        ))
+    };
+    let url = config
+        .listener_url("admin")?
+        .ok_or_else(|| disabled("admin.listen is off"))?;
+    let endpoint = Endpoint::of_listener(&url)?;
+    if !needs_credential {
+        return Ok((endpoint, None));
+    }
+    let credential = match config.admin_token()? {
+        Some(token) => token.expose().to_owned(),
+        None => generated_credential(&endpoint).map_err(|_| {
+            disabled(&format!(
+                "it has no credential: set admin.token_file or {TOKEN_VARIABLE}. If the node has a state directory, \
+                 pass --state-dir"
+            ))
+        })?,
     };
     Ok((endpoint, Some(credential)))
 }
 
 /// Returns the admin API of the local node, and its credential if available, from the variables that the node uses.
 fn local_endpoint(io: &Io<'_>) -> Result<(Endpoint, Option<String>), Failure> {
-    // Ignore errors, because only the node's user may be able to read the configuration and its secrets.
-    let (listen, uses_tls, token) = match io.load_config(None) {
-        Ok(LoadedConfig { config, .. }) => (config.admin.listen, config.uses_tls("admin"), config.admin.token),
-        Err(_) => {
+    // Only the node's user may be able to read the configuration and its secrets.
+    let config = io.read_config(None).ok().filter(|config| !config.is_absent());
+    let url = match &config {
+        Some(config) => config.listener_url("admin")?,
+        None => {
             let listen = io
                 .var(LISTEN_VARIABLE)
                 .and_then(|listen| parse_address(listen, true).ok()?);
-            (listen, false, None)
+            listen.map(|listen| local_url(listen, false))
         }
     };
-    let endpoint = match listen {
-        Some(listen) => Endpoint::of_listener(&local_url(listen, uses_tls))?,
+    let endpoint = match url {
+        Some(url) => Endpoint::of_listener(&url)?,
         None => Endpoint::parse(DEFAULT_URL)?,
     };
+    let token = config.as_ref().and_then(|config| config.admin_token().ok()?);
     Ok((endpoint, token.map(|token| token.expose().to_owned())))
 }
 

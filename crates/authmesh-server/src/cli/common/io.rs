@@ -11,7 +11,7 @@ use authmesh_core::text;
 use tokio::runtime::Runtime;
 
 use super::text::sanitize;
-use crate::config::{Config, LoadedConfig, process_environment};
+use crate::config::{DraftConfig, LoadedConfig, Problems, process_environment};
 
 /// Size limit for input that contains one token.
 pub(crate) const MAX_INPUT_BYTES: u64 = 1024 * 1024;
@@ -58,6 +58,12 @@ impl Failure {
 }
 
 /// Lets `?` report write errors. Callers must handle read errors themselves.
+impl From<Problems> for Failure {
+    fn from(problems: Problems) -> Self {
+        Self::new(problems.to_string())
+    }
+}
+
 impl From<io::Error> for Failure {
     fn from(error: io::Error) -> Self {
         Self::Output(error)
@@ -123,7 +129,12 @@ impl Io<'_> {
 
     /// Loads the configuration from the environment and from `file`, or else from the file in `AUTHMESH_CONFIG`.
     pub(crate) fn load_config(&self, file: Option<&Path>) -> Result<LoadedConfig, Failure> {
-        Config::load(file, self.env.iter().cloned()).map_err(|problems| Failure::new(problems.to_string()))
+        Ok(self.read_config(file)?.into_complete()?)
+    }
+
+    /// Like [`Self::load_config`], for commands that need only a few settings.
+    pub(crate) fn read_config(&self, file: Option<&Path>) -> Result<DraftConfig, Problems> {
+        DraftConfig::read(file, self.env.iter().cloned())
     }
 
     /// Prints a message to standard error.

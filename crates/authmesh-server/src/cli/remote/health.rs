@@ -8,7 +8,6 @@ use clap::Args;
 use crate::cli::common::endpoint::{Endpoint, TlsArgs, root_cause};
 use crate::cli::common::io::{Exit, Failure, Io, runtime};
 use crate::cli::common::local_node::LocalNode;
-use crate::config::local_url;
 
 /// Shorter than the time that container engines usually allow.
 const TIMEOUT: Duration = Duration::from_secs(2);
@@ -47,8 +46,8 @@ pub(crate) fn run(args: &HealthArgs, io: &mut Io<'_>) -> Result<Exit, Failure> {
         (Some(url), _) => Endpoint::parse(url)?,
         (None, Some(node)) => Endpoint::of_listener(&node.file.url)?,
         (None, None) => {
-            let config = io.load_config(args.config.as_deref())?.config;
-            Endpoint::of_listener(&local_url(config.server.listen, config.uses_tls("server")))?
+            let url = io.read_config(args.config.as_deref())?.listener_url("server")?;
+            Endpoint::of_listener(&url.unwrap_or_default())?
         }
     };
     let (client, url) = (endpoint.client(&args.tls, io)?, format!("{}readyz", endpoint.url));

@@ -16,6 +16,7 @@ mod local {
 }
 
 mod remote {
+    mod broken_config;
     mod bulk;
     mod cache;
     mod issuers;

@@ -29,6 +29,8 @@ pub(crate) struct ValueMap {
     pub(crate) entries: BTreeMap<String, ValueEntry>,
     /// Number of instances of each repeated section, such as `[[issuers]]`.
     pub(crate) counts: BTreeMap<&'static str, usize>,
+    /// The values that were rejected only because their file cannot be opened. A reload must see that they are unchanged.
+    pub(crate) unreadable_files: BTreeMap<String, Value>,
 }
 
 impl ValueMap {

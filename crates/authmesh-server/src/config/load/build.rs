@@ -77,7 +77,7 @@ fn section_if<T: FromSettings>(settings: &ValueMap, switch: &str) -> Result<Opti
     is_enabled.then(|| section(settings)).transpose()
 }
 
-fn repeated<T: FromSettings>(settings: &ValueMap, section: &str) -> Result<Vec<T>, ConfigProblem> {
+pub(super) fn repeated<T: FromSettings>(settings: &ValueMap, section: &str) -> Result<Vec<T>, ConfigProblem> {
     (0..settings.count(section))
         .map(|index| T::from_settings(settings, index))
         .collect()

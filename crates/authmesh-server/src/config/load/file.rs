@@ -3,7 +3,7 @@
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
-use crate::config::base::problem::{Diagnostics, Location, Problems, printable_name};
+use crate::config::base::problem::{Diagnostics, Location, printable_name};
 use crate::config::base::source::ConfigFile;
 use crate::config::base::suggest;
 use crate::config::engine::inputs::Inputs;
@@ -11,11 +11,10 @@ use crate::config::engine::kind::{InputValue, RawValue};
 use crate::config::engine::schema;
 use crate::config::settings::catalog::{self, SETTINGS};
 
-/// Collects the settings of a document and reports unknown keys. Fails if the document is not valid TOML, without
-/// reporting anything else.
-pub(crate) fn collect(file: &ConfigFile, problems: &mut Diagnostics) -> Result<Inputs, Problems> {
+/// Collects the settings of a document and reports unknown keys. After a syntax error, it collects what the parser can
+/// still read.
+pub(crate) fn collect(file: &ConfigFile, syntax_errors: &mut Diagnostics, problems: &mut Diagnostics) -> Inputs {
     let (root, errors) = DeTable::parse_recoverable(&file.text);
-    let mut syntax_errors = Diagnostics::default();
     for error in errors {
         // Use only the description, because the parser's `Display` shows the line, which may contain a secret.
         let (location, character) = match error.span() {
@@ -31,7 +30,6 @@ pub(crate) fn collect(file: &ConfigFile, problems: &mut Diagnostics) -> Result<I
         let message = format!("is not valid TOML: {}.{hint}", error.message());
         syntax_errors.push(location, "", message);
     }
-    syntax_errors.into_result()?;
 
     let mut walker = TomlWalker {
         file,
@@ -39,7 +37,7 @@ pub(crate) fn collect(file: &ConfigFile, problems: &mut Diagnostics) -> Result<I
         inputs: Inputs::default(),
     };
     walker.collect_table(root.get_ref(), "", "");
-    Ok(walker.inputs)
+    walker.inputs
 }
 
 struct TomlWalker<'a> {

@@ -73,6 +73,7 @@ pub(crate) fn resolve(
         resolved: ValueMap {
             entries: BTreeMap::new(),
             counts: BTreeMap::new(),
+            unreadable_files: BTreeMap::new(),
         },
     };
     // Repeated sections come last, because the section `danger` can make their settings optional.
@@ -218,6 +219,9 @@ impl Resolver<'_> {
                 // Do not repeat the path, which may be the secret itself by mistake.
                 let message = format!("names a file that {error}");
                 self.problems.push(location.clone(), setting, message);
+                self.resolved
+                    .unreadable_files
+                    .insert(setting.to_owned(), Value::File(path));
                 None
             }
         }
@@ -264,7 +268,11 @@ impl ValueMap {
             },
         };
         let toml_or_redacted = |value: &Value| value.to_toml().unwrap_or_else(|| "\"(redacted)\"".to_owned());
-        let value = entry.value.as_ref().map(toml_or_redacted);
+        let value = entry
+            .value
+            .as_ref()
+            .or(self.unreadable_files.get(&path))
+            .map(toml_or_redacted);
         Some(EffectiveSetting {
             setting: path,
             value,

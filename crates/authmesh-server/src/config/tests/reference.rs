@@ -51,6 +51,9 @@ An invalid file changes nothing, and is a [problem](../run/troubleshooting.md#fi
 any other setting is a [problem](../run/troubleshooting.md#restart_needed) until you restart the node. To be sure that
 the node never reads half a file, write a new file and rename it.
 
+A mistake that cannot affect routes does not hold them up. Examples are an unreadable key file and an invalid `log.level`.
+Commands that call a running node, such as `revoke` and `health`, need only its address and a credential from the file.
+
 These rules keep a reload from opening a route by accident:
 
 - If the file also changes which tokens or requests are accepted, such as an issuer's `audience`, its routes and its new

@@ -11,7 +11,9 @@ use std::time::Duration;
 use authmesh_core::AuthMesh;
 use parking_lot::Mutex;
 
-use crate::config::{Client, Config, EffectiveSetting, LoadedConfig, Route, Server, Source, file_content};
+use crate::config::{
+    Client, Config, DraftConfig, EffectiveSetting, LoadedConfig, Reloadable, Route, Source, file_content,
+};
 use crate::serve::api::forward::ForwardState;
 use crate::serve::base::problems::RESTART_NEEDED;
 use crate::serve::base::reload::{FileContent, WatchedFile, WatchedFiles};
@@ -33,32 +35,37 @@ pub(crate) struct ConfigReloader {
 impl ConfigReloader {
     /// `env` has the variables of the process, which override the file as they did at the start.
     pub(crate) fn watch(self, path: &Path, env: Vec<(String, String)>, files: &WatchedFiles) {
+        let at_start = self.started_with.effective.clone();
         let read = move |path: &Path| {
             wait_until_unchanged(path)?;
-            let loaded = Config::load(Some(path), env.iter().cloned());
+            let draft = DraftConfig::read(Some(path), env.iter().cloned());
+            let loaded = draft.and_then(|draft| draft.into_reloadable(is_independent_of_routes));
             let loaded = loaded.map_err(|problems| problems.to_string().replace('\n', " "));
-            loaded
-                .map(ComparableConfig)
-                .map_err(|problems| format!("is invalid: {}", problems.trim_end_matches('.')))
+            let mut loaded = loaded.map_err(|problems| format!("is invalid: {}", problems.trim_end_matches('.')))?;
+            // If no other setting was edited, a problem is with a file that the node uses, and its watcher reports it.
+            if loaded.has_only_file_problems && settings_that_need_a_restart(&at_start, &loaded.effective).is_empty() {
+                loaded.problems.clear();
+            }
+            Ok(loaded)
         };
-        let content = ComparableConfig(self.started_with.clone());
+        let content = Reloadable::from(self.started_with.clone());
         let file = WatchedFile::new("--config", path, "configuration", content, read);
         let in_effect = Mutex::new(self.started_with.config.clone());
-        let apply = move |new: &ComparableConfig, is_sighup| self.apply(&mut in_effect.lock(), &new.0, is_sighup);
+        let apply = move |new: &Reloadable, is_sighup| self.apply(&mut in_effect.lock(), new, is_sighup);
         files.watch_with_cause(file, Box::new(apply));
     }
 
-    fn apply(&self, in_effect: &mut Config, loaded: &LoadedConfig, is_sighup: bool) -> Result<(), String> {
+    fn apply(&self, in_effect: &mut Config, loaded: &Reloadable, is_sighup: bool) -> Result<(), String> {
         // A script that fails leaves an empty or truncated file, which may be valid.
         if !loaded.effective.iter().any(is_in_file) {
             return Err("names a file that has no settings".to_owned());
         }
         let pending = settings_that_need_a_restart(&self.started_with.effective, &loaded.effective);
         let has_same_access_rules = pending.iter().all(|setting| is_independent_of_routes(setting));
-        let keeps_last_route = loaded.config.routes.is_empty() && !in_effect.routes.is_empty() && !is_sighup;
+        let keeps_last_route = loaded.routes.is_empty() && !in_effect.routes.is_empty() && !is_sighup;
         let config = match has_same_access_rules && !keeps_last_route {
-            true => with_reloadable_settings(in_effect.clone(), loaded.config.clone()),
-            false => without_removed_services(in_effect.clone(), &loaded.config.server),
+            true => with_reloadable_settings(in_effect.clone(), loaded),
+            false => without_removed_services(in_effect.clone(), loaded),
         };
         let result = require_ring_for_secrets(&config).and_then(|()| self.forward.settings.reload(&config, &self.mesh));
         result.map_err(|error| format!("cannot be applied: {error}"))?;
@@ -82,22 +89,31 @@ impl ConfigReloader {
         for warning in loaded.warnings.iter().filter(|warning| is_reloadable(&warning.setting)) {
             tracing::warn!(target: "authmesh::serve", "{warning}");
         }
-        Ok(())
+        match loaded.problems.first() {
+            Some(problem) => Err(format!(
+                "has a mistake that would stop a restart, but does not affect routes, clients and followers: {}",
+                problem.to_string().trim_end_matches('.')
+            )),
+            None => Ok(()),
+        }
     }
 }
 
-fn with_reloadable_settings(mut config: Config, new: Config) -> Config {
-    config.server.clients = new.server.clients;
-    config.server.followers = new.server.followers;
-    config.server.followers_may_sign_out = new.server.followers_may_sign_out;
-    config.routes = new.routes;
+fn with_reloadable_settings(mut config: Config, new: &Reloadable) -> Config {
+    config.server.clients.clone_from(&new.clients);
+    config.server.followers.clone_from(&new.followers);
+    config
+        .server
+        .followers_may_sign_out
+        .clone_from(&new.followers_may_sign_out);
+    config.routes.clone_from(&new.routes);
     // This is the default of the routes. Clients and followers get the new value only after a restart.
-    config.cluster.when_blind = new.cluster.when_blind;
+    config.cluster.when_blind = new.when_blind;
     config
 }
 
 /// Removing a service or its permission is safe under the rules of any file.
-fn without_removed_services(mut config: Config, new: &Server) -> Config {
+fn without_removed_services(mut config: Config, new: &Reloadable) -> Config {
     let server = &mut config.server;
     server.clients = remaining_entries(&server.clients, &new.clients);
     server.followers = remaining_entries(&server.followers, &new.followers);
@@ -136,16 +152,14 @@ fn log_removed_routes(old: &[Route], new: &[Route]) {
     }
 }
 
-/// A configuration that is compared by its values, so that a new comment is not a change.
-struct ComparableConfig(LoadedConfig);
-
-impl PartialEq for ComparableConfig {
+/// Compares the values, so that a new comment is not a change.
+impl PartialEq for Reloadable {
     fn eq(&self, other: &Self) -> bool {
-        values(&self.0.effective) == values(&other.0.effective)
+        values(&self.effective) == values(&other.effective) && self.problems == other.problems
     }
 }
 
-impl FileContent for ComparableConfig {}
+impl FileContent for Reloadable {}
 
 fn values(settings: &[EffectiveSetting]) -> BTreeMap<&str, &str> {
     let values = settings

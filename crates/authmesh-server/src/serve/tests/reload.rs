@@ -260,3 +260,43 @@ async fn an_open_stream_withdraws_its_tags_when_the_follower_gets_another_audien
     node.change("server.followers = \"orders\"").await;
     read_until(r#""tags":[]"#).await;
 }
+
+#[tokio::test]
+async fn a_broken_file_of_another_setting_does_not_hold_up_routes() {
+    let folder = tempfile::tempdir().unwrap();
+    let secret = folder.path().join("secret");
+    std::fs::write(&secret, "3f9c0a7be21d4c58").unwrap();
+    let top = format!("tls.cert_file = {secret:?}\ntls.key_file = {secret:?}\nadmin.token_file = {secret:?}");
+    let upstream =
+        format!("recheck = \"introspection\"\nupstream.client_id = \"api\"\nupstream.client_secret_file = {secret:?}");
+    let text = format!("{}{upstream}\n", config_text(&top));
+    let mut node = ReloadFixture::with(&text, Vec::new(), true).await;
+
+    std::fs::remove_file(&secret).unwrap();
+    node.file.replace(&format!("{text}{ADMIN_ROUTE}")).await;
+    assert_eq!(node.admin_status().await, 403);
+    std::fs::write(&secret, "").unwrap();
+    node.file.replace(&format!("{text}{OTHER_ROUTE}")).await;
+    assert_eq!(node.admin_status().await, 200);
+    for kind in ["file_unusable", "restart_needed"] {
+        assert_eq!(causes(&node.setup.mesh, kind), [""; 0]);
+    }
+}
+
+#[tokio::test]
+async fn a_mistake_holds_up_routes_only_if_it_may_concern_them() {
+    for (mistake, status) in [
+        ("log.level = 7", 403),
+        ("admin.token_file = \"gone\"", 403),
+        ("log.roles_any = [\"admin\"]", 200),
+        ("cluster.when_blind = 7", 200),
+        ("server.cookie = 7", 200),
+    ] {
+        let mut node = ReloadFixture::new(true).await;
+        node.change(&format!("{mistake}\n{ADMIN_ROUTE}")).await;
+        assert_eq!(node.admin_status().await, status, "{mistake}");
+        node.assert_problem("file_unusable", mistake.split(' ').next().unwrap());
+        node.change(ADMIN_ROUTE).await;
+        assert_eq!(causes(&node.setup.mesh, "file_unusable"), [""; 0], "{mistake}");
+    }
+}
