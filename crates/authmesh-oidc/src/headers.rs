@@ -128,14 +128,14 @@ fn delta_seconds(digits: &str) -> Option<u64> {
     Some(digits.parse().unwrap_or(MAX_DELTA_SECONDS).min(MAX_DELTA_SECONDS))
 }
 
-/// The provider's time, in seconds since the Unix epoch (RFC 9110 section 6.6.1).
-///
-/// A cache adds `Age`, and may keep the provider's `Date` or write its own, so the time lies between `Date` and their
-/// sum. Within that range, nothing contradicts this machine's time `now`.
-pub(crate) fn date(headers: &HeaderMap, now: u64) -> Option<u64> {
-    let date = unix_seconds(header_str(headers, DATE)?)?;
-    let age = header_str(headers, AGE).and_then(delta_seconds).unwrap_or(0);
-    Some(now.clamp(date, date.saturating_add(age)))
+/// `Date`, in seconds since the Unix epoch (RFC 9110 section 6.6.1).
+pub(crate) fn date(headers: &HeaderMap) -> Option<u64> {
+    unix_seconds(header_str(headers, DATE)?)
+}
+
+/// How long the response has been in HTTP caches (RFC 9111 section 5.1).
+pub(crate) fn age(headers: &HeaderMap) -> Duration {
+    Duration::from_secs(header_str(headers, AGE).and_then(delta_seconds).unwrap_or(0))
 }
 
 fn unix_seconds(http_date: &str) -> Option<u64> {
@@ -183,8 +183,7 @@ fn rate_limit_reset(headers: &HeaderMap, now: SystemTime) -> Option<Duration> {
 
 /// The response's `Date`, or else `now`, in seconds since the Unix epoch.
 fn provider_time(headers: &HeaderMap, now: SystemTime) -> Option<u64> {
-    let date = header_str(headers, DATE).and_then(unix_seconds);
-    date.or_else(|| now.duration_since(UNIX_EPOCH).ok().map(|elapsed| elapsed.as_secs()))
+    date(headers).or_else(|| now.duration_since(UNIX_EPOCH).ok().map(|elapsed| elapsed.as_secs()))
 }
 
 /// `Retry-After` in seconds or as a date (RFC 9110 section 10.2.3), at most one hour. A date is relative to the
@@ -278,16 +277,9 @@ mod tests {
     #[test]
     fn date_is_unix_seconds() {
         let given = headers(&[(DATE, "Sun, 06 Nov 1994 08:49:37 GMT")]);
-        assert_eq!(date(&given, 0), Some(784_111_777));
-        assert_eq!(date(&headers(&[(DATE, "yesterday")]), 0), None);
-        assert_eq!(date(&HeaderMap::new(), 0), None);
-    }
-
-    #[test]
-    fn a_cached_response_is_no_sign_of_a_slow_clock() {
-        let given = headers(&[(DATE, "Thu, 01 Jan 1970 01:00:00 GMT"), (AGE, "600")]);
-        let dates = [0, 3700, 9000].map(|now| date(&given, now).unwrap());
-        assert_eq!(dates, [3600, 3700, 4200]);
+        assert_eq!(date(&given), Some(784_111_777));
+        assert_eq!(date(&headers(&[(DATE, "yesterday")])), None);
+        assert_eq!(date(&HeaderMap::new()), None);
     }
 
     #[test]

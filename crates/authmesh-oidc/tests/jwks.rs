@@ -59,6 +59,18 @@ async fn a_document_comes_with_entity_tag_max_age_and_date() {
 }
 
 #[tokio::test]
+async fn the_date_of_a_cached_response_comes_only_with_its_age() {
+    let headers = "Age: 600\r\nDate: Sun, 06 Nov 1994 08:49:37 GMT\r\n";
+    let provider = MockProvider::scripted(move |_| json_with(headers, KEYS)).await;
+    let (fetched, age) = source(&provider, local())
+        .fetch_with_age(KeyFetch::default())
+        .await
+        .unwrap();
+    assert_eq!((fetched.date, age.as_secs()), (Some(784_111_777), 600));
+    assert_eq!(fetch(&provider, KeyFetch::default()).await.unwrap().date, None);
+}
+
+#[tokio::test]
 async fn no_cache_and_the_entity_tag_are_sent() {
     let provider = MockProvider::scripted(|_| status("304 Not Modified", "Cache-Control: max-age=60\r\n")).await;
     let request = KeyFetch {

@@ -25,7 +25,7 @@
 //! | [`node`] | the state machine of a whole node, which combines the machines above |
 //! | [`member`] | a member's registration and statistics |
 //! | [`announced`] | the time and the settings that a node announces to the other nodes |
-//! | [`clocks`] | whether other clocks overrule the node's wall clock |
+//! | [`clocks`] | by which clock a node judges an issuer's tokens |
 //! | [`notice`] | messages between members through Redis |
 //! | [`observe`] | how the observer, a background consistency check, compares the members of a cluster |
 //! | [`outage`] | whether a node that has loaded no revocations may serve requests |

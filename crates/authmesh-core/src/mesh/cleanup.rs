@@ -31,12 +31,14 @@ pub(crate) async fn clean(shared: &Arc<VerifierState>, is_cleared: bool) -> Clea
     let shared = Arc::clone(shared);
     // Scanning every entry would delay the requests on this thread.
     let work = tokio::task::spawn_blocking(move || {
-        let (now, versions) = (shared.node.now(), &shared.node.validity.versions);
+        let clock = &shared.node.ports.clock;
+        let now = clock.system().exactly();
+        let versions = &shared.node.validity.versions;
         Cleaned {
             verdicts: shared.verdicts.remove_if(|entry| match &entry.source {
                 _ if is_cleared && !versions.all_current(&entry.stamps) => true,
                 VerdictSource::Provider(state) if !state.may_serve_stale(now.boot) => true,
-                _ => entry.valid_until <= now.wall,
+                _ => entry.valid_until <= clock.correct_for(now, || entry.verdict.issuer()).wall,
             }),
             // Verdicts expire by the wall clock, but these entries by the monotonic clock.
             entries: shared.caches.entries.remove_if(|entry| entry.until <= now.boot),

@@ -71,8 +71,8 @@ async fn concurrent_revocations_cannot_exceed_the_cap() {
     let (ended, second) = std::sync::mpsc::channel();
     let (other, bob) = (mesh.clone(), Subject::new(issuer.url(), "bob"));
     let runtime = tokio::runtime::Handle::current();
-    // The node reads the clock to check it, to date the revocation, and to apply it.
-    clock.arm(3, move || {
+    // The node reads the clock twice to check it, then to date the revocation, and to apply it.
+    clock.arm(4, move || {
         let (begun, begins) = std::sync::mpsc::channel();
         std::thread::spawn(move || {
             begun.send(()).unwrap();

@@ -158,6 +158,7 @@ async fn not_before_is_in_the_time_of_the_issuer() {
     dated.refresh_keys(issuer.url()).await.unwrap().unwrap();
 
     clock.advance(Duration::from_secs(30));
+    issuer.published().date(Some(START + 70));
     let receipt = accepted.revoke(Subject::new(issuer.url(), "alice")).await.unwrap();
     assert_eq!(receipt.not_before, Some(START + 40));
     assert!(is_revoked(&accepted, &alice).await);

@@ -36,6 +36,7 @@ mod revocations_survive_on_disk;
 mod revoked_by_combination;
 mod revoked_is_never_served;
 mod statements_without_a_position;
+mod tokens_follow_their_issuers_clock;
 mod two_clocks_overrule_one;
 mod unverified_input_evicts_nothing;
 mod waiters_learn_that_a_verdict_ended;

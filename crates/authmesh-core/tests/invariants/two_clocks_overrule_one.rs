@@ -57,6 +57,7 @@ async fn a_clock_that_jumps_locks_no_one_out_and_spares_no_token() {
         pass(Duration::from_secs(1)).await;
         assert_eq!(testbed.issuer.requests(), fetches, "b knows the issuer's clock from L2");
 
+        testbed.issuer.published().date(Some(testbed.issuer.now()));
         set(&clock, &testbed, error);
         assert_eq!(outcome(&b.mesh, &cached).await, "hit", "{error}");
         let not_before = sign_out(&testbed, &b.mesh).await;
@@ -72,7 +73,7 @@ async fn a_clock_that_jumps_locks_no_one_out_and_spares_no_token() {
 
         let health = b.mesh.health();
         assert_eq!((health.status, health.ready), (Status::Degraded, true));
-        assert!(health.trouble.unwrap().contains("the node uses their time"));
+        assert!(health.trouble.unwrap().contains("judges tokens by that clock"));
         assert!(b.mesh.stats().clock_ahead_seconds.unwrap().abs_diff(error) <= 1);
         set(&clock, &testbed, 0);
         assert_eq!(b.mesh.health().status, Status::Ok);
@@ -87,10 +88,11 @@ async fn a_clock_that_is_wrong_from_the_start_is_overruled() {
         let (_, b) = node_with_clock(&testbed, error).await;
         accepted(&b.mesh, testbed.issuer.token("alice")).await;
         // The JWKS in L2 is dated by the corrected clock, so another node can use it.
-        pass(Duration::from_secs(1)).await;
+        pass(Duration::from_secs(2)).await;
+        let fetches = testbed.issuer.requests();
         let a = ready_node(&testbed).await;
         accepted(&a.mesh, testbed.issuer.token("alice")).await;
-        assert_eq!(testbed.issuer.requests(), 1, "{error}");
+        assert_eq!(testbed.issuer.requests(), fetches, "{error}");
     }
 }
 
@@ -112,15 +114,15 @@ async fn the_members_take_the_place_of_redis() {
     for (_, site) in &nodes {
         accepted(&site.mesh, testbed.issuer.token("alice")).await;
     }
-    // Without L2, only the node that has called the issuer knows the issuer's clock.
-    nodes.sort_by_key(|(_, site)| site.mesh.health().issuers[0].source != Some("issuer"));
-    for ((clock, site), expected) in nodes.iter().zip(["verified", "clocks_disagree"]) {
+    // Without L2, only one node has fetched the JWKS. The other reads the issuer's clock when it needs it.
+    for (clock, site) in &nodes {
+        testbed.issuer.published().date(Some(testbed.issuer.now()));
         set(clock, &testbed, YEAR);
-        pass(Duration::from_secs(2)).await;
-        assert_eq!(outcome(&site.mesh, &testbed.issuer.token("bob")).await, expected);
-        let has_warning = site.mesh.clock_lead(testbed.issuer.url()).is_some();
-        assert_eq!(has_warning, expected == "clocks_disagree");
+        pass(Duration::from_secs(3)).await;
+        assert_eq!(outcome(&site.mesh, &testbed.issuer.token("bob")).await, "verified");
+        assert_eq!(site.mesh.clock_lead(testbed.issuer.url()), None);
         set(clock, &testbed, 0);
+        pass(Duration::from_secs(3)).await;
     }
 }
 
@@ -133,6 +135,7 @@ async fn a_jump_of_all_clocks_spares_no_token() {
     fetch_with_date(&testbed, &a.mesh, clock.unix()).await;
 
     clock.jump_to(START + 7200);
+    testbed.issuer.fail();
     let token = testbed.issuer.token("alice");
     assert!(sign_out(&testbed, &a.mesh).await >= START + 7200);
     assert!(is_revoked(&a.mesh, &token).await);
@@ -144,6 +147,7 @@ async fn a_sign_out_waits_only_briefly_for_a_new_reading() {
     let (clock, b) = node_with_clock(&testbed, 0).await;
     fetch_with_date(&testbed, &b.mesh, testbed.issuer.now()).await;
     b.wire.faults().cut();
+    testbed.issuer.fail();
 
     set(&clock, &testbed, YEAR);
     let began = testbed.issuer.now();

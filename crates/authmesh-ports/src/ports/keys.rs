@@ -17,6 +17,16 @@ pub trait KeySource: fmt::Debug + Send + Sync {
     /// [`UpstreamError`] when no usable response arrived; nothing has changed in that case.
     fn fetch(&self, request: KeyFetch) -> BoxFuture<'_, Result<Fetched, UpstreamError>>;
 
+    /// Like [`fetch`](Self::fetch), and also returns how long the response has been in an HTTP cache (`Age`).
+    /// [`Fetched::date`] may then be that much behind the issuer's clock. Default: calls `fetch`, with an age of zero.
+    ///
+    /// # Errors
+    /// As [`fetch`](Self::fetch).
+    fn fetch_with_age(&self, request: KeyFetch) -> BoxFuture<'_, Result<(Fetched, Duration), UpstreamError>> {
+        let fetch = self.fetch(request);
+        Box::pin(async move { Ok((fetch.await?, Duration::ZERO)) })
+    }
+
     /// The issuer's name in the provider's discovery document, if the source has read a name that differs from the
     /// configured one. The node reports that as a problem until it has accepted a token. Default: `None`.
     fn other_issuer_name(&self) -> Option<String> {

@@ -702,7 +702,11 @@ pub(crate) async fn compare_table(node: &Node, channel: ChannelId) -> Option<Dif
     let revocations = node.revocations();
     let table_revocations = || table.revocations.iter().map(|(revocation, _)| revocation);
     // A time that both this node's clock and that of Redis have reached.
-    let expired_by = node.ports.shared_clock.confirmed_time(now).unwrap_or(0);
+    let expired_by = node
+        .ports
+        .clock
+        .redis()
+        .map_or(0, |redis| redis.earliest(now.boot).min(now.wall));
     let mut missing_in_redis = revocations.missing_from(channel, table_revocations(), table.same, now, expired_by);
     missing_in_redis.retain(|revocation| !table.has_log_only(revocation));
     // Each node forgets expired revocations by its own clocks.

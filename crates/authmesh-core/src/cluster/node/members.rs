@@ -71,13 +71,13 @@ pub(super) type DetailsByOrigin = BTreeMap<Origin, MemberDetails>;
 impl Node {
     /// Records the time that Redis reported for a request sent at `sent_at`.
     pub(super) fn compare_clocks(&self, server_time: Duration, sent_at: Moment) {
+        let round_trip = self.monotonic_now().since(sent_at);
         // Without Redis, both clocks are this host's. A response this late means the host was suspended.
-        if !self.ports.has_log || self.monotonic_now().since(sent_at) > 2 * CALL_TIMEOUT {
+        if !self.ports.has_log || round_trip > 2 * CALL_TIMEOUT {
             return;
         }
-        self.ports.clock.record_cluster_time(server_time, 0);
-        let now = self.ports.clock.system().exactly();
-        self.ports.shared_clock.record(server_time, sent_at, now);
+        let reading = self.ports.clock.new_reading(server_time, round_trip);
+        self.ports.clock.update(|readings| readings.record_redis(reading));
     }
 
     /// Decrypts the registrations of members, and gives their addresses to gossip. For one that cannot be decrypted,

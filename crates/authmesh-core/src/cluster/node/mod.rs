@@ -14,7 +14,6 @@ mod ports;
 mod problems;
 mod revocable;
 mod rotation;
-mod shared_clock;
 mod startup;
 mod statements;
 mod statistics;
@@ -229,15 +228,16 @@ impl Node {
         })
     }
 
-    /// The time that the node acts on. Its wall clock is corrected if two other clocks overrule the machine's.
+    /// The node's own time. Its wall clock is corrected if the cluster and all issuers overrule the machine's.
     pub(crate) fn now(&self) -> Now {
         self.ports.clock.correct(self.ports.clock.system().exactly())
     }
 
-    /// A cheaper [`Node::now`] for hits. Its wall clock can lag by milliseconds: never use it to reject a token as too
-    /// new.
-    pub(crate) fn now_coarsely(&self) -> Now {
-        self.ports.clock.correct(self.ports.clock.system().now())
+    /// The time to compare with the `exp`, `nbf` and `iat` of an issuer's tokens.
+    pub(crate) fn issuer_now(&self, issuer: &str) -> Now {
+        self.ports
+            .clock
+            .correct_for(self.ports.clock.system().exactly(), || issuer)
     }
 
     /// The monotonic (boot-time) clock, which keeps counting while the host is suspended.
@@ -292,10 +292,10 @@ impl Node {
 
     /// The maximum token lifetime for which the members keep revocations: see [`lifetimes`]. It is lower for tokens
     /// issued before the limit was raised.
-    pub(crate) fn lifetime_limit(&self, issued_at: Option<Unix>, now: Unix) -> Duration {
+    pub(crate) fn lifetime_limit(&self, issued_at: Option<Unix>) -> Duration {
         let scope = lifetimes::scope(&self.codec.namer);
         let guarantees = lifetimes::known(&self.revocations(), scope);
-        lifetimes::limit(&guarantees, issued_at, now)
+        lifetimes::limit(&guarantees, issued_at, self.now().wall)
     }
 
     /// The history of [`Node::lifetime_limit`], as pairs of the first `iat` that a limit applies to and the limit, both
@@ -334,7 +334,7 @@ impl Node {
         expires_at: Unix,
         now: Unix,
     ) -> Result<(), VerifyError> {
-        let limit = self.lifetime_limit(issued_at, now);
+        let limit = self.lifetime_limit(issued_at);
         let lifetime = expires_at.saturating_sub(issued_at.unwrap_or(now));
         match lifetime > limit.as_secs() {
             true => Err(VerifyError::LifetimeTooLong { limit }),
@@ -370,7 +370,12 @@ impl Node {
 
     /// How many seconds this machine's wall clock is ahead of the Redis clock.
     pub(crate) fn clock_ahead(&self) -> Option<i64> {
-        self.ports.shared_clock.offset(self.ports.clock.system().exactly())
+        Some(
+            self.ports
+                .clock
+                .redis()?
+                .machine_lead(self.ports.clock.system().exactly()),
+        )
     }
 
     /// Calls L2 with [`L2_TIMEOUT`]. Returns `None` on failure, which counts as a miss.
@@ -744,7 +749,7 @@ impl SharedState for Node {
 
     /// A lower bound on the clock of Redis.
     fn other_clock(&self, now: Now) -> Option<Unix> {
-        self.ports.shared_clock.earliest(now)
+        Some(self.ports.clock.redis()?.earliest(now.boot))
     }
 
     fn namer(&self) -> &Namer {

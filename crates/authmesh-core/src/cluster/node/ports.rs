@@ -7,7 +7,6 @@ use authmesh_proto::time::Moment;
 use parking_lot::Mutex;
 
 use super::clock::NodeClock;
-use super::shared_clock::SharedClock;
 use crate::ports::{Bus, Clock, Entropy, Gossip, Log, Members, PortError, Store};
 
 /// The four ports to Redis: the revocation log, pub/sub, the L2 cache, and the registry of nodes.
@@ -25,8 +24,6 @@ pub(crate) struct Ports {
     pub(crate) has_log: bool,
     /// Set before the node's event loop runs, if this node has gossip.
     pub(super) gossip: OnceLock<Arc<dyn Gossip>>,
-    /// The wall clock of Redis, as this node last read it.
-    pub(crate) shared_clock: SharedClock,
     /// Why the last periodic read of the revocation logs failed. `None` if it succeeded.
     pub(super) log_error: Mutex<Option<String>>,
     /// When L2 last timed out, in nanoseconds of the monotonic clock. Zero if never, or if Redis has responded since.
@@ -49,7 +46,6 @@ impl Ports {
             entropy,
             has_log,
             gossip: OnceLock::new(),
-            shared_clock: SharedClock::default(),
             log_error: Mutex::default(),
             l2_timed_out_at: AtomicU64::new(0),
         }

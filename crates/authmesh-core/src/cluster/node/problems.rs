@@ -36,14 +36,7 @@ impl Node {
         }
         self.find_unreachable_members(review);
         self.find_full_table(review);
-        if let Some(cause) = self.ports.clock.problem() {
-            review.raise(kinds::CLOCK_WRONG, None, &cause);
-        }
-        if let Some(ahead) = self.ports.shared_clock.skew() {
-            let direction = if ahead < 0 { "behind" } else { "ahead of" };
-            let cause = format!("this node is {} s {direction} Redis", ahead.unsigned_abs());
-            review.raise(kinds::CLOCK_SKEW, None, &cause);
-        }
+        self.ports.clock.find_problems(review);
         coherence
     }
 

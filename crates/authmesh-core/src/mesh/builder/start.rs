@@ -233,10 +233,12 @@ impl Builder {
         let (issuers, logout_issuers) = (&verifier_state.issuers, &verifier_state.logout_issuers);
         let issuer_count = issuers.len() + logout_issuers.len();
         for issuer in issuers.values().chain(logout_issuers.values()) {
+            issuer.register_clock(&node);
             let delay = first_fetch_delay(issuer_count, u32::from_ne_bytes(node.random()));
             node.tasks
                 .spawn(Issuer::keep_fresh(Arc::downgrade(issuer), Arc::clone(&node), delay));
         }
+        node.tasks.spawn(Arc::clone(&verifier_state).keep_reading_clocks());
         providers.retain(|(_, source)| source.needs_credentials());
         let provider_count = providers.len();
         for (upstream, source) in providers {

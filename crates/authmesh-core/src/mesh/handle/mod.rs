@@ -188,12 +188,24 @@ impl AuthMesh {
         node.machine().latest_wall_time(node.now(), &**node)
     }
 
-    /// The seconds by which this node's clock is ahead of the cluster's or this issuer's, if the node cannot settle
-    /// which is right. A revocation may then have the wrong cutoff time. For authmesh's own crates.
+    /// The latest time that the issuer may have. A revocation with an earlier cutoff may miss tokens. For authmesh's
+    /// own crates.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn latest_issuer_time(&self, issuer: &str) -> Unix {
+        let others = self.node().ports.clock.others(issuer);
+        let cluster = others.cluster.map_or(0, |clock| *clock.start());
+        others
+            .issuer
+            .map_or_else(|| self.cluster_time(), |time| time.max(cluster))
+    }
+
+    /// The seconds by which the time for this issuer's tokens may be off, if the node cannot settle which clock is
+    /// right. A revocation may then have the wrong cutoff time. For authmesh's own crates.
     #[doc(hidden)]
     #[must_use]
     pub fn clock_lead(&self, issuer: &str) -> Option<u64> {
-        self.0.revoker.clock_lead(issuer)
+        self.node().ports.clock.undecided_lead(issuer)
     }
 
     /// A function that returns the seconds that this node currently adds to the machine's wall clock. It does not keep

@@ -40,7 +40,7 @@ pub(super) fn compare(node: &Node, sample: &[Arc<VerdictEntry>], checked: &mut C
 /// Whether a hit would serve the verdict without reading the revocation table: the token is within its lifetime, the
 /// entry was not invalidated, its JWKS or provider response is current, and no revocation was applied since its check.
 fn is_served_unchecked(node: &Node, entry: &VerdictEntry) -> bool {
-    let now = node.now();
+    let now = node.issuer_now(entry.verdict.issuer());
     let jwks_change_count = entry.jwks_version.load(Ordering::Acquire);
     (entry.valid_from..entry.verdict.valid_until).contains(&now.wall)
         && node.validity.versions.all_current(&entry.stamps)

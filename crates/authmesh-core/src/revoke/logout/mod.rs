@@ -159,8 +159,8 @@ impl Revoker {
         let typ = jws.header().typ();
         let node = self.node();
         let check = || {
-            token::check(logout_rules, rules, typ, node.now().wall, &payload).map_err(|error| match error {
-                LogoutError::Token(error) => node.ports.clock.unless_disputed(error).into(),
+            token::check(logout_rules, rules, typ, node.issuer_now(url).wall, &payload).map_err(|error| match error {
+                LogoutError::Token(error) => node.ports.clock.unless_disputed(url, error).into(),
                 error => error,
             })
         };

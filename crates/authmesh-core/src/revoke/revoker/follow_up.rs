@@ -7,6 +7,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use authmesh_proto::clocks::MAX_SKEW_SECS;
 use authmesh_proto::crypto::{Namer, ScopeKind};
 use authmesh_proto::ident::ScopeId;
 use authmesh_proto::revocations::RevocationTable;
@@ -52,6 +53,15 @@ impl Reminders {
         };
         let due = revocation.not_before.saturating_add(delay.as_secs());
         let due = due.min(now.wall.saturating_add(MAX_DELAY.as_secs()));
+        // Nodes execute a reminder by their own time. For an issuer that is ahead of it, that would be too late, so the
+        // follow-up takes the place of its reminder.
+        if now.wall > node.now().wall.saturating_add(MAX_SKEW_SECS) {
+            return Revocation {
+                not_before: due,
+                expires: node.revocation_expires(now, due),
+                ..revocation.clone()
+            };
+        }
         let id = MarkId::from_revocation(revocation).to_string();
         // `Except` normally spares one session. Here its made-up hash only makes the table key unique. The hash
         // includes the due time, because a later reminder with the same key would replace this one, and so postpone it.

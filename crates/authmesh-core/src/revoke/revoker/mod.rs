@@ -23,7 +23,6 @@ use std::future::IntoFuture;
 use std::sync::Arc;
 use std::time::Duration;
 
-use authmesh_proto::clocks::OtherClocks;
 use authmesh_proto::crypto::ScopeKind;
 use authmesh_proto::statement;
 use authmesh_proto::time::{Now, Unix};
@@ -96,43 +95,28 @@ impl Revoker {
     }
 
     /// The current time for a revocation of an issuer's tokens. A slow clock would miss the newest tokens, and a fast
-    /// one would keep the user from signing in again. The node's time follows most issuers, so it is corrected once
-    /// more for this issuer.
+    /// one would keep the user from signing in again.
     fn now(&self, issuer: &str) -> Now {
         let shared = &self.verifier.shared;
-        let now = shared.node.now();
-        let wall = self.other_clocks(issuer, now).correct(now.wall);
+        let now = shared.node.issuer_now(issuer);
         // Some providers of opaque tokens, such as a database, report the clock that dates their tokens.
         let provider_time = shared.upstreams.get(issuer).and_then(|upstream| upstream.source_time());
         Now {
-            wall: wall.max(provider_time.unwrap_or(0)),
+            wall: now.wall.max(provider_time.unwrap_or(0)),
             ..now
         }
-    }
-
-    fn other_clocks(&self, issuer: &str, now: Now) -> OtherClocks {
-        let shared = &self.verifier.shared;
-        OtherClocks {
-            cluster: shared.node.ports.clock.cluster_time(now.boot),
-            issuer: shared.issuer(issuer).and_then(|issuer| issuer.date(now)),
-        }
-    }
-
-    /// See [`AuthMesh::clock_lead`](crate::AuthMesh::clock_lead).
-    pub(crate) fn clock_lead(&self, issuer: &str) -> Option<u64> {
-        let now = self.now(issuer);
-        let lead = self.other_clocks(issuer, now).lead(now.wall);
-        lead.or_else(|| self.node().ports.clock.unconfirmed_lead())
     }
 
     /// An upper estimate of an issuer's time, so that a node with a slow clock does not miss the newest tokens. The
     /// issuer's `Date` header and the Redis clock are capped at `max_time`. `None` if the issuer is unknown.
     fn issuer_time(&self, issuer: &str, now: Now, max_time: Unix) -> Option<Unix> {
         let shared = &self.verifier.shared;
-        // The wall-clock time of Redis, or ours if ours is not behind.
-        let redis_time = shared.node.ports.shared_clock.latest_wall_time(now, max_time);
+        // Redis counts only if it proves that `now` is behind, by a plausible time. Then err on the late side.
+        let redis = shared.node.ports.clock.redis().map(|redis| redis.range(now.boot));
+        let redis = redis.filter(|redis| now.wall < *redis.start() && *redis.start() <= max_time);
+        let redis_time = redis.map_or(now.wall, |redis| max_time.min(*redis.end()));
         let estimate = match (shared.issuer(issuer), shared.upstreams.get(issuer)) {
-            (Some(issuer), _) => Some(issuer.time(now, max_time)),
+            (Some(issuer), _) => Some(issuer.time(&shared.node, now, max_time)),
             (None, Some(upstream)) => Some(upstream.provider.time(now)),
             // An issuer that only matches a template (a URL pattern) is valid too: another node may have its tokens.
             (None, None) => shared.find_issuer(issuer).map(|_| now.wall),

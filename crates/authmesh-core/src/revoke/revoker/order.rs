@@ -142,9 +142,11 @@ impl RevocationOrder {
         if self.by.iter().chain(&self.why).any(is_too_long) {
             return Err(RevokeError::BadValue("`by` and `why` may have at most 256 bytes each"));
         }
-        revoker.node().confirm_clock().await;
+        // The issuer is not known yet, so this confirms the node's own time.
+        revoker.node().confirm_clock("").await;
         let mut order = PreparedOrder::default();
         for scope in self.target.resolve_spellings(revoker).await? {
+            revoker.node().confirm_clock(&scope.issuer).await;
             let (receipt, revocation) = self.build_revocation(revoker, scope).await?;
             for claim in revocation.extension.iter().flat_map(|extension| &extension.claims) {
                 new_claims.admit(revoker, claim)?;

@@ -310,10 +310,10 @@ impl Revoker {
         let targets = target.resolve_spellings(self).await?;
         let shared = self.verifier.shared.clone();
         let count = tokio::task::spawn_blocking(move || {
-            let now = shared.node.now().wall;
             let covered = shared.verdicts.rows().filter(|entry| {
                 let verdict = &entry.verdict;
                 let (namer, token) = (&shared.node.codec.namer, verdict.revocable());
+                let now = shared.node.issuer_now(verdict.issuer()).wall;
                 verdict.valid_until > now && targets.iter().any(|scope| scope.covers(namer, &token))
             });
             covered.count() as u64

@@ -127,7 +127,7 @@ impl Upstream {
         let (upstream, node) = (Arc::clone(self), Arc::clone(&request.node));
         let l2_was_too_old = Arc::clone(&request.l2_was_too_old);
         request.l2_filter = Some(Arc::new(move |response: &ProviderResponse| {
-            let is_fresh = freshness.is_met_by(response, &upstream.rules, node.now());
+            let is_fresh = freshness.is_met_by(response, &upstream.rules, node.issuer_now(upstream.issuer()));
             match is_fresh {
                 // The node warns if a provider reports every token as inactive. A response from L2 disproves that too.
                 true => upstream.record_active(&node),
@@ -169,7 +169,7 @@ impl Upstream {
         token: &str,
         permit: CallPermit,
     ) -> Result<ProviderResponse, ProviderError> {
-        let sent_at = node.now();
+        let sent_at = node.issuer_now(self.issuer());
         let timeout = self.rules.hard_timeout;
         let span = span!(
             "authmesh.upstream", authmesh.issuer = self.issuer(), authmesh.result = Empty, error.type = Empty

@@ -63,7 +63,7 @@ impl Upstream {
 
     /// Records that the provider has reported a token as inactive.
     pub(super) fn record_inactive(&self, node: &Node, token: &[u8]) {
-        let now = node.now();
+        let now = node.issuer_now(self.issuer());
         // An expired JWT is rightly inactive, so it says nothing about the setup.
         if claims::unverified_expiry(token).is_some_and(|exp| exp <= now.wall) {
             return;

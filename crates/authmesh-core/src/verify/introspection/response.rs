@@ -29,7 +29,7 @@ pub(crate) struct ProviderResponse {
 /// The part of a response that is stored in L2.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ResponseContent {
-    /// When the provider was called, by the wall clock of the calling node.
+    /// When the provider was called, by the calling node's time for the issuer.
     pub(crate) asked_at: Unix,
     pub(crate) issuer: Option<String>,
     pub(crate) subject: Option<String>,

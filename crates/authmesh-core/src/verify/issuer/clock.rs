@@ -3,17 +3,21 @@
 //! L2 holds the offset from the clock of Redis. A node writes or uses that offset only while its own clock confirms
 //! Redis's. Otherwise a wrong Redis clock would count twice, and overrule the node's.
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
-use authmesh_proto::clocks::IssuerOffset;
+use authmesh_proto::clocks::{Clocks, IssuerOffset};
 use authmesh_proto::ident::EntryName;
 use authmesh_proto::record::{Content, Stored};
 use authmesh_proto::time::{Now, Unix};
 
 use super::Issuer;
 use crate::cluster::node::Node;
+use crate::ports::KeyFetch;
 
 const OFFSET_NAMESPACE: &str = "authmesh/keys/clock";
+const REREAD_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl Issuer {
     pub(crate) fn record_issued_at(&self, iat: Unix) {
@@ -23,28 +27,54 @@ impl Issuer {
     /// An upper estimate of the issuer's time: the latest of the wall clock, the highest accepted `iat`, and the last
     /// `Date` header plus the time since. A revocation covers the tokens issued up to that time, so `Date` is capped
     /// at `max_time`: a wrong header must not revoke future tokens.
-    pub(crate) fn time(&self, now: Now, max_time: Unix) -> Unix {
-        let by_date = self.date(now).unwrap_or(0).min(max_time);
+    pub(crate) fn time(&self, node: &Node, now: Now, max_time: Unix) -> Unix {
+        let reading = node.ports.clock.issuer(&self.url);
+        let by_date = reading.map_or(0, |reading| reading.earliest(now.boot).min(max_time));
         now.wall.max(self.highest_iat.load(Ordering::Acquire)).max(by_date)
     }
 
-    /// The issuer's time, estimated from its last `Date` header alone.
-    pub(crate) fn date(&self, now: Now) -> Option<Unix> {
-        let (date, received_at) = (*self.last_date.lock())?;
-        Some(date.saturating_add(now.boot.since(received_at).as_secs()))
+    pub(super) fn record_date(&self, node: &Node, date: Unix, age: Duration) {
+        let reading = node.ports.clock.new_reading(Duration::from_secs(date), age);
+        self.update_clock(node, |clocks| clocks.record_issuer(&self.url, reading));
     }
 
-    pub(super) fn record_date(&self, node: &Node, date: Unix) {
-        *self.last_date.lock() = Some((date, node.monotonic_now()));
-        // An issuer that has had no valid token may be an attacker's invention.
-        if !self.on_trial() {
-            node.ports.clock.record_issuer_time(self.label(), date);
+    /// Tells the node's clock whether this issuer is on trial, trusted or removed.
+    pub(crate) fn register_clock(&self, node: &Node) {
+        self.update_clock(node, |_| {});
+    }
+
+    fn update_clock(&self, node: &Node, change: impl FnOnce(&mut Clocks)) {
+        node.ports.clock.update(|clocks| {
+            change(clocks);
+            if self.is_retired.load(Ordering::SeqCst) {
+                clocks.remove_issuer(&self.url);
+            } else if !self.on_trial() {
+                clocks.trust_issuer(&self.url);
+            }
+        });
+    }
+
+    /// Requests the JWKS only for its `Date` header. A refresh would not do, because L2 or another node may answer it.
+    pub(crate) async fn reread_clock(self: Arc<Self>, node: Arc<Node>) {
+        let request = KeyFetch {
+            no_cache: true,
+            etag: self.current_keys().and_then(|keys| keys.shared.etag.clone()),
+        };
+        let fetch = tokio::time::timeout(REREAD_TIMEOUT, self.source.fetch_with_age(request));
+        match node.tasks.shutdown.run_until_cancelled(fetch).await {
+            Some(Ok(Ok((response, age)))) => {
+                let date = response.date.map(Duration::from_secs);
+                let reading = date.map(|date| node.ports.clock.new_reading(date, age));
+                self.update_clock(&node, |clocks| clocks.finish_reread(&self.url, reading));
+            }
+            _ => self.update_clock(&node, |clocks| clocks.fail_reread(&self.url)),
         }
     }
 
     /// Stores the offset of the issuer's clock in L2.
     pub(super) async fn share_clock(&self, node: &Node) -> Option<()> {
-        let (date, redis_time) = self.date(node.now()).zip(node.confirmed_redis_time())?;
+        let date = node.ports.clock.others(&self.url).issuer?;
+        let redis_time = node.ports.clock.confirmed_redis_time()?;
         // Both times are rounded down, so their difference can be a second too large.
         let ahead_secs = date.wrapping_sub(redis_time + 1).cast_signed();
         let (name, store, codec) = (self.offset_name(node), &node.ports.store, &node.codec);
@@ -66,8 +96,12 @@ impl Issuer {
         };
         let place = (stored.epoch, stored.generation);
         let offset = IssuerOffset::open(&node.codec.sealer(), &name, place, expires, &sealed).ok()?;
-        let redis_time = node.confirmed_redis_time().filter(|time| *time < expires)?;
-        self.record_date(node, redis_time.saturating_add_signed(offset.ahead_secs));
+        let redis_time = node.ports.clock.confirmed_redis_time().filter(|time| *time < expires)?;
+        self.record_date(
+            node,
+            redis_time.saturating_add_signed(offset.ahead_secs),
+            Duration::ZERO,
+        );
         Some(())
     }
 

@@ -23,7 +23,7 @@ use authmesh_proto::crypto::ScopeKind;
 use authmesh_proto::ident::ScopeId;
 use authmesh_proto::keys::{self, CallerAction, KeyMachine, KeyPolicy, RefreshOutcome, RefreshRequest, Source};
 use authmesh_proto::revocations::TokenScopes;
-use authmesh_proto::time::{Moment, Unix};
+use authmesh_proto::time::Moment;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, Semaphore, watch};
 
@@ -74,8 +74,6 @@ pub(crate) struct Issuer {
     schedule_changed: Notify,
     /// The highest `iat` of the accepted tokens.
     highest_iat: AtomicU64,
-    /// The issuer's last `Date` header, and when it was received.
-    last_date: Mutex<Option<(Unix, Moment)>>,
     /// The generation and keys of the last JWKS that was rejected because its sender's clock differs from this node's.
     skewed_jwks: Mutex<Option<(u64, Arc<KeySet>)>>,
     /// The hashed IDs of this issuer's entries in L2 and in the revocation table.
@@ -118,7 +116,6 @@ impl Issuer {
             spelling: SpellingCheck::default(),
             schedule_changed: Notify::new(),
             highest_iat: AtomicU64::new(0),
-            last_date: Mutex::default(),
             skewed_jwks: Mutex::default(),
             names: IssuerNames::new(&node.codec.namer, url),
             is_provisional: AtomicBool::new(false),
@@ -144,6 +141,9 @@ impl Issuer {
     fn retire(&self) {
         self.is_retired.store(true, Ordering::SeqCst);
         self.trusted_until.store(0, Ordering::SeqCst);
+        if let Some(node) = self.node() {
+            self.register_clock(&node);
+        }
     }
 
     fn last_error(&self) -> UpstreamError {

@@ -473,6 +473,7 @@ impl Issuer {
             && let Some(template) = learned.template.upgrade()
         {
             template.promote(node, self);
+            self.register_clock(node);
         }
     }
 

@@ -53,6 +53,7 @@ pub(crate) struct InactiveRecords {
     node: Arc<Node>,
     /// The cache of responses that a new record invalidates. Weak, because the cache indirectly owns these records.
     upstream: OnceLock<Weak<Upstream>>,
+    issuer: Box<str>,
     /// For how long after `exp` some node may still accept a token.
     max_time_after_exp: Duration,
     local: Mutex<LocalRecords>,
@@ -89,16 +90,21 @@ pub(super) struct CallStart {
 }
 
 impl InactiveRecords {
-    pub(super) fn new(node: &Arc<Node>, rules: &UpstreamRules) -> Self {
+    pub(super) fn new(node: &Arc<Node>, issuer: &str, rules: &UpstreamRules) -> Self {
         Self {
             node: Arc::clone(node),
             upstream: OnceLock::new(),
+            issuer: issuer.into(),
             max_time_after_exp: rules.tokens.leeway + node.max_skew,
             local: Mutex::new(LocalRecords {
                 capacity: usize::try_from(rules.inactive_cap).unwrap_or(usize::MAX).max(1),
                 ..LocalRecords::default()
             }),
         }
+    }
+
+    fn issuer_time(&self) -> Unix {
+        self.node.issuer_now(&self.issuer).wall
     }
 
     pub(super) fn attach(&self, upstream: &Arc<Upstream>) {
@@ -205,7 +211,7 @@ impl InactiveRecords {
 
     fn next_unshared(&self) -> Option<([u8; 32], InactiveRecord)> {
         let mut local = self.local.lock();
-        local.remove_expired(self.node.now().wall);
+        local.remove_expired(self.issuer_time());
         let mut digests = local.unshared.iter();
         digests.find_map(|digest| Some((*digest, *local.by_token.get(digest)?)))
     }
@@ -282,7 +288,7 @@ impl InactiveRecords {
         let node = &self.node;
         // Random, so that a counter that is removed and created again has another value.
         let amount = 1 + i64::from(u32::from_ne_bytes(node.random()));
-        let ttl = Duration::from_secs(expires_at.saturating_sub(node.now().wall).max(1));
+        let ttl = Duration::from_secs(expires_at.saturating_sub(self.issuer_time()).max(1));
         let name = node.codec.namer.entry(namespace, digest);
         let value = node
             .call_l2("store", node.ports.store.increment(name, amount, ttl))
@@ -321,7 +327,7 @@ impl InactiveRecords {
 
     /// Returns whether the token has thereby become inactive on this node.
     fn insert(&self, local: &mut LocalRecords, digest: [u8; 32], record: InactiveRecord) -> bool {
-        let previous = local.insert(digest, record, self.node.now().wall);
+        let previous = local.insert(digest, record, self.issuer_time());
         let is_new = is_inactive(Some(record)) && !is_inactive(previous);
         if is_new {
             // Increments the invalidation version of the provider's response. That invalidates the token's verdicts on

@@ -93,7 +93,7 @@ impl Rechecker {
         // Cache "inactive" no longer than "active", so that a reactivation takes effect as fast as a deactivation.
         rules.inactive_lifetime = rules.inactive_lifetime.min(rules.lifetime);
         let accepts_bound_tokens = provider.accepts_bound_tokens();
-        let inactive_records = Arc::new(InactiveRecords::new(node, &rules));
+        let inactive_records = Arc::new(InactiveRecords::new(node, issuer, &rules));
         let source = Arc::new(RecheckSource::new(provider, Arc::clone(&inactive_records)));
         let upstream = Arc::new(Upstream::new(issuer, source, rules, node, caches, all_verdicts).for_rechecks());
         inactive_records.attach(&upstream);
@@ -120,7 +120,9 @@ impl Rechecker {
     pub(crate) fn count_inactive(&self, node: &Node, token: &[u8]) {
         node.counters.rechecks_inactive.add();
         if !self.has_result.swap(true, Ordering::Relaxed)
-            && let Some(advice) = self.upstream.advise_on_inactive(token, node.now().wall)
+            && let Some(advice) = self
+                .upstream
+                .advise_on_inactive(token, node.issuer_now(self.upstream.issuer()).wall)
         {
             tracing::warn!(
                 target: TARGET,

@@ -170,7 +170,7 @@ impl Verdict {
         if let Some(revocation) = node.find_revocation(&self.revocable()) {
             return Err(Ended::Revoked(revocation.kind));
         }
-        let now = node.now();
+        let now = node.issuer_now(self.issuer());
         // The limit includes the leeway.
         if now.wall >= self.valid_until {
             return Err(Ended::Expired);

@@ -244,7 +244,7 @@ impl Verifier {
     }
 
     fn explain_provider(&self, query: &ProviderQuery<'_>, verdict: Option<&Verdict>, explanation: &mut Explanation) {
-        let now = self.shared.node.now();
+        let now = self.shared.node.issuer_now(query.upstream.issuer());
         let status = query.upstream.status();
         let cache_key = query.upstream.entry_name(query.token.as_bytes());
         let response = query.upstream.responses.cached(&cache_key);
@@ -296,7 +296,6 @@ impl Verifier {
 
     fn explain_jwt(&self, token: &[u8], is_revoked: bool, explanation: &mut Explanation) {
         let Ok(jws) = CompactJws::parse(token) else { return };
-        let now = self.shared.node.now();
         let mut key = ExplainedKey {
             kid: jws.header().kid().map(ToString::to_string),
             alg: jws.header().algorithm().name(),
@@ -308,6 +307,10 @@ impl Verifier {
         };
         let hint = explanation.code.and_then(|code| find_hint(code, &payload));
         explanation.hint = hint.map(str::to_owned);
+        let now = self
+            .shared
+            .node
+            .issuer_now(claims::issuer(&payload).unwrap_or_default());
         let seconds = |name: &str| payload.get(name)?.as_f64().map(|at| at as Unix);
         explanation.time = Some(ExplainedTime {
             issued_at: seconds("iat"),

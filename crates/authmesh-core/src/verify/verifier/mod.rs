@@ -9,6 +9,7 @@
 //! To follow a cache hit, start at [`Verifier::try_hit_presented`], which finds a [`VerdictEntry`] in L1.
 
 mod age_limit;
+mod clocks;
 mod entry;
 mod explain;
 mod followers;
@@ -158,7 +159,7 @@ impl Verifier {
         self.policy.policy.issuers.get(known_issuer.name(issuer))
     }
 
-    /// The time by which tokens are checked, in seconds since the Unix epoch. For authmesh's own crates.
+    /// The node's own time, in seconds since the Unix epoch. For authmesh's own crates.
     #[doc(hidden)]
     #[must_use]
     pub fn unix_time(&self) -> u64 {
@@ -369,8 +370,9 @@ impl Verifier {
             self.count_result(&answer);
             return Some(answer);
         }
-        // Read the clock first: it is slow, and the CPU can overlap it with the following work.
-        let now = self.shared.node.now_coarsely();
+        // Read the clock first: it is slow, and the CPU can overlap it with the following work. This wall clock can lag
+        // by milliseconds, so a hit never rejects a token as too new.
+        let now = self.shared.node.ports.clock.system().now();
         let digest = self.digest(token);
         self.shared.verdicts.hit(&digest, |entry| {
             let answer = match self.check_hit(token, entry, now) {
@@ -396,6 +398,7 @@ impl Verifier {
             }
             return Ok(None);
         }
+        let now = node.ports.clock.correct_for(now, || entry.verdict.issuer());
         if now.wall < entry.valid_from {
             return Ok(None);
         }
@@ -405,7 +408,7 @@ impl Verifier {
                 VerdictSource::Provider(state) if state.is_fresh(now.boot) => Ok(None),
                 _ => {
                     let error = VerifyError::expired(now.wall, entry.verdict.expires_at);
-                    Err(node.ports.clock.unless_disputed(error))
+                    Err(node.ports.clock.unless_disputed(entry.verdict.issuer(), error))
                 }
             };
         }
@@ -608,11 +611,11 @@ impl Verifier {
         let node = &self.shared.node;
         let issuer = &self.shared.get_or_learn_issuer(&matched, issuer_url, || {
             // Do not add a new issuer (from a template) for a token whose claims are invalid anyway.
-            claims::check(rules, jws.header().typ(), node.now().wall, &payload).map(drop)
+            claims::check(rules, jws.header().typ(), node.issuer_now(issuer_url).wall, &payload).map(drop)
         })?;
         let keys = self.shared.keys_for(issuer, &jws).await.inspect_err(|_| {
             // Issuers that a template added are removed when idle. During an outage, valid tokens still count as use.
-            let now = node.now();
+            let now = node.issuer_now(issuer_url);
             issuer.record_use_if_genuine(now.boot, |old_keys| {
                 claims::check(rules, jws.header().typ(), now.wall, &payload).is_ok()
                     && check_signature(old_keys, &jws, rules.algorithms).is_ok()
@@ -627,7 +630,7 @@ impl Verifier {
         // Captured before the checks, so that a hit notices any invalidation or revocation that arrives during them.
         let stamps = self.capture_stamps(&name);
         let revocation_counter = node.validity.revocation_counter.load();
-        let started_at = node.now();
+        let started_at = node.issuer_now(issuer_url);
 
         let key =
             check_signature(&keys, &jws, rules.algorithms).inspect_err(|_| issuer.signature_failed(started_at.boot))?;
@@ -726,7 +729,7 @@ impl Verifier {
         let why = may_log().then(|| self.miss_reason(token));
         let (node, start, timer) = (&self.shared.node, Instant::now(), self.shared.node.start_timer());
         let answer = verification.instrument(span.clone()).await;
-        let answer = answer.map_err(|error| node.ports.clock.unless_disputed(error));
+        let answer = answer.map_err(|error| self.unless_disputed(token, error));
         self.shared.latencies.misses.add(start.elapsed());
         let outcome = outcome_label(&answer);
         let level = answer.as_ref().ok().map(|answer| answer.level.as_str());
@@ -754,7 +757,8 @@ impl Verifier {
     /// Adds a miss to the miss report. Not called when an operator explains or revokes a token.
     fn record_miss(&self, token: &[u8], answer: &Result<Answer, VerifyError>) {
         if let Some(miss) = answer.as_ref().ok().filter(|answer| answer.level != Level::L1) {
-            let (now, token_hash) = (self.shared.node.now(), self.digest(token).word());
+            let now = self.shared.node.issuer_now(miss.verdict.issuer());
+            let token_hash = self.digest(token).word();
             self.shared.misses.record_miss(now, &miss.verdict, token_hash);
         }
     }
@@ -773,7 +777,9 @@ impl Verifier {
     fn miss_reason(&self, token: &[u8]) -> &'static str {
         match self.shared.verdicts.get(&self.digest(token)) {
             None => "no cached verdict",
-            Some(entry) if self.shared.node.now().wall < entry.valid_from => "the token is not valid yet",
+            Some(entry) if self.shared.node.issuer_now(entry.verdict.issuer()).wall < entry.valid_from => {
+                "the token is not valid yet"
+            }
             Some(entry) if matches!(entry.source, VerdictSource::Provider(_)) => {
                 "the cached provider response has expired"
             }

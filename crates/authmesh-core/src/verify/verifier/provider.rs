@@ -240,7 +240,7 @@ impl Verifier {
         if max_age.is_zero() && matches!(freshness, Freshness::YoungerThan(_)) {
             return Ok((upstream.query_uncached(request()).await?, Level::Source));
         }
-        let now = node.now();
+        let now = node.issuer_now(upstream.issuer());
         let (negative_cache, versions) = (&upstream.inactive, &node.validity.versions);
         if negative_cache.contains(&name, now.boot, max_age, versions) {
             return Err(ProviderError::Inactive);
@@ -266,7 +266,7 @@ impl Verifier {
         level: Level,
     ) -> Result<Answer, VerifyError> {
         let (node, upstream) = (&self.shared.node, query.upstream);
-        let now = node.now();
+        let now = node.issuer_now(upstream.issuer());
         let AcceptedClaims { claims, json } = check_response(node, query, response, now)?;
         let scopes = provider_scopes(node, upstream.issuer(), &query.token_hash(), &claims);
         self.check_revocations(&Revocable {
@@ -332,7 +332,7 @@ impl Verifier {
     /// Serves a stale verdict if it passes every check except that of its age.
     fn serve_stale(&self, entry: &VerdictEntry, error: ProviderError) -> Result<Answer, VerifyError> {
         let node = &self.shared.node;
-        let now = node.now();
+        let now = node.issuer_now(entry.verdict.issuer());
         if !self.may_serve_stale(entry)
             || !(entry.valid_from..entry.verdict.valid_until).contains(&now.wall)
             || !node.validity.versions.all_current(&entry.stamps)
@@ -422,7 +422,7 @@ fn check_response(
     // Without `exp`, assume the maximum token lifetime, so that the token cannot outlive a revocation.
     let expires_at = earliest(response.expires_at, claims::time(jws_claims, "exp")?).unwrap_or_else(|| {
         let since = issued_at.unwrap_or(response.asked_at);
-        let limit = node.lifetime_limit(issued_at, now.wall).min(rules.max_token_lifetime);
+        let limit = node.lifetime_limit(issued_at).min(rules.max_token_lifetime);
         since.saturating_add(limit.as_secs())
     });
     if now.wall >= expires_at {

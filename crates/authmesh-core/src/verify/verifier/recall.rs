@@ -64,7 +64,10 @@ impl Kept {
             None | Some(Ended::ShutDown) => {}
             Some(Ended::Revoked(kind)) => return Err(VerifyError::Revoked(kind)),
             Some(Ended::Expired) => {
-                let wall = answer.verdict.node().map_or(0, |node| node.now().wall);
+                let wall = answer
+                    .verdict
+                    .node()
+                    .map_or(0, |node| node.issuer_now(answer.verdict.issuer()).wall);
                 return Err(VerifyError::expired(wall, answer.verdict.expires_at()));
             }
             Some(Ended::KeyGone) => return Err(VerifyError::UnknownKey),

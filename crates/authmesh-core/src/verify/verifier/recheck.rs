@@ -113,7 +113,7 @@ impl Verifier {
         }
         let outcome = self.wait_for_provider(token, rechecker, &state).await?;
         // The token may have expired or been revoked during the wait.
-        let wall = node.now().wall;
+        let wall = node.issuer_now(&issuer.url).wall;
         if wall >= verdict.valid_until {
             return Err(VerifyError::expired(wall, verdict.expires_at));
         }
@@ -179,7 +179,7 @@ impl Verifier {
         {
             return Arc::clone(state);
         }
-        let now = node.now();
+        let now = node.issuer_now(&issuer.url);
         // Issuing a token counts as its first confirmation, unless the token has an inactive record.
         let schedule = match verdict.issued_at() {
             Some(issued_at) if !rechecker.inactive_records.contains_locally(&SignedToken::new(token)) => {
@@ -301,7 +301,7 @@ impl Verifier {
         };
         match &result {
             Ok((response, _)) => {
-                let now = node.now();
+                let now = node.issuer_now(upstream.issuer());
                 let times = response.times(&upstream.rules, now);
                 if is_unsupported(response) {
                     rechecker.count_unsupported(node);
@@ -341,7 +341,8 @@ impl Verifier {
         let Some(rechecker) = self.rechecker_for(token) else {
             return;
         };
-        let (upstream, now) = (&rechecker.upstream, self.shared.node.now());
+        let upstream = &rechecker.upstream;
+        let now = self.shared.node.issuer_now(upstream.issuer());
         let (name, status) = (upstream.entry_name(token), upstream.status());
         let response = upstream.responses.cached(&name);
         explanation.recheck = Some(match (answer, &response) {

@@ -16,7 +16,7 @@ impl Verifier {
         let configured = other_spelling(iss);
         let rules = self.policy().issuers.get(&configured);
         if let Some((issuer, rules)) = self.shared.issuers.get(&*configured).zip(rules) {
-            let now = self.shared.node.now();
+            let now = self.shared.node.issuer_now(&issuer.url);
             issuer.spelling.contradict_if(|| {
                 let keys = issuer.trusted_keys(now.boot);
                 claims::check(rules, jws.header().typ(), now.wall, payload).is_ok()

@@ -59,14 +59,14 @@ impl Issuer {
         let has_etag = etag.is_some();
         let request = KeyFetch { no_cache, etag };
         let deadline = self.machine.lock().policy().deadline;
-        let response = tokio::time::timeout(deadline, self.source.fetch(request))
+        let (response, age) = tokio::time::timeout(deadline, self.source.fetch_with_age(request))
             .await
             .unwrap_or_else(|_| {
                 let what = format!("the fetch took longer than {deadline:?}");
                 Err(UpstreamError::new(UpstreamFault::Timeout, what))
             })?;
         if let Some(date) = response.date {
-            self.record_date(node, date);
+            self.record_date(node, date, age);
         }
         // Corrected only now, because the `Date` header may have just shown that this machine's clock is wrong.
         let sent_at = node.ports.clock.correct(sent_at);

@@ -57,7 +57,7 @@ impl SignOutService {
         if let Some(rate) = rate {
             bulk = bulk.rate(rate);
         }
-        let (start, cluster_time) = (Instant::now(), self.mesh.cluster_time());
+        let start = Instant::now();
         loop {
             let step = bulk.next().await;
             let has_progress = round_to_whole_entries(&requests, bulk.progress().committed as usize) > 0;
@@ -75,7 +75,7 @@ impl SignOutService {
         let (mut results, mut provider_can_terminate) = (Vec::with_capacity(receipts.len()), false);
         let (mut records_by_issuer, deadline) = (HashMap::new(), Instant::now() + RECORDS_TIMEOUT);
         for (request, receipt) in requests.iter().zip(receipts) {
-            let mut result = self.new_result(request, receipt, cluster_time);
+            let mut result = self.new_result(request, receipt, start);
             result.records = self
                 .revoke_listed_records(request, &mut records_by_issuer, deadline)
                 .await;

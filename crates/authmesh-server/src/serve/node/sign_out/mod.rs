@@ -35,7 +35,7 @@ pub(crate) use self::records::{RecordSelector, RecordSet};
 pub(crate) use self::result::{Effect, EffectStatus, SignOutResult, join_names};
 pub(crate) use self::sessions::{SessionOwner, SessionsProgress};
 
-/// This node's clock is reported as slow only if the cutoff lags further than this behind the cluster's time. Both
+/// This node's clock is reported as slow only if the cutoff lags further than this behind another clock. Both
 /// times are rounded estimates.
 const CLOCK_TOLERANCE_SECONDS: u64 = 5;
 /// How long a sign-out waits to learn more about a token that is given in full.
@@ -142,7 +142,7 @@ impl SignOutService {
         }
         let requests: Arc<[SignOutRequest]> = requests.into();
         let orders: Vec<_> = requests.iter().map(|request| request.order.clone()).collect();
-        let cluster_time = self.mesh.cluster_time();
+        let began = Instant::now();
         // If this node has no database, `revoke_all_records` only checks in L2 whether another node has one. That
         // changes nothing, so it can run in parallel with the revocation.
         let early_records = async {
@@ -155,7 +155,7 @@ impl SignOutService {
         let (receipts, records) = outcome.map_err(|error| locate_error(&requests, error))?;
         let results = requests.iter().zip(receipts);
         let mut results: Vec<_> = results
-            .map(|(request, receipt)| self.new_result(request, receipt, cluster_time))
+            .map(|(request, receipt)| self.new_result(request, receipt, began))
             .collect();
         if requests.iter().any(|request| request.sessions.is_some()) {
             self.terminate_all_sessions(&requests, &mut results, wait).await;
@@ -245,12 +245,16 @@ impl SignOutService {
         }
     }
 
-    /// The result before sessions and records are handled. `cluster_time` was read before the revocation was made.
-    fn new_result(&self, request: &SignOutRequest, receipt: Receipt, cluster_time: Unix) -> SignOutResult {
+    /// The result before sessions and records are handled. The revocation was made after `began`.
+    fn new_result(&self, request: &SignOutRequest, receipt: Receipt, began: Instant) -> SignOutResult {
         // Only a cutoff that this node has just read from its clock can reveal a wrong clock. A receipt is `collapsed`
         // if a revocation of the whole subject replaces the requested one. It then has that revocation's cutoff.
         let cutoff = receipt.not_before.filter(|_| !request.has_cutoff && !receipt.collapsed);
-        let missed_seconds = cutoff.map(|cutoff| cluster_time.saturating_sub(cutoff));
+        let latest_time = self
+            .mesh
+            .latest_issuer_time(request.issuer.as_deref().unwrap_or_default());
+        let latest_time = latest_time.saturating_sub(began.elapsed().as_secs());
+        let missed_seconds = cutoff.map(|cutoff| latest_time.saturating_sub(cutoff));
         let missed_seconds = missed_seconds.filter(|seconds| *seconds > CLOCK_TOLERANCE_SECONDS);
         let token_lead = request
             .issued_at

@@ -33,11 +33,11 @@ pub(crate) struct SignOutResult {
     /// on disk.
     #[serde(default)]
     pub(super) forgotten_at_restart: bool,
-    /// Present if this node's clock is so far behind the cluster's that the revocation misses the newest tokens. It
+    /// Present if this node's clock is so far behind another clock that the revocation misses the newest tokens. It
     /// misses the tokens of this many seconds.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) clock_behind_seconds: Option<u64>,
-    /// Present if this node's clock is this many seconds ahead of the cluster's or the issuer's, and the node cannot
+    /// Present if this node's clock is this many seconds off the cluster's or the issuer's, and the node cannot
     /// settle which is right. `not_before` may then be wrong by as much.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) clock_ahead_seconds: Option<u64>,
@@ -197,16 +197,16 @@ impl SignOutResult {
 
 fn describe_slow_clock(seconds: u64) -> Effect {
     let text = format!(
-        "this node's clock is behind the cluster's, so the tokens of the last {seconds} s are not revoked. Revoke them \
-         through another node, and correct the clock that is wrong"
+        "this node's clock is behind the cluster's or the issuer's, so the tokens of the last {seconds} s are not \
+         revoked. Revoke them through another node, and correct the clock that is wrong"
     );
     Effect::new("clock", Failed, text)
 }
 
 fn describe_fast_clock(seconds: u64) -> Effect {
     let text = format!(
-        "this node's clock is {seconds} s ahead of the cluster's or the issuer's, so the revocation may cover too much \
-         or too little. Check the time up to which it covers tokens, and correct the clock that is wrong"
+        "this node's clock differs by {seconds} s from the cluster's or the issuer's, so the revocation may cover too \
+         much or too little. Check the time up to which it covers tokens, and correct the clock that is wrong"
     );
     Effect::new("clock", Warning, text)
 }

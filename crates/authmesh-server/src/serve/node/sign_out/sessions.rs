@@ -227,7 +227,7 @@ impl SignOutService {
                 Some(termination) => termination.second_order(&request.order),
                 None => request.order.clone(),
             });
-        let cluster_time = self.mesh.cluster_time();
+        let began = Instant::now();
         let receipts = match self.mesh.revoke_all(orders.collect::<Vec<_>>()).await {
             Ok(receipts) => receipts,
             // Reports no progress, so the client repeats the request, which is safe.
@@ -241,7 +241,7 @@ impl SignOutService {
         for entry in requests[..processed.len()].chunk_by(|a, b| a.entry_index == b.entry_index) {
             let (mut is_unknown_at_any_issuer, mut is_known_at_any_issuer, mut has_failed) = (false, false, false);
             for (request, (termination, receipt)) in entry.iter().zip(&mut processed) {
-                let mut result = self.new_result(request, receipt, cluster_time);
+                let mut result = self.new_result(request, receipt, began);
                 if let Some(termination) = termination {
                     is_unknown_at_any_issuer |= termination.outcome.state == "not found";
                     is_known_at_any_issuer |= termination.has_terminated_sessions();

@@ -1,0 +1,180 @@
+//! A token is judged by what is known of its own issuer's clock. A disagreement is read again, and is then a problem.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use authmesh_core::ports::{BoxFuture, Fetched, KeyFetch, KeySource, UpstreamError};
+use authmesh_core::{AuthMesh, Ended, RevocationOrder, Status, Subject, WhenBlind};
+use authmesh_testkit::TestClock;
+use serde_json::json;
+
+use crate::support::{START, TestIssuer, Testbed, accepted, is_revoked, moderate_polling, outcome, pass, ring};
+
+const SLOW: u64 = START - 1800;
+const SECOND: Duration = Duration::from_secs(1);
+
+/// A JWKS endpoint with a `Date` header, behind an HTTP cache if the age is not zero.
+#[derive(Debug)]
+struct DatedSource(TestIssuer, Duration);
+
+impl KeySource for DatedSource {
+    fn fetch(&self, request: KeyFetch) -> BoxFuture<'_, Result<Fetched, UpstreamError>> {
+        self.0.published().date(Some(self.0.now() - self.1.as_secs()));
+        Box::pin(async { self.0.source().fetch(request).await })
+    }
+
+    fn fetch_with_age(&self, request: KeyFetch) -> BoxFuture<'_, Result<(Fetched, Duration), UpstreamError>> {
+        Box::pin(async { Ok((self.fetch(request).await?, self.1)) })
+    }
+}
+
+fn clock(wall: u64) -> Arc<TestClock> {
+    Arc::new(TestClock::at(wall))
+}
+
+async fn node(machine: Arc<TestClock>, redis: Option<Arc<TestClock>>, issuers: &[&TestIssuer], age: u64) -> AuthMesh {
+    let mut builder = AuthMesh::builder()
+        .key_ring(ring())
+        .clock(machine)
+        .follower(moderate_polling());
+    if let Some(clock) = redis {
+        builder = builder.join(Arc::new(Testbed::at(clock).cluster));
+    }
+    for &issuer in issuers {
+        let source = DatedSource(issuer.clone(), Duration::from_secs(age));
+        builder = builder.issuer(issuer.url(), Arc::new(source), issuer.rules());
+    }
+    let mesh = builder.start().await.unwrap();
+    pass(5 * SECOND).await;
+    mesh
+}
+
+/// Checks a miss, a hit, a waiter and a sign-out.
+async fn assert_follows(mesh: &AuthMesh, issuer: &TestIssuer) {
+    let expired = issuer.token_with(json!({"iat": issuer.now() - 900, "exp": issuer.now() - 600}));
+    assert_eq!(outcome(mesh, &expired).await, "expired");
+    // The leeway ends in 3 s.
+    let expiring = issuer.token_with(json!({"iat": issuer.now() - 60, "exp": issuer.now() - 27}));
+    let verdict = accepted(mesh, &expiring).await;
+    assert_eq!(outcome(mesh, &expiring).await, "hit");
+    assert_eq!(verdict.ended_now(WhenBlind::default()), None);
+    pass(5 * SECOND).await;
+    assert_eq!(outcome(mesh, &expiring).await, "expired");
+    assert_eq!(verdict.ended_now(WhenBlind::default()), Some(Ended::Expired));
+
+    let unseen = issuer.token("bob");
+    pass(SECOND).await;
+    let receipt = mesh.revoke(Subject::new(issuer.url(), "bob")).await.unwrap();
+    assert!(receipt.not_before.unwrap() + 1 >= mesh.latest_issuer_time(issuer.url()));
+    assert!(is_revoked(mesh, &unseen).await);
+    pass(2 * SECOND).await;
+    accepted(mesh, issuer.token("bob")).await;
+}
+
+#[track_caller]
+fn assert_problem(mesh: &AuthMesh, part: &str) {
+    let health = mesh.health();
+    assert_eq!(health.status, Status::Degraded);
+    assert!(health.trouble.as_ref().unwrap().contains(part), "{health:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_and_its_redis_share_a_slow_clock() {
+    let issuer = TestIssuer::at(clock(START));
+    let machine = clock(SLOW);
+    let mesh = node(machine.clone(), Some(machine.clone()), &[&issuer], 0).await;
+    assert_follows(&mesh, &issuer).await;
+    assert_problem(&mesh, "about 30 min behind the clock of https://issuer.test");
+
+    let order = RevocationOrder::from(Subject::new(issuer.url(), "carol")).repeat_after(5 * SECOND);
+    mesh.revoke_all([order]).await.unwrap();
+    pass(3 * SECOND).await;
+    let refreshed = issuer.token("carol");
+    pass(4 * SECOND).await;
+    assert!(is_revoked(&mesh, &refreshed).await, "the follow-up is not late");
+
+    machine.jump_to(issuer.now());
+    assert_eq!(mesh.health().status, Status::Ok);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_cached_jwks_does_not_confirm_a_slow_clock() {
+    let issuer = TestIssuer::at(clock(START));
+    let mesh = node(clock(SLOW), Some(clock(START)), &[&issuer], 3600).await;
+    assert_follows(&mesh, &issuer).await;
+    assert_problem(&mesh, "behind");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_cached_jwks_does_not_contradict_a_right_clock() {
+    let issuer = TestIssuer::at(clock(START));
+    let mesh = node(clock(START), None, &[&issuer], 3600).await;
+    assert_follows(&mesh, &issuer).await;
+    assert_eq!((mesh.health().status, issuer.requests()), (Status::Ok, 1));
+}
+
+#[tokio::test(start_paused = true)]
+async fn two_realms_do_not_outvote_a_third_issuer() {
+    let realms = ["https://a.test", "https://b.test"].map(|url| TestIssuer::named(url, clock(SLOW)));
+    let third = TestIssuer::at(clock(START));
+    let mesh = node(clock(START), Some(clock(SLOW)), &[&realms[0], &realms[1], &third], 0).await;
+    assert_follows(&mesh, &third).await;
+    assert_follows(&mesh, &realms[0]).await;
+    assert_problem(&mesh, "ahead of the clock of https://a.test");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_right_jump_is_read_again_and_is_no_problem() {
+    for wall in [START + 7200, START - 7200] {
+        let all = clock(START);
+        let issuer = TestIssuer::at(all.clone());
+        let mesh = node(all.clone(), None, &[&issuer], 0).await;
+        all.jump_to(wall);
+        assert_eq!(mesh.health().status, Status::Ok);
+        let receipt = mesh.revoke(Subject::new(issuer.url(), "carol")).await.unwrap();
+        assert_eq!(receipt.not_before, Some(wall));
+        pass(2 * SECOND).await;
+        assert_follows(&mesh, &issuer).await;
+        assert_eq!((mesh.health().status, issuer.requests()), (Status::Ok, 2));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_old_reading_causes_no_401_while_the_issuer_is_down() {
+    let all = clock(START);
+    let issuer = TestIssuer::at(all.clone());
+    let mesh = node(all.clone(), None, &[&issuer], 0).await;
+    issuer.fail();
+    all.jump_to(START - 7200);
+    pass(2 * SECOND).await;
+    assert_eq!(outcome(&mesh, &issuer.token("alice")).await, "clocks_disagree");
+    assert!(mesh.clock_lead(issuer.url()).is_some());
+    assert_problem(&mesh, "behind");
+    issuer.recover();
+    pass(31 * SECOND).await;
+    accepted(&mesh, issuer.token("alice")).await;
+    assert_eq!(mesh.health().status, Status::Ok);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_issuer_alone_neither_turns_the_time_back_nor_moves_it_by_days() {
+    for wall in [START - 7200, START + 200_000] {
+        let machine = clock(START);
+        let issuer_clock = clock(wall);
+        let issuer = TestIssuer::at(issuer_clock.clone());
+        let mesh = node(machine.clone(), Some(machine.clone()), &[&issuer], 0).await;
+        assert_eq!(outcome(&mesh, &issuer.token("alice")).await, "clocks_disagree");
+        assert_problem(&mesh, "get 503");
+        // The receipt of a sign-out reports either of these.
+        let receipt = mesh.revoke(Subject::new(issuer.url(), "bob")).await.unwrap();
+        let may_miss_tokens = receipt.not_before.unwrap() + 5 < mesh.latest_issuer_time(issuer.url());
+        assert_eq!(
+            (may_miss_tokens, mesh.clock_lead(issuer.url()).is_some()),
+            (wall > START, wall < START)
+        );
+
+        issuer_clock.jump_to(machine.unix());
+        pass(31 * SECOND).await;
+        assert_eq!((mesh.health().status, issuer.requests()), (Status::Ok, 3));
+    }
+}
