@@ -4,6 +4,7 @@
 //! seeds, whole months, and the searches for all controls.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
+mod clocks;
 mod issuers;
 mod months;
 
