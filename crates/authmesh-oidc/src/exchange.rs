@@ -12,7 +12,7 @@ use tracing::{Instrument as _, Span};
 
 use crate::client::ClientState;
 use crate::endpoint::Endpoint;
-use crate::failure::{Failure, config_error};
+use crate::failure::{Failure, FailureCause, config_error};
 use crate::headers::{self, Content};
 use crate::trace;
 
@@ -106,6 +106,7 @@ pub(crate) async fn get(
     let may_send_token = is_for_keys && !settings.url_policy.public_only;
     if let Some(path) = settings.key_token_file.as_deref().filter(|_| may_send_token) {
         let token = http.jwks_bearer_token.read(path, text::token).map_err(|problem| {
+            *http.last_failure_cause.write() = Some(FailureCause::Credential);
             let path = path.display();
             config_error(format!(
                 "the token for JWKS requests, {path}, cannot be used: {problem}"
@@ -153,6 +154,7 @@ pub(crate) async fn send(
     let started = Instant::now();
     let result = exchange.instrument(span.clone()).await;
     if let Err(failure) = &result {
+        *http.last_failure_cause.write() = failure.cause;
         span.record("error.type", failure.error.fault.code());
         if failure.is_response_timeout {
             http.reset_connections(started).await;

@@ -4,6 +4,7 @@ use std::error::Error;
 
 use authmesh_core::ports::{UpstreamError, UpstreamFault};
 use reqwest::StatusCode;
+use tokio_rustls::rustls;
 
 use crate::address::NonPublicAddress;
 use crate::client::ClientState;
@@ -11,6 +12,16 @@ use crate::discovery::EndpointKind;
 use crate::endpoint::Endpoint;
 
 const MAX_QUOTED_CHARS: usize = 160;
+
+/// A cause of a failed request that a setting can fix.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum FailureCause {
+    /// The provider's certificate was rejected.
+    Certificate,
+    /// The provider has refused the request's credential, or the credential cannot be read.
+    Credential,
+}
 
 /// A request that got no usable response. `status` is `None` if the failure has no HTTP status.
 #[derive(Debug)]
@@ -23,12 +34,15 @@ pub(crate) struct Failure {
     pub(crate) is_response_timeout: bool,
     /// Whether the response is an HTML page, as firewalls send.
     pub(crate) is_page: bool,
+    pub(crate) cause: Option<FailureCause>,
 }
 
 impl Failure {
     pub(crate) fn bad_response(status: StatusCode, message: String) -> Self {
         Self {
             status: Some(status),
+            cause: matches!(status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN)
+                .then_some(FailureCause::Credential),
             ..response_error(message).into()
         }
     }
@@ -89,6 +103,9 @@ impl Failure {
         };
         Self {
             is_response_timeout: error.is_timeout() && !error.is_connect(),
+            cause: causes(error)
+                .any(is_certificate_error)
+                .then_some(FailureCause::Certificate),
             ..UpstreamError::new(fault, message).into()
         }
     }
@@ -102,6 +119,7 @@ impl From<UpstreamError> for Failure {
             code: None,
             is_response_timeout: false,
             is_page: false,
+            cause: None,
         }
     }
 }
@@ -124,6 +142,14 @@ pub(crate) fn response_error(message: String) -> UpstreamError {
 
 fn causes(error: &reqwest::Error) -> impl Iterator<Item = &(dyn Error + 'static)> {
     std::iter::successors(error.source(), |&cause| cause.source())
+}
+
+fn is_certificate_error(error: &(dyn Error + 'static)) -> bool {
+    // The `source` of an I/O error skips the error that it wraps.
+    match error.downcast_ref().and_then(std::io::Error::get_ref) {
+        Some(inner) => is_certificate_error(inner),
+        None => matches!(error.downcast_ref(), Some(rustls::Error::InvalidCertificate(_))),
+    }
 }
 
 /// The innermost cause. The outer errors add nothing but the whole URL, which may contain a credential.

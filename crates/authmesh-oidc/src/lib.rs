@@ -100,6 +100,8 @@ mod userinfo;
 pub use builder::WithOidc;
 pub use client::{HttpClient, HttpClientBuilder, HttpClientError};
 pub use credentials::{AssertionAudience, ClientAuth, CredentialError, PrivateKeyJwt, SigningKey};
+#[doc(hidden)]
+pub use failure::FailureCause;
 pub use introspection::{Introspection, SignedAnswers};
 pub use sign_out::{SignOut, SignedOut};
 pub use source::HttpKeySource;

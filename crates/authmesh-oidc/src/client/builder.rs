@@ -220,6 +220,7 @@ impl HttpClientBuilder {
                 extra_roots: RwLock::new(std::mem::take(&mut self.extra_roots)),
                 proxies: self.uses_proxies().then(Matcher::from_system),
                 settings: self,
+                last_failure_cause: RwLock::default(),
                 jwks_bearer_token: TokenFileCache::default(),
                 public_only_client: OnceLock::new(),
             }),

@@ -18,6 +18,7 @@ use builder::MAX_IDLE_PER_HOST;
 pub use error::HttpClientError;
 
 use crate::credentials::TokenFileCache;
+use crate::failure::FailureCause;
 
 /// An HTTP client for identity providers, with pooled connections, timeouts, body limits and restrictions on URLs.
 ///
@@ -45,6 +46,7 @@ pub(crate) struct ClientState {
     pub(crate) settings: HttpClientBuilder,
     /// The bearer token for discovery and JWKS requests, from [`HttpClientBuilder::key_token_file`].
     pub(crate) jwks_bearer_token: TokenFileCache,
+    pub(crate) last_failure_cause: RwLock<Option<FailureCause>>,
     /// Built by the first call of [`HttpClient::only_public_addresses`].
     public_only_client: OnceLock<HttpClient>,
 }
@@ -68,6 +70,14 @@ impl HttpClient {
     /// A builder with default settings.
     pub fn builder() -> HttpClientBuilder {
         HttpClientBuilder::default()
+    }
+
+    /// Why the last failed request failed. For authmesh's own crates: `UpstreamError` cannot get a field for this,
+    /// because programs build it from its fields.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn last_failure_cause(&self) -> Option<FailureCause> {
+        *self.inner.last_failure_cause.read()
     }
 
     /// The same client, restricted to [public addresses](HttpClientBuilder::public_addresses_only). The addresses of

@@ -27,7 +27,7 @@ const MIN_SECRET_BYTES: usize = 1;
 #[derive(Debug)]
 pub(crate) struct IssuerClients {
     pub(crate) issuer: Issuer,
-    http: HttpClient,
+    pub(crate) http: HttpClient,
     /// The file watcher, and the prefix of the issuer's settings, such as `issuers[0]`. `None`: no file is watched.
     files: Option<(WatchedFiles, String)>,
 }

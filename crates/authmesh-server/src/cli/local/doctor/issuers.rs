@@ -5,6 +5,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use authmesh_core::jose::{KeySet, KeySetLimits};
 use authmesh_core::ports::{FetchedBody, KeyFetch, KeySource as _, TokenState, UpstreamFault};
+use authmesh_oidc::FailureCause;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use tokio::task::JoinSet;
@@ -33,7 +34,7 @@ pub(super) async fn check(config: &Config, report: &mut Findings) {
                     check_keycloak_client(&issuer, upstream, &mut report);
                 }
                 if issuer.validate == Validate::Signature || !issuer.logout.client_ids.is_empty() {
-                    report_keys(&issuer, fetch_jwks(&issuer, allow_http).await, &mut report);
+                    check_keys(&issuer, allow_http, &mut report).await;
                 }
                 check_okta_server(&issuer, &mut report);
                 if let Some(settings) = &issuer.sign_out {
@@ -53,7 +54,8 @@ pub(super) async fn check(config: &Config, report: &mut Findings) {
 /// Sends a random token. A provider that accepts our credentials reports the token as inactive.
 async fn check_upstream(issuer: &Issuer, upstream: &IssuerUpstream, allow_http: bool, report: &mut Findings) {
     let url = &issuer.url;
-    let source = match IssuerClients::new(issuer, allow_http).and_then(|clients| clients.token_source(upstream)) {
+    let clients = IssuerClients::new(issuer, allow_http);
+    let (source, http) = match clients.and_then(|clients| Ok((clients.token_source(upstream)?, clients.http))) {
         Ok(source) => source,
         Err(error) => {
             report.fail(error.to_string(), "");
@@ -90,7 +92,7 @@ async fn check_upstream(issuer: &Issuer, upstream: &IssuerUpstream, allow_http: 
             format!("issuer {url}: {error}"),
             format!(
                 "{}Until the provider responds, {effect}.",
-                advise_on_certificate(issuer, &error.what)
+                advise_on_certificate(issuer, http.last_failure_cause())
             ),
         ),
         Err(_) => report.fail(
@@ -155,19 +157,19 @@ async fn check_sign_out(issuer: &Issuer, settings: &IssuerSignOut, allow_http: b
 
 struct JwksResponse {
     keys: KeySet,
-    /// How far the issuer's clock is ahead, and the uncertainty, in milliseconds. `None` without a `Date` header.
+    /// How far the issuer's clock is ahead, and the uncertainty, in milliseconds. `None` if that is unknown.
     clock: Option<(i64, u64)>,
     /// The issuer in the discovery document, if it differs from the configured one.
     other_issuer_name: Option<String>,
 }
 
-async fn fetch_jwks(issuer: &Issuer, allow_http: bool) -> Result<JwksResponse, String> {
-    let source = IssuerClients::new(issuer, allow_http).and_then(|clients| clients.key_source());
-    let source = source.map_err(|error| error.to_string())?;
+async fn fetch_jwks(clients: &IssuerClients) -> Result<JwksResponse, String> {
+    let issuer = &clients.issuer;
+    let source = clients.key_source().map_err(|error| error.to_string())?;
     let start_millis = now_millis();
-    let fetched = source.fetch(KeyFetch::default()).await;
+    let fetched = source.fetch_with_age(KeyFetch::default()).await;
     let end_millis = now_millis();
-    let fetched = fetched.map_err(|error| {
+    let (fetched, age) = fetched.map_err(|error| {
         let problem = match error.fault {
             UpstreamFault::Answer => "the response is not a JWKS",
             _ => "the request failed",
@@ -187,6 +189,13 @@ async fn fetch_jwks(issuer: &Issuer, allow_http: bool) -> Result<JwksResponse, S
         let issuer_millis = i64::try_from(date.checked_mul(1000)?).ok()?;
         let half_round_trip = (end_millis - start_millis).unsigned_abs() / 2;
         let ahead = issuer_millis.checked_sub(start_millis + i64::try_from(half_round_trip).ok()?)?;
+        // An HTTP cache keeps the date or writes its own. A clock that is between those two times is not confirmed.
+        let ahead_if_kept = ahead.saturating_add(i64::try_from(age.as_millis()).ok()?);
+        let is_between = ahead < 0 && 0 < ahead_if_kept;
+        let ahead = std::cmp::min_by_key(ahead, ahead_if_kept, |millis| millis.unsigned_abs());
+        if is_between && ahead.unsigned_abs() / 1000 >= super::SKEW_WARNING_SECONDS {
+            return None;
+        }
         Some((ahead, half_round_trip.saturating_add(DATE_UNCERTAINTY_MILLIS)))
     });
     Ok(JwksResponse {
@@ -196,21 +205,18 @@ async fn fetch_jwks(issuer: &Issuer, allow_http: bool) -> Result<JwksResponse, S
     })
 }
 
-/// Names the setting to change if `error` says that the issuer's certificate is not trusted. Otherwise empty.
-fn advise_on_certificate(issuer: &Issuer, error: &str) -> &'static str {
-    // `authmesh::text::tls_in_words` begins every error about the server's certificate with one of these phrases.
-    let phrases = [": the certificate", ": certificate "];
-    match (phrases.iter().any(|text| error.contains(text)), &issuer.http.ca_file) {
+/// Names the setting to change if the issuer's certificate is not trusted. Otherwise empty.
+fn advise_on_certificate(issuer: &Issuer, cause: Option<FailureCause>) -> &'static str {
+    match (cause == Some(FailureCause::Certificate), &issuer.http.ca_file) {
         (false, _) => "",
         (true, None) => "If a private authority signed the issuer's certificate, set http.ca_file to its certificate. ",
         (true, Some(_)) => "Check that the authority in http.ca_file signed the issuer's certificate for this host. ",
     }
 }
 
-/// Names the setting to change if `error` says that a JWKS request lacks a valid credential. Otherwise empty.
-fn advise_on_jwks_token(issuer: &Issuer, error: &str) -> &'static str {
-    let phrases = ["returned 401", "returned 403", "the token for JWKS requests"];
-    match (phrases.iter().any(|text| error.contains(text)), &issuer.http.token_file) {
+/// Names the setting to change if a JWKS request lacks a valid credential. Otherwise empty.
+fn advise_on_jwks_token(issuer: &Issuer, cause: Option<FailureCause>) -> &'static str {
+    match (cause == Some(FailureCause::Credential), &issuer.http.token_file) {
         (false, _) => "",
         (true, None) => "If the issuer requires a bearer token for its JWKS, as Kubernetes does, set http.token_file. ",
         (true, Some(_)) => "Check that http.token_file has a valid token that may read the JWKS. ",
@@ -222,8 +228,12 @@ fn now_millis() -> i64 {
     i64::try_from(now.as_millis()).unwrap_or(i64::MAX)
 }
 
-fn report_keys(issuer: &Issuer, response: Result<JwksResponse, String>, report: &mut Findings) {
-    let response = match response {
+async fn check_keys(issuer: &Issuer, allow_http: bool, report: &mut Findings) {
+    let clients = match IssuerClients::new(issuer, allow_http) {
+        Ok(clients) => clients,
+        Err(error) => return report.fail(error.to_string(), ""),
+    };
+    let response = match fetch_jwks(&clients).await {
         Ok(response) => response,
         Err(message) => {
             let tokens = match issuer.validate {
@@ -232,8 +242,8 @@ fn report_keys(issuer: &Issuer, response: Result<JwksResponse, String>, report: 
             };
             let advice = format!(
                 "{}{}Until the JWKS can be fetched, nodes without a cached copy return 503 for this issuer's {tokens}.",
-                advise_on_certificate(issuer, &message),
-                advise_on_jwks_token(issuer, &message),
+                advise_on_certificate(issuer, clients.http.last_failure_cause()),
+                advise_on_jwks_token(issuer, clients.http.last_failure_cause()),
             );
             report.fail(message, advice);
             return;
@@ -270,7 +280,7 @@ fn report_keys(issuer: &Issuer, response: Result<JwksResponse, String>, report: 
     match response.clock {
         Some((ahead, uncertainty)) => super::check_clock(&issuer.url, ahead, uncertainty, report),
         None => report.info(format!(
-            "issuer {}: the response has no Date header, so the issuer's clock was not checked",
+            "issuer {}: the response has no Date header or is from a cache, so the issuer's clock was not checked",
             issuer.url
         )),
     }
