@@ -225,7 +225,7 @@ problem_kinds! {
         expiry_seconds: 3600,
         log: (WARN, "authmesh::audit", issuer),
         summary: "back-channel logouts revoke less than expected",
-        remedy: "Check the issuer's `logout.covers`, and that its access tokens have a session ID. Until then, revoke \
+        remedy: "Check `issuers[].logout.covers`, and that the access tokens have a session ID. Until then, revoke \
             users yourself where it matters.",
         recovery: "no recent logout has revoked less than expected",
     }
