@@ -169,11 +169,13 @@ impl DraftConfig {
         self.fail_if(|problems| {
             let is_missing = self.is_empty()
                 || self.has_stray_key("listen")
-                || self.has_broken_header(section)
                 || problems.iter().any(|problem| problem.setting == listen);
             let is_address_known = !values.is_invalid(&listen) && (values.is_set(&listen) || !is_missing);
             let is_scheme_known = match has_certificate {
-                true => !values.is_invalid("tls.listeners"),
+                true => {
+                    !values.is_invalid("tls.listeners")
+                        && (values.is_set("tls.listeners") || !self.has_stray_key("listeners"))
+                }
                 false => !self.has_stray_key("cert_file"),
             };
             !(is_address_known && is_scheme_known)
@@ -196,12 +198,6 @@ impl DraftConfig {
 
     fn is_empty(&self) -> bool {
         self.is_absent() || self.file.is_some() && self.lines_with_settings.is_empty()
-    }
-
-    /// The settings below a header without its opening bracket end up in the previous section.
-    fn has_broken_header(&self, section: &str) -> bool {
-        let mut lines = self.file.iter().flat_map(|file| file.text.lines());
-        lines.any(|line| line.trim().trim_end_matches(']') == section)
     }
 
     /// Whether a line that yields no setting has this key or a similar one: it is misspelled, misplaced or not TOML.

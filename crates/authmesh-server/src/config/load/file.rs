@@ -11,10 +11,11 @@ use crate::config::engine::kind::{InputValue, RawValue};
 use crate::config::engine::schema;
 use crate::config::settings::catalog::{self, SETTINGS};
 
-/// Collects the settings of a document and reports unknown keys. After a syntax error, it collects what the parser can
-/// still read.
+/// Collects the settings of a document and reports unknown keys. After a syntax error, it collects the parts that are
+/// still valid.
 pub(crate) fn collect(file: &ConfigFile, syntax_errors: &mut Diagnostics, problems: &mut Diagnostics) -> Inputs {
     let (root, errors) = DeTable::parse_recoverable(&file.text);
+    let repaired = (!errors.is_empty()).then(|| without_broken_parts(&file.text));
     for error in errors {
         // Use only the description, because the parser's `Display` shows the line, which may contain a secret.
         let (location, character) = match error.span() {
@@ -36,8 +37,39 @@ pub(crate) fn collect(file: &ConfigFile, syntax_errors: &mut Diagnostics, proble
         problems,
         inputs: Inputs::default(),
     };
+    let root = repaired
+        .as_deref()
+        .map_or(root, |text| DeTable::parse_recoverable(text).0);
     walker.collect_table(root.get_ref(), "", "");
     walker.inputs
+}
+
+/// Blanks each section from its first broken line on, and keeps all offsets. The parser's own recovery can lose the
+/// rest of the file, or move settings into the previous section.
+fn without_broken_parts(text: &str) -> String {
+    let mut sections: Vec<String> = Vec::new();
+    for line in text.split_inclusive('\n') {
+        match sections.last_mut() {
+            Some(section) if !line.trim_start().starts_with('[') => section.push_str(line),
+            _ => sections.push(line.to_owned()),
+        }
+    }
+    let mut repaired = String::with_capacity(text.len());
+    for section in &sections {
+        let valid = valid_start(section).unwrap_or_default();
+        repaired.push_str(valid);
+        repaired.push_str(&"\n".repeat(section.len() - valid.len()));
+    }
+    repaired
+}
+
+/// The lines before the first syntax error, if they are valid by themselves.
+fn valid_start(section: &str) -> Option<&str> {
+    let Err(error) = DeTable::parse(section) else {
+        return Some(section);
+    };
+    let line_end = section.get(..error.span()?.start)?.rfind('\n')?;
+    section.get(..=line_end).filter(|start| DeTable::parse(start).is_ok())
 }
 
 struct TomlWalker<'a> {

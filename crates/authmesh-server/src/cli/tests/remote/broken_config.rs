@@ -38,7 +38,7 @@ fn an_unrelated_mistake_stops_no_command() {
     write(&folder, "token", CREDENTIAL);
     let (stub, sections) = node();
     for mistake in UNRELATED_MISTAKES {
-        let file = write(&folder, "authmesh.toml", &format!("{sections}{ISSUER}{mistake}"));
+        let file = write(&folder, "authmesh.toml", &format!("{ISSUER}{mistake}\n{sections}"));
         authmesh(&["health", "--config", &file])
             .run()
             .assert_output(Exit::Success, "ready\n");
