@@ -264,9 +264,9 @@ class OptionTest(NodeTestCase):
 
     def test_optional_admits_no_bad_token(self):
         mesh = FakeMesh()
-        for header in ("", "Basic YTpi", f"Bearer {mesh.issue()}"):
+        for header in ("", "Bearer", "Basic YTpi", f"Bearer {mesh.issue()}"):
             self.assertEqual(call_all(mesh, header, optional=True), {(200, None)})
-        for header in ("Bearer unknown", "Bearer", "bearer a b", "Bearer\ta", "Basic YTpi, Bearer a"):
+        for header in ("Bearer unknown", "bearer a b", "Bearer\ta", "Basic YTpi, Bearer a"):
             self.assertEqual([status for status, _ in call_all(mesh, header, optional=True)], [401], header)
         app = FastAPI(dependencies=[Security(require_token(mesh, optional=True), scopes=["admin"])])
         app.get("/")(lambda: None)

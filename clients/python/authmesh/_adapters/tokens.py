@@ -18,7 +18,7 @@ Environ = Mapping[str, Any]
 _MAX_TOKENS = 4
 #: RFC 6750, section 2.1.
 _TOKEN = re.compile(r"[\w.~+/-]+=*", re.ASCII)
-_BEARER_SCHEME = re.compile(r"(?:^|,)\s*bearer\b", re.IGNORECASE)
+_BEARER_SCHEME = re.compile(r"(?:^|,)\s*bearer\b\s*\S", re.IGNORECASE)
 _CONFLICT = "the request has several tokens"
 
 
