@@ -205,6 +205,18 @@ async fn a_jump_of_the_clock_withdraws_all_results() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_result_expires_by_the_clock_of_its_issuer() {
+    let (cluster, issuer) = paused_cluster();
+    let issuer_time = issuer.now() + 1800;
+    issuer.published().date(Some(issuer_time));
+    let mesh = node("a", &cluster, &issuer).await;
+    assert!(mesh.wait_for_keys(MINUTE).await);
+    let token = issuer.token_with(json!({ "exp": issuer_time + 600 }));
+    let terms = Service::at(&mesh).terms(&token).await;
+    assert!(terms["tag_ttl_ms"].as_u64().unwrap() < 660_000, "{terms}");
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_resuming_follower_gets_only_the_revocations_that_it_has_missed() {
     let (cluster, issuer) = paused_cluster();
     let mesh = node("a", &cluster, &issuer).await;

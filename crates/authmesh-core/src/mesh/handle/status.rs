@@ -12,6 +12,7 @@ use crate::base::problems::{Problem, ProblemKind, Severity, kinds};
 use crate::base::telemetry::{Counts, Latency};
 use crate::cluster::node::{Coherence, GossipHealth, GossipStats};
 use crate::mesh::review::review_problems;
+use crate::revoke::follow::ControlScopes;
 use crate::verify::introspection::UpstreamStatus;
 use crate::verify::issuer::IssuerStatus;
 use crate::verify::misses::{MissReport, Usage};
@@ -55,6 +56,8 @@ pub struct Stats {
     pub memory_bytes_limit: u64,
     /// The temporary limit on the age of verdicts. `None` if no such limit is in effect.
     pub verdict_age_limit: Option<AgeLimit>,
+    /// The temporary limit for the followers of all nodes. `None` if no such limit is in effect.
+    pub follower_age_limit: Option<AgeLimit>,
     /// The latency of token checks.
     pub latency: Latency,
     /// Number of revocations in effect.
@@ -209,6 +212,7 @@ impl AuthMesh {
             verdict_bytes_limit: shared.verdicts.limit(),
             memory_bytes_limit: shared.verdicts.limit_with(&shared.caches.entries),
             verdict_age_limit: self.verdict_age_limit(),
+            follower_age_limit: ControlScopes::new(self.node()).age_limit(self.node()),
             latency: shared.latencies.read(),
             marks: revocations,
             claim_revocations_until,

@@ -13,6 +13,7 @@ use authmesh_proto::time::Unix;
 use crate::base::limits;
 use crate::cluster::cache::scope_revocation;
 use crate::cluster::node::Node;
+use crate::verify::verifier::AgeLimit;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct CacheControls {
@@ -40,13 +41,27 @@ impl ControlScopes {
 
     pub(super) fn read(&self, node: &Node) -> CacheControls {
         let now = node.now().wall;
-        let table = node.revocations();
         // Nodes remove expired entries at different times, but must agree on the tags.
-        let find = |scope| table.of_scope(scope).find(|entry| now < entry.expires);
+        let clear = node
+            .revocations()
+            .of_scope(self.clear)
+            .find(|entry| now < entry.expires);
         CacheControls {
-            last_clear: find(self.clear).map_or(0, |entry| entry.not_before),
-            max_age: find(self.limit).and_then(|entry| parse_limit(&entry.note.why, now)),
+            last_clear: clear.map_or(0, |entry| entry.not_before),
+            max_age: self
+                .age_limit(node)
+                .map(|limit| Duration::from_secs(limit.max_age_seconds)),
         }
+    }
+
+    pub(crate) fn age_limit(&self, node: &Node) -> Option<AgeLimit> {
+        let entry = node.revocations().of_scope(self.limit).next()?;
+        let (max_age, ends_at) = entry.note.why.split_once(' ')?;
+        let limit = AgeLimit {
+            max_age_seconds: max_age.parse().ok()?,
+            ends_in_seconds: ends_at.parse::<Unix>().ok()?.saturating_sub(node.now().wall),
+        };
+        (limit.ends_in_seconds > 0).then_some(limit)
     }
 
     pub(crate) fn announce_clear(&self, node: &Node) -> StatementBody {
@@ -75,9 +90,4 @@ fn announce(node: &Node, scope: ScopeId, value: String) -> StatementBody {
         entry.note.why = value;
     }
     body
-}
-
-fn parse_limit(value: &str, now: Unix) -> Option<Duration> {
-    let (max_age, ends_at) = value.split_once(' ')?;
-    (now < ends_at.parse().ok()?).then_some(Duration::from_secs(max_age.parse().ok()?))
 }

@@ -106,8 +106,9 @@ impl<'a> FollowerCall<'a> {
         if !claim_pointers.is_empty() {
             scopes.extend(verdict.revocable().claim_scopes(&node.codec.namer, claim_pointers));
         }
+        let now = node.issuer_now(verdict.issuer()).wall;
         // The current second may be almost over.
-        let expires_in = Duration::from_secs(verdict.expires_at.saturating_sub(node.now().wall).saturating_sub(1));
+        let expires_in = Duration::from_secs(verdict.expires_at.saturating_sub(now).saturating_sub(1));
         let tag = self.tag(answer);
         let limit = match tag {
             Some(_) => self.controls.max_age.unwrap_or(Duration::MAX).min(expires_in),

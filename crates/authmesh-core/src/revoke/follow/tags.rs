@@ -127,7 +127,7 @@ pub(super) struct TagUpdates {
     pub(super) rules: Option<Arc<FollowerRules>>,
     sent: Option<Arc<str>>,
     clears: u64,
-    boot_time: u64,
+    boot_time: Option<u64>,
 }
 
 impl TagUpdates {
@@ -136,7 +136,7 @@ impl TagUpdates {
             rules: None,
             sent: None,
             clears: node.validity.clears(),
-            boot_time: boot_time(node),
+            boot_time: None,
         }
     }
 
@@ -158,14 +158,21 @@ impl TagUpdates {
     /// clear, and an announcement can arrive before this node has cleared its own cache.
     fn must_flush(&mut self, node: &Node) -> bool {
         let previous_clears = std::mem::replace(&mut self.clears, node.validity.clears());
-        let previous_boot_time = std::mem::replace(&mut self.boot_time, boot_time(node));
-        self.clears != previous_clears || self.boot_time.saturating_sub(previous_boot_time) > MAX_CLOCK_JUMP_SECS
+        let previous_boot_time = std::mem::replace(&mut self.boot_time, self.rules.as_deref().map(boot_time));
+        let jump = self
+            .boot_time
+            .zip(previous_boot_time)
+            .map_or(0, |(new, old)| new.saturating_sub(old));
+        self.clears != previous_clears || jump > MAX_CLOCK_JUMP_SECS
     }
 }
 
-/// The Unix time at which the monotonic clock was zero. It changes when the node's time jumps.
-fn boot_time(node: &Node) -> u64 {
-    let now = node.now();
-    now.wall
-        .saturating_sub(Duration::from_nanos(now.boot.as_nanos()).as_secs())
+/// The Unix time at which the monotonic clock was zero, by the latest time that the node checks tokens against. It
+/// changes when that time jumps.
+fn boot_time(rules: &FollowerRules) -> u64 {
+    let shared = &rules.verifier.shared;
+    let now = shared.node.now();
+    let issuer_times = shared.issuers.keys().map(|issuer| shared.node.issuer_now(issuer).wall);
+    let uptime = Duration::from_nanos(now.boot.as_nanos());
+    issuer_times.fold(now.wall, u64::max).saturating_sub(uptime.as_secs())
 }

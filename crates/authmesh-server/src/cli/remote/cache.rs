@@ -148,10 +148,10 @@ pub(crate) fn run(command: &CacheCommand, io: &mut Io<'_>) -> Result<Exit, Failu
     }
 }
 
-pub(crate) fn describe_limit(max_age_seconds: u64) -> String {
+pub(crate) fn describe_limit(who: &str, max_age_seconds: u64) -> String {
     match max_age_seconds {
-        0 => "this node verifies the token of every request".to_owned(),
-        age => format!("this node caches tokens for at most {}", format_duration(age)),
+        0 => format!("{who} verifies the token of every request"),
+        age => format!("{who} caches tokens for at most {}", format_duration(age)),
     }
 }
 
@@ -183,13 +183,15 @@ fn limit(age: Duration, duration_args: &DurationArgs, client: &ClientArgs, io: &
     let request = json!({ "max_age_seconds": age, "for_seconds": for_seconds });
     let response = AdminClient::new(client, io)?.post("v1/cache/limit", &request)?;
     let LimitResponse { followers } = response.check_status(&[])?.parse()?;
-    let (duration, effect) = (format_duration(for_seconds), describe_limit(age));
+    let duration = format_duration(for_seconds);
+    let effect = describe_limit("this node", age);
     writeln!(io.stdout, "for the next {duration}, {effect}")?;
-    if followers.is_some_and(|change| change.state != "committed") {
-        writeln!(
-            io.stdout,
-            "the followers of other nodes get the limit when Redis or the network recovers"
-        )?;
+    if let Some(change) = followers {
+        let reach = match change.state.as_str() {
+            "committed" => "this also applies to the followers of all nodes",
+            _ => "the followers of other nodes get the limit when Redis or the network recovers",
+        };
+        writeln!(io.stdout, "{reach}")?;
     }
     Ok(Exit::Success)
 }

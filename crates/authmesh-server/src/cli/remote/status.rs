@@ -117,6 +117,7 @@ struct Stats {
     #[serde(default)]
     entry_bytes: u64,
     verdict_age_limit: Option<AgeLimit>,
+    follower_age_limit: Option<AgeLimit>,
     #[serde(default, rename = "marks")]
     revocations: u64,
     /// The Unix time at which the last revocation by claim expires. Older nodes do not support such revocations.
@@ -366,9 +367,13 @@ fn print(
     row(out, "hit rate", &hit_rate.join(", "))?;
     row(out, "requests", &requests)?;
     row(out, "memory", &memory)?;
-    if let Some(limit) = &stats.verdict_age_limit {
+    for (who, limit) in [
+        ("this node", &stats.verdict_age_limit),
+        ("every follower", &stats.follower_age_limit),
+    ] {
+        let Some(limit) = limit else { continue };
         let time_left = format_duration(limit.ends_in_seconds);
-        let effect = describe_limit(limit.max_age_seconds);
+        let effect = describe_limit(who, limit.max_age_seconds);
         let message = format!("for the next {time_left}, {effect}. Run `authmesh cache on` to cancel");
         row(out, "cache", &message)?;
     }

@@ -25,10 +25,13 @@ async fn the_cache_can_be_turned_off_for_some_time() {
     assert_eq!(outcomes().await, ["verified", "verified", "verified"]);
     let shown = &setup.get("/v1/stats").await.1["verdict_age_limit"];
     assert_eq!(shown["max_age_seconds"], 0, "{shown}");
+    let shown = &setup.get("/v1/stats").await.1["follower_age_limit"];
+    assert_eq!(shown["max_age_seconds"], 0, "{shown}");
 
     assert_eq!(setup.admin("DELETE", LIMIT, "").await.0, 204);
     assert_eq!(outcomes().await, ["verified", "hit", "hit"]);
     assert_eq!(setup.get("/v1/stats").await.1["verdict_age_limit"], Value::Null);
+    assert_eq!(setup.get("/v1/stats").await.1["follower_age_limit"], Value::Null);
     for wrong in [json!({}), json!({ "max_age_seconds": 0, "for_seconds": 86_401 })] {
         assert_eq!(setup.post(LIMIT, wrong).await.0, 400);
     }
