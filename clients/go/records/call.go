@@ -27,6 +27,8 @@ type request struct {
 	atMostOnce bool
 	// oldNodeProblem is the problem with which a node responds that is too old for the request.
 	oldNodeProblem string
+	// offset is how many nodes after the preferred one the call starts.
+	offset int
 }
 
 // encode returns the path with the query, and the body.
@@ -52,7 +54,7 @@ func call[T wire.Response](ctx context.Context, c *Client, r request) (T, error)
 		return none, fmt.Errorf("%w: %w", ErrInvalid, err)
 	}
 	var failures []error
-	next := c.preferred.Load()
+	next := (c.preferred.Load() + int32(r.offset)) % int32(len(c.nodes))
 	for range c.nodes {
 		index := next
 		next = (index + 1) % int32(len(c.nodes))

@@ -195,6 +195,14 @@ func TestWithoutRedisNoRevocationIsConfirmed(t *testing.T) {
 	try(b.DeleteOwner(ctx, b.Alice)).fails(t, records.ErrUnconfirmed)
 }
 
+func TestAnUnconfirmedRevocationGoesToTheNextNode(t *testing.T) {
+	client := try(records.New(records.Config{APIKey: "key", Nodes: []string{
+		respondWith(t, 200, `{"rows":1,"confirmed":false}`), respondWith(t, 200, `{"rows":0,"confirmed":true}`),
+	}})).ok(t)
+	equal(t, try(client.EndAll(t.Context(), "alice", records.KindAPIKey)).ok(t).Count, 1)
+	try(client.DeleteOwner(t.Context(), "alice")).fails(t, records.ErrUnconfirmed)
+}
+
 func TestAPrivateCertificateAuthority(t *testing.T) {
 	b := backend.New(t)
 	server := httptest.NewTLSServer(proxyTo(t, b))

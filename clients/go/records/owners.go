@@ -89,7 +89,16 @@ func (c *Client) DeleteOwner(ctx context.Context, owner string) (Ended, error) {
 }
 
 func (c *Client) end(ctx context.Context, path string, query url.Values) (Ended, error) {
-	ended, err := call[wire.Ended](ctx, c, request{method: http.MethodDelete, path: path, query: query})
+	r := request{method: http.MethodDelete, path: path, query: query}
+	ended, err := call[wire.Ended](ctx, c, r)
+	// A node that is cut off from the cluster never confirms, so ask the others. After a deletion, they may find no
+	// records, and confirm without revoking anything.
+	keepsRecords := path != tokensPath || query.Has("kind")
+	for r.offset = 1; keepsRecords && err == nil && !*ended.Confirmed && r.offset < len(c.nodes); r.offset++ {
+		if again, err := call[wire.Ended](ctx, c, r); err == nil {
+			ended.Confirmed = again.Confirmed
+		}
+	}
 	if err == nil && !*ended.Confirmed {
 		err = ErrUnconfirmed
 	}
