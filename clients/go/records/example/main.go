@@ -45,14 +45,17 @@ func main() {
 
 type (
 	mailer  func(to, link string)
-	input   struct{ Caller, ID, Email, Password, Token, Label string }
+	input   struct{ Caller, Session, ID, Email, Password, Token, Label string }
 	handler func(context.Context, input) (any, error)
 )
 
 func (h handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	claims, _ := authmesh.FromContext(r.Context())
 	form := r.PostFormValue
-	in := input{claims.Subject(), r.PathValue("id"), form("email"), form("password"), form("token"), form("label")}
+	in := input{
+		claims.Subject(), claims.GetString("sid"), r.PathValue("id"),
+		form("email"), form("password"), form("token"), form("label"),
+	}
 	// A user who disconnects must not leave a reset half done.
 	result, err := h(context.WithoutCancel(r.Context()), in)
 	if err != nil {

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"net/http"
@@ -73,7 +74,15 @@ func newService(tokens *records.Client, mesh authmesh.Verifier, users *userStore
 	})
 
 	signedIn("POST /keys", func(ctx context.Context, in input) (any, error) {
-		return tokens.CreateAPIKey(ctx, records.APIKey{Owner: in.Caller, Label: in.Label})
+		key, err := tokens.CreateAPIKey(ctx, records.APIKey{Owner: in.Caller, Label: in.Label})
+		if err != nil {
+			return nil, err
+		}
+		// A reset or a deletion since the start of this request may have missed the key.
+		if session, err := tokens.Get(ctx, in.Caller, in.Session); err != nil || !session.EndedAt.IsZero() {
+			return nil, errors.Join(cmp.Or(err, records.ErrRefused), tokens.End(ctx, in.Caller, key.ID))
+		}
+		return key, nil
 	})
 	signedIn("GET /keys", func(ctx context.Context, in input) (any, error) {
 		return tokens.List(ctx, in.Caller, records.KindAPIKey)

@@ -2,6 +2,7 @@ package main
 
 import (
 	"encoding/json"
+	"io"
 	"net/http"
 	"net/http/httptest"
 	"net/url"
@@ -133,6 +134,35 @@ func TestEveryEarlierTokenIsRefusedAndANewSignInWorksAtOnce(t *testing.T) {
 			for _, session := range []records.Issued{fresh, bystander} {
 				s.expect(200, "GET /me", session.AccessToken, input{})
 				s.expect(200, "POST /refresh", "", input{Token: session.Value})
+			}
+		})
+	}
+}
+
+// A slowBody lets something happen after a request's token was verified.
+type slowBody func()
+
+func (meanwhile slowBody) Read([]byte) (int, error) {
+	meanwhile()
+	return 0, io.EOF
+}
+
+func TestASlowRequestGetsNoKeyAfterAResetOrADeletion(t *testing.T) {
+	for _, route := range []string{"POST /reset", "DELETE /account"} {
+		t.Run(route, func(t *testing.T) {
+			b := backend.New(t)
+			s := newSite(t, b.Client, b.Mesh)
+			bearer := s.signUp(b.Alice, "old").AccessToken
+			request := httptest.NewRequest(http.MethodPost, "/keys", slowBody(func() {
+				s.send(route, bearer, input{Token: s.resetToken(b.Alice), Password: "new"})
+			}))
+			request.Header.Set("Content-Type", "application/x-www-form-urlencoded")
+			request.Header.Set("Authorization", "Bearer "+bearer)
+			response := httptest.NewRecorder()
+			s.service.ServeHTTP(response, request)
+			keys, err := b.List(t.Context(), b.Alice, records.KindAPIKey)
+			if response.Code == 200 || len(keys) > 0 || err != nil {
+				t.Errorf("got the status %d, %d keys and the error %v", response.Code, len(keys), err)
 			}
 		})
 	}
