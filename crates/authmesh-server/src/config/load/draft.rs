@@ -129,7 +129,8 @@ impl DraftConfig {
     }
 
     /// Tolerates unusable files, and invalid values of settings that are `unrelated`. An unknown key is never
-    /// tolerated, because it may be a restriction in the wrong section.
+    /// tolerated, because it may be a restriction in the wrong section. Nor is a missing setting, because the file
+    /// may be truncated.
     pub(crate) fn into_reloadable(self, unrelated: impl Fn(&str) -> bool) -> Result<Reloadable, Problems> {
         let values = &self.values;
         let names_file = |path: &str| values.file(path).is_some() || values.unreadable_files.contains_key(path);
@@ -137,7 +138,7 @@ impl DraftConfig {
             // The problem of a list's item ends with its index.
             let list = problem.setting.strip_suffix(']').and_then(|path| path.rsplit_once('['));
             let path = list.map_or(&*problem.setting, |(path, _)| path);
-            names_file(path) || values.entries.contains_key(path) && unrelated(path) && path != "cluster.when_blind"
+            names_file(path) || values.is_set(path) && unrelated(path) && path != "cluster.when_blind"
         };
         self.fail_if(|problems| problems.iter().len() >= Problems::MAX || !problems.iter().all(is_tolerated))?;
         let build = || {
@@ -168,6 +169,7 @@ impl DraftConfig {
         let has_certificate = values.is_set("tls.cert_file") || values.is_set("tls.key_file");
         self.fail_if(|problems| {
             let is_missing = self.is_empty()
+                || self.may_be_truncated()
                 || self.has_stray_key("listen")
                 || problems.iter().any(|problem| problem.setting == listen);
             let is_address_known = !values.is_invalid(&listen) && (values.is_set(&listen) || !is_missing);
@@ -193,7 +195,15 @@ impl DraftConfig {
 
     /// Whether there is no file, and the variables do not describe a node either.
     pub(crate) fn is_absent(&self) -> bool {
-        self.file.is_none() && self.values.count("issuers") == 0 && !self.values.is_set("tokens.database")
+        self.file.is_none() && !self.has_issuer()
+    }
+
+    fn has_issuer(&self) -> bool {
+        self.values.count("issuers") > 0 || self.values.is_set("tokens.database")
+    }
+
+    fn may_be_truncated(&self) -> bool {
+        !self.has_issuer() || self.file.as_ref().is_some_and(|file| !file.text.ends_with('\n'))
     }
 
     fn is_empty(&self) -> bool {

@@ -300,3 +300,13 @@ async fn a_mistake_holds_up_routes_only_if_it_may_concern_them() {
         assert_eq!(causes(&node.setup.mesh, "file_unusable"), [""; 0], "{mistake}");
     }
 }
+
+#[tokio::test]
+async fn a_file_that_lacks_a_required_setting_changes_no_route() {
+    let mut node = ReloadFixture::new(true).await;
+    node.change(ADMIN_ROUTE).await;
+    node.change(&format!("redis.url = \"redis://127.0.0.1:1\"\n{OTHER_ROUTE}"))
+        .await;
+    assert_eq!(node.admin_status().await, 403);
+    node.assert_problem("file_unusable", "key_ring_file");
+}

@@ -78,12 +78,14 @@ fn the_default_address_is_not_guessed() {
     };
     for mistake in UNRELATED_MISTAKES {
         assert_eq!(
-            url(&format!("{ISSUER}{mistake}")).as_deref(),
+            url(&format!("{ISSUER}{mistake}\n")).as_deref(),
             Some("http://127.0.0.1:8500"),
             "{mistake}"
         );
     }
-    assert_eq!(url(""), None);
+    for truncated in ["", "[log]\nlevel = \"info\"\n", &ISSUER[..ISSUER.len() - 3]] {
+        assert_eq!(url(truncated), None, "{truncated}");
+    }
     for mistake in [
         "[admin]\nlisten = \"nowhere\"",
         "[admin]\nlisen = \"127.0.0.1:1\"",
@@ -94,7 +96,7 @@ fn the_default_address_is_not_guessed() {
         "listen = \"127.0.0.1:1\"",
         "[tsl]\ncert_file = \"a\"\nkey_file = \"b\"",
     ] {
-        let url = url(&format!("{ISSUER}{mistake}"));
+        let url = url(&format!("{ISSUER}{mistake}\n"));
         assert!(
             url.as_ref().is_none_or(|url| url == "http://127.0.0.1:1"),
             "{mistake}: {url:?}"
