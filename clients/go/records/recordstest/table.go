@@ -160,7 +160,7 @@ func (n *Node) endByOwner(request *http.Request) any {
 		return p
 	}
 	ended := n.endKind(owner, kind)
-	if kind == "" {
+	if kind == "" && *ended.Confirmed {
 		ended.Rows = len(n.findByOwner(owner, ""))
 		n.rows = slices.DeleteFunc(n.rows, func(r *row) bool { return r.Owner == owner })
 	}

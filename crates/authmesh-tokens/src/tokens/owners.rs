@@ -95,7 +95,7 @@ impl Tokens {
     }
 
     /// Deletes all records of an owner, for a user who was deleted. The tokens are rejected immediately, including
-    /// those from [`Tokens::sign`].
+    /// those from [`Tokens::sign`]. If their revocation is not confirmed, the records stay: repeat the call.
     ///
     /// # Errors
     /// As [`Tokens::end`].
@@ -117,6 +117,13 @@ impl Tokens {
         // If the database is down, both calls fail, but each still revokes what it can.
         let (api_keys, sessions) = tokio::join!(self.revoke_kind(owner, API_KEY), self.revoke_kind(owner, SESSION));
         let confirmed = api_keys?.confirmed & sessions?.confirmed;
+        if !confirmed {
+            // Without the records, a repetition at another node would confirm the deletion and revoke nothing.
+            return Ok(Ended {
+                confirmed,
+                ..self.revoke_each(owner, None).await?
+            });
+        }
         // Imported keys leave anonymous rows (tombstones) behind, so that a repeated import does not revive them.
         let tombstones = self
             .import_tombstones(owner)

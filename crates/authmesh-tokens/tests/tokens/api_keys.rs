@@ -208,3 +208,15 @@ async fn values_with_a_former_prefix_keep_working() {
         after.mesh.shutdown().await;
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn an_unconfirmed_deletion_can_be_repeated_at_another_node() {
+    let setup = TokenCluster::in_memory(2).await;
+    let key = setup.tokens[0].create(New::api_key("carol")).await.unwrap();
+    setup.node(1).verifier().verify(&key.value).await.unwrap();
+    setup.mesh.cut_from_redis(&[0]);
+    assert!(!setup.tokens[0].delete_owner("carol").await.unwrap().confirmed);
+    let ended = setup.tokens[1].delete_owner("carol").await.unwrap();
+    assert_eq!((ended.confirmed, ended.rows), (true, 1));
+    setup.node(1).verifier().verify(&key.value).await.unwrap_err();
+}
