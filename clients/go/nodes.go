@@ -84,15 +84,17 @@ func (l *nodeList) hasNext(attempts int, o outcome, expectsCoherent bool) bool {
 	return mayDiffer && attempts < maxAttemptsAtOneAddress
 }
 
-// cancelForBetterNode ends an attempt after minWait, once the stream is at a node that the call has not tried. Only
+// cancelForBetterNode ends an attempt after minWait, once the stream is at a node that is not excluded. Only
 // the stream tells a frozen node from one that waits for the provider.
-func (l *nodeList) cancelForBetterNode(ctx context.Context, cancel func(error), tried []*node, minWait time.Duration) {
+func (l *nodeList) cancelForBetterNode(
+	ctx context.Context, cancel func(error), excluded []*node, minWait time.Duration,
+) {
 	for wait := minWait; ; wait = streamCheckInterval {
 		select {
 		case <-ctx.Done():
 			return
 		case <-time.After(wait):
-			if n := l.streaming.Load(); n != nil && !slices.Contains(tried, n) {
+			if n := l.streaming.Load(); n != nil && !slices.Contains(excluded, n) {
 				cancel(errTimeout)
 			}
 		}

@@ -109,7 +109,8 @@ func TestAHangingNodeIsSkippedAndThenAvoided(t *testing.T) {
 	hanging, healthy := newNode(t), newNode(t)
 	hanging.setVerify(hang)
 	hanging.setSignOut(hang)
-	f := startMesh(t, []string{hanging.URL, healthy.URL}, func(_ *Config, t *timing) { t.shortCall = time.Millisecond })
+	f := startMesh(t, []string{hanging.URL, healthy.URL}, func(_ *Config, t *timing) { t.shortCall = time.Nanosecond })
+	f.awaitTable()
 	f.expect("alice", nil)
 	f.signOut(SignOutRequest{Subject: "alice"})
 }

@@ -172,7 +172,9 @@ func (m *Mesh) sendSignOut(ctx context.Context, path string, request any) (Recei
 		tried = append(tried, n)
 		ctx, cancel := context.WithCancelCause(ctx)
 		defer cancel(nil)
-		go m.nodes.cancelForBetterNode(ctx, cancel, tried, m.timing.shortCall)
+		// If the stream is already at another node, the call has passed that node over for a reason.
+		excluded := append([]*node{m.nodes.streaming.Load()}, tried...)
+		go m.nodes.cancelForBetterNode(ctx, cancel, excluded, m.timing.shortCall)
 		r := m.signOuts.post(ctx, n, path, request, m.timing.signOut)
 		// The revocations hold even if the call goes on to another node.
 		if r.status == http.StatusOK && r.Key != "" {
