@@ -94,7 +94,7 @@ func (c *Client) ConsumeCode(ctx context.Context, purpose, owner, code string) (
 
 func (c *Client) consume(ctx context.Context, body wire.Use) (Record, error) {
 	r := request{method: http.MethodPost, path: tokensPath + "/consume", body: body, atMostOnce: true}
-	consumed, err := call[wire.Consumed](ctx, c, r)
+	consumed, err := call[wire.Consumption](ctx, c, r)
 	if consumed.Confirmed != nil && !*consumed.Confirmed {
 		err = ErrUnconfirmed
 	}

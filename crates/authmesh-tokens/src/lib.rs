@@ -78,7 +78,7 @@ pub use store::{Connection, SqlStore};
 pub use store::{MemoryStore, NEVER, Row, Store, StoreError, Sweep, conformance};
 pub use table::{Audiences, Table, WithTokens};
 #[doc(hidden)]
-pub use tokens::{Consumed, ImportOutcome, ScanReport};
+pub use tokens::{Consumption, ImportOutcome, ScanReport};
 pub use tokens::{Ended, EndedEarlier, Imported, Issued, Restored, Revoked, Rotated, Tokens, Unused};
 pub use uses::{KeyUse, KeyUses};
 pub use value::{BadId, TokenId, Value};

@@ -40,7 +40,7 @@ func (n *Node) consume(use wire.Use) any {
 		return p
 	}
 	n.end(n.find(func(other *row) bool { return other.Owner == r.Owner && other.Kind == r.Kind })...)
-	consumed := wire.Consumed{Record: r.Record}
+	consumed := wire.Consumption{Record: r.Record}
 	if r.request.Ends != "" {
 		consumed.Confirmed = n.endKind(r.Owner, r.request.Ends).Confirmed
 	}

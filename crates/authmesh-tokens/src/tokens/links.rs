@@ -36,7 +36,7 @@ const ZERO_DIGITS: [u32; 20] = [
 #[derive(Debug, Clone, serde::Serialize)]
 #[non_exhaustive]
 #[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
-pub struct Consumed {
+pub struct Consumption {
     #[serde(flatten)]
     pub record: Record,
     /// False if the link or code has `ends`, and the cluster has not confirmed that revocation in time. The node keeps
@@ -109,7 +109,7 @@ impl Tokens {
     /// # Errors
     /// As [`Tokens::consume`].
     #[doc(hidden)]
-    pub async fn consume_and_confirm(&self, purpose: &str, value: &str) -> Result<Consumed, Error> {
+    pub async fn consume_and_confirm(&self, purpose: &str, value: &str) -> Result<Consumption, Error> {
         let attempt = async {
             let (id, digest) = self.parse_link(value)?;
             let now = self.now();
@@ -157,11 +157,11 @@ impl Tokens {
     /// # Errors
     /// As [`Tokens::consume_code`].
     #[doc(hidden)]
-    pub async fn consume_code_and_confirm(&self, purpose: &str, owner: &str, code: &str) -> Result<Consumed, Error> {
+    pub async fn consume_code_and_confirm(&self, purpose: &str, owner: &str, code: &str) -> Result<Consumption, Error> {
         self.count_call("consume", "code", self.guess_code(purpose, owner, code).await)
     }
 
-    async fn guess_code(&self, purpose: &str, owner: &str, code: &str) -> Result<Consumed, Error> {
+    async fn guess_code(&self, purpose: &str, owner: &str, code: &str) -> Result<Consumption, Error> {
         check_owner(owner)?;
         let (ring, store) = (self.ring()?, self.store());
         let code = normalize_code(code);
@@ -197,7 +197,7 @@ impl Tokens {
     }
 
     /// Sets `ended_at` on a link or code, on all others with its owner and purpose, and on the tokens that it revokes.
-    async fn consume_row(&self, row: Row, now: Unix) -> Result<Consumed, Error> {
+    async fn consume_row(&self, row: Row, now: Unix) -> Result<Consumption, Error> {
         let store = Arc::clone(self.store());
         let owner = row.owner.clone();
         let mut kinds = kinds_to_revoke(&row);
@@ -232,7 +232,7 @@ impl Tokens {
         if let Some(kind) = row_by_row_kind {
             confirmed &= self.revoke_each(&record.owner, Some(&kind)).await?.confirmed;
         }
-        Ok(Consumed { record, confirmed })
+        Ok(Consumption { record, confirmed })
     }
 }
 

@@ -37,7 +37,7 @@ use crate::value::{TokenId, Value, ValueKind, digest, random};
 
 pub use import::{ImportOutcome, Imported};
 pub use keys::Rotated;
-pub use links::Consumed;
+pub use links::Consumption;
 pub use restored::{EndedEarlier, Restored};
 pub use revoke::Ended;
 pub use revoked::{Revoked, ScanReport};

@@ -128,8 +128,8 @@ type Issued struct {
 // IsValid implements [Response].
 func (i Issued) IsValid() bool { return i.Record.IsValid() && i.Value != "" }
 
-// Consumed is a consumed link or code. Older nodes omit Confirmed.
-type Consumed struct {
+// Consumption is a consumed link or code. Older nodes omit Confirmed.
+type Consumption struct {
 	Record
 	Confirmed *bool `json:"confirmed"`
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use authmesh_core::AuthMesh;
 use authmesh_tokens::{
-    Consumed, Ended, Error, ImportOutcome, Imported, Record, Refusal, Rotated, SERVICE_SCOPE_PREFIX, TokenId, Tokens,
+    Consumption, Ended, Error, ImportOutcome, Imported, Record, Refusal, Rotated, SERVICE_SCOPE_PREFIX, TokenId, Tokens,
 };
 use axum::extract::{FromRef, FromRequestParts, Query};
 use axum::{Extension, Json, Router};
@@ -245,7 +245,10 @@ async fn peek(
     Ok(Json(record))
 }
 
-async fn consume(TokenTable(tokens): TokenTable, JsonBody(body): JsonBody<ConsumeRequest>) -> AuditedResult<Consumed> {
+async fn consume(
+    TokenTable(tokens): TokenTable,
+    JsonBody(body): JsonBody<ConsumeRequest>,
+) -> AuditedResult<Consumption> {
     let body = body.resolve_alias()?;
     let consumed = match (body.token, body.owner, body.code) {
         (Some(token), None, None) => tokens.consume_and_confirm(&body.purpose, &token).await?,
