@@ -60,12 +60,13 @@ func (x *miss) run(token string, key callKey) (*verdict, error) {
 	return v, nil
 }
 
-func (x *miss) send(n *node, isLastNode bool) *response {
+func (x *miss) send(a attempt) *response {
 	timeout := x.mesh.timing.shortCall
+	isLastNode := len(a.tried) >= len(x.mesh.nodes.all)
 	if isLastNode && !x.mesh.nodes.hasTimeouts.Load() {
 		timeout = x.mesh.timing.longCall
 	}
-	return x.post(n, verifyPath, fastWait, timeout)
+	return x.post(a.node, verifyPath, fastWait, timeout)
 }
 
 func (x *miss) wait(pending *response) (*response, error) {

@@ -5,6 +5,7 @@ import (
 	"context"
 	"crypto/tls"
 	"fmt"
+	"math"
 	"net/http"
 	"slices"
 	"strings"
@@ -57,22 +58,33 @@ type nodeList struct {
 
 func (l *nodeList) after(n *node, steps int) *node { return l.all[(n.index+steps)%len(l.all)] }
 
-func (l *nodeList) inOrder() []*node {
-	if len(l.all) == 1 {
-		return l.all
-	}
-	first := cmp.Or(l.streaming.Load(), l.lastCoherent.Load())
-	order := make([]*node, 0, len(l.all))
-	var demoted []*node
+// An attempt is the turn of one node in a call.
+type attempt struct {
+	node *node
+	// streaming is where the stream was when the node was chosen.
+	streaming *node
+	// tried has the nodes of the call's attempts, including this one.
+	tried []*node
+}
+
+// nextAttempt starts at the node of the stream. Nodes that have just failed to respond go last, in the order of their
+// failures. Only a single address is tried twice.
+func (l *nodeList) nextAttempt(tried []*node) attempt {
+	streaming := l.streaming.Load()
+	first := cmp.Or(streaming, l.lastCoherent.Load())
+	best := first
+	longest := time.Duration(math.MinInt64)
 	for i := range l.all {
 		n := l.after(first, i)
-		if failedAt := n.failedAt.Load(); failedAt != nil && l.now().since(*failedAt) < demotionTime {
-			demoted = append(demoted, n)
-		} else {
-			order = append(order, n)
+		sinceFailure := demotionTime
+		if failedAt := n.failedAt.Load(); failedAt != nil {
+			sinceFailure = min(l.now().since(*failedAt), demotionTime)
+		}
+		if sinceFailure > longest && !slices.Contains(tried, n) {
+			best, longest = n, sinceFailure
 		}
 	}
-	return append(order, demoted...)
+	return attempt{node: best, streaming: streaming, tried: append(tried, best)}
 }
 
 // hasNext reports whether another attempt is left after this number of attempts, of which the last had the outcome o.
@@ -84,17 +96,16 @@ func (l *nodeList) hasNext(attempts int, o outcome, expectsCoherent bool) bool {
 	return mayDiffer && attempts < maxAttemptsAtOneAddress
 }
 
-// cancelForBetterNode ends an attempt after minWait, once the stream is at a node that is not excluded. Only
-// the stream tells a frozen node from one that waits for the provider.
-func (l *nodeList) cancelForBetterNode(
-	ctx context.Context, cancel func(error), excluded []*node, minWait time.Duration,
-) {
+// cancelForBetterNode ends an attempt after minWait, once the stream has moved to an untried node. If the stream was
+// there all along, calls to that node have failed. Only the stream tells a frozen node from one that waits for the
+// provider.
+func (l *nodeList) cancelForBetterNode(ctx context.Context, cancel func(error), a attempt, minWait time.Duration) {
 	for wait := minWait; ; wait = streamCheckInterval {
 		select {
 		case <-ctx.Done():
 			return
 		case <-time.After(wait):
-			if n := l.streaming.Load(); n != nil && !slices.Contains(excluded, n) {
+			if n := l.streaming.Load(); n != nil && n != a.streaming && !slices.Contains(a.tried, n) {
 				cancel(errTimeout)
 			}
 		}
@@ -112,8 +123,8 @@ func (l *nodeList) learn(r *response, o outcome, expectsCoherent bool) {
 	switch {
 	case o == outcomeAnswer:
 		l.lastCoherent.Store(r.node)
-	case o == outcomeBlind && !expectsCoherent && r.Receipt == nil:
-		// In a blind cluster, every request is a miss, and would need a new connection.
+	case o == outcomeTooOld, o == outcomeBlind && !expectsCoherent && r.Receipt == nil:
+		// In an old or blind cluster, every request is a miss, and would need a new connection.
 	case o <= outcomeBlind:
 		r.transport.retire()
 	}
@@ -122,7 +133,7 @@ func (l *nodeList) learn(r *response, o outcome, expectsCoherent bool) {
 // A nodeCall makes the attempts of one call.
 type nodeCall struct {
 	kind callKind
-	send func(n *node, isLastNode bool) *response
+	send func(attempt) *response
 	// wait repeats a request to which the node has responded that it is pending. Only a verification needs it.
 	wait func(pending *response) (*response, error)
 }
@@ -132,15 +143,15 @@ func (m *Mesh) callNodes(ctx context.Context, c nodeCall) (*response, error) {
 	var best *response
 	var bestOutcome outcome
 	var failures []string
-	order := m.nodes.inOrder()
-	r := c.send(order[0], len(order) == 1)
-	for attempts := 1; ; {
+	a := m.nodes.nextAttempt(nil)
+	r := c.send(a)
+	for {
 		if r.err != nil && ctx.Err() != nil {
 			return nil, fmt.Errorf("%w: %w", ErrUnavailable, context.Cause(ctx))
 		}
 		r.discardIfIncomplete(c.kind)
 		expectsCoherent := m.state.view.Load().blindTime(m.timing.now()) < maxMoveTime
-		hasNext := m.nodes.hasNext(attempts, classify(c.kind, r), expectsCoherent)
+		hasNext := m.nodes.hasNext(len(a.tried), classify(c.kind, r), expectsCoherent)
 		o, action := decide(c.kind, r, bestOutcome, hasNext, expectsCoherent)
 		m.nodes.learn(r, o, expectsCoherent)
 		switch action {
@@ -162,8 +173,8 @@ func (m *Mesh) callNodes(ctx context.Context, c nodeCall) (*response, error) {
 		failures = append(failures, r.node.host+": "+r.explain())
 		switch {
 		case action == actionNext:
-			r = c.send(order[attempts%len(order)], attempts+1 >= len(order))
-			attempts++
+			a = m.nodes.nextAttempt(a.tried)
+			r = c.send(a)
 		case bestOutcome == outcomeNoResponse:
 			return nil, fmt.Errorf("%w: %w: %s", ErrUnavailable, errNoResponse, strings.Join(failures, "; "))
 		default:

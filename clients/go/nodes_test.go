@@ -72,10 +72,25 @@ func TestANodeThatHasNotRespondedGoesLastForAWhile(t *testing.T) {
 	expectEqual(t, "calls", len(first.calls()), 2)
 }
 
-func TestASignOutWaitsForANodeOnlyUntilTheStreamHasLeftIt(t *testing.T) {
+func TestTheNodeThatFailedLastGoesLast(t *testing.T) {
+	f, first, second := followTwo(t)
+	first.setVerify(respond(401, ""))
+	second.setVerify(respond(502, ""))
+	f.expect("alice", ErrUnavailable)
+	f.advance(time.Second)
+	now := f.now()
+	f.nodes.all[0].failedAt.Store(&now)
+	second.setVerify(replyWith(nil))
+	f.expect("bob", nil)
+	expectEqual(t, "calls", len(first.calls()), 1)
+}
+
+func TestASignOutWaitsForANodeUntilTheStreamMovesAndThenFollowsIt(t *testing.T) {
 	t.Parallel()
-	first, second := newNode(t), newNode(t)
-	f := startMesh(t, []string{first.URL, second.URL}, func(_ *Config, t *timing) { t.shortCall = time.Millisecond })
+	first, second, third := newNode(t), newNode(t, withStream(respond(503, ""))), newNode(t)
+	second.setSignOut(respond(400, `{"error_description":"this node does not have the stream"}`))
+	addresses := []string{first.URL, second.URL, third.URL}
+	f := startMesh(t, addresses, func(_ *Config, t *timing) { t.shortCall = time.Millisecond })
 	f.awaitTable()
 	result := make(chan error, 1)
 	first.setSignOut(func(w http.ResponseWriter, r *http.Request, reply object) {
@@ -89,7 +104,7 @@ func TestASignOutWaitsForANodeOnlyUntilTheStreamHasLeftIt(t *testing.T) {
 	expectResult(t, result, nil)
 	time.Sleep(streamCheckInterval)
 	expectEqual(t, "results while the node has the stream", len(result), 0)
-	f.moveStream(first, second)
+	f.moveStream(first, third)
 	expectResult(t, result, nil)
 }
 
@@ -141,6 +156,14 @@ func TestASingleAddressGetsThreeAttemptsOnNewConnections(t *testing.T) {
 			f.signOut(SignOutRequest{Subject: "alice"})
 		}
 	}
+}
+
+func TestAnOldNodeKeepsItsConnections(t *testing.T) {
+	node := newNode(t)
+	f := followNode(t, node)
+	node.setVerify(respond(404, ""))
+	f.expect("alice", errTooOld)
+	expectEqual(t, "is connected", f.calls.fast.transports[0].Load() != nil, true)
 }
 
 func TestABlindClusterGetsOneAttemptAndKeepsItsConnections(t *testing.T) {

@@ -100,7 +100,7 @@ func (r *reporter) reportAndCheckSetup(ctx context.Context) {
 	}
 	// A service that is not ready gets no requests, so only a call of its own can show that the error has passed.
 	request := verifyRequest{Token: probeToken}
-	send := func(n *node, _ bool) *response { return r.pool.post(ctx, n, verifyPath, request, m.timing.shortCall) }
+	send := func(a attempt) *response { return r.pool.post(ctx, a.node, verifyPath, request, m.timing.shortCall) }
 	wait := func(*response) (*response, error) { return nil, errStillPending }
 	_, err := m.callNodes(ctx, nodeCall{kind: verifyCall, send: send, wait: wait})
 	m.recordSetup(err)

@@ -167,15 +167,11 @@ func (m *Mesh) sendSignOut(ctx context.Context, path string, request any) (Recei
 	defer cancel(nil)
 	defer context.AfterFunc(m.lifetime, func() { cancel(ErrClosed) })()
 
-	var tried []*node
-	r, err := m.callNodes(ctx, nodeCall{kind: signOutCall, send: func(n *node, _ bool) *response {
-		tried = append(tried, n)
+	r, err := m.callNodes(ctx, nodeCall{kind: signOutCall, send: func(a attempt) *response {
 		ctx, cancel := context.WithCancelCause(ctx)
 		defer cancel(nil)
-		// If the stream is already at another node, the call has passed that node over for a reason.
-		excluded := append([]*node{m.nodes.streaming.Load()}, tried...)
-		go m.nodes.cancelForBetterNode(ctx, cancel, excluded, m.timing.shortCall)
-		r := m.signOuts.post(ctx, n, path, request, m.timing.signOut)
+		go m.nodes.cancelForBetterNode(ctx, cancel, a, m.timing.shortCall)
+		r := m.signOuts.post(ctx, a.node, path, request, m.timing.signOut)
 		// The revocations hold even if the call goes on to another node.
 		if r.status == http.StatusOK && r.Key != "" {
 			m.state.applySignOut(r.Key, r.Marks)

@@ -5,7 +5,7 @@ import dns from 'node:dns';
 import { readFileSync } from 'node:fs';
 import { it } from 'node:test';
 
-import { MINUTE, mark, move, SECOND, setUp, setUpPair, unreachable, until, verdict } from './scripted.mjs';
+import { deliverTo, MINUTE, mark, move, SECOND, setUp, setUpPair, unreachable, until, verdict } from './scripted.mjs';
 import { serve, start } from './support.mjs';
 
 const importInternal = (path) => import(new URL(path, import.meta.resolve('authmesh')));
@@ -56,6 +56,29 @@ it('waits for a sign-out only until the stream has left its node', async (t) => 
   await clock.advance(SECOND);
   await nodes[1].call(0);
   assert.equal((await receipt).state, 'committed');
+});
+
+it('keeps a slow sign-out away from a node that has the stream but fails calls', async (t) => {
+  const { clock, nodes, mesh } = await setUpPair(t);
+  nodes[0].onCall = unreachable;
+  await mesh.verify('alice');
+  nodes[1].hold();
+  const receipt = mesh.signOut({ subject: 'a' });
+  const call = await nodes[1].call(1);
+  for (let seconds = 0; seconds < 7; seconds++) {
+    await deliverTo(mesh, nodes[0], {});
+    await clock.advance(SECOND);
+  }
+  call.signOut([]);
+  assert.equal((await receipt).state, 'committed');
+});
+
+it('reconnects after an unconfirmed sign-out, even if all nodes are probably blind', async (t) => {
+  const { clock, node, mesh } = await setUp(t, { lease: SECOND });
+  clock.jumpWall(4 * SECOND);
+  node.onCall = (call) => call.signOut([], call.socket === node.calls[0].socket ? { state: 'unconfirmed' } : {});
+  await assert.rejects(mesh.signOut({ subject: 'a' }));
+  assert.equal((await mesh.signOut({ subject: 'a' })).state, 'committed');
 });
 
 it('does not stay connected to a failed node behind a load balancer', async (t) => {

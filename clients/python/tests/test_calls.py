@@ -10,7 +10,7 @@ from pathlib import Path
 from unittest import TestCase, mock
 
 import uvloop
-from scripted_node import DROP, NodeTestCase, later, mark, outcome, outcome_async, outcome_on_a_loop
+from scripted_node import DROP, NodeTestCase, ScriptedNode, later, mark, outcome, outcome_async, outcome_on_a_loop
 from support import eventually
 
 from authmesh import Refused
@@ -141,7 +141,8 @@ class ChoiceTest(NodeTestCase):
         self.assertEqual(node.paths[2:], ["/follow/verify", "/follow/verify/slow", "/follow/verify"])
         self.assertEqual([request.get("timeout_ms") for request in node.requests[2:]], [50, 10_000, None])
         node.respond = mock.Mock(return_value=pending)
-        self.assertEqual((self.outcome(mesh, "bob"), node.respond.call_count), ("unavailable", 2))
+        with later(90):
+            self.assertEqual((self.outcome(mesh, "alice"), node.respond.call_count), ("unavailable", 2))
 
     def test_a_proxy_may_send_chunks_or_close_the_connection(self):
         node, mesh = self.scripted()
@@ -163,21 +164,45 @@ class CallTest(NodeTestCase):
         first.sign_out = lambda _: (200, {"receipt": receipt, "marks": [mark("alias")], "key": first.key})
         self.assertEqual((mesh.sign_out(subject="alice").state, outcome(mesh, "alias")), ("committed", "revoked"))
 
-    def test_a_sign_out_waits_for_a_node_only_until_the_stream_has_left_it(self):
+    def test_a_sign_out_waits_for_a_node_until_the_stream_moves_and_then_follows_it(self):
         self.patch("_calls.sign_out._TIMEOUT", 600)
-        first, second, mesh = self.pair()
+        self.patch("_calls.nodes._MIN_WAIT", 0.1)
+        first, second, third = (ScriptedNode() for _ in range(3))
+        second.is_streaming = third.is_streaming = False
+        mesh = self.follow([first.url, second.url, third.url])
         with ThreadPoolExecutor() as pool:
             release = threading.Event()
             first.sign_out = lambda _: release.wait() and DROP
             try:
                 receipt = pool.submit(mesh.sign_out, subject="alice")
                 eventually(lambda: first.requests)
-                self.assertFalse(wait([receipt], 3.5).done)
-                first.is_streaming, second.is_streaming = False, True
+                self.assertFalse(wait([receipt], 0.5).done)
+                first.is_streaming, third.is_streaming = False, True
                 first.cut_streams()
-                self.assertEqual(receipt.result(30).state, "committed")
+                self.assertEqual((receipt.result(30).state, second.requests), ("committed", []))
             finally:
                 release.set()
+
+    def test_a_slow_sign_out_stays_away_from_a_node_that_has_the_stream_but_fails_calls(self):
+        self.patch("_calls.nodes._AVOID_TIME", 1000)
+        self.patch("_calls.nodes._MIN_WAIT", 0)
+        first, second, mesh = self.pair()
+        first.respond = first.sign_out = lambda _: DROP
+        mesh.verify("alice")
+        sign_out = second.sign_out
+        second.sign_out = lambda request: time.sleep(0.1) or sign_out(request)
+        self.assertEqual(mesh.sign_out(subject="alice").state, "committed")
+
+    def test_a_node_that_responds_again_no_longer_goes_last(self):
+        self.patch("_calls.nodes._AVOID_TIME", 1000)
+        first, second, mesh = self.pair()
+        first.respond = lambda _: DROP
+        second.respond = lambda _: (401, {})
+        outcome(mesh, "alice")
+        first.respond = first.accept
+        mesh.verify("bob")
+        mesh.verify("carol")
+        self.assertEqual([request["token"] for request in second.requests], ["alice", "bob"])
 
     def test_the_explanation_of_the_node_is_passed_on(self):
         node, mesh = self.scripted()

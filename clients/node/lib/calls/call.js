@@ -27,6 +27,8 @@ class Call {
   #earlier = null;
   /** @type {string[]} */
   #causes = [];
+  /** @type {URL | undefined} Where the stream was when the current attempt started. */
+  #streamAtStart;
 
   /**
    * @param {CallKind} kind
@@ -43,10 +45,11 @@ class Call {
     return this.tried.length >= this.#router.endpoints.length;
   }
 
-  /** Whether the stream is at a node that this call has not tried yet. */
+  /** Whether the stream has moved to an untried node. If it was there all along, calls to that node have failed. */
   get hasBetterNode() {
     const { streamUrl } = this.#state;
-    return streamUrl !== undefined && this.tried.every((endpoint) => endpoint.streamUrl !== streamUrl);
+    if (streamUrl === undefined || streamUrl === this.#streamAtStart) return false;
+    return this.tried.every((endpoint) => endpoint.streamUrl !== streamUrl);
   }
 
   /** Starts an attempt. */
@@ -54,6 +57,7 @@ class Call {
     const order = this.#router.order();
     const endpoint = order.find((one) => !this.tried.includes(one)) ?? order[0];
     this.tried.push(endpoint);
+    this.#streamAtStart = this.#state.streamUrl;
     return endpoint;
   }
 
@@ -76,7 +80,8 @@ class Call {
     const { action } = decide({ call, response, earlier: this.#earlier, hasNext, expectsCoherent });
 
     this.#router.record(endpoint, outcome);
-    if (wantsOtherNode || outcome === 'no_response') endpoint.closeIdle();
+    const isUnconfirmed = outcome === 'blind' && call === 'sign_out';
+    if (wantsOtherNode || isUnconfirmed || outcome === 'no_response') endpoint.closeIdle();
     if (outcome === 'answer' || outcome === 'blind') this.usable = received;
     if (action === 'use' || action === 'use_earlier') return /** @type {Response} */ (this.usable);
     if (action === 'wait') return action;

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import abc
+import math
 import time
 from collections.abc import Callable, Mapping
 from typing import Any, Generic, NamedTuple, TypeVar
@@ -11,7 +12,7 @@ from .._http import Response, printable
 from .._stream.instant import Instant
 from .._stream.state import State
 from .decision import CallKind, Outcome, StatusAndBody, decide
-from .nodes import Nodes
+from .nodes import Node, Nodes
 
 #: A single address may be a load balancer, at which a new connection can reach another node.
 _MAX_ATTEMPTS_AT_ONE_ADDRESS = 3
@@ -30,7 +31,8 @@ class Failure(NamedTuple):
 
 class Call(abc.ABC, Generic[_T]):
     kind: CallKind
-    _attempts = 1
+    #: The nodes of the attempts before the current one.
+    _earlier_nodes: tuple[Node, ...] = ()
     _highest: Outcome | None = None
     _failures: tuple[Failure, ...] = ()
     _blind_result: _T | None = None
@@ -38,9 +40,10 @@ class Call(abc.ABC, Generic[_T]):
     def __init__(self, nodes: Nodes, state: State) -> None:
         self._nodes = nodes
         self._state = state
-        self._order = nodes.order()
+        #: Where the stream was when the current attempt started.
+        self._stream_at_start = state.stream_endpoint
         #: The node of the current attempt.
-        self.node = self._order[0]
+        self.node = nodes.order()[0]
 
     @abc.abstractmethod
     def request(self) -> bytes:
@@ -63,8 +66,9 @@ class Call(abc.ABC, Generic[_T]):
         return self.receive(self.node.exchange(self.request(), self.timeout(), is_abandoned), sent_at)
 
     def has_better_node(self) -> bool:
-        """Whether the stream is at a node that this call has not tried yet."""
-        return any(node.endpoint is self._state.stream_endpoint for node in self._order[self._attempts :])
+        """Whether the stream has moved to an untried node. If it was there all along, calls to that node have failed."""
+        stream = self._state.stream_endpoint
+        return stream is not self._stream_at_start and any(node.endpoint is stream for node in self._untried_nodes())
 
     def receive(self, response: Response | str, sent_at: Instant) -> _T | Failure | None:
         """Takes a response, or the reason why there is none. Returns `None` if the call needs another attempt."""
@@ -80,9 +84,8 @@ class Call(abc.ABC, Generic[_T]):
                 response = "the response is not from authmesh"
         expects_coherent = self._state.blind_time() < _MOVE_TIME
         outcome, action = decide(self.kind, received, self._highest, True, expects_coherent)
+        self.node.failed_at = time.monotonic() if outcome is Outcome.NO_RESPONSE else -math.inf
         if action == "next":
-            if outcome is Outcome.NO_RESPONSE:
-                self.node.failed_at = time.monotonic()
             if outcome is not Outcome.TOO_OLD:
                 self.node.disconnect()
             if not self._has_next(outcome, expects_coherent):
@@ -102,17 +105,21 @@ class Call(abc.ABC, Generic[_T]):
         else:
             self._failures += (self._explain(outcome, response, body),)
         if action == "next":
-            self.node = self._order[self._attempts % len(self._order)]
-            self._attempts += 1
+            self._earlier_nodes += (self.node,)
+            self._stream_at_start = self._state.stream_endpoint
+            self.node = next(iter(self._untried_nodes()), self.node)
             return None
         messages = dict.fromkeys(failure.message for failure in self._failures)
         return max(self._failures)._replace(message="; ".join(messages))
 
+    def _untried_nodes(self) -> list[Node]:
+        return [node for node in self._nodes.order() if node is not self.node and node not in self._earlier_nodes]
+
     def _has_next(self, outcome: Outcome, expects_coherent: bool) -> bool:
-        if len(self._order) > 1:
-            return self._attempts < len(self._order)
+        if len(self._nodes.all) > 1:
+            return bool(self._untried_nodes())
         can_improve = expects_coherent if outcome is Outcome.BLIND else outcome in (Outcome.UNDECIDED, Outcome.REFUSED)
-        return can_improve and self._attempts < _MAX_ATTEMPTS_AT_ONE_ADDRESS
+        return can_improve and len(self._earlier_nodes) + 1 < _MAX_ATTEMPTS_AT_ONE_ADDRESS
 
     def _explain(self, outcome: Outcome, response: Response | str, body: Mapping[str, Any]) -> Failure:
         message = response if isinstance(response, str) else response.describe()

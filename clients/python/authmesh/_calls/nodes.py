@@ -50,7 +50,7 @@ class Node:
         self.endpoint = endpoint
         #: Replaced to retire all connections, including those that are in use or belong to an event loop.
         self.generation = object()
-        #: The monotonic time at which a call last got no response.
+        #: The monotonic time at which the last call ended, if it got no response.
         self.failed_at = -math.inf
         self._state = state
         self._idle: deque[CallSocket] = deque()

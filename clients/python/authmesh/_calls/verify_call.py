@@ -82,7 +82,7 @@ class VerifyCall(Call[Union[Entry, Rejection]]):
         return self.node.endpoint.encode_post(self._route.path, body)
 
     def timeout(self) -> float:
-        is_short = self._state.node_takes_timeouts or self._attempts < len(self._order)
+        is_short = self._state.node_takes_timeouts or bool(self._untried_nodes())
         return _SHORT_TIMEOUT if is_short and self._route is _FAST else _LONG_TIMEOUT
 
     def receive(self, response: Response | str, sent_at: Instant) -> Result | None:
@@ -90,8 +90,8 @@ class VerifyCall(Call[Union[Entry, Rejection]]):
             self._route = _FAST
             if isinstance(response, Response):
                 if response.status == 202:
-                    response = "the node does not wait for the result"
-                elif route is _SLOW and response.status == 404 and not (response.json() or {}).get("error_description"):
+                    return Failure(Outcome.PROVIDER_FAILED, "the node is still waiting for the provider")
+                if route is _SLOW and response.status == 404 and not (response.json() or {}).get("error_description"):
                     # A proxy has chosen an old node.
                     self._route = _SLOW_AT_OLD_NODE
                     return None
