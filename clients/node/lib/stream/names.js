@@ -1,6 +1,7 @@
 'use strict';
 
-// Computes the scope names of a token: the keyed hashes under which it can be revoked. See docs/reference/stream.md.
+// Computes the scope names of a token: the keyed hashes under which it can be revoked.
+// See docs/reference/follower-api.md.
 
 const { createHash, createHmac } = require('../builtins.js').crypto;
 

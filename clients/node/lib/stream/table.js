@@ -9,7 +9,7 @@ const { Tags } = require('./tags.js');
 /** @import { IssuerRule } from './names.js' */
 
 /**
- * A message of the stream. docs/reference/stream.md describes the fields.
+ * A message of the stream. docs/reference/follower-api.md describes the fields.
  * @typedef {object} Message
  * @property {string} [key]
  * @property {[pattern: string, extraClaims: [number, string][], ignoresSlash?: boolean][]} [issuers]

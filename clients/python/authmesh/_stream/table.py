@@ -68,7 +68,7 @@ class Table:
         return self._rules.pointers
 
     def apply(self, message: Mapping[str, Any]) -> bool:
-        """Applies a message of the stream (docs/reference/stream.md). Returns whether it can affect a token."""
+        """Applies a message of the stream (docs/reference/follower-api.md). Returns whether it can affect a token."""
         issuers, pointers = self._rules
         if "issuers" in message:
             issuers = tuple(IssuerRule(*row[: len(IssuerRule._fields)]) for row in message["issuers"])
