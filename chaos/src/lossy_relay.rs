@@ -30,7 +30,8 @@ impl LossyRelay {
     /// Starts a relay to `redis` on a free port of `ip`.
     pub async fn start(ip: IpAddr, redis: SocketAddr) -> Self {
         let losses = Arc::new(Losses::default());
-        let (shared, mut unsent) = (Arc::clone(&losses), Vec::new());
+        let shared = Arc::clone(&losses);
+        let mut unsent = Vec::new();
         let filter = move |chunk: &mut Chunk| {
             if chunk.direction == Direction::Response {
                 unsent.append(&mut chunk.bytes);
@@ -57,7 +58,8 @@ impl LossyRelay {
 impl Losses {
     /// Removes the complete frames from `unsent`, and returns those that are not lost.
     fn take_frames(&self, unsent: &mut Vec<u8>) -> Vec<u8> {
-        let (mut kept, mut offset) = (Vec::new(), 0);
+        let mut kept = Vec::new();
+        let mut offset = 0;
         while let Some(length) = frame_len(&unsent[offset..], MAX_DEPTH) {
             let frame = &unsent[offset..offset + length];
             if self.is_dropping.load(Ordering::SeqCst) && is_notification(frame) {
@@ -84,7 +86,8 @@ fn is_notification(frame: &[u8]) -> bool {
 fn frame_len(bytes: &[u8], depth: u32) -> Option<usize> {
     // Where the value's content starts, after the line with its type and length.
     let start = bytes.windows(2).position(|pair| pair == b"\r\n")? + 2;
-    let (kind, number) = (bytes[0], std::str::from_utf8(&bytes[1..start - 2]).ok()?);
+    let kind = bytes[0];
+    let number = std::str::from_utf8(&bytes[1..start - 2]).ok()?;
     let element_count = match kind {
         b'$' | b'=' | b'!' => {
             // A negative length means null, without further data.

@@ -278,7 +278,8 @@ impl RunningScenario {
     /// Records that a fault is over, with evidence that it happened. With empty evidence, the scenario is not staged:
     /// without a fault, it tests nothing.
     pub fn end_fault(&mut self, fault: Fault, evidence: impl Into<String>) {
-        let (name, evidence) = (fault.name, evidence.into());
+        let name = fault.name;
+        let evidence = evidence.into();
         if evidence.is_empty() {
             self.set_not_staged(format!("{name}: the fault did not happen"));
         }
@@ -328,7 +329,8 @@ impl RunningScenario {
     }
 
     fn add_measurement(&mut self, name: &str, value: f64, unit: &str, limit: Option<f64>, is_guaranteed: bool) {
-        let (name, unit) = (name.to_owned(), unit.to_owned());
+        let name = name.to_owned();
+        let unit = unit.to_owned();
         let measurement = Measurement {
             name,
             value,
@@ -337,7 +339,8 @@ impl RunningScenario {
             is_guaranteed,
         };
         if is_guaranteed && !measurement.is_within_limit() {
-            let (name, limit) = (&measurement.name, limit.unwrap_or_default());
+            let name = &measurement.name;
+            let limit = limit.unwrap_or_default();
             self.report_violation("figure", format!("{name}: {value}, but at most {limit} is promised"));
         }
         self.outcome.measurements.push(measurement);
@@ -511,7 +514,8 @@ impl RunningScenario {
 
     /// Checks only the events since an instant. Keeps the earlier events that declare tokens and workers.
     pub fn findings_since(&self, since: Instant) -> Findings {
-        let (since, mut events) = (self.recorder.micros_at(since), self.recorder.events());
+        let since = self.recorder.micros_at(since);
+        let mut events = self.recorder.events();
         events.retain(|event| {
             event.from >= since || matches!(event.what, EventKind::Issued { .. } | EventKind::Worker { .. })
         });
@@ -541,7 +545,8 @@ impl RunningScenario {
     /// Reports how much memory and files grew in processes that were never restarted.
     #[allow(clippy::cast_precision_loss)]
     fn report_growth(&mut self) {
-        let (before, now) = (std::mem::take(&mut self.initial_resources), self.resources());
+        let before = std::mem::take(&mut self.initial_resources);
+        let now = self.resources();
         let survivors: Vec<_> = before
             .iter()
             .zip(&now)

@@ -248,7 +248,8 @@ impl Tokens {
 }
 
 async fn real_token(idp: &Idp, subject: u32, session: u32) -> String {
-    let (subject, session) = (subject_name(subject), session_name(subject, session));
+    let session = session_name(subject, session);
+    let subject = subject_name(subject);
     let order = Order {
         ttl: LIFETIME_SECS,
         user: Some((&subject, &session)),

@@ -24,7 +24,9 @@ async fn embedded_service_responds_like_the_server() {
         ..ClusterSpec::default()
     };
     let deployment = Deployment::start(spec, &Recorder::default(), 1).await.unwrap();
-    let (idp, server, service) = (&deployment.idps[0], deployment.fleet.node(0), deployment.fleet.node(1));
+    let idp = &deployment.idps[0];
+    let server = deployment.fleet.node(0);
+    let service = deployment.fleet.node(1);
     let revoked = idp.token("mallory");
     for (node, order) in [
         (service, json!([{"issuer": idp.issuer(), "subject": "mallory"}])),

@@ -96,7 +96,8 @@ pub async fn run(
 
 #[tokio::main]
 async fn main() -> Result<(), Error> {
-    let (login, listener) = (Login::from_env(), listen().await?);
+    let login = Login::from_env();
+    let listener = listen().await?;
     try_orders(&listener, &login);
     run(login, listener, stop()).await
 }

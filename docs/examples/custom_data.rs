@@ -74,7 +74,8 @@ fn key(auth: &Auth<Claims>) -> String {
 
 /// Answers from memory, from the shared cache, or from the database, which only one node reads.
 async fn profile(State(app): State<App>, auth: Auth<Claims>) -> Result<Json<Profile>, StatusCode> {
-    let (user, tag) = (key(&auth), format!("tenant:{}", auth.claims().tenant));
+    let user = key(&auth);
+    let tag = format!("tenant:{}", auth.claims().tenant);
     let database = Arc::clone(&app.database);
     let load = {
         let user = user.clone();
@@ -90,7 +91,8 @@ async fn profile(State(app): State<App>, auth: Auth<Claims>) -> Result<Json<Prof
 /// change. So no node serves the old name for long, even if this node fails.
 async fn rename(State(app): State<App>, auth: Auth<Claims>, name: String) -> StatusCode {
     let user = key(&auth);
-    let (database, changed) = (Arc::clone(&app.database), user.clone());
+    let database = Arc::clone(&app.database);
+    let changed = user.clone();
     let change = move || async move { database.write(&changed, name) };
     match app.profiles.write([&user], change).await {
         // `write` itself has worked, but the database has refused.
@@ -131,7 +133,8 @@ pub async fn run(login: Login, listener: TcpListener) -> Result<(), Error> {
 
 #[tokio::main]
 async fn main() -> Result<(), Error> {
-    let (login, listener) = (Login::from_env(), listen().await?);
+    let login = Login::from_env();
+    let listener = listen().await?;
     let token = match &login {
         Login::Embedded(issuer) => issuer.mint().subject("alice").claim("tenant", "acme").sign(),
         Login::Provider { .. } => "$TOKEN".to_owned(),

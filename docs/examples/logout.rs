@@ -97,7 +97,8 @@ pub async fn run(login: Login, listener: TcpListener) -> Result<(), Error> {
 
 #[tokio::main]
 async fn main() -> Result<(), Error> {
-    let (login, listener) = (Login::from_env(), listen().await?);
+    let login = Login::from_env();
+    let listener = listen().await?;
     let laptop = login.token("alice", "orders:read", "laptop");
     let phone = login.token("alice", "orders:read", "phone");
     try_this(&listener, "200", "", &phone, "/");

@@ -84,7 +84,8 @@ pub async fn run(issuers: Issuers, listener: TcpListener) -> Result<(), Error> {
 
 #[tokio::main]
 async fn main() -> Result<(), Error> {
-    let (issuers, listener) = (Issuers::embedded(), listen().await?);
+    let issuers = Issuers::embedded();
+    let listener = listen().await?;
     let [staff, shop, acme] = [&issuers.staff, &issuers.shop, &issuers.acme].map(|issuer| issuer.token("alice"));
     try_this(&listener, "200: alice, an employee", "", &staff, "/");
     try_this(&listener, "200: another alice, a customer of the shop", "", &shop, "/");

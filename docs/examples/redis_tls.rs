@@ -38,7 +38,8 @@ impl Redis {
     /// Reads the arguments. Passwords belong in a file (`RedisConfig::password_file`), not in an argument.
     fn from_arguments(mut arguments: impl Iterator<Item = String>) -> Result<Self, Error> {
         let mut redis = Self::default();
-        let (mut certificate, mut key) = (None, None);
+        let mut certificate = None;
+        let mut key = None;
         while let Some(argument) = arguments.next() {
             let mut value = || {
                 arguments
@@ -111,7 +112,8 @@ pub async fn run(redis: Redis, login: Login, listener: TcpListener) -> Result<()
 #[tokio::main]
 async fn main() -> Result<(), Error> {
     let redis = Redis::from_arguments(std::env::args().skip(1))?;
-    let (login, listener) = (Login::from_env(), listen().await?);
+    let login = Login::from_env();
+    let listener = listen().await?;
     let token = login.token("alice", "orders:read", "s1");
     try_this(&listener, "200", "", &token, "/");
     try_this(

@@ -124,11 +124,10 @@ async fn call(address: String, token: String) -> Result<(), Error> {
 
 #[tokio::main]
 async fn main() -> Result<(), Error> {
-    let (login, listener) = (Login::from_env(), listen().await?);
-    let (address, token) = (
-        format!("http://{}", listener.local_addr()?),
-        login.token("alice", "", "s1"),
-    );
+    let login = Login::from_env();
+    let listener = listen().await?;
+    let address = format!("http://{}", listener.local_addr()?);
+    let token = login.token("alice", "", "s1");
     let serving = tokio::spawn(run(login, listener, stop()));
     call(address, token).await?;
     serving.await?

@@ -120,10 +120,8 @@ fn figures(quick: bool) -> Vec<Figure> {
         }
     }
     let [hit, full, cached, now, count] = times.map(|times| median(&times));
-    let (alone, both) = (
-        throughput(&cache, &keys, 1, duration),
-        throughput(&cache, &keys, 2, duration),
-    );
+    let alone = throughput(&cache, &keys, 1, duration);
+    let both = throughput(&cache, &keys, 2, duration);
     vec![
         Figure::new("hit of a verdict, 1,000 tokens", hit, "ns"),
         Figure::new("the same with memory more than half full", full, "ns").beside("with free memory", hit),
@@ -145,7 +143,8 @@ fn throughput(cache: &Cache<String>, keys: &[String], threads: usize, time: Dura
             .map(|thread| {
                 let begin = &begin;
                 scope.spawn(move || {
-                    let (mut rng, mut hits) = (Rng::new(thread as u64 + 1, &[]), 0_u64);
+                    let mut rng = Rng::new(thread as u64 + 1, &[]);
+                    let mut hits = 0_u64;
                     begin.wait();
                     let from = Instant::now();
                     while from.elapsed() < time {

@@ -124,7 +124,9 @@ struct RequestCounts {
 /// Sends `per_step` requests in each step for `time`, each with a random token to a random node.
 async fn load(nodes: &[AuthMesh], tokens: &[Arc<str>], per_step: usize, time: Duration) -> RequestCounts {
     let verifiers: Vec<Verifier> = nodes.iter().map(AuthMesh::verifier).collect();
-    let (began, mut requests, mut counts) = (Instant::now(), JoinSet::new(), RequestCounts::default());
+    let began = Instant::now();
+    let mut requests = JoinSet::new();
+    let mut counts = RequestCounts::default();
     let mut rng = Rng::new(time.as_secs() | 1, &[]);
     let mut count = |(is_ok, wait): (bool, Duration)| {
         counts.failed += u64::from(!is_ok);
@@ -138,7 +140,8 @@ async fn load(nodes: &[AuthMesh], tokens: &[Arc<str>], per_step: usize, time: Du
                 count((result.is_ok(), Duration::ZERO));
                 continue;
             }
-            let (verifier, token) = (verifier.clone(), Arc::clone(token));
+            let verifier = verifier.clone();
+            let token = Arc::clone(token);
             requests.spawn(async move {
                 let began = Instant::now();
                 (verifier.verify(token.as_bytes()).await.is_ok(), began.elapsed())
@@ -159,7 +162,8 @@ fn tokens(issuer: &Issuer, count: usize) -> Vec<Arc<str>> {
 
 /// Eight nodes share tokens that get 8 requests per second each.
 async fn calls(issuer: &Issuer, lifetimes: u32) -> Vec<Figure> {
-    let (tokens, provider) = (tokens(issuer, BUSY_TOKENS), Provider::new(5_000));
+    let tokens = tokens(issuer, BUSY_TOKENS);
+    let provider = Provider::new(5_000);
     let nodes = cluster(issuer, &provider, 8).await;
     let counts = load(&nodes, &tokens, BUSY_TOKENS * 8 / 10, LIFETIME * lifetimes).await;
     let calls = provider.responses() / f64::from(lifetimes) / BUSY_TOKENS as f64;
@@ -172,7 +176,8 @@ async fn calls(issuer: &Issuer, lifetimes: u32) -> Vec<Figure> {
 
 /// Two nodes share tokens that get a request every 20 s each, and the provider answers only 50 calls per second.
 async fn overload(issuer: &Issuer, count: usize, lifetimes: u32) -> Vec<Figure> {
-    let (tokens, provider) = (tokens(issuer, count), Provider::new(50));
+    let tokens = tokens(issuer, count);
+    let provider = Provider::new(50);
     let nodes = cluster(issuer, &provider, 2).await;
     let half = LIFETIME * lifetimes / 2;
     let first = load(&nodes, &tokens, count / 200, half).await;

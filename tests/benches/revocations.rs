@@ -65,7 +65,8 @@ const QUICK: RunSize = RunSize {
 fn main() -> ExitCode {
     let mut arguments = std::env::args().skip(1);
     if arguments.next().as_deref() == Some(MEASURE_MEMORY_FLAG) {
-        let (count, notes) = (arguments.next().unwrap(), arguments.next().unwrap());
+        let count = arguments.next().unwrap();
+        let notes = arguments.next().unwrap();
         println!("{}", growth(count.parse().unwrap(), Notes::from_word(&notes)));
         return ExitCode::SUCCESS;
     }
@@ -141,8 +142,10 @@ fn random_revocation(rng: &mut Rng, n: usize, now: Now, notes: Notes) -> Revocat
 
 /// Creates a table of revocations. Also returns the time per revocation in nanoseconds, by batch.
 fn fill_table(count: usize, notes: Notes, namer: &Namer) -> (RevocationTable, Vec<f64>) {
-    let (mut revocations, mut rng) = (RevocationTable::new(count), Rng::new(1, &[]));
-    let (now, mut times) = (SystemClock.now(), Vec::with_capacity(count / BATCH_SIZE + 1));
+    let mut revocations = RevocationTable::new(count);
+    let mut rng = Rng::new(1, &[]);
+    let now = SystemClock.now();
+    let mut times = Vec::with_capacity(count / BATCH_SIZE + 1);
     for first in (0..count).step_by(BATCH_SIZE) {
         let some = first..count.min(first + BATCH_SIZE);
         let batch: Vec<Revocation> = some.map(|n| random_revocation(&mut rng, n, now, notes)).collect();
@@ -239,7 +242,10 @@ fn table(run_size: &RunSize) -> Vec<Figure> {
         .map(|n| random_revocation(&mut rng, n, now, Notes::Shared))
         .collect();
 
-    let (mut unchanged, mut full, mut hot, mut digests) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
+    let mut unchanged = Vec::new();
+    let mut full = Vec::new();
+    let mut hot = Vec::new();
+    let mut digests = Vec::new();
     for _ in 0..run_size.rounds {
         let some: Vec<&CheckedToken> = (0..BATCH_SIZE).map(|_| &tokens[rng.below(tokens.len())]).collect();
         let check = |token: &&CheckedToken| {
@@ -263,8 +269,10 @@ fn table(run_size: &RunSize) -> Vec<Figure> {
             black_box(element_digest(&namer, black_box(revocation)));
         }));
     }
-    let (full, hot) = (median(&full), median(&hot));
-    let (among, all) = (run_size.revocations, run_size.tokens);
+    let full = median(&full);
+    let hot = median(&hot);
+    let among = run_size.revocations;
+    let all = run_size.tokens;
     vec![
         Figure::new("check without new revocations", median(&unchanged), "ns").at_most(5.0),
         Figure::new(

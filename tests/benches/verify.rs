@@ -128,16 +128,17 @@ fn hits(verifier: &Verifier, issuer: &Issuer, hot: &[String], many: &[String], r
         black_box(data.claims);
     };
 
-    let (mut buffer, mut rng) = (TokenBuffer::new(), Rng::new(1, &[]));
-    let (mut hot_times, mut many_times, mut check_times) = (Vec::new(), Vec::new(), Vec::new());
+    let mut buffer = TokenBuffer::new();
+    let mut rng = Rng::new(1, &[]);
+    let mut hot_times = Vec::new();
+    let mut many_times = Vec::new();
+    let mut check_times = Vec::new();
     // The first rounds do not count. They warm up the processor and finish the cache's maintenance after it was filled.
     for round in 0..run_size.rounds + run_size.rounds / 10 {
         let mut from = |set: &[String], count: usize| (0..count).map(|_| rng.below(set.len())).collect::<Vec<_>>();
-        let (some_hot, some, few) = (
-            from(hot, BATCH_SIZE),
-            from(many, BATCH_SIZE),
-            from(hot, CHECKS_PER_BATCH),
-        );
+        let some_hot = from(hot, BATCH_SIZE);
+        let some = from(many, BATCH_SIZE);
+        let few = from(hot, CHECKS_PER_BATCH);
         let hot_time = per_item(buffer.load(some_hot.iter().map(|n| &hot[*n])), |token| {
             hit(verifier, token)
         });
@@ -179,8 +180,10 @@ fn throughput(verifier: &Verifier, hot: &[String], threads: usize, time: Duratio
             .map(|thread| {
                 let begin = &begin;
                 scope.spawn(move || {
-                    let (mut buffer, mut rng) = (TokenBuffer::new(), Rng::new(thread as u64 + 1, &[]));
-                    let (mut hits, mut spent) = (0_u64, Duration::ZERO);
+                    let mut buffer = TokenBuffer::new();
+                    let mut rng = Rng::new(thread as u64 + 1, &[]);
+                    let mut hits = 0_u64;
+                    let mut spent = Duration::ZERO;
                     begin.wait();
                     let end = Instant::now() + time;
                     while Instant::now() < end {
@@ -207,7 +210,8 @@ fn throughput(verifier: &Verifier, hot: &[String], threads: usize, time: Duratio
 fn digests(token: &str, run_size: &RunSize) -> Vec<Figure> {
     let keyed = HighwayHasher::new(Key([1, 2, 3, 4]));
     let tokens = vec![token.as_bytes(); BATCH_SIZE];
-    let (mut highway, mut sha) = (Vec::new(), Vec::new());
+    let mut highway = Vec::new();
+    let mut sha = Vec::new();
     for _ in 0..run_size.rounds {
         highway.push(per_item(&tokens, |token| {
             let mut hasher = keyed.clone();

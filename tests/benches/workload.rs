@@ -131,13 +131,16 @@ async fn measure(time: Duration) -> Vec<Figure> {
     let nodes: Arc<[AuthMesh]> = nodes.into();
     let users = Arc::new(Mutex::new(Users::default()));
 
-    let (popular, mut rng) = (Zipf::over(USERS), Rng::new(20, &[]));
+    let popular = Zipf::over(USERS);
+    let mut rng = Rng::new(20, &[]);
     let begin = Instant::now();
     let mut sessions = JoinSet::new();
     while begin.elapsed() < time {
         sleep(exponential(&mut rng, MEAN_SESSION_GAP_SECS)).await;
         let user = popular.pick(&mut rng);
-        let (nodes, users, clock) = (Arc::clone(&nodes), Arc::clone(&users), Arc::clone(&clock));
+        let nodes = Arc::clone(&nodes);
+        let users = Arc::clone(&users);
+        let clock = Arc::clone(&clock);
         sessions.spawn(session(user, nodes, users, clock, Rng::new(rng.next_u64(), &[])));
         while sessions.try_join_next().is_some() {}
     }
@@ -175,7 +178,8 @@ async fn session(
     let end = Instant::now() + exponential(&mut rng, MEAN_SESSION_SECS);
     while Instant::now() < end {
         let issued_at = {
-            let (mut users, now) = (users.lock().unwrap(), clock.now().wall);
+            let mut users = users.lock().unwrap();
+            let now = clock.now().wall;
             let token = users.tokens.entry(user).or_insert(now);
             // Clients renew their token before it expires.
             if now + 60 > *token + TOKEN_LIFETIME_SECS {

@@ -113,13 +113,12 @@ impl Root {
 /// Returns the usual file contents: key rings, operators and certificates.
 pub(crate) fn usual(authority: &Authority) -> impl Fn(&str) -> Option<String> {
     let generated = || run(command(tools::authmesh_binary()).args(["keyring", "generate"]));
-    let (ring, of_tokens) = (generated(), generated());
+    let ring = generated();
+    let of_tokens = generated();
     let signed = authority.sign("node");
     let ca = fs::read_to_string(authority.certificate()).unwrap();
-    let (certificate, key) = (
-        fs::read_to_string(signed.certificate).unwrap(),
-        fs::read_to_string(signed.key).unwrap(),
-    );
+    let certificate = fs::read_to_string(signed.certificate).unwrap();
+    let key = fs::read_to_string(signed.key).unwrap();
     move |name| match name {
         "key-ring" => Some(ring.clone()),
         "ring" => Some(of_tokens.clone()),

@@ -125,7 +125,9 @@ async fn rejections_apply_although_envoy_fails_open() {
 #[tokio::test(flavor = "multi_thread")]
 async fn envoy_passes_verified_client_certificates() {
     let authority = Authority::new();
-    let (server, own, other) = (authority.sign("server"), authority.sign("own"), authority.sign("other"));
+    let server = authority.sign("server");
+    let own = authority.sign("own");
+    let other = authority.sign("other");
     let setup = Setup::contour(snippet("contour.yaml", "HTTPProxy")).with_client_certificates(&authority, &server);
     let idp = MockProvider::start().await;
     let authmesh = Authmesh::start(&idp.issuer()).await;

@@ -216,7 +216,8 @@ async fn go_middleware_reuses_its_connections() {
     const CLIENTS: usize = 16;
     const ROUNDS: usize = 30;
     // This stand-in for authmesh counts connections, and its responses have a body that the middleware must read.
-    let (authmesh, upstream) = (Upstream::start().await, Upstream::start().await);
+    let authmesh = Upstream::start().await;
+    let upstream = Upstream::start().await;
     let service = Gateway::start(Kind::Go, authmesh.address(), upstream.address()).await;
     let client = http();
     for _ in 0..ROUNDS {

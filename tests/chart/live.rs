@@ -52,7 +52,8 @@ struct Files {
 impl Files {
     fn of(shape: &Shape) -> Self {
         let folder = tempfile::tempdir().unwrap();
-        let (name, at) = (format!("{NAME}-valkey"), folder.path());
+        let name = format!("{NAME}-valkey");
+        let at = folder.path();
         for sub in ["valkey", "tls", "config"] {
             fs::create_dir(at.join(sub)).unwrap();
         }
@@ -134,7 +135,8 @@ fn ready(files: &Files, port: &Port, peers: &str) -> bool {
 
 /// Waits until the readiness probes of all servers succeed. Restarts a server that ends, like the kubelet.
 async fn wait_until_ready(shape: &Shape, files: &Files, servers: &mut [Process], ports: &[Port], manager: &Process) {
-    let (peers, deadline) = (peers(ports), Instant::now() + JOIN_TIMEOUT);
+    let peers = peers(ports);
+    let deadline = Instant::now() + JOIN_TIMEOUT;
     while !ports.iter().all(|port| ready(files, port, &peers)) {
         for (index, process) in servers.iter_mut().enumerate() {
             if !process.is_alive() {
@@ -215,7 +217,9 @@ async fn releases_with_valkey_verify_tokens() {
     };
     let root = Root::of(shape, content);
     let (mut node, url) = started(async || {
-        let (listen, admin, gossip) = (Port::reserve(), Port::reserve(), Port::reserve());
+        let listen = Port::reserve();
+        let admin = Port::reserve();
+        let gossip = Port::reserve();
         let urls: Vec<String> = ports
             .iter()
             .take(3)

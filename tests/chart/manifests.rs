@@ -67,7 +67,8 @@ fn both_helms_create_the_same_manifests() {
             }
             all
         };
-        let (three, four) = (sorted(&shape.helm3), sorted(&shape.helm4));
+        let three = sorted(&shape.helm3);
+        let four = sorted(&shape.helm4);
         for (key, object) in &three {
             assert_eq!(Some(object), four.get(key), "{name_of}: {key}");
         }

@@ -188,7 +188,8 @@ async fn alerts_and_dashboard_use_exported_metrics() {
     assert!(all.len() > 20, "{all:?}");
 
     // A node that uses Redis, gossip, an issuer with keys, and one with introspection.
-    let (cluster, provider) = (Cluster::with_real_provider().await, Idp::start().await);
+    let cluster = Cluster::with_real_provider().await;
+    let provider = Idp::start().await;
     let gossip = Port::reserve();
     let more = format!(
         "\n[gossip]\nbind = \"{}\"\n\n[[issuers]]\nurl = \"{}\"\naudience = \"orders-api\"\nvalidate = \"introspection\"\n\n\

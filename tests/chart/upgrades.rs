@@ -125,7 +125,8 @@ fn moves() -> Vec<(&'static str, Value, Vec<Value>, bool)> {
         super::cases::merge(&mut values, more);
         values
     };
-    let (same, name) = (values(json!({})), "name = \"orders-authmesh\"");
+    let same = values(json!({}));
+    let name = "name = \"orders-authmesh\"";
     let url = "url = [\"rediss://redis.example.com:6379\"]";
     let old = "url = [\"rediss://old.example.com:6379\"]";
     let waiting = "existing = true\nname = \"orders-authmesh\"";

@@ -56,7 +56,9 @@ async fn an_older_node_stops_serving_rather_than_accepting_a_revoked_token() {
         .until_all("all are coherent", "/v1/health", DEADLINE, coherent)
         .await;
     let token = |subject: &str, app: &str| idp.token_with(json!({"sub": subject, "client_id": app}));
-    let (alice, bob, carol) = (token("alice", "shop"), token("bob", "shop"), token("carol", "shop"));
+    let alice = token("alice", "shop");
+    let bob = token("bob", "shop");
+    let carol = token("carol", "shop");
     for node in 0..3 {
         for token in [&alice, &bob, &carol] {
             assert_eq!(fleet.node(node).verify(token).await.status, 200, "node {node}");

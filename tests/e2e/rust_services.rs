@@ -85,7 +85,8 @@ fn the_compiler_names_the_feature_that_is_off() {
 
 #[tokio::test]
 async fn programs_of_the_guide_serve_signed_in_users() {
-    let (first, dev) = (program("guide-first"), program("guide-dev"));
+    let first = program("guide-first");
+    let dev = program("guide-dev");
     let printed = Reader::new("programs_of_the_guide_serve_signed_in_users")
         .run("provider")
         .run(&format!("server service 8080 <<< 'exec {first}'"))

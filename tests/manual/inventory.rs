@@ -87,7 +87,8 @@ const THREATS: &str = include_str!("threats.txt");
 
 #[test]
 fn every_line_of_the_threat_model_has_a_test() {
-    let (text, tests) = (read("SECURITY.md"), tests());
+    let text = read("SECURITY.md");
+    let tests = tests();
     let (_, model) = text.split_once("## What an attacker can do").unwrap();
     let (model, _) = model.split_once("## What you have to do").unwrap();
     let stated: Vec<&str> = model.lines().filter_map(|line| line.strip_prefix("- ")).collect();
@@ -177,7 +178,8 @@ fn features_need_about_as_many_packages_as_documented() {
             false => features.chunks(1).collect(),
         };
         for (at, set) in sets.into_iter().enumerate() {
-            let (found, documented) = (packages(set), counts[at.min(counts.len() - 1)]);
+            let found = packages(set);
+            let documented = counts[at.min(counts.len() - 1)];
             assert!(
                 found.abs_diff(documented) <= 10,
                 "docs/rust/configure.md: {set:?} needs {found} packages, not {documented}"

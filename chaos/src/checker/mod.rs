@@ -370,7 +370,8 @@ impl TokenChecker<'_> {
                     };
                     if is_committed || !self.downtimes.was_killed(request.node, *since, request.from) {
                         self.violations.add("regression", || {
-                            let (node, at) = (request.node, seconds(request.from));
+                            let node = request.node;
+                            let at = seconds(request.from);
                             format!(
                                 "node {node} refused token {} at {} as revoked, and accepted it at {at}",
                                 self.id,
@@ -387,7 +388,8 @@ impl TokenChecker<'_> {
     /// Once the cluster has recovered, nodes must agree even about a revocation whose request got no response.
     fn check_agreement(&mut self, requests: &[VerifyRequest]) {
         let Some(recovered_at) = self.recovered_at else { return };
-        let (mut accepting, mut rejecting) = (BTreeSet::new(), BTreeSet::new());
+        let mut accepting = BTreeSet::new();
+        let mut rejecting = BTreeSet::new();
         for request in requests.iter().filter(|request| request.from > recovered_at) {
             match request.decision {
                 Decision::Accepted | Decision::AcceptedBlind => accepting.insert(request.node),

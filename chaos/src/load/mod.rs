@@ -276,7 +276,9 @@ impl Load {
         let uses_one_node = tokens.len() * nodes.len() > MAX_SWEEP_REQUESTS;
         let mut sweepers = JoinSet::new();
         for sweeper in 0..SWEEP_CONCURRENCY {
-            let (shared, tokens, nodes) = (Arc::clone(&self.shared), Arc::clone(&tokens), nodes.to_vec());
+            let shared = Arc::clone(&self.shared);
+            let tokens = Arc::clone(&tokens);
+            let nodes = nodes.to_vec();
             sweepers.spawn(async move {
                 for (number, token) in tokens.iter().enumerate().skip(sweeper).step_by(SWEEP_CONCURRENCY) {
                     let encoded = shared.tokens.encoded(*token);
@@ -310,7 +312,8 @@ impl Load {
     /// Revokes `count` new users in batches of up to 1,000, as fast as the node accepts them. The node waits up to
     /// `wait` for each batch to be confirmed. Returns how many were committed.
     pub async fn revoke_many(&self, node: usize, count: usize, wait: Duration) -> usize {
-        let (mut committed, mut remaining) = (0, count);
+        let mut committed = 0;
+        let mut remaining = count;
         while remaining > 0 {
             let size = remaining.min(MAX_BATCH);
             remaining -= size;
@@ -343,7 +346,8 @@ impl Load {
         let receipts = self.shared.clients[node].revoke_all(REQUEST_TIMEOUT, &bodies).await;
         let end = Instant::now();
         for ((_, scope, _), receipt) in users.iter().zip(&receipts) {
-            let (scope, receipt) = (*scope, *receipt);
+            let scope = *scope;
+            let receipt = *receipt;
             let event = EventKind::Revoke { scope, receipt };
             self.shared.recorder.record_between(began, end, Some(node), event);
         }
@@ -372,7 +376,8 @@ async fn verify_loop(shared: Arc<LoadState>, node: usize, mut rng: Rng) {
     while *running.borrow_and_update() {
         if let Ok(permit) = Arc::clone(&limit).try_acquire_owned() {
             let token = shared.tokens.pick_for_load(&mut rng);
-            let (sensitive, encoded) = (rng.sample() < SENSITIVE_SHARE, shared.tokens.encoded(token));
+            let sensitive = rng.sample() < SENSITIVE_SHARE;
+            let encoded = shared.tokens.encoded(token);
             let client = shared.clients[node].clone();
             in_flight.spawn(async move {
                 client.verify(token, &encoded, sensitive).await;
@@ -405,7 +410,8 @@ async fn revoke_loop(shared: Arc<LoadState>, mut rng: Rng) {
     while *running.borrow_and_update() {
         let pause = shared.revoke_pause_micros.load(Ordering::Relaxed);
         if pause > 0 {
-            let (shared, node) = (Arc::clone(&shared), rng.below(shared.clients.len()));
+            let shared = Arc::clone(&shared);
+            let node = rng.below(shared.clients.len());
             let mut rng = Rng::new(rng.next_u64(), &[]);
             in_flight.spawn(async move {
                 revoke_one(&shared, node, &mut rng).await;
@@ -443,7 +449,8 @@ async fn revoke_one(shared: &Arc<LoadState>, node: usize, rng: &mut Rng) -> (Tok
 /// Verifies a token at a node until it is rejected as revoked, with growing pauses.
 async fn poll_until_revoked(shared: Arc<LoadState>, node: usize, token: TokenId, encoded: Arc<str>) {
     let mut running = shared.running.subscribe();
-    let (began, mut pause) = (Instant::now(), FIRST_POLL_PAUSE);
+    let began = Instant::now();
+    let mut pause = FIRST_POLL_PAUSE;
     while *running.borrow_and_update() && began.elapsed() < POLL_TIMEOUT {
         if shared.clients[node].verify(token, &encoded, false).await == Decision::Revoked {
             return;

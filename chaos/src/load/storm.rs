@@ -63,11 +63,14 @@ impl Load {
 
 /// Sends a batch to one node every `gap`, for `time`. After a delay, the missed batches follow at once.
 async fn send_to_node(shared: Arc<LoadState>, node: usize, gap: Duration, time: Duration) -> StormCounts {
-    let (limit, mut timer, mut tasks) = (Arc::new(Semaphore::new(MAX_IN_FLIGHT)), interval(gap), JoinSet::new());
+    let limit = Arc::new(Semaphore::new(MAX_IN_FLIGHT));
+    let mut timer = interval(gap);
+    let mut tasks = JoinSet::new();
     let began = Instant::now();
     while began.elapsed() < time {
         timer.tick().await;
-        let (shared, permit) = (Arc::clone(&shared), Arc::clone(&limit).acquire_owned().await);
+        let shared = Arc::clone(&shared);
+        let permit = Arc::clone(&limit).acquire_owned().await;
         let batch_index = tasks.len();
         tasks.spawn(async move {
             let counts = send_batch(&shared, node, batch_index).await;

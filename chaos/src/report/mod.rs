@@ -116,7 +116,8 @@ fn describe_machine() -> String {
         .find_map(|line| line.strip_prefix("model name")?.split_once(": "))
         .map_or("unknown", |(_, model)| model);
     let count = cpus.lines().filter(|line| line.starts_with("processor")).count();
-    let (kernel, load) = (read("/proc/sys/kernel/osrelease"), read("/proc/loadavg"));
+    let kernel = read("/proc/sys/kernel/osrelease");
+    let load = read("/proc/loadavg");
     let load = load.split(' ').next().unwrap_or_default();
     // The folder names the build profile, as in target/release/authmesh.
     let server = authmesh_test_support::tools::authmesh_binary();

@@ -103,10 +103,12 @@ async fn clocks(scenario: &mut RunningScenario) {
 /// Issues 20 tokens and revokes them at once, through these nodes in turn. Returns how many of them the node with the
 /// correct clock still accepts.
 async fn revoke_fresh_tokens(scenario: &RunningScenario, nodes: &[usize]) -> u32 {
-    let (idp, reference_node, mut accepted_tokens) =
-        (&scenario.deployment.idps[0], scenario.load.client(0), Vec::new());
+    let idp = &scenario.deployment.idps[0];
+    let reference_node = scenario.load.client(0);
+    let mut accepted_tokens = Vec::new();
     for number in 0..20 {
-        let (node, name) = (nodes[number % nodes.len()], format!("fresh-{}-{number}", nodes[0]));
+        let node = nodes[number % nodes.len()];
+        let name = format!("fresh-{}-{number}", nodes[0]);
         let token = idp.token(&name);
         // Puts the token into the reference node's cache.
         reference_node.status(&token).await;
@@ -173,7 +175,8 @@ impl ResponseCounts {
 
 /// Verifies tokens at a node repeatedly, and checks each response against the real time.
 async fn check_lifetimes(node: NodeClient, tokens: Vec<TimedToken>) -> ResponseCounts {
-    let (began, mut counts) = (Instant::now(), ResponseCounts::default());
+    let began = Instant::now();
+    let mut counts = ResponseCounts::default();
     while began.elapsed() < WATCH_DURATION {
         for token in &tokens {
             let sent_at = real_time() - MAX_CLOCK_LAG;

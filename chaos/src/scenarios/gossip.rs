@@ -66,7 +66,8 @@ async fn lose_packets(scenario: &mut RunningScenario) {
     }
     scenario.wait(Duration::from_secs(12)).await;
     let findings = scenario.findings_since(began);
-    let (lost, refused) = (lost_packets(scenario), scenario.deployment.refused_by_redis());
+    let lost = lost_packets(scenario);
+    let refused = scenario.deployment.refused_by_redis();
     let evidence = format!("{lost} packets lost, {refused} refused");
     scenario.end_fault(fault, evidence_if(lost > 0 && refused > 0, evidence));
     let worst = findings.propagation_at(1.0).unwrap_or_default();
@@ -81,7 +82,8 @@ async fn partition(scenario: &mut RunningScenario) {
     let (left, right) = nodes.split_at(nodes.len() / 2);
     scenario.deployment.namespaces().partition(left, right);
     scenario.wait(Duration::from_secs(30)).await;
-    let (lost, refused) = (lost_packets(scenario), scenario.deployment.refused_by_redis());
+    let lost = lost_packets(scenario);
+    let refused = scenario.deployment.refused_by_redis();
     scenario.deployment.namespaces().heal();
     // `heal` has also restored Redis. Cut it off again, so that the nodes must find each other by gossip.
     scenario.deployment.refuse_redis();
@@ -94,7 +96,8 @@ async fn partition(scenario: &mut RunningScenario) {
 async fn cut_one_direction(scenario: &mut RunningScenario) {
     let fault = scenario.begin_fault("packets from node 0 to node 1 are lost");
     scenario.deployment.namespaces().cut_one_way(0, 1);
-    let (began, mut declared_dead) = (Instant::now(), 0);
+    let began = Instant::now();
+    let mut declared_dead = 0;
     while began.elapsed() < Duration::from_secs(15) {
         declared_dead += scenario.count_declared_dead().await;
         scenario.wait(Duration::from_millis(250)).await;

@@ -103,7 +103,9 @@ async fn provider_fails(scenario: &mut RunningScenario) {
         ("500 to every request", MockBehavior::Failing(500)),
         ("no answer", MockBehavior::Silent),
     ] {
-        let (fault, fetches_before, since) = (scenario.begin_fault(name), idp.jwks_requests(), Instant::now());
+        let fault = scenario.begin_fault(name);
+        let fetches_before = idp.jwks_requests();
+        let since = Instant::now();
         idp.behave(mock_behavior);
         // Move on as soon as one fetch has failed. More failures would lengthen the nodes' backoff, and no node would
         // fetch during the next fault.
@@ -193,13 +195,13 @@ async fn rotation(scenario: &mut RunningScenario) {
     let fault = scenario.begin_fault("the provider signs with a new key");
     idp.rotate(true);
     let token = scenario.load.tokens().issue_outside_load();
-    let (began, mut requests, is_sensitive) = (Instant::now(), JoinSet::new(), false);
+    let began = Instant::now();
+    let mut requests = JoinSet::new();
+    let is_sensitive = false;
     for node in 0..scenario.deployment.spec.nodes {
         for _ in 0..8 {
-            let (client, encoded) = (
-                scenario.load.client(node).clone(),
-                scenario.load.tokens().encoded(token),
-            );
+            let client = scenario.load.client(node).clone();
+            let encoded = scenario.load.tokens().encoded(token);
             requests.spawn(async move { client.verify(token, &encoded, is_sensitive).await });
         }
     }
@@ -221,13 +223,17 @@ async fn rotation(scenario: &mut RunningScenario) {
 async fn bogus_kids(scenario: &mut RunningScenario) {
     scenario.load.set_revocation_rate(1).set_verification_rate(20);
     let idp = Arc::clone(&scenario.deployment.idps[0]);
-    let (fetches_before, nodes, began) = (idp.jwks_requests(), scenario.deployment.spec.nodes, Instant::now());
+    let fetches_before = idp.jwks_requests();
+    let nodes = scenario.deployment.spec.nodes;
+    let began = Instant::now();
     let fault = scenario.begin_fault("tokens with unknown key IDs");
     let mut flood = JoinSet::new();
     for worker in 0..16 {
-        let (idp, client) = (Arc::clone(&idp), scenario.load.client(worker % nodes).clone());
+        let idp = Arc::clone(&idp);
+        let client = scenario.load.client(worker % nodes).clone();
         flood.spawn(async move {
-            let (mut sent, mut accepted) = (0_u64, 0_u64);
+            let mut sent = 0_u64;
+            let mut accepted = 0_u64;
             for number in (worker..BOGUS_TOKENS).step_by(16) {
                 let token = idp.token_of_unknown_kid(&format!("bogus-{number}"));
                 accepted += u64::from(client.status(&token).await == 200);
@@ -271,12 +277,11 @@ async fn fetcher_killed(scenario: &mut RunningScenario) {
     idp.behave(MockBehavior::Paused);
     idp.rotate(true);
     let token = scenario.load.tokens().issue_outside_load();
-    let (mut requests, is_sensitive) = (JoinSet::new(), false);
+    let mut requests = JoinSet::new();
+    let is_sensitive = false;
     for node in 0..scenario.deployment.spec.nodes {
-        let (client, encoded) = (
-            scenario.load.client(node).clone(),
-            scenario.load.tokens().encoded(token),
-        );
+        let client = scenario.load.client(node).clone();
+        let encoded = scenario.load.tokens().encoded(token);
         requests.spawn(async move { (node, client.verify(token, &encoded, is_sensitive).await, Instant::now()) });
     }
     idp.wait_for_jwks_requests(fetches_before + 1, Duration::from_secs(20))
@@ -322,7 +327,8 @@ async fn garbage(scenario: &mut RunningScenario) {
         ("10 MiB", MockBehavior::Oversized(10 * 1_024 * 1_024)),
         ("always 304", MockBehavior::NotModified),
     ] {
-        let (fault, calls_before) = (scenario.begin_fault(name), idp.jwks_requests());
+        let fault = scenario.begin_fault(name);
+        let calls_before = idp.jwks_requests();
         idp.behave(mock_behavior);
         force_refresh(scenario, 0, async || idp.jwks_requests() > calls_before).await;
         let decisions = verify_everywhere(scenario, valid_token).await;
@@ -337,7 +343,8 @@ async fn garbage(scenario: &mut RunningScenario) {
     }
     let fault = scenario.begin_fault("a node starts while the provider reports another issuer name");
     idp.set_discovery_issuer(Some("https://elsewhere.test"));
-    let (node, calls_before) = (scenario.deployment.spec.nodes - 1, idp.discoveries());
+    let node = scenario.deployment.spec.nodes - 1;
+    let calls_before = idp.discoveries();
     scenario.deployment.kill(node);
     scenario.deployment.restart(node).await;
     force_refresh(scenario, node, async || idp.discoveries() > calls_before).await;

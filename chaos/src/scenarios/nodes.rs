@@ -46,7 +46,9 @@ async fn starve_node(scenario: &mut RunningScenario) {
     scenario.expect_failover();
     let victim = scenario.deployment.spec.nodes - 1;
     let fault = scenario.begin_fault("a node repeatedly runs for 10 ms and stops for 190 ms");
-    let (began, mut freezes, mut declared_dead) = (Instant::now(), 0, 0);
+    let began = Instant::now();
+    let mut freezes = 0;
+    let mut declared_dead = 0;
     while began.elapsed() < Duration::from_secs(10) {
         scenario.deployment.freeze(victim);
         let ((), count) = tokio::join!(
@@ -65,11 +67,14 @@ async fn starve_node(scenario: &mut RunningScenario) {
 
 async fn rolling_restart(scenario: &mut RunningScenario) {
     scenario.expect_failover();
-    let (began, reads_before) = (Instant::now(), redis_reads(scenario).await);
+    let began = Instant::now();
+    let reads_before = redis_reads(scenario).await;
     scenario.wait(Duration::from_secs(5)).await;
     let base_rate = per_second(redis_reads(scenario).await - reads_before, began);
-    let (began, reads_before) = (Instant::now(), redis_reads(scenario).await);
-    let (calls_before, nodes) = (scenario.idp_calls(), scenario.deployment.spec.nodes);
+    let began = Instant::now();
+    let reads_before = redis_reads(scenario).await;
+    let calls_before = scenario.idp_calls();
+    let nodes = scenario.deployment.spec.nodes;
     let server_count = scenario.deployment.spec.servers().len();
     let fault = scenario.begin_fault("each node shuts down and is replaced");
     for node in 0..nodes {
@@ -79,7 +84,8 @@ async fn rolling_restart(scenario: &mut RunningScenario) {
         }
         replace(scenario, node).await;
     }
-    let (mut replaced, mut evidence) = (nodes as u64, format!("{nodes} nodes were replaced by the same version"));
+    let mut replaced = nodes as u64;
+    let mut evidence = format!("{nodes} nodes were replaced by the same version");
     if let Some(previous) = Program::previous() {
         let versions_differ = fs::read(&previous.path).ok() != fs::read(Program::authmesh().path).ok();
         scenario.deployment.fleet.install(0, previous);
@@ -104,7 +110,8 @@ async fn rolling_restart(scenario: &mut RunningScenario) {
 
 /// How many socket reads the Redis Cluster has done. Pipelined requests count once, and so does a script.
 async fn redis_reads(scenario: &RunningScenario) -> u64 {
-    let (redis, mut sum) = (scenario.deployment.redis(), 0);
+    let redis = scenario.deployment.redis();
+    let mut sum = 0;
     for n in 0..REDIS_NODES {
         let stats = redis.cli(n, &["INFO", "stats"]).await.unwrap_or_default();
         let counts = stats

@@ -118,7 +118,8 @@ async fn revoke_twice(scenario: &RunningScenario) -> Vec<(Links, Vec<Vec<u8>>)> 
     let (user, scope, body) = scenario.load.tokens().user_to_revoke();
     scenario.load.revoke(0, scope, &body).await;
     scenario.wait(Duration::from_millis(300)).await;
-    let (gossip_proxy, addresses) = (scenario.deployment.gossip_proxy(), &scenario.deployment.proxy_addresses);
+    let gossip_proxy = scenario.deployment.gossip_proxy();
+    let addresses = &scenario.deployment.proxy_addresses;
     let links = node_pairs(scenario).into_iter().map(|(from, to)| {
         let link = gossip_proxy.one_way(addresses[from], addresses[to]);
         let datagrams = link.captured();
@@ -160,7 +161,8 @@ async fn duplicate_datagrams(scenario: &mut RunningScenario) {
         for _ in 0..20 {
             let datagram = scenario.rng.choose(&captured).clone();
             let addresses = &scenario.deployment.proxy_addresses;
-            let (to, from) = (scenario.rng.below(addresses.len()), scenario.rng.below(addresses.len()));
+            let to = scenario.rng.below(addresses.len());
+            let from = scenario.rng.below(addresses.len());
             if to != from {
                 scenario
                     .deployment
@@ -197,7 +199,8 @@ async fn subscriptions(redis: &RedisCluster) -> usize {
 
 async fn slow_subscriber(scenario: &mut RunningScenario) {
     scenario.expect_failover();
-    let (victim, redis) = (scenario.deployment.spec.nodes - 1, scenario.deployment.redis());
+    let victim = scenario.deployment.spec.nodes - 1;
+    let redis = scenario.deployment.redis();
     // Smallest possible kernel buffers, so that unread messages pile up in Redis.
     let namespaces = scenario.deployment.namespaces();
     for namespace in 0..namespaces.count() {
@@ -234,7 +237,8 @@ async fn slow_subscriber(scenario: &mut RunningScenario) {
 
 async fn large_statements(scenario: &mut RunningScenario) {
     let fault = scenario.begin_fault("notes of lengths around the limit, in lists of different sizes");
-    let (mut accepted, mut refused) = (0, 0);
+    let mut accepted = 0;
+    let mut refused = 0;
     for length in [
         0,
         1,
@@ -281,7 +285,8 @@ async fn large_statements(scenario: &mut RunningScenario) {
 async fn storm(scenario: &mut RunningScenario) {
     scenario.load.set_verification_rate(10).set_revocation_rate(1);
     let fault = scenario.begin_fault("10,000 statements per second in total");
-    let (began, time) = (Instant::now(), Duration::from_secs(10));
+    let began = Instant::now();
+    let time = Duration::from_secs(10);
     let storm = scenario.load.storm(10_000, time).await;
     let end = Instant::now();
     scenario.deployment.until_healthy().await;

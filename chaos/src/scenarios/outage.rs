@@ -50,7 +50,8 @@ async fn redis_down(scenario: &mut RunningScenario) {
     scenario.deployment.refuse_redis();
     let began = Instant::now();
     scenario.wait(Duration::from_secs(60)).await;
-    let (findings, refused) = (scenario.findings_since(began), scenario.deployment.refused_by_redis());
+    let findings = scenario.findings_since(began);
+    let refused = scenario.deployment.refused_by_redis();
     scenario.end_fault(
         fault,
         evidence_if(refused > 0, format!("{refused} packets were refused")),
@@ -69,10 +70,8 @@ async fn redis_down(scenario: &mut RunningScenario) {
 }
 
 async fn member_dead(scenario: &mut RunningScenario) {
-    let (victim, valid_token) = (
-        scenario.deployment.spec.nodes - 1,
-        scenario.load.tokens().issue_outside_load(),
-    );
+    let victim = scenario.deployment.spec.nodes - 1;
+    let valid_token = scenario.load.tokens().issue_outside_load();
     scenario.load.verify_at(0, valid_token).await;
     let fault = scenario.begin_fault("Redis refuses connections, and a node is killed");
     scenario.deployment.refuse_redis();

@@ -75,7 +75,8 @@ const ALL_FAULTS: [FaultKind; 15] = [
 async fn random(scenario: &mut RunningScenario) {
     // Allows 503, because several faults together may leave a node without signing keys or revocations.
     scenario.tolerate_errors();
-    let (began, time) = (Instant::now(), Duration::from_secs_f64(scenario.minutes * 60.0));
+    let began = Instant::now();
+    let time = Duration::from_secs_f64(scenario.minutes * 60.0);
     while began.elapsed() < time {
         let fault_count = 1 + scenario.rng.below(3);
         let mut faults = Vec::new();
@@ -108,7 +109,8 @@ async fn random(scenario: &mut RunningScenario) {
 /// Injects a fault and describes it.
 async fn inject(scenario: &mut RunningScenario, kind: FaultKind) -> String {
     let nodes = scenario.deployment.spec.nodes;
-    let (node, receiver_offset) = (scenario.rng.below(nodes), scenario.rng.below(nodes));
+    let node = scenario.rng.below(nodes);
+    let receiver_offset = scenario.rng.below(nodes);
     let redis_node = scenario.rng.below(REDIS_NODES);
     let deployment = &mut scenario.deployment;
     match kind {

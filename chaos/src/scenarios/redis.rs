@@ -147,7 +147,8 @@ async fn replication_offset(redis: &RedisCluster, node: usize) -> u64 {
 async fn kill_primary(scenario: &mut RunningScenario) {
     let fault = scenario.begin_fault("a primary is killed");
     let redis = scenario.deployment.redis();
-    let (slot, began) = (0, Instant::now());
+    let slot = 0;
+    let began = Instant::now();
     let primary = redis.primary_of(slot).await;
     redis.kill(primary);
     let Some(new_primary) = await_failover(scenario, slot, primary).await else {
@@ -181,7 +182,8 @@ async fn move_slots(scenario: &mut RunningScenario) {
     let fault = scenario.begin_fault("slots that hold revocations move to another primary");
     let redis = scenario.deployment.redis();
     let primaries = redis.primaries().await;
-    let (mut slots, mut keys) = (0, 0);
+    let mut slots = 0;
+    let mut keys = 0;
     for (turn, from) in primaries.iter().copied().enumerate() {
         let to = primaries[(turn + 1) % primaries.len()];
         for _ in 0..2 {
@@ -283,7 +285,8 @@ async fn wipe_redis(scenario: &mut RunningScenario) {
 /// revocations from Redis.
 async fn check_restored(scenario: &mut RunningScenario) {
     // Nodes commit lost revocations again after a random delay. Wait until a node confirms that Redis has all of them.
-    let (began, mut difference) = (Instant::now(), String::new());
+    let began = Instant::now();
+    let mut difference = String::new();
     // `authmesh observe` compares a node with Redis. It skips channels under repair, so require that it checked all 64.
     let arguments = ["observe", "--channels", "64", "--sample", "1", "--json"];
     while began.elapsed() < Duration::from_secs(90) {
@@ -323,10 +326,8 @@ async fn lost_writes(scenario: &mut RunningScenario) {
     let any_data_age = ["CONFIG", "SET", "cluster-replica-validity-factor", "0"];
     redis.cli(replica, &any_data_age).await.unwrap();
     let fault = scenario.begin_fault("a primary dies before its replica has received all writes");
-    let (primary_namespace, replica_namespace) = (
-        scenario.deployment.redis_namespace(primary),
-        scenario.deployment.redis_namespace(replica),
-    );
+    let primary_namespace = scenario.deployment.redis_namespace(primary);
+    let replica_namespace = scenario.deployment.redis_namespace(replica);
     scenario
         .deployment
         .namespaces()
@@ -385,7 +386,9 @@ async fn isolate_primary(scenario: &mut RunningScenario) {
 async fn cut_l2_connections(scenario: &mut RunningScenario) {
     scenario.load.set_verification_rate(10).set_change_rate(16);
     let fault = scenario.begin_fault("connections of the cluster client are cut one after the other");
-    let (began, mut cuts, mut rng) = (Instant::now(), 0, scenario.rng.clone());
+    let began = Instant::now();
+    let mut cuts = 0;
+    let mut rng = scenario.rng.clone();
     let redis = scenario.deployment.redis();
     let primaries = redis.primaries().await;
     while cuts < 50 && began.elapsed() < Duration::from_secs(20) {

@@ -98,7 +98,8 @@ where
             Some(Err(rejection)) => ProtectionFuture::rejected(&self.guard, request, &rejection),
             // The token is not cached, so the decision has to wait for a verification.
             None => {
-                let (guard, inner) = (self.guard.clone(), Rc::clone(&self.inner));
+                let guard = self.guard.clone();
+                let inner = Rc::clone(&self.inner);
                 ProtectionFuture {
                     state: State::Verifying {
                         response: Box::pin(async move {

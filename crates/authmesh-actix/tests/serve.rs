@@ -151,13 +151,16 @@ async fn extractors_and_middleware_share_one_verification() {
 #[tokio::test]
 async fn a_revocation_during_a_request_takes_effect() {
     let (mesh, issuer) = node().await;
-    let (protected, url) = (mesh.clone(), issuer.url().to_owned());
+    let protected = mesh.clone();
+    let url = issuer.url().to_owned();
     let server = Server::start(move || {
-        let (revoking, url) = (protected.clone(), url.clone());
+        let revoking = protected.clone();
+        let url = url.clone();
         App::new().wrap(protected.protect()).route(
             "/",
             web::get().to(move |auth: Auth, request: actix_web::HttpRequest| {
-                let (mesh, url) = (revoking.clone(), url.clone());
+                let mesh = revoking.clone();
+                let url = url.clone();
                 async move {
                     mesh.revoke(Subject::new(&url, auth.subject().unwrap())).await.unwrap();
                     let second = Auth::<NoClaims>::extract(&request).await;
@@ -291,7 +294,8 @@ async fn a_certificate_bound_token_always_needs_its_certificate() {
     let header = http::HeaderName::from_static("client-cert");
     let server = guarded(mesh.guard().client_cert_header(header));
     // Placeholders for a certificate, and for two certificates in one value.
-    let (own, other) = ([0x30; 64], [[0x30; 64], [0x31; 64]].concat());
+    let own = [0x30; 64];
+    let other = [[0x30; 64], [0x31; 64]].concat();
     let thumbprint = URL_SAFE_NO_PAD.encode(CertificateThumbprint::of_der(&own).0);
     let token = issuer.token_with(json!({"cnf": {"x5t#S256": thumbprint}}));
     let bearer = format!("Bearer {token}");

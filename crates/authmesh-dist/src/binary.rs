@@ -190,7 +190,9 @@ fn elf_architecture(elf: &[u8]) -> std::result::Result<Architecture, &'static st
             .and_then(|value| usize::try_from(value).ok())
             .ok_or(NOT_ELF)
     };
-    let (table_offset, entry_size, count) = (header_field(32, 8)?, header_field(54, 2)?, header_field(56, 2)?);
+    let table_offset = header_field(32, 8)?;
+    let entry_size = header_field(54, 2)?;
+    let count = header_field(56, 2)?;
     for index in 0..count {
         let offset = table_offset.checked_add(index * entry_size).ok_or(NOT_ELF)?;
         if read_uint(offset, 4).ok_or(NOT_ELF)? == PT_INTERP {

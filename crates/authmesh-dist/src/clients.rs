@@ -146,11 +146,13 @@ fn zip(files: &Files) -> std::result::Result<Vec<u8>, std::num::TryFromIntError>
     const UTF8_NAMES: u16 = 1 << 11;
     const DOS_DATE: u16 = (1 << 5) | 1;
     const REGULAR_FILE: u32 = 0o100_644 << 16;
-    let (mut archive, mut directory) = (Vec::<u8>::new(), Vec::<u8>::new());
+    let mut archive = Vec::<u8>::new();
+    let mut directory = Vec::<u8>::new();
     for (name, content) in files {
         let mut crc = flate2::Crc::new();
         crc.update(content);
-        let (size, offset) = (u32::try_from(content.len())?, u32::try_from(archive.len())?);
+        let size = u32::try_from(content.len())?;
+        let offset = u32::try_from(archive.len())?;
         // Both headers have these fields. The zeros are the compression method, the time and the extra field's length.
         let fields = [
             [ZIP_VERSION, UTF8_NAMES, 0, 0, DOS_DATE].map(u16::to_le_bytes).concat(),
@@ -172,7 +174,8 @@ fn zip(files: &Files) -> std::result::Result<Vec<u8>, std::num::TryFromIntError>
         directory.extend(name.as_bytes());
     }
     let count = u16::try_from(files.len())?;
-    let (size, offset) = (u32::try_from(directory.len())?, u32::try_from(archive.len())?);
+    let size = u32::try_from(directory.len())?;
+    let offset = u32::try_from(archive.len())?;
     archive.extend(directory);
     archive.extend(b"PK\x05\x06");
     archive.extend([0, 0, count, count].map(u16::to_le_bytes).concat());

@@ -84,7 +84,8 @@ const LAYER_TYPE: &str = "application/vnd.oci.image.layer.v1.tar+gzip";
 pub(crate) fn build(source: &Source, binaries: &[Binary], documents: &Documents, name: &str) -> Result<Image> {
     let mut layout = Layout::default();
     let labels = labels(source)?;
-    let (mut manifests, mut docker_manifests) = (Vec::new(), Vec::new());
+    let mut manifests = Vec::new();
+    let mut docker_manifests = Vec::new();
     for binary in binaries {
         let layer = layer(binary, documents).tar(source.timestamp)?;
         let layer_blob = layout.add(LAYER_TYPE, &gzip(&layer)?);

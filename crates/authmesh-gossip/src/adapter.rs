@@ -133,7 +133,8 @@ impl SwimGossip {
         };
         let (events, event_stream) = mpsc::channel(EVENT_QUEUE_SIZE);
         let (commands, received_commands) = mpsc::channel(COMMAND_QUEUE_SIZE);
-        let (seal, counters) = (me.seal, Arc::clone(&self.counters));
+        let seal = me.seal;
+        let counters = Arc::clone(&self.counters);
         let timings = self.config.timings();
         let engine = Engine::new(
             identity.clone(),

@@ -28,7 +28,8 @@ pub trait WithSwim: Sized {
 
 impl WithSwim for Builder {
     fn swim<S: Into<String>>(self, bind: impl Into<String>, seeds: impl IntoIterator<Item = S>) -> Self {
-        let (bind, seeds) = (bind.into(), seeds.into_iter().map(Into::into).collect());
+        let bind = bind.into();
+        let seeds = seeds.into_iter().map(Into::into).collect();
         self.at_start(move |builder| {
             let bind = bind.parse().map_err(|_| {
                 BuildError::new(

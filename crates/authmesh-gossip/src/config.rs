@@ -104,7 +104,8 @@ impl GossipConfig {
             true => Ok(()),
             false => Err(ConfigError::Time { setting, value, range }),
         };
-        let (period, rtt) = (self.probe_period, self.probe_rtt);
+        let period = self.probe_period;
+        let rtt = self.probe_rtt;
         let in_range = (Duration::from_millis(50)..=Duration::from_secs(60)).contains(&period);
         check_range("probe_period", period, in_range, "from 50 ms to 60 s")?;
         let in_range = rtt >= Duration::from_millis(5) && rtt < period;

@@ -158,7 +158,8 @@ fn parse_rsa(jwk: &Map<String, Value>) -> Result<DecodedKey, SkipReason> {
     if exponent % 2 == 0 || !(3..=1 << 33).contains(&exponent) {
         return Err(SkipReason::RsaExponent);
     }
-    let (encoded_e, encoded_n) = (base64url::encode(&e), base64url::encode(&n));
+    let encoded_e = base64url::encode(&e);
+    let encoded_n = base64url::encode(&n);
     let json = canonical_json(&[("e", &encoded_e), ("kty", "RSA"), ("n", &encoded_n)]);
     Ok((KeyType::Rsa, json, DecodingKey::from_rsa_raw_components(&n, &e)))
 }

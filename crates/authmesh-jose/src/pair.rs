@@ -188,7 +188,8 @@ impl KeyPair {
     /// # Errors
     /// When the cryptographic library fails.
     pub fn sign(&self, input: &[u8]) -> Result<Vec<u8>, RefusedKey> {
-        let (random, to_error) = (SystemRandom::new(), |_| RefusedKey(self.algorithm));
+        let random = SystemRandom::new();
+        let to_error = |_| RefusedKey(self.algorithm);
         match (&*self.key, signing_scheme(self.algorithm)) {
             (Key::Ed(key), _) => Ok(key.sign(input).as_ref().to_vec()),
             (Key::Ec(key), _) => Ok(key.sign(&random, input).map_err(to_error)?.as_ref().to_vec()),

@@ -72,7 +72,8 @@ fn tokens(output: &Value) -> Vec<String> {
     let signatures = output["json"]["signatures"].as_array().unwrap().iter();
     signatures
         .map(|signature| {
-            let (protected, signature) = (text(signature, "protected"), text(signature, "signature"));
+            let protected = text(signature, "protected");
+            let signature = text(signature, "signature");
             format!("{protected}.{}.{signature}", text(&output["json"], "payload"))
         })
         .collect()
@@ -90,7 +91,8 @@ fn rfc_examples_are_accepted_or_refused_for_a_reason() {
     let mut refused = Vec::new();
     let mut accepted = 0;
     for path in paths {
-        let (file, stem) = (read(&path), path.file_stem().unwrap().to_str().unwrap());
+        let file = read(&path);
+        let stem = path.file_stem().unwrap().to_str().unwrap();
         let Some(input) = file.get("input") else { continue };
         let private = match &input["key"] {
             Value::Array(keys) => keys.clone(),

@@ -47,7 +47,8 @@ impl WithOidc for Builder {
     }
 
     fn oidc_through(self, http: &HttpClient, issuer: impl Into<String>, rules: Rules) -> Self {
-        let (http, issuer) = (http.clone(), issuer.into());
+        let http = http.clone();
+        let issuer = issuer.into();
         self.at_start(move |builder| add_issuer(builder, HttpKeySource::discover(&issuer, &http), issuer, rules))
     }
 

@@ -68,7 +68,8 @@ async fn slow_refreshes_do_not_delay_requests() {
         idp.rotate(true);
         idp.behave(manner);
         let refresh = tokio::spawn({
-            let (mesh, issuer) = (Arc::clone(&mesh), idp.issuer());
+            let mesh = Arc::clone(&mesh);
+            let issuer = idp.issuer();
             async move { mesh.refresh_keys(&issuer).await.unwrap() }
         });
         idp.wait_for_jwks_requests(before + 1, TIMEOUT).await;
@@ -96,9 +97,11 @@ async fn floods_of_unknown_keys_do_not_delay_rotations() {
     };
     let mesh = Arc::new(node(&[&idp], policy).await);
     verify(&mesh, &idp.token("first")).await.unwrap();
-    let (before, begin) = (idp.jwks_requests(), Instant::now());
+    let before = idp.jwks_requests();
+    let begin = Instant::now();
     let flood = tokio::spawn({
-        let (mesh, template) = (Arc::clone(&mesh), idp.token("mallory"));
+        let mesh = Arc::clone(&mesh);
+        let template = idp.token("mallory");
         async move {
             for n in 0_u64.. {
                 let garbage = forge::with_kid(&template, &format!("unknown-{n}"));
@@ -208,7 +211,8 @@ async fn outages_are_not_cached_as_unknown_keys() {
     let idp = MockProvider::start().await;
     let mesh = started(&idp).await;
     idp.rotate(true);
-    let (old, new) = (idp.token_of_kid("bob", "key-1"), idp.token("alice"));
+    let old = idp.token_of_kid("bob", "key-1");
+    let new = idp.token("alice");
     idp.down().await;
     for _ in 0..3 {
         let result = verify(&mesh, &new).await;
@@ -285,11 +289,9 @@ async fn removed_keys_are_no_longer_trusted() {
 /// Outages of one issuer must not affect the tokens of others.
 #[tokio::test(flavor = "multi_thread")]
 async fn issuers_do_not_affect_each_other() {
-    let (slow, dead, good) = (
-        MockProvider::start().await,
-        MockProvider::start().await,
-        MockProvider::start().await,
-    );
+    let slow = MockProvider::start().await;
+    let dead = MockProvider::start().await;
+    let good = MockProvider::start().await;
     slow.behave(MockBehavior::Silent);
     dead.down().await;
     let mesh = Arc::new(node(&[&slow, &dead, &good], KeyPolicy::default()).await);
@@ -327,7 +329,8 @@ async fn new_keys_are_accepted_immediately() {
         idp.rotate(keep_old);
         let callers: Vec<_> = (0..100)
             .map(|n| {
-                let (mesh, token) = (Arc::clone(&mesh), idp.token(&format!("user-{n}")));
+                let mesh = Arc::clone(&mesh);
+                let token = idp.token(&format!("user-{n}"));
                 tokio::spawn(async move { verify(&mesh, &token).await })
             })
             .collect();

@@ -13,7 +13,8 @@ use crate::fixture::{KEYS, assert_error, fetch_keys};
 const ROOT: &str = include_str!("tls/root.pem");
 
 async fn provider() -> MockProvider {
-    let (certificate, key) = (include_bytes!("tls/server.pem"), include_bytes!("tls/server.key"));
+    let certificate = include_bytes!("tls/server.pem");
+    let key = include_bytes!("tls/server.key");
     MockProvider::scripted_with_tls(certificate, key, |_| json(KEYS)).await
 }
 

@@ -131,9 +131,11 @@ async fn the_responses_of_each_provider_are_understood() {
     let listed: BTreeSet<_> = listed.chain(table.unconfirmed.keys()).map(String::as_str).collect();
     assert_eq!(listed, presets::names().collect::<BTreeSet<_>>());
 
-    let (http, mut wrong) = (local().build().unwrap(), Vec::new());
+    let http = local().build().unwrap();
+    let mut wrong = Vec::new();
     for row in &table.responses {
-        let (served, token) = (row.clone(), row.token());
+        let served = row.clone();
+        let token = row.token();
         let provider = MockProvider::scripted(move |_| served.reply()).await;
         let source = UserInfo::at(&provider.issuer(), &http).unwrap();
         let mut results = vec![describe(source.recheck(&token).await)];

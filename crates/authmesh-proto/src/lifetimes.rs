@@ -134,7 +134,8 @@ pub fn due(
     shorter_at: Unix,
     term: GuaranteeTerm,
 ) -> Option<Guarantee> {
-    let (latest_now, now) = (now.latest, now.earliest);
+    let latest_now = now.latest;
+    let now = now.earliest;
     let (lifetime, renew_within) = term.lifetime_and_renewal_secs();
     let unexpired = || guarantees.iter().filter(|entry| entry.until > now);
     let long_enough = unexpired().filter(|entry| entry.hours >= hours);

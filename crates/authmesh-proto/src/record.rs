@@ -107,7 +107,8 @@ impl Stored {
         if version != VERSION {
             return Err(WireError::Version(version));
         }
-        let (epoch, generation) = (Epoch(reader.take()?), reader.take_u64()?);
+        let epoch = Epoch(reader.take()?);
+        let generation = reader.take_u64()?;
         let content = match kind {
             1 => Content::Lock(Nonce(reader.0.try_into().map_err(|_| WireError::Malformed)?)),
             2 => Content::Record {
@@ -132,7 +133,8 @@ fn decode_holders(bytes: &[u8]) -> Result<Vec<Holder>, WireError> {
     }
     let decode_holder = |holder: &[u8; HOLDER_BYTES]| {
         let mut reader = Reader(holder);
-        let (nonce, until) = (Nonce(reader.take()?), reader.take_u64()?);
+        let nonce = Nonce(reader.take()?);
+        let until = reader.take_u64()?;
         Ok(Holder { nonce, until })
     };
     holders.iter().map(decode_holder).collect()

@@ -291,7 +291,9 @@ fn real_threads_never_see_a_stale_value_as_current() {
     let slot = EntryName([7; 32]).slot();
     const ROUNDS: u64 = 20_000;
     let writer = std::thread::spawn({
-        let (versions, source, done) = (Arc::clone(&versions), Arc::clone(&source), Arc::clone(&done));
+        let versions = Arc::clone(&versions);
+        let source = Arc::clone(&source);
+        let done = Arc::clone(&done);
         move || {
             for version in 1..=ROUNDS {
                 source.store(version, Ordering::Release);

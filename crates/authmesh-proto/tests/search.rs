@@ -66,7 +66,8 @@ pub(crate) fn explore<W: World>(first: &W, limit: usize) -> Report {
     // large.
     let mut open = VecDeque::from([(Rc::new(first.clone()), None, 0_u32)]);
     let mut later = VecDeque::new();
-    let (mut resting, mut edges) = (Vec::new(), Vec::new());
+    let mut resting = Vec::new();
+    let mut edges = Vec::new();
     let mut report = Report::default();
     let mut events = Vec::new();
     'search: while let Some((before, event, at)) = open.pop_front() {

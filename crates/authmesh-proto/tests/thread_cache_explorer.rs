@@ -458,7 +458,8 @@ impl World {
 fn explore(scenario: &Scenario) -> Report {
     let first = World::first(scenario);
     let mut from: BTreeMap<World, Option<(World, String)>> = BTreeMap::from([(first, None)]);
-    let (mut open, mut steps) = (VecDeque::from([first]), 0);
+    let mut open = VecDeque::from([first]);
+    let mut steps = 0;
     while let Some(world) = open.pop_front() {
         for (what, next, violation) in world.next(scenario) {
             steps += 1;

@@ -107,7 +107,8 @@ impl RedisAdapter {
         else {
             return Ok(Some(Vec::new()));
         };
-        let (channel, keys) = (*channel, self.keys());
+        let channel = *channel;
+        let keys = self.keys();
         // `commit.lua` documents the order of the keys and arguments.
         let mut script = self.scripts().commit.call().key(keys.log(channel));
         script = script.keys(commits.iter().map(|commit| match &commit.effect {
@@ -156,7 +157,8 @@ impl RedisAdapter {
 
     /// Commits only to the log, by a script with one key, which Redis accepts while the slot is moving.
     async fn commit_log_only(&self, commit: &Commit) -> Outcome {
-        let (channel, keys) = (commit.channel, self.keys());
+        let channel = commit.channel;
+        let keys = self.keys();
         let migrating = || PortError::from(RouteError::Migrating);
         let is_revocation = matches!(commit.effect, Effect::Mark(_));
         // After a log-only entry, only a full commit can make progress.

@@ -180,7 +180,8 @@ impl RedisAdapter {
     /// `skips_empty_table`: count the buckets first, and read none if none exists. Pass `false` while the slot
     /// migrates, because counting then fails.
     async fn load_by_key(&self, channel: ChannelId, skips_empty_table: bool) -> Result<TableRead, PortError> {
-        let (slot, keys) = (SlotId::for_channel(channel), self.keys());
+        let slot = SlotId::for_channel(channel);
+        let keys = self.keys();
         let unreadable = || unreadable(self.link().peer());
         let mut script = self.scripts().head.call().key(keys.log(channel));
         if skips_empty_table {
@@ -256,7 +257,8 @@ fn parse_table(channel: ChannelId, reply: Value) -> Option<MarkTable> {
         .filter_map(|item| item.entry)
         .collect();
     log_only.reverse();
-    let (mut revocations, mut unchanged_buckets) = (Vec::new(), Buckets::NONE);
+    let mut revocations = Vec::new();
+    let mut unchanged_buckets = Buckets::NONE;
     for (bucket, content) in parts.enumerate() {
         // The script returns a string in place of a bucket whose digest the node already has.
         if let Value::BulkString(_) = content {
@@ -265,7 +267,8 @@ fn parse_table(channel: ChannelId, reply: Value) -> Option<MarkTable> {
         }
         let mut flat = pairs(content)?.into_iter();
         while let Some(field) = flat.next() {
-            let (field, value) = (bytes(field)?, bytes(flat.next()?)?);
+            let field = bytes(field)?;
+            let value = bytes(flat.next()?)?;
             if field == SUMMARY_FIELD {
                 continue;
             }

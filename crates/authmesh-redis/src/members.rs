@@ -46,7 +46,8 @@ impl Members for RedisAdapter {
 
     fn is_registered(&self, id: Vec<u8>) -> BoxFuture<'_, Result<bool, PortError>> {
         Box::pin(async move {
-            let (key, mut lookup) = (self.keys().members(), redis::cmd("HEXISTS"));
+            let key = self.keys().members();
+            let mut lookup = redis::cmd("HEXISTS");
             lookup.arg(&key).arg(id);
             let reply = self.link().read_key(SlotId::MEMBERS, &key, &lookup).await?;
             let flag = number(&reply).ok_or_else(|| unreadable(self.link().peer()))?;
@@ -79,7 +80,8 @@ impl Members for RedisAdapter {
             let reply = self.values().invoke(SlotId::MEMBERS, &statistics).await?;
             let parse = || {
                 let [current, previous] = fields(reply)?;
-                let (mut current, previous) = (parse_entries(current)?, parse_entries(previous)?);
+                let mut current = parse_entries(current)?;
+                let previous = parse_entries(previous)?;
                 let current_ids: BTreeSet<_> = current.iter().map(|entry| entry.id.clone()).collect();
                 current.extend(previous.into_iter().filter(|entry| !current_ids.contains(&entry.id)));
                 current.sort_by(|a, b| a.id.cmp(&b.id));

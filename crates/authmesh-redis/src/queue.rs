@@ -84,7 +84,8 @@ impl SendPermit {
 
 /// Takes the next batch. Skips commits whose callers have given up: the node retries those itself.
 fn next_batch(backlog: &mut VecDeque<QueuedCommit>) -> Vec<(Commit, oneshot::Sender<Outcome>)> {
-    let (mut batch, mut bytes) = (Vec::new(), 0);
+    let mut batch = Vec::new();
+    let mut bytes = 0;
     while let Some(QueuedCommit { commit, caller }) = backlog.pop_front() {
         if caller.is_closed() {
             continue;

@@ -73,7 +73,8 @@ pub(crate) struct StreamEntry {
 impl StreamEntry {
     /// A position is the stream ID and the entry's random nonce. An invalid entry gets a nonce of zeros.
     pub(crate) fn position(&self) -> Position {
-        let (id, nonce) = (self.id, Nonce([0; 16]));
+        let id = self.id;
+        let nonce = Nonce([0; 16]);
         let entry = self.entry.as_ref();
         entry.map_or(Position { id, nonce }, |entry| entry.head.position)
     }
@@ -91,7 +92,8 @@ fn parse_entry(channel: ChannelId, value: Value) -> Option<StreamEntry> {
     let [id, content] = fields(value)?;
     let id = stream_id(&bytes(id)?)?;
     let entry = fields(content).and_then(|[name, content]| {
-        let (name, content) = (bytes(name)?, bytes(content)?);
+        let name = bytes(name)?;
+        let content = bytes(content)?;
         let entry = LogEntry::decode(&content).ok()?;
         // A stream entry has a single field, `e`, with the encoded log entry.
         (name == b"e" && entry.channel == channel && entry.head.position.id == id).then_some(entry)
@@ -154,7 +156,8 @@ mod tests {
 
     #[test]
     fn head_must_match_its_channel_and_stream_id() {
-        let (own, other) = (ChannelId::new(3).unwrap(), ChannelId::new(4).unwrap());
+        let own = ChannelId::new(3).unwrap();
+        let other = ChannelId::new(4).unwrap();
         let bytes = entry(7).encode();
         let at = |id| last(id, vec![text("e"), text(&bytes)]);
         assert_eq!(head(own, at("7-4")), Some(Some(entry(7).head)));

@@ -23,7 +23,8 @@ const MAX_POLL_DELAY: Duration = Duration::from_millis(50);
 impl Store for RedisAdapter {
     fn read(&self, name: EntryName) -> BoxFuture<'_, Result<StoreRead, PortError>> {
         Box::pin(async move {
-            let (channel, slot) = (name.slot().channel, entry_slot(&name));
+            let channel = name.slot().channel;
+            let slot = entry_slot(&name);
             // Unlike GET, MGET returns no error for a key of another type.
             let mut mget = redis::cmd("MGET");
             mget.arg(self.keys().entry(&name));
@@ -33,7 +34,8 @@ impl Store for RedisAdapter {
             let replies = self.values().commands(slot, &commands).await?;
             let parse = || {
                 let [value, head_reply] = <[Value; 2]>::try_from(replies).ok()?;
-                let (value, head) = (single_value(value)?, head(channel, head_reply)?);
+                let value = single_value(value)?;
+                let head = head(channel, head_reply)?;
                 Some(StoreRead { head, value })
             };
             parse().ok_or_else(|| unreadable(self.link().peer()))

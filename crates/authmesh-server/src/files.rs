@@ -65,7 +65,9 @@ impl ConnectionLimits {
     /// Divides the limit of `files` open files, and reserves some for Redis, databases, providers, other nodes and
     /// logs. `listeners` does not count the forward-auth listener.
     pub(crate) fn new(files: usize, listeners: usize) -> Self {
-        let (reserved, other, overflow) = ((files / 4).min(1024), files / 16, (files / 16).min(512));
+        let reserved = (files / 4).min(1024);
+        let other = files / 16;
+        let overflow = (files / 16).min(512);
         Self {
             forward: (files - reserved - overflow).saturating_sub(other * listeners).max(1),
             overflow,

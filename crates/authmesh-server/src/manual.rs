@@ -52,7 +52,8 @@ pub(crate) fn cell(text: &str) -> String {
 /// The pages for users: those in `docs` and its folders, except `docs/design`.
 pub(crate) fn pages() -> Vec<ManualPage> {
     let root = repository_root();
-    let (mut names, mut folders) = (Vec::new(), vec!["docs".to_owned()]);
+    let mut names = Vec::new();
+    let mut folders = vec!["docs".to_owned()];
     while let Some(folder) = folders.pop() {
         for entry in std::fs::read_dir(root.join(&folder)).unwrap() {
             let name = format!("{folder}/{}", entry.unwrap().file_name().to_str().unwrap());

@@ -42,7 +42,8 @@ impl Signals {
         if !is_serve && std::process::id() != 1 {
             return Ok(signals);
         }
-        let (mut terminate, mut interrupt) = (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?);
+        let mut terminate = signal(SignalKind::terminate())?;
+        let mut interrupt = signal(SignalKind::interrupt())?;
         drop(guard);
         let handle = signals.clone();
         thread::Builder::new().name("signals".into()).spawn(move || {

@@ -42,7 +42,8 @@ impl Bearer {
     /// A token of the subject and the session with these numbers. Its client and organization are derived from `iat`.
     #[must_use]
     pub(crate) fn new(subject: usize, session: usize, iat: Unix) -> Self {
-        let (subject_name, session_name) = (format!("u{subject}"), format!("u{subject}/{session}"));
+        let subject_name = format!("u{subject}");
+        let session_name = format!("u{subject}/{session}");
         let values = [
             (ScopeKind::Subject, subject_name.as_bytes()),
             (ScopeKind::Session, session_name.as_bytes()),

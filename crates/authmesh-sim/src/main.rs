@@ -231,7 +231,9 @@ fn run<T: Default + Debug + Send>(
     excuses: impl Fn(&T) -> ExcuseCounts,
 ) -> bool {
     let start = Instant::now();
-    let (mut finished, mut failures, mut tally) = (0, 0, T::default());
+    let mut finished = 0;
+    let mut failures = 0;
+    let mut tally = T::default();
     let run_one = &run_one;
     while finished < options.seeds && (failures == 0 || options.keep_going) {
         let per_thread = if options.month || options.day || options.issuers {
@@ -287,7 +289,8 @@ fn print_spread(nodes: Option<usize>) -> bool {
     let mut has_passed = true;
     for nodes in nodes.map_or(vec![16, 64, 256, 1024], |nodes| vec![nodes.max(2)]) {
         for has_redis in [true, false] {
-            let (loss_per_mille, seed) = (50, 1);
+            let loss_per_mille = 50;
+            let seed = 1;
             let report = authmesh_sim::spread::measure(nodes, has_redis, loss_per_mille, seed);
             println!("{report}");
             has_passed &= report.has_passed();

@@ -200,7 +200,8 @@ impl Cluster {
             }
             Action::Respond { response, .. } => {
                 if let Some(to) = self.requester.take() {
-                    let (bytes, event) = (response.len(), SpreadEvent::Response(to.exchange, response));
+                    let bytes = response.len();
+                    let event = SpreadEvent::Response(to.exchange, response);
                     self.transmit(to.node, to.by_stream, bytes, event);
                 }
             }
@@ -344,10 +345,13 @@ impl Cluster {
         (self.datagrams, self.bytes, self.confirmed_at) = (0, 0, None);
         self.run(PHASE_DURATION, |_| false);
         let node_seconds = (self.nodes.len() as u64 * PHASE_DURATION / SECOND) as f64;
-        let (datagrams, bytes) = (self.datagrams as f64 / node_seconds, self.bytes as f64 / node_seconds);
+        let datagrams = self.datagrams as f64 / node_seconds;
+        let bytes = self.bytes as f64 / node_seconds;
 
         // The last node creates the invalidation of a cache entry, and waits for the confirmations.
-        let (start, sender, entry) = (self.now, self.nodes.len() - 1, EntryName([9; 32]));
+        let start = self.now;
+        let sender = self.nodes.len() - 1;
+        let entry = EntryName([9; 32]);
         let statement_id = StatementId {
             origin: member_info(sender).origin,
             channel: entry.slot().channel,

@@ -336,7 +336,8 @@ async fn open(gossip: &dyn Gossip, number: u8) -> GossipStream {
 /// Two open nodes that know each other. The first has faults.
 async fn pair() -> (Arc<Faulty<HubGossip>>, GossipStream, HubGossip, GossipStream) {
     let hub = Hub::new();
-    let (faulty, plain) = (Faulty::new(Arc::new(hub.node())), hub.node());
+    let faulty = Faulty::new(Arc::new(hub.node()));
+    let plain = hub.node();
     let mut at_faulty = open(&*faulty, 1).await;
     let mut at_plain = open(&plain, 2).await;
     for events in [&mut at_faulty, &mut at_plain] {

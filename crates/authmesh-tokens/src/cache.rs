@@ -113,7 +113,8 @@ impl RecordCache {
 
     /// The newest records of an owner, at most `MAX_ROWS`. Omits signing keys, which are stored in the same table.
     pub(crate) async fn by_owner(&self, owner: &str) -> Result<Arc<Vec<CachedRecord>>, Error> {
-        let (store, owner_id) = (Arc::clone(&self.store), owner.to_owned());
+        let store = Arc::clone(&self.store);
+        let owner_id = owner.to_owned();
         let load = move || async move {
             let rows = store.list(&owner_id, None, MAX_ROWS as u32).await?;
             let token_rows = rows.into_iter().filter(|row| row.kind != SIGNING_KEY);

@@ -42,7 +42,8 @@ impl TableClock {
 
     /// The time that the node's verifier uses.
     pub(crate) fn node_time(&self) -> Now {
-        let (now, correction) = (self.local.exactly(), self.node_correction.get());
+        let now = self.local.exactly();
+        let correction = self.node_correction.get();
         let wall = now
             .wall
             .saturating_add_signed(correction.map_or(0, |seconds| seconds()));

@@ -52,7 +52,8 @@ impl Failures {
     /// If a call has failed, probes the store, and returns the error unless the store works again.
     pub(crate) async fn probe_if_failed(self: &Arc<Self>, store: &Arc<dyn Store>) -> Option<StoreError> {
         self.latest.lock().as_ref()?;
-        let (this, store) = (Arc::clone(self), Arc::clone(store));
+        let this = Arc::clone(self);
+        let store = Arc::clone(store);
         let probe = async {
             let guard = Arc::clone(&self.probe_lock).lock_owned().await;
             // In its own task, so that a slow probe still records its result.

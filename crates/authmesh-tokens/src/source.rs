@@ -92,7 +92,8 @@ impl ApiKeys {
             return Ok(TokenState::Inactive);
         }
         if now.saturating_sub(row.used_at) >= TOUCH_INTERVAL.as_secs() {
-            let (store, id) = (Arc::clone(&self.store), row.id);
+            let store = Arc::clone(&self.store);
+            let id = row.id;
             // No caller waits for this write, and the next lookup retries it if it fails.
             tokio::spawn(async move { drop(store.touch(id, now).await) });
         }

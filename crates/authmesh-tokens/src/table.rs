@@ -91,7 +91,8 @@ impl Table {
     /// Uses any store, for instance one with your own pool: `SqlStore::from(pool)` (feature `sql`).
     #[must_use]
     pub fn new(store: impl Store + 'static) -> Self {
-        let (metrics, failures) = (Arc::<Metrics>::default(), Arc::<Failures>::default());
+        let metrics = Arc::<Metrics>::default();
+        let failures = Arc::<Failures>::default();
         Self {
             store: Arc::new(TimedStore {
                 inner: Box::new(store),
@@ -187,8 +188,10 @@ impl Table {
     /// Returns the table's signing keys, and binds the table to `issuer` on the first call.
     fn signing_keys_for(&self, issuer: &str) -> Result<Arc<SigningKeys>, BuildError> {
         let signing = self.signing.get_or_init(|| {
-            let (store, clock) = (Arc::clone(&self.store), Arc::clone(&self.clock));
-            let (ring, issuer) = (self.ring.clone(), issuer.to_owned());
+            let store = Arc::clone(&self.store);
+            let clock = Arc::clone(&self.clock);
+            let ring = self.ring.clone();
+            let issuer = issuer.to_owned();
             Arc::new(SigningKeys::new(store, ring, clock, issuer, self.signature))
         });
         let bound_issuer = signing.issuer();
@@ -238,7 +241,9 @@ pub trait WithTokens {
 
 impl WithTokens for Builder {
     fn tokens(self, table: &Table, issuer: impl Into<String>, audiences: impl Into<Audiences>) -> Self {
-        let (table, issuer, Audiences(audiences)) = (table.clone(), issuer.into(), audiences.into());
+        let table = table.clone();
+        let issuer = issuer.into();
+        let Audiences(audiences) = audiences.into();
         self.at_start(move |builder| {
             let signing_keys = table.signing_keys_for(&issuer)?;
             table.audiences.get_or_init(|| audiences.clone());

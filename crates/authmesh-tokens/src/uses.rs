@@ -126,7 +126,8 @@ impl KeyUses {
     }
 
     pub(crate) async fn read(store: &dyn Store, now: Unix) -> Result<Self, Error> {
-        let (mut uses, mut signing_keys) = (Self::default(), Vec::new());
+        let mut uses = Self::default();
+        let mut signing_keys = Vec::new();
         // An ID starts with its row's deletion time, so this skips the rows that are due for deletion.
         let mut after = TokenId::lower_bound(now);
         loop {

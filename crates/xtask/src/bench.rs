@@ -266,7 +266,8 @@ mod tests {
             let own_folder = format!("crates/{package}/benches");
             let folders = ["tests/benches", "tests/benches/rivals/src", &own_folder];
             let text = folders.map(|folder| source(&workspace.root().join(folder).join(&name)));
-            let (text, required) = (text.concat(), required_programs(&name));
+            let text = text.concat();
+            let required = required_programs(&name);
             assert!(text.contains("fn main"), "the source of {name} was not found");
             assert!(required.iter().all(|program| crate::tools::is_known(program)), "{name}");
             for (helper, program) in helpers {

@@ -53,7 +53,8 @@ pub(crate) fn check_reproducible(workspace: &Workspace, tools: &Tools) -> Result
         let path = folder.join("packages/SHA256SUMS");
         std::fs::read_to_string(&path).map_err(|error| Error(format!("could not read {}: {error}", path.display())))
     };
-    let (sums, clone_sums) = (read_sums(workspace.target())?, read_sums(&clone.join("target"))?);
+    let sums = read_sums(workspace.target())?;
+    let clone_sums = read_sums(&clone.join("target"))?;
     // A failure is harmless: the removal only saves disk space.
     let _ = std::fs::remove_dir_all(&clone);
     if sums == clone_sums {

@@ -43,7 +43,8 @@ fn find_differences(programs: &str, tests: &str) -> Vec<String> {
             .filter_map(|line| line.trim_end_matches(" (*)").split_once(" with "))
             .collect()
     }
-    let (programs, tests) = (packages_with_features(programs), packages_with_features(tests));
+    let programs = packages_with_features(programs);
+    let tests = packages_with_features(tests);
     let describe = |&(package, features): &(&str, &str)| {
         let in_tests = tests.iter().filter(|(other, _)| *other == package);
         let in_tests: Vec<&str> = in_tests.map(|(_, features)| *features).collect();

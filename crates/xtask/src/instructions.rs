@@ -43,7 +43,8 @@ pub(crate) fn run(workspace: &Workspace, tools: &Tools, bins: &BuildArtifacts) -
 fn compare_with_limits(counts: &InstructionCounts, limits: &InstructionCounts) -> Outcome {
     let names = |counts: &InstructionCounts| counts.iter().map(|(name, _)| name.clone()).collect::<Vec<_>>();
     if names(counts) != names(limits) {
-        let (counts, limits) = (names(counts).join(", "), names(limits).join(", "));
+        let counts = names(counts).join(", ");
+        let limits = names(limits).join(", ");
         return Outcome::Failed(format!(
             "{LIMITS_FILE} has limits for {limits}, but there are figures for {counts}"
         ));

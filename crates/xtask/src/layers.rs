@@ -52,7 +52,8 @@ impl<'a> Layers<'a> {
     fn parse(root: &'a str, text: &'a str) -> Result<Self, String> {
         let list = text.lines().skip_while(|line| !line.starts_with(LIST_HEADING)).skip(1);
         let list = list.map_while(|line| line.strip_prefix(LIST_INDENT)?.split_once(':'));
-        let (mut depths, mut listed_modules) = (BTreeMap::new(), BTreeSet::new());
+        let mut depths = BTreeMap::new();
+        let mut listed_modules = BTreeSet::new();
         for (layer, modules) in list {
             depths.insert(layer, depths.len());
             for module in modules.split(',').map(str::trim) {
@@ -138,7 +139,8 @@ fn module_path(file: &str) -> Vec<&str> {
 
 /// Returns the modules that a root declares, each with its layer.
 fn declared_modules(root_text: &str) -> BTreeSet<(&str, &str)> {
-    let (mut layer, mut modules) = ("", BTreeSet::new());
+    let mut layer = "";
+    let mut modules = BTreeSet::new();
     for line in root_text.lines() {
         let line = line.trim_start().trim_start_matches("pub(crate) ");
         let Some(module) = line.trim_start_matches("pub ").strip_prefix("mod ") else {
@@ -164,7 +166,9 @@ fn strip_non_code(text: &str) -> String {
 
 /// Returns the paths at the start of a string: one path, or those of a group such as `cache::{Cache, entry::Entry}`.
 fn parse_paths(text: &str) -> Vec<Vec<&str>> {
-    let (mut results, mut path, mut group_prefix_lengths) = (Vec::new(), Vec::new(), Vec::new());
+    let mut results = Vec::new();
+    let mut path = Vec::new();
+    let mut group_prefix_lengths = Vec::new();
     let mut rest = text;
     loop {
         rest = rest.trim_start();

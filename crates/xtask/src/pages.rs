@@ -21,7 +21,8 @@ pub(crate) struct Link<'a> {
 
 /// The lines outside of code blocks, each with its byte offset.
 fn prose_lines(text: &str) -> impl Iterator<Item = (usize, &str)> {
-    let (mut offset, mut in_code) = (0, false);
+    let mut offset = 0;
+    let mut in_code = false;
     text.split_inclusive('\n').filter_map(move |line| {
         let start = offset;
         offset += line.len();

@@ -143,7 +143,8 @@ impl<'a> Chart<'a> {
                 escape(label)
             );
             for (series, value) in bars.iter().enumerate().filter_map(|(n, value)| Some((n, (*value)?))) {
-                let (y, length) = (top + BAR_HEIGHT * series as f64, scale.length(value).max(1.0));
+                let y = top + BAR_HEIGHT * series as f64;
+                let length = scale.length(value).max(1.0);
                 let _ = writeln!(
                     svg,
                     "<rect class=\"{bar_class}{}\" x=\"{LABEL_WIDTH}\" y=\"{y:.1}\" width=\"{length:.1}\" height=\"{:.1}\" rx=\"2\"/>\

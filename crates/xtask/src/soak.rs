@@ -281,7 +281,8 @@ fn run_node_tests(workspace: &Workspace, tools: &Tools, targets: &[&str], filter
     match suite::conclude("nodes", &counts, may_skip) {
         Exit::Passed => Outcome::Passed,
         _ => {
-            let (failed, skipped) = (counts.failed.len(), counts.skipped.len());
+            let failed = counts.failed.len();
+            let skipped = counts.skipped.len();
             Error(format!("{failed} failed, {skipped} skipped")).into()
         }
     }

@@ -69,10 +69,12 @@ pub(crate) fn run(
     // The progress of each running program. The key is its path, because two test programs can have the same name.
     let running = Mutex::new(BTreeMap::new());
     let (sender, results) = mpsc::channel();
-    let (mut totals, mut first_error) = (Counts::default(), None);
+    let mut totals = Counts::default();
+    let mut first_error = None;
     thread::scope(|scope| {
         for sender in std::iter::repeat_n(sender, run_options.parallel_programs) {
-            let (programs, running) = (&programs, &running);
+            let programs = &programs;
+            let running = &running;
             let next_program = move || programs.lock().next();
             scope.spawn(move || {
                 while let Some(program) = next_program() {

@@ -83,7 +83,8 @@ pub(crate) fn run(workspace: &Workspace, options: &TestOptions) -> Result<Exit> 
         arguments.push("--config=profile.dev.debug-assertions=true");
     }
     let (sender, programs) = mpsc::channel();
-    let (mut build_result, mut lint_result) = (Ok(()), None);
+    let mut build_result = Ok(());
+    let mut lint_result = None;
     let counts = thread::scope(|scope| {
         scope.spawn(|| {
             // This closure owns the sender, so the channel closes when the build ends, and `suite::run` can return.

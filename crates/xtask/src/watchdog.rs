@@ -27,8 +27,10 @@ pub(crate) fn capture(
     let (sender, chunks) = mpsc::channel();
     forward(child.stdout.take(), Stream::Out, sender.clone());
     forward(child.stderr.take(), Stream::Err, sender);
-    let (mut stdout, mut stderr) = (Vec::new(), Vec::new());
-    let (mut finished_count, mut deadline) = (0, Instant::now() + timeout);
+    let mut stdout = Vec::new();
+    let mut stderr = Vec::new();
+    let mut finished_count = 0;
+    let mut deadline = Instant::now() + timeout;
     let status = loop {
         match chunks.recv_timeout(POLL_INTERVAL) {
             Ok((Stream::Out, chunk)) => stdout.extend(chunk),

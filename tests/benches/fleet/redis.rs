@@ -90,7 +90,8 @@ impl Redis {
         let mut connection = TcpStream::connect(relay.address()).await.expect("the relay listens");
         let mut times = Vec::new();
         for _ in 0..5 {
-            let (sent_at, mut reply) = (Instant::now(), [0; 7]);
+            let sent_at = Instant::now();
+            let mut reply = [0; 7];
             connection.write_all(b"PING\r\n").await.expect("the relay reads");
             connection.read_exact(&mut reply).await.expect("Redis responds");
             assert_eq!(&reply, b"+PONG\r\n");

@@ -63,7 +63,8 @@ impl Comparison {
         let Some(current) = &self.current else {
             return Vec::new();
         };
-        let (setup, reference) = (self.setup, self.reference.as_ref());
+        let setup = self.setup;
+        let reference = self.reference.as_ref();
         let figure = |name, unit, metric: Metric| self.figure(name, unit, metric(current), reference.map(metric));
 
         let mut commands = figure("Redis commands per idle node", "commands/s", |m| {

@@ -70,7 +70,8 @@ pub(crate) struct IdleCost {
 }
 
 pub(crate) async fn measure(setup: Setup, server: &Path, run_size: RunSize) -> Measurement {
-    let (redis, idp) = (Redis::start(setup.topology).await, MockProvider::start().await);
+    let redis = Redis::start(setup.topology).await;
+    let idp = MockProvider::start().await;
     let folder = tempfile::tempdir().expect("a folder for the key ring");
     let ring = key_ring(folder.path());
     let gossip_ports: Vec<Port> = (0..setup.nodes).map(|_| Port::reserve()).collect();
@@ -83,14 +84,13 @@ pub(crate) async fn measure(setup: Setup, server: &Path, run_size: RunSize) -> M
         // `Fleet` starts each node right after it has asked for the node's configuration.
         wait_for_next_start(&addresses.borrow());
         addresses.borrow_mut().push(node_site.listen);
-        let (base_config, index, urls) = (
-            node_site.base_config(&idp.issuer(), "warn"),
-            node_site.index,
-            redis.urls(),
-        );
+        let base_config = node_site.base_config(&idp.issuer(), "warn");
+        let index = node_site.index;
+        let urls = redis.urls();
         // With `deny`, a blind node responds with 503, so each request also shows whether its node is coherent.
         let cluster = format!("[cluster]\nnode = \"n{index}\"\nkey_ring_file = {ring:?}\nwhen_blind = \"deny\"\n");
-        let (bind, seed) = (gossip_ports[index].address(), gossip_ports[0].address());
+        let bind = gossip_ports[index].address();
+        let seed = gossip_ports[0].address();
         let gossip = match setup.has_gossip {
             true => format!("[gossip]\nbind = \"{bind}\"\nseeds = \"{seed}\"\n"),
             false => String::new(),
@@ -110,7 +110,9 @@ pub(crate) async fn measure(setup: Setup, server: &Path, run_size: RunSize) -> M
     let idle = measure_idle(&mut fleet, &redis, run_size.idle_window).await;
     let mut blind_responses = count_statuses(&fleet, &valid_token, 200).await.blind;
 
-    let (mut receipt_times, mut incomplete_receipts, mut late_accepts) = (Vec::new(), 0, 0);
+    let mut receipt_times = Vec::new();
+    let mut incomplete_receipts = 0;
+    let mut late_accepts = 0;
     for n in 0..run_size.revocations {
         let subject = format!("user-{n}");
         let token = idp.token(&subject);
@@ -186,9 +188,11 @@ async fn count_statuses(fleet: &Fleet, token: &str, expected: u16) -> StatusCoun
 async fn measure_idle(fleet: &mut Fleet, redis: &Redis, window: Duration) -> IdleCost {
     let nodes = fleet.count();
     let read_cpu = || -> Vec<CpuTimes> { (0..nodes).map(|n| CpuTimes::read(fleet.node(n).id())).collect() };
-    let (cpu_before, redis_before) = (read_cpu(), redis.usage().await);
+    let cpu_before = read_cpu();
+    let redis_before = redis.usage().await;
     sleep(window).await;
-    let (redis_after, cpu_after) = (redis.usage().await, read_cpu());
+    let redis_after = redis.usage().await;
+    let cpu_after = read_cpu();
 
     let seconds = (redis_after.read_at - redis_before.read_at).as_secs_f64();
     let node_cores = cpu_after.iter().zip(&cpu_before);

@@ -73,7 +73,8 @@ pub(crate) async fn execute<N: Node>(nodes: &[Arc<N>], work: &Work) -> Outcome {
             _ => 1,
         };
         for _ in 0..count {
-            let (node, work) = (Arc::clone(node), work.clone());
+            let node = Arc::clone(node);
+            let work = work.clone();
             callers.spawn(async move { (index, run_caller(&*node, index, &work, begin).await) });
         }
     }

@@ -127,11 +127,9 @@ async fn measure_service(
     start: impl Fn(&str) -> Command,
     options: &Options,
 ) -> Vec<Figure> {
-    let (issuer, idp, redis) = (
-        Issuer::new(),
-        MockProvider::start().await,
-        RedisServer::start(&[]).await,
-    );
+    let issuer = Issuer::new();
+    let idp = MockProvider::start().await;
+    let redis = RedisServer::start(&[]).await;
     idp.publish_instead(issuer.jwks().to_string().as_bytes());
     let folder = tempfile::tempdir().unwrap();
     let fleet = start_node(&idp, folder.path()).await;

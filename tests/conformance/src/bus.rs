@@ -94,7 +94,8 @@ async fn new_epochs_notify(env: TestEnv) {
     let mut expected = None;
     for _ in 0..2 {
         let (notification, new) = expect_notification(&env, &mut notifications, async || {
-            let (new, nonce) = (epoch(), nonce());
+            let new = epoch();
+            let nonce = nonce();
             // If the connection broke, the previous epoch started anyway.
             expected = env.a.heads().await[c.index()].map(|head| head.incarnation);
             assert_eq!(env.a.log.mint(c, expected, new, nonce).await, Ok(true));
@@ -155,10 +156,8 @@ async fn failed_commits_do_not_notify(env: TestEnv) {
     let c = channel(33);
     env.a.create_log(c).await;
     let mut notifications = subscribe(&env.b).await;
-    let (lost, refused) = (
-        nonce(),
-        commit(c, authmesh_core::ports::Effect::Drop(entry_name(c, 1)), vec![]),
-    );
+    let lost = nonce();
+    let refused = commit(c, authmesh_core::ports::Effect::Drop(entry_name(c, 1)), vec![]);
     assert_eq!(env.a.log.mint(c, None, epoch(), lost).await, Ok(false));
     assert!(env.a.log.commit(refused.clone()).await.is_err());
     // Read all notifications up to a later commit. Those of the failed ones would be among them.

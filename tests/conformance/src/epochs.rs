@@ -19,7 +19,8 @@ pub(super) async fn suite(factory: &dyn ClusterFactory) {
 
 /// Tries to replace the epoch `expected`. Returns whether that succeeded, the new epoch, and the nonce of its entry.
 async fn start_epoch(peer: &Peer, channel: ChannelId, expected: Option<Epoch>) -> (bool, Epoch, Nonce) {
-    let (epoch, nonce) = (epoch(), nonce());
+    let epoch = epoch();
+    let nonce = nonce();
     let started = peer.log.mint(channel, expected, epoch, nonce).await;
     (started.expect("the log answers"), epoch, nonce)
 }
@@ -34,7 +35,8 @@ async fn epochs_create_missing_logs(env: TestEnv) {
     assert!(started);
     let entries = read_all(&env.b, c).await;
     assert_eq!(entries.len(), 1);
-    let (head, payload) = (entries[0].head, &entries[0].payload);
+    let head = entries[0].head;
+    let payload = &entries[0].payload;
     assert_eq!((head.incarnation, head.position.nonce), (epoch, nonce));
     assert_eq!((head.previous, head.root), (None, Digest::EMPTY));
     assert_eq!(*payload, Payload::Mint);
@@ -83,7 +85,8 @@ async fn new_epochs_keep_the_log(env: TestEnv) {
 }
 
 async fn only_one_of_concurrent_epochs_starts(env: TestEnv) {
-    let (existing, missing) = (channel(23), channel(24));
+    let existing = channel(23);
+    let missing = channel(24);
     let expected = env.a.create_log(existing).await.incarnation;
     for (c, expected, length) in [(existing, Some(expected), 2), (missing, None, 1)] {
         let mut tasks = tokio::task::JoinSet::new();

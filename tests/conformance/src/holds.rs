@@ -47,7 +47,8 @@ async fn holds_need_a_log(env: TestEnv) {
 async fn holds_replace_values_and_locks(env: TestEnv) {
     let c = channel(21);
     let head = env.a.create_log(c).await;
-    let (filled, locked) = (entry_name(c, 1), entry_name(c, 2));
+    let filled = entry_name(c, 1);
+    let locked = entry_name(c, 2);
     let value = env.b.fill(filled, "v").await;
     let lock = env.b.take_lock(locked).await;
     for name in [filled, locked] {
@@ -97,7 +98,8 @@ async fn holds_prevent_locks_stores_and_inserts(env: TestEnv) {
 async fn holds_survive_invalidations(env: TestEnv) {
     let c = channel(23);
     env.a.create_log(c).await;
-    let (name, other) = (entry_name(c, 1), entry_name(c, 2));
+    let name = entry_name(c, 1);
+    let other = entry_name(c, 2);
     let holder = nonce();
     hold(&env.a, name, holder).await;
     env.b.fill(other, "v").await;
@@ -120,7 +122,8 @@ async fn holds_expire(env: TestEnv) {
 async fn holders_can_extend_and_shorten_their_hold(env: TestEnv) {
     let c = channel(25);
     env.a.create_log(c).await;
-    let (extended, shortened) = (entry_name(c, 1), entry_name(c, 2));
+    let extended = entry_name(c, 1);
+    let shortened = entry_name(c, 2);
     let holder = nonce();
     let holding = |name, ttl| env.a.store.hold(name, holder, ttl);
     for (name, first, second) in [(extended, SHORT_TTL, LONG_TTL), (shortened, LONG_TTL, SHORT_TTL)] {
@@ -141,7 +144,8 @@ async fn holders_can_extend_and_shorten_their_hold(env: TestEnv) {
 
 async fn holds_end_with_their_last_holder(env: TestEnv) {
     let (_, _, name) = env.channel_with_log(26).await;
-    let (one, two) = (nonce(), nonce());
+    let one = nonce();
+    let two = nonce();
     assert_eq!(hold(&env.a, name, one).await, HoldOutcome::Taken);
     assert_eq!(hold(&env.b, name, two).await, HoldOutcome::Taken);
     assert_eq!(hold(&env.a, name, one).await, HoldOutcome::Renewed);
@@ -153,7 +157,8 @@ async fn holds_end_with_their_last_holder(env: TestEnv) {
 
 async fn expired_holders_do_not_affect_others(env: TestEnv) {
     let (_, _, name) = env.channel_with_log(27).await;
-    let (long, short) = (nonce(), nonce());
+    let long = nonce();
+    let short = nonce();
     hold(&env.a, name, long).await;
     env.b
         .store
@@ -182,7 +187,9 @@ async fn number_of_holders_is_limited(env: TestEnv) {
 async fn ending_other_holds_has_no_effect(env: TestEnv) {
     let c = channel(29);
     env.a.create_log(c).await;
-    let (filled, locked, held) = (entry_name(c, 1), entry_name(c, 2), entry_name(c, 3));
+    let filled = entry_name(c, 1);
+    let locked = entry_name(c, 2);
+    let held = entry_name(c, 3);
     let value = env.a.fill(filled, "v").await;
     let lock = env.a.take_lock(locked).await;
     hold(&env.a, held, nonce()).await;

@@ -73,7 +73,8 @@ async fn locks_contain_the_epoch_and_generation(env: TestEnv) {
     let c = channel(1);
     env.a.create_log(c).await;
     for n in 0..3 {
-        let (name, nonce) = (entry_name(c, n), nonce());
+        let name = entry_name(c, n);
+        let nonce = nonce();
         let head = env.a.head(c).await;
         let outcome = env.a.request_lock(name, nonce, LONG_TTL).await;
         assert_eq!(outcome, LeaseOutcome::Taken(head.incarnation, head.generation));
@@ -222,8 +223,10 @@ async fn no_stale_fill_after_a_new_epoch(env: TestEnv) {
     // After a loss of data, a lock from before must not allow a store.
     let c = channel(9);
     let old = env.a.create_log(c).await;
-    let (first, second) = (entry_name(c, 1), entry_name(c, 2));
-    let (stale, other) = (env.a.take_lock(first).await, env.a.take_lock(second).await);
+    let first = entry_name(c, 1);
+    let second = entry_name(c, 2);
+    let stale = env.a.take_lock(first).await;
+    let other = env.a.take_lock(second).await;
     env.b.start_epoch(c).await;
     assert!(!env.a.store_value(first, stale, record(&old, "of the old epoch")).await);
     assert!(!renew(&env.a, second, other).await);
@@ -252,7 +255,8 @@ async fn renewed_locks_last_longer(env: TestEnv) {
     let c = channel(11);
     let head = env.a.create_log(c).await;
     for n in 0..10 {
-        let (name, nonce) = (entry_name(c, n), nonce());
+        let name = entry_name(c, n);
+        let nonce = nonce();
         let since = Instant::now();
         env.a.request_lock(name, nonce, SHORT_TTL * 4).await;
         let renewed = renew(&env.b, name, nonce).await;

@@ -73,7 +73,8 @@ pub(super) async fn table(peer: &Peer, channel: ChannelId) -> MarkTable {
 #[track_caller]
 pub(super) fn assert_chain(entries: &[LogEntry]) {
     for pair in entries.windows(2) {
-        let (before, after) = (&pair[0].head, &pair[1].head);
+        let before = &pair[0].head;
+        let after = &pair[1].head;
         assert_eq!(
             after.previous,
             Some(before.position),
@@ -182,7 +183,8 @@ async fn statements_are_returned_unchanged(env: TestEnv) {
 }
 
 async fn empty_and_long_statements_are_refused(env: TestEnv) {
-    let (existing, missing) = (channel(3), channel(4));
+    let existing = channel(3);
+    let missing = channel(4);
     env.a.create_log(existing).await;
     let name = entry_name(existing, 1);
     let value = env.a.fill(name, "remains").await;
@@ -262,7 +264,8 @@ async fn reads_return_at_most_their_limit(env: TestEnv) {
 async fn invalidations_only_delete_their_entry(env: TestEnv) {
     let c = channel(8);
     env.a.create_log(c).await;
-    let (invalidated, kept) = (entry_name(c, 1), entry_name(c, 2));
+    let invalidated = entry_name(c, 1);
+    let kept = entry_name(c, 2);
     env.a.fill(invalidated, "old").await;
     let value = env.a.fill(kept, "kept").await;
     env.b.commit(invalidation_commit(invalidated)).await;
@@ -332,7 +335,9 @@ async fn revocations_merge_by_rank_within_hour_and_field(env: TestEnv) {
 }
 
 async fn hours_in_the_same_bucket_are_separate(env: TestEnv) {
-    let (first, later, field) = (revocation(40, 1, 5), revocation(40 + 32, 1, 3), revocation(40, 2, 1));
+    let first = revocation(40, 1, 5);
+    let later = revocation(40 + 32, 1, 3);
+    let field = revocation(40, 2, 1);
     let request = [later.clone(), first.clone(), field.clone()];
     assert_merged(&env, channel(11), &request, &[&first, &field, &later]).await;
     assert_eq!(
@@ -576,7 +581,8 @@ async fn merges_delete_expired_revocations_of_the_bucket(env: TestEnv) {
 
 async fn one_fast_clock_cannot_delete_revocations(env: TestEnv) {
     let c = channel(20);
-    let (near, ahead) = (revocation(FUTURE_HOUR, 1, 1), revocation(FUTURE_HOUR, 2, 1));
+    let near = revocation(FUTURE_HOUR, 1, 1);
+    let ahead = revocation(FUTURE_HOUR, 2, 1);
     env.a.commit(revocation_commit(c, &near)).await;
     // The clock of this client is far ahead.
     env.a.commit(revocation_commit_at(c, &ahead, FUTURE_HOUR + 1_000)).await;

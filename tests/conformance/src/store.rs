@@ -87,7 +87,8 @@ async fn values_are_returned_unchanged_with_the_head(env: TestEnv) {
 async fn values_expire(env: TestEnv) {
     let c = channel(42);
     let head = env.a.create_log(c).await;
-    let (short, long) = (entry_name(c, 1), entry_name(c, 2));
+    let short = entry_name(c, 1);
+    let long = entry_name(c, 2);
     let value = record(&head, "v");
     let nonce = env.a.take_lock(short).await;
     assert_eq!(
@@ -103,7 +104,8 @@ async fn values_expire(env: TestEnv) {
 
 async fn insertions_do_not_replace_values(env: TestEnv) {
     let (_, head, name) = env.channel_with_log(43).await;
-    let (first, second) = (record(&head, "first"), record(&head, "second"));
+    let first = record(&head, "first");
+    let second = record(&head, "second");
     assert!(insert(&env.a, name, &first).await);
     assert!(!insert(&env.b, name, &second).await);
     assert_eq!(env.b.value(name).await, Some(first));
@@ -154,7 +156,9 @@ async fn inserted_values_expire(env: TestEnv) {
 async fn insertions_can_replace_a_value_found_invalid(env: TestEnv) {
     let c = channel(39);
     let head = env.a.create_log(c).await;
-    let (name, value, new) = (entry_name(c, 1), record(&head, "void"), record(&head, "new"));
+    let name = entry_name(c, 1);
+    let value = record(&head, "void");
+    let new = record(&head, "new");
     assert!(insert(&env.a, name, &value).await);
     let store = &env.b.store;
     let other = store
@@ -202,7 +206,8 @@ async fn only_one_of_concurrent_insertions_succeeds(env: TestEnv) {
 
 async fn counters_increase_and_decrease(env: TestEnv) {
     // Counters do not need a log.
-    let (name, other) = (entry_name(channel(48), 1), entry_name(channel(48), 2));
+    let name = entry_name(channel(48), 1);
+    let other = entry_name(channel(48), 2);
     assert_eq!(add(&env.a, name, 5).await, 5);
     assert_eq!(add(&env.b, name, 7).await, 12);
     assert_eq!(add(&env.a, name, -20).await, -8);
@@ -211,7 +216,8 @@ async fn counters_increase_and_decrease(env: TestEnv) {
 }
 
 async fn counters_saturate(env: TestEnv) {
-    let (up, down) = (entry_name(channel(49), 1), entry_name(channel(49), 2));
+    let up = entry_name(channel(49), 1);
+    let down = entry_name(channel(49), 2);
     assert_eq!(add(&env.a, up, i64::MAX).await, i64::MAX);
     assert_eq!(add(&env.a, up, 1).await, i64::MAX);
     assert_eq!(

@@ -57,9 +57,11 @@ async fn lock_with_waiter(env: &TestEnv, name: EntryName) -> (Nonce, Waiter) {
 }
 
 async fn missing_locks_have_ended(env: TestEnv) {
-    let (missing, c) = (channel(15), channel(16));
+    let missing = channel(15);
+    let c = channel(16);
     env.a.create_log(c).await;
-    let (held, filled) = (entry_name(c, 1), entry_name(c, 2));
+    let held = entry_name(c, 1);
+    let filled = entry_name(c, 2);
     env.a.take_lock(held).await;
     env.a.fill(filled, "v").await;
     for name in [entry_name(missing, 1), entry_name(c, 3), held, filled] {
@@ -105,7 +107,8 @@ async fn waiters_wake_when_a_value_is_inserted(env: TestEnv) {
 async fn waiters_wake_when_the_lock_expires(env: TestEnv) {
     let c = channel(21);
     env.a.create_log(c).await;
-    let (name, nonce) = (entry_name(c, 1), nonce());
+    let name = entry_name(c, 1);
+    let nonce = nonce();
     assert!(matches!(
         env.a.request_lock(name, nonce, SHORT_TTL).await,
         LeaseOutcome::Taken(..)

@@ -68,7 +68,8 @@ fn target(rng: &mut Rng, issuer: &str, token: &str, deep: bool) -> Target {
         8 => SigningKey::kid(issuer, forge::header(token)["kid"].as_str().unwrap()).into(),
         9 => WholeIssuer::new(issuer).into(),
         _ => {
-            let (one, other) = (target(rng, issuer, token, false), target(rng, issuer, token, false));
+            let one = target(rng, issuer, token, false);
+            let other = target(rng, issuer, token, false);
             one.only(other)
         }
     }
@@ -85,7 +86,8 @@ async fn packages_and_node_agree_about_random_revocations() {
     ]
     .map(|url| TestIssuer::named(url, first.clock()))
     .into();
-    let (fixed, learned) = (others[0].clone(), others[1..].to_vec());
+    let fixed = others[0].clone();
+    let learned = others[1..].to_vec();
     let mesh = TestMesh::builder().nodes(1).gossip(false).issuer(first.clone());
     let mesh = mesh.customize(move |_, builder| {
         let learned = learned.clone();

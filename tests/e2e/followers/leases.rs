@@ -26,7 +26,8 @@ async fn revoke(node: &Authmesh) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn no_token_passes_after_the_last_lease() {
-    let (idp, packages) = (MockProvider::start().await, Packages::install());
+    let idp = MockProvider::start().await;
+    let packages = Packages::install();
     let cluster = Cluster::new(&idp, NoRedis);
     let (mut node, secret) = node(&cluster).await;
     let link = SlowLink::to(node.address()).await;
@@ -73,7 +74,8 @@ async fn no_token_passes_after_the_last_lease() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_killed_node_leaves_a_lease_of_3_seconds() {
-    let (idp, packages) = (MockProvider::start().await, Packages::install());
+    let idp = MockProvider::start().await;
+    let packages = Packages::install();
     let cluster = Cluster::new(&idp, NoRedis);
     let (mut node, secret) = node(&cluster).await;
     let token = idp.token("alice");
@@ -88,12 +90,14 @@ async fn a_killed_node_leaves_a_lease_of_3_seconds() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_that_is_cut_off_from_redis_hides_no_revocation() {
-    let (cluster, packages) = (Cluster::start().await, Packages::install());
+    let cluster = Cluster::start().await;
+    let packages = Packages::install();
     let link = SlowLink::to(cluster.redis.address()).await;
     let node = |name| cluster.node(name).server(SETTINGS);
     let cut = node("cut").redis(&[link.relay.url("redis")]).start().await;
     let other = node("other").start().await;
-    let (secret, token) = (secret(&cut), cluster.idp.token("alice"));
+    let secret = secret(&cut);
+    let token = cluster.idp.token("alice");
     let balancer = Relay::to(cut.address()).await;
     balancer.route_to(&[cut.address(), other.address()]);
     // They take turns, so both nodes are followed.

@@ -33,11 +33,10 @@ async fn start(cluster: &mut DevCluster, name: &'static str, run: impl FnOnce(&s
 
 /// Signs a user out through a service.
 async fn assert_signs_out(cluster: &DevCluster, service: &Service) {
-    let (name, user) = (service.name, format!("user-{}", service.port.number()));
-    let (alice, bob) = (
-        cluster.token(&[("sub", &user)]).await,
-        cluster.token(&[("sub", "bob")]).await,
-    );
+    let name = service.name;
+    let user = format!("user-{}", service.port.number());
+    let alice = cluster.token(&[("sub", &user)]).await;
+    let bob = cluster.token(&[("sub", "bob")]).await;
     service.get(Some(&alice)).await.expect(200, name);
     let signed_out = send(http().post(service.port.url("/sign-out")).bearer_auth(&alice)).await;
     assert!(signed_out.status < 300, "{name}: {signed_out:?}");
@@ -48,7 +47,8 @@ async fn assert_signs_out(cluster: &DevCluster, service: &Service) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_examples_for_python_run_as_printed() {
-    let (packages, mut cluster) = (Packages::install(), DevCluster::start(1).await);
+    let packages = Packages::install();
+    let mut cluster = DevCluster::start(1).await;
     let readme = block("clients/python/README.md", "FastAPI()").text;
     assert_eq!(readme, block("README.md", "FastAPI()").text);
     let [routes, flask, fallback, unit_test] = examples("python").try_into().unwrap();
@@ -83,7 +83,8 @@ async fn the_examples_for_python_run_as_printed() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_examples_for_node_run_as_printed() {
-    let (packages, mut cluster) = (Packages::install(), DevCluster::start(1).await);
+    let packages = Packages::install();
+    let mut cluster = DevCluster::start(1).await;
     let [fastify, own_verify, unit_test] = examples("node").try_into().unwrap();
     let write = |name: &str, program: &str| {
         fs::write(packages.app().join(name), program).unwrap();
@@ -106,7 +107,8 @@ async fn the_examples_for_node_run_as_printed() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_examples_for_go_run_as_printed() {
-    let (folder, readme) = (tempfile::tempdir().unwrap(), "clients/go/README.md");
+    let folder = tempfile::tempdir().unwrap();
+    let readme = "clients/go/README.md";
     let project = folder.path().join("orders");
     fs::create_dir(&project).unwrap();
     std::os::unix::fs::symlink(root(), folder.path().join("authmesh")).unwrap();

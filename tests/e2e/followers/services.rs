@@ -118,7 +118,8 @@ async fn assert_tokens_are_checked(services: &[Service], idp: &Idp, node: &Authm
         ttl: 1,
         ..Order::client("bob")
     };
-    let (expired, bob) = (idp.token(brief).await, idp.token(Order::client("bob")).await);
+    let expired = idp.token(brief).await;
+    let bob = idp.token(Order::client("bob")).await;
     let alice = idp.token(Order::default()).await;
     for service in services {
         service.until(&alice, 200).await;
@@ -146,7 +147,8 @@ async fn assert_tokens_are_checked(services: &[Service], idp: &Idp, node: &Authm
 
 #[tokio::test(flavor = "multi_thread")]
 async fn old_programs_for_node_run_unchanged() {
-    let (idp, packages) = (Idp::start().await, Packages::install());
+    let idp = Idp::start().await;
+    let packages = Packages::install();
     let cluster = Cluster::new(&idp, NoRedis);
     let (node, secret) = node(&cluster).await;
     let launcher = Launcher::new(&packages, format!("http://{}", node.address()), secret, &idp);
@@ -167,7 +169,8 @@ async fn old_programs_for_node_run_unchanged() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn old_programs_for_python_run_unchanged() {
-    let (idp, packages) = (Idp::start().await, Packages::install());
+    let idp = Idp::start().await;
+    let packages = Packages::install();
     let cluster = Cluster::new(&idp, NoRedis);
     let (node, secret) = node(&cluster).await;
     let launcher = Launcher::new(&packages, format!("http://{}", node.address()), secret, &idp);
@@ -177,7 +180,8 @@ async fn old_programs_for_python_run_unchanged() {
         launcher.write(file, example, "");
     }
     run(&mut packages.python(&["-m", "unittest", "unit_test"]));
-    let (gevent, flask) = ("--worker-class=gevent", "with_flask:app");
+    let gevent = "--worker-class=gevent";
+    let flask = "with_flask:app";
     let services = [
         launcher.uvicorn("with_fastapi:app").await,
         launcher.uvicorn("with_starlette:app").await,
@@ -196,12 +200,14 @@ async fn old_programs_for_python_run_unchanged() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn services_without_an_adapter_reject_a_signed_out_user() {
-    let (idp, packages) = (Idp::start().await, Packages::install());
+    let idp = Idp::start().await;
+    let packages = Packages::install();
     let cluster = Cluster::new(&idp, NoRedis);
     let (mut node, secret) = node(&cluster).await;
     let launcher = Launcher::new(&packages, format!("http://{}", node.address()), secret, &idp);
     let services = launcher.without_adapters().await;
-    let (alice, bob) = (idp.token(Order::default()).await, idp.token(Order::client("bob")).await);
+    let alice = idp.token(Order::default()).await;
+    let bob = idp.token(Order::client("bob")).await;
     for service in &services {
         service.until(&alice, 200).await;
     }
@@ -220,7 +226,8 @@ async fn services_without_an_adapter_reject_a_signed_out_user() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn no_revocation_is_missed_while_nodes_behind_a_load_balancer_stop() {
-    let (cluster, packages) = (Cluster::with_real_provider().await, Packages::install());
+    let cluster = Cluster::with_real_provider().await;
+    let packages = Packages::install();
     let idp = &cluster.idp;
     let mut fleet = start_nodes(&cluster, 2, &Program::authmesh()).await;
     let relay = Relay::to(fleet.node(0).address()).await;

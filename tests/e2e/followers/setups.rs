@@ -75,8 +75,10 @@ async fn a_later_follower_of_a_restarted_node_rejects_the_tokens_of_a_withdrawn_
     let idp = &cluster.idp;
     let packages = Packages::install();
     let mut fleet = start_nodes(&cluster, 1, &Program::authmesh()).await;
-    let (url, secret) = (format!("http://{}", fleet.node(0).address()), secret(fleet.node(0)));
-    let (kid, token) = (idp.kid(), idp.token("alice"));
+    let url = format!("http://{}", fleet.node(0).address());
+    let secret = secret(fleet.node(0));
+    let kid = idp.kid();
+    let token = idp.token("alice");
     fleet.node(0).verify(&token).await.expect(200, "before");
     // The token is newer than the revocation, as the token of a thief would be.
     let an_hour_ago = authmesh_test_support::forge::claims(&token)["iat"].as_u64().unwrap() - 3600;
@@ -105,9 +107,12 @@ async fn two_layers_of_nginx_with_tls_pass_the_stream_on_during_a_rolling_restar
     let idp = &cluster.idp;
     let packages = Packages::install();
     let mut fleet = start_nodes(&cluster, 2, &Program::authmesh()).await;
-    let (authority, inner, outer) = (Authority::new(), Port::reserve(), Port::reserve());
+    let authority = Authority::new();
+    let inner = Port::reserve();
+    let outer = Port::reserve();
     let identity = authority.sign("nginx");
-    let (certificate, key) = (&identity.certificate, &identity.key);
+    let certificate = &identity.certificate;
+    let key = &identity.key;
     let tls = format!(
         "{} ssl; ssl_certificate {certificate:?}; ssl_certificate_key {key:?}",
         outer.address()
@@ -116,11 +121,9 @@ async fn two_layers_of_nginx_with_tls_pass_the_stream_on_during_a_rolling_restar
     let layers = layer("inner", &inner.address().to_string(), nodes) + &layer("outer", &tls, [inner.address(); 2]);
     let _nginx = nginx::start(cluster.folder(), &layers, outer.address()).await;
 
-    let (url, secret, token) = (
-        format!("https://{}", outer.address()),
-        secret(fleet.node(0)),
-        idp.token("alice"),
-    );
+    let url = format!("https://{}", outer.address());
+    let secret = secret(fleet.node(0));
+    let token = idp.token("alice");
     let distrustful = Watchers::start(&packages, &[&url, &secret, &token]);
     let watchers = Watchers::start(
         &packages,

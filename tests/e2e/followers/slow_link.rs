@@ -14,7 +14,8 @@ pub(super) struct SlowLink {
 impl SlowLink {
     pub(super) async fn to(server: SocketAddr) -> Self {
         let delay = Arc::new(Mutex::new(Duration::ZERO));
-        let (shared, mut is_post) = (Arc::clone(&delay), None);
+        let shared = Arc::clone(&delay);
+        let mut is_post = None;
         let filter = move |chunk: &mut Chunk| {
             let is_post = *is_post.get_or_insert_with(|| chunk.bytes.starts_with(b"P"));
             if chunk.direction == Direction::Response && !is_post {

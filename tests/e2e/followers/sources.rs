@@ -12,7 +12,8 @@ use super::{Packages, examples, source};
 
 #[test]
 fn the_package_for_node_and_its_examples_are_typed_and_free_of_lint() {
-    let (packages, node) = (Packages::install(), source("node"));
+    let packages = Packages::install();
+    let node = source("node");
     let tool = |name: &str| command(packages.node_modules().join(".bin").join(name));
     let types = packages.node_modules().join("@types");
     run(tool("tsc").arg("-p").arg(&node).arg("--typeRoots").arg(types));
@@ -101,8 +102,10 @@ fn pip_installs_the_package_from_its_former_place_in_the_repository() {
 
 #[test]
 fn a_release_has_what_npm_and_pip_build_from_the_sources() {
-    let (packages, scratch) = (Packages::install(), tempfile::tempdir().unwrap());
-    let (folder, release) = (scratch.path(), packages.release());
+    let packages = Packages::install();
+    let scratch = tempfile::tempdir().unwrap();
+    let folder = scratch.path();
+    let release = packages.release();
     run(command("npm").arg("pack").arg(source("node")).current_dir(folder));
     let mut pip = packages.python(&["-m", "pip", "wheel", "--quiet", "--no-build-isolation", "--no-index"]);
     run(pip.arg(source("python")).current_dir(folder));

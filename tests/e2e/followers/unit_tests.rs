@@ -14,8 +14,10 @@ use super::{Packages, source};
 /// Starts two nodes with 2,000 revocations, and runs the commands at the same time.
 async fn run_all(commands: Vec<Command>) {
     let mut cluster = DevCluster::start(2).await;
-    let (variables, printed) = (cluster.service_variables().await, cluster.printed());
-    let (admin, credential) = (&printed.nodes[0].admin, printed.admin_credential());
+    let variables = cluster.service_variables().await;
+    let printed = cluster.printed();
+    let admin = &printed.nodes[0].admin;
+    let credential = printed.admin_credential();
     for batch in 0..2 {
         let revocation = |number| json!({ "subject": format!("user-{batch}-{number}"), "provider": false });
         let body: Vec<Value> = (0..1000).map(revocation).collect();

@@ -18,7 +18,8 @@ const NOW: u64 = 500_000 * HOUR;
 /// Why a token with these claims is refused, if it is. Revocations are those of [`vectors`]. A `kid`
 /// goes into the token's header.
 fn cases() -> Vec<(Value, Option<&'static str>)> {
-    let (revoked, invalid) = (Some("revoked"), Some("invalid"));
+    let revoked = Some("revoked");
+    let invalid = Some("invalid");
     vec![
         (json!({}), None),
         (json!({ "sub": "alice" }), revoked),
@@ -174,7 +175,8 @@ fn vectors() -> Value {
 
 #[test]
 fn both_packages_agree_with_the_examples() {
-    let (path, vectors) = (source("vectors.json"), vectors());
+    let path = source("vectors.json");
+    let vectors = vectors();
     let text = serde_json::to_string_pretty(&vectors).unwrap() + "\n";
     if std::env::var_os("AUTHMESH_BLESS").is_some() {
         std::fs::write(&path, &text).unwrap();

@@ -81,8 +81,10 @@ async fn no_request_fails_while_nodes_behind_nginx_restart() {
     let (mut socket, head) = pair.upgraded("websocket").await;
     assert!(head.starts_with("HTTP/1.1 101 "), "{head}");
 
-    let (url, token) = (pair.nginx.url("/orders"), pair.token.clone());
-    let (answered, has_ended) = (AtomicUsize::new(0), AtomicBool::new(false));
+    let url = pair.nginx.url("/orders");
+    let token = pair.token.clone();
+    let answered = AtomicUsize::new(0);
+    let has_ended = AtomicBool::new(false);
     let failures = Mutex::new(Vec::new());
     let client = async |number: usize| {
         let http = http();

@@ -32,7 +32,8 @@ struct Backend {
 
 impl Backend {
     async fn start() -> Self {
-        let (idp, closed_port) = (MockProvider::start().await, Port::reserve());
+        let idp = MockProvider::start().await;
+        let closed_port = Port::reserve();
         let second_issuer = format!(
             "[[issuers]]\nurl = {:?}\naudience = \"orders-api\"\nclaims = [\"tenant=/client_id\", \"username=/sub\"]\n",
             closed_port.url("")

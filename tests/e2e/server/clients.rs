@@ -99,7 +99,8 @@ impl Endpoints {
 async fn no_endpoint_accepts_a_revoked_token_in_any_state() {
     let mut cluster = Cluster::with_real_provider().await;
     let endpoints = Endpoints::start(cluster.node("a")).await;
-    let (idp, redis) = (&cluster.idp, &mut cluster.redis);
+    let idp = &cluster.idp;
+    let redis = &mut cluster.redis;
     let upstream = Upstream::start().await;
     let envoy = endpoints.envoy(&upstream).await;
     let token = async || idp.token(Order::default()).await;
@@ -107,7 +108,10 @@ async fn no_endpoint_accepts_a_revoked_token_in_any_state() {
         ttl: 1,
         ..Order::default()
     };
-    let (valid, revoked, later, expired) = (token().await, token().await, token().await, idp.token(short).await);
+    let valid = token().await;
+    let revoked = token().await;
+    let later = token().await;
+    let expired = idp.token(short).await;
     coherent(&[&endpoints.node], &valid).await;
 
     assert_eq!(endpoints.responses(&envoy, &valid).await, ["200", "200", "true"]);
@@ -217,10 +221,8 @@ async fn apache_learns_of_a_revocation_within_a_minute() {
     let apache = Apache::start(endpoints.node.address(), upstream.address(), CLIENT, &endpoints.secret).await;
     let client = http();
     let get = async |path: &str, token: &str| send(client.get(apache.gateway.url(path)).bearer_auth(token)).await;
-    let (token, other) = (
-        idp.token(Order::scope("orders:read")).await,
-        idp.token(Order::scope("admin")).await,
-    );
+    let token = idp.token(Order::scope("orders:read")).await;
+    let other = idp.token(Order::scope("admin")).await;
     let seen = get("/orders", &token).await.seen_upstream();
     assert_eq!(seen.all("oidc_claim_sub"), ["alice"]);
     let until: u64 = seen.all("oidc_claim_exp")[0].parse().unwrap();

@@ -15,7 +15,9 @@ async fn printed_commands_have_the_documented_results() {
 
     let tried = cluster.printed().run_commands().await;
     for step in &tried {
-        let (command, expectation, answer) = (&step.command, step.expectation(), &step.response);
+        let command = &step.command;
+        let expectation = step.expectation();
+        let answer = &step.response;
         let status = expectation
             .get(..3)
             .and_then(|digits| digits.parse().ok())

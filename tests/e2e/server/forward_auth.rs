@@ -60,7 +60,8 @@ async fn services_receive_the_identity() {
 async fn responses_have_explanations_and_are_not_cached() {
     let stack = Stack::start().await;
     let token = stack.idp.token(Order::default()).await;
-    let (first, second) = (stack.authmesh.verify(&token).await, stack.authmesh.verify(&token).await);
+    let first = stack.authmesh.verify(&token).await;
+    let second = stack.authmesh.verify(&token).await;
     for (answer, outcome) in [(&first, "verified"), (&second, "hit")] {
         assert_eq!(answer.expect(200, "a good token").header("x-authmesh-outcome"), outcome);
         assert_eq!(answer.header("cache-control"), "no-store");

@@ -94,7 +94,8 @@ async fn introspection_is_cached_for_its_lifetime() {
 async fn revocations_override_cached_introspection() {
     let setup = IntrospectingNode::start().await;
     let node = &setup.node;
-    let (token, other) = (setup.token().await, setup.token().await);
+    let token = setup.token().await;
+    let other = setup.token().await;
     node.verify(&token).await.expect(200, "before");
     node.verify(&other).await.expect(200, "before");
     node.revoke(&json!({ "token": token, "why": "end-to-end test" })).await;
@@ -108,7 +109,8 @@ async fn revocations_override_cached_introspection() {
 async fn outages_extend_cached_introspection_to_a_limit() {
     let setup = IntrospectingNode::start().await;
     let node = &setup.node;
-    let (token, unseen) = (setup.token().await, setup.token().await);
+    let token = setup.token().await;
+    let unseen = setup.token().await;
     // Measure from before the request, when the age of the response starts.
     let started = Instant::now();
     node.verify(&token).await.expect(200, "before");
@@ -151,7 +153,8 @@ async fn outages_extend_cached_introspection_to_a_limit() {
 async fn commands_support_introspection() {
     let setup = IntrospectingNode::start().await;
     let node = &setup.node;
-    let (token, ended) = (setup.token().await, setup.token().await);
+    let token = setup.token().await;
+    let ended = setup.token().await;
     setup.cluster.idp.revoke("alice", &ended).await;
     let file = setup.cluster.folder().join("tokens");
     std::fs::write(&file, format!("{token}\n\n{ended}\n")).unwrap();

@@ -45,15 +45,19 @@ async fn metric(node: &Authmesh, start: &str) -> u64 {
 async fn logouts_apply_to_all_nodes() {
     let cluster = Cluster::with_real_provider().await;
     let idp = &cluster.idp;
-    let (to_a, to_b) = (Port::reserve(), Port::reserve());
-    let (mut a, b) = (node(&cluster, "a", &to_a).await, node(&cluster, "b", &to_b).await);
-    let (alice, bob) = (cluster.token("alice").await, cluster.token("bob").await);
+    let to_a = Port::reserve();
+    let to_b = Port::reserve();
+    let mut a = node(&cluster, "a", &to_a).await;
+    let b = node(&cluster, "b", &to_b).await;
+    let alice = cluster.token("alice").await;
+    let bob = cluster.token("bob").await;
     coherent(&[&a, &b], &alice).await;
     coherent(&[&a, &b], &bob).await;
 
     let out = idp.log_out("alice", Some(&session("alice")), &to_a.url(PATH)).await;
     assert_eq!((out.status, &*out.body, &out.error), (200, "", &None));
-    let (header, claims) = (forge::header(&out.token), forge::claims(&out.token));
+    let header = forge::header(&out.token);
+    let claims = forge::claims(&out.token);
     assert_eq!(
         (&header["typ"], &claims["aud"]),
         (&json!("logout+jwt"), &json!("alice"))
@@ -98,9 +102,12 @@ async fn logouts_apply_to_all_nodes() {
 #[tokio::test(flavor = "multi_thread")]
 async fn logouts_get_503_until_the_cluster_confirms_them() {
     let mut cluster = Cluster::with_real_provider().await;
-    let (to_a, to_b) = (Port::reserve(), Port::reserve());
-    let (a, b) = (node(&cluster, "a", &to_a).await, node(&cluster, "b", &to_b).await);
-    let (alice, bob) = (cluster.token("alice").await, cluster.token("bob").await);
+    let to_a = Port::reserve();
+    let to_b = Port::reserve();
+    let a = node(&cluster, "a", &to_a).await;
+    let b = node(&cluster, "b", &to_b).await;
+    let alice = cluster.token("alice").await;
+    let bob = cluster.token("bob").await;
     coherent(&[&a, &b], &alice).await;
     coherent(&[&a, &b], &bob).await;
 

@@ -12,7 +12,8 @@ const MAX_REVOCATION_DELAY: u64 = 3_000;
 #[tokio::test(flavor = "multi_thread")]
 async fn a_revoked_token_is_soon_rejected_behind_nginx() {
     let cluster = Cluster::with_real_provider().await;
-    let (a, b) = (cluster.node("a").start().await, cluster.node("b").start().await);
+    let a = cluster.node("a").start().await;
+    let b = cluster.node("b").start().await;
     let carol = cluster.token("carol").await;
     coherent(&[&a, &b], &carol).await;
     let upstream = Upstream::start().await;

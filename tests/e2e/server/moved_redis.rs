@@ -25,7 +25,8 @@ async fn reports_the_cause(node: &Authmesh) {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_waits_at_a_redis_without_its_cluster() {
     let cluster = Cluster::with_real_provider().await;
-    let (alice, carol) = (cluster.token("alice").await, cluster.token("carol").await);
+    let alice = cluster.token("alice").await;
+    let carol = cluster.token("carol").await;
     let a = cluster.node("a").sections(REFUND).start().await;
     coherent(&[&a], &carol).await;
     revoke(&a, "alice").await;
@@ -64,7 +65,8 @@ async fn a_node_waits_at_a_redis_without_its_cluster() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_resumes_when_others_have_refilled_the_emptied_redis() {
     let mut cluster = Cluster::with_real_provider().await;
-    let (alice, carol) = (cluster.token("alice").await, cluster.token("carol").await);
+    let alice = cluster.token("alice").await;
+    let carol = cluster.token("carol").await;
     let a = cluster.node("a").sections(REFUND).start().await;
     coherent(&[&a], &carol).await;
     revoke(&a, "alice").await;
@@ -79,7 +81,8 @@ async fn a_node_resumes_when_others_have_refilled_the_emptied_redis() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_with_a_snapshot_bootstraps_a_new_redis() {
     let cluster = Cluster::with_real_provider().await;
-    let (alice, carol) = (cluster.token("alice").await, cluster.token("carol").await);
+    let alice = cluster.token("alice").await;
+    let carol = cluster.token("carol").await;
     let folder = tempfile::tempdir().unwrap();
     let disk = format!("\n[marks]\nsnapshot = \"{}\"\n", folder.path().join("marks").display());
     let mut a = cluster.node("a").sections(&format!("{REFUND}{disk}")).start().await;
@@ -97,11 +100,13 @@ async fn a_node_with_a_snapshot_bootstraps_a_new_redis() {
 #[tokio::test(flavor = "multi_thread")]
 async fn nodes_that_are_replaced_with_another_redis_wait() {
     let cluster = Cluster::with_real_provider().await;
-    let (alice, carol) = (cluster.token("alice").await, cluster.token("carol").await);
+    let alice = cluster.token("alice").await;
+    let carol = cluster.token("carol").await;
     let home = tempfile::tempdir().unwrap();
     let shell = format!("export XDG_STATE_HOME='{}'; exec \"$@\"", home.path().display());
     let node = |name: &str| cluster.node(name).sections(REFUND).shell(&shell);
-    let (mut a, b) = (node("a").start().await, node("b").start().await);
+    let mut a = node("a").start().await;
+    let b = node("b").start().await;
     coherent(&[&a, &b], &carol).await;
     revoke(&a, "alice").await;
     eventually("the nodes note the revocation, without the user's ID", async || {

@@ -74,7 +74,8 @@ struct SavedKeys {
 
 impl SavedKeys {
     async fn start() -> Self {
-        let (idp, folder) = (Idp::start().await, tempfile::tempdir().unwrap());
+        let idp = Idp::start().await;
+        let folder = tempfile::tempdir().unwrap();
         Self {
             jwks: save(folder.path(), "jwks.json", &idp.jwks().await),
             good: idp.token(Order::default()).await,
@@ -93,7 +94,9 @@ impl SavedKeys {
 #[tokio::test(flavor = "multi_thread")]
 async fn exit_codes_distinguish_refusals_and_usage_errors() {
     let saved = SavedKeys::start().await;
-    let (idp, good, jwks) = (&saved.idp, &saved.good, &*saved.jwks);
+    let idp = &saved.idp;
+    let good = &saved.good;
+    let jwks = &*saved.jwks;
     let issuer = idp.issuer();
     let strict = saved.strict(&issuer, &[]);
     let allows = |algorithm| saved.strict(&issuer, &["--algorithms", algorithm]);

@@ -61,7 +61,8 @@ async fn nodes_at_their_connection_limit_serve_health_checks_and_operators() {
     ] {
         let node = node(&idp, shell, server).await;
         let token = idp.token("alice");
-        let (mut kept, mut refused) = (Vec::new(), 0);
+        let mut kept = Vec::new();
+        let mut refused = 0;
         while refused < 5 {
             let (status, connection) = send_request(node.address(), &token).await;
             match status {

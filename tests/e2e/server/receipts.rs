@@ -31,7 +31,8 @@ async fn a_promised_revocation_is_made_after_its_node_was_killed() {
     let issued_at = |at: u64| idp.token_with(json!({ "sub": "alice", "iat": at }));
     // This node starts later, and cannot call the provider.
     let second = cluster.node("b").start().await;
-    let (refreshed, signed_in_again) = (issued_at(again_at), issued_at(again_at + 1));
+    let refreshed = issued_at(again_at);
+    let signed_in_again = issued_at(again_at + 1);
     wait_for_status(&second, &signed_in_again, 200, "a later token is accepted").await;
     wait_for_status(&second, &refreshed, 401, "the refreshed token is revoked").await;
     second.verify(&signed_in_again).await.expect(200, "a later token");

@@ -53,10 +53,8 @@ async fn disable_a_user(mode: &'static str) {
     let cluster = Cluster::start().await;
     let start = |name| node(&cluster, name, mode);
     let (a, b) = tokio::join!(start("a"), start("b"));
-    let (leaver, colleague) = (
-        old_token(&cluster, "leaver", "openid"),
-        old_token(&cluster, "colleague", "openid"),
-    );
+    let leaver = old_token(&cluster, "leaver", "openid");
+    let colleague = old_token(&cluster, "colleague", "openid");
     for node in [&a, &b] {
         node.verify(&leaver).await.expect(200, mode);
     }

@@ -63,8 +63,10 @@ fn assert_no_keys_in_log(node: &mut Authmesh, ring: &Path) {
 #[tokio::test(flavor = "multi_thread")]
 async fn revocations_apply_to_all_processes() {
     let cluster = Cluster::with_real_provider().await;
-    let (mut a, b) = (node(&cluster, "a").start().await, node(&cluster, "b").start().await);
-    let (alice, bob) = (cluster.token("alice").await, cluster.token("bob").await);
+    let mut a = node(&cluster, "a").start().await;
+    let b = node(&cluster, "b").start().await;
+    let alice = cluster.token("alice").await;
+    let bob = cluster.token("bob").await;
     coherent(&[&a, &b], &alice).await;
     coherent(&[&a, &b], &bob).await;
 
@@ -90,7 +92,8 @@ async fn revocations_apply_to_all_processes() {
 #[tokio::test(flavor = "multi_thread")]
 async fn nodes_recover_after_redis_was_suspended() {
     let cluster = Cluster::with_real_provider().await;
-    let (a, b) = (node(&cluster, "a").start().await, node(&cluster, "b").start().await);
+    let a = node(&cluster, "a").start().await;
+    let b = node(&cluster, "b").start().await;
     let [alice, bob, carol] = &cluster.tokens().await;
     coherent(&[&a, &b], bob).await;
     coherent(&[&a, &b], carol).await;
@@ -115,8 +118,10 @@ async fn nodes_recover_after_redis_was_suspended() {
 #[tokio::test(flavor = "multi_thread")]
 async fn nodes_restore_revocations_in_an_empty_redis() {
     let mut cluster = Cluster::with_real_provider().await;
-    let (a, b) = (node(&cluster, "a").start().await, node(&cluster, "b").start().await);
-    let (alice, carol) = (cluster.token("alice").await, cluster.token("carol").await);
+    let a = node(&cluster, "a").start().await;
+    let b = node(&cluster, "b").start().await;
+    let alice = cluster.token("alice").await;
+    let carol = cluster.token("carol").await;
     coherent(&[&a, &b], &carol).await;
     coherent(&[&a, &b], &alice).await;
     revoke(&a, "alice").await;
@@ -136,7 +141,8 @@ async fn nodes_restore_revocations_in_an_empty_redis() {
 #[tokio::test(flavor = "multi_thread")]
 async fn keys_can_be_rotated_without_a_restart() {
     let cluster = Cluster::with_real_provider().await;
-    let (mut a, b) = (node(&cluster, "a").start().await, node(&cluster, "b").start().await);
+    let mut a = node(&cluster, "a").start().await;
+    let b = node(&cluster, "b").start().await;
     let [alice, bob, carol] = cluster.tokens().await;
     coherent(&[&a, &b], &carol).await;
     coherent(&[&a, &b], &alice).await;
@@ -177,7 +183,8 @@ async fn keys_can_be_rotated_without_a_restart() {
             let row = status.lines().find(|line| line.starts_with(id)).unwrap();
             row.split_whitespace().map(str::to_owned).collect()
         };
-        let (new, old) = (row(&new), row(&old));
+        let new = row(&new);
+        let old = row(&old);
         // The columns are the key, its use, and the numbers of revocations, members and log entries. Nodes also store
         // how long revocations live.
         new[1..4] == ["encrypts", "3", "2"] && old[1..4] == ["decrypts", "0", "0"]

@@ -17,7 +17,8 @@ use super::steps::{
 #[tokio::test(flavor = "multi_thread")]
 async fn nodes_survive_the_failure_of_a_primary() {
     let cluster = Cluster::new(Idp::start().await, RedisCluster::start().await);
-    let (redis, urls) = (&cluster.redis, cluster.redis.urls());
+    let redis = &cluster.redis;
+    let urls = cluster.redis.urls();
     let node = |name| cluster.node(name).sections(REFUND);
     let a = node("a").start().await;
     // Configure only one address, which belongs to a replica. The node discovers the others.
@@ -90,7 +91,8 @@ impl NginxStack {
 #[tokio::test(flavor = "multi_thread")]
 async fn clients_of_nginx_during_an_outage_of_redis() {
     let cluster = Cluster::new(Idp::start().await, RedisCluster::start().await);
-    let (redis, urls) = (&cluster.redis, cluster.redis.urls());
+    let redis = &cluster.redis;
+    let urls = cluster.redis.urls();
     let node = |name| cluster.node(name).sections(REFUND);
     let a = node("a").start().await;
     let b = node("b").start().await;

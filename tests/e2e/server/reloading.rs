@@ -10,7 +10,8 @@ use super::steps::Load;
 #[tokio::test(flavor = "multi_thread")]
 async fn no_request_fails_while_routes_are_reloaded() {
     let idp = MockProvider::start().await;
-    let (node, token) = (Authmesh::start_quiet(&idp.issuer()).await, idp.token("alice"));
+    let node = Authmesh::start_quiet(&idp.issuer()).await;
+    let token = idp.token("alice");
     let request = http().get(format!("http://{}/verify/orders", node.address()));
     let load = Load::start(request.bearer_auth(&token));
     for (old, new) in [("/admin", "/reports"), ("/reports", "/admin")] {

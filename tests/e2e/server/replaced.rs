@@ -26,7 +26,8 @@ async fn a_pod_returns(redis: Option<RedisServer>) {
     let setup = GossipNodes::new(redis).await;
     // Starts a node as a pod of a StatefulSet.
     let pod = async |name: &str, at: usize| setup.node_with(name, at, "unique_names = true\n").await;
-    let (alice, carol) = (setup.cluster.token("alice").await, setup.cluster.token("carol").await);
+    let alice = setup.cluster.token("alice").await;
+    let carol = setup.cluster.token("carol").await;
     let (a, b, mut c) = tokio::join!(pod("a", 0), pod("b", 1), pod("c", 2));
     coherent(&[&a, &b, &c], &carol).await;
     let receipt = a.revoke(&json!({ "subject": "alice", "wait_for": "all_live" })).await;

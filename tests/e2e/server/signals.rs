@@ -31,7 +31,8 @@ fn node(listen: &Port, more: &[(&str, &str)]) -> Process {
 async fn sigterm_stops_nodes_that_wait_for_redis() {
     let folder = tempfile::tempdir().unwrap();
     let ring = key_ring(folder.path());
-    let (listen, redis) = (Port::reserve(), Port::reserve());
+    let listen = Port::reserve();
+    let redis = Port::reserve();
     let redis = format!("redis://{}", redis.address());
     let more = [
         ("AUTHMESH_REDIS_URL", &*redis),
@@ -71,7 +72,8 @@ async fn systemd_learns_whether_the_node_has_started() {
         (format!("@{path}"), SocketAddr::from_abstract_name(&path)),
     ] {
         let systemd = UnixDatagram::bind_addr(&address.unwrap()).unwrap();
-        let (listen, mut message) = (Port::reserve(), [0; 64]);
+        let listen = Port::reserve();
+        let mut message = [0; 64];
 
         let invalid = [("NOTIFY_SOCKET", &*variable), ("AUTHMESH_REDIS_URL", "no URL")];
         let exit = node(&listen, &invalid).ended(Duration::from_secs(60)).await;

@@ -60,7 +60,8 @@ async fn sign_out(node: &Authmesh, user: &str) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_stalled_log_blocks_no_request() {
-    let (idp, pipe) = (MockProvider::start().await, Pipe::new());
+    let idp = MockProvider::start().await;
+    let pipe = Pipe::new();
     let mut node = Authmesh::builder(&idp.issuer())
         .shell(&format!("exec \"$@\" 2> {}", pipe.path.display()))
         .start()
@@ -87,7 +88,8 @@ async fn a_stalled_log_blocks_no_request() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn nodes_keep_serving_without_standard_error() {
-    let (idp, pipe) = (MockProvider::start().await, Pipe::new());
+    let idp = MockProvider::start().await;
+    let pipe = Pipe::new();
     for (what, log) in [
         ("a closed pipe", ">(exec true)"),
         ("a full disk", "/dev/full"),
@@ -125,7 +127,8 @@ async fn node_with_audit_log(idp: &MockProvider, path: &Path) -> Authmesh {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_stalled_audit_log_blocks_no_request_and_loses_no_line() {
-    let (idp, pipe) = (MockProvider::start().await, Pipe::new());
+    let idp = MockProvider::start().await;
+    let pipe = Pipe::new();
     let node = node_with_audit_log(&idp, &pipe.path).await;
     let expected: Vec<String> = (0..SIGN_OUTS_TO_FILL_PIPE).map(|user| format!("user-{user}")).collect();
     for user in &expected {
@@ -138,7 +141,8 @@ async fn a_stalled_audit_log_blocks_no_request_and_loses_no_line() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn nodes_start_before_the_reader_of_their_audit_file() {
-    let (idp, pipe) = (MockProvider::start().await, Pipe::new());
+    let idp = MockProvider::start().await;
+    let pipe = Pipe::new();
     let Pipe { path, reader, _folder } = pipe;
     drop(reader);
     let node = node_with_audit_log(&idp, &path).await;

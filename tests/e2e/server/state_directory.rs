@@ -188,7 +188,8 @@ fn spawn_with_flag(folder: &Path) -> Process {
 
 /// Starts a node with `--state-dir`, and returns it with the URL that it logs.
 async fn start_with_flag(folder: &Path) -> (Process, String) {
-    let (mut node, mut url) = (spawn_with_flag(folder), None);
+    let mut node = spawn_with_flag(folder);
+    let mut url = None;
     eventually("the node serves", async || {
         let log = node.log();
         assert!(node.is_alive(), "{log}");
@@ -204,9 +205,11 @@ async fn start_with_flag(folder: &Path) -> (Process, String) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn commands_find_a_node_on_free_ports_by_its_state_directory() {
-    let (idp, folder) = (MockProvider::start().await, tempfile::tempdir().unwrap());
+    let idp = MockProvider::start().await;
+    let folder = tempfile::tempdir().unwrap();
     let run = |code, command: &str| run_cli(folder.path(), code, &format!("{command} --state-dir state"));
-    let (alice, bob) = (idp.token("alice"), idp.token("bob"));
+    let alice = idp.token("alice");
+    let bob = idp.token("bob");
     write_config(folder.path(), &idp, "");
     assert_has(&run(2, "status"), &["no node has been started"]);
 
@@ -234,7 +237,8 @@ async fn commands_find_a_node_on_free_ports_by_its_state_directory() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_invalid_configuration_file_does_not_block_a_sign_out() {
-    let (idp, folder) = (MockProvider::start().await, tempfile::tempdir().unwrap());
+    let idp = MockProvider::start().await;
+    let folder = tempfile::tempdir().unwrap();
     std::fs::write(folder.path().join("credential"), ADMIN_TOKEN).unwrap();
     write_config(folder.path(), &idp, "token_file = \"credential\"");
     let (_node, url) = start_with_flag(folder.path()).await;

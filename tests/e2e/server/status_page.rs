@@ -48,10 +48,8 @@ pub(super) async fn run_script(name: &str, setup: &Value) -> Result<(), String> 
 
 /// Revokes in the page of a node. `receipts.mjs` describes the steps. `SCREENSHOTS` names a folder for pictures.
 async fn check_receipts(node: &Authmesh, steps: Value) {
-    let (url, screenshots) = (
-        format!("http://{}", node.admin_address()),
-        std::env::var("SCREENSHOTS").ok(),
-    );
+    let url = format!("http://{}", node.admin_address());
+    let screenshots = std::env::var("SCREENSHOTS").ok();
     let setup = json!({ "url": url, "credential": ADMIN_TOKEN, "steps": steps, "screenshots": screenshots });
     let result = run_script("receipts.mjs", &setup).await;
     result.unwrap_or_else(|error| panic!("{error}"));
@@ -75,7 +73,8 @@ async fn the_page_is_green_only_for_a_complete_sign_out() {
     let closed_port = Port::reserve();
     // The provider of `web` is down. `api_keys` has token records, but no node has their database.
     let web = idp.issuer();
-    let (desktop, api_keys) = (format!("{web}/desktop"), format!("{web}/api-keys"));
+    let desktop = format!("{web}/desktop");
+    let api_keys = format!("{web}/api-keys");
     let mut issuers = format!(
         "[issuers.sign_out]\nsubject = [\"POST http://{}/{{subject}}\"]\n",
         closed_port.address()
@@ -86,7 +85,8 @@ async fn the_page_is_green_only_for_a_complete_sign_out() {
         issuers += "claims = [\"tenant=/client_id\", \"username=/sub\"]\n";
     }
     let start = |name| cluster.node(name).issuer(&issuers).start();
-    let (a, b) = (start("a").await, start("b").await);
+    let a = start("a").await;
+    let b = start("b").await;
     eventually("the nodes know each other", async || {
         let receipt = a.revoke(&json!({ "jti": "none", "issuer": web })).await;
         receipt["missing"] == json!([]) && receipt["confirmed_by"] != json!([])

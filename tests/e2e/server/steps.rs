@@ -166,7 +166,8 @@ pub(super) struct Load {
 
 impl Load {
     pub(super) fn start(request: RequestBuilder) -> Self {
-        let (responses, is_stopped) = (Arc::new(AtomicUsize::new(0)), Arc::new(AtomicBool::new(false)));
+        let responses = Arc::new(AtomicUsize::new(0));
+        let is_stopped = Arc::new(AtomicBool::new(false));
         Self {
             responses: Arc::clone(&responses),
             is_stopped: Arc::clone(&is_stopped),

@@ -23,8 +23,11 @@ type Edit<'a> = (&'a str, &'a str);
 /// `patience` raises the timeout for a handshake, for a busy machine. `no_keep_alive` makes the proxy open a connection
 /// for each request.
 async fn assert_renewal_fails_no_request(kind: Kind, snippet: &str, patience: Edit<'_>, no_keep_alive: Edit<'_>) {
-    let (idp, upstream, authority) = (MockProvider::start().await, Upstream::start().await, Authority::new());
-    let (mut node, token) = (Authmesh::start_quiet(&idp.issuer()).await, idp.token("alice"));
+    let idp = MockProvider::start().await;
+    let upstream = Upstream::start().await;
+    let authority = Authority::new();
+    let mut node = Authmesh::start_quiet(&idp.issuer()).await;
+    let token = idp.token("alice");
     node.enable_tls(&authority, &authority.sign_for("first", &["127.0.0.1", NAME]))
         .await;
     node.verify(&token).await.expect(200, "the node has the JWKS");
@@ -91,8 +94,11 @@ async fn no_request_through_envoy_fails_while_the_certificate_is_renewed() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn commands_verify_the_certificate_unless_they_are_local() {
-    let (idp, authority, other_authority) = (MockProvider::start().await, Authority::new(), Authority::new());
-    let (mut node, token) = (Authmesh::start_quiet(&idp.issuer()).await, idp.token("alice"));
+    let idp = MockProvider::start().await;
+    let authority = Authority::new();
+    let other_authority = Authority::new();
+    let mut node = Authmesh::start_quiet(&idp.issuer()).await;
+    let token = idp.token("alice");
     node.enable_tls(&authority, &authority.sign_for("first", &["127.0.0.1"]))
         .await;
     node.verify(&token).await.expect(200, "a valid token");
@@ -101,7 +107,8 @@ async fn commands_verify_the_certificate_unless_they_are_local() {
     std::fs::copy(authority.certificate(), folder.join("ca.crt")).unwrap();
     std::fs::copy(other_authority.certificate(), folder.join("other.crt")).unwrap();
     let run = |code, arguments: &str| run_cli(folder, code, arguments);
-    let (server, admin) = (node.address(), node.admin_address());
+    let server = node.address();
+    let admin = node.admin_address();
     let remote = format!("--url https://{admin} --token-file admin-token");
 
     for (command, failure, success) in [

@@ -77,7 +77,8 @@ async fn verified(node: &Authmesh, token: &str) -> Value {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn services_use_token_records_over_http() {
-    let (cluster, mut postgres) = (Cluster::start().await, Postgres::start().await);
+    let cluster = Cluster::start().await;
+    let mut postgres = Postgres::start().await;
     let tokens = tokens_section(&cluster, &postgres);
     let config = write_config(&cluster, &tokens);
     let file = config.to_str().unwrap();
@@ -89,7 +90,8 @@ async fn services_use_token_records_over_http() {
     }
 
     let start = async |name: &str| Node::start(cluster.node(name), &tokens).await;
-    let (a, b) = (start("a").await, start("b").await);
+    let a = start("a").await;
+    let b = start("b").await;
     let scopes = ["issue", "read", "end", "sign"].map(|scope| format!("tokens:{scope}"));
     let mut create = vec!["tokens", "create", "--owner", "sign-up"];
     create.extend(scopes.iter().flat_map(|scope| ["--scope", scope]));
@@ -100,7 +102,8 @@ async fn services_use_token_records_over_http() {
     // An API key works on every node, and on none after its end.
     let order = json!({ "kind": "api-key", "owner": "alice", "scopes": ["read"] });
     let made = a.create(service, order).await;
-    let (id, key) = (made["id"].as_str().unwrap(), made["value"].as_str().unwrap());
+    let id = made["id"].as_str().unwrap();
+    let key = made["value"].as_str().unwrap();
     for _ in 0..2 {
         let verified = b.authmesh.verify(key).await;
         assert_eq!(verified.expect(200, "a live key").header("x-auth-subject"), "alice");
@@ -150,7 +153,8 @@ async fn services_use_token_records_over_http() {
     // What is not a key is refused without a word about users.
     let order = json!({ "kind": "api-key", "owner": "🧑\u{200d}🚀 '; --" });
     let made = a.create(service, order).await;
-    let (id, other) = (made["id"].as_str().unwrap(), made["value"].as_str().unwrap());
+    let id = made["id"].as_str().unwrap();
+    let other = made["value"].as_str().unwrap();
     let cut = &other[..other.len() - 1];
     let wrong = format!("{cut}{}", if other.ends_with('0') { '1' } else { '0' });
     for value in [cut, &wrong, "ghp_16C7e42F292c6912E7710c838347Ae178B4a"] {
@@ -181,7 +185,8 @@ async fn services_use_token_records_over_http() {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_cache_api_cannot_reach_token_records() {
     const CACHE: &str = "end-to-end-cache-credential";
-    let (cluster, postgres) = (Cluster::start().await, Postgres::start().await);
+    let cluster = Cluster::start().await;
+    let postgres = Postgres::start().await;
     let tokens = tokens_section(&cluster, &postgres);
     let (code, output) = authmesh(&[
         "tokens",

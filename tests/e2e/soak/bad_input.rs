@@ -32,7 +32,8 @@ async fn wait_for_increase(setup: &Nodes, counter: &str, since: &Value, by: u64)
 
 /// Waits until all messages have been counted, so that the counters remain the same for ten polls.
 async fn stable_counts(setup: &Nodes) -> Value {
-    let (mut last, mut polls) = (Value::Null, 0);
+    let mut last = Value::Null;
+    let mut polls = 0;
     eventually("the counters remain the same", async || {
         let counts = counts(setup).await;
         let now = json!([counts["unopened"], counts["limited"], counts["malformed"]]);

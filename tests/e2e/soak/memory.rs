@@ -140,10 +140,12 @@ impl Drop for ControlGroup {
 
 /// Sends requests about many things: those about one thing one after the other. Each has to succeed.
 async fn send(things: u64, requests: impl Fn(u64) -> Vec<RequestBuilder> + Send + Sync + 'static) {
-    let (next, requests) = (Arc::new(AtomicU64::new(0)), Arc::new(requests));
+    let next = Arc::new(AtomicU64::new(0));
+    let requests = Arc::new(requests);
     let mut clients = JoinSet::new();
     for _ in 0..CLIENTS {
-        let (next, requests) = (Arc::clone(&next), Arc::clone(&requests));
+        let next = Arc::clone(&next);
+        let requests = Arc::clone(&requests);
         clients.spawn(async move {
             loop {
                 let thing = next.fetch_add(1, Ordering::Relaxed);
@@ -168,7 +170,8 @@ async fn stats(fleet: &Fleet, name: &str) -> u64 {
 
 /// Checks that one kind uses most of the caches, and that little else uses memory.
 async fn fills(fleet: &Fleet, group: &ControlGroup, kind: &str, size: u64) {
-    let (held, used) = (stats(fleet, kind).await, group.used());
+    let held = stats(fleet, kind).await;
+    let used = group.used();
     println!(
         "{kind}: {} of {} MiB; the container uses {} MiB",
         held / MIB,
@@ -189,10 +192,12 @@ async fn automatic_memory_fits_into_its_container() {
         path: group.script(scratch.path(), &Program::authmesh().path),
         environment: Vec::new(),
     };
-    let (port, credential) = (Port::reserve(), scratch.path().join("credential"));
+    let port = Port::reserve();
+    let credential = scratch.path().join("credential");
     std::fs::write(&credential, CREDENTIAL).unwrap();
     let config = |node_site: &NodeSite| {
-        let (base_config, listen) = (node_site.base_config(&idp.issuer(), "info"), port.address());
+        let base_config = node_site.base_config(&idp.issuer(), "info");
+        let listen = port.address();
         // Tokens are used at once, and clocks differ by a moment.
         let base_config = base_config.replace("leeway = \"0s\"\n", "");
         format!(
@@ -205,11 +210,9 @@ async fn automatic_memory_fits_into_its_container() {
     assert_eq!(size, MEMORY_LIMIT / 4);
 
     // More than fits, first of one kind, then of the other. What is used more replaces what is used less.
-    let (idp, client, url) = (
-        Arc::clone(&idp),
-        http(),
-        format!("http://{}/verify", fleet.node(0).address()),
-    );
+    let idp = Arc::clone(&idp);
+    let client = http();
+    let url = format!("http://{}/verify", fleet.node(0).address());
     let padding = "x".repeat(11 << 10);
     let tokens = move |user| {
         let token = idp.token_with(json!({ "sub": format!("user-{user}"), "padding": padding }));
@@ -217,7 +220,9 @@ async fn automatic_memory_fits_into_its_container() {
     };
     send(size / (10 << 10), tokens).await;
     fills(&fleet, &group, "verdict_bytes", size).await;
-    let (client, url, value) = (http(), port.url("/v1/cache/orders"), json!("y".repeat(11 << 10)));
+    let client = http();
+    let url = port.url("/v1/cache/orders");
+    let value = json!("y".repeat(11 << 10));
     let entries = move |key| {
         let url = format!("{url}/{key}");
         let requests = [

@@ -92,11 +92,13 @@ async fn simulate_members(redis: RedisAdapter, sealer: Sealer) {
 async fn an_open_status_page_costs_little_and_stays_responsive() {
     tools::require("chromium");
     let _cluster_lock = lock_test_cluster().await;
-    let (idp, redis) = (MockProvider::start().await, RedisServer::start(&[]).await);
+    let idp = MockProvider::start().await;
+    let redis = RedisServer::start(&[]).await;
     let scratch = tempfile::tempdir().unwrap();
     let ring = key_ring(scratch.path());
     let config = |node_site: &NodeSite| {
-        let (base_config, url) = (node_site.base_config(&idp.issuer(), "info"), redis.url());
+        let base_config = node_site.base_config(&idp.issuer(), "info");
+        let url = redis.url();
         // Tokens are used at once, and clocks differ by a moment.
         let base_config = base_config.replace("leeway = \"0s\"\n", "");
         let base_config = base_config.replace("[log]\n", "[log]\nrefusals = 1000\n");

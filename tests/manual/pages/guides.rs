@@ -31,8 +31,10 @@ uvicorn() { "$PYTHON" -m uvicorn "$@"; }"#;
 
 #[tokio::test]
 async fn fastapi_signs_a_user_out_without_a_proxy() {
-    let (node, service) = ("docs/run/one-node.md", block("README.md", "FastAPI()").text);
-    let (configuration, serve) = (block(node, "[[issuers]]").text, block(node, "authmesh serve").text);
+    let node = "docs/run/one-node.md";
+    let service = block("README.md", "FastAPI()").text;
+    let configuration = block(node, "[[issuers]]").text;
+    let serve = block(node, "authmesh serve").text;
     let curl = r#"curl -si -H "Authorization: Bearer $(cat token.txt)" http://127.0.0.1:8000"#;
     let printed = Reader::new("fastapi_signs_a_user_out_without_a_proxy")
         .run("provider\ntoken > token.txt")
@@ -118,7 +120,8 @@ docker() {
 #[tokio::test]
 async fn a_container_with_a_volume_revokes_without_a_chosen_credential() {
     let page = "docs/start/install.md";
-    let (run, revoke) = (block(page, "docker run").text, block(page, "docker exec").text);
+    let run = block(page, "docker run").text;
+    let revoke = block(page, "docker exec").text;
     let printed = Reader::new("a_container_with_a_volume_revokes_without_a_chosen_credential")
         .run("provider")
         .run(DOCKER)

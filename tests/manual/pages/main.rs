@@ -57,7 +57,8 @@ async fn readme_signs_a_user_out_on_three_nodes() {
 
 #[tokio::test]
 async fn quickstart_signs_a_user_out_with_and_without_redis() {
-    let (quickstart, outage) = ("docs/start/quickstart.md", "docs/start/redis-outage.md");
+    let quickstart = "docs/start/quickstart.md";
+    let outage = "docs/start/redis-outage.md";
     let printed = Reader::new("quickstart_signs_a_user_out_with_and_without_redis")
         .follow(quickstart)
         .follow(outage)

@@ -73,7 +73,8 @@ async fn documented_lists_revoke_their_tokens() {
     let mut expected = String::new();
     for example in &EXAMPLES {
         let Example { file, claim, .. } = example;
-        let (list, command) = (block(PAGE, example.list).text, block(PAGE, file).text);
+        let list = block(PAGE, example.list).text;
+        let command = block(PAGE, file).text;
         let subject = if *claim == "sub" { "" } else { "-d sub=frank" };
         reader = reader.run("tokens=()");
         for value in example.revoked.iter().chain(example.spared) {
@@ -86,7 +87,8 @@ async fn documented_lists_revoke_their_tokens() {
             .run(&format!("code=0; {} >&2 || code=$?", command.trim_end()))
             .run("echo \"exit code $code\"; verify_all");
 
-        let (revoked, spared) = (example.revoked.len(), example.spared.len());
+        let revoked = example.revoked.len();
+        let spared = example.spared.len();
         expected += &format!(
             "{file}\n{}exit code {}\n{}{}",
             "200\n".repeat(revoked + spared),

@@ -117,7 +117,8 @@ impl Reader {
         for program in ["unshare", "ip", "nginx", "node", "redis-server", "redis-cli", "curl"] {
             tools::require(program);
         }
-        let (folder, authority) = (tempfile::tempdir().unwrap(), Authority::new());
+        let folder = tempfile::tempdir().unwrap();
+        let authority = Authority::new();
         let path = folder.path();
         prepare(path, &authority);
         let search_path = format!("{}:{}", path.join("bin").display(), std::env::var("PATH").unwrap());
@@ -162,7 +163,8 @@ impl Reader {
 
 /// Creates the reader's clone, programs and certificates.
 fn prepare(path: &Path, authority: &Authority) {
-    let (clone, bin) = (path.join("clone"), path.join("bin"));
+    let clone = path.join("clone");
+    let bin = path.join("bin");
     for folder in [&clone, &bin] {
         std::fs::create_dir(folder).unwrap();
     }
@@ -179,7 +181,8 @@ fn prepare(path: &Path, authority: &Authority) {
         )
         .unwrap();
     }
-    let (server, client) = (authority.sign_for("world", &HOSTS), authority.sign("client"));
+    let server = authority.sign_for("world", &HOSTS);
+    let client = authority.sign("client");
     for (from, to) in [
         (authority.certificate(), "authority.pem"),
         (&server.certificate, "world.pem"),

@@ -52,7 +52,8 @@ impl System {
             let line = unit.lines().find_map(|line| line.strip_prefix(name));
             line.unwrap_or_else(|| panic!("{name} is missing in {unit}")).to_owned()
         };
-        let (user, line) = (setting("User="), setting("ExecStart="));
+        let user = setting("User=");
+        let line = setting("ExecStart=");
         let line: Vec<&str> = line.split(' ').collect();
         let mut node = self.root.start(&format!("{user}:{}", setting("Group=")), &line);
         node.answering(&self.listen.url("/readyz"), TIMEOUT).await.unwrap();
@@ -68,7 +69,8 @@ impl System {
 
 /// The package with a lower version, and with the program in `$AUTHMESH_PREVIOUS_BIN`, if that is set.
 fn previous(package: &Path, scratch: &Path) -> PathBuf {
-    let (folder, older) = (scratch.join("older"), scratch.join("older.deb"));
+    let folder = scratch.join("older");
+    let older = scratch.join("older.deb");
     run(Command::new("dpkg-deb").arg("--raw-extract").arg(package).arg(&folder));
     let control = folder.join("DEBIAN/control");
     let text = std::fs::read_to_string(&control).unwrap();
@@ -82,16 +84,19 @@ fn previous(package: &Path, scratch: &Path) -> PathBuf {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn debian_package_keeps_revocations_through_an_upgrade() {
-    let (package, scratch) = (file(".deb"), tempfile::tempdir().unwrap());
+    let package = file(".deb");
+    let scratch = tempfile::tempdir().unwrap();
     let system = System {
         root: Root::debian(),
         listen: Port::reserve(),
     };
-    let (idp, admin) = (MockProvider::start().await, Port::reserve());
+    let idp = MockProvider::start().await;
+    let admin = Port::reserve();
     system.install(&previous(&package, scratch.path()));
     system.configure(&idp.issuer(), &admin);
 
-    let (alice, bob) = (idp.token("alice"), idp.token("bob"));
+    let alice = idp.token("alice");
+    let bob = idp.token("bob");
     let mut node = system.start().await;
     assert_eq!((system.status(&alice).await, system.status(&bob).await), (200, 200));
     let revoke = ["authmesh", "revoke", "--config", CONFIGURATION, "--subject", "alice"];

@@ -104,7 +104,8 @@ fn program_runs_on_the_kernels_of_the_guide() {
 async fn image_runs_as_its_user_with_a_read_only_root() {
     let root = Root::empty();
     let config = Layout::open().unpack(root.path());
-    let (idp, listen) = (MockProvider::start().await, Port::reserve());
+    let idp = MockProvider::start().await;
+    let listen = Port::reserve();
     // What a container engine provides.
     let write = |path: &str, text: &str| std::fs::write(root.path().join(path), text).unwrap();
     root.add_devices();

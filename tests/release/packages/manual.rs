@@ -69,7 +69,8 @@ fn debian_has_the_packages_of_the_quickstart() {
 
 #[tokio::test]
 async fn debian_package_is_installed_as_documented() {
-    let (root, package) = (Root::debian(), file(".deb"));
+    let root = Root::debian();
+    let package = file(".deb");
     let packages = root.path().join("target/packages");
     std::fs::create_dir_all(&packages).unwrap();
     std::fs::copy(&package, packages.join(package.file_name().unwrap())).unwrap();
@@ -87,7 +88,8 @@ async fn debian_package_is_installed_as_documented() {
 
 #[tokio::test]
 async fn image_runs_as_documented() {
-    let (root, layout) = (Root::empty(), Layout::open());
+    let root = Root::empty();
+    let layout = Layout::open();
     let config = layout.unpack(root.path());
     root.add_devices();
     let line = [words(&config["Entrypoint"]), words(&config["Cmd"])].concat();

@@ -226,7 +226,8 @@ impl Authmesh {
 
     /// Waits until a GET of a path on the forward-auth listener returns a 2xx status.
     pub(crate) async fn answering(&mut self, path: &str, deadline: Duration) -> Result<(), NotReady> {
-        let (client, url) = (trusting(self.ca_file.as_deref()), self.url(path));
+        let client = trusting(self.ca_file.as_deref());
+        let url = self.url(path);
         self.process.answering_client(&client, &url, deadline).await
     }
 

@@ -106,7 +106,8 @@ impl Fleet {
             namespaces,
         };
         for node_site in sites {
-            let (name, run) = (node_name(node_site.index), fleet.node_command(node_site.index));
+            let name = node_name(node_site.index);
+            let run = fleet.node_command(node_site.index);
             let text = config(&node_site);
             fleet
                 .nodes

@@ -142,8 +142,10 @@ impl GossipProxy {
 
         let runtime = self.runtime.as_ref().expect("the proxy is not dropped");
         let _runtime_context = runtime.enter();
-        let (udp, tcp) = (UdpSocket::bind(advertise), TcpListener::bind(advertise));
-        let (udp, tcp) = (udp.expect("a free address"), tcp.expect("a free address"));
+        let udp = UdpSocket::bind(advertise);
+        let tcp = TcpListener::bind(advertise);
+        let udp = udp.expect("a free address");
+        let tcp = tcp.expect("a free address");
         udp.set_nonblocking(true).expect("a non-blocking socket");
         tcp.set_nonblocking(true).expect("a non-blocking socket");
         state.add(node, udp.try_clone().expect("a second handle of a socket"));

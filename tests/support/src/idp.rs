@@ -204,7 +204,8 @@ impl Idp {
     }
 
     async fn launch(&mut self) -> Result<(), NotReady> {
-        let (port, host) = (self.port.number().to_string(), self.port.address().ip().to_string());
+        let port = self.port.number().to_string();
+        let host = self.port.address().ip().to_string();
         self.running = SPARE_PROCESSES.lock().pop();
         if self.running.is_some() {
             let keys = self.project.join("keys.json");
@@ -212,7 +213,8 @@ impl Idp {
                 .await;
             return Ok(());
         }
-        let (control, mut node) = (Port::reserve(), command("node"));
+        let control = Port::reserve();
+        let mut node = command("node");
         node.args(["idp.mjs", "--keys", "keys.json", "--port", &port, "--host", &host])
             .args(["--control", &control.number().to_string()])
             .current_dir(&self.project);

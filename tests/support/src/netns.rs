@@ -64,7 +64,8 @@ impl Namespaces {
         // From here on, dropping removes everything that exists.
         let namespaces = Self::claim_network(count)?;
         for index in 0..count {
-            let (name, port) = (namespaces.name(index), format!("p{index}"));
+            let name = namespaces.name(index);
+            let port = format!("p{index}");
             let address = format!("{}/24", namespaces.address(index));
             let hub = namespaces.hub();
             ip(&["netns", "add", &name])?;
@@ -107,7 +108,8 @@ impl Namespaces {
                 network,
                 count,
             };
-            let (hub, interface) = (namespaces.hub(), format!("{NAME_PREFIX}-{high}-{low}"));
+            let hub = namespaces.hub();
+            let interface = format!("{NAME_PREFIX}-{high}-{low}");
             ip(&["netns", "add", &hub])?;
             // The name of this interface reserves the network, because it must be unique.
             let claimed = ip(&[

@@ -106,7 +106,8 @@ pub(crate) fn noop(scratch: &TempDir, port: &Port) -> Command {
 }
 
 pub(crate) fn tls(scratch: &TempDir, port: &Port, signed: &CertifiedKey, upstream: SocketAddr) -> Command {
-    let (certificate, key) = (signed.certificate.display(), signed.key.display());
+    let certificate = signed.certificate.display();
+    let key = signed.key.display();
     let listen = format!("listen ${{LISTEN}} ssl;\n    ssl_certificate {certificate};\n    ssl_certificate_key {key};");
     nginx_command(&NO_AUTH.replace("listen ${LISTEN};", &listen), scratch, port, upstream)
 }

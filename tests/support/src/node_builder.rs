@@ -96,7 +96,8 @@ impl NodeBuilder {
 
     /// Returns the configuration of this node at a site.
     pub fn config(&self, site: &NodeSite) -> String {
-        let (explain, leeway) = ("explain = true\n", "leeway = \"0s\"\n");
+        let explain = "explain = true\n";
+        let leeway = "leeway = \"0s\"\n";
         let mut text = site
             .base_config(&self.issuer_url, self.log_level)
             .replace(explain, &format!("{explain}{}", self.server_lines))
@@ -104,7 +105,8 @@ impl NodeBuilder {
         // The basic configuration ends in that section.
         text += &self.danger_lines;
         if let Some(ring) = &self.key_ring {
-            let (name, lines) = (&self.name, &self.cluster_lines);
+            let name = &self.name;
+            let lines = &self.cluster_lines;
             text += &format!("\n[cluster]\nnode = {name:?}\nkey_ring_file = {ring:?}\n{lines}");
         }
         if !self.redis_urls.is_empty() {

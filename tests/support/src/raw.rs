@@ -57,7 +57,8 @@ pub async fn exchange(address: SocketAddr, request: &[u8], deadline: Duration) -
 
 async fn send_and_read(address: SocketAddr, request: &[u8]) -> Result<Vec<u8>> {
     let (reader, mut writer) = TcpStream::connect(address).await?.into_split();
-    let (mut reader, mut response) = (reader.take(MAX_RESPONSE_BYTES), Vec::new());
+    let mut reader = reader.take(MAX_RESPONSE_BYTES);
+    let mut response = Vec::new();
     // Read and write concurrently, because servers may respond to an invalid request before they have read all of it.
     let (_, read) = tokio::join!(writer.write_all(request), reader.read_to_end(&mut response));
     match read {

@@ -166,7 +166,8 @@ impl RedisCluster {
             self.cli_or_panic(n, &["CLUSTER", "SET-CONFIG-EPOCH", &(n + 1).to_string()])
                 .await;
             if n < PRIMARIES {
-                let (first, end) = (SLOTS * n / PRIMARIES, SLOTS * (n + 1) / PRIMARIES);
+                let first = SLOTS * n / PRIMARIES;
+                let end = SLOTS * (n + 1) / PRIMARIES;
                 let range = [first.to_string(), (end - 1).to_string()];
                 self.cli_or_panic(n, &["CLUSTER", "ADDSLOTSRANGE", &range[0], &range[1]])
                     .await;
@@ -197,7 +198,8 @@ impl RedisCluster {
 
     /// Introduces a node to the first one.
     async fn meet(&self, n: usize) {
-        let (port, bus_port) = (self.port(n).to_string(), self.nodes[n].addresses.bus_port.to_string());
+        let port = self.port(n).to_string();
+        let bus_port = self.nodes[n].addresses.bus_port.to_string();
         self.cli_or_panic(0, &["CLUSTER", "MEET", &self.ip(n), &port, &bus_port])
             .await;
     }
@@ -372,7 +374,8 @@ impl RedisCluster {
     /// Starts to migrate a hash slot from one node to another.
     pub async fn begin_move(&self, slot: u16, from: usize, to: usize) {
         let slot = slot.to_string();
-        let (source, target) = (self.id(from).await, self.id(to).await);
+        let source = self.id(from).await;
+        let target = self.id(to).await;
         self.cli_or_panic(to, &["CLUSTER", "SETSLOT", &slot, "IMPORTING", &source])
             .await;
         self.cli_or_panic(from, &["CLUSTER", "SETSLOT", &slot, "MIGRATING", &target])
@@ -409,7 +412,8 @@ impl RedisCluster {
             left.trim() == "0"
         })
         .await;
-        let (slot, target) = (slot.to_string(), self.id(to).await);
+        let slot = slot.to_string();
+        let target = self.id(to).await;
         for n in [to, from] {
             self.cli_or_panic(n, &["CLUSTER", "SETSLOT", &slot, "NODE", &target])
                 .await;

@@ -152,7 +152,8 @@ async fn serve(number: usize, mut client: TcpStream, state: Arc<Mutex<RelayState
     let filter = Mutex::new(filter);
     loop {
         client.set_nodelay(true).and(upstream.set_nodelay(true))?;
-        let ((from_client, to_client), (from_server, to_server)) = (client.split(), upstream.split());
+        let (from_client, to_client) = client.split();
+        let (from_server, to_server) = upstream.split();
         let requests = copy(from_client, to_server, number, Direction::Request, &filter);
         let responses = copy(from_server, to_client, number, Direction::Response, &filter);
         let command = tokio::select! {

@@ -141,7 +141,8 @@ async fn read_request(connection: &mut BufReader<TcpStream>) -> Option<UpstreamR
     let head = read_head(connection).await?;
     let mut lines = head.trim_end().split("\r\n");
     let mut request_line = lines.next()?.split(' ');
-    let (method, target) = (request_line.next()?.to_owned(), request_line.next()?.to_owned());
+    let method = request_line.next()?.to_owned();
+    let target = request_line.next()?.to_owned();
     let headers: Vec<(String, String)> = lines
         .filter_map(|line| line.split_once(':'))
         .map(|(name, value)| (name.to_ascii_lowercase(), value.trim().to_owned()))

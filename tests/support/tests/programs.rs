@@ -180,7 +180,8 @@ async fn identity_provider_supports_rotations_and_faults() {
                 ..Order::default()
             })
             .await;
-        let (header, claims) = (forge::header(&token), forge::claims(&token));
+        let header = forge::header(&token);
+        let claims = forge::claims(&token);
         assert_eq!(
             (header["typ"].as_str(), header["alg"].as_str()),
             (Some("at+jwt"), Some(alg))
@@ -193,14 +194,16 @@ async fn identity_provider_supports_rotations_and_faults() {
         assert_eq!(claims["exp"].as_u64().unwrap() - claims["iat"].as_u64().unwrap(), 7);
     }
     let kid = async |idp: &Idp| forge::header(&idp.token(Order::default()).await)["kid"].clone();
-    let (first, set) = (kid(&idp).await, idp.jwks().await);
+    let first = kid(&idp).await;
+    let set = idp.jwks().await;
     assert!(
         set.contains(first.as_str().unwrap()) && !set.contains("\"d\""),
         "the key set must not contain private keys: {set}"
     );
 
     idp.rotate(true).await;
-    let (second, set) = (kid(&idp).await, idp.jwks().await);
+    let second = kid(&idp).await;
+    let set = idp.jwks().await;
     assert_ne!(first, second);
     assert!(
         set.contains(first.as_str().unwrap()) && set.contains(second.as_str().unwrap()),
@@ -397,7 +400,8 @@ async fn go_middleware_describes_the_request_and_forwards_all_responses() {
     let lines: Vec<&[u8]> = forwarded.iter().chain(&forged).map(|line| line.as_bytes()).collect();
     for target in ["/real?a=1", "http://127.0.0.1/real?a=1"] {
         let answer = raw::exchange(service.address(), &raw::get(target, &lines), TIMEOUT).await;
-        let (of_service, of_authmesh) = (answer.unwrap().seen_upstream(), authmesh.last_request());
+        let of_service = answer.unwrap().seen_upstream();
+        let of_authmesh = authmesh.last_request();
         let description = [
             "x-forwarded-host: 127.0.0.1",
             "x-forwarded-method: GET",
@@ -417,7 +421,8 @@ async fn go_middleware_describes_the_request_and_forwards_all_responses() {
 #[tokio::test(flavor = "multi_thread")]
 async fn nginx_fails_over_to_the_other_node() {
     let upstream = Upstream::start().await;
-    let (down, good) = (Port::reserve(), MockAuthmesh::start(None));
+    let down = Port::reserve();
+    let good = MockAuthmesh::start(None);
     let undecided = MockAuthmesh::start(Some("503 Service Unavailable\r\nRetry-After: 9"));
     for first in [down.address(), undecided.address] {
         for (token, status) in [

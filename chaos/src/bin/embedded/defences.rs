@@ -62,7 +62,8 @@ impl DisabledDefences {
             return Ok(None);
         }
         let defences: Vec<Defence> = names.split(',').map(str::parse).collect::<Result<_, _>>()?;
-        let (faults, has_broken) = (Faults::new(), Arc::new(AtomicBool::new(false)));
+        let faults = Faults::new();
+        let has_broken = Arc::new(AtomicBool::new(false));
         let broken_flag = Arc::clone(&has_broken);
         faults.on(Op::Bell).decide(move |call| {
             if matches!(call, Call::Bell(BusEvent::Broken)) {

@@ -37,7 +37,8 @@ pub(crate) fn router(mesh: &AuthMesh) -> Result<Router, Box<dyn Error>> {
 
 async fn read(State(records): State<Records>, Path(record): Path<String>) -> Result<String, StatusCode> {
     let load = {
-        let (records, record) = (records.clone(), record.clone());
+        let records = records.clone();
+        let record = record.clone();
         move || async move { records.query(Method::GET, &record).await }
     };
     match records.versions.get_or_load(&record, load).await {
@@ -51,7 +52,8 @@ async fn read(State(records): State<Records>, Path(record): Path<String>) -> Res
 
 async fn change(State(records): State<Records>, Path(record): Path<String>) -> Result<Json<Value>, StatusCode> {
     let write = {
-        let (records, record) = (records.clone(), record.clone());
+        let records = records.clone();
+        let record = record.clone();
         move || async move { records.query(Method::POST, &record).await }
     };
     match records.versions.write([&record], write).await {

@@ -75,7 +75,8 @@ mod tests {
     #[test]
     fn a_leftover_link_is_not_followed() {
         let folder = tempfile::tempdir().unwrap();
-        let (path, other) = (folder.path().join("file"), folder.path().join("other"));
+        let path = folder.path().join("file");
+        let other = folder.path().join("other");
         fs::write(&other, "other").unwrap();
         symlink(&other, folder.path().join("file.tmp")).unwrap();
         replace_file(&path, ".tmp", 0o600, |mut file| file.write_all(b"new")).unwrap();

@@ -173,7 +173,8 @@ impl RingFile {
              # It is the same on every node. `naming` never changes. The first key of `sealing` encrypts, all can decrypt.\n",
         );
         // Writing to a String cannot fail.
-        let (naming, id) = (STANDARD.encode(self.naming), ring.naming_id());
+        let naming = STANDARD.encode(self.naming);
+        let id = ring.naming_id();
         let _ = writeln!(text, "naming = \"{naming}\"   # {id}");
         text.push_str("sealing = [\n");
         for (id, key) in ring.key_ids().zip(&self.sealing) {

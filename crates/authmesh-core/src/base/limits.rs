@@ -59,7 +59,8 @@ mod tests {
     fn the_manual_has_these_limits() {
         let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference/limits.md");
         let page = std::fs::read_to_string(path).unwrap();
-        let (kib, keys) = (|bytes: usize| format!("{} KiB", bytes >> 10), KeySetLimits::default());
+        let kib = |bytes: usize| format!("{} KiB", bytes >> 10);
+        let keys = KeySetLimits::default();
         let bytes = |number: usize| format!("{} bytes", thousands(number));
         let [learned, most_learned] = LEARNED_ISSUERS.map(thousands);
         let [held, longest] = WRITE_TIMES.map(|time| format!("{} s", time.as_secs()));

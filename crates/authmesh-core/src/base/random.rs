@@ -20,7 +20,8 @@ impl Random {
 
 /// A uniform sample from an iterator of unknown length (Vitter's algorithm R).
 pub(crate) fn reservoir<T>(size: usize, seed: u64, items: impl Iterator<Item = T>) -> Vec<T> {
-    let (mut sample, mut random) = (Vec::with_capacity(size.min(1024)), Random(seed));
+    let mut sample = Vec::with_capacity(size.min(1024));
+    let mut random = Random(seed);
     for (index, item) in items.enumerate() {
         if sample.len() < size {
             sample.push(item);

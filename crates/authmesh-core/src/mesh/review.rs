@@ -11,7 +11,8 @@ const REVIEW_PERIOD: Duration = Duration::from_secs(1);
 
 /// Updates the list from the node's state. Returns the list, and the coherence on which it is based.
 pub(crate) fn review_problems(shared: &VerifierState) -> (Vec<Problem>, Coherence) {
-    let (node, mut coherence) = (&shared.node, Coherence::NeverYet);
+    let node = &shared.node;
+    let mut coherence = Coherence::NeverYet;
     let find = |review: &mut Review<'_>| {
         coherence = node.find_problems(review);
         for issuer in shared.all_issuers() {

@@ -177,7 +177,8 @@ async fn a_proof_must_match_its_request_token_and_key() {
         if from_memory {
             setup.warm().await;
         }
-        let (none, other) = (json!({}), Holder::new());
+        let none = json!({});
+        let other = Holder::new();
         let refused = |header: Value, claims: Value| {
             let setup = &setup;
             async move { setup.present_with("1", header, claims).await.unwrap_err() }
@@ -331,7 +332,8 @@ async fn a_proof_is_accepted_once() {
 #[tokio::test]
 async fn one_request_may_check_its_proof_repeatedly() {
     let setup = setup().await;
-    let (request, proof) = (RequestProof::new(), setup.proof("1"));
+    let request = RequestProof::new();
+    let proof = setup.proof("1");
     let verifier = setup.mesh.verifier();
     let presentation = setup.presentation(&proof).within(&request);
     verifier.answer_presented(&presentation).await.unwrap();
@@ -385,7 +387,8 @@ async fn a_policy_can_demand_a_nonce_of_any_node() {
     let (clock, cluster, issuer) = manual_clock_cluster();
     let mut demanding = policy(issuer.url(), issuer.rules());
     demanding.dpop.require_nonce = true;
-    let (a, b) = (node("a", &cluster, &issuer).await, node("b", &cluster, &issuer).await);
+    let a = node("a", &cluster, &issuer).await;
+    let b = node("b", &cluster, &issuer).await;
     let [a, b] = [&a, &b].map(|mesh| mesh.verifier_for(demanding.clone()).unwrap());
     let holder = Holder::new();
     let token = issuer.token_with(json!({ "cnf": holder.cnf() }));

@@ -31,7 +31,8 @@ async fn node(name: &str, wire: &Arc<Wire>, issuer: &TestIssuer) -> AuthMesh {
 
 /// The only node of a cluster.
 async fn one_node() -> (TestIssuer, Arc<Wire>, AuthMesh) {
-    let (wire, issuer) = (faulty_wire(&Cluster::new()), TestIssuer::new());
+    let wire = faulty_wire(&Cluster::new());
+    let issuer = TestIssuer::new();
     let a = node("a", &wire, &issuer).await;
     (issuer, wire, a)
 }
@@ -66,9 +67,11 @@ fn revocations(mesh: &AuthMesh) -> Vec<Value> {
 /// A `sid` ends that session alone. Only a token without one ends all sessions of its `sub`.
 #[tokio::test]
 async fn a_logout_revokes_one_session_on_every_node() {
-    let (cluster, issuer) = (Cluster::new(), TestIssuer::new());
+    let cluster = Cluster::new();
+    let issuer = TestIssuer::new();
     let wire = faulty_wire(&cluster);
-    let (a, b) = (node("a", &wire, &issuer).await, node("b", &wire, &issuer).await);
+    let a = node("a", &wire, &issuer).await;
+    let b = node("b", &wire, &issuer).await;
     let own = issuer.token_with(json!({ "sid": "s1" }));
     let other = issuer.token_with(json!({ "sid": "s2" }));
     for token in [&own, &other] {
@@ -91,12 +94,15 @@ async fn a_logout_revokes_one_session_on_every_node() {
 async fn a_replay_changes_nothing() {
     let (clock, cluster, issuer) = manual_clock_cluster();
     let wire = faulty_wire(&cluster);
-    let (a, b) = (node("a", &wire, &issuer).await, node("b", &wire, &issuer).await);
+    let a = node("a", &wire, &issuer).await;
+    let b = node("b", &wire, &issuer).await;
     // It can be replayed hours later, when a revocation in the node's time would be another one.
     let token = logout_token(&issuer, json!({ "exp": START + 3 * 3600 }));
     let first = a.back_channel_logout(&token).await.unwrap();
     until("b has the revocation", || b.stats().marks == 1).await;
-    let (before, digests, statements) = (revocations(&a), roots(&cluster).await, made(&a));
+    let before = revocations(&a);
+    let digests = roots(&cluster).await;
+    let statements = made(&a);
     assert_eq!((first.not_before, statements), (Some(START), 1));
     assert_eq!(before[0]["at"], START);
     assert_eq!(before[0]["by"], "back-channel logout");
@@ -118,8 +124,10 @@ async fn a_replay_changes_nothing() {
 #[tokio::test]
 async fn two_nodes_derive_one_revocation_from_a_logout_token() {
     let (clock, cluster, issuer) = manual_clock_cluster();
-    let (one, other) = (faulty_wire(&cluster), faulty_wire(&cluster));
-    let (a, b) = (node("a", &one, &issuer).await, node("b", &other, &issuer).await);
+    let one = faulty_wire(&cluster);
+    let other = faulty_wire(&cluster);
+    let a = node("a", &one, &issuer).await;
+    let b = node("b", &other, &issuer).await;
     let token = logout_token(&issuer, json!({ "exp": START + 3 * 3600 }));
     other.faults().cut();
     let alone = b.back_channel_logout(&token).await.unwrap();
@@ -145,7 +153,8 @@ async fn a_replay_before_the_commit_waits_for_it() {
     }
     assert_eq!(made(&a), 1, "the second waited for the first");
     let waiting = {
-        let (a, token) = (a.clone(), token.clone());
+        let a = a.clone();
+        let token = token.clone();
         tokio::spawn(async move { a.back_channel_logout(&token).await.unwrap() })
     };
     wire.faults().clear();
@@ -180,7 +189,8 @@ async fn concurrent_logouts_by_one_token_make_one_statement() {
     let token = logout_token(&issuer, json!({}));
     let callers: Vec<_> = (0..50)
         .map(|_| {
-            let (a, token) = (a.clone(), token.clone());
+            let a = a.clone();
+            let token = token.clone();
             tokio::spawn(async move { a.back_channel_logout(token).await })
         })
         .collect();
@@ -249,8 +259,10 @@ async fn access_tokens_and_id_tokens_log_no_one_out() {
 
 #[tokio::test]
 async fn an_issuer_revokes_only_its_own_sessions() {
-    let (cluster, issuer) = (Cluster::new(), TestIssuer::new());
-    let (other, third) = (issuer.other(), TestIssuer::new());
+    let cluster = Cluster::new();
+    let issuer = TestIssuer::new();
+    let other = issuer.other();
+    let third = TestIssuer::new();
     let a = builder("a", &issuer)
         .issuer(other.url(), other.source(), other.rules())
         .logout(issuer.url(), LogoutRules::for_clients([CLIENT]));
@@ -283,7 +295,8 @@ async fn logout_tokens_may_have_other_algorithms_than_access_tokens() {
         let a = a.start().await.unwrap();
         a.back_channel_logout(logout_token(&issuer, json!({}))).await.is_ok()
     };
-    let (own, other) = (Algorithm::EdDSA, Algorithm::ES256);
+    let own = Algorithm::EdDSA;
+    let other = Algorithm::ES256;
     assert!(ended(own, &[]).await);
     assert!(ended(other, &[own]).await);
     assert!(!ended(own, &[other]).await);
@@ -331,7 +344,8 @@ async fn a_later_login_of_the_session_stays_valid() {
 
 #[tokio::test]
 async fn an_outage_of_the_issuer_is_no_verdict_on_a_logout() {
-    let (cluster, issuer) = (Cluster::new(), TestIssuer::new());
+    let cluster = Cluster::new();
+    let issuer = TestIssuer::new();
     issuer.fail();
     let a = node("a", &faulty_wire(&cluster), &issuer).await;
     let logout = a.back_channel_logout(logout_token(&issuer, json!({})));
@@ -344,7 +358,8 @@ async fn an_outage_of_the_issuer_is_no_verdict_on_a_logout() {
 
 #[tokio::test]
 async fn a_full_table_or_a_shutdown_is_no_verdict_on_a_logout() {
-    let (cluster, issuer) = (Cluster::new(), TestIssuer::new());
+    let cluster = Cluster::new();
+    let issuer = TestIssuer::new();
     let a = builder("a", &issuer).logout(issuer.url(), LogoutRules::for_clients([CLIENT]));
     let a = join(a.mark_cap(1), &cluster).await;
     let own = logout_token(&issuer, json!({}));

@@ -121,7 +121,8 @@ struct Scene {
 
 impl Scene {
     async fn new() -> Self {
-        let ((clock, cluster, _), issuer) = (manual_clock_cluster(), TestIssuer::new());
+        let (clock, cluster, _) = manual_clock_cluster();
+        let issuer = TestIssuer::new();
         let wire = faulty_wire(&cluster);
         let writer = node_through("writer", &wire, &issuer).await;
         let reader = node("reader", &cluster, &issuer).await;
@@ -165,7 +166,8 @@ async fn a_writer_that_dies_anywhere_leaves_nothing_old() {
         if let Dies::AfterCalls(calls) = dies {
             scene.death.after(scene.wire.faults(), calls);
         }
-        let (death, source) = (Arc::clone(&scene.death), scene.source.clone());
+        let death = Arc::clone(&scene.death);
+        let source = scene.source.clone();
         let write = move || async move {
             // A dead process does nothing more, also after its last call has timed out.
             if death.dead.load(Ordering::SeqCst) {
@@ -201,7 +203,8 @@ async fn a_writer_that_dies_anywhere_leaves_nothing_old() {
 #[tokio::test]
 async fn a_write_invalidates_its_keys_and_releases_them() {
     let scene = Scene::new().await;
-    let (users, source) = (cache(&scene.writer), scene.source.clone());
+    let users = cache(&scene.writer);
+    let source = scene.source.clone();
     let reader = scene.reader.clone();
     let of_reader = source.clone();
     let write = move || async move {
@@ -240,8 +243,10 @@ async fn a_failed_or_abandoned_write_invalidates_its_keys() {
     assert_eq!(panicking.await.unwrap_err(), WriteError::NoAnswer);
     scene.nothing_old_is_left("after a panic").await;
 
-    let (started, go) = (oneshot::channel(), Arc::new(Notify::new()));
-    let (source, gone) = (scene.source.clone(), Arc::clone(&go));
+    let started = oneshot::channel();
+    let go = Arc::new(Notify::new());
+    let source = scene.source.clone();
+    let gone = Arc::clone(&go);
     let of_caller = users.clone();
     let caller = tokio::spawn(async move {
         let write = || async move {
@@ -277,8 +282,10 @@ async fn writes_work_in_an_outage_and_are_committed_later() {
 #[tokio::test]
 async fn a_hold_that_is_lost_during_a_write_is_taken_again() {
     let scene = Scene::new().await;
-    let (cluster, death) = (scene.cluster.clone(), Arc::clone(&scene.death));
-    let (source, reader) = (scene.source.clone(), scene.reader.clone());
+    let cluster = scene.cluster.clone();
+    let death = Arc::clone(&scene.death);
+    let source = scene.source.clone();
+    let reader = scene.reader.clone();
     let rules = WriteRules::default().hold(Duration::from_secs(1));
     let write = move || async move {
         // The hold goes as in an eviction, which no log reports. Then another node fills the key.
@@ -340,7 +347,8 @@ async fn a_write_takes_1_to_64_keys_and_none_after_shutdown() {
 async fn shutdown_waits_for_the_last_invalidation_of_a_write() {
     let scene = Scene::new().await;
     let (started, begun) = oneshot::channel();
-    let (source, users) = (scene.source.clone(), cache(&scene.writer));
+    let source = scene.source.clone();
+    let users = cache(&scene.writer);
     let writer = scene.writer.clone();
     let write = move || async move {
         started.send(()).unwrap();

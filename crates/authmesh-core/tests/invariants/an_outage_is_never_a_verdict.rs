@@ -45,7 +45,8 @@ async fn missing_keys_at_startup_are_no_verdict() {
     let (clock, cluster, issuer) = manual_clock_cluster();
     issuer.fail();
     let mesh = node("a", &cluster, &issuer).await;
-    let (token, forged) = (issuer.token_with(json!({})), issuer.token("bob"));
+    let token = issuer.token_with(json!({}));
+    let forged = issuer.token("bob");
     let forged = with_broken_signature(&forged);
     for _ in 0..3 {
         for token in [&token, &forged] {

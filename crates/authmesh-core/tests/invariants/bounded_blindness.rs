@@ -62,7 +62,8 @@ async fn after_its_lease_a_cut_off_node_obeys_its_route() {
 /// No rule for blindness applies yet: without revocations, every revoked token would pass a fresh check.
 #[tokio::test]
 async fn a_node_does_not_serve_before_the_revocations_are_loaded() {
-    let (cluster, issuer) = (Cluster::new(), TestIssuer::new());
+    let cluster = Cluster::new();
+    let issuer = TestIssuer::new();
     cluster.set_up(false);
     let mesh = node("a", &cluster, &issuer).await;
     let token = issuer.token_with(json!({}));

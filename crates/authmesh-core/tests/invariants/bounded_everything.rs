@@ -17,7 +17,8 @@ use crate::support::{
 #[tokio::test]
 async fn at_the_cap_revoking_fails_and_no_revocation_is_evicted() {
     const CAP: usize = 10;
-    let (cluster, issuer) = (Cluster::new(), TestIssuer::new());
+    let cluster = Cluster::new();
+    let issuer = TestIssuer::new();
     let mesh = join(builder("a", &issuer).mark_cap(CAP), &cluster).await;
     let user = |n: usize| Subject::new(issuer.url(), format!("user-{n}"));
     for n in 0..CAP {
@@ -66,10 +67,12 @@ async fn a_full_table_has_room_for_clients_keys_and_issuers() {
 #[tokio::test]
 async fn concurrent_revocations_cannot_exceed_the_cap() {
     let clock = HookedClock::new();
-    let (cluster, issuer) = (Cluster::new(), TestIssuer::at(Arc::clone(&clock) as _));
+    let cluster = Cluster::new();
+    let issuer = TestIssuer::at(Arc::clone(&clock) as _);
     let mesh = join(builder("a", &issuer).mark_cap(1), &cluster).await;
     let (ended, second) = std::sync::mpsc::channel();
-    let (other, bob) = (mesh.clone(), Subject::new(issuer.url(), "bob"));
+    let other = mesh.clone();
+    let bob = Subject::new(issuer.url(), "bob");
     let runtime = tokio::runtime::Handle::current();
     // The node reads the clock twice to check it, then to date the revocation, and to apply it.
     clock.arm(4, move || {
@@ -91,7 +94,8 @@ async fn concurrent_revocations_cannot_exceed_the_cap() {
 
 #[tokio::test]
 async fn tokens_above_their_size_limit_are_refused() {
-    let (cluster, issuer) = (Cluster::new(), TestIssuer::new());
+    let cluster = Cluster::new();
+    let issuer = TestIssuer::new();
     let policy = Policy {
         max_token_bytes: 1000,
         ..Policy::default()
@@ -135,7 +139,8 @@ async fn statistics_do_not_block_revocations() {
     let (_, _, issuer, mesh) = manual_clock_node().await;
     let ended = Arc::new(AtomicBool::new(false));
     let readers = [(); 2].map(|()| {
-        let (mesh, ended) = (mesh.clone(), Arc::clone(&ended));
+        let mesh = mesh.clone();
+        let ended = Arc::clone(&ended);
         std::thread::spawn(move || {
             while !ended.load(Ordering::Relaxed) {
                 let _ = mesh.stats();
@@ -170,7 +175,8 @@ async fn expired_entries_leave_the_memory() {
 #[tokio::test]
 async fn clearing_frees_the_memory_of_all_nodes() {
     let (_, cluster, issuer) = manual_clock_cluster();
-    let (a, b) = (node("a", &cluster, &issuer).await, node("b", &cluster, &issuer).await);
+    let a = node("a", &cluster, &issuer).await;
+    let b = node("b", &cluster, &issuer).await;
     for user in 0..300 {
         let token = issuer.token(&format!("user-{user}"));
         a.verifier().verify(&token).await.unwrap();

@@ -21,7 +21,8 @@ fn users(issuer: &TestIssuer, count: usize) -> impl Iterator<Item = Subject> + S
 async fn memory_and_work_do_not_grow_with_the_number() {
     const ALL: usize = 3_000;
     let (_, issuer, wire, mesh) = node_with_faulty_wire().await;
-    let (before, taken) = (wire.faults().calls(Op::Commit), Cell::new(0));
+    let before = wire.faults().calls(Op::Commit);
+    let taken = Cell::new(0);
     let orders = users(&issuer, ALL).inspect(|_| taken.set(taken.get() + 1));
     let mut bulk = mesh.revoke_bulk(orders).why("database leaked");
     while let Some(progress) = bulk.next().await.unwrap() {
@@ -93,7 +94,8 @@ async fn refused_targets_are_named_and_the_others_go_on() {
 
 #[tokio::test]
 async fn a_full_table_stops_bulk_and_keeps_what_was_done() {
-    let (cluster, issuer) = (Cluster::new(), TestIssuer::new());
+    let cluster = Cluster::new();
+    let issuer = TestIssuer::new();
     let mesh: AuthMesh = join(builder("a", &issuer).mark_cap(100), &cluster).await;
     assert_eq!(mesh.stats().mark_cap, 100);
     let full = mesh.revoke_bulk(users(&issuer, 1000)).await.unwrap_err();

@@ -150,7 +150,8 @@ async fn not_before_is_in_the_time_of_the_issuer() {
     };
     let stolen = |subject: &str| issuer.token_with(json!({"sub": subject, "iat": START + 40, "exp": START + HOUR}));
     let accepted = start().await;
-    let (alice, bob) = (stolen("alice"), stolen("bob"));
+    let alice = stolen("alice");
+    let bob = stolen("bob");
     accepted.verifier().verify(&alice).await.unwrap();
     // This node has never seen a token of the issuer, only the `Date` of its responses.
     issuer.published().date(Some(START + 40));

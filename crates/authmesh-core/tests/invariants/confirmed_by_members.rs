@@ -33,7 +33,8 @@ async fn a_receipt_names_the_members_that_confirmed() {
     assert_eq!(confirmer.address, a.sees("b").await.unwrap().gossip);
 
     testbed.cut(&a, &c, true);
-    let (began, second) = (Instant::now(), Duration::from_secs(1));
+    let began = Instant::now();
+    let second = Duration::from_secs(1);
     let revocation = a.mesh.revoke(Subject::new(testbed.issuer.url(), "bob"));
     let revocation = revocation.confirm(Confirm::AllLive).deadline(second);
     let receipt = revocation.await.unwrap();
@@ -75,7 +76,8 @@ async fn an_unregistered_node_cannot_confirm_by_redis_alone() {
     let testbed = Testbed::new();
     let cluster = Arc::new(testbed.cluster.clone());
     let only_members_fail = |builder: Builder, wire: &Arc<Wire>| {
-        let (log, bus) = (Arc::clone(&cluster), Arc::clone(&cluster));
+        let log = Arc::clone(&cluster);
+        let bus = Arc::clone(&cluster);
         builder.join_through(log, bus, cluster, Arc::clone(wire) as _)
     };
     let a = testbed.site_with("a", only_members_fail).await;

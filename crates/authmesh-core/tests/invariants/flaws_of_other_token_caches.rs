@@ -70,7 +70,8 @@ async fn a_verdict_is_cached_under_the_whole_token() {
 
     // A token that mixes parts of both, or differs in any byte, is no hit.
     let parts = |token: &str| token.split('.').map(str::to_owned).collect::<Vec<_>>();
-    let (of_reader, of_admin) = (parts(&reader), parts(&admin));
+    let of_reader = parts(&reader);
+    let of_admin = parts(&admin);
     let mixed = format!("{}.{}.{}", of_reader[0], of_admin[1], of_reader[2]);
     assert_eq!(refused(&mesh, &mixed).await, VerifyError::BadSignature);
     for at in 0..reader.len() {
@@ -129,7 +130,8 @@ async fn callers_cannot_change_each_others_claims() {
 /// Memory must not grow with every token that was ever seen.
 #[tokio::test]
 async fn verdicts_stay_within_their_memory_limit() {
-    let (cluster, issuer) = (Cluster::new(), TestIssuer::new());
+    let cluster = Cluster::new();
+    let issuer = TestIssuer::new();
     let mesh = join(builder("a", &issuer).verdict_bytes(ROOM), &cluster).await;
     let mut most = 0;
     for n in 0..MANY {
@@ -147,7 +149,8 @@ async fn verdicts_stay_within_their_memory_limit() {
 /// A key that names no `alg` must not be used with whatever the token's header names.
 #[tokio::test]
 async fn the_policy_and_not_the_token_chooses_the_algorithm() {
-    let (cluster, issuer) = (Cluster::new(), TestIssuer::new());
+    let cluster = Cluster::new();
+    let issuer = TestIssuer::new();
     let mut keys: Value = serde_json::from_slice(&issuer.document()).unwrap();
     assert!(keys["keys"][0].as_object_mut().unwrap().remove("alg").is_some());
     issuer.published().set(keys.to_string());

@@ -24,7 +24,8 @@ fn token_after(seconds: u64, session: &str, clock: &ManualClock, issuer: &TestIs
 #[tokio::test(start_paused = true)]
 async fn another_node_repeats_the_revocation_with_its_exception() {
     let (clock, cluster, issuer) = manual_clock_cluster();
-    let (a, b) = (node("a", &cluster, &issuer).await, node("b", &cluster, &issuer).await);
+    let a = node("a", &cluster, &issuer).await;
+    let b = node("b", &cluster, &issuer).await;
     a.revoke_all([order(&issuer).except_session("kept")]).await.unwrap();
     a.shutdown().await;
 

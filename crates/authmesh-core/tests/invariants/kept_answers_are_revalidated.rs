@@ -24,9 +24,11 @@ fn revalidate(verifier: &Verifier, token: &str, kept: &Kept) -> Result<Outcome, 
 #[tokio::test]
 async fn a_revocation_invalidates_a_kept_answer() {
     let (_, issuer, a, b) = two_nodes().await;
-    let (alice, bob) = (issuer.token_with(json!({})), issuer.token("bob"));
+    let alice = issuer.token_with(json!({}));
+    let bob = issuer.token("bob");
     let verifier = a.verifier();
-    let (of_alice, of_bob) = (kept(&verifier, &alice).await, kept(&verifier, &bob).await);
+    let of_alice = kept(&verifier, &alice).await;
+    let of_bob = kept(&verifier, &bob).await;
     assert_eq!(revalidate(&verifier, &alice, &of_alice), Ok(Outcome::Verified));
     b.revoke(Subject::new(issuer.url(), "alice")).await.unwrap();
     until("a has the revocation", || a.stats().marks == 1).await;
@@ -100,7 +102,8 @@ async fn a_blind_node_applies_the_rule_of_the_current_caller() {
 #[tokio::test]
 async fn a_kept_answer_counts_only_for_its_token_and_policy() {
     let (_, issuer, mesh) = one_node().await;
-    let (alice, bob) = (issuer.token_with(json!({})), issuer.token("bob"));
+    let alice = issuer.token_with(json!({}));
+    let bob = issuer.token("bob");
     let verifier = mesh.verifier();
     let of_alice = kept(&verifier, &alice).await;
     assert!(verifier.recall(&bob, &of_alice).is_none());
@@ -117,7 +120,8 @@ async fn a_fresh_check_may_be_up_to_a_second_old() {
     let issuer = TestIssuer::at(clock.clone());
     let mesh = builder("a", &issuer).start().await.unwrap();
     let token = issuer.token_with(json!({}));
-    let (plain, fresh) = (mesh.verifier(), mesh.verifier().max_age(Duration::ZERO));
+    let plain = mesh.verifier();
+    let fresh = mesh.verifier().max_age(Duration::ZERO);
     let verified = kept(&plain, &token).await;
     let hit = kept(&plain, &token).await;
     assert!(fresh.recall(&token, &verified).is_some());

@@ -138,7 +138,8 @@ async fn after_a_rotation_nothing_needs_the_old_key() {
 
 #[tokio::test(start_paused = true)]
 async fn latency_does_not_drag_out_a_rotation() {
-    let (cluster, issuer) = (Cluster::new(), TestIssuer::new());
+    let cluster = Cluster::new();
+    let issuer = TestIssuer::new();
     let wire = faulty_wire(&cluster);
     let with_real_periods = builder("a", &issuer).follower(FollowerConfig::default());
     let a = with_real_periods

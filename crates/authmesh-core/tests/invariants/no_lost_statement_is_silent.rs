@@ -230,12 +230,15 @@ async fn a_node_recovers_from_a_trimmed_or_emptied_log() {
 /// A statement is committed while its channel is being reloaded: the log reader continues after it and never reads it.
 #[tokio::test]
 async fn a_statement_skipped_by_a_reload_is_still_confirmed() {
-    let (cluster, issuer) = (Cluster::new(), TestIssuer::new());
+    let cluster = Cluster::new();
+    let issuer = TestIssuer::new();
     let wire = faulty_wire(&cluster);
     let a = Arc::new(node_through("a", &wire, &issuer).await);
     load(&a, "key", "old").await;
     let commits = wire.faults().on(Op::Commit).hang();
-    let (revoking, removing, url) = (Arc::clone(&a), cache(&a), issuer.url().to_owned());
+    let revoking = Arc::clone(&a);
+    let removing = cache(&a);
+    let url = issuer.url().to_owned();
     let revoked = tokio::spawn(async move { revoking.revoke(Subject::new(url, "alice")).await.unwrap().state });
     let removed = tokio::spawn(async move { removing.remove("key").await.unwrap() });
     commits.holds(2).await;

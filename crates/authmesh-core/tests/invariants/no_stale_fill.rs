@@ -64,7 +64,8 @@ async fn held_read(cache: &Cache<String>) -> (Reading, HeldLoad) {
 /// `a` is still loading the old value when `a` itself or `b` invalidates it.
 async fn overlapped(statement: Statement, elsewhere: bool) {
     let (cluster, issuer, a, b) = two_nodes().await;
-    let (on_a, on_b) = (cache(&a), cache(&b));
+    let on_a = cache(&a);
+    let on_b = cache(&b);
     let (early, held) = held_read(&on_a).await;
 
     let applied = a.stats().counts.statements_applied;
@@ -139,7 +140,8 @@ async fn l2_is_a_miss_while_an_invalidation_is_not_committed() {
     for statement in Statement::ALL {
         fill_l2(&b).await;
         let commits = wire.faults().on(Op::Commit).hang();
-        let (cache_a, invalidating) = (cache(&a), cache(&a));
+        let cache_a = cache(&a);
+        let invalidating = cache(&a);
         assert!(has_old(&cache_a).await, "L2 has it");
         let committed = tokio::spawn(async move { statement.make(&invalidating).await });
         commits.holds(1).await;
@@ -239,7 +241,8 @@ async fn no_thread_cache_serves_an_invalidated_value() {
     let (_, _, mesh) = one_node().await;
     let cache: Cache<usize> = mesh.cache(Namespace::new("versions").l2(false)).unwrap();
     // No read may return a value below this one from now on.
-    let (least, reads) = (AtomicUsize::new(0), AtomicUsize::new(0));
+    let least = AtomicUsize::new(0);
+    let reads = AtomicUsize::new(0);
     let look = || {
         while least.load(Ordering::Acquire) < ROUNDS {
             let since = least.load(Ordering::Acquire);

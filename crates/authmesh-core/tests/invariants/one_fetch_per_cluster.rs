@@ -132,7 +132,8 @@ async fn nodes_with_different_clocks_agree_on_the_generation() {
         }
         pass(Duration::from_secs(10)).await;
         let generation = |site: &Site| site.mesh.health().issuers[0].generation;
-        let (before, agreed) = (testbed.issuer.requests(), generation(&right));
+        let before = testbed.issuer.requests();
+        let agreed = generation(&right);
         pass(Duration::from_secs(15)).await;
         assert_eq!([generation(&right), generation(&ahead)], [agreed; 2]);
         let fetches = testbed.issuer.requests() - before;
@@ -217,7 +218,8 @@ async fn a_replaced_jwks_does_not_come_back() {
         stored().await.is_some_and(|now| now != old)
     })
     .await;
-    let (new, hour) = (stored().await, Duration::from_secs(3600));
+    let new = stored().await;
+    let hour = Duration::from_secs(3600);
     let replayed = testbed.cluster.insert_if_absent(name, old, new, hour).await;
     assert_eq!(replayed, Ok(true));
 
@@ -314,10 +316,8 @@ async fn the_policy_decides_on_another_key_with_a_known_kid() {
 #[tokio::test(start_paused = true)]
 async fn an_operator_does_not_wait_for_the_back_off() {
     let testbed = Testbed::new();
-    let (a, b) = (
-        start_with(&testbed, "a", KeyPolicy::default()).await,
-        start_with(&testbed, "b", KeyPolicy::default()).await,
-    );
+    let a = start_with(&testbed, "a", KeyPolicy::default()).await;
+    let b = start_with(&testbed, "b", KeyPolicy::default()).await;
     let fetch = async |mesh: &AuthMesh| mesh.refresh_keys(testbed.issuer.url()).await.unwrap();
     testbed.issuer.fail();
     for _ in 0..8 {

@@ -76,7 +76,8 @@ async fn a_moved_value_is_a_miss_and_counted() {
         keys.find(|key| (entry(SPACE, key).slot().channel == home) == same)
             .unwrap()
     };
-    let (neighbour, stranger) = (key_in(true), key_in(false));
+    let neighbour = key_in(true);
+    let stranger = key_in(false);
     load(&a, "key", "admin").await;
     let good = raw(&cluster, entry(SPACE, "key")).await;
     assert_miss(&cluster, &issuer, &neighbour, good.clone(), true).await;
@@ -143,12 +144,14 @@ async fn a_node_with_another_key_ring_reads_nothing() {
 /// revocation is missing.
 #[tokio::test]
 async fn a_forged_statement_costs_only_its_channel() {
-    let (cluster, issuer) = (Cluster::new(), TestIssuer::new());
+    let cluster = Cluster::new();
+    let issuer = TestIssuer::new();
     let wire = faulty_wire(&cluster);
     wire.faults().record();
     let a = node_through("a", &wire, &issuer).await;
     let b = node("b", &cluster, &issuer).await;
-    let (alice, bob) = (issuer.token_with(json!({})), issuer.token("bob"));
+    let alice = issuer.token_with(json!({}));
+    let bob = issuer.token("bob");
     a.verifier().verify(&alice).await.unwrap();
     a.revoke(Subject::new(issuer.url(), "bob")).await.unwrap();
     let calls = wire.faults().recorded();
@@ -306,7 +309,8 @@ async fn no_secret_leaves_the_process_in_the_clear() {
         "secret-reason",
         "node-of-secrets",
     ];
-    let (cluster, issuer) = (Cluster::new(), TestIssuer::new());
+    let cluster = Cluster::new();
+    let issuer = TestIssuer::new();
     let wire = faulty_wire(&cluster);
     wire.faults().record();
     let a = node_through("node-of-secrets", &wire, &issuer).await;
@@ -347,7 +351,8 @@ async fn no_secret_leaves_the_process_in_the_clear() {
 /// they share everything else.
 #[tokio::test]
 async fn an_issuer_of_one_node_is_trusted_by_no_other() {
-    let (cluster, issuer) = (Cluster::new(), TestIssuer::new());
+    let cluster = Cluster::new();
+    let issuer = TestIssuer::new();
     let stranger = issuer.other();
     let taken = join(stranger.add_to(builder("taken", &issuer)), &cluster).await;
     let sound = node("sound", &cluster, &issuer).await;

@@ -50,7 +50,8 @@ async fn hours_without_redis_stop_no_ordinary_request() {
     let tokens = ["alice", "bob", "carol"].map(|sub| testbed.issuer.token_with(json!({"sub": sub, "exp": exp})));
     let [alice, bob, carol] = &tokens;
     let revoke = |mesh: &AuthMesh, sub: &str| {
-        let (mesh, target) = (mesh.clone(), Subject::new(testbed.issuer.url(), sub));
+        let mesh = mesh.clone();
+        let target = Subject::new(testbed.issuer.url(), sub);
         async move { mesh.revoke(target).await.unwrap().state }
     };
     assert_eq!(revoke(&a, "alice").await, CommitState::Committed);

@@ -19,7 +19,8 @@ use crate::support::{
 };
 
 fn list(mesh: &AuthMesh, query: MarkQuery) -> Vec<MarkInfo> {
-    let (mut query, mut all) = (query, Vec::new());
+    let mut query = query;
+    let mut all = Vec::new();
     loop {
         let page = mesh.marks(query);
         all.extend(page.marks);
@@ -79,7 +80,8 @@ async fn a_batch_returns_a_receipt_for_each_in_order() {
 /// There has to be room for the whole batch, not only for its first revocation.
 #[tokio::test]
 async fn a_batch_is_applied_completely_or_not_at_all() {
-    let (cluster, issuer) = (Cluster::new(), TestIssuer::new());
+    let cluster = Cluster::new();
+    let issuer = TestIssuer::new();
     let mesh = join(builder("a", &issuer).mark_cap(3), &cluster).await;
     let users = |n: usize| (0..n).map(|n| Subject::new(issuer.url(), format!("user-{n}")));
     let token = issuer.token("user-0");
@@ -220,12 +222,14 @@ async fn a_signing_key_is_revoked_by_kid_or_thumbprint() {
 /// The spared token is verified first and has to belong to the same issuer.
 #[tokio::test]
 async fn an_exception_spares_one_token_in_both_signature_forms() {
-    let (cluster, issuer) = (Cluster::new(), es256());
+    let cluster = Cluster::new();
+    let issuer = es256();
     let other = issuer.other();
     let mesh = builder("a", &issuer).issuer(other.url(), other.source(), other.rules());
     let mesh = join(mesh, &cluster).await;
     let token = |jti: &str| issuer.token_with(json!({"jti": jti}));
-    let (kept, lost) = (token("kept"), token("lost"));
+    let kept = token("kept");
+    let lost = token("lost");
     for token in [&kept, &lost] {
         mesh.verifier().verify(token).await.unwrap();
     }
@@ -238,7 +242,8 @@ async fn an_exception_spares_one_token_in_both_signature_forms() {
     fresh.verify(&kept).await.unwrap();
 
     let revocations = mesh.stats().marks;
-    let (input, signature) = (kept.rsplit_once('.').unwrap().0, lost.rsplit_once('.').unwrap().1);
+    let input = kept.rsplit_once('.').unwrap().0;
+    let signature = lost.rsplit_once('.').unwrap().1;
     let forged = alice().except_token(format!("{input}.{signature}")).await.unwrap_err();
     assert_eq!(forged, RevokeError::Token(VerifyError::BadSignature));
     let foreign = alice().except_token(other.token_with(json!({}))).await.unwrap_err();

@@ -33,7 +33,8 @@ async fn is_revoked(mesh: &AuthMesh, token: &str) -> bool {
 async fn beyond_64_revoked_tokens_their_subject_is_revoked() {
     let (clock, _, issuer) = manual_clock_cluster();
     let cluster = Cluster::new();
-    let (a, b) = (node("a", &cluster, &issuer).await, node("b", &cluster, &issuer).await);
+    let a = node("a", &cluster, &issuer).await;
+    let b = node("b", &cluster, &issuer).await;
     // One token older than the revoked ones, two newer ones, and one of another user.
     let at = |seconds: u64| START - 1000 + seconds;
     let older = token(&issuer, "alice", 900, at(0));

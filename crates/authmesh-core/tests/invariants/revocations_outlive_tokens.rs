@@ -49,7 +49,8 @@ async fn the_longest_limit_of_any_node_decides() {
 async fn tokens_from_before_a_raised_limit_keep_the_former_one() {
     let (clock, cluster, issuer) = manual_clock_cluster();
     let before = node("a", 24, &cluster, &issuer).await;
-    let (old, short) = (token(&issuer, "alice", 100), token(&issuer, "bob", 20));
+    let old = token(&issuer, "alice", 100);
+    let short = token(&issuer, "bob", 20);
     let too_long = VerifyError::LifetimeTooLong { limit: hours(24) };
     assert_eq!(refused(&before, &old).await, too_long);
     expires(&before, &issuer).await;

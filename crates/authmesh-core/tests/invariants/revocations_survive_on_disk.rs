@@ -82,7 +82,9 @@ async fn kept(path: &Path, issuer: &TestIssuer, count: usize) -> Vec<String> {
 
 #[tokio::test]
 async fn files_restore_revocations_after_all_nodes_are_gone() {
-    let (folder, issuer, cluster) = (Folder::new(), TestIssuer::new(), Cluster::new());
+    let folder = Folder::new();
+    let issuer = TestIssuer::new();
+    let cluster = Cluster::new();
     let names = ["a", "b", "c"];
     let mut nodes = Vec::new();
     for name in names {
@@ -183,7 +185,9 @@ async fn a_node_serves_while_it_writes_its_file_into_an_empty_redis() {
 /// Nothing in a Redis says that it holds only a part.
 #[tokio::test]
 async fn a_joiner_waits_for_what_another_node_still_writes() {
-    let (folder, issuer, cluster) = (Folder::new(), TestIssuer::new(), Cluster::new());
+    let folder = Folder::new();
+    let issuer = TestIssuer::new();
+    let cluster = Cluster::new();
     let path = folder.file("marks");
     let tokens = kept(&path, &issuer, 3).await;
     let wire = faulty_wire(&cluster);
@@ -293,7 +297,8 @@ async fn a_running_node_reseals_its_file_for_a_new_key_ring() {
 
 #[tokio::test]
 async fn expired_revocations_in_a_file_are_not_committed() {
-    let (folder, clock) = (Folder::new(), manual_clock());
+    let folder = Folder::new();
+    let clock = manual_clock();
     let issuer = TestIssuer::at(Arc::clone(&clock) as _);
     let path = folder.file("marks");
     kept(&path, &issuer, 5).await;
@@ -331,7 +336,8 @@ async fn one_node_writes_a_file_and_its_successor_takes_it_over() {
 
 /// The node that starts from a copy of the file sees what it would see after a crash at this instant.
 async fn after_a_crash(path: &Path, issuer: &TestIssuer, lost_bytes: usize) -> AuthMesh {
-    let (bytes, copy) = (std::fs::read(path).unwrap(), path.with_extension("copy"));
+    let bytes = std::fs::read(path).unwrap();
+    let copy = path.with_extension("copy");
     std::fs::write(&copy, &bytes[..bytes.len() - lost_bytes]).unwrap();
     builder("a", issuer).snapshot(copy).start().await.unwrap()
 }
@@ -385,7 +391,8 @@ async fn revocations_are_appended_and_the_file_is_compacted_later() {
 
 #[tokio::test]
 async fn a_node_that_cannot_write_its_file_says_so_with_the_receipt() {
-    let (folder, issuer) = (Folder::new(), TestIssuer::new());
+    let folder = Folder::new();
+    let issuer = TestIssuer::new();
     let a = builder("a", &issuer).snapshot(folder.file("marks"));
     let a = a.start().await.unwrap();
     a.revoke(Subject::new(issuer.url(), "ann")).await.unwrap();
@@ -397,7 +404,8 @@ async fn a_node_that_cannot_write_its_file_says_so_with_the_receipt() {
 
 #[tokio::test]
 async fn a_node_without_a_cluster_and_a_file_forgets() {
-    let (folder, issuer) = (Folder::new(), TestIssuer::new());
+    let folder = Folder::new();
+    let issuer = TestIssuer::new();
     let alone = builder("a", &issuer).start().await.unwrap();
     assert!(alone.forgets_at_restart());
     assert!(!node("b", &Cluster::new(), &issuer).await.forgets_at_restart());
@@ -408,7 +416,8 @@ async fn a_node_without_a_cluster_and_a_file_forgets() {
 
 #[tokio::test]
 async fn a_snapshot_needs_a_usable_path_and_a_key_ring() {
-    let (folder, issuer) = (Folder::new(), TestIssuer::new());
+    let folder = Folder::new();
+    let issuer = TestIssuer::new();
     let the_folder = folder.0.path().to_owned();
     for bad_path in [the_folder, folder.file("nowhere/marks"), PathBuf::from("/")] {
         let refused = builder("a", &issuer).snapshot(&bad_path).start().await.unwrap_err();

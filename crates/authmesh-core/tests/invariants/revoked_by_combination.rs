@@ -203,7 +203,8 @@ async fn equal_combinations_merge_whichever_value_comes_first() {
     let testbed = Testbed::new();
     let [a, b, _] = sites(&testbed).await;
     let issuer = testbed.issuer.url();
-    let (alice, shop) = (|| Subject::new(issuer, "alice"), || Client::new(issuer, "shop"));
+    let alice = || Subject::new(issuer, "alice");
+    let shop = || Client::new(issuer, "shop");
     a.mesh
         .revoke(alice().only(shop()))
         .why("first")
@@ -301,7 +302,8 @@ async fn values_match_only_themselves() {
     let values = ["a,b", "a", "\u{e9}\u{1f4f1}\n\"", "true", "{\"a\":1}"];
     let of = |value: Value| testbed.issuer.token_with(json!({ "org": value }));
     for value in values {
-        let (own, list) = (of(json!(value)), of(json!(["other", value])));
+        let own = of(json!(value));
+        let list = of(json!(["other", value]));
         let others = [
             of(json!(format!("{value} "))),
             of(json!([[value]])),

@@ -37,7 +37,8 @@ async fn assert_hit(mesh: &AuthMesh, token: &str) {
 /// Revokes on one node what three nodes hold in memory, and checks all of them. The other issuer's token with the same
 /// claims stays valid: a scope is a value of one issuer.
 async fn revokes_everywhere(kind: ScopeKind, target: ToTarget) {
-    let (cluster, issuer) = (Cluster::new(), TestIssuer::new());
+    let cluster = Cluster::new();
+    let issuer = TestIssuer::new();
     let other = issuer.other();
     let mut nodes = Vec::new();
     for name in ["a", "b", "c"] {
@@ -45,7 +46,8 @@ async fn revokes_everywhere(kind: ScopeKind, target: ToTarget) {
         nodes.push(join(node, &cluster).await);
     }
     let more = json!({"jti": "j1", "sid": "s1", "client_id": "app"});
-    let (token, spared) = (issuer.token_with(more.clone()), other.token_with(more));
+    let token = issuer.token_with(more.clone());
+    let spared = other.token_with(more);
     for node in &nodes {
         assert_hit(node, &token).await;
         assert_hit(node, &spared).await;
@@ -154,7 +156,8 @@ async fn a_blind_node_refuses_what_it_knows_is_revoked() {
 /// of what was signed, not of the whole token.
 #[tokio::test]
 async fn both_forms_of_an_es256_signature_are_revoked() {
-    let (cluster, issuer) = (Cluster::new(), es256());
+    let cluster = Cluster::new();
+    let issuer = es256();
     let mesh = node("a", &cluster, &issuer).await;
     let token = issuer.token_with(json!({}));
     let twin = with_malleated_signature(&token);
@@ -172,7 +175,9 @@ async fn both_forms_of_an_es256_signature_are_revoked() {
 async fn an_exception_spares_one_session_and_no_more() {
     let (_, issuer, mesh) = one_node().await;
     let session = |sid| issuer.token_with(json!({"sid": sid}));
-    let (kept, lost, none) = (session("s1"), session("s2"), issuer.token_with(json!({})));
+    let kept = session("s1");
+    let lost = session("s2");
+    let none = issuer.token_with(json!({}));
     for token in [&kept, &lost, &none] {
         assert_hit(&mesh, token).await;
     }
@@ -199,12 +204,15 @@ async fn an_exception_spares_one_session_and_no_more() {
 /// Revocations are checked after the wait for keys, not before it.
 #[tokio::test]
 async fn a_check_that_began_earlier_sees_the_revocation() {
-    let (cluster, issuer) = (Cluster::new(), TestIssuer::new());
+    let cluster = Cluster::new();
+    let issuer = TestIssuer::new();
     let fetches = issuer.hang();
     let mesh = join(builder_with(&issuer, KeyPolicy::default(), issuer.rules()), &cluster).await;
-    let (alice, bob) = (issuer.token_with(json!({})), issuer.token("bob"));
+    let alice = issuer.token_with(json!({}));
+    let bob = issuer.token("bob");
     let verifier = mesh.verifier();
-    let (mut revoked, mut control) = (pin!(verifier.verify(&alice)), pin!(verifier.verify(&bob)));
+    let mut revoked = pin!(verifier.verify(&alice));
+    let mut control = pin!(verifier.verify(&bob));
     assert!(poll_once(revoked.as_mut()).await.is_none(), "it waits for the keys");
     assert!(poll_once(control.as_mut()).await.is_none(), "it waits for the keys");
     fetches.holds(1).await;
@@ -255,8 +263,10 @@ async fn revoking_a_token_needs_only_a_valid_signature() {
     never.faults().clear();
     soon("it is committed", revoked).await.unwrap().unwrap();
     // With another token's signature it is refused.
-    let (first, second) = (issuer.token_with(json!({})), issuer.token("carol"));
-    let (input, signature) = (first.rsplit_once('.').unwrap().0, second.rsplit_once('.').unwrap().1);
+    let first = issuer.token_with(json!({}));
+    let second = issuer.token("carol");
+    let input = first.rsplit_once('.').unwrap().0;
+    let signature = second.rsplit_once('.').unwrap().1;
     let forged = Token::new(format!("{input}.{signature}"));
     let refused = blind.revoke(forged).await.unwrap_err();
     assert_eq!(refused, RevokeError::Token(VerifyError::BadSignature));
@@ -273,7 +283,8 @@ async fn no_thread_cache_serves_a_revoked_token() {
         verifier.verify(token).await.unwrap();
     }
     // How many tokens are revoked, and how many threads have filled their caches.
-    let (revoked, ready) = (AtomicUsize::new(0), AtomicUsize::new(0));
+    let revoked = AtomicUsize::new(0);
+    let ready = AtomicUsize::new(0);
     let look = || {
         // Two reads bring a token into the thread cache, and the third is served from there.
         for token in tokens.iter().chain(&tokens).chain(&tokens) {
@@ -315,11 +326,13 @@ async fn no_thread_cache_serves_a_revoked_token() {
 #[tokio::test(flavor = "multi_thread")]
 async fn no_thread_cache_serves_an_invalidated_verdict() {
     let (_, issuer, mesh) = one_node().await;
-    let (verifier, token) = (mesh.verifier(), issuer.token_with(json!({})));
+    let verifier = mesh.verifier();
+    let token = issuer.token_with(json!({}));
     let at_hand = || (0..4).map(|_| verifier.try_hit(&token).is_some()).collect::<Vec<_>>();
     for _ in 0..50 {
         verifier.verify(&token).await.unwrap();
-        let (warm, done) = (Barrier::new(3), Barrier::new(3));
+        let warm = Barrier::new(3);
+        let done = Barrier::new(3);
         std::thread::scope(|scope| {
             let look = || {
                 assert_eq!(at_hand(), [true; 4]);

@@ -52,7 +52,8 @@ async fn a_clock_that_jumps_locks_no_one_out_and_spares_no_token() {
         fetch_with_date(&testbed, &a.mesh, testbed.issuer.now()).await;
         let fetches = testbed.issuer.requests();
         let (clock, b) = node_with_clock(&testbed, 0).await;
-        let (old, cached) = (testbed.issuer.token("alice"), testbed.issuer.token("bob"));
+        let old = testbed.issuer.token("alice");
+        let cached = testbed.issuer.token("bob");
         accepted(&b.mesh, &cached).await;
         pass(Duration::from_secs(1)).await;
         assert_eq!(testbed.issuer.requests(), fetches, "b knows the issuer's clock from L2");
@@ -102,10 +103,8 @@ async fn the_members_take_the_place_of_redis() {
     testbed.issuer.published().date(Some(START));
     let mut nodes = Vec::new();
     for name in ["a", "b"] {
-        let (clock, gossip) = (
-            Arc::new(TestClock::at(testbed.issuer.now())),
-            Arc::new(testbed.hub.node()),
-        );
+        let clock = Arc::new(TestClock::at(testbed.issuer.now()));
+        let gossip = Arc::new(testbed.hub.node());
         let site = testbed.gossiping(name, 2, gossip, |builder| builder.clock(clock.clone()));
         let site = site.await;
         nodes.push((clock, site));

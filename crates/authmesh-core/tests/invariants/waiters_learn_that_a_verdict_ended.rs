@@ -69,7 +69,8 @@ async fn a_revocation_of_any_scope_wakes_waiters() {
 #[tokio::test(start_paused = true)]
 async fn begin_shutdown_wakes_waiters_and_requests_go_on() {
     let (_, issuer, mesh) = one_node().await;
-    let (token, bob) = (issuer.token_with(json!({})), issuer.token("bob"));
+    let token = issuer.token_with(json!({}));
+    let bob = issuer.token("bob");
     let ending = waiting(answer(&mesh, &token).await).await;
     let mut overdue = std::pin::pin!(mesh.shutdown_overdue(Duration::from_secs(20)));
     assert_eq!(poll_once(overdue.as_mut()).await, None, "no shutdown has begun");
@@ -147,7 +148,8 @@ async fn no_wake_is_lost_among_concurrent_waiters() {
 #[tokio::test(start_paused = true)]
 async fn no_wake_is_lost_between_check_and_sleep() {
     let clock = HookedClock::new();
-    let (cluster, issuer) = (Cluster::new(), TestIssuer::at(Arc::clone(&clock) as _));
+    let cluster = Cluster::new();
+    let issuer = TestIssuer::at(Arc::clone(&clock) as _);
     let mesh = node("a", &cluster, &issuer).await;
     let answer = answer(&mesh, &issuer.token_with(json!({}))).await;
     let alice = Subject::new(issuer.url(), "alice");

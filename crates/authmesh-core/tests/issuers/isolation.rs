@@ -67,7 +67,8 @@ async fn broken_issuers_delay_no_first_token_of_another() {
     let mut waiting = Vec::new();
     for (issuer, _) in issuers.iter().filter(|(_, behaviour)| *behaviour != Behaviour::Works) {
         for n in 0..10 {
-            let (verifier, token) = (mesh.verifier(), issuer.token(&format!("u{n}")));
+            let verifier = mesh.verifier();
+            let token = issuer.token(&format!("u{n}"));
             waiting.push(tokio::spawn(async move { verifier.verify(token).await.is_ok() }));
         }
     }
@@ -121,7 +122,8 @@ async fn the_first_fetches_of_many_issuers_are_spread_out() {
     let before = Instant::now();
     let (mesh, issuers) = many(&testbed, 300, |_| Behaviour::Works).await;
     // The number of fetches in each quarter of a second. There are thirty of ten fetches on average.
-    let (mut slices, mut fetched) = (Vec::new(), 0);
+    let mut slices = Vec::new();
+    let mut fetched = 0;
     while fetched < 300 {
         assert!(before.elapsed() <= Duration::from_secs(9), "{slices:?}");
         pass(Duration::from_millis(250)).await;

@@ -70,7 +70,8 @@ async fn start(source: &Arc<FixedKeys>, policy: KeyPolicy, store: Arc<Own>) -> A
 
 #[tokio::test(start_paused = true)]
 async fn other_programs_read_the_present_keys() {
-    let (source, store) = (Arc::new(FixedKeys::new(jwks(&[0]))), Arc::new(Own::default()));
+    let source = Arc::new(FixedKeys::new(jwks(&[0])));
+    let store = Arc::new(Own::default());
     let mesh = start(&source, KeyPolicy::default(), Arc::clone(&store)).await;
     let stored = async |kid: &str| store.get(ISSUER, kid).await.unwrap();
     // The store works from the second attempt on.

@@ -26,7 +26,8 @@ fn builder(testbed: &Testbed) -> authmesh_core::Builder {
 
 /// Nodes that have the issuer's JWKS, and share it through Redis or only by gossip.
 async fn cluster(testbed: &Testbed, has_redis: bool) -> Vec<AuthMesh> {
-    let (mut meshes, mut sites) = (Vec::new(), Vec::new());
+    let mut meshes = Vec::new();
+    let mut sites = Vec::new();
     for name in (0..NODES).map(|n| format!("n{n}")) {
         match has_redis {
             true => meshes.push(join(builder(testbed).name(name), &testbed.cluster).await),
@@ -53,7 +54,8 @@ fn replace_key(issuer: &TestIssuer, algorithm: Algorithm) -> TestIssuer {
 async fn flood(meshes: &[AuthMesh], duration: Duration, mut forge: impl FnMut() -> String) {
     for _ in 0..2 * duration.as_secs() {
         for mesh in meshes {
-            let (verifier, token) = (mesh.verifier(), forge());
+            let verifier = mesh.verifier();
+            let token = forge();
             tokio::spawn(async move { verifier.verify(token).await });
         }
         pass(SECOND / 2).await;
@@ -115,7 +117,9 @@ async fn forged_signatures_cause_no_more_fetches_than_unknown_kids() {
         for has_known_kid in [true, false] {
             let testbed = Testbed::new();
             let meshes = cluster(&testbed, has_redis).await;
-            let (issuer, before, mut count) = (&testbed.issuer, testbed.issuer.requests(), 0);
+            let issuer = &testbed.issuer;
+            let before = testbed.issuer.requests();
+            let mut count = 0;
             let forge = || {
                 count += 1;
                 match has_known_kid {
@@ -187,7 +191,8 @@ async fn the_first_token_of_the_new_key_can_be_revoked() {
         assert!(is_revoked(&mesh, &token).await);
 
         // The JWKS is recent now, so a forged token neither waits nor causes a fetch.
-        let (began, requests) = (Instant::now(), testbed.issuer.requests());
+        let began = Instant::now();
+        let requests = testbed.issuer.requests();
         let forged = Token::new(with_broken_signature(&token));
         let error = mesh.revoke(forged).await.unwrap_err();
         assert_eq!(error, VerifyError::BadSignature.into());
@@ -197,7 +202,8 @@ async fn the_first_token_of_the_new_key_can_be_revoked() {
 
 #[tokio::test(start_paused = true)]
 async fn a_node_that_did_not_fetch_updates_its_key_store() {
-    let (testbed, store) = (Testbed::new(), Arc::new(MemoryKeys::default()));
+    let testbed = Testbed::new();
+    let store = Arc::new(MemoryKeys::default());
     let fetcher = join(builder(&testbed).name("a"), &testbed.cluster).await;
     let copier = builder(&testbed).name("b").publish_keys(Arc::clone(&store) as _);
     let copier = join(copier, &testbed.cluster).await;

@@ -17,7 +17,8 @@ use crate::support::{TestIssuer, accepted, eventually, is_revoked, join, pass, p
 #[tokio::test(start_paused = true)]
 async fn a_tenant_is_learned_from_its_first_token() {
     let (provider, testbed) = Provider::with_testbed();
-    let (acme, globex) = (provider.tenant("acme"), provider.tenant("globex"));
+    let acme = provider.tenant("acme");
+    let globex = provider.tenant("globex");
     let mesh = provider.node(&testbed, PATTERN.into()).await;
     assert_eq!((provider.made(), mesh.health().issuers.len()), (0, 0));
 
@@ -136,7 +137,8 @@ async fn a_revocation_covers_tenants_that_are_not_learned_yet() {
     let acme = provider.tenant("acme");
     let a = provider.node(&testbed, PATTERN.into()).await;
     let b = provider.node(&testbed, PATTERN.into()).await;
-    let (alice, bob) = (acme.token("alice"), acme.token("bob"));
+    let alice = acme.token("alice");
+    let bob = acme.token("bob");
     b.verifier().verify(&alice).await.unwrap();
     // `a` knows no tenant yet.
     let unknown = a.revoke(SigningKey::kid(url("acme"), "k1")).await;
@@ -212,7 +214,8 @@ async fn a_learned_issuer_can_rotate_keys_and_have_an_outage() {
 #[tokio::test(start_paused = true)]
 async fn a_tenant_that_has_left_is_forgotten() {
     let (provider, _) = Provider::with_testbed();
-    let (acme, globex) = (provider.tenant("acme"), provider.tenant("globex"));
+    let acme = provider.tenant("acme");
+    let globex = provider.tenant("globex");
     let policy = KeyPolicy {
         max_trust_age: Duration::from_secs(7_200),
         ..KeyPolicy::default()

@@ -70,7 +70,8 @@ async fn a_joiner_warms_only_the_hottest_entries_of_a_member() {
     let a = testbed.site("a").await;
     // What a node fills before it follows the log does not go to L2.
     pass(Duration::from_secs(5)).await;
-    let (of_a, other) = (cache(&a.mesh), a.mesh.cache::<String>(Namespace::new("other")).unwrap());
+    let of_a = cache(&a.mesh);
+    let other = a.mesh.cache::<String>(Namespace::new("other")).unwrap();
     fill(&of_a, 50).await;
     fill(&other, 5).await;
     for _ in 0..3 {

@@ -79,7 +79,8 @@ async fn work(
 }
 
 async fn is_quiet_under_load(testbed: &Testbed, sites: &[Site]) {
-    let (database, stop) = (Database::default(), Arc::new(AtomicBool::new(false)));
+    let database = Database::default();
+    let stop = Arc::new(AtomicBool::new(false));
     let token = |user: usize| {
         testbed
             .issuer
@@ -138,7 +139,8 @@ async fn a_healthy_mesh_under_load_has_no_inconsistency() {
     is_quiet_under_load(&testbed, &sites).await;
 
     // The control: a single old value in the same mesh is found.
-    let (mesh, name) = (&sites[0].mesh, entry("users", "k0"));
+    let mesh = &sites[0].mesh;
+    let name = entry("users", "k0");
     let database = Database::default();
     cache(mesh).remove("k0").await.unwrap();
     read(mesh, &database, 0).await;

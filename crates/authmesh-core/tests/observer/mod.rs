@@ -67,7 +67,8 @@ async fn stored(testbed: &Testbed, name: EntryName, but: Option<&[u8]>) -> Vec<u
 
 /// Puts an old value of L2 back, as a Redis that was restored from a backup would.
 async fn put_back(testbed: &Testbed, name: EntryName, old: &[u8], over: &[u8]) {
-    let (life, over) = (Duration::from_secs(300), Some(over.to_vec()));
+    let life = Duration::from_secs(300);
+    let over = Some(over.to_vec());
     let put = testbed.cluster.insert_if_absent(name, old.to_vec(), over, life);
     assert!(put.await.unwrap());
 }
@@ -107,10 +108,12 @@ async fn an_old_value_that_came_back_in_l2_is_found() {
 #[tokio::test(start_paused = true)]
 async fn two_inserts_at_once_leave_one_value() {
     let (_place, [a, b]) = Testbed::with_sites().await;
-    let (of_a, of_b) = (cache(&a.mesh), cache(&b.mesh));
+    let of_a = cache(&a.mesh);
+    let of_b = cache(&b.mesh);
     for round in 0..20 {
         let key = format!("k{round}");
-        let (one, other) = ("one".to_owned(), "other".to_owned());
+        let one = "one".to_owned();
+        let other = "other".to_owned();
         let (one, other) = tokio::join!(of_a.insert(&key, one), of_b.insert(&key, other));
         assert!(one.is_ok() && other.is_ok());
     }

@@ -42,7 +42,8 @@ async fn the_claims_come_from_the_token() {
 async fn forged_expired_and_revoked_tokens_cause_no_call() {
     let setup = RecheckSetup::new();
     let mesh = setup.node("a").await;
-    let (now, cached) = (setup.issuer.now(), setup.token("bob", Duration::ZERO));
+    let now = setup.issuer.now();
+    let cached = setup.token("bob", Duration::ZERO);
     assert_eq!(outcome(&mesh, &cached).await, "verified");
     mesh.revoke(Subject::new(setup.issuer.url(), "bob")).await.unwrap();
     // The cached token is now due for a recheck in the background.
@@ -60,7 +61,8 @@ async fn forged_expired_and_revoked_tokens_cause_no_call() {
 #[tokio::test(start_paused = true)]
 async fn a_revocation_during_the_wait_takes_effect() {
     let setup = RecheckSetup::new();
-    let (mesh, token) = (setup.node("a").await, setup.old_token("alice"));
+    let mesh = setup.node("a").await;
+    let token = setup.old_token("alice");
     setup.provider.set(Condition::Responds(SECOND / 5));
     let revoke = async {
         pass(SECOND / 10).await;
@@ -72,7 +74,8 @@ async fn a_revocation_during_the_wait_takes_effect() {
 #[tokio::test(start_paused = true)]
 async fn a_young_token_needs_no_call_and_an_old_one_waits_for_it() {
     let setup = RecheckSetup::new();
-    let (mesh, token) = (setup.node("a").await, setup.token("alice", 10 * SECOND));
+    let mesh = setup.node("a").await;
+    let token = setup.token("alice", 10 * SECOND);
     assert_eq!(outcome(&mesh, &token).await, "verified");
     pass(16 * SECOND).await;
     assert_eq!(outcome(&mesh, &token).await, "hit");
@@ -106,11 +109,10 @@ async fn a_busy_token_costs_the_cluster_one_call_per_lifetime_and_never_waits() 
 #[tokio::test(start_paused = true)]
 async fn a_route_with_an_age_limit_needs_a_more_recent_response() {
     let setup = RecheckSetup::new();
-    let (mesh, token) = (setup.node("a").await, setup.token("alice", 8 * SECOND));
-    let (recent, always) = (
-        mesh.verifier().max_age(10 * SECOND),
-        mesh.verifier().max_age(Duration::ZERO),
-    );
+    let mesh = setup.node("a").await;
+    let token = setup.token("alice", 8 * SECOND);
+    let recent = mesh.verifier().max_age(10 * SECOND);
+    let always = mesh.verifier().max_age(Duration::ZERO);
     timed(&recent, &token).await;
     assert_eq!(setup.provider.calls(), 0);
     pass(3 * SECOND).await;
@@ -125,8 +127,10 @@ async fn a_route_with_an_age_limit_needs_a_more_recent_response() {
 #[tokio::test(start_paused = true)]
 async fn a_kept_answer_does_not_satisfy_a_stricter_age_limit() {
     let setup = RecheckSetup::new();
-    let (mesh, token) = (setup.node("a").await, setup.token("alice", 20 * SECOND));
-    let (ordinary, strict) = (mesh.verifier(), mesh.verifier().max_age(5 * SECOND));
+    let mesh = setup.node("a").await;
+    let token = setup.token("alice", 20 * SECOND);
+    let ordinary = mesh.verifier();
+    let strict = mesh.verifier().max_age(5 * SECOND);
     let kept = ordinary.keep(&token, ordinary.answer(&token).await.unwrap());
     assert!(ordinary.recall(&token, &kept).is_some() && strict.recall(&token, &kept).is_none());
     let kept = strict.keep(&token, strict.answer(&token).await.unwrap());
@@ -136,7 +140,8 @@ async fn a_kept_answer_does_not_satisfy_a_stricter_age_limit() {
 #[tokio::test(start_paused = true)]
 async fn the_direct_verification_of_a_rollout_adds_no_calls() {
     let setup = RecheckSetup::new();
-    let (mesh, token) = (setup.node("a").await, setup.old_token("alice"));
+    let mesh = setup.node("a").await;
+    let token = setup.old_token("alice");
     for _ in 0..5 {
         let presentation = authmesh_core::possession::Presentation::bearer(&token);
         let answer = mesh.verifier().answer_directly(&presentation).await.unwrap();
@@ -148,7 +153,9 @@ async fn the_direct_verification_of_a_rollout_adds_no_calls() {
 #[tokio::test(start_paused = true)]
 async fn an_invalidation_makes_the_next_request_call_the_provider() {
     let setup = RecheckSetup::new();
-    let (a, b, token) = (setup.node("a").await, setup.node("b").await, setup.old_token("alice"));
+    let a = setup.node("a").await;
+    let b = setup.node("b").await;
+    let token = setup.old_token("alice");
     assert_eq!(outcome(&a, &token).await, "verified");
     setup.provider.disable(&token);
     assert!(b.verifier().invalidate(&token).await.unwrap());

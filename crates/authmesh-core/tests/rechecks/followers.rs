@@ -20,7 +20,8 @@ async fn ttl(verifier: &Verifier, token: &str) -> Duration {
 async fn a_signed_token_is_cached_for_a_minute_and_never_past_its_expiry() {
     let setup = RecheckSetup::new();
     let mesh = builder("a", &setup.issuer).start().await.unwrap();
-    let (verifier, token) = (mesh.verifier(), setup.token("alice", Duration::ZERO));
+    let verifier = mesh.verifier();
+    let token = setup.token("alice", Duration::ZERO);
     assert_eq!(ttl(&verifier, &token).await, 60 * SECOND);
     let brief = setup.issuer.token_with(json!({ "exp": setup.issuer.now() + 10 }));
     assert_eq!(ttl(&verifier, &brief).await, 9 * SECOND);
@@ -38,7 +39,8 @@ async fn a_signed_token_is_cached_for_a_minute_and_never_past_its_expiry() {
 async fn a_follower_returns_in_time_for_a_recheck_in_the_background() {
     let setup = RecheckSetup::new();
     let mesh = setup.node("a").await;
-    let (verifier, token) = (mesh.verifier(), setup.old_token("alice"));
+    let verifier = mesh.verifier();
+    let token = setup.old_token("alice");
     for calls in 1..=3 {
         pass(ttl(&verifier, &token).await + Duration::from_millis(1)).await;
         assert_eq!(setup.provider.calls(), calls);

@@ -31,7 +31,9 @@ async fn disabled_token(setup: &RecheckSetup, mesh: &AuthMesh, subject: &str) ->
 #[tokio::test(start_paused = true)]
 async fn a_busy_token_is_rejected_on_all_nodes_within_the_lifetime() {
     let setup = RecheckSetup::new();
-    let (a, b, token) = (setup.node("a").await, setup.node("b").await, setup.old_token("alice"));
+    let a = setup.node("a").await;
+    let b = setup.node("b").await;
+    let token = setup.old_token("alice");
     for mesh in [&a, &b] {
         assert_eq!(outcome(mesh, &token).await, "verified");
     }
@@ -51,7 +53,8 @@ async fn an_outage_revives_an_inactive_token_on_no_node() {
     for condition in [Condition::Down, Condition::Hangs, Condition::Limits] {
         let setup = RecheckSetup::new();
         let node = |name| join(setup.builder(name).follower(rare_polling()), &setup.cluster);
-        let (a, b) = (node("a").await, node("b").await);
+        let a = node("a").await;
+        let b = node("b").await;
         let token = disabled_token(&setup, &a, "alice").await;
         setup.provider.set(condition);
         b.clear().await.unwrap();
@@ -66,7 +69,8 @@ async fn an_outage_revives_an_inactive_token_on_no_node() {
 #[tokio::test(start_paused = true)]
 async fn a_call_that_hangs_does_not_revive_a_young_token() {
     let setup = RecheckSetup::new();
-    let (a, b) = (setup.node("a").await, setup.node("b").await);
+    let a = setup.node("a").await;
+    let b = setup.node("b").await;
     let token = setup.token("alice", LIFETIME - 2 * SECOND);
     setup.provider.disable(&token);
     assert_eq!(timed(&a.verifier().max_age(Duration::ZERO), &token).await.0, "inactive");
@@ -90,7 +94,8 @@ async fn a_second_valid_signature_does_not_revive_an_inactive_token() {
 #[tokio::test(start_paused = true)]
 async fn a_node_keeps_an_inactive_record_without_redis_and_shares_it_later() {
     let setup = RecheckSetup::new();
-    let ((a, wire), b) = (setup.node_with_faulty_wire("a").await, setup.node("b").await);
+    let (a, wire) = setup.node_with_faulty_wire("a").await;
+    let b = setup.node("b").await;
     assert_eq!(outcome(&a, &setup.token("bob", SECOND)).await, "verified");
     let cut = wire.faults().cut();
     let token = disabled_token(&setup, &a, "alice").await;
@@ -106,7 +111,8 @@ async fn a_node_keeps_an_inactive_record_without_redis_and_shares_it_later() {
 #[tokio::test(start_paused = true)]
 async fn a_token_that_is_active_again_passes_also_in_a_later_outage() {
     let setup = RecheckSetup::new();
-    let (a, b) = (setup.node("a").await, setup.node("b").await);
+    let a = setup.node("a").await;
+    let b = setup.node("b").await;
     let token = setup.old_token("alice");
     // The second round starts with the counters that the first one has left in Redis.
     for _ in 0..2 {
@@ -151,7 +157,8 @@ async fn an_active_response_counts_even_if_no_request_waits_for_it() {
 async fn a_node_without_redis_removes_the_inactive_record_later_unless_it_was_set_again() {
     for (is_set_again, expected) in [(false, "stale"), (true, "inactive")] {
         let setup = RecheckSetup::new();
-        let ((a, wire), b) = (setup.node_with_faulty_wire("a").await, setup.node("b").await);
+        let (a, wire) = setup.node_with_faulty_wire("a").await;
+        let b = setup.node("b").await;
         let token = disabled_token(&setup, &a, "alice").await;
         let cut = wire.faults().cut();
         setup.provider.enable(&token);
@@ -193,7 +200,8 @@ async fn an_inactive_record_that_redis_has_lost_is_no_reactivation() {
 #[tokio::test(start_paused = true)]
 async fn the_inactive_record_is_shared_with_the_previous_version() {
     let setup = RecheckSetup::new();
-    let (mesh, token) = (setup.node("a").await, setup.old_token("alice"));
+    let mesh = setup.node("a").await;
+    let token = setup.old_token("alice");
     let name = counter_name(NAMESPACES[0], &token);
     let always = mesh.verifier().max_age(Duration::ZERO);
     for _ in 0..2 {
@@ -209,7 +217,8 @@ async fn the_inactive_record_is_shared_with_the_previous_version() {
 #[tokio::test(start_paused = true)]
 async fn a_slow_active_response_does_not_undo_a_later_inactive_one() {
     let setup = RecheckSetup::new();
-    let (a, b) = (setup.node("a").await, setup.node("b").await);
+    let a = setup.node("a").await;
+    let b = setup.node("b").await;
     let token = disabled_token(&setup, &a, "alice").await;
     let [a_always, b_always] = [&a, &b].map(|mesh| mesh.verifier().max_age(Duration::ZERO).sensitive());
     setup.provider.enable(&token);

@@ -12,7 +12,8 @@ use crate::support::{all_accepted, outcome, pass};
 async fn the_signature_decides_except_on_sensitive_routes() {
     for condition in [Condition::Down, Condition::Hangs, Condition::Limits] {
         let setup = RecheckSetup::new();
-        let (mesh, token) = (setup.node("a").await, setup.old_token("alice"));
+        let mesh = setup.node("a").await;
+        let token = setup.old_token("alice");
         setup.provider.set(condition);
         let (first, wait) = timed(&mesh.verifier(), &token).await;
         assert!(
@@ -45,7 +46,8 @@ async fn a_route_with_an_age_limit_waits_for_a_slow_provider() {
         let setup = RecheckSetup::new();
         let mesh = setup.node("a").await;
         let verifier = mesh.verifier().max_age(max_age);
-        let (active, disabled) = (setup.old_token("alice"), setup.old_token("bob"));
+        let active = setup.old_token("alice");
+        let disabled = setup.old_token("bob");
         setup.provider.disable(&disabled);
         setup.provider.set(Condition::Responds(2 * SECOND));
         assert_eq!(timed(&verifier, &active).await, ("verified", 2 * SECOND));
@@ -57,7 +59,8 @@ async fn a_route_with_an_age_limit_waits_for_a_slow_provider() {
 async fn an_outage_does_not_extend_the_age_limit_of_a_route() {
     for condition in [Condition::Down, Condition::Hangs, Condition::Limits] {
         let setup = RecheckSetup::new();
-        let (mesh, token) = (setup.node("a").await, setup.old_token("alice"));
+        let mesh = setup.node("a").await;
+        let token = setup.old_token("alice");
         let [short, long] = [LIFETIME / 2, 3 * LIFETIME].map(|age| mesh.verifier().max_age(age));
         assert_eq!(outcome(&mesh, &token).await, "verified");
         setup.provider.set(condition);
@@ -74,7 +77,8 @@ async fn an_outage_does_not_extend_the_age_limit_of_a_route() {
 #[tokio::test(start_paused = true)]
 async fn the_temporary_limit_of_an_operator_causes_no_errors_in_an_outage() {
     let setup = RecheckSetup::new();
-    let (mesh, token) = (setup.node("a").await, setup.old_token("alice"));
+    let mesh = setup.node("a").await;
+    let token = setup.old_token("alice");
     mesh.limit_verdict_age(Duration::ZERO, LIFETIME);
     setup.provider.set(Condition::Down);
     assert_eq!(outcome(&mesh, &token).await, "stale");
@@ -88,7 +92,8 @@ async fn a_recheck_counts_by_the_result_of_its_call() {
         let counts = mesh.stats().counts;
         [counts.rechecks_active, counts.rechecks_inactive, counts.rechecks_failed]
     };
-    let (active, disabled) = (setup.old_token("alice"), setup.old_token("bob"));
+    let active = setup.old_token("alice");
+    let disabled = setup.old_token("bob");
     setup.provider.disable(&disabled);
     setup.provider.set(Condition::Responds(2 * SOFT_TIMEOUT));
     for (token, later) in [(&active, "hit"), (&disabled, "inactive")] {
@@ -113,7 +118,8 @@ async fn a_recheck_counts_by_the_result_of_its_call() {
 #[tokio::test(start_paused = true)]
 async fn a_late_response_invalidates_a_token_that_was_served_stale() {
     let setup = RecheckSetup::new();
-    let (mesh, token) = (setup.node("a").await, setup.old_token("alice"));
+    let mesh = setup.node("a").await;
+    let token = setup.old_token("alice");
     setup.provider.set(Condition::Responds(2 * SOFT_TIMEOUT));
     setup.provider.disable(&token);
     assert_eq!(outcome(&mesh, &token).await, "stale");
@@ -124,7 +130,8 @@ async fn a_late_response_invalidates_a_token_that_was_served_stale() {
 #[tokio::test(start_paused = true)]
 async fn the_lag_shows_an_outage_and_ends_with_it() {
     let setup = RecheckSetup::new();
-    let (mesh, token) = (setup.node("a").await, setup.token("alice", 3000 * SECOND));
+    let mesh = setup.node("a").await;
+    let token = setup.token("alice", 3000 * SECOND);
     let use_for = async |seconds: u64| {
         for _ in 0..seconds {
             outcome(&mesh, &token).await;

@@ -266,7 +266,8 @@ pub(crate) async fn node(name: &str, cluster: &Cluster, issuer: &TestIssuer) -> 
 
 /// The only node of a cluster.
 pub(crate) async fn one_node() -> (Cluster, TestIssuer, AuthMesh) {
-    let (cluster, issuer) = (Cluster::new(), TestIssuer::new());
+    let cluster = Cluster::new();
+    let issuer = TestIssuer::new();
     let mesh = node("a", &cluster, &issuer).await;
     (cluster, issuer, mesh)
 }
@@ -292,7 +293,8 @@ pub(crate) async fn node_through(name: &str, wire: &Arc<Wire>, issuer: &TestIssu
 
 /// The only node of a cluster, which it reaches through ports with faults.
 pub(crate) async fn node_with_faulty_wire() -> (Cluster, TestIssuer, Arc<Wire>, AuthMesh) {
-    let (cluster, issuer) = (Cluster::new(), TestIssuer::new());
+    let cluster = Cluster::new();
+    let issuer = TestIssuer::new();
     let wire = faulty_wire(&cluster);
     let mesh = node_through("a", &wire, &issuer).await;
     (cluster, issuer, wire, mesh)

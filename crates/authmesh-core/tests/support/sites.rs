@@ -73,7 +73,8 @@ impl Testbed {
 
     /// The same with other settings.
     pub(crate) async fn site_with(&self, name: &str, change: impl FnOnce(Builder, &Arc<Wire>) -> Builder) -> Site {
-        let (wire, gossip) = (faulty_wire(&self.cluster), Arc::new(self.hub.node()));
+        let wire = faulty_wire(&self.cluster);
+        let gossip = Arc::new(self.hub.node());
         let builder = self.builder(name).join(Arc::clone(&wire));
         let builder = change(builder, &wire).gossip(Arc::clone(&gossip) as _);
         let mesh = builder.start().await.unwrap();
@@ -161,7 +162,8 @@ impl Testbed {
             gossip: String::new(),
             view: Vec::new(),
         };
-        let (sealer, context) = (Sealer::new(&ring(), "authmesh"), Context::new().name(&id));
+        let sealer = Sealer::new(&ring(), "authmesh");
+        let context = Context::new().name(&id);
         let sealed = sealer.seal(Kind::Member, &context, [7; NONCE_BYTES], &wire::encode(&record));
         self.cluster.announce(id.to_vec(), sealed).await.unwrap();
         eventually("its record is read", || async { seen_by.sees("old").await.is_some() }).await;

@@ -34,7 +34,8 @@ async fn an_opaque_token_is_bound_on_every_node() {
     let holder = Holder::new();
     let reply = active_with(json!({"cnf": holder.cnf(), "token_type": "DPoP"}));
     setup.provider.set_response("bound", Response::Active(reply));
-    let (a, b) = (setup.node("a").await, setup.node("b").await);
+    let a = setup.node("a").await;
+    let b = setup.node("b").await;
     let mut levels = Vec::new();
     for (n, mesh) in [&a, &a, &b, &b].into_iter().enumerate() {
         assert_eq!(mesh.verifier().verify("bound").await.unwrap_err(), VerifyError::Bound);
@@ -83,7 +84,8 @@ async fn a_binding_that_is_not_understood_is_refused() {
 async fn a_provider_cannot_remove_the_tokens_own_binding() {
     use base64::Engine as _;
     let (setup, mesh) = UpstreamSetup::with_node().await;
-    let (holder, other) = (Holder::new(), Holder::new());
+    let holder = Holder::new();
+    let other = Holder::new();
     let part = |value: serde_json::Value| base64::engine::general_purpose::URL_SAFE_NO_PAD.encode(value.to_string());
     let claims = json!({"iss": super::provider::ISSUER, "aud": "api", "cnf": holder.cnf()});
     let token = format!("{}.{}.AA", part(json!({"alg": "ES256"})), part(claims));

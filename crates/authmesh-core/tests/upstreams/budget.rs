@@ -25,7 +25,8 @@ async fn a_flood_is_bounded_in_calls_and_waiting_callers() {
     pass(SECOND).await;
     assert_eq!(setup.provider.calls(), 64, "at once");
     setup.provider.unblock();
-    let (mut refused, mut asked) = (0, 0);
+    let mut refused = 0;
+    let mut asked = 0;
     for one in flood {
         match one.await.unwrap() {
             ("could_not_ask", Duration::ZERO) => refused += 1,

@@ -98,7 +98,9 @@ async fn new_tokens_do_not_wait_for_a_redis_that_hangs() {
 #[tokio::test(start_paused = true)]
 async fn a_token_that_the_provider_has_revoked_is_rejected_everywhere() {
     let setup = UpstreamSetup::new();
-    let (a, b, c) = (setup.node("a").await, setup.node("b").await, setup.node("c").await);
+    let a = setup.node("a").await;
+    let b = setup.node("b").await;
+    let c = setup.node("c").await;
     for mesh in [&a, &b] {
         outcome(mesh, "good").await;
     }
@@ -171,7 +173,8 @@ async fn a_stream_ends_when_its_token_does() {
 async fn a_revocation_can_spare_an_opaque_token() {
     let setup = UpstreamSetup::new();
     setup.provider.set_active("mine", json!({"sid": "s2", "jti": "j2"}));
-    let (a, b) = (setup.node("a").await, setup.node("b").await);
+    let a = setup.node("a").await;
+    let b = setup.node("b").await;
     for token in ["good", "mine"] {
         outcome(&b, token).await;
     }
@@ -188,7 +191,9 @@ async fn a_revocation_can_spare_an_opaque_token() {
 #[tokio::test(start_paused = true)]
 async fn a_failed_call_for_a_younger_response_leaves_l2_as_it_was() {
     let setup = UpstreamSetup::new();
-    let (a, b, c) = (setup.node("a").await, setup.node("b").await, setup.node("c").await);
+    let a = setup.node("a").await;
+    let b = setup.node("b").await;
+    let c = setup.node("c").await;
     outcome(&a, "good").await;
     pass(60 * SECOND).await;
     setup.provider.go_down();
@@ -213,7 +218,8 @@ async fn revocations_count_with_and_without_the_final_slash_of_the_address() {
         builder.start().await.unwrap()
     };
     let with_slash = format!("{ISSUER}/");
-    let (plain, slashed) = (node("plain", ISSUER).await, node("slashed", &with_slash).await);
+    let plain = node("plain", ISSUER).await;
+    let slashed = node("slashed", &with_slash).await;
     plain.revoke(Subject::new(ISSUER, "alice")).await.unwrap();
     slashed.revoke(Subject::new(&with_slash, "bob")).await.unwrap();
     for (mesh, token) in [(&slashed, "good"), (&plain, "mine")] {

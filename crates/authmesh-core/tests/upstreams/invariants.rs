@@ -17,7 +17,9 @@ use crate::upstreams::provider::{ISSUER, LIFETIME, Response, SECOND, UpstreamSet
 async fn a_revoked_token_is_refused_from_every_level() {
     for (kind, target) in TARGETS {
         let setup = UpstreamSetup::with_rare_polling();
-        let (a, b, c) = (setup.node("a").await, setup.node("b").await, setup.node("c").await);
+        let a = setup.node("a").await;
+        let b = setup.node("b").await;
+        let c = setup.node("c").await;
         for mesh in [&a, &b] {
             outcome(mesh, "good").await;
         }

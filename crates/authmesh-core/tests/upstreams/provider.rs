@@ -252,6 +252,7 @@ pub(crate) fn rules_with(change: impl FnOnce(&mut UpstreamRules)) -> UpstreamRul
 
 /// Gets the outcome in another task.
 pub(crate) fn spawn_outcome(mesh: &AuthMesh, token: impl Into<String>) -> JoinHandle<&'static str> {
-    let (mesh, token) = (mesh.clone(), token.into());
+    let mesh = mesh.clone();
+    let token = token.into();
     tokio::spawn(async move { outcome(&mesh, &token).await })
 }

@@ -143,10 +143,8 @@ async fn a_response_is_never_cached_longer_than_the_provider_allows() {
 #[tokio::test(start_paused = true)]
 async fn max_age_limits_the_age_of_a_response() {
     let (setup, mesh) = UpstreamSetup::with_node().await;
-    let (always, minute) = (
-        mesh.verifier().max_age(Duration::ZERO),
-        mesh.verifier().max_age(60 * SECOND),
-    );
+    let always = mesh.verifier().max_age(Duration::ZERO);
+    let minute = mesh.verifier().max_age(60 * SECOND);
     for calls in 1..=5 {
         assert_eq!(always.answer("good").await.unwrap().outcome.as_str(), "verified");
         assert_eq!(setup.provider.calls(), calls);

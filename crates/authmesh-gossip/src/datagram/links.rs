@@ -216,7 +216,9 @@ impl Links {
         let Ok(body) = <[u8; CHALLENGE_BODY_BYTES]>::try_from(datagram.body.as_slice()) else {
             return Action::Malformed;
         };
-        let (session, echoed_session, sequence) = (&body[..16], &body[16..32], &body[32..]);
+        let session = &body[..16];
+        let echoed_session = &body[16..32];
+        let sequence = &body[32..];
         let origin = self.origin;
         let Some(link) = self.outbound.get_mut(&from) else {
             return Action::Stale;
@@ -245,7 +247,8 @@ impl Links {
             true => CROWDED_IDLE_TIMEOUT,
             false => IDLE_TIMEOUT,
         };
-        let (inbound_timeout, outbound_timeout) = (timeout(self.inbound.len()), timeout(self.outbound.len()));
+        let inbound_timeout = timeout(self.inbound.len());
+        let outbound_timeout = timeout(self.outbound.len());
         self.inbound
             .retain(|_, link| now.since(link.last_heard) < inbound_timeout);
         self.outbound.retain(|_, link| {

@@ -72,7 +72,9 @@ fn a_challenge_is_as_short_as_the_shortest_datagram() {
 
 #[test]
 fn the_first_contact_takes_one_round_trip_and_loses_nothing() {
-    let (mut a, mut b, mut random) = (Links::new(A), Links::new(B), numbers());
+    let mut a = Links::new(A);
+    let mut b = Links::new(B);
+    let mut random = numbers();
     let now = second(0);
     let sent: Vec<_> = (0..3_u8)
         .map(|n| a.outgoing(address_of(2), Kind::Items, &[n], now, &mut random).unwrap())
@@ -100,7 +102,9 @@ fn the_first_contact_takes_one_round_trip_and_loses_nothing() {
 
 #[test]
 fn a_session_is_valid_only_for_its_address_and_origin() {
-    let (mut a, mut b, mut random) = (Links::new(A), Links::new(B), numbers());
+    let mut a = Links::new(A);
+    let mut b = Links::new(B);
+    let mut random = numbers();
     let now = second(0);
     proven(&mut a, &mut b, &mut random, now);
     let next = a.outgoing(address_of(2), Kind::Hello, b"", now, &mut random).unwrap();
@@ -117,7 +121,9 @@ fn a_session_is_valid_only_for_its_address_and_origin() {
 
 #[test]
 fn a_challenge_that_matches_nothing_is_ignored() {
-    let (mut a, mut b, mut random) = (Links::new(A), Links::new(B), numbers());
+    let mut a = Links::new(A);
+    let mut b = Links::new(B);
+    let mut random = numbers();
     let now = second(0);
     let first = a.outgoing(address_of(2), Kind::Swim, b"x", now, &mut random).unwrap();
     let Action::Challenge(challenge) = b.incoming(address_of(1), &first, now, &mut random) else {
@@ -130,14 +136,17 @@ fn a_challenge_that_matches_nothing_is_ignored() {
     let action = a.incoming(address_of(2), &challenge, now, &mut random);
     assert_eq!(action, Action::Stale, "a second time");
     // A recorded challenge, replayed during another session.
-    let (mut b, later) = (Links::new(B), second(2));
+    let mut b = Links::new(B);
+    let later = second(2);
     proven(&mut a, &mut b, &mut random, later);
     assert_eq!(a.incoming(address_of(2), &challenge, later, &mut random), Action::Stale);
 }
 
 #[test]
 fn a_restarted_receiver_accepts_no_earlier_datagram() {
-    let (mut a, mut b, mut random) = (Links::new(A), Links::new(B), numbers());
+    let mut a = Links::new(A);
+    let mut b = Links::new(B);
+    let mut random = numbers();
     let (first, again) = proven(&mut a, &mut b, &mut random, second(0));
     let mut b = Links::new(B);
     for plain in again.iter().chain([&first]) {
@@ -148,7 +157,9 @@ fn a_restarted_receiver_accepts_no_earlier_datagram() {
 
 #[test]
 fn after_an_hour_of_silence_a_source_must_prove_itself_again() {
-    let (mut a, mut b, mut random) = (Links::new(A), Links::new(B), numbers());
+    let mut a = Links::new(A);
+    let mut b = Links::new(B);
+    let mut random = numbers();
     proven(&mut a, &mut b, &mut random, second(0));
     b.sweep(second(3599));
     assert!(b.is_proven(&address_of(1)));
@@ -159,7 +170,8 @@ fn after_an_hour_of_silence_a_source_must_prove_itself_again() {
 
 #[test]
 fn silent_addresses_make_room_in_a_full_table_after_a_minute() {
-    let (mut links, mut random) = (Links::new(A), numbers());
+    let mut links = Links::new(A);
+    let mut random = numbers();
     let mut send = |port: u16, now| {
         let to = SocketAddr::from(([10, 0, 0, 2], port));
         links.outgoing(to, Kind::Hello, &[], now, &mut random).is_some()
@@ -170,7 +182,9 @@ fn silent_addresses_make_room_in_a_full_table_after_a_minute() {
 
 #[test]
 fn a_challenge_expires_after_five_seconds() {
-    let (mut a, mut b, mut random) = (Links::new(A), Links::new(B), numbers());
+    let mut a = Links::new(A);
+    let mut b = Links::new(B);
+    let mut random = numbers();
     let first = a
         .outgoing(address_of(2), Kind::Swim, b"x", second(0), &mut random)
         .unwrap();
@@ -186,7 +200,8 @@ fn a_challenge_expires_after_five_seconds() {
 
 #[test]
 fn unproven_sources_use_bounded_memory() {
-    let (mut b, mut random) = (Links::new(B), numbers());
+    let mut b = Links::new(B);
+    let mut random = numbers();
     let mut limited = 0;
     for n in 0..10_000_u32 {
         let from = SocketAddr::from((n.to_be_bytes(), 1));
@@ -220,7 +235,8 @@ proptest! {
     #[test]
     fn window_rejects_replays(steps in proptest::collection::vec((0_u64..3000, any::<bool>()), 1..400)) {
         let mut window = Window::starting_at(5000);
-        let (mut taken, mut highest) = (BTreeSet::from([5000_u64]), 5000_u64);
+        let mut taken = BTreeSet::from([5000_u64]);
+        let mut highest = 5000_u64;
         for (by, ahead) in steps {
             let sequence = if ahead { highest + by / 2 } else { highest.saturating_sub(by) };
             let expected = sequence + WINDOW > highest && taken.insert(sequence);
@@ -231,7 +247,8 @@ proptest! {
 
     #[test]
     fn any_decrypted_bytes_are_handled_without_a_panic(bytes in proptest::collection::vec(any::<u8>(), 0..400)) {
-        let (mut a, mut random) = (Links::new(A), numbers());
+        let mut a = Links::new(A);
+        let mut random = numbers();
         a.outgoing(address_of(2), Kind::Hello, b"", second(0), &mut random).unwrap();
         let mut tagged = bytes.clone();
         if let Some(first) = tagged.first_mut() { *first = TAG; }

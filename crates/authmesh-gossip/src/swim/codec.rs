@@ -164,7 +164,9 @@ impl Codec {
         foca::Codec::decode_header(self, &mut rest)?;
         let count_offset = message.len() - rest.len();
         let count = u16::from_be_bytes(read_array(&mut rest)?);
-        let (mut kept_count, mut end, mut removed) = (0_u16, count_offset + 2, Vec::new());
+        let mut kept_count = 0_u16;
+        let mut end = count_offset + 2;
+        let mut removed = Vec::new();
         for _ in 0..count {
             let member = foca::Codec::decode_member(self, &mut rest)?;
             let offset = message.len() - rest.len();

@@ -51,7 +51,8 @@ fn every_message_survives_encoding_and_decoding() {
         Message::TurnUndead,
     ];
     for message in messages {
-        let (mut bytes, header) = (Vec::new(), header(message));
+        let mut bytes = Vec::new();
+        let header = header(message);
         codec().encode_header(&header, &mut bytes).unwrap();
         let mut read = bytes.as_slice();
         assert_eq!(codec().decode_header(&mut read), Ok(header));
@@ -61,7 +62,8 @@ fn every_message_survives_encoding_and_decoding() {
         }
     }
     for state in [State::Alive, State::Suspect, State::Down] {
-        let (mut bytes, member) = (Vec::new(), Member::new(identity(2, 1), 7, state));
+        let mut bytes = Vec::new();
+        let member = Member::new(identity(2, 1), 7, state);
         codec().encode_member(&member, &mut bytes).unwrap();
         assert_eq!(codec().decode_member(bytes.as_slice()), Ok(member));
     }
@@ -96,7 +98,8 @@ fn a_member_that_does_not_fit_leaves_the_buffer_unchanged() {
 
 #[test]
 fn a_seed_accepts_announcements_to_any_of_its_addresses() {
-    let (mut bytes, mut to_seed) = (Vec::new(), header(Message::Announce));
+    let mut bytes = Vec::new();
+    let mut to_seed = header(Message::Announce);
     to_seed.dst = Identity::unknown("192.0.2.1:1".parse().unwrap());
     codec().encode_header(&to_seed, &mut bytes).unwrap();
     assert_eq!(codec().decode_header(bytes.as_slice()).unwrap().dst.address, address(0));
@@ -104,7 +107,8 @@ fn a_seed_accepts_announcements_to_any_of_its_addresses() {
 
 #[test]
 fn a_later_start_wins_and_renewals_overcome_a_wrong_clock() {
-    let (old, new) = (identity(1, 0), identity(1, 1));
+    let old = identity(1, 0);
+    let new = identity(1, 1);
     assert!(new.win_addr_conflict(&old) && !old.win_addr_conflict(&new));
     let mut behind = Identity {
         rank: old.rank - 10 * 365 * 86_400,
@@ -137,7 +141,8 @@ fn member_cannot_impersonate_another() {
 #[test]
 fn a_message_above_our_own_limit_is_processed_completely() {
     let now = Moment::ORIGIN.plus(Duration::from_secs(5));
-    let (mut bytes, mut count) = (Vec::new(), 0_u16);
+    let mut bytes = Vec::new();
+    let mut count = 0_u16;
     codec().encode_header(&header(Message::Feed), &mut bytes).unwrap();
     let count_at = bytes.len();
     bytes.extend_from_slice(&[0, 0]);

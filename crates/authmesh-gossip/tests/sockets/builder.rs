@@ -30,7 +30,8 @@ async fn an_invalid_address_or_seed_fails_the_start() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn two_nodes_that_seed_each_other_are_coherent_without_redis() {
-    let (first, second) = (address(), address());
+    let first = address();
+    let second = address();
     let two = GossipConfig {
         expect: 2,
         ..GossipConfig::default()
@@ -44,7 +45,8 @@ async fn two_nodes_that_seed_each_other_are_coherent_without_redis() {
         .gossip_config(two)
         .swim_with(config(second, &[first]));
     let (a, b) = tokio::join!(a.start(), b.start());
-    let (a, b) = (a.unwrap(), b.unwrap());
+    let a = a.unwrap();
+    let b = b.unwrap();
     let both = async {
         while !(a.health().coherent && b.health().coherent) {
             tokio::time::sleep(Duration::from_millis(10)).await;

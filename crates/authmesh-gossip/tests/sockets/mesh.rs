@@ -74,7 +74,8 @@ impl Mesh {
             None => SwimGossip::new(config),
         };
         let mut member = GossipMember::open(Arc::new(gossip.unwrap()), &format!("node-{n}"), "sixteen").await;
-        let (gossip, origin) = (Arc::clone(&member.gossip), member.origin);
+        let gossip = Arc::clone(&member.gossip);
+        let origin = member.origin;
         let sender = self.sender.clone();
         let task = tokio::spawn(async move {
             loop {
@@ -115,7 +116,8 @@ impl Mesh {
 
     /// Sends an item from one node until all others have it. Returns how long it took to reach the last of them.
     async fn last(&mut self, from: usize, item: &str) -> Duration {
-        let (born, mut missing) = (Instant::now(), self.nodes.keys().copied().collect::<BTreeSet<_>>());
+        let born = Instant::now();
+        let mut missing = self.nodes.keys().copied().collect::<BTreeSet<_>>();
         missing.remove(&from);
         // A member that is taken for dead at that moment misses a broadcast, and gets later ones.
         for attempt in 0..DEADLINE.as_secs() {
@@ -193,9 +195,11 @@ async fn sixteen_nodes_stay_together_at_30_percent_loss() {
     let lossy = Arc::new(Lossy(AtomicU64::new(0), Mutex::new(Rng::new(1, &[]))));
     let mut mesh = Mesh::joined(Some(Arc::clone(&lossy) as _)).await;
     let mut took = Vec::new();
-    let (mut complete, items) = (0, 100_usize);
+    let mut complete = 0;
+    let items = 100_usize;
     for n in 0..items {
-        let (from, item) = (n % NODES, format!("lossy item {n}").into_bytes());
+        let from = n % NODES;
+        let item = format!("lossy item {n}").into_bytes();
         let born = Instant::now();
         mesh.nodes[&from].gossip.broadcast(item.clone());
         let mut missing = NODES - 1;
@@ -247,7 +251,8 @@ async fn an_idle_node_sends_and_computes_little() {
         // User and system time in ticks of 10 ms; the state letter does not parse, so they are two places earlier.
         fields[10] + fields[11]
     };
-    let (bytes_before, cpu_before) = (bytes(&mesh), cpu());
+    let bytes_before = bytes(&mesh);
+    let cpu_before = cpu();
     tokio::time::sleep(Duration::from_secs(10)).await;
     let per_node = (bytes(&mesh) - bytes_before) / (10 * NODES as u64);
     let ticks = cpu() - cpu_before;

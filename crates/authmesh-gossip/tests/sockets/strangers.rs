@@ -13,12 +13,14 @@ use tokio::time::{sleep, timeout};
 use super::{address, config};
 
 async fn two() -> (GossipMember, GossipMember) {
-    let (a, b) = (address(), address());
+    let a = address();
+    let b = address();
     let open = async |at| {
         let gossip = SwimGossip::new(config(at, &[a])).unwrap();
         GossipMember::open(Arc::new(gossip), "node", "two").await
     };
-    let (mut first, mut second) = (open(a).await, open(b).await);
+    let mut first = open(a).await;
+    let mut second = open(b).await;
     first.company(1).await;
     second.company(1).await;
     (first, second)

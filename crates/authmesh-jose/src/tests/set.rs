@@ -334,7 +334,8 @@ proptest! {
             json!({"kty": "oct"}), P256.jwk(json!({})),
         ];
         let shuffled: Vec<Value> = order.iter().map(|at| keys[*at].clone()).collect();
-        let (straight, shuffled) = (set(&keys), set(&shuffled));
+        let straight = set(&keys);
+        let shuffled = set(&shuffled);
         prop_assert_eq!(&straight, &shuffled);
         prop_assert!(straight.iter().eq(shuffled.iter()));
         prop_assert_eq!(straight.len(), 4);

@@ -142,7 +142,8 @@ impl ClientState {
     /// A server may close an idle connection just as a request arrives on it. The other pooled connections may be as
     /// old, so the second attempt uses a new one. Both attempts share the request timeout.
     pub(crate) async fn execute_repeatable(&self, request: reqwest::Request) -> reqwest::Result<reqwest::Response> {
-        let (started, copy) = (Instant::now(), request.try_clone());
+        let started = Instant::now();
+        let copy = request.try_clone();
         let error = match self.client().execute(request).await {
             Err(error) if error.is_request() && !error.is_connect() && !error.is_timeout() => error,
             result => return result,

@@ -210,7 +210,8 @@ impl ClientAuth {
                 (Some(authorization_header("Basic", &encoded)?), Vec::new())
             }
             AuthMethod::Post { client_id, secret } => {
-                let (client_id, secret) = (Zeroizing::new(client_id.clone()), (*secret.0).clone());
+                let client_id = Zeroizing::new(client_id.clone());
+                let secret = (*secret.0).clone();
                 (None, vec![("client_id", client_id), ("client_secret", secret)])
             }
             AuthMethod::PrivateKeyJwt(assertion) => (None, assertion.form_fields(issuer, metadata, now)?),
@@ -319,7 +320,8 @@ mod tests {
 
     #[test]
     fn an_unusable_new_token_leaves_the_former_in_use() {
-        let (folder, token) = (tempfile::tempdir().unwrap(), TokenFileCache::default());
+        let folder = tempfile::tempdir().unwrap();
+        let token = TokenFileCache::default();
         let path = folder.path().join("token");
         let read = || token.read(&path, authmesh_core::text::token);
         read().unwrap_err();

@@ -104,7 +104,8 @@ impl Metadata {
     }
 
     pub(crate) fn endpoint(&self, kind: EndpointKind) -> Result<Endpoint, UpstreamError> {
-        let (location, name) = (&self.document_url, kind.member_name());
+        let location = &self.document_url;
+        let name = kind.member_name();
         let url = match self.members.get(name) {
             Some(Value::String(url)) => url,
             value => {

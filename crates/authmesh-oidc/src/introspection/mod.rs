@@ -193,7 +193,8 @@ impl Introspection {
     }
 
     async fn query_endpoint(&self, target: &ResolvedEndpoint, token: &str) -> Result<TokenState, Failure> {
-        let (endpoint, metadata) = (&target.endpoint, target.metadata.as_deref());
+        let endpoint = &target.endpoint;
+        let metadata = target.metadata.as_deref();
         let credentials = self
             .auth()
             .credentials(self.location.issuer(), metadata, self.clock.exactly().wall)
@@ -290,7 +291,8 @@ impl TokenSource for Introspection {
     fn identity(&self) -> String {
         let signer = self.signed.as_ref().map(SignedAnswers::identity).unwrap_or_default();
         let auth = self.auth();
-        let (name, method) = (quoted(auth.name()), auth.method());
+        let name = quoted(auth.name());
+        let method = auth.method();
         format!("introspection {} as {name} by {method}{signer}", self.location)
     }
 }

@@ -265,7 +265,8 @@ impl Preset {
                 return Err(self.value_error(name, format!("a string that begins with {prefix}"), &parameter.example));
             }
         }
-        let (keys, introspection) = (&self.data.keys, &self.data.introspection);
+        let keys = &self.data.keys;
+        let introspection = &self.data.introspection;
         let key_location = match (&keys.url, &keys.metadata) {
             (Some(url), _) => KeyLocation::KeySet(self.fill(url)?),
             (None, Some(discovery_url)) => KeyLocation::Metadata(self.fill(discovery_url)?),

@@ -19,7 +19,8 @@ pub(super) fn fill(template: &str, values: &BTreeMap<String, String>) -> Option<
 /// literal after it, so two parameters must be separated by a character that neither can contain.
 pub(super) fn extract(template: &str, text: &str) -> Option<BTreeMap<String, String>> {
     let mut values = BTreeMap::new();
-    let (mut template, mut text) = (template, text);
+    let mut template = template;
+    let mut text = text;
     while let Some((literal, name, remainder)) = split(template)? {
         text = text.strip_prefix(literal)?;
         let delimiter = remainder.split('{').next().unwrap_or_default();

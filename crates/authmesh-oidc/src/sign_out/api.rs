@@ -74,7 +74,8 @@ impl Api {
             let recovery = error.retry_after.map_or(Recovery::None, |_| Recovery::Retry);
             FailedAttempt { error, recovery }
         })?;
-        let (http, template) = (&self.http.inner, call.template);
+        let http = &self.http.inner;
+        let template = call.template;
         let mut request = http.client().request(template.method.clone(), call.url.clone());
         request = request.header(ACCEPT, "application/json");
         if let Some(authorization) = authorization {

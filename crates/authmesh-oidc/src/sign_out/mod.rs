@@ -251,7 +251,8 @@ impl SignOut {
             if listing.is_unknown_user || (has_no_sessions && !user_exists(&self.api, &self.lists, subject).await?) {
                 return Ok(SignedOut::Unknown);
             }
-            let (mut has_new_sessions, mut last_error) = (false, None);
+            let mut has_new_sessions = false;
+            let mut last_error = None;
             for session in listing.sessions.into_iter().filter(|id| Some(&**id) != kept_session) {
                 match results.get(&session) {
                     Some(Ok(SignedOut::Ended)) => {}

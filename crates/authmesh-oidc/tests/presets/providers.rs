@@ -121,7 +121,8 @@ async fn keycloak() {
         "realm_access": {"roles": ["offline_access"]}, "scope": "openid email profile", "preferred_username": "alice"});
     let mut bound = claims.clone();
     bound["typ"] = json!("DPoP");
-    let (good, bound) = (token("JWT", claims), token("JWT", bound));
+    let good = token("JWT", claims);
+    let bound = token("JWT", bound);
     let mistakes = json!([
         ["wrong_claim", {"typ": "ID"}],
         ["wrong_claim", {"typ": "Refresh"}],

@@ -86,7 +86,8 @@ async fn keycloak_access_tokens_are_accepted() {
     for recording in KEYCLOAKS {
         let replay = Replay::keycloak(recording, "acme-services").await;
         let token = replay.token("access_organization_list");
-        let (verdict, claims) = (replay.mesh.verifier().verify(token).await.unwrap(), claims(token));
+        let verdict = replay.mesh.verifier().verify(token).await.unwrap();
+        let claims = claims(token);
         assert_eq!(
             (verdict.subject(), verdict.client(), verdict.session()),
             (claims["sub"].as_str(), Some("web"), claims["sid"].as_str())
@@ -123,7 +124,8 @@ async fn other_kinds_of_tokens_are_rejected() {
 async fn hydra_access_tokens_are_accepted() {
     let replay = Replay::hydra("orders-api").await;
     let token = replay.token("access");
-    let (verdict, claims) = (replay.mesh.verifier().verify(token).await.unwrap(), claims(token));
+    let verdict = replay.mesh.verifier().verify(token).await.unwrap();
+    let claims = claims(token);
     assert_eq!(
         (verdict.subject(), verdict.client(), verdict.session()),
         (

@@ -40,7 +40,8 @@ fn query<'a>(request: &'a Request, name: &str) -> Option<&'a str> {
 
 /// Replays responses recorded from Keycloak. The logout of a user leaves offline sessions in place.
 async fn keycloak(recording: Recording, online: &Sessions, offline: &Sessions) -> MockProvider {
-    let (online, offline) = (online.clone(), offline.clone());
+    let online = online.clone();
+    let offline = offline.clone();
     let list = move |name: &str, sessions: &Sessions| {
         let entries = sessions.ids().into_iter().map(|id| {
             let mut entry = recording.body(name)[0].take();
@@ -158,7 +159,8 @@ async fn clerk_distinguishes_an_unknown_user_from_one_without_sessions() {
 /// Source: src/user-management/fixtures/list-sessions.json in workos/workos-node.
 #[tokio::test]
 async fn workos_terminates_the_active_sessions_of_all_pages() {
-    let (all, live) = (Sessions::numbered(250), Sessions::new(["s0000", "s0150", "s0249"]));
+    let all = Sessions::numbered(250);
+    let live = Sessions::new(["s0000", "s0150", "s0249"]);
     let state = live.clone();
     let provider = MockProvider::scripted(move |request| {
         if request.path == "/user_management/sessions/revoke" {
@@ -167,7 +169,8 @@ async fn workos_terminates_the_active_sessions_of_all_pages() {
             return empty_reply(if was_live { 200 } else { 400 });
         }
         assert!(request.path.starts_with("/user_management/users/ann/sessions?"));
-        let (mut rest, live) = (all.ids(), state.ids());
+        let mut rest = all.ids();
+        let live = state.ids();
         rest.retain(|id| Some(id.as_str()) > query(request, "after"));
         let page = &rest[..rest.len().min(query(request, "limit").unwrap().parse().unwrap())];
         let status = |id| if live.contains(id) { "active" } else { "revoked" };

@@ -213,7 +213,8 @@ impl Cluster {
             id: state.next_id(),
             nonce: Nonce([0xf0; 16]),
         };
-        let (epoch, max_len) = (Epoch([0xf0; 16]), self.0.limits.log_entries);
+        let epoch = Epoch([0xf0; 16]);
+        let max_len = self.0.limits.log_entries;
         let entry = state.channels[channel.index()].append(channel, position, epoch, payload, max_len);
         drop(state);
         self.publish(&entry);
@@ -283,7 +284,8 @@ impl Cluster {
         // A revocation is removed only an hour after it has expired by both clocks, this one and the caller's.
         let hour = self.0.clock.now().wall.min(commit.now) / 3600;
         channel.apply_effect(commit.effect, hour.saturating_sub(1));
-        let (nonce, max_len) = (commit.nonce, self.0.limits.log_entries);
+        let nonce = commit.nonce;
+        let max_len = self.0.limits.log_entries;
         let payload = Payload::Statement(commit.statement);
         let first_epoch = commit.birth;
         let entry = channel.append(commit.channel, Position { id, nonce }, first_epoch, payload, max_len);
@@ -294,7 +296,8 @@ impl Cluster {
     }
 
     fn evict_to_limits(&self, state: &mut ClusterState) {
-        let (max_count, max_bytes) = (self.0.limits.values, (self.0.max_value_bytes)());
+        let max_count = self.0.limits.values;
+        let max_bytes = (self.0.max_value_bytes)();
         let bytes =
             |state: &ClusterState| -> u64 { state.channels.iter().map(|channel| channel.values.cached_bytes()).sum() };
         let count = |state: &ClusterState| -> usize { state.channels.iter().map(|channel| channel.values.len()).sum() };

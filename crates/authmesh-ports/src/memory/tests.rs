@@ -187,7 +187,8 @@ async fn a_hold_outlasts_the_values_of_a_full_store() {
     // Only the backend of a single node frees memory, and a wipe must not change its kind.
     cluster.wipe();
     cluster.commit(invalidation(name(0), 1)).await.unwrap();
-    let (writer, reader) = (Nonce([1; 16]), Nonce([2; 16]));
+    let writer = Nonce([1; 16]);
+    let reader = Nonce([2; 16]);
     let outcome = cluster.hold(name(0), writer, Duration::from_secs(5)).await.unwrap();
     assert_eq!(outcome, HoldOutcome::Taken);
     assert_eq!(cluster.increment(name(0), 1, Duration::from_secs(5)).await.unwrap(), 1);

@@ -469,7 +469,8 @@ impl Commits {
         let Some(commit) = self.pending.get_mut(&id) else {
             return;
         };
-        let (was_in_flight, foreign) = (core::mem::take(&mut commit.in_flight), commit.foreign);
+        let was_in_flight = core::mem::take(&mut commit.in_flight);
+        let foreign = commit.foreign;
         match attempt {
             Attempt::Complete { replicas } => {
                 commit.replicas = Some(replicas);

@@ -261,7 +261,8 @@ fn a_joiner_searches_the_log_before_it_commits_for_others() {
     commits.tick(ms(1_999));
     assert_eq!(drain(&mut commits), vec![]);
     // One read of the log serves both.
-    let (first, second) = (statement(1).id, statement(2).id);
+    let first = statement(1).id;
+    let second = statement(2).id;
     commits.tick(ms(2_000));
     assert_eq!(drain(&mut commits), vec![Action::Search(first.channel)]);
     let found = Input::SeenInLog {

@@ -178,7 +178,8 @@ impl Gossip {
         if member.tcp_request.is_some() || !all_applied {
             return;
         }
-        let (since, has_full_sync) = (member.synced_version, member.synced);
+        let since = member.synced_version;
+        let has_full_sync = member.synced;
         let mut pending = PendingPull {
             from,
             evidence: Some(evidence.clone()),

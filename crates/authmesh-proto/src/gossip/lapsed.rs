@@ -29,7 +29,8 @@ impl View {
     /// by gossip without this node's responses, so waiting `gone_after` is enough. A member that does not know this
     /// node can renew its lease for up to `redis_limit`.
     pub(super) fn drop_lapsed(&mut self, now: Moment, registered: &BTreeSet<Origin>, config: &GossipConfig) {
-        let (short_wait, long_wait) = (config.gone_after, config.redis_limit.max(config.gone_after));
+        let short_wait = config.gone_after;
+        let long_wait = config.redis_limit.max(config.gone_after);
         let outnumbers = self.outnumbers_silent(now, config);
         let is_overdue = |member: &Member, limit: Duration, since: Moment| {
             !member.is_up && now.since(since.max(member.last_active)) > limit.saturating_add(config.lease)

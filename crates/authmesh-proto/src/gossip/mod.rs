@@ -618,7 +618,8 @@ impl Gossip {
 
     /// Drops old statements from `recent`. Its `trim` returns those that were dropped although the log lacks them.
     fn trim(&mut self, now: Moment) {
-        let (view, recent) = (&self.view, &mut self.recent);
+        let view = &self.view;
+        let recent = &mut self.recent;
         for statement in recent.trim(now, |origin| view.contains(origin)) {
             let channel = statement.id.channel;
             // Other nodes can still get a revocation from this node's table, but an invalidation is stored nowhere

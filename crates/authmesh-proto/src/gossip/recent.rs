@@ -164,7 +164,8 @@ impl RecentStatements {
 
     /// Records that revocations from another copy of the table were merged into a bucket.
     pub(super) fn note_merged(&mut self, now: Moment, channel: ChannelId, bucket: usize) {
-        let (channel, bucket) = (channel.number(), bucket as u8);
+        let channel = channel.number();
+        let bucket = bucket as u8;
         self.push(now, Change::Revocations { channel, bucket });
     }
 

@@ -161,7 +161,9 @@ impl Gossip {
                 statements: Vec::new(),
             };
         };
-        let (mut changes, mut statements, mut reached) = (Vec::new(), Vec::new(), self.recent.version());
+        let mut changes = Vec::new();
+        let mut statements = Vec::new();
+        let mut reached = self.recent.version();
         let mut space = limit.min(PAGE_BYTES).saturating_sub(RESPONSE_OVERHEAD_BYTES);
         for (version, change) in recent_changes {
             let id = match &change {
@@ -204,7 +206,8 @@ impl Gossip {
         let applied = RequesterCounters::new(counters);
         let mut space = limit.min(PAGE_BYTES).saturating_sub(RESPONSE_OVERHEAD_BYTES);
         let is_first_page = after.is_none();
-        let (mut my_counters, mut differing) = (Vec::new(), Vec::new());
+        let mut my_counters = Vec::new();
+        let mut differing = Vec::new();
         if is_first_page {
             my_counters = self.recent.counters();
             for channel in ChannelId::all() {
@@ -218,7 +221,9 @@ impl Gossip {
             let counter_bytes: usize = my_counters.iter().map(|entry| 20 + 20 * entry.channels.len()).sum();
             space = space.saturating_sub(counter_bytes + 2 * differing.len());
         }
-        let (mut statements, mut next, mut last) = (Vec::new(), None, after);
+        let mut statements = Vec::new();
+        let mut next = None;
+        let mut last = after;
         for (id, statement) in self.recent.store.after(after.and_then(WireStatementId::parse)) {
             if !applied.contains(&id) {
                 if statement.len() + LENGTH_BYTES > space {
@@ -250,7 +255,8 @@ impl Gossip {
         after: Option<RevocationKey>,
         revocations: &RevocationTable,
     ) -> Response {
-        let (mut page, mut after) = (Vec::new(), after);
+        let mut page = Vec::new();
+        let mut after = after;
         for (index, (channel, number, digest)) in buckets.iter().enumerate().take(MAX_BUCKETS) {
             let Some((channel, number)) = parse_bucket(*channel, *number) else {
                 continue;

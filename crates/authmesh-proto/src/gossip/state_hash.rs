@@ -149,7 +149,8 @@ impl View {
             registrations_read_at,
             seeds,
         } = self;
-        let (lease, has_joined) = (config.lease, *joined);
+        let lease = config.lease;
+        let has_joined = *joined;
         members.len().hash(hasher);
         for (origin, member) in members {
             let Member {

@@ -38,7 +38,8 @@ impl StatementStore {
 
     /// Adds a statement unless it is already stored.
     pub(super) fn insert(&mut self, statement: &Statement, positioned: bool, now: Moment) {
-        let (id, encoded) = (statement.id, statement.encode());
+        let id = statement.id;
+        let encoded = statement.encode();
         let queue = self.queues.entry((id.origin, id.channel)).or_default();
         let Err(index) = search(queue, id.counter) else {
             return;
@@ -120,7 +121,8 @@ impl StatementStore {
 
     /// Removes statements added before `cutoff`. Keeps the unpositioned ones, unless `include_unpositioned`.
     pub(super) fn remove_older(&mut self, cutoff: Moment, include_unpositioned: bool) {
-        let (unused, count) = (&mut self.unused_bytes, &mut self.count);
+        let unused = &mut self.unused_bytes;
+        let count = &mut self.count;
         self.queues.retain(|_, queue| {
             queue.retain(|span| {
                 let is_removed = span.added_at < cutoff && (include_unpositioned || span.positioned);
@@ -135,7 +137,8 @@ impl StatementStore {
     /// Removes the first statement in the order of IDs. Returns it, and whether it is positioned.
     pub(super) fn pop_first(&mut self) -> Option<(Statement, bool)> {
         let (id, span) = self.spans().next()?;
-        let (statement, positioned) = (Statement::decode(self.read(span)), span.positioned);
+        let statement = Statement::decode(self.read(span));
+        let positioned = span.positioned;
         self.remove(&id);
         statement.ok().map(|statement| (statement, positioned))
     }
@@ -223,7 +226,8 @@ mod tests {
         fn the_store_behaves_like_a_map(
             steps in proptest::collection::vec((0..8_u8, 0..3_u8, 0..2_u8, 1..40_u64), 0..900),
         ) {
-            let (mut store, mut model) = (StatementStore::default(), BTreeMap::new());
+            let mut store = StatementStore::default();
+            let mut model = BTreeMap::new();
             for (step, origin, channel, counter) in steps {
                 let one = statement(origin, channel, counter);
                 match step {

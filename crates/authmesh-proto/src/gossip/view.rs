@@ -292,8 +292,9 @@ impl View {
         let previous_read_at = self.registrations_read_at.filter(|at| self.is_after_registration(*at));
         let listed_origins: BTreeSet<Origin> = list.iter().map(|registered| registered.info.origin).collect();
         for registered in list {
-            let (origin, has_changed, unchanged_for) =
-                (registered.info.origin, registered.was_renewed, registered.unchanged_for);
+            let origin = registered.info.origin;
+            let has_changed = registered.was_renewed;
+            let unchanged_for = registered.unchanged_for;
             // A dropped member returns only when its registration changes, not because the registration still exists.
             let is_renewed = has_changed && unchanged_for < config.gone_after;
             if origin == self.me || self.dropped.contains_key(&origin) && !is_renewed {
@@ -403,7 +404,8 @@ impl View {
             let nanos = now.as_nanos().saturating_sub(at.as_nanos());
             u8::try_from(nanos.div_ceil(AGE_STEP_NANOS)).unwrap_or(u8::MAX)
         };
-        let (before, after) = (self.members.range(..self.me), self.members.range(self.me..));
+        let before = self.members.range(..self.me);
+        let after = self.members.range(self.me..);
         before.map(age).chain([0]).chain(after.map(age)).collect()
     }
 

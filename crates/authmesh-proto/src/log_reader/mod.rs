@@ -355,7 +355,8 @@ impl LogReader {
             channel.phase = Phase::Current;
             channel.record_proof(sent_at);
             if channel.wants_new_epoch(now, &self.config) {
-                let (epoch, has_loss) = (Some(head.incarnation), false);
+                let epoch = Some(head.incarnation);
+                let has_loss = false;
                 self.load(id, LoadPurpose::BeforeNewEpoch { epoch, has_loss });
             } else if channel.wants_reload(now) {
                 self.load(id, LoadPurpose::Reload);
@@ -509,7 +510,8 @@ impl LogReader {
                 // A new epoch lets the log reader skip an unreadable entry. An unknown kind needs an upgrade instead.
                 let is_unknown_kind = matches!(reason, Refused::Statement(StatementError::UnknownKind(_)));
                 if !is_unknown_kind && self.may_start_epoch(now, id) {
-                    let (epoch, has_loss) = (Some(entry.head.incarnation), false);
+                    let epoch = Some(entry.head.incarnation);
+                    let has_loss = false;
                     self.load(id, LoadPurpose::BeforeNewEpoch { epoch, has_loss });
                 }
                 return false;
@@ -531,7 +533,8 @@ impl LogReader {
     }
 
     fn push_apply(&mut self, statement: Statement, head: &Head) {
-        let (epoch, position) = (head.incarnation, head.position);
+        let epoch = head.incarnation;
+        let position = head.position;
         self.actions.push_back(Action::Apply(statement, epoch, position));
     }
 

@@ -897,7 +897,8 @@ mod tests {
     /// The record's key was removed from the ring, so no node can decrypt the record.
     #[test]
     fn an_undecryptable_registration_is_removed_once_it_stops_changing() {
-        let (dead, live) = (Origin([2; 16]), Origin([3; 16]));
+        let dead = Origin([2; 16]);
+        let live = Origin([3; 16]);
         let start = Moment::ORIGIN.plus(Duration::from_secs(100));
         let mut node = NodeMachine::new(NodeConfig::default(), Origin([1; 16]), AllRules, start);
         for secs in (0..60).step_by(10) {

@@ -131,7 +131,10 @@ pub(super) fn merge(
     mut on_new: impl FnMut(ChannelId, usize),
 ) -> Vec<Invalidation> {
     let revocations: Vec<(Revocation, Digest)> = revocations.take(MAX_REVOCATIONS_PER_LOCK).collect();
-    let (mut tags, mut lost_tags, mut scopes, mut keys) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
+    let mut tags = Vec::new();
+    let mut lost_tags = Vec::new();
+    let mut scopes = Vec::new();
+    let mut keys = Vec::new();
     if revocations.is_empty() {
         return lost_tags;
     }
@@ -140,7 +143,9 @@ pub(super) fn merge(
         .for_each(|(revocation, _)| shared.enforced(revocation));
     shared.change(|table| {
         for (revocation, digest) in revocations {
-            let (kind, key, affected_scope) = (revocation.kind, revocation.key, revocation.covering_scope());
+            let kind = revocation.kind;
+            let key = revocation.key;
+            let affected_scope = revocation.covering_scope();
             let scope = key.scope;
             let is_known = table.covers(&revocation);
             if !is_known {

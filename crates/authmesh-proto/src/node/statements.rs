@@ -142,7 +142,8 @@ impl<S: Rules> NodeMachine<S> {
             self.unpositioned.add(target);
         }
         shared.applies(&statement, StatementSource::Here);
-        let (log_position, is_repeat) = (None, false);
+        let log_position = None;
+        let is_repeat = false;
         let _ = shared::apply(now, &statement.body, log_position, is_repeat, shared);
         self.statements.unlogged_count += 1;
         let tracked = TrackedStatement {
@@ -165,7 +166,8 @@ impl<S: Rules> NodeMachine<S> {
     /// other kind must be announced by every member.
     #[must_use]
     pub fn may_send(&self, now: Now, kind: u16) -> bool {
-        let (gossip, registration) = (self.gossip.as_ref(), &self.registration);
+        let gossip = self.gossip.as_ref();
+        let registration = &self.registration;
         match FIRST_KINDS.contains(&kind) {
             true => !registration.any_lacks_kind(now, kind) && gossip.is_none_or(|gossip| !gossip.any_lacks_kind(kind)),
             false => {
@@ -302,7 +304,8 @@ impl<S: Rules> NodeMachine<S> {
             return;
         };
         tracked.has_waiting_caller = false;
-        let (is_in_log, is_committed) = (tracked.is_in_log, tracked.progress.committed);
+        let is_in_log = tracked.is_in_log;
+        let is_committed = tracked.progress.committed;
         if self.gossip.is_some() {
             self.work.push_back(Work::Gossip(gossip::Input::Unawait(id)));
         }

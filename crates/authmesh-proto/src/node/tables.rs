@@ -199,7 +199,8 @@ impl<S: Rules> NodeMachine<S> {
             }
             let log_position = table.proves.then_some((*epoch, *position));
             // If the revocation is already known, its tag is invalidated only if this node has missed a statement.
-            let (body, is_restated) = (StatementBody::Revocation(revocation.clone()), true);
+            let body = StatementBody::Revocation(revocation.clone());
+            let is_restated = true;
             if let Some(invalidation) = shared::apply(now, &body, log_position, is_restated, shared) {
                 self.invalidate_if_missed(now, invalidation, shared);
             }
@@ -237,7 +238,8 @@ impl<S: Rules> NodeMachine<S> {
         let Some(mut merge) = self.tables.merges.pop_front() else {
             return;
         };
-        let (position, new_buckets) = (merge.position(), &mut merge.new_buckets);
+        let position = merge.position();
+        let new_buckets = &mut merge.new_buckets;
         let invalidations = shared::merge(now, &mut merge.revocations, position, shared, |_, bucket| {
             new_buckets.add(bucket)
         });
@@ -301,9 +303,11 @@ impl<S: Rules> NodeMachine<S> {
 
     /// Applies a revocation that no caller waits for, and commits it as a restatement.
     pub(super) fn restate(&mut self, now: Now, revocation: Revocation, shared: &impl SharedState) {
-        let (channel, bucket) = (revocation.key.scope.slot().channel, bucket_of(revocation.expires));
+        let channel = revocation.key.scope.slot().channel;
+        let bucket = bucket_of(revocation.expires);
         // Only the commit is a restatement. This node applies the revocation as a new one.
-        let (log_position, is_restated) = (None, false);
+        let log_position = None;
+        let is_restated = false;
         let _ = shared::apply(
             now,
             &StatementBody::Revocation(revocation.clone()),

@@ -509,7 +509,8 @@ impl RevocationTable {
         filter: impl Fn(ScopeKind) -> bool,
     ) -> Page {
         let mut rest = self.table.iter_after(after).peekable();
-        let (mut revocations, mut last) = (Vec::new(), after);
+        let mut revocations = Vec::new();
+        let mut last = after;
         for _ in 0..max_scanned {
             if revocations.len() == limit {
                 break;
@@ -659,7 +660,8 @@ impl RevocationTable {
     /// Redis, confirms to be at least [`GRACE`] ago. Pass 0 if there is no such time.
     pub fn remove_expired_in(&mut self, channel: ChannelId, now: Now, cutoff: Unix, namer: &Namer) -> usize {
         let old_len = self.table.len();
-        let (summary, guarantee_count) = (&mut self.channels[channel.index()], &mut self.guarantee_count);
+        let summary = &mut self.channels[channel.index()];
+        let guarantee_count = &mut self.guarantee_count;
         self.table.remove_if(channel, |key, revocation| {
             let is_past_grace =
                 now.boot >= revocation.keep_until() && now.wall >= revocation.expires().saturating_add(GRACE.as_secs());

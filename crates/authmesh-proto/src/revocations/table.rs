@@ -343,7 +343,9 @@ fn lower_bound(prefixes: &[u32], prefix: u32) -> usize {
     let len = prefixes.len();
     // Scopes are evenly distributed, so the prefix predicts the index.
     let guess = ((u64::from(prefix) * len as u64) >> 32) as usize;
-    let (mut low, mut high, mut step) = (guess, guess, 8);
+    let mut low = guess;
+    let mut high = guess;
+    let mut step = 8;
     // Exponential search around the guess, then binary search within the range.
     while low > 0 && prefixes[low - 1] >= prefix {
         high = low - 1;

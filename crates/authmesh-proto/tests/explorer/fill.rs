@@ -166,7 +166,8 @@ impl World<'_> {
 
     /// Executes a fill's L2 read.
     pub(crate) fn execute_read(&mut self, f: usize) {
-        let (head, value) = (self.logs[KEY].head(), self.value);
+        let head = self.logs[KEY].head();
+        let value = self.value;
         let Some(flight) = &mut self.fills[f] else { return };
         if let Stage::Reading(read) = flight.stage {
             flight.stage = Stage::Found(read, head, value);
@@ -193,7 +194,8 @@ impl World<'_> {
     }
 
     fn validate_l2(&self, n: usize, read: L2Read, head: Head, value: Value) -> L2Validity {
-        let (node, tag) = (&self.nodes[n], self.tag());
+        let node = &self.nodes[n];
+        let tag = self.tag();
         let (content, place, record) = match value {
             Value::Nothing => return L2Validity::Miss,
             Value::Lock(nonce, place) => (Content::Lock(nonce), place, None),
@@ -214,7 +216,8 @@ impl World<'_> {
                     value: vec![version],
                 };
                 // Nothing is sealed here.
-                let (expires, sealed) = (Unix::MAX, Vec::new());
+                let expires = Unix::MAX;
+                let sealed = Vec::new();
                 (Content::Record { expires, sealed }, place, Some(record))
             }
         };

@@ -131,7 +131,8 @@ fn a_value_filled_during_a_load_is_invalidated_afterwards() {
     ];
     let run = |without| {
         let scenario = Scenario { without, ..OVERTAKEN };
-        let (mut world, mut events) = (World::new(&scenario), Vec::new());
+        let mut world = World::new(&scenario);
+        let mut events = Vec::new();
         path.iter().flatten().find_map(|event| {
             world.events(&mut events);
             assert!(

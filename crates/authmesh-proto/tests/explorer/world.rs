@@ -169,7 +169,8 @@ impl<'a> World<'a> {
                     self.require(n, s.map_or(0, |s| 1 << s));
                 }
                 Effect::Invalidated(what) => {
-                    let (key, tag) = (NAME.slot().channel, self.tag());
+                    let key = NAME.slot().channel;
+                    let tag = self.tag();
                     let invalidates = match what {
                         Invalidation::Entry(name) => name == NAME,
                         Invalidation::Tag(scope) | Invalidation::LostTag(scope) => scope == tag,
@@ -323,8 +324,10 @@ impl<'a> World<'a> {
     /// Whether a node will commit a statement once it has waited: its own, after a failure, or one of the other node,
     /// which has nothing left to commit.
     pub(crate) fn is_waiting(&self, n: usize) -> bool {
-        let (node, other) = (&self.nodes[n], &self.nodes[1 - n].machine);
-        let (all, own) = (node.machine.uncommitted(), node.machine.waiting());
+        let node = &self.nodes[n];
+        let other = &self.nodes[1 - n].machine;
+        let all = node.machine.uncommitted();
+        let own = node.machine.waiting();
         let has_failed = own > 0 && node.calls.is_empty();
         let holds = all > own && other.waiting() == 0 && !self.is_disabled(Control::HolderCommits);
         node.is_current(self.logs()) && (has_failed || holds)

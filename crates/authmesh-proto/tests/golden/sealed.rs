@@ -155,7 +155,8 @@ const RECORD: &str = "
 #[test]
 fn a_sealed_record() {
     let sealer = Sealer::new(&values::ring(), values::CLUSTER);
-    let (place, expires) = ((Epoch(seq(0x40)), 3), 1_700_000_600);
+    let place = (Epoch(seq(0x40)), 3);
+    let expires = 1_700_000_600;
     let stored = values::record().seal(&sealer, &values::name(), place, expires, seq(0xd0));
     let Content::Record { sealed, .. } = &stored.content else {
         panic!("a record was sealed")
@@ -200,7 +201,9 @@ fn envelope(stored: &Stored) -> &[u8] {
 #[test]
 fn a_sealed_jwks_and_its_fetch_record() {
     let sealer = Sealer::new(&values::ring(), values::CLUSTER);
-    let (name, place, expires) = (values::name(), (Epoch(seq(0x40)), 3), 1_700_000_600);
+    let name = values::name();
+    let place = (Epoch(seq(0x40)), 3);
+    let expires = 1_700_000_600;
     let fields = [
         field(2, &seq::<32>(0x0e)),
         field(3, &seq::<16>(0x40)),

@@ -21,7 +21,8 @@ impl World {
         let by_wrong_rule = match self.control {
             Some(Control::MajorityLease) => {
                 let fresh = |at: Option<Moment>| at.is_some_and(|at| at.plus(lease) > now);
-                let (mut all, mut of) = (1, 1);
+                let mut all = 1;
+                let mut of = 1;
                 for (_, _, evidence) in node.machine.members() {
                     all += 1;
                     of += usize::from(fresh(evidence));

@@ -83,7 +83,8 @@ impl fmt::Display for Event {
                 let linked = pairs().enumerate().filter(|(bit, _)| links >> bit & 1 == 1);
                 let linked: Vec<String> = linked.map(|(_, (a, b))| format!("{a}-{b}")).collect();
                 let places = |mask: u8| -> Vec<NodeIndex> { (0..NODES).filter(|at| mask >> at & 1 == 1).collect() };
-                let (register, prove) = (places(*register), places(*prove));
+                let register = places(*register);
+                let prove = places(*prove);
                 write!(f, "a tick: links {linked:?}, registered {register:?}, proven {prove:?}")?;
                 if *swim {
                     write!(f, ", the others are given up")?;
@@ -172,7 +173,8 @@ impl World {
 
     fn rounds(&self, scenario: &Scenario, swim: Swim, backwards: bool, out: &mut Vec<Event>) {
         // Links and registrations of nodes that are not running make no difference.
-        let (mut there, mut between) = (0, 0);
+        let mut there = 0;
+        let mut between = 0;
         for at in (0..NODES).filter(|at| self.node(*at).is_some()) {
             there |= 1 << at;
         }

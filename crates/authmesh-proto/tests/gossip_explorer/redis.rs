@@ -34,7 +34,8 @@ impl World {
 
     /// A node reads the registrations. Returns those that it removes.
     fn read_registrations(&mut self, at: NodeIndex) -> Vec<Origin> {
-        let (tick, records) = (self.tick, self.records.clone());
+        let tick = self.tick;
+        let records = self.records.clone();
         let Some(node) = self.node_mut(at) else {
             return Vec::new();
         };

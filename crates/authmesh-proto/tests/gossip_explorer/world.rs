@@ -386,7 +386,8 @@ impl World {
 
     /// Delivers a request, and loses its response.
     pub(crate) fn lose_response(&mut self, index: usize) {
-        let (from, exchange) = (self.calls[index].from, self.calls[index].exchange);
+        let from = self.calls[index].from;
+        let exchange = self.calls[index].exchange;
         self.deliver_request(index);
         self.calls.retain(|call| (call.from, call.exchange) != (from, exchange));
         self.fail_request(from, exchange);

@@ -235,7 +235,8 @@ proptest! {
     #[test]
     fn records_round_trip_sealed_and_plain(record in any_record(), name in any::<[u8; 32]>(), nonce in any::<[u8; 24]>()) {
         prop_assert_eq!(wire::decode::<Record>(&wire::encode(&record)), Ok(record.clone()));
-        let (name, place) = (EntryName(name), (Epoch([3; 16]), 4));
+        let name = EntryName(name);
+        let place = (Epoch([3; 16]), 4);
         let stored = record.seal(&sealer(), &name, place, 5, nonce);
         let Content::Record { expires, sealed } = stored.content else { panic!("a record was sealed") };
         prop_assert_eq!(Record::open(&sealer(), &name, place, expires, &sealed), Ok(record));
@@ -282,7 +283,8 @@ proptest! {
 
     #[test]
     fn a_changed_envelope_never_opens(record in any_record(), changes in vec(any_change(), 1..4)) {
-        let (name, place) = (EntryName([9; 32]), (Epoch([3; 16]), 4));
+        let name = EntryName([9; 32]);
+        let place = (Epoch([3; 16]), 4);
         let stored = record.seal(&sealer(), &name, place, 5, [6; 24]);
         let Content::Record { sealed, .. } = stored.content else { panic!("a record was sealed") };
         let altered = changed(&sealed, &changes);
@@ -341,7 +343,8 @@ fn a_list_that_is_too_large_in_memory_is_rejected() {
     let fits = DECODE_LIMIT / size_of::<TagPosition>() - 1;
     let decode = |tags: usize| wire::decode::<Record>(&wire::encode(&record(tags)));
     assert_eq!(decode(fits), Ok(record(fits)));
-    let (too_many, bytes) = (fits + 2, wire::encode(&record(fits + 2)).len());
+    let too_many = fits + 2;
+    let bytes = wire::encode(&record(fits + 2)).len();
     assert!(bytes < DECODE_LIMIT, "short enough on the wire: {bytes}");
     assert_eq!(decode(too_many), Err(WireError::Malformed));
 }

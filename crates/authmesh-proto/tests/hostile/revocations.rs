@@ -57,7 +57,8 @@ fn extended() -> impl Strategy<Value = Revocation> {
     let parts = (any::<[u8; 16]>(), 0..3_usize, option::of(0..3_usize), any::<[u8; 16]>());
     (plain(), parts, ["/\\PC{0,40}", "/[a-z~0-9/]{0,90}"]).prop_map(
         move |(revocation, (second, kind, condition, issuer), places)| {
-            let (kind, condition) = (kinds[kind], condition.map(|at| kinds[at]));
+            let kind = kinds[kind];
+            let condition = condition.map(|at| kinds[at]);
             let kind = if condition.is_none() { ScopeKind::Claim } else { kind };
             let claims = [Some(kind), condition].into_iter().flatten();
             let claims = claims.filter(|kind| *kind == ScopeKind::Claim).zip(places);

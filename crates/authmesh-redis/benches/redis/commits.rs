@@ -22,7 +22,10 @@ pub(crate) async fn measure(server: &Server, commits: usize) -> Vec<Figure> {
     let connection = server.raw().await;
     let entry = vec![7_u8; ENTRY_BYTES];
     let each = commits / ROUNDS;
-    let (mut alone, mut made, mut in_burst, mut added) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
+    let mut alone = Vec::new();
+    let mut made = Vec::new();
+    let mut in_burst = Vec::new();
+    let mut added = Vec::new();
     for round in 0..ROUNDS {
         let first = 3 * round * each;
         for (part, at_once, rates) in [
@@ -35,7 +38,8 @@ pub(crate) async fn measure(server: &Server, commits: usize) -> Vec<Figure> {
         }
         let begin = Instant::now();
         run_concurrently(0..each, CONCURRENCY, |n| {
-            let (mut connection, entry) = (connection.clone(), entry.clone());
+            let mut connection = connection.clone();
+            let entry = entry.clone();
             async move {
                 let mut add = redis::cmd("XADD");
                 // As many streams as there are channels.
@@ -57,7 +61,8 @@ pub(crate) async fn measure(server: &Server, commits: usize) -> Vec<Figure> {
 
 /// Revocations per second.
 async fn rate(mesh: &AuthMesh, numbers: std::ops::Range<usize>, at_once: usize) -> f64 {
-    let (count, begin) = (numbers.len(), Instant::now());
+    let count = numbers.len();
+    let begin = Instant::now();
     run_concurrently(numbers, at_once, |n| {
         let mesh = mesh.clone();
         async move { revoke(&mesh, n).await }

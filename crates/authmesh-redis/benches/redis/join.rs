@@ -18,7 +18,8 @@ pub(crate) async fn measure(server: &Server, revocations: usize, joins: usize) -
     })
     .await;
     first.shutdown().await;
-    let (mut loaded, mut proven) = (Vec::new(), Vec::new());
+    let mut loaded = Vec::new();
+    let mut proven = Vec::new();
     for _ in 0..joins {
         let adapter = server.adapter(server.config()).await;
         let begin = Instant::now();

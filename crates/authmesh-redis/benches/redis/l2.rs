@@ -30,7 +30,8 @@ pub(crate) async fn measure(what: &str, config: RedisConfig, primaries: &[String
         let adapter = Arc::new(RedisAdapter::connect(config.clone()).await.expect("Redis is usable"));
         node_on(Arc::clone(&adapter), adapter).await
     };
-    let (filler, reader) = (node().await, node().await);
+    let filler = node().await;
+    let reader = node().await;
     let [fill, read] = [&filler, &reader].map(|mesh| mesh.cache::<Value>(Namespace::new("sessions")).unwrap());
     run_concurrently(0..reads, 64, |n| {
         let fill = fill.clone();
@@ -63,7 +64,8 @@ pub(crate) async fn measure(what: &str, config: RedisConfig, primaries: &[String
 }
 
 async fn measure_interleaved(read: Cache<Value>, names: Vec<(MultiplexedConnection, String)>) -> (Vec<f64>, Vec<f64>) {
-    let (mut hits, mut gets) = (Vec::new(), Vec::new());
+    let mut hits = Vec::new();
+    let mut gets = Vec::new();
     for (n, (mut connection, name)) in names.into_iter().enumerate() {
         let begin = Instant::now();
         let got: Vec<u8> = redis::cmd("GET").arg(name).query_async(&mut connection).await.unwrap();

@@ -70,7 +70,8 @@ fn main() -> ExitCode {
                 let server = Server::start().await;
                 figures.extend(l2::measure("L2 hit", server.config(), &[server.url()], workload.reads).await);
                 let cluster = RedisCluster::start().await;
-                let (urls, what) = (cluster.urls(), "L2 hit on a Redis Cluster");
+                let urls = cluster.urls();
+                let what = "L2 hit on a Redis Cluster";
                 let config = RedisConfig::new(&urls[0]).unwrap();
                 figures.extend(l2::measure(what, config, &urls[..urls.len() / 2], workload.reads).await);
             }

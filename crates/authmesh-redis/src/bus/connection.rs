@@ -107,7 +107,8 @@ impl SubscriberConnection {
     ) -> Result<Self, PortError> {
         let has_ended = Arc::new(AtomicBool::new(false));
         let on_push = {
-            let (state, has_ended) = (Arc::clone(state), Arc::clone(&has_ended));
+            let state = Arc::clone(state);
+            let has_ended = Arc::clone(&has_ended);
             move |push| receive(push, &state, &has_ended)
         };
         let shared_connection_number = server.connection_number();
@@ -333,7 +334,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn heartbeats_are_rare_only_while_no_messages_arrive() {
         let (notifications, _stream) = mpsc::channel(2);
-        let (state, ended) = (SubscriptionState::new(notifications), AtomicBool::new(false));
+        let state = SubscriptionState::new(notifications);
+        let ended = AtomicBool::new(false);
         assert_eq!(state.heartbeat_interval(), HEARTBEAT_INTERVAL);
         tokio::time::advance(IDLE_AFTER).await;
         assert_eq!(state.heartbeat_interval(), IDLE_HEARTBEAT_INTERVAL);
@@ -344,7 +346,8 @@ mod tests {
     #[tokio::test]
     async fn notifications_beyond_the_capacity_are_reported_as_lost() {
         let (notifications, mut stream) = mpsc::channel(2);
-        let (state, ended) = (SubscriptionState::new(notifications), AtomicBool::new(false));
+        let state = SubscriptionState::new(notifications);
+        let ended = AtomicBool::new(false);
         for n in 0..2 {
             receive(message(vec![n]), &state, &ended);
         }
@@ -359,7 +362,8 @@ mod tests {
     #[tokio::test]
     async fn a_notification_that_is_too_long_counts_as_lost() {
         let (notifications, mut stream) = mpsc::channel(2);
-        let (state, ended) = (SubscriptionState::new(notifications), AtomicBool::new(false));
+        let state = SubscriptionState::new(notifications);
+        let ended = AtomicBool::new(false);
         receive(message(vec![0; MAX_NOTIFICATION_BYTES + 1]), &state, &ended);
         assert!(state.has_loss.load(Ordering::Acquire) && stream.try_recv().is_err());
     }
@@ -367,7 +371,8 @@ mod tests {
     #[tokio::test]
     async fn a_cancelled_subscription_ends_the_connection() {
         let (notifications, _stream) = mpsc::channel(2);
-        let (state, ended) = (SubscriptionState::new(notifications), AtomicBool::new(false));
+        let state = SubscriptionState::new(notifications);
+        let ended = AtomicBool::new(false);
         let data = vec![Value::BulkString(b"bell".to_vec()), Value::Int(63)];
         let kind = PushKind::SUnsubscribe;
         receive(PushInfo { kind, data }, &state, &ended);

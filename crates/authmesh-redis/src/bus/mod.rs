@@ -133,7 +133,8 @@ impl Subscription {
     async fn maintain(&mut self) {
         let link = self.adapter.link().clone();
         let state = Arc::clone(&self.state);
-        let (mut maps, mut reconnections) = (link.watch_map(), link.watch_reconnections());
+        let mut maps = link.watch_map();
+        let mut reconnections = link.watch_reconnections();
         // Check once at the start: the command connection may have been replaced since this subscription was opened.
         reconnections.mark_changed();
         let mut refresh =
@@ -284,7 +285,8 @@ impl Subscription {
                 .connections
                 .get(&address)
                 .map(|connection| connection.subscriber(&server));
-            let (state, is_cluster) = (Arc::clone(&self.state), !map.is_single);
+            let state = Arc::clone(&self.state);
+            let is_cluster = !map.is_single;
             tasks.spawn(async move {
                 let (connection, subscriber) = match existing_subscriber {
                     Some(subscriber) => (None, subscriber),

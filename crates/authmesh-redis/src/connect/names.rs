@@ -58,7 +58,8 @@ mod tests {
         let tls = config("rediss://cache.example.com")
             .seeds(["rediss://10.0.0.9"])
             .unwrap();
-        let (ip, host) = (Address::new("10.0.0.1", 1), Address::new("node.example.com", 1));
+        let ip = Address::new("10.0.0.1", 1);
+        let host = Address::new("node.example.com", 1);
         let name = CertificateName::default();
         assert_eq!(name.candidates(&tls, &host), ["node.example.com"]);
         assert_eq!(name.candidates(&config("redis://cache.example.com"), &ip), ["10.0.0.1"]);

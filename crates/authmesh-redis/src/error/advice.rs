@@ -95,7 +95,8 @@ fn sanitize(details: &str) -> String {
 fn redact(details: &str) -> String {
     let (details, _) = details.split_once("with args beginning with").unwrap_or((details, ""));
     // Inside quotation marks, `quote` has the opening character, and whether the quoted text may be shown.
-    let (mut text, mut quote) = (String::new(), None);
+    let mut text = String::new();
+    let mut quote = None;
     let mut previous = ' ';
     for c in details.chars() {
         match quote {

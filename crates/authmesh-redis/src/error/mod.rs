@@ -176,7 +176,8 @@ pub(crate) fn from_no_reply(peer: &str, error: &RedisError) -> Failure {
 }
 
 pub(crate) fn from_reply(address: &Address, error: &ServerError) -> CallError {
-    let (code, details) = (error.code(), error.details().unwrap_or_default());
+    let code = error.code();
+    let details = error.details().unwrap_or_default();
     let peer = format!("Redis at {address}");
     let redirect_target = || details.split(' ').nth(1).and_then(|to| parse_redirection(address, to));
     let error = match code {

@@ -37,7 +37,9 @@ impl Link {
         }
         let mut tasks = JoinSet::new();
         for (address, channels) in by_server {
-            let (link, server, keys) = (self.clone(), self.server(address), keys.clone());
+            let link = self.clone();
+            let server = self.server(address);
+            let keys = keys.clone();
             tasks.spawn(async move { link.read_heads_of(&server, &keys, channels).await });
         }
         let mut heads = ChannelHeads::with_capacity(CHANNELS);

@@ -82,7 +82,8 @@ impl RedisServer {
         for _ in 0..rounds {
             let mut comparisons = JoinSet::new();
             for _ in 0..CONNECTIONS_PER_ROUND {
-                let (server, connection) = (self.clone(), connection.clone());
+                let server = self.clone();
+                let connection = connection.clone();
                 comparisons.spawn(async move {
                     let other = server.open_unchecked().await?;
                     server.compare(&connection, run_id, &other).await
@@ -175,7 +176,9 @@ impl RedisServer {
         let keys = Keys::new(&self.config().prefix, &self.config().cluster);
         let keys = keys.map_err(|error| PortError::Refused(error.to_string()))?;
         let key = keys.identity_test(RandomState::new().hash_one(run_id));
-        let (mut write, mut read, mut delete) = (redis::pipe(), redis::pipe(), redis::pipe());
+        let mut write = redis::pipe();
+        let mut read = redis::pipe();
+        let mut delete = redis::pipe();
         write.cmd("EVAL").arg(WRITE_SCRIPT).arg(1).arg(&key);
         for command in probe::commands(&key) {
             read.add_command(command);

@@ -226,7 +226,8 @@ impl Link {
     /// Sends a request to the server of its slot, and follows redirections. Never resends a request that may have been
     /// executed.
     async fn route(&self, slot: SlotId, request: Request<'_>) -> Result<RoutedReply, RouteError> {
-        let (mut server, mut is_importing) = (self.server_for(slot).await?, false);
+        let mut server = self.server_for(slot).await?;
+        let mut is_importing = false;
         for _ in 0..MAX_HOPS {
             let reply = |value, replicas, probe_error| RoutedReply {
                 value,

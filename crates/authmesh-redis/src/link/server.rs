@@ -514,7 +514,8 @@ impl RedisServer {
 
     /// Decides on the old connection after a failed renewal. Returns it if the address still leads to its server.
     async fn keep_or_discard(&self) -> Option<SharedConnection> {
-        let (old, checked_at) = (self.open_connection()?, Instant::now());
+        let old = self.open_connection()?;
+        let checked_at = Instant::now();
         let has_conflict = *self.address_sample().lock() == AddressSample::SeveralPrimaries;
         if !has_conflict && self.rejects_connections_to_address(&old.connection.redis).await {
             self.update_shared(&old, |open| open.confirmed_at = checked_at);

@@ -127,7 +127,8 @@ impl RedisServer {
         }
         state.last_attempt = Some(Instant::now());
         drop(state);
-        let (server, keys) = (self.clone(), keys.clone());
+        let server = self.clone();
+        let keys = keys.clone();
         tokio::spawn(async move {
             match server.open_tracker(&keys, channel).await {
                 Ok(tracker) => server.tracking().lock().tracker = Some(Arc::new(tracker)),
@@ -170,7 +171,8 @@ impl RedisServer {
             return Err("another database has keys, and Redis reports no invalidations for SWAPDB".into());
         }
 
-        let (key, mut test) = (keys.tracking_test(channel), redis::pipe());
+        let key = keys.tracking_test(channel);
+        let mut test = redis::pipe();
         track_next(&mut test);
         test.cmd("EXISTS").arg(&key);
         test.cmd("EVAL").arg(TOUCH_SCRIPT).arg(1).arg(&key);

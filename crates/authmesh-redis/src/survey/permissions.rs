@@ -14,7 +14,10 @@ const SCRATCH_TTL_SECONDS: usize = 60;
 /// (`client|setinfo`). Each command comes with its name in an ACL.
 fn commands(key_prefix: &str, is_cluster: bool) -> Vec<(&'static str, Cmd)> {
     let key = |suffix: &str| format!("{key_prefix}{suffix}");
-    let (stream, hash, value, pubsub_channel) = (key("log"), key("hash"), key("value"), key("bell"));
+    let stream = key("log");
+    let hash = key("hash");
+    let value = key("value");
+    let pubsub_channel = key("bell");
     let mut commands: Vec<(&'static str, Vec<&str>)> = vec![
         ("ping", vec!["PING"]),
         ("time", vec!["TIME"]),

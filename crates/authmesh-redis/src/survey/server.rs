@@ -116,7 +116,8 @@ async fn read_settings(client: &mut SurveyClient) -> BTreeMap<String, String> {
 async fn measure_clock(client: &mut SurveyClient) -> Option<(i64, Duration)> {
     let mut best: Option<(i64, Duration)> = None;
     for _ in 0..CLOCK_ROUNDS {
-        let (before, started_at) = (SystemTime::now(), Instant::now());
+        let before = SystemTime::now();
+        let started_at = Instant::now();
         let reply = redis::cmd("TIME").query_async::<Value>(&mut client.connection).await;
         let half_trip = started_at.elapsed() / 2;
         let server_millis = i64::try_from(time(reply.ok()?)?.as_millis()).ok()?;

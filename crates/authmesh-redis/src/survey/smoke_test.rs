@@ -93,7 +93,8 @@ impl ChannelTest<'_> {
                 .filter_map(|(effect, result)| Some(format!("{effect}: {}", describe(result.err()?))));
             Ok::<Vec<String>, PortError>(limitations.collect())
         };
-        let (limitations, deletion) = (calls.await, self.delete_keys().await);
+        let limitations = calls.await;
+        let deletion = self.delete_keys().await;
         limitations.and_then(|limitations| deletion.map(|()| limitations))
     }
 
@@ -123,7 +124,8 @@ impl ChannelTest<'_> {
     }
 
     async fn try_log(&self) -> Result<(), PortError> {
-        let (adapter, channel) = (self.adapter, self.channel);
+        let adapter = self.adapter;
+        let channel = self.channel;
         // Creates the log.
         adapter.mint(channel, None, EPOCH, NONCE).await?;
         // This revocation expired long ago, so the script also runs the commands that remove expired revocations.
@@ -148,7 +150,8 @@ impl ChannelTest<'_> {
     }
 
     async fn try_l2(&self) -> Result<(), PortError> {
-        let (adapter, entry) = (self.adapter, self.entry());
+        let adapter = self.adapter;
+        let entry = self.entry();
         adapter.lease(entry, NONCE, None, VALUE_TTL).await?;
         adapter.renew(entry, NONCE, VALUE_TTL).await?;
         adapter.store(entry, NONCE, PAYLOAD.to_vec(), VALUE_TTL).await?;
@@ -172,7 +175,9 @@ impl ChannelTest<'_> {
 
     /// Deletes each key with its own command, which also works while the hash slot migrates.
     async fn delete_keys(&self) -> Result<(), PortError> {
-        let (keys, channel, entry) = (self.adapter.keys(), self.channel, self.entry());
+        let keys = self.adapter.keys();
+        let channel = self.channel;
+        let entry = self.entry();
         for key in [
             keys.log(channel),
             keys.bucket(channel, 0),

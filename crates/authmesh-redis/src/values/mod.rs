@@ -167,7 +167,8 @@ impl Values {
         let to_error = |error: RedisError| error::from_connect(self.link.peer(), &error);
         let connection = client.map_err(to_error)?.get_async_generic_connection().await;
         let connection: ClusterConnection<NodeConnection> = connection.map_err(to_error)?;
-        let (mut dummy, mut dummy_request) = (connection.clone(), JoinSet::new());
+        let mut dummy = connection.clone();
+        let mut dummy_request = JoinSet::new();
         dummy_request.spawn(async move {
             let _ = dummy
                 .route_pipeline(redis::pipe(), 0, 0, SingleNodeRoutingInfo::Random)

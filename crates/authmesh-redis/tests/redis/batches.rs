@@ -110,7 +110,8 @@ async fn rejected_statement_does_not_affect_its_batch() {
         revocation.hour = hour;
         revocation
     };
-    let (bad, good) = (in_bucket(1, 40), [in_bucket(2, 41), in_bucket(3, 41)]);
+    let bad = in_bucket(1, 40);
+    let good = [in_bucket(2, 41), in_bucket(3, 41)];
     let batch = vec![
         invalidation(1),
         revocation_commit(&good[0]),
@@ -159,7 +160,9 @@ async fn cancelled_commit_does_not_block_others() {
         let adapter = Arc::clone(&adapter);
         tokio::spawn(async move { adapter.commit(invalidation(n)).await })
     };
-    let (sent, waits, stays) = (begin(2), begin(3), begin(4));
+    let sent = begin(2);
+    let waits = begin(3);
+    let stays = begin(4);
     tokio::task::yield_now().await;
     sent.abort();
     waits.abort();

@@ -29,7 +29,8 @@ async fn invalid_url_fails_the_start_and_is_not_echoed() {
 /// The cluster name of the builder replaces that of the settings, in any order of the calls.
 #[tokio::test]
 async fn two_nodes_of_one_cluster_meet_in_redis() {
-    let (server, issuer) = (Server::start().await, TestIssuer::new());
+    let server = Server::start().await;
+    let issuer = TestIssuer::new();
     let a = builder(&issuer)
         .name("a")
         .redis_with(server.config())

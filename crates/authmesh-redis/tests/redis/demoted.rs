@@ -15,7 +15,8 @@ use crate::server::Server;
 /// A primary and a replica that is in sync.
 pub(crate) async fn pair() -> (Server, Server) {
     let quick = ["--repl-diskless-sync-delay", "0"];
-    let (primary, replica) = (Server::with(&quick).await, Server::with(&quick).await);
+    let primary = Server::with(&quick).await;
+    let replica = Server::with(&quick).await;
     replica.follow(&primary);
     eventually("the replica follows", async || {
         replica.cli(&["INFO", "replication"]).contains("master_link_status:up")
@@ -82,7 +83,8 @@ async fn a_planned_failover_is_noticed() {
 #[tokio::test]
 async fn a_primary_without_replicas_is_left_for_the_new_primary() {
     for is_committing in [false, true] {
-        let (old, new) = (Server::start().await, Server::start().await);
+        let old = Server::start().await;
+        let new = Server::start().await;
         let proxy = Proxy::to(&old).await;
         let adapter = old.adapter(proxy.config()).await;
         old.cli(&["CONFIG", "SET", "min-replicas-to-write", "1"]);
@@ -110,7 +112,8 @@ async fn rejected_writes_do_not_cause_a_connection_each() {
         let count = lines.find_map(|line| line.strip_prefix("total_connections_received:"));
         count.unwrap().trim().parse().unwrap()
     };
-    let (began, before) = (std::time::Instant::now(), connections());
+    let began = std::time::Instant::now();
+    let before = connections();
     for _ in 0..200 {
         adapter.commit(invalidation(1)).await.unwrap_err();
     }
@@ -134,7 +137,8 @@ async fn a_writable_replica_proves_nothing() {
 /// The address leads to another server, while the old one still believes that it is the primary.
 #[tokio::test]
 async fn an_address_that_moved_is_followed_in_time() {
-    let (old, new) = (Server::start().await, Server::start().await);
+    let old = Server::start().await;
+    let new = Server::start().await;
     let proxy = Proxy::to(&old).await;
     let adapter = old
         .adapter(proxy.config().reconnect_after(Duration::from_secs(1)))

@@ -263,7 +263,8 @@ async fn a_missing_permission_is_named_and_half_a_commit_undone() {
         server.config().username(name).password(Secret::new("s3cret"))
     };
     let user = async |name: &str, rules: &[&str]| server.adapter(settings(name, rules)).await;
-    let (old, new) = (revocation(1), revocation(2));
+    let old = revocation(1);
+    let new = revocation(2);
     let before = commit_ok(&full, revocation_commit(&old)).await;
 
     let no_append = user("no-append", &["-xadd"]).await;

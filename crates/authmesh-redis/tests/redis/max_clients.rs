@@ -42,7 +42,8 @@ async fn a_commit_needs_no_new_connection() {
 
 #[tokio::test]
 async fn the_old_server_is_left_if_the_address_leads_to_another_that_is_full() {
-    let (old, new) = (Server::start().await, Server::start().await);
+    let old = Server::start().await;
+    let new = Server::start().await;
     let there = commit_ok(&*new.adapter(new.config()).await, invalidation(1)).await;
     let mut admin = new.raw().await;
     reject_new_clients(&new);

@@ -28,7 +28,8 @@ async fn wait_for_membership(mesh: &AuthMesh) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn no_node_accepts_a_token_after_its_receipt() {
-    let (server, issuer) = (Server::start().await, TestIssuer::new());
+    let server = Server::start().await;
+    let issuer = TestIssuer::new();
     // Nothing may be lost while connections are replaced.
     let config = || server.config().reconnect_after(Duration::from_secs(1));
     let adapter = || RedisAdapter::lazy(config()).unwrap();
@@ -62,7 +63,8 @@ async fn no_node_accepts_a_token_after_its_receipt() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_receipt_names_the_node_that_did_not_confirm() {
-    let (server, issuer) = (Server::start().await, TestIssuer::new());
+    let server = Server::start().await;
+    let issuer = TestIssuer::new();
     let adapter = || RedisAdapter::lazy(server.config()).unwrap();
     let a = node("a", adapter(), &issuer).await;
     let cut_off = Faulty::new(Arc::new(adapter()));
@@ -100,7 +102,8 @@ const USERS: usize = 600;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn flushing_redis_causes_no_provider_calls() {
-    let (server, issuer) = (Server::start().await, TestIssuer::new());
+    let server = Server::start().await;
+    let issuer = TestIssuer::new();
     let adapter = Arc::new(RedisAdapter::lazy(server.config()).unwrap());
     let mesh = AuthMesh::builder().name("a").key_ring(key_ring()).join(adapter);
     let rules = UpstreamRules::for_audiences([AUDIENCE]);

@@ -127,11 +127,15 @@ async fn a_proxy_without_redis_behind_it_is_an_outage() {
 /// A cluster of one server, which announces its IP address, but has a certificate for a name.
 async fn cluster_with_named_certificate(authority: &Authority, folder: &std::path::Path) -> (Server, Port) {
     let signed = authority.sign_for("node", &["localhost"]);
-    let (tls, bus) = (Port::reserve(), Port::reserve());
-    let (tls_port, bus_port) = (tls.number().to_string(), bus.number().to_string());
+    let tls = Port::reserve();
+    let bus = Port::reserve();
+    let tls_port = tls.number().to_string();
+    let bus_port = bus.number().to_string();
     let path = |path: &std::path::Path| path.to_str().unwrap().to_owned();
-    let (certificate, key) = (path(&signed.certificate), path(&signed.key));
-    let (ca, folder) = (path(authority.certificate()), path(folder));
+    let certificate = path(&signed.certificate);
+    let key = path(&signed.key);
+    let ca = path(authority.certificate());
+    let folder = path(folder);
     let arguments = [
         &[
             "--cluster-enabled",
@@ -172,7 +176,8 @@ async fn cluster_with_named_certificate(authority: &Authority, folder: &std::pat
 
 #[tokio::test]
 async fn a_cluster_that_announces_ip_addresses_is_verified_by_name() {
-    let (authority, folder) = (Authority::new(), tempfile::TempDir::new().unwrap());
+    let authority = Authority::new();
+    let folder = tempfile::TempDir::new().unwrap();
     let (server, tls) = cluster_with_named_certificate(&authority, folder.path()).await;
     let port = tls.number();
     // A handshake can take long on a busy machine.

@@ -20,7 +20,8 @@ fn reports_several_primaries<T>(result: &Result<T, PortError>) -> bool {
 
 #[tokio::test]
 async fn unrelated_primaries_are_rejected_until_one_is_left() {
-    let (a, b) = (Server::start().await, Server::start().await);
+    let a = Server::start().await;
+    let b = Server::start().await;
     for server in [&a, &b] {
         // The check must work for a user who cannot use L2.
         let user = ["ACL", "SETUSER", "node", "on", ">s3cret"];
@@ -44,7 +45,8 @@ async fn unrelated_primaries_are_rejected_until_one_is_left() {
 /// The second primary gets too few connections for a first sample to find it each time.
 #[tokio::test]
 async fn a_short_run_of_connections_to_one_primary_does_not_end_the_rejection() {
-    let (a, b) = (Server::start().await, Server::start().await);
+    let a = Server::start().await;
+    let b = Server::start().await;
     let proxy = Proxy::to(&a).await;
     let mut targets = [&a; 16];
     targets[1] = &b;
@@ -59,7 +61,8 @@ async fn a_short_run_of_connections_to_one_primary_does_not_end_the_rejection() 
 
 #[tokio::test]
 async fn a_primary_that_is_added_later_is_noticed_by_each_kind_of_connection() {
-    let ((a, _replica), b) = (pair().await, Server::start().await);
+    let (a, _replica) = pair().await;
+    let b = Server::start().await;
     for kind in ["shared", "tracking", "pub/sub", "commit"] {
         let proxy = Proxy::to(&a).await;
         let max_age = Duration::from_secs(if kind == "shared" { 1 } else { 30 });

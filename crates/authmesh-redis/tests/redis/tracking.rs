@@ -182,7 +182,8 @@ fn tracking_client(server: &Server) -> Option<String> {
 /// Redis would remember each replaced connection for as long as the logs are idle.
 #[tokio::test]
 async fn tracking_outlives_renewals_until_the_address_leads_elsewhere() {
-    let ((old, writer), (new, new_writer)) = (Server::connected().await, Server::connected().await);
+    let (old, writer) = Server::connected().await;
+    let (new, new_writer) = Server::connected().await;
     create_logs(&writer).await;
     let proxy = Proxy::to(&old).await;
     let config = proxy.config().reconnect_after(Duration::from_secs(1));
@@ -197,7 +198,8 @@ async fn tracking_outlives_renewals_until_the_address_leads_elsewhere() {
     .await;
     // A renewal that reaches the same process opens one connection, and runs one `EVALSHA` on it.
     let stats = old.cli(&["INFO", "commandstats"]);
-    let (connections, renewals) = (count_calls(&stats, "hello"), count_calls(&stats, "evalsha"));
+    let connections = count_calls(&stats, "hello");
+    let renewals = count_calls(&stats, "evalsha");
     assert!(connections <= renewals + 1, "{stats}");
     assert_eq!(tracking_client(&old), Some(client));
     assert!(old.cli(&["INFO", "stats"]).contains("tracking_total_items:64\r"));

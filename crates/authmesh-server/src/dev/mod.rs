@@ -69,7 +69,8 @@ pub(crate) async fn run(
     let credential = format!("dev-{}", random::hex::<12>().map_err(ServeError::new)?);
     let (admin_token, operators) = admin_credentials(&credential)?;
     let in_memory_redis = Arc::new(memory::Cluster::new());
-    let (cluster_ring, tokens_ring) = (random_key_ring()?, random_key_ring()?);
+    let cluster_ring = random_key_ring()?;
+    let tokens_ring = random_key_ring()?;
     let database = TempDatabase::new().await?;
     // The tokens that authmesh itself issues have the first node's URL as their issuer. That node serves their JWKS.
     let mut tokens_issuer = None;
@@ -81,7 +82,8 @@ pub(crate) async fn run(
         let name = char::from(b'a' + u8::try_from(index).unwrap_or(25)).to_string();
         let forward_listener = bind_port(port(index)?).await?;
         let admin_listener = bind_port(port(ADMIN_PORT_OFFSET + index)?).await?;
-        let (forward_url, admin_url) = (listener_url(&forward_listener)?, listener_url(&admin_listener)?);
+        let forward_url = listener_url(&forward_listener)?;
+        let admin_url = listener_url(&admin_listener)?;
         let metrics = Metrics::new()?;
         let table = database.table()?.ring(tokens_ring.clone()).meter(metrics.meter());
         let tokens_issuer: &String = tokens_issuer.get_or_insert_with(|| forward_url.clone());
@@ -187,7 +189,8 @@ fn admin_credentials(generated: &str) -> Result<(Secret, Vec<Operator>), ServeEr
     let credential = Secret::new(generated).map_err(ServeError::new)?;
     match std::env::var("AUTHMESH_ADMIN_TOKEN") {
         Ok(chosen) if !chosen.is_empty() => {
-            let (name, role) = (CLIENT.to_owned(), Role::Admin);
+            let name = CLIENT.to_owned();
+            let role = Role::Admin;
             let operator = Operator { name, role, credential };
             Ok((Secret::new(&chosen).map_err(ServeError::new)?, vec![operator]))
         }

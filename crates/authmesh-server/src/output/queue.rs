@@ -137,7 +137,8 @@ impl LineQueue {
         let mut drops = DropCounts::default();
         loop {
             let line = self.next(&mut drops);
-            let (mut result, has_gap) = (Ok(()), !drops.is_zero());
+            let mut result = Ok(());
+            let has_gap = !drops.is_zero();
             if has_gap {
                 result = destination.write(destination.notice(drops).as_bytes());
                 if result.is_ok() {

@@ -198,7 +198,9 @@ impl fmt::Display for ExcuseCounts {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "excuse                  runs  periods  most in one run  limit")?;
         for (excuse, usage) in self.needed() {
-            let (name, simulations, periods) = (format!("{excuse:?}"), usage.simulations, usage.periods);
+            let name = format!("{excuse:?}");
+            let simulations = usage.simulations;
+            let periods = usage.periods;
             write!(
                 f,
                 "\n{name:<20}  {simulations:>6}  {periods:>7}  {:>15}  {:>5}",

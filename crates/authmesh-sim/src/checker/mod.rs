@@ -343,7 +343,8 @@ impl Checker {
 
     /// Records an append to the current primary's log. From `since` on, every read must see the entry.
     pub fn on_append(&mut self, entry: &Entry, now: Nanos, since: Nanos) {
-        let (channel, nonce) = (entry.channel, entry.head.position.nonce);
+        let channel = entry.channel;
+        let nonce = entry.head.position.nonce;
         let needs_receipt = self.needs_receipt;
         if let Some(copies) = self.copies(entry) {
             copies.confirmed_at = copies.confirmed_at.or((!needs_receipt).then_some(now));
@@ -354,7 +355,8 @@ impl Checker {
     /// Records that `run` has started an epoch in a channel. That invalidates the whole channel on all nodes, so
     /// `entry` stands in for every invalidation that `run` had applied in that channel.
     pub fn on_new_epoch(&mut self, run: RunId, entry: &Entry, since: Nanos) {
-        let (channel, nonce) = (entry.channel, entry.head.position.nonce);
+        let channel = entry.channel;
+        let nonce = entry.head.position.nonce;
         for (statement_id, record) in &mut self.invalidations {
             if statement_id.channel == channel && record.copies.holders.contains(&run) {
                 record.copies.entries.insert(nonce, (channel, since));

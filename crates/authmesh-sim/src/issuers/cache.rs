@@ -227,7 +227,8 @@ impl KeyWorld {
     fn execute_action(&mut self, id: CacheId, active: &mut ActiveRefresh, action: Action) {
         let now = self.local_time(id.node);
         let policy = *self.cache(id).machine.policy();
-        let (nonce, lock_ttl) = (active.refresh.nonce(), RefreshConfig::for_policy(&policy).lock_ttl);
+        let nonce = active.refresh.nonce();
+        let lock_ttl = RefreshConfig::for_policy(&policy).lock_ttl;
         // These three actions have no result, so the result of the previous action is still awaited.
         if !matches!(action, Action::RenewLock | Action::UseJwks(_) | Action::Finish { .. }) {
             active.action += 1;
@@ -318,10 +319,8 @@ impl KeyWorld {
     fn switch_jwks(&mut self, id: CacheId, jwks: CachedJwks) {
         let now = self.local_time(id.node).boot;
         let cache = self.cache_mut(id);
-        let (old_keys, new_keys) = (
-            cache.jwks.as_ref().map(CachedJwks::keys).unwrap_or_default(),
-            jwks.keys(),
-        );
+        let old_keys = cache.jwks.as_ref().map(CachedJwks::keys).unwrap_or_default();
+        let new_keys = jwks.keys();
         let old_kids = old_keys.iter().map(|key| key.kid.to_string());
         for kid in old_kids.filter(|kid| !jwks.has_kid(kid)) {
             cache.machine.record_absent(now, &kid);

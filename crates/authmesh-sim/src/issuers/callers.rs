@@ -232,7 +232,8 @@ impl KeyWorld {
 
     /// Verifies a token whose key ID is in the node's JWKS.
     fn verify_signature(&mut self, id: CacheId, key: Key) -> KeyOutcome {
-        let (now, defect) = (self.local_time(id.node).boot, self.rules.defect);
+        let now = self.local_time(id.node).boot;
+        let defect = self.rules.defect;
         let cache = self.cache_mut(id);
         if cache.trusted(now).is_some_and(|jwks| jwks.has(key)) {
             return KeyOutcome::Accepted;

@@ -205,7 +205,8 @@ impl KeyWorld {
     /// Why a node's JWKS may still lack a change from `changed_at`, although a refresh was due before `now`.
     fn excuse_for_late_refresh(&self, issuer: usize, changed_at: Nanos, now: Nanos) -> Option<Excuse> {
         let refresh_period = withdrawn_within(self.issuers[issuer].max_age);
-        let (recovered_at, stale_at) = (self.checker.recovered_at(issuer), self.checker.history[issuer].stale_at);
+        let recovered_at = self.checker.recovered_at(issuer);
+        let stale_at = self.checker.history[issuer].stale_at;
         if now <= recovered_at + refresh_period {
             Some(Excuse::IssuerOutage)
         } else if now <= stale_at + refresh_period {

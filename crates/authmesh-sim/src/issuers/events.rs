@@ -25,7 +25,8 @@ impl KeyWorld {
         self.trace
             .record(self.now, &[Topic::World], 2, || format!("== {event:?}"));
         self.busy_until = self.now + BUSY_PERIOD;
-        let (now, after_seconds) = (self.now, |seconds: u64| self.now + seconds * SECOND);
+        let now = self.now;
+        let after_seconds = |seconds: u64| self.now + seconds * SECOND;
         match event {
             PlanEvent::Publish(issuer) => {
                 self.issuers[issuer].publish(now);
@@ -194,7 +195,8 @@ impl KeyWorld {
         let Some(node) = self.pick_node() else { return };
         let issuer = self.rng.index(self.issuers.len());
         let provider = &self.issuers[issuer];
-        let (random, signing) = (self.rng.index(provider.keys.len()), usize::from(provider.signing.index));
+        let random = self.rng.index(provider.keys.len());
+        let signing = usize::from(provider.signing.index);
         let index = match self.rng.below(20) {
             0..=14 => signing,
             15..=18 => random.clamp(signing.saturating_sub(2), signing),

@@ -194,7 +194,10 @@ impl KeyWorld {
             #[cfg(test)]
             log: tests::Log::default(),
         };
-        let (nodes, issuers, has_redis, has_gossip) = (plan.nodes, &plan.issuers, plan.has_redis, plan.has_gossip);
+        let nodes = plan.nodes;
+        let issuers = &plan.issuers;
+        let has_redis = plan.has_redis;
+        let has_gossip = plan.has_gossip;
         // The 1 only distinguishes this kind of event in the hash of the trace.
         world.trace.record(0, &[Topic::World], 1, || {
             format!("{nodes} nodes; max-age {issuers:?}; Redis: {has_redis}, gossip: {has_gossip}")
@@ -437,7 +440,8 @@ impl KeyWorld {
             self.announced[issuer] = newest;
         }
         for node in 0..self.nodes.len() {
-            let (wait, run) = (self.rng.between(MS, 40 * MS), self.nodes[node].run);
+            let wait = self.rng.between(MS, 40 * MS);
+            let run = self.nodes[node].run;
             self.after(wait, KeyEvent::Announcement(CacheId { node, issuer }, run, newest));
         }
     }

@@ -84,7 +84,8 @@ impl Node {
 
     /// Joins the running fill of a key unless the key was invalidated since it began, or else starts a new fill.
     fn join_or_start(&mut self, now: Now, key: usize, expected: Expectation) {
-        let (name, namespace_tag) = (self.keys[key].name, self.keys[key].tags[0]);
+        let name = self.keys[key].name;
+        let namespace_tag = self.keys[key].tags[0];
         let start_stamps = [name.slot(), namespace_tag.slot()].map(|slot| self.shared.versions.capture(slot));
         let can_join = |flight: &&mut Flight| flight.key == key && flight.start_stamps == start_stamps;
         if let Some(flight) = self.flights.iter_mut().find(can_join) {
@@ -126,7 +127,8 @@ impl Node {
             Some(input) => flight.fill.handle(now.boot, input),
             None => flight.fill.tick(now.boot),
         }
-        let (name, nonce) = (self.keys[flight.key].name, flight.fill.nonce());
+        let name = self.keys[flight.key].name;
+        let nonce = flight.fill.nonce();
         let mut result = None;
         while let Some(action) = flight.fill.poll() {
             match action {
@@ -223,7 +225,8 @@ impl Node {
     fn finish(&mut self, flight: Flight, entry: &CachedEntry, from: &'static str) {
         let is_current = self.shared.versions.all_current(&entry.stamps);
         for (expected, has_joined) in flight.waiters {
-            let (key, version) = (flight.key, entry.version);
+            let key = flight.key;
+            let version = entry.version;
             self.outputs.push(match has_joined && !is_current {
                 true => Output::Retry { key, expected },
                 false => Output::LookupDone {
@@ -272,7 +275,8 @@ impl Node {
         let (Some(head), Some(value)) = (head, value) else {
             return L2Lookup::Miss;
         };
-        let (name, tag) = (self.keys[key].name, self.keys[key].tags[0]);
+        let name = self.keys[key].name;
+        let tag = self.keys[key].tags[0];
         // `open` would decrypt the record, but the simulation does not encrypt records.
         let open = |_, _, bytes: &[u8]| wire::decode::<Record>(bytes).map_err(|_| L2Validity::Outdated);
         let read = L2Read { name, sent_at };

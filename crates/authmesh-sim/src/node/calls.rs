@@ -74,7 +74,8 @@ impl Node {
         self.start_call(Job::Call(id, now.boot, heads), op, timeout);
         // Also reads whether this node is registered. Both requests share one job.
         if reads_heads {
-            let (job, op) = (self.last_job, Op::IsListed(self.machine.origin()));
+            let job = self.last_job;
+            let op = Op::IsListed(self.machine.origin());
             self.outputs.push(Output::Send { job, op, timeout });
         }
     }

@@ -96,7 +96,8 @@ impl Node {
         self.is_recommitting |= table.head.is_none() && revocation_count > 0 && self.machine.config().shares_log;
         let expiry_cutoff = self.machine.expiry_cutoff(now);
         let first_key = self.sealing.first();
-        let (mut revocations, mut other_keys) = (Vec::with_capacity(table.revocations.len()), BTreeSet::new());
+        let mut revocations = Vec::with_capacity(table.revocations.len());
+        let mut other_keys = BTreeSet::new();
         for element in table.revocations {
             if self.can_read(&element) {
                 other_keys.extend((element.key != first_key).then_some(element.key));

@@ -360,7 +360,8 @@ impl State {
                 StatementBody::KeyInvalidation(name) => effects.push(Effect::Delete(*name)),
                 StatementBody::Revocation(revocation) => {
                     let element = Element::new(revocation, key);
-                    let (id, mut digest) = (element.id(), element.digest);
+                    let id = element.id();
+                    let mut digest = element.digest;
                     match self.revocations.get(&id) {
                         // A revocation covers tokens issued up to `not_before`, so the later one wins.
                         Some(old) if old.revocation.not_before >= revocation.not_before => digest = old.digest,

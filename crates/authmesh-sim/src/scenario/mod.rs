@@ -243,7 +243,8 @@ impl Scenario {
     }
 
     fn random_fault(&self, rng: &mut Rng, small_log: bool) -> Fault {
-        let (node, shard) = (rng.index(self.nodes), rng.index(self.shards));
+        let node = rng.index(self.nodes);
+        let shard = rng.index(self.shards);
         let lose = match small_log {
             true => 0,
             false => *pick(rng, &[0, 1, 2, 4, 8, 40]),

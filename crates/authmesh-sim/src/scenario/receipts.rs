@@ -17,7 +17,8 @@ impl Scenario {
         scenario.write_rate = *pick(&mut rng, &[30, 100, 300]);
         // The last node joins late, and cannot register for a while.
         let joiner = nodes;
-        let (join_at, duration) = (rng.between(4 * SECOND, 8 * SECOND), rng.between(4 * SECOND, 8 * SECOND));
+        let join_at = rng.between(4 * SECOND, 8 * SECOND);
+        let duration = rng.between(4 * SECOND, 8 * SECOND);
         let outages = (0..scenario.shards).map(|shard| Fault::NoNotifications(joiner, shard, duration));
         let faults = outages.chain([Fault::NoRegistration(joiner, duration), Fault::Join(joiner)]);
         scenario.faults.extend(faults.map(|fault| (join_at, fault)));
@@ -52,7 +53,9 @@ impl Scenario {
             1 => self.faults.push((at + 50 * MS, Fault::Flush(0))),
             // The node restarts, and a failover that takes `down` then loses the last `lose` writes.
             2 => {
-                let (shard, lose, down) = (0, rng.between(1, 40) as usize, rng.between(MS, 50 * MS));
+                let shard = 0;
+                let lose = rng.between(1, 40) as usize;
+                let down = rng.between(MS, 50 * MS);
                 self.faults.push((at, Fault::Crash(node, rng.below(SECOND / 4))));
                 let failover_at = at + rng.between(SECOND / 4, SECOND / 2);
                 self.faults.push((failover_at, Fault::FailOver { shard, lose, down }));

@@ -16,7 +16,8 @@ impl Scenario {
     pub fn replaced(seed: u64) -> Self {
         let mut rng = Rng::new(seed ^ 0x2e_91ace);
         let bystanders = rng.between(2, 4) as usize;
-        let (old_node, new_node) = (bystanders, bystanders + 1);
+        let old_node = bystanders;
+        let new_node = bystanders + 1;
         let mut scenario = Self::with_nodes(seed, bystanders + 2);
         let mut gossip = GossipScenario::healthy(bystanders + 2, &mut rng);
         gossip.has_log = rng.per_mille(600);

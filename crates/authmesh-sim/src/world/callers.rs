@@ -258,7 +258,8 @@ impl World {
     }
 
     fn submit_invalidation(&mut self, run: RunId, body: StatementBody, keys: Vec<usize>) {
-        let (now, elapsed) = (self.local_time(run.0), self.elapsed());
+        let now = self.local_time(run.0);
+        let elapsed = self.elapsed();
         let host = &mut self.hosts[run.0];
         // A node that died between the write and the invalidation submits nothing. A suspended node submits later.
         if host.run != run.1 {
@@ -282,7 +283,8 @@ impl World {
                 .iter()
                 .map(|key| format!("{key} before {}", source[*key]))
                 .collect();
-            let (node, invalidated) = (run.0, invalidated.join(", "));
+            let node = run.0;
+            let invalidated = invalidated.join(", ");
             format!("node {node} drops key {invalidated} as {:?} {}", id.channel, id.counter)
         });
         let keys = keys.into_iter().map(|key| (key, self.source[key])).collect();
@@ -317,7 +319,8 @@ impl World {
         };
         let mut revocation = bearer::revocation(variant, subject, session, target, now.wall, expires);
         revocation.not_before = not_before;
-        let (kind, scope) = (revocation.kind, revocation.key.scope);
+        let kind = revocation.kind;
+        let scope = revocation.key.scope;
         self.tally.revocations += 1;
         let topics = [
             Topic::Node(run.0),

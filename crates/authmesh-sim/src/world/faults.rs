@@ -285,7 +285,8 @@ impl World {
         host.coherent_since = None;
         host.wake_at = None;
         host.suspended_until = 0;
-        let (run, now) = ((node, host.run), host.clock.at(self.now));
+        let run = (node, host.run);
+        let now = host.clock.at(self.now);
         let rng = self.rng.fork();
         let keys = Rc::clone(&self.keys);
         let setup = Setup {

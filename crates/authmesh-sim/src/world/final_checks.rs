@@ -75,7 +75,8 @@ impl World {
                 let Some(node) = &self.hosts[n].node else { continue };
                 let channel = name.slot().channel;
                 let state = self.shards[self.shard_of[channel.index()]].state(channel);
-                let (head, value) = (state.head(), state.value(&name, self.elapsed()).cloned());
+                let head = state.head();
+                let value = state.value(&name, self.elapsed()).cloned();
                 let l1_hit = node.l1_version(now, key).map(|version| (version, "memory"));
                 // Validates the L2 value as the node would in a lookup.
                 let l2_hit = match node.validate_record(now, key, head, value, now.boot) {
@@ -186,7 +187,8 @@ impl World {
             let Some((node, gossip)) = node.and_then(|node| Some((node, node.machine.gossip()?))) else {
                 continue;
             };
-            let (me, unconfirmed) = (node.machine.origin(), node.machine.unconfirmed());
+            let me = node.machine.origin();
+            let unconfirmed = node.machine.unconfirmed();
             let view: Vec<Origin> = gossip.members().map(|(member, ..)| member.origin).collect();
             let missing_run = live_runs.iter().find(|origin| **origin != me && !view.contains(origin));
             let mut dead_runs = view.iter().filter(|origin| !live_runs.contains(origin));

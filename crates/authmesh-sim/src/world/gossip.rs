@@ -360,8 +360,9 @@ impl World {
     pub(super) fn run_swim_round(&mut self) {
         self.after(SWIM_PERIOD, Event::SwimRound);
         let Some(gossip) = self.gossip() else { return };
-        let (indirect, probe_errors, max_failed_probes) =
-            (gossip.indirect, gossip.probe_errors, gossip.max_failed_probes);
+        let indirect = gossip.indirect;
+        let probe_errors = gossip.probe_errors;
+        let max_failed_probes = gossip.max_failed_probes;
         for prober in 0..self.hosts.len() {
             if self.hosts[prober].node.is_none() || self.hosts[prober].suspended_until > self.now {
                 continue;

@@ -91,7 +91,8 @@ impl World {
     /// Records a new revocation. Earlier tokens that outlive it may be rejected as too long, if no guarantee covered
     /// their lifetime yet, or if the revoking node runs an older release, which ignores guarantees.
     pub(super) fn track_revocation(&mut self, node: usize, revocation: &Revocation) {
-        let (wall, host) = (self.wall_time(), &self.hosts[node]);
+        let wall = self.wall_time();
+        let host = &self.hosts[node];
         // The revocation lives for `hours`, and covers the tokens that were issued up to `cutoff`.
         let (hours, cutoff) = lifetimes::hours_of(revocation);
         for (_, history) in self.lifetimes.range_mut(hours + 1..) {
@@ -116,7 +117,8 @@ impl World {
     /// Checks the token with this index, which a node rejected because its lifetime is too long.
     pub(super) fn check_too_long(&mut self, node: usize, index: usize) {
         self.tally.too_long += 1;
-        let (limit, token) = (self.hosts[node].max_token_hours, &self.tokens[index].0);
+        let limit = self.hosts[node].max_token_hours;
+        let token = &self.tokens[index].0;
         if token.hours > limit {
             return;
         }

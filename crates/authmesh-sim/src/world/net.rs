@@ -70,7 +70,8 @@ impl World {
 
     /// Executes a call against the node's private log, which stands in for Redis in a cluster without Redis.
     fn run_on_local_log(&mut self, run: RunId, job: u64, op: &Op) {
-        let (wall_time, elapsed) = (self.local_time(run.0).wall, self.elapsed());
+        let wall_time = self.local_time(run.0).wall;
+        let elapsed = self.elapsed();
         let log = &mut self.hosts[run.0].local_log;
         let script = ScriptContext {
             now: self.now,

@@ -132,7 +132,9 @@ fn wrong_clocks_are_corrected_or_excused() {
     };
     let tally_of = |seconds| assert_seeds_hold(0..6, with_clock_error(seconds));
     // Redis alone corrects a small error. A large one also needs the issuer's clock, which only some nodes know.
-    let (small, large, ahead) = (tally_of(-40), tally_of(-7200), tally_of(7200));
+    let small = tally_of(-40);
+    let large = tally_of(-7200);
+    let ahead = tally_of(7200);
     assert!(
         small.corrected_cutoffs > 0 && large.corrected_cutoffs > 0,
         "{small:?} {large:?}"

@@ -322,7 +322,8 @@ impl Faults {
     fn send_message(&self, call: Call, send: impl Fn() + Send + 'static) {
         let op = call.op();
         let actions = self.plan(call).actions;
-        let (faults, deliveries) = (self.clone(), delivery_count(&actions));
+        let faults = self.clone();
+        let deliveries = delivery_count(&actions);
         let deliver = move || {
             for _ in 0..deliveries {
                 send();

@@ -106,7 +106,8 @@ fn play(events: &[(Unix, Event)]) -> Result<(), String> {
         due: 0,
         in_flight: Vec::new(),
     };
-    let (mut now, mut failovers) = (1_800_000_000, 1);
+    let mut now = 1_800_000_000;
+    let mut failovers = 1;
     for (pause, event) in events {
         now += pause;
         browser.receive(now);
@@ -179,7 +180,8 @@ proptest! {
             events.extend([(*reads, 0, tab), (reads + sends, 1, tab), (reads + sends + answers, 2, tab)]);
         }
         events.sort_unstable();
-        let (mut read, mut answer) = (vec![cookie; tabs.len()], vec![cookie; tabs.len()]);
+        let mut read = vec![cookie; tabs.len()];
+        let mut answer = vec![cookie; tabs.len()];
         let mut newest = cookie;
         for (at, step, tab) in events {
             match step {

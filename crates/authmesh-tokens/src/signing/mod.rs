@@ -361,7 +361,8 @@ impl SigningKeys {
                 "this process cannot replace keys: open the table with its key ring".into(),
             ));
         };
-        let (mut new_id, mut removed_kids) = (None, Vec::new());
+        let mut new_id = None;
+        let mut removed_kids = Vec::new();
         for _ in 0..MAX_ATTEMPTS {
             let now = self.clock.key_schedule_time(&*self.store).await?;
             let keys = self.read_keys().await?;

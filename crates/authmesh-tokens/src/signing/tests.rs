@@ -55,9 +55,12 @@ async fn a_rotation_refuses_no_valid_token() {
     let store: Arc<dyn Store> = Arc::new(MemoryStore::default());
     let clock = clock(START);
     // Two nodes sign, and a service without the ring publishes.
-    let (nodes, service) = ([(); 2].map(|()| node(&store, &clock, &[2])), node(&store, &clock, &[]));
+    let nodes = [(); 2].map(|()| node(&store, &clock, &[2]));
+    let service = node(&store, &clock, &[]);
     nodes[0].load().await.unwrap();
-    let (mut known, mut signers, mut signed) = (Vec::new(), BTreeSet::new(), Vec::new());
+    let mut known = Vec::new();
+    let mut signers = BTreeSet::new();
+    let mut signed = Vec::new();
     for hour in 0..24 * 95 {
         if hour % 24 == 0 {
             known = kids(&service.load().await.unwrap().0);

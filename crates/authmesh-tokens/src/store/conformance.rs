@@ -164,7 +164,8 @@ async fn one_swap_of_a_version_succeeds(store: &Arc<dyn Store>) -> Result<(), Br
     store.insert(&first).await?;
     let mut tasks = JoinSet::new();
     for n in 0..CONCURRENT_CALLERS {
-        let (store, row) = (Arc::clone(store), first.clone());
+        let store = Arc::clone(store);
+        let row = first.clone();
         tasks.spawn(async move {
             let changed = Row {
                 version: 2,
@@ -236,7 +237,8 @@ async fn a_row_is_ended_once(store: &Arc<dyn Store>) -> Result<(), Broken> {
     }
     let mut tasks = JoinSet::new();
     for _ in 0..CONCURRENT_CALLERS {
-        let (store, owner) = (Arc::clone(store), first.owner.clone());
+        let store = Arc::clone(store);
+        let owner = first.owner.clone();
         tasks.spawn(async move { store.end(&owner, ["reset", "session"], NOW).await });
     }
     let mut ended_ids = Vec::new();

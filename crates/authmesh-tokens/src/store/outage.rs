@@ -78,8 +78,9 @@ impl SqlStore {
         if is_already_reconnecting {
             return;
         }
-        let (pool, connect_timeout, outage) =
-            (self.pool.clone(), self.timeout, std::sync::Arc::downgrade(&self.outage));
+        let pool = self.pool.clone();
+        let connect_timeout = self.timeout;
+        let outage = std::sync::Arc::downgrade(&self.outage);
         let mut reason = reason.to_owned();
         tokio::spawn(async move {
             for attempt in 0_u64.. {

@@ -101,11 +101,14 @@ impl Server {
         let host_count = self.url.host_count();
         let preferred_host = self.preferred_host.load(Ordering::Relaxed);
         let mut attempts = JoinSet::new();
-        let (mut attempt_count, mut read_only_fallback, mut last_error) = (0, None, None);
+        let mut attempt_count = 0;
+        let mut read_only_fallback = None;
+        let mut last_error = None;
         let mut should_hedge = false;
         loop {
             if attempt_count < host_count || should_hedge && attempt_count < MAX_ATTEMPTS {
-                let (server, host) = (Arc::clone(self), (preferred_host + attempt_count) % host_count);
+                let server = Arc::clone(self);
+                let host = (preferred_host + attempt_count) % host_count;
                 attempts.spawn(async move { (host, timeout(CONNECT_TIMEOUT, server.connect(host)).await) });
                 attempt_count += 1;
             }

@@ -101,7 +101,8 @@ macro_rules! run_statement {
     ($store:ident, $begin:expr, $statement:ident ( $($argument:expr),* ), $has_changed:expr) => {
         Box::pin(async move {
             let deadline = Instant::now() + $store.timeout;
-            let (mut broken_count, mut is_uncertain) = (0, false);
+            let mut broken_count = 0;
+            let mut is_uncertain = false;
             let mut may_reopen = $store.may_reopen;
             loop {
                 let result = match &$store.pool {

@@ -30,7 +30,8 @@ impl Tokens {
                 tracing::warn!(target: "authmesh::tokens", %error, "the signing keys cannot be read; retrying in a second");
             }
             // `boot()` reads the monotonic clock.
-            let (tokens, node_started_at) = (self.clone(), self.0.table.clock.boot());
+            let tokens = self.clone();
+            let node_started_at = self.0.table.clock.boot();
             tokio::spawn(async move {
                 let mesh = tokens.0.mesh.clone();
                 // `shutdown_overdue(Duration::ZERO)` resolves as soon as the node begins to shut down.
@@ -49,7 +50,8 @@ impl Tokens {
         let mut ticks = interval(POLL_INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut next_read_at = Instant::now() + KEY_RELOAD_INTERVAL;
-        let (mut next_sweep_at, mut next_announce_at) = (Instant::now(), Instant::now());
+        let mut next_sweep_at = Instant::now();
+        let mut next_announce_at = Instant::now();
         // A clock that is ahead would delete rows too early, and without a database clock nothing detects that. The
         // clock may be corrected soon after startup, so the first sweep is delayed.
         let clock = &self.0.table.clock;
@@ -93,7 +95,8 @@ impl Tokens {
     }
 
     async fn read_keys(&self) -> Result<(), Error> {
-        let (cache, signing) = (&self.0.cache, &self.0.signing);
+        let cache = &self.0.cache;
+        let signing = &self.0.signing;
         self.correct_clock_skew().await?;
         // The cache has one entry per owner of rows, and the issuer owns the signing keys. Fill its entry before
         // loading the keys: a later change then invalidates the entry, and `run_maintenance` notices that.

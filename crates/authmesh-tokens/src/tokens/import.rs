@@ -98,7 +98,8 @@ impl Tokens {
     pub async fn import_key(&self, key: Imported) -> Result<ImportOutcome, Error> {
         let now = self.now();
         let row = key.into_row(now)?;
-        let (store, new_row) = (Arc::clone(self.store()), row.clone());
+        let store = Arc::clone(self.store());
+        let new_row = row.clone();
         let insert = async move { store.insert(&new_row).await };
         // `false`: the row already exists.
         if self.0.cache.write_and_invalidate(&row.owner, insert).await? {
@@ -107,7 +108,8 @@ impl Tokens {
         }
         let old_row = self.store().get(row.id).await?;
         let old_row = old_row.ok_or_else(|| Error::unavailable("the key's record was just deleted; try again"))?;
-        let (new, old) = (Record::from(row), Record::from(old_row));
+        let new = Record::from(row);
+        let old = Record::from(old_row);
         // The tombstone of a deleted user's key has no owner.
         let is_revoked = old.ended_at.is_some() || old.owner.is_empty();
         let fields = differing_fields(&new, &old);

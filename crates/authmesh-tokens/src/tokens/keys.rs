@@ -66,7 +66,8 @@ impl Tokens {
             return false;
         };
         // The key is withdrawn if a token that it signs from now on would be revoked because of the key.
-        let (ids, issued_at) = ([(ScopeKind::SigningKey, &thumbprint[..])], self.now() + 1);
+        let ids = [(ScopeKind::SigningKey, &thumbprint[..])];
+        let issued_at = self.now() + 1;
         let is_withdrawn = self.0.mesh.revoked_by(signing.issuer(), issued_at, &ids) == Some(ScopeKind::SigningKey);
         if is_withdrawn {
             signing.drop_signer(&kid);

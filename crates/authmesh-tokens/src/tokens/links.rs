@@ -163,7 +163,8 @@ impl Tokens {
 
     async fn guess_code(&self, purpose: &str, owner: &str, code: &str) -> Result<Consumption, Error> {
         check_owner(owner)?;
-        let (ring, store) = (self.ring()?, self.store());
+        let ring = self.ring()?;
+        let store = self.store();
         let code = normalize_code(code);
         for _ in 0..MAX_SWAP_ATTEMPTS {
             let now = self.now();

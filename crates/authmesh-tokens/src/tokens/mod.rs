@@ -234,8 +234,10 @@ impl Tokens {
         if is_rate_limited {
             self.check_link_rate_limit(&row, now).await?;
         }
-        let (id, record) = (row.id, Record::from(row.clone()));
-        let (writer, new_row) = (Arc::clone(store), row.clone());
+        let id = row.id;
+        let record = Record::from(row.clone());
+        let writer = Arc::clone(store);
+        let new_row = row.clone();
         let insert = async move { writer.insert(&new_row).await };
         if !self.0.cache.write_and_invalidate(&row.owner, insert).await? {
             return Err(Error::unavailable(
@@ -262,7 +264,8 @@ impl Tokens {
     }
 
     async fn check_link_rate_limit(&self, row: &Row, now: Unix) -> Result<(), Error> {
-        let (store, hour) = (self.store(), HOUR.as_secs());
+        let store = self.store();
+        let hour = HOUR.as_secs();
         let mut rows = store.list(&row.owner, Some(&row.kind), MAX_LINKS_PER_HOUR + 1).await?;
         rows.retain(|other| other.id != row.id && now < other.created_at.saturating_add(hour));
         if rows.len() < MAX_LINKS_PER_HOUR as usize {

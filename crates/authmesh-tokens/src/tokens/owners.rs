@@ -72,7 +72,9 @@ impl Tokens {
         let mut confirmed = self
             .revoke_in_mesh(revoked_ids.iter().map(|id| (*id, Some(kind))))
             .await?;
-        let (store, owner_id, kind_name) = (Arc::clone(self.store()), owner.to_owned(), kind.to_owned());
+        let store = Arc::clone(self.store());
+        let owner_id = owner.to_owned();
+        let kind_name = kind.to_owned();
         // `end` takes two kinds. Only one is needed here, so it is passed twice.
         let end = async move { store.end(&owner_id, [&kind_name, &kind_name], now).await };
         let ended_ids = self.0.cache.write_and_invalidate(owner, end).await;
@@ -129,7 +131,8 @@ impl Tokens {
             .import_tombstones(owner)
             .await
             .map_err(Error::with_revocation_in_effect)?;
-        let (store, owner_id) = (Arc::clone(self.store()), owner.to_owned());
+        let store = Arc::clone(self.store());
+        let owner_id = owner.to_owned();
         let delete = async move {
             let mut rows = 0;
             loop {

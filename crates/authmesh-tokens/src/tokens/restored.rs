@@ -80,7 +80,9 @@ impl Tokens {
 
     /// Revokes the sessions, links and codes whose IDs follow `after`, for at most [`SCAN_TIME_LIMIT`].
     async fn revoke_sessions_and_links(&self, mut after: TokenId) -> Result<Restored, Error> {
-        let (started_at, now, mut links) = (Instant::now(), self.now(), 0);
+        let started_at = Instant::now();
+        let now = self.now();
+        let mut links = 0;
         loop {
             let rows = self.store().page(after, MAX_ROWS as u32).await?;
             let is_last_page = rows.len() < MAX_ROWS;
@@ -107,7 +109,8 @@ impl Tokens {
     /// # Errors
     /// As [`Tokens::end`].
     pub async fn end_again(&self, ended: &EndedEarlier) -> Result<u64, Error> {
-        let (store, now) = (self.store(), self.now());
+        let store = self.store();
+        let now = self.now();
         let rows = match ended {
             EndedEarlier::Key(id) => store.get(*id).await?.into_iter().collect(),
             EndedEarlier::Owner { owner, at } => {

@@ -82,7 +82,8 @@ impl Tokens {
 
     /// Checks the ID as an API key and as a session, both issued `now`. Returns the kinds that no revocation covers.
     fn kinds_unrevoked_in_mesh(&self, id: TokenId, now: Unix) -> Vec<&'static str> {
-        let (inner, id) = (&self.0, id.to_string());
+        let inner = &self.0;
+        let id = id.to_string();
         // An API key is revoked as a JWT ID, and a session as a session ID, each under its own issuer.
         let kinds = [
             (API_KEY, &*inner.api_key_issuer, ScopeKind::JwtId),
@@ -97,7 +98,9 @@ impl Tokens {
 
     /// Sets `ended_at` in the table. Returns `false` if the row had already ended, or is gone.
     pub(super) async fn set_ended_at(&self, row: Row) -> Result<bool, Error> {
-        let (store, now, owner) = (Arc::clone(self.store()), self.now(), row.owner.clone());
+        let store = Arc::clone(self.store());
+        let now = self.now();
+        let owner = row.owner.clone();
         let end_row = async move {
             let mut row = row;
             for _ in 0..MAX_SWAP_ATTEMPTS {

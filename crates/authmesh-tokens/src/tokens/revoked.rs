@@ -136,7 +136,8 @@ impl Tokens {
         let Some(Secret::Digest(digest)) = Secret::from_row(row) else {
             return None;
         };
-        let (inner, id) = (&self.0, row.id.to_string());
+        let inner = &self.0;
+        let id = row.id.to_string();
         let values = [
             (ScopeKind::Token, &digest[..]),
             (ScopeKind::JwtId, id.as_bytes()),
@@ -151,7 +152,8 @@ impl Tokens {
     /// If a revocation covers the session, returns its kind. The test uses the claims of an imaginary access token,
     /// issued when the session was created. `access` has the session's settings for access tokens, if its row has them.
     pub(super) fn session_revocation(&self, row: &Row, access: Option<&Access>) -> Option<ScopeKind> {
-        let (issuer, id) = (self.issuer(), row.id.to_string());
+        let issuer = self.issuer();
+        let id = row.id.to_string();
         let audience = access.and_then(|access| access.audience.as_deref());
         let claims = Claims::new(&row.owner, audience.unwrap_or_default()).scopes(RowData::from_row(row).scopes);
         let claims = claims.for_session(row.id, row.created_at);
@@ -172,7 +174,9 @@ impl Tokens {
 
     /// Ends those of `rows` that an active revocation covers.
     async fn revoke_covered(&self, rows: Vec<Row>) -> Result<ScanReport, Error> {
-        let (now, mut report, mut covered_rows) = (self.now(), ScanReport::default(), Vec::new());
+        let now = self.now();
+        let mut report = ScanReport::default();
+        let mut covered_rows = Vec::new();
         for row in rows {
             match self.covering_revocation(&row) {
                 Some(kind) => covered_rows.push((kind, row)),
@@ -195,7 +199,8 @@ impl Tokens {
         }
         let mut sessions = 0;
         for (kind, row) in covered_rows {
-            let (id, row_kind) = (row.id, row.kind.clone());
+            let id = row.id;
+            let row_kind = row.kind.clone();
             if self.set_ended_at(row).await? {
                 report.ended += 1;
                 // Revoking a whole issuer can end millions of sessions, so they share one log line.
@@ -216,7 +221,8 @@ impl Tokens {
     pub(super) async fn follow_revocations(&self) {
         let mut ticks = interval(POLL_INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let (mut scanned_revision, mut pause) = (0, MIN_SCAN_PAUSE);
+        let mut scanned_revision = 0;
+        let mut pause = MIN_SCAN_PAUSE;
         loop {
             ticks.tick().await;
             // The revision counts changes of the revocations. Read it first, so that a change during the scan triggers
@@ -240,7 +246,8 @@ impl Tokens {
     /// `owner`, skips the rows of other users.
     async fn scan_table(&self, owner: Option<&str>) -> Result<ScanReport, Error> {
         // An ID starts with its row's deletion time, so this skips the rows that are due for deletion.
-        let (mut after, mut total) = (TokenId::lower_bound(self.now()), ScanReport::default());
+        let mut after = TokenId::lower_bound(self.now());
+        let mut total = ScanReport::default();
         loop {
             let started_at = Instant::now();
             let mut rows = self.store().page(after, MAX_ROWS as u32).await?;

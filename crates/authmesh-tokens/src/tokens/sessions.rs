@@ -34,7 +34,9 @@ impl Tokens {
         let bytes =
             Brand::from_value(value).and_then(|brand| brand.decode::<REFRESH_TOKEN_BYTES>(ValueKind::Refresh, value));
         let bytes = bytes.ok_or_else(refused)?;
-        let (mut id, mut parent, mut own) = ([0; 16], [0; 8], [0; 8]);
+        let mut id = [0; 16];
+        let mut parent = [0; 8];
+        let mut own = [0; 8];
         id.copy_from_slice(&bytes[..16]);
         parent.copy_from_slice(&bytes[16..24]);
         own.copy_from_slice(&bytes[24..32]);

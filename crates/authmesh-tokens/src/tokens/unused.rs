@@ -33,7 +33,8 @@ impl Tokens {
     /// # Errors
     /// When the database is unavailable.
     pub async fn unused(&self, time: Duration, after: Option<TokenId>) -> Result<Unused, Error> {
-        let (started_at, now) = (Instant::now(), self.now());
+        let started_at = Instant::now();
+        let now = self.now();
         let cutoff = now.saturating_sub(time.as_secs());
         let is_unused =
             |row: &Row| row.kind != SIGNING_KEY && row.is_live(now) && row.used_at.max(row.created_at) < cutoff;

@@ -110,7 +110,8 @@ async fn a_deleted_user_leaves_nothing() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn unused_tokens_of_all_owners_are_found() {
-    let (store, last) = (MemoryStore::default(), 2500);
+    let store = MemoryStore::default();
+    let last = 2500;
     for n in 0..=last {
         let row = Row {
             id: format!("ffffffff-ffff-8000-8000-{n:012x}").parse().unwrap(),
@@ -131,7 +132,8 @@ async fn unused_tokens_of_all_owners_are_found() {
         store.insert(&row).await.unwrap();
     }
     let setup = TokenCluster::on(1, store).await;
-    let (mut found, mut next) = (Vec::new(), None);
+    let mut found = Vec::new();
+    let mut next = None;
     loop {
         let part = setup.tokens[0]
             .unused(Duration::from_secs(90 * 86_400), next)
@@ -175,7 +177,8 @@ async fn values_with_a_former_prefix_keep_working() {
         let table = Table::new(store.clone()).brand("acme").unwrap();
         let table = if is_imported { table.with_imported() } else { table };
         let after = TokenCluster::on_table(1, table).await;
-        let (tokens, verifier) = (&after.tokens[0], after.node(0).verifier());
+        let tokens = &after.tokens[0];
+        let verifier = after.node(0).verifier();
         verifier.verify(&key.value).await.unwrap();
         assert!(
             tokens

@@ -122,7 +122,8 @@ async fn missing_key_ring_is_reported() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_clock_that_jumps_signs_no_one_out() {
     let setup = TokenCluster::in_memory(2).await;
-    let (tokens, clock) = (&setup.tokens[0], setup.mesh.clock());
+    let tokens = &setup.tokens[0];
+    let clock = setup.mesh.clock();
     let key = tokens.create(New::api_key("alice")).await.unwrap();
     let mut session = tokens.create(New::session("alice")).await.unwrap();
     let now = clock.unix();

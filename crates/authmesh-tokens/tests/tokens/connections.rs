@@ -56,7 +56,8 @@ async fn connections_to_an_unresponsive_server_are_replaced() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn writable_host_is_chosen_among_several() {
-    let (mut old, mut new) = (Postgres::start().await, Postgres::start().await);
+    let mut old = Postgres::start().await;
+    let mut new = Postgres::start().await;
     for server in [&old, &new] {
         Table::migrate(&server.url()).await.unwrap();
     }

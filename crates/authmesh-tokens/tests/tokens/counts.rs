@@ -11,7 +11,9 @@ async fn revoked_token_is_counted_once_whichever_node_updates_its_row() {
     let setup = TokenCluster::on(1, FaultyStore::losing_races()).await;
     let tokens = &setup.tokens[0];
     let create = async || tokens.create(New::api_key("alice")).await.unwrap().id;
-    let (one, _other, _third) = (create().await, create().await, create().await);
+    let one = create().await;
+    let _other = create().await;
+    let _third = create().await;
     assert_eq!(tokens.end(one).await.unwrap().rows, 1);
     assert_eq!(tokens.end(one).await.unwrap().rows, 0);
     assert_eq!(tokens.end_all("alice", "api-key").await.unwrap().rows, 2);
@@ -25,7 +27,8 @@ async fn token_is_counted_although_a_revocation_covers_other_tokens() {
     let tokens = &setup.tokens[0];
     let session = tokens.create(New::session("alice")).await.unwrap();
     let key = tokens.create(New::api_key("alice")).await.unwrap();
-    let (node, all_sessions) = (setup.node(0), || WholeIssuer::new(tokens.issuer()));
+    let node = setup.node(0);
+    let all_sessions = || WholeIssuer::new(tokens.issuer());
     let earlier_sessions = node.revoke(all_sessions()).not_before(session.record.created_at - 60);
     earlier_sessions.await.unwrap();
     assert_eq!(tokens.end(session.id).await.unwrap().rows, 1);

@@ -144,7 +144,8 @@ async fn key_rotation_can_be_retried_after_a_crash() {
         async move { drop(tokens.rotate(Some(&kid)).await) }
     };
     crash_at_each_step(flow, async |setup, alice| {
-        let (tokens, kid) = (&setup.tokens[1], kid(&alice.signed));
+        let tokens = &setup.tokens[1];
+        let kid = kid(&alice.signed);
         assert_eq!(tokens.rotate(Some(&kid)).await.unwrap(), Some(kid));
         setup.until_refused(1, &alice.signed, "what it signed is refused").await;
         setup.node(1).verifier().verify(&sign(tokens)).await.unwrap();

@@ -27,7 +27,8 @@ async fn calls_wait_for_a_failover_but_not_for_a_database_that_is_down() {
     store.insert(&first).await.unwrap();
 
     server.stop().await;
-    let (waiting, id) = (store.clone(), first.id);
+    let waiting = store.clone();
+    let id = first.id;
     let waiting = tokio::spawn(async move { waiting.patience(Duration::from_secs(60)).get(id).await });
     server.restart().await;
     assert_eq!(waiting.await.unwrap(), Ok(Some(first.clone())));
@@ -65,7 +66,8 @@ async fn broken_connections_fail_no_call() {
         let broken: i64 = sqlx::query_scalar(broken).fetch_one(&other).await.unwrap();
         assert!(broken > 0);
     };
-    let (first, changed) = (row(1), Row { version: 2, ..row(1) });
+    let first = row(1);
+    let changed = Row { version: 2, ..row(1) };
     break_all().await;
     assert_eq!(store.insert(&first).await, Ok(true));
     break_all().await;
@@ -92,7 +94,8 @@ async fn read_only_or_full_database_still_serves_reads() {
             .await
             .unwrap();
         let setup = TokenCluster::on(1, SqlStore::from(pool.clone())).await;
-        let (tokens, verifier) = (&setup.tokens[0], setup.node(0).verifier());
+        let tokens = &setup.tokens[0];
+        let verifier = setup.node(0).verifier();
         let key = tokens.create(New::api_key("alice")).await.unwrap();
 
         sqlx::query(begin).execute(&pool).await.unwrap();

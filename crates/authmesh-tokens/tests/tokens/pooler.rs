@@ -93,7 +93,8 @@ async fn no_statement_of_another_client_runs_in_place_of_ours() {
         let mut results = JoinSet::new();
         for (n, key) in keys.iter().enumerate() {
             for node in 0..3 {
-                let (verifier, value) = (setup.node(node).verifier().clone(), key.value.clone());
+                let verifier = setup.node(node).verifier().clone();
+                let value = key.value.clone();
                 let owner = format!("user-{n}");
                 results.spawn(async move { verifier.verify(&value).await.unwrap().subject() == Some(&*owner) });
             }

@@ -121,7 +121,8 @@ async fn concurrent_refreshes_agree_and_none_escapes_revocation() {
     let session = setup.tokens[0].create(New::session("alice")).await.unwrap();
     let mut refreshes = JoinSet::new();
     for n in 0..64 {
-        let (tokens, value) = (setup.tokens[n % 8].clone(), session.value.clone());
+        let tokens = setup.tokens[n % 8].clone();
+        let value = session.value.clone();
         refreshes.spawn(async move { tokens.refresh(&value).await.unwrap().value });
     }
     let mut next = refreshes.join_all().await;
@@ -130,7 +131,8 @@ async fn concurrent_refreshes_agree_and_none_escapes_revocation() {
 
     let mut refreshes = JoinSet::new();
     for n in 0..64 {
-        let (tokens, value) = (setup.tokens[n % 8].clone(), next[0].clone());
+        let tokens = setup.tokens[n % 8].clone();
+        let value = next[0].clone();
         refreshes.spawn(async move {
             let refreshed = tokens.refresh(&value).await.ok()?;
             Some(access(&tokens, &refreshed))

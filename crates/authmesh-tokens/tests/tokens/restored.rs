@@ -38,7 +38,9 @@ async fn assert_tokens_stay_revoked(url: &str) {
     let session = tokens.create(New::session("alice")).await.unwrap();
     let link = tokens.create(New::link("reset", "alice")).await.unwrap();
     let key = async |owner: &str| tokens.create(New::api_key(owner)).await.unwrap();
-    let (leaked, of_bob, kept) = (key("alice").await, key("bob").await, key("carol").await);
+    let leaked = key("alice").await;
+    let of_bob = key("bob").await;
+    let kept = key("carol").await;
     run(url, BACKUP).await;
 
     let session = refreshed(tokens, session).await;
@@ -51,7 +53,8 @@ async fn assert_tokens_stay_revoked(url: &str) {
     run(url, RESTORE).await;
     // Two nodes, without the revocations of that time.
     let setup = TokenCluster::on_url(2, url).await;
-    let (tokens, verifier) = (&setup.tokens[0], setup.node(1).verifier());
+    let tokens = &setup.tokens[0];
+    let verifier = setup.node(1).verifier();
     let before = access(tokens, &tokens.create(New::session("dave")).await.unwrap());
     let mut next = None;
     let mut links = 0;

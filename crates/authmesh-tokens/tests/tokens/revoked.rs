@@ -30,13 +30,13 @@ async fn assert_tokens_stay_revoked(store: impl Store + 'static) {
     let tokens = &setup.tokens[0];
     let key = async |owner: &str| tokens.create(New::api_key(owner)).await.unwrap();
     let session = async |owner: &str| tokens.create(New::session(owner)).await.unwrap();
-    let (by_value, by_id, of_bob) = (
-        key("alice").await,
-        key("alice").await,
-        [key("bob").await, key("bob").await],
-    );
-    let (by_sid, of_carol) = (session("alice").await, [session("carol").await, session("carol").await]);
-    let (other_key, other_session) = (key("alice").await, session("alice").await);
+    let by_value = key("alice").await;
+    let by_id = key("alice").await;
+    let of_bob = [key("bob").await, key("bob").await];
+    let by_sid = session("alice").await;
+    let of_carol = [session("carol").await, session("carol").await];
+    let other_key = key("alice").await;
+    let other_session = session("alice").await;
 
     let mesh = setup.node(0);
     mesh.revoke(Token::new(by_value.value.as_bytes())).await.unwrap();
@@ -50,10 +50,8 @@ async fn assert_tokens_stay_revoked(store: impl Store + 'static) {
             .until_refused(1, &key.value, "a key of a revoked user is refused")
             .await;
     }
-    let (keys, sessions) = (
-        [&by_value, &by_id, &of_bob[0], &of_bob[1]],
-        [&by_sid, &of_carol[0], &of_carol[1]],
-    );
+    let keys = [&by_value, &by_id, &of_bob[0], &of_bob[1]];
+    let sessions = [&by_sid, &of_carol[0], &of_carol[1]];
     for ended in keys.into_iter().chain(sessions) {
         wait_until_ended(&setup, ended.id).await;
     }
@@ -181,7 +179,8 @@ const MANY: usize = 70;
 #[tokio::test]
 async fn many_revoked_keys_leave_the_owners_other_keys_alone() {
     let setup = TokenCluster::in_memory(1).await;
-    let (mesh, tokens) = (setup.node(0), &setup.tokens[0]);
+    let mesh = setup.node(0);
+    let tokens = &setup.tokens[0];
     let production = tokens.create(New::api_key("ci-bot")).await.unwrap();
     for _ in 0..MANY {
         let job = tokens.create(New::api_key("ci-bot")).await.unwrap();
@@ -196,7 +195,8 @@ async fn many_revoked_keys_leave_the_owners_other_keys_alone() {
 #[tokio::test]
 async fn many_revoked_access_tokens_leave_the_owners_sessions_alone() {
     let setup = TokenCluster::in_memory(1).await;
-    let (mesh, tokens) = (setup.node(0), &setup.tokens[0]);
+    let mesh = setup.node(0);
+    let tokens = &setup.tokens[0];
     let session = tokens.create(New::session("alice")).await.unwrap();
     for n in 0..MANY {
         let token = tokens.sign(Claims::new("alice", AUDIENCE)).unwrap();

@@ -87,7 +87,8 @@ async fn revoking_the_subject_terminates_the_session() {
 async fn session_expires_when_idle_and_after_ninety_days() {
     let setup = TokenCluster::in_memory(1).await;
     let tokens = &setup.tokens[0];
-    let (clock, day) = (setup.mesh.clock(), Duration::from_secs(86_400));
+    let clock = setup.mesh.clock();
+    let day = Duration::from_secs(86_400);
     let idle = tokens.create(New::session("alice")).await.unwrap();
     let mut used = tokens.create(New::session("alice")).await.unwrap();
     for _ in 0..4 {

@@ -55,7 +55,8 @@ pub(super) fn cookies<'a>(headers: &'a HeaderMap, name: &str) -> impl Iterator<I
     pairs.filter_map(move |pair| {
         // A value may contain `=`, a name may not.
         let mut halves = pair.splitn(2, |byte| *byte == b'=');
-        let (key, value) = (halves.next()?, halves.next()?);
+        let key = halves.next()?;
+        let value = halves.next()?;
         (key.trim_ascii() == name.as_bytes()).then(|| parse_token(strip_quotes(value.trim_ascii())))?
     })
 }

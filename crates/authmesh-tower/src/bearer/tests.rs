@@ -45,7 +45,8 @@ fn the_scheme_bearer_is_case_insensitive() {
 fn another_header_can_carry_the_token() {
     use CredentialError::{OtherHeaderNotAToken, TwoOtherHeaders, TwoPlaces};
 
-    let (key, auth) = ("x-api-key", "authorization");
+    let key = "x-api-key";
+    let auth = "authorization";
     let source = TokenSource::header()
         .or_cookie(NAME)
         .or_header(HeaderName::from_static(key));

@@ -88,7 +88,8 @@ fn parsed(body: &str) -> serde_json::Value {
 #[test]
 fn an_outage_is_never_a_verdict() {
     for error in every_verify_error() {
-        let (fault, name) = (error.fault(), error.code().replace('_', "-"));
+        let fault = error.fault();
+        let name = error.code().replace('_', "-");
         let rejection = Rejection::from(error);
         assert_eq!(rejection.problem(), name);
         let expected = match fault {
@@ -129,7 +130,8 @@ fn problem_types_lists_exactly_the_types_in_use() {
     assert_eq!(names(&used), names(problem_types()));
     assert_eq!(names(problem_types()).len(), problem_types().len(), "names are unique");
     for problem in problem_types() {
-        let (name, title) = (problem.name, problem.title);
+        let name = problem.name;
+        let title = problem.title;
         assert!(name.bytes().all(|b| b.is_ascii_lowercase() || b == b'-'), "{name}");
         assert!(!title.is_empty() && !title.ends_with('.'), "{name}");
         assert!(problem.meaning.ends_with('.'), "{name}");
@@ -154,7 +156,9 @@ fn responses_are_problem_details_and_are_not_cached() {
         .chain(every_other_rejection());
     for rejection in rejections {
         let name = rejection.problem();
-        let (status, challenge, retry_after) = (rejection.status(), rejection.challenge(), rejection.retry_after());
+        let status = rejection.status();
+        let challenge = rejection.challenge();
+        let retry_after = rejection.retry_after();
         let response = rejection.clone().into_response();
         let headers = response.headers();
         assert_eq!(response.status(), status, "{name}");

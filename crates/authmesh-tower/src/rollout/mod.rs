@@ -130,7 +130,8 @@ impl Rollout {
 
     fn compare(&self, cached_result: &Result<Answer, VerifyError>, direct_result: &Result<Answer, VerifyError>) {
         self.compared.fetch_add(1, Ordering::Relaxed);
-        let (cached_name, direct_name) = (result_name(cached_result), result_name(direct_result));
+        let cached_name = result_name(cached_result);
+        let direct_name = result_name(direct_result);
         if cached_name == direct_name {
             return;
         }

@@ -276,7 +276,8 @@ async fn the_token_may_be_in_the_cookie_or_the_query() {
         .danger_or_query("access_token");
     let server = Server::behind(setup.mesh.layer().token_source(source), get(who)).await;
     let token = setup.token(json!({}));
-    let (cookie, query) = (format!("a=b; session={token}"), format!("GET /?access_token={token}"));
+    let cookie = format!("a=b; session={token}");
+    let query = format!("GET /?access_token={token}");
     let reply = server.request("GET /", &[("cookie", &cookie)]).await;
     assert_eq!((&*reply.body, reply.header("cache-control")), ("alice", None));
     let reply = server.request(&query, &[]).await;

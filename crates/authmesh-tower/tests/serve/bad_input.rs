@@ -95,7 +95,8 @@ async fn the_order_of_nested_layers_does_not_matter() {
         .route("/3", handler().layer((strict(), lax(), open())))
         .route("/4", handler().layer((open(), strict(), lax())));
     let server = Server::start(app).await;
-    let (writer, reader) = (setup.token(json!({"scope": "orders:write"})), setup.token(json!({})));
+    let writer = setup.token(json!({"scope": "orders:write"}));
+    let reader = setup.token(json!({}));
     for path in ["/1", "/2", "/3", "/4"] {
         assert_eq!(server.get(path, &writer).await.body, "in", "{path}");
         let unfit = server.get(path, &reader).await;

@@ -61,7 +61,8 @@ fn request(bearer: &str) -> http::Request<String> {
 async fn only_a_ready_service_is_called() {
     let setup = TestNode::new().await;
     let mut service = setup.mesh.layer().layer(Strict::default());
-    let (token, forged) = (setup.token(json!({})), setup.forged());
+    let token = setup.token(json!({}));
+    let forged = setup.forged();
     // The first token is verified, the others come from the cache. Refusals do not call the service.
     for _ in 0..3 {
         let response = service.ready().await.unwrap().call(request(&token)).await.unwrap();
@@ -98,7 +99,8 @@ impl Clock for CountingClock {
 /// The runtime has one thread, so the node's own tasks cannot read the clock during the call.
 #[tokio::test]
 async fn a_cache_hit_reads_the_clock_once() {
-    let (issuer, clock) = (TestIssuer::new(), Arc::new(CountingClock::default()));
+    let issuer = TestIssuer::new();
+    let clock = Arc::new(CountingClock::default());
     let builder = AuthMesh::builder().issuer(issuer.url(), issuer.source(), issuer.rules());
     let mesh = builder.clock(Arc::clone(&clock) as _).start().await.unwrap();
     let token = issuer.token("alice");
@@ -162,7 +164,8 @@ async fn a_disconnect_during_a_key_fetch_does_not_affect_others() {
     let held = issuer.hang();
     let setup = TestNode::of(issuer).await;
     let open = Arc::new(watch::Sender::new(0_usize));
-    let (counted, handled) = (Arc::clone(&open), Arc::new(AtomicUsize::new(0)));
+    let counted = Arc::clone(&open);
+    let handled = Arc::new(AtomicUsize::new(0));
     let count = from_fn(move |request: Request, next: Next| {
         counted.send_modify(|n| *n += 1);
         let open = Open(Arc::clone(&counted));

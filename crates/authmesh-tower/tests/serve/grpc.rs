@@ -169,7 +169,8 @@ fn without_token() -> Request<String> {
 }
 
 fn with(token: &str) -> Request<String> {
-    let (mut request, bearer) = (without_token(), format!("Bearer {token}"));
+    let mut request = without_token();
+    let bearer = format!("Bearer {token}");
     request.metadata_mut().insert("authorization", bearer.parse().unwrap());
     request
 }

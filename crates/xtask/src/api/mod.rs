@@ -27,7 +27,8 @@ pub(crate) fn run(workspace: &Workspace) -> Result<Exit> {
     let tool = install_tool(workspace, &tools)?;
     let old_folder = document_last_release(workspace, &tools)?;
     let new_folder = document(workspace, &build_folder(workspace))?;
-    let (old, new) = (paths::Docs::read(&old_folder)?, paths::Docs::read(&new_folder)?);
+    let old = paths::Docs::read(&old_folder)?;
+    let new = paths::Docs::read(&new_folder)?;
     let mut steps = Steps::default();
     steps.run("paths", "every public path exists, including re-exports", || {
         let mut missing = old.paths_missing_from(&new);

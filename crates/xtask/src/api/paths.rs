@@ -83,7 +83,8 @@ impl Docs {
 
     /// The documented paths that `newer` lacks, without those inside a missing module. `newer` may hide a path.
     pub(super) fn paths_missing_from(&self, newer: &Self) -> Vec<String> {
-        let (old, new) = (self.paths(false), newer.paths(true));
+        let old = self.paths(false);
+        let new = newer.paths(true);
         let has_parent = |path: &&String| path.rsplit_once("::").is_none_or(|(parent, _)| new.contains(parent));
         old.difference(&new).filter(has_parent).cloned().collect()
     }

@@ -30,7 +30,8 @@ async fn grpc_calls_need_a_token_and_streams_end_with_it() {
         .await
         .unwrap();
     let mut client = GreeterClient::new(channel);
-    let (alice, bob) = (login.token("alice", "", "s1"), login.token("bob", "", "s2"));
+    let alice = login.token("alice", "", "s1");
+    let bob = login.token("bob", "", "s2");
     assert_eq!(client.hello(with_token("hi", &alice)).await.unwrap(), "hello, alice");
     let missing = client.hello(Request::new("hi".into())).await.unwrap_err();
     assert_eq!(missing.code(), Code::Unauthenticated);

@@ -190,10 +190,8 @@ async fn tenants(client_id: &'static str, tenant: &'static str, http: HttpClient
 
 #[tokio::test]
 async fn tenants_of_the_manual_are_accepted_at_the_start() {
-    let (client_id, tenant) = (
-        "11112222-bbbb-3333-cccc-4444dddd5555",
-        "8eaef023-2b34-4da1-9baa-8bc8c9d6a490",
-    );
+    let client_id = "11112222-bbbb-3333-cccc-4444dddd5555";
+    let tenant = "8eaef023-2b34-4da1-9baa-8bc8c9d6a490";
     let mesh = tenants(client_id, tenant, HttpClient::new().unwrap()).await.unwrap();
     mesh.shutdown().await;
 }
@@ -303,7 +301,8 @@ async fn old_verify(_token: &str) -> Result<(), Error> {
 
 async fn compare(mesh: &AuthMesh, token: String) {
     let accepted = old_verify(&token).await.is_ok();
-    let (shadow, token) = (mesh.verifier(), token.clone());
+    let shadow = mesh.verifier();
+    let token = token.clone();
     tokio::spawn(async move {
         match shadow.verify(&token).await {
             Err(error) if error.fault() == Fault::Service => {} // not a verdict

@@ -46,11 +46,10 @@ async fn revocation_reaches_the_other_node() {
     };
     let issuer = TestIssuer::new();
     let login = Login::Embedded(issuer.clone());
-    let (a, b) = (
-        Example::start(|listener| redis_tls::run(redis.clone(), login.clone(), listener)).await,
-        Example::start(|listener| redis_tls::run(redis.clone(), login.clone(), listener)).await,
-    );
-    let (alice, bob) = (issuer.token("alice"), issuer.token("bob"));
+    let a = Example::start(|listener| redis_tls::run(redis.clone(), login.clone(), listener)).await;
+    let b = Example::start(|listener| redis_tls::run(redis.clone(), login.clone(), listener)).await;
+    let alice = issuer.token("alice");
+    let bob = issuer.token("bob");
     for app in [&a, &b] {
         until(app, &alice, 200).await;
         until(app, &bob, 200).await;

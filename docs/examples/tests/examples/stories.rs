@@ -127,7 +127,8 @@ async fn custom_claims_and_custom_data() {
     let (issuer, login) = embedded();
     let app = Example::start(|listener| custom_data::run(login.clone(), listener)).await;
     let of = |subject: &str, tenant: &str| issuer.mint().subject(subject).claim("tenant", tenant).sign();
-    let (alice, other) = (of("alice", "acme"), of("alice", "globex"));
+    let alice = of("alice", "acme");
+    let other = of("alice", "globex");
     let profile = async |token: &str| {
         let answer = app.get("/me", token).await;
         answer.expect(200, "the profile");

@@ -45,7 +45,8 @@ async fn run_with(language: Language, program: &Program, more: impl AsyncFn(&Sce
     .await;
     let credential = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&credential, "a-credential-at-the-provider").unwrap();
-    let (file, url) = (credential.path(), admin_api.issuer());
+    let file = credential.path();
+    let url = admin_api.issuer();
     let settings = format!(
         "[issuers.sign_out]\ntoken_file = {file:?}\nsubject = [\"POST {url}/users/{{subject}}\"]\n\
          session = [\"POST {url}/sessions/{{session}}\"]\n"
@@ -107,11 +108,9 @@ impl Scenario<'_> {
     }
 
     async fn sessions_at_the_provider(&self) {
-        let (laptop, phone, other) = (
-            self.jwt("pia", "laptop"),
-            self.jwt("pia", "phone"),
-            self.jwt("bob", "b"),
-        );
+        let laptop = self.jwt("pia", "laptop");
+        let phone = self.jwt("pia", "phone");
+        let other = self.jwt("bob", "b");
         self.succeeds("session", &laptop).await;
         self.assert_statuses(&[(&laptop, 401), (&phone, 200)], "a session")
             .await;
@@ -138,9 +137,11 @@ impl Scenario<'_> {
         let deployment = self.deployment;
         for (name, kind, by_key) in [("sam", "session", false), ("uma", "user", false), ("kim", "user", true)] {
             let owner = self.id(name);
-            let ([access, refresh], [second, _]) = (deployment.session(&owner).await, deployment.session(&owner).await);
+            let [access, refresh] = deployment.session(&owner).await;
+            let [second, _] = deployment.session(&owner).await;
             let record = deployment.api_key(&owner).await;
-            let (key, namesake) = (record["value"].as_str().unwrap(), self.jwt(name, "n"));
+            let key = record["value"].as_str().unwrap();
+            let namesake = self.jwt(name, "n");
             assert_eq!(self.fails("session", key).await["retryable"], false);
             self.succeeds(kind, if by_key { key } else { &access }).await;
             let of_second = if kind == "user" { 401 } else { 200 };
@@ -168,7 +169,8 @@ impl Scenario<'_> {
     }
 
     async fn ids_are_exact(&self) {
-        let (encoded, ann) = (self.jwt("%61nn", "e"), self.jwt("ann", "a"));
+        let encoded = self.jwt("%61nn", "e");
+        let ann = self.jwt("ann", "a");
         self.succeeds("user", &encoded).await;
         self.assert_statuses(&[(&encoded, 401), (&ann, 200)], "an encoded ID")
             .await;

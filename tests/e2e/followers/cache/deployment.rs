@@ -45,7 +45,8 @@ impl Deployment {
         configure: impl FnOnce(NodeBuilder) -> NodeBuilder,
     ) -> Self {
         let records_api = Port::reserve();
-        let (cluster, introspected) = (Cluster::start().await, MockProvider::start().await);
+        let cluster = Cluster::start().await;
+        let introspected = MockProvider::start().await;
         let path = cluster.folder().display();
         std::fs::create_dir(cluster.folder().join("tokens")).unwrap();
         let tokens_ring = key_ring(&cluster.folder().join("tokens"));

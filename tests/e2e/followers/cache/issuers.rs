@@ -79,7 +79,9 @@ async fn forward_auth_and_the_packages_agree_about_every_kind_of_issuer() {
     let servers = [Language::Python, Language::Node, Language::Go].map(Servers::install);
     let secret = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&secret, "a-secret-at-the-provider").unwrap();
-    let (mut providers, mut sections, mut cases) = (Vec::new(), String::new(), Vec::<Case>::new());
+    let mut providers = Vec::new();
+    let mut sections = String::new();
+    let mut cases = Vec::<Case>::new();
     for (validate, has_audience, setting, statuses) in ISSUERS {
         let provider = match validate {
             "userinfo" => MockProvider::scripted(echo_claims).await,

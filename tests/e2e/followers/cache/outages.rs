@@ -15,9 +15,11 @@ pub(super) async fn without_nodes(language: Language, set: ServerSet) {
     let mut deployment = Deployment::start("2s").await;
     let services = servers.start_each(set, &deployment.url(), &deployment.secret).await;
     let opaque = |name: &str| deployment.opaque_token(json!({ "sub": name, "jti": name }));
-    let (disabled, overdue) = (opaque("disabled"), opaque("overdue"));
+    let disabled = opaque("disabled");
+    let overdue = opaque("overdue");
     let [cached, revoked, unseen] = ["cached", "revoked", "unseen"].map(|name| deployment.cluster.idp.token(name));
-    let (mut of_disabled, mut lasting) = (Vec::new(), Vec::new());
+    let mut of_disabled = Vec::new();
+    let mut lasting = Vec::new();
     for service in &services {
         for token in [&cached, &revoked, &overdue] {
             cache(service, token).await;
@@ -89,7 +91,8 @@ pub(super) async fn without_the_provider(language: Language) {
     let cluster = Cluster::start().await;
     let idp = &cluster.idp;
     let fleet = start_nodes(&cluster, 1, &Program::authmesh()).await;
-    let (url, secret) = (format!("http://{}", fleet.node(0).address()), secret(fleet.node(0)));
+    let url = format!("http://{}", fleet.node(0).address());
+    let secret = secret(fleet.node(0));
     for worker in servers.start_workers(8, &url, &secret).await {
         worker
             .get(Some(&idp.token("alice")))

@@ -59,7 +59,8 @@ impl Scenario {
             misses.push(count(service, "misses").await);
         }
         let revocation = revocation.await;
-        let (node, why) = (self.deployment.node(), revocation.to_string());
+        let node = self.deployment.node();
+        let why = revocation.to_string();
         node.verify(victim).await.expect(401, &why);
         node.verify(bystander).await.expect(200, &why);
         for (service, misses) in self.services.iter().zip(misses) {
@@ -125,7 +126,8 @@ impl Scenario {
                     .await;
             }
         }
-        let (kid, issuer) = (signer.kid(), signer.issuer());
+        let kid = signer.kid();
+        let issuer = signer.issuer();
         let key = self.revoke(json!({ "kid": kid, "confirm": kid }), &issuer);
         self.assert_revokes(&jwt(claims("j")), &opaque(claims("j")), key).await;
 
@@ -151,7 +153,8 @@ impl Scenario {
         let by_owner = self.revoke(json!({ "subject": "lee" }), API_KEYS_ISSUER);
         self.assert_revokes(&key, &bystander, by_owner).await;
 
-        let (by_id, by_query) = (deployment.api_key("kim").await, deployment.api_key("max").await);
+        let by_id = deployment.api_key("kim").await;
+        let by_query = deployment.api_key("max").await;
         let deletions = [
             (&by_id, format!("/v1/tokens/{}", by_id["id"].as_str().unwrap())),
             (&by_query, "/v1/tokens?owner=max&kind=api-key".to_owned()),
@@ -174,10 +177,8 @@ impl Scenario {
             signer.token_with(json!({ "cnf": { "jkt": "0ZcOCORZNYy-DWpqq30jZyJGHTN0d2HglBV3uiguA4I" } })),
             "unknown-to-the-provider".to_owned(),
         ];
-        let (reader, clerk) = (
-            signer.token("rea"),
-            signer.token_with(json!({ "scp": ["read", "refunds"] })),
-        );
+        let reader = signer.token("rea");
+        let clerk = signer.token_with(json!({ "scp": ["read", "refunds"] }));
         for service in &self.services {
             let name = service.name;
             for token in &invalid {
@@ -246,7 +247,8 @@ impl Scenario {
 
     /// Comes last, because it holds the streams of revocations back.
     async fn sign_outs(&self) {
-        let (signer, issuer) = (&self.deployment.cluster.idp, self.deployment.cluster.idp.issuer());
+        let signer = &self.deployment.cluster.idp;
+        let issuer = self.deployment.cluster.idp.issuer();
         let mut users = Vec::new();
         for service in &self.services {
             let subject = format!("user-{}", service.port.number());

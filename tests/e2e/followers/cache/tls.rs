@@ -12,7 +12,8 @@ use crate::followers::{SETTINGS, node};
 
 pub(super) async fn run(language: Language) {
     let servers = Servers::install(language);
-    let (idp, authority) = (MockProvider::start().await, Authority::new());
+    let idp = MockProvider::start().await;
+    let authority = Authority::new();
     let cluster = Cluster::new(&idp, NoRedis);
     let (mut node, secret) = node(&cluster).await;
     node.enable_tls(&authority, &authority.sign("node")).await;

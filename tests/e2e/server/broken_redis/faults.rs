@@ -79,7 +79,8 @@ pub(super) struct BrokenRedis {
 
 impl BrokenRedis {
     pub(super) async fn start(faults: &[Fault]) -> Self {
-        let (folder, authority) = (TempDir::new().unwrap(), Authority::new());
+        let folder = TempDir::new().unwrap();
+        let authority = Authority::new();
         let ports = [(); 3].map(|()| Port::reserve());
         let mut arguments = Vec::new();
         for fault in faults {
@@ -181,8 +182,10 @@ impl BrokenRedis {
     }
 
     async fn start_sentinel(&mut self) {
-        let (file, address) = (self.folder.path().join("sentinel.conf"), self.ports[2].address());
-        let (port, primary) = (address.port(), self.server.address().port());
+        let file = self.folder.path().join("sentinel.conf");
+        let address = self.ports[2].address();
+        let port = address.port();
+        let primary = self.server.address().port();
         let config = format!("bind 127.0.0.1\nport {port}\nsentinel monitor main 127.0.0.1 {primary} 1\n");
         std::fs::write(&file, config).unwrap();
         let mut run = command("redis-server");

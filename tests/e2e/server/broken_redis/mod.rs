@@ -230,7 +230,8 @@ impl Nodes<'_> {
 
     async fn assert_revocations_work(&self) {
         let (mut a, b) = tokio::join!(self.start_node("a"), self.start_node("b"));
-        let (alice, bob) = (self.cluster.idp.token("alice"), self.cluster.idp.token("bob"));
+        let alice = self.cluster.idp.token("alice");
+        let bob = self.cluster.idp.token("bob");
         coherent(&[&a, &b], &alice).await;
         revoke_subject(&a, "alice").await;
         until(&b, "/", &alice, 401, 403).await;

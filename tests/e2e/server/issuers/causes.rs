@@ -133,7 +133,8 @@ async fn explain_applies_the_routes_for_a_request() {
 #[tokio::test(flavor = "multi_thread")]
 async fn tokens_for_the_api_of_their_provider_are_recognized() {
     const OKTA: &str = "https://acme.okta.com";
-    let (idp, unpublished) = (MockProvider::start().await, MockProvider::start().await);
+    let idp = MockProvider::start().await;
+    let unpublished = MockProvider::start().await;
     let section = format!(
         "[[issuers]]\nurl = \"{OKTA}\"\naudience = \"{OKTA}\"\njwks_url = \"{}\"\n",
         idp.jwks_url()
@@ -196,7 +197,8 @@ async fn a_wrong_audience_is_shown_with_the_accepted_ones() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_failing_outbound_proxy_is_named_without_its_password() {
-    let (idp, closed_port) = (MockProvider::start().await, Port::reserve());
+    let idp = MockProvider::start().await;
+    let closed_port = Port::reserve();
     let proxy = closed_port.address();
     let node = Authmesh::builder(&idp.issuer())
         .shell(&format!("HTTP_PROXY=http://me:p@hunter2@{proxy} NO_PROXY= exec \"$@\""))

@@ -97,13 +97,16 @@ async fn serve_plain(listener: TcpListener) {
 
 /// Breaks an issuer, and describes how the node and `doctor` differ from the table, if they do.
 async fn check(mode: Mode, breakage: Breakage, cause: Option<&str>) -> Option<String> {
-    let (idp, tls_port, other_authority) = (MockProvider::start().await, Port::reserve(), Authority::new());
+    let idp = MockProvider::start().await;
+    let tls_port = Port::reserve();
+    let other_authority = Authority::new();
     let mut settings = match mode {
         Mode::Signature => String::new(),
         Mode::Introspection => INTROSPECTION.to_owned(),
     };
     let untrusted = untrusted_provider().await;
-    let (mut url, mut servers) = (idp.issuer(), JoinSet::new());
+    let mut url = idp.issuer();
+    let mut servers = JoinSet::new();
     match breakage {
         Breakage::None | Breakage::Garbage | Breakage::AllInactive => {}
         Breakage::Down => idp.down().await,
@@ -157,7 +160,8 @@ async fn check(mode: Mode, breakage: Breakage, cause: Option<&str>) -> Option<St
 
 #[tokio::test(flavor = "multi_thread")]
 async fn either_requests_work_or_doctor_names_the_cause() {
-    let (mut checks, slots) = (JoinSet::new(), Arc::new(Semaphore::new(4)));
+    let mut checks = JoinSet::new();
+    let slots = Arc::new(Semaphore::new(4));
     for (breakage, causes) in TABLE {
         for (mode, cause) in [Mode::Signature, Mode::Introspection].into_iter().zip(causes) {
             let slot = Arc::clone(&slots).acquire_owned().await.unwrap();
@@ -171,7 +175,8 @@ async fn either_requests_work_or_doctor_names_the_cause() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn doctor_checks_the_jwks_for_logout_tokens() {
-    let (idp, port) = (MockProvider::start().await, Port::reserve());
+    let idp = MockProvider::start().await;
+    let port = Port::reserve();
     idp.publish_instead(br#"{"keys":[]}"#);
     let settings = format!("{INTROSPECTION}logout.client_ids = \"web\"\n");
     let node = start(&idp, &settings, &format!("[logout]\nlisten = \"{}\"\n", port.address())).await;

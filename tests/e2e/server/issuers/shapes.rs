@@ -15,10 +15,8 @@ use super::*;
 /// `cnf` is that of Keycloak 26.7.3.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_dpop_token_of_keycloak_needs_only_its_proof() {
-    let (idp, key) = (
-        MockProvider::start().await,
-        KeyPair::generate(Algorithm::ES256).unwrap(),
-    );
+    let idp = MockProvider::start().await;
+    let key = KeyPair::generate(Algorithm::ES256).unwrap();
     let node = start(&idp, "", &keycloak(&idp)).await;
     let cnf = json!({ "jkt": base64url::encode(&key.thumbprint()), "kc-jkt-type": "DPoP" });
     let token = idp.token_with(json!({ "iss": KEYCLOAK, "typ": "DPoP", "azp": "web", "cnf": cnf }));
@@ -66,7 +64,8 @@ struct Hydra {
 
 impl Hydra {
     async fn start(settings: &str) -> Self {
-        let (idp, logout) = (MockProvider::start().await, Port::reserve());
+        let idp = MockProvider::start().await;
+        let logout = Port::reserve();
         let key = KeyPair::generate(Algorithm::EdDSA).unwrap();
         idp.publish_also(&[key.jwk("logout")]);
         let settings = format!("{settings}logout.client_ids = \"web\"\nlogout.require_exp = false\n");
@@ -176,7 +175,8 @@ async fn the_keys_of_an_object_count_in_routes_headers_and_revocations() {
             "organization": { organization: { "id": "42c3e46f-2477-44d7-a85b-d3b43f6b31fa" } },
         }))
     };
-    let (admin, viewer) = (user("admin", "globex"), user("viewer", "acme"));
+    let admin = user("admin", "globex");
+    let viewer = user("viewer", "acme");
     let answer = node.verify_path("/reports", &admin).await;
     let headers = ["x-auth-roles", "x-auth-tenant"].map(|name| answer.expect(200, "an admin").header(name));
     assert_eq!(headers, ["admin", "globex"]);
@@ -202,12 +202,14 @@ async fn the_keys_of_an_object_count_in_routes_headers_and_revocations() {
 /// Each proxy's snippet is changed as `docs/proxies/forward-auth.md` says.
 #[tokio::test(flavor = "multi_thread")]
 async fn every_proxy_can_pass_the_token_in_another_header() {
-    let (idp, upstream) = (MockProvider::start().await, Upstream::start().await);
+    let idp = MockProvider::start().await;
+    let upstream = Upstream::start().await;
     let node = Authmesh::builder(&idp.issuer())
         .server("token_header = \"X-API-Key\"\n")
         .start()
         .await;
-    let (alice, bob) = (idp.token("alice"), idp.token("bob"));
+    let alice = idp.token("alice");
+    let bob = idp.token("bob");
     let nginx = "proxy_set_header X-API-Key $http_x_api_key; proxy_set_header Authorization ";
     let envoy = format!("- exact: x-api-key\n{:26}- exact: cookie", "");
     for (kind, edit) in [

@@ -125,8 +125,10 @@ struct Database<'a> {
 
 impl<'a> Database<'a> {
     async fn create(server: &'a mut Postgres, name: String, route: Route) -> Self {
-        let (folder, authority) = (tempfile::tempdir().unwrap(), Authority::new());
-        let (path, address) = (folder.path().display(), server.address());
+        let folder = tempfile::tempdir().unwrap();
+        let authority = Authority::new();
+        let path = folder.path().display();
+        let address = server.address();
         let mut pooler = None;
         let url = match route {
             Direct => format!("postgres://{name}@{address}/{name}"),
@@ -336,7 +338,8 @@ async fn check(database: &mut Database<'_>, idp: &MockProvider, case: (Route, Fa
 fn token_records_work_or_the_tools_name_the_cause() {
     const GROUPS: usize = 4;
     let check_group = async |group: usize| {
-        let (idp, mut server) = (MockProvider::start().await, Postgres::start().await);
+        let idp = MockProvider::start().await;
+        let mut server = Postgres::start().await;
         for (index, case) in CASES.iter().enumerate().skip(group).step_by(GROUPS) {
             let mut database = Database::create(&mut server, format!("case_{index}"), case.0).await;
             check(&mut database, &idp, *case).await;
@@ -354,7 +357,8 @@ fn token_records_work_or_the_tools_name_the_cause() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn doctor_fails_as_long_as_the_node_fails() {
-    let (idp, mut server) = (MockProvider::start().await, Postgres::start().await);
+    let idp = MockProvider::start().await;
+    let mut server = Postgres::start().await;
     let database = Database::create(&mut server, "auth".into(), Direct).await;
     let node = database.start_node(&idp).await;
     let doctor = async || {
@@ -375,7 +379,8 @@ async fn doctor_fails_as_long_as_the_node_fails() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn writes_succeed_when_the_database_is_writable_again() {
-    let (idp, mut server) = (MockProvider::start().await, Postgres::start().await);
+    let idp = MockProvider::start().await;
+    let mut server = Postgres::start().await;
     let database = Database::create(&mut server, "auth".into(), Direct).await;
     let node = database.start_node(&idp).await;
     database.change("ALTER DATABASE NAME SET default_transaction_read_only = on");

@@ -69,11 +69,9 @@ struct Records {
 
 impl Records {
     async fn start() -> Self {
-        let (folder, api, idp) = (
-            tempfile::tempdir().unwrap(),
-            Port::reserve(),
-            MockProvider::start().await,
-        );
+        let folder = tempfile::tempdir().unwrap();
+        let api = Port::reserve();
+        let idp = MockProvider::start().await;
         let path = folder.path().display();
         let (file, section) = configure(folder.path(), &format!("sqlite://{path}/tokens.db"));
         assert_eq!(authmesh(&["tokens", "migrate"], &file, "").await.0, 0);

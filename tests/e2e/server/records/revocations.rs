@@ -9,7 +9,9 @@ use super::{API_KEYS, ISSUER, Method, Records, text};
 async fn revocations_by_claim_and_by_client_revoke_token_records() {
     let mut records = Records::start().await;
     let key = |tenant| records.create(json!({ "kind": "api-key", "owner": "ann", "data": { "tenant": tenant } }));
-    let (cached_key, idle_key, other_key) = (key("acme").await, key("acme").await, key("globex").await);
+    let cached_key = key("acme").await;
+    let idle_key = key("acme").await;
+    let other_key = key("globex").await;
     assert!(records.works(&cached_key).await);
     let by_claim = records.session("ann", json!({ "tenant": ["acme"] })).await;
     let other_tenant = records.session("ann", json!({ "tenant": "globex" })).await;
@@ -63,7 +65,8 @@ async fn an_exempt_access_token_keeps_its_session() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_restored_table_is_safe_when_the_command_returns() {
     let mut records = Records::start().await;
-    let (session, key) = (records.session("ann", json!({})).await, records.key("ann").await);
+    let session = records.session("ann", json!({})).await;
+    let key = records.key("ann").await;
     let other_key = records.key("ben").await;
     let folder = records.folder.path().to_owned();
     let copy = |from: &str, to: &str| {
@@ -105,7 +108,8 @@ async fn a_restored_table_is_safe_when_the_command_returns() {
 #[tokio::test(flavor = "multi_thread")]
 async fn revoking_an_owners_tokens_succeeds_only_if_the_owner_and_kind_exist() {
     let records = Records::start().await;
-    let (plain, spaced) = (records.key("ann").await, records.key("ann ").await);
+    let plain = records.key("ann").await;
+    let spaced = records.key("ann ").await;
     for (owner, kind, code, message, is_plain_live) in [
         ("ann ", "api-key", 0, "revoked 1 token", true),
         ("ann ", "api-key", 0, "revoked 0 tokens", true),

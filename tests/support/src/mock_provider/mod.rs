@@ -146,7 +146,8 @@ impl MockProvider {
             flood: watch::Sender::new(None),
         });
         let thread = std::thread::Builder::new().name("mock-provider".into());
-        let (address, for_thread) = (port.address(), Arc::clone(&server));
+        let address = port.address();
+        let for_thread = Arc::clone(&server);
         let thread = thread
             .spawn(move || serve::run(address, &for_thread))
             .expect("a thread");

@@ -79,7 +79,8 @@ async fn serve_requests(
     client_ip: IpAddr,
     server: &MockServer,
 ) -> Option<()> {
-    let (mut stream, mut is_used) = (BufReader::new(stream), false);
+    let mut stream = BufReader::new(stream);
+    let mut is_used = false;
     loop {
         let request = Request::read(&mut stream, client_ip, is_used).await?;
         is_used = true;

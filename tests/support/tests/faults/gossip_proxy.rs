@@ -40,7 +40,8 @@ impl TestNode {
 #[tokio::test]
 async fn datagrams_are_duplicated_and_reordered_until_the_faults_end() {
     let gossip_proxy = GossipProxy::new(1);
-    let (a, b) = (TestNode::join(&gossip_proxy).await, TestNode::join(&gossip_proxy).await);
+    let a = TestNode::join(&gossip_proxy).await;
+    let b = TestNode::join(&gossip_proxy).await;
     let link = gossip_proxy.one_way(a.node, b.node);
     link.duplicate(1.0);
     a.send("again", &b).await;
@@ -76,7 +77,8 @@ async fn datagrams_are_duplicated_and_reordered_until_the_faults_end() {
 #[tokio::test]
 async fn datagrams_can_be_recorded_and_injected() {
     let gossip_proxy = GossipProxy::new(1);
-    let (a, b) = (TestNode::join(&gossip_proxy).await, TestNode::join(&gossip_proxy).await);
+    let a = TestNode::join(&gossip_proxy).await;
+    let b = TestNode::join(&gossip_proxy).await;
     let link = gossip_proxy.one_way(a.node, b.node);
     a.send("not recorded", &b).await;
     b.expect(&["not recorded"], &a).await;
@@ -98,7 +100,8 @@ async fn datagrams_can_be_recorded_and_injected() {
 #[tokio::test]
 async fn streams_come_from_the_advertised_address() {
     let gossip_proxy = GossipProxy::new(1);
-    let (a, b) = (gossip_proxy.join(), gossip_proxy.join());
+    let a = gossip_proxy.join();
+    let b = gossip_proxy.join();
     let listener = TcpListener::bind(b.bind).await.unwrap();
     let socket = TcpSocket::new_v4().unwrap();
     socket.bind((a.bind.ip(), 0).into()).unwrap();

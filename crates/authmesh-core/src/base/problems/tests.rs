@@ -98,7 +98,8 @@ fn a_problem_that_keeps_returning_is_logged_or_counted() {
 
 #[test]
 fn the_list_is_bounded_and_refills() {
-    let (problems, cause) = (Problems::default(), "é".repeat(5000));
+    let problems = Problems::default();
+    let cause = "é".repeat(5000);
     let raise = |review: &mut Review<'_>, issuers: Range<u32>| {
         issuers.for_each(|issuer| review.raise(OUTAGE, Some(&issuer.to_string()), &cause));
     };

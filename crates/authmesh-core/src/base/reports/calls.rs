@@ -43,7 +43,8 @@ mod tests {
 
     #[test]
     fn only_the_present_failure_is_reported() {
-        let (mut calls, now) = (FailingCalls::default(), Moment::ORIGIN);
+        let mut calls = FailingCalls::default();
+        let now = Moment::ORIGIN;
         calls.record(now, "read", Some("connection refused"));
         calls.record(now, "heads", Some("connection refused"));
         calls.record(now, "heads", Some("WRONGPASS"));
@@ -58,7 +59,8 @@ mod tests {
 
     #[test]
     fn the_error_of_a_call_that_is_not_repeated_expires() {
-        let (mut calls, now) = (FailingCalls::default(), Moment::ORIGIN);
+        let mut calls = FailingCalls::default();
+        let now = Moment::ORIGIN;
         calls.record(now, "mint", Some("refused"));
         assert!(calls.first_error(now.plus(Duration::from_secs(11))).is_some());
         assert_eq!(calls.first_error(now.plus(MAX_ERROR_AGE)), None);

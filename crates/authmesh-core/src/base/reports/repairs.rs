@@ -197,7 +197,8 @@ mod tests {
     fn frequent_events_are_summed_up_each_minute() {
         let mut repairs = RepairSummaries::default();
         let channel = ChannelId::all().next().unwrap();
-        let (mut lines, mut events) = (0, 0);
+        let mut lines = 0;
+        let mut events = 0;
         let mut count = |summaries: Vec<Summary>| {
             for summary in summaries {
                 lines += 1;

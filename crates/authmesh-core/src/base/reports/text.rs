@@ -11,7 +11,8 @@ const MIN_TOKEN_BYTES: usize = 12;
 #[must_use]
 pub fn without_tokens(text: &str) -> Cow<'_, str> {
     let mut redacted = String::new();
-    let (mut copied_until, mut follows_auth_scheme) = (0, false);
+    let mut copied_until = 0;
+    let mut follows_auth_scheme = false;
     for (start, word) in words(text) {
         let token_offset = match word.find("eyJ") {
             Some(at) if word.get(at..).is_some_and(|rest| rest.contains('.')) => Some(at),

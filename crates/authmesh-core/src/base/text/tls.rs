@@ -61,7 +61,8 @@ pub fn tls_in_words(message: &str) -> String {
 
 /// Turns `UnknownCA` into `unknown ca`.
 fn split_camel_case(name: &str) -> String {
-    let (mut words, mut previous) = (String::new(), ' ');
+    let mut words = String::new();
+    let mut previous = ' ';
     for c in name.chars() {
         if c.is_ascii_uppercase() && (previous.is_ascii_lowercase() || previous.is_ascii_digit()) {
             words.push(' ');

@@ -347,7 +347,8 @@ mod tests {
 
     #[test]
     fn text_without_a_single_token_is_explained() {
-        let (one, other) = (jwt("ES256", 86), jwt("RS256", 342));
+        let one = jwt("ES256", 86);
+        let other = jwt("RS256", 342);
         for (text, part) in [
             ("", "is empty"),
             (" \n", "is empty"),

@@ -499,7 +499,8 @@ impl CacheState {
 
     /// Returns the value in L1, if it may be served now. With `key`, adds the key's hash as an alias of the entry.
     fn read_l1_by_name(&self, name: &EntryName, key: Option<&[u8]>) -> Option<AnyValue> {
-        let (now, entries) = (self.node.monotonic_now(), &self.caches.entries);
+        let now = self.node.monotonic_now();
+        let entries = &self.caches.entries;
         entries.hit(&name.into(), |entry| {
             let value = self.serve(entry, now)?;
             if let Some(key) = key {

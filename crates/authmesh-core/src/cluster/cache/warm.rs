@@ -75,8 +75,10 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
 
     /// Returns the number of entries that are in L1 now, and the names of the others.
     async fn warm_names(&self, names: Vec<EntryName>) -> (usize, Vec<EntryName>) {
-        let (mut names, mut reads) = (names.into_iter(), JoinSet::new());
-        let (mut warm_count, mut missing_names) = (0, Vec::new());
+        let mut names = names.into_iter();
+        let mut reads = JoinSet::new();
+        let mut warm_count = 0;
+        let mut missing_names = Vec::new();
         loop {
             while reads.len() < MAX_CONCURRENT_READS
                 && let Some(name) = names.next()
@@ -101,7 +103,8 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
 
     /// Asks a member for the names of hot entries and reads them, in its own task. Runs at most once per namespace.
     pub(crate) fn warm_from_a_member(&self) {
-        let (node, warmup) = (&self.shared.node, &self.shared.caches.warmup);
+        let node = &self.shared.node;
+        let warmup = &self.shared.caches.warmup;
         // Warming needs L2, and therefore Redis, for the values, and gossip for the names.
         if !self.shared.namespace.l2
             || !node.ports.has_log
@@ -195,7 +198,8 @@ pub(super) fn respond(caches: Arc<Caches>, node: &Arc<Node>, incoming: Asked) {
 }
 
 fn find_hottest(node: &Node, caches: &Caches, query: &HotEntriesRequest) -> HotEntriesResponse {
-    let (namespace_tag, max_names) = (query.namespace, usize::from(query.limit));
+    let namespace_tag = query.namespace;
+    let max_names = usize::from(query.limit);
     let now = node.monotonic_now();
     let mut heap = BinaryHeap::with_capacity(max_names + 1);
     for entry in caches.entries.rows() {

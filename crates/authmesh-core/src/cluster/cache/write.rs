@@ -318,7 +318,9 @@ impl SourceWriter {
     {
         let mut calls = JoinSet::new();
         for name in &self.names {
-            let (shared, name, nonce) = (Arc::clone(&self.shared), *name, self.nonce);
+            let shared = Arc::clone(&self.shared);
+            let name = *name;
+            let nonce = self.nonce;
             calls.spawn(async move {
                 let call = call(&*shared.node.ports.store, name, nonce);
                 shared.node.call_l2(operation, call).await

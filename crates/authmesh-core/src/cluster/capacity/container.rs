@@ -39,7 +39,8 @@ impl Container {
             })
         };
         let v2 = limited_cgroups("", "memory.max", "memory.current", "inactive_file");
-        let (limit_file, usage_file) = ("memory.limit_in_bytes", "memory.usage_in_bytes");
+        let limit_file = "memory.limit_in_bytes";
+        let usage_file = "memory.usage_in_bytes";
         let v1 = limited_cgroups("memory", limit_file, usage_file, "total_inactive_file");
         v2.chain(v1).min_by_key(|container| container.limit)
     }

@@ -44,7 +44,8 @@ pub(crate) async fn resize_to_container(pool: Arc<Pool>, node: Arc<Node>) {
     let Some(container) = Container::detect() else {
         return;
     };
-    let (max_size, mut size) = (pool.limit(), pool.limit());
+    let max_size = pool.limit();
+    let mut size = pool.limit();
     loop {
         tokio::select! {
             () = node.tasks.shutdown.cancelled() => return,
@@ -62,7 +63,8 @@ pub(crate) async fn resize_to_container(pool: Arc<Pool>, node: Arc<Node>) {
             container_mib = used / MIB,
             "resizing the caches to fit the container's available memory"
         );
-        let (pool, store) = (Arc::clone(&pool), Arc::clone(&node.ports.store));
+        let pool = Arc::clone(&pool);
+        let store = Arc::clone(&node.ports.store);
         // Resizing touches every entry, so it runs on a blocking thread.
         let resize = move || {
             pool.resize(new_size);
@@ -103,7 +105,8 @@ mod tests {
 
     #[test]
     fn caches_shrink_while_the_container_is_full_and_grow_back() {
-        let (full, limit) = (128 * MIB, 512 * MIB);
+        let full = 128 * MIB;
+        let limit = 512 * MIB;
         // The service itself needs 250 MiB, then 480, then 250 again.
         let mut size = full;
         let mut sizes = Vec::new();

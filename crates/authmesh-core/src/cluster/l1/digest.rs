@@ -119,7 +119,8 @@ mod tests {
 
     #[test]
     fn digests_differ_by_context_and_process() {
-        let (one, other) = (Digester::new(&SystemEntropy), Digester::new(&SystemEntropy));
+        let one = Digester::new(&SystemEntropy);
+        let other = Digester::new(&SystemEntropy);
         let key = b"session:42";
         let digests = [
             one.for_namespace(b"sessions").digest(key),

@@ -161,7 +161,8 @@ impl<R: Row> Store<R> {
             return;
         }
         // `pool_guard` gives access to mini-moka, and keeps the pool's size limit from changing.
-        let (write_guard, pool_guard) = (self.index.lock_writes(&state.key), self.pool.lock_limit());
+        let write_guard = self.index.lock_writes(&state.key);
+        let pool_guard = self.pool.lock_limit();
         // Keep the old row alive until the locks are released, because dropping it can run user code.
         let old_row = self.index.insert(&row);
         if let Some(old_row) = &old_row {
@@ -182,7 +183,8 @@ impl<R: Row> Store<R> {
         // `key` may be an alias.
         let Some(row) = self.index.get(key) else { return };
         let primary_key = row.state().key;
-        let (write_guard, pool_guard) = (self.index.lock_writes(&primary_key), self.pool.lock_limit());
+        let write_guard = self.index.lock_writes(&primary_key);
+        let pool_guard = self.pool.lock_limit();
         let current_row = self.index.get(&primary_key);
         if let Some(current_row) = &current_row {
             self.index.remove(&**current_row);

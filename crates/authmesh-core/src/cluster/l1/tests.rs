@@ -154,7 +154,8 @@ fn a_new_row_replaces_the_one_with_its_key() {
 fn thread_caches_do_not_serve_removed_rows() {
     let store = Store::new(&Pool::new(100_000));
     store.insert(item(1, 1));
-    let (told, ready) = (AtomicBool::new(false), std::sync::Barrier::new(3));
+    let told = AtomicBool::new(false);
+    let ready = std::sync::Barrier::new(3);
     std::thread::scope(|scope| {
         let readers: Vec<_> = (0..2)
             .map(|_| {
@@ -181,7 +182,8 @@ fn thread_caches_do_not_serve_removed_rows() {
 #[test]
 fn thread_caches_drop_removed_rows_and_end_with_their_store() {
     let store = Store::new(&Pool::new(100_000));
-    let (one, two) = (item(1, 1), item(2, 1));
+    let one = item(1, 1);
+    let two = item(2, 1);
     for row in [&one, &two] {
         store.insert(Arc::clone(row));
     }
@@ -383,7 +385,9 @@ impl Zipf {
 /// The share of hits, after a warm-up. `shift` changes the popular names halfway.
 fn hit_rate(skew: f64, shift: u64, mut read: impl FnMut(u64) -> bool) -> f64 {
     const READS: u32 = 120_000;
-    let (zipf, mut random, mut hits) = (Zipf::new(20_000, skew), Random(7), 0);
+    let zipf = Zipf::new(20_000, skew);
+    let mut random = Random(7);
+    let mut hits = 0;
     for round in 0..2 * READS {
         let moved = if round < READS { 0 } else { shift };
         let hit = read(zipf.sample(&mut random) + moved);
@@ -453,7 +457,9 @@ fn a_pool_starts_again_with_a_smaller_limit_and_grows_with_its_rows() {
 /// Two stores, of which first one and then the other gets nine reads in ten.
 fn shared_hits(first: &Store<Item>, second: &Store<Item>) -> u32 {
     const READS: u32 = 40_000;
-    let (zipf, mut random, mut hits) = (Zipf::new(4_000, 0.9), Random(7), 0);
+    let zipf = Zipf::new(4_000, 0.9);
+    let mut random = Random(7);
+    let mut hits = 0;
     for round in 0..2 * READS {
         let often = random.below(10) > 0;
         let store = if often == (round < READS) { first } else { second };
@@ -479,7 +485,8 @@ fn stores_that_share_a_pool_get_as_many_hits_as_with_the_best_split() {
         shared_hits(&Store::new(&pools[0]), &Store::new(&pools[1]))
     });
     let pool = Pool::new(ROOM);
-    let (first, second) = (Store::new(&pool), Store::new(&pool));
+    let first = Store::new(&pool);
+    let second = Store::new(&pool);
     let shared = shared_hits(&first, &second);
     let best = splits.into_iter().max().unwrap();
     assert!(shared * 100 >= best * 95, "{shared} hits, {splits:?} with fixed splits");

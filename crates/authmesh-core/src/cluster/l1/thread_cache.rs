@@ -101,7 +101,8 @@ impl<R: Row> Slots<R> {
             self.slots = (0..SETS * WAYS).map(|_| Slot { key_hash: 0, row: None }).collect();
             self.recent_misses = vec![[0; 4]; SETS].into();
         }
-        let (set, fingerprint) = (Self::set_number(key), (key.word() >> 48) as u16);
+        let set = Self::set_number(key);
+        let fingerprint = (key.word() >> 48) as u16;
         let recent_misses = &mut self.recent_misses[set];
         if !recent_misses.contains(&fingerprint) {
             recent_misses.rotate_right(1);

@@ -118,7 +118,8 @@ impl Driver {
     }
 
     fn sleep_duration(&self) -> Duration {
-        let (node, now) = (&*self.node, self.node.now());
+        let node = &*self.node;
+        let now = self.node.now();
         let machine = node.machine();
         // Commit retries and registrations use a second clock, which keeps running if a test stops the node's clock.
         let until_retry = machine.poll_elapsed().since(node.elapsed(now));
@@ -288,7 +289,8 @@ impl Driver {
             Some(BusEvent::Bell(bytes)) => match LogEntry::decode(&bytes) {
                 Ok(entry) => Input::Notification(self.node.codec.open_entry(entry)),
                 Err(error) => {
-                    let (node, topic) = (&self.node, Topic::Notification);
+                    let node = &self.node;
+                    let topic = Topic::Notification;
                     node.counters.malformed_bells.add();
                     if node.reports.admits(node.monotonic_now(), topic, "malformed", 1) {
                         tracing::warn!(target: "authmesh::node::driver", %error, "ignoring a pub/sub message that is not a log entry of this version");
@@ -420,7 +422,8 @@ async fn execute_call(node: &Node, call: Call) -> Option<CallResult> {
             call_redis(node, "purge", purge).await.map(|()| CallResult::Done)
         }
         Call::StartEpoch(channel, expected) => {
-            let (epoch, nonce) = (Epoch(node.random()), Nonce(node.random()));
+            let epoch = Epoch(node.random());
+            let nonce = Nonce(node.random());
             let start = node.ports.log.mint(channel, expected, epoch, nonce);
             let started = call_redis(node, "mint", start).await?;
             // Warn once, not for each channel.
@@ -459,7 +462,8 @@ fn warn_of_new_cluster(node: &Node) {
 
 /// `None`: Redis did not respond. `Heads(None)`: it rejected the call.
 async fn read_heads(node: &Node) -> Option<CallResult> {
-    let (mut has_response, sent_at) = (false, node.monotonic_now());
+    let mut has_response = false;
+    let sent_at = node.monotonic_now();
     let call = async {
         let registered = node.ports.members.is_registered(node.origin.0.to_vec());
         let (heads, registered) = tokio::join!(node.ports.log.heads(), registered);
@@ -539,7 +543,8 @@ async fn commit(node: &Node, statement: &Statement, is_log_only: bool) -> Option
 /// Writes this node's registration to Redis.
 async fn register(node: &Node, sequence: u64, view: &[Origin]) -> Option<CallResult> {
     let gossip_address = node.gossip().and_then(|gossip| gossip.address());
-    let (kinds, lifetime) = (statement::KINDS.into_iter(), node.machine().announced_lifetime());
+    let kinds = statement::KINDS.into_iter();
+    let lifetime = node.machine().announced_lifetime();
     // `statement_kinds` lists the kinds of statements that this node supports. Two more values encode its maximum
     // token lifetime, and that it reads the packed format of introspection responses in L2.
     let record = MemberRecord {
@@ -596,7 +601,8 @@ async fn load_table(node: &Node, channel: ChannelId, known_digests: Option<Diges
             root = root.toggled(digest);
         }
     }
-    let (mut revocations, mut forged) = (Vec::with_capacity(table.marks.len()), Vec::new());
+    let mut revocations = Vec::with_capacity(table.marks.len());
+    let mut forged = Vec::new();
     let expiry_cutoff = node.machine().expiry_cutoff(node.now());
     let current_key = node.codec.sealer().key_ids().next();
     let guarantee_scope = lifetimes::scope(&node.codec.namer);
@@ -640,7 +646,8 @@ async fn load_table(node: &Node, channel: ChannelId, known_digests: Option<Diges
     // `bare` holds the log-only entries.
     for entry in table.bare {
         other_keys.extend(key_of_log_only(&entry).filter(|key| Some(*key) != current_key));
-        let (epoch, position) = (entry.head.incarnation, entry.head.position);
+        let epoch = entry.head.incarnation;
+        let position = entry.head.position;
         match node.codec.open_entry(entry).payload {
             OpenedPayload::LogOnly(statement) => {
                 if let StatementBody::Revocation(revocation) = statement.body {

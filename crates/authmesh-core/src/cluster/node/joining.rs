@@ -98,7 +98,8 @@ pub(crate) fn start_join_tasks(node: &Arc<Node>) {
 async fn wait_for_writers(node: Arc<Node>) {
     let wait = async {
         node.joining.caught_up.notified().await;
-        let (mut writer_stats, mut has_waited) = (HashMap::new(), false);
+        let mut writer_stats = HashMap::new();
+        let mut has_waited = false;
         loop {
             match has_other_writers(&node, &mut writer_stats).await {
                 Some(false) => break,

@@ -103,7 +103,8 @@ impl Node {
         }
         if let Some(port) = self.gossip().filter(|_| self.ports.has_log) {
             let details = members.records.iter().map(|(origin, record)| {
-                let (address, version) = (record.address.clone(), record.version.clone());
+                let address = record.address.clone();
+                let version = record.version.clone();
                 (*origin, MemberDetails { address, version })
             });
             *self.member_details.lock() = details.collect();

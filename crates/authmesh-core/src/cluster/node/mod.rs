@@ -301,7 +301,8 @@ impl Node {
     /// The history of [`Node::lifetime_limit`], as pairs of the first `iat` that a limit applies to and the limit, both
     /// in seconds.
     pub(crate) fn lifetime_limits(&self) -> Vec<(Unix, u64)> {
-        let (scope, now) = (lifetimes::scope(&self.codec.namer), self.now().wall);
+        let scope = lifetimes::scope(&self.codec.namer);
+        let now = self.now().wall;
         let guarantees = lifetimes::known(&self.revocations(), scope);
         let starts: BTreeSet<Unix> = guarantees.iter().map(|guarantee| guarantee.since).chain([0]).collect();
         let limit = |iat: Unix| lifetimes::limit(&guarantees, Some(iat), now).as_secs();

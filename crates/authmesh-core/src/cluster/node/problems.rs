@@ -42,7 +42,8 @@ impl Node {
 
     fn find_full_table(&self, review: &mut Review<'_>) {
         let revocations = self.revocations();
-        let (count, limit) = (revocations.len(), revocations.cap());
+        let count = revocations.len();
+        let limit = revocations.cap();
         if count >= limit - limit / 10 {
             // The cause omits the count, because each new cause is logged.
             let cause = format!("at least 90 % of the limit of {limit} revocations is in use");
@@ -62,7 +63,8 @@ impl Node {
 
     /// How long the node stays coherent if Redis stays unavailable. `None` if Redis works, or the node is blind.
     pub(crate) fn time_until_blind(&self) -> Option<Duration> {
-        let (now, lease_end) = (self.monotonic_now(), self.validity.coherent_until());
+        let now = self.monotonic_now();
+        let lease_end = self.validity.coherent_until();
         self.redis_error(now).filter(|_| now < lease_end)?;
         let gossip_end = self.machine().gossip().and_then(|gossip| gossip.end_without_redis(now));
         Some(gossip_end.map_or(lease_end, |end| end.max(lease_end)).since(now))

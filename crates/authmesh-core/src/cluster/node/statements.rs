@@ -255,7 +255,8 @@ impl Node {
         let mut awaited = self.statements.awaited.lock();
         let statements = names.into_iter().zip(kinds).map(|(name, kind)| {
             let (progress, receiver) = watch::channel(CommitProgress::default());
-            let (timer, span) = (self.start_timer(), span!("authmesh.commit", authmesh.kind = kind));
+            let timer = self.start_timer();
+            let span = span!("authmesh.commit", authmesh.kind = kind);
             let statement = AwaitedStatement {
                 kind,
                 timer,

@@ -26,7 +26,8 @@ pub(crate) async fn keep_publishing_stats(node: Arc<Node>) {
             () = node.tasks.shutdown.cancelled() => return,
             () = tokio::time::sleep(PUBLISH_INTERVAL) => {}
         }
-        let (now, counts) = (node.monotonic_now(), node.counters.read());
+        let now = node.monotonic_now();
+        let counts = node.counters.read();
         if let Some((old_time, old_counts)) = history.front() {
             let minutes = now.since(*old_time).as_secs_f64().max(1.0) / 60.0;
             let rate =
@@ -67,7 +68,8 @@ impl Node {
     }
 
     pub(super) async fn publish_stats(&self) {
-        let (id, context) = (self.origin.0.to_vec(), Context::new().name(&self.origin.0));
+        let id = self.origin.0.to_vec();
+        let context = Context::new().name(&self.origin.0);
         let statistics = self.own_statistics().encode();
         let sealer = self.codec.sealer();
         let sealed = sealer.seal(Kind::Statistics, &context, self.codec.nonce(), &statistics);

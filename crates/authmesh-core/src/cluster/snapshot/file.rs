@@ -47,7 +47,9 @@ fn write_snapshot(
     groups: impl Iterator<Item = Vec<Revocation>>,
 ) -> io::Result<usize> {
     let mut out = BufWriter::new(file);
-    let (mut id, mut part_number, mut count) = ([0; 16], 0, 0);
+    let mut id = [0; 16];
+    let mut part_number = 0;
+    let mut count = 0;
     random(&mut id);
     out.write_all(&snapshot::header(&id))?;
     let mut write_part = |part: Part, out: &mut BufWriter<&File>| {

@@ -60,7 +60,8 @@ impl Snapshot {
         node: &Arc<Node>,
         identities: Vec<FormerIdentity>,
     ) -> Result<(SnapshotState, SnapshotWriter), BuildError> {
-        let (file, task_node) = (self.clone(), Arc::clone(node));
+        let file = self.clone();
+        let task_node = Arc::clone(node);
         // Lock before reading, so that the new owner reads the former owner's final state.
         let task = tokio::task::spawn_blocking(move || {
             (Owner::try_acquire(&file.0), file.load_blocking(&task_node, &identities))

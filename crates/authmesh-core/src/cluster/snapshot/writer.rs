@@ -90,7 +90,8 @@ impl SnapshotWriter {
 
     /// Takes over the file if its owner has exited, and loads the revocations that the owner wrote last.
     async fn take_over(&mut self, node: &Arc<Node>) {
-        let (snapshot, task_node) = (self.snapshot.clone(), Arc::clone(node));
+        let snapshot = self.snapshot.clone();
+        let task_node = Arc::clone(node);
         let former_key_rings = [];
         let attempt = tokio::task::spawn_blocking(move || match Owner::try_acquire(&snapshot.0) {
             owner @ Owner::ThisNode(_) => Some((owner, snapshot.load_blocking(&task_node, &former_key_rings))),
@@ -134,7 +135,8 @@ impl SnapshotWriter {
         if self.last_rewrite.as_ref().is_some_and(is_unchanged) {
             return;
         }
-        let (sealer, is_readable) = (Arc::clone(&rewrite.sealer), self.is_readable);
+        let sealer = Arc::clone(&rewrite.sealer);
+        let is_readable = self.is_readable;
         let result = self.run_blocking(node, move |path, node| {
             if !is_readable && path.try_exists()? {
                 let aside = file::set_aside(path, node.now().wall)?;
@@ -148,10 +150,8 @@ impl SnapshotWriter {
         });
         let result = result.await;
         node.on_disk.store(result.is_ok(), Ordering::Relaxed);
-        let (path, error) = (
-            self.snapshot.0.to_string_lossy(),
-            result.as_ref().err().map(ToString::to_string),
-        );
+        let path = self.snapshot.0.to_string_lossy();
+        let error = result.as_ref().err().map(ToString::to_string);
         node.problems
             .set(node.now(), kinds::SNAPSHOT_FAILING, Some(&path), error.as_deref());
         match result {
@@ -173,7 +173,8 @@ impl SnapshotWriter {
         node: &Arc<Node>,
         work: impl FnOnce(&Path, &Node) -> io::Result<T> + Send + 'static,
     ) -> io::Result<T> {
-        let (path, node) = (Arc::clone(&self.snapshot.0), Arc::clone(node));
+        let path = Arc::clone(&self.snapshot.0);
+        let node = Arc::clone(node);
         tokio::task::spawn_blocking(move || work(&path, &node)).await?
     }
 }

@@ -103,7 +103,8 @@ impl Builder {
         // The codec encrypts with the key ring, and its `namer` makes the keyed hashes of IDs and cache keys.
         let codec = Codec::new(&ring, &self.cluster, Arc::clone(&self.entropy));
         let caches = Caches::new(&entry_pool, self.entries_to_warm, &codec.namer, &*self.entropy);
-        let (caches, registry) = (Arc::new(caches), Arc::new(Registry::default()));
+        let caches = Arc::new(caches);
+        let registry = Arc::new(Registry::default());
         let node = Node::new(NodeParts {
             name: self.name,
             unique_names: self.unique_names,
@@ -157,7 +158,8 @@ impl Builder {
         // Every verdict has this cache tag, so invalidating the tag clears all verdicts.
         let all_verdicts = node.codec.namer.scope(ScopeKind::Tag, VERDICT_NAMESPACE, b"");
         node.validity.track_clears(all_verdicts);
-        let (mut upstreams, mut providers) = (BTreeMap::new(), Vec::new());
+        let mut upstreams = BTreeMap::new();
+        let mut providers = Vec::new();
         for (issuer, source, rules) in self.upstreams {
             let tokens = rules.tokens.clone();
             let upstream = Arc::new(Upstream::new(
@@ -206,7 +208,8 @@ impl Builder {
         });
         // Checks the policy before any task runs.
         let verifier = Verifier::new(Arc::clone(&verifier_state), self.policy)?;
-        let (mut snapshot_state, mut snapshot_writer) = (SnapshotState::Absent, None);
+        let mut snapshot_state = SnapshotState::Absent;
+        let mut snapshot_writer = None;
         if let Some(snapshot) = snapshot {
             let identities = former_identities(self.former_ring_file.as_deref(), &ring, &self.cluster);
             let (state, writer) = snapshot.load(&node, identities).await?;
@@ -230,7 +233,8 @@ impl Builder {
         node.tasks.spawn(keep_reviewing_problems(Arc::clone(&verifier_state)));
         node.tasks.spawn(keep_reporting(Arc::clone(&node)));
         node.tasks.spawn(reencrypt_on_key_change(Arc::clone(&node)));
-        let (issuers, logout_issuers) = (&verifier_state.issuers, &verifier_state.logout_issuers);
+        let issuers = &verifier_state.issuers;
+        let logout_issuers = &verifier_state.logout_issuers;
         let issuer_count = issuers.len() + logout_issuers.len();
         for issuer in issuers.values().chain(logout_issuers.values()) {
             issuer.register_clock(&node);
@@ -360,7 +364,8 @@ impl Builder {
     }
 
     fn random_ring(&self) -> Result<KeyRing, BuildError> {
-        let (mut hashing_key, mut encryption_key) = ([0; 32], [0; 32]);
+        let mut hashing_key = [0; 32];
+        let mut encryption_key = [0; 32];
         self.entropy.fill(&mut hashing_key);
         self.entropy.fill(&mut encryption_key);
         KeyRing::new(hashing_key, [encryption_key]).map_err(|error| BuildError::new("entropy", error.to_string()))
@@ -406,7 +411,8 @@ fn build_templates(
     for (template, factory, key_policy, rules) in configs {
         let template = Template::new(&template, factory, key_policy, &rules.claims, now, registry)?;
         if let Some(other) = templates.iter().find(|other| other.overlaps(&template)) {
-            let (first, second) = (other.name(), template.name());
+            let first = other.name();
+            let second = template.name();
             let problem = format!("an issuer could match both {first} and {second}: make the patterns distinct");
             return Err(BuildError::new("issuer_template", problem));
         }

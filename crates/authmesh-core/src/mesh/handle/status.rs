@@ -189,12 +189,14 @@ impl AuthMesh {
     /// The statistics of the node.
     #[must_use]
     pub fn stats(&self) -> Stats {
-        let (shared, node) = (&self.0.shared, self.node());
+        let shared = &self.0.shared;
+        let node = self.node();
         let counts = node.counters.read();
         let uncommitted = node.machine().waiting();
         // Take the read lock only once: a second one could deadlock with a writer that waits for the first.
         let table = node.revocations();
-        let (revocations, revocation_cap) = (table.len(), table.cap());
+        let revocations = table.len();
+        let revocation_cap = table.cap();
         let claim_revocations_until = table.extended_until();
         drop(table);
         let accepted = counts.accepted();

@@ -169,7 +169,8 @@ fn register_problems(meter: &Meter, shared: &Arc<VerifierState>) {
     with_description(meter.u64_observable_gauge("authmesh.problems"))
         .with_callback(move |observer| {
             let Some(shared) = shared.upgrade() else { return };
-            let (node, (problems, _)) = (&shared.node, review_problems(&shared));
+            let node = &shared.node;
+            let (problems, _) = review_problems(&shared);
             for kind in node.problems.kind_names() {
                 let count = problems.iter().filter(|problem| problem.kind == kind).count();
                 let labels = [KeyValue::new("node", node.name.clone()), KeyValue::new("kind", kind)];

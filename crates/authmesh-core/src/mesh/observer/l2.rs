@@ -89,7 +89,8 @@ async fn compare_entries(
     shared: &Arc<VerifierState>,
     entries: Vec<(EntryName, Arc<Entry>)>,
 ) -> Vec<(EntryName, Arc<Entry>, Comparison)> {
-    let (mut tasks, mut comparisons) = (JoinSet::new(), Vec::with_capacity(entries.len()));
+    let mut tasks = JoinSet::new();
+    let mut comparisons = Vec::with_capacity(entries.len());
     for (name, entry) in entries {
         if tasks.len() >= MAX_CONCURRENT_READS {
             comparisons.extend(tasks.join_next().await.and_then(Result::ok));

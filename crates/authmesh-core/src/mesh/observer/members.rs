@@ -182,7 +182,9 @@ pub(super) async fn confirm_mismatches(shared: &VerifierState, mismatches: &mut 
 /// Returns the differences that remain. The list is empty if the member does not respond.
 async fn recheck_member(shared: &VerifierState, member: &GossipPeer, differences: Vec<Difference>) -> Vec<Difference> {
     let node = &shared.node;
-    let (mut buckets, mut previous, mut entries) = (BTreeSet::new(), BTreeSet::new(), Vec::new());
+    let mut buckets = BTreeSet::new();
+    let mut previous = BTreeSet::new();
+    let mut entries = Vec::new();
     for difference in differences {
         match difference {
             Difference::Revocation(missing) => {

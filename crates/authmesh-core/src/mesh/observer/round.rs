@@ -84,11 +84,14 @@ impl Mismatches {
 impl Observer {
     /// Runs one round. `observation` says how much to sample, and sets the settle time.
     pub(super) async fn round(&self, observation: Observation) -> Report {
-        let (shared, node) = (&self.shared, &self.shared.node);
-        let (started_at, stopwatch) = (node.now(), Instant::now());
+        let shared = &self.shared;
+        let node = &self.shared.node;
+        let started_at = node.now();
+        let stopwatch = Instant::now();
         let coherent = node.coherence_at(started_at.boot).is_coherent();
         let sample = sample::take(shared, observation.sample).await;
-        let (mut checked, mut failure_count) = (Checked::default(), 0);
+        let mut checked = Checked::default();
+        let mut failure_count = 0;
         let mut mismatches = Mismatches {
             in_l1: revocations::compare(node, &sample.verdicts, &mut checked),
             ..Mismatches::default()
@@ -96,11 +99,13 @@ impl Observer {
         if coherent {
             mismatches.in_l2 = l2::compare(shared, &sample.entries, &mut checked).await;
             mismatches.in_table = table::compare(node, observation.channels, &mut checked, &mut failure_count).await;
-            let (entries, members) = (&sample.entries, observation.peers);
+            let entries = &sample.entries;
+            let members = observation.peers;
             mismatches.at_members = members::compare(shared, entries, members, &mut checked, &mut failure_count).await;
         }
         let initial_count = mismatches.len();
-        let (compared_at, mut findings) = (Instant::now(), Vec::new());
+        let compared_at = Instant::now();
+        let mut findings = Vec::new();
         while mismatches.len() > 0 {
             tokio::time::sleep((observation.settle / CHECKS_PER_SETTLE_TIME).max(MAX_COUNTER_DELAY)).await;
             mismatches.confirm_mismatches(shared).await;

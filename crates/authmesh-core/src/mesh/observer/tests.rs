@@ -84,7 +84,8 @@ fn namer() -> Namer {
 }
 
 async fn load(mesh: &AuthMesh, key: &str, value: &str) {
-    let (cache, value) = (mesh.cache::<String>(Namespace::new("users")).unwrap(), value.to_owned());
+    let cache = mesh.cache::<String>(Namespace::new("users")).unwrap();
+    let value = value.to_owned();
     cache
         .get_or_load(key, move || async { Ok::<_, ()>(value) })
         .await

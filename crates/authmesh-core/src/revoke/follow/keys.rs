@@ -39,7 +39,9 @@ impl KeyRevocations {
         if self.jwks_changes.replace(changes) == Some(changes) {
             return None;
         }
-        let (mut rows, mut published, mut has_every_jwks) = (Vec::new(), BTreeSet::<ScopeId>::new(), true);
+        let mut rows = Vec::new();
+        let mut published = BTreeSet::<ScopeId>::new();
+        let mut has_every_jwks = true;
         for issuer in shared.all_issuers() {
             let Some(keys) = issuer.current_keys() else {
                 has_every_jwks = false;

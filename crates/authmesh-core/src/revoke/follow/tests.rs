@@ -62,7 +62,8 @@ async fn a_follower_resumes_at_another_node_and_gets_only_the_channels_that_chan
     let (count, cursor) = read_to_lease(&mut first.follow().unwrap()).await;
     assert_eq!(count, 1000);
 
-    let (second, cursor) = (start(&cluster, "b").await, cursor.unwrap());
+    let second = start(&cluster, "b").await;
+    let cursor = cursor.unwrap();
     let resume = async |cursor: &str| read_to_lease(&mut second.follow().unwrap().resume(cursor)).await.0;
     assert_eq!(resume(&cursor).await, 0);
     second.revoke(Subject::new(ISSUER, "late")).await.unwrap();

@@ -102,10 +102,8 @@ fn a_logout_can_cover_the_subject() {
 
 #[test]
 fn rs256_is_accepted_unless_algorithms_are_set() {
-    let (es256, rs256) = (
-        AlgorithmSet::from(Algorithm::ES256),
-        AlgorithmSet::from(Algorithm::RS256),
-    );
+    let es256 = AlgorithmSet::from(Algorithm::ES256);
+    let rs256 = AlgorithmSet::from(Algorithm::RS256);
     let mut logout = logout_rules();
     assert_eq!(
         logout.accepted_algorithms(es256),

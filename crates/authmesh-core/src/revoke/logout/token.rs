@@ -57,7 +57,8 @@ pub(super) fn check(
     if claims::text(claims, "jti")?.ok_or_else(|| missing("jti"))?.is_empty() {
         return Err(VerifyError::InvalidClaim("jti").into());
     }
-    let (session, subject) = (read_id(claims, "sid")?, read_id(claims, "sub")?);
+    let session = read_id(claims, "sid")?;
+    let subject = read_id(claims, "sub")?;
     let has_subject = subject.is_some();
     // A token with both claims revokes only the session, unless `whole_subject` is set.
     let (kind, value) = match (session, subject) {

@@ -230,7 +230,8 @@ where
     /// Submits the portion atomically, and returns the number of orders. An order makes one statement for each spelling
     /// of its target's ID. If there are too many statements, the last orders wait for the next portion.
     async fn submit(&mut self) -> Result<usize, BatchError> {
-        let (mut orders, mut statements) = (Vec::new(), 0);
+        let mut orders = Vec::new();
+        let mut statements = 0;
         let mut new_claims = NewClaims::default();
         for (position, (index, order)) in self.portion.iter().enumerate() {
             match order.prepare(self.revoker, &mut new_claims).await {
@@ -343,7 +344,8 @@ mod tests {
     async fn portions_and_pauses_follow_what_the_log_can_commit() {
         let mut pace = Pace::default();
         let mut after = |busy: u64, per_second| {
-            let (now, count) = (Instant::now(), pace.size);
+            let now = Instant::now();
+            let count = pace.size;
             pace.adapt(count, now, Duration::from_millis(busy), per_second);
             (pace.size, (pace.next_at - now).as_millis())
         };

@@ -86,8 +86,10 @@ impl Reminders {
 
     /// Executes the reminders of all nodes when they are due, until this node shuts down.
     pub(crate) async fn keep_executing(self, node: Arc<Node>) {
-        let (mut scanned_revision, mut next_due) = (0, Unix::MAX);
-        let (mut pause, mut was_failing) = (POLL_INTERVAL, false);
+        let mut scanned_revision = 0;
+        let mut next_due = Unix::MAX;
+        let mut pause = POLL_INTERVAL;
+        let mut was_failing = false;
         loop {
             tokio::select! {
                 () = node.tasks.shutdown.cancelled() => return,
@@ -95,7 +97,8 @@ impl Reminders {
             }
             // The revision counts the table's changes. Read it first, so that a reminder that arrives during the scan
             // triggers another scan.
-            let (revision, now) = (node.revocations().revision(), node.now().wall);
+            let revision = node.revocations().revision();
+            let now = node.now().wall;
             if revision == scanned_revision && now < next_due {
                 pause = POLL_INTERVAL;
                 continue;

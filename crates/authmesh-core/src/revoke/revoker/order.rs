@@ -169,7 +169,8 @@ impl RevocationOrder {
     ) -> Result<(DraftReceipt, Revocation), RevokeError> {
         let by = self.by.clone().unwrap_or_default();
         let why = self.why.clone().unwrap_or_default();
-        let (session, token) = (self.except_session.as_deref(), self.except_token.as_ref());
+        let session = self.except_session.as_deref();
+        let token = self.except_token.as_ref();
         let except = exception_scope(revoker, &scope, session, token).await?;
         let except = except.or(self.spares_records.then_some(TOKEN_RECORDS_SCOPE));
         let condition = match (scope.only, except) {
@@ -254,7 +255,8 @@ async fn exception_scope(
     session: Option<&str>,
     token: Option<&Token>,
 ) -> Result<Option<ScopeId>, RevokeError> {
-    let (namer, issuer) = (&revoker.node().codec.namer, target.issuer.as_str());
+    let namer = &revoker.node().codec.namer;
+    let issuer = target.issuer.as_str();
     match (session, token) {
         (None, None) => Ok(None),
         (Some(_), Some(_)) => Err(RevokeError::BadValue(

@@ -312,7 +312,8 @@ impl Revoker {
         let count = tokio::task::spawn_blocking(move || {
             let covered = shared.verdicts.rows().filter(|entry| {
                 let verdict = &entry.verdict;
-                let (namer, token) = (&shared.node.codec.namer, verdict.revocable());
+                let namer = &shared.node.codec.namer;
+                let token = verdict.revocable();
                 let now = shared.node.issuer_now(verdict.issuer()).wall;
                 verdict.valid_until > now && targets.iter().any(|scope| scope.covers(namer, &token))
             });

@@ -34,7 +34,8 @@ pub(super) fn submit(
     orders: Vec<PreparedOrder>,
     submit_all: impl FnOnce(Vec<StatementBody>) -> Result<Vec<SubmittedStatement>, RevokeError>,
 ) -> Result<Vec<SubmittedOrder>, RevokeError> {
-    let (mut receipts, mut bodies) = (Vec::with_capacity(orders.len()), Vec::new());
+    let mut receipts = Vec::with_capacity(orders.len());
+    let mut bodies = Vec::new();
     for order in orders {
         receipts.push((order.receipts, order.revocations.len()));
         bodies.extend(order.revocations.into_iter().map(StatementBody::Revocation));

@@ -162,7 +162,8 @@ impl SigningKey {
             kids.insert(self.name());
         }
         let scope = |kid: &str| {
-            let (issuer, audit_id) = (self.issuer.clone(), Some(kid.to_owned()));
+            let issuer = self.issuer.clone();
+            let audit_id = Some(kid.to_owned());
             Scope::new(revoker, ScopeKind::SigningKey, issuer, kid.as_bytes(), audit_id)
         };
         kids.into_iter().map(scope).collect()
@@ -410,7 +411,8 @@ impl Target {
                 id::forms(value).into_iter().map(target).collect()
             }
             TargetKind::Both(both) => {
-                let (firsts, seconds) = (both.0.spellings()?, both.1.spellings()?);
+                let firsts = both.0.spellings()?;
+                let seconds = both.1.spellings()?;
                 let pairs = |first: Self| seconds.iter().map(move |second| first.clone().only(second.clone()));
                 firsts.into_iter().flat_map(pairs).collect()
             }
@@ -483,7 +485,8 @@ impl Target {
             TargetKind::Both(both) => {
                 // A mismatch with the known ID formats says more than the warning that no formats are known yet.
                 let is_mismatch = |doubt: &Doubt| matches!(doubt, Doubt::Unlike(_));
-                let (first, second) = (both.0.doubt(revoker), both.1.doubt(revoker));
+                let first = both.0.doubt(revoker);
+                let second = both.1.doubt(revoker);
                 first.clone().filter(is_mismatch).or(second).or(first)
             }
             TargetKind::Key(_) | TargetKind::Token(_) => None,

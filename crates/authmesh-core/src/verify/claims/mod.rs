@@ -115,7 +115,8 @@ pub(crate) fn check(
     }
     let leeway = rules.leeway.as_secs();
     let expires_at = time(claims, "exp")?.ok_or_else(|| VerifyError::MissingClaim("exp".into()))?;
-    let (not_before, issued_at) = (time(claims, "nbf")?, time(claims, "iat")?);
+    let not_before = time(claims, "nbf")?;
+    let issued_at = time(claims, "iat")?;
 
     let until = expires_at.saturating_add(leeway);
     if now >= until {

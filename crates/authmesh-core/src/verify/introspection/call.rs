@@ -124,7 +124,8 @@ impl Upstream {
         mut request: ProviderRequest,
         freshness: Freshness,
     ) -> Result<Arc<ProviderResponse>, ProviderError> {
-        let (upstream, node) = (Arc::clone(self), Arc::clone(&request.node));
+        let upstream = Arc::clone(self);
+        let node = Arc::clone(&request.node);
         let l2_was_too_old = Arc::clone(&request.l2_was_too_old);
         request.l2_filter = Some(Arc::new(move |response: &ProviderResponse| {
             let is_fresh = freshness.is_met_by(response, &upstream.rules, node.issuer_now(upstream.issuer()));

@@ -73,7 +73,8 @@ mod tests {
     /// This sequence crashes mini-moka 0.10.3 if the weights of a key differ.
     #[test]
     fn names_can_be_inserted_again_into_a_full_store() {
-        let (versions, now) = (InvalidationVersions::new(), Moment::ORIGIN);
+        let versions = InvalidationVersions::new();
+        let now = Moment::ORIGIN;
         let mut rules = UpstreamRules::for_audiences(["api"]);
         rules.inactive_cap = 3;
         let inactive = InactiveTokens::new(&rules);

@@ -118,7 +118,8 @@ impl Upstream {
     }
 
     async fn test_call(&self, node: &Node, source: &dyn TokenSource) -> Option<UpstreamError> {
-        let (token, timeout) = (hex::encode(node.random::<32>()), self.rules.hard_timeout);
+        let token = hex::encode(node.random::<32>());
+        let timeout = self.rules.hard_timeout;
         match tokio::time::timeout(timeout, source.ask(&token)).await {
             Ok(result) => result.err().map(upstream::describe_token_error),
             Err(_) => Some(UpstreamError::new(
@@ -130,7 +131,8 @@ impl Upstream {
 
     /// Returns whether calls to the provider fail in general.
     pub(crate) fn find_problems(&self, review: &mut Review<'_>) -> bool {
-        let (issuer, subject) = (self.issuer(), Some(self.issuer()));
+        let issuer = self.issuer();
+        let subject = Some(self.issuer());
         // Only tokens with a valid signature are rechecked, so a stranger cannot influence those results.
         let (failing, all_inactive) = match self.is_for_rechecks {
             true => (kinds::RECHECKS_FAILING, kinds::RECHECKS_REJECT_ALL),
@@ -180,7 +182,8 @@ impl Upstream {
 
     /// Raises a problem if the total of tokens that passed without a recheck has grown recently.
     pub(crate) fn find_unsupported_tokens(&self, review: &mut Review<'_>, unchecked_tokens: u64) {
-        let (now, mut state) = (review.now.boot, self.monitor.state.lock());
+        let now = review.now.boot;
+        let mut state = self.monitor.state.lock();
         if unchecked_tokens > state.unsupported.map_or(0, |(known_count, _)| known_count) {
             state.unsupported = Some((unchecked_tokens, now));
         }

@@ -194,7 +194,8 @@ impl ProviderResponse {
     }
 
     pub(crate) fn times(&self, rules: &UpstreamRules, now: Now) -> ResponseTimes {
-        let (called_at, lifetime) = (self.called_at(now), self.lifetime(rules));
+        let called_at = self.called_at(now);
+        let lifetime = self.lifetime(rules);
         // A lifetime of zero means that the provider forbids caching, which also rules out stale-serve.
         let stale_limit = match lifetime.is_zero() {
             true => Duration::ZERO,
@@ -264,7 +265,8 @@ mod tests {
         let read: ProviderResponse = serde_json::from_str(&text).unwrap();
         assert_eq!(*read, *response(&claims, true));
 
-        let (epoch, nonce) = (Epoch([0; 16]), Nonce([0; 16]));
+        let epoch = Epoch([0; 16]);
+        let nonce = Nonce([0; 16]);
         let id = StreamId {
             millis: CALLED_AT * 1000,
             sequence: 0,

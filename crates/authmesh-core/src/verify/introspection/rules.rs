@@ -100,7 +100,8 @@ impl UpstreamRules {
     /// [`BuildError`] names the first invalid setting.
     pub fn check(&self, issuer: &str) -> Result<(), BuildError> {
         let reject = |setting, problem: &str| Err(BuildError::new(setting, format!("{issuer}: {problem}")));
-        let (hour, day) = (Duration::from_secs(3600), Duration::from_secs(86_400));
+        let hour = Duration::from_secs(3600);
+        let day = Duration::from_secs(86_400);
         let max_stale = if self.allows_long_stale { day } else { hour };
         if issuer.is_empty() {
             return Err(BuildError::new("upstream", "has no name: use the name of its issuer"));

@@ -77,10 +77,13 @@ impl Issuer {
         let redis_time = node.ports.clock.confirmed_redis_time()?;
         // Both times are rounded down, so their difference can be a second too large.
         let ahead_secs = date.wrapping_sub(redis_time + 1).cast_signed();
-        let (name, store, codec) = (self.offset_name(node), &node.ports.store, &node.codec);
+        let name = self.offset_name(node);
+        let store = &node.ports.store;
+        let codec = &node.codec;
         let previous = node.call_l2("read", store.read(name)).await?;
         let ttl = self.machine.lock().policy().max_trust_age;
-        let (place, expires) = (previous.head?.place(), redis_time.saturating_add(ttl.as_secs()));
+        let place = previous.head?.place();
+        let expires = redis_time.saturating_add(ttl.as_secs());
         let sealed = IssuerOffset { ahead_secs }.seal(&codec.sealer(), &name, place, expires, codec.nonce());
         let call = store.insert_if_absent(name, sealed.encode(), previous.value, ttl);
         node.call_l2("insert", call).await.map(drop)

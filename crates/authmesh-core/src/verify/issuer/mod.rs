@@ -365,7 +365,8 @@ impl Issuer {
     /// Waits briefly for the refresh that a failed signature has just started, if any. Returns whether it has changed
     /// the keys. Only for sign-outs, which no one repeats after a rejection.
     pub(crate) async fn await_replaced_key(&self, now: Moment) -> bool {
-        let (jwks_version, mut completed) = (self.jwks_version(), self.refreshes());
+        let jwks_version = self.jwks_version();
+        let mut completed = self.refreshes();
         let is_refreshing = {
             let machine = self.machine.lock();
             machine.current_refresh().is_some() || machine.poll_timeout() <= now

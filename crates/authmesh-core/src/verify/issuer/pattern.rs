@@ -243,7 +243,8 @@ impl Part {
             // Neither `.` nor `..`. `max1` and `max2` limit what follows the first one or two characters.
             Self::Parameter { .. } => {
                 let any = "[A-Za-z0-9._-]";
-                let (max1, max2) = (MAX_SEGMENT_BYTES - 1, MAX_SEGMENT_BYTES - 2);
+                let max1 = MAX_SEGMENT_BYTES - 1;
+                let max2 = MAX_SEGMENT_BYTES - 2;
                 format!("(?:[A-Za-z0-9_-]{any}{{0,{max1}}}|\\.[A-Za-z0-9_-]{any}{{0,{max2}}}|\\.\\.{any}{{1,{max2}}})")
             }
         }
@@ -425,7 +426,8 @@ mod tests {
     #[test]
     fn patterns_overlap_if_an_issuer_could_match_both() {
         let meet = |a: &str, b: &str| {
-            let (a, b) = (pattern(a), pattern(b));
+            let a = pattern(a);
+            let b = pattern(b);
             assert_eq!(a.overlaps(&b), b.overlaps(&a));
             a.overlaps(&b)
         };

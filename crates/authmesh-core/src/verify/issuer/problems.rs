@@ -18,7 +18,8 @@ impl Issuer {
             let discovered = || self.source.other_issuer_name();
             self.spelling.find_problem(review, &self.url, discovered);
         }
-        let (now, subject) = (review.now.boot, Some(&*self.url));
+        let now = review.now.boot;
+        let subject = Some(&*self.url);
         if let Some(cause) = self.describe_refused_key() {
             review.raise(kinds::KEY_REFUSED, subject, &cause);
         }

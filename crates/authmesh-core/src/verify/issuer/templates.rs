@@ -312,7 +312,8 @@ impl Template {
         state.registry.add(&issuer);
         drop(state);
         node.counters.issuers_learned.add();
-        let (template, learned) = (Arc::downgrade(self), Arc::downgrade(&issuer));
+        let template = Arc::downgrade(self);
+        let learned = Arc::downgrade(&issuer);
         node.tasks
             .spawn(maintain_issuer(template, learned, Arc::clone(node), cancel));
         Ok(issuer)

@@ -154,7 +154,8 @@ impl Misses {
                 tally.users.add(user);
             }
         };
-        let (issuer, client) = (verdict.issuer(), truncate_name(verdict.client().unwrap_or_default()));
+        let issuer = verdict.issuer();
+        let client = truncate_name(verdict.client().unwrap_or_default());
         let mut periods = self.periods.lock();
         let tables = Periods::current_tables(&mut periods, now.boot);
         tables.misses += 1;
@@ -178,7 +179,8 @@ impl Misses {
         let Some(mut periods) = self.periods.try_lock() else {
             return;
         };
-        let (issuer, client) = (verdict.issuer(), truncate_name(verdict.client().unwrap_or_default()));
+        let issuer = verdict.issuer();
+        let client = truncate_name(verdict.client().unwrap_or_default());
         let Some(Periods { current: tables, .. }) = &mut *periods else {
             return;
         };

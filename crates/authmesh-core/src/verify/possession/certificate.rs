@@ -53,7 +53,8 @@ fn forwarded_sha256(value: &str) -> Option<[u8; 32]> {
 
 /// Splits at separators outside of quotes. Returns `None` for an unterminated quote.
 fn split_outside_quotes(text: &str, separator: char) -> Option<Vec<&str>> {
-    let (mut in_quotes, mut is_escaped) = (false, false);
+    let mut in_quotes = false;
+    let mut is_escaped = false;
     let parts = text.split(|c: char| {
         let is_literal = is_escaped;
         is_escaped = in_quotes && !is_literal && c == '\\';
@@ -104,7 +105,8 @@ mod tests {
 
     #[test]
     fn the_hash_of_the_nearest_envoy_is_read() {
-        let (own, other) = ("0aFf".repeat(16), "11".repeat(32));
+        let own = "0aFf".repeat(16);
+        let other = "11".repeat(32);
         let expected = Some(std::array::from_fn(|at| if at % 2 == 0 { 0x0a } else { 0xff }));
         for header in [
             format!("Hash={own}"),

@@ -122,7 +122,8 @@ fn a_proof_is_valid_for_its_window_and_the_skew() {
     for now in [IAT - 30, IAT, IAT + 60] {
         assert!(at(now).is_ok(), "{now}");
     }
-    let (ahead, ago) = (Duration::from_secs(31), Duration::from_secs(61));
+    let ahead = Duration::from_secs(31);
+    let ago = Duration::from_secs(61);
     assert_eq!(at(IAT - 31).unwrap_err(), ProofError::Early { ahead });
     assert_eq!(at(IAT + 61).unwrap_err(), ProofError::TooOld { ago });
     assert!(matches!(at(0), Err(ProofError::Early { .. })));
@@ -298,7 +299,9 @@ proptest! {
 #[test]
 fn a_nonce_is_valid_in_its_period_and_the_next() {
     let nonces = |first: u8| ServerNonces::new(&KeyRing::new([1; 32], [[first; 32]]).unwrap(), "authmesh");
-    let (ours, rules, skew) = (nonces(2), DpopRules::default(), Duration::from_secs(5));
+    let ours = nonces(2);
+    let rules = DpopRules::default();
+    let skew = Duration::from_secs(5);
     let start = 1_800_000_000;
     let nonce = super::nonce::make(&ours, &rules, start);
     let is_valid = |now| super::nonce::is_valid(&ours, &rules, &nonce, now, skew);

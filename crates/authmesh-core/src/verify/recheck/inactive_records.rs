@@ -249,7 +249,8 @@ impl InactiveRecords {
             self.invalidate_everywhere(copy);
             return Some(());
         }
-        let (store, delete) = (&self.node.ports.store, true);
+        let store = &self.node.ports.store;
+        let delete = true;
         let take = store.counter(self.node.codec.namer.entry(INACTIVE_NAMESPACE, &digest), delete);
         if is_set_again(self.node.call_l2("store", take).await?) {
             let restored = InactiveRecord {
@@ -277,7 +278,8 @@ impl InactiveRecords {
 
     /// The outer `None` means that Redis did not respond.
     async fn read(&self, namespace: &str, digest: &[u8; 32]) -> Option<Option<i64>> {
-        let (name, delete) = (self.node.codec.namer.entry(namespace, digest), false);
+        let name = self.node.codec.namer.entry(namespace, digest);
+        let delete = false;
         self.node
             .call_l2("read", self.node.ports.store.counter(name, delete))
             .await

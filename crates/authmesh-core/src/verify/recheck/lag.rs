@@ -21,7 +21,8 @@ impl LagGauge {
         let period = period(now);
         // At least 1, so that 0 means no delay at all.
         let seconds = delay.as_secs().saturating_add(1).min(u32::MAX.into());
-        let (slot, value) = (&self.periods[usize::from(period % 2 == 1)], period << 32 | seconds);
+        let slot = &self.periods[usize::from(period % 2 == 1)];
+        let value = period << 32 | seconds;
         // A newer period always gives a larger value, so it replaces the old one. The load avoids needless writes.
         if slot.load(Ordering::Relaxed) < value {
             slot.fetch_max(value, Ordering::Relaxed);

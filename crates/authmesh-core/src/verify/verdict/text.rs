@@ -125,7 +125,8 @@ struct TableReader<'a>(&'a [u8]);
 impl TableReader<'_> {
     #[inline]
     fn read_number(&mut self) -> usize {
-        let (mut number, mut shift) = (0, 0);
+        let mut number = 0;
+        let mut shift = 0;
         while let Some((byte, rest)) = self.0.split_first() {
             self.0 = rest;
             number |= usize::from(byte & 0x3f) << shift;

@@ -23,7 +23,8 @@ pub(super) fn find_hint(code: &str, payload: &Map<String, Value>) -> Option<&'st
     ) {
         return None;
     }
-    let (issuer, audience) = (claims::issuer(payload).ok()?, payload.get("aud")?.as_str()?);
+    let issuer = claims::issuer(payload).ok()?;
+    let audience = payload.get("aud")?.as_str()?;
     if GRAPH_AUDIENCES.contains(&audience.trim_end_matches('/')) {
         return Some(GRAPH_HINT);
     }

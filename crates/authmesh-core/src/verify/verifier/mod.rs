@@ -100,7 +100,8 @@ impl Verifier {
             }
             rules.claims = configured_names;
         }
-        let (when_blind, max_age) = (policy.when_blind, policy.max_verdict_age);
+        let when_blind = policy.when_blind;
+        let max_age = policy.max_verdict_age;
         // Remember DPoP proofs for as long as they can be valid, plus 2 s for the rounding of both clocks.
         let proof_lifetime = policy.dpop.window + shared.node.max_skew + Duration::from_secs(2);
         shared.replays.keep_for(proof_lifetime);
@@ -727,7 +728,9 @@ impl Verifier {
             error.type = Empty
         );
         let why = may_log().then(|| self.miss_reason(token));
-        let (node, start, timer) = (&self.shared.node, Instant::now(), self.shared.node.start_timer());
+        let node = &self.shared.node;
+        let start = Instant::now();
+        let timer = self.shared.node.start_timer();
         let answer = verification.instrument(span.clone()).await;
         let answer = answer.map_err(|error| self.unless_disputed(token, error));
         self.shared.latencies.misses.add(start.elapsed());

@@ -150,7 +150,9 @@ impl Verifier {
         let Some(upstream) = self.shared.upstreams.get(entry.verdict.issuer()) else {
             return;
         };
-        let (verifier, token, entry) = (self.clone(), token.to_vec(), Arc::clone(entry));
+        let verifier = self.clone();
+        let token = token.to_vec();
+        let entry = Arc::clone(entry);
         self.shared.node.counters.upstream_refreshes.add();
         tracing::debug!(
             target: TARGET,
@@ -191,7 +193,8 @@ impl Verifier {
         response: &ProviderResponse,
         now: Now,
     ) -> Option<RevocationMatch> {
-        let (node, issuer) = (&self.shared.node, query.upstream.issuer());
+        let node = &self.shared.node;
+        let issuer = query.upstream.issuer();
         let AcceptedClaims { claims, json } = check_response(node, query, response, now).ok()?;
         node.find_revocation(&Revocable {
             scopes: &provider_scopes(node, issuer, &query.token_hash(), &claims),
@@ -241,7 +244,8 @@ impl Verifier {
             return Ok((upstream.query_uncached(request()).await?, Level::Source));
         }
         let now = node.issuer_now(upstream.issuer());
-        let (negative_cache, versions) = (&upstream.inactive, &node.validity.versions);
+        let negative_cache = &upstream.inactive;
+        let versions = &node.validity.versions;
         if negative_cache.contains(&name, now.boot, max_age, versions) {
             return Err(ProviderError::Inactive);
         }
@@ -265,7 +269,8 @@ impl Verifier {
         response: &ProviderResponse,
         level: Level,
     ) -> Result<Answer, VerifyError> {
-        let (node, upstream) = (&self.shared.node, query.upstream);
+        let node = &self.shared.node;
+        let upstream = query.upstream;
         let now = node.issuer_now(upstream.issuer());
         let AcceptedClaims { claims, json } = check_response(node, query, response, now)?;
         let scopes = provider_scopes(node, upstream.issuer(), &query.token_hash(), &claims);
@@ -396,7 +401,8 @@ fn check_response(
     response: &ProviderResponse,
     now: Now,
 ) -> Result<AcceptedClaims, VerifyError> {
-    let (issuer, rules) = (query.upstream.issuer(), query.rules);
+    let issuer = query.upstream.issuer();
+    let rules = query.rules;
     if response.issuer.as_deref().is_some_and(|iss| iss != issuer) {
         let is_misspelled = || response.issuer.as_deref() == Some(&*other_spelling(issuer));
         query.upstream.provider.spelling.contradict_if(is_misspelled);
@@ -429,7 +435,8 @@ fn check_response(
         return Err(VerifyError::expired(now.wall, expires_at));
     }
 
-    let (token_binding, response_binding) = (Binding::from_claims(jws_claims), Binding::from_claims(&members));
+    let token_binding = Binding::from_claims(jws_claims);
+    let response_binding = Binding::from_claims(&members);
     let is_dpop = ["token_type", "typ"].iter().any(|name| {
         let kind = members.get(*name).and_then(Value::as_str);
         kind.is_some_and(|kind| kind.eq_ignore_ascii_case("dpop"))

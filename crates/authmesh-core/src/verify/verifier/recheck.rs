@@ -129,7 +129,8 @@ impl Verifier {
         rechecker: &Arc<Rechecker>,
         state: &Arc<RecheckState>,
     ) -> Result<Outcome, ProviderError> {
-        let (node, rules) = (&self.shared.node, &rechecker.upstream.rules);
+        let node = &self.shared.node;
+        let rules = &rechecker.upstream.rules;
         let started_at = node.monotonic_now();
         let freshness = Freshness::YoungerThan(self.lowered_max_age().unwrap_or(Duration::MAX));
         let mut confirm = self.detached_confirm(token, rechecker, state, freshness);
@@ -197,7 +198,8 @@ impl Verifier {
 
     /// The time until a request has to start a recheck, or wait for one.
     pub(super) fn time_until_recheck(&self, state: &RecheckState, now: Moment) -> Duration {
-        let (max_age, schedule) = (self.lowered_max_age(), state.schedule.lock());
+        let max_age = self.lowered_max_age();
+        let schedule = state.schedule.lock();
         let young_for = max_age.map_or(Duration::MAX, |max_age| max_age.saturating_sub(schedule.age(now)));
         schedule.next_action_at().since(now).min(young_for)
     }
@@ -241,10 +243,12 @@ impl Verifier {
     }
 
     fn confirm_in_background(&self, token: &[u8], rechecker: &Arc<Rechecker>, state: &Arc<RecheckState>) {
-        let (node, runtime) = (&self.shared.node, &rechecker.upstream.runtime);
+        let node = &self.shared.node;
+        let runtime = &rechecker.upstream.runtime;
         node.counters.upstream_refreshes.add();
         let confirm = self.detached_confirm(token, rechecker, state, Freshness::NotDueForRefresh);
-        let (inactive_records, token) = (Arc::clone(&rechecker.inactive_records), token.to_vec());
+        let inactive_records = Arc::clone(&rechecker.inactive_records);
+        let token = token.to_vec();
         let task = Box::pin(async move {
             // Called for its side effect: if another node has stored an inactive record in Redis, the lookup
             // invalidates the verdict at once. Without it, the token would be accepted while the call to the provider
@@ -263,8 +267,10 @@ impl Verifier {
         state: &Arc<RecheckState>,
         freshness: Freshness,
     ) -> RecheckFuture {
-        let (verifier, token) = (self.clone(), token.to_vec());
-        let (rechecker, state) = (Arc::clone(rechecker), Arc::clone(state));
+        let verifier = self.clone();
+        let token = token.to_vec();
+        let rechecker = Arc::clone(rechecker);
+        let state = Arc::clone(state);
         Box::pin(async move { verifier.confirm(&token, &rechecker, &state, freshness).await })
     }
 
@@ -285,8 +291,10 @@ impl Verifier {
         state: &RecheckState,
         freshness: Freshness,
     ) -> Result<(), ProviderError> {
-        let (node, upstream) = (&self.shared.node, &rechecker.upstream);
-        let (started_at, signed) = (node.monotonic_now(), SignedToken::new(token));
+        let node = &self.shared.node;
+        let upstream = &rechecker.upstream;
+        let started_at = node.monotonic_now();
+        let signed = SignedToken::new(token);
         // A JWS is ASCII.
         let text = String::from_utf8_lossy(token);
         // Sensitive routes have a reserved part of the concurrency limit, so a backlog of rechecks cannot fail them.
@@ -343,7 +351,8 @@ impl Verifier {
         };
         let upstream = &rechecker.upstream;
         let now = self.shared.node.issuer_now(upstream.issuer());
-        let (name, status) = (upstream.entry_name(token), upstream.status());
+        let name = upstream.entry_name(token);
+        let status = upstream.status();
         let response = upstream.responses.cached(&name);
         explanation.recheck = Some(match (answer, &response) {
             (Err(VerifyError::Inactive), _) => {

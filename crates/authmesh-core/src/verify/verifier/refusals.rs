@@ -107,7 +107,8 @@ impl Verifier {
             self.rules_for(issuer, &self.shared.find_issuer(issuer)?)
         });
         let audiences = rules.and_then(|rules| rules.audiences()).map(|list| list.join(" "));
-        let (method, host) = (refusal.method.map(redact), refusal.host.map(redact));
+        let method = refusal.method.map(redact);
+        let host = refusal.host.map(redact);
         let path = refusal.path.map(redact_path);
         tracing::info!(
             target: "authmesh::refused",

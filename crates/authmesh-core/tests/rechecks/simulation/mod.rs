@@ -32,7 +32,8 @@ const BUSY_TOKENS: usize = 2;
 #[test]
 fn every_promise_about_rechecks_holds() {
     let setting = |name, default| std::env::var(name).map_or(default, |value| value.parse().unwrap());
-    let (from, seeds) = (setting("AUTHMESH_FROM", 0), setting("AUTHMESH_SEEDS", SEEDS));
+    let from = setting("AUTHMESH_FROM", 0);
+    let seeds = setting("AUTHMESH_SEEDS", SEEDS);
     let mut tally = Tally::default();
     for seed in from..from + seeds {
         let mut runtime = tokio::runtime::Builder::new_current_thread();
@@ -77,7 +78,8 @@ async fn play(seed: u64) -> History {
         let node = simulation.start_node(node).await;
         simulation.nodes.push(node);
     }
-    let (began, mut requests) = (Instant::now(), JoinSet::new());
+    let began = Instant::now();
+    let mut requests = JoinSet::new();
     while began.elapsed() < DURATION {
         if simulation.rng.below(12) == 0 {
             simulation.inject_event(seed % 2 == 1).await;
@@ -100,7 +102,8 @@ impl Simulation {
     }
 
     async fn inject_event(&mut self, may_cut_redis: bool) {
-        let (node, token) = (self.rng.below(NODES), self.rng.below(TOKENS));
+        let node = self.rng.below(NODES);
+        let token = self.rng.below(TOKENS);
         let event = match self.rng.below(16) {
             0..=2 => Event::Disable(token),
             3..=5 => Event::Enable(token),
@@ -147,7 +150,8 @@ impl Simulation {
         let mut targets: Vec<_> = (0..NODES * BUSY_TOKENS)
             .map(|n| (n % NODES, n / NODES, Route::Ordinary))
             .collect();
-        let (node, token) = (self.rng.below(NODES), self.rng.below(TOKENS));
+        let node = self.rng.below(NODES);
+        let token = self.rng.below(TOKENS);
         let route = [Route::Sensitive, Route::MaxAge, Route::Ordinary][self.rng.below(3)];
         targets.push((node, token, route));
         for (node, token, route) in targets {

@@ -102,7 +102,8 @@ impl SigningKey {
                 Key::Ec(EcdsaKeyPair::from_private_key_and_public_key(algorithm, &d, &point).map_err(|_| invalid())?)
             }
             ("OKP", Some("Ed25519")) => {
-                let (d, x) = (decode_member("d", jwk.d.as_ref())?, decode_member("x", jwk.x.as_ref())?);
+                let d = decode_member("d", jwk.d.as_ref())?;
+                let x = decode_member("x", jwk.x.as_ref())?;
                 Key::Ed(Ed25519KeyPair::from_seed_and_public_key(&d, &x).map_err(|_| invalid())?)
             }
             _ => {

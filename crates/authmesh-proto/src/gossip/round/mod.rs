@@ -200,7 +200,8 @@ impl Gossip {
             confirm: to_confirm.iter().map(|id| (id.channel.number(), id.counter)).collect(),
             evidence: member_should_poll || self.view.needs_evidence(now, &self.config),
         });
-        let (exchange, request) = (self.allocate_exchange(), request.encode());
+        let exchange = self.allocate_exchange();
+        let request = request.encode();
         self.polls.insert(exchange, (origin, now, to_confirm));
         self.actions.push_back(Action::RequestByUdp { exchange, to, request });
         Some(exchange)

@@ -81,7 +81,8 @@ impl Gossip {
 
     /// Takes `count` pushes from the budget. `false`: the budget is exceeded, so not all members may get a push.
     fn spend_push_budget(&mut self, now: Moment, count: usize) -> bool {
-        let (budget, push_to) = (&mut self.push_budget, self.config.push_to);
+        let budget = &mut self.push_budget;
+        let push_to = self.config.push_to;
         if count <= push_to {
             return true;
         }

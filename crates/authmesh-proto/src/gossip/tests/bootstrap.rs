@@ -43,7 +43,8 @@ fn two_groups_never_both_bootstrap_a_cluster() {
                 let on = (0..5_u32).filter(|n| split / 3_u32.pow(*n) % 3 == of);
                 on.map(|n| n as u8 + 1).collect()
             };
-            let (one, other) = (side(1), side(2));
+            let one = side(1);
+            let other = side(2);
             bootstrapped += u32::from(may_bootstrap(&one, &named, 60));
             assert!(
                 !(may_bootstrap(&one, &named, 60) && may_bootstrap(&other, &named, 60)),

@@ -250,7 +250,8 @@ impl Net {
         let Some(mut node) = self.nodes.remove(&number) else {
             return;
         };
-        let (mut merged, mut out) = (Vec::new(), Vec::new());
+        let mut merged = Vec::new();
+        let mut out = Vec::new();
         while let Some(action) = node.gossip.poll() {
             match action {
                 Action::Apply(statement) => {
@@ -261,10 +262,8 @@ impl Net {
                 }
                 Action::Merge(revocations) => {
                     for revocation in revocations {
-                        let (channel, bucket) = (
-                            revocation.key.scope.slot().channel,
-                            crate::revocations::bucket_of(revocation.expires),
-                        );
+                        let channel = revocation.key.scope.slot().channel;
+                        let bucket = crate::revocations::bucket_of(revocation.expires);
                         if node.revocations.apply(now, revocation, None, &self.namer) {
                             merged.push((channel, bucket));
                         }
@@ -282,7 +281,8 @@ impl Net {
                 Action::Forget(_) => {}
                 Action::Respond { request_id, response } => {
                     // The request ID has the number of the requester and the exchange.
-                    let (to, exchange) = ((request_id >> 48) as u8, request_id & 0xffff_ffff_ffff);
+                    let to = (request_id >> 48) as u8;
+                    let exchange = request_id & 0xffff_ffff_ffff;
                     let response = Some(
                         node.rewrite_response(self.nodes.get(&to).is_some_and(|requester| requester.is_old), response),
                     );
@@ -487,10 +487,8 @@ impl Net {
     /// Adds a revocation to a node without a statement, as from a table in Redis.
     pub(super) fn merge(&mut self, number: u8, revocation: Revocation) {
         let now = self.now;
-        let (channel, bucket) = (
-            revocation.key.scope.slot().channel,
-            crate::revocations::bucket_of(revocation.expires),
-        );
+        let channel = revocation.key.scope.slot().channel;
+        let bucket = crate::revocations::bucket_of(revocation.expires);
         assert!(bucket < BUCKETS);
         if let Some(node) = self.nodes.get_mut(&number) {
             node.revocations.apply(now, revocation, None, &self.namer);
@@ -521,7 +519,8 @@ impl Net {
         for a in one {
             for b in other {
                 self.cut.extend([(*a, *b), (*b, *a)]);
-                let (on_a, on_b) = (member_info(*a), member_info(*b));
+                let on_a = member_info(*a);
+                let on_b = member_info(*b);
                 self.input(*a, Input::Down(on_b.origin));
                 self.input(*b, Input::Down(on_a.origin));
             }

@@ -6,7 +6,8 @@ const STEP: Duration = Duration::from_millis(50);
 
 /// Nodes that have had Redis for long enough to poll slowly, and their numbers. The last proof is one second old.
 fn slowly_polling_cluster(count: u8) -> (Net, Vec<u8>) {
-    let (mut net, all) = (Net::connected(count, &with_log()), Vec::from_iter(1..=count));
+    let mut net = Net::connected(count, &with_log());
+    let all = Vec::from_iter(1..=count);
     net.redis(&all, 10);
     assert!(all.iter().all(|number| net.node(*number).gossip.is_polling_slowly()));
     (net.polls, net.items, net.pulls) = (0, 0, 0);

@@ -176,7 +176,8 @@ fn trust_counts_from_the_fetch_even_after_a_restart() {
 fn an_empty_budget_does_not_make_a_kid_unknown() {
     let mut machine = with_jwks(at(0));
     for n in 0..8 {
-        let (now, kid) = (at(2).plus(secs(n) + ms(n)), format!("bogus-{n}"));
+        let now = at(2).plus(secs(n) + ms(n));
+        let kid = format!("bogus-{n}");
         assert_eq!(refresh(machine.want_kid(now, &kid)).reason, RefreshReason::UnknownKid);
         fetched(&mut machine, now);
         machine.record_absent(now, &kid);

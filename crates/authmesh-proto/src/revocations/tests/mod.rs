@@ -401,7 +401,9 @@ fn pages_of_any_size_give_every_revocation_once() {
         .collect();
     assert_eq!(all.len(), 200);
     for (limit, look_at) in [(1, 1), (7, 100), (100, 3), (200, 200), (1000, 1000)] {
-        let (mut seen, mut after, mut pages) = (Vec::new(), None, 0);
+        let mut seen = Vec::new();
+        let mut after = None;
+        let mut pages = 0;
         loop {
             let page = revocations.page(after, limit, look_at, |_| true);
             assert!(page.revocations.len() <= limit.min(look_at));
@@ -435,7 +437,8 @@ fn pages_of_any_size_give_every_revocation_once() {
 fn a_scope_has_revocations_with_and_without_an_exception() {
     let namer = namer();
     let mut revocations = many(&namer);
-    let (plain, spared) = (subject(&namer, 90, None), subject(&namer, 100, Some(ScopeId([9; 16]))));
+    let plain = subject(&namer, 90, None);
+    let spared = subject(&namer, 100, Some(ScopeId([9; 16])));
     revocations.apply(NOW, plain.clone(), None, &namer);
     revocations.apply(NOW, spared.clone(), None, &namer);
     assert_eq!(

@@ -116,7 +116,8 @@ async fn a_promotion_under_load_appends_every_commit_once() {
     let load = {
         let adapter = adapter.clone();
         tokio::spawn(async move {
-            let (mut done, until) = (Vec::new(), Instant::now() + Duration::from_secs(3));
+            let mut done = Vec::new();
+            let until = Instant::now() + Duration::from_secs(3);
             let mut unknown_outcomes = 0;
             while Instant::now() < until {
                 match adapter.commit(invalidation(3)).await {

@@ -131,7 +131,8 @@ fn adapter(seeds: &[SocketAddr]) -> RedisAdapter {
 /// A primary that was replaced while it was cut off still claims its slots, and answers fastest.
 #[tokio::test]
 async fn the_slot_map_of_a_node_that_is_cut_off_is_not_used() {
-    let ((cut, cut_at), (healthy, healthy_at)) = (listener().await, listener().await);
+    let (cut, cut_at) = listener().await;
+    let (healthy, healthy_at) = listener().await;
     tokio::spawn(serve_fake(cut, move |words| match words[1].as_str() {
         "SLOTS" => slots(cut_at),
         "INFO" => bulk_string("cluster_state:fail\r\n"),

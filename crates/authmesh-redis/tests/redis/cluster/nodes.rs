@@ -189,7 +189,8 @@ impl Fixture {
     async fn wait_for_recovery(&self, mut worst: Duration) -> (Duration, Duration) {
         let began = Instant::now();
         let mut refused = vec![Vec::new(); self.nodes.len()];
-        let (mut since, mut first) = (None, Duration::ZERO);
+        let mut since = None;
+        let mut first = Duration::ZERO;
         while since.is_none_or(|since: Instant| since.elapsed() < STABLE_PERIOD) {
             worst = worst.max(self.observe(&mut refused).await);
             let healthy = self.nodes.iter().all(|mesh| mesh.health().coherent);
@@ -294,7 +295,8 @@ async fn no_lost_statement_is_silent_slots_move_under_load() {
             tokio::time::sleep(Duration::from_millis(500)).await;
             // A new node gets from the log what the table lacks.
             let known = fixture.revoked();
-            let (late, good) = (fixture.start_new_node().await, fixture.issuer.token("unaffected"));
+            let late = fixture.start_new_node().await;
+            let good = fixture.issuer.token("unaffected");
             eventually("the new node is coherent", async || accepts(&late, &good).await).await;
             for (at, token) in known {
                 // The latest revocations may not have reached the log yet.
@@ -313,7 +315,8 @@ async fn no_lost_statement_is_silent_slots_move_under_load() {
     })
     .await;
     // All nodes notice again and again that the table lacks revocations, but must not fill the log with them.
-    let (log_only, revoked) = (fixture.log_only_entries().await, fixture.revoked().len());
+    let log_only = fixture.log_only_entries().await;
+    let revoked = fixture.revoked().len();
     println!("{log_only} log-only entries for {revoked} revocations");
     // A quarter of the channels moves, for less than half of the time.
     assert!(

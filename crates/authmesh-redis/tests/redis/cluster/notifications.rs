@@ -40,7 +40,8 @@ async fn watch(cluster: &RedisCluster, watched: Duration, fault: impl AsyncFnOnc
     let began = Instant::now();
     let until = began + Duration::from_millis(500) + watched;
     let listening = tokio::spawn(async move {
-        let (mut received, mut reports) = (BTreeMap::new(), Vec::new());
+        let mut received = BTreeMap::new();
+        let mut reports = Vec::new();
         let end = tokio::time::Instant::from_std(until + Duration::from_millis(500));
         while let Ok(Some(event)) = tokio::time::timeout_at(end, notifications.next()).await {
             match event {

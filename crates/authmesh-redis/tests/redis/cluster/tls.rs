@@ -12,7 +12,8 @@ use crate::fixture::{commit_ok, entry, invalidation, subscribe, wait_until_notif
 async fn each_connection_reads_and_checks_the_certificates() {
     let authority = Authority::new();
     let cluster = RedisCluster::start_tls(&authority).await;
-    let (own, untrusted) = (authority.sign("client"), Authority::new());
+    let own = authority.sign("client");
+    let untrusted = Authority::new();
     let urls = cluster.urls();
     let config = || RedisConfig::new(&urls[0]).unwrap().seeds(&urls[1..]).unwrap();
     let trusting = || config().ca_file(authority.certificate());
@@ -32,7 +33,8 @@ async fn each_connection_reads_and_checks_the_certificates() {
     }
 
     let links = tempfile::TempDir::new().unwrap();
-    let (certificate, key) = (links.path().join("c.pem"), links.path().join("c.key"));
+    let certificate = links.path().join("c.pem");
+    let key = links.path().join("c.key");
     std::fs::copy(&own.certificate, &certificate).unwrap();
     std::fs::copy(&own.key, &key).unwrap();
     let adapter = adapter(trusting().client_certificate(&certificate, &key)).await;

@@ -13,7 +13,8 @@ use crate::tracking::{count_calls, create_logs};
 /// An adapter that has cached the heads of the primary of [`SLOT`], and another one that writes.
 async fn cached(cluster: &RedisCluster) -> (Arc<RedisAdapter>, Arc<RedisAdapter>) {
     let config = config(cluster);
-    let (reader, writer) = (adapter(config.clone()).await, adapter(config).await);
+    let reader = adapter(config.clone()).await;
+    let writer = adapter(config).await;
     create_logs(&writer).await;
     let primary = cluster.primary_of(SLOT).await;
     eventually("the heads are cached", async || {
@@ -60,7 +61,8 @@ async fn cached_head_is_not_used_after_its_hash_slot_is_removed() {
             slot = other;
         }
     }
-    let (slot, setting) = (slot.to_string(), "cluster-require-full-coverage");
+    let slot = slot.to_string();
+    let setting = "cluster-require-full-coverage";
     let coverage = run(&["CONFIG", "GET", setting]).await;
     run(&["CONFIG", "SET", setting, "no"]).await;
     run(&["CLUSTER", "DELSLOTS", &slot]).await;

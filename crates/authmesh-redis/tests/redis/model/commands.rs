@@ -52,7 +52,8 @@ impl Commands {
             self.elements = model.elements().cloned().collect();
         }
         let name = entry(self.rng.below(2) as u8);
-        let (nonce, ttl) = (Nonce([self.rng.below(2) as u8; 16]), self.ttl());
+        let nonce = Nonce([self.rng.below(2) as u8; 16]);
+        let ttl = self.ttl();
         let origin = Origin([self.rng.below(3) as u8; 16]);
         match self.rng.below(100) {
             0..24 => {

@@ -62,6 +62,7 @@ fn unreadable(state_dir: &Path, error: &std::io::Error) -> Failure {
         ErrorKind::PermissionDenied => ". Run the command as the user that runs the node",
         _ => "",
     };
-    let (path, error) = (path_name(state_dir), sanitize(&error.to_string()));
+    let path = path_name(state_dir);
+    let error = sanitize(&error.to_string());
     Failure::new(format!("cannot read the files in --state-dir {path}: {error}{advice}"))
 }

@@ -97,7 +97,8 @@ pub(crate) fn format_validity(issued_at: Option<Unix>, expires_at: Option<Unix>,
     match expires_at {
         Some(at) => {
             let valid = if at > now { "valid" } else { "was valid" };
-            let (time, relative) = (format_time(at, now), format_relative(at, now));
+            let time = format_time(at, now);
+            let relative = format_relative(at, now);
             format!("{issued}, {valid} until {time} UTC ({relative})")
         }
         None => format!("{issued} UTC, no expiry"),

@@ -62,7 +62,8 @@ fn parse_exactly(args: &[OsString]) -> Result<Cli, clap::Error> {
 /// `allow_hyphen_values`, the next option would fill a missing value: `--subject $UNSET --yes` would revoke "--yes".
 fn attach_hyphen_values(args: &[OsString]) -> Vec<OsString> {
     let root = Cli::command();
-    let (mut command, mut rewritten) = (&root, Vec::with_capacity(args.len()));
+    let mut command = &root;
+    let mut rewritten = Vec::with_capacity(args.len());
     let mut args = args.iter().peekable();
     while let Some(arg) = args.next() {
         let mut arg = arg.clone();

@@ -179,7 +179,8 @@ fn clear(client: &ClientArgs, io: &mut Io<'_>) -> Result<Exit, Failure> {
 }
 
 fn limit(age: Duration, duration_args: &DurationArgs, client: &ClientArgs, io: &mut Io<'_>) -> Result<Exit, Failure> {
-    let (age, for_seconds) = (age.as_secs(), duration_args.lasting.as_secs());
+    let age = age.as_secs();
+    let for_seconds = duration_args.lasting.as_secs();
     let request = json!({ "max_age_seconds": age, "for_seconds": for_seconds });
     let response = AdminClient::new(client, io)?.post("v1/cache/limit", &request)?;
     let LimitResponse { followers } = response.check_status(&[])?.parse()?;

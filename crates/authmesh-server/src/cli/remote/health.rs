@@ -50,7 +50,8 @@ pub(crate) fn run(args: &HealthArgs, io: &mut Io<'_>) -> Result<Exit, Failure> {
             Endpoint::of_listener(&url.unwrap_or_default())?
         }
     };
-    let (client, url) = (endpoint.client(&args.tls, io)?, format!("{}readyz", endpoint.url));
+    let client = endpoint.client(&args.tls, io)?;
+    let url = format!("{}readyz", endpoint.url);
     let result = runtime()?.block_on(async { client.get(&url).timeout(TIMEOUT).send().await });
     match result {
         Ok(response) if response.status().is_success() => {

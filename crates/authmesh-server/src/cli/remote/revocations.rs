@@ -133,7 +133,8 @@ fn list(args: &RevocationsListArgs, io: &mut Io<'_>) -> Result<Exit, Failure> {
         .kind
         .as_ref()
         .map_or_else(String::new, |kind| format!("&kind={kind}"));
-    let (mut entries, mut next) = (Vec::new(), None::<String>);
+    let mut entries = Vec::new();
+    let mut next = None::<String>;
     loop {
         let remaining = args.limit - entries.len() as u64;
         let after = next.as_ref().map_or_else(String::new, |next| format!("&after={next}"));

@@ -130,7 +130,8 @@ impl Cmd {
     }
 
     fn run_with_stdin(&self, stdin: &mut dyn Read) -> CommandOutput {
-        let (mut stdout, mut stderr) = (Vec::new(), Vec::new());
+        let mut stdout = Vec::new();
+        let mut stderr = Vec::new();
         let line = std::iter::once("authmesh")
             .chain(self.args.iter().map(String::as_str))
             .map(OsString::from);

@@ -76,7 +76,8 @@ impl Stub {
         let seen = Arc::new(Mutex::new(Vec::new()));
         let log = Arc::clone(&seen);
         let app = Router::new().fallback(move |request: Request| {
-            let (responses, log) = (Arc::clone(&responses), Arc::clone(&log));
+            let responses = Arc::clone(&responses);
+            let log = Arc::clone(&log);
             async move { respond(request, &responses, &log).await }
         });
 

@@ -64,7 +64,8 @@ fn help_and_version_succeed() {
 #[test]
 fn help_lists_every_command_under_one_task() {
     use clap::CommandFactory as _;
-    let (short, long) = (authmesh(&["-h"]).run().stdout, authmesh(&["--help"]).run().stdout);
+    let short = authmesh(&["-h"]).run().stdout;
+    let long = authmesh(&["--help"]).run().stdout;
     assert!(
         short.lines().count() <= 24 && short.lines().all(|line| line.len() <= 80),
         "{short}"

@@ -187,7 +187,8 @@ fn check_issuers(settings: &ValueMap, problems: &mut Diagnostics, warnings: &mut
         }
         issuers::check_preset(index, settings, problems);
         issuers::check(index, settings, problems, warnings);
-        let (total, connect) = (path("http.total_timeout"), path("http.connect_timeout"));
+        let total = path("http.total_timeout");
+        let connect = path("http.connect_timeout");
         check_at_least(settings, problems, &total, &connect);
     }
     issuers::check_opaque(settings, problems);

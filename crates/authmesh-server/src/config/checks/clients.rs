@@ -10,7 +10,8 @@ const FOLLOWERS: &str = "server.followers";
 const MAY_SIGN_OUT: &str = "server.followers_may_sign_out";
 
 pub(crate) fn check(settings: &ValueMap, problems: &mut Diagnostics, warnings: &mut Diagnostics) {
-    let (followers, may_sign_out) = (settings.list(FOLLOWERS), settings.list(MAY_SIGN_OUT));
+    let followers = settings.list(FOLLOWERS);
+    let may_sign_out = settings.list(MAY_SIGN_OUT);
     let mut report = |setting: &str, number: usize, message: &str| {
         problems.push(settings.location(setting), format!("{setting}[{number}]"), message);
     };

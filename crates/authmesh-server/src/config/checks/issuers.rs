@@ -274,7 +274,8 @@ fn check_credentials(
     let has_client = client_keys
         .iter()
         .any(|key| settings.is_set(&path(&format!("upstream.{key}"))));
-    let (token, endpoint) = (path("upstream.token_file"), path("upstream.endpoint"));
+    let token = path("upstream.token_file");
+    let endpoint = path("upstream.endpoint");
     if settings.is_set(&token) {
         if has_client {
             let message = "and a client are both set, but the node can use only one of them. Remove the other.";
@@ -303,18 +304,18 @@ fn check_client(
     problems: &mut Diagnostics,
     warnings: &mut Diagnostics,
 ) {
-    let (client, key_file) = (path("upstream.client_id"), path("upstream.private_key_file"));
-    let (secret, file) = (path("upstream.client_secret"), path("upstream.client_secret_file"));
+    let client = path("upstream.client_id");
+    let key_file = path("upstream.private_key_file");
+    let secret = path("upstream.client_secret");
+    let file = path("upstream.client_secret_file");
     if !settings.is_set(&client) {
         let message = "is missing: introspection endpoints require authentication. Set the client ID that you have \
                        registered there.";
         problems.push(settings.location(&mode_path(path, settings)), client, message);
     }
-    let (has_secret, has_file, has_private_key) = (
-        settings.is_set(&secret),
-        settings.is_set(&file),
-        settings.is_set(&key_file),
-    );
+    let has_secret = settings.is_set(&secret);
+    let has_file = settings.is_set(&file);
+    let has_private_key = settings.is_set(&key_file);
     if has_secret && has_file {
         let message = "is ignored, because the variable with the secret takes precedence. Remove one of the two.";
         warnings.report(settings, &file, message);
@@ -337,7 +338,8 @@ fn check_client(
     {
         problems.report(settings, &key_file, message);
     }
-    let (endpoint, audience) = (path("upstream.endpoint"), path("upstream.assertion_audience"));
+    let endpoint = path("upstream.endpoint");
+    let audience = path("upstream.assertion_audience");
     if has_private_key && settings.is_set(&endpoint) && !settings.is_set(&audience) {
         let message = "is missing: with upstream.endpoint, also set the audience of the client assertion, usually the \
                        issuer.";

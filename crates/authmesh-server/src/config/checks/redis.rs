@@ -52,7 +52,8 @@ pub(crate) fn check(settings: &ValueMap, problems: &mut Diagnostics, warnings: &
 }
 
 fn check_client_cert_pair(settings: &ValueMap, problems: &mut Diagnostics) {
-    let (cert, key) = ("redis.client_cert_file", "redis.client_key_file");
+    let cert = "redis.client_cert_file";
+    let key = "redis.client_key_file";
     for (setting, counterpart) in [(cert, key), (key, cert)] {
         if settings.is_set(setting) && !settings.is_set(counterpart) {
             let message = format!("is set, but {counterpart} is not: mutual TLS needs both.");

@@ -122,7 +122,8 @@ fn check_reachable(settings: &ValueMap, index: usize, problems: &mut Diagnostics
         };
         let host = setting_name(*earlier_index, "host");
         let methods = setting_name(*earlier_index, "methods");
-        let (earlier_methods, own_methods) = (settings.list(&methods), settings.list(&setting_name(index, "methods")));
+        let earlier_methods = settings.list(&methods);
+        let own_methods = settings.list(&setting_name(index, "methods"));
         let covers_host = settings
             .text(&host)
             .is_none_or(|host| settings.text(&setting_name(index, "host")) == Some(host));

@@ -295,7 +295,8 @@ enum TrailingComment {
 
 /// Finds a comment outside of quotation marks.
 fn find_comment(value: &str) -> Option<TrailingComment> {
-    let (mut quote, mut previous) = (None, ' ');
+    let mut quote = None;
+    let mut previous = ' ';
     let mut rest = value.chars();
     while let Some(c) = rest.next() {
         match quote {

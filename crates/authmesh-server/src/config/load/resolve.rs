@@ -89,7 +89,9 @@ pub(crate) fn resolve(
         if instances.len() < repeated.min && !is_own_issuer && !inputs.malformed.contains(repeated.name) {
             match file {
                 Some(file) => {
-                    let (path, line, column) = (Arc::clone(&file.name), None, None);
+                    let path = Arc::clone(&file.name);
+                    let line = None;
+                    let column = None;
                     let location = Location::File { path, line, column };
                     resolver.problems.push(location, repeated.name, repeated.advice);
                 }

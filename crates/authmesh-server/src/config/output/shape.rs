@@ -197,10 +197,8 @@ fn no_stray_punctuation() -> PatternCheck {
 /// Matches a separator, a backslash or an unpaired quotation mark at the start or the end.
 fn stray_punctuation() -> String {
     let unpaired = |quote: char| {
-        let (rest, pairs) = (
-            format!("[^{quote}]*"),
-            format!("(?:[^{quote}]*{quote}[^{quote}]*{quote})*"),
-        );
+        let rest = format!("[^{quote}]*");
+        let pairs = format!("(?:[^{quote}]*{quote}[^{quote}]*{quote})*");
         format!("|^{quote}{pairs}{rest}$|^{pairs}{rest}{quote}$")
     };
     let quotes: String = QUOTES.into_iter().map(unpaired).collect();
@@ -208,7 +206,8 @@ fn stray_punctuation() -> String {
 }
 
 fn header_name() -> Vec<PatternCheck> {
-    let (names, prefixes) = (RESERVED_HEADERS.join("|"), RESERVED_PREFIXES.join("|"));
+    let names = RESERVED_HEADERS.join("|");
+    let prefixes = RESERVED_PREFIXES.join("|");
     vec![
         must_not_match(format!("[^{TCHAR}]"), "X Auth"),
         must_not_match(format!("(?i)^(?:(?:{names})$|(?:{prefixes}))"), "Host"),
@@ -229,7 +228,8 @@ fn certificate_header() -> Vec<PatternCheck> {
         .into_iter()
         .filter(|prefix| *prefix != FORWARDED_PREFIX)
         .collect();
-    let (names, prefixes) = (RESERVED_HEADERS.join("|"), prefixes.join("|"));
+    let names = RESERVED_HEADERS.join("|");
+    let prefixes = prefixes.join("|");
     // RE2 has no lookbehind, so this spells out "does not end in cert".
     let not_cert = "(?:.{0,3}|.*(?:[^t]|[^r]t|[^e]rt|[^c]ert))$";
     vec![
@@ -242,7 +242,8 @@ fn certificate_header() -> Vec<PatternCheck> {
 }
 
 fn claim_header() -> Vec<PatternCheck> {
-    let (names, prefixes) = (RESERVED_HEADERS.join("|"), RESERVED_PREFIXES.join("|"));
+    let names = RESERVED_HEADERS.join("|");
+    let prefixes = RESERVED_PREFIXES.join("|");
     vec![
         must_match(format!("^[a-z][a-z0-9_-]{{0,63}}(?:=[{TCHAR}]{{1,128}})?$"), "Roles"),
         must_not_match(format!("(?i)=(?:(?:{names})$|(?:{prefixes}))"), "roles=Host"),

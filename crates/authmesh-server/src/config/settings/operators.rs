@@ -107,7 +107,8 @@ pub(crate) fn read_operators(path: &Path) -> Result<Vec<Operator>, String> {
 
 /// Returns the valid operators, and an error for each invalid line.
 fn parse(text: &str) -> (Vec<Operator>, Vec<String>) {
-    let (mut operators, mut errors) = (Vec::<Operator>::new(), Vec::new());
+    let mut operators = Vec::<Operator>::new();
+    let mut errors = Vec::new();
     let lines = text
         .lines()
         .flat_map(|line| line.split('\r'))

@@ -26,7 +26,8 @@ fn defaults_and_examples_are_valid() {
 fn table_matches_the_order_of_sections() {
     let mut seen = Vec::new();
     for setting in SETTINGS.iter() {
-        let (path, section) = (setting.path, setting.section());
+        let path = setting.path;
+        let section = setting.section();
         assert!(SECTIONS.iter().any(|s| s.path == section), "{path} has no section");
         assert!(setting.doc.ends_with('.'), "{path}: the description must be a sentence");
         if seen.last() != Some(&section) {

@@ -142,7 +142,8 @@ fn issuers_are_checked() {
 fn defaults_adjust_to_related_settings() {
     let seconds = |text: &str| -> Vec<u64> {
         let issuer = load(text).config.issuers.remove(0);
-        let (http, keys) = (issuer.http, issuer.keys.policy);
+        let http = issuer.http;
+        let keys = issuer.keys.policy;
         let all = [
             http.connect_timeout,
             http.total_timeout,

@@ -474,7 +474,8 @@ impl RevokeRequest {
         if let Some(broad) = broad
             && !confirm.is_some_and(|confirm| is_confirmation(&broad.confirmation, confirm))
         {
-            let (has_confirm, is_permanent) = (confirm.is_some(), self.revokes_all_api_keys(node));
+            let has_confirm = confirm.is_some();
+            let is_permanent = self.revokes_all_api_keys(node);
             let problem = broad.into_problem(&node.mesh, target, has_confirm, is_permanent);
             return Err(problem.await);
         }

@@ -164,10 +164,8 @@ impl WatchedFiles {
             return;
         };
         status.trouble = error.map(str::to_owned);
-        let (path, cause) = (
-            status.file.clone(),
-            error.map(|error| format!("{error}. Keeping the current {}", file.label)),
-        );
+        let path = status.file.clone();
+        let cause = error.map(|error| format!("{error}. Keeping the current {}", file.label));
         // Several settings can name one file. The first that cannot use it speaks for all.
         let failing = statuses
             .values()
@@ -202,7 +200,8 @@ impl WatchedFiles {
             check(setting("ca_file"), &redis.ca_file, "list of certificates", |path| {
                 read_certificates(path).map(drop)
             });
-            let (cert_file, key_file) = (&redis.client_cert_file, &redis.client_key_file);
+            let cert_file = &redis.client_cert_file;
+            let key_file = &redis.client_key_file;
             check(setting("client_cert_file"), cert_file, "certificate", check_certificate);
             check(setting("client_key_file"), key_file, "private key", check_private_key);
         }

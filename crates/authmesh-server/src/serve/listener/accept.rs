@@ -56,7 +56,8 @@ pub(crate) async fn serve<F: FastPath>(
         .timer(TokioTimer::new())
         .max_concurrent_streams(256)
         .max_header_list_size(u32::try_from(limits.max_header_bytes()).unwrap_or(u32::MAX));
-    let (builder, uses_tls) = (Arc::new(builder), certificate.is_some());
+    let builder = Arc::new(builder);
+    let uses_tls = certificate.is_some();
     let header_limit = Arc::new(HeaderLimit::new(mesh.clone(), &limits));
     let permits = Arc::new(ConnectionPermits::new(&limits));
     let serve_overflow = middleware::from_fn_with_state(Arc::clone(&permits), slots::serve_overflow::<F>);
@@ -100,7 +101,9 @@ pub(crate) async fn serve<F: FastPath>(
         let activity = Arc::new(Activity::default());
         let handler_activity = Arc::clone(&activity);
         let handler = service_fn(move |request| {
-            let (service, guard, overflow) = (Arc::clone(&service), handler_activity.begin_request(), overflow.clone());
+            let service = Arc::clone(&service);
+            let guard = handler_activity.begin_request();
+            let overflow = overflow.clone();
             async move {
                 let add_extensions = |extensions: &mut Extensions| {
                     extensions.insert(PeerAddr(peer));
@@ -120,9 +123,11 @@ pub(crate) async fn serve<F: FastPath>(
                 Ok::<_, Infallible>(response)
             }
         });
-        let (builder, header_limit, certificate) =
-            (Arc::clone(&builder), Arc::clone(&header_limit), certificate.clone());
-        let (stop, permits) = (stop.clone(), Arc::clone(&permits));
+        let builder = Arc::clone(&builder);
+        let header_limit = Arc::clone(&header_limit);
+        let certificate = certificate.clone();
+        let stop = stop.clone();
+        let permits = Arc::clone(&permits);
         connections.spawn(async move {
             // An overflow permit expires unless it becomes a regular one in time.
             let mut permit_expiry = pin!(permit.expired());

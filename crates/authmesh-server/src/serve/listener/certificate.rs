@@ -68,10 +68,12 @@ impl ServerCertificate {
 
     /// Reloads the files and checks the dates, for as long as `files` are watched. Open connections are not affected.
     pub(crate) fn watch(self: &Arc<Self>, files: &WatchedFiles, mesh: &AuthMesh) {
-        let (key_file, content) = (self.settings.key_file.clone(), Version::clone(&self.current.load()));
+        let key_file = self.settings.key_file.clone();
+        let content = Version::clone(&self.current.load());
         let read = move |cert_file: &Path| Version::read(cert_file, &key_file);
         let file = WatchedFile::new("tls.cert_file", &self.settings.cert_file, "certificate", content, read);
-        let (this, verifier) = (Arc::clone(self), mesh.verifier());
+        let this = Arc::clone(self);
+        let verifier = mesh.verifier();
         files.watch(file.with_companion(self.settings.key_file.clone()), move |version| {
             if let Some(error) = version.obstacle_to_replacing(&this.current.load(), verifier.unix_time()) {
                 return Err(format!("names a certificate that {error}"));
@@ -79,7 +81,8 @@ impl ServerCertificate {
             this.current.store(Arc::new(version.clone()));
             Ok(())
         });
-        let (this, mesh) = (Arc::clone(self), mesh.clone());
+        let this = Arc::clone(self);
+        let mesh = mesh.clone();
         keep_checking(files.stop_token(), move || {
             let now = mesh.verifier().unix_time();
             mesh.set_problem(CERTIFICATE_INVALID, None, this.date_error(now).as_deref());

@@ -30,7 +30,9 @@ impl Startup {
     /// Begins the phase. If Redis or an issuer is unavailable, the start-up times out and the node recovers later.
     pub(crate) fn begin(mesh: &AuthMesh, stop: &CancellationToken) -> Self {
         let startup = Self::default();
-        let (task_startup, mesh, stop) = (startup.clone(), mesh.clone(), stop.clone());
+        let task_startup = startup.clone();
+        let mesh = mesh.clone();
+        let stop = stop.clone();
         task::spawn(async move {
             stop.run_until_cancelled(task_startup.wait_for_node(&mesh)).await;
             task_startup.serving.cancel();

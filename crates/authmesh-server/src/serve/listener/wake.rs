@@ -55,7 +55,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn future_is_polled_only_after_its_own_waker_fires() {
-        let (polls, ready) = (Cell::new(0), Notify::new());
+        let polls = Cell::new(0);
+        let ready = Notify::new();
         let mut notified = pin!(ready.notified());
         let rare = poll_on_wake(poll_fn(|cx| {
             polls.set(polls.get() + 1);

@@ -108,7 +108,8 @@ impl IssuerClients {
     }
 
     pub(crate) fn key_source(&self) -> Result<HttpKeySource, ServeError> {
-        let (issuer, http) = (&self.issuer, &self.http);
+        let issuer = &self.issuer;
+        let http = &self.http;
         match (&issuer.jwks_url, preset(issuer)?) {
             (Some(url), _) => HttpKeySource::jwks_url(url, http),
             (None, Some(preset)) => preset.key_source(http),
@@ -119,7 +120,8 @@ impl IssuerClients {
 
     /// Creates the introspection or userinfo client.
     pub(crate) fn token_source(&self, upstream: &IssuerUpstream) -> Result<Arc<dyn TokenSource>, ServeError> {
-        let (issuer, http) = (&self.issuer, &self.http);
+        let issuer = &self.issuer;
+        let http = &self.http;
         if issuer.validate.or_recheck(issuer.recheck) == Validate::Userinfo {
             let source = match (&upstream.endpoint, preset(issuer)?) {
                 (Some(url), _) => UserInfo::at(url, http),
@@ -211,10 +213,8 @@ impl IssuerClients {
             Some(url) => sign_out.client_at(url, auth),
             None => sign_out.client_of(&issuer.url, auth),
         };
-        let (scope, audience) = (
-            or_preset(&settings.scope, plan.scope.clone()),
-            or_preset(&settings.audience, plan.audience.clone()),
-        );
+        let scope = or_preset(&settings.scope, plan.scope.clone());
+        let audience = or_preset(&settings.audience, plan.audience.clone());
         let sign_out = Arc::new(with_client.map_err(|error| fail(&error))?.access(scope, audience));
         let sign_out_handle = Arc::clone(&sign_out);
         let secret_file = settings.client_secret_file.as_deref();

@@ -110,7 +110,8 @@ pub(crate) fn builder(
 
 /// Lets the node accept an issuer's logout tokens, if they are configured.
 fn accept_logouts(mut builder: Builder, clients: &IssuerClients) -> Result<Builder, ServeError> {
-    let (issuer, logout) = (&clients.issuer, &clients.issuer.logout);
+    let issuer = &clients.issuer;
+    let logout = &clients.issuer.logout;
     if logout.client_ids.is_empty() {
         return Ok(builder);
     }

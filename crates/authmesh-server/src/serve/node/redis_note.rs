@@ -142,7 +142,8 @@ impl RedisNote {
 
     /// Rewrites the note whenever the revocations change, until `stop` is cancelled.
     pub(super) async fn keep_updated(self, mesh: AuthMesh, stop: CancellationToken) {
-        let (mut attempted_revision, mut written_revision) = (None, None);
+        let mut attempted_revision = None;
+        let mut written_revision = None;
         let mut delay = POLL_INTERVAL;
         while stop.run_until_cancelled(tokio::time::sleep(delay)).await.is_some() {
             delay = POLL_INTERVAL;
@@ -156,7 +157,8 @@ impl RedisNote {
                 delay = OUTAGE_POLL_INTERVAL;
                 continue;
             }
-            let (note, mesh) = (self.clone(), mesh.clone());
+            let note = self.clone();
+            let mesh = mesh.clone();
             let write = move || {
                 let (summary, is_final) = mesh.revocation_summary();
                 note.write(&summary).map(|()| is_final)
@@ -198,7 +200,8 @@ impl RedisNote {
             ..self.content.clone()
         };
         // Other nodes on this machine may write the same file.
-        let (json, suffix) = (serde_json::to_vec(&note)?, format!(".{}.new", std::process::id()));
+        let json = serde_json::to_vec(&note)?;
+        let suffix = format!(".{}.new", std::process::id());
         authmesh_core::replace_file(&self.path, &suffix, 0o600, |mut file| file.write_all(&json))
     }
 }

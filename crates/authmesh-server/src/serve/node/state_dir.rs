@@ -162,7 +162,8 @@ pub(crate) fn apply_defaults_in(
         }
         return Ok(());
     };
-    let (snapshot, ring) = (folder.join(SNAPSHOT_FILE), folder.join(GENERATED_RING_FILE));
+    let snapshot = folder.join(SNAPSHOT_FILE);
+    let ring = folder.join(GENERATED_RING_FILE);
     let needs_ring = config.cluster.key_ring_file.is_none();
     // An error counts as an existing snapshot, because an inaccessible directory may contain one.
     if !snapshot.try_exists().unwrap_or(true) {

@@ -52,7 +52,10 @@ pub(crate) struct AmbiguousRequest(pub(crate) &'static str);
 
 impl<'a> OriginalRequest<'a> {
     pub(crate) fn parse(headers: &'a HeaderMap) -> Result<Self, AmbiguousRequest> {
-        let (mut method, mut uri, mut url, mut scheme) = (None, None, None, None);
+        let mut method = None;
+        let mut uri = None;
+        let mut url = None;
+        let mut scheme = None;
         let mut schemes_differ = false;
         for (name, value) in headers {
             let field = match name.as_str() {
@@ -169,7 +172,8 @@ impl<'a> OriginalRequest<'a> {
     /// Returns the method and URI that a DPoP proof must match, or `None` if the proxy does not send all parts. The
     /// proxy's scheme and host are wrong if an earlier proxy terminates TLS, so any configured `origins` replace them.
     pub(crate) fn proof_target<'b>(&'b self, origins: &'b [String]) -> Option<(&'b str, RequestUri<'b>)> {
-        let (method, target) = (self.method()?, self.target()?);
+        let method = self.method()?;
+        let target = self.target()?;
         let proxy_origin = self.origin();
         let (scheme, authority) = match self.public_origin(proxy_origin, origins) {
             Some(origin) => split_url(origin).ok()?.0?,
@@ -463,7 +467,8 @@ mod tests {
             );
         }
         // An earlier proxy terminates TLS, or replaces the host.
-        let (host, proto) = (("x-forwarded-host", "api.example.com"), ("x-forwarded-proto", "http"));
+        let host = ("x-forwarded-host", "api.example.com");
+        let proto = ("x-forwarded-proto", "http");
         for list in [
             &[traefik[0], proto, host, traefik[3]][..],
             &[traefik[0], host, traefik[3]],

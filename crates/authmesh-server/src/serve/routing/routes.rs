@@ -196,7 +196,8 @@ impl Routes {
             return Match::Yes;
         }
         let head_rules = self.rules.iter().filter(|other| other.lists_method(HEAD));
-        let (prefix, ignore_case) = (rule.path.as_str(), true);
+        let prefix = rule.path.as_str();
+        let ignore_case = true;
         let head_rules = head_rules.filter(|other| covers(prefix, other.path.as_str().as_bytes(), ignore_case));
         let matches = head_rules.map(|other| match other.path.covers(path) & modes {
             0 => Match::No,
@@ -220,7 +221,8 @@ impl Routes {
         matches: &mut Vec<(usize, MatchModes)>,
     ) {
         let first_new = matches.len();
-        let (mut undecided_modes, mut excluded_modes) = (self.modes, 0);
+        let mut undecided_modes = self.modes;
+        let mut excluded_modes = 0;
         for rule in &self.rules {
             let modes = rule.path.covers(path) & undecided_modes;
             let outcome = match rule.matches(original, method) {

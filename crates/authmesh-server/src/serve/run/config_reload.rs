@@ -204,7 +204,8 @@ const fn is_in_file(entry: &EffectiveSetting) -> bool {
 
 /// Lists the changed settings that are not reloadable. Omits defaults, which change only with a setting in the file.
 fn settings_that_need_a_restart<'a>(old: &'a [EffectiveSetting], new: &'a [EffectiveSetting]) -> BTreeSet<&'a str> {
-    let (old_values, new_values) = (values(old), values(new));
+    let old_values = values(old);
+    let new_values = values(new);
     let in_file = new.iter().chain(old).filter(|entry| is_in_file(entry));
     in_file
         .map(|entry| entry.setting.as_str())

@@ -75,7 +75,8 @@ impl RunningNode {
         );
         let mut listeners = vec![task::spawn(forward_auth)];
         let mut serve = |name, socket, router, connections| {
-            let (service, limits) = (<ListenerService>::new(router), limits.without_overflow(connections));
+            let service = <ListenerService>::new(router);
+            let limits = limits.without_overflow(connections);
             listeners.push(task::spawn(accept::serve(
                 socket,
                 certificate_for(name),

@@ -70,7 +70,8 @@ pub(crate) async fn run(
     let sockets = Sockets::bind(config, state.has_generated_credential, &watched).await?;
     // The addresses of the listeners for forward auth, the admin API and back-channel logout.
     let address = sockets.forward_address()?;
-    let (admin, logout) = (sockets.admin_address(), sockets.logout_address());
+    let admin = sockets.admin_address();
+    let logout = sockets.logout_address();
     // Before the node starts, which can take long, so that no command uses the addresses of an earlier process.
     if let Some(folder) = &state.folder {
         let file = NodeFile::new(
@@ -108,7 +109,8 @@ pub(crate) async fn run(
     }
     let running_node = RunningNode::start(node, sockets, settings, limits);
     if let Some((path, forward)) = loaded.file.as_deref().zip(running_node.forward_state.clone()) {
-        let (started_with, mesh) = (loaded.clone(), mesh.clone());
+        let started_with = loaded.clone();
+        let mesh = mesh.clone();
         ConfigReloader {
             started_with,
             forward,

@@ -41,7 +41,8 @@ impl MountedFile {
 
     fn publish(&mut self, text: &str) {
         self.version += 1;
-        let (name, at) = (format!("..{}", self.version), self.folder.path());
+        let name = format!("..{}", self.version);
+        let at = self.folder.path();
         std::fs::create_dir(at.join(&name)).unwrap();
         std::fs::write(at.join(&name).join("file"), text).unwrap();
         std::os::unix::fs::symlink(&name, at.join("..data_tmp")).unwrap();
@@ -83,7 +84,8 @@ async fn status(router: &Router, headers: &[(&str, &str)]) -> u16 {
 
 #[tokio::test]
 async fn a_removed_operator_loses_all_rights() {
-    let (setup, files) = (TestServer::new(&[]).await, WatchedFiles::default());
+    let setup = TestServer::new(&[]).await;
+    let files = WatchedFiles::default();
     let mut operators = MountedFile::new(&format!("{ANN}\n{BEN}\n"));
     let config = with_file("ADMIN_OPERATORS_FILE", &operators.path(), &[]);
     let access = load_access(&config, &files).unwrap();
@@ -125,7 +127,8 @@ async fn a_removed_operator_loses_all_rights() {
 
 #[tokio::test]
 async fn credentials_of_the_listeners_can_be_replaced() {
-    let (setup, files) = (TestServer::new(&[]).await, WatchedFiles::default());
+    let setup = TestServer::new(&[]).await;
+    let files = WatchedFiles::default();
     let mut file = MountedFile::new("the-former-credential");
     let config = with_file("ADMIN_TOKEN_FILE", &file.path(), &[]);
     let access = load_access(&config, &files).unwrap();
@@ -153,10 +156,8 @@ pub(super) async fn issuer_with_private_authority() -> String {
         .with_no_client_auth()
         .with_single_cert(vec![certificate.unwrap()], key.unwrap())
         .unwrap();
-    let (acceptor, listener) = (
-        TlsAcceptor::from(Arc::new(tls)),
-        TcpListener::bind("127.0.0.1:0").await.unwrap(),
-    );
+    let acceptor = TlsAcceptor::from(Arc::new(tls));
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("https://{}/keys", listener.local_addr().unwrap());
     tokio::spawn(async move {
         loop {
@@ -183,7 +184,8 @@ async fn the_bearer_token_for_introspection_can_be_replaced() {
         async { axum::Json(json!({ "active": false })) }
     });
     let endpoint = format!("{}/introspect", serve(app).await);
-    let (mut token, files) = (MountedFile::new("first\n"), WatchedFiles::default());
+    let mut token = MountedFile::new("first\n");
+    let files = WatchedFiles::default();
     let more = [
         ("ISSUERS_0_VALIDATE", "introspection"),
         ("ISSUERS_0_UPSTREAM_ENDPOINT", &endpoint),
@@ -202,7 +204,8 @@ async fn the_bearer_token_for_introspection_can_be_replaced() {
 #[tokio::test]
 async fn ca_file_of_an_issuer_can_be_replaced() {
     let root = include_str!("../../../../authmesh-oidc/tests/tls/root.pem");
-    let (url, files) = (issuer_with_private_authority().await, WatchedFiles::default());
+    let url = issuer_with_private_authority().await;
+    let files = WatchedFiles::default();
     let mut file = MountedFile::new(include_str!("../../config/tests/certificate.pem"));
     let own = [("ISSUERS_0_JWKS_URL", url.as_str())];
     let config = with_file("ISSUERS_0_HTTP_CA_FILE", &file.path(), &own);

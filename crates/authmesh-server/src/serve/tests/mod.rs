@@ -272,11 +272,9 @@ async fn the_first_matching_route_decides() {
         ("ROUTES_2_ANY_SCOPE", "read,write"),
     ])
     .await;
-    let (reader, writer, unscoped) = (
-        setup.token("r", "read"),
-        setup.token("w", "write audit"),
-        setup.token("n", ""),
-    );
+    let reader = setup.token("r", "read");
+    let writer = setup.token("w", "write audit");
+    let unscoped = setup.token("n", "");
     let cases = [
         (&reader, "POST", "shop.example", "/admin/x", 403),
         (&reader, "POST", "SHOP.example:443", "/admin", 403),

@@ -166,7 +166,8 @@ struct Mock<T>(Arc<Mutex<Conditions>>, T);
 
 impl Clock for Mock<(Instant, Unix)> {
     fn now(&self) -> Now {
-        let (elapsed, started_at) = (self.1.0.elapsed(), self.1.1);
+        let elapsed = self.1.0.elapsed();
+        let started_at = self.1.1;
         Now {
             boot: Moment::ORIGIN.plus(Duration::from_secs(1000) + elapsed),
             wall: started_at + elapsed.as_secs() + self.0.lock().clock_lead_seconds,
@@ -344,7 +345,8 @@ struct Environment {
 impl Environment {
     fn new() -> Self {
         // The nodes' clocks start ahead of the issuer's, so that every token needs a recheck.
-        let (started, hub) = ((Instant::now(), now() + 300), Hub::new());
+        let started = (Instant::now(), now() + 300);
+        let hub = Hub::new();
         let redis_clock = Arc::new(Mock(Arc::default(), started));
         let this = Self {
             conditions: Arc::default(),
@@ -443,11 +445,9 @@ impl Fixture {
         let app = issuer.router();
         tokio::spawn(async move { axum::serve(issuer_listener, app).await.unwrap() });
 
-        let (metrics, files, jwks) = (
-            Metrics::new().unwrap(),
-            WatchedFiles::default(),
-            fetch_jwks(&issuer).await,
-        );
+        let metrics = Metrics::new().unwrap();
+        let files = WatchedFiles::default();
+        let jwks = fetch_jwks(&issuer).await;
         let ring = || KeyRing::new([1; 32], [[2; 32]]).unwrap();
         let redis = || Arc::clone(&environment.redis);
         let builder = |name, index: usize| {
@@ -461,7 +461,8 @@ impl Fixture {
                 )
                 .gossip(Arc::clone(&environment.gossip[index]) as _)
         };
-        let (rules, keys) = (Rules::for_audiences(["dev-api"]), || FixedKeys::new(jwks.clone()));
+        let rules = Rules::for_audiences(["dev-api"]);
+        let keys = || FixedKeys::new(jwks.clone());
         let mut recheck_rules = UpstreamRules::recheck_every(RECHECK_LIFETIME);
         // The rechecks of a single token fall behind long before they open the circuit breaker.
         recheck_rules.failures = 20;
@@ -502,7 +503,8 @@ impl Fixture {
         let member = builder("b", 1)
             .clock(Arc::new(Mock(Arc::default(), environment.started)))
             .issuer("https://other.test", Arc::new(keys()), rules);
-        let (member, tokens) = (member.start().await.unwrap(), table.on(&mesh).await.unwrap());
+        let member = member.start().await.unwrap();
+        let tokens = table.on(&mesh).await.unwrap();
         let password_file = WatchedFile::new(
             "redis.password_file",
             environment.path("password"),
@@ -512,7 +514,8 @@ impl Fixture {
         );
         files.watch(password_file, |()| Ok(()));
 
-        let (forward_listener, admin_listener) = (bind().await, bind().await);
+        let forward_listener = bind().await;
+        let admin_listener = bind().await;
         let address = admin_listener.local_addr().unwrap();
         let config = format!(
             "admin.listen = \"{address}\"\ndanger.allow_http = true\n\
@@ -555,7 +558,8 @@ impl Fixture {
 
     /// Starts the part of the server that has problems of this kind. Its threads and waits would slow down other cases.
     async fn start_part(&mut self, environment: &Environment, kind: &'static ProblemKind) {
-        let (mesh, path) = (self.node.mesh.clone(), environment.path("watched.toml"));
+        let mesh = self.node.mesh.clone();
+        let path = environment.path("watched.toml");
         let started_with = Config::load(Some(&path), std::iter::empty()).unwrap();
         match kind.name {
             "restart_needed" => {
@@ -572,7 +576,8 @@ impl Fixture {
                 Arc::new(certificate.unwrap()).watch(&self.files, &mesh);
             }
             "audit_file_failing" | "log_lines_dropped" => {
-                let (lines, destination) = (self.lines.clone(), environment.mock(()));
+                let lines = self.lines.clone();
+                let destination = environment.mock(());
                 std::thread::spawn(move || lines.write_to(destination));
                 watch_queue(&mesh, self.files.stop_token(), kind, self.lines.clone());
             }
@@ -646,10 +651,8 @@ impl Fixture {
 
     /// Sends the traffic of one step. Its results do not matter.
     async fn send(&self, traffic: Traffic, step: u32) {
-        let (mesh, name) = (
-            &self.node.mesh,
-            format!("opaque-{}", crate::random::hex::<8>().unwrap()),
-        );
+        let mesh = &self.node.mesh;
+        let name = format!("opaque-{}", crate::random::hex::<8>().unwrap());
         let signed = || self.issuer.issue(&DevClaims::default(), DevAlg::Es256).unwrap();
         match traffic {
             Traffic::OpaqueSinceStart => drop(mesh.verifier().verify(&name).await),
@@ -834,7 +837,8 @@ fn every_problem_is_in_every_view_until_its_cause_is_removed() {
 
     // A failing case panics in its own thread, so that it does not hide the other cases.
     let fails = |(kind, case): &(&&'static ProblemKind, &Case)| {
-        let (kind, case) = (**kind, **case);
+        let kind = **kind;
+        let case = **case;
         let thread = std::thread::spawn(move || {
             let (log, _guard) = CapturedLog::begin();
             // Files are reloaded on the runtime's other threads, whose lines belong to the log too.

@@ -29,11 +29,9 @@ impl ReloadFixture {
         let mut started_with = Config::load(Some(&file.path()), env.iter().cloned()).unwrap();
         // As if it came from the state directory.
         started_with.config.cluster.key_ring_file = has_key_ring.then(|| "key-ring.toml".into());
-        let (forward, mesh, files) = (
-            Arc::clone(&setup.forward_state),
-            setup.mesh.clone(),
-            WatchedFiles::default(),
-        );
+        let forward = Arc::clone(&setup.forward_state);
+        let mesh = setup.mesh.clone();
+        let files = WatchedFiles::default();
         files.report_to(&mesh);
         ConfigReloader {
             started_with,

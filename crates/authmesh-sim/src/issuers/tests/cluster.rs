@@ -64,7 +64,8 @@ fn a_fetch_whose_node_dies_is_repeated_after_the_lock() {
     for mut script in warm_clusters(4, true) {
         let key = script.publish();
         script.send_everywhere(TOKENS, key);
-        let (holder, died_at) = (script.run_until_request(), script.now());
+        let holder = script.run_until_request();
+        let died_at = script.now();
         script.play(PlanEvent::Restart(holder, FOREVER_SECS));
         script.run_until_request();
         let gap = script.now() - died_at;
@@ -83,7 +84,8 @@ fn a_stalled_node_replaces_no_newer_jwks() {
         script.send_everywhere(8, second_key);
         let holder = script.run_until_request();
         // It stalls at some moment before the end of its refresh. Meanwhile the others see another rotation.
-        let (wait, stall_secs) = (script.rng.below(150 * MS), script.rng.between(2, 20));
+        let wait = script.rng.below(150 * MS);
+        let stall_secs = script.rng.between(2, 20);
         script.run(wait);
         script.play(PlanEvent::Stall(holder, stall_secs));
         script.run(1_400 * MS);
@@ -124,7 +126,8 @@ fn only_the_owners_finish_a_refresh_that_redis_stops_responding_to() {
 #[test]
 fn without_redis_only_the_owners_fetch() {
     for mut script in warm_clusters(4, false) {
-        let (key, published_at) = (script.publish(), script.now());
+        let key = script.publish();
+        let published_at = script.now();
         script.send_everywhere(TOKENS, key);
         script.run(10 * SECOND);
         assert!(script.requests_since(published_at) <= 3, "{}", script.requests());

@@ -182,7 +182,8 @@ impl Script {
     /// Sends forged tokens to random nodes, one per `interval`.
     fn flood(&mut self, interval: Nanos, duration: Nanos) {
         for n in 0..duration / interval {
-            let (node, key) = (self.rng.index(self.world.nodes.len()), self.forge());
+            let node = self.rng.index(self.world.nodes.len());
+            let key = self.forge();
             self.send_in(n * interval, node, key);
         }
     }
@@ -190,7 +191,8 @@ impl Script {
     /// Sends a token, and waits for its response.
     #[track_caller]
     fn verify(&mut self, node: usize, key: Key) -> Response {
-        let (earlier, now) = (self.responses().len(), self.now());
+        let earlier = self.responses().len();
+        let now = self.now();
         let find = |script: &Self| {
             let mut responses = script.responses()[earlier..].iter().copied();
             responses.find(|response| (response.node, response.key, response.arrived_at) == (node, key, now))
@@ -203,7 +205,8 @@ impl Script {
     /// Sends tokens to one node after the other until one is accepted. Returns how long that took.
     #[track_caller]
     fn time_until_accepted(&mut self, key: Key, pause: Nanos) -> Nanos {
-        let (start, mut node) = (self.now(), 0);
+        let start = self.now();
+        let mut node = 0;
         loop {
             let outcome = self.verify(node, key).outcome;
             if outcome == KeyOutcome::Accepted || self.now() > start + HOUR {

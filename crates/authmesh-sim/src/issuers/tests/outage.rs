@@ -115,7 +115,8 @@ fn an_owner_that_cannot_reach_the_issuer_stops_no_refresh() {
         let is_first = |node: &usize| script.world.owners_before(cache_id(*node)).is_empty();
         let first_owner = (0..NODES).find(is_first).unwrap();
         script.play(PlanEvent::CutOff(first_owner, FOREVER_SECS));
-        let (key, published_at) = (script.publish(), script.now());
+        let key = script.publish();
+        let published_at = script.now();
         for node in (0..NODES).filter(|node| *node != first_owner) {
             script.send_in(3 * MS, node, key);
         }
@@ -175,7 +176,8 @@ fn a_flood_of_unknown_kids_stays_within_the_clusters_budget() {
         let delay = script.time_until_accepted(key, 100 * MS);
         assert!(delay <= nanos(POLICY.unknown_kid_period) + 2 * SECOND, "{delay}");
         script.run(start + 120 * SECOND - script.now());
-        let (requests, budget) = (script.requests_since(start), 2 * POLICY.unknown_kid_burst + 12);
+        let requests = script.requests_since(start);
+        let budget = 2 * POLICY.unknown_kid_burst + 12;
         assert!(requests <= budget as usize, "{requests} requests in two minutes");
         script.assert_all_trust(key);
     }
@@ -187,10 +189,8 @@ fn without_redis_a_flood_stays_within_the_owners_budgets() {
         let start = script.now();
         script.flood(10 * MS, 60 * SECOND);
         script.run(60 * SECOND);
-        let (requests, budget) = (
-            script.requests_since(start),
-            POLICY.unknown_kid_burst - POLICY.reserve + 6,
-        );
+        let requests = script.requests_since(start);
+        let budget = POLICY.unknown_kid_burst - POLICY.reserve + 6;
         assert!(requests <= 3 * budget as usize, "{requests} requests in a minute");
     }
 }
@@ -205,7 +205,8 @@ fn an_outdated_cache_does_not_hide_a_new_key() {
         let wait = script.rng.between(530 * SECOND, SOFT_LIFETIME);
         script.run(wait);
         for node in 0..NODES {
-            let (wait, forged) = (script.rng.below(2 * SECOND), script.forge());
+            let wait = script.rng.below(2 * SECOND);
+            let forged = script.forge();
             script.send_in(wait, node, key);
             script.send_in(wait, node, forged);
         }
@@ -226,7 +227,8 @@ fn a_scheduled_fetch_bypasses_caches_under_a_lock() {
         // A first simulation without tokens shows when the refresh is sent. Until the token arrives, the second one is
         // identical.
         let (_, mut script) = behind_cache(seed);
-        let (holder, sent_at) = (script.run_until_request(), script.now());
+        let holder = script.run_until_request();
+        let sent_at = script.now();
         let (key, mut script) = behind_cache(seed);
         let node = (holder + 1 + script.rng.index(NODES - 1)) % NODES;
         // The token's node reads L2 just before the other one has its lock, and tries to take the lock just after.

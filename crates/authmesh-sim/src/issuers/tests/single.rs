@@ -238,10 +238,8 @@ fn a_flood_delays_a_new_key_by_one_period_at_most() {
         let delay = script.time_until_accepted(key, 100 * MS);
         assert!(delay <= nanos(POLICY.unknown_kid_period) + 350 * MS, "{delay}");
         script.run(start + 60 * SECOND - script.now());
-        let (requests, budget) = (
-            script.requests_since(start),
-            POLICY.unknown_kid_burst - POLICY.reserve + 6,
-        );
+        let requests = script.requests_since(start);
+        let budget = POLICY.unknown_kid_burst - POLICY.reserve + 6;
         assert!(requests <= budget as usize, "{requests} requests in a minute");
         script.verify(0, FIRST_KEY);
         script.assert_responses(FIRST_KEY, Accepted, 0);

@@ -378,7 +378,8 @@ impl World {
 
     /// How many revocations in Redis are not encrypted with the newest key.
     fn count_under_former_keys(&self) -> usize {
-        let (first_key, wall) = (self.ring.first().copied(), self.wall_time());
+        let first_key = self.ring.first().copied();
+        let wall = self.wall_time();
         self.channel_states()
             .map(|state| state.not_sealed_by(first_key, wall))
             .sum()

@@ -100,7 +100,8 @@ impl World {
     fn play_window(&mut self, window: &Window) {
         self.tally.windows += 1;
         self.trace.record(self.now, &[Topic::World], TRACE_CODE, || {
-            let (day, hour) = (window.at / 86_400, window.at / 3600 % 24);
+            let day = window.at / 86_400;
+            let hour = window.at / 3600 % 24;
             format!("== day {day}, {hour} h: {:?}", window.events)
         });
         self.scenario.faults_end = Nanos::MAX;
@@ -235,7 +236,8 @@ impl World {
 
     /// Runs until a new node is coherent.
     fn await_ready(&mut self, node: usize) {
-        let (mut since, mut awaits_audit) = (self.now.max(self.month.window_end), false);
+        let mut since = self.now.max(self.month.window_end);
+        let mut awaits_audit = false;
         while self.checker.violation.is_none() {
             let now = self.local_time(node);
             let is_ready = self.hosts[node].node.as_ref().is_none_or(|node| node.is_coherent(now));

@@ -27,7 +27,8 @@ impl<T: Gossip + ?Sized + 'static> Gossip for Faulty<T> {
     }
 
     fn broadcast(&self, item: Vec<u8>) {
-        let (inner, call) = (Arc::clone(&self.inner), Call::Broadcast(item.clone()));
+        let inner = Arc::clone(&self.inner);
+        let call = Call::Broadcast(item.clone());
         self.faults.send_message(call, move || inner.broadcast(item.clone()));
     }
 
@@ -52,7 +53,8 @@ impl<T: Gossip + ?Sized + 'static> Gossip for Faulty<T> {
     }
 
     fn suggest(&self, members: Vec<GossipPeer>) {
-        let (inner, call) = (Arc::clone(&self.inner), Call::Suggest(members.clone()));
+        let inner = Arc::clone(&self.inner);
+        let call = Call::Suggest(members.clone());
         self.faults.send_message(call, move || inner.suggest(members.clone()));
     }
 

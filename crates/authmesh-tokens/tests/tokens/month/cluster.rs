@@ -55,7 +55,10 @@ impl Cluster {
         }));
         let tables: Arc<Mutex<Vec<Option<Table>>>> = Arc::new(Mutex::new(vec![None; nodes]));
         let build = {
-            let (links, clocks, settings, tables) = (links.clone(), clocks.clone(), settings.clone(), tables.clone());
+            let links = links.clone();
+            let clocks = clocks.clone();
+            let settings = settings.clone();
+            let tables = tables.clone();
             move |node: usize, builder: Builder| {
                 let Settings { brand, longest } = *settings.lock().unwrap();
                 let table = Table::new(links[node].clone()).ring(key_ring()).brand(brand).unwrap();

@@ -51,7 +51,8 @@ impl Database {
 
     /// Everything is as it was when the last backup was made.
     pub(crate) async fn restore(&self) {
-        let (table, rows) = (MemoryStore::default(), self.backup.lock().unwrap().clone());
+        let table = MemoryStore::default();
+        let rows = self.backup.lock().unwrap().clone();
         for row in &rows {
             table.insert(row).await.unwrap();
         }

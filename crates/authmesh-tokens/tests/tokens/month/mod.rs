@@ -60,7 +60,8 @@ fn setting(name: &str, default: u64) -> u64 {
 
 #[test]
 fn every_promise_about_records_holds_for_a_month() {
-    let (seeds, from) = (setting("AUTHMESH_SEEDS", 1), setting("AUTHMESH_FROM", 0));
+    let seeds = setting("AUTHMESH_SEEDS", 1);
+    let from = setting("AUTHMESH_FROM", 0);
     let threads = std::thread::available_parallelism().map_or(1, usize::from) as u64;
     let played = std::thread::scope(|scope| {
         let threads = (0..threads).map(|thread| {
@@ -75,7 +76,8 @@ fn every_promise_about_records_holds_for_a_month() {
             .flat_map(|thread| thread.join().unwrap())
             .collect::<Vec<_>>()
     });
-    let (mut counters, mut violations) = (Counters::default(), Vec::new());
+    let mut counters = Counters::default();
+    let mut violations = Vec::new();
     for month in played {
         match month {
             Ok(month) => counters.add(&month),

@@ -72,7 +72,8 @@ impl Month {
             self.add(day + 11 * HOUR, Event::Deployment { changes_settings });
         }
         let at = day + rng.between(4 * HOUR, 20 * HOUR);
-        let (node, brief) = (rng.index(self.nodes), rng.between(1, 20 * MINUTE));
+        let node = rng.index(self.nodes);
+        let brief = rng.between(1, 20 * MINUTE);
         let long = rng.between(HOUR, 3 * DAY);
         match rng.below(16) {
             0 | 1 => self.add_fault(

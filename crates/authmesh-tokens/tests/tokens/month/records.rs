@@ -73,10 +73,8 @@ impl Users {
         let value = self.keys[key].issued.value.clone();
         let result = self.cluster.node(node).0.verifier().verify(&value).await;
         let known = &self.keys[key];
-        let (id, mut expected_validity) = (
-            known.issued.id,
-            self.expected_validity(known.expires_at, known.ended_at),
-        );
+        let id = known.issued.id;
+        let mut expected_validity = self.expected_validity(known.expires_at, known.ended_at);
         // An answer is kept for an hour, and expires by the clock that it was given by.
         let clock_changed = self.clock_changed[node] + HOUR > self.cluster.now();
         if expected_validity == Some(false) && known.ended_at.is_none() && clock_changed {
@@ -109,7 +107,8 @@ impl Users {
         let Some(node) = self.some_node() else { return Ok(()) };
         let (mesh, tokens) = self.cluster.node(node);
         let ExpectedToken { issued, .. } = &self.keys[key];
-        let (id, way) = (issued.id, self.rng.below(4));
+        let id = issued.id;
+        let way = self.rng.below(4);
         let revoked = match way {
             0 => Ok(mesh.revoke(Token::new(issued.value.as_bytes())).await.map(drop)),
             1 => Ok(mesh.revoke(JwtId::new(API_KEYS, id.to_string())).await.map(drop)),
@@ -169,12 +168,11 @@ impl Users {
             ended_at,
             ..
         } = &self.links[link];
-        let (id, value, expected_validity) = (
-            issued.id,
-            issued.value.clone(),
-            self.expected_validity(*expires_at, *ended_at),
-        );
-        let (tokens, others) = (self.tokens(one), self.tokens(other));
+        let id = issued.id;
+        let value = issued.value.clone();
+        let expected_validity = self.expected_validity(*expires_at, *ended_at);
+        let tokens = self.tokens(one);
+        let others = self.tokens(other);
         let uses = tokio::join!(tokens.consume("reset", &value), others.consume("reset", &value));
         self.note(|| {
             format!(
@@ -288,10 +286,8 @@ impl Users {
     /// Refreshes on a node. `None`: it is unable to.
     async fn refresh(&mut self, session: usize, value: usize) -> Result<Option<(usize, Issued)>, Violation> {
         let Some(node) = self.some_node() else { return Ok(None) };
-        let (id, shown) = (
-            self.sessions[session].issued.id,
-            self.sessions[session].values[value].0.clone(),
-        );
+        let id = self.sessions[session].issued.id;
+        let shown = self.sessions[session].values[value].0.clone();
         let result = self.tokens(node).refresh(&shown).await;
         self.note(|| format!("node {node} refreshes {id} by value {value}: {:?}", refusal(&result)));
         let what = format!("value {value} of the session {id}: {result:?}");
@@ -356,7 +352,8 @@ impl Users {
 
     /// Someone has copied a token whose successor was used.
     async fn reuse_token(&mut self, session: usize) -> Result<(), Violation> {
-        let (values, now) = (&self.sessions[session].values, self.cluster.now());
+        let values = &self.sessions[session].values;
+        let now = self.cluster.now();
         let is_spent = |value: usize| {
             values
                 .get(value + 1)
@@ -365,7 +362,8 @@ impl Users {
         let Some(stolen) = (0..values.len()).rfind(|value| is_spent(*value)) else {
             return Ok(());
         };
-        let (id, value) = (self.sessions[session].issued.id, values[stolen].0.clone());
+        let id = self.sessions[session].issued.id;
+        let value = values[stolen].0.clone();
         let Some(node) = self.some_node() else { return Ok(()) };
         let result = self.tokens(node).refresh(&value).await;
         self.note(|| {

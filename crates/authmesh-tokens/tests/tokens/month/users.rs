@@ -187,7 +187,8 @@ impl Users {
         for day in 0..ROW_RETENTION / DAY + 2 {
             self.cluster.sleep_until((DAYS + 4 + day) * DAY).await;
         }
-        let (now, rows) = (self.cluster.now(), self.cluster.database.rows().await);
+        let now = self.cluster.now();
+        let rows = self.cluster.database.rows().await;
         self.counters.purged += (before - rows.len().min(before)) as u64;
         for row in &rows {
             let ended = row.ended_at.is_some_and(|at| at + ROW_RETENTION < now);

@@ -58,7 +58,8 @@ pub(crate) fn measure(run_size: &RunSize) -> Vec<Figure> {
     let runtime = runtime(2);
     let times = runtime.block_on(async {
         let server = RedisServer::start(&[]).await;
-        let (filler, reader) = (node(&server).await, node(&server).await);
+        let filler = node(&server).await;
+        let reader = node(&server).await;
         let [fill, read] = [&filler, &reader].map(|mesh| mesh.cache::<Value>(Namespace::new("sessions")).unwrap());
         let mut plain = redis::Client::open(server.url())
             .unwrap()

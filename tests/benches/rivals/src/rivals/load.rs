@@ -55,7 +55,8 @@ pub(crate) fn load(
 ) -> Load {
     LocalSet::new().block_on(&runtime(0), async {
         let mut running = JoinSet::new();
-        let (before, begin) = (cpu_time(processes), Instant::now());
+        let before = cpu_time(processes);
+        let begin = Instant::now();
         for connection in 0..connections {
             let requests = Rc::clone(requests);
             running.spawn_local(drive(address, requests, connection as u64 + 1, begin + time));
@@ -64,7 +65,8 @@ pub(crate) fn load(
         while let Some(times) = running.join_next().await {
             all.extend(times.expect("the connection does not fail"));
         }
-        let (spent, took) = (cpu_time(processes) - before, begin.elapsed().as_secs_f64());
+        let spent = cpu_time(processes) - before;
+        let took = begin.elapsed().as_secs_f64();
         all.sort_unstable();
         Load {
             per_second: all.len() as f64 / took,
@@ -79,7 +81,9 @@ pub(crate) fn load(
 async fn drive(address: SocketAddr, requests: Rc<[Vec<u8>]>, seed: u64, end: Instant) -> Vec<u32> {
     let mut connection = TcpStream::connect(address).await.expect("the server listens");
     connection.set_nodelay(true).expect("a TCP socket");
-    let (mut rng, mut times, mut buffer) = (Rng::new(seed, &[]), Vec::new(), vec![0; 4_096]);
+    let mut rng = Rng::new(seed, &[]);
+    let mut times = Vec::new();
+    let mut buffer = vec![0; 4_096];
     loop {
         let begin = Instant::now();
         if begin >= end {

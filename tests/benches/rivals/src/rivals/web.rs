@@ -98,7 +98,8 @@ pub(crate) fn services(run_size: &RunSize) -> Vec<Figure> {
     let services = SERVICES.map(|(which, _)| Service::start(which, &keys, Some(1)));
     // Pin this thread after starting the services, because child processes inherit it.
     let results: [Vec<Load>; SERVICES.len()] = std::thread::scope(|scope| {
-        let (services, tokens) = (&services, &tokens);
+        let services = &services;
+        let tokens = &tokens;
         let running = scope.spawn(move || {
             pin_to_cpu(0);
             let requests = requests(tokens);
@@ -121,7 +122,8 @@ pub(crate) fn services(run_size: &RunSize) -> Vec<Figure> {
         &results,
         Frontend::Axum,
     );
-    let ([_, ours, by_hand, ..], rate) = (&results, |load: &Load| load.per_second);
+    let [_, ours, by_hand, ..] = &results;
+    let rate = |load: &Load| load.per_second;
     figures.push(
         Figure::new("axum hello: authmesh against moka", median_of(ours, rate), "requests/s")
             .share_of(SERVICES[2].1, median_of(by_hand, rate), ratio(ours, by_hand, rate))
@@ -169,7 +171,8 @@ pub(crate) fn nginx(run_size: &RunSize) -> Vec<Figure> {
     let runtime = runtime(1);
     let (backend, noop, gateways) = runtime.block_on(async {
         let backend = Backend::start().await;
-        let (authmesh, service) = (backend.authmesh.address(), backend.service.address);
+        let authmesh = backend.authmesh.address();
+        let service = backend.service.address;
         let noop = Gateway::noop_nginx().await;
         let gateways = [
             Gateway::start(Kind::Nginx, noop.address(), service).await,
@@ -201,7 +204,8 @@ pub(crate) fn envoy(run_size: &RunSize) -> Vec<Figure> {
     let noop = [noop::CHECK, noop::WITH_IDENTITY].map(|which| Service::start(which, NO_KEYS, None));
     let (backend, gateways) = runtime.block_on(async {
         let backend = Backend::start().await;
-        let (authmesh, service) = (backend.authmesh.address(), backend.service.address);
+        let authmesh = backend.authmesh.address();
+        let service = backend.service.address;
         let gateways = [
             Gateway::start(Kind::EnvoyGrpc, noop[0].address, service).await,
             Gateway::start(Kind::EnvoyGrpc, noop[1].address, service).await,

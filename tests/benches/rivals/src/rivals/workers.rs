@@ -94,7 +94,8 @@ pub(crate) fn take_turns(candidates: &[Candidate<'_>], cycles: usize, time: Dura
     let times: Vec<[Mutex<Vec<Vec<[f64; 2]>>>; THREADS]> = candidates.iter().map(|_| Default::default()).collect();
     std::thread::scope(|scope| {
         for thread in 0..THREADS {
-            let (barrier, times) = (&barrier, &times);
+            let barrier = &barrier;
+            let times = &times;
             scope.spawn(move || {
                 let _entered = runtime.enter();
                 let mut rng = Rng::new(thread as u64, &[]);
@@ -144,7 +145,9 @@ fn work(candidate: &Candidate<'_>, rng: &mut Rng, time: Duration) -> [f64; 2] {
         (candidate.batch)(rng);
     }
     let end = Instant::now() + time;
-    let (mut operations, mut clock, mut cpu) = (0, Duration::ZERO, Duration::ZERO);
+    let mut operations = 0;
+    let mut clock = Duration::ZERO;
+    let mut cpu = Duration::ZERO;
     while operations == 0 || Instant::now() < end {
         let batch = (candidate.batch)(rng);
         operations += batch.operations;

@@ -63,8 +63,10 @@ async fn load(cache: &Cache<String>, key: &str, value: &str) -> String {
 
 /// A loader that returns `result`. It signals the first `Notify` when it starts, and waits for the second.
 fn gated<T: Send + 'static>(result: T) -> (Arc<Notify>, Arc<Notify>, impl FnOnce() -> BoxFuture<'static, T>) {
-    let (started, release) = (Arc::new(Notify::new()), Arc::new(Notify::new()));
-    let (runs, released) = (Arc::clone(&started), Arc::clone(&release));
+    let started = Arc::new(Notify::new());
+    let release = Arc::new(Notify::new());
+    let runs = Arc::clone(&started);
+    let released = Arc::clone(&release);
     let load = move || -> BoxFuture<'static, T> {
         Box::pin(async move {
             runs.notify_one();
@@ -113,7 +115,8 @@ async fn few_hits_are_counted_and_many_are_estimated() {
 #[tokio::test]
 async fn a_second_node_takes_the_value_from_l2() {
     let cluster = Cluster::new();
-    let (a, b) = (node(&cluster).await, node(&cluster).await);
+    let a = node(&cluster).await;
+    let b = node(&cluster).await;
     load(&users(&a), "key", "one").await;
     eventually("it is shared", || async { users(&b).get("key").await.is_some() }).await;
     assert_eq!(load(&users(&b), "key", "two").await, "one");
@@ -123,7 +126,8 @@ async fn a_second_node_takes_the_value_from_l2() {
 #[tokio::test]
 async fn a_namespace_without_l2_stays_on_its_node() {
     let cluster = Cluster::new();
-    let (a, b) = (node(&cluster).await, node(&cluster).await);
+    let a = node(&cluster).await;
+    let b = node(&cluster).await;
     let private = |mesh: &AuthMesh| mesh.cache::<String>(Namespace::new("private").l2(false)).unwrap();
     load(&private(&a), "key", "one").await;
     a.shutdown().await;
@@ -138,7 +142,8 @@ async fn a_namespace_without_l2_stays_on_its_node() {
 #[tokio::test]
 async fn of_two_nodes_that_miss_at_once_one_loads() {
     let cluster = Cluster::new();
-    let (a, b) = (node(&cluster).await, node(&cluster).await);
+    let a = node(&cluster).await;
+    let b = node(&cluster).await;
     let (started, release, loading) = gated(Ok::<_, ()>("one".to_owned()));
     let cache = users(&a);
     let first = tokio::spawn(async move { cache.get_or_load("key", loading).await.unwrap().to_string() });
@@ -163,11 +168,14 @@ async fn waiters_share_one_load_and_its_error() {
     let mesh = node(&Cluster::new()).await;
     let runs = Arc::new(AtomicUsize::new(0));
     for fails in [true, false] {
-        let (all_there, release) = (Arc::new(Barrier::new(WAITERS + 1)), Arc::new(Notify::new()));
+        let all_there = Arc::new(Barrier::new(WAITERS + 1));
+        let release = Arc::new(Notify::new());
         let mut waiting = Vec::new();
         for _ in 0..WAITERS {
-            let (cache, runs) = (users(&mesh), Arc::clone(&runs));
-            let (all_there, release) = (Arc::clone(&all_there), Arc::clone(&release));
+            let cache = users(&mesh);
+            let runs = Arc::clone(&runs);
+            let all_there = Arc::clone(&all_there);
+            let release = Arc::clone(&release);
             let load = move || async move {
                 runs.fetch_add(1, Ordering::SeqCst);
                 release.notified().await;
@@ -241,7 +249,8 @@ async fn a_cancelled_caller_does_not_cancel_the_load() {
 #[tokio::test]
 async fn insert_replaces_a_value_on_every_node() {
     let cluster = Cluster::new();
-    let (a, b) = (node(&cluster).await, node(&cluster).await);
+    let a = node(&cluster).await;
+    let b = node(&cluster).await;
     for mesh in [&a, &b] {
         load(&users(mesh), "key", "old").await;
     }
@@ -270,12 +279,14 @@ async fn an_insert_that_cannot_use_l2_releases_its_lock() {
 #[tokio::test]
 async fn insert_if_absent_is_won_once() {
     let cluster = Cluster::new();
-    let (a, b) = (node(&cluster).await, node(&cluster).await);
+    let a = node(&cluster).await;
+    let b = node(&cluster).await;
     for round in 0..20 {
         let key = format!("key-{round}");
         let mut tries = Vec::new();
         for n in 0..8 {
-            let (cache, key) = (users(if n % 2 == 0 { &a } else { &b }), key.clone());
+            let cache = users(if n % 2 == 0 { &a } else { &b });
+            let key = key.clone();
             tries.push(tokio::spawn(async move {
                 (n, cache.insert_if_absent(&key, format!("value-{n}")).await.unwrap())
             }));
@@ -303,10 +314,8 @@ async fn without_l2_only_counters_and_insert_if_absent_fail() {
     let mesh = node(&cluster).await;
     cluster.set_up(false);
     let cache = users(&mesh);
-    let (incremented, inserted) = (
-        cache.increment("n", 1, DEADLINE).await,
-        cache.insert_if_absent("key", "one".to_owned()).await,
-    );
+    let incremented = cache.increment("n", 1, DEADLINE).await;
+    let inserted = cache.insert_if_absent("key", "one".to_owned()).await;
     assert!(matches!(incremented, Err(CacheError::Store(_))));
     assert!(matches!(inserted, Err(CacheError::Store(_))));
     assert_eq!(soon("a read", load(&cache, "key", "one")).await, "one");
@@ -317,7 +326,8 @@ async fn without_l2_only_counters_and_insert_if_absent_fail() {
 #[tokio::test]
 async fn clear_and_tags_invalidate_their_entries_in_one_statement() {
     let cluster = Cluster::new();
-    let (a, b) = (node(&cluster).await, node(&cluster).await);
+    let a = node(&cluster).await;
+    let b = node(&cluster).await;
     let teams = a.cache::<String>(Namespace::new("teams")).unwrap();
     load(&teams, "key", "kept").await;
     let fill = async |tag: &'static str, key: String| {
@@ -392,7 +402,8 @@ async fn a_value_that_cannot_be_encoded_is_an_error() {
 #[tokio::test]
 async fn an_invalidated_value_in_l2_is_replaced() {
     let cluster = Cluster::new();
-    let (a, b) = (node(&cluster).await, node(&cluster).await);
+    let a = node(&cluster).await;
+    let b = node(&cluster).await;
     load(&users(&a), "key", "old").await;
     eventually("the old one is shared", || async { users(&b).exists("key").await }).await;
     assert!(users(&a).clear().await.unwrap());

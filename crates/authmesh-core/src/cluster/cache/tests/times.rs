@@ -17,10 +17,8 @@ fn stopped() -> (Arc<ManualClock>, Cluster) {
 #[tokio::test]
 async fn counters_add_up_across_nodes_and_expire() {
     let (clock, cluster) = stopped();
-    let (a, b) = (
-        node_at(&cluster, Some(&clock)).await,
-        node_at(&cluster, Some(&clock)).await,
-    );
+    let a = node_at(&cluster, Some(&clock)).await;
+    let b = node_at(&cluster, Some(&clock)).await;
     let minute = Duration::from_secs(60);
     for n in 1..=10 {
         let mesh = if n % 2 == 0 { &a } else { &b };

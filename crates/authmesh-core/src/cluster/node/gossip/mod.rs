@@ -130,7 +130,8 @@ pub(super) fn from_gossip(
 
 /// Sends a request to a member, by datagram or by stream. Returns `None` if there is no response.
 pub(super) async fn exchange(node: &Node, to: &MemberInfo, request: Vec<u8>, by_stream: bool) -> Option<Vec<u8>> {
-    let (to, port) = (to_gossip_peer(to)?, node.gossip()?);
+    let to = to_gossip_peer(to)?;
+    let port = node.gossip()?;
     let transport = if by_stream { "stream" } else { "datagram" };
     let span = span!("authmesh.gossip.exchange", authmesh.transport = transport, error.type = Empty);
     let call = match by_stream {

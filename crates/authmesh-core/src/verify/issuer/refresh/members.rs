@@ -127,7 +127,9 @@ impl Issuer {
     ) -> Option<(SharedJwks, ParsedJwks)> {
         let mut requests = JoinSet::new();
         for member in members {
-            let (issuer, node, member) = (Arc::clone(self), Arc::clone(node), member.clone());
+            let issuer = Arc::clone(self);
+            let node = Arc::clone(node);
+            let member = member.clone();
             requests.spawn(async move { issuer.request_cached(&node, &member).await });
         }
         let mut deadline = Instant::now() + SEARCH_BATCH_TIMEOUT;

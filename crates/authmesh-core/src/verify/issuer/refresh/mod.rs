@@ -179,8 +179,10 @@ impl Refresh {
 
     /// Executes an action immediately, or returns a future for it.
     fn start_action(&mut self, action: Action) -> Option<BoxFuture<'static, ActionResult>> {
-        let (issuer, node) = (Arc::clone(&self.issuer), Arc::clone(&self.node));
-        let (nonce, lock_ttl) = (self.machine.nonce(), self.config.lock_ttl);
+        let issuer = Arc::clone(&self.issuer);
+        let node = Arc::clone(&self.node);
+        let nonce = self.machine.nonce();
+        let lock_ttl = self.config.lock_ttl;
         Some(match action {
             // Reads the JWKS and the fetch record from L2.
             Action::ReadL2 => {
@@ -368,7 +370,8 @@ impl Refresh {
             generation,
             ..(*response.parsed.shared).clone()
         };
-        let (shared, parsed) = (Arc::new(shared), response.parsed.clone());
+        let shared = Arc::new(shared);
+        let parsed = response.parsed.clone();
         self.from_issuer = Some(ParsedJwks { shared, ..parsed });
         is_new
     }
@@ -385,7 +388,8 @@ impl Refresh {
         }
         self.issuer.install(&self.node, parsed, source);
         if source != Source::Issuer && self.node.ports.has_log {
-            let (issuer, node) = (Arc::clone(&self.issuer), Arc::clone(&self.node));
+            let issuer = Arc::clone(&self.issuer);
+            let node = Arc::clone(&self.node);
             self.node.tasks.spawn(async move { issuer.load_clock(&node).await });
         }
     }
@@ -428,7 +432,8 @@ impl Refresh {
                 (outcome, Some(error))
             }
         };
-        let (issuer, node) = (&self.issuer, &self.node);
+        let issuer = &self.issuer;
+        let node = &self.node;
         self.retry_at = issuer.complete_refresh(node, self.request, outcome, proves_absence, error);
     }
 }
@@ -445,9 +450,11 @@ fn plan(
         true => issuer.owners(node),
         false => Vec::new(),
     };
-    let (nonce, has_l2) = (Nonce(node.random()), node.ports.has_log);
+    let nonce = Nonce(node.random());
+    let has_l2 = node.ports.has_log;
     let may_query_any_member = node.gossip().is_some() && !issuer.is_trusted(node.monotonic_now());
-    let (owner_count, start) = (owners.len(), Moment::ORIGIN);
+    let owner_count = owners.len();
+    let start = Moment::ORIGIN;
     let machine = KeyRefresh::with_search(config, request, nonce, owner_count, may_query_any_member, has_l2, start);
     (owners, machine)
 }

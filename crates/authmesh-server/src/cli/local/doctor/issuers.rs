@@ -26,7 +26,8 @@ pub(super) async fn check(config: &Config, report: &mut Findings) {
     for chunk in config.issuers.chunks(MAX_CONCURRENT_CHECKS) {
         let mut checks = JoinSet::new();
         for (index, issuer) in chunk.iter().enumerate() {
-            let (issuer, allow_http) = (issuer.clone(), config.danger.allow_http);
+            let issuer = issuer.clone();
+            let allow_http = config.danger.allow_http;
             checks.spawn(async move {
                 let mut report = Findings::new(TOPIC);
                 if let Some(upstream) = &issuer.upstream {
@@ -255,7 +256,8 @@ async fn check_keys(issuer: &Issuer, allow_http: bool, report: &mut Findings) {
             "Tokens with that spelling get 401. Configure the issuer exactly as it appears in their iss claim.",
         );
     }
-    let (usable, skipped) = (response.keys.len(), response.keys.skipped().len());
+    let usable = response.keys.len();
+    let skipped = response.keys.skipped().len();
     if usable == 0 {
         report.fail(
             format!("issuer {}: the JWKS contains no usable key", issuer.url),

@@ -64,7 +64,8 @@ async fn check_key_ring(adapter: &RedisAdapter, ring: &KeyRing, now: Unix, repor
             return;
         }
     };
-    let (mut revocations, mut other_values) = (0, 0);
+    let mut revocations = 0;
+    let mut other_values = 0;
     for (_, usage) in counts.missing_keys(ring, now) {
         revocations += usage.revocations;
         other_values += usage.members + usage.log_entries;
@@ -286,7 +287,9 @@ fn check_permissions(server: &Server, report: &mut Findings) {
 
 /// Returns up to two (problem, advice) pairs: for commands that the server lacks, and for the user's ACL rules.
 fn describe_missing(user: &str, missing: &[&Missing]) -> Vec<(String, String)> {
-    let (mut absent, mut denied, mut rules) = (Vec::new(), Vec::new(), Vec::new());
+    let mut absent = Vec::new();
+    let mut denied = Vec::new();
+    let mut rules = Vec::new();
     for missing in missing {
         let (description, rule) = match missing {
             Missing::Absent(command) => {

@@ -107,7 +107,8 @@ fn count_in_redis(config: &Config, now: Unix) -> Result<Option<KeyCounts>, Failu
 }
 
 pub(super) fn print_title(file: &Path, ring: &KeyRing, io: &mut Io<'_>) -> Result<(), Failure> {
-    let (path, naming_id) = (path_name(file), ring.naming_id());
+    let path = path_name(file);
+    let naming_id = ring.naming_id();
     writeln!(io.stdout, "key ring {path}   naming key {naming_id}")?;
     Ok(())
 }

@@ -63,7 +63,8 @@ fn print_token_details(out: &mut dyn io::Write, verdict: &Offline, now: Unix) ->
     match &verdict.binding {
         Some(binding) => {
             let encode = |thumbprint: &[u8; 32]| URL_SAFE_NO_PAD.encode(thumbprint);
-            let (jkt, certificate) = (binding.jkt().map(encode), binding.x5t_s256().map(encode));
+            let jkt = binding.jkt().map(encode);
+            let certificate = binding.x5t_s256().map(encode);
             row(out, "bound", &describe_binding(jkt.as_deref(), certificate.as_deref()))
         }
         None => Ok(()),

@@ -231,7 +231,8 @@ mod tests {
                 "skipped the remaining runs",
             ),
         ] {
-            let (mut stdout, mut stderr) = (Vec::new(), Vec::new());
+            let mut stdout = Vec::new();
+            let mut stderr = Vec::new();
             let ran = Io::with_process(|io| {
                 let mut io = Io {
                     stdin: &mut *io.stdin,

@@ -112,7 +112,8 @@ impl Prober {
             ),
         ] {
             let status = self.send(headers).await.map_err(|error| {
-                let (address, cause) = (sanitize(self.address.as_str()), root_cause(&error));
+                let address = sanitize(self.address.as_str());
+                let cause = root_cause(&error);
                 Failure::new(format!("{address} did not respond: {cause}"))
             })?;
             if ProbeResult::from_status(status) != expected {
@@ -132,8 +133,10 @@ impl Prober {
     ) -> Result<Measurement, Failure> {
         let started = Instant::now();
         // When the revocation began, and how long it took.
-        let (mut revoked_at, mut revocation_time) = (None::<Instant>, None);
-        let (mut series, mut in_flight) = (Series::default(), JoinSet::new());
+        let mut revoked_at = None::<Instant>;
+        let mut revocation_time = None;
+        let mut series = Series::default();
+        let mut in_flight = JoinSet::new();
         let mut ticks = tokio::time::interval(PROBE_INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         while started.elapsed() < time_limit {

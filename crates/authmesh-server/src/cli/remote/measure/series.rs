@@ -111,7 +111,8 @@ mod tests {
 
     #[test]
     fn token_that_is_always_or_never_accepted_has_only_one_time() {
-        let (mut always, mut never) = (Series::default(), Series::default());
+        let mut always = Series::default();
+        let mut never = Series::default();
         for sent_at in 0..500 {
             always.add(ms(sent_at * 10), ProbeResult::Accepted);
             never.add(ms(sent_at * 10), ProbeResult::Rejected);

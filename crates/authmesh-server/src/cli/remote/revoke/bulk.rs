@@ -323,7 +323,8 @@ impl BulkRun<'_> {
         io: &mut Io<'_>,
         step: impl Fn(&mut Self) -> Step,
     ) -> Result<Option<Interruption>, Failure> {
-        let (mut failing_since, mut pause) = (None, MIN_BACKOFF);
+        let mut failing_since = None;
+        let mut pause = MIN_BACKOFF;
         loop {
             let step = step(self);
             if let Step::Warning(_, warning) = &step {
@@ -520,7 +521,9 @@ impl BulkRun<'_> {
     /// Returns the indexes and the request bodies of the first of these entries. Skips entries that the node has
     /// rejected, because one of them would fail the whole request.
     fn next_batch(&self, indexes: impl IntoIterator<Item = usize>, max_entries: usize) -> (Vec<usize>, Vec<Value>) {
-        let (mut batch, mut bodies, mut bytes) = (Vec::new(), Vec::new(), 0);
+        let mut batch = Vec::new();
+        let mut bodies = Vec::new();
+        let mut bytes = 0;
         for index in indexes.into_iter().filter(|index| !self.journal.is_rejected(*index)) {
             let entry = &self.list.entries[index];
             let mut body = self.args.bulk_fields();

@@ -88,12 +88,14 @@ pub(super) fn parse(text: &str, column: Option<&str>) -> Result<List, String> {
             (rows, page_faults) = unwrap_pages(&rows, column)?;
             if rows.is_empty() {
                 let members = first_object.map(|object| format!("; the first object has: {}", list_members(&object)));
-                let (column, members) = (sanitize(column), members.unwrap_or_default());
+                let column = sanitize(column);
+                let members = members.unwrap_or_default();
                 return Err(format!("no JSON object has the member \"{column}\"{members}"));
             }
         }
     }
-    let (mut list, first_line) = (List::default(), skipped_lines + 1);
+    let mut list = List::default();
+    let first_line = skipped_lines + 1;
     let mut find_line = line_finder(text, first_line);
     for (page, reason) in page_faults {
         list.skip(find_line(page), reason)?;
@@ -209,7 +211,8 @@ impl<'a> Visitor<'a> for RowVisitor<'_, 'a> {
 fn unwrap_pages<'a>(pages: &[&'a RawValue], column: &str) -> Result<(Vec<&'a RawValue>, PageFaults<'a>), String> {
     const FAILED: &str = "is an error, or not a page of the list: fetch that page again";
     const INCOMPLETE: &str = "is the last page in the file, but the list has more entries: fetch the other pages too";
-    let (mut rows, mut faults) = (Vec::new(), Vec::new());
+    let mut rows = Vec::new();
+    let mut faults = Vec::new();
     let Some(array_name) = find_array_name(pages, column)? else {
         return Ok((rows, faults));
     };

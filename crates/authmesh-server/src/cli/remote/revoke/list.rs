@@ -153,7 +153,8 @@ impl List {
     fn check_ids(&mut self) {
         let mut max_lost_digits = 0;
         for entry in std::mem::take(&mut self.entries) {
-            let (id, line) = (&*entry.value, entry.line);
+            let id = &*entry.value;
+            let line = entry.line;
             if let Some(reason) = ids::find_error(id).or_else(|| ids::find_spreadsheet_damage(id)) {
                 self.skipped.push(RowNote { line, reason });
                 continue;
@@ -273,7 +274,8 @@ fn parse_table(text: &str, column: &str) -> Result<List, String> {
             continue;
         }
         if header.is_repeated_by(&row) {
-            let (line, reason) = (row.line, NOT_AN_ID);
+            let line = row.line;
+            let reason = NOT_AN_ID;
             list.warnings.push(RowNote { line, reason });
         } else {
             header.reject_other_header(&row)?;
@@ -294,7 +296,8 @@ struct Header<'a> {
 
 impl Header<'_> {
     fn is_repeated_by(&self, row: &Row<'_>) -> bool {
-        let (names, cells) = (self.row.used_cells(), row.used_cells());
+        let names = self.row.used_cells();
+        let cells = row.used_cells();
         names.len() == cells.len()
             && names
                 .iter()
@@ -317,7 +320,8 @@ impl Header<'_> {
         if id_is_email || !(has_column || id_is_name) {
             return Ok(());
         }
-        let (first, second) = (self.row.line.min(row.line), self.row.line.max(row.line));
+        let first = self.row.line.min(row.line);
+        let second = self.row.line.max(row.line);
         Err(format!(
             "line {first} and line {second} look like the headers of two different tables. If they are, split the \
              file. If line {} is data, rename the column whose name it contains",
@@ -335,14 +339,16 @@ impl Header<'_> {
         if self.find_fault(row).is_none() && !is_title {
             return list.skip(row.line, "is above the header: move the header to the top");
         }
-        let (line, reason) = (row.line, "is above the header, and was ignored");
+        let line = row.line;
+        let reason = "is above the header, and was ignored";
         list.warnings.push(RowNote { line, reason });
         Ok(())
     }
 
     /// Why the row has no cell that is certain to be its ID.
     fn find_fault(&self, row: &Row<'_>) -> Option<&'static str> {
-        let (width, named_width) = (self.row.cells.len(), self.row.used_cells().len());
+        let width = self.row.cells.len();
+        let named_width = self.row.used_cells().len();
         // An unquoted separator in a value shifts the later cells, even if the last of them is empty or has no name.
         let is_too_wide = match self.index {
             0 => row.used_cells().len() > width || (width > 1 && row.cells.len() > width),
@@ -437,7 +443,8 @@ impl<'a> Rows<'a> {
             self.rest = rest;
             return Ok(text::unquote(cell).to_owned());
         };
-        let (mut cell, first_line) = (String::new(), self.line);
+        let mut cell = String::new();
+        let first_line = self.line;
         loop {
             let Some((part, rest)) = quoted.split_once('"') else {
                 return Err(format!("line {first_line} has a quotation mark that is never closed"));
@@ -473,7 +480,9 @@ impl<'a> Iterator for Rows<'a> {
         if self.rest.is_empty() {
             return None;
         }
-        let (line, start, mut cells) = (self.line, self.rest, Vec::new());
+        let line = self.line;
+        let start = self.rest;
+        let mut cells = Vec::new();
         loop {
             match self.next_cell() {
                 Ok(_) if cells.len() == MAX_COLUMNS => {

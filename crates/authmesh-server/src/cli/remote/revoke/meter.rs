@@ -36,7 +36,8 @@ impl ProgressMeter {
 
     pub(super) fn show(&mut self, io: &mut Io<'_>, done: u64) -> io::Result<()> {
         let now = io.timer.elapsed();
-        let (total, remaining) = (thousands(self.total), self.total.saturating_sub(done));
+        let total = thousands(self.total);
+        let remaining = self.total.saturating_sub(done);
         let millis = u64::try_from((now - self.start).as_millis()).unwrap_or(u64::MAX).max(1);
         let rate = (done - self.initial_count).saturating_mul(1000) / millis;
         let estimate = match remaining.checked_div(rate) {

@@ -125,7 +125,10 @@ pub(super) fn run(args: &ImportArgs, io: &mut Io<'_>) -> Result<Exit, Failure> {
     })?;
     let entries = split_entries(&text)?;
     let admin = AdminClient::new(&args.client, io)?;
-    let (mut imported, mut expired, mut conflicts, mut rejected) = (0, 0, 0, 0);
+    let mut imported = 0;
+    let mut expired = 0;
+    let mut conflicts = 0;
+    let mut rejected = 0;
     let mut rest = entries.as_slice();
     while !rest.is_empty() {
         let batch;
@@ -176,7 +179,8 @@ pub(super) fn run(args: &ImportArgs, io: &mut Io<'_>) -> Result<Exit, Failure> {
 
 /// Splits a sequence of JSON objects, and of arrays of them, into keys. The node checks each key.
 fn split_entries(text: &str) -> Result<Vec<Entry<'_>>, Failure> {
-    let (mut line, mut counted_bytes) = (1, 0);
+    let mut line = 1;
+    let mut counted_bytes = 0;
     // Returns the line on which `part` starts. Each `part` must be a slice of `text` that follows the previous one.
     let mut find_line = |part: &str| {
         let offset = part.as_ptr().addr() - text.as_ptr().addr();
@@ -208,7 +212,8 @@ fn split_entries(text: &str) -> Result<Vec<Entry<'_>>, Failure> {
             (vec![(value, None)], objects.byte_offset())
         };
         for (value, element) in values {
-            let (json, line) = (value.get(), find_line(value.get()));
+            let json = value.get();
+            let line = find_line(value.get());
             let entry = Entry { json, line, element };
             // A file that does not begin with an object is in another format.
             if !entry.parse()?.is_object() && entries.is_empty() {
@@ -242,7 +247,8 @@ fn send(admin: &AdminClient, batch: &[Entry<'_>], io: &mut Io<'_>) -> Result<Opt
         io.note(&format!("{} was rejected: {}", name(*at), sanitize(reason)))?;
     }
     for Conflict { at, id, fields } in &outcome.conflicts {
-        let (id, fields) = (sanitize(id), sanitize(&fields.join(", ")));
+        let id = sanitize(id);
+        let fields = sanitize(&fields.join(", "));
         io.note(&format!("{} differs from the record {id} in {fields}", name(*at)))?;
     }
     Ok(Some(outcome))

@@ -220,8 +220,10 @@ fn list(args: &TokensListArgs, io: &mut Io<'_>) -> Result<Exit, Failure> {
         None => format!("v1/tokens?unused_seconds={}", unused_seconds.unwrap_or_default()),
     };
     let unexpected = || Failure::new("unexpected response. Check that the node and the CLI have the same version");
-    let (now, limit) = (io.now, args.limit as usize);
-    let (mut tokens, mut cursor) = (Vec::new(), None::<TokenId>);
+    let now = io.now;
+    let limit = args.limit as usize;
+    let mut tokens = Vec::new();
+    let mut cursor = None::<TokenId>;
     let has_more = loop {
         let after = cursor.map_or_else(String::new, |cursor| format!("&after={cursor}"));
         let response = admin.get(&format!("{path}{after}"))?;

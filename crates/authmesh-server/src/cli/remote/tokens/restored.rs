@@ -57,7 +57,8 @@ pub(super) fn run(args: &RestoredArgs, io: &mut Io<'_>) -> Result<Exit, Failure>
         lines.extend(read_key_revocations(file, io)?);
     }
     let admin = AdminClient::new(&args.client, io)?;
-    let (mut links, mut cursor) = (0, None::<String>);
+    let mut links = 0;
+    let mut cursor = None::<String>;
     loop {
         let response = admin.post_slow("v1/tokens/restored", &json!({ "after": cursor }), EXTRA_TIMEOUT)?;
         let Some(progress) = parse_unless_rejected::<RestoreProgress>(&response, io)? else {
@@ -110,7 +111,9 @@ fn read_key_revocations(path: &Path, io: &mut Io<'_>) -> Result<Vec<Value>, Fail
         true => Box::new(&mut *io.stdin),
         false => Box::new(File::open(path).map_err(to_failure)?),
     };
-    let (mut source, mut events, mut has_json_object) = (BufReader::new(source), Vec::new(), false);
+    let mut source = BufReader::new(source);
+    let mut events = Vec::new();
+    let mut has_json_object = false;
     let mut line = Vec::new();
     loop {
         line.clear();

@@ -137,7 +137,9 @@ fn status_counts_what_needs_the_keys_of_a_table() {
 
     let folder = tempfile::tempdir().unwrap();
     let at = |name: &str| folder.path().join(name).to_str().unwrap().to_owned();
-    let (ring, cluster, database) = (at("ring"), at("cluster"), format!("sqlite://{}", at("t.db")));
+    let ring = at("ring");
+    let cluster = at("cluster");
+    let database = format!("sqlite://{}", at("t.db"));
     keyring(&["generate", &ring]);
     keyring(&["generate", &cluster]);
     let runtime = tokio::runtime::Runtime::new().unwrap();

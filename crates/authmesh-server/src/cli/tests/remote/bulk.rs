@@ -238,7 +238,8 @@ fn a_list_whose_last_entry_was_rejected_is_not_revoked_again() {
 
 #[test]
 fn an_exact_list_warns_about_a_whole_token() {
-    let (node, token) = (TestNode::start(10, []), token(&claims()));
+    let node = TestNode::start(10, []);
+    let token = token(&claims());
     let revoke = |args: &[&str]| node.revoke(args).stdin(format!("ann\n{token}\n")).run();
     let output = revoke(&["-", "--yes", "--exact", "--strict"]);
     output.assert_exit(Exit::Warning);

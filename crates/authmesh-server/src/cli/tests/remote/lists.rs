@@ -80,7 +80,8 @@ fn entries_revoked_plus_entries_reported_equal_entries_given() {
         ..ProptestConfig::default()
     };
     let mut runner = TestRunner::new_with_rng(config, TestRng::deterministic_rng(RngAlgorithm::ChaCha));
-    let (node, case) = (TestNode::start(10_000, []), Cell::new(0));
+    let node = TestNode::start(10_000, []);
+    let case = Cell::new(0);
     let files = (prop::sample::select(formats), entries, line_ends);
     let result = runner.run(&files, |(format, entries, line_end)| {
         case.set(case.get() + 1);

@@ -133,7 +133,8 @@ async fn authorize_and_run(app: &AdminState, caller: AdminCaller, mut request: R
     let role = role.unwrap_or(Role::Admin);
     let response = if caller.has_role(role) {
         request.extensions_mut().insert(caller);
-        let (peer, timeout) = (PeerAddr::for_audit(&request), app.limits.request_timeout + extra_time);
+        let peer = PeerAddr::for_audit(&request);
+        let timeout = app.limits.request_timeout + extra_time;
         // Adds the client's address to the audit events of this request.
         with_timeout(timeout, trail::with_client_address(peer, next.run(request))).await
     } else {

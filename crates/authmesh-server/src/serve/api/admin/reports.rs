@@ -51,7 +51,8 @@ pub(super) async fn health(
         Some(tokens) => database::check(&app.node.mesh, tokens).await,
         None => None,
     };
-    let (mut node, mut files) = (app.node.mesh.health(), app.files.status());
+    let mut node = app.node.mesh.health();
+    let mut files = app.files.status();
     if troubled {
         node.issuers
             .retain(|issuer| !issuer.on_trial && (!issuer.trusted || issuer.trouble.is_some()));

@@ -145,10 +145,13 @@ where
     O: Send + 'static,
     F: Future<Output = O> + Send + 'static,
 {
-    let (list, next_index) = (Arc::new(list), Arc::new(AtomicUsize::new(0)));
+    let list = Arc::new(list);
+    let next_index = Arc::new(AtomicUsize::new(0));
     let mut workers = JoinSet::new();
     for _ in 0..CONCURRENCY.min(list.len()) {
-        let (list, next_index, mesh) = (Arc::clone(&list), Arc::clone(&next_index), mesh.clone());
+        let list = Arc::clone(&list);
+        let next_index = Arc::clone(&next_index);
+        let mesh = mesh.clone();
         workers.spawn(async move {
             let mut results = Vec::new();
             loop {

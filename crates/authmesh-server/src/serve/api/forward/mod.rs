@@ -56,7 +56,8 @@ pub(crate) fn service(
     metrics: Metrics,
     limits: Limits,
 ) -> ListenerService<ForwardState> {
-    let (mesh, tokens) = (sign_out.mesh.clone(), sign_out.tokens.clone());
+    let mesh = sign_out.mesh.clone();
+    let tokens = sign_out.tokens.clone();
     let node_name = mesh.stats().node;
     let endpoint_metrics = EndpointMetrics::new(&metrics.meter(), &node_name);
     let clients = settings.clients.subscribe();
@@ -152,7 +153,8 @@ async fn resource(State(app): State<Arc<ForwardState>>, request: Request) -> Res
     let authority = request.uri().authority().map(|authority| authority.as_str());
     let host = host.and_then(|host| host.to_str().ok()).or(authority);
     let routes = app.settings.routes.load();
-    let (resources, path) = (&routes.resources, request.uri().path());
+    let resources = &routes.resources;
+    let path = request.uri().path();
     // Many proxies replace the client's host with the address of authmesh, so also look up the path alone.
     let metadata = resources.lookup(path, host).or_else(|| resources.lookup(path, None));
     respond(metadata.unwrap_or_else(|| Rejection::not_found().into_response()))

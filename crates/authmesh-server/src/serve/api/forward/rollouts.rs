@@ -14,7 +14,8 @@ use crate::serve::observe::telemetry::endpoints::with_metadata;
 /// Registers the metric, which has a series only for routes with a rollout.
 pub(crate) fn export(app: &Arc<ForwardState>, node: &str, meter: &Meter) {
     // `app` owns the meter, which owns this callback, so a strong reference would form a cycle.
-    let (app, node) = (Arc::downgrade(app), node.to_owned());
+    let app = Arc::downgrade(app);
+    let node = node.to_owned();
     with_metadata(meter.u64_observable_counter("authmesh.rollout"))
         .with_callback(move |observer| {
             let Some(app) = app.upgrade() else { return };

@@ -94,7 +94,8 @@ impl ForwardSettings {
     pub(crate) fn reload(&self, config: &Config, mesh: &AuthMesh) -> Result<(), ServeError> {
         let Self { routes, clients, .. } = Self::from_config(config, mesh)?;
         // Routes that have not changed keep the counters of their rollouts.
-        let (old, new) = (self.routes.load(), routes.into_inner());
+        let old = self.routes.load();
+        let new = routes.into_inner();
         if old.configured != new.configured || old.fallback != new.fallback {
             self.routes.store(new);
         }

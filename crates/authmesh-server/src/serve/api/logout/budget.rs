@@ -100,7 +100,8 @@ mod tests {
             burst: 100,
         };
         let limiter = Limiter::new(budget);
-        let (first, second) = (limiter.acquire(), limiter.acquire());
+        let first = limiter.acquire();
+        let second = limiter.acquire();
         assert!(first.is_some() && second.is_some() && limiter.acquire().is_none());
         drop(first);
         assert!(limiter.acquire().is_some());

@@ -145,7 +145,8 @@ impl hyper::body::Body for StalledBody {
 #[tokio::test]
 async fn logout_tokens_are_idempotent() {
     let world = LogoutFixture::new(LARGE_BUDGET).await;
-    let (own, other) = (world.access_token("s1"), world.access_token("s2"));
+    let own = world.access_token("s1");
+    let other = world.access_token("s2");
     world.mesh.verifier().verify(&own).await.unwrap();
     let token = world.logout_token("s1");
     for _ in 0..2 {

@@ -32,7 +32,8 @@ pub(super) async fn handle(State(app): State<Arc<OAuthState>>, request: Request)
         Ok(wait) => wait,
         Err(description) => return oauth_error(StatusCode::BAD_REQUEST, "invalid_request", description),
     };
-    let (client, token) = (&request.client, request.token.as_bytes());
+    let client = &request.client;
+    let token = request.token.as_bytes();
     let (result, span) = app.verify_traced(&client.verifier, token, PATH, &request.headers).await;
     let result = match result {
         Ok(Ok(answer)) if wait > Duration::ZERO => app.long_poll(client, token, answer, wait).await,

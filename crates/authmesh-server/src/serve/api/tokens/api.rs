@@ -407,7 +407,9 @@ async fn import(
     TokenTable(tokens): TokenTable,
     JsonBody(ImportRequest(keys)): JsonBody<ImportRequest>,
 ) -> AuditedResult<ImportResponse> {
-    let (mut response, mut rejected, mut first_problem) = (ImportResponse::default(), Vec::new(), None);
+    let mut response = ImportResponse::default();
+    let mut rejected = Vec::new();
+    let mut first_problem = None;
     for (at, key) in keys.into_iter().enumerate() {
         let result = match Imported::from_json(key) {
             Ok(key) => tokens.import_key(key).await,

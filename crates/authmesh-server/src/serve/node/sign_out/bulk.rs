@@ -72,8 +72,10 @@ impl SignOutService {
         let (mut progress, mut receipts) = bulk.finish_with_receipts().await;
         receipts.truncate(round_to_whole_entries(&requests, receipts.len()));
 
-        let (mut results, mut provider_can_terminate) = (Vec::with_capacity(receipts.len()), false);
-        let (mut records_by_issuer, deadline) = (HashMap::new(), Instant::now() + RECORDS_TIMEOUT);
+        let mut results = Vec::with_capacity(receipts.len());
+        let mut provider_can_terminate = false;
+        let mut records_by_issuer = HashMap::new();
+        let deadline = Instant::now() + RECORDS_TIMEOUT;
         for (request, receipt) in requests.iter().zip(receipts) {
             let mut result = self.new_result(request, receipt, start);
             result.records = self

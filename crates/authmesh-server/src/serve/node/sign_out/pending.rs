@@ -22,7 +22,9 @@ impl SignOutService {
             report_abandoned(owner, QUEUE_FULL);
             return ProviderOutcome::new("failed", QUEUE_FULL);
         };
-        let (service, owner, order) = (self.clone(), owner.clone(), order.clone());
+        let service = self.clone();
+        let owner = owner.clone();
+        let order = order.clone();
         task::spawn(async move {
             let result = tokio::select! {
                 biased;

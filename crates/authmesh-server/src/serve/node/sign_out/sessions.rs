@@ -35,7 +35,9 @@ impl SessionOwner {
         let (ProviderId::Subject(id) | ProviderId::Session(id)) = id;
         let message = error.map_or("signed out", |_| "could not sign out");
         // `without_tokens` redacts everything that looks like a token.
-        let (whom, issuer, by) = (without_tokens(id), self.issuer.as_str(), without_tokens(&self.by));
+        let whom = without_tokens(id);
+        let issuer = self.issuer.as_str();
+        let by = without_tokens(&self.by);
         tracing::info!(
             target: "authmesh::audit",
             whom = &*whom, issuer, by = &*by, result, error, "{message} at the provider"
@@ -137,10 +139,12 @@ impl SignOutService {
         results: &mut [SignOutResult],
         wait: Wait,
     ) {
-        let (service, task_requests) = (self.clone(), Arc::clone(requests));
+        let service = self.clone();
+        let task_requests = Arc::clone(requests);
         let task = tokio::spawn(async move {
             let latest_start = service.providers.latest_start();
-            let (mut terminations, mut orders) = (Vec::new(), Vec::new());
+            let mut terminations = Vec::new();
+            let mut orders = Vec::new();
             for request in task_requests.iter() {
                 if let Some(owner) = &request.sessions {
                     let termination = match service.terminate_sessions(owner, latest_start).await {
@@ -196,7 +200,8 @@ impl SignOutService {
 
     async fn terminate_until_deadline(&self, requests: &[SignOutRequest]) -> SessionsProgress {
         let deadline = self.providers.latest_start();
-        let (mut progress, mut terminations) = (SessionsProgress::default(), Vec::new());
+        let mut progress = SessionsProgress::default();
+        let mut terminations = Vec::new();
         for request in requests {
             let Some(owner) = &request.sessions else {
                 terminations.push(None);
@@ -239,7 +244,9 @@ impl SignOutService {
         terminations.truncate(round_to_whole_entries(requests, terminations.len()));
         let mut processed = terminations.into_iter().zip(receipts);
         for entry in requests[..processed.len()].chunk_by(|a, b| a.entry_index == b.entry_index) {
-            let (mut is_unknown_at_any_issuer, mut is_known_at_any_issuer, mut has_failed) = (false, false, false);
+            let mut is_unknown_at_any_issuer = false;
+            let mut is_known_at_any_issuer = false;
+            let mut has_failed = false;
             for (request, (termination, receipt)) in entry.iter().zip(&mut processed) {
                 let mut result = self.new_result(request, receipt, began);
                 if let Some(termination) = termination {
@@ -261,7 +268,8 @@ impl SignOutService {
     /// Calls the provider for each spelling of the ID, and returns how long it may still issue tokens. The most likely
     /// spelling decides the result. If the provider does not know that spelling, a success with another one decides.
     async fn call_provider(&self, owner: &SessionOwner) -> Result<Duration, ProviderError> {
-        let (issuer, deadline) = (owner.issuer.as_str(), Instant::now() + CALL_TIMEOUT);
+        let issuer = owner.issuer.as_str();
+        let deadline = Instant::now() + CALL_TIMEOUT;
         let mut outcome = None;
         for id in owner.ids.iter().rev() {
             let response = self

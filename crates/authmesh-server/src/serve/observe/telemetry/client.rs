@@ -117,7 +117,8 @@ fn build_client(ca_certificates: Option<&str>) -> Result<reqwest::Client, String
 #[async_trait]
 impl HttpClient for CollectorClient {
     async fn send_bytes(&self, request: Request<Bytes>) -> Result<Response<Bytes>, HttpError> {
-        let (http, mesh) = (self.http.read().clone(), self.mesh.get().cloned());
+        let http = self.http.read().clone();
+        let mesh = self.mesh.get().cloned();
         let call = self.runtime.spawn(async move {
             // Without the user name, the password and the query, which may be credentials.
             let authority = request.uri().authority().map_or("", |authority| authority.as_str());

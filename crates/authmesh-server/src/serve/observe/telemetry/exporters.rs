@@ -173,7 +173,8 @@ impl Exporters {
     }
 
     pub(crate) async fn stop(&self, metrics: &Metrics) {
-        let (traces, provider) = (self.traces.clone(), metrics.provider.clone());
+        let traces = self.traces.clone();
+        let provider = metrics.provider.clone();
         let traces = traces.map(|traces| shut_down(move || traces.shutdown_with_timeout(FLUSH_TIMEOUT)));
         let metrics = self.metrics.as_ref();
         let metrics = metrics.map(|_| shut_down(move || provider.shutdown_with_timeout(FLUSH_TIMEOUT)));

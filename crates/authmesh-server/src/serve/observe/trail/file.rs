@@ -120,7 +120,8 @@ mod tests {
     #[test]
     fn no_line_is_lost_when_logrotate_moves_or_truncates_the_file() {
         let folder = tempfile::tempdir().unwrap();
-        let (path, moved) = (folder.path().join("audit.jsonl"), folder.path().join("audit.jsonl.1"));
+        let path = folder.path().join("audit.jsonl");
+        let moved = folder.path().join("audit.jsonl.1");
         let file = LogFile::open(&path, "n1", true).unwrap();
         let append = |line| {
             assert!(file.append(line));

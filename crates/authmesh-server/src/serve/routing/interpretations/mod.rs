@@ -41,7 +41,8 @@ pub(crate) fn results<T: PartialEq>(path: &str, evaluate: impl Fn(&[u8]) -> T) -
         path: path.to_vec(),
         decode_count: 0,
     }];
-    let (mut index, mut total_bytes) = (0, path.len());
+    let mut index = 0;
+    let mut total_bytes = path.len();
     let mut results = Vec::new();
     while let Some(interpretation) = queue.get(index) {
         index += 1;

@@ -36,7 +36,8 @@ async fn a_bulk_request_has_the_same_receipts_as_a_batch() {
     let setup = TestServer::new(&[]).await;
     assert_eq!(setup.code(Some(&setup.token("alice", "read")), &[]).await, 200);
     // The ID of a session in the token records begins with its expiry.
-    let (expiry, cutoff) = ((now() + 3600) * 1000, now() - 1);
+    let expiry = (now() + 3600) * 1000;
+    let cutoff = now() - 1;
     let record_id = format!("{:08x}-{:04x}-8000-8000-000000000000", expiry >> 16, expiry & 0xffff);
     let mut list = [
         json!({ "subject": "bob" }),

@@ -142,11 +142,9 @@ async fn invalid_deadlines_are_rejected() {
 async fn only_unreachable_members_can_be_forgotten() {
     let nodes = Nodes::start(3).await;
     let delete = async |path: String| nodes.send(0, "DELETE", &path, Value::Null).await;
-    let (own, b, c) = (
-        nodes.incarnation("a").await,
-        nodes.incarnation("b").await,
-        nodes.incarnation("c").await,
-    );
+    let own = nodes.incarnation("a").await;
+    let b = nodes.incarnation("b").await;
+    let c = nodes.incarnation("c").await;
     for (path, status) in [
         (format!("/v1/members/{b}"), 409),
         (format!("/v1/members/{own}?force=true"), 409),
@@ -215,7 +213,8 @@ async fn gossip_has_metrics() {
     };
     let other = Metrics::new().unwrap();
     let (n1, n2) = tokio::join!(start("n1", &metrics), start("n2", &other));
-    let (n1, n2) = (n1.unwrap(), n2.unwrap());
+    let n1 = n1.unwrap();
+    let n2 = n2.unwrap();
     let receipt = n1.revoke(Subject::new(ISSUER, "alice")).await.unwrap();
     assert_eq!(receipt.missing, []);
     let text = metrics.text().unwrap();

@@ -58,7 +58,8 @@ fn find_mismatch(document: &Value, schema: &Value, value: &Value) -> Option<Stri
 #[tokio::test]
 async fn responses_match_the_openapi_document() {
     let setup = TestServer::new(&[]).await;
-    let (token, other) = (setup.token("alice", "read"), setup.token("bob", "read"));
+    let token = setup.token("alice", "read");
+    let other = setup.token("bob", "read");
     assert_eq!(setup.code(Some(&token), &[]).await, 200);
     let document = setup.get("/openapi.json").await.1;
     let mut requests: Vec<(&str, &str, Value)> = vec![

@@ -16,7 +16,8 @@ impl TestServer {
 #[tokio::test]
 async fn batches_succeed_or_fail_as_a_whole() {
     let setup = TestServer::new(&[]).await;
-    let (alice, bob) = (setup.token("alice", "read"), setup.token("bob", "read"));
+    let alice = setup.token("alice", "read");
+    let bob = setup.token("bob", "read");
     let refused = setup
         .revoke(json!([{ "subject": "alice" }, { "subject": "bob", "issuer": "https://other.example" }]))
         .await;
@@ -136,7 +137,8 @@ async fn two_values_or_a_claim_select_what_is_revoked() {
     while !setup.mesh.may_send(authmesh_core::proto::statement::KIND_EXTENDED) {
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
-    let (alice, bob) = (setup.token("alice", "read"), setup.token("bob", "read"));
+    let alice = setup.token("alice", "read");
+    let bob = setup.token("bob", "read");
     let verdict = setup.mesh.verifier().verify(&alice).await.unwrap();
     let client = verdict.client().unwrap();
     let (status, receipt) = setup
@@ -184,7 +186,8 @@ async fn two_values_or_a_claim_select_what_is_revoked() {
 #[tokio::test]
 async fn revocations_can_exclude_a_token() {
     let setup = TestServer::new(&[]).await;
-    let (kept, lost) = (setup.token("alice", "read"), setup.token("alice", "read write"));
+    let kept = setup.token("alice", "read");
+    let lost = setup.token("alice", "read write");
     let (status, receipt) = setup.revoke(json!({ "subject": "alice", "except_token": kept })).await;
     assert_eq!((status, &receipt["scope"]), (200, &json!("subject")), "{receipt}");
     assert!(setup.accepts(&kept).await && !setup.accepts(&lost).await);
@@ -209,7 +212,8 @@ async fn revocations_are_listed_and_explained() {
     assert_eq!(setup.revoke(json!({ "session": "s1" })).await.0, 200);
     assert_eq!(setup.post("/v1/clear", json!({})).await.0, 200);
 
-    let (mut seen, mut after) = (BTreeSet::new(), String::new());
+    let mut seen = BTreeSet::new();
+    let mut after = String::new();
     loop {
         let (status, page) = setup.get(&format!("/v1/marks?limit=2{after}")).await;
         assert_eq!(status, 200, "{page}");

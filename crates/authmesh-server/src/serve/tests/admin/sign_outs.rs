@@ -97,7 +97,8 @@ async fn provider_outcome(admin: &Router, body: Value) -> String {
 #[tokio::test]
 async fn the_other_sessions_are_terminated_and_the_excluded_one_stays() {
     type Sessions = Arc<Mutex<Vec<&'static str>>>;
-    let (setup, sessions) = (TestServer::new(&[]).await, Sessions::default());
+    let setup = TestServer::new(&[]).await;
+    let sessions = Sessions::default();
     // WorkOS's API.
     let list = async |State(sessions): State<Sessions>| {
         let data: Value = sessions.lock().unwrap().iter().map(|id| json!({ "id": id })).collect();
@@ -169,7 +170,8 @@ async fn a_receipt_says_what_a_provider_cannot_terminate() {
     ];
     let request = format!("[\"DELETE {url}/admin/oauth2/auth/sessions/{{session}}\"]");
     let only_session = [("ISSUERS_0_SIGN_OUT_SESSION", request.as_str())];
-    let (subject, session) = (json!({ "subject": "ann" }), json!({ "session": "s1" }));
+    let subject = json!({ "subject": "ann" });
+    let session = json!({ "session": "s1" });
     for (settings, body, outcome) in [
         (&hydra[..], &subject, "ended: "),
         (
@@ -188,10 +190,8 @@ async fn a_receipt_says_what_a_provider_cannot_terminate() {
 #[tokio::test]
 async fn an_id_that_entra_cannot_know_is_no_deleted_user() {
     let url = serve(Router::new().fallback(async || UNKNOWN_USER)).await;
-    let (uuid, requests) = (
-        "8eaef023-2b34-4da1-9baa-8bc8c9d6a490",
-        format!("[\"POST {url}/{{subject}}\"]"),
-    );
+    let uuid = "8eaef023-2b34-4da1-9baa-8bc8c9d6a490";
+    let requests = format!("[\"POST {url}/{{subject}}\"]");
     let config = config(&[
         ("ISSUERS_0_PRESET_NAME", "entra"),
         ("ISSUERS_0_PRESET_TENANT", uuid),
@@ -441,10 +441,8 @@ async fn assert_receipts_report_clock(wall: u64, field: &str, status: &str) {
         boot: Moment::ORIGIN,
         wall,
     }));
-    let (keys, rules) = (
-        Arc::new(FixedKeys::new(r#"{"keys":[]}"#)),
-        Rules::for_audiences(["dev-api"]),
-    );
+    let keys = Arc::new(FixedKeys::new(r#"{"keys":[]}"#));
+    let rules = Rules::for_audiences(["dev-api"]);
     let builder = AuthMesh::builder().join(Arc::new(Cluster::new())).clock(clock);
     let builder = builder.key_ring(KeyRing::new([1; 32], [[2; 32]]).unwrap());
     let mesh = builder.issuer(ISSUER, keys, rules).start().await.unwrap();

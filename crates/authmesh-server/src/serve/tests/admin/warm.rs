@@ -7,7 +7,8 @@ use crate::serve::tests::{ISSUER, TestServer};
 #[tokio::test]
 async fn warmed_tokens_are_cache_hits() {
     let setup = TestServer::new(&[]).await;
-    let (alice, bob) = (setup.token("alice", "read"), setup.token("bob", "read"));
+    let alice = setup.token("alice", "read");
+    let bob = setup.token("bob", "read");
     setup
         .mesh
         .revoke(authmesh_core::Subject::new(ISSUER, "bob"))

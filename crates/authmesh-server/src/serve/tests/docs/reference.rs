@@ -21,7 +21,10 @@ fn reference_of_problems_is_up_to_date() {
                     | meaning and what to do |\n| --- | --- | --- | --- |\n"
         .to_owned();
     for kind in problem_types() {
-        let (name, status, title, meaning) = (kind.name, kind.status.as_u16(), kind.title, cell(kind.meaning));
+        let name = kind.name;
+        let status = kind.status.as_u16();
+        let title = kind.title;
+        let meaning = cell(kind.meaning);
         writeln!(page, "| `{name}` | {status} | {title} | {meaning} |").unwrap();
     }
     page.push_str("\n## Admin API and cache API\n\n| name | status | meaning |\n| --- | --- | --- |\n");
@@ -39,8 +42,10 @@ fn reference_of_problems_is_up_to_date() {
 fn reference_of_the_problems_of_a_node_is_up_to_date() {
     let mut part = String::new();
     for kind in authmesh_core::PROBLEM_KINDS.iter().chain(SERVER_PROBLEM_KINDS) {
-        let (name, severity) = (kind.name, serde_json::to_value(kind.severity).unwrap());
-        let (severity, (first, rest)) = (severity.as_str().unwrap(), kind.summary.split_at(1));
+        let name = kind.name;
+        let severity = serde_json::to_value(kind.severity).unwrap();
+        let severity = severity.as_str().unwrap();
+        let (first, rest) = kind.summary.split_at(1);
         let summary = format!("{}{rest}", first.to_uppercase());
         writeln!(part, "### {name}\n\n**{severity}:** {summary}. {}\n", kind.remedy).unwrap();
     }
@@ -107,10 +112,8 @@ fn reference_of_the_admin_api_is_up_to_date() {
             let parameters = [&operations["parameters"], &operation["parameters"]];
             for parameter in parameters.into_iter().filter_map(Value::as_array).flatten() {
                 let parameter = resolve(&document, parameter);
-                let (name, kind) = (
-                    parameter["name"].as_str().unwrap(),
-                    kind(&document, &parameter["schema"]),
-                );
+                let name = parameter["name"].as_str().unwrap();
+                let kind = kind(&document, &parameter["schema"]);
                 writeln!(
                     rows,
                     "| `{name}` ({} parameter) | {kind} | {} |",

@@ -149,7 +149,8 @@ async fn active_tokens_have_their_claims_for_a_minute() {
         [&json!(true), &json!(ISSUER), &json!(claims.sub), &json!("read write")],
     );
     assert_eq!(body["tenant"], "acme", "a named claim");
-    let (exp, end) = (body["exp"].as_u64().unwrap(), body["token_exp"].as_u64().unwrap());
+    let exp = body["exp"].as_u64().unwrap();
+    let end = body["token_exp"].as_u64().unwrap();
     assert!((now + 55..=now + 60).contains(&exp) && end > exp, "{body}");
     assert!(exp > body["iat"].as_u64().unwrap());
 
@@ -239,7 +240,8 @@ async fn long_poll_returns_when_the_token_becomes_invalid() {
     let token = service.setup.token("alice", "read");
     let wait = format!("token={token}&wait=300");
     let waiting = |service: &Service| {
-        let (forward, secret) = (service.setup.forward.clone(), service.secret.clone());
+        let forward = service.setup.forward.clone();
+        let secret = service.secret.clone();
         let body = format!("{wait}&client_id=billing&client_secret={secret}");
         let request = Request::post("/introspect")
             .header("Content-Type", FORM)

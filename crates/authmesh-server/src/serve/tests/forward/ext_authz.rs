@@ -136,7 +136,8 @@ async fn a_websocket_offers_its_token_as_a_subprotocol_if_configured() {
         let headers = [("sec-websocket-protocol", &*offer)];
 
         let response = setup.verify(None, &headers).await;
-        let (http_status, http_headers) = (response.status().as_u16(), response.headers().clone());
+        let http_status = response.status().as_u16();
+        let http_headers = response.headers().clone();
         let over_http = format!("{http_headers:?} {}", text_body(response).await);
         let over_grpc = check(&setup.forward, rpc(get("shop.example", "/feed", &headers), "")).await;
         let statuses = (i32::from(http_status), status(&over_grpc));
@@ -324,10 +325,8 @@ async fn gateways_may_forward_the_certificate_in_the_header_of_envoy() {
     let sha256 = authmesh_core::possession::certificate_sha256_of_header(certificate.as_bytes()).unwrap();
     let hex = hex::encode(sha256);
     let bearer = format!("Bearer {}", setup.token(cnf));
-    let (own, other) = (
-        format!("By=spiffe://a;Hash={hex}"),
-        format!("By=spiffe://a;Hash={}", "0".repeat(64)),
-    );
+    let own = format!("By=spiffe://a;Hash={hex}");
+    let other = format!("By=spiffe://a;Hash={}", "0".repeat(64));
     // With a proxy in front, the client may have written the first element.
     let (first, last) = (format!("{own},{other}"), format!("{other},{own}"));
     for (header, expected) in [(&own, 200), (&last, 200), (&other, 401), (&first, 401)] {

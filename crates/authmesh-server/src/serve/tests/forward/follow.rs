@@ -287,7 +287,8 @@ async fn tokens_for_other_audiences_and_bound_tokens_are_invalid() {
 #[tokio::test]
 async fn a_rejected_request_of_a_follower_names_its_cause() {
     let fixture = FollowFixture::new().await;
-    let (verify, sign_out) = ("/follow/verify", "/follow/sign-out");
+    let verify = "/follow/verify";
+    let sign_out = "/follow/sign-out";
     let too_large = json!({ "token": "x".repeat(1 << 20) }).to_string();
     let many_pointers = json!({ "token": "x", "claim_pointers": vec!["/a"; 1025] }).to_string();
     for (path, name, body, expected_status, cause) in [

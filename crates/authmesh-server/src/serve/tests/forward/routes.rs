@@ -15,11 +15,9 @@ async fn missing_methods_do_not_relax_rules() {
         ("ROUTES_2_SCOPES", "write"),
     ])
     .await;
-    let (reader, writer, both) = (
-        setup.token("r", "read"),
-        setup.token("w", "write"),
-        setup.token("b", "read write"),
-    );
+    let reader = setup.token("r", "read");
+    let writer = setup.token("w", "write");
+    let both = setup.token("b", "read write");
     let only = |uri| [("X-Forwarded-Uri", uri)];
     assert_eq!(setup.code_for(None, "OPTIONS", "x", "/orders").await, 200);
     for method in ["options", "GET"] {
@@ -61,7 +59,9 @@ async fn head_is_treated_as_get_unless_a_route_names_it() {
     ])
     .await;
     let token = |scope| setup.token("alice", scope);
-    let (read, write, probe) = (token("read"), token("write"), token("probe"));
+    let read = token("read");
+    let write = token("write");
+    let probe = token("probe");
     for (method, path, token, expected) in [
         ("HEAD", "/status", None, 200),
         ("POST", "/status", None, 401),
@@ -95,7 +95,8 @@ async fn path_with_parameters_must_satisfy_the_rules_of_both_interpretations() {
         ("ROUTES_1_ACCESS", "public"),
     ])
     .await;
-    let (reader, other) = (setup.token("r", "read"), setup.token("o", "other"));
+    let reader = setup.token("r", "read");
+    let other = setup.token("o", "other");
     for (path, token, expected) in [
         ("/orders;jsessionid=1A2B", Some(&reader), 200),
         ("/orders;jsessionid=1A2B/7;v=1", Some(&reader), 200),
@@ -237,7 +238,8 @@ async fn aliases_of_a_path_need_the_same_token() {
         ("ROUTES_8_ACCESS", "public"),
     ];
     let setup = TestServer::new(&routes).await;
-    let (reader, admin) = (setup.token("r", "read"), setup.token("a", "admin"));
+    let reader = setup.token("r", "read");
+    let admin = setup.token("a", "admin");
     for uri in [
         "/ADMIN",
         "/Admin/users",
@@ -324,11 +326,9 @@ async fn overridden_methods_need_the_same_token() {
         ("ROUTES_2_SCOPES", "write"),
     ])
     .await;
-    let (writer, deleter, both) = (
-        setup.token("w", "write"),
-        setup.token("d", "delete"),
-        setup.token("b", "write delete"),
-    );
+    let writer = setup.token("w", "write");
+    let deleter = setup.token("d", "delete");
+    let both = setup.token("b", "write delete");
     let post = proxy_headers("POST", "x", "/orders/7");
     let with_header = |name, value| [&post[..], &[(name, value)]].concat();
     for request in [
@@ -422,7 +422,9 @@ async fn the_valid_one_of_several_tokens_counts() {
         };
         setup.issue(&claims)
     };
-    let (old, stranger, again) = (expired("alice"), expired("bob"), setup.token("alice", "write"));
+    let old = expired("alice");
+    let stranger = expired("bob");
+    let again = setup.token("alice", "write");
     let bob = setup.token("bob", "");
     let foreign_cookie = "s%3Ak3.Zx";
     let request_with = async |header: Option<&str>, cookies: &[&str]| {

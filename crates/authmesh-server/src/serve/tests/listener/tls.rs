@@ -66,11 +66,14 @@ impl TlsFixture {
         let key = KeyPair::generate().unwrap();
         let cert_file = MountedFile::new(&certificate(&key, VALID).pem());
         let key_file = MountedFile::new(&key.serialize_pem());
-        let (mesh, files) = (TestServer::new(&[]).await.mesh, WatchedFiles::default());
+        let mesh = TestServer::new(&[]).await.mesh;
+        let files = WatchedFiles::default();
         let config = tls_config(&cert_file, &key_file, more);
         let sockets = Sockets::bind(&config, false, &files).await.unwrap();
-        let (address, admin) = (sockets.forward_address().unwrap(), sockets.admin_address().unwrap());
-        let (sign_out, metrics) = (service_for(&mesh), Metrics::new().unwrap());
+        let address = sockets.forward_address().unwrap();
+        let admin = sockets.admin_address().unwrap();
+        let sign_out = service_for(&mesh);
+        let metrics = Metrics::new().unwrap();
         let settings = ForwardSettings::for_dev(&mesh, &[]).unwrap();
         let node = RunningNode::start(
             Node {
@@ -114,7 +117,8 @@ fn client() -> reqwest::Client {
 #[tokio::test]
 async fn a_certificate_is_replaced_only_by_a_usable_one() {
     let mut tls = TlsFixture::start(&[]).await;
-    let (first, new_key) = (tls.served_certificate().await, KeyPair::generate().unwrap());
+    let first = tls.served_certificate().await;
+    let new_key = KeyPair::generate().unwrap();
     let renewed = certificate(&new_key, VALID);
     for (content, cause) in [
         (String::new(), "contains no certificate"),

@@ -89,14 +89,16 @@ async fn exercise(metrics: &Metrics) -> [AuthMesh; 2] {
     let provider = MockIntrospection::start().await;
     let issuer = DevIssuer::with_shared_keys(ISSUER);
     let jwks = fetch_jwks(&issuer).await;
-    let (cluster, hub) = (Arc::new(Cluster::new()), Hub::new());
+    let cluster = Arc::new(Cluster::new());
+    let hub = Hub::new();
     let other = Metrics::new().unwrap();
     let ring = || KeyRing::new([1; 32], [[2; 32]]).unwrap();
     let table = |metrics: &Metrics| {
         let table = Table::new(MemoryStore::default()).ring(ring());
         table.meter(metrics.meter())
     };
-    let (table, others) = (table(metrics), table(&other));
+    let others = table(&other);
+    let table = table(metrics);
     let start = |name: &'static str, metrics: &Metrics, table: &Table| {
         let http = HttpClient::builder().danger_allow_http(true).build().unwrap();
         let auth = ClientAuth::client_secret_basic("orders", CLIENT_SECRET).unwrap();

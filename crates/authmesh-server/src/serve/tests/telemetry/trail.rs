@@ -32,7 +32,8 @@ fn settings(more: &[(&str, &str)]) -> Config {
 
 #[tokio::test]
 async fn audit_trail_records_action_target_reason_author_and_address() {
-    let (collector, folder) = (MockCollector::start(true).await, tempfile::tempdir().unwrap());
+    let collector = MockCollector::start(true).await;
+    let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("audit.jsonl");
     let config = settings(&[
         ("TELEMETRY_ENDPOINT", &collector.url),

@@ -287,7 +287,8 @@ async fn invalid_requests_change_nothing_and_say_why() {
     let key = apis
         .key(&["tokens:issue", "tokens:read", "tokens:sign", "tokens:end"])
         .await;
-    let (long, id) = ("x".repeat(1 << 20), "0197c5e1-2a00-8f3c-9d1e-52b0a4c6e7f8");
+    let long = "x".repeat(1 << 20);
+    let id = "0197c5e1-2a00-8f3c-9d1e-52b0a4c6e7f8";
     let access = json!({ "audience": "a", "claims": { "sub": "root" } });
     let reset = |token: &str| json!({ "purpose": "reset", "token": token });
     let rejects = async |method: &str, path: &str, body: Value, (status, kind): (u16, &str), part: &str| {
@@ -298,7 +299,8 @@ async fn invalid_requests_change_nothing_and_say_why() {
         assert!(problem["detail"].as_str().unwrap().contains(part), "{context}");
         assert!(problem.to_string().len() < 1000, "{method} {path}");
     };
-    let (bad_value, refused) = ((400, "bad-value"), (422, "token-refused"));
+    let bad_value = (400, "bad-value");
+    let refused = (422, "token-refused");
     for (body, part) in [
         (json!({ "kind": "key", "owner": "a" }), "`kind`"),
         (json!({ "kind": "api-key", "owner": "a", "ends": "x" }), "`ends`"),
@@ -545,7 +547,8 @@ async fn operators_secure_a_restored_table() {
         let order = json!({ "kind": kind, "owner": "alice" });
         send(&apis.operators, "POST", "/v1/tokens", order.to_string()).await.1
     };
-    let (session, key) = (make("session").await, make("api-key").await);
+    let session = make("session").await;
+    let key = make("api-key").await;
     let restored = async |order: Value| {
         let (status, done) = send(&apis.operators, "POST", "/v1/tokens/restored", order.to_string()).await;
         assert_eq!(status, 200, "{done}");

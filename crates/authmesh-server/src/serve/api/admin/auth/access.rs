@@ -76,11 +76,13 @@ struct Session {
 impl Credentials {
     fn all(&self) -> impl Iterator<Item = (AdminCaller, &Secret)> {
         let admin_token = self.admin_token.iter().map(|secret| {
-            let (name, role) = (None, Role::Admin);
+            let name = None;
+            let role = Role::Admin;
             (AdminCaller { name, role }, secret)
         });
         let operators = self.operators.iter().map(|operator| {
-            let (name, role) = (Some(operator.name.clone()), operator.role);
+            let name = Some(operator.name.clone());
+            let role = operator.role;
             (AdminCaller { name, role }, &operator.credential)
         });
         admin_token.chain(operators)

@@ -183,7 +183,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_sample_counts_stale_serve_and_every_rejected_request() {
-        let (keys, rules) = (FixedKeys::new(r#"{"keys":[]}"#), Rules::for_audiences(["orders-api"]));
+        let keys = FixedKeys::new(r#"{"keys":[]}"#);
+        let rules = Rules::for_audiences(["orders-api"]);
         let builder = AuthMesh::builder().key_ring(KeyRing::new([1; 32], [[2; 32]]).unwrap());
         let builder = builder.issuer("https://issuer.test", Arc::new(keys), rules);
         let mut stats = builder.start().await.unwrap().stats();

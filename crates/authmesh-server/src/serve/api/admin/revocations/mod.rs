@@ -66,7 +66,8 @@ pub(crate) async fn revoke(
             if list.len() > MAX_BATCH {
                 return Err(batch_too_large());
             }
-            let (mut requests, mut wait) = (Vec::with_capacity(list.len()), Wait::default());
+            let mut requests = Vec::with_capacity(list.len());
+            let mut wait = Wait::default();
             for (index, body) in list.into_iter().enumerate() {
                 wait = wait.stricter(body.wait().map_err(|problem| problem.at(index))?);
                 let counts_evicted = false;
