@@ -51,7 +51,8 @@ async fn the_examples_for_python_run_as_printed() {
     let mut cluster = DevCluster::start(1).await;
     let readme = block("clients/python/README.md", "FastAPI()").text;
     assert_eq!(readme, block("README.md", "FastAPI()").text);
-    let [routes, flask, fallback, unit_test] = examples("python").try_into().unwrap();
+    let routes = block("docs/start/fastapi-keycloak.md", "FastAPI(").text;
+    let [flask, fallback, unit_test] = examples("python").try_into().unwrap();
     let programs = [
         ("readme", readme),
         ("routes", routes),

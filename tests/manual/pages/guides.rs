@@ -63,7 +63,7 @@ async fn npm_installs_the_package_from_a_clone() {
     let printed = Reader::new("npm_installs_the_package_from_a_clone")
         .run(BESIDE_THE_CLONE)
         .run("echo {} > package.json; export npm_config_offline=true")
-        .follow("docs/services/node.md")
+        .run(&block("clients/node/README.md", "npm pack").text.replace(" express", ""))
         .run("node -p \"typeof require('authmesh').follow\"")
         .printed()
         .await;

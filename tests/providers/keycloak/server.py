@@ -16,6 +16,8 @@ OLDEST = "26.4.0"
 VERSIONS = [NEWEST, OLDEST]
 # The secret of every client.
 SECRET = "only-for-this-test"
+# In a run this short, the optimizing compiler costs more CPU time than it saves.
+JAVA_OPTIONS = "-XX:TieredStopAtLevel=1"
 
 
 @dataclass(frozen=True)
@@ -52,11 +54,10 @@ def start_keycloak(sandbox: Sandbox, certificates: Certificates, version: str) -
         "bootstrap-admin-client-secret": SECRET,
     }
     arguments = [f"--{name}={value}" for name, value in options.items()]
-    # In a run this short, the optimizing compiler costs more CPU time than it saves.
     process = sandbox.start(
         "keycloak",
         [programs.install_keycloak(version), "start-dev", *arguments],
-        JAVA_OPTS_APPEND="-XX:TieredStopAtLevel=1",
+        JAVA_OPTS_APPEND=JAVA_OPTIONS,
     )
     keycloak = Keycloak(version, f"localhost:{port}", certificates.authority)
     process.wait_until(lambda: keycloak.request_token("master", "setup").ok)
