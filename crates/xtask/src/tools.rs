@@ -66,7 +66,13 @@ const TOOLS: &[Tool] = &[
         "tests the Redis adapter",
     ),
     tool(TEST, "redis-cli", &["redis-tools"], "controls the servers of tests"),
-    tool(INTEGRATION, "curl", &["curl"], "runs the commands of the README"),
+    tool(
+        &[Task::Integration, Task::Providers, Task::Soak],
+        "curl",
+        &["curl"],
+        "runs the commands of the README",
+    ),
+    tool(PROVIDERS, "jq", &["jq"], "runs the guide for FastAPI and Keycloak"),
     tool(
         &[Task::Integration, Task::Providers, Task::Soak],
         "nginx",
