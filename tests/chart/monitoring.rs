@@ -103,12 +103,6 @@ fn alerts_are_tested_and_documented() {
             "{name}"
         );
     }
-    // Alerts of earlier charts link to this page.
-    let forwarding_page = repository::read("docs/operations.md");
-    for name in forwarding_page.lines().filter_map(|line| line.strip_prefix("### ")) {
-        let link = format!("(reference/alerts.md#{})", name.to_lowercase());
-        assert!(forwarding_page.contains(&link), "docs/operations.md has no link {link}");
-    }
     // The documentation must not contain removed alerts.
     for heading in runbook.lines().filter_map(|line| line.strip_prefix("### Authmesh")) {
         let name = format!("Authmesh{heading}");

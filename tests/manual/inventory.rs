@@ -78,8 +78,7 @@ fn every_page_is_in_the_menu() {
     let menu = read("docs/SUMMARY.md");
     let mut unlisted = docs();
     unlisted.retain(|page| !menu.contains(&format!("]({})", page.trim_start_matches("docs/"))));
-    // `operations.md` only forwards the links in the alerts of earlier charts.
-    assert_eq!(unlisted, ["docs/SUMMARY.md", "docs/operations.md"]);
+    assert_eq!(unlisted, ["docs/SUMMARY.md"]);
 }
 
 /// The tests of the threat model: each with the line of SECURITY.md that it shows.
