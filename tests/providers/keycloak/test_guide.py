@@ -53,3 +53,12 @@ def test_guide_checks_roles_and_signs_out(sandbox: Sandbox) -> None:
     start("uvicorn", "http://127.0.0.1:8000/ready")
 
     assert project.run(read_commands("call alice")).stdout == read_block(PAGE, "text", "invalid_grant")
+
+
+def test_chart_accepts_the_values_of_the_guide(sandbox: Sandbox) -> None:
+    sandbox.write("values.yaml", read_block(PAGE, "yaml", "services:"))
+    helm = programs.install_from_conda("helm")
+    options = ["--namespace=auth", "--kube-version=1.30.0", "--values=values.yaml"]
+    manifests = sandbox.run([helm, "template", "authmesh", REPOSITORY / "helm/authmesh", *options]).stdout
+    assert "authmesh-service-orders" in manifests
+    assert "orders=acme-services" in manifests
