@@ -161,7 +161,10 @@ fn python_command(packages: &Packages, name: &str, port: &str) -> Command {
         "MCP in Python" => &["uvicorn", "--port", port, "service_mcp:app"],
         _ => panic!("unknown server {name}"),
     };
-    packages.python(&[&["-m"], arguments].concat())
+    let mut python = packages.python(&[&["-m"], arguments].concat());
+    // By default, gunicorn closes an idle connection after 2 s, just when the tests' client may still reuse it.
+    python.env("GUNICORN_CMD_ARGS", "--keep-alive=5");
+    python
 }
 
 fn node_command(packages: &Packages, name: &str, port: &str) -> Command {
