@@ -351,10 +351,19 @@ impl RunningScenario {
         self.tolerates_errors = true;
     }
 
-    /// Declares that one server stays coherent. Workers may then fail for [`MAX_FAILOVER`] after each fault begins, and
-    /// at no other time. That includes their sensitive routes and their sign-outs.
+    /// Declares that one server stays coherent. The workers' sensitive routes and sign-outs may then fail for
+    /// [`MAX_FAILOVER`] after each fault begins, and at no other time.
     pub fn expect_failover(&mut self) {
         self.expects_failover = true;
+    }
+
+    /// Applies the rule of [`RunningScenario::expect_failover`] to the history so far.
+    #[allow(clippy::cast_precision_loss)]
+    pub fn check_failover(&mut self) {
+        let micros = checker::failover_time(&self.recorder.events(), &self.findings().worker_failures);
+        let name = "from a fault to the last failure at a worker";
+        let limit = Some(MAX_FAILOVER.as_secs_f64() * 1e3);
+        self.add_measurement(name, micros.div_ceil(1_000) as f64, "ms", limit, true);
     }
 
     /// The events of the nodes, without those of the workers.
@@ -585,24 +594,6 @@ impl RunningScenario {
         }
     }
 
-    #[allow(clippy::cast_precision_loss)]
-    fn report_worker_failures(&mut self, history: &[Event]) {
-        let findings = &self.outcome.findings;
-        if self.expects_failover {
-            let millis = checker::failover_time(history, &findings.worker_failures).div_ceil(1_000);
-            let limit = Some(MAX_FAILOVER.as_secs_f64() * 1e3);
-            self.add_measurement(
-                "from a fault to the last failure at a worker",
-                millis as f64,
-                "ms",
-                limit,
-                true,
-            );
-        } else if !self.tolerates_errors {
-            self.record_count(UNANSWERED_AT_WORKERS, findings.worker_errors as u64, 0);
-        }
-    }
-
     /// Checks the history. `Err` is the scenario's panic message, which is reported as a violation of rule "ended".
     fn conclude(mut self, result: Result<(), String>) -> Outcome {
         let is_complete = result.is_ok();
@@ -622,7 +613,12 @@ impl RunningScenario {
             self.record_count(UNANSWERED, errors, 0);
         }
         if is_complete {
-            self.report_worker_failures(&history);
+            if !self.tolerates_errors {
+                self.record_count(UNANSWERED_AT_WORKERS, self.outcome.findings.worker_errors as u64, 0);
+            }
+            if self.expects_failover {
+                self.check_failover();
+            }
             self.report_growth();
         }
         self.outcome.idp_calls = self.idp_calls();

@@ -9,7 +9,7 @@ use tokio::task::JoinSet;
 use super::scenario;
 use crate::deployment::{ClusterSpec, Network};
 use crate::history::{Decision, TokenId};
-use crate::runner::{RunningScenario, Scenario, evidence_if};
+use crate::runner::{MAX_FAILOVER, RunningScenario, Scenario, evidence_if};
 
 /// Keys are trusted for 20 s and fetched every 5 s.
 const SHORT_TRUST_SETTINGS: &str = "[issuers.keys]\nmax_trust_age = \"20s\"\nsoft_lifetime = \"5s\"\nlifetime_floor = \"1s\"\n\
@@ -158,7 +158,9 @@ async fn cold_start(scenario: &mut RunningScenario) {
     scenario.check(decision == Decision::Accepted, "from-l2", || {
         format!("a restarted node answered {decision:?}")
     });
+    scenario.wait(MAX_FAILOVER + Duration::from_secs(1)).await;
     scenario.end_fault(fault, "the providers' ports are closed");
+    scenario.check_failover();
 
     let fault = scenario.begin_fault("all nodes start, and L2 contains no keys");
     (0..nodes).for_each(|node| scenario.deployment.kill(node));
@@ -317,6 +319,7 @@ async fn fetcher_killed(scenario: &mut RunningScenario) {
 }
 
 async fn garbage(scenario: &mut RunningScenario) {
+    scenario.expect_failover();
     let valid_token = scenario.load.tokens().issue_outside_load();
     let idp = Arc::clone(&scenario.deployment.idps[0]);
     for (name, mock_behavior) in [

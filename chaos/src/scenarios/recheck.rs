@@ -79,8 +79,6 @@ async fn user_disabled(scenario: &mut RunningScenario) {
     scenario.record_duration("until all nodes rejected the user", time, Some(limit));
     scenario.end_fault(fault, format!("{} rechecks", idp.token_checks()));
 
-    // Allows 503s for the background load, because the provider is about to stop.
-    scenario.tolerate_errors();
     let fault = scenario.begin_fault("the provider stops, and a node restarts");
     idp.down().await;
     check_for(scenario, 2 * RECHECK_LIFETIME, &tokens).await;
