@@ -57,7 +57,7 @@ def test_guide_checks_roles_and_signs_out(sandbox: Sandbox) -> None:
 
 def test_chart_accepts_the_values_of_the_guide(sandbox: Sandbox) -> None:
     sandbox.write("values.yaml", read_block(PAGE, "yaml", "services:"))
-    helm = programs.install_from_conda("helm")
+    helm = programs.install_from_conda("helm4")
     options = ["--namespace=auth", "--kube-version=1.30.0", "--values=values.yaml"]
     manifests = sandbox.run([helm, "template", "authmesh", REPOSITORY / "helm/authmesh", *options]).stdout
     assert "authmesh-service-orders" in manifests
