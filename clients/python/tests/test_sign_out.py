@@ -80,7 +80,7 @@ class SignOutTest(NodeTestCase):
 
     def test_the_local_revocations_expire_and_are_bounded(self):
         sign_outs = SignOuts()
-        sign_outs.add(KEY, [mark("brief", time.time() + 100)])
+        sign_outs.add(KEY, [mark("brief", int(time.time()) + 100)])
         self.assertTrue(sign_outs.covers(["brief"], 0))
         with later(100):
             self.assertFalse(sign_outs.covers(["brief"], 0))
