@@ -66,7 +66,7 @@ class Call(abc.ABC, Generic[_T]):
         return self.receive(self.node.exchange(self.request(), self.timeout(), is_abandoned), sent_at)
 
     def has_better_node(self) -> bool:
-        """Whether the stream has moved to an untried node. If it was there all along, calls to that node have failed."""
+        """Whether the stream has moved to an untried node. If it was there all along, that node has failed calls."""
         stream = self._state.stream_endpoint
         return stream is not self._stream_at_start and any(node.endpoint is stream for node in self._untried_nodes())
 
