@@ -253,7 +253,9 @@ class LoopTest(NodeTestCase):
 
     async def begin(self, *tokens):
         tasks = [asyncio.create_task(outcome_async(self.mesh, token)) for token in tokens]
-        await asyncio.sleep(0)
+        # The tasks start in one iteration of the loop, and their requests leave in the next.
+        for _ in range(2):
+            await asyncio.sleep(0)
         return tasks
 
     def test_successive_loops_need_no_thread_and_no_new_connection(self):

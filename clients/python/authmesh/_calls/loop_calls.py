@@ -101,12 +101,8 @@ class _LoopPool:
         job = _Job(token, query, waiter)
         if query.max_age_ms != 0:
             self._shared[query] = job
-        if len(self._busy) < MAX_CONNECTIONS:
-            self._send(job, job.created_at)
-        elif len(self._queue) < MAX_WAITING_CALLS:
-            self._queue.append(job)
-        else:
-            self._finish(job, self._calls.report_overload())
+        # The misses of one iteration then leave together, which costs less CPU time both here and at the node.
+        self._loop.call_soon(self._dispatch, job)
         return waiter
 
     def review(self) -> None:
@@ -131,6 +127,14 @@ class _LoopPool:
             sock.close()
         for sock in self._idle:
             sock.node.put_idle(sock)
+
+    def _dispatch(self, job: _Job) -> None:
+        if len(self._busy) < MAX_CONNECTIONS:
+            self._send(job, Instant.now())
+        elif len(self._queue) < MAX_WAITING_CALLS:
+            self._queue.append(job)
+        else:
+            self._finish(job, self._calls.report_overload())
 
     def _send(self, job: _Job, now: Instant) -> None:
         call = job.call = VerifyCall(self._nodes, self._state, job.token, job.query)
