@@ -82,9 +82,13 @@ impl NodeClient {
         let request = self.admin_request(Method::POST, "/v1/revocations");
         match try_send(request.timeout(timeout).json(bodies)).await {
             Ok(response) if response.status == 200 => {
-                let response = response.json();
-                let receipts = response["receipts"].as_array().into_iter().flatten();
-                receipts.map(parse_receipt).collect()
+                // In a storm, parsing would block the runtime for so long that other requests time out.
+                let parsed = tokio::task::spawn_blocking(move || {
+                    let response = response.json();
+                    let receipts = response["receipts"].as_array().into_iter().flatten();
+                    receipts.map(parse_receipt).collect::<Vec<_>>()
+                });
+                parsed.await.expect("the receipts are JSON")
             }
             Ok(response) if response.status < 500 => vec![ReceiptState::Refused; bodies.len()],
             Ok(response) if is_busy(&response) => vec![ReceiptState::Busy; bodies.len()],

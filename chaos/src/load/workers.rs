@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use authmesh_test_support::client::{Answer, Client, http, try_send};
+use authmesh_test_support::client::{Answer, Client, Method, RequestBuilder, http, try_send};
 use authmesh_test_support::packages::Service;
 use authmesh_test_support::rng::Rng;
 use tokio::task::JoinSet;
@@ -38,13 +38,15 @@ impl WorkerClient {
         }
     }
 
-    fn url(&self, path: &str) -> String {
-        format!("http://{}{path}", self.address)
+    /// Uses a new connection, because a busy machine can delay a request until the server closes an idle one.
+    fn request(&self, method: Method, path: &str) -> RequestBuilder {
+        let url = format!("http://{}{path}", self.address);
+        self.http.request(method, url).header("connection", "close")
     }
 
     async fn verify(&self, shared: &LoadState, token: TokenId, sensitive: bool) {
         // `/deny` has `when_blind = "deny"`.
-        let request = self.http.get(self.url(if sensitive { "/deny" } else { "/orders" }));
+        let request = self.request(Method::GET, if sensitive { "/deny" } else { "/orders" });
         let began = Instant::now();
         let response = try_send(
             request
@@ -65,7 +67,7 @@ impl WorkerClient {
         let (scope, token, body) = shared.tokens.pick_victim(rng);
         self.verify(shared, token, false).await;
         let began = Instant::now();
-        let receipt = match try_send(self.http.post(self.url("/sign-out")).json(&body)).await {
+        let receipt = match try_send(self.request(Method::POST, "/sign-out").json(&body)).await {
             Ok(response) if response.status == 200 => parse_receipt(&response.json()["receipt"]),
             _ => ReceiptState::Unknown,
         };
@@ -126,7 +128,7 @@ async fn health_check_loop(shared: Arc<LoadState>, worker: WorkerClient) {
     let mut running = shared.running.subscribe();
     while *running.borrow_and_update() {
         let began = Instant::now();
-        let status = try_send(worker.http.get(worker.url("/status")).timeout(VERIFY_TIMEOUT)).await;
+        let status = try_send(worker.request(Method::GET, "/status").timeout(VERIFY_TIMEOUT)).await;
         let coherent = status.ok().and_then(|status| status.json()["coherent"].as_bool());
         shared
             .recorder
