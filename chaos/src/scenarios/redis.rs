@@ -284,6 +284,8 @@ async fn wipe_redis(scenario: &mut RunningScenario) {
 /// Checks that Redis has all revocations again. Then restarts all nodes at once, so that they can only learn the
 /// revocations from Redis.
 async fn check_restored(scenario: &mut RunningScenario) {
+    // A revocation after the comparison might not reach Redis before the nodes die.
+    scenario.load.set_revocation_rate(0);
     // Nodes commit lost revocations again after a random delay. Wait until a node confirms that Redis has all of them.
     let began = Instant::now();
     let mut difference = String::new();
