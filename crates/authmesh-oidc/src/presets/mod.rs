@@ -442,7 +442,7 @@ pub fn okta(domain: &str, server: &str) -> Result<Preset, PresetError> {
     Preset::named("okta")?.with("domain", domain)?.with("server", server)
 }
 
-/// A Keycloak realm. Takes the server's host, optionally with port and path, and the realm.
+/// A Keycloak realm. Takes the server's URL, in which `https://` is optional, and the realm.
 ///
 /// # Errors
 /// [`PresetError::Value`].
@@ -520,6 +520,7 @@ pub fn hydra(issuer: &str) -> Result<Preset, PresetError> {
 }
 
 /// A Supabase project. Takes its domain, such as `abcdefghijklmnopqrst.supabase.co`, even if it has a custom domain.
+/// For a local or self-hosted project, pass its URL.
 ///
 /// # Errors
 /// [`PresetError::Value`].

@@ -2,6 +2,7 @@
 //! restricts its values so that they cannot change other parts of the URL.
 
 use std::fmt;
+use std::sync::LazyLock;
 
 use serde::Deserialize;
 
@@ -15,8 +16,11 @@ const MAX_VALUE_BYTES: usize = 2_048;
 pub(super) enum ParameterKind {
     /// A host name of at least two labels, in lower case.
     Host,
+    /// Like `Host`, or the URL of a self-hosted server.
+    #[serde(rename = "host-or-url")]
+    HostOrUrl,
     /// A host name, optionally with port and path (`sso.example.com:8443/auth`). A single label is allowed, for
-    /// container networks.
+    /// container networks. The URL of the server is accepted too.
     #[serde(rename = "place")]
     HostPortPath,
     /// One label of a host name.
@@ -39,7 +43,8 @@ impl ParameterKind {
         }
         match self {
             Self::Host => is_host(value),
-            Self::HostPortPath => is_host_port_path(value),
+            Self::HostOrUrl => is_host(value) || is_server_url(value),
+            Self::HostPortPath => is_host_port_path(value) || is_server_url(value),
             Self::Label => is_label(value),
             Self::Segment => is_segment(value),
             Self::Word => is_alphanumeric_or(value, b"_-"),
@@ -64,9 +69,13 @@ impl ParameterKind {
 
     /// The rule of [`accepts`](Self::accepts), except for lengths, as a pattern in RE2 syntax.
     pub(super) fn pattern(self) -> &'static str {
+        static HOST_OR_URL: LazyLock<String> = LazyLock::new(|| format!("{HOST_PATTERN}|{SERVER_URL_PATTERN}"));
+        static HOST_PORT_PATH: LazyLock<String> =
+            LazyLock::new(|| format!("{HOST_PORT_PATH_PATTERN}|{SERVER_URL_PATTERN}"));
         match self {
             Self::Host => HOST_PATTERN,
-            Self::HostPortPath => HOST_PORT_PATH_PATTERN,
+            Self::HostOrUrl => &HOST_OR_URL,
+            Self::HostPortPath => &HOST_PORT_PATH,
             Self::Label => "^[a-z0-9]([a-z0-9-]*[a-z0-9])?$",
             Self::Segment => r"^([A-Za-z0-9_~-]|\.[A-Za-z0-9_~-]|\.\.[A-Za-z0-9._~-])[A-Za-z0-9._~-]*$",
             Self::Word => "^[A-Za-z0-9_-]+$",
@@ -84,13 +93,16 @@ const HOST_PORT_PATH_PATTERN: &str = concat!(
     "(:([1-9][0-9]?|[1-35-9][0-9]{2}|4[0-35-9][0-9]|44[0-24-9]|[1-9][0-9]{3}|[1-5][0-9]{4}|6[0-4][0-9]{3}|65[0-4][0-9]{2}",
     "|655[0-2][0-9]|6553[0-5]))?(/[A-Za-z0-9_~-][A-Za-z0-9._~-]*)*$"
 );
+const SERVER_URL_PATTERN: &str =
+    r"^https?://([a-z0-9.-]+|\[[0-9a-f:]+\])(:[0-9]{1,5})?(/[A-Za-z0-9_~-][A-Za-z0-9._~-]*)*$";
 
 impl fmt::Display for ParameterKind {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Host => "a host name in lower case, without https:// and without a slash",
+            Self::HostOrUrl => "a URL or a host name, in lower case and without a trailing slash",
             Self::HostPortPath => {
-                "a host name in lower case, optionally with port and path, without https:// and without a trailing slash"
+                "a URL, or a host name with optional port and path, in lower case and without a trailing slash"
             }
             Self::Label => "lower case letters, digits and hyphens",
             Self::Segment => "letters, digits, dots, hyphens, underscores and tildes",
@@ -143,6 +155,17 @@ fn is_host_port_path(text: &str) -> bool {
     is_valid_host && path.is_none_or(|path| path.split('/').all(is_segment))
 }
 
+/// The host may be an IP address. The HTTP client decides whether to allow http.
+fn is_server_url(text: &str) -> bool {
+    let Some(rest) = text.strip_prefix("https://").or_else(|| text.strip_prefix("http://")) else {
+        return false;
+    };
+    let is_allowed = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || b".-:[]".contains(&byte);
+    let is_authority = |part: &str| !part.is_empty() && !part.ends_with(':') && part.bytes().all(is_allowed);
+    let mut parts = rest.split('/');
+    parts.next().is_some_and(is_authority) && parts.all(is_segment) && ParameterKind::Base.accepts(text)
+}
+
 fn is_uuid(text: &str) -> bool {
     let groups: Vec<&str> = text.split('-').collect();
     groups.iter().map(|group| group.len()).eq([8, 4, 4, 4, 12])
@@ -185,8 +208,21 @@ mod tests {
                     "sso.example.com:8443/a/b",
                     "keycloak",
                     "localhost:8443",
+                    "http://localhost:8080",
+                    "http://[::1]:8080/auth",
+                    "https://sso.example.com",
                 ],
                 &[
+                    "http://",
+                    "http:///a",
+                    "http://a/",
+                    "http://a:",
+                    "http://A",
+                    "http://a@b",
+                    "http://a/../b",
+                    "http://a/{subject}",
+                    "http://a?b",
+                    "ftp://a",
                     "127.0.0.1:8443",
                     "1",
                     "sso.example.com/",
@@ -197,6 +233,11 @@ mod tests {
                     "a.b//c",
                     "a.b/c?d",
                 ],
+            ),
+            (
+                ParameterKind::HostOrUrl,
+                &["a.b", "http://127.0.0.1:54321"],
+                &["a", "a.b/c", "http://a#b"],
             ),
             (
                 ParameterKind::Label,

@@ -7,8 +7,15 @@ pub(super) fn fill(template: &str, values: &BTreeMap<String, String>) -> Option<
     let mut out = String::with_capacity(template.len() + 64);
     let mut rest = template;
     while let Some((literal, name, remainder)) = split(rest)? {
-        out.push_str(literal);
-        out.push_str(values.get(name)?);
+        let value = values.get(name)?;
+        // A value that is a URL has its own scheme.
+        out.push_str(
+            literal
+                .strip_suffix("https://")
+                .filter(|_| value.contains("://"))
+                .unwrap_or(literal),
+        );
+        out.push_str(value);
         rest = remainder;
     }
     out.push_str(rest);

@@ -115,6 +115,20 @@ fn reference_of_presets_is_up_to_date() {
 }
 
 #[test]
+fn the_scheme_of_a_server_applies_to_all_its_urls() {
+    for (server, url) in [
+        ("a:8080", "https://a:8080"),
+        ("https://a", "https://a"),
+        ("http://a", "http://a"),
+    ] {
+        let provider = keycloak(server, "b").unwrap().audience("api").build().unwrap();
+        assert_eq!(provider.issuer, format!("{url}/realms/b"));
+        let logout = format!("POST {url}/admin/realms/b/users/{{subject}}/logout");
+        assert_eq!(provider.sign_out.unwrap().subject, [logout]);
+    }
+}
+
+#[test]
 fn errors_name_the_parameter_and_an_example() {
     let acme = || auth0("acme.eu.auth0.com").unwrap();
     let error = Preset::named("azure").unwrap_err();

@@ -208,6 +208,22 @@ fn introspection_without_a_client_needs_a_token_or_a_known_endpoint() {
 }
 
 #[test]
+fn a_self_hosted_provider_may_use_plain_http_only_if_that_is_allowed() {
+    for (name, parameter, more) in [
+        ("keycloak", "server", ", realm = \"acme\""),
+        ("supabase", "domain", ""),
+        ("hydra", "issuer", ""),
+        ("kubernetes", "issuer", ""),
+        ("oidc", "issuer", ""),
+    ] {
+        let text = format!("preset = {{ name = \"{name}\", {parameter} = \"http://127.0.0.1:8080\"{more} }}");
+        preset(&text).assert_rejected(&format!("3: issuers[0].preset.{parameter} is plain HTTP"));
+        let warnings = preset(&text).warnings(&[("AUTHMESH_DANGER_ALLOW_HTTP", "true")]);
+        assert_one(&warnings, "is plain HTTP, and danger.allow_http is on");
+    }
+}
+
+#[test]
 fn sign_out_settings_that_cannot_work_cause_a_warning() {
     let auth0 = |tenant: &str, more: &str| {
         let client = "sign_out.client_id = \"a\"\nsign_out.client_secret_file = \"secret\"";
