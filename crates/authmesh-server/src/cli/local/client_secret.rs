@@ -1,7 +1,10 @@
 //! `authmesh client-secret`: prints the secret of an OAuth client, or of a follower.
 
 use std::ffi::OsStr;
-use std::path::PathBuf;
+use std::fs::{self, File};
+use std::io::Write as _;
+use std::os::unix::fs::OpenOptionsExt as _;
+use std::path::{Path, PathBuf};
 
 use authmesh_core::keyring::{self, RingFile};
 use clap::Args;
@@ -9,7 +12,7 @@ use clap::Args;
 use crate::cli::common::io::{Exit, Failure, Io};
 use crate::cli::common::local_node::LocalNode;
 use crate::cli::common::text::sanitize;
-use crate::config::client_name;
+use crate::config::{Config, client_name};
 use crate::serve::generated_ring_path;
 
 const EXAMPLES: &str = "\
@@ -20,8 +23,8 @@ If cluster.key_ring_file is not set, the command uses the key ring that a standa
 its state directory: --state-dir, $STATE_DIRECTORY or /var/lib/authmesh.
 
 Exit codes:
-  0  the secret was printed
-  2  usage error, or the configuration or its key ring could not be read
+  0  the secret was printed or written
+  2  usage error, or a file could not be read or written
 
 Examples:
   authmesh client-secret billing --config authmesh.toml
@@ -33,8 +36,8 @@ Examples:
 #[command(after_help = EXAMPLES)]
 pub(crate) struct ClientSecretArgs {
     /// Name of the client, as listed in server.clients
-    #[arg(value_name = "NAME")]
-    name: String,
+    #[arg(value_name = "NAME", required = true)]
+    names: Vec<String>,
     /// Print the secret of a follower: a service in server.followers
     #[arg(long)]
     follower: bool,
@@ -44,11 +47,79 @@ pub(crate) struct ClientSecretArgs {
     /// Find the node's key ring through the directory that was passed to `authmesh serve --state-dir`
     #[arg(long, value_name = "DIR")]
     state_dir: Option<PathBuf>,
+    /// Use this key ring, and read no configuration
+    #[arg(long, value_name = "FILE", requires = "cluster", conflicts_with_all = ["config", "state_dir"])]
+    key_ring: Option<PathBuf>,
+    /// The value of cluster.name, for --key-ring
+    #[arg(long, value_name = "NAME", requires = "key_ring", conflicts_with_all = ["config", "state_dir"])]
+    cluster: Option<String>,
+    /// Write the secret of each NAME to DIR/NAME.secret instead of printing it
+    #[arg(long, value_name = "DIR")]
+    output_dir: Option<PathBuf>,
+}
+
+/// What a secret is derived from, besides the name.
+struct Cluster {
+    name: String,
+    ring_file: PathBuf,
+    config: Option<Config>,
 }
 
 pub(crate) fn run(args: &ClientSecretArgs, io: &mut Io<'_>) -> Result<Exit, Failure> {
-    client_name(&args.name).map_err(|reason| Failure::new(format!("NAME {reason}, without an audience")))?;
-    let (ring_file, cluster, config) = match LocalNode::find(args.state_dir.as_deref())? {
+    for name in &args.names {
+        client_name(name).map_err(|reason| Failure::new(format!("NAME {reason}, without an audience")))?;
+    }
+    if args.names.len() > 1 && args.output_dir.is_none() {
+        return Err(Failure::new("several names need --output-dir"));
+    }
+    let cluster = find_cluster(args, io)?;
+    let ring = RingFile::read(&cluster.ring_file).map_err(|error| Failure::new(error.to_string()))?;
+    let ring = ring.ring().map_err(Failure::new)?;
+    let server = cluster.config.as_ref().map(|config| &config.server);
+    for name in &args.names {
+        let (secret, setting, listed) = match args.follower {
+            false => (
+                keyring::client_secret(&ring, &cluster.name, name),
+                "server.clients",
+                server.map(|server| &server.clients),
+            ),
+            true => (
+                keyring::follower_secret(&ring, &cluster.name, name),
+                "server.followers",
+                server.map(|server| &server.followers),
+            ),
+        };
+        match &args.output_dir {
+            Some(directory) => write_secret(&directory.join(format!("{name}.secret")), &secret)?,
+            None => writeln!(io.stdout, "{secret}")?,
+        }
+        if listed.is_some_and(|listed| listed.iter().all(|client| client.name != *name)) {
+            io.note(&format!(
+                "{} is not in {setting} yet. Nodes reject the secret until you add the name there",
+                sanitize(name)
+            ))?;
+        }
+    }
+    Ok(Exit::Success)
+}
+
+fn write_secret(path: &Path, secret: &str) -> Result<(), Failure> {
+    // An existing file may be readable by others. If it cannot be removed, creating the new one fails.
+    let _ = fs::remove_file(path);
+    let file = File::options().write(true).create_new(true).mode(0o600).open(path);
+    file.and_then(|mut file| writeln!(file, "{secret}"))
+        .map_err(|error| Failure::new(format!("cannot write {}: {error}", path.display())))
+}
+
+fn find_cluster(args: &ClientSecretArgs, io: &mut Io<'_>) -> Result<Cluster, Failure> {
+    if let (Some(name), Some(ring_file)) = (args.cluster.clone(), args.key_ring.clone()) {
+        return Ok(Cluster {
+            name,
+            ring_file,
+            config: None,
+        });
+    }
+    let (ring_file, name, config) = match LocalNode::find(args.state_dir.as_deref())? {
         Some(node) => {
             // A node that is configured by variables has no configuration that this command could read.
             let config = node.load_config(args.config.as_deref(), io).ok();
@@ -73,27 +144,9 @@ pub(crate) fn run(args: &ClientSecretArgs, io: &mut Io<'_>) -> Result<Exit, Fail
              key ring with `authmesh keyring generate FILE`, or pass --state-dir for a node that generated its own",
         ));
     };
-    let ring = RingFile::read(&ring_file).map_err(|error| Failure::new(error.to_string()))?;
-    let ring = ring.ring().map_err(Failure::new)?;
-    let server = config.map(|config| config.server);
-    let (secret, setting, listed) = match args.follower {
-        false => (
-            keyring::client_secret(&ring, &cluster, &args.name),
-            "server.clients",
-            server.map(|server| server.clients),
-        ),
-        true => (
-            keyring::follower_secret(&ring, &cluster, &args.name),
-            "server.followers",
-            server.map(|server| server.followers),
-        ),
-    };
-    writeln!(io.stdout, "{secret}")?;
-    if listed.is_some_and(|listed| listed.iter().all(|client| client.name != args.name)) {
-        io.note(&format!(
-            "{} is not in {setting} yet. Nodes reject the secret until you add the name there",
-            sanitize(&args.name)
-        ))?;
-    }
-    Ok(Exit::Success)
+    Ok(Cluster {
+        name,
+        ring_file,
+        config,
+    })
 }

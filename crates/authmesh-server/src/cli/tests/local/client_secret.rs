@@ -1,5 +1,7 @@
 //! `authmesh client-secret`.
 
+use std::os::unix::fs::PermissionsExt as _;
+
 use crate::cli::common::io::Exit;
 use crate::cli::tests::authmesh;
 use crate::cli::tests::forge::{ISSUER, file};
@@ -53,6 +55,19 @@ fn secrets_depend_on_the_client_and_the_cluster() {
     // A new encryption key changes no secret.
     authmesh(&["keyring", "generate", "--add", &ring]).run();
     assert_eq!(secret("one", "billing"), first);
+
+    // Without a configuration, and into files that only their owner can read.
+    let both = ["client-secret", "billing", "a", "--key-ring", &ring, "--cluster", "one"];
+    authmesh(&both).run().assert_error("need --output-dir");
+    let write_to = |directory: &str| authmesh(&[&both[..], &["--output-dir", directory]].concat()).run();
+    write_to(&ring).assert_error("cannot write");
+    std::fs::write(folder.path().join("a.secret"), "earlier").unwrap();
+    assert_eq!(write_to(folder.path().to_str().unwrap()).stdout, "");
+    for name in ["billing", "a"] {
+        let path = folder.path().join(format!("{name}.secret"));
+        assert_eq!(std::fs::read_to_string(&path).unwrap(), secret("one", name));
+        assert_eq!(path.metadata().unwrap().permissions().mode() & 0o777, 0o600);
+    }
 
     let (_folder, config) = config("one");
     authmesh(&["client-secret", "billing=a", "--config", &config])
