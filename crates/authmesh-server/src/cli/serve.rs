@@ -23,7 +23,7 @@ Examples:
   authmesh serve --config authmesh.toml                Run in production (`authmesh config default` prints a template)
   authmesh serve authmesh.toml --state-dir state       Run a single node that keeps its revocations on disk
 
-The node applies new routes, clients and followers when the configuration file changes, and on SIGHUP.
+The node applies new routes, audiences, clients and followers when the configuration file changes, and on SIGHUP.
 
 Exit codes:
   0  The server stopped on request.

@@ -60,7 +60,32 @@ impl AuthMesh {
     /// The verifier of the configured issuers and their rules.
     #[must_use]
     pub fn verifier(&self) -> Verifier {
-        self.0.revoker.verifier.clone()
+        Verifier::clone(&self.0.revoker.current_verifier.load())
+    }
+
+    /// Replaces the audiences of issuers, by their URL, for later calls of [`verifier`](Self::verifier) and for
+    /// revocations by token. An issuer that accepts any audience keeps doing so.
+    ///
+    /// # Errors
+    /// When an issuer would be left without an audience.
+    #[doc(hidden)]
+    pub fn set_audiences<'a>(
+        &self,
+        issuers: impl IntoIterator<Item = (&'a str, &'a [String])>,
+    ) -> Result<(), BuildError> {
+        let mut policy = self.verifier().policy().clone();
+        for (issuer, audiences) in issuers {
+            if let Some(accepted) = policy
+                .issuers
+                .get_mut(issuer)
+                .and_then(|rules| rules.audiences.as_mut())
+            {
+                *accepted = audiences.to_vec();
+            }
+        }
+        let verifier = Verifier::new(Arc::clone(&self.0.shared), policy)?;
+        self.0.revoker.current_verifier.store(Arc::new(verifier));
+        Ok(())
     }
 
     /// A verifier with another policy. It does not use the verdicts that were cached under other policies.

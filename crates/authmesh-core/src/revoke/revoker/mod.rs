@@ -23,6 +23,7 @@ use std::future::IntoFuture;
 use std::sync::Arc;
 use std::time::Duration;
 
+use arc_swap::ArcSwap;
 use authmesh_proto::crypto::ScopeKind;
 use authmesh_proto::statement;
 use authmesh_proto::time::{Now, Unix};
@@ -60,8 +61,10 @@ pub(crate) const MAX_TIME_AHEAD: Duration = Duration::from_secs(300);
 /// Makes and lists the revocations of one node.
 #[derive(Debug)]
 pub(crate) struct Revoker {
-    /// Uses the default policy. Only tokens that this policy accepts can be revoked.
+    /// Uses the default policy as it was at the start.
     pub(crate) verifier: Verifier,
+    /// Uses the default policy with the current audiences. Only tokens that it accepts can be revoked.
+    pub(crate) current_verifier: ArcSwap<Verifier>,
     /// The longest token lifetime that any policy may accept. Revocations are kept for this long.
     pub(crate) max_token_lifetime: Duration,
     /// Whether revocations by claim are enabled ([`Builder::claim_revocations`](crate::Builder::claim_revocations)).
@@ -80,6 +83,7 @@ impl Revoker {
     pub(crate) fn new(verifier: Verifier, max_token_lifetime: Duration, allows_claim_revocations: bool) -> Self {
         Self {
             reminders: Reminders::new(&verifier.shared.node.codec.namer),
+            current_verifier: ArcSwap::from_pointee(verifier.clone()),
             verifier,
             max_token_lifetime,
             allows_claim_revocations,

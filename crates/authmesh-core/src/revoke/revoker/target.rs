@@ -253,7 +253,7 @@ impl Token {
     /// Verifies the token, and returns what identifies it. `Revoked` and `Blind` are not errors here, because they are
     /// only reported after the signature and the claims have passed.
     pub(super) async fn resolve(&self, revoker: &Revoker) -> Result<TokenIdentity, RevokeError> {
-        let verifier = &revoker.verifier;
+        let verifier = revoker.current_verifier.load_full();
         // Revoking a key-bound token needs no DPoP proof. `provider_query` is `None` for a token that is verified by
         // its signature, and `Some` for one that the provider validates.
         let verification = verifier.answer_without_proof(&self.value);

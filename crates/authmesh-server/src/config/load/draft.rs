@@ -33,6 +33,10 @@ pub struct LoadedConfig {
 /// The settings that a running node can apply.
 pub(crate) struct Reloadable {
     pub(crate) routes: Vec<Route>,
+    /// Whether the file has `routes = []`, which no truncated file with routes has.
+    pub(crate) declares_no_routes: bool,
+    /// The audiences of each issuer.
+    pub(crate) audiences: Vec<Vec<String>>,
     pub(crate) when_blind: WhenBlind,
     pub(crate) clients: Vec<Client>,
     pub(crate) followers: Vec<Client>,
@@ -50,6 +54,8 @@ impl From<LoadedConfig> for Reloadable {
         let config = loaded.config;
         Self {
             routes: config.routes,
+            declares_no_routes: false,
+            audiences: config.issuers.into_iter().map(|issuer| issuer.audience).collect(),
             when_blind: config.cluster.when_blind,
             clients: config.server.clients,
             followers: config.server.followers,
@@ -68,6 +74,7 @@ pub(crate) struct DraftConfig {
     file: Option<ConfigFile>,
     /// The lines of the file at which the value of a setting begins.
     lines_with_settings: Vec<u32>,
+    declares_no_routes: bool,
     values: ValueMap,
     admin_token: Option<Secret>,
     operators: Vec<Operator>,
@@ -95,6 +102,7 @@ impl DraftConfig {
             _ => None,
         });
         let lines_with_settings = lines.collect();
+        let declares_no_routes = inputs.instances.get("routes").is_some_and(Vec::is_empty);
         env::collect(&env, &mut inputs, &mut problems, &mut warnings);
 
         let values = resolve::resolve(&inputs, &env, file.as_ref(), &mut problems);
@@ -105,6 +113,7 @@ impl DraftConfig {
             path: path.map(Path::to_owned),
             file,
             lines_with_settings,
+            declares_no_routes,
             values,
             admin_token,
             operators,
@@ -144,6 +153,10 @@ impl DraftConfig {
         let build = || {
             Ok(Reloadable {
                 routes: build::repeated(values, "routes")?,
+                declares_no_routes: self.declares_no_routes,
+                audiences: (0..values.count("issuers"))
+                    .map(|index| values.list(&format!("issuers[{index}].audience")).to_vec())
+                    .collect(),
                 when_blind: values.typed("cluster.when_blind", 0)?,
                 clients: values.typed("server.clients", 0)?,
                 followers: values.typed("server.followers", 0)?,

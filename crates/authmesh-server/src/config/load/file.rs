@@ -140,6 +140,7 @@ impl TomlWalker<'_> {
             let message = format!("has {} entries: at most {} are allowed", items.len(), repeated.max);
             self.problems.push(location.clone(), name, message);
         }
+        self.inputs.instances.entry(name).or_default();
         for (index, item) in items.iter().take(repeated.max).enumerate() {
             let location = self.file.location(item.span().start);
             let indexed_path = format!("{name}[{index}]");

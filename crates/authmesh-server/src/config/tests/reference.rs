@@ -43,9 +43,10 @@ Some defaults adjust to related settings. For example, if you set `soft_lifetime
 
 ## Reloading
 
-A node checks its configuration file every 5 s, and at once on SIGHUP. Changes to `[[routes]]`, `server.clients`,
-`server.followers` and `server.followers_may_sign_out` take effect without a dropped request. The stream of a removed
-follower is closed. The node checks the files with its keys, credentials and certificates in the same way.
+A node checks its configuration file every 5 s, and at once on SIGHUP. Changes to `[[routes]]`, `issuers[].audience`,
+`server.clients`, `server.followers` and `server.followers_may_sign_out` take effect without a dropped request.
+The stream of a removed follower is closed.
+The node checks the files with its keys, credentials and certificates in the same way.
 
 An invalid file changes nothing, and is a [problem](../run/troubleshooting.md#file_unusable) until you fix it. A change to
 any other setting is a [problem](../run/troubleshooting.md#restart_needed) until you restart the node. To be sure that
@@ -56,11 +57,14 @@ Commands that call a running node, such as `revoke` and `health`, need only its 
 
 These rules keep a reload from opening a route by accident:
 
-- If the file also changes which tokens or requests are accepted, such as an issuer's `audience`, its routes and its new
-  clients and followers wait for the restart. Removing a client, a follower or its permission always takes effect.
+- If the file also changes which tokens or requests are accepted, such as an issuer's `url`, its routes, its audiences
+  and its new clients and followers wait for the restart.
+  Removing a client, a follower or its permission always takes effect.
 - Routes always use the `cluster.when_blind` of their own file.
 - A file without settings is invalid.
-- Only SIGHUP removes the last route. The audit trail records each route that is removed.
+- An issuer starts or stops accepting any audience only at a restart.
+- To remove the last route, begin the file with `routes = []`, or send SIGHUP.
+- The audit trail records each route that is removed.
 
 SIGTERM and SIGINT shut the node down gracefully.
 

@@ -75,7 +75,8 @@ authmesh_core::problem_kinds! {
         severity: Degraded,
         log: (WARN, "authmesh::audit"),
         summary: "the configuration file has changes that are not in effect",
-        remedy: "Restart the node, or undo the changes. Only routes, clients and followers change without a restart.",
+        remedy: "Restart the node, or undo the changes. Only routes, audiences, clients and followers change without a \
+                 restart.",
         recovery: "the configuration file is in effect again",
     }
     CERTIFICATE_EXPIRING {

@@ -39,6 +39,8 @@ pub(crate) struct Routes {
     /// The settings from which `rules` were built, for the admin API.
     pub(crate) configured: Vec<Route>,
     pub(crate) fallback: Route,
+    /// The audiences that each issuer had when `rules` were built.
+    issuer_audiences: Vec<Vec<String>>,
     /// Whether any rule depends on the path. Otherwise, the path is ignored.
     differ_by_path: bool,
     /// Whether any rule depends on the method. Otherwise, method overrides are ignored.
@@ -91,12 +93,19 @@ impl Routes {
             differ_by_method: rules.iter().any(|rule| !rule.methods.is_empty()),
             rules,
             configured,
+            issuer_audiences: issuers.iter().map(|issuer| issuer.audience.clone()).collect(),
             fallback,
             resources,
             modes: path_aliases::modes(ignore_case),
             default_path: None,
             has_missed_headers: AtomicBool::new(false),
         })
+    }
+
+    pub(crate) fn has_same_settings(&self, other: &Self) -> bool {
+        self.configured == other.configured
+            && self.fallback == other.fallback
+            && self.issuer_audiences == other.issuer_audiences
     }
 
     /// Returns the path and counters of each route in a gradual rollout: it uses the token cache only for a `share` of

@@ -1,5 +1,5 @@
-//! Applies changes of the configuration file to a running node. Routes, clients and followers take effect. Any other
-//! change is a problem until the node is restarted.
+//! Applies changes of the configuration file to a running node. Routes, audiences, clients and followers take effect.
+//! Any other change is a problem until the node is restarted.
 //!
 //! A file may omit a route because its issuers are stricter, so its routes never apply beside another file's issuers.
 
@@ -14,6 +14,7 @@ use parking_lot::Mutex;
 use crate::config::{
     Client, Config, DraftConfig, EffectiveSetting, LoadedConfig, Reloadable, Route, Source, file_content,
 };
+use crate::serve::ServeError;
 use crate::serve::api::forward::ForwardState;
 use crate::serve::base::problems::RESTART_NEEDED;
 use crate::serve::base::reload::{FileContent, WatchedFile, WatchedFiles};
@@ -62,27 +63,28 @@ impl ConfigReloader {
         }
         let pending = settings_that_need_a_restart(&self.started_with.effective, &loaded.effective);
         let has_same_access_rules = pending.iter().all(|setting| is_independent_of_routes(setting));
-        let keeps_last_route = loaded.routes.is_empty() && !in_effect.routes.is_empty() && !is_sighup;
+        let may_remove_last_route = is_sighup || loaded.declares_no_routes;
+        let keeps_last_route = loaded.routes.is_empty() && !in_effect.routes.is_empty() && !may_remove_last_route;
         let config = match has_same_access_rules && !keeps_last_route {
             true => with_reloadable_settings(in_effect.clone(), loaded),
             false => without_removed_services(in_effect.clone(), loaded),
         };
-        let result = require_ring_for_secrets(&config).and_then(|()| self.forward.settings.reload(&config, &self.mesh));
-        result.map_err(|error| format!("cannot be applied: {error}"))?;
+        self.switch(in_effect, &config)
+            .map_err(|error| format!("cannot be applied: {error}"))?;
         log_removed_routes(&in_effect.routes, &config.routes);
         *in_effect = config;
         let problem = describe_pending(&pending).map(|settings| match has_same_access_rules {
             true => format!("a restart is needed for {settings}"),
             false => format!(
                 "a restart is needed for {settings}. Until then, the node keeps its \
-                 routes, and adds no client or follower"
+                 routes and audiences, and adds no client or follower"
             ),
         });
         self.mesh.set_problem(RESTART_NEEDED, None, problem.as_deref());
         if keeps_last_route && has_same_access_rules {
             return Err(
                 "names a file without routes, so only its removals of clients and followers \
-                 apply: to remove the last route, send SIGHUP"
+                 apply: to remove the last route, begin the file with `routes = []`, or send SIGHUP"
                     .to_owned(),
             );
         }
@@ -97,6 +99,21 @@ impl ConfigReloader {
             None => Ok(()),
         }
     }
+
+    /// Puts `new` into effect, or leaves `old` in effect.
+    fn switch(&self, old: &Config, new: &Config) -> Result<(), ServeError> {
+        let set_audiences = |config: &Config| {
+            let audiences = config.issuers.iter().map(|issuer| (&*issuer.url, &*issuer.audience));
+            self.mesh.set_audiences(audiences).map_err(ServeError::new)
+        };
+        require_ring_for_secrets(new)?;
+        set_audiences(new)?;
+        let result = self.forward.settings.reload(new, &self.mesh);
+        if result.is_err() {
+            set_audiences(old)?;
+        }
+        result
+    }
 }
 
 fn with_reloadable_settings(mut config: Config, new: &Reloadable) -> Config {
@@ -107,6 +124,9 @@ fn with_reloadable_settings(mut config: Config, new: &Reloadable) -> Config {
         .followers_may_sign_out
         .clone_from(&new.followers_may_sign_out);
     config.routes.clone_from(&new.routes);
+    for (issuer, audiences) in config.issuers.iter_mut().zip(&new.audiences) {
+        issuer.audience.clone_from(audiences);
+    }
     // This is the default of the routes. Clients and followers get the new value only after a restart.
     config.cluster.when_blind = new.when_blind;
     config
@@ -174,6 +194,10 @@ fn is_reloadable(setting: &str) -> bool {
         .any(|prefix| setting.starts_with(prefix))
 }
 
+fn is_issuer_audience(setting: &str) -> bool {
+    matches!(setting.split_once('.'), Some((section, "audience")) if section.starts_with("issuers["))
+}
+
 /// Whether a file's routes mean the same while a change of this setting is not in effect.
 fn is_independent_of_routes(setting: &str) -> bool {
     let (section, name) = setting.split_once('.').unwrap_or_default();
@@ -206,10 +230,17 @@ const fn is_in_file(entry: &EffectiveSetting) -> bool {
 fn settings_that_need_a_restart<'a>(old: &'a [EffectiveSetting], new: &'a [EffectiveSetting]) -> BTreeSet<&'a str> {
     let old_values = values(old);
     let new_values = values(new);
+    // An issuer without audiences accepts any, and only a restart changes that.
+    let has_items = |setting: &str| {
+        [&old_values, &new_values]
+            .iter()
+            .all(|values| values.get(setting).is_some_and(|list| *list != "[]"))
+    };
     let in_file = new.iter().chain(old).filter(|entry| is_in_file(entry));
     in_file
         .map(|entry| entry.setting.as_str())
         .filter(|setting| !is_reloadable(setting) && old_values.get(setting) != new_values.get(setting))
+        .filter(|setting| !(is_issuer_audience(setting) && has_items(setting)))
         .collect()
 }
 

@@ -139,7 +139,7 @@ async fn routes_and_new_services_wait_for_the_rules_of_their_own_file() {
     let new = config_text(&format!("server.followers = [\"orders\", \"mail\"]\n{OTHER_ROUTE}"));
     let mut node = ReloadFixture::new(true).await;
     for stricter in [
-        new.replace("dev-api", "staff-api"),
+        new.replace(ISSUER, "https://staff.test"),
         format!("{new}required_claims = \"staff\"\n"),
         format!("cache.max_verdict_age = \"5s\"\n{new}"),
     ] {
@@ -222,6 +222,61 @@ async fn a_follower_is_removed_although_the_last_route_stays() {
         node.change(text).await;
         assert_eq!(node.follow("orders").await.status(), status);
         assert_eq!(node.admin_status().await, 403);
+    }
+}
+
+#[tokio::test]
+async fn an_empty_list_removes_the_last_route() {
+    let mut node = ReloadFixture::new(true).await;
+    for (text, status) in [(ADMIN_ROUTE, 403), ("", 403), ("routes = []", 200)] {
+        node.change(text).await;
+        assert_eq!(node.admin_status().await, status);
+    }
+    assert_eq!(causes(&node.setup.mesh, "file_unusable"), [""; 0]);
+}
+
+#[tokio::test]
+async fn a_service_with_its_own_audience_comes_and_goes_without_a_restart() {
+    let mut node = ReloadFixture::new(true).await;
+    let token = node.setup.issue(&DevClaims {
+        aud: "billing".into(),
+        ..DevClaims::default()
+    });
+    let with_billing =
+        config_text("server.followers = \"billing\"").replace("\"dev-api\"", "[\"dev-api\", \"billing\"]");
+    for (text, status) in [(&with_billing, 200), (&config_text(""), 401), (&with_billing, 200)] {
+        node.file.replace(text).await;
+        assert_eq!(node.setup.code(Some(&token), &[]).await, status);
+        assert_eq!(causes(&node.setup.mesh, "restart_needed"), [""; 0]);
+    }
+    let basic = basic("billing", &node.setup.mesh.follower_secret("billing"));
+    let body = format!(r#"{{"token":"{token}"}}"#);
+    let response = call(
+        &node.setup.forward,
+        "POST",
+        "/follow/verify",
+        &[("Authorization", &basic)],
+        &body,
+    )
+    .await;
+    assert_eq!(response.status(), 200);
+    node.setup
+        .mesh
+        .revoke(authmesh_core::Token::new(&*token))
+        .await
+        .unwrap();
+    assert_eq!(node.setup.code(Some(&token), &[]).await, 401);
+}
+
+#[tokio::test]
+async fn accepting_any_audience_needs_a_restart() {
+    let text = config_text("danger.any_audience = true");
+    let mut node = ReloadFixture::with(&text, Vec::new(), true).await;
+    for audience in ["", "audience = []"] {
+        node.file
+            .replace(&text.replace("audience = \"dev-api\"", audience))
+            .await;
+        node.assert_problem("restart_needed", "issuers[0].audience");
     }
 }
 

@@ -96,7 +96,7 @@ impl ForwardSettings {
         // Routes that have not changed keep the counters of their rollouts.
         let old = self.routes.load();
         let new = routes.into_inner();
-        if old.configured != new.configured || old.fallback != new.fallback {
+        if !old.has_same_settings(&new) {
             self.routes.store(new);
         }
         self.clients.send_replace(Arc::clone(&clients.borrow()));
