@@ -20,6 +20,14 @@ issuers: []
 #  - url: https://login.example.com
 #    audience: orders-api
 
+# Services that use the package for Python, Node.js or Go. Each gets the Secret FULLNAME-service-NAME, for `envFrom`.
+services: []
+#  - name: orders
+#    audience: orders-api      # One of the issuers' audiences, or a list. Defaults to the name.
+#    maySignOut: true          # Defaults to false.
+#    namespace: shop           # Defaults to the release's namespace.
+#    podLabels: {app: orders}  # For the network policy. Defaults to app.kubernetes.io/name: NAME.
+
 # Access rules for paths. Each entry takes the keys of [[routes]] in authmesh.toml.
 routes: []
 
@@ -228,7 +236,7 @@ autoscaling:
 
 networkPolicy:
   enabled: true
-  # Peers (NetworkPolicyPeer entries) that may call /verify and read /metrics. An empty list allows all peers.
+  # Peers (NetworkPolicyPeer entries) that may call /verify and read /metrics, besides the pods of `services`. An empty list allows all peers.
   askers: []
   # Additional peers that may read /metrics. Needed only if askers is set.
   scrapers: []
@@ -279,7 +287,7 @@ metrics:
 # `helm test` sends tokens to the nodes and checks the responses.
 test:
   enabled: true
-  # With GitOps, the Job that creates the generated secrets also uses this image.
+  # The Jobs that write secrets also use this image.
   image:
     repository: docker.io/curlimages/curl
     tag: 8.17.0

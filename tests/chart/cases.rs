@@ -42,6 +42,25 @@ pub(crate) fn merge(into: &mut Value, from: Value) {
 /// Values that must be refused, each with texts that the errors of both Helms must contain.
 pub(crate) fn refused() -> Vec<(Value, &'static [&'static str])> {
     let cases: Vec<(Value, &'static [&'static str])> = vec![
+        // Services.
+        (json!({"services": [{"name": "Orders"}]}), &["services", "name"]),
+        (
+            json!({"services": [{"name": "billing"}]}),
+            &["services[0]", "issuers[].audience"],
+        ),
+        (
+            json!({"services": [{"name": "orders-api"}], "config": {"server": {"followers": "orders-api"}}}),
+            &["services[0].name", "once"],
+        ),
+        (
+            json!({"services": [{"name": "orders-api", "namespace": "shop"}], "workload": {"kind": "Sidecar"}}),
+            &["services[0].namespace"],
+        ),
+        (
+            json!({"services": [{"name": "orders-api"}],
+                   "workload": {"extraEnv": [{"name": "AUTHMESH_CLUSTER_NAME", "value": "a"}]}}),
+            &["set cluster.name instead"],
+        ),
         // Errors of the schema.
         (json!({"unknwon": 1}), &["unknwon"]),
         (json!({"workload": {"replica": 3}}), &["workload", "replica"]),

@@ -14,6 +14,7 @@ mod refusals;
 mod rendering;
 mod secrets;
 mod sections;
+mod services;
 mod settings;
 mod tls;
 mod upgrades;

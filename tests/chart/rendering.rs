@@ -91,7 +91,7 @@ impl Shape {
     /// Returns all pods that the chart creates or patches, as (owner, labels, spec).
     pub(crate) fn pods(&self) -> Vec<(String, &Value, &Value)> {
         let mut pods = Vec::new();
-        // Only the offline manifests have a Job.
+        // Only the offline manifests have the Job that generates secrets.
         let jobs = self.offline.iter().filter(|object| object["kind"] == "Job");
         for object in self.helm3.iter().chain(jobs) {
             let template = match object["kind"].as_str() {

@@ -34,6 +34,26 @@ pub(crate) fn cases() -> Vec<(Value, bool)> {
         add(good, json!({"redis": {"url": url.split(',').collect::<Vec<_>>()}}));
     }
     add(false, json!({"redis": {"username": "a b"}}));
+    for (count, good) in [(64, true), (65, false)] {
+        let services = (0..count).map(|number| json!({"name": number.to_string(), "audience": "orders-api"}));
+        add(good, json!({"services": services.collect::<Vec<_>>()}));
+    }
+    for (server, good) in [
+        (json!({"clients": "a"}), false),
+        (json!({"followers": "a"}), true),
+        (json!({"followers": "a=b"}), false),
+        (json!({"followers_may_sign_out": "a"}), false),
+    ] {
+        add(good, json!({"config": {"server": server}}));
+    }
+    for allow_http in [false, true] {
+        let preset = json!({"name": "keycloak", "server": "http://keycloak", "realm": "acme"});
+        let config = json!({"danger": {"allow_http": allow_http}});
+        add(
+            allow_http,
+            json!({"issuers": [{"preset": preset, "audience": "a"}], "config": config}),
+        );
+    }
     let issuer = |more: Value| {
         let mut issuer = json!({"url": "https://login.example.com", "audience": "orders-api"});
         merge(&mut issuer, more);

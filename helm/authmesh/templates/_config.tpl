@@ -12,6 +12,10 @@ of them.
 {{- $_ := set $sections.cluster "existing" true -}}
 {{- $text = include "authmesh.sections" $sections -}}
 {{- end -}}
+{{- /* Without this line, a running node would take the file for a truncated one, and keep its routes. */ -}}
+{{- if not .Values.routes -}}
+routes = []
+{{ end -}}
 {{- $text }}
 {{- range .Values.issuers }}
 {{- $table := . }}
@@ -28,6 +32,15 @@ of them.
 {{ end }}
 {{- end -}}
 
+{{/* A checksum of the settings that need a restart. A running node reloads its routes, audiences, clients and followers. */}}
+{{- define "authmesh.restartChecksum" -}}
+{{- $values := omit (deepCopy .Values) "routes" "services" -}}
+{{- $_ := set $values.config "server" (omit (default dict $values.config.server) "clients" "followers" "followers_may_sign_out") -}}
+{{- /* Only a restart makes an issuer start or stop accepting any audience. */ -}}
+{{- range $values.issuers -}}{{- $_ := set . "audience" (empty .audience) -}}{{- end -}}
+{{- include "authmesh.config" (dict "Values" $values "Release" .Release "Chart" .Chart) | sha256sum -}}
+{{- end -}}
+
 {{- define "authmesh.sections" -}}
 {{- range $path, $table := . }}
 {{- include "authmesh.toml.section" (dict "path" $path "table" $table) }}
@@ -38,8 +51,11 @@ of them.
 {{- define "authmesh.ownSettings" -}}
 {{- $bind := .Values.bindAddress -}}
 {{- $secrets := "/run/secrets/authmesh" -}}
-{{- $own := dict "cluster" (dict "name" (default (include "authmesh.fullname" .) .Values.cluster.name) "key_ring_file" (printf "%s/key-ring" $secrets)) -}}
+{{- $own := dict "cluster" (dict "name" (include "authmesh.clusterName" .) "key_ring_file" (printf "%s/key-ring" $secrets)) -}}
 {{- $_ := set $own "server" (dict "listen" (printf "%s:8400" $bind)) -}}
+{{- if .Values.services -}}
+{{- $_ := merge $own.server (include "authmesh.followerSettings" . | fromJson) -}}
+{{- end -}}
 {{- $_ := set $own "admin" (dict "listen" "") -}}
 {{- if .Values.admin.enabled -}}
 {{- $address := ternary $bind "127.0.0.1" .Values.admin.expose -}}

@@ -123,7 +123,7 @@ The value of a setting as text, or else its default. Takes (dict "rules" RULES "
 {{- if and $url $discovered (not $issuer.preset) (not (hasPrefix "https://" $url)) (not (and (hasPrefix "http://" $url) $values.config.danger.allow_http)) -}}
 {{- fail (printf "%s.url is plain HTTP or no URL, so discovery cannot use it: use https://, or set %s, or for tests set config.danger.allow_http=true" $at $discovered) -}}
 {{- end -}}
-{{- range $key, $asked := dict "url" (ternary "" $url (empty $issuer.preset)) "jwks_url" $issuer.jwks_url "upstream.endpoint" $upstream.endpoint "preset.admin" (dig "preset" "admin" "" $issuer) -}}
+{{- range $key, $asked := dict "preset" (ternary "" $url (empty $issuer.preset)) "jwks_url" $issuer.jwks_url "upstream.endpoint" $upstream.endpoint "preset.admin" (dig "preset" "admin" "" $issuer) -}}
 {{- if and (hasPrefix "http://" (default "" $asked)) (not $values.config.danger.allow_http) -}}
 {{- fail (printf "%s.%s is plain HTTP, so an attacker on the network could forge tokens: use https://, or for tests set config.danger.allow_http=true" $at $key) -}}
 {{- end -}}
@@ -205,20 +205,31 @@ The value of a setting as text, or else its default. Takes (dict "rules" RULES "
 {{- if and (not $isDefault) (or (not (regexMatch $parameter.pattern $value)) (not (hasPrefix $begin $value))) -}}
 {{- fail (printf "%s.%s is missing or invalid: the preset %s needs a value such as %s" $at $name $given.name $parameter.example) -}}
 {{- end -}}
+{{- /* A value that is a URL has its own scheme. */ -}}
+{{- if contains "://" $value -}}{{- $url = replace (printf "https://{%s}" $name) $value $url -}}{{- end -}}
 {{- $url = replace (printf "{%s}" $name) $value $url -}}
 {{- end -}}
 {{- $url -}}
 {{- end -}}
 
-{{- define "authmesh.checkRoutes" -}}
-{{- $values := . -}}
+{{/* The audiences of all issuers, as a JSON list. Empty if an issuer accepts any, or if a variable sets some. Takes the values. */}}
+{{- define "authmesh.acceptedAudiences" -}}
 {{- $audiences := list -}}
 {{- $any := false -}}
-{{- range $values.issuers -}}
+{{- range .workload.extraEnv -}}
+{{- if regexMatch "^AUTHMESH_ISSUERS_[0-9]+_AUDIENCE$" (default "" .name) -}}{{- $any = true -}}{{- end -}}
+{{- end -}}
+{{- range .issuers -}}
 {{- $own := include "authmesh.words" .audience | fromJsonArray -}}
 {{- if not $own -}}{{- $any = true -}}{{- end -}}
 {{- $audiences = concat $audiences $own -}}
 {{- end -}}
+{{- ternary list $audiences $any | toJson -}}
+{{- end -}}
+
+{{- define "authmesh.checkRoutes" -}}
+{{- $values := . -}}
+{{- $audiences := include "authmesh.acceptedAudiences" . | fromJsonArray -}}
 {{- range $index, $route := $values.routes -}}
 {{- $at := printf "routes[%d]" $index -}}
 {{- if eq (default "" $route.access) "public" -}}
@@ -235,7 +246,7 @@ The value of a setting as text, or else its default. Takes (dict "rules" RULES "
 {{- fail (printf "%s.when_blind contradicts sensitive=true, which means deny: remove one of the two" $at) -}}
 {{- end -}}
 {{- range include "authmesh.words" $route.audience | fromJsonArray -}}
-{{- if not (or $any (has . $audiences)) -}}
+{{- if and $audiences (not (has . $audiences)) -}}
 {{- fail (printf "%s.audience contains an audience that no issuer accepts, so this route would reject every token: add the audience to issuers[].audience too" $at) -}}
 {{- end -}}
 {{- end -}}

@@ -18,6 +18,10 @@
 {{- end -}}
 {{- end -}}
 
+{{- define "authmesh.clusterName" -}}
+{{- default (include "authmesh.fullname" .) .Values.cluster.name -}}
+{{- end -}}
+
 {{- define "authmesh.selector" -}}
 app.kubernetes.io/name: {{ include "authmesh.name" . }}
 app.kubernetes.io/instance: {{ .Release.Name }}

@@ -262,7 +262,7 @@ metadata:
     {{- toYaml . | nindent 4 }}
     {{- end }}
   annotations:
-    checksum/config: {{ include "authmesh.config" . | sha256sum }}
+    checksum/config: {{ include "authmesh.restartChecksum" . }}
     {{- with .Values.workload.podAnnotations }}
     {{- toYaml . | nindent 4 }}
     {{- end }}

@@ -36,6 +36,7 @@ is made from `authmesh config settings`.
 {{- include "authmesh.checkAudit" .Values -}}
 {{- include "authmesh.checkIssuers" (dict "program" $program "values" .Values) -}}
 {{- include "authmesh.checkRoutes" .Values -}}
+{{- include "authmesh.checkServices" (dict "root" . "rules" $rules) -}}
 {{- end -}}
 
 {{/* Checks each value of a table and of the tables in it. */}}

@@ -12,7 +12,9 @@ most networks judge a connection by the port of the pod that it is sent on to: i
 {{- if .preset }}{{ $urls = append $urls "https://preset" }}{{ end }}
 {{- /* A server of your own may have a port. */}}
 {{- range .preset }}
-{{- with regexFind "^([a-z]+://)?[^/:@]+:[0-9]+(/|$)" (toString .) }}
+{{- if regexMatch "^https?://" (toString .) }}
+{{- $urls = append $urls . }}
+{{- else if regexMatch "^[^/:@]+:[0-9]+(/|$)" (toString .) }}
 {{- $urls = append $urls (printf "https://preset%s" (regexFind ":[0-9]+" .)) }}
 {{- end }}
 {{- end }}
@@ -43,7 +45,7 @@ spec:
       {{- include "authmesh.selector" . | nindent 6 }}
   policyTypes: [Ingress, Egress]
   ingress:
-    # Forward auth, health and metrics.
+    # Forward auth, services, health and metrics.
     - ports:
         - port: 8400
       {{- if $policy.askers }}
@@ -53,6 +55,14 @@ spec:
             matchLabels:
               app.kubernetes.io/instance: {{ .Release.Name }}
               app.kubernetes.io/component: test
+        {{- range include "authmesh.services" . | fromJsonArray }}
+        - namespaceSelector:
+            matchLabels:
+              kubernetes.io/metadata.name: {{ .namespace | quote }}
+          podSelector:
+            matchLabels:
+              {{- toYaml .podLabels | nindent 14 }}
+        {{- end }}
       {{- end }}
     {{- if .Values.gossip.enabled }}
     # Gossip between nodes.

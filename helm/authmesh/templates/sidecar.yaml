@@ -16,7 +16,7 @@ data:
           labels:
             {{- include "authmesh.memberLabel" . | nindent 12 }}
           annotations:
-            checksum/authmesh-config: {{ include "authmesh.config" . | sha256sum }}
+            checksum/authmesh-config: {{ include "authmesh.restartChecksum" . }}
         spec:
           initContainers:
             - restartPolicy: Always

@@ -37,6 +37,7 @@ KINDS = {
         "Service": "services",
         "ServiceAccount": "serviceaccounts",
     },
+    "rbac.authorization.k8s.io/v1": {"Role": "roles", "RoleBinding": "rolebindings"},
     "batch/v1": {"Job": "jobs"},
     "apps/v1": {"StatefulSet": "statefulsets", "Deployment": "deployments"},
     "autoscaling/v2": {"HorizontalPodAutoscaler": "horizontalpodautoscalers"},

@@ -26,6 +26,7 @@ ANY_OBJECT = {"type": "object"}
 OBJECTS = {"type": "array", "items": ANY_OBJECT}
 QUANTITY = {"type": "string", "pattern": r"^[0-9]+(\.[0-9]+)?([EPTGMk]i?|m)?$"}
 NAME = {"type": "string", "pattern": r"^([a-z0-9]([a-z0-9.-]{0,251}[a-z0-9])?)?$"}
+LABEL = {"type": "string", "pattern": "^[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?$"}
 KEY = {"type": "string", "pattern": r"^[-._a-zA-Z0-9]+$"}
 COUNT = {"type": "integer", "minimum": 0}
 RATIO = {"type": "number", "minimum": 0, "maximum": 1}
@@ -52,6 +53,21 @@ EXPLICIT = {
     "nameOverride": NAME,
     "fullnameOverride": NAME,
     "imagePullSecrets": {"type": "array", "items": {"type": "object", "additionalProperties": False, "properties": {"name": NAME}, "required": ["name"]}},
+    "services": {
+        "type": "array",
+        "items": {
+            "type": "object",
+            "additionalProperties": False,
+            "required": ["name"],
+            "properties": {
+                "name": LABEL,
+                "audience": {"type": ["string", "array"], "minLength": 1, "items": STRING, "minItems": 1, "uniqueItems": True},
+                "maySignOut": {"type": "boolean"},
+                "namespace": LABEL,
+                "podLabels": {**WORDS, "minProperties": 1},
+            },
+        },
+    },
     "cluster.name": {"type": "string", "pattern": "^[a-z0-9-]{0,64}$"},
     "workload.kind": one_of("StatefulSet", "Deployment", "Sidecar"),
     "workload.replicas": at_least(1),

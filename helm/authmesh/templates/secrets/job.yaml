@@ -13,25 +13,7 @@ nor change a secret. It is not a Helm hook, because `helm template --no-hooks` w
 {{- $proposal = printf "%s-%s" $name (toJson $certificates | sha256sum | trunc 8) }}
 {{- end }}
 {{- $pod := include "authmesh.secretsJobPod" (dict "root" . "name" $name "secrets" $secrets "proposal" $proposal) }}
-apiVersion: v1
-kind: ConfigMap
-metadata:
-  name: {{ $name }}
-  namespace: {{ .Release.Namespace }}
-  labels:
-    {{- include "authmesh.labels" . | nindent 4 }}
-data:
-  create-secrets.sh: |
-    {{- .Files.Get "files/create-secrets.sh" | nindent 4 }}
----
-apiVersion: v1
-kind: ServiceAccount
-metadata:
-  name: {{ $name }}
-  namespace: {{ .Release.Namespace }}
-  labels:
-    {{- include "authmesh.labels" . | nindent 4 }}
-automountServiceAccountToken: false
+{{- include "authmesh.job.scriptAndAccount" (dict "root" . "name" $name "script" "create-secrets.sh") }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
@@ -101,41 +83,15 @@ spec:
 
 {{- define "authmesh.secretsJobPod" -}}
 {{- $root := .root -}}
-{{- $image := $root.Values.test.image -}}
-metadata:
-  labels:
-    app.kubernetes.io/name: {{ include "authmesh.name" $root }}
-    app.kubernetes.io/instance: {{ $root.Release.Name }}
-    app.kubernetes.io/component: secrets
-spec:
-  restartPolicy: OnFailure
-  serviceAccountName: {{ .name }}
-  automountServiceAccountToken: false
-  enableServiceLinks: false
-  {{- with $root.Values.imagePullSecrets }}
-  imagePullSecrets:
-    {{- toYaml . | nindent 4 }}
-  {{- end }}
-  {{- with $root.Values.workload.nodeSelector }}
-  nodeSelector:
-    {{- toYaml . | nindent 4 }}
-  {{- end }}
-  {{- with $root.Values.workload.tolerations }}
-  tolerations:
-    {{- toYaml . | nindent 4 }}
-  {{- end }}
-  securityContext:
-    {{- include "authmesh.podSecurity" $root | nindent 4 }}
+{{ include "authmesh.job.pod" . }}
   containers:
     - name: create
-      image: {{ include "authmesh.image" (dict "image" $image "default" "latest") | quote }}
-      imagePullPolicy: {{ $image.pullPolicy }}
       command: [sh, /scripts/create-secrets.sh]
       env:
         - name: NAMESPACE
           value: {{ $root.Release.Namespace | quote }}
         - name: LABELS
-          value: {{ dict "app.kubernetes.io/name" (include "authmesh.name" $root) "app.kubernetes.io/part-of" "authmesh" | toJson | quote }}
+          value: {{ include "authmesh.job.secretLabels" $root | quote }}
         - name: SECRETS
           value: |
             {{- range $secret, $keys := .secrets }}
@@ -147,45 +103,14 @@ spec:
         - name: PROPOSAL_SECRET
           value: {{ .proposal }}
         {{- end }}
-      resources:
-        requests:
-          cpu: 10m
-          memory: 16Mi
-        limits:
-          memory: 64Mi
-      securityContext:
-        {{- include "authmesh.containerSecurity" $root | nindent 8 }}
-      volumeMounts:
-        - name: scripts
-          mountPath: /scripts
-          readOnly: true
-        - name: account
-          mountPath: /run/secrets/account
-          readOnly: true
-        - name: tmp
-          mountPath: /tmp
+      {{- include "authmesh.job.container" $root | nindent 6 }}
         {{- if .proposal }}
         - name: proposal
           mountPath: /run/secrets/proposal
           readOnly: true
         {{- end }}
   volumes:
-    - name: scripts
-      configMap:
-        name: {{ .name }}
-    - name: account
-      projected:
-        defaultMode: 0440
-        sources:
-          - serviceAccountToken:
-              path: token
-              expirationSeconds: 600
-          - configMap:
-              name: kube-root-ca.crt
-    - name: tmp
-      emptyDir:
-        medium: Memory
-        sizeLimit: 1Mi
+    {{- include "authmesh.job.volumes" . | nindent 4 }}
     {{- with .proposal }}
     - name: proposal
       secret:

@@ -1,0 +1,131 @@
+//! Tests the value `services`, and which changes restart the nodes. `tests/kubernetes` runs the Job and real services.
+
+use std::fs;
+use std::process::Command;
+
+use authmesh_test_support::manual::block;
+use authmesh_test_support::{repository, tools};
+use serde_json::{Value, json};
+
+use super::cases::{NAME, merge, rendered, with};
+use crate::rendering::{self, Shape};
+
+fn shape() -> &'static Shape {
+    &rendered().shapes["services"]
+}
+
+/// Renders one template of the release `authmesh` in the namespace `auth`, as a GitOps tool does.
+fn render(template: &str, values: Value) -> String {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    fs::write(&file, with(values).to_string()).unwrap();
+    let output = Command::new(tools::helm3())
+        .args(["template", "--namespace=auth", "--kube-version=1.30.0", "authmesh"])
+        .arg(rendering::directory())
+        .arg(format!("--show-only=templates/{template}.yaml"))
+        .arg("--values")
+        .arg(file.path())
+        .output()
+        .unwrap();
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    String::from_utf8(output.stdout).unwrap()
+}
+
+#[test]
+fn services_are_added_to_the_followers() {
+    let config: Value = toml::from_str(shape().config()).unwrap();
+    let followers = [
+        "legacy=orders-api",
+        "orders=orders-api",
+        "billing=billing-api",
+        "reports=orders-api",
+        "reports=billing-api",
+        "orders-api=orders-api",
+    ];
+    assert_eq!(config["server"]["followers"], json!(followers));
+    assert_eq!(config["server"]["followers_may_sign_out"], json!(["legacy", "orders"]));
+    assert_eq!(config["routes"], json!([]), "a running node would keep its last route");
+}
+
+#[test]
+fn the_job_may_write_only_the_secrets_of_services() {
+    let billing = shape().one("Role", &format!("{NAME}-service-billing"));
+    assert_eq!(billing["metadata"]["namespace"], "finance");
+    for role in shape().all("Role") {
+        for rule in role["rules"].as_array().unwrap() {
+            assert_eq!(rule["resourceNames"], json!([role["metadata"]["name"]]));
+        }
+    }
+}
+
+#[test]
+fn a_restricted_network_policy_admits_the_pods_of_services() {
+    let peers = &shape().one("NetworkPolicy", NAME)["spec"]["ingress"][0]["from"];
+    for (namespace, labels) in [
+        ("finance", json!({"app.kubernetes.io/name": "billing"})),
+        ("prod", json!({"team": "data"})),
+    ] {
+        let peer = json!({
+            "namespaceSelector": {"matchLabels": {"kubernetes.io/metadata.name": namespace}},
+            "podSelector": {"matchLabels": labels},
+        });
+        assert!(peers.as_array().unwrap().contains(&peer), "{peers}");
+    }
+}
+
+#[test]
+fn the_url_of_services_follows_the_listener() {
+    for (mut values, url) in [
+        (json!({"service": {"port": 80}}), "http://authmesh.auth.svc:80"),
+        (
+            json!({"tls": {"existingSecret": "a", "serverName": "a.example"}}),
+            "https://a.example:8400",
+        ),
+        (
+            json!({"workload": {"kind": "Sidecar"}, "service": {"port": 80}}),
+            "http://127.0.0.1:8400",
+        ),
+    ] {
+        merge(&mut values, json!({"services": [{"name": "orders-api"}]}));
+        let job = render("secrets/services", values);
+        assert!(job.contains(&format!("value: \"{url}\"")), "{job}");
+    }
+}
+
+#[test]
+fn pods_change_only_with_settings_that_need_a_restart() {
+    let url = "https://login.example.com";
+    let reloadable = json!({
+        "issuers": [{"url": url, "audience": ["orders-api", "billing"]}],
+        "services": [{"name": "billing", "maySignOut": true}],
+        "routes": [{"path": "/admin", "scopes": "admin"}],
+        "config": {"server": {"clients": "billing", "followers": "a=billing", "followers_may_sign_out": "a"}},
+    });
+    for (kind, template) in [("StatefulSet", "workload"), ("Sidecar", "sidecar")] {
+        let pods = |mut values: Value| {
+            merge(
+                &mut values,
+                json!({"workload": {"kind": kind}, "config": {"danger": {"any_audience": true}}}),
+            );
+            render(template, values)
+        };
+        let before = pods(json!({}));
+        assert_eq!(pods(reloadable.clone()), before);
+        for change in [
+            json!({"config": {"server": {"explain": true}}}),
+            json!({"issuers": [{"url": url, "audience": "orders-api", "leeway": "1s"}]}),
+            json!({"issuers": [{"url": url}]}),
+        ] {
+            assert_ne!(pods(change.clone()), before, "{change}");
+        }
+    }
+}
+
+#[test]
+fn services_of_the_manual_are_a_tested_shape() {
+    let example = block("docs/run/kubernetes.md", "maySignOut").text;
+    assert!(repository::read("helm/authmesh/ci/services-values.yaml").contains(&example));
+    let reference = block("docs/run/kubernetes.md", "secretRef")
+        .text
+        .replace("authmesh", NAME);
+    assert!(shape().notes.contains(reference.trim()), "{}", shape().notes);
+}
