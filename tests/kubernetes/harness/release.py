@@ -70,6 +70,10 @@ class Release:
     def nodes(self) -> list[Object]:
         return self.namespace.find_all("pods", "=".join(NODE_LABEL))
 
+    def node_processes(self) -> set[tuple[str, int]]:
+        """Identifies the running processes of the nodes, by the UID of the pod and its number of restarts."""
+        return {(pod["metadata"]["uid"], pod["status"]["containerStatuses"][0]["restartCount"]) for pod in self.nodes()}
+
     def wait_for_nodes(self, count: int) -> list[str]:
         """Waits until there are exactly this many nodes, all ready and coherent. Returns their names."""
 
@@ -104,9 +108,10 @@ class Release:
         for probe in self._probes:
             probe.check(outage)
 
-    def create_token(self, user: str) -> str:
+    def create_token(self, user: str, *audiences: str) -> str:
         self.namespace.kubectl("create", "serviceaccount", user)
-        return self.namespace.kubectl("create", "token", user, f"--audience={AUDIENCE}", "--duration=1h").strip()
+        options = [f"--audience={audience}" for audience in audiences or [AUDIENCE]]
+        return self.namespace.kubectl("create", "token", user, *options, "--duration=1h").strip()
 
     def _is_coherent(self, pod: str) -> bool:
         try:

@@ -8,11 +8,11 @@ import socket
 import ssl
 import subprocess
 import time
-from pathlib import Path
 
 from rig import images
 from rig.api import Object, timestamp
 from rig.sandbox import Sandbox
+from rig.volumes import Volumes
 
 MAX_RESTART_DELAY_SECONDS = 300
 
@@ -36,7 +36,7 @@ class Container:
         self.has_started = False
         self.is_ready = False
 
-    def step(self, volumes: dict[str, Path]) -> None:
+    def step(self, volumes: Volumes) -> None:
         if not self._process:
             if "waiting" in self.state and time.monotonic() >= self._next_start:
                 self._start(volumes)
@@ -49,6 +49,12 @@ class Container:
                 self.stop(self._grace_seconds)
             elif self.has_started and (is_ready := self._probe("readinessProbe")) is not None:
                 self.is_ready = is_ready
+
+    def is_initialized(self) -> bool:
+        """Whether the containers after this init container may start."""
+        if self._restart_policy == "Always":
+            return self.has_started
+        return bool(self.state.get("terminated", {}).get("exitCode") == 0)
 
     def stop(self, grace_seconds: int) -> None:
         if not self._process:
@@ -82,12 +88,13 @@ class Container:
             "restartCount": max(0, self.start_count - 1),
         }
 
-    def _start(self, volumes: dict[str, Path]) -> None:
+    def _start(self, volumes: Volumes) -> None:
         image_files = images.find_files(self._spec["image"])
         if image_files is None:
             self.state = {"waiting": {"reason": "ErrImagePull"}}
             return
-        self._process, self._pid = self._sandbox.spawn(self._spec, image_files, volumes)
+        spec = self._spec | {"env": volumes.read_variables(self._spec) + self._spec.get("env", [])}
+        self._process, self._pid = self._sandbox.spawn(spec, image_files, volumes.folders)
         self._next_probe, self._failures = {}, {}
         self.start_count += 1
         self.state = {"running": {"startedAt": timestamp()}}

@@ -9,6 +9,9 @@ import conda
 PROGRAMS = ("valkey-server", "valkey-cli")
 # The repository under which the rig offers the program in $AUTHMESH_BIN, with any tag.
 AUTHMESH_REPOSITORY = "registry.example.com/authmesh"
+# Python with the authmesh package in /app.
+SERVICE_REPOSITORY = f"{AUTHMESH_REPOSITORY}-python"
+PYTHON_PACKAGE = Path(__file__).resolve().parents[3] / "clients/python/authmesh"
 
 
 @functools.cache
@@ -17,6 +20,8 @@ def find_files(image: str) -> dict[str, Path] | None:
     repository = image.split("@")[0].split(":")[0]
     if repository == AUTHMESH_REPOSITORY:
         return {"/usr/local/bin/authmesh": Path(os.environ["AUTHMESH_BIN"])}
+    if repository == SERVICE_REPOSITORY:
+        return {"/app/authmesh": PYTHON_PACKAGE}
     if repository.endswith("/valkey"):
         programs = {f"/usr/local/bin/{name}": conda.find(name).resolve() for name in PROGRAMS}
         # Programs from conda-forge look for their libraries in ../lib.

@@ -20,10 +20,10 @@ class Pod(threading.Thread):
         self._path = f"/api/v1/namespaces/{self.sandbox.namespace}/pods/{self.sandbox.name}"
         self._volumes = Volumes(api, pod, self.sandbox.directory)
         spec = pod["spec"]
-        # Init containers work only as sidecars.
-        self._sidecars = [Container(container, spec, self.sandbox) for container in spec.get("initContainers", [])]
+        init_spec = spec | {"restartPolicy": "OnFailure"}
+        self._init = [Container(container, init_spec, self.sandbox) for container in spec.get("initContainers", [])]
         self._main = [Container(container, spec, self.sandbox) for container in spec["containers"]]
-        self.containers = {container.name: container for container in self._sidecars + self._main}
+        self.containers = {container.name: container for container in self._init + self._main}
         self._last_status: Object | None = None
         self._readiness: Object = {}
         # Set when the pod is deleted.
@@ -46,15 +46,15 @@ class Pod(threading.Thread):
                 print(f"{timestamp()} {self._path}: {error}")
                 time.sleep(1)
             time.sleep(STEP_SECONDS)
-        for container in self._main + self._sidecars:
+        for container in self._main + self._init:
             container.stop(self.grace_seconds)
         self.sandbox.close()
         self._api.call("DELETE", self._path, {"gracePeriodSeconds": 0, "preconditions": {"uid": self._uid}})
 
     def _step(self) -> None:
         for container in self.containers.values():
-            container.step(self._volumes.folders)
-            if container in self._sidecars and not container.has_started:
+            container.step(self._volumes)
+            if container in self._init and not container.is_initialized():
                 break
 
     def _phase(self) -> str:
@@ -73,7 +73,7 @@ class Pod(threading.Thread):
             "podIPs": [{"ip": self.sandbox.address}],
             "conditions": [{"type": kind, **self._readiness} for kind in ("Ready", "ContainersReady")],
             "containerStatuses": [container.status() for container in self._main],
-            "initContainerStatuses": [container.status() for container in self._sidecars],
+            "initContainerStatuses": [container.status() for container in self._init],
         }
         if status == self._last_status:
             return

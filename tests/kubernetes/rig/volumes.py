@@ -33,6 +33,11 @@ class Volumes:
                     write_atomically(self.folders[name], files, definition["defaultMode"])
                     self._contents[name] = files
 
+    def read_variables(self, container: Object) -> list[Object]:
+        """Returns the variables from the Secrets in a container's `envFrom`, as entries for its `env`."""
+        secrets = [self._read({"secret": source["secretRef"]}) for source in container.get("envFrom", [])]
+        return [{"name": name, "value": value.decode()} for secret in secrets for name, value in secret.items()]
+
     def _create_folder(self, volume: Object) -> Path:
         folder: Path = self._pod_directory / volume["name"]
         if claim := volume.get("persistentVolumeClaim"):

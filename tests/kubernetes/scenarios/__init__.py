@@ -3,13 +3,14 @@
 from collections.abc import Callable
 
 from harness.release import Release
-from scenarios import gitops, install, outages, rollback, tls, upgrade, valkey
+from scenarios import gitops, install, outages, rollback, services, tls, upgrade, valkey
 
 Scenario = Callable[[Release], None]
 
 # Those with a Valkey Cluster need the most CPU, so they are spread out and rarely run at the same time.
 SCENARIOS: list[Scenario] = [
     upgrade.upgrade_from_earlier_chart,
+    services.services_come_and_go,
     install.install_and_upgrade,
     rollback.rollback_after_key_rotation,
     outages.emergency_and_return,
@@ -23,6 +24,9 @@ SCENARIOS: list[Scenario] = [
     install.helm_test_waits,
     tls.tls_and_renewal,
     gitops.two_gitops_syncs,
+    services.services_with_gitops,
+    services.services_after_chart_upgrade,
+    services.services_in_parent_chart,
     upgrade.resize_snapshot_volumes,
     upgrade.change_of_kind,
     upgrade.second_sidecar_patch,

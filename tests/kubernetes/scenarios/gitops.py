@@ -11,7 +11,8 @@ def render(release: Release, *settings: str) -> str:
 
 def sync(release: Release, *settings: str) -> None:
     namespace = release.namespace
-    namespace.kubectl("apply", "-f", "-", stdin=render(release, *settings))
+    # Without --namespace, because the Roles of services may be in other namespaces.
+    namespace.run("kubectl", "apply", "-f", "-", stdin=render(release, *settings))
     namespace.kubectl("wait", "--for=condition=Complete", "jobs", "--all", f"--timeout={TIMEOUT_SECONDS}s")
 
 

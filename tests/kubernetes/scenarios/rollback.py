@@ -25,7 +25,8 @@ def apply_key_ring(release: Release, naming_key: str, sealing_keys: list[str]) -
 
 
 def rollback_after_key_rotation(release: Release) -> None:
-    """A rollback restores neither a removed key nor a replaced admin credential."""
+    """A rollback restores neither a removed key nor a replaced admin credential. A service keeps its secret."""
+    release.values["services"] = [{"name": "orders-api"}]
     release.start_redis()
     release.install()
     release.revoke("bob")

@@ -10,17 +10,17 @@ from harness.release import Release
 EARLIER_COMMIT = "5c3da4aa"
 
 
-def extract_earlier_chart(release: Release) -> Path:
+def extract_chart(release: Release, commit: str) -> Path:
     archive = release.namespace.scratch / "earlier.tar"
     git = ("git", "-c", f"safe.directory={REPOSITORY}", "-C", str(REPOSITORY))
-    release.namespace.run(*git, "archive", f"--output={archive}", EARLIER_COMMIT, "helm/authmesh")
+    release.namespace.run(*git, "archive", f"--output={archive}", commit, "helm/authmesh")
     release.namespace.run("tar", "-xf", str(archive))
     return release.namespace.scratch / "helm/authmesh"
 
 
 def upgrade_from_earlier_chart(release: Release) -> None:
     """A release keeps all its secrets through two upgrades, and on its way back to the earlier chart."""
-    current_chart, earlier_chart = release.chart, extract_earlier_chart(release)
+    current_chart, earlier_chart = release.chart, extract_chart(release, EARLIER_COMMIT)
     release.values |= {"valkey": {"enabled": True}, "cacheApi": {"enabled": True}}
     release.chart = earlier_chart
     release.install()
