@@ -219,7 +219,7 @@ class MissTest(NodeTestCase):
             calls = [asyncio.create_task(mesh.verify_async(f"user{number}")) for number in range(16)]
             await asyncio.to_thread(eventually, lambda: len(node.requests) == 16)
             calls += [asyncio.create_task(mesh.verify_async(f"user{number}")) for number in range(16, 40)]
-            await asyncio.sleep(0)
+            await asyncio.wait(calls[-1:], timeout=60)
             await mesh.sign_out_async(subject="user0")
             release.set()
             return [
