@@ -32,6 +32,7 @@ impl Header {
         let members = json::parse_object(document).map_err(|error| {
             JwsError::Malformed(match error {
                 json::JsonError::RepeatedMember => "the header has a duplicate member",
+                json::JsonError::ReservedName => "the header has a member with a reserved name",
                 json::JsonError::TooDeep { .. } => "the header is nested deeper than 32 levels",
                 json::JsonError::NotAnObject => "the header is not a JSON object",
                 json::JsonError::NotUtf8 { .. } => "the header is not UTF-8",

@@ -11,6 +11,8 @@ use serde_json::{Map, Value};
 /// The maximum nesting depth of objects and arrays. The outermost one counts as 1.
 pub const MAX_DEPTH: usize = 32;
 
+const RESERVED_PREFIX: &str = "$serde_json::private::";
+
 /// A document that is not strict JSON. Holds no text of the document.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
@@ -45,6 +47,9 @@ pub enum JsonError {
     /// JSON, but not an object where one is needed.
     #[error("not a JSON object")]
     NotAnObject,
+    /// The name of a member begins with `$serde_json::private::`.
+    #[error("a member name begins with {RESERVED_PREFIX}, which is reserved")]
+    ReservedName,
 }
 
 /// Converts a document for [`parse`] to UTF-8 without a byte-order mark, which some servers and editors write.
@@ -78,6 +83,7 @@ pub fn parse(document: &[u8]) -> Result<Value, JsonError> {
         at: error.valid_up_to(),
     })?;
     let member_count = scan_structure(text.as_bytes())?;
+    reject_reserved_names(document)?;
     let value: Value = serde_json::from_str(text).map_err(|error| JsonError::Syntax {
         line: error.line(),
         column: error.column(),
@@ -101,6 +107,33 @@ pub fn parse_object(document: &[u8]) -> Result<Map<String, Value>, JsonError> {
         Value::Object(object) => Ok(object),
         _ => Err(JsonError::NotAnObject),
     }
+}
+
+/// Call this before serde_json parses untrusted text into a [`Value`].
+///
+/// With its feature `raw_value`, serde_json parses the string in a member with a reserved name as another document. That
+/// document escapes the check for duplicates and every limit on depth, so it can overflow the stack.
+///
+/// # Errors
+/// [`JsonError::ReservedName`].
+#[doc(hidden)]
+pub fn reject_reserved_names(document: &[u8]) -> Result<(), JsonError> {
+    let may_have_dollar = |text: &[u8]| text.contains(&b'$') || text.contains(&b'\\');
+    if !may_have_dollar(document) {
+        return Ok(());
+    }
+    let is_reserved = |name: &[u8]| {
+        may_have_dollar(name)
+            && serde_json::from_slice(name).is_ok_and(|name: String| name.starts_with(RESERVED_PREFIX))
+    };
+    let mut name_start = 0;
+    for (at, byte) in outside_strings(document).filter(|(_, byte)| !byte.is_ascii_whitespace()) {
+        if byte == b':' && is_reserved(&document[name_start..at]) {
+            return Err(JsonError::ReservedName);
+        }
+        name_start = at + 1;
+    }
+    Ok(())
 }
 
 /// Replaces each array entry that has a duplicate member with `replacement`. Looks only at the arrays in which a JWKS
@@ -231,6 +264,19 @@ mod tests {
         ] {
             assert_eq!(parse(text.as_bytes()), Err(JsonError::RepeatedMember), "{text}");
         }
+    }
+
+    #[test]
+    fn a_string_is_never_parsed_as_another_document() {
+        for text in [
+            r#"{"$serde_json::private::RawValue":"{\"a\":1,\"a\":2}"}"#,
+            r#"{"a":1,"a":2,"b":{ "\u0024serde_json::private::RawValue" :"{\"c\":1,\"d\":2}"}}"#,
+            // This name would come first after the object is written with sorted members.
+            r#"[{"a":1,"$serde_json::private::Number":"1"}]"#,
+        ] {
+            assert_eq!(parse(text.as_bytes()), Err(JsonError::ReservedName), "{text}");
+        }
+        assert!(parse(br#"{"$ref":"$serde_json::private::RawValue"}"#).is_ok());
     }
 
     #[test]

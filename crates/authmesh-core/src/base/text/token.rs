@@ -1,5 +1,6 @@
 //! Finds tokens in pasted text: headers, JSON, wrapped lines, lists.
 
+use authmesh_jose::json;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use serde_json::Value;
@@ -176,7 +177,7 @@ impl JwtShape {
         let header = self.dots.first().and_then(|dot| text.get(..*dot)).unwrap_or_default();
         self.cached_signature_lengths.get_or_insert_with(|| {
             let header = URL_SAFE_NO_PAD.decode(header).unwrap_or_default();
-            let header: Value = serde_json::from_slice(&header).unwrap_or_default();
+            let header = json::parse(&header).unwrap_or_default();
             match header["alg"].as_str().unwrap_or_default() {
                 "none" => &[0],
                 "HS256" => &[43],
@@ -214,6 +215,7 @@ fn begins_as_jwt(text: &str) -> bool {
 fn find_candidates(text: &str) -> Result<Vec<Candidate>, String> {
     // A list of tokens can be long, so only text that looks like JSON is parsed.
     if text.trim_start().starts_with(['{', '[', '"'])
+        && json::reject_reserved_names(text.as_bytes()).is_ok()
         && let Ok(json) = serde_json::from_str::<Value>(text)
     {
         return read_json(json);

@@ -64,6 +64,7 @@ pub(crate) fn parse(jws: &CompactJws<'_>) -> Result<Map<String, Value>, VerifyEr
     parse_object(jws.payload()).map_err(|error| {
         VerifyError::Malformed(match error {
             JsonError::RepeatedMember => "its payload has a duplicate member",
+            JsonError::ReservedName => "its payload has a member with a reserved name",
             JsonError::TooDeep { .. } => "its payload is nested deeper than 32 levels",
             JsonError::NotUtf8 { .. } => "its payload is not UTF-8",
             JsonError::NotAnObject => "its payload is not a JSON object",

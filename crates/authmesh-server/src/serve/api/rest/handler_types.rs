@@ -3,6 +3,7 @@
 use std::fmt::Display;
 use std::str::FromStr;
 
+use authmesh_core::jose::json::reject_reserved_names;
 use authmesh_core::text;
 use axum::body::{Body, Bytes};
 use axum::extract::{FromRequest, FromRequestParts, Path, Query, Request, State};
@@ -98,6 +99,7 @@ async fn read_body(body: Body) -> Result<Bytes, Problem> {
 
 fn parse<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Problem> {
     let text = text::decode(bytes).map_err(|error| Problem::new(problem::BODY, format!("the body {error}")))?;
+    reject_reserved_names(text.as_bytes()).map_err(|error| Problem::new(problem::BODY, error.to_string()))?;
     serde_json::from_str(&text).map_err(|error| {
         // Show serde's message only for unknown fields. Its other messages quote values, which may be secret.
         let detail = match error.classify() {

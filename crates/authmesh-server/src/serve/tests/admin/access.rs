@@ -119,3 +119,29 @@ async fn status_page_serves_only_its_own_files() {
         assert!([401, 404].contains(&status), "{path}: {status}");
     }
 }
+
+#[tokio::test]
+async fn json_that_is_nested_in_strings_cannot_overflow_the_stack() {
+    use authmesh_core::jose::base64url::encode;
+
+    let nest = |levels: usize| {
+        (0..levels).fold(String::new(), |inner, _| {
+            let inner = ("[".repeat(120) + &inner)
+                .replace('\\', r"\u005c")
+                .replace('"', r"\u0022");
+            format!(r#"{{"$serde_json::private::RawValue":"{inner}"}}"#)
+        })
+    };
+    let setup = TestServer::new(&[]).await;
+    let token = format!("{}.e30.AAAA", encode(nest(25).as_bytes()));
+    assert_eq!(setup.verify(Some(&token), &[]).await.status(), 401);
+    for pasted in [nest(100), format!("{token}\nAAAA")] {
+        let (status, problem) = setup.revoke(serde_json::json!({ "token": pasted })).await;
+        assert!((400..500).contains(&status), "{problem}");
+    }
+    let (status, problem) = setup
+        .revoke(serde_json::json!({ "why": { "$serde_json::private::RawValue": "1" } }))
+        .await;
+    assert_eq!(status, 400);
+    assert!(problem["detail"].as_str().unwrap().contains("reserved"), "{problem}");
+}
