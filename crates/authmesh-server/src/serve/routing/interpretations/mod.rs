@@ -9,9 +9,10 @@
 //! | decode overlong UTF-8 to ASCII, such as `%C0%AE` to a dot | old Java servers (CVE-2008-2938) |
 //! | remove `;...` from each segment | Tomcat, Jetty, Spring |
 //! | replace `\` by a slash | IIS, URL parsers for browsers |
+//! | end at NUL | servers that use C strings |
 //! | merge repeated slashes | nginx, Tomcat |
 //! | resolve `.` and `..` | most servers, but not frameworks that match the raw request line |
-//! | parse it as a URL again: remove a leading `//host`, decode `%2E`, end at `?`, `#` or NUL, remove tabs, line breaks and trailing spaces | `new URL(request.url, ..)` in Node |
+//! | parse it as a URL again: remove a leading `//host`, decode `%2E`, end at `?` or `#`, remove tabs, line breaks and trailing spaces | `new URL(request.url, ..)` in Node |
 
 #[cfg(test)]
 mod tests;
@@ -141,7 +142,7 @@ impl Interpretation {
     fn next_steps(&self) -> Vec<Self> {
         type Step = fn(&[u8]) -> Option<Vec<u8>>;
         // A step changes nothing unless the path has its flag.
-        const STEPS: [(u8, Step); 11] = [
+        const STEPS: [(u8, Step); 12] = [
             (PARAMETERS, without_parameters),
             (BACKSLASH, replace_backslashes),
             (SLASHES, merge_slashes),
@@ -149,7 +150,8 @@ impl Interpretation {
             (ESCAPE, decode_dots),
             (SLASHES, without_host),
             (SLASHES, with_two_slashes),
-            (TERMINATOR, cut_at_terminator),
+            (TERMINATOR, |path| cut_at(path, b"?#")),
+            (TERMINATOR, |path| cut_at(path, b"\0")),
             (SPACE, remove_line_breaks),
             (SPACE, trim_end),
             (OVERLONG, without_overlong_utf8),
@@ -164,10 +166,16 @@ impl Interpretation {
             })
             .collect();
         if self.decode_count < 2 && self.path.contains(&b'%') {
-            successors.extend([true, false].map(|decode_slashes| Self {
-                path: percent_decode(&self.path, decode_slashes),
-                decode_count: self.decode_count + 1,
-            }));
+            let decode = |path: &[u8]| {
+                [true, false].map(|decode_slashes| Self {
+                    path: percent_decode(path, decode_slashes),
+                    decode_count: self.decode_count + 1,
+                })
+            };
+            successors.extend(decode(&self.path));
+            if let Some(path) = escape_iis_escapes(&self.path) {
+                successors.extend(decode(&path));
+            }
         }
         successors
     }
@@ -199,6 +207,17 @@ pub(crate) fn percent_decode(path: &[u8], decode_slashes: bool) -> Vec<u8> {
             _ => text.push(byte),
         }
         Some(after)
+    })
+}
+
+/// Makes each `%uHHHH` survive [`percent_decode`], because it is ordinary text for servers other than IIS.
+fn escape_iis_escapes(path: &[u8]) -> Option<Vec<u8>> {
+    path.windows(2).any(|pair| pair.eq_ignore_ascii_case(b"%u")).then(|| {
+        rewrite(path, |rest, text| {
+            let [b'%', b'u' | b'U', ..] = rest else { return None };
+            text.extend(b"%25");
+            Some(&rest[1..])
+        })
     })
 }
 
@@ -300,8 +319,8 @@ fn without_host(path: &[u8]) -> Option<Vec<u8>> {
     Some(path.map_or_else(|| b"/".to_vec(), |at| host[at..].to_vec()))
 }
 
-fn cut_at_terminator(path: &[u8]) -> Option<Vec<u8>> {
-    let end = path.iter().position(|byte| matches!(byte, b'?' | b'#' | 0))?;
+fn cut_at(path: &[u8], terminators: &[u8]) -> Option<Vec<u8>> {
+    let end = path.iter().position(|byte| terminators.contains(byte))?;
     Some(path[..end].to_vec())
 }
 

@@ -102,9 +102,14 @@ fn ambiguous_paths_are_rejected() {
         // Resolved by a proxy, then decoded and resolved by the service.
         "/x/y%2Fz/../w%2F..%2F..%2Fadmin",
         "/%u0061dmin/%u002e%u002e/public",
+        // Only IIS decodes `%u`.
+        "/%u0070ublic",
+        "/x%2F..%2Fadmin/%u002e%u002e/y",
         "//host/admin",
         "/admin%3Fx",
         "/admin%00.png",
+        // URL parsers continue after NUL.
+        "/x%00/../admin%3F/../y",
         "/ad%0Amin",
         "/public/%C0%AE%c0%ae/admin",
         "/public%E0%80%AF..%e0%80%afadmin",
