@@ -92,6 +92,8 @@ func FuzzStream(f *testing.F) {
 	} {
 		f.Add([]byte("data: {\"key\":\"key\"}\n\ndata: {}\n\ndata: "+rest), make([]byte, 12))
 	}
+	// A script has an effect only once it grants a lease.
+	f.Add([]byte{}, []byte{1, 5, 20, 2, 6, 30, 33, 7, 40, 224, 10, 100})
 	f.Fuzz(func(t *testing.T, raw, script []byte) {
 		stream := append(render(script), raw...)
 		if len(stream) >= maxMessageBytes {
