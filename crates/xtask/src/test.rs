@@ -20,13 +20,10 @@ pub(crate) struct TestOptions {
     /// Also install the programs for `lint` and `integration`, while the tests compile.
     #[arg(long)]
     install_all: bool,
-    /// Has no effect: all tests always run.
-    #[arg(long, hide = true)]
-    all: bool,
     /// Run the property tests with this seed instead of the fixed one.
     #[arg(long, value_name = "N")]
     seed: Option<u64>,
-    /// Has no effect: this command only runs the tests.
+    /// Has no effect. The first release documents it, so scripts may pass it.
     #[arg(long, hide = true)]
     fast: bool,
 }
@@ -43,7 +40,6 @@ impl TestOptions {
                 clippy: false,
             },
             install_all: false,
-            all: false,
             seed: Some(seed),
             fast: false,
         }
