@@ -15,6 +15,7 @@
 //! | [`layers`] | checks that modules import only from lower layers |
 //! | [`addresses`] | checks that no file has a URL, image or crate under our name that a stranger could own |
 //! | [`soak`] | checks that take hours or need an idle machine |
+//! | [`fuzz`] | runs each fuzz target for a short time |
 //! | [`previous`] | checks out the last release, and builds its server |
 //! | [`api`] | compares the API of each public crate with that of the last release |
 //! | [`mod@chaos`], [`mod@simulate`] | inject faults into real processes; simulate clusters in virtual time |
@@ -38,6 +39,7 @@ mod deny;
 mod dist;
 mod features;
 mod frameworks;
+mod fuzz;
 mod instructions;
 mod integration;
 mod kubernetes;

@@ -11,7 +11,8 @@ use crate::suite::{self, RunOptions};
 use crate::tools::{Task, Tools};
 use crate::workspace::Workspace;
 use crate::{
-    Error, Exit, Result, api, bench, chaos, dist, frameworks, integration, kubernetes, lint, previous, providers, test,
+    Error, Exit, Result, api, bench, chaos, dist, frameworks, fuzz, integration, kubernetes, lint, previous, providers,
+    test,
 };
 
 const ALL_TESTS: [&str; 2] = ["--", "--include-ignored"];
@@ -24,9 +25,16 @@ pub(crate) struct SoakOptions {
     /// Run only these steps, in the order of this list. Default: all.
     #[arg(value_name = "STEP", value_parser = step_names())]
     steps: Vec<String>,
+    /// Run only this percentage of the seeds of each simulation, rounded up.
+    #[arg(long, value_name = "PERCENT", default_value_t = 100, value_parser = clap::value_parser!(u64).range(1..=100))]
+    seed_percent: u64,
 }
 
 impl SoakOptions {
+    fn seeds(&self, full_count: u64) -> u64 {
+        (full_count * self.seed_percent).div_ceil(100)
+    }
+
     fn selected(&self) -> impl Iterator<Item = &'static Step> {
         let is_selected = |step: &&Step| self.steps.is_empty() || self.steps.iter().any(|name| name == step.name);
         STEPS.iter().filter(is_selected)
@@ -44,36 +52,36 @@ fn step_names() -> PossibleValuesParser {
 struct Step {
     name: &'static str,
     description: &'static str,
-    run: fn(&Workspace, &Tools) -> Outcome,
+    run: fn(&Workspace, &Tools, &SoakOptions) -> Outcome,
 }
 
 const STEPS: &[Step] = &[
     Step {
         name: "lint",
         description: "all lints, including those of the documentation",
-        run: |workspace, _| to_outcome(lint::run(workspace, &lint::LintOptions::default())),
+        run: |workspace, _, _| to_outcome(lint::run(workspace, &lint::LintOptions::default())),
     },
     // In a build of the whole workspace, crates get features that only other members enable. An installed server is
     // built alone and lacks them.
     Step {
         name: "alone",
         description: "the server builds without features that only tests enable",
-        run: |workspace, tools| cargo(workspace, tools, &["check", "--package", "authmesh-server"]),
+        run: |workspace, tools, _| cargo(workspace, tools, &["check", "--package", "authmesh-server"]),
     },
     Step {
         name: "packages",
         description: "each published crate builds from its package",
-        run: |workspace, tools| build_packages(workspace, tools).into(),
+        run: |workspace, tools, _| build_packages(workspace, tools).into(),
     },
     Step {
         name: "api",
         description: "the public API has everything of the last release",
-        run: |workspace, _| to_outcome(api::run(workspace)),
+        run: |workspace, _, _| to_outcome(api::run(workspace)),
     },
     Step {
         name: "features",
         description: "the SDK works without OpenTelemetry",
-        run: |workspace, tools| {
+        run: |workspace, tools, _| {
             cargo(
                 workspace,
                 tools,
@@ -84,7 +92,7 @@ const STEPS: &[Step] = &[
     Step {
         name: "databases",
         description: "the server builds without databases",
-        run: |workspace, tools| {
+        run: |workspace, tools, _| {
             cargo(
                 workspace,
                 tools,
@@ -95,17 +103,26 @@ const STEPS: &[Step] = &[
     Step {
         name: "examples",
         description: "examples in the API documentation",
-        run: |workspace, tools| cargo(workspace, tools, &["test", "--doc", "--workspace", "--no-fail-fast"]),
+        run: |workspace, tools, _| cargo(workspace, tools, &["test", "--doc", "--workspace", "--no-fail-fast"]),
     },
     Step {
         name: "properties",
         description: "the quick tests, with fresh cases for property tests",
-        run: |workspace, _| to_outcome(test::run(workspace, &test::TestOptions::with_fresh_seed())),
+        run: |workspace, _, _| to_outcome(test::run(workspace, &test::TestOptions::with_fresh_seed())),
+    },
+    Step {
+        name: "fuzz",
+        description: "each fuzz target in Rust and Go, for a short time",
+        run: |workspace, tools, _| {
+            fuzz::run_rust(workspace, tools)
+                .and(fuzz::run_go(workspace, tools))
+                .into()
+        },
     },
     Step {
         name: "searches",
         description: "every interleaving of small clusters",
-        run: |workspace, tools| {
+        run: |workspace, tools, _| {
             let arguments = ["test", "--release", "--package", "authmesh-proto", "--test", "searches"];
             run_command(tools.cargo(workspace).args(arguments).env("AUTHMESH_EXPLORE", "full")).into()
         },
@@ -114,7 +131,7 @@ const STEPS: &[Step] = &[
     Step {
         name: "optimized",
         description: "tests that only optimized builds run, such as the simulation's controls",
-        run: |workspace, tools| {
+        run: |workspace, tools, _| {
             let sim = ["--package=authmesh-sim", "--package=authmesh-gossip", "--test=seeds"];
             let arguments = [&["test", "--release", "--no-fail-fast"][..], &SDK, &sim, &ALL_TESTS];
             cargo(workspace, tools, &arguments.concat())
@@ -123,7 +140,7 @@ const STEPS: &[Step] = &[
     Step {
         name: "cluster",
         description: "a Redis Cluster under load and faults, in real time",
-        run: |workspace, tools| {
+        run: |workspace, tools, _| {
             let target = ["test", "--package=authmesh-redis", "--test=redis"];
             // One at a time, because they measure time.
             let harness = ["--", "--ignored", "--test-threads=1"];
@@ -133,38 +150,54 @@ const STEPS: &[Step] = &[
     Step {
         name: "simulation",
         description: "10,000 clusters in virtual time",
-        run: |workspace, _| to_outcome(simulate::run_seeds(workspace, 10_000, Scenario::Minute)),
+        run: |workspace, _, options| {
+            to_outcome(simulate::run_seeds(workspace, options.seeds(10_000), Scenario::Minute))
+        },
     },
     Step {
         name: "days",
         description: "a cluster in virtual time for a whole day",
-        run: |workspace, _| to_outcome(simulate::run_seeds(workspace, 2, Scenario::Day)),
+        run: |workspace, _, options| to_outcome(simulate::run_seeds(workspace, options.seeds(2), Scenario::Day)),
     },
     Step {
         name: "months",
         description: "1,000 clusters in virtual time for a month",
-        run: |workspace, _| to_outcome(simulate::run_seeds(workspace, 1000, Scenario::Month)),
+        run: |workspace, _, options| to_outcome(simulate::run_seeds(workspace, options.seeds(1000), Scenario::Month)),
     },
     Step {
         name: "keys",
         description: "issuers' keys in virtual time for a month, 1,000 times",
-        run: |workspace, _| to_outcome(simulate::run_seeds(workspace, 1000, Scenario::MonthOfKeys)),
+        run: |workspace, _, options| {
+            to_outcome(simulate::run_seeds(
+                workspace,
+                options.seeds(1000),
+                Scenario::MonthOfKeys,
+            ))
+        },
     },
     Step {
         name: "records",
         description: "token records in virtual time for a month, 1,000 times",
-        run: |workspace, _| to_outcome(simulate::run_seeds(workspace, 1000, Scenario::MonthOfRecords)),
+        run: |workspace, _, options| {
+            to_outcome(simulate::run_seeds(
+                workspace,
+                options.seeds(1000),
+                Scenario::MonthOfRecords,
+            ))
+        },
     },
     Step {
         name: "rechecks",
         description: "rechecks in virtual time, 1,000 times",
-        run: |workspace, _| to_outcome(simulate::run_seeds(workspace, 1000, Scenario::Rechecks)),
+        run: |workspace, _, options| {
+            to_outcome(simulate::run_seeds(workspace, options.seeds(1000), Scenario::Rechecks))
+        },
     },
     // The test turns off each safety rule of the token table in turn, and expects the checks to fail.
     Step {
         name: "rules",
         description: "each missing rule about token records is noticed",
-        run: |workspace, tools| {
+        run: |workspace, tools, _| {
             let tokens = ["--package=authmesh-tokens", "--test=tokens"];
             let arguments = [&["test", "--release"][..], &tokens, &["missing_rule"], &ALL_TESTS];
             cargo(workspace, tools, &arguments.concat())
@@ -173,42 +206,42 @@ const STEPS: &[Step] = &[
     Step {
         name: "release",
         description: "packages, image and chart, twice with the same bytes",
-        run: |workspace, tools| dist::check_reproducible(workspace, tools).into(),
+        run: |workspace, tools, _| dist::check_reproducible(workspace, tools).into(),
     },
     Step {
         name: "nodes",
         description: "several nodes under load, and what the step `release` has built",
-        run: |workspace, tools| run_node_tests(workspace, tools, &NODE_TARGETS, None),
+        run: |workspace, tools, _| run_node_tests(workspace, tools, &NODE_TARGETS, None),
     },
     Step {
         name: "compatibility",
         description: "the packages with a node of the last release",
-        run: |workspace, tools| run_node_tests(workspace, tools, &integration::TARGETS, Some("previous_release")),
+        run: |workspace, tools, _| run_node_tests(workspace, tools, &integration::TARGETS, Some("previous_release")),
     },
     Step {
         name: "frameworks",
         description: "the packages in Django, Flask, Channels, NestJS and MCP servers",
-        run: |workspace, _| to_outcome(frameworks::run(workspace)),
+        run: |workspace, _, _| to_outcome(frameworks::run(workspace)),
     },
     Step {
         name: "providers",
         description: "real identity providers and clients",
-        run: |workspace, _| to_outcome(providers::run(workspace, &providers::ProvidersOptions::default())),
+        run: |workspace, _, _| to_outcome(providers::run(workspace, &providers::ProvidersOptions::default())),
     },
     Step {
         name: "benchmarks",
         description: "each one runs, quickly",
-        run: |workspace, _| to_outcome(bench::run(workspace, &bench::BenchOptions::quick())),
+        run: |workspace, _, _| to_outcome(bench::run(workspace, &bench::BenchOptions::quick())),
     },
     Step {
         name: "kubernetes",
         description: "the chart on a real control plane",
-        run: |workspace, _| to_outcome(kubernetes::run(workspace, &kubernetes::KubernetesOptions::default())),
+        run: |workspace, _, _| to_outcome(kubernetes::run(workspace, &kubernetes::KubernetesOptions::default())),
     },
     Step {
         name: "chaos",
         description: "every scenario",
-        run: |workspace, _| to_outcome(chaos::run_all(workspace)),
+        run: |workspace, _, _| to_outcome(chaos::run_all(workspace)),
     },
 ];
 
@@ -220,7 +253,7 @@ pub(crate) fn run(workspace: &Workspace, options: &SoakOptions) -> Result<Exit> 
     }
     let mut steps = Steps::default();
     for step in options.selected() {
-        steps.run(step.name, step.description, || (step.run)(workspace, &tools));
+        steps.run(step.name, step.description, || (step.run)(workspace, &tools, options));
     }
     println!("\n{}", steps.summary("soak"));
     Ok(if steps.any_failed() { Exit::Failed } else { Exit::Passed })
@@ -292,7 +325,7 @@ fn run_node_tests(workspace: &Workspace, tools: &Tools, targets: &[&str], filter
 mod tests {
     use clap::Parser as _;
 
-    use super::STEPS;
+    use super::{STEPS, SoakOptions};
     use crate::{Cli, Command};
 
     fn selected(names: &[&str]) -> Option<Vec<&'static str>> {
@@ -300,6 +333,15 @@ mod tests {
             Command::Soak(options) => Some(options.selected().map(|step| step.name).collect()),
             _ => None,
         }
+    }
+
+    #[test]
+    fn a_percentage_leaves_each_simulation_at_least_one_seed() {
+        let options = SoakOptions {
+            steps: Vec::new(),
+            seed_percent: 5,
+        };
+        assert_eq!([10_000, 2].map(|count| options.seeds(count)), [500, 1]);
     }
 
     #[test]

@@ -284,6 +284,17 @@ impl Tools {
             .find(|path| is_program(path))
     }
 
+    /// Compiles a program from crates.io into the target directory, unless it is there already. Returns its path.
+    pub(crate) fn install_crate(&self, workspace: &Workspace, name: &str, version: &str) -> Result<PathBuf> {
+        let root = workspace.tools().join(format!("{name}-{version}"));
+        let program = root.join("bin").join(name);
+        if !program.is_file() {
+            let install = ["install", "--quiet", "--locked", "--version", version, name, "--root"];
+            shell::run(self.cargo(workspace).args(install).arg(&root))?;
+        }
+        Ok(program)
+    }
+
     pub(crate) fn lacks(&self, task: Task) -> bool {
         !self.missing(task).is_empty()
     }

@@ -23,9 +23,7 @@ use rand::rngs::SmallRng;
 
 use crate::datagram::TARGET_BODY_BYTES;
 
-#[cfg(test)]
-pub(crate) use codec::Codec;
-pub(crate) use codec::{decode_identity, encode_identity};
+pub(crate) use codec::{Codec, decode_identity, encode_identity};
 pub(crate) use identity::{Identity, MAX_NAME_BYTES};
 
 /// Limit on members and, separately, on former members.
@@ -53,7 +51,7 @@ pub(crate) struct Timings {
     pub(crate) suspicion: Duration,
 }
 
-type FocaNode = Foca<Identity, codec::Codec, SmallRng, NoCustomBroadcast>;
+type FocaNode = Foca<Identity, Codec, SmallRng, NoCustomBroadcast>;
 
 pub(crate) struct Swim {
     foca: FocaNode,
@@ -81,7 +79,7 @@ struct SwimRuntime {
 
 impl Swim {
     pub(crate) fn new(me: Identity, timings: Timings, seed: [u8; 32]) -> Self {
-        let codec = codec::Codec { address: me.address };
+        let codec = Codec { address: me.address };
         Self {
             foca: Foca::new(me, config(timings), SmallRng::from_seed(seed), codec),
             runtime: SwimRuntime {
@@ -150,8 +148,8 @@ impl Swim {
             && self.call_foca(now, |foca, runtime| foca.apply_many(cut_off.into_iter(), true, runtime))
     }
 
-    fn codec(&self) -> codec::Codec {
-        codec::Codec {
+    fn codec(&self) -> Codec {
+        Codec {
             address: self.me().address,
         }
     }

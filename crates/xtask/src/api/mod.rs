@@ -24,7 +24,7 @@ const UNSTABLE_CRATE: &str = "authmesh_proto";
 
 pub(crate) fn run(workspace: &Workspace) -> Result<Exit> {
     let tools = Tools::installed()?;
-    let tool = install_tool(workspace, &tools)?;
+    let tool = tools.install_crate(workspace, SEMVER_TOOL, SEMVER_TOOL_VERSION)?;
     let old_folder = document_last_release(workspace, &tools)?;
     let new_folder = document(workspace, &build_folder(workspace))?;
     let old = paths::Docs::read(&old_folder)?;
@@ -111,21 +111,4 @@ fn cargo_for_public_crates(subcommand: &str, workspace: &Workspace, target: &Pat
     cargo.args([subcommand, "--locked"]);
     cargo.args(workspace.public_crates().iter().map(|name| format!("--package={name}")));
     cargo
-}
-
-fn install_tool(workspace: &Workspace, tools: &Tools) -> Result<PathBuf> {
-    let root = workspace.tools().join(format!("{SEMVER_TOOL}-{SEMVER_TOOL_VERSION}"));
-    let tool = root.join("bin").join(SEMVER_TOOL);
-    if !tool.is_file() {
-        let install = [
-            "install",
-            "--quiet",
-            "--locked",
-            "--version",
-            SEMVER_TOOL_VERSION,
-            SEMVER_TOOL,
-        ];
-        run_command(tools.cargo(workspace).args(install).arg("--root").arg(&root))?;
-    }
-    Ok(tool)
 }
