@@ -68,20 +68,32 @@ impl std::fmt::Debug for InactiveTokens {
 
 #[cfg(test)]
 mod tests {
+    use mini_moka::sync::ConcurrentCacheExt as _;
+
     use super::*;
 
     /// This sequence crashes mini-moka 0.10.3 if the weights of a key differ.
     #[test]
     fn names_can_be_inserted_again_into_a_full_store() {
+        const NAMES: [u8; 9] = [4, 7, 3, 4, 6, 4, 6, 1, 9];
         let versions = InvalidationVersions::new();
         let now = Moment::ORIGIN;
         let mut rules = UpstreamRules::for_audiences(["api"]);
         rules.inactive_cap = 3;
         let inactive = InactiveTokens::new(&rules);
-        for n in [4, 7, 3, 4, 6, 4, 6, 1, 9].repeat(50) {
+        let contains = |n: u8| inactive.contains(&EntryName([n; 32]), now, Duration::MAX, &versions);
+        for n in NAMES.repeat(50) {
             let name = EntryName([n; 32]);
             inactive.add(name, now, versions.capture(name.slot()));
-            let _ = inactive.contains(&EntryName([n + 1; 32]), now, Duration::MAX, &versions);
+            assert!(!contains(n + 1) || NAMES.contains(&(n + 1)));
         }
+        inactive.tokens.sync();
+        let kept: Vec<u8> = (0..=10).filter(|n| contains(*n)).collect();
+        assert!((1..=3).contains(&kept.len()), "{kept:?}");
+
+        let name = EntryName([kept[0]; 32]);
+        let later = now.plus(Duration::from_secs(1));
+        inactive.add(name, later, versions.capture(name.slot()));
+        assert_eq!(inactive.called_at(&name), Some(later));
     }
 }
