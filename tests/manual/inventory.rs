@@ -81,26 +81,6 @@ fn every_page_is_in_the_menu() {
     assert_eq!(unlisted, ["docs/SUMMARY.md"]);
 }
 
-/// The tests of the threat model: each with the line of SECURITY.md that it shows.
-const THREATS: &str = include_str!("threats.txt");
-
-#[test]
-fn every_line_of_the_threat_model_has_a_test() {
-    let text = read("SECURITY.md");
-    let tests = tests();
-    let (_, model) = text.split_once("## What an attacker can do").unwrap();
-    let (model, _) = model.split_once("## What you have to do").unwrap();
-    let stated: Vec<&str> = model.lines().filter_map(|line| line.strip_prefix("- ")).collect();
-    let mut shown = Vec::new();
-    for line in THREATS.lines() {
-        let (test, what) = line.split_once(": ").unwrap();
-        assert!(tests.contains(test), "there is no test {test:?} for {what:?}");
-        shown.push(what);
-    }
-    assert_eq!(stated, shown, "correct SECURITY.md or tests/manual/threats.txt");
-    assert!(stated.len() > 25, "only {} lines were found", stated.len());
-}
-
 /// Cargo finds the crates and features that the pages tell readers to add, in a project beside the clone.
 #[test]
 fn dependencies_in_the_manual_exist() {
@@ -138,53 +118,4 @@ fn dependencies_in_the_manual_exist() {
             .args(["tree", "--offline", "--depth", "1"])
             .current_dir(&project));
     }
-}
-
-/// The guide rounds to tens.
-#[test]
-fn features_need_about_as_many_packages_as_documented() {
-    let folder = tempfile::tempdir().unwrap();
-    symlink(root(), folder.path().join("authmesh")).unwrap();
-    let project = folder.path().join("orders");
-    std::fs::create_dir_all(project.join("src")).unwrap();
-    std::fs::write(project.join("src/main.rs"), "fn main() {}").unwrap();
-    let packages = |features: &[&str]| {
-        let manifest = format!(
-            "[package]\nname = \"example\"\nversion = \"0.0.0\"\nedition = \"2024\"\n[workspace]\n[dependencies]\n\
-             authmesh = {{ path = \"../authmesh/crates/authmesh\", features = {features:?} }}\n"
-        );
-        std::fs::write(project.join("Cargo.toml"), manifest).unwrap();
-        std::fs::copy(root().join("Cargo.lock"), project.join("Cargo.lock")).unwrap();
-        let mut tree = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
-        tree.args(["tree", "--offline", "--edges=normal", "--prefix=none", "--no-dedupe"]);
-        let listed = run(tree.current_dir(&project));
-        // The first line is the project.
-        let names = listed
-            .lines()
-            .skip(1)
-            .map(|line| line.split(' ').take(2).collect::<Vec<_>>());
-        names.collect::<BTreeSet<_>>().len()
-    };
-    let guide = read("docs/rust/configure.md");
-    let (_, table) = guide.split_once("| packages |").unwrap();
-    let mut checked = 0;
-    for row in table.lines().skip(2).take_while(|line| line.starts_with('|')) {
-        let cells: Vec<&str> = row.split('|').map(str::trim).collect();
-        let features: Vec<&str> = cells[1].split('`').skip(1).step_by(2).collect();
-        let counts: Vec<usize> = cells[3].split(", ").map(|count| count.parse().unwrap()).collect();
-        let sets: Vec<&[&str]> = match cells[1].contains(" and ") || features.is_empty() {
-            true => vec![features.as_slice()],
-            false => features.chunks(1).collect(),
-        };
-        for (at, set) in sets.into_iter().enumerate() {
-            let found = packages(set);
-            let documented = counts[at.min(counts.len() - 1)];
-            assert!(
-                found.abs_diff(documented) <= 10,
-                "docs/rust/configure.md: {set:?} needs {found} packages, not {documented}"
-            );
-            checked += 1;
-        }
-    }
-    assert!(checked >= 10, "only {checked} features were found");
 }

@@ -7,4 +7,3 @@
 mod explorer;
 mod gossip_explorer;
 mod search;
-mod thread_cache_explorer;

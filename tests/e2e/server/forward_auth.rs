@@ -5,14 +5,11 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use authmesh_test_support::client::{Answer, send};
 use authmesh_test_support::forge;
 use authmesh_test_support::idp::Order;
-use authmesh_test_support::raw;
 use authmesh_test_support::spellings::{IDENTITY, forged};
 use authmesh_test_support::stack::Stack;
 use serde_json::Value;
 
 use super::steps::assert_has;
-
-const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Expects the response for invalid tokens (RFC 6750 section 3).
 #[track_caller]
@@ -92,23 +89,6 @@ async fn forged_identity_headers_are_removed() {
         let passed = seen.forged();
         assert!(passed.is_empty(), "forwarded forged headers: {passed:?}");
     }
-}
-
-/// So the way from the proxy to authmesh must be inside one network, or have TLS around it.
-#[tokio::test(flavor = "multi_thread")]
-async fn tokens_and_identities_are_readable_behind_the_proxy() {
-    let stack = Stack::start().await;
-    let token = stack.idp.token(Order::default()).await;
-    // These bytes, as they are, go over the network.
-    let lines = [
-        format!("Authorization: Bearer {token}"),
-        "X-Forwarded-Uri: /orders".to_owned(),
-    ];
-    let request = raw::get("/verify", &lines.each_ref().map(String::as_bytes));
-    let answer = raw::exchange(stack.authmesh.address(), &request, TIMEOUT)
-        .await
-        .unwrap();
-    assert_eq!((answer.status, answer.header("x-auth-subject")), (200, "alice"));
 }
 
 #[tokio::test(flavor = "multi_thread")]

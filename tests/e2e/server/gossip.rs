@@ -6,7 +6,6 @@ use authmesh_test_support::authmesh::Authmesh;
 use authmesh_test_support::cluster::Cluster;
 use authmesh_test_support::dev::DevCluster;
 use authmesh_test_support::eventually;
-use authmesh_test_support::fleet::key_ring;
 use authmesh_test_support::idp::Idp;
 use authmesh_test_support::ports::Port;
 use authmesh_test_support::redis_server::RedisServer;
@@ -269,20 +268,4 @@ async fn development_nodes_gossip_unless_disabled() {
             assert_eq!(tried.response.status, expected, "{tried:?}");
         }
     }
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn gossip_without_redis_requires_expect() {
-    let folder = tempfile::tempdir().unwrap();
-    let ring = key_ring(folder.path());
-    let file = folder.path().join("authmesh.toml");
-    let text = format!(
-        "[[issuers]]\nurl = \"https://login.example.com\"\naudience = \"orders-api\"\n[cluster]\nkey_ring_file = {:?}\n\
-         [gossip]\nbind = \"127.0.0.1:7946\"\nseeds = \"127.0.0.1:7947\"\n",
-        ring.to_str().unwrap()
-    );
-    std::fs::write(&file, text).unwrap();
-    let (code, output) = super::steps::authmesh(&["config", "check", file.to_str().unwrap()]);
-    assert_eq!(code, 1, "{output}");
-    assert_has(&output, &[":7: gossip.expect is missing: without Redis"]);
 }

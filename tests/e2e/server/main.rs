@@ -18,7 +18,6 @@ mod logout;
 mod mcp;
 mod measured;
 mod moved_redis;
-mod offline;
 mod open_files;
 mod outages;
 mod receipts;

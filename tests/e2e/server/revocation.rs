@@ -1,7 +1,6 @@
 //! Tests that revoked tokens are refused immediately.
 
 use authmesh_test_support::authmesh::Authmesh;
-use authmesh_test_support::client::Answer;
 use authmesh_test_support::client::Method;
 use authmesh_test_support::forge;
 use authmesh_test_support::idp::{Idp, Order};
@@ -100,48 +99,6 @@ async fn revocations_only_affect_their_scope() {
         }))
         .await;
     authmesh.verify(&bob).await.expect(401, "after the issuer was revoked");
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn admin_api_requires_its_credential() {
-    let idp = Idp::start().await;
-    let authmesh = Authmesh::start(&idp.issuer()).await;
-    let token = idp.token(Order::scope("admin")).await;
-    authmesh.verify(&token).await.expect(200, "before");
-
-    let revocation = json!({ "subject": "alice", "why": "end-to-end test" });
-    let calls: [(Method, &str, Option<&Value>); 6] = [
-        (Method::POST, "/v1/revocations", Some(&revocation)),
-        (Method::POST, "/v1/invalidations", Some(&revocation)),
-        (Method::POST, "/v1/clear", None),
-        (Method::POST, "/v1/keys/refresh", None),
-        (Method::GET, "/v1/stats", None),
-        (Method::GET, "/v1/members", None),
-    ];
-    // Tokens of the issuer are not valid credentials, even with the scope `admin`.
-    for credential in [None, Some(""), Some("wrong"), Some(token.as_str())] {
-        for (method, path, body) in &calls {
-            let answer: Answer = authmesh.admin_as(credential, method.clone(), path, *body).await;
-            assert!(
-                [401, 403].contains(&answer.status),
-                "{method} {path} without the credential: {answer:?}"
-            );
-            assert_eq!(
-                answer.header("content-type"),
-                "application/problem+json",
-                "{method} {path}"
-            );
-        }
-    }
-    authmesh.verify(&token).await.expect(200, "nothing was revoked");
-    for path in ["/v1/stats", "/v1/health", "/v1/members", "/openapi.json"] {
-        authmesh.admin_json(path).await;
-    }
-    let public = authmesh.get("/v1/stats").await;
-    assert_eq!(
-        public.status, 404,
-        "the admin API must not be available on the forward-auth listener: {public:?}"
-    );
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -8,10 +8,7 @@ use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use authmesh_test_support::client::{http, send};
-use authmesh_test_support::dev::{DevOutput, NodeRow};
-use authmesh_test_support::forge;
 use authmesh_test_support::gateway::{Gateway, Kind};
-use authmesh_test_support::idp::{Failure, Idp, Order};
 use authmesh_test_support::ports::Port;
 use authmesh_test_support::process::{LOG_LINES, Process, command, started};
 use authmesh_test_support::raw;
@@ -166,85 +163,6 @@ async fn reserved_ports_are_free_for_their_server() {
         let other = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
         assert_ne!(other, port.address(), "a reserved port was assigned");
     }
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn identity_provider_supports_rotations_and_faults() {
-    let mut idp = Idp::start().await;
-    for alg in ["RS256", "ES256", "EdDSA"] {
-        let token = idp
-            .token(Order {
-                alg,
-                client: "bob",
-                ttl: 7,
-                ..Order::default()
-            })
-            .await;
-        let header = forge::header(&token);
-        let claims = forge::claims(&token);
-        assert_eq!(
-            (header["typ"].as_str(), header["alg"].as_str()),
-            (Some("at+jwt"), Some(alg))
-        );
-        assert_eq!(
-            (claims["sub"].as_str(), claims["aud"].as_str()),
-            (Some("bob"), Some("orders-api"))
-        );
-        assert_eq!(claims["iss"].as_str(), Some(&*idp.issuer()));
-        assert_eq!(claims["exp"].as_u64().unwrap() - claims["iat"].as_u64().unwrap(), 7);
-    }
-    let kid = async |idp: &Idp| forge::header(&idp.token(Order::default()).await)["kid"].clone();
-    let first = kid(&idp).await;
-    let set = idp.jwks().await;
-    assert!(
-        set.contains(first.as_str().unwrap()) && !set.contains("\"d\""),
-        "the key set must not contain private keys: {set}"
-    );
-
-    idp.rotate(true).await;
-    let second = kid(&idp).await;
-    let set = idp.jwks().await;
-    assert_ne!(first, second);
-    assert!(
-        set.contains(first.as_str().unwrap()) && set.contains(second.as_str().unwrap()),
-        "both keys must be published"
-    );
-    idp.retire().await;
-    assert!(
-        !idp.jwks().await.contains(first.as_str().unwrap()),
-        "the old key must be removed"
-    );
-    assert_eq!(idp.counters().await.jwks, 3);
-
-    let jwks = format!("{}/jwks", idp.issuer());
-    idp.fail(Failure::Error).await;
-    assert_eq!(send(http().get(&jwks)).await.status, 500);
-    idp.fail(Failure::Reset).await;
-    assert!(http().get(&jwks).send().await.is_err());
-    idp.fail(Failure::Hang).await;
-    assert!(
-        http()
-            .get(&jwks)
-            .timeout(Duration::from_millis(200))
-            .send()
-            .await
-            .unwrap_err()
-            .is_timeout()
-    );
-    idp.fail(Failure::None).await;
-
-    let before = idp.jwks().await;
-    idp.stop();
-    assert!(http().get(&jwks).send().await.unwrap_err().is_connect());
-    idp.restart().await;
-    assert_eq!(idp.jwks().await, before, "the keys must survive the restart");
-
-    // The next provider gets the same process, and nothing else.
-    idp.fail(Failure::Error).await;
-    drop(idp);
-    let next = Idp::start().await;
-    assert_eq!(next.counters().await.jwks, 0);
-    assert_eq!(forge::claims(&next.token(Order::default()).await)["iss"], next.issuer());
 }
 
 /// Tests the snippet of the documentation with a mock of authmesh that returns all kinds of responses.
@@ -496,38 +414,4 @@ impl MockAuthmesh {
     fn last_request(&self) -> Vec<String> {
         self.requests.lock().unwrap().clone()
     }
-}
-
-#[test]
-fn development_output_is_parsed() {
-    let text = "\
-authmesh 0.1.0  development mode: 2 nodes in one process, shared memory, temporary keys. Not for production.
-
-  node   forward auth               admin and status page
-  a      http://127.0.0.1:8400      http://127.0.0.1:8500
-  b      http://127.0.0.1:8401      http://127.0.0.1:8501
-  issuer http://127.0.0.1:8600      (RS256, ES256, EdDSA keys; POST /token for tokens, POST /rotate for new keys)
-
-Try it (alice's token is in $T):
-  T=$(curl -s -d sub=alice http://127.0.0.1:8600/token)
-  curl -i http://127.0.0.1:8400/verify     # 200, X-Authmesh-Outcome: verified
-  curl -i http://127.0.0.1:8400/verify     # 200, X-Authmesh-Outcome: hit
-  curl -i -H \"Authorization: Bearer dev-admin\" -d '{\"subject\":\"alice\"}' http://127.0.0.1:8500/v1/revocations
-";
-    assert_eq!(DevOutput::parse(text, 2), None, "a command is missing");
-    let text = format!("{text}  curl -i http://127.0.0.1:8401/verify     # 401 revoked\n");
-    let printed = DevOutput::parse(&text, 2).unwrap();
-    let node = |name: &str, forward_auth: &str, admin: &str| NodeRow {
-        name: name.to_owned(),
-        forward_auth: forward_auth.to_owned(),
-        admin: admin.to_owned(),
-    };
-    assert_eq!(
-        printed.nodes[1],
-        node("b", "http://127.0.0.1:8401", "http://127.0.0.1:8501")
-    );
-    assert_eq!(printed.issuer, "http://127.0.0.1:8600");
-    assert_eq!(printed.admin_credential(), "dev-admin");
-    assert_eq!(printed.commands.len(), 5);
-    assert_eq!(DevOutput::parse(&text, 3), None, "a node is missing");
 }

@@ -22,8 +22,6 @@ pub enum MockBehavior {
     Silent,
     /// Send the head immediately, and the body with a pause after each byte.
     Dripping(Duration),
-    /// Respond with the JWKS and this `Content-Type`.
-    ContentType(&'static str),
     /// Respond with this body instead of the JWKS.
     Body(&'static str),
     /// Respond with the start of a JWKS, followed by this number of filler bytes.
@@ -74,7 +72,7 @@ async fn unpaused(server: &MockServer) -> MockBehavior {
 /// Waits as the current behavior requires, and returns the response for the JWKS.
 async fn jwks_response(server: &MockServer, request: &Request) -> Reply {
     let behavior = unpaused(server).await;
-    let jwks = || current_jwks(server, request, "application/json");
+    let jwks = || current_jwks(server, request);
     match behavior {
         MockBehavior::Silent => Reply::Silence,
         MockBehavior::Failing(code) => status(&format!("{code} -"), ""),
@@ -92,7 +90,6 @@ async fn jwks_response(server: &MockServer, request: &Request) -> Reply {
             Reply::Whole(response) => Reply::Slow(response, pause),
             other => other,
         },
-        MockBehavior::ContentType(content_type) => current_jwks(server, request, content_type),
         MockBehavior::Normal | MockBehavior::Paused => jwks(),
     }
 }
@@ -130,7 +127,7 @@ fn userinfo(server: &MockServer, request: &Request) -> Reply {
 }
 
 /// Returns the JWKS at the time of the response, not of the request.
-fn current_jwks(server: &MockServer, request: &Request, content_type: &str) -> Reply {
+fn current_jwks(server: &MockServer, request: &Request) -> Reply {
     let state = server.state.lock();
     let stale = !request.has_no_cache()
         && match state.edge {
@@ -151,7 +148,7 @@ fn current_jwks(server: &MockServer, request: &Request, content_type: &str) -> R
     if request.header("if-none-match") == Some(&format!("\"{tag}\"")) {
         return status("304 Not Modified", &headers);
     }
-    answer("200 OK", content_type, &headers, &body)
+    answer("200 OK", "application/json", &headers, &body)
 }
 
 fn discovery(base_url: &str, issuer_override: Option<&str>) -> String {

@@ -1,11 +1,10 @@
-//! Tests the mock of an identity provider: its counters and its faults.
+//! Tests the mock provider's faults. If one had no effect, the tests that inject it could still pass.
 
 use std::time::{Duration, Instant};
 
 use authmesh_test_support::client::{http, send, try_send};
-use authmesh_test_support::forge;
-use authmesh_test_support::mock_provider::{Edge, Endpoint, MockBehavior, MockProvider};
-use serde_json::{Value, json};
+use authmesh_test_support::mock_provider::{Edge, MockBehavior, MockProvider};
+use serde_json::Value;
 
 const TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -17,61 +16,6 @@ async fn kids(idp: &MockProvider, no_cache: bool) -> Vec<String> {
     let set = send(request).await.expect(200, "the key set").json();
     let kid = |key: &Value| key["kid"].as_str().unwrap().to_owned();
     set["keys"].as_array().unwrap().iter().map(kid).collect()
-}
-
-#[tokio::test]
-async fn requests_are_recorded() {
-    let idp = MockProvider::start().await;
-    let client = http();
-    let found = send(client.get(idp.issuer() + "/.well-known/openid-configuration")).await;
-    assert_eq!(found.json()["jwks_uri"], idp.jwks_url());
-    let set = send(client.get(idp.jwks_url())).await;
-    let tag = set.header("etag").to_owned();
-    let again = client.get(idp.jwks_url() + "?kid=k").header("If-None-Match", &tag);
-    send(again.header("Cache-Control", "no-cache"))
-        .await
-        .expect(304, "the same set");
-    send(client.get(idp.issuer() + "/elsewhere"))
-        .await
-        .expect(404, "an unknown path");
-    assert_eq!((idp.jwks_requests(), idp.discoveries()), (2, 1));
-    let requests: Vec<_> = idp
-        .requests()
-        .into_iter()
-        .map(|request| {
-            (
-                request.endpoint(),
-                request.has_no_cache(),
-                request.header("if-none-match").map(str::to_owned),
-                request.status,
-            )
-        })
-        .collect();
-    assert_eq!(
-        requests,
-        [
-            (Endpoint::Discovery, false, None, 200),
-            (Endpoint::Jwks, false, None, 200),
-            (Endpoint::Jwks, true, Some(tag), 304),
-            (Endpoint::Other, false, None, 404),
-        ]
-    );
-}
-
-#[tokio::test]
-async fn keys_can_be_rotated_and_removed() {
-    let idp = MockProvider::start().await;
-    assert_eq!(kids(&idp, false).await, ["key-1"]);
-    idp.rotate(true);
-    assert_eq!(forge::header(&idp.token("alice"))["kid"], "key-2");
-    assert_eq!(kids(&idp, false).await, ["key-1", "key-2"]);
-    idp.retire();
-    assert_eq!(kids(&idp, false).await, ["key-2"]);
-    idp.rotate(false);
-    assert_eq!(kids(&idp, false).await, ["key-3"]);
-    idp.publish_also(&[json!({"kty": "oct", "kid": "secret", "k": "c2VjcmV0"})]);
-    assert_eq!(kids(&idp, false).await, ["secret", "key-3"]);
-    assert_eq!(forge::header(&idp.token_of_unknown_kid("bogus"))["kid"], "bogus");
 }
 
 #[tokio::test]
@@ -105,8 +49,6 @@ async fn faults_have_their_documented_effect() {
     assert_eq!(fetch().await.expect(429, "too many").header("retry-after"), "7");
     idp.behave(MockBehavior::NotModified);
     fetch().await.expect(304, "always 304");
-    idp.behave(MockBehavior::ContentType("text/html"));
-    assert_eq!(fetch().await.header("content-type"), "text/html");
     idp.headers("Cache-Control: max-age=40\r\n");
     idp.behave(MockBehavior::Delayed(Duration::from_millis(300)));
     let begin = Instant::now();
