@@ -16,7 +16,6 @@ mod gossip {
     pub(crate) mod testing;
 }
 
-use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
@@ -76,17 +75,20 @@ fn check(input: &[u8]) {
     let mut mesh = Mesh::new(1);
     mesh.start(0, 0);
     let mut session = [0; 16];
-    let mut accepted = BTreeSet::new();
+    let mut accepted = Vec::new();
     for record in records(input).into_iter().take(MAX_DATAGRAMS) {
         let mut plaintext = record.to_vec();
         plaintext.resize(record.len().max(BODY), 0);
         let is_accepted =
             send(&mut mesh, &mut plaintext, &mut session) || send(&mut mesh, &mut plaintext, &mut session);
         if is_accepted {
-            assert!(accepted.insert(plaintext[..KIND].to_vec()), "a replay is accepted");
             check_body(&plaintext, &mesh);
             mesh.run(testing::TIMINGS.probe_period);
+            accepted.push((plaintext, session));
         }
+    }
+    for (mut plaintext, mut session) in accepted {
+        assert!(!send(&mut mesh, &mut plaintext, &mut session), "a replay is accepted");
     }
 }
 

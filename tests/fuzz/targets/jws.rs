@@ -53,6 +53,14 @@ fn check(input: &[u8]) {
         (has_our_algorithm && has_our_kid).then_some(payload)
     );
     assert!(verify(&format!("{signing_input}AAAA")).is_err());
+
+    // Mutations rarely leave base64url nearly intact, so put one stray byte at the end of each part.
+    let stray_byte = input.iter().fold(0, |sum, byte| byte.wrapping_add(sum));
+    let token = format!("{signing_input}.{signature}");
+    for end in token.match_indices('.').map(|(at, _)| at).chain([token.len()]) {
+        let (before, after) = token.as_bytes().split_at(end);
+        parse(&[before, &[stray_byte], after].concat());
+    }
 }
 
 /// Returns the header, if the token is well-formed.

@@ -88,24 +88,25 @@ fn read(bytes: &[u8]) -> (Vec<Revocation>, bool) {
 }
 
 fn check(input: &[u8]) {
-    let [high, low, flipped_bits, parts @ ..] = input else {
+    let [high, low, new_byte, parts @ ..] = input else {
         return;
     };
-    let mut file = build_file(parts);
+    let file = build_file(parts);
     let (revocations, is_intact) = read(&file.bytes);
     assert_eq!(revocations, file.revocations);
     assert_eq!(is_intact, file.first_end.is_some() && !file.has_invalid_part);
 
-    let offset = usize::from(u16::from_be_bytes([*high, *low]));
-    match file.bytes.get_mut(offset) {
-        None => return,
-        Some(_) if *flipped_bits == 0 => file.bytes.truncate(offset),
-        Some(byte) => *byte ^= flipped_bits,
+    let Some(offset) = usize::from(u16::from_be_bytes([*high, *low])).checked_rem(file.bytes.len()) else {
+        return;
+    };
+    let mut overwritten = file.bytes.clone();
+    overwritten[offset] = *new_byte;
+    for damaged in [&file.bytes[..offset], &overwritten] {
+        let (revocations, is_intact) = read(damaged);
+        assert!(file.revocations.starts_with(&revocations));
+        let has_first_snapshot = file
+            .first_end
+            .is_some_and(|end| damaged.starts_with(&file.bytes[..end]));
+        assert!(!is_intact || has_first_snapshot, "the damage is not reported");
     }
-    let (revocations, is_intact) = read(&file.bytes);
-    assert!(file.revocations.starts_with(&revocations));
-    assert!(
-        !is_intact || file.first_end.is_some_and(|end| end <= offset),
-        "the damage is not reported"
-    );
 }
