@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use authmesh::axum::Auth;
 use authmesh::prelude::*;
-use authmesh::{AuthMesh, Cache, Load, Namespace};
+use authmesh::{AuthMesh, Cache, CacheValue, Namespace};
 use authmesh_examples::{Error, Login, listen, stop, try_this};
 use axum::extract::State;
 use axum::http::StatusCode;
@@ -79,7 +79,7 @@ async fn profile(State(app): State<App>, auth: Auth<Claims>) -> Result<Json<Prof
     let database = Arc::clone(&app.database);
     let load = {
         let user = user.clone();
-        move || async move { Ok::<_, ()>(Load::new(database.read(&user)).tag(tag)) }
+        move || async move { Ok::<_, ()>(CacheValue::new(database.read(&user)).tag(tag)) }
     };
     let profile = app.profiles.get_or_load(&user, load).await;
     profile

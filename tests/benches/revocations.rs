@@ -292,7 +292,7 @@ fn table(run_size: &RunSize) -> Vec<Figure> {
 }
 
 async fn node(cluster: &Arc<Cluster>) -> AuthMesh {
-    let builder = builder(NO_KEYS).key_ring(ring()).mark_cap(2 * FULL.revocations);
+    let builder = builder(NO_KEYS).key_ring(ring()).max_revocations(2 * FULL.revocations);
     let started = builder.join(Arc::clone(cluster)).start().await;
     started.expect("the settings are valid")
 }

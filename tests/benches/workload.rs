@@ -189,7 +189,7 @@ async fn session(
         };
         let token = format!("user-{user}@{issued_at}");
         for _ in 0..CALLS_PER_PAGE {
-            let result = nodes[rng.below(NODES)].verifier().answer(&token).await;
+            let result = nodes[rng.below(NODES)].verifier().verify_detailed(&token).await;
             let level = result.expect("the token is valid").level;
             let mut users = users.lock().unwrap();
             let counts = users.counts.entry(user).or_default();

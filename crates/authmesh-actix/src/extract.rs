@@ -30,7 +30,7 @@ pub struct AuthError {
 impl AuthError {
     fn new(rejection: Rejection, head: &Head) -> Self {
         let head = head.as_ref();
-        let response = match RequestScope::of(&head).and_then(RequestScope::innermost) {
+        let response = match RequestScope::of(&head).and_then(RequestScope::innermost_guard) {
             Some(guard) => guard.respond(&rejection, &head),
             None => authmesh_tower::respond::Standard.respond(&rejection, &head),
         };
@@ -84,7 +84,7 @@ where
     // The middleware has stored the caller in the `RequestScope`, so usually no header is read.
     let scope = request.extensions().get::<RequestScope>().cloned();
     if let (None, Some(scope)) = (max_age, scope)
-        && let Some(cached_auth) = authmesh_tower::Auth::known(&scope)
+        && let Some(cached_auth) = authmesh_tower::Auth::from_scope(&scope)
     {
         let cached_auth = cached_auth.map(|auth| Some(Auth(auth)));
         return cached_auth.map_err(|rejection| reject(request, rejection));
@@ -118,7 +118,7 @@ where
 }
 
 /// The caller. Derefs to [`authmesh_tower::Auth`], and from there to the [`Verdict`](authmesh_core::Verdict):
-/// `auth.claims()`, `auth.subject()`, `auth.answer()`.
+/// `auth.claims()`, `auth.subject()`, `auth.verification()`.
 ///
 /// Rejects with 401 if there is no valid token, or if the claims cannot be read into `C` (`unfit-claims`).
 pub struct Auth<C = NoClaims>(pub authmesh_tower::Auth<C>);
@@ -253,7 +253,7 @@ where
 
     fn from_request(request: &HttpRequest, _: &mut Payload) -> Self::Future {
         require_auth(request, None, |auth: Auth<C>| {
-            auth.demand_scopes::<S>()?;
+            auth.require_scopes::<S>()?;
             Ok(Self {
                 auth,
                 scopes: PhantomData,

@@ -60,7 +60,7 @@ fn convert_headers(request: &HttpRequest, guard: Option<&Guard>) -> HeaderMap {
         }
     };
     if let Some(guard) = guard {
-        for name in guard.looks_at() {
+        for name in guard.headers_read() {
             for value in request.headers().get_all(name.as_str()) {
                 append(name.clone(), value.as_bytes());
             }

@@ -50,8 +50,9 @@
 //!
 //! # Sockets and streams
 //!
-//! A socket or stream outlives its request. It should also wait for [`Answer::revoked`](authmesh_core::Answer::revoked)
-//! on [`Auth::answer`](authmesh_tower::Auth::answer), and close when that resolves.
+//! A socket or stream outlives its request. It should also wait for
+//! [`Verification::revoked`](authmesh_core::Verification::revoked) on
+//! [`Auth::verification`](authmesh_tower::Auth::verification), and close when that resolves.
 #![forbid(unsafe_code)]
 #![deny(missing_docs)]
 

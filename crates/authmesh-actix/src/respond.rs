@@ -20,7 +20,7 @@ pub(crate) fn to_actix(source: &http::Response<Bytes>) -> HttpResponse<BoxBody> 
 
 /// Applies the middleware's header changes, such as `Cache-Control`, to the response of an admitted request.
 pub(crate) fn apply_changes(changes: ResponseChanges, headers: &mut HeaderMap) {
-    if changes.is_nothing() {
+    if changes.is_empty() {
         return;
     }
     let mut new_headers = http::HeaderMap::new();

@@ -12,7 +12,7 @@ use authmesh_actix::{
 };
 use authmesh_core::{AuthMesh, Subject};
 use authmesh_test_support::guesses::{self, Reply};
-use authmesh_testkit::{TestIssuer, forge, soon};
+use authmesh_testkit::{TestIssuer, forge, with_deadline};
 use authmesh_tower::head::RequestHead;
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
@@ -252,7 +252,7 @@ async fn panics_and_missing_bodies_do_not_affect_other_requests() {
         let mut stream = guesses::send(server.0, "GET /panic", &[("authorization", &bearer)]).await;
         let mut bytes = Vec::new();
         // The connection ends without a response.
-        let _ = soon("the connection ends", stream.read_to_end(&mut bytes)).await;
+        let _ = with_deadline("the connection ends", stream.read_to_end(&mut bytes)).await;
         assert!(bytes.is_empty());
         assert_eq!(server.get("/", &token).await.body, "in");
     }
@@ -262,7 +262,7 @@ async fn panics_and_missing_bodies_do_not_affect_other_requests() {
         let headers = [("content-length", "1048576"), ("authorization", authorization)];
         let mut stream = guesses::send(server.0, "POST /", &headers).await;
         let mut head = [0; 12];
-        let read = soon("a response before the body", stream.read_exact(&mut head)).await;
+        let read = with_deadline("a response before the body", stream.read_exact(&mut head)).await;
         read.unwrap();
         assert_eq!(&head[9..], status.as_bytes());
     }
@@ -296,7 +296,7 @@ async fn a_certificate_bound_token_always_needs_its_certificate() {
     // Placeholders for a certificate, and for two certificates in one value.
     let own = [0x30; 64];
     let other = [[0x30; 64], [0x31; 64]].concat();
-    let thumbprint = URL_SAFE_NO_PAD.encode(CertificateThumbprint::of_der(&own).0);
+    let thumbprint = URL_SAFE_NO_PAD.encode(CertificateThumbprint::from_der(&own).0);
     let token = issuer.token_with(json!({"cnf": {"x5t#S256": thumbprint}}));
     let bearer = format!("Bearer {token}");
     for _ in 0..2 {

@@ -43,8 +43,8 @@
 //!
 //! # Streams and sockets
 //!
-//! A stream or socket that outlives its request should wait for [`Answer::revoked`] alongside its work, and close when
-//! that future completes. Call [`AuthMesh::begin_shutdown`] when the process has to stop. The call completes these
+//! A stream or socket that outlives its request should wait for [`Verification::revoked`] alongside its work, and close
+//! when that future completes. Call [`AuthMesh::begin_shutdown`] when the process has to stop. The call completes these
 //! futures, so that the server does not have to wait for open streams.
 //!
 //! # What a cache hit checks
@@ -127,6 +127,7 @@ mod base {
     pub(crate) mod thread;
 }
 
+mod former_names;
 #[doc(hidden)]
 pub mod proto;
 
@@ -137,7 +138,7 @@ pub use authmesh_ports::{clock, memory, ports};
 pub use authmesh_proto::crypto::{KeyRing, KeyRingError};
 pub use authmesh_proto::gossip::GossipConfig;
 pub use authmesh_proto::keys::KeyPolicy;
-pub use authmesh_proto::log_reader::FollowerConfig;
+pub use authmesh_proto::log_reader::LogReaderConfig;
 #[doc(hidden)]
 pub use base::atomic_file::replace_file;
 pub use base::error::{BatchError, BuildError, CacheError, Fault, RevokeError, VerifyError, WriteError};
@@ -147,39 +148,53 @@ pub use base::problems::{PROBLEM_KINDS, ProblemKind, ProblemLine};
 pub use base::problems::{Problem, Severity};
 #[doc(hidden)]
 pub use base::reports::{Outage, Topic, without_tokens};
-pub use base::telemetry::{Counts, Durations, Latency, Metric, MetricAttribute, MetricKind, metrics};
+pub use base::telemetry::{Counts, Latency, LatencyHistogram, Metric, MetricAttribute, MetricKind, metrics};
 #[doc(hidden)]
 pub use base::text::{self, claim_text};
-pub use cluster::cache::{Cache, Load, Namespace, WriteRules, Written};
+pub use cluster::cache::{Cache, CacheValue, Namespace, WriteOptions, WriteOutcome};
 pub use cluster::capacity::CacheMemory;
 pub use cluster::node::{Coherence, GossipHealth, GossipStats, Member, WhenBlind};
 pub use mesh::builder::Builder;
-pub use mesh::cleanup::Cleaned;
+pub use mesh::cleanup::CleanupCounts;
 pub use mesh::handle::{AuthMesh, Health, RedisHealth, Stats, Status, Validations};
-pub use mesh::observer::{Checked, Explained, Findings, Inconsistency, Observation, ObserveError, Report};
+pub use mesh::observer::{
+    ComparisonCounts, ConsistencyReport, Findings, Inconsistency, InconsistencyDetail, ObserveError, ObserveOptions,
+};
 #[doc(hidden)]
 pub use revoke::follow::{CacheTerms, Follower, FollowerCall, FollowerRules, SignOutScopes};
 pub use revoke::logout::{LogoutError, LogoutRules};
 #[doc(hidden)]
 pub use revoke::revoker::API_KEYS_SUFFIX;
 pub use revoke::revoker::{
-    BadMarkId, BulkProgress, BulkRevocation, Claim, Client, CommitState, Confirm, Confirmer, JwtId, MarkId, MarkInfo,
-    MarkPage, MarkQuery, Receipt, Revocation, RevocationBatch, RevocationOrder, Session, SigningKey, Subject, Target,
-    Token, WholeIssuer,
+    BulkProgress, BulkRevocation, Claim, Client, CommitState, Confirm, Confirmer, JwtId, ParseRevocationIdError,
+    PendingRevocation, Receipt, RevocationBatch, RevocationId, RevocationInfo, RevocationPage, RevocationQuery,
+    RevocationRequest, Session, SigningKey, Subject, Target, Token, WholeIssuer,
 };
 #[doc(hidden)]
 pub use verify::claims::CallerIds;
-pub use verify::claims::{Doubt, NamedClaims, claim_has};
+pub use verify::claims::{NamedClaims, RevocationWarning, claim_has};
 pub use verify::introspection::{UpstreamRules, UpstreamStatus};
 pub use verify::issuer::{IssuerStatus, IssuerTemplate, SigningKeys};
 pub use verify::misses::{MissCause, MissReport};
 pub use verify::policy::{ClaimNames, Policy, Rules};
 pub use verify::recheck::RecheckStatus;
-pub use verify::verdict::{Answer, ClaimsError, Ended, Level, Outcome, Verdict, VouchedBy};
+pub use verify::verdict::{ClaimsError, EndReason, Level, Outcome, Verdict, Verification, VerifiedBy};
 #[doc(hidden)]
 pub use verify::verifier::Refusal;
 pub use verify::verifier::{
-    AgeLimit, Decision, ExplainedBinding, ExplainedIssuer, ExplainedKey, ExplainedMark, ExplainedProvider,
-    ExplainedRecheck, ExplainedTime, Explanation, Kept, Verifier,
+    AgeLimit, Decision, ExplainedBinding, ExplainedIssuer, ExplainedKey, ExplainedProvider, ExplainedRecheck,
+    ExplainedRevocation, ExplainedTime, Explanation, RetainedVerification, Verifier,
 };
 pub use verify::{offline, possession};
+
+/// The former names. Hidden, but stable.
+#[doc(hidden)]
+pub use self::{
+    CacheValue as Load, CleanupCounts as Cleaned, ComparisonCounts as Checked, ConsistencyReport as Report,
+    EndReason as Ended, ExplainedRevocation as ExplainedMark, InconsistencyDetail as Explained,
+    LatencyHistogram as Durations, LogReaderConfig as FollowerConfig, ObserveOptions as Observation,
+    ParseRevocationIdError as BadMarkId, PendingRevocation as Revocation, RetainedVerification as Kept,
+    RevocationId as MarkId, RevocationInfo as MarkInfo, RevocationPage as MarkPage, RevocationQuery as MarkQuery,
+    RevocationRequest as RevocationOrder, RevocationWarning as Doubt, Verification as Answer, VerifiedBy as VouchedBy,
+    WriteOptions as WriteRules, WriteOutcome as Written,
+};

@@ -12,7 +12,7 @@ pub mod ident {
 
 #[doc(hidden)]
 pub mod marks {
-    pub use authmesh_proto::revocations::{Buckets, Digests, StoredMark};
+    pub use authmesh_proto::revocations::{Buckets, Digests, StoredRevocation as StoredMark};
 }
 
 #[doc(hidden)]
@@ -22,7 +22,7 @@ pub mod statement {
 
 #[doc(hidden)]
 pub mod follower {
-    pub use authmesh_proto::log_reader::FollowerConfig;
+    pub use authmesh_proto::log_reader::LogReaderConfig as FollowerConfig;
 }
 
 #[doc(hidden)]

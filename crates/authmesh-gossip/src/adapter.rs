@@ -8,7 +8,7 @@ use std::time::Duration;
 use authmesh_core::clock::SystemClock;
 use authmesh_core::ports::{
     BoxFuture, Clock as _, DatagramSeal, Gossip, GossipCounts, GossipNode, GossipPeer, GossipSeeds, GossipStream,
-    MAX_LARGE, MAX_SMALL, PortError,
+    MAX_GOSSIP_ITEM_BYTES, MAX_PULL_BYTES, PortError,
 };
 use parking_lot::Mutex;
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
@@ -185,7 +185,7 @@ impl SwimGossip {
     }
 
     async fn request_by_udp(&self, to: GossipPeer, request: Vec<u8>) -> Result<Vec<u8>, PortError> {
-        check_length(&request, MAX_SMALL)?;
+        check_length(&request, MAX_GOSSIP_ITEM_BYTES)?;
         let (response_sender, receiver) = oneshot::channel();
         if !self.send_command(Command::Request {
             to,
@@ -199,7 +199,7 @@ impl SwimGossip {
     }
 
     async fn request_by_tcp(&self, to: GossipPeer, request: Vec<u8>) -> Result<Vec<u8>, PortError> {
-        check_length(&request, MAX_LARGE)?;
+        check_length(&request, MAX_PULL_BYTES)?;
         let unavailable = |problem: String| PortError::Unavailable(format!("gossip: {}: {problem}", to.address));
         let (me, local, seal) = match &*self.handle.lock() {
             Some(handle) => (Arc::clone(&handle.me), handle.local, Arc::clone(&handle.seal)),
@@ -244,8 +244,9 @@ impl Gossip for SwimGossip {
     }
 
     fn broadcast(&self, item: Vec<u8>) {
-        // Other nodes would reject an item above `MAX_SMALL` bytes. A full queue is treated like packet loss.
-        if item.len() <= MAX_SMALL {
+        // Other nodes would reject an item above `MAX_GOSSIP_ITEM_BYTES` bytes. A full queue is treated like packet
+        // loss.
+        if item.len() <= MAX_GOSSIP_ITEM_BYTES {
             self.send_command(Command::Broadcast(item));
         } else {
             self.counters.dropped.increment();

@@ -1,5 +1,5 @@
-//! Broadcasts items of at most `MAX_SMALL` bytes to the members. Each node forwards each new item, local or received,
-//! in a few rounds, each to a few random members.
+//! Broadcasts items of at most `MAX_GOSSIP_ITEM_BYTES` bytes to the members. Each node forwards each new item, local or
+//! received, in a few rounds, each to a few random members.
 //!
 //! The SWIM library foca has its own broadcast, but there adding an item takes time in proportion to the backlog, new
 //! items displace older ones, and items near the packet limit are never sent. This module sends every item.
@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use authmesh_core::ports::MAX_SMALL;
+use authmesh_core::ports::MAX_GOSSIP_ITEM_BYTES;
 use authmesh_proto::ident::Origin;
 use authmesh_proto::time::Moment;
 use rand::SeedableRng;
@@ -77,7 +77,7 @@ impl Broadcaster {
 
     /// Adds a local or received item. Returns `false` if the item is a duplicate, empty or too long.
     pub(crate) fn add(&mut self, item: &[u8]) -> bool {
-        if item.is_empty() || item.len() > MAX_SMALL {
+        if item.is_empty() || item.len() > MAX_GOSSIP_ITEM_BYTES {
             return false;
         }
         let mut digest = [0; 16];
@@ -201,7 +201,7 @@ pub(crate) fn parse_items(mut body: &[u8]) -> Option<Vec<&[u8]>> {
     while !body.is_empty() {
         let (length, rest) = body.split_first_chunk::<2>()?;
         let (item, rest) = rest.split_at_checked(usize::from(u16::from_be_bytes(*length)))?;
-        (!item.is_empty() && item.len() <= MAX_SMALL).then_some(())?;
+        (!item.is_empty() && item.len() <= MAX_GOSSIP_ITEM_BYTES).then_some(())?;
         items.push(item);
         body = rest;
     }

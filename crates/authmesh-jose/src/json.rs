@@ -57,7 +57,8 @@ pub enum JsonError {
 /// RFC 8259 section 8.1 allows a parser to ignore the mark. Do not use it for the parts of a token: signed bytes are
 /// read unchanged.
 #[must_use]
-pub fn document(bytes: &[u8]) -> Cow<'_, [u8]> {
+#[doc(alias = "document")]
+pub fn to_utf8(bytes: &[u8]) -> Cow<'_, [u8]> {
     let (utf16, decode_unit): (_, fn([u8; 2]) -> u16) = match bytes {
         [0xef, 0xbb, 0xbf, rest @ ..] => return Cow::Borrowed(rest),
         [0xff, 0xfe, rest @ ..] => (rest, u16::from_le_bytes),
@@ -70,6 +71,13 @@ pub fn document(bytes: &[u8]) -> Cow<'_, [u8]> {
         Ok(text) if rest.is_empty() => Cow::Owned(text.into_bytes()),
         _ => Cow::Borrowed(bytes),
     }
+}
+
+/// The former name. Hidden, but stable.
+#[doc(hidden)]
+#[must_use]
+pub fn document(bytes: &[u8]) -> Cow<'_, [u8]> {
+    to_utf8(bytes)
 }
 
 /// Parses one JSON text.
@@ -238,14 +246,14 @@ mod tests {
     fn a_document_may_begin_with_a_byte_order_mark() {
         let text = r#"{"a":"\u{e9}"}"#;
         let wide = |unit: fn(u16) -> [u8; 2]| "\u{feff}{\"a\":1}".encode_utf16().flat_map(unit).collect::<Vec<u8>>();
-        assert_eq!(*document(text.as_bytes()), *text.as_bytes());
-        assert_eq!(*document(format!("\u{feff}{text}").as_bytes()), *text.as_bytes());
-        assert_eq!(*document(&wide(u16::to_le_bytes)), *b"{\"a\":1}");
-        assert_eq!(*document(&wide(u16::to_be_bytes)), *b"{\"a\":1}");
+        assert_eq!(*to_utf8(text.as_bytes()), *text.as_bytes());
+        assert_eq!(*to_utf8(format!("\u{feff}{text}").as_bytes()), *text.as_bytes());
+        assert_eq!(*to_utf8(&wide(u16::to_le_bytes)), *b"{\"a\":1}");
+        assert_eq!(*to_utf8(&wide(u16::to_be_bytes)), *b"{\"a\":1}");
         // Half a character at the end, and half a pair: left as it is, for the parser to reject.
         for broken in [&b"\xff\xfe{\0}"[..], b"\xff\xfe\0\xd8"] {
-            assert_eq!(*document(broken), *broken);
-            assert_eq!(parse(&document(broken)), Err(JsonError::NotUtf8 { at: 0 }));
+            assert_eq!(*to_utf8(broken), *broken);
+            assert_eq!(parse(&to_utf8(broken)), Err(JsonError::NotUtf8 { at: 0 }));
         }
     }
 

@@ -59,7 +59,7 @@ impl KeySet {
                 limit: limits.max_document_bytes,
             });
         }
-        let document = json::document(document);
+        let document = json::to_utf8(document);
         let document = match json::parse(&document) {
             // A duplicate JSON member invalidates only its JWK (RFC 7517 section 4), which is replaced by a marker.
             Err(JsonError::RepeatedMember) => {
@@ -111,7 +111,7 @@ impl KeySet {
         let algorithm = header.algorithm();
         let (pool, no_match_error) = match header.kid() {
             Some(kid) => {
-                let keys_with_kid = self.named(kid);
+                let keys_with_kid = self.by_kid(kid);
                 if keys_with_kid.is_empty() {
                     return Err(JwsError::UnknownKey);
                 }
@@ -140,18 +140,20 @@ impl KeySet {
     /// signed are no longer valid.
     #[must_use]
     pub fn contains(&self, identity: &KeyIdentity) -> bool {
-        let keys = identity.kid.as_deref().map_or(&self.keys[..], |kid| self.named(kid));
+        let keys = identity.kid.as_deref().map_or(&self.keys[..], |kid| self.by_kid(kid));
         keys.iter().any(|key| key.has_identity(identity))
     }
 
     /// Whether a key has this `kid`.
     #[must_use]
-    pub fn names(&self, kid: &str) -> bool {
-        !self.named(kid).is_empty()
+    #[doc(alias = "names")]
+    pub fn contains_kid(&self, kid: &str) -> bool {
+        !self.by_kid(kid).is_empty()
     }
 
     /// The keys of this set that `other` does not have.
-    pub fn added_to<'a>(&'a self, other: &'a Self) -> impl Iterator<Item = &'a Arc<VerificationKey>> {
+    #[doc(alias = "added_to")]
+    pub fn difference<'a>(&'a self, other: &'a Self) -> impl Iterator<Item = &'a Arc<VerificationKey>> {
         self.keys
             .iter()
             .filter(|key| !other.keys.iter().any(|other_key| other_key == *key))
@@ -166,7 +168,7 @@ impl KeySet {
         let mut keys = Vec::with_capacity(self.keys.len());
         for same_kid in self.keys.chunk_by(|a, b| a.kid.is_some() && a.kid == b.kid) {
             let kid = same_kid.first().and_then(|key| key.kid.as_ref());
-            let old_keys = kid.map_or([].as_slice(), |kid| previous.named(kid));
+            let old_keys = kid.map_or([].as_slice(), |kid| previous.by_kid(kid));
             let is_known = |key: &Arc<VerificationKey>| old_keys.iter().any(|old| old.thumbprint == key.thumbprint);
             match kid {
                 Some(kid) if !old_keys.is_empty() && !same_kid.iter().all(is_known) => {
@@ -200,7 +202,8 @@ impl KeySet {
 
     /// The keys with this `kid`.
     #[must_use]
-    pub fn named(&self, kid: &str) -> &[Arc<VerificationKey>] {
+    #[doc(alias = "named")]
+    pub fn by_kid(&self, kid: &str) -> &[Arc<VerificationKey>] {
         let start = self.keys.partition_point(|key| key.kid.as_deref() < Some(kid));
         let rest = &self.keys[start..];
         &rest[..rest.partition_point(|key| key.kid.as_deref() == Some(kid))]

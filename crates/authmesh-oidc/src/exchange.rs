@@ -47,7 +47,7 @@ impl Document {
             Self::KeySet => (http.settings.key_set_limit, "key_set_limit"),
             Self::Discovery => (http.settings.discovery_limit, "discovery_limit"),
             Self::Introspection | Self::SignedIntrospection | Self::UserInfo | Self::AccessToken => {
-                (http.settings.token_answer_limit, "token_answer_limit")
+                (http.settings.token_response_limit, "token_response_limit")
             }
         }
     }
@@ -211,7 +211,7 @@ async fn status_failure(mut response: Response, endpoint: &Endpoint, document: D
 /// The `error` of an OAuth error response (RFC 6749 section 5.2), or else Supabase's `error_code`.
 async fn error_code(response: &mut Response) -> Option<String> {
     let body = read_at_most(response, MAX_ERROR_BYTES).await.ok()??;
-    let members = json::parse_object(&json::document(&body)).ok()?;
+    let members = json::parse_object(&json::to_utf8(&body)).ok()?;
     let error = members.get("error").or(members.get("error_code"))?.as_str()?.to_owned();
     headers::is_error_code(&error).then_some(error)
 }
@@ -301,9 +301,9 @@ fn describe_wrong_content(content: Content, document: Document) -> Option<String
     })
 }
 
-/// `json::document` removes a byte order mark, and converts UTF-16.
+/// `json::to_utf8` removes a byte order mark, and converts UTF-16.
 fn begins_as_json(body: &[u8]) -> bool {
-    matches!(json::document(body).trim_ascii_start().first(), Some(b'{' | b'['))
+    matches!(json::to_utf8(body).trim_ascii_start().first(), Some(b'{' | b'['))
 }
 
 /// Decompresses a gzip body, regardless of its headers. The client never requests compression, but some servers store

@@ -60,7 +60,7 @@
 //! | one request, body included | 5 s | [`HttpClientBuilder::request_timeout`] |
 //! | JWKS body | 512 KiB | [`HttpClientBuilder::key_set_limit`] |
 //! | discovery body | 256 KiB | [`HttpClientBuilder::discovery_limit`] |
-//! | introspection or userinfo response | 64 KiB | [`HttpClientBuilder::token_answer_limit`] |
+//! | introspection or userinfo response | 64 KiB | [`HttpClientBuilder::token_response_limit`] |
 //! | error response; its error code | 4 KiB; 64 bytes | fixed |
 //! | requests for one JWKS or token | 4 | fixed: the endpoint, two discovery addresses, the new endpoint |
 //! | repetitions of a request whose connection closes | 1 | fixed |
@@ -88,6 +88,7 @@ mod endpoint;
 mod exchange;
 mod failure;
 mod form;
+mod former_names;
 mod headers;
 mod introspection;
 mod members;
@@ -102,7 +103,11 @@ pub use client::{HttpClient, HttpClientBuilder, HttpClientError};
 pub use credentials::{AssertionAudience, ClientAuth, CredentialError, PrivateKeyJwt, SigningKey};
 #[doc(hidden)]
 pub use failure::FailureCause;
-pub use introspection::{Introspection, SignedAnswers};
-pub use sign_out::{SignOut, SignedOut};
+pub use introspection::{Introspection, SignedResponses};
+pub use sign_out::{SignOut, SignOutOutcome};
 pub use source::HttpKeySource;
 pub use userinfo::UserInfo;
+
+/// The former names. Hidden, but stable.
+#[doc(hidden)]
+pub use self::{SignOutOutcome as SignedOut, SignedResponses as SignedAnswers};

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::time::Duration;
 
-use authmesh_core::ports::{BoxFuture, Fetched, FetchedBody, KeyFetch, KeySource, UpstreamError};
+use authmesh_core::ports::{BoxFuture, FetchedBody, FetchedJwks, KeyFetch, KeySource, UpstreamError};
 use parking_lot::Mutex;
 use reqwest::Url;
 
@@ -97,7 +97,7 @@ impl HttpKeySource {
     }
 
     /// Fetches the JWKS. Omits the entity tag if it belongs to another URL.
-    async fn fetch_from(&self, endpoint: &Endpoint, request: &KeyFetch) -> Result<(Fetched, Duration), Failure> {
+    async fn fetch_from(&self, endpoint: &Endpoint, request: &KeyFetch) -> Result<(FetchedJwks, Duration), Failure> {
         let has_moved = matches!(&*self.last_url.lock(), Some(url) if *url != endpoint.url);
         let sent_etag = request.etag.as_deref().filter(|_| !has_moved);
         let http = &self.location.http.inner;
@@ -109,7 +109,7 @@ impl HttpKeySource {
             // A 304 should repeat the tag (RFC 9110 section 15.4.5). If it does not, the sent one is still valid.
             None => (FetchedBody::NotModified, etag.or_else(|| sent_etag.map(str::to_owned))),
         };
-        let fetched = Fetched {
+        let fetched = FetchedJwks {
             body,
             etag,
             max_age: headers::max_age(&response.headers),
@@ -120,7 +120,7 @@ impl HttpKeySource {
 }
 
 impl KeySource for HttpKeySource {
-    fn fetch(&self, request: KeyFetch) -> BoxFuture<'_, Result<Fetched, UpstreamError>> {
+    fn fetch(&self, request: KeyFetch) -> BoxFuture<'_, Result<FetchedJwks, UpstreamError>> {
         Box::pin(async move {
             let (mut fetched, age) = self.fetch_with_age(request).await?;
             // Without its age, the date of a cached response would look like a slow clock.
@@ -129,7 +129,7 @@ impl KeySource for HttpKeySource {
         })
     }
 
-    fn fetch_with_age(&self, request: KeyFetch) -> BoxFuture<'_, Result<(Fetched, Duration), UpstreamError>> {
+    fn fetch_with_age(&self, request: KeyFetch) -> BoxFuture<'_, Result<(FetchedJwks, Duration), UpstreamError>> {
         Box::pin(async move {
             let target = self.location.find(request.no_cache).await?;
             match self.fetch_from(&target.endpoint, &request).await {

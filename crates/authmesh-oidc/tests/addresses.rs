@@ -1,7 +1,7 @@
 //! `public_addresses_only`: addresses that the client refuses.
 
 use crate::fixture::{KEYS, assert_error, fetch_keys, local};
-use authmesh_core::ports::{Fetched, UpstreamError, UpstreamFault};
+use authmesh_core::ports::{FetchedJwks, UpstreamError, UpstreamFault};
 use authmesh_oidc::{HttpClient, HttpClientBuilder, HttpKeySource};
 use authmesh_test_support::mock_provider::{MockProvider, json};
 
@@ -11,7 +11,7 @@ fn strict() -> HttpClientBuilder {
         .public_addresses_only(true)
 }
 
-async fn fetch(url: &str, http: HttpClientBuilder) -> Result<Fetched, UpstreamError> {
+async fn fetch(url: &str, http: HttpClientBuilder) -> Result<FetchedJwks, UpstreamError> {
     fetch_keys(&HttpKeySource::jwks_url(url, &http.build().unwrap())?).await
 }
 

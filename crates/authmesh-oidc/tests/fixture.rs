@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use authmesh_core::clock::ManualClock;
-use authmesh_core::ports::{Fetched, KeyFetch, KeySource as _, UpstreamError, UpstreamFault};
+use authmesh_core::ports::{FetchedJwks, KeyFetch, KeySource as _, UpstreamError, UpstreamFault};
 use authmesh_core::proto::time::{Moment, Now};
 use authmesh_oidc::{ClientAuth, HttpClient, HttpClientBuilder, HttpKeySource};
 
@@ -39,7 +39,7 @@ pub(crate) fn basic() -> ClientAuth {
 }
 
 /// Fetches the keys of a source, without an entity tag.
-pub(crate) async fn fetch_keys(source: &HttpKeySource) -> Result<Fetched, UpstreamError> {
+pub(crate) async fn fetch_keys(source: &HttpKeySource) -> Result<FetchedJwks, UpstreamError> {
     source.fetch(KeyFetch::default()).await
 }
 

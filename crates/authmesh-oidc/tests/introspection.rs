@@ -330,7 +330,7 @@ async fn an_endless_response_is_abandoned() {
     let head = "HTTP/1.1 200 OK\r\nContent-Type: application/json\r\nTransfer-Encoding: chunked\r\n\r\n";
     let provider = MockProvider::scripted(move |_| Reply::ThenFlood(head.to_owned())).await;
     let error = introspect(&at(&provider, basic(), local())).await.unwrap_err();
-    assert_error(&error, Answer, &["HttpClientBuilder::token_answer_limit"]);
+    assert_error(&error, Answer, &["HttpClientBuilder::token_response_limit"]);
     assert!(matches!(provider.flood().await, Flood::Stopped(_)));
 
     let head = "HTTP/1.1 200 OK\r\nContent-Type: application/json\r\nContent-Length: 9999\r\n\r\n";

@@ -10,7 +10,7 @@ use authmesh_core::jose::pair::KeyPair;
 use authmesh_core::jose::{Algorithm, AlgorithmSet};
 use authmesh_core::memory::FixedKeys;
 use authmesh_core::ports::{TokenSource, TokenState, UpstreamError, UpstreamFault};
-use authmesh_oidc::{ClientAuth, HttpKeySource, Introspection, SignedAnswers};
+use authmesh_oidc::{ClientAuth, HttpKeySource, Introspection, SignedResponses};
 use authmesh_test_support::mock_provider::{MockProvider, Request, answer, json, status};
 use serde_json::{Value, json};
 
@@ -37,7 +37,7 @@ impl SignedIntrospection {
         .await;
         let keys = Arc::new(FixedKeys::new(signer::PUBLIC));
         let clock = clock();
-        let source = source(&provider.issuer(), SignedAnswers::new(ISSUER, Arc::clone(&keys) as _))
+        let source = source(&provider.issuer(), SignedResponses::new(ISSUER, Arc::clone(&keys) as _))
             .unwrap()
             .clock(Arc::clone(&clock) as _);
         Self {
@@ -56,7 +56,7 @@ impl SignedIntrospection {
     }
 }
 
-fn source(url: &str, answers: SignedAnswers) -> Result<Introspection, UpstreamError> {
+fn source(url: &str, answers: SignedResponses) -> Result<Introspection, UpstreamError> {
     Introspection::at(&format!("{url}/introspect"), basic(), &local().build().unwrap())
         .unwrap()
         .signed(answers)
@@ -147,7 +147,7 @@ async fn a_response_with_an_invalid_signature_is_refused() {
         assert!(error.what.contains(word), "{jws}: {}", error.what);
     }
     let strict =
-        SignedAnswers::new(ISSUER, Arc::clone(&setup.keys) as _).algorithms(AlgorithmSet::of(&[Algorithm::RS256]));
+        SignedResponses::new(ISSUER, Arc::clone(&setup.keys) as _).algorithms(AlgorithmSet::of(&[Algorithm::RS256]));
     let strict = source(&setup.provider.issuer(), strict)
         .unwrap()
         .clock(Arc::clone(&setup.clock) as _);
@@ -159,7 +159,7 @@ async fn a_response_with_an_invalid_signature_is_refused() {
 async fn a_plain_response_is_refused_if_signed_ones_are_required() {
     let provider = MockProvider::scripted(|_| json(r#"{"active":true}"#)).await;
     let keys = Arc::new(FixedKeys::new(signer::PUBLIC));
-    let source = source(&provider.issuer(), SignedAnswers::new(ISSUER, keys)).unwrap();
+    let source = source(&provider.issuer(), SignedResponses::new(ISSUER, keys)).unwrap();
     let error = source.ask("opaque").await.unwrap_err();
     assert_error(&error, UpstreamFault::Answer, &["unsigned JSON"]);
 }
@@ -230,7 +230,7 @@ async fn the_keys_must_belong_to_the_discovered_issuer() {
     let source = || Introspection::discover(&provider.issuer(), basic(), &http).unwrap();
     let signed = source()
         .clock(clock())
-        .signed(SignedAnswers::new(&*provider.issuer(), keys()))
+        .signed(SignedResponses::new(&*provider.issuer(), keys()))
         .unwrap();
     assert!(matches!(signed.ask("opaque").await.unwrap(), TokenState::Active(_)));
     assert_ne!(
@@ -239,13 +239,13 @@ async fn the_keys_must_belong_to_the_discovered_issuer() {
         "signed and plain responses must not share a cache"
     );
 
-    let other = source().signed(SignedAnswers::new(ISSUER, keys())).unwrap_err();
+    let other = source().signed(SignedResponses::new(ISSUER, keys())).unwrap_err();
     assert_eq!(other.fault, UpstreamFault::Configuration);
 
     let bearer = ClientAuth::bearer("orders", "token").unwrap();
     let without_id = Introspection::discover(&provider.issuer(), bearer, &http).unwrap();
     let refused = without_id
-        .signed(SignedAnswers::new(&*provider.issuer(), keys()))
+        .signed(SignedResponses::new(&*provider.issuer(), keys()))
         .unwrap_err();
     assert!(refused.what.contains("audience"), "{}", refused.what);
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use crate::fixture::{KEYS, assert_error, fetch_keys, local};
 use authmesh_core::ports::UpstreamFault::{Answer, Configuration, Timeout, Unreachable};
-use authmesh_core::ports::{Fetched, FetchedBody, KeyFetch, KeySource, UpstreamError};
+use authmesh_core::ports::{FetchedBody, FetchedJwks, KeyFetch, KeySource, UpstreamError};
 use authmesh_oidc::{HttpClient, HttpClientBuilder, HttpKeySource};
 use authmesh_test_support::mock_provider::{Flood, MockProvider, Reply, answer, json, json_with, status};
 use flate2::Compression;
@@ -21,7 +21,7 @@ fn source(provider: &MockProvider, http: HttpClientBuilder) -> HttpKeySource {
     .unwrap()
 }
 
-async fn fetch(provider: &MockProvider, request: KeyFetch) -> Result<Fetched, UpstreamError> {
+async fn fetch(provider: &MockProvider, request: KeyFetch) -> Result<FetchedJwks, UpstreamError> {
     source(provider, local()).fetch(request).await
 }
 
@@ -39,7 +39,7 @@ async fn a_document_comes_with_entity_tag_max_age_and_date() {
     let fetched = fetch(&provider, KeyFetch::default()).await.unwrap();
     assert_eq!(
         fetched,
-        Fetched {
+        FetchedJwks {
             body: FetchedBody::Document(KEYS.into()),
             etag: Some("\"v1\"".to_owned()),
             max_age: Some(Duration::from_secs(300)),

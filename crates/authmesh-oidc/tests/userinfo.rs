@@ -222,7 +222,7 @@ async fn a_response_without_a_subject_is_an_error() {
         .unwrap_err();
     assert!(jwt.what.contains("application/jwt"), "{}", jwt.what);
     let long = fetch_userinfo(|_| json(&" ".repeat(64 * 1024 + 1))).await.unwrap_err();
-    assert!(long.what.contains("token_answer_limit"), "{}", long.what);
+    assert!(long.what.contains("token_response_limit"), "{}", long.what);
 }
 
 #[tokio::test]

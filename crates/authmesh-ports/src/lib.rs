@@ -6,5 +6,6 @@
 #![deny(missing_docs)]
 
 pub mod clock;
+mod former_names;
 pub mod memory;
 pub mod ports;

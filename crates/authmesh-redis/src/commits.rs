@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use authmesh_core::ports::{Commit, Committed, Effect, PortError, StoredMark};
+use authmesh_core::ports::{Commit, CommitResponse, Effect, PortError, StoredRevocation};
 use authmesh_proto::ident::ChannelId;
 use authmesh_proto::log::LogEntry;
 use redis::Value;
@@ -23,7 +23,7 @@ const FULL_COMMIT_TRIES: u32 = 3;
 const FULL_COMMIT_TIMEOUT: Duration = Duration::from_millis(100);
 const FULL_COMMIT_PAUSE: Duration = Duration::from_millis(30);
 
-pub(crate) type Outcome = Result<Committed, PortError>;
+pub(crate) type Outcome = Result<CommitResponse, PortError>;
 
 enum Reply {
     Appended {
@@ -145,7 +145,7 @@ impl RedisAdapter {
         let replies = replies.ok_or_else(unreadable)?;
         self.ensure_published(channel, &replies, routed.is_importing).await;
         let outcomes = replies.into_iter().map(|reply| match reply {
-            Reply::Appended { entry, .. } => Ok(Committed {
+            Reply::Appended { entry, .. } => Ok(CommitResponse {
                 entry,
                 replicas: routed.replicas,
             }),
@@ -190,12 +190,12 @@ impl RedisAdapter {
         &self,
         channel: ChannelId,
         routed: RoutedReply,
-    ) -> Result<Option<Committed>, PortError> {
+    ) -> Result<Option<CommitResponse>, PortError> {
         let reply = parse_reply(routed.value).ok_or_else(|| unreadable(self.link().peer()))?;
         self.ensure_published(channel, std::slice::from_ref(&reply), routed.is_importing)
             .await;
         match reply {
-            Reply::Appended { entry, .. } => Ok(Some(Committed {
+            Reply::Appended { entry, .. } => Ok(Some(CommitResponse {
                 entry,
                 replicas: routed.replicas,
             })),
@@ -244,12 +244,12 @@ fn parse_reply(value: Value) -> Option<Reply> {
 }
 
 /// The hash field of a revocation. It starts with the hour of its expiry.
-pub(crate) fn bucket_field(revocation: &StoredMark) -> Vec<u8> {
+pub(crate) fn bucket_field(revocation: &StoredRevocation) -> Vec<u8> {
     [&revocation.hour.to_be_bytes()[..], &revocation.field].concat()
 }
 
 /// The value of that hash field. Of two revocations for one field, the higher `rank` stays.
-pub(crate) fn bucket_value(revocation: &StoredMark) -> Vec<u8> {
+pub(crate) fn bucket_value(revocation: &StoredRevocation) -> Vec<u8> {
     [
         &revocation.rank.to_be_bytes()[..],
         revocation.digest.as_bytes(),

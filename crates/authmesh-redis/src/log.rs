@@ -3,7 +3,9 @@
 
 use std::collections::BTreeMap;
 
-use authmesh_core::ports::{BoxFuture, Commit, Committed, Effect, Log, LogSlice, MarkTable, PortError, StoredMark};
+use authmesh_core::ports::{
+    BoxFuture, Commit, CommitResponse, Effect, Log, LogSlice, PortError, StoredRevocation, StoredTable,
+};
 use authmesh_proto::ident::{ChannelId, Digest, Epoch, Nonce, Position};
 use authmesh_proto::log::{Head, LogEntry, MAX_PAYLOAD};
 use authmesh_proto::revocations::{Buckets, Digests, bucket_of_hour};
@@ -24,7 +26,7 @@ impl Log for RedisAdapter {
         self.link().replication_warning()
     }
 
-    fn commit(&self, commit: Commit) -> BoxFuture<'_, Result<Committed, PortError>> {
+    fn commit(&self, commit: Commit) -> BoxFuture<'_, Result<CommitResponse, PortError>> {
         Box::pin(async move {
             check_commit(&commit)?;
             self.commit_or_queue(commit).await
@@ -54,7 +56,7 @@ impl Log for RedisAdapter {
         })
     }
 
-    fn load(&self, channel: ChannelId, digests: Option<Digests>) -> BoxFuture<'_, Result<MarkTable, PortError>> {
+    fn load(&self, channel: ChannelId, digests: Option<Digests>) -> BoxFuture<'_, Result<StoredTable, PortError>> {
         Box::pin(async move {
             let (table, probe_error) = self.load_table(channel, digests).await?;
             probe_error.map_or(Ok(table), Err)
@@ -65,7 +67,7 @@ impl Log for RedisAdapter {
         &self,
         channel: ChannelId,
         digests: Option<Digests>,
-    ) -> BoxFuture<'_, Result<(MarkTable, bool), PortError>> {
+    ) -> BoxFuture<'_, Result<(StoredTable, bool), PortError>> {
         Box::pin(async move {
             let (table, probe_error) = self.load_table(channel, digests).await?;
             if let Some(why) = &probe_error {
@@ -106,7 +108,7 @@ impl Log for RedisAdapter {
         })
     }
 
-    fn purge(&self, channel: ChannelId, elements: Vec<StoredMark>) -> BoxFuture<'_, Result<(), PortError>> {
+    fn purge(&self, channel: ChannelId, elements: Vec<StoredRevocation>) -> BoxFuture<'_, Result<(), PortError>> {
         Box::pin(async move {
             for revocation in elements {
                 let purge = self
@@ -121,9 +123,13 @@ impl Log for RedisAdapter {
         })
     }
 
-    fn reseal(&self, channel: ChannelId, elements: Vec<(StoredMark, Vec<u8>)>) -> BoxFuture<'_, Result<(), PortError>> {
+    fn reseal(
+        &self,
+        channel: ChannelId,
+        elements: Vec<(StoredRevocation, Vec<u8>)>,
+    ) -> BoxFuture<'_, Result<(), PortError>> {
         Box::pin(async move {
-            let mut buckets: BTreeMap<usize, Vec<(StoredMark, Vec<u8>)>> = BTreeMap::new();
+            let mut buckets: BTreeMap<usize, Vec<(StoredRevocation, Vec<u8>)>> = BTreeMap::new();
             for element in elements {
                 buckets.entry(bucket_of_hour(element.0.hour)).or_default().push(element);
             }
@@ -136,7 +142,7 @@ impl Log for RedisAdapter {
                     .key(self.keys().bucket(channel, first.hour));
                 for (revocation, sealed) in elements {
                     reseal = reseal.arg(bucket_field(&revocation)).arg(bucket_value(&revocation));
-                    reseal = reseal.arg(bucket_value(&StoredMark { sealed, ..revocation }));
+                    reseal = reseal.arg(bucket_value(&StoredRevocation { sealed, ..revocation }));
                 }
                 self.values().invoke(SlotId::for_channel(channel), &reseal).await?;
             }
@@ -146,7 +152,7 @@ impl Log for RedisAdapter {
 }
 
 /// The revocations of a channel, and the error of the primary probe if it failed.
-type TableRead = (MarkTable, Option<PortError>);
+type TableRead = (StoredTable, Option<PortError>);
 
 impl RedisAdapter {
     /// `digests` describe the buckets that the node already has. The reply omits each bucket whose digest matches.
@@ -248,7 +254,7 @@ fn parse_slice(channel: ChannelId, reply: Value) -> Option<LogSlice> {
     })
 }
 
-fn parse_table(channel: ChannelId, reply: Value) -> Option<MarkTable> {
+fn parse_table(channel: ChannelId, reply: Value) -> Option<StoredTable> {
     let mut parts = array(reply)?.into_iter();
     let head = head(channel, parts.next()?)?;
     // The script returns the newest first.
@@ -282,7 +288,7 @@ fn parse_table(channel: ChannelId, reply: Value) -> Option<MarkTable> {
             }
         }
     }
-    Some(MarkTable {
+    Some(StoredTable {
         head,
         marks: revocations,
         same: unchanged_buckets,
@@ -291,11 +297,11 @@ fn parse_table(channel: ChannelId, reply: Value) -> Option<MarkTable> {
 }
 
 /// Sizes in bytes. `field`: expiry hour (8), revocation's key (33). `value`: rank (8), digest (16), ciphertext.
-fn parse_revocation(field: &[u8], value: &[u8]) -> Option<StoredMark> {
+fn parse_revocation(field: &[u8], value: &[u8]) -> Option<StoredRevocation> {
     let (hour, field) = field.split_first_chunk()?;
     let (header, sealed) = value.split_first_chunk::<VALUE_HEADER_BYTES>()?;
     let (rank, digest) = header.split_first_chunk()?;
-    Some(StoredMark {
+    Some(StoredRevocation {
         hour: u64::from_be_bytes(*hour),
         field: field.try_into().ok()?,
         rank: u64::from_be_bytes(*rank),

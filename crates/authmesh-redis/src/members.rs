@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use authmesh_core::ports::{BoxFuture, MAX_FIGURES, MemberEntry, Members, PortError, Registry};
+use authmesh_core::ports::{BoxFuture, MAX_STATS_BYTES, MemberEntry, Members, PortError, Registry};
 use redis::Value;
 
 use crate::RedisAdapter;
@@ -66,7 +66,7 @@ impl Members for RedisAdapter {
     fn publish_figures(&self, id: Vec<u8>, sealed: Vec<u8>) -> BoxFuture<'_, Result<(), PortError>> {
         Box::pin(async move {
             check_length("ID", &id, MAX_ID_BYTES)?;
-            check_length("figures", &sealed, MAX_FIGURES)?;
+            check_length("figures", &sealed, MAX_STATS_BYTES)?;
             let publish = self.scripts().publish_statistics.call().keys(self.keys().statistics());
             let publish = publish.arg(id).arg(sealed).number(self.link().config().members);
             self.values().invoke(SlotId::MEMBERS, &publish).await?;

@@ -24,7 +24,7 @@
 //!     mesh.verify(0, &alice).await?;
 //!     mesh.partition(&[0], &[1, 2]);
 //!     mesh[1].revoke(Subject::new(issuer.url(), "alice")).await?;
-//!     mesh.refused(2, &alice).await;
+//!     mesh.wait_until_revoked(2, &alice).await;
 //!     mesh.clock().advance(std::time::Duration::from_secs(4)).await;
 //!     let sensitive = mesh[0].verifier().sensitive();
 //!     assert!(matches!(sensitive.verify(&bob).await, Err(VerifyError::Blind { .. })));
@@ -32,8 +32,8 @@
 //!     // When the connection is back, it gets the revocation.
 //!     issuer.recover();
 //!     mesh.heal();
-//!     mesh.settled().await;
-//!     mesh.refused(0, &alice).await;
+//!     mesh.wait_until_coherent().await;
+//!     mesh.wait_until_revoked(0, &alice).await;
 //!     mesh.shutdown().await;
 //!     Ok(())
 //! }
@@ -46,7 +46,7 @@
 //! | [`TestClock`] | time that the test controls |
 //! | [`Faulty`], [`Faults`] | delays, failures, losses, hangs and changed responses for Redis, gossip and providers |
 //! | [`forge`] | forged tokens |
-//! | [`eventually`], [`soon`] | waiting with a deadline |
+//! | [`eventually`], [`with_deadline`] | waiting with a deadline |
 //!
 //! Not for production: the key ring is not secret, and errors panic. See `docs/rust/testing.md`.
 #![forbid(unsafe_code)]
@@ -57,12 +57,20 @@
 mod clock;
 pub mod faults;
 pub mod forge;
+mod former_names;
 mod issuer;
 mod mesh;
 mod wait;
 
 pub use clock::TestClock;
-pub use faults::{Action, Call, Failure, Fault, Faults, Faulty, Heard, Op, Port, Reply, When};
-pub use issuer::{AUDIENCE, ISSUER, IssuerBuilder, Mint, OpaqueTokens, Published, TestIssuer};
-pub use mesh::{MeshBuilder, TestMesh, TestNode, key_ring, quick};
-pub use wait::{DEADLINE, eventually, soon};
+pub use faults::{Action, Call, Failure, Fault, FaultBuilder, Faults, Faulty, IncomingEvent, Op, Port, Reply};
+pub use issuer::{AUDIENCE, ISSUER, IssuerBuilder, JwksEndpoint, OpaqueTokens, TestIssuer, TokenBuilder};
+pub use mesh::{MeshBuilder, TestMesh, TestNode, fast_log_reader, key_ring};
+pub use wait::{DEADLINE, eventually, with_deadline};
+
+/// The former names. Hidden, but stable.
+#[doc(hidden)]
+pub use self::{
+    FaultBuilder as When, IncomingEvent as Heard, JwksEndpoint as Published, TokenBuilder as Mint,
+    fast_log_reader as quick, with_deadline as soon,
+};

@@ -16,14 +16,15 @@ pub async fn eventually<F: Future<Output = bool>>(description: &str, mut conditi
             tokio::time::sleep(Duration::from_millis(2)).await;
         }
     };
-    soon(description, polling).await;
+    with_deadline(description, polling).await;
 }
 
 /// Awaits a future with a timeout.
 ///
 /// # Panics
 /// After [`DEADLINE`], with `description` in the message.
-pub async fn soon<T>(description: &str, future: impl Future<Output = T>) -> T {
+#[doc(alias = "soon")]
+pub async fn with_deadline<T>(description: &str, future: impl Future<Output = T>) -> T {
     match tokio::time::timeout(DEADLINE, future).await {
         Ok(value) => value,
         Err(_) => panic!("timed out after {DEADLINE:?}: {description}"),

@@ -12,7 +12,9 @@ use authmesh_core::ports::{
 };
 use authmesh_core::proto::crypto::OpenError;
 use authmesh_core::proto::ident::{EntryName, Epoch, Nonce, Origin};
-use authmesh_testkit::{Action, Call, Fault, Faulty, Heard, Op, Port, Reply, TestIssuer, When, soon};
+use authmesh_testkit::{
+    Action, Call, Fault, FaultBuilder, Faulty, IncomingEvent, Op, Port, Reply, TestIssuer, with_deadline,
+};
 use tokio::time::Instant;
 use tokio_stream::StreamExt as _;
 
@@ -161,15 +163,15 @@ async fn hanging_calls_continue_when_the_fault_is_lifted() {
     };
     let before = port.faults().on(Op::Increment).once().hang();
     let waiting = increment();
-    soon("a hanging call", before.holds(1)).await;
+    with_deadline("a hanging call", before.wait_for_held(1)).await;
     assert_eq!(port.inner().increment(NAME, 0, TTL).await, Ok(0), "not carried out yet");
     before.lift();
-    assert_eq!(soon("the end of the call", waiting).await.unwrap(), Ok(1));
+    assert_eq!(with_deadline("the end of the call", waiting).await.unwrap(), Ok(1));
     assert_eq!(before.held(), 0);
 
     let answer = port.faults().on(Op::Increment).once().hang_answer();
     let waiting = increment();
-    soon("a hanging answer", answer.holds(1)).await;
+    with_deadline("a hanging answer", answer.wait_for_held(1)).await;
     assert_eq!(port.inner().increment(NAME, 0, TTL).await, Ok(2), "carried out");
     // Faults that are created in the meantime apply as well.
     let third = port.faults().on(Op::Commit).once().hang();
@@ -177,10 +179,15 @@ async fn hanging_calls_continue_when_the_fault_is_lifted() {
         let port = Arc::clone(&port);
         async move { port.commit(commit()).await }
     });
-    third.holds(1).await;
+    third.wait_for_held(1).await;
     let cut = port.faults().cut();
     third.lift();
-    assert!(soon("the end of the commit", committing).await.unwrap().is_err());
+    assert!(
+        with_deadline("the end of the commit", committing)
+            .await
+            .unwrap()
+            .is_err()
+    );
     cut.lift();
 
     // A cancelled call no longer counts as hanging.
@@ -246,7 +253,7 @@ async fn wrappers_can_be_nested_and_share_faults() {
 }
 
 /// Publishes five notifications with a fault, and returns the numbers of those that arrive; `None` is a broken bus.
-async fn heard_with(fault: impl Fn(When<'_>) -> Fault) -> Vec<Option<u8>> {
+async fn heard_with(fault: impl Fn(FaultBuilder<'_>) -> Fault) -> Vec<Option<u8>> {
     let port = cluster();
     // Starts the log of the channel before the subscription.
     port.inner().commit(commit()).await.unwrap();
@@ -301,7 +308,7 @@ async fn a_delayed_notification_delays_the_rest() {
     hangs.lift();
     let started = Instant::now();
     for _ in 0..2 {
-        soon("a notification", notifications.next()).await.unwrap();
+        with_deadline("a notification", notifications.next()).await.unwrap();
     }
     assert!(started.elapsed() >= 2 * SECOND);
 }
@@ -374,7 +381,7 @@ async fn sent_broadcasts_are_lost_doubled_and_delayed() {
 #[tokio::test(start_paused = true)]
 async fn received_broadcasts_are_lost_doubled_and_swapped() {
     let (faulty, mut heard, plain, _events) = pair().await;
-    let items = |call: &Call| matches!(call, Call::Hear(Heard::Item(_)));
+    let items = |call: &Call| matches!(call, Call::Hear(IncomingEvent::Item(_)));
     faulty.faults().when(items).once().lose();
     faulty.faults().when(items).once().double();
     faulty.faults().when(items).after(1).once().swap();
@@ -383,7 +390,7 @@ async fn received_broadcasts_are_lost_doubled_and_swapped() {
     }
     let mut got = Vec::new();
     for _ in 0..4 {
-        got.push(item(soon("an item", heard.next()).await)[0]);
+        got.push(item(with_deadline("an item", heard.next()).await)[0]);
     }
     assert_eq!(got, [2, 2, 4, 3]);
 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use authmesh_core::jose::Algorithm;
 use authmesh_core::{AuthMesh, Rules, UpstreamRules, VerifyError};
-use authmesh_testkit::{TestIssuer, TestMesh, forge, soon};
+use authmesh_testkit::{TestIssuer, TestMesh, forge, with_deadline};
 use serde_json::json;
 
 async fn one(issuer: &TestIssuer) -> TestMesh {
@@ -87,7 +87,7 @@ async fn an_outage_is_not_a_verdict() {
     let before = issuer.requests();
     assert!(before > 0);
     issuer.recover();
-    mesh.taken(0, &token).await;
+    mesh.wait_until_accepted(0, &token).await;
     assert!(issuer.requests() > before);
     mesh.shutdown().await;
 }
@@ -97,12 +97,12 @@ async fn verification_waits_for_a_hanging_issuer() {
     let issuer = TestIssuer::new();
     let hangs = issuer.hang();
     let node = issuer.add_to(AuthMesh::builder()).start().await.unwrap();
-    soon("a hanging key fetch", hangs.holds(1)).await;
+    with_deadline("a hanging key fetch", hangs.wait_for_held(1)).await;
     let token = issuer.token("alice");
     let verifier = node.verifier();
     let verifying = tokio::spawn(async move { verifier.verify(&token).await.is_ok() });
     issuer.recover();
-    assert!(soon("the verification", verifying).await.unwrap());
+    assert!(with_deadline("the verification", verifying).await.unwrap());
     node.shutdown().await;
 }
 
@@ -117,7 +117,7 @@ async fn opaque_tokens_are_introspected_and_can_be_revoked() {
     assert_eq!(verdict.subject(), Some("bob"));
     assert!(verdict.has_scope("orders:read"));
     let ended = issuer.mint().opaque();
-    issuer.opaque_tokens().end(&ended);
+    issuer.opaque_tokens().revoke(&ended);
     let refused = node.verifier().verify(&ended).await.unwrap_err();
     assert_eq!(refused, VerifyError::Inactive);
     node.shutdown().await;

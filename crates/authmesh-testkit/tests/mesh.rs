@@ -52,7 +52,7 @@ async fn a_revocation_reaches_every_node_on_every_transport() {
         let receipt = mesh[0].revoke(alice(&mesh)).confirm(Confirm::AllLive).await.unwrap();
         assert!(receipt.missing.is_empty(), "redis: {redis}, gossip: {gossip}");
         for node in 0..3 {
-            mesh.refused(node, &token).await;
+            mesh.wait_until_revoked(node, &token).await;
         }
         if redis {
             // The keys were fetched once for the cluster.
@@ -67,7 +67,7 @@ async fn nodes_without_a_transport_are_isolated() {
     let mesh = TestMesh::builder().redis(false).gossip(false).nodes(2).start().await;
     let token = mesh.issuer().token("alice");
     mesh[0].revoke(alice(&mesh)).await.unwrap();
-    mesh.refused(0, &token).await;
+    mesh.wait_until_revoked(0, &token).await;
     mesh.clock().advance(Duration::from_secs(60)).await;
     assert!(mesh.verify(1, &token).await.is_ok());
     mesh.shutdown().await;
@@ -82,14 +82,14 @@ async fn a_partitioned_node_goes_blind_and_catches_up_later() {
     }
     mesh.partition(&[0], &[1, 2]);
     mesh[2].revoke(alice(&mesh)).await.unwrap();
-    mesh.refused(1, &token).await;
+    mesh.wait_until_revoked(1, &token).await;
     // Longer than the lease.
     mesh.clock().advance(Duration::from_secs(4)).await;
     assert!(is_blind(mesh.verify(0, &token).await));
     assert!(mesh.verify(1, &mesh.issuer().token("bob")).await.is_ok());
 
     mesh.heal();
-    mesh.settled().await;
+    mesh.wait_until_coherent().await;
     assert!(is_revoked(mesh.verify(0, &token).await));
     mesh.shutdown().await;
 }
@@ -102,7 +102,7 @@ async fn without_redis_gossip_keeps_nodes_coherent() {
     let token = mesh.issuer().token("alice");
     assert!(mesh.verify(0, &token).await.is_ok());
     assert!(mesh.node(0).redis_faults().calls(Op::Heads) > 0);
-    mesh.cluster().set_up(false);
+    mesh.cluster().set_available(false);
     mesh.clock().advance(Duration::from_secs(20)).await;
     for node in 0..3 {
         assert!(mesh.verify(node, &token).await.is_ok());
@@ -121,9 +121,9 @@ async fn a_restarted_node_has_an_empty_cache_but_all_revocations() {
 
     mesh.stop(2).await;
     assert!(!mesh.node(2).is_running());
-    mesh.settled().await;
+    mesh.wait_until_coherent().await;
     mesh.restart(2).await;
-    mesh.settled().await;
+    mesh.wait_until_coherent().await;
     assert_ne!(origins(&mesh, 2).await, before);
     assert_eq!(mesh[2].stats().counts.hits, 0);
     assert!(is_revoked(mesh.verify(2, &token).await));
@@ -146,7 +146,7 @@ async fn a_crashed_node_stays_in_the_member_list() {
     assert!(!mesh.node(2).is_running());
     mesh.restart(2).await;
     let token = mesh.issuer().token("alice");
-    mesh.taken(2, &token).await;
+    mesh.wait_until_accepted(2, &token).await;
     mesh.shutdown().await;
 }
 
@@ -168,7 +168,7 @@ async fn a_mesh_works_in_real_time() {
     let token = mesh.issuer().token("alice");
     mesh.verify(1, &token).await.unwrap();
     mesh[0].revoke(alice(&mesh)).await.unwrap();
-    mesh.refused(1, &token).await;
+    mesh.wait_until_revoked(1, &token).await;
     mesh.shutdown().await;
 }
 

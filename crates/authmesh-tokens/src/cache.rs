@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 #[cfg(feature = "sql")]
-use authmesh_core::WriteRules;
+use authmesh_core::WriteOptions;
 use authmesh_core::jose::base64url;
 use authmesh_core::{AuthMesh, BuildError, Cache, CacheError, Namespace};
 use authmesh_proto::time::Unix;
@@ -198,7 +198,7 @@ impl RecordCache {
     #[cfg(feature = "sql")]
     pub(crate) async fn suspend_caching(&self, owner: &str) -> Result<(), Error> {
         // An empty write invalidates the entry, and `linger` keeps it uncached afterwards.
-        let rules = WriteRules::default().linger(TRANSACTION_CACHE_PAUSE);
+        let rules = WriteOptions::default().linger(TRANSACTION_CACHE_PAUSE);
         self.records_by_owner.write_with(rules, [owner], || async {}).await?;
         Ok(())
     }
@@ -221,7 +221,7 @@ impl RecordCache {
     }
 
     async fn try_lock_job(&self, job: &str, period: Duration) -> Result<bool, CacheError<()>> {
-        let lock = authmesh_core::Load::new(()).lifetime(period);
+        let lock = authmesh_core::CacheValue::new(()).lifetime(period);
         self.job_locks.insert_if_absent(job, lock).await
     }
 }

@@ -5,7 +5,7 @@ use authmesh_proto::time::Unix;
 
 use crate::cache::is_announced;
 use crate::new::DAY;
-use crate::tokens::Revoked;
+use crate::tokens::RevocationTarget;
 use crate::value::{TokenId, api_key_id};
 
 /// A session lasts at most 90 days, and its row is kept for a day longer. One more day is a margin.
@@ -17,24 +17,24 @@ pub enum Elsewhere {
     /// Other nodes have the table, and update it when they see the revocation.
     Ends,
     /// No node of this cluster has the table. Holds the arguments for `authmesh tokens end`, which an operator must run
-    /// against a node that has it. They are empty for [`Revoked::All`], which that command cannot express.
+    /// against a node that has it. They are empty for [`RevocationTarget::All`], which that command cannot express.
     Lacks(Vec<String>),
 }
 
 impl Elsewhere {
     /// Finds out who updates the records of `target`. Returns `None` if there is no sign that `issuer`, the
     /// revocation's issuer, has token records.
-    pub async fn of(mesh: &AuthMesh, issuer: Option<&str>, target: Revoked<'_>, now: Unix) -> Option<Self> {
+    pub async fn of(mesh: &AuthMesh, issuer: Option<&str>, target: RevocationTarget<'_>, now: Unix) -> Option<Self> {
         let issuer = issuer.unwrap_or_default();
         // API keys have their own issuer: the main issuer plus a suffix. So this is `Some` only for API keys.
         let main_issuer = issuer.strip_suffix(API_KEYS_SUFFIX);
         let id = match target {
-            Revoked::Value(value) => Some(api_key_id(value.trim())?),
-            Revoked::Id(id) => id
+            RevocationTarget::Value(value) => Some(api_key_id(value.trim())?),
+            RevocationTarget::Id(id) => id
                 .parse::<TokenId>()
                 .ok()
                 .filter(|id| id.may_be_record_id(now, main_issuer.is_some())),
-            Revoked::Owner(_) | Revoked::All => None,
+            RevocationTarget::Owner(_) | RevocationTarget::All => None,
         };
         let issuers = [Some(issuer), main_issuer].into_iter().flatten();
         for issuer in issuers.filter(|name| !name.is_empty()) {
@@ -52,9 +52,13 @@ impl Elsewhere {
         };
         match (id, target) {
             (Some(id), _) => command(&[&id.to_string()]),
-            (None, Revoked::Owner(owner)) if main_issuer.is_some() => command(&["--owner", owner, "--kind", "api-key"]),
-            (None, Revoked::Owner(owner)) if has_record_sessions() => command(&["--owner", owner, "--kind", "session"]),
-            (None, Revoked::All) if main_issuer.is_some() || has_record_sessions() => command(&[]),
+            (None, RevocationTarget::Owner(owner)) if main_issuer.is_some() => {
+                command(&["--owner", owner, "--kind", "api-key"])
+            }
+            (None, RevocationTarget::Owner(owner)) if has_record_sessions() => {
+                command(&["--owner", owner, "--kind", "session"])
+            }
+            (None, RevocationTarget::All) if main_issuer.is_some() || has_record_sessions() => command(&[]),
             _ => None,
         }
     }

@@ -30,7 +30,7 @@ pub enum Error {
         /// What is wrong.
         what: String,
         /// What has already taken effect. Repeat the call to complete it.
-        done: Done,
+        done: PartialEffect,
     },
 }
 
@@ -68,14 +68,15 @@ impl Refusal {
 /// What has taken effect when a call fails.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
-pub enum Done {
+#[doc(alias = "Done")]
+pub enum PartialEffect {
     /// Nothing, except perhaps a row whose token value was never returned.
     Nothing,
     /// The tokens were revoked in the cluster, so every node rejects them for a day. The table may not be updated yet.
     Marked,
 }
 
-impl Done {
+impl PartialEffect {
     const fn message_suffix(self) -> &'static str {
         match self {
             Self::Nothing => "",
@@ -88,14 +89,14 @@ impl Error {
     pub(crate) fn unavailable(what: impl Into<String>) -> Self {
         Self::Unavailable {
             what: what.into(),
-            done: Done::Nothing,
+            done: PartialEffect::Nothing,
         }
     }
 
     /// Adds to the error that the cluster already rejects the tokens.
     pub(crate) fn with_revocation_in_effect(mut self) -> Self {
         if let Self::Unavailable { done, .. } = &mut self {
-            *done = Done::Marked;
+            *done = PartialEffect::Marked;
         }
         self
     }

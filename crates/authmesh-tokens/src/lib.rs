@@ -6,25 +6,25 @@
 //! # use authmesh_core as authmesh;
 //! # #[cfg(feature = "sql")] mod doc {
 //! use authmesh::AuthMesh;
-//! use authmesh_tokens::{New, Table, WithTokens as _};
+//! use authmesh_tokens::{NewToken, Table, WithTokens as _};
 //!
 //! # async fn doc() -> Result<(), Box<dyn std::error::Error>> {
 //! let table = Table::open("postgres://auth@db.internal/auth", "/etc/auth/tokens-ring.toml").await?;
 //! let mesh = AuthMesh::builder().tokens(&table, "https://auth.example.com", "orders-api").start().await?;
-//! let tokens = table.on(&mesh).await?;
+//! let tokens = table.tokens(&mesh).await?;
 //!
-//! let key = tokens.create(New::api_key("alice").scopes(["read"])).await?;
+//! let key = tokens.create(NewToken::api_key("alice").scopes(["read"])).await?;
 //! mesh.verifier().verify(&key.value).await?; // verified and cached like any other token
-//! tokens.end(key.id).await?; // revokes the key on every node
+//! tokens.revoke(key.id).await?; // revokes the key on every node
 //! # Ok(()) }}
 //! ```
 //!
 //! | kind | created by | used by |
 //! | --- | --- | --- |
-//! | API key | [`New::api_key`] | the verifier, and every layer, extractor and proxy |
-//! | link | [`New::link`] | [`Tokens::peek`], [`Tokens::consume`], `Tokens::consume_in` |
-//! | code of six digits | [`New::code`] | [`Tokens::consume_code`] |
-//! | session with refresh tokens | [`New::session`] | [`Tokens::refresh`] |
+//! | API key | [`NewToken::api_key`] | the verifier, and every layer, extractor and proxy |
+//! | link | [`NewToken::link`] | [`Tokens::peek`], [`Tokens::consume`], `Tokens::consume_in` |
+//! | code of six digits | [`NewToken::code`] | [`Tokens::consume_code`] |
+//! | session with refresh tokens | [`NewToken::session`] | [`Tokens::refresh`] |
 //! | access token (JWT) | [`Tokens::sign`] | the verifier, and everyone who reads [`Tokens::jwks`] |
 //!
 //! If a node crashes in the middle of an operation, it leaves one of these states:
@@ -32,7 +32,7 @@
 //! | operation | state after a crash |
 //! | --- | --- |
 //! | create | nothing, or a record whose value was never returned |
-//! | consume | the link still works, or it is used up and its side effect ([`New::ends`] revokes tokens) is done |
+//! | consume | the link still works, or it is used up and its side effect ([`NewToken::also_revokes`] revokes tokens) is done |
 //! | refresh | the refresh token can be exchanged again |
 //! | revoke (`end`) | every node rejects the token, and another node marks the token's record as revoked |
 //! | replace a compromised signing key | all nodes can still sign and verify; repeat the call |
@@ -48,6 +48,7 @@ mod clock;
 mod elsewhere;
 mod error;
 mod failures;
+mod former_names;
 mod metrics;
 mod new;
 mod record;
@@ -65,12 +66,12 @@ mod value;
 pub use access::Access;
 #[doc(hidden)]
 pub use elsewhere::Elsewhere;
-pub use error::{Done, Error, Refusal};
-pub use new::New;
+pub use error::{Error, PartialEffect, Refusal};
+pub use new::NewToken;
 pub use record::Record;
 #[doc(hidden)]
 pub use record::SERVICE_SCOPE_PREFIX;
-pub use signing::{Claims, Signature};
+pub use signing::{Claims, SigningAlgorithm};
 #[doc(hidden)]
 pub use store::PostgresUrl;
 #[cfg(feature = "sql")]
@@ -79,6 +80,17 @@ pub use store::{MemoryStore, NEVER, Row, Store, StoreError, Sweep, conformance};
 pub use table::{Audiences, Table, WithTokens};
 #[doc(hidden)]
 pub use tokens::{Consumption, ImportOutcome, ScanReport};
-pub use tokens::{Ended, EndedEarlier, Imported, Issued, Restored, Revoked, Rotated, Tokens, Unused};
+pub use tokens::{
+    EarlierRevocation, ImportedKey, IssuedToken, RestoreOutcome, RevocationTarget, RevokeOutcome, RotationOutcome,
+    Tokens, UnusedPage,
+};
 pub use uses::{KeyUse, KeyUses};
-pub use value::{BadId, TokenId, Value};
+pub use value::{ParseTokenIdError, TokenId, Value};
+
+/// The former names. Hidden, but stable.
+#[doc(hidden)]
+pub use self::{
+    EarlierRevocation as EndedEarlier, ImportedKey as Imported, IssuedToken as Issued, NewToken as New,
+    ParseTokenIdError as BadId, PartialEffect as Done, RestoreOutcome as Restored, RevocationTarget as Revoked,
+    RevokeOutcome as Ended, RotationOutcome as Rotated, SigningAlgorithm as Signature, UnusedPage as Unused,
+};

@@ -43,7 +43,8 @@ impl TokenType {
 /// An API key, single-use link, one-time code or session to pass to [`Tokens::create`](crate::Tokens::create).
 #[derive(Debug, Clone)]
 #[must_use = "pass it to `Tokens::create`"]
-pub struct New {
+#[doc(alias = "New")]
+pub struct NewToken {
     pub(crate) token_type: TokenType,
     pub(crate) owner: String,
     /// The `kind` column: `api-key`, `session`, or the purpose of a link or code.
@@ -54,7 +55,7 @@ pub struct New {
     pub(crate) row_data: RowData,
 }
 
-impl New {
+impl NewToken {
     fn with_type(
         token_type: TokenType,
         kind: impl Into<String>,
@@ -119,9 +120,10 @@ impl New {
     }
 
     /// Consuming this link or code also revokes the owner's tokens of this kind, as
-    /// [`Tokens::end_all`](crate::Tokens::end_all) does. Except with `consume_in`, API keys with `tokens:` scopes stay
-    /// valid. Default: none.
-    pub fn ends(mut self, kind: impl Into<String>) -> Self {
+    /// [`Tokens::revoke_all`](crate::Tokens::revoke_all) does. Except with `consume_in`, API keys with `tokens:` scopes
+    /// stay valid. Default: none.
+    #[doc(alias = "ends")]
+    pub fn also_revokes(mut self, kind: impl Into<String>) -> Self {
         self.row_data.ends = Some(kind.into());
         self
     }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use authmesh_core::ports::{
-    ActiveToken, BoxFuture, Clock as _, Fetched, FetchedBody, KeyFetch, KeySource, TokenSource, TokenState,
+    ActiveToken, BoxFuture, Clock as _, FetchedBody, FetchedJwks, KeyFetch, KeySource, TokenSource, TokenState,
     UpstreamError, UpstreamFault,
 };
 use authmesh_proto::time::Unix;
@@ -153,12 +153,12 @@ const fn upstream_fault(error: &StoreError) -> UpstreamFault {
 }
 
 impl KeySource for SigningKeys {
-    fn fetch(&self, _: KeyFetch) -> BoxFuture<'_, Result<Fetched, UpstreamError>> {
+    fn fetch(&self, _: KeyFetch) -> BoxFuture<'_, Result<FetchedJwks, UpstreamError>> {
         Box::pin(async move {
             let result = self.load().await;
             let to_error = |error: Error| UpstreamError::new(UpstreamFault::Unreachable, error.to_string());
             let (document, _) = result.map_err(to_error)?;
-            Ok(Fetched {
+            Ok(FetchedJwks {
                 body: FetchedBody::Document(document.as_bytes().to_vec()),
                 etag: None,
                 max_age: None,

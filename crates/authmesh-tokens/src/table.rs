@@ -17,7 +17,7 @@ use crate::failures::Failures;
 use crate::metrics::{Metrics, TimedStore};
 use crate::new::HOUR;
 use crate::ring::Ring;
-use crate::signing::{Signature, SigningKeys};
+use crate::signing::{SigningAlgorithm, SigningKeys};
 use crate::source::ApiKeys;
 #[cfg(feature = "sql")]
 use crate::store::SqlStore;
@@ -36,7 +36,7 @@ pub struct Table {
     /// The prefix of new token values.
     pub(crate) brand: Brand,
     /// The algorithm of new signing keys.
-    signature: Signature,
+    signature: SigningAlgorithm,
     /// Whether API keys that were imported from another system are accepted.
     accepts_imported: bool,
     pub(crate) metrics: Arc<Metrics>,
@@ -102,7 +102,7 @@ impl Table {
             ring: None,
             clock: Arc::new(TableClock::new(Arc::new(SystemClock))),
             brand: Brand::default(),
-            signature: Signature::default(),
+            signature: SigningAlgorithm::default(),
             accepts_imported: false,
             metrics,
             failures,
@@ -125,7 +125,8 @@ impl Table {
     ///
     /// # Errors
     /// When the prefix has other characters or another length.
-    pub fn brand(mut self, brand: &str) -> Result<Self, Error> {
+    #[doc(alias = "brand")]
+    pub fn prefix(mut self, brand: &str) -> Result<Self, Error> {
         let problem = "the token prefix must have 1 to 20 lower-case letters and digits";
         self.brand = Brand::new(brand).ok_or_else(|| Error::Invalid(problem.into()))?;
         Ok(self)
@@ -133,7 +134,8 @@ impl Table {
 
     /// The algorithm of new signing keys. Default: ES256.
     #[must_use]
-    pub const fn signature(mut self, signature: Signature) -> Self {
+    #[doc(alias = "signature")]
+    pub const fn signing_algorithm(mut self, signature: SigningAlgorithm) -> Self {
         self.signature = signature;
         self
     }
@@ -165,7 +167,8 @@ impl Table {
     ///
     /// # Errors
     /// When the node was built without the table.
-    pub async fn on(&self, mesh: &AuthMesh) -> Result<Tokens, Error> {
+    #[doc(alias = "on")]
+    pub async fn tokens(&self, mesh: &AuthMesh) -> Result<Tokens, Error> {
         let not_built =
             || Error::Invalid("build the node with this table first: AuthMesh::builder().tokens(&table, ..)".into());
         let signing = self.signing.get().ok_or_else(not_built)?;

@@ -88,10 +88,10 @@ impl fmt::Debug for TokenId {
 }
 
 impl FromStr for TokenId {
-    type Err = BadId;
+    type Err = ParseTokenIdError;
 
-    fn from_str(text: &str) -> Result<Self, BadId> {
-        let id = uuid::Uuid::try_parse(text.trim()).map_err(|_| BadId)?;
+    fn from_str(text: &str) -> Result<Self, ParseTokenIdError> {
+        let id = uuid::Uuid::try_parse(text.trim()).map_err(|_| ParseTokenIdError)?;
         Ok(Self(id.into_bytes()))
     }
 }
@@ -99,7 +99,8 @@ impl FromStr for TokenId {
 /// The string is not a token ID.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("this is not a token ID, which looks like 0197c5e1-2a00-8f3c-9d1e-52b0a4c6e7f8")]
-pub struct BadId;
+#[doc(alias = "BadId")]
+pub struct ParseTokenIdError;
 
 impl serde::Serialize for TokenId {
     fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {

@@ -5,7 +5,7 @@ use std::ops::Deref;
 use std::sync::Arc;
 use std::time::Duration;
 
-use authmesh_core::{Answer, Verdict};
+use authmesh_core::{Verdict, Verification};
 use serde::de::DeserializeOwned;
 
 use crate::claims::NoClaims;
@@ -19,7 +19,7 @@ use crate::scopes::ScopeSet;
 /// As an extractor, it rejects with 401 if there is no valid token, or if the claims cannot be read into `C`
 /// (`unfit-claims`).
 pub struct Auth<C = NoClaims> {
-    answer: Answer,
+    answer: Verification,
     claims: Arc<C>,
 }
 
@@ -36,10 +36,11 @@ impl<C> Auth<C> {
         Arc::clone(&self.claims)
     }
 
-    /// The verdict and how it was reached. Sockets and streams can wait for [`Answer::revoked`], which resolves when
-    /// the verdict is no longer valid.
+    /// The verdict and how it was reached. Sockets and streams can wait for [`Verification::revoked`], which resolves
+    /// when the verdict is no longer valid.
     #[must_use]
-    pub const fn answer(&self) -> &Answer {
+    #[doc(alias = "answer")]
+    pub const fn verification(&self) -> &Verification {
         &self.answer
     }
 
@@ -47,7 +48,8 @@ impl<C> Auth<C> {
     ///
     /// # Errors
     /// [`Rejection::insufficient_scope`] with the missing scopes.
-    pub fn demand_scopes<S: ScopeSet>(&self) -> Result<(), Rejection> {
+    #[doc(alias = "demand_scopes")]
+    pub fn require_scopes<S: ScopeSet>(&self) -> Result<(), Rejection> {
         if S::all(&|scope| self.has_scope(scope)) {
             return Ok(());
         }
@@ -98,19 +100,20 @@ where
     /// # Errors
     /// If the request is rejected. Without a guard, returns [`Rejection::not_protected`] and logs an error.
     pub async fn find(head: &RequestHead<'_>, max_age: Option<Duration>) -> Result<Option<Self>, Rejection> {
-        let scope = RequestScope::demanded(head)?;
+        let scope = RequestScope::require(head)?;
         let answer = scope.authenticate(head, max_age).await?;
         answer.map(|answer| Self::from_answer(&scope, answer)).transpose()
     }
 
     /// Returns the caller from the request's earlier verification, which `scope` holds, and checks that it is still
     /// valid. Reads no headers. On `None`, call [`Auth::find`].
-    pub fn known(scope: &RequestScope) -> Option<Result<Self, Rejection>> {
-        let answer = scope.answer()?;
+    #[doc(alias = "known")]
+    pub fn from_scope(scope: &RequestScope) -> Option<Result<Self, Rejection>> {
+        let answer = scope.verification()?;
         Some(answer.and_then(|answer| Self::from_answer(scope, answer)))
     }
 
-    fn from_answer(scope: &RequestScope, answer: Answer) -> Result<Self, Rejection> {
+    fn from_answer(scope: &RequestScope, answer: Verification) -> Result<Self, Rejection> {
         Ok(Self {
             claims: scope.claims(&answer)?,
             answer,
@@ -121,7 +124,8 @@ where
     ///
     /// # Errors
     /// As [`Auth::find`], and [`Rejection::no_credential`].
-    pub async fn demand(head: &RequestHead<'_>, max_age: Option<Duration>) -> Result<Self, Rejection> {
+    #[doc(alias = "demand")]
+    pub async fn require(head: &RequestHead<'_>, max_age: Option<Duration>) -> Result<Self, Rejection> {
         Self::find(head, max_age).await?.ok_or_else(Rejection::no_credential)
     }
 }

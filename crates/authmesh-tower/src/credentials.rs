@@ -6,7 +6,7 @@
 use authmesh_core::Verifier;
 use authmesh_core::possession::{Presentation, RequestProof};
 
-use crate::bearer::{self, CredentialError, Place, Rivals, Token, TokenSource};
+use crate::bearer::{self, ConflictingTokens, CredentialError, Place, Token, TokenSource};
 use crate::guard::Guard;
 use crate::head::RequestHead;
 use crate::possession::PossessionSettings;
@@ -52,7 +52,7 @@ impl<'a> RequestCredentials<'a> {
         verifier: &Verifier,
         conflict: CredentialError,
     ) -> Result<Self, CredentialError> {
-        let candidates = Rivals::of(head, guard.source(), conflict)?;
+        let candidates = ConflictingTokens::of(head, guard.source(), conflict)?;
         let mut results = Vec::with_capacity(candidates.tokens().len());
         for candidate in candidates.tokens() {
             let credentials = Self::new(head, *candidate);

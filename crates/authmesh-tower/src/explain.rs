@@ -2,7 +2,7 @@
 //!
 //! They reveal the state of the cluster, so send them only if the operator enables them.
 
-use authmesh_core::Answer;
+use authmesh_core::Verification;
 use http::{HeaderMap, HeaderName, HeaderValue};
 
 const OUTCOME: HeaderName = HeaderName::from_static("x-authmesh-outcome");
@@ -24,7 +24,7 @@ const BLIND_FOR: HeaderName = HeaderName::from_static("x-authmesh-blind-for");
 /// | `X-Authmesh-Blind-For` | seconds since the node became blind, rounded down; absent if it is not |
 ///
 /// Values that are invalid in a header (RFC 9110 section 5.5) are omitted.
-pub fn explain_headers(answer: &Answer, headers: &mut HeaderMap) {
+pub fn explain_headers(answer: &Verification, headers: &mut HeaderMap) {
     let rows = [
         (OUTCOME, Some(HeaderValue::from_static(answer.outcome.as_str()))),
         (LEVEL, Some(HeaderValue::from_static(answer.level.as_str()))),

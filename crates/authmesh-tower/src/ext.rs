@@ -1,6 +1,6 @@
 //! Reads the authenticated caller from a request's extensions, for tonic and other frameworks without extractors.
 
-use authmesh_core::Answer;
+use authmesh_core::Verification;
 use http::{Extensions, Request};
 
 use crate::rejection::Rejection;
@@ -13,21 +13,21 @@ pub trait AuthExt {
     /// # Errors
     /// If the token is no longer valid, if the request has none, or if the service has no layer
     /// ([`Rejection::not_protected`]).
-    fn auth(&self) -> Result<Answer, Rejection>;
+    fn auth(&self) -> Result<Verification, Rejection>;
 }
 
 impl AuthExt for Extensions {
-    fn auth(&self) -> Result<Answer, Rejection> {
+    fn auth(&self) -> Result<Verification, Rejection> {
         let Some(scope) = self.get::<RequestScope>() else {
             tracing::error!("a handler requested the caller, but the service has no authmesh layer. Add one");
             return Err(Rejection::not_protected());
         };
-        scope.answer().unwrap_or_else(|| Err(Rejection::no_credential()))
+        scope.verification().unwrap_or_else(|| Err(Rejection::no_credential()))
     }
 }
 
 impl<B> AuthExt for Request<B> {
-    fn auth(&self) -> Result<Answer, Rejection> {
+    fn auth(&self) -> Result<Verification, Rejection> {
         self.extensions().auth()
     }
 }

@@ -10,17 +10,16 @@ use std::fmt;
 use std::sync::Arc;
 
 use authmesh_core::possession::RequestProof;
-use authmesh_core::{Answer, Kept, Verifier, VerifyError};
+use authmesh_core::{RetainedVerification, Verification, Verifier, VerifyError};
 use bytes::Bytes;
 use http::header::{AUTHORIZATION, CACHE_CONTROL, CONTENT_TYPE, COOKIE, HOST, SEC_WEBSOCKET_PROTOCOL, USER_AGENT};
 use http::{HeaderMap, HeaderName, HeaderValue, Response};
 
-pub use self::ResponseChanges as Finish;
 use crate::bearer::{CredentialError, Place, TokenSource};
 use crate::credentials::RequestCredentials;
 use crate::explain::explain_headers;
 use crate::head::RequestHead;
-use crate::policy::{Demands, PolicyError, RoutePolicy};
+use crate::policy::{PolicyError, RoutePolicy, RouteRequirements};
 use crate::possession::{DPOP, DPOP_NONCE, PossessionSettings};
 use crate::refusal;
 use crate::rejection::Rejection;
@@ -44,10 +43,10 @@ struct Settings {
     source: TokenSource,
     /// The headers that may contain a token or the proof of its possession. Derived from `source` and `possession`.
     credential_headers: Vec<HeaderName>,
-    demands: Demands,
+    demands: RouteRequirements,
     is_token_optional: bool,
     adds_explain_headers: bool,
-    /// The state of [`Guard::share`] and [`Guard::shadow`]. `None` if all requests simply use the cache.
+    /// The state of [`Guard::cache_fraction`] and [`Guard::shadow`]. `None` if all requests simply use the cache.
     rollout: Option<Arc<Rollout>>,
     /// For proof of possession: DPoP and mutual TLS.
     possession: PossessionSettings,
@@ -77,7 +76,7 @@ impl Guard {
             verifier,
             source: TokenSource::header(),
             credential_headers: Vec::new(),
-            demands: Demands::authenticated(),
+            demands: RouteRequirements::authenticated(),
             is_token_optional: false,
             adds_explain_headers: false,
             rollout: None,
@@ -101,20 +100,21 @@ impl Guard {
     /// If the policy contradicts itself, or has requirements although the token is [optional](Self::optional).
     pub fn policy(self, policy: RoutePolicy) -> Result<Self, PolicyError> {
         let demands = policy.build()?;
-        if self.0.is_token_optional && demands.of_the_token() {
+        if self.0.is_token_optional && demands.is_restrictive() {
             return Err(PolicyError::OptionalWithDemands);
         }
         demands.check_names(&self.0.verifier)?;
-        Ok(self.with_demands(demands))
+        Ok(self.with_requirements(demands))
     }
 
     /// As [`Guard::policy`], for a policy that is already built. Does not check it against other settings. If the
     /// policy has requirements, the token is no longer [optional](Self::optional).
     #[must_use]
-    pub fn with_demands(self, demands: Demands) -> Self {
+    #[doc(alias = "with_demands")]
+    pub fn with_requirements(self, demands: RouteRequirements) -> Self {
         self.with(|settings| {
             settings.policy_verifier = demands.verifier(settings.verifier.clone());
-            settings.is_token_optional &= !demands.of_the_token();
+            settings.is_token_optional &= !demands.is_restrictive();
             settings.demands = demands;
         })
     }
@@ -124,7 +124,7 @@ impl Guard {
     /// # Errors
     /// If the [policy](Self::policy) requires more than a valid token, such as a scope.
     pub fn optional(self) -> Result<Self, PolicyError> {
-        if self.0.demands.of_the_token() {
+        if self.0.demands.is_restrictive() {
             return Err(PolicyError::OptionalWithDemands);
         }
         Ok(self.with(|settings| settings.is_token_optional = true))
@@ -184,14 +184,15 @@ impl Guard {
     ///
     /// # Errors
     /// If the share is not between 0 and 1.
-    pub fn share(self, share: f64) -> Result<Self, PolicyError> {
+    #[doc(alias = "share")]
+    pub fn cache_fraction(self, share: f64) -> Result<Self, PolicyError> {
         let (_, shadow) = self.rollout_settings();
         let rollout = Rollout::with(Share::new(share)?, shadow);
         Ok(self.with(|settings| settings.rollout = Some(Arc::new(rollout))))
     }
 
-    /// Verifies the requests that would use the cache ([share](Self::share)) both with and without it. The result
-    /// without the cache is used, and differences are counted ([`Guard::rollout`]) and logged. Default: no.
+    /// Verifies the requests that would use the cache ([share](Self::cache_fraction)) both with and without it. The
+    /// result without the cache is used, and differences are counted ([`Guard::rollout`]) and logged. Default: no.
     #[must_use]
     pub fn shadow(self) -> Self {
         let (share, _) = self.rollout_settings();
@@ -205,7 +206,8 @@ impl Guard {
         rollout.map_or((Share::ALL, false), |rollout| rollout.settings())
     }
 
-    /// Counts of cached and direct verifications; `None` without [`share`](Self::share) and [`shadow`](Self::shadow).
+    /// Counts of cached and direct verifications; `None` without [`cache_fraction`](Self::cache_fraction) and
+    /// [`shadow`](Self::shadow).
     #[must_use]
     pub fn rollout(&self) -> Option<RolloutStats> {
         self.0.rollout.as_ref().map(|rollout| rollout.stats())
@@ -231,7 +233,7 @@ impl Guard {
     /// What the policy requires. For authmesh's own crates.
     #[doc(hidden)]
     #[must_use]
-    pub fn demands(&self) -> &Demands {
+    pub fn demands(&self) -> &RouteRequirements {
         &self.0.demands
     }
 
@@ -259,20 +261,20 @@ impl Guard {
     /// [`RequestScope`] yet, so one is created with the result already in it, which needs no lock.
     fn try_admit_first(&self, credentials: &RequestCredentials<'_>) -> Option<Result<Admission, Rejection>> {
         let used_proof = RequestProof::new();
-        // The answer must be checked again later in the request.
+        // The result must be checked again later in the request.
         let kept = match self.try_keep(self.policy_verifier(), credentials, &used_proof)? {
             Ok(kept) => kept,
             Err(error) => return Some(Err(self.reject(error))),
         };
-        if let Err(rejection) = self.0.demands.check(&kept.answer().verdict) {
+        if let Err(rejection) = self.0.demands.check(&kept.verification().verdict) {
             return Some(Err(rejection));
         }
         Some(Ok(Admission {
             is_new: true,
             finish: self
-                .response_changes(Some(kept.answer()))
+                .response_changes(Some(kept.verification()))
                 .with_credentials(Some(credentials)),
-            answer: Some(kept.answer().clone()),
+            answer: Some(kept.verification().clone()),
             scope: RequestScope::with_admission(self, kept, used_proof),
         }))
     }
@@ -323,7 +325,8 @@ impl Guard {
 
     /// Marks the headers that may contain a token as sensitive, so that `Debug` hides them and HTTP/2 compression does
     /// not index them (RFC 7541 section 7.1.3).
-    pub fn hide(&self, headers: &mut HeaderMap) {
+    #[doc(alias = "hide")]
+    pub fn redact_tokens(&self, headers: &mut HeaderMap) {
         // A request has few headers, so scanning them is faster than a hash lookup for each credential header.
         for (name, value) in headers.iter_mut() {
             if self.0.credential_headers.contains(name) {
@@ -333,7 +336,8 @@ impl Guard {
     }
 
     /// The request headers that this guard reads. A framework with its own header types needs to convert only these.
-    pub fn looks_at(&self) -> impl Iterator<Item = HeaderName> + '_ {
+    #[doc(alias = "looks_at")]
+    pub fn headers_read(&self) -> impl Iterator<Item = HeaderName> + '_ {
         let trace = ["traceparent", "tracestate"].map(HeaderName::from_static);
         let credentials = self.0.credential_headers.iter().cloned();
         credentials.chain([HOST, CONTENT_TYPE, USER_AGENT]).chain(trace)
@@ -346,7 +350,7 @@ impl Guard {
         }
     }
 
-    /// Pairs the token with the request's [`RequestScope`]. Without a token, uses an outer guard's answer, if any.
+    /// Pairs the token with the request's [`RequestScope`]. Without a token, uses an outer guard's result, if any.
     fn begin_admission<'a>(
         &self,
         head: &RequestHead<'a>,
@@ -375,7 +379,7 @@ impl Guard {
         &self,
         head: &RequestHead<'_>,
         pending: PendingAdmission<'_>,
-        answer: Option<Result<Answer, VerifyError>>,
+        answer: Option<Result<Verification, VerifyError>>,
     ) -> Result<Admission, Rejection> {
         let answer = answer.transpose().map_err(|error| self.reject(error))?;
         if let Some(answer) = &answer {
@@ -393,7 +397,7 @@ impl Guard {
     }
 
     #[inline]
-    pub(crate) fn response_changes(&self, answer: Option<&Answer>) -> ResponseChanges {
+    pub(crate) fn response_changes(&self, answer: Option<&Verification>) -> ResponseChanges {
         let binding = answer.and_then(|answer| answer.verdict.binding());
         let is_dpop = binding.is_some_and(|binding| binding.jkt().is_some());
         ResponseChanges {
@@ -403,13 +407,13 @@ impl Guard {
         }
     }
 
-    /// Returns the answer from the L1 cache, without waiting. `None` on a miss.
+    /// Returns the result from the L1 cache, without waiting. `None` on a miss.
     pub(crate) fn try_answer(
         &self,
         verifier: &Verifier,
         credentials: &RequestCredentials<'_>,
         used_proof: &RequestProof,
-    ) -> Option<Result<Answer, VerifyError>> {
+    ) -> Option<Result<Verification, VerifyError>> {
         match &self.0.rollout {
             None => verifier.try_hit_presented(&credentials.presentation(&self.0.possession, used_proof)),
             // Report a miss, so that the caller goes on to `answer`. Only there does the rollout count the request.
@@ -424,24 +428,24 @@ impl Guard {
         verifier: &Verifier,
         credentials: &RequestCredentials<'_>,
         used_proof: &RequestProof,
-    ) -> Option<Result<Kept, VerifyError>> {
+    ) -> Option<Result<RetainedVerification, VerifyError>> {
         match &self.0.rollout {
             None => verifier.try_keep_presented(&credentials.presentation(&self.0.possession, used_proof)),
             Some(_) => None,
         }
     }
 
-    /// Returns the answer from the L1 cache, or else verifies the token.
+    /// Returns the result from the L1 cache, or else verifies the token.
     pub(crate) async fn answer(
         &self,
         verifier: &Verifier,
         credentials: &RequestCredentials<'_>,
         used_proof: &RequestProof,
-    ) -> Result<Answer, VerifyError> {
+    ) -> Result<Verification, VerifyError> {
         let presentation = credentials.presentation(&self.0.possession, used_proof);
         match &self.0.rollout {
-            None => verifier.answer_presented(&presentation).await,
-            Some(rollout) => rollout.answer(verifier, &presentation).await,
+            None => verifier.verify_with_proof(&presentation).await,
+            Some(rollout) => rollout.verify(verifier, &presentation).await,
         }
     }
 }
@@ -460,8 +464,8 @@ impl fmt::Debug for Guard {
 struct PendingAdmission<'a> {
     scope: RequestScope,
     credentials: Option<RequestCredentials<'a>>,
-    /// The answer of an outer guard, if this one finds no token.
-    outer_answer: Option<Result<Answer, VerifyError>>,
+    /// The result of an outer guard, if this one finds no token.
+    outer_answer: Option<Result<Verification, VerifyError>>,
 }
 
 /// The decision to admit a request.
@@ -471,17 +475,18 @@ pub struct Admission {
     pub scope: RequestScope,
     /// Whether this is the first guard to see the request.
     pub is_new: bool,
-    /// The answer; `None` if the route is public, or if the token is optional and absent.
-    pub answer: Option<Answer>,
+    /// The result; `None` if the route is public, or if the token is optional and absent.
+    pub answer: Option<Verification>,
     /// The changes to make to the response.
     pub finish: ResponseChanges,
 }
 
 /// The changes to make to the response of an admitted request. Most responses need none.
 #[derive(Debug, Default)]
+#[doc(alias = "Finish")]
 pub struct ResponseChanges {
-    /// The answer to describe in diagnostic headers, if they are on.
-    explain_answer: Option<Box<Answer>>,
+    /// The result to describe in diagnostic headers, if they are on.
+    explain_answer: Option<Box<Verification>>,
     /// Whether the token was in the URL's query.
     is_in_query: bool,
     /// The nonce for the client's next DPoP proofs.
@@ -489,6 +494,10 @@ pub struct ResponseChanges {
     /// The token that the client offered as a WebSocket sub-protocol.
     websocket_token: Option<HeaderValue>,
 }
+
+/// The former name. Hidden, but stable.
+#[doc(hidden)]
+pub type Finish = ResponseChanges;
 
 impl ResponseChanges {
     /// Adds the changes that depend on where the token was found.
@@ -504,7 +513,8 @@ impl ResponseChanges {
 
     /// Whether the response needs no changes.
     #[must_use]
-    pub const fn is_nothing(&self) -> bool {
+    #[doc(alias = "is_nothing")]
+    pub const fn is_empty(&self) -> bool {
         self.explain_answer.is_none() && !self.is_in_query && self.nonce.is_none() && self.websocket_token.is_none()
     }
 

@@ -48,6 +48,7 @@ mod claims;
 mod credentials;
 pub mod explain;
 pub mod ext;
+mod former_names;
 pub mod guard;
 pub mod head;
 pub mod identity;

@@ -42,7 +42,8 @@ pub struct CertificateThumbprint(pub [u8; 32]);
 impl CertificateThumbprint {
     /// The thumbprint of a DER-encoded certificate. Pass the leaf certificate, the first one in the client's chain.
     #[must_use]
-    pub fn of_der(der: &[u8]) -> Self {
+    #[doc(alias = "of_der")]
+    pub fn from_der(der: &[u8]) -> Self {
         Self(certificate_sha256(der))
     }
 }
@@ -111,7 +112,7 @@ impl PossessionSettings {
             Place::Header | Place::WebSocket | Place::Query => Scheme::Bearer,
             Place::Cookie | Place::OtherHeader => Scheme::Unnamed,
         };
-        let mut presentation = Presentation::new(token, scheme).within(used_proof);
+        let mut presentation = Presentation::new(token, scheme).request_proof(used_proof);
         // With the scheme Bearer, a DPoP-bound token is rejected whatever the proof.
         if scheme != Scheme::Bearer {
             presentation = presentation.proofs(head.headers.get_all(DPOP));
@@ -120,7 +121,7 @@ impl PossessionSettings {
                 None => self.origin(head).map(|origin| {
                     let uri = RequestUri::from_parts(origin.scheme, &origin.authority, head.uri.path());
                     // `below` puts the removed prefix back in front of the path.
-                    (head.method.as_str(), uri.below(&origin.path_prefix))
+                    (head.method.as_str(), uri.with_path_prefix(&origin.path_prefix))
                 }),
             };
             if let Some((method, uri)) = target {

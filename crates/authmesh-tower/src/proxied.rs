@@ -6,11 +6,11 @@
 use std::sync::Arc;
 
 use authmesh_core::possession::{RequestProof, RequestUri};
-use authmesh_core::{Answer, VerifyError};
+use authmesh_core::{Verification, VerifyError};
 use http::HeaderValue;
 use http::header::{SEC_WEBSOCKET_PROTOCOL, SEC_WEBSOCKET_VERSION, USER_AGENT};
 
-use crate::bearer::{CredentialError, Rivals, TokenSource};
+use crate::bearer::{ConflictingTokens, CredentialError, TokenSource};
 use crate::credentials::RequestCredentials;
 use crate::guard::{Guard, ResponseChanges};
 use crate::head::RequestHead;
@@ -30,12 +30,17 @@ pub trait ClientRequest: Sync {
 
 /// The decision to admit a client's request.
 #[derive(Debug)]
-pub struct Admitted {
+#[doc(alias = "Admitted")]
+pub struct ProxyAdmission {
     /// The result of verifying the token, from the last guard.
-    pub answer: Answer,
+    pub answer: Verification,
     /// The headers to add to the client's response.
     pub finish: ResponseChanges,
 }
+
+/// The former name. Hidden, but stable.
+#[doc(hidden)]
+pub type Admitted = ProxyAdmission;
 
 /// Decides from the L1 cache, without waiting. The request must pass all `guards`, which must look for the token
 /// in the same places. `None` means that waiting is necessary: call [`admit`].
@@ -47,7 +52,7 @@ pub fn try_admit<'g>(
     head: &RequestHead<'_>,
     client: &dyn ClientRequest,
     proof: &RequestProof,
-) -> Option<Result<Admitted, Rejection>> {
+) -> Option<Result<ProxyAdmission, Rejection>> {
     let mut guards = guards.into_iter().peekable();
     let source = guards.peek()?.source();
     let credentials = match RequestCredentials::find(head, source) {
@@ -78,14 +83,14 @@ pub async fn admit<'g>(
     head: &RequestHead<'_>,
     client: &dyn ClientRequest,
     proof: &RequestProof,
-) -> Result<Admitted, Rejection> {
+) -> Result<ProxyAdmission, Rejection> {
     let guards: Vec<&Guard> = guards.into_iter().collect();
     let guard = guards.first().ok_or_else(Rejection::no_credential)?;
     let credentials = match RequestCredentials::find(head, guard.source()) {
         Ok(credentials) => credentials.ok_or_else(|| reject_missing_token(head, guard.source()))?,
         Err(conflict) => {
             // The request has several tokens. Verify all of them, and then choose one.
-            let rivals = Rivals::of(head, guard.source(), conflict)?;
+            let rivals = ConflictingTokens::of(head, guard.source(), conflict)?;
             let mut answers = Vec::with_capacity(rivals.tokens().len());
             // Each guard checks the chosen token again below, which is then a cache hit.
             for candidate in rivals.tokens() {
@@ -134,13 +139,13 @@ fn reject_missing_token(head: &RequestHead<'_>, source: &TokenSource) -> Rejecti
 #[derive(Default)]
 struct GuardResults<'g> {
     /// The last guard that admitted the request, and its result.
-    last: Option<(&'g Guard, Answer)>,
+    last: Option<(&'g Guard, Verification)>,
     /// The claims that were read from the last verdict. Guards usually get the same verdict, and can reuse them.
     claims: ClaimCache<'g>,
 }
 
 impl<'g> GuardResults<'g> {
-    fn add(&mut self, guard: &'g Guard, answer: Result<Answer, VerifyError>) -> Result<(), Rejection> {
+    fn add(&mut self, guard: &'g Guard, answer: Result<Verification, VerifyError>) -> Result<(), Rejection> {
         let answer = answer.map_err(|error| guard.reject(error))?;
         let last_verdict = self.last.as_ref().map(|(_, answer)| &answer.verdict);
         if last_verdict.is_some_and(|verdict| !Arc::ptr_eq(verdict, &answer.verdict)) {
@@ -151,9 +156,9 @@ impl<'g> GuardResults<'g> {
         Ok(())
     }
 
-    fn into_admission(self) -> Result<Admitted, Rejection> {
+    fn into_admission(self) -> Result<ProxyAdmission, Rejection> {
         let (guard, answer) = self.last.ok_or_else(Rejection::no_credential)?;
-        Ok(Admitted {
+        Ok(ProxyAdmission {
             finish: guard.response_changes(Some(&answer)),
             answer,
         })

@@ -10,7 +10,7 @@ use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use authmesh_core::possession::RequestProof;
-use authmesh_core::{Answer, Kept, Verdict, Verifier, VerifyError};
+use authmesh_core::{RetainedVerification, Verdict, Verification, Verifier, VerifyError};
 use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
 
@@ -21,7 +21,7 @@ use crate::head::RequestHead;
 use crate::rejection::Rejection;
 use crate::trace::with_caller_trace;
 
-/// The number of answers that a request remembers, for several tokens or policies. The oldest is removed first.
+/// The number of results that a request remembers, for several tokens or policies. The oldest is removed first.
 const MAX_ANSWERS: usize = 4;
 /// The number of types for which a request remembers the parsed claims.
 const MAX_CLAIM_TYPES: usize = 4;
@@ -32,7 +32,7 @@ pub struct RequestScope(Arc<Inner>);
 
 struct Inner {
     state: Mutex<ScopeState>,
-    /// Allows one verification at a time, so that the tasks that wait for it can reuse its answer.
+    /// Allows one verification at a time, so that the tasks that wait for it can reuse its result.
     verify_lock: tokio::sync::Mutex<()>,
     /// How often the request needed its caller. `verifications` counts the lookups that used the verifier.
     lookups: AtomicU32,
@@ -46,7 +46,7 @@ struct ScopeState {
     /// The first guard that admitted the request. It is not in the vector, so that a single guard needs no allocation.
     outermost: Option<Guard>,
     later_guards: Vec<Guard>,
-    /// The answer that was used last.
+    /// The result that was used last.
     current: Option<CachedAnswer>,
     older_answers: Vec<CachedAnswer>,
     claims: Vec<ParsedClaims>,
@@ -54,8 +54,8 @@ struct ScopeState {
 
 #[derive(Clone)]
 struct CachedAnswer {
-    kept: Kept,
-    /// The guard whose verifier gave the answer.
+    kept: RetainedVerification,
+    /// The guard whose verifier gave the result.
     guard: Guard,
 }
 
@@ -71,7 +71,7 @@ struct ParsedClaims {
 pub struct RequestStats {
     /// How often layers and extractors needed the caller.
     pub asked: u32,
-    /// How many of those calls used the verifier. The others reused an earlier answer of the request.
+    /// How many of those calls used the verifier. The others reused an earlier result of the request.
     pub verified: u32,
 }
 
@@ -88,7 +88,7 @@ impl RequestScope {
 
     /// The scope of a request that `guard` has admitted with one lookup, whose result is `kept`.
     #[inline]
-    pub(crate) fn with_admission(guard: &Guard, kept: Kept, used_proof: RequestProof) -> Self {
+    pub(crate) fn with_admission(guard: &Guard, kept: RetainedVerification, used_proof: RequestProof) -> Self {
         let answer = CachedAnswer {
             kept,
             guard: guard.clone(),
@@ -116,7 +116,8 @@ impl RequestScope {
     ///
     /// # Errors
     /// [`Rejection::not_protected`] if no guard has seen the request. Also logs an error.
-    pub fn demanded(head: &RequestHead<'_>) -> Result<Self, Rejection> {
+    #[doc(alias = "demanded")]
+    pub fn require(head: &RequestHead<'_>) -> Result<Self, Rejection> {
         if let Some(scope) = Self::of(head) {
             return Ok(scope.clone());
         }
@@ -136,18 +137,19 @@ impl RequestScope {
         }
     }
 
-    /// The answer that admitted the request, checked again now. `None` if the request has no token, or if it was not
+    /// The result that admitted the request, checked again now. `None` if the request has no token, or if it was not
     /// verified yet, as on a public route.
     ///
     /// # Errors
     /// If the token is no longer valid.
-    pub fn answer(&self) -> Option<Result<Answer, Rejection>> {
+    #[doc(alias = "answer")]
+    pub fn verification(&self) -> Option<Result<Verification, Rejection>> {
         let answer = self.check_again()?;
         self.0.lookups.fetch_add(1, Ordering::Relaxed);
         Some(answer.map_err(Rejection::from))
     }
 
-    /// The caller, for an extractor. Uses an earlier answer if possible, else verifies the token. `None` if the request
+    /// The caller, for an extractor. Uses an earlier result if possible, else verifies the token. `None` if the request
     /// has no token.
     ///
     /// With `max_age`, the node must not be blind, and the last verification must not be older than `max_age`.
@@ -160,9 +162,9 @@ impl RequestScope {
         &self,
         head: &RequestHead<'_>,
         max_age: Option<Duration>,
-    ) -> Result<Option<Answer>, Rejection> {
+    ) -> Result<Option<Verification>, Rejection> {
         if max_age.is_none()
-            && let Some(answer) = self.answer()
+            && let Some(answer) = self.verification()
         {
             return answer.map(Some);
         }
@@ -178,7 +180,7 @@ impl RequestScope {
             Some(age) => guard.policy_verifier().clone().sensitive().max_age(age),
             None => guard.policy_verifier().clone(),
         };
-        // There is no answer if it is for another policy, or too old.
+        // There is no result if it is for another policy, or too old.
         if let Some(answer) = current.and_then(|current| verifier.recall_of_policy(&current.kept)) {
             self.0.lookups.fetch_add(1, Ordering::Relaxed);
             return Ok(Some(answer?));
@@ -204,20 +206,20 @@ impl RequestScope {
         Ok(Some(answer))
     }
 
-    /// Returns the answer from this scope or from the L1 cache, without waiting. `None` if neither has it.
+    /// Returns the result from this scope or from the L1 cache, without waiting. `None` if neither has it.
     pub(crate) fn try_verify(
         &self,
         guard: &Guard,
         verifier: &Verifier,
         credentials: &RequestCredentials<'_>,
-    ) -> Option<Result<Answer, VerifyError>> {
+    ) -> Option<Result<Verification, VerifyError>> {
         let answer = match self.recall(verifier, credentials) {
             Some(answer) => answer,
             None => {
                 let kept = guard.try_keep(verifier, credentials, &self.0.used_proof)?;
                 self.0.verifications.fetch_add(1, Ordering::Relaxed);
                 kept.map(|kept| {
-                    let answer = kept.answer().clone();
+                    let answer = kept.verification().clone();
                     self.set_current(guard, kept);
                     answer
                 })
@@ -227,7 +229,7 @@ impl RequestScope {
         Some(answer)
     }
 
-    /// Returns the answer that this scope remembers, or else verifies the token.
+    /// Returns the result that this scope remembers, or else verifies the token.
     ///
     /// Cancel safety: dropping the future loses nothing.
     pub(crate) async fn verify(
@@ -235,7 +237,7 @@ impl RequestScope {
         guard: &Guard,
         verifier: &Verifier,
         credentials: &RequestCredentials<'_>,
-    ) -> Result<Answer, VerifyError> {
+    ) -> Result<Verification, VerifyError> {
         let _lock = self.0.verify_lock.lock().await;
         self.0.lookups.fetch_add(1, Ordering::Relaxed);
         if let Some(answer) = self.recall(verifier, credentials) {
@@ -259,23 +261,24 @@ impl RequestScope {
 
     /// The guard that admitted the request last. It builds the responses for rejections.
     #[must_use]
-    pub fn innermost(&self) -> Option<Guard> {
+    #[doc(alias = "innermost")]
+    pub fn innermost_guard(&self) -> Option<Guard> {
         self.0.state.lock().innermost().cloned()
     }
 
-    /// The claims of an answer, which are parsed once per type and shared within the request. [`NoClaims`] parses
+    /// The claims of a result, which are parsed once per type and shared within the request. [`NoClaims`] parses
     /// nothing.
     ///
     /// # Errors
-    /// [`Rejection::unfit_claims`]. Also logs a warning that names the type, and the field if one is missing.
-    pub fn claims<C>(&self, answer: &Answer) -> Result<Arc<C>, Rejection>
+    /// [`Rejection::invalid_claims`]. Also logs a warning that names the type, and the field if one is missing.
+    pub fn claims<C>(&self, answer: &Verification) -> Result<Arc<C>, Rejection>
     where
         C: DeserializeOwned + Send + Sync + 'static,
     {
         static NONE: LazyLock<Arc<dyn Any + Send + Sync>> = LazyLock::new(|| Arc::new(NoClaims));
         let type_id = TypeId::of::<C>();
         if type_id == TypeId::of::<NoClaims>() {
-            return Arc::clone(&NONE).downcast().map_err(|_| Rejection::unfit_claims());
+            return Arc::clone(&NONE).downcast().map_err(|_| Rejection::invalid_claims());
         }
         let is_hit = |c: &&ParsedClaims| c.type_id == type_id && Arc::ptr_eq(&c.verdict, &answer.verdict);
         let cached_claims = self
@@ -294,7 +297,7 @@ impl RequestScope {
             let type_name = std::any::type_name::<C>();
             let missing = answer.verdict.missing_claim::<C>();
             tracing::warn!(%error, missing, issuer = answer.verdict.issuer(), into = type_name, "the claims of a valid token cannot be deserialized into the handler's type");
-            Rejection::unfit_claims()
+            Rejection::invalid_claims()
         })?);
         let mut state = self.0.state.lock();
         if state.claims.len() < MAX_CLAIM_TYPES {
@@ -307,8 +310,8 @@ impl RequestScope {
         Ok(claims)
     }
 
-    /// The answer of an outer guard with the same policy, for a guard that finds no token where it looks for one.
-    pub(crate) fn recall_without_token(&self, guard: &Guard) -> Option<Result<Answer, VerifyError>> {
+    /// The result of an outer guard with the same policy, for a guard that finds no token where it looks for one.
+    pub(crate) fn recall_without_token(&self, guard: &Guard) -> Option<Result<Verification, VerifyError>> {
         let answer = guard
             .policy_verifier()
             .recall_of_policy(&self.0.state.lock().current.as_ref()?.kept)?;
@@ -316,9 +319,9 @@ impl RequestScope {
         Some(answer)
     }
 
-    /// Checks the current answer again for every guard that admitted the request, so that the strictest one decides
+    /// Checks the current result again for every guard that admitted the request, so that the strictest one decides
     /// whether a blind node may answer.
-    fn check_again(&self) -> Option<Result<Answer, VerifyError>> {
+    fn check_again(&self) -> Option<Result<Verification, VerifyError>> {
         let state = self.0.state.lock();
         let kept = &state.current.as_ref()?.kept;
         let mut last_answer = None;
@@ -326,16 +329,20 @@ impl RequestScope {
             match guard.policy_verifier().recall_of_policy(kept) {
                 Some(Err(error)) => return Some(Err(error)),
                 Some(Ok(answer)) => last_answer = Some(answer),
-                // The guard has another policy, or the answer has become too old for it.
+                // The guard has another policy, or the result has become too old for it.
                 None => {}
             }
         }
-        // If no guard's verifier applies, `judge` checks the answer by the rules under which it was given.
-        Some(last_answer.map_or_else(|| kept.judge(), Ok))
+        // If no guard's verifier applies, `check_again` checks the result by the rules under which it was given.
+        Some(last_answer.map_or_else(|| kept.check_again(), Ok))
     }
 
-    /// The remembered answer for this token and policy, which becomes the current one.
-    fn recall(&self, verifier: &Verifier, credentials: &RequestCredentials<'_>) -> Option<Result<Answer, VerifyError>> {
+    /// The remembered result for this token and policy, which becomes the current one.
+    fn recall(
+        &self,
+        verifier: &Verifier,
+        credentials: &RequestCredentials<'_>,
+    ) -> Option<Result<Verification, VerifyError>> {
         let mut state = self.0.state.lock();
         let state = &mut *state;
         let current = state.current.as_mut()?;
@@ -351,7 +358,7 @@ impl RequestScope {
         None
     }
 
-    fn set_current(&self, guard: &Guard, kept: Kept) {
+    fn set_current(&self, guard: &Guard, kept: RetainedVerification) {
         let guard = guard.clone();
         let mut state = self.0.state.lock();
         if let Some(older) = state.current.replace(CachedAnswer { kept, guard }) {

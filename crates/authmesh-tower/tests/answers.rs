@@ -1,7 +1,7 @@
 //! Headers and refusals from the answers of a real node.
 use std::time::Duration;
 
-use authmesh_core::{Answer, Outcome};
+use authmesh_core::{Outcome, Verification};
 use authmesh_testkit::{ISSUER, TestIssuer};
 use authmesh_tower::explain::explain_headers;
 use authmesh_tower::identity::IdentityHeaders;
@@ -21,8 +21,12 @@ impl TestNode {
         self.issuer.sign(json!({}), claims)
     }
 
-    async fn answer(&self, more: &Value) -> Answer {
-        self.mesh.verifier().answer(self.plain_token(more)).await.unwrap()
+    async fn answer(&self, more: &Value) -> Verification {
+        self.mesh
+            .verifier()
+            .verify_detailed(self.plain_token(more))
+            .await
+            .unwrap()
     }
 
     async fn identity(&self, more: &Value) -> HeaderMap {

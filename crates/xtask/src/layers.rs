@@ -148,8 +148,8 @@ fn declared_modules(root_text: &str) -> BTreeSet<(&str, &str)> {
         };
         match module.strip_suffix(" {") {
             Some(name) => layer = name,
-            // These belong to no layer. `proto` only re-exports another crate.
-            None if matches!(module, "tests;" | "proto;") => {}
+            // These belong to no layer. `proto` and `former_names` have only aliases.
+            None if matches!(module, "tests;" | "proto;" | "former_names;") => {}
             None => drop(modules.insert((layer, module.trim_end_matches(';')))),
         }
     }

@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use authmesh_core::ports::{Commit, Committed, Effect, LeaseOutcome, StoredMark};
+use authmesh_core::ports::{Commit, CommitResponse, Effect, LeaseOutcome, StoredRevocation};
 use authmesh_proto::ident::{ChannelId, Digest, EntryName, Epoch, Nonce};
 use authmesh_proto::log::Head;
 use authmesh_proto::record::{Content, Stored};
@@ -64,8 +64,8 @@ pub(super) fn invalidation_commit(name: EntryName) -> Commit {
 }
 
 /// Creates a revocation with a unique digest. Of two with the same `hour` and `field`, the higher `rank` is kept.
-pub(super) fn revocation(hour: u64, field: u8, rank: u64) -> StoredMark {
-    StoredMark {
+pub(super) fn revocation(hour: u64, field: u8, rank: u64) -> StoredRevocation {
+    StoredRevocation {
         hour,
         field: [field; 33],
         rank,
@@ -74,12 +74,12 @@ pub(super) fn revocation(hour: u64, field: u8, rank: u64) -> StoredMark {
     }
 }
 
-pub(super) fn revocation_commit(channel: ChannelId, revocation: &StoredMark) -> Commit {
+pub(super) fn revocation_commit(channel: ChannelId, revocation: &StoredRevocation) -> Commit {
     commit(channel, Effect::Mark(revocation.clone()), *b"an encrypted revocation")
 }
 
 /// The root digest of a table with these revocations.
-pub(super) fn root<'a>(revocations: impl IntoIterator<Item = &'a StoredMark>) -> Digest {
+pub(super) fn root<'a>(revocations: impl IntoIterator<Item = &'a StoredRevocation>) -> Digest {
     revocations
         .into_iter()
         .fold(Digest::EMPTY, |root, revocation| root.toggled(revocation.digest))
@@ -99,7 +99,7 @@ pub(super) fn record(head: &Head, content: impl Into<Vec<u8>>) -> Vec<u8> {
 }
 
 impl Peer {
-    pub(super) async fn commit(&self, commit: Commit) -> Committed {
+    pub(super) async fn commit(&self, commit: Commit) -> CommitResponse {
         self.log.commit(commit).await.expect("the commit failed")
     }
 

@@ -9,7 +9,7 @@ use std::time::Duration;
 use authmesh_core::clock::{SystemClock, SystemEntropy};
 use authmesh_core::ports::{
     BoxFuture, Clock as _, DatagramSeal, Entropy as _, Gossip, GossipEvent, GossipNode, GossipPeer, GossipStream,
-    MAX_LARGE, MAX_SMALL, PortError,
+    MAX_GOSSIP_ITEM_BYTES, MAX_PULL_BYTES, PortError,
 };
 use authmesh_proto::crypto::{Context, KeyRing, Kind, NONCE_BYTES, OpenError, SECRET_BYTES, Sealer};
 use authmesh_proto::ident::Origin;
@@ -214,7 +214,7 @@ async fn all_nodes_find_each_other(factory: &dyn GossipFactory) {
 
 async fn items_reach_all_other_nodes(factory: &dyn GossipFactory) {
     let mut members = open(factory, 3).await;
-    for length in [1, 100, MAX_SMALL] {
+    for length in [1, 100, MAX_GOSSIP_ITEM_BYTES] {
         let item = vec![length as u8; length];
         members[0].gossip.broadcast(item.clone());
         for member in &mut members[1..] {
@@ -227,7 +227,7 @@ async fn items_reach_all_other_nodes(factory: &dyn GossipFactory) {
 async fn long_items_and_requests_are_refused(factory: &dyn GossipFactory) {
     let mut members = open(factory, 2).await;
     let to = view_of_member(&members[0], &members[1]);
-    members[0].gossip.broadcast(vec![1; MAX_SMALL + 1]);
+    members[0].gossip.broadcast(vec![1; MAX_GOSSIP_ITEM_BYTES + 1]);
     members[0].gossip.broadcast(b"after it".to_vec());
     let item = members[1]
         .until("an item", |event| matches!(event, GossipEvent::Item(_)))
@@ -236,9 +236,9 @@ async fn long_items_and_requests_are_refused(factory: &dyn GossipFactory) {
         matches!(item, GossipEvent::Item(item) if item == b"after it"),
         "the longer item must be refused"
     );
-    let by_udp = members[0].gossip.ask(&to, vec![1; MAX_SMALL + 1]).await;
+    let by_udp = members[0].gossip.ask(&to, vec![1; MAX_GOSSIP_ITEM_BYTES + 1]).await;
     assert!(matches!(by_udp, Err(PortError::Refused(_))), "{by_udp:?}");
-    let by_tcp = members[0].gossip.pull(&to, vec![1; MAX_LARGE + 1]).await;
+    let by_tcp = members[0].gossip.pull(&to, vec![1; MAX_PULL_BYTES + 1]).await;
     assert!(matches!(by_tcp, Err(PortError::Refused(_))), "{by_tcp:?}");
 }
 
@@ -246,7 +246,7 @@ async fn requests_get_responses(factory: &dyn GossipFactory) {
     let mut members = open(factory, 2).await;
     let to = view_of_member(&members[0], &members[1]);
     let client = Arc::clone(&members[0].gossip);
-    for length in [0, 1, MAX_SMALL] {
+    for length in [0, 1, MAX_GOSSIP_ITEM_BYTES] {
         let request: Vec<u8> = (0..length).map(|n| n as u8).collect();
         let response = members[1]
             .during(client.ask(&to, request.clone()))
@@ -254,7 +254,7 @@ async fn requests_get_responses(factory: &dyn GossipFactory) {
             .expect("a response");
         assert!(response.iter().rev().eq(&request), "{length}");
     }
-    for length in [0, MAX_SMALL + 1, MAX_LARGE] {
+    for length in [0, MAX_GOSSIP_ITEM_BYTES + 1, MAX_PULL_BYTES] {
         let request: Vec<u8> = (0..length).map(|n| (n % 251) as u8).collect();
         let response = members[1]
             .during(client.pull(&to, request.clone()))
@@ -274,7 +274,7 @@ async fn requests_get_responses(factory: &dyn GossipFactory) {
         assert_eq!(incoming.request, b"who am I");
         // Headers of the datagram may need some bytes.
         assert!(
-            (MAX_SMALL - 16..=MAX_SMALL).contains(&incoming.limit),
+            (MAX_GOSSIP_ITEM_BYTES - 16..=MAX_GOSSIP_ITEM_BYTES).contains(&incoming.limit),
             "{}",
             incoming.limit
         );

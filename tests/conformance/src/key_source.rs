@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use authmesh_core::ports::{BoxFuture, Fetched, FetchedBody, KeyFetch, KeySource, UpstreamError, UpstreamFault};
+use authmesh_core::ports::{BoxFuture, FetchedBody, FetchedJwks, KeyFetch, KeySource, UpstreamError, UpstreamFault};
 
 /// An upstream that publishes a JWKS, with the source under test.
 pub trait KeyServer: Send + Sync {
@@ -79,7 +79,7 @@ pub async fn suite(factory: &dyn KeyServerFactory) {
 
 const CHECK_TIMEOUT: Duration = Duration::from_secs(30);
 
-async fn fetch(upstream: &dyn KeyServer) -> Result<Fetched, UpstreamError> {
+async fn fetch(upstream: &dyn KeyServer) -> Result<FetchedJwks, UpstreamError> {
     upstream.source().fetch(KeyFetch::default()).await
 }
 

@@ -1,6 +1,6 @@
 //! Tests the contract of [`Log`](authmesh_core::ports::Log), the revocation log.
 
-use authmesh_core::ports::{Commit, Committed, Effect, LogSlice, MarkTable, PortError, StoredMark};
+use authmesh_core::ports::{Commit, CommitResponse, Effect, LogSlice, PortError, StoredRevocation, StoredTable};
 use authmesh_proto::ident::{CHANNELS, ChannelId, Digest, Nonce, Position, StreamId};
 use authmesh_proto::log::{LogEntry, MAX_PAYLOAD, Payload};
 use authmesh_proto::revocations::{BUCKETS, Digests};
@@ -66,7 +66,7 @@ async fn read(peer: &Peer, channel: ChannelId, from: Position, limit: usize) -> 
 }
 
 /// Loads the revocations of a channel, sorted by hour and field.
-pub(super) async fn table(peer: &Peer, channel: ChannelId) -> MarkTable {
+pub(super) async fn table(peer: &Peer, channel: ChannelId) -> StoredTable {
     load(peer, channel, None).await
 }
 
@@ -96,7 +96,7 @@ async fn channels_without_a_log_are_empty(env: TestEnv) {
 
 async fn the_first_commit_creates_the_log(env: TestEnv) {
     let first = invalidation_commit(entry_name(channel(7), 1));
-    let Committed { entry, replicas } = env.a.commit(first.clone()).await;
+    let CommitResponse { entry, replicas } = env.a.commit(first.clone()).await;
     assert_eq!(entry.channel, channel(7));
     assert_eq!(
         entry.head.incarnation, first.birth,
@@ -290,7 +290,7 @@ async fn invalidations_do_not_affect_counters(env: TestEnv) {
 }
 
 /// Commits the revocations in `request`, and asserts that the table then contains exactly `expected`.
-async fn assert_merged(env: &TestEnv, c: ChannelId, request: &[StoredMark], expected: &[&StoredMark]) {
+async fn assert_merged(env: &TestEnv, c: ChannelId, request: &[StoredRevocation], expected: &[&StoredRevocation]) {
     for revocation in request {
         let done = env.a.commit(revocation_commit(c, revocation)).await;
         let table = table(&env.b, c).await;
@@ -345,7 +345,7 @@ async fn hours_in_the_same_bucket_are_separate(env: TestEnv) {
         [],
         "channels have separate revocations"
     );
-    let fields: Vec<StoredMark> = (0..=255).map(|n| revocation(41, n, 1)).collect();
+    let fields: Vec<StoredRevocation> = (0..=255).map(|n| revocation(41, n, 1)).collect();
     assert_merged(&env, channel(12), &fields, &fields.iter().collect::<Vec<_>>()).await;
 }
 
@@ -378,7 +378,7 @@ async fn repeated_revocations_have_no_effect(env: TestEnv) {
 
 async fn concurrent_commits_form_one_chain(env: TestEnv) {
     let c = channel(15);
-    let revocations: Vec<StoredMark> = (0..40).map(|n| revocation(5, n, 1)).collect();
+    let revocations: Vec<StoredRevocation> = (0..40).map(|n| revocation(5, n, 1)).collect();
     let mut tasks = tokio::task::JoinSet::new();
     for (n, revocation) in revocations.iter().enumerate() {
         let peer = if n % 2 == 0 { env.a.clone() } else { env.b.clone() };
@@ -426,7 +426,7 @@ async fn full_logs_only_lose_their_oldest_entries(env: TestEnv) {
     assert_eq!(last.head.root, root(&table.marks));
 }
 
-fn digests<'a>(revocations: impl IntoIterator<Item = &'a StoredMark>) -> Digests {
+fn digests<'a>(revocations: impl IntoIterator<Item = &'a StoredRevocation>) -> Digests {
     let mut digests = [Digest::EMPTY; BUCKETS];
     for revocation in revocations {
         let digest = &mut digests[bucket(revocation.hour)];
@@ -439,7 +439,7 @@ fn bucket(hour: u64) -> usize {
     usize::try_from(hour).expect("a small number") % BUCKETS
 }
 
-async fn load(peer: &Peer, channel: ChannelId, known: Option<Digests>) -> MarkTable {
+async fn load(peer: &Peer, channel: ChannelId, known: Option<Digests>) -> StoredTable {
     let mut table = peer
         .log
         .load(channel, known)
@@ -491,7 +491,7 @@ const PAST_HOUR: u64 = 1000;
 const FUTURE_HOUR: u64 = PAST_HOUR + 32 * 1_000_000;
 
 /// A commit of a revocation by a client whose clock shows this hour.
-fn revocation_commit_at(channel: ChannelId, revocation: &StoredMark, hour: u64) -> Commit {
+fn revocation_commit_at(channel: ChannelId, revocation: &StoredRevocation, hour: u64) -> Commit {
     Commit {
         now: hour * 3600,
         ..revocation_commit(channel, revocation)
@@ -511,7 +511,7 @@ async fn resealing_changes_nothing_else(env: TestEnv) {
         env.a.commit(revocation_commit(c, revocation)).await;
     }
     let head = env.a.head(c).await;
-    let newer = StoredMark {
+    let newer = StoredRevocation {
         rank: 2,
         digest: Digest([7; 16]),
         sealed: b"newer".to_vec(),
@@ -522,7 +522,7 @@ async fn resealing_changes_nothing_else(env: TestEnv) {
     let resealed = env.b.log.reseal(c, changes.into()).await;
     resealed.expect("the log answers");
 
-    let again = |revocation: &StoredMark| StoredMark {
+    let again = |revocation: &StoredRevocation| StoredRevocation {
         sealed: b"sealed again".to_vec(),
         ..revocation.clone()
     };

@@ -3,7 +3,7 @@
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use authmesh_core::ports::{MAX_FIGURES, MemberEntry, PortError};
+use authmesh_core::ports::{MAX_STATS_BYTES, MemberEntry, PortError};
 
 use super::{ClusterFactory, Peer, TestEnv, checks};
 
@@ -98,7 +98,7 @@ async fn statistics_are_listed_with_their_members(env: TestEnv) {
             (b"two".to_vec(), b"2".to_vec())
         ]
     );
-    let long = publish(&env.a, b"two", &[0; MAX_FIGURES + 1]).await;
+    let long = publish(&env.a, b"two", &[0; MAX_STATS_BYTES + 1]).await;
     assert!(matches!(long, Err(PortError::Refused(_))), "{long:?}");
     assert_eq!(list(&env.a).await, [], "statistics are no registration");
 }

@@ -237,10 +237,10 @@ struct Issuer;
 impl key_source::KeyServerFactory for Issuer {
     fn upstream(&self, document: &[u8]) -> BoxFuture<'_, Box<dyn key_source::KeyServer>> {
         let issuer = TestIssuer::new();
-        issuer.published().set(document);
-        issuer.published().tags(true);
-        issuer.published().max_age(Some(MAX_AGE));
-        issuer.published().date(Some(issuer.now()));
+        issuer.jwks_endpoint().set(document);
+        issuer.jwks_endpoint().etags(true);
+        issuer.jwks_endpoint().max_age(Some(MAX_AGE));
+        issuer.jwks_endpoint().date(Some(issuer.now()));
         Box::pin(std::future::ready(Box::new(IssuerUpstream(issuer)) as _))
     }
 
@@ -257,7 +257,7 @@ impl key_source::KeyServer for IssuerUpstream {
     }
 
     fn publish(&self, document: &[u8]) {
-        self.0.published().set(document);
+        self.0.jwks_endpoint().set(document);
         self.0.recover();
     }
 
@@ -270,7 +270,7 @@ impl key_source::KeyServer for IssuerUpstream {
     }
 
     fn bypassed_caches(&self) -> bool {
-        self.0.published().went_past_caches()
+        self.0.jwks_endpoint().bypassed_caches()
     }
 }
 

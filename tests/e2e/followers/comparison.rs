@@ -5,7 +5,9 @@ use std::io::Write as _;
 
 use authmesh_core::jose::Algorithm;
 use authmesh_core::ports::UpstreamError;
-use authmesh_core::{Claim, Client, JwtId, RevocationOrder, Session, SigningKey, Subject, Target, Token, WholeIssuer};
+use authmesh_core::{
+    Claim, Client, JwtId, RevocationRequest, Session, SigningKey, Subject, Target, Token, WholeIssuer,
+};
 use authmesh_test_support::process::run;
 use authmesh_test_support::rng::Rng;
 use authmesh_testkit::{TestIssuer, TestMesh, forge};
@@ -136,7 +138,7 @@ async fn packages_and_node_agree_about_random_revocations() {
             }
         };
         let target = target(&mut rng, &issuer, &tokens[index], true);
-        let mut order = RevocationOrder::new(target).not_before(issuers[0].now() - rng.below(7200) as u64);
+        let mut order = RevocationRequest::new(target).not_before(issuers[0].now() - rng.below(7200) as u64);
         if rng.below(6) == 0 {
             order = order.except_session(format!("session{}", rng.below(300)));
         }

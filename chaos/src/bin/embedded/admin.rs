@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use authmesh_chaos::shift::Shift;
 use authmesh_core::ports::Clock as _;
-use authmesh_core::{AuthMesh, Fault, RevocationOrder, RevokeError, Session, Subject, Token};
+use authmesh_core::{AuthMesh, Fault, RevocationRequest, RevokeError, Session, Subject, Token};
 use axum::extract::{Path, Request, State};
 use axum::http::StatusCode;
 use axum::http::header::AUTHORIZATION;
@@ -132,11 +132,11 @@ async fn revoke(State(mesh): MeshState, Json(body): Json<RevokeBody>) -> Respons
 
 impl RevokeRequest {
     /// `None` unless the request names exactly one subject, session or token.
-    fn into_order(self) -> Option<RevocationOrder> {
+    fn into_order(self) -> Option<RevocationRequest> {
         let mut order = match (self.issuer, self.subject, self.session, self.token) {
-            (Some(issuer), Some(subject), None, None) => RevocationOrder::new(Subject::new(issuer, subject)),
-            (Some(issuer), None, Some(session), None) => RevocationOrder::new(Session::new(issuer, session)),
-            (None, None, None, Some(token)) => RevocationOrder::new(Token::new(token)),
+            (Some(issuer), Some(subject), None, None) => RevocationRequest::new(Subject::new(issuer, subject)),
+            (Some(issuer), None, Some(session), None) => RevocationRequest::new(Session::new(issuer, session)),
+            (None, None, None, Some(token)) => RevocationRequest::new(Token::new(token)),
             _ => return None,
         };
         order = order.by(self.by.unwrap_or_else(|| "admin".into()));

@@ -85,7 +85,7 @@ impl DisabledDefences {
         }
         // `ForgetfulLog` drops the repeated commits. Pub/sub, L2 and the member list use the adapter directly.
         let log = Arc::new(ForgetfulLog(Arc::clone(&adapter)));
-        builder.join_through(log, Arc::clone(&adapter) as _, Arc::clone(&adapter) as _, adapter)
+        builder.join_with_adapters(log, Arc::clone(&adapter) as _, Arc::clone(&adapter) as _, adapter)
     }
 
     pub(crate) fn add_gossip(&self, builder: Builder, adapter: SwimGossip) -> Builder {

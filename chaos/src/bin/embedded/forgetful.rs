@@ -3,7 +3,9 @@
 
 use std::sync::Arc;
 
-use authmesh_core::ports::{BoxFuture, Commit, Committed, Effect, Log, LogSlice, MarkTable, PortError, StoredMark};
+use authmesh_core::ports::{
+    BoxFuture, Commit, CommitResponse, Effect, Log, LogSlice, PortError, StoredRevocation, StoredTable,
+};
 use authmesh_core::proto::ident::{ChannelId, EntryName, Epoch, Nonce, Position};
 use authmesh_core::proto::log::Head;
 use authmesh_core::proto::revocations::Digests;
@@ -25,7 +27,7 @@ impl<L: Log> Log for ForgetfulLog<L> {
         self.0.replication_warning()
     }
 
-    fn commit(&self, mut commit: Commit) -> BoxFuture<'_, Result<Committed, PortError>> {
+    fn commit(&self, mut commit: Commit) -> BoxFuture<'_, Result<CommitResponse, PortError>> {
         // A revocation's rank is the Unix time up to which it revokes tokens.
         if let Effect::Mark(revocation) = &commit.effect
             && revocation.rank + RECOMMIT_AGE_SECS < commit.now
@@ -47,7 +49,7 @@ impl<L: Log> Log for ForgetfulLog<L> {
         self.0.read(channel, from, limit)
     }
 
-    fn load(&self, channel: ChannelId, known: Option<Digests>) -> BoxFuture<'_, Result<MarkTable, PortError>> {
+    fn load(&self, channel: ChannelId, known: Option<Digests>) -> BoxFuture<'_, Result<StoredTable, PortError>> {
         self.0.load(channel, known)
     }
 
@@ -55,7 +57,7 @@ impl<L: Log> Log for ForgetfulLog<L> {
         &self,
         channel: ChannelId,
         known: Option<Digests>,
-    ) -> BoxFuture<'_, Result<(MarkTable, bool), PortError>> {
+    ) -> BoxFuture<'_, Result<(StoredTable, bool), PortError>> {
         self.0.load_unproven(channel, known)
     }
 
@@ -69,11 +71,15 @@ impl<L: Log> Log for ForgetfulLog<L> {
         self.0.mint(channel, expected, epoch, nonce)
     }
 
-    fn purge(&self, channel: ChannelId, elements: Vec<StoredMark>) -> BoxFuture<'_, Result<(), PortError>> {
+    fn purge(&self, channel: ChannelId, elements: Vec<StoredRevocation>) -> BoxFuture<'_, Result<(), PortError>> {
         self.0.purge(channel, elements)
     }
 
-    fn reseal(&self, channel: ChannelId, elements: Vec<(StoredMark, Vec<u8>)>) -> BoxFuture<'_, Result<(), PortError>> {
+    fn reseal(
+        &self,
+        channel: ChannelId,
+        elements: Vec<(StoredRevocation, Vec<u8>)>,
+    ) -> BoxFuture<'_, Result<(), PortError>> {
         self.0.reseal(channel, elements)
     }
 }

@@ -2,7 +2,7 @@
 
 use std::error::Error;
 
-use authmesh_core::{AuthMesh, Cache, Namespace, WhenBlind, Written};
+use authmesh_core::{AuthMesh, Cache, Namespace, WhenBlind, WriteOutcome};
 use authmesh_test_support::client::{Client, Method, http, try_send};
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
@@ -57,7 +57,7 @@ async fn change(State(records): State<Records>, Path(record): Path<String>) -> R
         move || async move { records.query(Method::POST, &record).await }
     };
     match records.versions.write([&record], write).await {
-        Ok(Written {
+        Ok(WriteOutcome {
             answer: Ok(version),
             committed,
             ..

@@ -17,7 +17,8 @@ const CLEAR_POLL_INTERVAL: Duration = Duration::from_secs(1);
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize)]
 #[non_exhaustive]
 #[cfg_attr(feature = "schemars", derive(schemars::JsonSchema), schemars(inline))]
-pub struct Cleaned {
+#[doc(alias = "Cleaned")]
+pub struct CleanupCounts {
     /// Number of verdicts (cached results of token checks) that were removed.
     pub verdicts: usize,
     /// Number of entries that were removed from the generic cache.
@@ -27,14 +28,14 @@ pub struct Cleaned {
 /// Removes expired entries from L1. With `is_cleared` (after `AuthMesh::clear`), it also removes invalidated verdicts.
 /// Otherwise those stay, because they show that a token was once valid: calls to the provider for such tokens have
 /// reserved capacity, which a flood of invalid tokens cannot use up.
-pub(crate) async fn clean(shared: &Arc<VerifierState>, is_cleared: bool) -> Cleaned {
+pub(crate) async fn clean(shared: &Arc<VerifierState>, is_cleared: bool) -> CleanupCounts {
     let shared = Arc::clone(shared);
     // Scanning every entry would delay the requests on this thread.
     let work = tokio::task::spawn_blocking(move || {
         let clock = &shared.node.ports.clock;
         let now = clock.system().exactly();
         let versions = &shared.node.validity.versions;
-        Cleaned {
+        CleanupCounts {
             verdicts: shared.verdicts.remove_if(|entry| match &entry.source {
                 _ if is_cleared && !versions.all_current(&entry.stamps) => true,
                 VerdictSource::Provider(state) if !state.may_serve_stale(now.boot) => true,

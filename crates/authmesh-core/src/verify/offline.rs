@@ -18,7 +18,8 @@ use crate::verify::policy::Rules;
 /// `Debug` shows the key and the times, but no claims about the holder.
 #[derive(Clone, PartialEq)]
 #[non_exhaustive]
-pub struct Offline {
+#[doc(alias = "Offline")]
+pub struct VerifiedClaims {
     /// `iss` (RFC 7519 section 4.1.1). `None` only if no issuer was required.
     pub issuer: Option<String>,
     /// `sub` (RFC 7519 section 4.1.2).
@@ -45,6 +46,10 @@ pub struct Offline {
     pub kid: Option<Arc<str>>,
 }
 
+/// The former name. Hidden, but stable.
+#[doc(hidden)]
+pub type Offline = VerifiedClaims;
+
 /// Verifies a token as a node with these keys would at the time `now`. Does not check revocations, the size of the
 /// token, or the proof for a bound token.
 ///
@@ -60,7 +65,7 @@ pub fn check(
     issuers: Option<&[String]>,
     rules: &Rules,
     now: Unix,
-) -> Result<Offline, VerifyError> {
+) -> Result<VerifiedClaims, VerifyError> {
     let jws = CompactJws::parse(token)?;
     let payload = claims::parse(&jws)?;
     let issuer = match (issuers, claims::claim(&payload, "iss").is_some()) {
@@ -81,7 +86,7 @@ pub fn check(
     let valid_claims = claims::check(rules, verified_jws.header().typ(), now, &payload)?;
 
     let to_string = |text: Option<Box<str>>| text.map(String::from);
-    Ok(Offline {
+    Ok(VerifiedClaims {
         issuer,
         subject: to_string(valid_claims.subject),
         audiences: valid_claims.audiences.into_iter().map(String::from).collect(),
@@ -97,9 +102,9 @@ pub fn check(
     })
 }
 
-impl fmt::Debug for Offline {
+impl fmt::Debug for VerifiedClaims {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Offline")
+        f.debug_struct("VerifiedClaims")
             .field("issued_at", &self.issued_at)
             .field("expires_at", &self.expires_at)
             .field("algorithm", &self.algorithm)
@@ -143,7 +148,7 @@ mod tests {
                 "iat": NOW - 10, "exp": NOW + 10, "own": [1, { "x": null }] })
     }
 
-    fn check_at(token: &str, issuers: Option<&[&str]>, now: Unix) -> Result<Offline, VerifyError> {
+    fn check_at(token: &str, issuers: Option<&[&str]>, now: Unix) -> Result<VerifiedClaims, VerifyError> {
         let issuers: Option<Vec<String>> = issuers.map(|list| list.iter().map(ToString::to_string).collect());
         let rules = Rules::for_audiences(["b"]);
         check(token.as_bytes(), &keys(), issuers.as_deref(), &rules, now)

@@ -13,7 +13,7 @@ const MINUTE: Duration = Duration::from_secs(60);
 
 pub(crate) async fn terms(rules: &FollowerRules, token: &str, max_age: Option<Duration>) -> Value {
     let call = FollowerCall::new(rules, token.as_bytes(), max_age, None);
-    let answer = call.verifier().answer(token).await.unwrap();
+    let answer = call.verifier().verify_detailed(token).await.unwrap();
     json!(call.cache_terms(&answer, &[]))
 }
 
@@ -208,7 +208,7 @@ async fn a_jump_of_the_clock_withdraws_all_results() {
 async fn a_result_expires_by_the_clock_of_its_issuer() {
     let (cluster, issuer) = paused_cluster();
     let issuer_time = issuer.now() + 1800;
-    issuer.published().date(Some(issuer_time));
+    issuer.jwks_endpoint().date(Some(issuer_time));
     let mesh = node("a", &cluster, &issuer).await;
     assert!(mesh.wait_for_keys(MINUTE).await);
     let token = issuer.token_with(json!({ "exp": issuer_time + 600 }));

@@ -86,7 +86,7 @@ impl BoundToken {
     }
 
     async fn present_token(&self, token: &str, proof: &str) -> Result<Outcome, VerifyError> {
-        let answer = self.mesh.verifier().answer_presented(&presented(token, proof)).await?;
+        let answer = self.mesh.verifier().verify_with_proof(&presented(token, proof)).await?;
         Ok(answer.outcome)
     }
 
@@ -138,7 +138,10 @@ async fn a_bound_token_is_refused_as_a_bearer_token() {
     let verifier = setup.mesh.verifier();
     for round in 0..3 {
         assert_eq!(verifier.verify(&setup.token).await.unwrap_err(), VerifyError::Bound);
-        assert_eq!(verifier.answer(&setup.token).await.unwrap_err(), VerifyError::Bound);
+        assert_eq!(
+            verifier.verify_detailed(&setup.token).await.unwrap_err(),
+            VerifyError::Bound
+        );
         if let Some(hit) = verifier.try_hit(&setup.token) {
             assert_eq!(hit.unwrap_err(), VerifyError::Bound);
         } else {
@@ -148,7 +151,7 @@ async fn a_bound_token_is_refused_as_a_bearer_token() {
         let proof = setup.proof("bearer");
         let bearer = Presentation::bearer(&setup.token).proofs([&proof]);
         let bearer = bearer.request("POST", RequestUri::absolute(URI));
-        let refused = verifier.answer_presented(&bearer).await.unwrap_err();
+        let refused = verifier.verify_with_proof(&bearer).await.unwrap_err();
         assert_eq!(refused, VerifyError::Bound);
         setup.warm().await;
     }
@@ -166,7 +169,7 @@ async fn an_unbound_token_is_refused_with_the_dpop_scheme() {
     let strict = setup.verifier(setup.issuer.rules().require_bound(), DpopRules::default());
     assert_eq!(strict.verify(&token).await.unwrap_err(), VerifyError::NotBound);
     let proof = setup.proof("2");
-    strict.answer_presented(&setup.presentation(&proof)).await.unwrap();
+    strict.verify_with_proof(&setup.presentation(&proof)).await.unwrap();
 }
 
 /// Each case runs without and with a verdict in memory.
@@ -270,7 +273,7 @@ async fn a_bound_token_needs_one_proof_and_a_known_request() {
                 ProofError::UnknownRequest,
             ),
         ] {
-            let refused = verifier.answer_presented(&presentation).await.unwrap_err();
+            let refused = verifier.verify_with_proof(&presentation).await.unwrap_err();
             assert_eq!(refused, invalid(error), "{presentation:?}");
             assert_eq!((refused.fault(), refused.code()), (Fault::Token, "invalid_dpop_proof"));
         }
@@ -280,7 +283,7 @@ async fn a_bound_token_needs_one_proof_and_a_known_request() {
     let parts = RequestUri::from_parts("https", "API.example.com:443", "/orders?page=2");
     let unnamed = Presentation::new(&setup.token, Scheme::Unnamed).proofs([&proof]);
     let unnamed = unnamed.request("POST", parts);
-    verifier.answer_presented(&unnamed).await.unwrap();
+    verifier.verify_with_proof(&unnamed).await.unwrap();
 }
 
 #[tokio::test]
@@ -292,7 +295,7 @@ async fn a_proof_with_a_flipped_bit_is_refused() {
     for bit in 0..good.len() * 8 {
         let mut corrupted = good.clone();
         corrupted[bit / 8] ^= 1 << (bit % 8);
-        let refused = verifier.answer_presented(&presented(&setup.token, &corrupted)).await;
+        let refused = verifier.verify_with_proof(&presented(&setup.token, &corrupted)).await;
         assert!(refused.is_err(), "bit {bit}");
     }
     setup.present(std::str::from_utf8(&good).unwrap()).await.unwrap();
@@ -335,18 +338,21 @@ async fn one_request_may_check_its_proof_repeatedly() {
     let request = RequestProof::new();
     let proof = setup.proof("1");
     let verifier = setup.mesh.verifier();
-    let presentation = setup.presentation(&proof).within(&request);
-    verifier.answer_presented(&presentation).await.unwrap();
+    let presentation = setup.presentation(&proof).request_proof(&request);
+    verifier.verify_with_proof(&presentation).await.unwrap();
     let fresh = verifier.clone().max_age(Duration::ZERO);
-    fresh.answer_presented(&presentation).await.unwrap();
+    fresh.verify_with_proof(&presentation).await.unwrap();
     let replayed = invalid(ProofError::Replayed);
     let other = RequestProof::new();
-    for elsewhere in [setup.presentation(&proof), setup.presentation(&proof).within(&other)] {
-        assert_eq!(verifier.answer_presented(&elsewhere).await.unwrap_err(), replayed);
+    for elsewhere in [
+        setup.presentation(&proof),
+        setup.presentation(&proof).request_proof(&other),
+    ] {
+        assert_eq!(verifier.verify_with_proof(&elsewhere).await.unwrap_err(), replayed);
     }
     // Each check is a full one.
     let moved = presentation.request("DELETE", RequestUri::absolute(URI));
-    let refused = verifier.answer_presented(&moved).await.unwrap_err();
+    let refused = verifier.verify_with_proof(&moved).await.unwrap_err();
     assert_eq!(refused, invalid(ProofError::WrongMethod));
 }
 
@@ -395,7 +401,7 @@ async fn a_policy_can_demand_a_nonce_of_any_node() {
     let present = async |verifier: &Verifier, claims: Value| {
         let jti = unique_number().to_string();
         let proof = holder.proof_with(&request(&token, issuer.now(), &jti), json!({}), claims);
-        verifier.answer_presented(&presented(&token, &proof)).await.map(drop)
+        verifier.verify_with_proof(&presented(&token, &proof)).await.map(drop)
     };
     let demanded = |result: Result<(), VerifyError>| match result {
         Err(VerifyError::UseDpopNonce { nonce }) => nonce,
@@ -425,18 +431,18 @@ async fn a_certificate_is_compared_on_every_call() {
     let verifier = setup.mesh.verifier();
     let bearer = Presentation::bearer(&token);
     for _ in 0..3 {
-        let none = verifier.answer_presented(&bearer).await.unwrap_err();
+        let none = verifier.verify_with_proof(&bearer).await.unwrap_err();
         assert_eq!(none, VerifyError::CertificateMismatch("the connection has none"));
         assert_eq!(verifier.verify(&token).await.unwrap_err(), none);
         let other = bearer.certificate([7; 32]);
-        let other = verifier.answer_presented(&other).await.unwrap_err();
+        let other = verifier.verify_with_proof(&other).await.unwrap_err();
         let mismatch = VerifyError::CertificateMismatch("the connection has a different one");
         assert_eq!(other, mismatch);
         let own = bearer.certificate(sha256);
-        verifier.answer_presented(&own).await.unwrap();
+        verifier.verify_with_proof(&own).await.unwrap();
         // The token is bound, but not to a key.
         let dpop = Presentation::new(&token, Scheme::Dpop).certificate(sha256);
-        let refused = verifier.answer_presented(&dpop).await.unwrap_err();
+        let refused = verifier.verify_with_proof(&dpop).await.unwrap_err();
         assert_eq!(refused, VerifyError::NotBound);
     }
     // A token that is bound to both needs both.
@@ -446,11 +452,14 @@ async fn a_certificate_is_compared_on_every_call() {
     let proof = setup.proof_of(&setup.holder, &token, "both");
     let plain = Presentation::new(&token, Scheme::Dpop).request("POST", RequestUri::absolute(URI));
     let proven = plain.proofs([&proof]);
-    let refused = verifier.answer_presented(&proven).await.unwrap_err();
+    let refused = verifier.verify_with_proof(&proven).await.unwrap_err();
     assert_eq!(refused, VerifyError::CertificateMismatch("the connection has none"));
-    let refused = verifier.answer_presented(&plain.certificate(sha256)).await.unwrap_err();
+    let refused = verifier
+        .verify_with_proof(&plain.certificate(sha256))
+        .await
+        .unwrap_err();
     assert_eq!(refused, invalid(ProofError::Missing));
-    verifier.answer_presented(&proven.certificate(sha256)).await.unwrap();
+    verifier.verify_with_proof(&proven.certificate(sha256)).await.unwrap();
 }
 
 #[tokio::test]
@@ -485,13 +494,13 @@ async fn only_a_danger_rule_accepts_a_bound_token_as_bearer() {
         assert!(verdict.binding().is_some());
         assert_eq!(refused(&setup.mesh, &setup.token).await, VerifyError::Bound);
         // A caller that uses the DPoP scheme still needs a valid proof.
-        let error = lax.answer_presented(&setup.presentation("garbage")).await.unwrap_err();
+        let error = lax.verify_with_proof(&setup.presentation("garbage")).await.unwrap_err();
         assert_eq!(error.code(), "invalid_dpop_proof");
     }
     let mut off = DpopRules::default();
     off.accepted = false;
     let off = setup.verifier(setup.issuer.rules(), off);
     let proof = setup.proof("off");
-    let bound = off.answer_presented(&setup.presentation(&proof)).await.unwrap_err();
+    let bound = off.verify_with_proof(&setup.presentation(&proof)).await.unwrap_err();
     assert_eq!(bound, VerifyError::Bound);
 }

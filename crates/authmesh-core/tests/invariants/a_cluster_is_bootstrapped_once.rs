@@ -6,14 +6,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use authmesh_core::memory::{Cluster, HubGossip};
-use authmesh_core::proto::log_reader::FollowerConfig;
+use authmesh_core::proto::log_reader::LogReaderConfig;
 use authmesh_core::{Outcome, Subject, VerifyError};
 
 use crate::support::{Site, Testbed, builder, eventually, faulty_wire, is_revoked, pass, until};
 
 /// A node with the default periods, since time passes in seconds here.
 async fn start(testbed: &Testbed, name: &str, expect: usize, gossip: &Arc<HubGossip>) -> Site {
-    let log_reader = FollowerConfig::default();
+    let log_reader = LogReaderConfig::default();
     testbed
         .without_redis_at(name, expect, Arc::clone(gossip), log_reader)
         .await
@@ -22,7 +22,7 @@ async fn start(testbed: &Testbed, name: &str, expect: usize, gossip: &Arc<HubGos
 /// A cluster of five without Redis, whose seeds name all of them.
 async fn cluster(testbed: &Testbed, expect: usize) -> (Vec<Arc<HubGossip>>, Vec<Site>) {
     let gossips: Vec<_> = (0..5).map(|_| Arc::new(testbed.hub.node())).collect();
-    testbed.hub.name_seeds(gossips.iter().map(|gossip| &**gossip));
+    testbed.hub.set_seeds(gossips.iter().map(|gossip| &**gossip));
     let mut sites = Vec::new();
     for (name, gossip) in ["a", "b", "c", "d", "e"].into_iter().zip(&gossips) {
         sites.push(start(testbed, name, expect, gossip).await);
@@ -61,9 +61,9 @@ async fn start_cut_off(group: &[&str]) {
     }
     for site in &again {
         // It could not learn of the revocation, and its answer says that it is blind.
-        let answer = site.mesh.verifier().answer(&token).await.unwrap();
+        let answer = site.mesh.verifier().verify_detailed(&token).await.unwrap();
         assert_eq!(answer.outcome, Outcome::Blind);
-        let sensitive = site.mesh.verifier().sensitive().answer(&token).await;
+        let sensitive = site.mesh.verifier().sensitive().verify_detailed(&token).await;
         assert!(matches!(sensitive, Err(VerifyError::Blind { .. })));
     }
 
@@ -73,7 +73,7 @@ async fn start_cut_off(group: &[&str]) {
     })
     .await;
     for site in &again {
-        let answer = site.mesh.verifier().answer(&token).await;
+        let answer = site.mesh.verifier().verify_detailed(&token).await;
         assert!(matches!(answer, Err(VerifyError::Revoked(_))), "{answer:?}");
     }
 }
@@ -91,7 +91,7 @@ async fn a_node_at_an_empty_redis_waits_for_a_member() {
     let alone = alone.join(Arc::clone(&other)).start().await.unwrap();
     for _ in 0..20 {
         pass(Duration::from_secs(1)).await;
-        let answer = alone.verifier().answer(&token).await;
+        let answer = alone.verifier().verify_detailed(&token).await;
         assert!(
             matches!(answer, Err(VerifyError::Blind { blind_for: None })),
             "{answer:?}"
@@ -103,7 +103,7 @@ async fn a_node_at_an_empty_redis_waits_for_a_member() {
         );
     }
 
-    testbed.hub.name_seeds([&*a.gossip, &*b.gossip]);
+    testbed.hub.set_seeds([&*a.gossip, &*b.gossip]);
     let told = testbed.site_with("told", |builder, _| {
         builder.existing_cluster(true).join(Arc::clone(&other))
     });

@@ -10,7 +10,7 @@ use authmesh_core::ports::Log as _;
 use authmesh_core::proto::crypto::ScopeKind;
 use authmesh_core::proto::ident::Digest;
 use authmesh_core::{
-    AuthMesh, CommitState, Fault, KeyPolicy, LogoutError, LogoutRules, MarkQuery, RevokeError, Rules, Subject,
+    AuthMesh, CommitState, Fault, KeyPolicy, LogoutError, LogoutRules, RevocationQuery, RevokeError, Rules, Subject,
     VerifyError,
 };
 use authmesh_testkit::Op;
@@ -18,7 +18,7 @@ use serde_json::{Value, json};
 
 use crate::support::{
     START, TestIssuer, Wire, accepted, builder, builder_with, eventually, faulty_wire, is_revoked, join,
-    manual_clock_cluster, policy, poll_once, soon, until,
+    manual_clock_cluster, policy, poll_once, until, with_deadline,
 };
 
 const CLIENT: &str = "web";
@@ -60,7 +60,7 @@ async fn roots(cluster: &Cluster) -> Vec<Digest> {
 
 /// Every revocation as the API shows it: its key, its times and its note.
 fn revocations(mesh: &AuthMesh) -> Vec<Value> {
-    let page = mesh.marks(MarkQuery::default());
+    let page = mesh.revocations(RevocationQuery::default());
     page.marks.iter().map(|revocation| json!(revocation)).collect()
 }
 
@@ -158,7 +158,7 @@ async fn a_replay_before_the_commit_waits_for_it() {
         tokio::spawn(async move { a.back_channel_logout(&token).await.unwrap() })
     };
     wire.faults().clear();
-    let receipt = soon("the commit", waiting).await.unwrap();
+    let receipt = with_deadline("the commit", waiting).await.unwrap();
     // The commit may come just after the 2 s that this caller waits. Then the next one sees it.
     if receipt.state == CommitState::Unconfirmed {
         until("it is committed", || a.stats().outbox == 0).await;
@@ -361,7 +361,7 @@ async fn a_full_table_or_a_shutdown_is_no_verdict_on_a_logout() {
     let cluster = Cluster::new();
     let issuer = TestIssuer::new();
     let a = builder("a", &issuer).logout(issuer.url(), LogoutRules::for_clients([CLIENT]));
-    let a = join(a.mark_cap(1), &cluster).await;
+    let a = join(a.max_revocations(1), &cluster).await;
     let own = logout_token(&issuer, json!({}));
     a.back_channel_logout(&own).await.unwrap();
     let other = logout_token(&issuer, json!({ "sid": "s2" }));

@@ -9,13 +9,13 @@ use std::time::Duration;
 use authmesh_core::clock::ManualClock;
 use authmesh_core::memory::Cluster;
 use authmesh_core::ports::Effect;
-use authmesh_core::{AuthMesh, RevokeError, WriteError, WriteRules};
+use authmesh_core::{AuthMesh, RevokeError, WriteError, WriteOptions};
 use authmesh_testkit::{Action, Call, Fault, Faults};
 use tokio::sync::{Notify, oneshot};
 
 use crate::support::{
-    TestIssuer, Wire, cache, entry, eventually, faulty_wire, manual_clock_cluster, node, node_through, soon, until,
-    until_invalidated,
+    TestIssuer, Wire, cache, entry, eventually, faulty_wire, manual_clock_cluster, node, node_through, until,
+    until_invalidated, with_deadline,
 };
 
 const KEY: &str = "user:1";
@@ -256,7 +256,7 @@ async fn a_failed_or_abandoned_write_invalidates_its_keys() {
         };
         of_caller.write([KEY], write).await
     });
-    soon("it writes", started.1).await.unwrap();
+    with_deadline("it writes", started.1).await.unwrap();
     caller.abort();
     assert!(caller.await.unwrap_err().is_cancelled());
     assert_eq!(scene.source.read(&scene.reader).await, "second");
@@ -286,7 +286,7 @@ async fn a_hold_that_is_lost_during_a_write_is_taken_again() {
     let death = Arc::clone(&scene.death);
     let source = scene.source.clone();
     let reader = scene.reader.clone();
-    let rules = WriteRules::default().hold(Duration::from_secs(1));
+    let rules = WriteOptions::default().hold(Duration::from_secs(1));
     let write = move || async move {
         // The hold goes as in an eviction, which no log reports. Then another node fills the key.
         eventually("the old value is cached in the gap", || async {
@@ -312,7 +312,7 @@ async fn a_hold_that_is_lost_during_a_write_is_taken_again() {
 #[tokio::test]
 async fn a_lingering_hold_keeps_out_values_of_a_lagging_replica() {
     let scene = Scene::new().await;
-    let rules = WriteRules::default().linger(Duration::from_secs(5));
+    let rules = WriteOptions::default().linger(Duration::from_secs(5));
     // The write is done, but the replica that loaders read does not have it yet.
     let users = cache(&scene.writer);
     let written = users.write_with(rules, [KEY], || async {}).await.unwrap();
@@ -360,7 +360,7 @@ async fn shutdown_waits_for_the_last_invalidation_of_a_write() {
         source.set("new");
     };
     let writing = tokio::spawn(async move { users.write([KEY], write).await });
-    soon("it writes", begun).await.unwrap();
+    with_deadline("it writes", begun).await.unwrap();
     scene.writer.shutdown().await;
     let written = writing.await.unwrap().unwrap();
     assert!(written.held && written.committed);

@@ -73,7 +73,10 @@ async fn an_unknown_kid_during_an_outage_is_no_verdict() {
     for _ in 0..5 {
         assert!(could_not_ask(mesh.verifier().verify(&unknown).await));
         // The known key keeps working, from memory and in fresh checks.
-        assert_eq!(mesh.verifier().answer(&known).await.unwrap().outcome, Outcome::Hit);
+        assert_eq!(
+            mesh.verifier().verify_detailed(&known).await.unwrap().outcome,
+            Outcome::Hit
+        );
         mesh.verifier().max_age(Duration::ZERO).verify(&known).await.unwrap();
         clock.advance(Duration::from_millis(300));
         until("coherent again", || mesh.health().coherent).await;

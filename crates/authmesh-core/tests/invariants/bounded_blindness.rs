@@ -26,13 +26,16 @@ async fn after_its_lease_a_cut_off_node_obeys_its_route() {
     let token = issuer.token_with(json!({}));
     serve.verify(&token).await.unwrap();
 
-    cluster.set_up(false);
+    cluster.set_available(false);
     clock.advance(LEASE - Duration::from_millis(1));
     for verifier in [&serve, &deny] {
-        let answer = verifier.answer(&token).await.unwrap();
+        let answer = verifier.verify_detailed(&token).await.unwrap();
         assert_eq!((answer.outcome, answer.blind_for), (Outcome::Hit, None));
     }
-    assert_eq!(fresh_deny.answer(&token).await.unwrap().outcome, Outcome::Verified);
+    assert_eq!(
+        fresh_deny.verify_detailed(&token).await.unwrap().outcome,
+        Outcome::Verified
+    );
     assert!(mesh.health().coherent);
 
     clock.advance(Duration::from_millis(1));
@@ -41,11 +44,11 @@ async fn after_its_lease_a_cut_off_node_obeys_its_route() {
         clock.advance(since);
         let blind = VerifyError::Blind { blind_for: Some(since) };
         for verifier in [&serve, &fresh] {
-            let answer = verifier.answer(&token).await.unwrap();
+            let answer = verifier.verify_detailed(&token).await.unwrap();
             assert_eq!((answer.outcome, answer.blind_for), (Outcome::Blind, Some(since)));
         }
         for verifier in [&deny, &fresh_deny, &mesh.verifier().sensitive()] {
-            assert_eq!(verifier.answer(&token).await.unwrap_err(), blind);
+            assert_eq!(verifier.verify_detailed(&token).await.unwrap_err(), blind);
         }
     }
 
@@ -54,7 +57,7 @@ async fn after_its_lease_a_cut_off_node_obeys_its_route() {
         blind_for: Some(AT_MOST + Duration::from_millis(1)),
     };
     for verifier in [&serve, &fresh, &deny, &fresh_deny] {
-        assert_eq!(verifier.answer(&token).await.unwrap_err(), blind);
+        assert_eq!(verifier.verify_detailed(&token).await.unwrap_err(), blind);
     }
     assert!(mesh.is_ready(), "a node that has loaded its revocations stays ready");
 }
@@ -64,7 +67,7 @@ async fn after_its_lease_a_cut_off_node_obeys_its_route() {
 async fn a_node_does_not_serve_before_the_revocations_are_loaded() {
     let cluster = Cluster::new();
     let issuer = TestIssuer::new();
-    cluster.set_up(false);
+    cluster.set_available(false);
     let mesh = node("a", &cluster, &issuer).await;
     let token = issuer.token_with(json!({}));
     let verifiers = [
@@ -81,10 +84,10 @@ async fn a_node_does_not_serve_before_the_revocations_are_loaded() {
     }
     assert!(!mesh.is_ready());
 
-    cluster.set_up(true);
+    cluster.set_available(true);
     until("the node has recovered", || mesh.health().coherent).await;
     for verifier in &verifiers {
-        assert_eq!(verifier.answer(&token).await.unwrap().blind_for, None);
+        assert_eq!(verifier.verify_detailed(&token).await.unwrap().blind_for, None);
     }
     assert!(mesh.is_ready());
 }
@@ -93,11 +96,11 @@ async fn a_node_does_not_serve_before_the_revocations_are_loaded() {
 async fn a_blind_node_recovers_by_itself() {
     let (clock, cluster, issuer, mesh) = manual_clock_node().await;
     let token = accepted_token(&mesh, &issuer).await;
-    cluster.set_up(false);
+    cluster.set_available(false);
     clock.advance(Duration::from_secs(20));
     assert!(mesh.verifier().sensitive().verify(&token).await.is_err());
 
-    cluster.set_up(true);
+    cluster.set_available(true);
     eventually("the node has recovered", || async {
         clock.advance(Duration::from_millis(20));
         mesh.verifier().sensitive().verify(&token).await.is_ok()
@@ -123,7 +126,10 @@ async fn a_node_catches_up_before_it_is_coherent_again() {
     all_accepted(&b, &tokens).await;
     clock.advance(LEASE);
     for token in &tokens {
-        assert_eq!(b.verifier().answer(token).await.unwrap().outcome, Outcome::Blind);
+        assert_eq!(
+            b.verifier().verify_detailed(token).await.unwrap().outcome,
+            Outcome::Blind
+        );
     }
 
     wire.faults().clear();
@@ -131,7 +137,7 @@ async fn a_node_catches_up_before_it_is_coherent_again() {
         clock.advance(Duration::from_millis(20));
         let mut all = true;
         for token in &tokens {
-            match b.verifier().answer(token).await {
+            match b.verifier().verify_detailed(token).await {
                 Ok(answer) => {
                     assert!(answer.blind_for.is_some(), "revoked long ago, but served as coherent");
                     all = false;
@@ -152,6 +158,6 @@ async fn a_node_without_a_cluster_is_always_coherent() {
     let mesh = builder("alone", &issuer).start().await.unwrap();
     let token = issuer.token_with(json!({"exp": issuer.now() + 7200}));
     clock.advance(Duration::from_secs(3600));
-    let answer = mesh.verifier().sensitive().answer(&token).await.unwrap();
+    let answer = mesh.verifier().sensitive().verify_detailed(&token).await.unwrap();
     assert_eq!(answer.blind_for, None);
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use authmesh_core::memory::Cluster;
 use authmesh_core::{Client, Level, Policy, RevokeError, SigningKey, Subject, Target, VerifyError, WholeIssuer};
-use authmesh_testkit::{Op, soon};
+use authmesh_testkit::{Op, with_deadline};
 use serde_json::json;
 
 use crate::support::{
@@ -19,7 +19,7 @@ async fn at_the_cap_revoking_fails_and_no_revocation_is_evicted() {
     const CAP: usize = 10;
     let cluster = Cluster::new();
     let issuer = TestIssuer::new();
-    let mesh = join(builder("a", &issuer).mark_cap(CAP), &cluster).await;
+    let mesh = join(builder("a", &issuer).max_revocations(CAP), &cluster).await;
     let user = |n: usize| Subject::new(issuer.url(), format!("user-{n}"));
     for n in 0..CAP {
         mesh.revoke(user(n)).await.unwrap();
@@ -43,7 +43,7 @@ async fn at_the_cap_revoking_fails_and_no_revocation_is_evicted() {
 #[tokio::test]
 async fn a_full_table_has_room_for_clients_keys_and_issuers() {
     let issuer = TestIssuer::new();
-    let mesh = join(builder("a", &issuer).mark_cap(1), &Cluster::new()).await;
+    let mesh = join(builder("a", &issuer).max_revocations(1), &Cluster::new()).await;
     mesh.revoke(Subject::new(issuer.url(), "ann")).await.unwrap();
     let targets: [Target; 3] = [
         Client::new(issuer.url(), "shop").into(),
@@ -69,7 +69,7 @@ async fn concurrent_revocations_cannot_exceed_the_cap() {
     let clock = HookedClock::new();
     let cluster = Cluster::new();
     let issuer = TestIssuer::at(Arc::clone(&clock) as _);
-    let mesh = join(builder("a", &issuer).mark_cap(1), &cluster).await;
+    let mesh = join(builder("a", &issuer).max_revocations(1), &cluster).await;
     let (ended, second) = std::sync::mpsc::channel();
     let other = mesh.clone();
     let bob = Subject::new(issuer.url(), "bob");
@@ -149,7 +149,9 @@ async fn statistics_do_not_block_revocations() {
     });
     for list in 0..20 {
         let users = (0..500).map(|user| Subject::new(issuer.url(), format!("{list}-{user}")));
-        soon("a list", mesh.revoke_all(users).into_future()).await.unwrap();
+        with_deadline("a list", mesh.revoke_all(users).into_future())
+            .await
+            .unwrap();
     }
     ended.store(true, Ordering::Relaxed);
     readers.into_iter().for_each(|reader| reader.join().unwrap());
@@ -194,7 +196,7 @@ async fn clearing_frees_the_memory_of_all_nodes() {
 async fn a_temporary_limit_for_the_age_of_verdicts_ends() {
     let (clock, _, issuer, mesh) = manual_clock_node().await;
     let token = issuer.token("alice");
-    let level = async || mesh.verifier().answer(&token).await.unwrap().level;
+    let level = async || mesh.verifier().verify_detailed(&token).await.unwrap().level;
     let wait = async |seconds| {
         clock.advance(Duration::from_secs(seconds));
         tokio::time::sleep(Duration::from_secs(seconds)).await;

@@ -3,7 +3,7 @@
 use std::cell::Cell;
 
 use authmesh_core::memory::Cluster;
-use authmesh_core::{AuthMesh, RevocationOrder, RevokeError, Subject};
+use authmesh_core::{AuthMesh, RevocationRequest, RevokeError, Subject};
 use authmesh_testkit::Op;
 use tokio::time::Instant;
 
@@ -73,10 +73,10 @@ async fn bulk_keeps_to_the_requested_rate() {
 async fn refused_targets_are_named_and_the_others_go_on() {
     let (_, issuer, mesh) = one_node().await;
     let elsewhere = Subject::new("https://elsewhere.test", "bob");
-    let orders: Vec<RevocationOrder> = users(&issuer, 70)
+    let orders: Vec<RevocationRequest> = users(&issuer, 70)
         .chain([elsewhere])
         .chain(users(&issuer, 80).skip(70))
-        .map(RevocationOrder::from)
+        .map(RevocationRequest::from)
         .collect();
     let mut bulk = mesh.revoke_bulk(orders);
     let mut refused = Vec::new();
@@ -96,7 +96,7 @@ async fn refused_targets_are_named_and_the_others_go_on() {
 async fn a_full_table_stops_bulk_and_keeps_what_was_done() {
     let cluster = Cluster::new();
     let issuer = TestIssuer::new();
-    let mesh: AuthMesh = join(builder("a", &issuer).mark_cap(100), &cluster).await;
+    let mesh: AuthMesh = join(builder("a", &issuer).max_revocations(100), &cluster).await;
     assert_eq!(mesh.stats().mark_cap, 100);
     let full = mesh.revoke_bulk(users(&issuer, 1000)).await.unwrap_err();
     assert_eq!(full.error, RevokeError::Full { cap: 100 });

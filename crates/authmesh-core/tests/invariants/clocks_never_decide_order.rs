@@ -154,12 +154,12 @@ async fn not_before_is_in_the_time_of_the_issuer() {
     let bob = stolen("bob");
     accepted.verifier().verify(&alice).await.unwrap();
     // This node has never seen a token of the issuer, only the `Date` of its responses.
-    issuer.published().date(Some(START + 40));
+    issuer.jwks_endpoint().date(Some(START + 40));
     let dated = start().await;
     dated.refresh_keys(issuer.url()).await.unwrap().unwrap();
 
     clock.advance(Duration::from_secs(30));
-    issuer.published().date(Some(START + 70));
+    issuer.jwks_endpoint().date(Some(START + 70));
     let receipt = accepted.revoke(Subject::new(issuer.url(), "alice")).await.unwrap();
     assert_eq!(receipt.not_before, Some(START + 40));
     assert!(is_revoked(&accepted, &alice).await);
@@ -198,7 +198,7 @@ async fn a_slow_clock_spares_no_token_from_a_revocation() {
 async fn two_clocks_correct_a_third_for_a_revocation() {
     for by in [301, 2 * HOUR, 3 * 24 * HOUR] {
         let (issuer, _, [a, b]) = two_clocks(START - by).await;
-        issuer.published().date(Some(START));
+        issuer.jwks_endpoint().date(Some(START));
         a.refresh_keys(issuer.url()).await.unwrap().unwrap();
         until_known_behind(&a, by).await;
         let token = long_lived(&issuer);
@@ -224,7 +224,10 @@ async fn a_revocation_covers_the_second_in_which_it_is_made() {
         let token = issuer.token_with(json!({"iat": iat}));
         assert_eq!(is_revoked(&mesh, &token).await, covered, "iat {iat}");
         if !covered {
-            assert_eq!(mesh.verifier().answer(&token).await.unwrap().outcome, Outcome::Hit);
+            assert_eq!(
+                mesh.verifier().verify_detailed(&token).await.unwrap().outcome,
+                Outcome::Hit
+            );
         }
     }
 }

@@ -25,7 +25,7 @@ async fn gossip_keeps_nodes_coherent_without_redis() {
         site.mesh.verifier().verify(&token).await.unwrap();
     }
 
-    testbed.cluster.set_up(false);
+    testbed.cluster.set_available(false);
     for _ in 0..40 {
         pass(LEASE / 4).await;
         for site in &sites {
@@ -162,7 +162,7 @@ async fn a_joiner_holds_no_lease_before_every_member_knows_it() {
 #[tokio::test(start_paused = true)]
 async fn a_forgotten_member_is_blind_until_it_restarts() {
     let (testbed, [a, b, c]) = Testbed::with_sites().await;
-    testbed.cluster.set_up(false);
+    testbed.cluster.set_available(false);
     testbed.split(&[&a, &b], &[&c], true);
     pass(PAST_LEASE).await;
     // `c` may have revocations that they lack.
@@ -177,7 +177,7 @@ async fn a_forgotten_member_is_blind_until_it_restarts() {
     })
     .await;
 
-    testbed.cluster.set_up(true);
+    testbed.cluster.set_available(true);
     testbed.split(&[&a, &b], &[&c], false);
     until("c learns that it was forgotten", || {
         c.mesh.health().gossip.unwrap().forgotten
@@ -266,7 +266,7 @@ async fn the_default_name_is_not_unique() {
 #[tokio::test(start_paused = true)]
 async fn no_node_waits_for_one_that_has_shut_down() {
     let (testbed, [a, b, c]) = Testbed::with_sites().await;
-    testbed.cluster.set_up(false);
+    testbed.cluster.set_available(false);
     pass(PAST_LEASE).await;
     c.mesh.shutdown().await;
     for _ in 0..20 {

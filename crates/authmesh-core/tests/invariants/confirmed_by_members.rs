@@ -78,7 +78,7 @@ async fn an_unregistered_node_cannot_confirm_by_redis_alone() {
     let only_members_fail = |builder: Builder, wire: &Arc<Wire>| {
         let log = Arc::clone(&cluster);
         let bus = Arc::clone(&cluster);
-        builder.join_through(log, bus, cluster, Arc::clone(wire) as _)
+        builder.join_with_adapters(log, bus, cluster, Arc::clone(wire) as _)
     };
     let a = testbed.site_with("a", only_members_fail).await;
     let b = testbed.site("b").await;
@@ -108,10 +108,14 @@ async fn no_statement_is_made_that_a_member_does_not_know() {
     const REVOCATION: u16 = 2;
     const NEW: u16 = 5;
     let (testbed, [a, _b]) = Testbed::with_sites().await;
-    assert!(a.mesh.may_send(KEY_INVALIDATION) && a.mesh.may_send(REVOCATION) && !a.mesh.may_send(NEW));
+    assert!(
+        a.mesh.cluster_supports(KEY_INVALIDATION)
+            && a.mesh.cluster_supports(REVOCATION)
+            && !a.mesh.cluster_supports(NEW)
+    );
 
     testbed.announce_old_member(&a, "0.0.9", vec![KEY_INVALIDATION]).await;
-    assert!(a.mesh.may_send(KEY_INVALIDATION) && !a.mesh.may_send(REVOCATION));
+    assert!(a.mesh.cluster_supports(KEY_INVALIDATION) && !a.mesh.cluster_supports(REVOCATION));
     let refused = a.mesh.revoke(Subject::new(testbed.issuer.url(), "alice")).await;
     assert_eq!(refused.unwrap_err(), RevokeError::UnknownKind { kind: REVOCATION });
     assert_eq!(a.mesh.stats().marks, 0, "nothing was revoked");
@@ -119,7 +123,7 @@ async fn no_statement_is_made_that_a_member_does_not_know() {
     pass(Duration::from_secs(40)).await;
     a.mesh.members().await.unwrap();
     assert!(
-        a.mesh.may_send(REVOCATION),
+        a.mesh.cluster_supports(REVOCATION),
         "its record no longer changes, so it is not live"
     );
 }

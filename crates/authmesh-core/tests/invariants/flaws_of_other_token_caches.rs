@@ -20,7 +20,7 @@ const MANY: usize = 6_000;
 
 async fn hit(mesh: &AuthMesh, token: &str) {
     eventually("the token is in memory", || async {
-        mesh.verifier().answer(token).await.unwrap().outcome == Outcome::Hit
+        mesh.verifier().verify_detailed(token).await.unwrap().outcome == Outcome::Hit
     })
     .await;
 }
@@ -49,7 +49,7 @@ async fn a_hit_counts_only_for_its_own_policy() {
     }
     // The same rules, given a second time, are the same policy.
     let same = under(issuer.rules());
-    assert_eq!(same.answer(&token).await.unwrap().outcome, Outcome::Hit);
+    assert_eq!(same.verify_detailed(&token).await.unwrap().outcome, Outcome::Hit);
 }
 
 /// With a cache key that is made of claims, two tokens could share an entry.
@@ -153,7 +153,7 @@ async fn the_policy_and_not_the_token_chooses_the_algorithm() {
     let issuer = TestIssuer::new();
     let mut keys: Value = serde_json::from_slice(&issuer.document()).unwrap();
     assert!(keys["keys"][0].as_object_mut().unwrap().remove("alg").is_some());
-    issuer.published().set(keys.to_string());
+    issuer.jwks_endpoint().set(keys.to_string());
     let mesh = node("a", &cluster, &issuer).await;
     let token = accepted_token(&mesh, &issuer).await;
 

@@ -3,15 +3,15 @@
 use std::time::Duration;
 
 use authmesh_core::clock::ManualClock;
-use authmesh_core::{MarkQuery, RevocationOrder, Subject};
+use authmesh_core::{RevocationQuery, RevocationRequest, Subject};
 use serde_json::json;
 
 use crate::support::{TestIssuer, accepted, manual_clock_cluster, manual_clock_node, node, until_revoked};
 
 const DELAY: Duration = Duration::from_secs(60);
 
-fn order(issuer: &TestIssuer) -> RevocationOrder {
-    let order = RevocationOrder::new(Subject::new(issuer.url(), "alice"));
+fn order(issuer: &TestIssuer) -> RevocationRequest {
+    let order = RevocationRequest::new(Subject::new(issuer.url(), "alice"));
     order.why("laptop stolen").repeat_after(DELAY)
 }
 
@@ -37,7 +37,10 @@ async fn another_node_repeats_the_revocation_with_its_exception() {
     clock.advance(DELAY);
     until_revoked(&b, &refreshed).await;
     accepted(&b, &kept).await;
-    for revocations in [b.marks(MarkQuery::default()).marks, b.newest_marks(10)] {
+    for revocations in [
+        b.revocations(RevocationQuery::default()).marks,
+        b.newest_revocations(10),
+    ] {
         let reasons: Vec<_> = revocations.iter().map(|revocation| &*revocation.why).collect();
         assert_eq!(reasons, ["laptop stolen"], "reminders are not listed");
     }

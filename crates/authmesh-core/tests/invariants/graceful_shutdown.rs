@@ -7,7 +7,7 @@ use authmesh_testkit::Op;
 
 use crate::support::{
     accepted_token, cache, held_load, is_revoked, manual_clock_node, node, node_with_faulty_wire, one_node, poll_once,
-    soon, until,
+    until, with_deadline,
 };
 
 #[tokio::test]
@@ -19,7 +19,7 @@ async fn shutdown_commits_pending_statements_and_takes_no_more() {
     let commits = wire.faults().on(Op::Commit).hang();
     let revoking = a.revoke(Subject::new(issuer.url(), "bob"));
     assert!(poll_once(revoking).await.is_none());
-    commits.holds(1).await;
+    commits.wait_for_held(1).await;
 
     let mut ending = std::pin::pin!(a.shutdown());
     assert_eq!(
@@ -28,7 +28,7 @@ async fn shutdown_commits_pending_statements_and_takes_no_more() {
         "the statement is not committed yet"
     );
     commits.lift();
-    soon("the shutdown", ending).await;
+    with_deadline("the shutdown", ending).await;
     let left = tokio::runtime::Handle::current().metrics().num_alive_tasks();
     assert!(tasks > 0 && left == 0, "{left} tasks are left of {tasks}");
 
@@ -54,9 +54,17 @@ async fn shutdown_commits_pending_statements_and_takes_no_more() {
 async fn after_shutdown_l1_serves_until_the_lease_expires() {
     let (clock, _, issuer, a) = manual_clock_node().await;
     let token = accepted_token(&a, &issuer).await;
-    soon("the shutdown", a.shutdown()).await;
+    with_deadline("the shutdown", a.shutdown()).await;
     clock.advance(Duration::from_millis(2999));
-    assert_eq!(a.verifier().sensitive().answer(&token).await.unwrap().blind_for, None);
+    assert_eq!(
+        a.verifier()
+            .sensitive()
+            .verify_detailed(&token)
+            .await
+            .unwrap()
+            .blind_for,
+        None
+    );
     clock.advance(Duration::from_millis(1));
     let blind = a.verifier().sensitive().verify(&token).await;
     assert!(matches!(blind, Err(VerifyError::Blind { .. })));
@@ -74,8 +82,8 @@ async fn shutdown_does_not_wait_for_ever() {
     let revoking = a.revoke(Subject::new(issuer.url(), "bob"));
     assert!(poll_once(revoking).await.is_none());
 
-    soon("the shutdown", a.shutdown()).await;
-    let loaded = soon("the caller of the loader", hanging).await.unwrap();
+    with_deadline("the shutdown", a.shutdown()).await;
+    let loaded = with_deadline("the caller of the loader", hanging).await.unwrap();
     assert_eq!(loaded.unwrap_err(), CacheError::NoAnswer);
     until("the tasks are gone", || {
         tokio::runtime::Handle::current().metrics().num_alive_tasks() == 0

@@ -3,21 +3,21 @@
 use std::time::Duration;
 
 use authmesh_core::proto::crypto::ScopeKind;
-use authmesh_core::{Ended, Kept, Outcome, Rules, Subject, Verifier, VerifyError, WhenBlind};
+use authmesh_core::{EndReason, Outcome, RetainedVerification, Rules, Subject, Verifier, VerifyError, WhenBlind};
 use serde_json::json;
 
 use crate::support::{
     TestIssuer, advance_until_coherent, builder, manual_clock, manual_clock_node, one_node, policy, two_nodes, until,
 };
 
-async fn kept(verifier: &Verifier, token: &str) -> Kept {
-    verifier.keep(token, verifier.answer(token).await.unwrap())
+async fn kept(verifier: &Verifier, token: &str) -> RetainedVerification {
+    verifier.keep(token, verifier.verify_detailed(token).await.unwrap())
 }
 
 /// What both ways of using a kept answer return now. They have to agree.
-fn revalidate(verifier: &Verifier, token: &str, kept: &Kept) -> Result<Outcome, VerifyError> {
+fn revalidate(verifier: &Verifier, token: &str, kept: &RetainedVerification) -> Result<Outcome, VerifyError> {
     let recalled = verifier.recall(token, kept).unwrap().map(|answer| answer.outcome);
-    assert_eq!(kept.judge().map(|answer| answer.outcome), recalled);
+    assert_eq!(kept.check_again().map(|answer| answer.outcome), recalled);
     recalled
 }
 
@@ -37,11 +37,11 @@ async fn a_revocation_invalidates_a_kept_answer() {
     assert_eq!(revalidate(&verifier, &alice, &of_alice), Err(revoked));
     assert_eq!(a.stats().counts.revoked, refused + 1, "it is counted");
     assert_eq!(revalidate(&verifier, &bob, &of_bob), Ok(Outcome::Verified));
-    let answer = of_bob.judge().unwrap();
-    assert_eq!(answer.ended_now(), None);
+    let answer = of_bob.check_again().unwrap();
+    assert_eq!(answer.end_reason(), None);
     b.revoke(Subject::new(issuer.url(), "bob")).await.unwrap();
     until("a has the second revocation", || a.stats().marks == 2).await;
-    assert_eq!(answer.ended_now(), Some(Ended::Revoked(ScopeKind::Subject)));
+    assert_eq!(answer.end_reason(), Some(EndReason::Revoked(ScopeKind::Subject)));
 }
 
 #[tokio::test]
@@ -53,10 +53,10 @@ async fn a_kept_answer_expires_with_its_token() {
     let verifier = mesh.verifier();
     let of_alice = kept(&verifier, &token).await;
     clock.advance(Duration::from_secs(100));
-    assert_eq!(of_alice.judge().unwrap().age, Duration::from_secs(100));
+    assert_eq!(of_alice.check_again().unwrap().age, Duration::from_secs(100));
     clock.advance(Duration::from_secs(530));
     let ago = Duration::from_secs(30);
-    assert_eq!(of_alice.judge().unwrap_err(), VerifyError::Expired { ago });
+    assert_eq!(of_alice.check_again().unwrap_err(), VerifyError::Expired { ago });
     assert!(verifier.recall(&token, &of_alice).is_none(), "too old to be used again");
 }
 
@@ -79,11 +79,11 @@ async fn a_blind_node_applies_the_rule_of_the_current_caller() {
     let serve = mesh.verifier().when_blind(WhenBlind::Serve { at_most });
     let token = issuer.token_with(json!({}));
     let of_alice = kept(&serve, &token).await;
-    cluster.set_up(false);
+    cluster.set_available(false);
     clock.advance(Duration::from_secs(3));
     for since in [Duration::ZERO, at_most] {
         clock.advance(since);
-        let answer = of_alice.judge().unwrap();
+        let answer = of_alice.check_again().unwrap();
         assert_eq!((answer.outcome, answer.blind_for), (Outcome::Blind, Some(since)));
         let strict = mesh.verifier().sensitive().recall(&token, &of_alice).unwrap();
         assert_eq!(strict.unwrap_err(), VerifyError::Blind { blind_for: Some(since) });
@@ -93,7 +93,7 @@ async fn a_blind_node_applies_the_rule_of_the_current_caller() {
         revalidate(&serve, &token, &of_alice),
         Err(VerifyError::Blind { .. })
     ));
-    cluster.set_up(true);
+    cluster.set_available(true);
     advance_until_coherent(&mesh, &clock, Duration::from_millis(20)).await;
     assert_eq!(revalidate(&serve, &token, &of_alice), Ok(Outcome::Verified));
 }

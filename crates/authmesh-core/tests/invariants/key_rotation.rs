@@ -7,7 +7,7 @@ use authmesh_core::memory::Cluster;
 use authmesh_core::ports::Log as _;
 use authmesh_core::proto::crypto::{Kind, key_of};
 use authmesh_core::proto::ident::ChannelId;
-use authmesh_core::{AuthMesh, FollowerConfig, KeyRing, Subject};
+use authmesh_core::{AuthMesh, KeyRing, LogReaderConfig, Subject};
 use authmesh_testkit::Op;
 use serde_json::json;
 
@@ -141,7 +141,7 @@ async fn latency_does_not_drag_out_a_rotation() {
     let cluster = Cluster::new();
     let issuer = TestIssuer::new();
     let wire = faulty_wire(&cluster);
-    let with_real_periods = builder("a", &issuer).follower(FollowerConfig::default());
+    let with_real_periods = builder("a", &issuer).log_reader(LogReaderConfig::default());
     let a = with_real_periods
         .join(std::sync::Arc::clone(&wire))
         .start()

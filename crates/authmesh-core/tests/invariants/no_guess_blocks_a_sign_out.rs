@@ -41,7 +41,7 @@ async fn every_way_to_revoke_covers_all_spellings() {
     ] {
         assert!(is_revoked(&mesh, &issuer.token_with(claims.clone())).await, "{claims}");
     }
-    assert_eq!(mesh.explain_marks(Subject::new(url, "a%7C1")).await.unwrap().len(), 2);
+    assert_eq!(mesh.revocations_for(Subject::new(url, "a%7C1")).await.unwrap().len(), 2);
 }
 
 #[tokio::test]

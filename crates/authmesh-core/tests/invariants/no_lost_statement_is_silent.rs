@@ -11,7 +11,7 @@ use serde_json::json;
 
 use crate::support::{
     SPACE, TestIssuer, accepted, accepted_token, cache, entry, eventually, faulty_wire, is_revoked, load, node,
-    node_through, one_node, soon, subject, two_nodes, until, until_cached, until_invalidated,
+    node_through, one_node, subject, two_nodes, until, until_cached, until_invalidated, with_deadline,
 };
 
 fn user(n: usize) -> String {
@@ -159,7 +159,7 @@ async fn a_lost_invalidation_is_found_though_the_log_has_grown() {
         a.stats().counts.adoptions > 0 && b.stats().counts.adoptions > 0
     })
     .await;
-    let committed = soon("the statement that was made meanwhile is committed", removed);
+    let committed = with_deadline("the statement that was made meanwhile is committed", removed);
     committed.await.unwrap();
 }
 
@@ -241,12 +241,12 @@ async fn a_statement_skipped_by_a_reload_is_still_confirmed() {
     let url = issuer.url().to_owned();
     let revoked = tokio::spawn(async move { revoking.revoke(Subject::new(url, "alice")).await.unwrap().state });
     let removed = tokio::spawn(async move { removing.remove("key").await.unwrap() });
-    commits.holds(2).await;
+    commits.wait_for_held(2).await;
     let loads = wire.faults().on(Op::Load).hang();
     cluster.wipe();
     // Each channel has begun its reload, or waits for its turn.
     until("every channel is being reloaded", || a.stats().counts.lost_writes == 64).await;
-    loads.holds(1).await;
+    loads.wait_for_held(1).await;
     commits.lift();
     eventually("the log has both", || async {
         let heads = authmesh_core::ports::Log::heads(&cluster).await.unwrap();
@@ -255,8 +255,11 @@ async fn a_statement_skipped_by_a_reload_is_still_confirmed() {
     .await;
     loads.lift();
 
-    assert_eq!(soon("the revocation", revoked).await.unwrap(), CommitState::Committed);
-    assert!(soon("the drop", removed).await.unwrap());
+    assert_eq!(
+        with_deadline("the revocation", revoked).await.unwrap(),
+        CommitState::Committed
+    );
+    assert!(with_deadline("the drop", removed).await.unwrap());
     assert_eq!(a.stats().outbox, 0);
     // The key can be shared through L2 again.
     load(&a, "key", "new").await;

@@ -5,12 +5,12 @@ use std::future::Future as _;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::{Context, Poll, Waker};
 
-use authmesh_core::{AuthMesh, Cache, Load, Namespace};
+use authmesh_core::{AuthMesh, Cache, CacheValue, Namespace};
 use authmesh_testkit::Op;
 
 use crate::support::{
-    HeldLoad, cache, eventually, held_load, node, node_with_faulty_wire, one_node, poll_once, soon, two_nodes,
-    until_applied_more,
+    HeldLoad, cache, eventually, held_load, node, node_with_faulty_wire, one_node, poll_once, two_nodes,
+    until_applied_more, with_deadline,
 };
 
 const KEY: &str = "user:1";
@@ -36,9 +36,9 @@ impl Statement {
     }
 }
 
-fn value(text: &str) -> Load<String> {
+fn value(text: &str) -> CacheValue<String> {
     // Only the loader knows the tag.
-    Load::new(text.to_owned()).tag(TAG)
+    CacheValue::new(text.to_owned()).tag(TAG)
 }
 
 async fn read(cache: &Cache<String>) -> String {
@@ -78,14 +78,14 @@ async fn overlapped(statement: Statement, elsewhere: bool) {
     assert_eq!(poll_once(late.as_mut()).await, None, "{case}: there is no value yet");
     held.release();
     // A caller from before the statement may get the old value.
-    assert_eq!(soon("the early caller", early).await.unwrap(), "old", "{case}");
-    assert_eq!(soon("the late caller", late).await, "new", "{case}");
+    assert_eq!(with_deadline("the early caller", early).await.unwrap(), "old", "{case}");
+    assert_eq!(with_deadline("the late caller", late).await, "new", "{case}");
 
-    assert_eq!(soon("the next caller", read(&on_a)).await, "new", "{case}");
+    assert_eq!(with_deadline("the next caller", read(&on_a)).await, "new", "{case}");
     let c = node("c", &cluster, &issuer).await;
     for mesh in [&a, &b, &c] {
         assert!(!has_old(&cache(mesh)).await, "{case}");
-        assert_eq!(soon("every node", read(&cache(mesh))).await, "new", "{case}");
+        assert_eq!(with_deadline("every node", read(&cache(mesh))).await, "new", "{case}");
     }
 }
 
@@ -107,7 +107,7 @@ async fn a_fill_that_ends_late_leaves_nothing_behind() {
         statement.make(&cache(&b)).await;
         until_applied_more(&a, 0).await;
         held.release();
-        assert_eq!(soon("the early caller", early).await.unwrap(), "old");
+        assert_eq!(with_deadline("the early caller", early).await.unwrap(), "old");
 
         // Shutdown waits for the fill's background write to L2.
         a.shutdown().await;
@@ -125,9 +125,9 @@ async fn a_caller_after_an_invalidation_does_not_join_an_earlier_load() {
     let on_a = cache(&a);
     let (early, held) = held_read(&on_a).await;
     Statement::Remove.make(&on_a).await;
-    assert_eq!(soon("the late caller", read(&on_a)).await, "new");
+    assert_eq!(with_deadline("the late caller", read(&on_a)).await, "new");
     held.release();
-    assert_eq!(soon("the early caller", early).await.unwrap(), "old");
+    assert_eq!(with_deadline("the early caller", early).await.unwrap(), "old");
     // The early load ended last and replaced nothing.
     assert_eq!(read(&on_a).await, "new");
 }
@@ -144,7 +144,7 @@ async fn l2_is_a_miss_while_an_invalidation_is_not_committed() {
         let invalidating = cache(&a);
         assert!(has_old(&cache_a).await, "L2 has it");
         let committed = tokio::spawn(async move { statement.make(&invalidating).await });
-        commits.holds(1).await;
+        commits.wait_for_held(1).await;
         if statement != Statement::Remove {
             // Meanwhile another node makes an older statement of the same kind, and L2 gets a value that is newer than
             // it.
@@ -158,7 +158,7 @@ async fn l2_is_a_miss_while_an_invalidation_is_not_committed() {
         assert_eq!(cache_a.get(KEY).await, None, "the drop applies here at once");
         assert_eq!(read(&cache_a).await, "new");
         commits.lift();
-        soon("it is committed", committed).await.unwrap();
+        with_deadline("it is committed", committed).await.unwrap();
         assert!(!has_old(&cache_a).await);
         cache(&b).remove(KEY).await.unwrap();
     }
@@ -188,9 +188,9 @@ async fn an_invalidation_deletes_the_lock_of_a_fill() {
     // It holds the lock now, so it did not wait for the first fill.
     second.started().await;
     first.release();
-    assert_eq!(soon("the early caller", early).await.unwrap(), "old");
+    assert_eq!(with_deadline("the early caller", early).await.unwrap(), "old");
     second.release();
-    assert_eq!(soon("the late caller", late).await.unwrap(), "newer");
+    assert_eq!(with_deadline("the late caller", late).await.unwrap(), "newer");
 
     let c = node("c", &cluster, &issuer).await;
     eventually("the newer value is shared", || async {
@@ -213,10 +213,10 @@ async fn l2_read_is_a_miss_if_invalidated_during_the_read() {
         let on_a = on_a.clone();
         async move { on_a.remove(KEY).await }
     });
-    soon("the drop is being committed", commits.holds(1)).await;
+    with_deadline("the drop is being committed", commits.wait_for_held(1)).await;
     let answers = wire.faults().on(Op::ReadValue).hang_answer();
     let reading = tokio::spawn(async move { on_a.get(KEY).await });
-    let held = answers.holds(1);
+    let held = answers.wait_for_held(1);
     let asked = async {
         while !reading.is_finished() {
             tokio::task::yield_now().await;
@@ -225,12 +225,15 @@ async fn l2_read_is_a_miss_if_invalidated_during_the_read() {
     // The caller may also answer without asking L2.
     tokio::select! {
         () = held => {}
-        () = soon("the caller has its answer", asked) => {}
+        () = with_deadline("the caller has its answer", asked) => {}
     }
     commits.lift();
-    assert_eq!(soon("the drop is committed", removing).await.unwrap(), Ok(true));
+    assert_eq!(
+        with_deadline("the drop is committed", removing).await.unwrap(),
+        Ok(true)
+    );
     answers.lift();
-    assert_eq!(soon("the caller", reading).await.unwrap(), None);
+    assert_eq!(with_deadline("the caller", reading).await.unwrap(), None);
 }
 
 /// Threads read one key from their thread caches while its value is invalidated, by key, tag or namespace, and loaded
@@ -255,7 +258,7 @@ async fn no_thread_cache_serves_an_invalidated_value() {
     };
     let write = async {
         for version in 0..ROUNDS {
-            let load = move || async move { Ok::<_, ()>(Load::new(version).tag(TAG)) };
+            let load = move || async move { Ok::<_, ()>(CacheValue::new(version).tag(TAG)) };
             // Until the thread caches have it. The log's copy of the last statement may invalidate it once more
             // meanwhile.
             let enough = reads.load(Ordering::Acquire) + 20;

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use authmesh_core::ports::Store as _;
 use authmesh_core::proto::crypto::ScopeKind;
-use authmesh_core::{AuthMesh, KeyPolicy, MarkQuery, Outcome, VerifyError};
+use authmesh_core::{AuthMesh, KeyPolicy, Outcome, RevocationQuery, VerifyError};
 use serde_json::json;
 
 use crate::support::{
@@ -93,7 +93,10 @@ async fn no_caller_waits_while_a_usable_jwks_is_refreshed() {
     pass(Duration::from_secs(700)).await;
     let before = tokio::time::Instant::now();
     let token = testbed.issuer.token("during");
-    assert_eq!(mesh.verifier().answer(token).await.unwrap().outcome, Outcome::Verified);
+    assert_eq!(
+        mesh.verifier().verify_detailed(token).await.unwrap().outcome,
+        Outcome::Verified
+    );
     assert_eq!(before.elapsed(), Duration::ZERO);
 }
 
@@ -233,18 +236,18 @@ async fn a_replaced_jwks_does_not_come_back() {
 async fn a_generation_stays_announced_while_its_keys_are_in_use() {
     let testbed = Testbed::new();
     let builder = builder_with(&testbed.issuer, quick_keys(), testbed.issuer.rules());
-    let mesh = join(builder.follower(rare_polling()), &testbed.cluster).await;
+    let mesh = join(builder.log_reader(rare_polling()), &testbed.cluster).await;
     accepted(&mesh, testbed.issuer.token("alice")).await;
     pass(Duration::from_secs(5)).await;
     testbed.issuer.rotate();
     accepted(&mesh, testbed.issuer.token("bob")).await;
-    let announced = MarkQuery {
+    let announced = RevocationQuery {
         kind: Some(ScopeKind::KeySet),
-        ..MarkQuery::default()
+        ..RevocationQuery::default()
     };
     for hour in 1..=4 {
         pass(Duration::from_secs(3_600)).await;
-        let revocations = mesh.marks(announced).marks;
+        let revocations = mesh.revocations(announced).marks;
         // A set is refreshed every minute, and trusted for ten.
         let last = testbed.issuer.now() + 500;
         let lasts = revocations
@@ -301,7 +304,7 @@ async fn the_policy_decides_on_another_key_with_a_known_kid() {
         pass(Duration::from_secs(5)).await;
         // The same URL and the same `kid`, `k1`, with another key.
         let other = TestIssuer::at(testbed.issuer.clock());
-        testbed.issuer.published().set(other.document());
+        testbed.issuer.jwks_endpoint().set(other.document());
         mesh.refresh_keys(testbed.issuer.url()).await.unwrap().unwrap();
         let new = other.token_with(json!({}));
         assert_eq!(mesh.verifier().verify(&old).await.is_ok(), refuse);

@@ -2,7 +2,7 @@
 
 use authmesh_testkit::Op;
 
-use crate::support::{cache, node, node_through, node_with_faulty_wire, soon};
+use crate::support::{cache, node, node_through, node_with_faulty_wire, with_deadline};
 
 /// Each of them has seen that the key is absent before the first one writes.
 #[tokio::test]
@@ -18,11 +18,11 @@ async fn one_of_many_concurrent_inserts_wins() {
             cache.insert_if_absent("key", n.to_string()).await.unwrap()
         }));
     }
-    inserts.holds(TRIES).await;
+    inserts.wait_for_held(TRIES).await;
     inserts.lift();
     let mut winners = Vec::new();
     for (n, attempt) in tries.into_iter().enumerate() {
-        if soon("an attempt", attempt).await.unwrap() {
+        if with_deadline("an attempt", attempt).await.unwrap() {
             winners.push(n.to_string());
         }
     }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use authmesh_core::memory::Cluster;
 use authmesh_core::ports::PortError;
 use authmesh_core::proto::node::RevocationSummary;
-use authmesh_core::{AuthMesh, Builder, FollowerConfig, KeyRing, Subject, VerifyError};
+use authmesh_core::{AuthMesh, Builder, KeyRing, LogReaderConfig, Subject, VerifyError};
 use authmesh_testkit::{Call, Op, TestClock};
 use tempfile::TempDir;
 
@@ -45,7 +45,7 @@ impl SnapshotNodes {
 
     /// A node with a snapshot and the default periods, because seconds pass here.
     fn builder(&self, name: &str) -> Builder {
-        let node = builder(name, &self.testbed.issuer).follower(FollowerConfig::default());
+        let node = builder(name, &self.testbed.issuer).log_reader(LogReaderConfig::default());
         node.snapshot(self.snapshot(name))
     }
 
@@ -208,7 +208,7 @@ async fn a_single_node_that_cannot_read_its_snapshot_stays_unready() {
         let mesh = change(setup.builder("a")).start().await.unwrap();
         setup.assert_stays_unready(&mesh, cause).await;
         setup.sign_out(&mesh).await;
-        assert!(mesh.forgets_at_restart());
+        assert!(mesh.loses_revocations_on_restart());
         mesh.shutdown().await;
         assert_eq!(std::fs::read(&path).unwrap(), bytes, "the next start needs the file");
     }
@@ -319,7 +319,7 @@ async fn a_member_without_the_revocations_does_not_let_a_waiting_node_fill_an_em
     let setup = SnapshotNodes::new();
     let summary = setup.summary_of_stopped_node("old").await;
     let newcomer = setup.testbed.site("newcomer").await;
-    setup.testbed.hub.name_seeds([&*newcomer.gossip]);
+    setup.testbed.hub.set_seeds([&*newcomer.gossip]);
     let empty = faulty_wire(&Cluster::new());
     let waiter = setup
         .testbed
@@ -436,9 +436,9 @@ async fn a_joiner_waits_for_as_long_as_a_write_back_lasts() {
     let joiner = join(setup.builder("joiner"), cluster).await;
     pass(Duration::from_secs(300)).await;
     // A failed read does not show that the writer has finished.
-    cluster.set_up(false);
+    cluster.set_available(false);
     pass(Duration::from_secs(1)).await;
-    cluster.set_up(true);
+    cluster.set_available(true);
     pass(Duration::from_secs(2)).await;
     setup
         .assert_stays_unready(&joiner, "writing its revocations back")

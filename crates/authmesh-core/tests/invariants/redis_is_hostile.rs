@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use authmesh_core::memory::Cluster;
-use authmesh_core::ports::{Log as _, Store, StoredMark};
+use authmesh_core::ports::{Log as _, Store, StoredRevocation};
 use authmesh_core::proto::crypto::ScopeKind;
 use authmesh_core::proto::ident::{ChannelId, Digest, EntryName};
-use authmesh_core::{Client, JwtId, KeyRing, Load, Member, Outcome, Session, Subject, Token, VerifyError};
+use authmesh_core::{CacheValue, Client, JwtId, KeyRing, Member, Outcome, Session, Subject, Token, VerifyError};
 use authmesh_testkit::{Call, Op};
 use serde_json::json;
 
@@ -101,7 +101,7 @@ async fn a_replayed_value_of_an_earlier_epoch_is_a_miss() {
 #[tokio::test]
 async fn a_replayed_value_with_an_invalidated_tag_is_a_miss() {
     let (cluster, issuer, a) = one_node().await;
-    let load = || async { Ok::<_, ()>(Load::new("old".to_owned()).tag("team")) };
+    let load = || async { Ok::<_, ()>(CacheValue::new("old".to_owned()).tag("team")) };
     cache(&a).get_or_load("key", load).await.unwrap();
     let old = raw(&cluster, entry(SPACE, "key")).await;
     cache(&a).invalidate_tag("team").await.unwrap();
@@ -176,7 +176,7 @@ async fn a_forged_statement_costs_only_its_channel() {
         let counted_before = counted();
         match n % 2 {
             0 => cluster.forge(channel, forged),
-            _ => cluster.forge_bare(channel, forged),
+            _ => cluster.forge_log_only(channel, forged),
         }
         until("the forgery is counted", || counted() > counted_before).await;
         eventually("a new epoch invalidates what it may have been about", || async {
@@ -225,7 +225,7 @@ async fn a_revocation_under_an_unknown_key_ends_the_lease() {
     let past_lease = async || {
         for _ in 0..8 {
             clock.advance(Duration::from_millis(500));
-            wire.faults().next_end(Op::Heads).await;
+            wire.faults().next_completion(Op::Heads).await;
         }
     };
     past_lease().await;
@@ -237,7 +237,10 @@ async fn a_revocation_under_an_unknown_key_ends_the_lease() {
     past_lease().await;
     let blind = deny.verify(&alice).await;
     assert!(matches!(blind, Err(VerifyError::Blind { blind_for: Some(_) })));
-    assert_eq!(a.verifier().answer(&alice).await.unwrap().outcome, Outcome::Blind);
+    assert_eq!(
+        a.verifier().verify_detailed(&alice).await.unwrap().outcome,
+        Outcome::Blind
+    );
     assert!(a.is_ready());
 }
 
@@ -254,15 +257,15 @@ async fn a_damaged_table_is_repaired_before_a_node_can_join() {
     let table = async |channel| cluster.load(channel, None).await.unwrap().marks;
     for channel in ChannelId::all() {
         let revocations = table(channel).await;
-        cluster.uproot(channel, &revocations);
+        cluster.remove_revocations(channel, &revocations);
         if let Some(first) = revocations.first() {
             let mut altered = first.clone();
             *altered.sealed.last_mut().unwrap() ^= 1;
-            cluster.plant(channel, altered);
+            cluster.insert_revocation(channel, altered);
         }
-        cluster.plant(
+        cluster.insert_revocation(
             channel,
-            StoredMark {
+            StoredRevocation {
                 hour: 500_000,
                 field: [7; 33],
                 rank: u64::MAX,
@@ -325,7 +328,7 @@ async fn no_secret_leaves_the_process_in_the_clear() {
     a.revoke(Client::new(issuer.url(), SECRETS[3])).await.unwrap();
     a.revoke(Token::new(&*token)).await.unwrap();
     a.verifier().invalidate(&token).await.unwrap();
-    let load = || async { Ok::<_, ()>(Load::new(SECRETS[5].to_owned()).tag(SECRETS[6])) };
+    let load = || async { Ok::<_, ()>(CacheValue::new(SECRETS[5].to_owned()).tag(SECRETS[6])) };
     cache(&a).get_or_load(SECRETS[4], load).await.unwrap();
     raw(&cluster, entry(SPACE, SECRETS[4])).await;
     let value = SECRETS[5].to_owned();

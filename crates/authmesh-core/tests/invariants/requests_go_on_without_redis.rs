@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use authmesh_core::ports::PortError;
-use authmesh_core::proto::log_reader::FollowerConfig;
+use authmesh_core::proto::log_reader::LogReaderConfig;
 use authmesh_core::{AuthMesh, CommitState, Outcome, Policy, Subject, VerifyError, WhenBlind};
 use serde_json::json;
 
@@ -20,7 +20,7 @@ async fn start(testbed: &Testbed, name: &str, wire: &Arc<Wire>, when_blind: When
     };
     let node = builder(name, &testbed.issuer).join(Arc::clone(wire)).policy(policy);
     // The default periods, since the outage lasts for hours.
-    node.follower(FollowerConfig::default()).start().await.unwrap()
+    node.log_reader(LogReaderConfig::default()).start().await.unwrap()
 }
 
 /// Moves time ahead at once, then gives all tasks a little time to notice.
@@ -55,9 +55,9 @@ async fn hours_without_redis_stop_no_ordinary_request() {
         async move { mesh.revoke(target).await.unwrap().state }
     };
     assert_eq!(revoke(&a, "alice").await, CommitState::Committed);
-    a.verifier().answer(bob).await.unwrap();
+    a.verifier().verify_detailed(bob).await.unwrap();
 
-    testbed.cluster.set_up(false);
+    testbed.cluster.set_available(false);
     let b = start(&testbed, "b", &wire, WhenBlind::default()).await;
     // It is no outage yet: Redis may answer in a moment.
     assert!(!b.is_ready());
@@ -68,22 +68,22 @@ async fn hours_without_redis_stop_no_ordinary_request() {
     assert_eq!(revoke(&a, "carol").await, CommitState::Unconfirmed);
     for _ in 0..6 {
         for mesh in [&a, &b] {
-            let answer = mesh.verifier().answer(bob).await.unwrap();
+            let answer = mesh.verifier().verify_detailed(bob).await.unwrap();
             assert_eq!(answer.outcome, Outcome::Blind);
             assert!(mesh.is_ready() && !mesh.health().coherent);
-            let sensitive = mesh.verifier().sensitive().answer(bob).await;
+            let sensitive = mesh.verifier().sensitive().verify_detailed(bob).await;
             assert!(matches!(sensitive, Err(VerifyError::Blind { .. })));
         }
         assert!(is_revoked(&a, alice).await && is_revoked(&a, carol).await);
         later(HOUR / 2).await;
     }
 
-    testbed.cluster.set_up(true);
+    testbed.cluster.set_available(true);
     until("both are coherent", || a.health().coherent && b.health().coherent).await;
     eventually("what was revoked in the outage is known", || is_revoked(&b, carol)).await;
     for mesh in [&a, &b] {
         assert!(is_revoked(mesh, alice).await);
-        assert!(mesh.verifier().sensitive().answer(bob).await.is_ok());
+        assert!(mesh.verifier().sensitive().verify_detailed(bob).await.is_ok());
     }
 }
 
@@ -107,7 +107,7 @@ async fn a_redis_that_refuses_is_no_outage() {
     // Redis is down when a node starts, and comes back with another password: the node serves meanwhile, but not for
     // ever.
     wire.faults().clear();
-    testbed.cluster.set_up(false);
+    testbed.cluster.set_available(false);
     let mesh = start(&testbed, "b", &wire, WhenBlind::default()).await;
     assert!(ready_after(&mesh, 30).await.is_some());
     wire.faults().all().fail_with(refuses());
@@ -123,25 +123,25 @@ async fn a_route_can_override_the_rule_for_blindness() {
     let token = testbed.issuer.token_with(json!({}));
     let at_most = Duration::from_secs(300);
     let known = start(&testbed, "a", &wire, WhenBlind::Deny).await;
-    testbed.cluster.set_up(false);
+    testbed.cluster.set_available(false);
     let denies = start(&testbed, "b", &wire, WhenBlind::Deny).await;
     let serves = start(&testbed, "c", &wire, WhenBlind::Serve { at_most }).await;
     pass(Duration::from_secs(30)).await;
     // `known` stays ready though it denies: with no node ready, a load balancer could serve no request at all.
     assert!(known.is_ready() && !denies.is_ready() && serves.is_ready());
     for mesh in [&known, &denies] {
-        assert!(mesh.verifier().answer(&token).await.is_err());
+        assert!(mesh.verifier().verify_detailed(&token).await.is_err());
         let route = mesh.verifier().when_blind(WhenBlind::default());
-        assert_eq!(route.answer(&token).await.unwrap().outcome, Outcome::Blind);
+        assert_eq!(route.verify_detailed(&token).await.unwrap().outcome, Outcome::Blind);
     }
-    assert!(serves.verifier().answer(&token).await.is_ok());
+    assert!(serves.verifier().verify_detailed(&token).await.is_ok());
     // Counted from the start of the node, since it was never coherent.
     later(at_most).await;
-    assert!(serves.verifier().answer(&token).await.is_err() && !serves.is_ready());
+    assert!(serves.verifier().verify_detailed(&token).await.is_err() && !serves.is_ready());
 
-    testbed.cluster.set_up(true);
+    testbed.cluster.set_available(true);
     until("its first lease makes it ready", || denies.is_ready()).await;
-    testbed.cluster.set_up(false);
+    testbed.cluster.set_available(false);
     later(HOUR).await;
-    assert!(denies.is_ready() && denies.verifier().answer(&token).await.is_err());
+    assert!(denies.is_ready() && denies.verifier().verify_detailed(&token).await.is_err());
 }

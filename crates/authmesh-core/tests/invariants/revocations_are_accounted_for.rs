@@ -7,8 +7,8 @@ use std::time::Duration;
 use authmesh_core::memory::Cluster;
 use authmesh_core::proto::crypto::ScopeKind;
 use authmesh_core::{
-    AuthMesh, Client, CommitState, JwtId, MarkInfo, MarkQuery, RevocationOrder, RevokeError, Session, SigningKey,
-    Subject, Target, Token, VerifyError, WholeIssuer,
+    AuthMesh, Client, CommitState, JwtId, RevocationInfo, RevocationQuery, RevocationRequest, RevokeError, Session,
+    SigningKey, Subject, Target, Token, VerifyError, WholeIssuer,
 };
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -18,11 +18,11 @@ use crate::support::{
     TestIssuer, accepted, builder, es256, eventually, is_revoked, join, one_node, two_nodes, with_malleated_signature,
 };
 
-fn list(mesh: &AuthMesh, query: MarkQuery) -> Vec<MarkInfo> {
+fn list(mesh: &AuthMesh, query: RevocationQuery) -> Vec<RevocationInfo> {
     let mut query = query;
     let mut all = Vec::new();
     loop {
-        let page = mesh.marks(query);
+        let page = mesh.revocations(query);
         all.extend(page.marks);
         match page.next {
             Some(next) => query.after = Some(next),
@@ -38,11 +38,11 @@ async fn a_batch_returns_a_receipt_for_each_in_order() {
     let [alice, bob, kept] = claims.map(|claims| issuer.token_with(claims));
     let receipts = a
         .revoke_all([
-            RevocationOrder::new(Subject::new(issuer.url(), "alice"))
+            RevocationRequest::new(Subject::new(issuer.url(), "alice"))
                 .except_session("s1")
                 .why("lost phone")
                 .by("jo"),
-            RevocationOrder::new(JwtId::new(issuer.url(), "j1")),
+            RevocationRequest::new(JwtId::new(issuer.url(), "j1")),
         ])
         .why("leak")
         .by("security")
@@ -60,7 +60,7 @@ async fn a_batch_returns_a_receipt_for_each_in_order() {
         })
         .await;
         mesh.verifier().verify(&kept).await.unwrap();
-        let notes: Vec<_> = list(mesh, MarkQuery::default())
+        let notes: Vec<_> = list(mesh, RevocationQuery::default())
             .into_iter()
             .map(|revocation| {
                 (
@@ -82,15 +82,15 @@ async fn a_batch_returns_a_receipt_for_each_in_order() {
 async fn a_batch_is_applied_completely_or_not_at_all() {
     let cluster = Cluster::new();
     let issuer = TestIssuer::new();
-    let mesh = join(builder("a", &issuer).mark_cap(3), &cluster).await;
+    let mesh = join(builder("a", &issuer).max_revocations(3), &cluster).await;
     let users = |n: usize| (0..n).map(|n| Subject::new(issuer.url(), format!("user-{n}")));
     let token = issuer.token("user-0");
 
     let full = mesh.revoke_all(users(4)).await.unwrap_err();
     assert_eq!((full.at, full.error), (None, RevokeError::Full { cap: 3 }));
     let orders = [
-        RevocationOrder::new(Subject::new(issuer.url(), "user-0")),
-        RevocationOrder::new(Subject::new("https://elsewhere.test", "user-1")),
+        RevocationRequest::new(Subject::new(issuer.url(), "user-0")),
+        RevocationRequest::new(Subject::new("https://elsewhere.test", "user-1")),
     ];
     let unknown = mesh.revoke_all(orders).await.unwrap_err();
     let text = unknown.to_string();
@@ -117,18 +117,18 @@ async fn a_batch_of_a_thousand_is_listed_page_by_page() {
     assert_eq!(receipts.len(), 1000);
     mesh.revoke(Session::new(issuer.url(), "s1")).await.unwrap();
     mesh.clear().await.unwrap();
-    let all = MarkQuery::default;
+    let all = RevocationQuery::default;
     for limit in [0, 1, 7, 1000, usize::MAX] {
-        let revocations = list(&mesh, MarkQuery { limit, ..all() });
+        let revocations = list(&mesh, RevocationQuery { limit, ..all() });
         assert_eq!(revocations.len(), 1001, "{limit}: the tag of `clear` is not listed");
         let ids: BTreeSet<_> = revocations.iter().map(|revocation| &revocation.id).collect();
         assert_eq!(ids.len(), 1001, "each of them once");
     }
     for (kind, count) in [(ScopeKind::Session, 1), (ScopeKind::Tag, 1), (ScopeKind::Client, 0)] {
         let kind = Some(kind);
-        assert_eq!(list(&mesh, MarkQuery { kind, ..all() }).len(), count, "{kind:?}");
+        assert_eq!(list(&mesh, RevocationQuery { kind, ..all() }).len(), count, "{kind:?}");
     }
-    assert_eq!(mesh.marks(all()).marks.len(), 100);
+    assert_eq!(mesh.revocations(all()).marks.len(), 100);
 }
 
 #[tokio::test]
@@ -146,7 +146,7 @@ async fn explain_marks_lists_every_revocation_of_a_value() {
     revocation.not_before(issuer.now() - 7200).await.unwrap();
     mesh.revoke(Token::new(&*token)).await.unwrap();
 
-    let alice = mesh.explain_marks(subject("alice")).await.unwrap();
+    let alice = mesh.revocations_for(subject("alice")).await.unwrap();
     assert_eq!((&*alice[0].by, &alice[0].except, &*alice[1].by), ("", &None, "jo"));
     assert_eq!((&alice[0].scope, &*alice[2].why), (&alice[1].scope, "incident"));
     for (target, kinds) in [
@@ -155,17 +155,17 @@ async fn explain_marks_lists_every_revocation_of_a_value() {
         (whole_issuer.into(), &["issuer"]),
         (Token::new(&*token).into(), &["token", "issuer"]),
     ] {
-        let revocations = mesh.explain_marks(target).await.unwrap();
+        let revocations = mesh.revocations_for(target).await.unwrap();
         assert_eq!(
             revocations.iter().map(|revocation| revocation.kind).collect::<Vec<_>>(),
             kinds
         );
     }
     let elsewhere = mesh
-        .explain_marks(Subject::new("https://elsewhere.test", "alice"))
+        .revocations_for(Subject::new("https://elsewhere.test", "alice"))
         .await;
     assert_eq!(elsewhere.unwrap_err(), RevokeError::UnknownIssuer);
-    let garbage = mesh.explain_marks(Token::new("garbage")).await.unwrap_err();
+    let garbage = mesh.revocations_for(Token::new("garbage")).await.unwrap_err();
     assert!(matches!(garbage, RevokeError::Token(VerifyError::Malformed(_))));
 }
 

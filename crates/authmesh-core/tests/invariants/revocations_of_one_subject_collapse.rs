@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use authmesh_core::memory::Cluster;
 use authmesh_core::proto::time::Unix;
-use authmesh_core::{AuthMesh, CommitState, KeyPolicy, Receipt, RevocationOrder, Subject, Token, VerifyError};
+use authmesh_core::{AuthMesh, CommitState, KeyPolicy, Receipt, RevocationRequest, Subject, Token, VerifyError};
 use serde_json::json;
 
 use crate::support::{
@@ -100,7 +100,7 @@ async fn a_revocation_with_an_exception_does_not_collapse() {
         log_out(&a, &token(&issuer, "alice", n, now - 100)).await;
     }
     let spared = token(&issuer, "alice", 900, now - 50);
-    let order = RevocationOrder::new(Token::new(token(&issuer, "alice", 901, now - 40))).except_session("s1");
+    let order = RevocationRequest::new(Token::new(token(&issuer, "alice", 901, now - 40))).except_session("s1");
     let receipts = a.revoke_all([order]).await.unwrap();
     assert_eq!((receipts[0].scope, receipts[0].collapsed), ("token", false));
     assert!(!is_revoked(&a, &spared).await);

@@ -4,11 +4,11 @@
 use std::time::Duration;
 
 use crate::support::{
-    START, TestIssuer, accepted, builder_with, eventually, join, manual_clock_cluster, quick, refused,
+    START, TestIssuer, accepted, builder_with, eventually, fast_log_reader, join, manual_clock_cluster, refused,
 };
 use authmesh_core::memory::Cluster;
 use authmesh_core::proto::crypto::ScopeKind;
-use authmesh_core::{AuthMesh, MarkQuery, Subject, VerifyError};
+use authmesh_core::{AuthMesh, RevocationQuery, Subject, VerifyError};
 
 const HOUR: u64 = 3600;
 
@@ -21,7 +21,7 @@ async fn node(name: &str, limit: u64, cluster: &Cluster, issuer: &TestIssuer) ->
     let mut rules = issuer.rules();
     rules.max_token_lifetime = hours(limit);
     let builder = builder_with(issuer, TestIssuer::eager_keys(), rules);
-    join(builder.name(name).follower(quick()), cluster).await
+    join(builder.name(name).log_reader(fast_log_reader()), cluster).await
 }
 
 fn token(issuer: &TestIssuer, subject: &str, lifetime: u64) -> String {
@@ -68,12 +68,12 @@ async fn tokens_from_before_a_raised_limit_keep_the_former_one() {
     accepted(&again, &other).await;
     assert_eq!(refused(&again, &old).await, too_long);
 
-    let key_sets = MarkQuery {
+    let key_sets = RevocationQuery {
         kind: Some(ScopeKind::KeySet),
-        ..MarkQuery::default()
+        ..RevocationQuery::default()
     };
     assert_eq!(
-        again.marks(key_sets).marks,
+        again.revocations(key_sets).marks,
         [],
         "what nodes tell each other is no one's revocation"
     );

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use authmesh_core::memory::Cluster;
 use authmesh_core::proto::ident::ChannelId;
-use authmesh_core::{AuthMesh, CommitState, FollowerConfig, KeyRing, Session, Subject, VerifyError};
+use authmesh_core::{AuthMesh, CommitState, KeyRing, LogReaderConfig, Session, Subject, VerifyError};
 use authmesh_testkit::Op;
 use serde_json::json;
 use tempfile::TempDir;
@@ -122,7 +122,7 @@ async fn files_restore_revocations_after_all_nodes_are_gone() {
     let successor = node("heir", &cluster, &issuer).await;
     assert_all_revoked(&successor, &covered).await;
     let revocations = successor
-        .explain_marks(Subject::new(issuer.url(), "alice"))
+        .revocations_for(Subject::new(issuer.url(), "alice"))
         .await
         .unwrap();
     assert_eq!(revocations[0].why, "left", "the note is restored too");
@@ -192,11 +192,11 @@ async fn a_joiner_waits_for_what_another_node_still_writes() {
     let tokens = kept(&path, &issuer, 3).await;
     let wire = faulty_wire(&cluster);
     wire.faults().on(Op::Commit).hang();
-    let log_reader = FollowerConfig {
+    let log_reader = LogReaderConfig {
         mint_period: Duration::from_secs(1),
-        ..FollowerConfig::default()
+        ..LogReaderConfig::default()
     };
-    let a = builder("a", &issuer).follower(log_reader).join(Arc::clone(&wire));
+    let a = builder("a", &issuer).log_reader(log_reader).join(Arc::clone(&wire));
     let _a = a.snapshot(&path).start().await.unwrap();
     let b = join(builder("b", &issuer), &cluster).await;
     assert!(!b.is_ready() && !b.health().coherent);
@@ -325,10 +325,10 @@ async fn one_node_writes_a_file_and_its_successor_takes_it_over() {
     old.revoke(Subject::new(issuer.url(), "alice")).await.unwrap();
     let new = alone().await.unwrap();
     new.revoke(Subject::new(issuer.url(), "bob")).await.unwrap();
-    assert!(!old.forgets_at_restart() && new.forgets_at_restart());
+    assert!(!old.loses_revocations_on_restart() && new.loses_revocations_on_restart());
     old.revoke(Subject::new(issuer.url(), "carol")).await.unwrap();
     old.shutdown().await;
-    until("the heir owns the file", || !new.forgets_at_restart()).await;
+    until("the heir owns the file", || !new.loses_revocations_on_restart()).await;
     new.shutdown().await;
     let last = alone().await.unwrap();
     assert_all_revoked(&last, &tokens).await;
@@ -396,10 +396,10 @@ async fn a_node_that_cannot_write_its_file_says_so_with_the_receipt() {
     let a = builder("a", &issuer).snapshot(folder.file("marks"));
     let a = a.start().await.unwrap();
     a.revoke(Subject::new(issuer.url(), "ann")).await.unwrap();
-    assert!(!a.forgets_at_restart());
+    assert!(!a.loses_revocations_on_restart());
     drop(folder);
     a.revoke(Subject::new(issuer.url(), "ben")).await.unwrap();
-    assert!(a.forgets_at_restart());
+    assert!(a.loses_revocations_on_restart());
 }
 
 #[tokio::test]
@@ -407,11 +407,11 @@ async fn a_node_without_a_cluster_and_a_file_forgets() {
     let folder = Folder::new();
     let issuer = TestIssuer::new();
     let alone = builder("a", &issuer).start().await.unwrap();
-    assert!(alone.forgets_at_restart());
-    assert!(!node("b", &Cluster::new(), &issuer).await.forgets_at_restart());
+    assert!(alone.loses_revocations_on_restart());
+    assert!(!node("b", &Cluster::new(), &issuer).await.loses_revocations_on_restart());
     let path = folder.file("marks");
     let keeps = builder("c", &issuer).snapshot(&path).start().await.unwrap();
-    assert!(!keeps.forgets_at_restart());
+    assert!(!keeps.loses_revocations_on_restart());
 }
 
 #[tokio::test]

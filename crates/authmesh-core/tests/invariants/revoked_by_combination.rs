@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use authmesh_core::proto::crypto::ScopeKind;
 use authmesh_core::{
-    AuthMesh, Claim, Client, CommitState, Confirm, Ended, JwtId, MarkQuery, RevocationOrder, RevokeError, Session,
-    Subject, Target, WholeIssuer,
+    AuthMesh, Claim, Client, CommitState, Confirm, EndReason, JwtId, RevocationQuery, RevocationRequest, RevokeError,
+    Session, Subject, Target, WholeIssuer,
 };
 use serde_json::{Value, json};
 
@@ -41,7 +41,10 @@ async fn sites(testbed: &Testbed) -> [Site; 3] {
 }
 
 async fn knows_members(mesh: &AuthMesh) {
-    until("all members are known to understand it", || mesh.may_send(EXTENDED)).await;
+    until("all members are known to understand it", || {
+        mesh.cluster_supports(EXTENDED)
+    })
+    .await;
 }
 
 async fn revoked(mesh: &AuthMesh, tokens: &[String]) -> Vec<bool> {
@@ -129,7 +132,7 @@ async fn extended_revocations_spread_without_redis_and_to_later_nodes() {
     let testbed = Testbed::new();
     let sites = sites(&testbed).await;
     let tokens = tokens(&testbed);
-    testbed.cluster.set_up(false);
+    testbed.cluster.set_available(false);
     let issuer = testbed.issuer.url();
     let target = Subject::new(issuer, "alice").only(Claim::new(issuer, "/org/id", "acme"));
     let receipt = sites[0].mesh.revoke(target).await.unwrap();
@@ -140,7 +143,7 @@ async fn extended_revocations_spread_without_redis_and_to_later_nodes() {
     let late = testbed.site("d").await;
     until("it has compared everything with a member", || late.is_coherent()).await;
     assert_eq!(revoked(&late.mesh, &tokens).await, [true, false, true, false]);
-    testbed.cluster.set_up(true);
+    testbed.cluster.set_available(true);
     pass(Duration::from_secs(10)).await;
     for site in &sites {
         site.mesh.shutdown().await;
@@ -191,7 +194,7 @@ async fn waiters_are_woken_by_a_revocation_of_a_claim() {
         .revoke(Claim::new(testbed.issuer.url(), "/org", "acme"))
         .await
         .unwrap();
-    assert_eq!(waiting.await.unwrap(), Ended::Revoked(ScopeKind::Claim));
+    assert_eq!(waiting.await.unwrap(), EndReason::Revoked(ScopeKind::Claim));
     assert!(
         began.elapsed() < Duration::from_secs(5),
         "it did not wait for the next look"
@@ -212,14 +215,14 @@ async fn equal_combinations_merge_whichever_value_comes_first() {
         .await
         .unwrap();
     b.mesh.revoke(shop().only(alice())).await.unwrap();
-    let revocations = b.mesh.marks(MarkQuery::default()).marks;
+    let revocations = b.mesh.revocations(RevocationQuery::default()).marks;
     assert_eq!(revocations.len(), 1);
     assert_eq!(
         (revocations[0].kind, revocations[0].only_kind),
         ("subject", Some("client"))
     );
     assert_eq!(revocations[0].id.to_string().parse(), Ok(revocations[0].id));
-    let found = b.mesh.explain_marks(alice()).await.unwrap();
+    let found = b.mesh.revocations_for(alice()).await.unwrap();
     assert_eq!(found, revocations);
 }
 
@@ -230,13 +233,13 @@ async fn senseless_combinations_are_refused() {
     let issuer = testbed.issuer.url();
     let alice = || Subject::new(issuer, "alice");
     let shop = || Client::new(issuer, "shop");
-    let senseless: [RevocationOrder; 9] = [
+    let senseless: [RevocationRequest; 9] = [
         alice().only(alice()).into(),
         alice().only(Subject::new(issuer, "bob")).into(),
         alice().only(JwtId::new(issuer, "j")).into(),
         alice().only(WholeIssuer::new(issuer)).into(),
         alice().only(shop()).only(Claim::new(issuer, "/org", "acme")).into(),
-        RevocationOrder::new(alice().only(shop())).except_session("s1"),
+        RevocationRequest::new(alice().only(shop())).except_session("s1"),
         Claim::new(issuer, "tenant", "acme").into(),
         Claim::new(issuer, "/org", "").into(),
         Claim::new(issuer, format!("/{}", "x".repeat(256)), "acme").into(),

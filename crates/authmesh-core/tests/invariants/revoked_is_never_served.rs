@@ -12,8 +12,8 @@ use serde_json::json;
 
 use crate::support::{
     TARGETS, TestIssuer, ToTarget, assert_all_revoked, builder, builder_with, es256, eventually, faulty_wire,
-    is_revoked, join, manual_clock_node, node, node_through, node_with_faulty_wire, one_node, poll_once, refused, soon,
-    two_nodes, until, user_tokens, with_malleated_signature,
+    is_revoked, join, manual_clock_node, node, node_through, node_with_faulty_wire, one_node, poll_once, refused,
+    two_nodes, until, user_tokens, with_deadline, with_malleated_signature,
 };
 
 /// From memory, with a fresh signature check, and for a sensitive route.
@@ -31,7 +31,10 @@ async fn assert_refused_on_every_path(mesh: &AuthMesh, token: &str, kind: ScopeK
 
 async fn assert_hit(mesh: &AuthMesh, token: &str) {
     mesh.verifier().verify(token).await.unwrap();
-    assert_eq!(mesh.verifier().answer(token).await.unwrap().outcome, Outcome::Hit);
+    assert_eq!(
+        mesh.verifier().verify_detailed(token).await.unwrap().outcome,
+        Outcome::Hit
+    );
 }
 
 /// Revokes on one node what three nodes hold in memory, and checks all of them. The other issuer's token with the same
@@ -136,10 +139,13 @@ async fn a_blind_node_refuses_what_it_knows_is_revoked() {
     }
     mesh.revoke(Subject::new(issuer.url(), "alice")).await.unwrap();
 
-    cluster.set_up(false);
+    cluster.set_available(false);
     clock.advance(Duration::from_secs(4));
     // The node is blind and still serves.
-    assert_eq!(mesh.verifier().answer(&kept).await.unwrap().outcome, Outcome::Blind);
+    assert_eq!(
+        mesh.verifier().verify_detailed(&kept).await.unwrap().outcome,
+        Outcome::Blind
+    );
     let revoked = VerifyError::Revoked(ScopeKind::Subject);
     assert_eq!(refused(&mesh, &before).await, revoked);
     let fresh = mesh.verifier().max_age(Duration::ZERO);
@@ -215,14 +221,14 @@ async fn a_check_that_began_earlier_sees_the_revocation() {
     let mut control = pin!(verifier.verify(&bob));
     assert!(poll_once(revoked.as_mut()).await.is_none(), "it waits for the keys");
     assert!(poll_once(control.as_mut()).await.is_none(), "it waits for the keys");
-    fetches.holds(1).await;
+    fetches.wait_for_held(1).await;
 
     mesh.revoke(Subject::new(issuer.url(), "alice")).await.unwrap();
     fetches.lift();
 
-    let refused = soon("the check ends", revoked).await.unwrap_err();
+    let refused = with_deadline("the check ends", revoked).await.unwrap_err();
     assert_eq!(refused, VerifyError::Revoked(ScopeKind::Subject));
-    soon("the other check ends", control).await.unwrap();
+    with_deadline("the other check ends", control).await.unwrap();
     assert_refused_on_every_path(&mesh, &alice, ScopeKind::Subject).await;
 }
 
@@ -240,7 +246,10 @@ async fn tokens_of_a_removed_key_are_refused() {
     issuer.retire_old_keys();
     mesh.refresh_keys(issuer.url()).await.unwrap().unwrap();
     assert_eq!(mesh.verifier().verify(&old).await.unwrap_err(), VerifyError::UnknownKey);
-    assert_eq!(mesh.verifier().answer(&new).await.unwrap().outcome, Outcome::Hit);
+    assert_eq!(
+        mesh.verifier().verify_detailed(&new).await.unwrap().outcome,
+        Outcome::Hit
+    );
 }
 
 /// A token can be revoked though it is revoked already, or though the node is blind and cannot judge it.
@@ -261,7 +270,7 @@ async fn revoking_a_token_needs_only_a_valid_signature() {
     let revoked = tokio::spawn(async move { revoking.revoke(Token::new(other)).await });
     until("the blind node has the revocation", || blind.stats().marks == 1).await;
     never.faults().clear();
-    soon("it is committed", revoked).await.unwrap().unwrap();
+    with_deadline("it is committed", revoked).await.unwrap().unwrap();
     // With another token's signature it is refused.
     let first = issuer.token_with(json!({}));
     let second = issuer.token("carol");

@@ -52,7 +52,7 @@ async fn a_statement_outlives_its_origin_and_an_outage_of_redis() {
     let (testbed, [a, b, c]) = Testbed::with_sites().await;
     let token = testbed.issuer.token_with(json!({"exp": testbed.issuer.now() + 7200}));
     assert_eq!(load(&b.mesh, KEY, "old").await, "old");
-    testbed.cluster.set_up(false);
+    testbed.cluster.set_available(false);
     let receipt = a
         .mesh
         .revoke(Subject::new(testbed.issuer.url(), "alice"))
@@ -67,7 +67,7 @@ async fn a_statement_outlives_its_origin_and_an_outage_of_redis() {
     pass(Duration::from_secs(700)).await;
     assert_eq!(unpositioned(&b), 1, "it does not expire");
 
-    testbed.cluster.set_up(true);
+    testbed.cluster.set_available(true);
     until("the log has them", || unpositioned(&b) + unpositioned(&c) == 0).await;
     let other = node("without-gossip", &testbed.cluster, &testbed.issuer).await;
     eventually("a node without gossip learns it from Redis", || {

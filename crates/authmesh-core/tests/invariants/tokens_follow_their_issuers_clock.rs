@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use authmesh_core::ports::{BoxFuture, Fetched, KeyFetch, KeySource, UpstreamError};
-use authmesh_core::{AuthMesh, Ended, RevocationOrder, Status, Subject, WhenBlind};
+use authmesh_core::ports::{BoxFuture, FetchedJwks, KeyFetch, KeySource, UpstreamError};
+use authmesh_core::{AuthMesh, EndReason, RevocationRequest, Status, Subject, WhenBlind};
 use authmesh_testkit::TestClock;
 use serde_json::json;
 
@@ -18,12 +18,12 @@ const SECOND: Duration = Duration::from_secs(1);
 struct DatedSource(TestIssuer, Duration);
 
 impl KeySource for DatedSource {
-    fn fetch(&self, request: KeyFetch) -> BoxFuture<'_, Result<Fetched, UpstreamError>> {
-        self.0.published().date(Some(self.0.now() - self.1.as_secs()));
+    fn fetch(&self, request: KeyFetch) -> BoxFuture<'_, Result<FetchedJwks, UpstreamError>> {
+        self.0.jwks_endpoint().date(Some(self.0.now() - self.1.as_secs()));
         Box::pin(async { self.0.source().fetch(request).await })
     }
 
-    fn fetch_with_age(&self, request: KeyFetch) -> BoxFuture<'_, Result<(Fetched, Duration), UpstreamError>> {
+    fn fetch_with_age(&self, request: KeyFetch) -> BoxFuture<'_, Result<(FetchedJwks, Duration), UpstreamError>> {
         Box::pin(async { Ok((self.fetch(request).await?, self.1)) })
     }
 }
@@ -36,7 +36,7 @@ async fn node(machine: Arc<TestClock>, redis: Option<Arc<TestClock>>, issuers: &
     let mut builder = AuthMesh::builder()
         .key_ring(ring())
         .clock(machine)
-        .follower(moderate_polling());
+        .log_reader(moderate_polling());
     if let Some(clock) = redis {
         builder = builder.join(Arc::new(Testbed::at(clock).cluster));
     }
@@ -57,10 +57,10 @@ async fn assert_follows(mesh: &AuthMesh, issuer: &TestIssuer) {
     let expiring = issuer.token_with(json!({"iat": issuer.now() - 60, "exp": issuer.now() - 27}));
     let verdict = accepted(mesh, &expiring).await;
     assert_eq!(outcome(mesh, &expiring).await, "hit");
-    assert_eq!(verdict.ended_now(WhenBlind::default()), None);
+    assert_eq!(verdict.end_reason(WhenBlind::default()), None);
     pass(5 * SECOND).await;
     assert_eq!(outcome(mesh, &expiring).await, "expired");
-    assert_eq!(verdict.ended_now(WhenBlind::default()), Some(Ended::Expired));
+    assert_eq!(verdict.end_reason(WhenBlind::default()), Some(EndReason::Expired));
 
     let unseen = issuer.token("bob");
     pass(SECOND).await;
@@ -86,7 +86,7 @@ async fn a_node_and_its_redis_share_a_slow_clock() {
     assert_follows(&mesh, &issuer).await;
     assert_problem(&mesh, "about 30 min behind the clock of https://issuer.test");
 
-    let order = RevocationOrder::from(Subject::new(issuer.url(), "carol")).repeat_after(5 * SECOND);
+    let order = RevocationRequest::from(Subject::new(issuer.url(), "carol")).repeat_after(5 * SECOND);
     mesh.revoke_all([order]).await.unwrap();
     pass(3 * SECOND).await;
     let refreshed = issuer.token("carol");

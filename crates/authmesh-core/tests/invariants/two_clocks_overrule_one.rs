@@ -35,7 +35,7 @@ async fn node_with_clock(testbed: &Testbed, error: i64) -> (Arc<TestClock>, Site
 }
 
 async fn fetch_with_date(testbed: &Testbed, mesh: &AuthMesh, date: Unix) {
-    testbed.issuer.published().date(Some(date));
+    testbed.issuer.jwks_endpoint().date(Some(date));
     mesh.refresh_keys(testbed.issuer.url()).await.unwrap().unwrap();
 }
 
@@ -58,7 +58,7 @@ async fn a_clock_that_jumps_locks_no_one_out_and_spares_no_token() {
         pass(Duration::from_secs(1)).await;
         assert_eq!(testbed.issuer.requests(), fetches, "b knows the issuer's clock from L2");
 
-        testbed.issuer.published().date(Some(testbed.issuer.now()));
+        testbed.issuer.jwks_endpoint().date(Some(testbed.issuer.now()));
         set(&clock, &testbed, error);
         assert_eq!(outcome(&b.mesh, &cached).await, "hit", "{error}");
         let not_before = sign_out(&testbed, &b.mesh).await;
@@ -85,7 +85,7 @@ async fn a_clock_that_jumps_locks_no_one_out_and_spares_no_token() {
 async fn a_clock_that_is_wrong_from_the_start_is_overruled() {
     for error in [YEAR, -2 * HOUR] {
         let testbed = Testbed::new();
-        testbed.issuer.published().date(Some(START));
+        testbed.issuer.jwks_endpoint().date(Some(START));
         let (_, b) = node_with_clock(&testbed, error).await;
         accepted(&b.mesh, testbed.issuer.token("alice")).await;
         // The JWKS in L2 is dated by the corrected clock, so another node can use it.
@@ -100,7 +100,7 @@ async fn a_clock_that_is_wrong_from_the_start_is_overruled() {
 #[tokio::test(start_paused = true)]
 async fn the_members_take_the_place_of_redis() {
     let testbed = Testbed::new();
-    testbed.issuer.published().date(Some(START));
+    testbed.issuer.jwks_endpoint().date(Some(START));
     let mut nodes = Vec::new();
     for name in ["a", "b"] {
         let clock = Arc::new(TestClock::at(testbed.issuer.now()));
@@ -115,7 +115,7 @@ async fn the_members_take_the_place_of_redis() {
     }
     // Without L2, only one node has fetched the JWKS. The other reads the issuer's clock when it needs it.
     for (clock, site) in &nodes {
-        testbed.issuer.published().date(Some(testbed.issuer.now()));
+        testbed.issuer.jwks_endpoint().date(Some(testbed.issuer.now()));
         set(clock, &testbed, YEAR);
         pass(Duration::from_secs(3)).await;
         assert_eq!(outcome(&site.mesh, &testbed.issuer.token("bob")).await, "verified");

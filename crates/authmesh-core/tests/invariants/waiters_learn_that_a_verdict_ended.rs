@@ -13,32 +13,32 @@ use std::time::Duration;
 use authmesh_core::memory::Cluster;
 use authmesh_core::proto::crypto::ScopeKind;
 use authmesh_core::proto::keys::KeyPolicy;
-use authmesh_core::{Answer, Ended, SigningKey, Subject, WhenBlind};
+use authmesh_core::{EndReason, SigningKey, Subject, Verification, WhenBlind};
 use serde_json::json;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use crate::support::{
     HookedClock, TARGETS, TestIssuer, ToTarget, advance_until_coherent, answer, builder_with, manual_clock,
-    manual_clock_node, node, one_node, poll_once, soon, two_nodes, until,
+    manual_clock_node, node, one_node, poll_once, two_nodes, until, with_deadline,
 };
 
 /// Well below the 30 s after which a waiter checks by itself, and far above what a wake takes.
 const WOKEN: Duration = Duration::from_secs(20);
 
-type Ending = Pin<Box<dyn Future<Output = Ended> + Send>>;
+type Ending = Pin<Box<dyn Future<Output = EndReason> + Send>>;
 
 /// A waiter that has registered and is still waiting.
-async fn waiting(answer: Answer) -> Ending {
+async fn waiting(answer: Verification) -> Ending {
     let mut ending: Ending = Box::pin(async move { answer.revoked().await });
     assert_eq!(poll_once(ending.as_mut()).await, None, "it has not ended");
     ending
 }
 
 /// Waits for the end, which must come without a jump of the clock.
-async fn woken(ending: Ending) -> Ended {
+async fn woken(ending: Ending) -> EndReason {
     let began = Instant::now();
-    let ended = soon("it ends", ending).await;
+    let ended = with_deadline("it ends", ending).await;
     let waited = began.elapsed();
     assert!(waited < WOKEN, "it was not woken: {ended} came after {waited:?}");
     ended
@@ -53,7 +53,7 @@ async fn ends(kind: ScopeKind, target: ToTarget) {
     let late = answer(&a, &token).await;
     a.revoke(target(issuer.url(), &token)).await.unwrap();
     for ending in [here, there, Box::pin(async move { late.revoked().await })] {
-        assert_eq!(woken(ending).await, Ended::Revoked(kind));
+        assert_eq!(woken(ending).await, EndReason::Revoked(kind));
     }
 }
 
@@ -76,9 +76,9 @@ async fn begin_shutdown_wakes_waiters_and_requests_go_on() {
     assert_eq!(poll_once(overdue.as_mut()).await, None, "no shutdown has begun");
 
     mesh.begin_shutdown();
-    assert_eq!(woken(ending).await, Ended::ShutDown);
+    assert_eq!(woken(ending).await, EndReason::ShutDown);
     // Late waiters learn it too.
-    assert_eq!(answer(&mesh, &token).await.revoked().await, Ended::ShutDown);
+    assert_eq!(answer(&mesh, &token).await.revoked().await, EndReason::ShutDown);
     mesh.verifier().verify(&bob).await.unwrap();
     mesh.revoke(Subject::new(issuer.url(), "bob")).await.unwrap();
     assert!(mesh.verifier().verify(&bob).await.is_err(), "revoking still works");
@@ -107,7 +107,7 @@ async fn unrelated_changes_wake_no_waiter() {
     mesh.verifier().verify(&token).await.unwrap();
 
     alice().await.unwrap();
-    assert_eq!(woken(ending).await, Ended::Revoked(ScopeKind::Subject));
+    assert_eq!(woken(ending).await, EndReason::Revoked(ScopeKind::Subject));
 }
 
 /// Waiters register, wake and leave while their subject is revoked on another thread.
@@ -131,14 +131,14 @@ async fn no_wake_is_lost_among_concurrent_waiters() {
             let mesh = mesh.clone();
             waiters.spawn(async move {
                 mesh.revoke(gone).await.unwrap();
-                Ended::Revoked(ScopeKind::Subject)
+                EndReason::Revoked(ScopeKind::Subject)
             });
         }
     }
     let rest = (0..SUBJECTS).map(|n| Subject::new(issuer.url(), format!("user-{n}")));
     mesh.revoke_all(rest).await.unwrap();
-    while let Some(ended) = soon("every waiter ends", waiters.join_next()).await {
-        assert_eq!(ended.unwrap(), Ended::Revoked(ScopeKind::Subject));
+    while let Some(ended) = with_deadline("every waiter ends", waiters.join_next()).await {
+        assert_eq!(ended.unwrap(), EndReason::Revoked(ScopeKind::Subject));
     }
     assert!(began.elapsed() < WOKEN, "some were not woken: {:?}", began.elapsed());
 }
@@ -163,7 +163,7 @@ async fn no_wake_is_lost_between_check_and_sleep() {
     let mut ending = Box::pin(answer.revoked());
     let at_once = poll_once(ending.as_mut()).await;
     assert!(!clock.is_armed(), "the waiter has read the clock");
-    assert_eq!(at_once, Some(Ended::Revoked(ScopeKind::Subject)));
+    assert_eq!(at_once, Some(EndReason::Revoked(ScopeKind::Subject)));
 }
 
 #[tokio::test(start_paused = true)]
@@ -177,7 +177,7 @@ async fn expiry_wakes_waiters_also_after_a_clock_jump() {
     // The token is within its leeway of 30 s.
     assert_eq!(poll_once(ending.as_mut()).await, None);
     clock.jump_to(issuer.now() + 1);
-    assert_eq!(soon("it expires", ending).await, Ended::Expired);
+    assert_eq!(with_deadline("it expires", ending).await, EndReason::Expired);
     assert_eq!(poll_once(longer.as_mut()).await, None);
 }
 
@@ -189,7 +189,7 @@ async fn the_removal_of_its_key_wakes_a_waiter() {
     let mut new = waiting(answer(&mesh, &issuer.token_with(json!({}))).await).await;
     issuer.retire_old_keys();
     mesh.refresh_keys(issuer.url()).await.unwrap().unwrap();
-    assert_eq!(woken(old).await, Ended::KeyGone);
+    assert_eq!(woken(old).await, EndReason::KeyGone);
     assert_eq!(poll_once(new.as_mut()).await, None, "the newer key is still in the set");
 }
 
@@ -206,7 +206,7 @@ async fn keys_past_their_trust_age_wake_waiters() {
     let ending = waiting(answer(&mesh, &issuer.token_with(json!({"exp": issuer.now() + 36_000}))).await).await;
     issuer.fail();
     clock.advance(Duration::from_secs(3601));
-    assert_eq!(soon("the trust ends", ending).await, Ended::KeysUntrusted);
+    assert_eq!(with_deadline("the trust ends", ending).await, EndReason::KeysUntrusted);
 }
 
 #[tokio::test(start_paused = true)]
@@ -216,30 +216,30 @@ async fn blindness_beyond_the_rule_wakes_waiters() {
     let by_rule = |rule| {
         let verifier = mesh.verifier().when_blind(rule);
         let token = token.clone();
-        async move { verifier.answer(&token).await.unwrap() }
+        async move { verifier.verify_detailed(&token).await.unwrap() }
     };
     let deny = waiting(by_rule(WhenBlind::Deny).await).await;
     let at_most = Duration::from_secs(60);
     let mut minute = waiting(by_rule(WhenBlind::Serve { at_most }).await).await;
     let mut for_ever = waiting(by_rule(WhenBlind::Serve { at_most: Duration::MAX }).await).await;
 
-    cluster.set_up(false);
+    cluster.set_available(false);
     clock.advance(Duration::from_secs(4));
-    assert!(matches!(woken(deny).await, Ended::Blind { blind_for: Some(_) }));
+    assert!(matches!(woken(deny).await, EndReason::Blind { blind_for: Some(_) }));
     assert_eq!(poll_once(minute.as_mut()).await, None, "within the rule");
 
     // The node is coherent again, so waiters that blindness has not ended go on.
-    cluster.set_up(true);
+    cluster.set_available(true);
     advance_until_coherent(&mesh, &clock, Duration::from_millis(20)).await;
     assert_eq!(poll_once(minute.as_mut()).await, None, "coherent again");
 
-    cluster.set_up(false);
+    cluster.set_available(false);
     clock.advance(Duration::from_secs(3 + 61));
-    let ended = soon("the minute is over", minute).await;
-    let over = matches!(ended, Ended::Blind { blind_for: Some(since) } if since > at_most);
+    let ended = with_deadline("the minute is over", minute).await;
+    let over = matches!(ended, EndReason::Blind { blind_for: Some(since) } if since > at_most);
     assert!(over, "{ended:?}");
     assert_eq!(poll_once(for_ever.as_mut()).await, None);
-    assert!(!ended.is_verdict() && ended.code() == "blind");
+    assert!(!ended.is_token_invalid() && ended.code() == "blind");
 }
 
 #[tokio::test(start_paused = true)]
@@ -247,12 +247,12 @@ async fn shutdown_wakes_waiters_and_does_not_wait_for_them() {
     let (_, issuer, mesh) = one_node().await;
     let last = answer(&mesh, &issuer.token_with(json!({}))).await;
     let ending = waiting(last.clone()).await;
-    soon("the shutdown", mesh.shutdown()).await;
-    assert_eq!(woken(ending).await, Ended::ShutDown);
-    assert_eq!(last.revoked().await, Ended::ShutDown, "late waiters too");
+    with_deadline("the shutdown", mesh.shutdown()).await;
+    assert_eq!(woken(ending).await, EndReason::ShutDown);
+    assert_eq!(last.revoked().await, EndReason::ShutDown, "late waiters too");
     // Without its node, nothing watches the verdict.
     drop(mesh);
-    assert_eq!(last.verdict.revoked().await, Ended::ShutDown);
+    assert_eq!(last.verdict.revoked().await, EndReason::ShutDown);
 }
 
 /// A dropped future leaves nothing behind, and the next one sees what happened meanwhile.
@@ -266,7 +266,7 @@ async fn a_cancelled_wait_can_be_repeated() {
     mesh.revoke(Subject::new(issuer.url(), "alice")).await.unwrap();
     // Every call returns the reason.
     for _ in 0..2 {
-        assert_eq!(answer.revoked().await, Ended::Revoked(ScopeKind::Subject));
+        assert_eq!(answer.revoked().await, EndReason::Revoked(ScopeKind::Subject));
     }
 }
 
@@ -279,5 +279,5 @@ async fn an_extended_revocation_wakes_waiters() {
     until("b has the first revocation", || b.stats().marks == 1).await;
     let ending = waiting(answer(&b, &issuer.token_with(json!({}))).await).await;
     a.revoke(alice()).await.unwrap();
-    assert_eq!(woken(ending).await, Ended::Revoked(ScopeKind::Subject));
+    assert_eq!(woken(ending).await, EndReason::Revoked(ScopeKind::Subject));
 }

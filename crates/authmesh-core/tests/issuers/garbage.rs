@@ -51,7 +51,10 @@ async fn a_flood_of_unknown_tenants_costs_only_the_budget() {
     assert_eq!((mesh.stats().marks, learned(&mesh, true).len()), (0, 0));
     assert_eq!(mesh.health().status, Status::Ok, "garbage does not degrade the node");
     // Known tenants are not affected.
-    assert_eq!(mesh.verifier().answer(&good).await.unwrap().outcome, Outcome::Hit);
+    assert_eq!(
+        mesh.verifier().verify_detailed(&good).await.unwrap().outcome,
+        Outcome::Hit
+    );
     accepted(&mesh, acme.token("bob")).await;
     // A new tenant has to wait for the budget, and the error says for how long.
     let late = provider.tenant("late").token_with(json!({}));
@@ -66,8 +69,8 @@ async fn a_flood_of_unknown_tenants_costs_only_the_budget() {
 async fn unverified_tenants_never_evict_verified_ones() {
     // Room for seven verified tenants and one on trial, and an ample budget for first fetches.
     let template = IssuerTemplate::new(PATTERN)
-        .most(8)
-        .first_fetches(100, Duration::from_millis(10));
+        .max_issuers(8)
+        .first_fetch_limit(100, Duration::from_millis(10));
     let (provider, mesh) = Provider::with_node(template).await;
     let mut good = Vec::new();
     for n in 0..7 {
@@ -92,7 +95,7 @@ async fn unverified_tenants_never_evict_verified_ones() {
 
 #[tokio::test(start_paused = true)]
 async fn the_least_recently_used_tenant_makes_room() {
-    let (provider, mesh) = Provider::with_node(IssuerTemplate::new(PATTERN).most(8)).await;
+    let (provider, mesh) = Provider::with_node(IssuerTemplate::new(PATTERN).max_issuers(8)).await;
     let tokens: Vec<_> = (0..8)
         .map(|n| provider.tenant(&format!("t{n}")).token_with(json!({})))
         .collect();
@@ -106,7 +109,7 @@ async fn the_least_recently_used_tenant_makes_room() {
     // The node no longer sees when the evicted tenant removes its key. So its verdicts are gone too, and it is learned
     // again.
     let made = provider.made();
-    let again = mesh.verifier().answer(&tokens[0]).await.unwrap();
+    let again = mesh.verifier().verify_detailed(&tokens[0]).await.unwrap();
     assert_eq!(again.outcome, Outcome::Verified);
     assert_eq!(provider.made(), made + 1);
     assert!(learned(&mesh, false).contains(&url("t0")) && learned(&mesh, false).len() == 7);
@@ -132,7 +135,7 @@ async fn a_failed_first_fetch_is_remembered_but_no_verdict() {
 async fn an_issuer_that_verifies_no_token_is_forgotten() {
     let (provider, testbed) = Provider::with_testbed();
     let mesh = join(
-        provider.builder(PATTERN.into()).follower(rare_polling()),
+        provider.builder(PATTERN.into()).log_reader(rare_polling()),
         &testbed.cluster,
     )
     .await;

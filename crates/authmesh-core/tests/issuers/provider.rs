@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
-use authmesh_core::ports::{BoxFuture, Clock, Fetched, KeyFetch, KeySource, UpstreamError, UpstreamFault};
+use authmesh_core::ports::{BoxFuture, Clock, FetchedJwks, KeyFetch, KeySource, UpstreamError, UpstreamFault};
 use authmesh_core::{AuthMesh, Builder, IssuerTemplate, KeyPolicy, Rules};
 use authmesh_testkit::forge::with_broken_signature;
 
@@ -117,7 +117,7 @@ pub(crate) fn rules() -> Rules {
 }
 
 impl KeySource for Source {
-    fn fetch(&self, request: KeyFetch) -> BoxFuture<'_, Result<Fetched, UpstreamError>> {
+    fn fetch(&self, request: KeyFetch) -> BoxFuture<'_, Result<FetchedJwks, UpstreamError>> {
         self.provider.fetches.fetch_add(1, Ordering::SeqCst);
         let tenant = self.provider.tenants.lock().unwrap().get(&self.url).cloned();
         Box::pin(async move {

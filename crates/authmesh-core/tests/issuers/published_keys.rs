@@ -61,7 +61,7 @@ async fn start(source: &Arc<FixedKeys>, policy: KeyPolicy, store: Arc<Own>) -> A
     AuthMesh::builder()
         .clock(Testbed::new().issuer.clock())
         .issuer_with(ISSUER, Arc::clone(source) as _, policy, Rules::for_audiences(["api"]))
-        .follower(rare_polling())
+        .log_reader(rare_polling())
         .publish_keys(store)
         .start()
         .await

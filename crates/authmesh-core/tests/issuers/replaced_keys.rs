@@ -21,7 +21,7 @@ const SECOND: Duration = Duration::from_secs(1);
 const NODES: usize = 3;
 
 fn builder(testbed: &Testbed) -> authmesh_core::Builder {
-    builder_with(&testbed.issuer, KeyPolicy::DEFAULT, testbed.issuer.rules()).follower(rare_polling())
+    builder_with(&testbed.issuer, KeyPolicy::DEFAULT, testbed.issuer.rules()).log_reader(rare_polling())
 }
 
 /// Nodes that have the issuer's JWKS, and share it through Redis or only by gossip.
@@ -46,7 +46,7 @@ async fn cluster(testbed: &Testbed, has_redis: bool) -> Vec<AuthMesh> {
 fn replace_key(issuer: &TestIssuer, algorithm: Algorithm) -> TestIssuer {
     let successor = TestIssuer::builder().url(issuer.url()).clock(issuer.clock());
     let successor = successor.audience(issuer.audience()).algorithm(algorithm).build();
-    issuer.published().set(successor.document());
+    issuer.jwks_endpoint().set(successor.document());
     successor
 }
 
@@ -229,7 +229,7 @@ async fn tenants_on_trial_find_their_keys_within_one_budget() {
     pass(2 * PERIOD).await;
     first.shutdown().await;
     // Enough to learn both tenants from L2, and to refresh one.
-    let template = IssuerTemplate::new(PATTERN).first_fetches(3, 60 * PERIOD);
+    let template = IssuerTemplate::new(PATTERN).first_fetch_limit(3, 60 * PERIOD);
     let mesh = provider.node(&testbed, template).await;
     let [a, b] = tenants.map(|tenant| replace_key(&tenant, Algorithm::EdDSA).token("alice"));
     for token in [&a, &b] {

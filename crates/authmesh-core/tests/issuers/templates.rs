@@ -25,7 +25,10 @@ async fn a_tenant_is_learned_from_its_first_token() {
     let token = acme.token_with(json!({}));
     let verdict = mesh.verifier().verify(&token).await.unwrap();
     assert_eq!(verdict.issuer(), url("acme"));
-    assert_eq!(mesh.verifier().answer(&token).await.unwrap().outcome, Outcome::Hit);
+    assert_eq!(
+        mesh.verifier().verify_detailed(&token).await.unwrap().outcome,
+        Outcome::Hit
+    );
     let status = mesh.health().issuers;
     assert_eq!(status.len(), 1);
     assert_eq!(status[0].template.as_deref(), Some(PATTERN));
@@ -191,7 +194,7 @@ async fn a_learned_issuer_can_rotate_keys_and_have_an_outage() {
     let (provider, testbed) = Provider::with_testbed();
     let acme = provider.tenant("acme");
     let mesh = join(
-        provider.builder(PATTERN.into()).follower(rare_polling()),
+        provider.builder(PATTERN.into()).log_reader(rare_polling()),
         &testbed.cluster,
     )
     .await;
@@ -221,7 +224,7 @@ async fn a_tenant_that_has_left_is_forgotten() {
         ..KeyPolicy::default()
     };
     let builder = provider.builder_with(PATTERN.into(), policy);
-    let mesh = builder.follower(rare_polling()).start().await.unwrap();
+    let mesh = builder.log_reader(rare_polling()).start().await.unwrap();
     for tenant in [&acme, &globex] {
         accepted(&mesh, tenant.token("alice")).await;
         tenant.fail();

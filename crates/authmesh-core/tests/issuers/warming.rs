@@ -46,7 +46,7 @@ async fn warm_reads_entries_from_l2_and_loads_nothing() {
     // The second time all of it is in memory.
     assert_eq!(cache(&b).warm(keys).await, 100);
     assert_eq!(b.stats().counts.cache_l2, 100);
-    testbed.cluster.set_up(false);
+    testbed.cluster.set_available(false);
     for n in 0..100 {
         assert_eq!(*cache(&b).get(format!("k{n}")).await.unwrap(), format!("v{n}"));
     }

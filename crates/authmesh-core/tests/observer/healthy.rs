@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use authmesh_core::{AuthMesh, Checked, Load, Subject};
+use authmesh_core::{AuthMesh, CacheValue, ComparisonCounts, Subject};
 use authmesh_test_support::rng::Rng;
 use serde_json::json;
 
@@ -35,7 +35,7 @@ async fn read(mesh: &AuthMesh, database: &Database, key: usize) -> String {
         let value = database.read(key);
         // A source takes its time, so statements arrive meanwhile.
         tokio::time::sleep(Duration::from_millis(2)).await;
-        Ok::<_, ()>(Load::new(value).tag(format!("t{}", key % 3)))
+        Ok::<_, ()>(CacheValue::new(value).tag(format!("t{}", key % 3)))
     };
     let loaded = cache(mesh).get_or_load(format!("k{key}"), load).await;
     loaded.unwrap().to_string()
@@ -101,7 +101,7 @@ async fn is_quiet_under_load(testbed: &Testbed, sites: &[Site]) {
         }
     }
     pass(Duration::from_secs(2)).await;
-    let mut checked = Checked::default();
+    let mut checked = ComparisonCounts::default();
     for _ in 0..5 {
         for site in sites {
             let report = observe(&site.mesh).await;

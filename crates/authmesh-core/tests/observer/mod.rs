@@ -8,7 +8,9 @@ use std::time::Duration;
 use authmesh_core::ports::Store as _;
 use authmesh_core::proto::ident::{Digest, EntryName};
 use authmesh_core::proto::observe::Element;
-use authmesh_core::{AuthMesh, CommitState, Explained, Inconsistency, Observation, ObserveError, Report, Subject};
+use authmesh_core::{
+    AuthMesh, CommitState, ConsistencyReport, Inconsistency, InconsistencyDetail, ObserveError, ObserveOptions, Subject,
+};
 use authmesh_testkit::{Faulty, Op};
 
 use crate::support::{
@@ -26,16 +28,16 @@ async fn single_node(testbed: &Testbed) -> Site {
     site
 }
 
-fn full_observation() -> Observation {
-    Observation::default().sample(1000).peers(16).channels(64)
+fn full_observation() -> ObserveOptions {
+    ObserveOptions::default().sample(1000).peers(16).channels(64)
 }
 
-async fn observe(mesh: &AuthMesh) -> Report {
+async fn observe(mesh: &AuthMesh) -> ConsistencyReport {
     mesh.observe(full_observation()).await.unwrap()
 }
 
 /// Exactly one inconsistency, of this kind.
-fn only_finding(report: &Report, kind: Inconsistency) -> Explained {
+fn only_finding(report: &ConsistencyReport, kind: Inconsistency) -> InconsistencyDetail {
     let [found] = &*report.found else {
         panic!("{report:#?}");
     };
@@ -46,7 +48,7 @@ fn only_finding(report: &Report, kind: Inconsistency) -> Explained {
     found.first.clone()
 }
 
-fn is_consistent(report: &Report) -> bool {
+fn is_consistent(report: &ConsistencyReport) -> bool {
     report.inconsistent == 0 && report.found.is_empty() && report.oldest_seconds.is_none()
 }
 

@@ -131,9 +131,9 @@ async fn a_kept_answer_does_not_satisfy_a_stricter_age_limit() {
     let token = setup.token("alice", 20 * SECOND);
     let ordinary = mesh.verifier();
     let strict = mesh.verifier().max_age(5 * SECOND);
-    let kept = ordinary.keep(&token, ordinary.answer(&token).await.unwrap());
+    let kept = ordinary.keep(&token, ordinary.verify_detailed(&token).await.unwrap());
     assert!(ordinary.recall(&token, &kept).is_some() && strict.recall(&token, &kept).is_none());
-    let kept = strict.keep(&token, strict.answer(&token).await.unwrap());
+    let kept = strict.keep(&token, strict.verify_detailed(&token).await.unwrap());
     assert!(strict.recall(&token, &kept).is_some());
 }
 

@@ -52,7 +52,7 @@ async fn a_busy_token_is_rejected_on_all_nodes_within_the_lifetime() {
 async fn an_outage_revives_an_inactive_token_on_no_node() {
     for condition in [Condition::Down, Condition::Hangs, Condition::Limits] {
         let setup = RecheckSetup::new();
-        let node = |name| join(setup.builder(name).follower(rare_polling()), &setup.cluster);
+        let node = |name| join(setup.builder(name).log_reader(rare_polling()), &setup.cluster);
         let a = node("a").await;
         let b = node("b").await;
         let token = disabled_token(&setup, &a, "alice").await;

@@ -16,17 +16,17 @@ use authmesh_core::memory::{Cluster, Limits};
 use authmesh_core::ports::BoxFuture;
 use authmesh_core::proto::crypto::{Namer, ScopeKind};
 use authmesh_core::proto::ident::{EntryName, ScopeId};
-use authmesh_core::proto::log_reader::FollowerConfig;
+use authmesh_core::proto::log_reader::LogReaderConfig;
 use authmesh_core::proto::time::{Moment, Now, Unix};
 use authmesh_core::{
-    Answer, AuthMesh, Builder, Cache, Client, JwtId, KeyPolicy, Load, Namespace, Outcome, Policy, Rules, Session,
-    Subject, Target, Token, Verdict, Verifier, VerifyError, WholeIssuer,
+    AuthMesh, Builder, Cache, CacheValue, Client, JwtId, KeyPolicy, Namespace, Outcome, Policy, Rules, Session,
+    Subject, Target, Token, Verdict, Verification, Verifier, VerifyError, WholeIssuer,
 };
 use authmesh_testkit::Faulty;
 use tokio::sync::oneshot;
 
 pub(crate) use authmesh_testkit::forge::es256_twin as with_malleated_signature;
-pub(crate) use authmesh_testkit::{TestIssuer, eventually, key_ring as ring, quick, soon};
+pub(crate) use authmesh_testkit::{TestIssuer, eventually, fast_log_reader, key_ring as ring, with_deadline};
 pub(crate) use holder::{Holder, Request};
 pub(crate) use hooked::HookedClock;
 pub(crate) use lagging::LaggingClock;
@@ -146,8 +146,8 @@ pub(crate) async fn advance_until_coherent(mesh: &AuthMesh, clock: &ManualClock,
 }
 
 /// The answer for a token that the node has to accept.
-pub(crate) async fn answer(mesh: &AuthMesh, token: &str) -> Answer {
-    mesh.verifier().answer(token).await.unwrap()
+pub(crate) async fn answer(mesh: &AuthMesh, token: &str) -> Verification {
+    mesh.verifier().verify_detailed(token).await.unwrap()
 }
 
 /// The outcome in one word.
@@ -156,7 +156,7 @@ pub(crate) async fn outcome(mesh: &AuthMesh, token: &str) -> &'static str {
 }
 
 pub(crate) async fn outcome_of(verifier: &Verifier, token: &str) -> &'static str {
-    match verifier.answer(token).await {
+    match verifier.verify_detailed(token).await {
         Ok(answer) => answer.outcome.as_str(),
         Err(error) => error.code(),
     }
@@ -211,7 +211,10 @@ pub(crate) async fn assert_all_revoked(mesh: &AuthMesh, tokens: &[String]) {
 /// Asserts that a node accepts each token from memory.
 pub(crate) async fn assert_all_hit(mesh: &AuthMesh, tokens: &[String]) {
     for token in tokens {
-        assert_eq!(mesh.verifier().answer(token).await.unwrap().outcome, Outcome::Hit);
+        assert_eq!(
+            mesh.verifier().verify_detailed(token).await.unwrap().outcome,
+            Outcome::Hit
+        );
     }
 }
 
@@ -230,28 +233,28 @@ pub(crate) fn builder_with(issuer: &TestIssuer, keys: KeyPolicy, rules: Rules) -
 }
 
 /// Periods for tests in which hours pass and nothing happens to the log. Polling it would take most of their time.
-pub(crate) fn rare_polling() -> FollowerConfig {
-    FollowerConfig {
+pub(crate) fn rare_polling() -> LogReaderConfig {
+    LogReaderConfig {
         watermark_period: Duration::from_secs(60),
         lease: Duration::from_secs(180),
         audit_period: Duration::from_secs(600),
-        ..FollowerConfig::default()
+        ..LogReaderConfig::default()
     }
 }
 
 /// Periods for tests in paused time, where polling costs more than waiting.
-pub(crate) fn moderate_polling() -> FollowerConfig {
-    FollowerConfig {
+pub(crate) fn moderate_polling() -> LogReaderConfig {
+    LogReaderConfig {
         watermark_period: Duration::from_millis(250),
         audit_period: Duration::from_millis(250),
-        ..quick()
+        ..fast_log_reader()
     }
 }
 
 /// A node with one issuer, not in a cluster yet.
 pub(crate) fn builder(name: &str, issuer: &TestIssuer) -> Builder {
     let builder = builder_with(issuer, TestIssuer::eager_keys(), issuer.rules());
-    builder.name(name).follower(quick())
+    builder.name(name).log_reader(fast_log_reader())
 }
 
 /// Starts a node of a cluster.
@@ -318,7 +321,7 @@ pub(crate) struct HeldLoad {
 
 impl HeldLoad {
     pub(crate) async fn started(&mut self) {
-        soon("the loader starts", &mut self.started).await.unwrap();
+        with_deadline("the loader starts", &mut self.started).await.unwrap();
     }
 
     pub(crate) fn release(self) {
@@ -326,10 +329,10 @@ impl HeldLoad {
     }
 }
 
-type Loading = BoxFuture<'static, Result<Load<String>, ()>>;
+type Loading = BoxFuture<'static, Result<CacheValue<String>, ()>>;
 
 /// A loader that returns `value` once it is released.
-pub(crate) fn held_load(value: Load<String>) -> (impl FnOnce() -> Loading + Send + 'static, HeldLoad) {
+pub(crate) fn held_load(value: CacheValue<String>) -> (impl FnOnce() -> Loading + Send + 'static, HeldLoad) {
     let (start, started) = oneshot::channel();
     let (release, released) = oneshot::channel();
     let load = move || {

@@ -9,7 +9,7 @@ use authmesh_core::memory::{Cluster, Hub, HubGossip, Limits};
 use authmesh_core::ports::{Clock, Gossip as _, Members as _};
 use authmesh_core::proto::crypto::{Context, Kind, NONCE_BYTES, Sealer};
 use authmesh_core::proto::gossip::GossipConfig;
-use authmesh_core::proto::log_reader::FollowerConfig;
+use authmesh_core::proto::log_reader::LogReaderConfig;
 use authmesh_core::proto::member::MemberRecord;
 use authmesh_core::proto::time::Now;
 use authmesh_core::proto::wire;
@@ -63,7 +63,7 @@ impl Testbed {
 
     /// A node that is not in the cluster yet.
     pub(crate) fn builder(&self, name: &str) -> Builder {
-        builder(name, &self.issuer).follower(moderate_polling())
+        builder(name, &self.issuer).log_reader(moderate_polling())
     }
 
     /// A node with Redis and gossip, which need not be coherent yet.
@@ -101,9 +101,9 @@ impl Testbed {
         name: &str,
         expect: usize,
         gossip: Arc<HubGossip>,
-        log_reader: FollowerConfig,
+        log_reader: LogReaderConfig,
     ) -> Site {
-        self.gossiping(name, expect, gossip, |builder| builder.follower(log_reader))
+        self.gossiping(name, expect, gossip, |builder| builder.log_reader(log_reader))
             .await
     }
 

@@ -23,7 +23,7 @@ async fn present(mesh: &AuthMesh, holder: &Holder, token: &str, jti: &str) -> Re
         .proofs([&proof])
         .request("GET", RequestUri::absolute(URI));
     mesh.verifier()
-        .answer_presented(&presentation)
+        .verify_with_proof(&presentation)
         .await
         .map(|answer| answer.level)
 }

@@ -4,11 +4,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use authmesh_core::proto::crypto::ScopeKind;
-use authmesh_core::{Decision, Ended, Level, Outcome, Session, Subject, Token, VerifyError};
+use authmesh_core::{Decision, EndReason, Level, Outcome, Session, Subject, Token, VerifyError};
 use serde_json::json;
 use tokio::time::Instant;
 
-use crate::support::{START, answer, eventually, faulty_wire, is_revoked, outcome, pass, refused, soon};
+use crate::support::{START, answer, eventually, faulty_wire, is_revoked, outcome, pass, refused, with_deadline};
 use crate::upstreams::provider::{ISSUER, LIFETIME, Response, SECOND, UpstreamSetup, rules, rules_with, spawn_outcome};
 
 #[tokio::test(start_paused = true)]
@@ -41,7 +41,7 @@ async fn wait_for_one_call_that_takes(long: Duration) {
     let calls: Vec<_> = (0..90).map(|n| spawn_outcome(&nodes[n % 3], "good")).collect();
     let mut outcomes = Vec::new();
     for call in calls {
-        outcomes.push(soon("an answer", call).await.unwrap());
+        outcomes.push(with_deadline("an answer", call).await.unwrap());
     }
     assert_eq!(setup.provider.calls(), 1);
     let count = |word| outcomes.iter().filter(|outcome| **outcome == word).count();
@@ -146,13 +146,18 @@ async fn opaque_tokens_can_be_previewed_explained_and_revoked() {
     let held = answer(&b, "good").await;
     let ended = tokio::spawn(async move { held.revoked().await });
     a.revoke(Token::new("good")).why("lost laptop").await.unwrap();
-    assert!(soon("the stream ends", ended).await.unwrap().is_verdict());
+    assert!(
+        with_deadline("the stream ends", ended)
+            .await
+            .unwrap()
+            .is_token_invalid()
+    );
     eventually("b has the revocation", || is_revoked(&b, "good")).await;
     let explained = b.verifier().explain("good").await;
     let revocation = explained.revoked.unwrap();
     assert_eq!((revocation.scope, revocation.why.as_str()), ("token", "lost laptop"));
     assert_eq!(explained.code, Some("revoked"));
-    assert_eq!(b.explain_marks(Token::new("good")).await.unwrap().len(), 1);
+    assert_eq!(b.revocations_for(Token::new("good")).await.unwrap().len(), 1);
     // Only an active token can be revoked.
     assert!(a.revoke(Token::new("unheard of")).await.is_err());
 }
@@ -164,7 +169,7 @@ async fn a_stream_ends_when_its_token_does() {
     let mesh = setup.node("a").await;
     let held = answer(&mesh, "short").await;
     let since = tokio::time::Instant::now();
-    assert_eq!(held.revoked().await, Ended::Expired);
+    assert_eq!(held.revoked().await, EndReason::Expired);
     let waited = since.elapsed().as_secs();
     assert!((398..=401).contains(&waited), "{waited}");
 }

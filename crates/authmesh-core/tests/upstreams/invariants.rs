@@ -8,7 +8,8 @@ use authmesh_core::{AuthMesh, Fault, RevokeError, Subject, Token, VerifyError, W
 use serde_json::json;
 
 use crate::support::{
-    TARGETS, accepted, eventually, faulty_wire, is_revoked, namer, outcome, outcome_of, pass, refused, soon, until,
+    TARGETS, accepted, eventually, faulty_wire, is_revoked, namer, outcome, outcome_of, pass, refused, until,
+    with_deadline,
 };
 use crate::upstreams::provider::{ISSUER, LIFETIME, Response, SECOND, UpstreamSetup, active, rules, spawn_outcome};
 
@@ -57,7 +58,7 @@ async fn a_call_from_before_a_revocation_restores_no_token() {
     b.revoke(Subject::new(ISSUER, "alice")).await.unwrap();
     until("a has the revocation", || a.stats().marks == 1).await;
     setup.provider.unblock();
-    assert_eq!(soon("the caller", asking).await.unwrap(), "revoked");
+    assert_eq!(with_deadline("the caller", asking).await.unwrap(), "revoked");
     for mesh in [&a, &b] {
         assert_eq!(outcome(mesh, "good").await, "revoked");
     }
@@ -104,7 +105,7 @@ async fn response_is_not_cached_if_invalidated_during_the_call() {
         })
         .await;
         setup.provider.unblock();
-        let subject = soon("the early caller", asking).await.unwrap();
+        let subject = with_deadline("the early caller", asking).await.unwrap();
         assert_eq!(subject.as_deref(), Some("alice"));
         // The provider has changed its answer, which everyone who asks from now on gets.
         setup.provider.set_active("good", json!({"sub": "bob"}));
@@ -131,7 +132,7 @@ async fn a_caller_after_an_invalidation_does_not_join_an_earlier_call() {
     let began = tokio::time::Instant::now();
     assert_eq!(mesh.verifier().verify("good").await.unwrap().subject(), Some("bob"));
     assert!(began.elapsed() < SECOND, "{:?}", began.elapsed());
-    assert_eq!(soon("the early caller", early).await.unwrap(), "verified");
+    assert_eq!(with_deadline("the early caller", early).await.unwrap(), "verified");
     assert_eq!(setup.provider.calls(), 2);
 }
 

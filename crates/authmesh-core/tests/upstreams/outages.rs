@@ -286,9 +286,9 @@ async fn a_token_that_another_node_serves_stale_can_be_revoked() {
 #[tokio::test(start_paused = true)]
 async fn unverified_tokens_fill_only_a_small_share_of_the_revocation_table() {
     let setup = UpstreamSetup::new();
-    let mesh = setup.start(setup.builder("a").mark_cap(400), rules()).await;
+    let mesh = setup.start(setup.builder("a").max_revocations(400), rules()).await;
     for (token, fits) in [("a", true), ("a", true), ("b", true), ("c", false)] {
-        let order = authmesh_core::RevocationOrder::new(Token::new(token)).even_if_inactive();
+        let order = authmesh_core::RevocationRequest::new(Token::new(token)).even_if_inactive();
         assert_eq!(mesh.revoke_all([order]).await.is_ok(), fits, "{token}");
     }
     setup.provider.go_down();

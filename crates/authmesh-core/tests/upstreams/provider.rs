@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use authmesh_core::memory::{Cluster, Limits};
 use authmesh_core::ports::{ActiveToken, BoxFuture, TokenSource, TokenState, UpstreamError, UpstreamFault};
-use authmesh_core::proto::log_reader::FollowerConfig;
+use authmesh_core::proto::log_reader::LogReaderConfig;
 use authmesh_core::{AuthMesh, Builder, Rules, UpstreamRules};
 use authmesh_testkit::{Faulty, Op, TestClock};
 use serde_json::{Value, json};
@@ -122,7 +122,7 @@ impl Provider {
 
     /// Waits until it has been called so often.
     pub(crate) async fn until_called(&self, calls: u64) {
-        self.0.faults().called(Op::AskToken, calls).await;
+        self.0.faults().wait_for_calls(Op::AskToken, calls).await;
     }
 }
 
@@ -165,7 +165,7 @@ pub(crate) struct UpstreamSetup {
     pub(crate) clock: Arc<TestClock>,
     pub(crate) cluster: Cluster,
     pub(crate) provider: Arc<Provider>,
-    log_reader: FollowerConfig,
+    log_reader: LogReaderConfig,
 }
 
 impl UpstreamSetup {
@@ -178,7 +178,7 @@ impl UpstreamSetup {
             cluster: Cluster::with(Limits::default(), Arc::clone(&clock) as _),
             clock,
             provider,
-            log_reader: FollowerConfig::default(),
+            log_reader: LogReaderConfig::default(),
         }
     }
 
@@ -215,7 +215,7 @@ impl UpstreamSetup {
         AuthMesh::builder()
             .name(name)
             .key_ring(ring())
-            .follower(self.log_reader)
+            .log_reader(self.log_reader)
             .clock(Arc::clone(&self.clock) as _)
             .join(Arc::new(self.cluster.clone()))
     }

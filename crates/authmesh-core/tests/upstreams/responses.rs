@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use authmesh_core::ports::UpstreamFault;
-use authmesh_core::{Answer, Client, Level, Outcome, Rules, VerifyError, VouchedBy};
+use authmesh_core::{Client, Level, Outcome, Rules, Verification, VerifiedBy, VerifyError};
 use serde_json::json;
 
 use crate::support::{LaggingClock, START, accepted, answer, outcome, pass, policy, refused};
@@ -13,7 +13,7 @@ use crate::upstreams::provider::{ISSUER, LIFETIME, Response, SECOND, UpstreamSet
 #[tokio::test(start_paused = true)]
 async fn after_one_call_an_opaque_token_is_served_from_memory() {
     let (setup, mesh) = UpstreamSetup::with_node().await;
-    let how = |answer: &Answer| (answer.outcome, answer.level, answer.age);
+    let how = |answer: &Verification| (answer.outcome, answer.level, answer.age);
     let first = answer(&mesh, "good").await;
     assert_eq!(how(&first), (Outcome::Verified, Level::Source, Duration::ZERO));
     pass(2 * SECOND).await;
@@ -23,7 +23,10 @@ async fn after_one_call_an_opaque_token_is_served_from_memory() {
     assert_eq!(setup.provider.calls(), 1);
 
     let verdict = second.verdict;
-    assert_eq!((verdict.issuer(), verdict.vouched_by()), (ISSUER, VouchedBy::Provider));
+    assert_eq!(
+        (verdict.issuer(), verdict.verified_by()),
+        (ISSUER, VerifiedBy::Provider)
+    );
     assert_eq!((verdict.subject(), verdict.client()), (Some("alice"), Some("app")));
     assert_eq!((verdict.session(), verdict.jwt_id()), (Some("s1"), Some("j1")));
     assert_eq!(verdict.scopes().collect::<Vec<_>>(), ["read", "write"]);
@@ -146,13 +149,19 @@ async fn max_age_limits_the_age_of_a_response() {
     let always = mesh.verifier().max_age(Duration::ZERO);
     let minute = mesh.verifier().max_age(60 * SECOND);
     for calls in 1..=5 {
-        assert_eq!(always.answer("good").await.unwrap().outcome.as_str(), "verified");
+        assert_eq!(
+            always.verify_detailed("good").await.unwrap().outcome.as_str(),
+            "verified"
+        );
         assert_eq!(setup.provider.calls(), calls);
     }
-    assert_eq!(minute.answer("good").await.unwrap().outcome.as_str(), "hit");
+    assert_eq!(minute.verify_detailed("good").await.unwrap().outcome.as_str(), "hit");
     pass(60 * SECOND).await;
     assert_eq!(outcome(&mesh, "good").await, "hit");
-    assert_eq!(minute.answer("good").await.unwrap().outcome.as_str(), "verified");
+    assert_eq!(
+        minute.verify_detailed("good").await.unwrap().outcome.as_str(),
+        "verified"
+    );
     assert_eq!(setup.provider.calls(), 6);
     // With zero, a response must not be older than its caller's request, so concurrent callers share no call.
     setup.provider.set_delay(SECOND);
@@ -198,7 +207,10 @@ async fn one_response_serves_policies_with_different_rules() {
     ] {
         assert_eq!(under(rules).verify("good").await.unwrap_err(), error);
     }
-    let same = under(Rules::danger_any_audience()).answer("good").await.unwrap();
+    let same = under(Rules::danger_any_audience())
+        .verify_detailed("good")
+        .await
+        .unwrap();
     assert_eq!((same.outcome, same.level), (Outcome::Hit, Level::L1));
     assert_eq!(setup.provider.calls(), 1);
 }

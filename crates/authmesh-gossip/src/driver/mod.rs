@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use authmesh_core::clock::SystemClock;
-use authmesh_core::ports::{Asked, Clock as _, GossipEvent, GossipPeer};
+use authmesh_core::ports::{Clock as _, GossipEvent, GossipPeer, GossipRequest};
 use authmesh_proto::gossip::Seeds;
 use authmesh_proto::time::Moment;
 use tokio::sync::{mpsc, oneshot, watch};
@@ -247,7 +247,7 @@ impl Driver {
                             _ => TaskOutput::Nothing,
                         }
                     });
-                    GossipEvent::Asked(Asked {
+                    GossipEvent::Asked(GossipRequest {
                         from,
                         request,
                         limit: TARGET_RESPONSE_BYTES,

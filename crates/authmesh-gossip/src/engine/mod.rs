@@ -12,7 +12,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use authmesh_core::ports::{DatagramSeal, GossipPeer, MAX_SMALL};
+use authmesh_core::ports::{DatagramSeal, GossipPeer, MAX_GOSSIP_ITEM_BYTES};
 use authmesh_proto::ident::Origin;
 use authmesh_proto::time::Moment;
 use tokio::sync::oneshot;
@@ -258,7 +258,7 @@ impl Engine {
         response_sender: oneshot::Sender<Vec<u8>>,
         now: Moment,
     ) {
-        if self.requests.len() >= MAX_PENDING_REQUESTS || request.len() > MAX_SMALL {
+        if self.requests.len() >= MAX_PENDING_REQUESTS || request.len() > MAX_GOSSIP_ITEM_BYTES {
             return self.counters.dropped.increment();
         }
         self.last_request_number += 1;
@@ -272,7 +272,7 @@ impl Engine {
     }
 
     pub(crate) fn respond(&mut self, to: SocketAddr, number: u64, response: &[u8], now: Moment) {
-        if response.len() > MAX_SMALL {
+        if response.len() > MAX_GOSSIP_ITEM_BYTES {
             return self.counters.dropped.increment();
         }
         self.send_numbered(to, Kind::Response, number, response, now);
@@ -404,5 +404,5 @@ impl Engine {
 /// Splits a request or response into its request number and its payload.
 fn split_number(body: &[u8]) -> Option<(u64, &[u8])> {
     let (number, bytes) = body.split_first_chunk::<8>()?;
-    (bytes.len() <= MAX_SMALL).then_some((u64::from_be_bytes(*number), bytes))
+    (bytes.len() <= MAX_GOSSIP_ITEM_BYTES).then_some((u64::from_be_bytes(*number), bytes))
 }

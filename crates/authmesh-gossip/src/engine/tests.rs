@@ -114,12 +114,12 @@ fn items_survive_30_percent_loss() {
 #[test]
 fn the_longest_item_arrives_and_a_longer_one_is_refused() {
     let mut mesh = Mesh::joined(3, 3);
-    assert!(!mesh.at(0, |engine, now| engine.broadcast(&[1; MAX_SMALL + 1], now)));
+    assert!(!mesh.at(0, |engine, now| engine.broadcast(&[1; MAX_GOSSIP_ITEM_BYTES + 1], now)));
     assert!(!mesh.at(0, |engine, now| engine.broadcast(&[], now)));
-    assert!(mesh.at(0, |engine, now| engine.broadcast(&[1; MAX_SMALL], now)));
+    assert!(mesh.at(0, |engine, now| engine.broadcast(&[1; MAX_GOSSIP_ITEM_BYTES], now)));
     mesh.run(SECOND);
     for n in 1..3 {
-        let wanted = |event: &Event| *event == Event::Item(vec![1; MAX_SMALL]);
+        let wanted = |event: &Event| *event == Event::Item(vec![1; MAX_GOSSIP_ITEM_BYTES]);
         assert_eq!(mesh.count_events(n, wanted), 1);
         assert_eq!(mesh.count_events(n, is_item), 1);
     }
@@ -308,14 +308,19 @@ fn only_the_recipient_can_respond_to_a_request() {
     let mut mesh = Mesh::joined(10, 3);
     let (sender, mut receiver) = oneshot::channel();
     let to = identity(2, 0).to_member();
-    mesh.at(1, |engine, now| engine.request(&to, &[5; MAX_SMALL], sender, now));
+    mesh.at(1, |engine, now| {
+        engine.request(&to, &[5; MAX_GOSSIP_ITEM_BYTES], sender, now)
+    });
     mesh.run(Duration::from_millis(20));
     let received = mesh.events[&address(2)].iter().find_map(|(_, event)| match event {
         Event::Request { from, number, request } => Some((from.clone(), *number, request.len())),
         _ => None,
     });
     let (from, number, length) = received.expect("the request arrived");
-    assert_eq!((from.clone(), length), (identity(1, 0).to_member(), MAX_SMALL));
+    assert_eq!(
+        (from.clone(), length),
+        (identity(1, 0).to_member(), MAX_GOSSIP_ITEM_BYTES)
+    );
     // Another node answers first, with the right number.
     mesh.at(0, |engine, now| engine.respond(address(1), number, b"a lie", now));
     mesh.run(Duration::from_millis(20));

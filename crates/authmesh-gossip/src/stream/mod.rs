@@ -23,7 +23,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use authmesh_core::ports::{DatagramSeal, MAX_LARGE};
+use authmesh_core::ports::{DatagramSeal, MAX_PULL_BYTES};
 use authmesh_proto::crypto::ENVELOPE_OVERHEAD;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
@@ -40,8 +40,8 @@ const HEADER_BYTES: usize = 1 + 16 + 16 + 1 + 4 + 1;
 const MAX_FRAME_BYTES: usize = 64 << 10;
 /// The largest payload of one frame.
 const MAX_CHUNK_BYTES: usize = MAX_FRAME_BYTES - ENVELOPE_OVERHEAD - HEADER_BYTES;
-/// The largest request or response (`MAX_LARGE`), plus room for the requester's identity.
-const MAX_MESSAGE_BYTES: usize = MAX_LARGE + 256;
+/// The largest request or response (`MAX_PULL_BYTES`), plus room for the requester's identity.
+const MAX_MESSAGE_BYTES: usize = MAX_PULL_BYTES + 256;
 
 pub(crate) const EXCHANGE_TIMEOUT: Duration = Duration::from_secs(5);
 const FIRST_FRAME_TIMEOUT: Duration = Duration::from_secs(2);

@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use authmesh_core::ports::{Asked, DatagramSeal, GossipEvent, MAX_LARGE};
+use authmesh_core::ports::{DatagramSeal, GossipEvent, GossipRequest, MAX_PULL_BYTES};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
@@ -70,21 +70,21 @@ async fn exchange(
     let from = decode_identity(&mut request)
         .map_err(|_| StreamError::Malformed)?
         .to_member();
-    if request.len() > MAX_LARGE {
+    if request.len() > MAX_PULL_BYTES {
         return Err(StreamError::Malformed);
     }
     let (sender, response) = oneshot::channel();
-    let event = Asked {
+    let event = GossipRequest {
         from,
         request: request.to_vec(),
-        limit: MAX_LARGE,
+        limit: MAX_PULL_BYTES,
         answer: sender,
     };
     drop(message.bytes); // Frees the buffer before the waits below.
     let result = acceptor.events.send(GossipEvent::Asked(event)).await;
     result.map_err(|_| StreamError::NoResponse)?;
     let response = response.await.map_err(|_| StreamError::NoResponse)?;
-    if response.len() > MAX_LARGE {
+    if response.len() > MAX_PULL_BYTES {
         return Err(StreamError::NoResponse);
     }
     frames.write(Direction::Response, message.nonces, &response).await?;

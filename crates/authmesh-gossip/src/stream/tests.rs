@@ -69,7 +69,7 @@ async fn requests_and_responses_of_every_size_arrive() {
         MAX_CHUNK_BYTES,
         MAX_CHUNK_BYTES + 1,
         3 * MAX_CHUNK_BYTES,
-        MAX_LARGE,
+        MAX_PULL_BYTES,
     ] {
         let (a, b) = duplex(100_000);
         let served = spawn_server(b, seal());
@@ -85,7 +85,7 @@ async fn requests_and_responses_of_every_size_arrive() {
 async fn a_request_beyond_the_limit_is_refused() {
     let (a, b) = duplex(100_000);
     let served = spawn_server(b, seal());
-    assert!(request_over_tcp(a, &vec![0; MAX_LARGE + 300]).await.is_err());
+    assert!(request_over_tcp(a, &vec![0; MAX_PULL_BYTES + 300]).await.is_err());
     served.task.await.unwrap();
     assert_eq!(served.counters.malformed.get(), 1);
     assert!(served.requests.lock().unwrap().is_empty());

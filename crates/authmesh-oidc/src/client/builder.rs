@@ -37,7 +37,7 @@ pub struct HttpClientBuilder {
     pub(crate) request_timeout: Duration,
     pub(crate) key_set_limit: usize,
     pub(crate) discovery_limit: usize,
-    pub(crate) token_answer_limit: usize,
+    pub(crate) token_response_limit: usize,
     user_agent: String,
     pub(super) extra_roots: Vec<Vec<u8>>,
     system_roots: bool,
@@ -55,7 +55,7 @@ impl Default for HttpClientBuilder {
             request_timeout: Duration::from_secs(5),
             key_set_limit: 512 * 1024,
             discovery_limit: 256 * 1024,
-            token_answer_limit: 64 * 1024,
+            token_response_limit: 64 * 1024,
             user_agent: concat!("authmesh/", env!("CARGO_PKG_VERSION")).to_owned(),
             extra_roots: Vec::new(),
             system_roots: true,
@@ -108,8 +108,9 @@ impl HttpClientBuilder {
     /// [`key_set_limit`](Self::key_set_limit). More than 0, at most 16 MiB.
     ///
     /// Default: 64 KiB.
-    pub fn token_answer_limit(mut self, bytes: usize) -> Self {
-        self.token_answer_limit = bytes;
+    #[doc(alias = "token_answer_limit")]
+    pub fn token_response_limit(mut self, bytes: usize) -> Self {
+        self.token_response_limit = bytes;
         self
     }
 
@@ -240,7 +241,7 @@ impl HttpClientBuilder {
         check_timeout("request_timeout", self.request_timeout)?;
         check_limit("key_set_limit", self.key_set_limit)?;
         check_limit("discovery_limit", self.discovery_limit)?;
-        check_limit("token_answer_limit", self.token_answer_limit)?;
+        check_limit("token_response_limit", self.token_response_limit)?;
         let user_agent = HeaderValue::from_str(&self.user_agent).map_err(|_| HttpClientError::UserAgent)?;
 
         let mut roots = Vec::new();
@@ -322,7 +323,7 @@ mod tests {
             (new().request_timeout(Duration::from_secs(61)), "request_timeout"),
             (new().key_set_limit(0), "key_set_limit"),
             (new().discovery_limit(MAX_BODY_LIMIT + 1), "discovery_limit"),
-            (new().token_answer_limit(0), "token_answer_limit"),
+            (new().token_response_limit(0), "token_response_limit"),
             (new().user_agent("a\nb"), "user_agent"),
             (new().system_roots(false), "system_roots"),
         ] {

@@ -200,7 +200,7 @@ impl fmt::Debug for HttpClient {
             .field("request_timeout", &settings.request_timeout)
             .field("key_set_limit", &settings.key_set_limit)
             .field("discovery_limit", &settings.discovery_limit)
-            .field("token_answer_limit", &settings.token_answer_limit)
+            .field("token_response_limit", &settings.token_response_limit)
             .field("public_addresses_only", &settings.url_policy.public_only)
             .field("danger_allow_http", &settings.url_policy.allow_http)
             .finish_non_exhaustive()

@@ -76,7 +76,7 @@ impl Metadata {
             ))
         };
         // The parser's errors quote nothing from the document, so they are safe to show.
-        let mut members = json::parse_object(&json::document(body)).map_err(|error| rejection(&error.to_string()))?;
+        let mut members = json::parse_object(&json::to_utf8(body)).map_err(|error| rejection(&error.to_string()))?;
         // Some servers write `null` or an empty string for endpoints that they do not have.
         members.retain(|_, value| !value.is_null() && value.as_str() != Some(""));
 

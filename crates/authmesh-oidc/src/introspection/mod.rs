@@ -13,7 +13,7 @@ use authmesh_core::ports::{BoxFuture, Clock, TokenSource, TokenState, UpstreamEr
 use parking_lot::RwLock;
 use reqwest::StatusCode;
 
-pub use signed::SignedAnswers;
+pub use signed::SignedResponses;
 
 use crate::client::HttpClient;
 use crate::credentials::{self, ClientAuth};
@@ -51,7 +51,7 @@ pub struct Introspection {
     location: Location,
     auth: RwLock<ClientAuth>,
     /// Verifies signed responses. `None` means that responses are plain JSON.
-    signed: Option<SignedAnswers>,
+    signed: Option<SignedResponses>,
     honour_no_store: bool,
     clock: Arc<dyn Clock>,
 }
@@ -117,7 +117,7 @@ impl Introspection {
     /// # Errors
     /// [`UpstreamFault::Configuration`] when `verifier` has another issuer than the discovered one, or when it has no
     /// audience and the credentials have no client ID.
-    pub fn signed(mut self, mut verifier: SignedAnswers) -> Result<Self, UpstreamError> {
+    pub fn signed(mut self, mut verifier: SignedResponses) -> Result<Self, UpstreamError> {
         if self.location.issuer().is_some_and(|issuer| issuer != verifier.issuer) {
             return Err(config_error(
                 "the issuer of the signed introspection responses is not the issuer of the endpoint. Set the same \
@@ -218,7 +218,7 @@ impl Introspection {
         // Read the clock now, because the request may have taken a while.
         let now = self.clock.exactly();
         let members = match &self.signed {
-            None => json::parse_object(&json::document(&body)).map_err(|error| invalid_response(error.to_string()))?,
+            None => json::parse_object(&json::to_utf8(&body)).map_err(|error| invalid_response(error.to_string()))?,
             Some(verifier) => verifier.verify(&body, endpoint, now).await?,
         };
         let mut state = response::parse(members, now.wall).map_err(invalid_response)?;
@@ -289,7 +289,7 @@ impl TokenSource for Introspection {
     }
 
     fn identity(&self) -> String {
-        let signer = self.signed.as_ref().map(SignedAnswers::identity).unwrap_or_default();
+        let signer = self.signed.as_ref().map(SignedResponses::identity).unwrap_or_default();
         let auth = self.auth();
         let name = quoted(auth.name());
         let method = auth.method();

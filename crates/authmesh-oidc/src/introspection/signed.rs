@@ -36,7 +36,8 @@ const MIN_FETCH_INTERVAL: Duration = Duration::from_secs(10);
 /// The JWKS is fetched on first use, again after 1 h, and when none of its keys verifies a response, at most every
 /// 10 s. If fetching fails, the old set remains valid for up to 24 h.
 #[derive(Clone)]
-pub struct SignedAnswers {
+#[doc(alias = "SignedAnswers")]
+pub struct SignedResponses {
     pub(super) issuer: String,
     pub(super) audience: Option<String>,
     algorithms: AlgorithmSet,
@@ -60,7 +61,7 @@ struct State {
     last_error: Option<UpstreamError>,
 }
 
-impl SignedAnswers {
+impl SignedResponses {
     /// Verifies responses from `issuer` with `keys`, usually an [`HttpKeySource`](crate::HttpKeySource).
     #[must_use]
     pub fn new(issuer: impl Into<String>, keys: Arc<dyn KeySource>) -> Self {
@@ -248,9 +249,9 @@ fn rate_limit_error() -> UpstreamError {
     )
 }
 
-impl fmt::Debug for SignedAnswers {
+impl fmt::Debug for SignedResponses {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("SignedAnswers")
+        f.debug_struct("SignedResponses")
             .field("issuer", &self.issuer)
             .field("audience", &self.audience)
             .field("algorithms", &self.algorithms)

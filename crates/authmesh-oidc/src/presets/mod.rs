@@ -129,7 +129,8 @@ impl Preset {
 
     /// The meaning of the audience at this provider.
     #[must_use]
-    pub fn audience_is(&self) -> &str {
+    #[doc(alias = "audience_is")]
+    pub fn audience_description(&self) -> &str {
         &self.data.audience
     }
 
@@ -147,13 +148,15 @@ impl Preset {
 
     /// The credentials and permissions that authmesh needs to end users' sessions, if the preset supports sign-out.
     #[must_use]
-    pub fn sign_out_needs(&self) -> Option<&str> {
+    #[doc(alias = "sign_out_needs")]
+    pub fn sign_out_requirements(&self) -> Option<&str> {
         self.data.sign_out.as_ref().map(|sign_out| &*sign_out.needs)
     }
 
     /// An explanation of why the preset validates tokens as it does.
     #[must_use]
-    pub fn why(&self) -> &str {
+    #[doc(alias = "why")]
+    pub fn rationale(&self) -> &str {
         &self.data.tokens.why
     }
 
@@ -217,7 +220,7 @@ impl Preset {
     }
 
     /// Accepts tokens for this audience. May be called several times; a token needs one of them.
-    /// [`audience_is`](Self::audience_is) says what to use.
+    /// [`audience_description`](Self::audience_description) says what to use.
     pub fn audience(mut self, audience: impl Into<String>) -> Self {
         self.audiences.push(audience.into());
         self

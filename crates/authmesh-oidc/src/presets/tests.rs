@@ -23,7 +23,10 @@ fn all_presets_are_complete_and_build_with_their_examples() {
             preset.docs().len() > 0 && preset.docs().all(|url| url.starts_with("https://")),
             "{name}"
         );
-        assert!(!preset.why().is_empty() && !preset.audience_is().is_empty(), "{name}");
+        assert!(
+            !preset.rationale().is_empty() && !preset.audience_description().is_empty(),
+            "{name}"
+        );
         assert_eq!(provider.rules.audiences(), Some(&["api".to_owned()][..]), "{name}");
         let keys = &preset.data.keys;
         assert!(keys.url.is_none() || keys.metadata.is_none(), "{name}");
@@ -71,15 +74,15 @@ fn describe(name: &str) -> String {
     let sources = preset.docs().map(|url| format!("[{}]({url})", page_name(url)));
     let rows = [
         ("issuer", format!("`{}`", preset.issuer_template())),
-        ("`audience`", preset.audience_is().to_owned()),
+        ("`audience`", preset.audience_description().to_owned()),
         ("optional parameters", list(optional.collect())),
         ("tokens must have", list(exact.chain(required).collect())),
         ("named claims", list(claims.collect())),
-        ("why these checks", preset.why().to_owned()),
+        ("why these checks", preset.rationale().to_owned()),
         ("note", preset.note().to_owned()),
         (
             "[sessions](../sign-out/at-the-provider.md#sessions-at-the-provider)",
-            preset.sign_out_needs().map_or_else(String::new, |needs| {
+            preset.sign_out_requirements().map_or_else(String::new, |needs| {
                 format!("To terminate sessions, authmesh needs {needs}")
             }),
         ),

@@ -132,7 +132,7 @@ impl OAuthClient {
             );
             response_error(message)
         };
-        let body_fields = json::parse_object(&json::document(&body)).map_err(|_| no_token_error())?;
+        let body_fields = json::parse_object(&json::to_utf8(&body)).map_err(|_| no_token_error())?;
         let token = body_fields
             .get("access_token")
             .and_then(|token| token.as_str())

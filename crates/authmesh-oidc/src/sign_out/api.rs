@@ -171,7 +171,7 @@ fn reports_unknown_id(body: &[u8], id: &str) -> bool {
             _ => false,
         }
     }
-    json::parse(&json::document(body)).is_ok_and(|error| error.is_object() && mentions_id(&error, id))
+    json::parse(&json::to_utf8(body)).is_ok_and(|error| error.is_object() && mentions_id(&error, id))
 }
 
 /// Matches words such as `User`, `(User)` and `session_not_found`, but no path.

@@ -168,7 +168,7 @@ impl Listing {
         let body = read_at_most(&mut response, MAX_PAGE_BYTES).await;
         let body = body.map_err(|_| invalid("is incomplete"))?;
         let body = body.ok_or_else(|| invalid(&format!("is larger than {} MiB", MAX_PAGE_BYTES >> 20)))?;
-        let document = json::parse(&json::document(&body)).map_err(|_| invalid("is not JSON"))?;
+        let document = json::parse(&json::to_utf8(&body)).map_err(|_| invalid("is not JSON"))?;
         Ok(Some(document))
     }
 }

@@ -34,12 +34,13 @@ const MAX_ROUNDS: usize = 4;
 ///
 /// ```no_run
 /// # async fn doc() -> Result<(), Box<dyn std::error::Error>> {
-/// use authmesh_oidc::{ClientAuth, HttpClient, SignOut, SignedOut};
+/// use authmesh_oidc::{ClientAuth, HttpClient, SignOut, SignOutOutcome};
 ///
 /// let sign_out = SignOut::new(&HttpClient::new()?)
 ///     .subject(["POST https://sso.example.com/admin/realms/acme/users/{subject}/logout"])?
-///     .client_at("https://sso.example.com/realms/acme/token", ClientAuth::client_secret_basic("sign-out", "secret")?)?;
-/// assert_eq!(sign_out.end_subject("0b7c").await?, SignedOut::Ended);
+///     .client_credentials("https://sso.example.com/realms/acme/token", ClientAuth::client_secret_basic("sign-out",
+///     "secret")?)?;
+/// assert_eq!(sign_out.end_subject("0b7c").await?, SignOutOutcome::Ended);
 /// # Ok(())
 /// # }
 /// ```
@@ -47,8 +48,8 @@ const MAX_ROUNDS: usize = 4;
 /// User and session IDs are escaped in URLs and bodies, and are omitted from errors. A request is retried once after a
 /// connection error, 401, 429 or 5xx. The retry waits for the provider's rate limit, if that ends within 5 s.
 ///
-/// A 404 means [`SignedOut::Unknown`] only if its body is a JSON error about the user or session. Any other 404 is an
-/// error, because it may come from a proxy that hides the API.
+/// A 404 means [`SignOutOutcome::Unknown`] only if its body is a JSON error about the user or session. Any other 404 is
+/// an error, because it may come from a proxy that hides the API.
 #[derive(Debug)]
 #[must_use = "it sends nothing until an `end_` method is called"]
 pub struct SignOut {
@@ -64,7 +65,8 @@ pub struct SignOut {
 /// The result of signing out a user or a session.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
-pub enum SignedOut {
+#[doc(alias = "SignedOut")]
+pub enum SignOutOutcome {
     /// The provider ended the sessions.
     Ended,
     /// The provider does not know the user or session.
@@ -141,24 +143,29 @@ impl SignOut {
     ///
     /// # Errors
     /// [`UpstreamFault::Configuration`] when the HTTP client does not allow the URL.
-    pub fn client_at(mut self, token_url: &str, auth: ClientAuth) -> Result<Self, UpstreamError> {
+    #[doc(alias = "client_at")]
+    pub fn client_credentials(mut self, token_url: &str, auth: ClientAuth) -> Result<Self, UpstreamError> {
         let token_endpoint = Location::at(EndpointKind::Token, token_url, &self.api.http)?;
         self.api.access = Access::client(token_endpoint, auth);
         Ok(self)
     }
 
-    /// Like [`client_at`](Self::client_at), with the token endpoint from the issuer's discovery document.
+    /// Like [`client_credentials`](Self::client_credentials), with the token endpoint from the issuer's discovery
+    /// document.
     ///
     /// # Errors
-    /// As [`client_at`](Self::client_at).
-    pub fn client_of(mut self, issuer: &str, auth: ClientAuth) -> Result<Self, UpstreamError> {
+    /// As [`client_credentials`](Self::client_credentials).
+    #[doc(alias = "client_of")]
+    pub fn discover_client_credentials(mut self, issuer: &str, auth: ClientAuth) -> Result<Self, UpstreamError> {
         let token_endpoint = Location::discover(EndpointKind::Token, issuer, None, &self.api.http)?;
         self.api.access = Access::client(token_endpoint, auth);
         Ok(self)
     }
 
-    /// The `scope` and `audience` to request with the client credentials grant. Call `client_at` or `client_of` first.
-    pub fn access(mut self, scope: Option<String>, audience: Option<String>) -> Self {
+    /// The `scope` and `audience` to request with the client credentials grant. Call `client_credentials` or
+    /// `discover_client_credentials` first.
+    #[doc(alias = "access")]
+    pub fn scope_and_audience(mut self, scope: Option<String>, audience: Option<String>) -> Self {
         self.api.access.set_token_parameters(scope, audience);
         self
     }
@@ -175,7 +182,8 @@ impl SignOut {
     }
 
     /// Replaces the OAuth client's credentials, for example after a rotation of its secret. No effect without
-    /// [`client_at`](Self::client_at) or [`client_of`](Self::client_of).
+    /// [`client_credentials`](Self::client_credentials) or
+    /// [`discover_client_credentials`](Self::discover_client_credentials).
     pub fn set_client_auth(&self, auth: ClientAuth) {
         self.api.access.set_client_auth(auth);
     }
@@ -204,13 +212,13 @@ impl SignOut {
     ///
     /// # Errors
     /// [`UpstreamError`] if the provider did not confirm the sign-out.
-    pub async fn end_subject(&self, subject: &str) -> Result<SignedOut, UpstreamError> {
+    pub async fn end_subject(&self, subject: &str) -> Result<SignOutOutcome, UpstreamError> {
         if self.subject_requests.is_empty() && self.lists_sessions() {
             return self.terminate_listed_sessions(subject, None).await;
         }
         let body = self.subject_body.as_ref();
         let result = self.send_all(&self.subject_requests, "subject", subject, body).await?;
-        if result == SignedOut::Ended && self.lists_sessions() {
+        if result == SignOutOutcome::Ended && self.lists_sessions() {
             self.terminate_listed_sessions(subject, None).await?;
         }
         Ok(result)
@@ -221,7 +229,7 @@ impl SignOut {
     /// # Errors
     /// As [`end_subject`](Self::end_subject), and [`UpstreamFault::Configuration`] if
     /// [`lists_sessions`](Self::lists_sessions) is false.
-    pub async fn end_other_sessions(&self, subject: &str, kept_session: &str) -> Result<SignedOut, UpstreamError> {
+    pub async fn end_other_sessions(&self, subject: &str, kept_session: &str) -> Result<SignOutOutcome, UpstreamError> {
         if !self.lists_sessions() {
             return Err(config_error("no request lists a user's sessions".to_owned()));
         }
@@ -232,7 +240,7 @@ impl SignOut {
     ///
     /// # Errors
     /// As [`end_subject`](Self::end_subject).
-    pub async fn end_session(&self, session: &str) -> Result<SignedOut, UpstreamError> {
+    pub async fn end_session(&self, session: &str) -> Result<SignOutOutcome, UpstreamError> {
         let body = self.session_body.as_ref();
         self.send_all(&self.session_requests, "session", session, body).await
     }
@@ -243,20 +251,20 @@ impl SignOut {
         &self,
         subject: &str,
         kept_session: Option<&str>,
-    ) -> Result<SignedOut, UpstreamError> {
-        let mut results: BTreeMap<String, Result<SignedOut, UpstreamError>> = BTreeMap::new();
+    ) -> Result<SignOutOutcome, UpstreamError> {
+        let mut results: BTreeMap<String, Result<SignOutOutcome, UpstreamError>> = BTreeMap::new();
         for _ in 0..MAX_ROUNDS {
             let listing = Listing::fetch(&self.api, &self.lists, subject).await?;
             let has_no_sessions = results.is_empty() && listing.sessions.is_empty();
             if listing.is_unknown_user || (has_no_sessions && !user_exists(&self.api, &self.lists, subject).await?) {
-                return Ok(SignedOut::Unknown);
+                return Ok(SignOutOutcome::Unknown);
             }
             let mut has_new_sessions = false;
             let mut last_error = None;
             for session in listing.sessions.into_iter().filter(|id| Some(&**id) != kept_session) {
                 match results.get(&session) {
-                    Some(Ok(SignedOut::Ended)) => {}
-                    Some(Ok(SignedOut::Unknown)) => {
+                    Some(Ok(SignOutOutcome::Ended)) => {}
+                    Some(Ok(SignOutOutcome::Unknown)) => {
                         let message = "the provider lists a session that the request for one session does not end";
                         last_error = Some(response_error(message.to_owned()));
                     }
@@ -284,7 +292,7 @@ impl SignOut {
                         "listing the user's sessions takes more than {MAX_LIST_REQUESTS} requests, so some may remain"
                     )));
                 }
-                None => return Ok(SignedOut::Ended),
+                None => return Ok(SignOutOutcome::Ended),
             }
         }
         Err(response_error(format!(
@@ -300,14 +308,14 @@ impl SignOut {
         placeholder: &str,
         id: &str,
         body: Option<&Value>,
-    ) -> Result<SignedOut, UpstreamError> {
+    ) -> Result<SignOutOutcome, UpstreamError> {
         if requests.is_empty() {
             return Err(config_error(format!(
                 "no sign-out request is configured for a {placeholder}"
             )));
         }
         let body = body.map(|body| fill_body(body, placeholder, id));
-        let mut result = SignedOut::Unknown;
+        let mut result = SignOutOutcome::Unknown;
         for template in requests {
             let call = Call {
                 template,
@@ -317,7 +325,7 @@ impl SignOut {
                 trusts_any_404: false,
             };
             if self.api.send(&call).await?.is_some() {
-                result = SignedOut::Ended;
+                result = SignOutOutcome::Ended;
             }
         }
         Ok(result)

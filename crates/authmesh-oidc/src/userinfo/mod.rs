@@ -162,7 +162,7 @@ impl UserInfo {
         };
         let body = response.body.unwrap_or_default();
         let mut fields =
-            json::parse_object(&json::document(&body)).map_err(|error| invalid_response(&error.to_string()))?;
+            json::parse_object(&json::to_utf8(&body)).map_err(|error| invalid_response(&error.to_string()))?;
         // By OpenID Connect Core 1.0 section 5.3.2, providers should omit claims without a value, but some send `null`.
         members::normalize(&mut fields);
         let claims = serde_json::to_vec(&fields).map_err(|error| invalid_response(&error.to_string()))?;

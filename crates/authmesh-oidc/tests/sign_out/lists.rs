@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 
-use authmesh_oidc::{SignOut, SignedOut, presets};
+use authmesh_oidc::{SignOut, SignOutOutcome, presets};
 use authmesh_test_support::mock_provider::{MockProvider, Reply, Request, answer, json};
 use serde_json::{Value, json};
 
@@ -86,20 +86,20 @@ async fn keycloak_terminates_online_and_offline_sessions() {
         let remaining = || format!("{} / {}", online.ids().join(" "), offline.ids().join(" "));
 
         for session in ["phone", "laptop", "both"] {
-            assert_eq!(sign_out.end_session(session).await.unwrap(), SignedOut::Ended);
+            assert_eq!(sign_out.end_session(session).await.unwrap(), SignOutOutcome::Ended);
         }
         assert_eq!(remaining(), "kept tablet / kept watch");
-        assert_eq!(sign_out.end_session("phone").await.unwrap(), SignedOut::Unknown);
+        assert_eq!(sign_out.end_session("phone").await.unwrap(), SignOutOutcome::Unknown);
 
         let result = sign_out.end_other_sessions("ann", "kept").await;
-        assert_eq!((result.unwrap(), &*remaining()), (SignedOut::Ended, "kept / kept"));
+        assert_eq!((result.unwrap(), &*remaining()), (SignOutOutcome::Ended, "kept / kept"));
 
         let result = sign_out.end_subject("ann").await;
-        assert_eq!((result.unwrap(), &*remaining()), (SignedOut::Ended, " / "));
+        assert_eq!((result.unwrap(), &*remaining()), (SignOutOutcome::Ended, " / "));
 
-        assert_eq!(sign_out.end_subject("deleted").await.unwrap(), SignedOut::Unknown);
+        assert_eq!(sign_out.end_subject("deleted").await.unwrap(), SignOutOutcome::Unknown);
         let result = sign_out.end_other_sessions("deleted", "kept").await;
-        assert_eq!(result.unwrap(), SignedOut::Unknown);
+        assert_eq!(result.unwrap(), SignOutOutcome::Unknown);
     }
 }
 
@@ -134,9 +134,9 @@ async fn clerk_terminates_the_sessions_of_all_pages() {
     .await;
     let sign_out = at_clerk(&provider);
     let result = sign_out.end_other_sessions("ann", "s0101").await;
-    assert_eq!(result.unwrap(), SignedOut::Ended);
+    assert_eq!(result.unwrap(), SignOutOutcome::Ended);
     assert_eq!(sessions.ids(), ["s0101"]);
-    assert_eq!(sign_out.end_subject("ann").await.unwrap(), SignedOut::Ended);
+    assert_eq!(sign_out.end_subject("ann").await.unwrap(), SignOutOutcome::Ended);
     assert_eq!(sessions.ids(), [""; 0]);
 }
 
@@ -151,8 +151,8 @@ async fn clerk_distinguishes_an_unknown_user_from_one_without_sessions() {
     })
     .await;
     let sign_out = at_clerk(&provider);
-    assert_eq!(sign_out.end_subject("ann").await.unwrap(), SignedOut::Ended);
-    assert_eq!(sign_out.end_subject("stranger").await.unwrap(), SignedOut::Unknown);
+    assert_eq!(sign_out.end_subject("ann").await.unwrap(), SignOutOutcome::Ended);
+    assert_eq!(sign_out.end_subject("stranger").await.unwrap(), SignOutOutcome::Unknown);
     sign_out.end_subject("unlucky").await.unwrap_err();
 }
 
@@ -180,7 +180,7 @@ async fn workos_terminates_the_active_sessions_of_all_pages() {
     })
     .await;
     let sign_out = for_preset(presets::workos("client_1").unwrap(), &provider);
-    assert_eq!(sign_out.end_subject("ann").await.unwrap(), SignedOut::Ended);
+    assert_eq!(sign_out.end_subject("ann").await.unwrap(), SignOutOutcome::Ended);
     assert_eq!(live.ids(), [""; 0]);
     let requests = provider.requests();
     let revocations = requests.iter().filter(|request| request.method == "POST");

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use authmesh_core::ports::UpstreamFault;
 use authmesh_oidc::presets::{self, Preset};
-use authmesh_oidc::{SignOut, SignedOut};
+use authmesh_oidc::{SignOut, SignOutOutcome};
 use authmesh_test_support::mock_provider::{MockProvider, Reply, Request, answer, json, status};
 
 use crate::fixture::{OPENID, basic, local};
@@ -55,7 +55,9 @@ fn ends(provider: &MockProvider) -> Vec<(String, String, String)> {
 fn client(provider: &MockProvider) -> SignOut {
     let request = format!("POST {}/users/{{subject}}/logout", provider.issuer());
     let sign_out = SignOut::new(&local().build().unwrap()).subject([request]).unwrap();
-    sign_out.client_of(&provider.issuer(), basic()).unwrap()
+    sign_out
+        .discover_client_credentials(&provider.issuer(), basic())
+        .unwrap()
 }
 
 #[tokio::test]
@@ -65,9 +67,9 @@ async fn sign_out_reuses_its_access_token() {
         false => empty_reply(204),
     })
     .await;
-    let sign_out = client(&provider).access(Some("manage".into()), Some("https://api.example".into()));
-    assert_eq!(sign_out.end_subject("auth0|7/..").await.unwrap(), SignedOut::Ended);
-    assert_eq!(sign_out.end_subject("nobody").await.unwrap(), SignedOut::Unknown);
+    let sign_out = client(&provider).scope_and_audience(Some("manage".into()), Some("https://api.example".into()));
+    assert_eq!(sign_out.end_subject("auth0|7/..").await.unwrap(), SignOutOutcome::Ended);
+    assert_eq!(sign_out.end_subject("nobody").await.unwrap(), SignOutOutcome::Unknown);
     let bearer = "Bearer access-0".to_owned();
     assert_eq!(
         ends(&provider),
@@ -114,7 +116,7 @@ async fn a_provider_without_credentials_gets_none_and_a_body_is_filled() {
     let sign_out = sign_out
         .body(r#"{"sub_id":{"format":"opaque","id":"{subject}"}}"#)
         .unwrap();
-    assert_eq!(sign_out.end_subject("a\"}").await.unwrap(), SignedOut::Ended);
+    assert_eq!(sign_out.end_subject("a\"}").await.unwrap(), SignOutOutcome::Ended);
     let request = provider.requests().remove(0);
     assert_eq!(request.header("authorization"), None);
     assert_eq!(request.body, r#"{"sub_id":{"format":"opaque","id":"a\"}"}}"#);
@@ -144,7 +146,10 @@ async fn a_404_means_unknown_only_if_it_is_about_the_user() {
     for body in of_providers.into_iter().chain(of_others) {
         let provider = provider(move |_| json_error(404, &body.replace("<ID>", ID))).await;
         match client(&provider).end_subject(ID).await {
-            Ok(result) => assert!(result == SignedOut::Unknown && of_providers.contains(&body), "{body}"),
+            Ok(result) => assert!(
+                result == SignOutOutcome::Unknown && of_providers.contains(&body),
+                "{body}"
+            ),
             Err(error) => assert!(
                 error.what.contains("A proxy may hide") && of_others.contains(&body),
                 "{body}"
@@ -158,8 +163,8 @@ async fn hydra_revokes_logins_and_consents_at_its_admin_port() {
     let preset = || presets::hydra("https://login.example.com").unwrap();
     let admin = MockProvider::scripted(|_| HYDRA.reply("end_logins")).await;
     let sign_out = for_preset(preset(), &admin);
-    assert_eq!(sign_out.end_subject("bob").await.unwrap(), SignedOut::Ended);
-    assert_eq!(sign_out.end_session("unknown").await.unwrap(), SignedOut::Ended);
+    assert_eq!(sign_out.end_subject("bob").await.unwrap(), SignOutOutcome::Ended);
+    assert_eq!(sign_out.end_session("unknown").await.unwrap(), SignOutOutcome::Ended);
     let sent = ends(&admin)
         .into_iter()
         .map(|(method, path, _)| format!("{method} {path}"));
@@ -178,7 +183,10 @@ async fn a_post_without_a_body_states_its_length() {
         _ => empty_reply(411),
     })
     .await;
-    assert_eq!(client(&provider).end_subject("ann").await.unwrap(), SignedOut::Ended);
+    assert_eq!(
+        client(&provider).end_subject("ann").await.unwrap(),
+        SignOutOutcome::Ended
+    );
 }
 
 #[tokio::test]
@@ -226,7 +234,7 @@ async fn error_for_a_rejected_client_says_what_to_change() {
         ("okta", "turn off \"Require Demonstrating Proof of Possession"),
         ("keycloak", "Check the client's credentials"),
     ] {
-        let sign_out = client(&provider).client_at(&format!("{}/{path}", provider.issuer()), basic());
+        let sign_out = client(&provider).client_credentials(&format!("{}/{path}", provider.issuer()), basic());
         let error = sign_out.unwrap().end_subject("ann").await.unwrap_err();
         assert!(error.what.contains(advice), "{error}");
     }

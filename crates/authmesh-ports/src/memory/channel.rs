@@ -14,7 +14,7 @@ use authmesh_proto::revocations::{BUCKETS, Buckets, Digests, bucket_of_hour};
 use authmesh_proto::time::Moment;
 
 use super::values::Values;
-use crate::ports::{Effect, LeaseOutcome, LogSlice, MarkTable, StoredMark};
+use crate::ports::{Effect, LeaseOutcome, LogSlice, StoredRevocation, StoredTable};
 
 /// A revocation's expiry hour, and the encoding of what it revokes.
 type ElementId = (u64, [u8; 33]);
@@ -37,7 +37,7 @@ const fn millis(at: Moment) -> u64 {
 enum Undo {
     Nothing,
     /// The revocation that the entry replaced; `None` if it added a new one.
-    Revocation(ElementId, Option<StoredMark>),
+    Revocation(ElementId, Option<StoredRevocation>),
     /// The L2 value that the entry deleted, with its expiry.
     Value(EntryName, Vec<u8>, Moment),
 }
@@ -45,7 +45,7 @@ enum Undo {
 #[derive(Default)]
 pub(super) struct Channel {
     log: VecDeque<LogEntry>,
-    revocations: BTreeMap<ElementId, StoredMark>,
+    revocations: BTreeMap<ElementId, StoredRevocation>,
     /// One element for each entry of `log`.
     undo: VecDeque<Undo>,
     /// The XOR of the digests of all `revocations`. Nodes compare it with their own to detect losses.
@@ -90,7 +90,7 @@ impl Channel {
 
     /// Adds a revocation, unless the table has one with the same [`ElementId`] and an equal or later cutoff time
     /// (`rank`).
-    fn merge(&mut self, revocation: StoredMark) -> Undo {
+    fn merge(&mut self, revocation: StoredRevocation) -> Undo {
         let id = (revocation.hour, revocation.field);
         let previous = self.revocations.get(&id).cloned();
         if previous
@@ -193,12 +193,12 @@ impl Channel {
     }
 
     /// Reports that every bucket has the digest that the caller has, so that a single node loads nothing.
-    fn single_node_table(&self, known: Option<&Digests>) -> MarkTable {
+    fn single_node_table(&self, known: Option<&Digests>) -> StoredTable {
         let mut same_buckets = Buckets::NONE;
         (0..BUCKETS).for_each(|bucket| same_buckets.add(bucket));
         let digests = known.into_iter().flatten();
         let root = digests.fold(Digest::EMPTY, |root, digest| root.toggled(*digest));
-        MarkTable {
+        StoredTable {
             head: self.head().map(|head| Head { root, ..head }),
             marks: Vec::new(),
             same: same_buckets,
@@ -207,7 +207,7 @@ impl Channel {
     }
 
     /// The revocations, without the buckets whose digests match those that the caller has.
-    pub(super) fn table(&self, known: Option<&Digests>) -> MarkTable {
+    pub(super) fn table(&self, known: Option<&Digests>) -> StoredTable {
         if self.is_single_node {
             return self.single_node_table(known);
         }
@@ -227,7 +227,7 @@ impl Channel {
             .values()
             .filter(|revocation| !same_buckets.contains(bucket_of_hour(revocation.hour)));
         let is_log_only = |entry: &&LogEntry| matches!(entry.payload, Payload::Bare(_));
-        MarkTable {
+        StoredTable {
             head: self.head(),
             marks: revocations.cloned().collect(),
             same: same_buckets,
@@ -237,7 +237,7 @@ impl Channel {
 
     /// Removes these revocations, except those that have changed since the caller read them. As in Redis, `root` is
     /// corrected only by the next epoch.
-    pub(super) fn purge(&mut self, revocations: &[StoredMark]) {
+    pub(super) fn purge(&mut self, revocations: &[StoredRevocation]) {
         for revocation in revocations {
             let id = (revocation.hour, revocation.field);
             if self.revocations.get(&id) == Some(revocation) {
@@ -247,7 +247,7 @@ impl Channel {
     }
 
     /// Replaces the ciphertext of these revocations, except those that have changed since the caller read them.
-    pub(super) fn reseal(&mut self, revocations: Vec<(StoredMark, Vec<u8>)>) {
+    pub(super) fn reseal(&mut self, revocations: Vec<(StoredRevocation, Vec<u8>)>) {
         for (revocation, sealed) in revocations {
             if let Some(existing) = self.revocations.get_mut(&(revocation.hour, revocation.field))
                 && *existing == revocation
@@ -258,7 +258,7 @@ impl Channel {
     }
 
     /// Inserts a revocation without a log entry, and without updating `root`.
-    pub(super) fn insert_unchecked(&mut self, revocation: StoredMark) {
+    pub(super) fn insert_unchecked(&mut self, revocation: StoredRevocation) {
         self.revocations.insert((revocation.hour, revocation.field), revocation);
     }
 

@@ -4,7 +4,7 @@ use std::fmt;
 
 use parking_lot::Mutex;
 
-use crate::ports::{BoxFuture, Fetched, FetchedBody, KeyFetch, KeySource, UpstreamError, UpstreamFault};
+use crate::ports::{BoxFuture, FetchedBody, FetchedJwks, KeyFetch, KeySource, UpstreamError, UpstreamFault};
 
 /// A [`KeySource`] with a JWKS that the program supplies, and can replace at any time. Nodes see a new JWKS at their
 /// next fetch.
@@ -53,11 +53,11 @@ impl fmt::Debug for FixedKeys {
 }
 
 impl KeySource for FixedKeys {
-    fn fetch(&self, _request: KeyFetch) -> BoxFuture<'_, Result<Fetched, UpstreamError>> {
+    fn fetch(&self, _request: KeyFetch) -> BoxFuture<'_, Result<FetchedJwks, UpstreamError>> {
         let mut state = self.0.lock();
         state.fetches += 1;
         let fetched = match &state.document {
-            Some(document) => Ok(Fetched {
+            Some(document) => Ok(FetchedJwks {
                 body: FetchedBody::Document(document.clone()),
                 etag: None,
                 max_age: None,

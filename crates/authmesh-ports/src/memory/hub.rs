@@ -14,8 +14,8 @@ use tokio::time::timeout;
 use tokio_stream::wrappers::ReceiverStream;
 
 use crate::ports::{
-    Asked, BoxFuture, Gossip, GossipCounts, GossipEvent, GossipNode, GossipPeer, GossipSeeds, GossipStream, MAX_LARGE,
-    MAX_SMALL, PortError,
+    BoxFuture, Gossip, GossipCounts, GossipEvent, GossipNode, GossipPeer, GossipRequest, GossipSeeds, GossipStream,
+    MAX_GOSSIP_ITEM_BYTES, MAX_PULL_BYTES, PortError,
 };
 
 /// When a node's queue is full, its events are dropped, like datagrams. A node that would miss a membership change is
@@ -41,7 +41,7 @@ struct HubState {
     /// The pairs of sender and receiver that are disconnected.
     cut_links: BTreeSet<(SocketAddr, SocketAddr)>,
     assigned_address_count: u32,
-    /// See [`Hub::name_seeds`]. With `None`, nodes report no seeds.
+    /// See [`Hub::set_seeds`]. With `None`, nodes report no seeds.
     seeds: Option<Vec<SocketAddr>>,
 }
 
@@ -75,7 +75,8 @@ impl Hub {
 
     /// Sets the seeds. Without Redis, a node must reach more than half of them before it forms a new cluster. Default:
     /// none; nodes form one once they see as many members as their settings expect.
-    pub fn name_seeds<'a>(&self, nodes: impl IntoIterator<Item = &'a HubGossip>) {
+    #[doc(alias = "name_seeds")]
+    pub fn set_seeds<'a>(&self, nodes: impl IntoIterator<Item = &'a HubGossip>) {
         let addresses = nodes.into_iter().map(|node| node.address).collect();
         self.state().seeds = Some(addresses);
     }
@@ -221,12 +222,12 @@ impl HubGossip {
             let (Some(target), Some(sender), true) = (target, sender, state.can_reach(self.address, to.address)) else {
                 // A stream notices that it cannot connect, but a datagram is simply lost.
                 return Err(match max_bytes {
-                    MAX_LARGE => PortError::Unavailable("the member is unavailable".into()),
+                    MAX_PULL_BYTES => PortError::Unavailable("the member is unavailable".into()),
                     _ => timed_out(),
                 });
             };
             self.counters.sent.fetch_add(1, Ordering::Relaxed);
-            let event = GossipEvent::Asked(Asked {
+            let event = GossipEvent::Asked(GossipRequest {
                 from: to_member(&sender.info, self.address),
                 request,
                 limit: max_bytes,
@@ -264,7 +265,7 @@ impl Gossip for HubGossip {
         if state.nodes.values().any(|node| node.events.is_closed()) {
             state.sync_membership();
         }
-        if item.is_empty() || item.len() > MAX_SMALL {
+        if item.is_empty() || item.len() > MAX_GOSSIP_ITEM_BYTES {
             self.counters.dropped.fetch_add(1, Ordering::Relaxed);
             return;
         }
@@ -282,13 +283,19 @@ impl Gossip for HubGossip {
 
     fn ask(&self, to: &GossipPeer, request: Vec<u8>) -> BoxFuture<'_, Result<Vec<u8>, PortError>> {
         let to = to.clone();
-        Box::pin(async move { self.send_request(&to, request, MAX_SMALL, SMALL_REQUEST_TIMEOUT).await })
+        Box::pin(async move {
+            self.send_request(&to, request, MAX_GOSSIP_ITEM_BYTES, SMALL_REQUEST_TIMEOUT)
+                .await
+        })
     }
 
     fn pull(&self, to: &GossipPeer, request: Vec<u8>) -> BoxFuture<'_, Result<Vec<u8>, PortError>> {
         self.counters.streams.fetch_add(1, Ordering::Relaxed);
         let to = to.clone();
-        Box::pin(async move { self.send_request(&to, request, MAX_LARGE, LARGE_REQUEST_TIMEOUT).await })
+        Box::pin(async move {
+            self.send_request(&to, request, MAX_PULL_BYTES, LARGE_REQUEST_TIMEOUT)
+                .await
+        })
     }
 
     fn suggest(&self, _: Vec<GossipPeer>) {

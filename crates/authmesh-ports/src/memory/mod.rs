@@ -30,8 +30,8 @@ use self::channel::Channel;
 use self::values::Values;
 use crate::clock::SystemClock;
 use crate::ports::{
-    BoxFuture, Bus, BusEvent, BusStream, Clock, Commit, Committed, HoldOutcome, LeaseOutcome, Log, LogSlice,
-    MAX_FIGURES, MarkTable, MemberEntry, Members, PortError, Store, StoreRead, StoredMark,
+    BoxFuture, Bus, BusEvent, BusStream, Clock, Commit, CommitResponse, HoldOutcome, LeaseOutcome, Log, LogSlice,
+    MAX_STATS_BYTES, MemberEntry, Members, PortError, Store, StoreRead, StoredRevocation, StoredTable,
 };
 
 pub use fixed::FixedKeys;
@@ -113,7 +113,8 @@ impl Cluster {
     /// returns; those that expire first are evicted. It stores no revocations, because the node already has them.
     /// [`Cluster::lose_newest`] only drops log entries, without undoing their effects.
     #[must_use]
-    pub fn of_one_node(clock: Arc<dyn Clock>, value_bytes: impl Fn() -> u64 + Send + Sync + 'static) -> Self {
+    #[doc(alias = "of_one_node")]
+    pub fn single_node(clock: Arc<dyn Clock>, value_bytes: impl Fn() -> u64 + Send + Sync + 'static) -> Self {
         let limits = Limits {
             log_entries: SINGLE_NODE_LOG_LEN,
             ..Limits::default()
@@ -146,13 +147,15 @@ impl Cluster {
 
     /// Sets whether the cluster is up: `false` starts an outage, and `true` ends it. During an outage, all calls fail
     /// with [`PortError::Unavailable`], and there are no notifications. The data is kept.
-    pub fn set_up(&self, up: bool) {
+    #[doc(alias = "set_up")]
+    pub fn set_available(&self, up: bool) {
         self.state().is_up = up;
     }
 
     /// Sets whether the cluster accepts commits. If not, it is like a primary without its replicas or with a full disk:
     /// L2 still works, but the reads that prove a node coherent fail, because the log may lack revocations.
-    pub fn set_takes_commits(&self, takes: bool) {
+    #[doc(alias = "set_takes_commits")]
+    pub fn set_accepts_commits(&self, takes: bool) {
         self.state().accepts_commits = takes;
     }
 
@@ -187,12 +190,14 @@ impl Cluster {
     }
 
     /// Inserts an element into a channel's revocation table, like an attacker with access to Redis.
-    pub fn plant(&self, channel: ChannelId, element: StoredMark) {
+    #[doc(alias = "plant")]
+    pub fn insert_revocation(&self, channel: ChannelId, element: StoredRevocation) {
         self.state().channels[channel.index()].insert_unchecked(element);
     }
 
     /// Removes elements from a channel's revocation table, like an attacker with access to Redis.
-    pub fn uproot(&self, channel: ChannelId, elements: &[StoredMark]) {
+    #[doc(alias = "uproot")]
+    pub fn remove_revocations(&self, channel: ChannelId, elements: &[StoredRevocation]) {
         self.state().channels[channel.index()].purge(elements);
     }
 
@@ -203,7 +208,8 @@ impl Cluster {
 
     /// Like [`Cluster::forge`], but appends a log-only entry, whose revocation is not in the table. A commit leaves
     /// such an entry while a hash slot of Redis Cluster migrates.
-    pub fn forge_bare(&self, channel: ChannelId, statement: Vec<u8>) {
+    #[doc(alias = "forge_bare")]
+    pub fn forge_log_only(&self, channel: ChannelId, statement: Vec<u8>) {
         self.append_raw(channel, Payload::Bare(statement));
     }
 
@@ -272,7 +278,7 @@ impl Cluster {
         self.0.lock_changes.send_modify(|n| *n += 1);
     }
 
-    fn apply_commit(&self, commit: Commit) -> Result<Committed, PortError> {
+    fn apply_commit(&self, commit: Commit) -> Result<CommitResponse, PortError> {
         if commit.statement.is_empty() || commit.statement.len() > MAX_PAYLOAD {
             let length = commit.statement.len();
             let problem = format!("a statement must have 1 to {MAX_PAYLOAD} bytes, but this one has {length}");
@@ -292,7 +298,7 @@ impl Cluster {
         self.publish(&entry);
         drop(state);
         self.wake_lock_waiters();
-        Ok(Committed { entry, replicas: 0 })
+        Ok(CommitResponse { entry, replicas: 0 })
     }
 
     fn evict_to_limits(&self, state: &mut ClusterState) {
@@ -352,7 +358,7 @@ impl Log for Cluster {
         true
     }
 
-    fn commit(&self, commit: Commit) -> BoxFuture<'_, Result<Committed, PortError>> {
+    fn commit(&self, commit: Commit) -> BoxFuture<'_, Result<CommitResponse, PortError>> {
         ready(self.apply_commit(commit))
     }
 
@@ -367,7 +373,7 @@ impl Log for Cluster {
     }
 
     /// Omits the parts of the table that the caller already has, according to the hashes in `cached`.
-    fn load(&self, channel: ChannelId, cached: Option<Digests>) -> BoxFuture<'_, Result<MarkTable, PortError>> {
+    fn load(&self, channel: ChannelId, cached: Option<Digests>) -> BoxFuture<'_, Result<StoredTable, PortError>> {
         let state = self.writable();
         ready(state.map(|state| state.channels[channel.index()].table(cached.as_ref())))
     }
@@ -377,7 +383,7 @@ impl Log for Cluster {
         &self,
         channel: ChannelId,
         cached: Option<Digests>,
-    ) -> BoxFuture<'_, Result<(MarkTable, bool), PortError>> {
+    ) -> BoxFuture<'_, Result<(StoredTable, bool), PortError>> {
         ready(self.available().map(|state| {
             let table = state.channels[channel.index()].table(cached.as_ref());
             (table, state.accepts_commits)
@@ -403,12 +409,16 @@ impl Log for Cluster {
         }))
     }
 
-    fn purge(&self, channel: ChannelId, elements: Vec<StoredMark>) -> BoxFuture<'_, Result<(), PortError>> {
+    fn purge(&self, channel: ChannelId, elements: Vec<StoredRevocation>) -> BoxFuture<'_, Result<(), PortError>> {
         let state = self.writable();
         ready(state.map(|mut state| state.channels[channel.index()].purge(&elements)))
     }
 
-    fn reseal(&self, channel: ChannelId, elements: Vec<(StoredMark, Vec<u8>)>) -> BoxFuture<'_, Result<(), PortError>> {
+    fn reseal(
+        &self,
+        channel: ChannelId,
+        elements: Vec<(StoredRevocation, Vec<u8>)>,
+    ) -> BoxFuture<'_, Result<(), PortError>> {
         let state = self.writable();
         ready(state.map(|mut state| state.channels[channel.index()].reseal(elements)))
     }
@@ -603,9 +613,9 @@ impl Members for Cluster {
     fn publish_figures(&self, id: Vec<u8>, sealed: Vec<u8>) -> BoxFuture<'_, Result<(), PortError>> {
         let now = self.now();
         ready(self.available().and_then(|mut state| {
-            if id.len() > MAX_MEMBER_ID_BYTES || sealed.len() > MAX_FIGURES {
+            if id.len() > MAX_MEMBER_ID_BYTES || sealed.len() > MAX_STATS_BYTES {
                 return Err(PortError::Refused(format!(
-                    "statistics may have at most {MAX_FIGURES} bytes"
+                    "statistics may have at most {MAX_STATS_BYTES} bytes"
                 )));
             }
             state.statistics.retain(|_, (_, until)| *until > now);

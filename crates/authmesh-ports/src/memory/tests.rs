@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::*;
-use crate::ports::{Effect, StoredMark};
+use crate::ports::{Effect, StoredRevocation};
 use authmesh_proto::ident::Digest;
 use authmesh_proto::revocations::BUCKETS;
 
@@ -64,7 +64,7 @@ async fn losing_a_revocation_restores_the_table_and_its_root() {
     let cluster = Cluster::new();
     let channel = name(0).slot().channel;
     let revocation = |rank: u64, digest: u8| Commit {
-        effect: Effect::Mark(StoredMark {
+        effect: Effect::Mark(StoredRevocation {
             hour: 1,
             field: [0; 33],
             rank,
@@ -88,10 +88,10 @@ async fn losing_a_revocation_restores_the_table_and_its_root() {
 /// A single node already stores each revocation itself, in 64 bytes.
 #[tokio::test]
 async fn a_single_node_has_no_second_copy_of_its_revocations() {
-    let cluster = Cluster::of_one_node(Arc::new(SystemClock), || 0);
+    let cluster = Cluster::single_node(Arc::new(SystemClock), || 0);
     let channel = name(0).slot().channel;
     for n in 0..1000 {
-        let revocation = StoredMark {
+        let revocation = StoredRevocation {
             hour: u64::from(u32::MAX),
             field: [u8::try_from(n % 250).unwrap(); 33],
             rank: n,
@@ -122,14 +122,14 @@ async fn an_outage_loses_no_data() {
     let cluster = Cluster::new();
     cluster.commit(invalidation(name(0), 1)).await.unwrap();
     fill(&cluster, name(1)).await;
-    cluster.set_up(false);
+    cluster.set_available(false);
     let down = |error: PortError| matches!(error, PortError::Unavailable(_));
     assert!(down(cluster.commit(invalidation(name(1), 2)).await.unwrap_err()));
     assert!(down(cluster.heads().await.unwrap_err()));
     assert!(down(Store::read(&cluster, name(1)).await.unwrap_err()));
     assert!(down(cluster.list().await.unwrap_err()));
     assert!(cluster.subscribe().await.is_err());
-    cluster.set_up(true);
+    cluster.set_available(true);
     assert_eq!(value(&cluster, name(1)).await, Some(vec![5]));
 }
 
@@ -158,7 +158,7 @@ async fn the_limit_of_values_does_not_affect_logs() {
 
 #[tokio::test]
 async fn values_of_a_single_node_are_limited_in_bytes() {
-    let cluster = Cluster::of_one_node(Arc::new(SystemClock), || 10_000);
+    let cluster = Cluster::single_node(Arc::new(SystemClock), || 10_000);
     cluster.commit(invalidation(name(0), 1)).await.unwrap();
     let bytes = || {
         cluster
@@ -183,7 +183,7 @@ async fn values_of_a_single_node_are_limited_in_bytes() {
 
 #[tokio::test]
 async fn a_hold_outlasts_the_values_of_a_full_store() {
-    let cluster = Cluster::of_one_node(Arc::new(SystemClock), || 10_000);
+    let cluster = Cluster::single_node(Arc::new(SystemClock), || 10_000);
     // Only the backend of a single node frees memory, and a wipe must not change its kind.
     cluster.wipe();
     cluster.commit(invalidation(name(0), 1)).await.unwrap();

@@ -19,10 +19,12 @@ use super::{BoxFuture, GossipSeeds, PortError};
 
 /// The maximum size of a [`Gossip::broadcast`] item, and of a [`Gossip::ask`] request or response, in bytes. With
 /// header and envelope, it fits in a datagram of 1,400 bytes.
-pub const MAX_SMALL: usize = 1200;
+#[doc(alias = "MAX_SMALL")]
+pub const MAX_GOSSIP_ITEM_BYTES: usize = 1200;
 
 /// The maximum size of a [`Gossip::pull`] request or response, in bytes.
-pub const MAX_LARGE: usize = 1 << 20;
+#[doc(alias = "MAX_LARGE")]
+pub const MAX_PULL_BYTES: usize = 1 << 20;
 
 /// A stream of gossip events. It ends when the adapter gives up; the node then opens it again.
 pub type GossipStream = Pin<Box<dyn Stream<Item = GossipEvent> + Send>>;
@@ -38,12 +40,12 @@ pub trait Gossip: fmt::Debug + Send + Sync {
     /// When the sockets could not be bound. Unresponsive seeds are not an error: they are retried indefinitely.
     fn open(&self, me: GossipNode) -> BoxFuture<'_, Result<GossipStream, PortError>>;
 
-    /// Sends an item of at most [`MAX_SMALL`] bytes to every member immediately. Best effort; failures are not
-    /// reported.
+    /// Sends an item of at most [`MAX_GOSSIP_ITEM_BYTES`] bytes to every member immediately. Best effort; failures are
+    /// not reported.
     fn broadcast(&self, item: Vec<u8>);
 
-    /// Sends a request to one member and waits for the response. Both are datagrams of at most [`MAX_SMALL`] bytes.
-    /// There are no retries, and the timeout is 1 s.
+    /// Sends a request to one member and waits for the response. Both are datagrams of at most
+    /// [`MAX_GOSSIP_ITEM_BYTES`] bytes. There are no retries, and the timeout is 1 s.
     ///
     /// Cancel safety: the member may or may not have seen the request.
     ///
@@ -51,7 +53,7 @@ pub trait Gossip: fmt::Debug + Send + Sync {
     /// [`PortError::Unknown`] when no response arrived, [`PortError::Refused`] when the request is too long.
     fn ask(&self, to: &GossipPeer, request: Vec<u8>) -> BoxFuture<'_, Result<Vec<u8>, PortError>>;
 
-    /// Like [`Gossip::ask`], but over a TCP stream. Request and response have at most [`MAX_LARGE`] bytes, and the
+    /// Like [`Gossip::ask`], but over a TCP stream. Request and response have at most [`MAX_PULL_BYTES`] bytes, and the
     /// timeout is 5 s.
     ///
     /// # Errors
@@ -129,7 +131,7 @@ pub enum GossipEvent {
     /// A broadcast item of some member.
     Item(Vec<u8>),
     /// A request from a member.
-    Asked(Asked),
+    Asked(GossipRequest),
     /// This node's gossip task was delayed by this much, so it may have wrongly suspected other members. It has
     /// extended its timeouts.
     Slow(Duration),
@@ -138,7 +140,8 @@ pub enum GossipEvent {
 /// A request from a member, through [`Gossip::ask`] or [`Gossip::pull`]. Dropping it without a response looks like
 /// packet loss to the sender.
 #[derive(Debug)]
-pub struct Asked {
+#[doc(alias = "Asked")]
+pub struct GossipRequest {
     /// The sender. Its datagrams have proven that it has the key ring and is currently at its address.
     pub from: GossipPeer,
     /// The request.

@@ -15,14 +15,15 @@ pub trait KeySource: fmt::Debug + Send + Sync {
     ///
     /// # Errors
     /// [`UpstreamError`] when no usable response arrived; nothing has changed in that case.
-    fn fetch(&self, request: KeyFetch) -> BoxFuture<'_, Result<Fetched, UpstreamError>>;
+    fn fetch(&self, request: KeyFetch) -> BoxFuture<'_, Result<FetchedJwks, UpstreamError>>;
 
     /// Like [`fetch`](Self::fetch), and also returns how long the response has been in an HTTP cache (`Age`).
-    /// [`Fetched::date`] may then be that much behind the issuer's clock. Default: calls `fetch`, with an age of zero.
+    /// [`FetchedJwks::date`] may then be that much behind the issuer's clock. Default: calls `fetch`, with an age of
+    /// zero.
     ///
     /// # Errors
     /// As [`fetch`](Self::fetch).
-    fn fetch_with_age(&self, request: KeyFetch) -> BoxFuture<'_, Result<(Fetched, Duration), UpstreamError>> {
+    fn fetch_with_age(&self, request: KeyFetch) -> BoxFuture<'_, Result<(FetchedJwks, Duration), UpstreamError>> {
         let fetch = self.fetch(request);
         Box::pin(async move { Ok((fetch.await?, Duration::ZERO)) })
     }
@@ -45,7 +46,8 @@ pub struct KeyFetch {
 
 /// A fetched JWKS, not yet parsed.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Fetched {
+#[doc(alias = "Fetched")]
+pub struct FetchedJwks {
     /// The document, or "not modified".
     pub body: FetchedBody,
     /// Entity tag of the document, to be sent back in [`KeyFetch::etag`].
@@ -56,7 +58,7 @@ pub struct Fetched {
     pub date: Option<u64>,
 }
 
-/// The body of a [`Fetched`] response.
+/// The body of a [`FetchedJwks`] response.
 #[derive(Clone, PartialEq, Eq)]
 pub enum FetchedBody {
     /// The bytes of a JWK set document, at most as long as the source's body limit.

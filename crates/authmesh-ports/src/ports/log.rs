@@ -7,7 +7,7 @@ use std::fmt;
 
 use authmesh_proto::ident::{ChannelId, EntryName, Epoch, Nonce, Position};
 use authmesh_proto::log::{Head, LogEntry};
-pub use authmesh_proto::revocations::StoredMark;
+pub use authmesh_proto::revocations::StoredRevocation;
 use authmesh_proto::revocations::{Buckets, Digests};
 use authmesh_proto::time::Unix;
 
@@ -46,7 +46,7 @@ pub trait Log: fmt::Debug + Send + Sync {
     /// While the channel's Redis Cluster hash slot is migrating, the table or the L2 entry may be unreachable. The
     /// statement is then appended as a log-only entry, which increments the L2 generation. That completes a key
     /// invalidation; for a revocation, the result is [`PortError::Partly`].
-    fn commit(&self, commit: Commit) -> BoxFuture<'_, Result<Committed, PortError>>;
+    fn commit(&self, commit: Commit) -> BoxFuture<'_, Result<CommitResponse, PortError>>;
 
     /// The heads of all 64 channels, in order; `None` for a channel without a log.
     ///
@@ -61,11 +61,11 @@ pub trait Log: fmt::Debug + Send + Sync {
     fn read(&self, channel: ChannelId, from: Position, limit: usize) -> BoxFuture<'_, Result<LogSlice, PortError>>;
 
     /// An atomic read of a channel's head and revocations. Buckets whose digest matches `known` are omitted, and listed
-    /// in [`MarkTable::same`]. With `None`, nothing is omitted.
+    /// in [`StoredTable::same`]. With `None`, nothing is omitted.
     ///
     /// # Errors
     /// When the table could not be read completely.
-    fn load(&self, channel: ChannelId, known: Option<Digests>) -> BoxFuture<'_, Result<MarkTable, PortError>>;
+    fn load(&self, channel: ChannelId, known: Option<Digests>) -> BoxFuture<'_, Result<StoredTable, PortError>>;
 
     /// Like [`Log::load`], but also reads from a server that currently rejects commits, such as a primary without its
     /// replicas or with a full disk. The flag is `false` in that case: the revocations still apply, but do not prove
@@ -77,7 +77,7 @@ pub trait Log: fmt::Debug + Send + Sync {
         &self,
         channel: ChannelId,
         known: Option<Digests>,
-    ) -> BoxFuture<'_, Result<(MarkTable, bool), PortError>> {
+    ) -> BoxFuture<'_, Result<(StoredTable, bool), PortError>> {
         Box::pin(async move { Ok((self.load(channel, known).await?, true)) })
     }
 
@@ -106,7 +106,7 @@ pub trait Log: fmt::Debug + Send + Sync {
     ///
     /// # Errors
     /// [`PortError`]; some elements may have been removed.
-    fn purge(&self, channel: ChannelId, elements: Vec<StoredMark>) -> BoxFuture<'_, Result<(), PortError>>;
+    fn purge(&self, channel: ChannelId, elements: Vec<StoredRevocation>) -> BoxFuture<'_, Result<(), PortError>>;
 
     /// Replaces the ciphertext of elements in a channel's table, unless they have changed since. Their other fields and
     /// the digests stay the same, and nothing is appended to the log.
@@ -118,7 +118,7 @@ pub trait Log: fmt::Debug + Send + Sync {
     fn reseal(
         &self,
         _channel: ChannelId,
-        _elements: Vec<(StoredMark, Vec<u8>)>,
+        _elements: Vec<(StoredRevocation, Vec<u8>)>,
     ) -> BoxFuture<'_, Result<(), PortError>> {
         Box::pin(std::future::ready(Ok(())))
     }
@@ -149,12 +149,13 @@ pub enum Effect {
     /// Deletes the L2 entry of this name, or its single-flight lock.
     Drop(EntryName),
     /// Merges a revocation into the table.
-    Mark(StoredMark),
+    Mark(StoredRevocation),
 }
 
 /// The result of a successful commit.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Committed {
+#[doc(alias = "Committed")]
+pub struct CommitResponse {
     /// The entry that was appended, with its head.
     pub entry: LogEntry,
     /// The number of replicas that confirmed the commit. 0 if there are none, or if none responded in time.
@@ -174,11 +175,12 @@ pub struct LogSlice {
 
 /// A channel's revocation table, read atomically.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct MarkTable {
+#[doc(alias = "MarkTable")]
+pub struct StoredTable {
     /// The log's head at the time of the read.
     pub head: Option<Head>,
-    /// Every revocation of the channel, except those in the buckets of [`MarkTable::same`].
-    pub marks: Vec<StoredMark>,
+    /// Every revocation of the channel, except those in the buckets of [`StoredTable::same`].
+    pub marks: Vec<StoredRevocation>,
     /// The buckets that were omitted, because their digests match those that the caller passed.
     pub same: Buckets,
     /// Recent log-only entries that carry a statement. Their revocations may not be in the table and its digest yet.

@@ -6,7 +6,8 @@ use std::time::Duration;
 use super::{BoxFuture, PortError};
 
 /// The maximum size of a member's encrypted statistics, in bytes.
-pub const MAX_FIGURES: usize = 1024;
+#[doc(alias = "MAX_FIGURES")]
+pub const MAX_STATS_BYTES: usize = 1024;
 
 /// Stores one encrypted registration per member, on a server such as Redis.
 ///
@@ -46,7 +47,7 @@ pub trait Members: fmt::Debug + Send + Sync {
     /// discards them.
     ///
     /// # Errors
-    /// When the write failed. More than [`MAX_FIGURES`] bytes, or too long an ID, are [`PortError::Refused`].
+    /// When the write failed. More than [`MAX_STATS_BYTES`] bytes, or too long an ID, are [`PortError::Refused`].
     fn publish_figures(&self, _id: Vec<u8>, _sealed: Vec<u8>) -> BoxFuture<'_, Result<(), PortError>> {
         Box::pin(async { Ok(()) })
     }

@@ -53,17 +53,50 @@ pub use authmesh_proto::time::{Moment, Now, Unix};
 pub use bus::{Bus, BusEvent, BusStream};
 pub use clock::{Clock, Entropy};
 pub use gossip::{
-    Asked, DatagramSeal, Gossip, GossipCounts, GossipEvent, GossipNode, GossipPeer, GossipStream, MAX_LARGE, MAX_SMALL,
+    DatagramSeal, Gossip, GossipCounts, GossipEvent, GossipNode, GossipPeer, GossipRequest, GossipStream,
+    MAX_GOSSIP_ITEM_BYTES, MAX_PULL_BYTES,
 };
 pub use key_store::KeyStore;
-pub use keys::{Fetched, FetchedBody, KeyFetch, KeySource, UpstreamError, UpstreamFault};
-pub use log::{Commit, Committed, Effect, Log, LogSlice, MarkTable, StoredMark};
-pub use members::{MAX_FIGURES, MemberEntry, Members, Registry};
+pub use keys::{FetchedBody, FetchedJwks, KeyFetch, KeySource, UpstreamError, UpstreamFault};
+pub use log::{Commit, CommitResponse, Effect, Log, LogSlice, StoredRevocation, StoredTable};
+pub use members::{MAX_STATS_BYTES, MemberEntry, Members, Registry};
 pub use store::{Store, StoreRead};
 pub use tokens::{ActiveToken, TokenSource, TokenState};
 
 use std::future::Future;
 use std::pin::Pin;
+
+/// The former name. Hidden, but stable.
+#[doc(hidden)]
+pub type StoredMark = StoredRevocation;
+
+/// The former name. Hidden, but stable.
+#[doc(hidden)]
+pub type Asked = GossipRequest;
+
+/// The former name. Hidden, but stable.
+#[doc(hidden)]
+pub type MarkTable = StoredTable;
+
+/// The former name. Hidden, but stable.
+#[doc(hidden)]
+pub type Fetched = FetchedJwks;
+
+/// The former name. Hidden, but stable.
+#[doc(hidden)]
+pub type Committed = CommitResponse;
+
+/// The former name. Hidden, but stable.
+#[doc(hidden)]
+pub const MAX_LARGE: usize = MAX_PULL_BYTES;
+
+/// The former name. Hidden, but stable.
+#[doc(hidden)]
+pub const MAX_SMALL: usize = MAX_GOSSIP_ITEM_BYTES;
+
+/// The former name. Hidden, but stable.
+#[doc(hidden)]
+pub const MAX_FIGURES: usize = MAX_STATS_BYTES;
 
 /// A boxed future, as every port method returns it.
 pub type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
@@ -82,8 +115,8 @@ pub enum PortError {
     #[error("refused: {0}")]
     Refused(String),
     /// A revocation was appended to the log, but could not be added to the revocation table, because its Redis Cluster
-    /// hash slot is migrating. Nodes get such a log-only revocation from the log, or from [`MarkTable::bare`] when they
-    /// load the table. To add it to the table, commit it again with [`Commit::bare_done`].
+    /// hash slot is migrating. Nodes get such a log-only revocation from the log, or from [`StoredTable::bare`] when
+    /// they load the table. To add it to the table, commit it again with [`Commit::bare_done`].
     #[error("only in the log: {0}")]
     Partly(String),
     /// The peer is out of space. Nothing was changed.

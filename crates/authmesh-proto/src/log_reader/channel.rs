@@ -3,7 +3,7 @@
 use alloc::collections::VecDeque;
 use core::time::Duration;
 
-use super::{Action, FollowerConfig};
+use super::{Action, LogReaderConfig};
 use crate::ident::{ChannelId, Epoch, Position};
 use crate::log::Head;
 use crate::time::Moment;
@@ -115,7 +115,7 @@ impl ChannelState {
     }
 
     /// When the next repair begins. `None`: none is needed, or one is running.
-    pub(super) fn due(&self, config: &FollowerConfig) -> Option<Moment> {
+    pub(super) fn due(&self, config: &LogReaderConfig) -> Option<Moment> {
         match self.phase {
             Phase::Suspect { due } => Some(due),
             Phase::Current if self.dirty => {
@@ -128,12 +128,12 @@ impl ChannelState {
     }
 
     /// The earliest time at which this node may start another epoch.
-    pub(super) fn next_epoch_start(&self, config: &FollowerConfig) -> Moment {
+    pub(super) fn next_epoch_start(&self, config: &LogReaderConfig) -> Moment {
         self.last_epoch_start
             .map_or(Moment::ORIGIN, |at| at.plus(config.mint_period))
     }
 
-    pub(super) fn wants_new_epoch(&self, now: Moment, config: &FollowerConfig) -> bool {
+    pub(super) fn wants_new_epoch(&self, now: Moment, config: &LogReaderConfig) -> bool {
         self.dirty && now >= self.next_epoch_start(config)
     }
 
@@ -264,7 +264,7 @@ impl ChannelState {
         self.phase = Phase::Suspect { due };
     }
 
-    pub(super) fn start_repair(&mut self, id: ChannelId, now: Moment, config: &FollowerConfig) -> Action {
+    pub(super) fn start_repair(&mut self, id: ChannelId, now: Moment, config: &LogReaderConfig) -> Action {
         self.next_repair = now.plus(config.repair_period);
         match self.watermark {
             None => self.load(id, LoadPurpose::Join),

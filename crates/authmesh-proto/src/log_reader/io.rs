@@ -11,7 +11,8 @@ use crate::time::Moment;
 
 /// The intervals and timeouts for reading the revocation log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct FollowerConfig {
+#[doc(alias = "FollowerConfig")]
+pub struct LogReaderConfig {
     /// How often the heads of the logs are compared with the watermarks, even if notifications arrive. Default: 1 s.
     pub watermark_period: Duration,
     /// How long a node stays coherent after its watermarks were last proven current. Default: 3 s.
@@ -27,7 +28,7 @@ pub struct FollowerConfig {
     pub audit_period: Duration,
 }
 
-impl Default for FollowerConfig {
+impl Default for LogReaderConfig {
     fn default() -> Self {
         Self {
             watermark_period: Duration::from_secs(1),

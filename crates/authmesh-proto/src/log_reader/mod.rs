@@ -41,7 +41,7 @@ mod io;
 mod state_hash;
 
 use channel::{ChannelState, LoadPurpose, Phase};
-pub use io::{Action, Event, FollowerConfig, Input, OpenedEntry, OpenedPayload, Refused, Slice};
+pub use io::{Action, Event, Input, LogReaderConfig, OpenedEntry, OpenedPayload, Refused, Slice};
 
 #[cfg(test)]
 mod tests;
@@ -49,7 +49,7 @@ mod tests;
 /// Follows the logs of all channels.
 #[derive(Debug, Clone)]
 pub struct LogReader {
-    config: FollowerConfig,
+    config: LogReaderConfig,
     channels: Vec<ChannelState>,
     actions: VecDeque<Action>,
     /// When to read the heads of all logs next. That happens once per `watermark_period`.
@@ -61,14 +61,14 @@ pub struct LogReader {
 impl LogReader {
     /// A log reader that has applied nothing. The node is not coherent until it has loaded every channel.
     #[must_use]
-    pub fn new(config: FollowerConfig, now: Moment) -> Self {
+    pub fn new(config: LogReaderConfig, now: Moment) -> Self {
         Self::of_channels(CHANNELS, config, now)
     }
 
     /// A log reader of only the first `count` channels, which keeps the model checker's state small.
     #[doc(hidden)]
     #[must_use]
-    pub fn of_channels(count: usize, config: FollowerConfig, now: Moment) -> Self {
+    pub fn of_channels(count: usize, config: LogReaderConfig, now: Moment) -> Self {
         Self {
             config,
             channels: (0..count).map(|_| ChannelState::new(now)).collect(),
@@ -107,7 +107,7 @@ impl LogReader {
 
     /// The log reader's periods.
     #[must_use]
-    pub const fn config(&self) -> &FollowerConfig {
+    pub const fn config(&self) -> &LogReaderConfig {
         &self.config
     }
 

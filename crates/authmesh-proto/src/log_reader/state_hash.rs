@@ -4,7 +4,7 @@ use alloc::vec::Vec;
 use core::hash::{Hash, Hasher};
 
 use super::channel::{ChannelState, Phase};
-use super::{FollowerConfig, LogReader};
+use super::{LogReader, LogReaderConfig};
 use crate::ident::{ChannelId, Position};
 use crate::state_hash::{age, ms_until};
 use crate::time::Moment;
@@ -53,7 +53,7 @@ impl LogReader {
 }
 
 impl ChannelState {
-    fn hash_state(&self, now: Moment, config: &FollowerConfig, hasher: &mut impl Hasher) {
+    fn hash_state(&self, now: Moment, config: &LogReaderConfig, hasher: &mut impl Hasher) {
         let Self {
             watermark,
             past_epochs,

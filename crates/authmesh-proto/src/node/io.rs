@@ -10,7 +10,7 @@ use crate::log::Head;
 use crate::log_reader::{self, OpenedEntry, Slice};
 use crate::member::MemberRecord;
 use crate::notice::Notice;
-use crate::revocations::{Buckets, Digests, StoredMark};
+use crate::revocations::{Buckets, Digests, StoredRevocation};
 use crate::statement::{Revocation, Statement};
 
 /// The timeout of a call. After that, the driver responds with `None`.
@@ -73,7 +73,7 @@ pub enum Call {
         has_log_only_entry: bool,
     },
     /// Remove forged table entries, which no node with the key ring has written. Response: [`CallResult::Done`].
-    Purge(ChannelId, Vec<StoredMark>),
+    Purge(ChannelId, Vec<StoredRevocation>),
     /// Start a new epoch if the log is still in this one (`None`: if there is no log). Response:
     /// [`CallResult::EpochStarted`].
     StartEpoch(ChannelId, Option<Epoch>),
@@ -160,7 +160,7 @@ pub struct Table {
     /// Revocations that were appended to the log during a slot migration, so the table may lack them.
     pub log_only: Vec<(Revocation, Epoch, Position)>,
     /// Forged entries, which no node with the key ring has written.
-    pub forged: Vec<StoredMark>,
+    pub forged: Vec<StoredRevocation>,
     /// Whether the table is complete: it matches the root digest in the head. If not, revocations are missing.
     pub is_complete: bool,
     /// Whether the read proves that the table is current, because the server is a writable primary. If not, the

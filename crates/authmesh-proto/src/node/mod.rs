@@ -47,7 +47,7 @@ use core::time::Duration;
 use crate::commit::{self, CommitConfig, Commits, InvalidationTarget, Unpositioned};
 use crate::gossip::{self, Gossip, GossipConfig, InvalidationId, MemberInfo, Registered};
 use crate::ident::{ChannelId, Epoch, Origin, Position, StatementId};
-use crate::log_reader::{self, FollowerConfig, LogReader, OpenedEntry};
+use crate::log_reader::{self, LogReader, LogReaderConfig, OpenedEntry};
 use crate::outage::Outage;
 use crate::queue::take_first;
 use crate::revocations::bucket_of;
@@ -83,7 +83,7 @@ pub struct NodeConfig {
     /// nothing about other nodes.
     pub shares_log: bool,
     /// The log reader's periods.
-    pub log_reader: FollowerConfig,
+    pub log_reader: LogReaderConfig,
     /// The waits and limits of commits.
     pub commit: CommitConfig,
     /// How many statements may wait for their commit. Default: 8,192.
@@ -101,7 +101,7 @@ impl Default for NodeConfig {
     fn default() -> Self {
         Self {
             shares_log: true,
-            log_reader: FollowerConfig::default(),
+            log_reader: LogReaderConfig::default(),
             commit: CommitConfig::default(),
             outbox: 8192,
             register_period: Duration::from_secs(10),

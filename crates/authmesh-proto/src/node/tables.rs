@@ -13,7 +13,7 @@ use crate::gossip;
 use crate::ident::{CHANNELS, ChannelId, Digest, Epoch, Position, StatementId};
 use crate::log::Head;
 use crate::log_reader;
-use crate::revocations::{BUCKETS, Buckets, Digests, StoredMark, bucket_of};
+use crate::revocations::{BUCKETS, Buckets, Digests, StoredRevocation, bucket_of};
 use crate::statement::{Revocation, Statement, StatementBody};
 use crate::time::{Moment, Now};
 
@@ -61,7 +61,7 @@ pub(super) enum ReadPurpose {
 #[derive(Debug, Clone, Default, Hash)]
 pub(super) struct Repair {
     /// Table entries that were not written by a node with the key ring.
-    forged: Vec<StoredMark>,
+    forged: Vec<StoredRevocation>,
     /// The revocations to commit, each with `true` if the log already has it. The flag keeps the commit from appending
     /// the revocation again while a Redis Cluster slot migrates.
     missing: VecDeque<(Revocation, bool)>,

@@ -8,7 +8,7 @@ use authmesh_proto::commit::CommitConfig;
 use authmesh_proto::crypto::{KeyRing, Namer, ScopeKind};
 use authmesh_proto::gossip::{GossipConfig, MemberInfo};
 use authmesh_proto::ident::{ChannelId, Digest, Epoch, Origin, Position, ScopeId, StatementId};
-use authmesh_proto::log_reader::FollowerConfig;
+use authmesh_proto::log_reader::LogReaderConfig;
 use authmesh_proto::node::{
     CallId, Invalidation, L2Read, NodeConfig, NodeMachine, Rule, Rules, ServingState, SharedState, StatementSource,
 };
@@ -44,7 +44,7 @@ pub(crate) struct Node {
 impl Node {
     pub(crate) fn new(scenario: &Scenario, n: usize) -> Self {
         let config = NodeConfig {
-            log_reader: FollowerConfig {
+            log_reader: LogReaderConfig {
                 watermark_period: NEVER,
                 lease: NEVER,
                 repair_period: Duration::ZERO,

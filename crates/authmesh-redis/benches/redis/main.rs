@@ -105,8 +105,8 @@ async fn node_on(adapter: Arc<RedisAdapter>, bus: Arc<dyn Bus>) -> AuthMesh {
 async fn start(adapter: Arc<RedisAdapter>, bus: Arc<dyn Bus>) -> AuthMesh {
     builder(NO_KEYS)
         .key_ring(KeyRing::new([1; 32], [[2; 32]]).unwrap())
-        .mark_cap(REVOCATION_CAP)
-        .join_through(Arc::clone(&adapter) as _, bus, Arc::clone(&adapter) as _, adapter as _)
+        .max_revocations(REVOCATION_CAP)
+        .join_with_adapters(Arc::clone(&adapter) as _, bus, Arc::clone(&adapter) as _, adapter as _)
         .start()
         .await
         .expect("the settings are valid")

@@ -2,7 +2,7 @@
 //!
 //! Unlike [`RedisAdapter::connect`](crate::RedisAdapter::connect), the survey also covers a Redis that nodes reject. It
 //! runs the adapter's own scripts on scratch keys, which it then deletes. If there is no other way to test the Redis
-//! user's permissions ([`Tested::Executed`]), the survey writes and deletes more keys.
+//! user's permissions ([`TestMethod::Executed`]), the survey writes and deletes more keys.
 
 mod permissions;
 mod server;
@@ -23,6 +23,10 @@ use crate::keys::Keys;
 use crate::link::map;
 use crate::reply::{array, number};
 
+/// The former names. Hidden, but stable.
+#[doc(hidden)]
+pub use self::{FailedServer as Silent, MissingPermission as Missing, TestMethod as Tested};
+
 /// The number of slots in a Redis Cluster.
 pub const SLOTS: u32 = 16_384;
 const MAX_PRIMARIES: usize = 128;
@@ -37,7 +41,7 @@ pub struct Survey {
     /// The servers that answered: the single server, or the primaries of a Redis Cluster in the order of their slots.
     pub servers: Vec<Server>,
     /// The configured addresses and primaries that did not respond or are unusable, with the reason.
-    pub silent: Vec<Silent>,
+    pub silent: Vec<FailedServer>,
     /// How many of the [`SLOTS`] have a primary, according to the configured address that reports the most. `None` for
     /// a single server, and if the cluster did not report its slots.
     pub slots: Option<u32>,
@@ -48,7 +52,8 @@ pub struct Survey {
 /// An address that could not be surveyed: its server did not respond, or responded but is unusable.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
-pub struct Silent {
+#[doc(alias = "Silent")]
+pub struct FailedServer {
     /// Host and port.
     pub address: String,
     /// What happened, and what to do.
@@ -59,7 +64,7 @@ pub struct Silent {
     pub refused: bool,
 }
 
-impl Silent {
+impl FailedServer {
     fn new(address: &Address, error: PortError) -> Self {
         Self {
             address: address.to_string(),
@@ -115,15 +120,16 @@ pub struct Permissions {
     /// The user's name, if known.
     pub user: Option<String>,
     /// How the permissions were tested.
-    pub tested: Tested,
+    pub tested: TestMethod,
     /// The permissions that the adapter needs and the user lacks.
-    pub missing: Vec<Missing>,
+    pub missing: Vec<MissingPermission>,
 }
 
 /// How the survey tested the permissions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
-pub enum Tested {
+#[doc(alias = "Tested")]
+pub enum TestMethod {
     /// By `ACL DRYRUN`.
     DryRun,
     /// By queueing the commands in a transaction and discarding it.
@@ -135,7 +141,8 @@ pub enum Tested {
 /// A missing permission.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
-pub enum Missing {
+#[doc(alias = "Missing")]
+pub enum MissingPermission {
     /// A command, in lower case.
     Command(String),
     /// A command that the server does not have, in lower case: it is disabled or renamed, or the service does not offer
@@ -147,7 +154,7 @@ pub enum Missing {
     Channels(String),
 }
 
-impl Missing {
+impl MissingPermission {
     /// What nodes lose without this permission, as part of a sentence. `None` if they cannot work without it.
     #[must_use]
     pub fn limitation(&self) -> Option<&'static str> {
@@ -237,7 +244,7 @@ async fn inspect_primaries(config: &RedisConfig, keys: &Keys, slots: Slots, repo
             Err(silent) => {
                 // It may be a configured address that is already listed.
                 report.silent.retain(|entry| entry.address != silent.address);
-                report.silent.push(Silent {
+                report.silent.push(FailedServer {
                     primary: true,
                     ..silent
                 });
@@ -277,7 +284,11 @@ struct Slots {
 }
 
 impl SurveyClient {
-    async fn connect(config: &RedisConfig, address: &Address, announced_host: Option<&str>) -> Result<Self, Silent> {
+    async fn connect(
+        config: &RedisConfig,
+        address: &Address,
+        announced_host: Option<&str>,
+    ) -> Result<Self, FailedServer> {
         let settings = AsyncConnectionConfig::new()
             .set_connection_timeout(Some(config.connect_timeout))
             .set_response_timeout(Some(config.response_timeout));
@@ -286,7 +297,7 @@ impl SurveyClient {
             certificate_name.set_announced(announced_host);
         }
         let connection = connect::open(config, address, &certificate_name, &settings).await;
-        let connection = connection.map_err(|error| Silent::new(address, error))?;
+        let connection = connection.map_err(|error| FailedServer::new(address, error))?;
         Ok(Self {
             address: address.clone(),
             config: config.clone(),
@@ -299,17 +310,17 @@ impl SurveyClient {
     }
 
     /// Describes a server that responds, but that nodes do not use.
-    fn to_unusable(&self, why: String) -> Silent {
-        Silent::new(&self.address, PortError::Refused(why))
+    fn to_unusable(&self, why: String) -> FailedServer {
+        FailedServer::new(&self.address, PortError::Refused(why))
     }
 
     /// Describes a server that did not reply to a request.
-    fn to_silent(&self, error: &redis::RedisError) -> Silent {
-        Silent::new(&self.address, error::from_no_reply(&self.peer(), error).error)
+    fn to_silent(&self, error: &redis::RedisError) -> FailedServer {
+        FailedServer::new(&self.address, error::from_no_reply(&self.peer(), error).error)
     }
 
     /// Finds out what a configured address leads to. Rejects the same addresses as a node does.
-    async fn topology(&mut self) -> Result<Topology, Silent> {
+    async fn topology(&mut self) -> Result<Topology, FailedServer> {
         if !check::is_cluster(&server::read_info(self).await?) {
             return match self.config.seeds.len() {
                 1 => Ok(Topology::Single),

@@ -2,7 +2,7 @@
 
 use redis::{Cmd, RedisError, Value};
 
-use super::{Missing, Permissions, Silent, SurveyClient, Tested};
+use super::{FailedServer, MissingPermission, Permissions, SurveyClient, TestMethod};
 use crate::keys::Keys;
 use crate::reply::bytes;
 
@@ -63,7 +63,11 @@ fn commands(key_prefix: &str, is_cluster: bool) -> Vec<(&'static str, Cmd)> {
     commands.collect()
 }
 
-pub(super) async fn inspect(client: &mut SurveyClient, keys: &Keys, is_cluster: bool) -> Result<Permissions, Silent> {
+pub(super) async fn inspect(
+    client: &mut SurveyClient,
+    keys: &Keys,
+    is_cluster: bool,
+) -> Result<Permissions, FailedServer> {
     let key_prefix = keys.survey();
     let mut whoami = redis::cmd("ACL");
     let user = match whoami.arg("WHOAMI").query_async(&mut client.connection).await {
@@ -73,18 +77,18 @@ pub(super) async fn inspect(client: &mut SurveyClient, keys: &Keys, is_cluster: 
     let commands = commands(&key_prefix, is_cluster);
     let (tested, refusals) = match &user {
         Some(user) => match test_by_dry_run(client, user, &commands).await {
-            Some(refusals) => (Tested::DryRun, refusals),
+            Some(refusals) => (TestMethod::DryRun, refusals),
             None => test_by_sending(client, &key_prefix, &commands).await?,
         },
         None => test_by_sending(client, &key_prefix, &commands).await?,
     };
-    let mut missing: Vec<Missing> = Vec::new();
+    let mut missing: Vec<MissingPermission> = Vec::new();
     for (name, text) in refusals {
         let permission = match classify(&text) {
-            Cause::Absent => Missing::Absent(name.to_owned()),
-            Cause::Command => Missing::Command(name.to_owned()),
-            Cause::Keys => Missing::Keys(keys.root().to_owned()),
-            Cause::Channels => Missing::Channels(keys.root().to_owned()),
+            Cause::Absent => MissingPermission::Absent(name.to_owned()),
+            Cause::Command => MissingPermission::Command(name.to_owned()),
+            Cause::Keys => MissingPermission::Keys(keys.root().to_owned()),
+            Cause::Channels => MissingPermission::Channels(keys.root().to_owned()),
         };
         if !missing.contains(&permission) {
             missing.push(permission);
@@ -132,7 +136,7 @@ async fn test_by_sending(
     client: &mut SurveyClient,
     key_prefix: &str,
     commands: &[(&'static str, Cmd)],
-) -> Result<(Tested, Refusals), Silent> {
+) -> Result<(TestMethod, Refusals), FailedServer> {
     let is_queued = match redis::cmd("MULTI").exec_async(&mut client.connection).await {
         Ok(()) => true,
         Err(error) if is_refusal(&error) => false,
@@ -152,7 +156,7 @@ async fn test_by_sending(
     }
     if is_queued {
         let _ = redis::cmd("DISCARD").exec_async(&mut client.connection).await;
-        return Ok((Tested::Queued, refusals));
+        return Ok((TestMethod::Queued, refusals));
     }
     for suffix in ["log", "hash", "value"] {
         let key = format!("{key_prefix}{suffix}");
@@ -163,7 +167,7 @@ async fn test_by_sending(
             let _ = expire.exec_async(&mut client.connection).await;
         }
     }
-    Ok((Tested::Executed, refusals))
+    Ok((TestMethod::Executed, refusals))
 }
 
 fn is_refusal(error: &RedisError) -> bool {

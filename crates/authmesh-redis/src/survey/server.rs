@@ -5,7 +5,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use redis::{RedisError, Value};
 
-use super::{Server, Silent, SurveyClient, permissions};
+use super::{FailedServer, Server, SurveyClient, permissions};
 use crate::keys::Keys;
 use crate::reply::time;
 use crate::{check, connect};
@@ -24,7 +24,7 @@ const SETTINGS: [&str; 7] = [
 const CLOCK_ROUNDS: usize = 3;
 
 /// Fails if the server does not reply, or is a Sentinel.
-pub(super) async fn read_info(client: &mut SurveyClient) -> Result<String, Silent> {
+pub(super) async fn read_info(client: &mut SurveyClient) -> Result<String, FailedServer> {
     let info: Result<String, RedisError> = redis::cmd("INFO").query_async(&mut client.connection).await;
     let info = info.map_err(|error| client.to_silent(&error))?;
     match check::sentinel_error(&client.peer(), &info) {
@@ -33,7 +33,7 @@ pub(super) async fn read_info(client: &mut SurveyClient) -> Result<String, Silen
     }
 }
 
-pub(super) async fn inspect(client: &mut SurveyClient, keys: &Keys) -> Result<Server, Silent> {
+pub(super) async fn inspect(client: &mut SurveyClient, keys: &Keys) -> Result<Server, FailedServer> {
     let info = read_info(client).await?;
     let info = Info(&info);
     let mut settings = read_settings(client).await;

@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use authmesh_core::ports::{Bus, BusEvent, Commit, Effect, Log, Members, PortError, Store, StoredMark};
+use authmesh_core::ports::{Bus, BusEvent, Commit, Effect, Log, Members, PortError, Store, StoredRevocation};
 use authmesh_proto::ident::{ChannelId, Digest, EntryName, Epoch, Nonce, Position, StreamId};
 use tokio_stream::StreamExt as _;
 
@@ -130,7 +130,7 @@ impl ChannelTest<'_> {
         adapter.mint(channel, None, EPOCH, NONCE).await?;
         // This revocation expired long ago, so the script also runs the commands that remove expired revocations.
         // The other values are arbitrary.
-        let revocation = StoredMark {
+        let revocation = StoredRevocation {
             hour: 0,
             field: [1; 33],
             rank: 1,

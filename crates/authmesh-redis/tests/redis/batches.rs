@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use authmesh_core::ports::{BusEvent, Commit, Committed, Log, PortError};
+use authmesh_core::ports::{BusEvent, Commit, CommitResponse, Log, PortError};
 use authmesh_redis::{RedisAdapter, Secret};
 
 use crate::fixture::{commit_ok, head, invalidation, next, revocation, revocation_commit, soon, subscribe, table};
@@ -13,7 +13,7 @@ const BUCKET: &str = "authmesh:1:authmesh:{14}:marks:8";
 /// The most statements in one call.
 const MAX_BATCH: usize = 64;
 
-pub(crate) type Outcome = Result<Committed, PortError>;
+pub(crate) type Outcome = Result<CommitResponse, PortError>;
 
 /// Makes commits in this order, so that all but the first have to wait. Needs a runtime with one thread.
 pub(crate) async fn commit_batch(

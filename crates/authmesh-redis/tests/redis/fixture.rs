@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use authmesh_core::ports::{Bus, BusEvent, BusStream, Commit, Effect, Log, PortError, StoredMark};
+use authmesh_core::ports::{Bus, BusEvent, BusStream, Commit, Effect, Log, PortError, StoredRevocation};
 use authmesh_proto::ident::{ChannelId, Digest, EntryName, Epoch, Nonce};
 use authmesh_proto::log::{Head, LogEntry};
 use authmesh_redis::RedisAdapter;
@@ -68,8 +68,8 @@ pub(crate) fn invalidation(n: u8) -> Commit {
 }
 
 /// A revocation with a unique digest.
-pub(crate) fn revocation(field: u8) -> StoredMark {
-    StoredMark {
+pub(crate) fn revocation(field: u8) -> StoredRevocation {
+    StoredRevocation {
         hour: 40,
         field: [field; 33],
         rank: 1,
@@ -78,7 +78,7 @@ pub(crate) fn revocation(field: u8) -> StoredMark {
     }
 }
 
-pub(crate) fn revocation_commit(revocation: &StoredMark) -> Commit {
+pub(crate) fn revocation_commit(revocation: &StoredRevocation) -> Commit {
     commit(Effect::Mark(revocation.clone()))
 }
 
@@ -97,7 +97,7 @@ pub(crate) async fn head(adapter: &RedisAdapter) -> Option<Head> {
 }
 
 /// The revocations of [`channel`], sorted by field, after checking them against the digest in the head.
-pub(crate) async fn table(adapter: &RedisAdapter) -> Vec<StoredMark> {
+pub(crate) async fn table(adapter: &RedisAdapter) -> Vec<StoredRevocation> {
     let mut table = adapter.load(channel(), None).await.expect("the table can be loaded");
     let root = table
         .marks

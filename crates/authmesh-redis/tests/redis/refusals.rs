@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use authmesh_core::ports::{Log, PortError};
-use authmesh_redis::survey::{Missing, survey};
+use authmesh_redis::survey::{MissingPermission, survey};
 use authmesh_redis::{ConnectError, RedisAdapter, RedisConfig};
 use authmesh_test_support::certificates::Authority;
 use authmesh_test_support::ports::Port;
@@ -30,7 +30,7 @@ async fn a_disabled_command_is_named() {
     }
     let server = Server::with(&["--rename-command", "EVAL", "", "--rename-command", "XADD", ""]).await;
     let found = survey(&server.config()).await.unwrap();
-    let absent = ["xadd", "eval"].map(|command| Missing::Absent(command.into()));
+    let absent = ["xadd", "eval"].map(|command| MissingPermission::Absent(command.into()));
     assert_eq!(found.servers[0].permissions.missing, absent, "{found:?}");
 }
 

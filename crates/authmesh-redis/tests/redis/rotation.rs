@@ -3,7 +3,7 @@
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use authmesh_core::ports::Log as _;
-use authmesh_core::proto::log_reader::FollowerConfig;
+use authmesh_core::proto::log_reader::LogReaderConfig;
 use authmesh_core::{AuthMesh, KeyRing, Subject};
 use authmesh_proto::crypto::{Context, Kind, NONCE_BYTES, SealKeyId, Sealer, key_of};
 use authmesh_proto::ident::{ChannelId, Digest, Epoch, Origin, Position, StatementId, StreamId};
@@ -28,16 +28,16 @@ fn id(key: [u8; 32]) -> Option<SealKeyId> {
 }
 
 async fn node(name: &str, server: &Server, issuer: &TestIssuer, keys: &[[u8; 32]]) -> AuthMesh {
-    let log_reader = FollowerConfig {
+    let log_reader = LogReaderConfig {
         watermark_period: Duration::from_millis(100),
         mint_period: Duration::from_millis(500),
         audit_period: Duration::from_millis(50),
-        ..FollowerConfig::default()
+        ..LogReaderConfig::default()
     };
     AuthMesh::builder()
         .name(name)
         .key_ring(ring(keys))
-        .follower(log_reader)
+        .log_reader(log_reader)
         .issuer(issuer.url(), issuer.source(), issuer.rules())
         .join(server.adapter(server.config()).await)
         .start()

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use authmesh_redis::survey::{Missing, Survey, Tested, survey};
+use authmesh_redis::survey::{MissingPermission, Survey, TestMethod, survey};
 use authmesh_redis::{RedisConfig, Secret};
 
 use crate::server::{Server, listed_permissions};
@@ -45,7 +45,7 @@ async fn a_server_is_described_and_nothing_is_left_in_it() {
     assert_eq!(one.permissions.user.as_deref(), Some("default"));
     assert_eq!(
         (one.permissions.tested, &one.permissions.missing[..]),
-        (Tested::DryRun, &[][..])
+        (TestMethod::DryRun, &[][..])
     );
     assert_eq!(server.cli(&["DBSIZE"]), "0");
 }
@@ -54,9 +54,9 @@ async fn a_server_is_described_and_nothing_is_left_in_it() {
 async fn every_method_finds_the_missing_permissions() {
     let server = Server::start().await;
     for (more, tested) in [
-        (&["+@all"][..], Tested::DryRun),
-        (&["+@all", "-acl"], Tested::Queued),
-        (&["+@all", "-acl", "-multi"], Tested::Executed),
+        (&["+@all"][..], TestMethod::DryRun),
+        (&["+@all", "-acl"], TestMethod::Queued),
+        (&["+@all", "-acl", "-multi"], TestMethod::Executed),
     ] {
         let rules = |rules: &[&'static str]| [more, rules].concat();
         let found = survey_as_user(&server, &rules(&["~authmesh:*", "&authmesh:*"])).await;
@@ -69,12 +69,15 @@ async fn every_method_finds_the_missing_permissions() {
         assert_eq!(permissions.user.as_deref(), Some("node"));
 
         let found = survey_as_user(&server, &rules(&["~authmesh:*", "&authmesh:*", "-xadd", "-hgetall"])).await;
-        let missing = [Missing::Command("xadd".into()), Missing::Command("hgetall".into())];
+        let missing = [
+            MissingPermission::Command("xadd".into()),
+            MissingPermission::Command("hgetall".into()),
+        ];
         assert_eq!(found.servers[0].permissions.missing, missing, "{more:?}");
 
         let found = survey_as_user(&server, &rules(&["~other:*", "&other:*"])).await;
         let root = || "authmesh:1:authmesh".to_owned();
-        let missing = [Missing::Keys(root()), Missing::Channels(root())];
+        let missing = [MissingPermission::Keys(root()), MissingPermission::Channels(root())];
         assert_eq!(found.servers[0].permissions.missing, missing, "{more:?}");
 
         assert_eq!(server.cli(&["DBSIZE"]), "0", "{more:?}");
@@ -87,7 +90,7 @@ async fn survey_requires_the_documented_permissions() {
     let rules = listed_permissions();
     let server = Server::start().await;
     let least = survey_as_user(&server, &rules).await;
-    assert_eq!(least.servers[0].permissions.tested, Tested::Executed);
+    assert_eq!(least.servers[0].permissions.tested, TestMethod::Executed);
     assert_eq!(least.servers[0].permissions.missing, [], "{least:?}");
     // The survey itself needs these, only a cluster does, or another rule of the list also allows them.
     let spared = [
@@ -105,7 +108,7 @@ async fn survey_requires_the_documented_permissions() {
     {
         let rest: Vec<&str> = rules.iter().copied().filter(|other| other != rule).collect();
         let found = survey_as_user(&server, &rest).await;
-        let missing = [Missing::Command(rule[1..].to_owned())];
+        let missing = [MissingPermission::Command(rule[1..].to_owned())];
         assert_eq!(found.servers[0].permissions.missing, missing, "without {rule}");
     }
 }

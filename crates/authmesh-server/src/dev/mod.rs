@@ -115,7 +115,7 @@ pub(crate) async fn run(
         let address = adapter.and_then(|adapter| adapter.address());
         seeds.extend(address.map(|address| address.to_string()));
         mesh.wait_for_keys(Duration::from_secs(5)).await;
-        let tokens = table.on(&mesh).await.map_err(ServeError::new)?;
+        let tokens = table.tokens(&mesh).await.map_err(ServeError::new)?;
         let settings = ForwardSettings::for_dev(
             &mesh,
             &[Client {

@@ -18,7 +18,7 @@ use std::time::Duration;
 use authmesh_proto::gossip::{self, Gossip, GossipConfig, MemberInfo};
 use authmesh_proto::ident::{ChannelId, EntryName, Nonce, Origin, ScopeId, StatementId};
 use authmesh_proto::lifetimes;
-use authmesh_proto::log_reader::{Event, FollowerConfig};
+use authmesh_proto::log_reader::{Event, LogReaderConfig};
 use authmesh_proto::node::{
     Action, CallId, CommitProgress, Input, L2Read, Message, NodeConfig, NodeMachine, Rejected, Report,
 };
@@ -379,7 +379,7 @@ impl Node {
     /// Makes a new node without gossip wait while other nodes recommit to an empty Redis, as the SDK does.
     pub fn await_recommits(&mut self, now: Now) {
         if !self.was_coherent && self.machine.gossip().is_none() {
-            self.min_lease_end = now.boot.plus(FollowerConfig::default().lease);
+            self.min_lease_end = now.boot.plus(LogReaderConfig::default().lease);
         }
     }
 
@@ -487,7 +487,7 @@ impl Node {
     /// The lease of the machine, unless a defect changes it.
     fn lease(&self) -> Moment {
         let until = self.shared.serving_state.get().coherent_until;
-        let lease = FollowerConfig::default().lease;
+        let lease = LogReaderConfig::default().lease;
         let Some(defect) = self.rules.defect else { return until };
         let redis_lease = self.machine.log_reader().coherent_until();
         let has_joined = self.machine.gossip().is_some_and(Gossip::joined);

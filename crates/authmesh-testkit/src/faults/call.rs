@@ -3,7 +3,7 @@
 use std::fmt;
 use std::time::Duration;
 
-use authmesh_core::ports::{BusEvent, Commit, Effect, GossipEvent, GossipPeer, KeyFetch, StoredMark};
+use authmesh_core::ports::{BusEvent, Commit, Effect, GossipEvent, GossipPeer, KeyFetch, StoredRevocation};
 use authmesh_core::proto::ident::{ChannelId, EntryName, Epoch, Nonce, Origin, Position};
 use authmesh_core::proto::revocations::Digests;
 
@@ -164,9 +164,9 @@ pub enum Call {
     Load { channel: ChannelId, known: Option<Box<Digests>> },
     /// The log must still have the epoch `expected`, or not exist if that is `None`. `incarnation` is the new epoch.
     Mint { channel: ChannelId, expected: Option<Epoch>, incarnation: Epoch, nonce: Nonce },
-    Purge { channel: ChannelId, elements: Vec<StoredMark> },
+    Purge { channel: ChannelId, elements: Vec<StoredRevocation> },
     /// Each element comes with its new ciphertext.
-    Reseal { channel: ChannelId, elements: Vec<(StoredMark, Vec<u8>)> },
+    Reseal { channel: ChannelId, elements: Vec<(StoredRevocation, Vec<u8>)> },
     Subscribe,
     Bell(BusEvent),
     Tell { member: Origin, message: Vec<u8> },
@@ -192,7 +192,7 @@ pub enum Call {
     Pull { to: GossipPeer, request: Vec<u8> },
     Suggest(Vec<GossipPeer>),
     Leave,
-    Hear(Heard),
+    Hear(IncomingEvent),
     Fetch(KeyFetch),
     AskToken(TokenText),
 }
@@ -264,7 +264,8 @@ fn byte_strings<'a>(name: &'a EntryName, over: &'a Option<Vec<u8>>, value: &'a [
 /// An incoming gossip event: a [`GossipEvent`] without the channel for a response.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
-pub enum Heard {
+#[doc(alias = "Heard")]
+pub enum IncomingEvent {
     /// A member is alive, or its address or name has changed.
     Up(GossipPeer),
     /// A member is considered dead.
@@ -284,7 +285,7 @@ pub enum Heard {
     Slow(Duration),
 }
 
-impl Heard {
+impl IncomingEvent {
     pub(crate) fn from_event(event: &GossipEvent) -> Self {
         match event {
             GossipEvent::Up(member) => Self::Up(member.clone()),

@@ -27,15 +27,15 @@
 //!
 //! | action | effect on a call | effect on a message (notification, broadcast, gossip event) |
 //! | --- | --- | --- |
-//! | [`When::delay`] | forwarded later | arrives later; an incoming message also delays all later ones |
-//! | [`When::fail`], [`When::fail_with`] | not forwarded, returns the error | a notification becomes [`BusEvent::Broken`]; others are lost |
-//! | [`When::lose`] | not forwarded, returns an error with unknown outcome | is lost |
-//! | [`When::lose_answer`] | executed, returns an error with unknown outcome | is lost |
-//! | [`When::hang`] | forwarded when the fault is lifted | arrives when the fault is lifted; an incoming message also blocks all later ones |
-//! | [`When::hang_answer`] | executed, returns when the fault is lifted | as `hang` |
-//! | [`When::double`] | executed twice, returns the second response | arrives twice |
-//! | [`When::swap`] | - | an incoming message arrives after the next one |
-//! | [`When::alter`] | the response is changed | - |
+//! | [`FaultBuilder::delay`] | forwarded later | arrives later; an incoming message also delays all later ones |
+//! | [`FaultBuilder::fail`], [`FaultBuilder::fail_with`] | not forwarded, returns the error | a notification becomes [`BusEvent::Broken`]; others are lost |
+//! | [`FaultBuilder::lose`] | not forwarded, returns an error with unknown outcome | is lost |
+//! | [`FaultBuilder::lose_answer`] | executed, returns an error with unknown outcome | is lost |
+//! | [`FaultBuilder::hang`] | forwarded when the fault is lifted | arrives when the fault is lifted; an incoming message also blocks all later ones |
+//! | [`FaultBuilder::hang_answer`] | executed, returns when the fault is lifted | as `hang` |
+//! | [`FaultBuilder::double`] | executed twice, returns the second response | arrives twice |
+//! | [`FaultBuilder::swap`] | - | an incoming message arrives after the next one |
+//! | [`FaultBuilder::alter`] | the response is changed | - |
 //!
 //! Faults apply in the order in which they were created, and all that match take effect: two delays add up. An error
 //! ends the call, so later faults do not see it. Faults that are created while a call hangs apply to it as well.
@@ -56,16 +56,20 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use tokio::sync::watch;
 
-pub use call::{Call, Heard, Op, Port, TokenText};
+pub use call::{Call, IncomingEvent, Op, Port, TokenText};
 pub use reply::{Failure, Reply};
-pub use rule::{Action, Fault, Select};
-pub use when::When;
+pub use rule::{Action, CallSelector, Fault};
+pub use when::FaultBuilder;
 
 use reply::Outcome;
 use rule::Rule;
 
-// `soon` awaits a future, and panics if it takes too long.
-use crate::wait::soon;
+// `with_deadline` awaits a future, and panics if it takes too long.
+use crate::wait::with_deadline;
+
+/// The former names. Hidden, but stable.
+#[doc(hidden)]
+pub use self::{CallSelector as Select, FaultBuilder as When, IncomingEvent as Heard};
 
 const MAX_RECORDED_CALLS: usize = 100_000;
 
@@ -159,27 +163,28 @@ impl Faults {
     }
 
     /// Creates a fault for an [`Op`] (a kind of call), for an array of them, or for a whole [`Port`].
-    pub fn on(&self, selector: impl Into<Select>) -> When<'_> {
-        When::new(self, selector.into())
+    pub fn on(&self, selector: impl Into<CallSelector>) -> FaultBuilder<'_> {
+        FaultBuilder::new(self, selector.into())
     }
 
     /// Creates a fault for all calls and messages.
-    pub fn all(&self) -> When<'_> {
+    pub fn all(&self) -> FaultBuilder<'_> {
         self.when(|_| true)
     }
 
     /// Creates a fault for the calls and messages for which `predicate` returns true.
-    pub fn when(&self, predicate: impl Fn(&Call) -> bool + Send + Sync + 'static) -> When<'_> {
-        When::new(self, Select::by(predicate))
+    pub fn when(&self, predicate: impl Fn(&Call) -> bool + Send + Sync + 'static) -> FaultBuilder<'_> {
+        FaultBuilder::new(self, CallSelector::by(predicate))
     }
 
     /// Disconnects the node until the fault is lifted: all calls fail as unavailable, and no notifications or messages
     /// from members arrive. Membership events still do, because the adapter itself creates them.
     pub fn cut(&self) -> Fault {
         self.all().decide(|call| match call {
-            Call::Hear(Heard::Item(_) | Heard::Asked { .. }) | Call::Bell(_) | Call::Broadcast(_) | Call::Leave => {
-                Action::Lose
-            }
+            Call::Hear(IncomingEvent::Item(_) | IncomingEvent::Asked { .. })
+            | Call::Bell(_)
+            | Call::Broadcast(_)
+            | Call::Leave => Action::Lose,
             Call::Hear(_) | Call::Open => Action::Forward,
             _ => Action::Fail(Failure::unavailable()),
         })
@@ -203,22 +208,24 @@ impl Faults {
     ///
     /// # Panics
     /// After [`DEADLINE`](crate::DEADLINE).
-    pub async fn called(&self, op: Op, times: u64) {
+    #[doc(alias = "called")]
+    pub async fn wait_for_calls(&self, op: Op, times: u64) {
         let mut counts = self.0.counts.subscribe();
         let wait = counts.wait_for(|counts| counts.started[op as usize] >= times);
         // The sender lives as long as `self`.
-        let _ = soon("the expected number of calls", wait).await;
+        let _ = with_deadline("the expected number of calls", wait).await;
     }
 
     /// Waits until the next call of this kind ends, successfully or not.
     ///
     /// # Panics
     /// After [`DEADLINE`](crate::DEADLINE).
-    pub async fn next_end(&self, op: Op) {
+    #[doc(alias = "next_end")]
+    pub async fn next_completion(&self, op: Op) {
         let mut counts = self.0.counts.subscribe();
         let count_before = counts.borrow().ended[op as usize];
         let wait = counts.wait_for(|counts| counts.ended[op as usize] > count_before);
-        let _ = soon("the end of a call", wait).await;
+        let _ = with_deadline("the end of a call", wait).await;
     }
 
     /// Starts to record calls, at most 100,000, for [`Faults::recorded`].

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use authmesh_core::ports::{
-    BusStream, Committed, Fetched, GossipStream, HoldOutcome, LeaseOutcome, LogSlice, MarkTable, MemberEntry,
-    PortError, StoreRead, TokenState, UpstreamError, UpstreamFault,
+    BusStream, CommitResponse, FetchedJwks, GossipStream, HoldOutcome, LeaseOutcome, LogSlice, MemberEntry, PortError,
+    StoreRead, StoredTable, TokenState, UpstreamError, UpstreamFault,
 };
 use authmesh_core::proto::log::Head;
 
@@ -13,13 +13,13 @@ use authmesh_core::proto::log::Head;
 #[non_exhaustive]
 pub enum Reply<'a> {
     /// The result of a commit.
-    Committed(&'a mut Result<Committed, PortError>),
+    Committed(&'a mut Result<CommitResponse, PortError>),
     /// The newest position of each channel's log, with its epoch: an ID that changes when Redis has lost writes.
     Heads(&'a mut Result<Vec<Option<Head>>, PortError>),
     /// A part of a log.
     Slice(&'a mut Result<LogSlice, PortError>),
     /// A table of revocations.
-    Table(&'a mut Result<MarkTable, PortError>),
+    Table(&'a mut Result<StoredTable, PortError>),
     /// The result of `Mint` (starting an epoch), `Renew`, `StoreValue`, `InsertIfAbsent` or `IsRegistered` (see
     /// [`Op`](super::Op)).
     Flag(&'a mut Result<bool, PortError>),
@@ -42,7 +42,7 @@ pub enum Reply<'a> {
     /// A member's response to a request.
     Bytes(&'a mut Result<Vec<u8>, PortError>),
     /// The result of a key fetch.
-    Keys(&'a mut Result<Fetched, UpstreamError>),
+    Keys(&'a mut Result<FetchedJwks, UpstreamError>),
     /// The result of introspecting a token.
     Token(&'a mut Result<TokenState, UpstreamError>),
     /// A stream of notifications or gossip events was opened. Its events are separate [`Op`](super::Op)s.
@@ -65,10 +65,10 @@ macro_rules! outcomes {
 }
 
 outcomes!(
-    Committed(Committed, PortError),
+    Committed(CommitResponse, PortError),
     Heads(Vec<Option<Head>>, PortError),
     Slice(LogSlice, PortError),
-    Table(MarkTable, PortError),
+    Table(StoredTable, PortError),
     Flag(bool, PortError),
     Done((), PortError),
     Read(StoreRead, PortError),
@@ -79,7 +79,7 @@ outcomes!(
     Time(Duration, PortError),
     Members(Vec<MemberEntry>, PortError),
     Bytes(Vec<u8>, PortError),
-    Keys(Fetched, UpstreamError),
+    Keys(FetchedJwks, UpstreamError),
     Token(TokenState, UpstreamError),
 );
 

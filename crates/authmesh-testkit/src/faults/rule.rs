@@ -9,7 +9,7 @@ use tokio::sync::watch;
 
 use super::call::{Call, Op, Port};
 use super::reply::{Failure, Reply};
-use crate::wait::soon;
+use crate::wait::with_deadline;
 
 /// Chooses the action for a call that a rule applies to.
 pub(super) type Decide = Box<dyn Fn(&Call) -> Action + Send + Sync>;
@@ -76,39 +76,40 @@ impl fmt::Debug for Alteration {
 }
 
 /// Selects the calls for a fault.
-pub struct Select(Box<dyn Fn(&Call) -> bool + Send + Sync>);
+#[doc(alias = "Select")]
+pub struct CallSelector(Box<dyn Fn(&Call) -> bool + Send + Sync>);
 
-impl Select {
+impl CallSelector {
     pub(super) fn by(predicate: impl Fn(&Call) -> bool + Send + Sync + 'static) -> Self {
         Self(Box::new(predicate))
     }
 }
 
-impl fmt::Debug for Select {
+impl fmt::Debug for CallSelector {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Select(..)")
+        f.write_str("CallSelector(..)")
     }
 }
 
-impl From<Op> for Select {
+impl From<Op> for CallSelector {
     fn from(op: Op) -> Self {
         Self::by(move |call| call.op() == op)
     }
 }
 
-impl<const N: usize> From<[Op; N]> for Select {
+impl<const N: usize> From<[Op; N]> for CallSelector {
     fn from(ops: [Op; N]) -> Self {
         Self::by(move |call| ops.contains(&call.op()))
     }
 }
 
-impl From<Port> for Select {
+impl From<Port> for CallSelector {
     fn from(port: Port) -> Self {
         Self::by(move |call| call.op().port() == port)
     }
 }
 
-impl<const N: usize> From<[Port; N]> for Select {
+impl<const N: usize> From<[Port; N]> for CallSelector {
     fn from(ports: [Port; N]) -> Self {
         Self::by(move |call| ports.contains(&call.op().port()))
     }
@@ -134,10 +135,11 @@ impl Fault {
     ///
     /// # Panics
     /// After [`DEADLINE`](crate::DEADLINE).
-    pub async fn hit(&self, times: u64) {
+    #[doc(alias = "hit")]
+    pub async fn wait_for_hits(&self, times: u64) {
         let mut hits = self.0.hits.subscribe();
         // The sender lives as long as `self`.
-        let _ = soon("the expected number of hits", hits.wait_for(|hits| *hits >= times)).await;
+        let _ = with_deadline("the expected number of hits", hits.wait_for(|hits| *hits >= times)).await;
     }
 
     /// The number of calls that hang now.
@@ -150,9 +152,10 @@ impl Fault {
     ///
     /// # Panics
     /// After [`DEADLINE`](crate::DEADLINE).
-    pub async fn holds(&self, calls: usize) {
+    #[doc(alias = "holds")]
+    pub async fn wait_for_held(&self, calls: usize) {
         let mut count = self.0.hanging_calls.subscribe();
-        let _ = soon(
+        let _ = with_deadline(
             "the expected number of hanging calls",
             count.wait_for(|count| *count >= calls),
         )
@@ -163,7 +166,7 @@ impl Fault {
 pub(super) struct Rule {
     /// The rule's position in the order of creation, from 1. It is 0 until the rule is installed.
     pub(super) number: u64,
-    select: Select,
+    select: CallSelector,
     /// The rule applies to every nth matching call.
     every: u64,
     decide: Decide,
@@ -192,7 +195,7 @@ impl fmt::Debug for Rule {
 }
 
 impl Rule {
-    pub(super) fn new(select: Select, to_skip: u64, every: u64, times: u64, decide: Decide) -> Self {
+    pub(super) fn new(select: CallSelector, to_skip: u64, every: u64, times: u64, decide: Decide) -> Self {
         Self {
             number: 0,
             select,

@@ -6,26 +6,27 @@ use std::time::Duration;
 use super::Faults;
 use super::call::Call;
 use super::reply::{Failure, Reply};
-use super::rule::{Action, Fault, Rule, Select};
+use super::rule::{Action, CallSelector, Fault, Rule};
 
 /// Builds a fault: for which calls, and how often. Default: for all matching calls, until [`Fault::lift`].
 #[must_use = "the fault is created by choosing an action"]
-pub struct When<'a> {
+#[doc(alias = "When")]
+pub struct FaultBuilder<'a> {
     faults: &'a Faults,
-    select: Select,
+    select: CallSelector,
     to_skip: u64,
     every: u64,
     times: u64,
 }
 
-impl fmt::Debug for When<'_> {
+impl fmt::Debug for FaultBuilder<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("When").finish_non_exhaustive()
+        f.debug_struct("FaultBuilder").finish_non_exhaustive()
     }
 }
 
-impl<'a> When<'a> {
-    pub(super) fn new(faults: &'a Faults, select: Select) -> Self {
+impl<'a> FaultBuilder<'a> {
+    pub(super) fn new(faults: &'a Faults, select: CallSelector) -> Self {
         Self {
             faults,
             select,

@@ -10,13 +10,14 @@ use super::{TestIssuer, merge_json};
 /// Builds a token, see [`TestIssuer::mint`]. The defaults are those of [`TestIssuer::token`].
 #[must_use = "call `sign` or `opaque` to get the token"]
 #[derive(Debug, Clone)]
-pub struct Mint<'a> {
+#[doc(alias = "Mint")]
+pub struct TokenBuilder<'a> {
     issuer: &'a TestIssuer,
     claims: Value,
     header: Value,
 }
 
-impl<'a> Mint<'a> {
+impl<'a> TokenBuilder<'a> {
     pub(super) fn new(issuer: &'a TestIssuer) -> Self {
         Self {
             issuer,

@@ -20,9 +20,9 @@ use serde_json::{Value, json};
 use crate::clock::TestClock;
 use crate::faults::{Fault, Faults, Faulty, Op};
 
-pub use mint::Mint;
+pub use mint::TokenBuilder;
 pub use opaque::OpaqueTokens;
-pub use source::Published;
+pub use source::JwksEndpoint;
 
 /// The default URL of a [`TestIssuer`].
 pub const ISSUER: &str = "https://issuer.test";
@@ -47,7 +47,7 @@ struct Inner {
     audience: String,
     clock: Arc<dyn Clock>,
     keys: Mutex<Keys>,
-    key_source: Arc<Faulty<Published>>,
+    key_source: Arc<Faulty<JwksEndpoint>>,
     opaque: Arc<Faulty<OpaqueTokens>>,
 }
 
@@ -106,7 +106,7 @@ impl IssuerBuilder {
                 pairs: Vec::new(),
                 generated_count: 0,
             }),
-            key_source: Faulty::new(Arc::new(Published::new(""))),
+            key_source: Faulty::new(Arc::new(JwksEndpoint::new(""))),
             opaque: Faulty::new(Arc::new(opaque)),
         }));
         issuer.rotate_to(self.algorithm);
@@ -220,8 +220,8 @@ impl TestIssuer {
     }
 
     /// Builds a token. Default: for `alice`.
-    pub fn mint(&self) -> Mint<'_> {
-        Mint::new(self)
+    pub fn mint(&self) -> TokenBuilder<'_> {
+        TokenBuilder::new(self)
     }
 
     /// The default claims of a token, with `overrides` applied; `null` removes a claim.
@@ -252,7 +252,7 @@ impl TestIssuer {
         Arc::clone(&self.0.key_source) as _
     }
 
-    /// Its introspection endpoint, for opaque tokens. See [`Builder::upstream`] and [`Mint::opaque`].
+    /// Its introspection endpoint, for opaque tokens. See [`Builder::upstream`] and [`TokenBuilder::opaque`].
     #[must_use]
     pub fn introspection(&self) -> Arc<dyn TokenSource> {
         Arc::clone(&self.0.opaque) as _
@@ -260,7 +260,8 @@ impl TestIssuer {
 
     /// The JWKS that it publishes, with its HTTP metadata.
     #[must_use]
-    pub fn published(&self) -> &Published {
+    #[doc(alias = "published")]
+    pub fn jwks_endpoint(&self) -> &JwksEndpoint {
         self.0.key_source.inner()
     }
 
@@ -308,8 +309,9 @@ impl TestIssuer {
     }
 
     /// Waits until the JWKS has been requested this many times in total.
-    pub async fn asked(&self, times: u64) {
-        self.faults().called(Op::Fetch, times).await;
+    #[doc(alias = "asked")]
+    pub async fn wait_for_requests(&self, times: u64) {
+        self.faults().wait_for_calls(Op::Fetch, times).await;
     }
 
     /// Creates a new signing key, and publishes it with the old ones.
@@ -332,7 +334,7 @@ impl TestIssuer {
 
     /// Publishes the current keys.
     pub fn publish(&self) {
-        self.published().set(self.document());
+        self.jwks_endpoint().set(self.document());
     }
 
     /// Publishes only the newest key, so that tokens with older ones become invalid.

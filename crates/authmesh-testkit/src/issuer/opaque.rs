@@ -44,7 +44,8 @@ impl OpaqueTokens {
     }
 
     /// Makes a token inactive. Nodes do not notice until their cached responses expire.
-    pub fn end(&self, token: &str) {
+    #[doc(alias = "end")]
+    pub fn revoke(&self, token: &str) {
         self.state.lock().tokens.remove(token);
     }
 

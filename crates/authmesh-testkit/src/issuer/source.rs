@@ -3,15 +3,16 @@
 use std::fmt;
 use std::time::Duration;
 
-use authmesh_core::ports::{BoxFuture, Fetched, FetchedBody, KeyFetch, KeySource, UpstreamError};
+use authmesh_core::ports::{BoxFuture, FetchedBody, FetchedJwks, KeyFetch, KeySource, UpstreamError};
 use authmesh_core::proto::time::Unix;
 use parking_lot::Mutex;
 
 /// A mock JWKS endpoint: a document and its HTTP headers. Returns "not modified" to a fetch with the current `ETag`.
-pub struct Published(Mutex<PublishedState>);
+#[doc(alias = "Published")]
+pub struct JwksEndpoint(Mutex<PublishedState>);
 
 // Users may pass it to `catch_unwind`, and `parking_lot` does not implement this marker.
-impl std::panic::RefUnwindSafe for Published {}
+impl std::panic::RefUnwindSafe for JwksEndpoint {}
 
 struct PublishedState {
     document: Vec<u8>,
@@ -23,7 +24,7 @@ struct PublishedState {
     last_fetch_bypassed_caches: bool,
 }
 
-impl Published {
+impl JwksEndpoint {
     /// A source with this document, without metadata.
     #[must_use]
     pub fn new(document: impl Into<Vec<u8>>) -> Self {
@@ -45,7 +46,8 @@ impl Published {
     }
 
     /// Sets whether documents have entity tags (`ETag`). Default: no.
-    pub fn tags(&self, enabled: bool) {
+    #[doc(alias = "tags")]
+    pub fn etags(&self, enabled: bool) {
         self.0.lock().has_etags = enabled;
     }
 
@@ -61,19 +63,20 @@ impl Published {
 
     /// Whether the last fetch asked to bypass HTTP caches (`Cache-Control: no-cache`).
     #[must_use]
-    pub fn went_past_caches(&self) -> bool {
+    #[doc(alias = "went_past_caches")]
+    pub fn bypassed_caches(&self) -> bool {
         self.0.lock().last_fetch_bypassed_caches
     }
 }
 
-impl fmt::Debug for Published {
+impl fmt::Debug for JwksEndpoint {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Published(..)")
+        f.write_str("JwksEndpoint(..)")
     }
 }
 
-impl KeySource for Published {
-    fn fetch(&self, request: KeyFetch) -> BoxFuture<'_, Result<Fetched, UpstreamError>> {
+impl KeySource for JwksEndpoint {
+    fn fetch(&self, request: KeyFetch) -> BoxFuture<'_, Result<FetchedJwks, UpstreamError>> {
         let mut state = self.0.lock();
         state.last_fetch_bypassed_caches = request.no_cache;
         let etag = state.has_etags.then(|| format!("\"v{}\"", state.version));
@@ -82,7 +85,7 @@ impl KeySource for Published {
         } else {
             FetchedBody::Document(state.document.clone())
         };
-        let fetched = Fetched {
+        let fetched = FetchedJwks {
             body,
             etag,
             max_age: state.max_age,

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use authmesh_core::memory::{Cluster, Hub, Limits};
 use authmesh_core::proto::gossip::GossipConfig;
-use authmesh_core::proto::log_reader::FollowerConfig;
+use authmesh_core::proto::log_reader::LogReaderConfig;
 use authmesh_core::{AuthMesh, Builder, KeyRing};
 
 use super::{TestMesh, TestNode, as_dyn_clock, start_node};
@@ -25,14 +25,15 @@ pub fn key_ring() -> KeyRing {
 
 /// Short intervals for the log reader, so that tests finish quickly. The lease keeps its default of 3 s.
 #[must_use]
-pub fn quick() -> FollowerConfig {
-    FollowerConfig {
+#[doc(alias = "quick")]
+pub fn fast_log_reader() -> LogReaderConfig {
+    LogReaderConfig {
         watermark_period: Duration::from_millis(50),
         repair_period: Duration::from_millis(5),
         retry_period: Duration::from_millis(20),
         mint_period: Duration::from_millis(200),
         audit_period: Duration::from_millis(20),
-        ..FollowerConfig::default()
+        ..LogReaderConfig::default()
     }
 }
 
@@ -148,7 +149,7 @@ impl MeshBuilder {
             hub,
             nodes,
         };
-        mesh.settled().await;
+        mesh.wait_until_coherent().await;
         mesh
     }
 }
@@ -159,7 +160,7 @@ impl Settings {
             .name(format!("node-{index}"))
             .key_ring(key_ring())
             .clock(as_dyn_clock(&self.clock))
-            .follower(quick());
+            .log_reader(fast_log_reader());
         builder = self.issuer.add_to(builder);
         if self.redis {
             builder = builder.join(Arc::clone(node.redis()));

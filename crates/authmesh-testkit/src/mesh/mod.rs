@@ -14,7 +14,7 @@ use crate::clock::TestClock;
 use crate::issuer::TestIssuer;
 use crate::wait::eventually;
 
-pub use builder::{MeshBuilder, key_ring, quick};
+pub use builder::{MeshBuilder, fast_log_reader, key_ring};
 pub use node::TestNode;
 
 use builder::Settings;
@@ -41,7 +41,7 @@ use builder::Settings;
 ///
 /// // Revoked on node 0, rejected on node 2.
 /// mesh[0].revoke(Subject::new(mesh.issuer().url(), "alice")).why("a test").await?;
-/// mesh.refused(2, &token).await;
+/// mesh.wait_until_revoked(2, &token).await;
 /// # mesh.shutdown().await; Ok(()) }
 /// ```
 #[derive(Debug)]
@@ -124,7 +124,8 @@ impl TestMesh {
     ///
     /// # Panics
     /// After [`DEADLINE`](crate::DEADLINE).
-    pub async fn refused(&self, node: usize, token: &str) {
+    #[doc(alias = "refused")]
+    pub async fn wait_until_revoked(&self, node: usize, token: &str) {
         eventually("a node refuses the token as revoked", || async {
             matches!(self.verify(node, token).await, Err(VerifyError::Revoked(_)))
         })
@@ -135,7 +136,8 @@ impl TestMesh {
     ///
     /// # Panics
     /// After [`DEADLINE`](crate::DEADLINE).
-    pub async fn taken(&self, node: usize, token: &str) {
+    #[doc(alias = "taken")]
+    pub async fn wait_until_accepted(&self, node: usize, token: &str) {
         eventually("a node accepts the token", || async {
             self.verify(node, token).await.is_ok()
         })
@@ -146,7 +148,8 @@ impl TestMesh {
     ///
     /// # Panics
     /// After [`DEADLINE`](crate::DEADLINE), for instance if a partition was not healed.
-    pub async fn settled(&self) {
+    #[doc(alias = "settled")]
+    pub async fn wait_until_coherent(&self) {
         let running_nodes: Vec<_> = self.nodes.iter().filter(|node| node.is_running()).collect();
         eventually("all nodes are coherent and know each other", || async {
             running_nodes.iter().all(|node| {
@@ -187,7 +190,7 @@ impl TestMesh {
     }
 
     /// Ends all partitions and cuts, but no other faults. The nodes need a moment to find each other again: call
-    /// [`TestMesh::settled`].
+    /// [`TestMesh::wait_until_coherent`].
     pub fn heal(&self) {
         for a in 0..self.nodes.len() {
             for b in 0..a {
@@ -221,7 +224,7 @@ impl TestMesh {
     }
 
     /// Restarts a node with an empty cache and the same name. Stops it first if it is running. The node may be blind at
-    /// first: call [`TestMesh::settled`].
+    /// first: call [`TestMesh::wait_until_coherent`].
     ///
     /// # Panics
     /// If the node does not exist or does not start.

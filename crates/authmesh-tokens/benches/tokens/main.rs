@@ -17,7 +17,7 @@ use std::time::Instant;
 use authmesh_core::{AuthMesh, KeyRing};
 use authmesh_test_support::bench::{self, Figure, median, runtime};
 use authmesh_test_support::postgres::Postgres;
-use authmesh_tokens::{New, Table, TokenId, Tokens, WithTokens as _};
+use authmesh_tokens::{NewToken, Table, TokenId, Tokens, WithTokens as _};
 use sqlx::PgPool;
 use sqlx::types::Uuid;
 
@@ -53,7 +53,7 @@ async fn node(url: &str) -> (AuthMesh, Tokens) {
     let table = Table::read_only(url).await.unwrap().ring(ring);
     let mesh = AuthMesh::builder().tokens(&table, "https://auth.example.com", AUDIENCE);
     let mesh = mesh.start().await.unwrap();
-    let tokens = table.on(&mesh).await.unwrap();
+    let tokens = table.tokens(&mesh).await.unwrap();
     (mesh, tokens)
 }
 
@@ -70,9 +70,12 @@ async fn timed<T>(work: impl Future<Output = T>) -> (f64, T) {
 
 async fn calls(url: &str, pool: &PgPool, rounds: usize) -> Vec<Figure> {
     let (mesh, tokens) = node(url).await;
-    let key = tokens.create(New::api_key("alice").scopes(["read"])).await.unwrap();
-    let mut session = tokens.create(New::session("alice")).await.unwrap();
-    let other = tokens.create(New::session("bob")).await.unwrap();
+    let key = tokens
+        .create(NewToken::api_key("alice").scopes(["read"]))
+        .await
+        .unwrap();
+    let mut session = tokens.create(NewToken::session("alice")).await.unwrap();
+    let other = tokens.create(NewToken::session("bob")).await.unwrap();
     let verifier = mesh.verifier();
     verifier.verify(&key.value).await.unwrap();
     let read = async |id: TokenId| sqlx::query(READ).bind(uuid(id)).fetch_one(pool).await.unwrap();
@@ -96,8 +99,14 @@ async fn calls(url: &str, pool: &PgPool, rounds: usize) -> Vec<Figure> {
     let [mut hits, mut reads] = [const { Vec::new() }; 2];
     let [mut refreshes, mut sqlx_refreshes, mut consumes, mut sqlx_consumes] = [const { Vec::new() }; 4];
     for n in 0..rounds {
-        let link = tokens.create(New::link("reset", format!("user-{n}"))).await.unwrap();
-        let other_link = tokens.create(New::link("reset", format!("other-{n}"))).await.unwrap();
+        let link = tokens
+            .create(NewToken::link("reset", format!("user-{n}")))
+            .await
+            .unwrap();
+        let other_link = tokens
+            .create(NewToken::link("reset", format!("other-{n}")))
+            .await
+            .unwrap();
         let (took, ()) = timed(async {
             for _ in 0..HITS {
                 verifier.verify(&key.value).await.unwrap();

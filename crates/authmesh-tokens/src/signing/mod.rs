@@ -31,7 +31,7 @@ use crate::value::TokenId;
 
 pub use claims::Claims;
 use plan::{Step, live, next_step};
-pub use signature::Signature;
+pub use signature::SigningAlgorithm;
 
 /// Limit on the keys that are read. One key is created per month, and its row stays for about two months.
 const MAX_KEYS: u32 = 64;
@@ -98,7 +98,7 @@ pub(crate) struct SigningKeys {
     clock: Arc<TableClock>,
     issuer: String,
     /// The algorithm for new keys.
-    signature: Signature,
+    signature: SigningAlgorithm,
     cached: RwLock<Option<Arc<CachedKeys>>>,
 }
 
@@ -108,7 +108,7 @@ impl SigningKeys {
         ring: Option<Arc<Ring>>,
         clock: Arc<TableClock>,
         issuer: String,
-        signature: Signature,
+        signature: SigningAlgorithm,
     ) -> Self {
         Self {
             store,

@@ -5,7 +5,8 @@ use authmesh_core::jose::Algorithm;
 /// The algorithm of new signing keys.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 #[non_exhaustive]
-pub enum Signature {
+#[doc(alias = "Signature")]
+pub enum SigningAlgorithm {
     /// ECDSA with P-256 and SHA-256: short and fast.
     #[default]
     Es256,
@@ -15,7 +16,7 @@ pub enum Signature {
     EdDsa,
 }
 
-impl Signature {
+impl SigningAlgorithm {
     pub(super) const fn algorithm(self) -> Algorithm {
         match self {
             Self::Es256 => Algorithm::ES256,

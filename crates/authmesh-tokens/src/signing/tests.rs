@@ -37,7 +37,7 @@ fn node(store: &Arc<dyn Store>, clock: &Arc<ManualClock>, keys: &[u8]) -> Signin
         ring,
         Arc::new(TableClock::new(Arc::clone(clock) as _)),
         ISSUER.to_owned(),
-        Signature::Es256,
+        SigningAlgorithm::Es256,
     )
 }
 

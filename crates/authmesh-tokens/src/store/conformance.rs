@@ -21,23 +21,32 @@ const NOW: Unix = 1_800_000_000;
 /// A check that failed, or an error of the store.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
-pub struct Broken(String);
+#[doc(alias = "Broken")]
+pub struct ConformanceError(String);
 
-impl From<StoreError> for Broken {
+/// The former name. Hidden, but stable.
+#[doc(hidden)]
+pub type Broken = ConformanceError;
+
+impl From<StoreError> for ConformanceError {
     fn from(error: StoreError) -> Self {
         Self(error.to_string())
     }
 }
 
-fn check(is_true: bool, rule: &str) -> Result<(), Broken> {
-    if is_true { Ok(()) } else { Err(Broken(rule.to_owned())) }
+fn check(is_true: bool, rule: &str) -> Result<(), ConformanceError> {
+    if is_true {
+        Ok(())
+    } else {
+        Err(ConformanceError(rule.to_owned()))
+    }
 }
 
 /// Tests a store. Inserts rows for made-up owners into the existing table, and deletes them if all checks pass.
 ///
 /// # Errors
 /// The first rule that does not hold.
-pub async fn suite(store: Arc<dyn Store>) -> Result<(), Broken> {
+pub async fn suite(store: Arc<dyn Store>) -> Result<(), ConformanceError> {
     rows_are_kept_as_they_are(&*store).await?;
     lists_are_ordered(&*store).await?;
     pages_follow_each_other(&*store).await?;
@@ -47,13 +56,13 @@ pub async fn suite(store: Arc<dyn Store>) -> Result<(), Broken> {
 }
 
 /// An ID starts with the time from which its row may be deleted.
-fn random_id(delete_after: Unix) -> Result<TokenId, Broken> {
-    let random = random().map_err(|error| Broken(error.to_string()))?;
+fn random_id(delete_after: Unix) -> Result<TokenId, ConformanceError> {
+    let random = random().map_err(|error| ConformanceError(error.to_string()))?;
     Ok(TokenId::new(Some(delete_after), random))
 }
 
 /// A row with a unique owner. The owner contains characters that are easy to mishandle in SQL.
-fn new_row(owner_prefix: &str) -> Result<Row, Broken> {
+fn new_row(owner_prefix: &str) -> Result<Row, ConformanceError> {
     let id = random_id(NOW + 86_400)?;
     Ok(Row {
         id,
@@ -69,18 +78,18 @@ fn new_row(owner_prefix: &str) -> Result<Row, Broken> {
     })
 }
 
-fn with_new_id(base: &Row) -> Result<Row, Broken> {
+fn with_new_id(base: &Row) -> Result<Row, ConformanceError> {
     let id = random_id(NOW + 86_400)?;
     Ok(Row { id, ..base.clone() })
 }
 
-async fn delete_owner(store: &dyn Store, owner: &str) -> Result<(), Broken> {
+async fn delete_owner(store: &dyn Store, owner: &str) -> Result<(), ConformanceError> {
     while store.sweep(Sweep::Owner(owner), 1000).await? > 0 {}
     let rows = store.list(owner, None, 1).await?;
     check(rows.is_empty(), "sweep deletes all rows of an owner")
 }
 
-async fn rows_are_kept_as_they_are(store: &dyn Store) -> Result<(), Broken> {
+async fn rows_are_kept_as_they_are(store: &dyn Store) -> Result<(), ConformanceError> {
     let mut first = new_row("kept")?;
     let stored = store.get(first.id).await?;
     check(stored.is_none(), "get finds no row that was not inserted")?;
@@ -109,7 +118,7 @@ async fn rows_are_kept_as_they_are(store: &dyn Store) -> Result<(), Broken> {
     delete_owner(store, &first.owner).await
 }
 
-async fn lists_are_ordered(store: &dyn Store) -> Result<(), Broken> {
+async fn lists_are_ordered(store: &dyn Store) -> Result<(), ConformanceError> {
     let first = new_row("lists")?;
     let mut rows = Vec::new();
     for n in 0..6 {
@@ -134,7 +143,7 @@ async fn lists_are_ordered(store: &dyn Store) -> Result<(), Broken> {
     delete_owner(store, &first.owner).await
 }
 
-async fn pages_follow_each_other(store: &dyn Store) -> Result<(), Broken> {
+async fn pages_follow_each_other(store: &dyn Store) -> Result<(), ConformanceError> {
     let first = new_row("pages")?;
     let mut rows = Vec::new();
     // These IDs start with times in 1970, so they sort before all real rows in the table.
@@ -159,7 +168,7 @@ async fn pages_follow_each_other(store: &dyn Store) -> Result<(), Broken> {
     Ok(())
 }
 
-async fn one_swap_of_a_version_succeeds(store: &Arc<dyn Store>) -> Result<(), Broken> {
+async fn one_swap_of_a_version_succeeds(store: &Arc<dyn Store>) -> Result<(), ConformanceError> {
     let first = new_row("swap")?;
     store.insert(&first).await?;
     let mut tasks = JoinSet::new();
@@ -181,7 +190,7 @@ async fn one_swap_of_a_version_succeeds(store: &Arc<dyn Store>) -> Result<(), Br
     }
     let mut winners = Vec::new();
     while let Some(result) = tasks.join_next().await {
-        winners.extend(result.map_err(|error| Broken(error.to_string()))??);
+        winners.extend(result.map_err(|error| ConformanceError(error.to_string()))??);
     }
     check(winners.len() == 1, "one of several swaps of a version succeeds")?;
     let expected = winners.pop().map(|row| Row {
@@ -198,7 +207,7 @@ async fn one_swap_of_a_version_succeeds(store: &Arc<dyn Store>) -> Result<(), Br
     delete_owner(&**store, &first.owner).await
 }
 
-async fn a_row_is_ended_once(store: &Arc<dyn Store>) -> Result<(), Broken> {
+async fn a_row_is_ended_once(store: &Arc<dyn Store>) -> Result<(), ConformanceError> {
     let first = Row {
         kind: "reset".into(),
         ..new_row("end")?
@@ -243,7 +252,7 @@ async fn a_row_is_ended_once(store: &Arc<dyn Store>) -> Result<(), Broken> {
     }
     let mut ended_ids = Vec::new();
     while let Some(result) = tasks.join_next().await {
-        ended_ids.extend(result.map_err(|error| Broken(error.to_string()))??);
+        ended_ids.extend(result.map_err(|error| ConformanceError(error.to_string()))??);
     }
     let is_once = ended_ids.len() == live_ids.len() && ended_ids.iter().copied().collect::<BTreeSet<_>>() == live_ids;
     check(
@@ -264,7 +273,7 @@ async fn a_row_is_ended_once(store: &Arc<dyn Store>) -> Result<(), Broken> {
     delete_owner(&**store, &first.owner).await
 }
 
-async fn old_rows_are_swept(store: &dyn Store) -> Result<(), Broken> {
+async fn old_rows_are_swept(store: &dyn Store) -> Result<(), ConformanceError> {
     let first = new_row("sweep")?;
     // These times are all in 1970, so that the sweep deletes no real row from the table.
     let mut due_rows = Vec::new();

@@ -214,7 +214,8 @@ impl SqlStore {
 
     /// The timeout for a statement, including the wait for a connection. At most 10 min. Default: 5 s.
     #[must_use]
-    pub fn patience(mut self, timeout: Duration) -> Self {
+    #[doc(alias = "patience")]
+    pub fn statement_timeout(mut self, timeout: Duration) -> Self {
         self.timeout = timeout.min(MAX_TIMEOUT);
         self
     }
@@ -304,7 +305,7 @@ impl SqlStore {
         Box::pin(async move {
             let result = match &self.pool {
                 Pool::Postgres(pool) => {
-                    let store = self.clone().patience(MIGRATION_TIMEOUT);
+                    let store = self.clone().statement_timeout(MIGRATION_TIMEOUT);
                     let deadline = Instant::now() + MIGRATION_TIMEOUT;
                     let mut checkout = store.wait_for_connection(deadline, pool.acquire()).await?;
                     match checkout.connection_with_timeout(MIGRATION_TIMEOUT).await {

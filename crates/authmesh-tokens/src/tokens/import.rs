@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep};
 use super::Tokens;
 use crate::cache::MAX_ROWS;
 use crate::error::Error;
-use crate::new::{DAY, New};
+use crate::new::{DAY, NewToken};
 use crate::record::{API_KEY, Record, Secret, with_json_field};
 use crate::source::imported_id;
 use crate::store::{NEVER, Row};
@@ -48,7 +48,8 @@ pub enum ImportOutcome {
 #[derive(Debug, Clone, PartialEq, Eq, serde::Deserialize)]
 #[serde(deny_unknown_fields)]
 #[cfg_attr(feature = "schemars", derive(schemars::JsonSchema), schemars(inline))]
-pub struct Imported {
+#[doc(alias = "Imported")]
+pub struct ImportedKey {
     /// The SHA-256 hash of the key, in hexadecimal.
     pub sha256: String,
     /// The user's ID, without surrounding white space or quotation marks.
@@ -78,7 +79,7 @@ impl Tokens {
     /// # Errors
     /// [`Error::Invalid`] names what is wrong. An import never changes a key, so this includes a key that was imported
     /// earlier with other values and has not been revoked.
-    pub async fn import(&self, key: Imported) -> Result<bool, Error> {
+    pub async fn import(&self, key: ImportedKey) -> Result<bool, Error> {
         match self.import_key(key).await? {
             ImportOutcome::New { .. } => Ok(true),
             ImportOutcome::Present => Ok(false),
@@ -95,7 +96,7 @@ impl Tokens {
     /// # Errors
     /// [`Error::Invalid`] names what is wrong.
     #[doc(hidden)]
-    pub async fn import_key(&self, key: Imported) -> Result<ImportOutcome, Error> {
+    pub async fn import_key(&self, key: ImportedKey) -> Result<ImportOutcome, Error> {
         let now = self.now();
         let row = key.into_row(now)?;
         let store = Arc::clone(self.store());
@@ -192,7 +193,7 @@ fn tombstone(row: Row, now: Unix) -> Row {
     }
 }
 
-impl Imported {
+impl ImportedKey {
     /// Parses a key from JSON. Unlike serde's errors, these errors name the field and never include its value.
     ///
     /// # Errors
@@ -252,7 +253,7 @@ impl Imported {
         }
         let problem = "sha256 must have 64 hexadecimal digits: the SHA-256 of the whole key";
         let digest = <[u8; 32]>::from_hex(self.sha256.trim()).map_err(|_| Error::Invalid(problem.into()))?;
-        let mut new = New::api_key(self.owner).scopes(self.scopes).data(self.data);
+        let mut new = NewToken::api_key(self.owner).scopes(self.scopes).data(self.data);
         new.row_data.label = self.label;
         Ok(Row {
             id: imported_id(&digest),

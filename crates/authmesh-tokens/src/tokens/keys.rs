@@ -20,7 +20,8 @@ const MAX_UNCONFIRMED_KEY_AGE: Duration = Duration::from_secs(2 * KEY_RELOAD_INT
 #[derive(Debug, Clone, PartialEq, Eq, serde::Serialize)]
 #[non_exhaustive]
 #[cfg_attr(feature = "schemars", derive(schemars::JsonSchema), schemars(inline))]
-pub struct Rotated {
+#[doc(alias = "Rotated")]
+pub struct RotationOutcome {
     /// The `kid` of the replaced key.
     pub replaced: String,
     /// When the next key starts signing, in seconds since 1970.
@@ -112,7 +113,7 @@ impl Tokens {
     /// # Errors
     /// When the key ring is missing, or the database is unavailable. With `compromised`, also when this node's clock is
     /// a minute behind, because the revocation could then miss the newest tokens.
-    pub async fn rotate_key(&self, compromised: Option<&str>) -> Result<Option<Rotated>, Error> {
+    pub async fn rotate_key(&self, compromised: Option<&str>) -> Result<Option<RotationOutcome>, Error> {
         let signing = &self.0.signing;
         if compromised.is_some() {
             self.check_clock()?;
@@ -126,7 +127,7 @@ impl Tokens {
         };
         self.announce_key_change().await;
         let max_secs = MAX_UNCONFIRMED_KEY_AGE.as_secs();
-        Ok(Some(Rotated {
+        Ok(Some(RotationOutcome {
             replaced: rotation.replaced_kid,
             signs_at: rotation.signs_at,
             for_seconds: if may_still_sign.is_empty() { 0 } else { max_secs },

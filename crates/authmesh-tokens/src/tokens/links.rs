@@ -121,7 +121,8 @@ impl Tokens {
 
     /// Consumes a link inside your transaction: `consume_in(&mut *tx, ..)`. After a rollback the link can be used
     /// again. Commit within 10 s: the owner's records are kept out of the caches only for that long. If the link
-    /// [revokes](super::New::ends) other tokens, then call [`Tokens::end_all`] to revoke their cached verdicts too.
+    /// [revokes](super::NewToken::also_revokes) other tokens, then call [`Tokens::revoke_all`] to revoke their cached
+    /// verdicts too.
     ///
     /// # Errors
     /// [`Error::Refused`] gives the reason. Roll back after every error.

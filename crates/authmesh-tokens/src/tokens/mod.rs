@@ -26,7 +26,7 @@ use tokio::sync::Notify;
 use crate::access::Access;
 use crate::cache::{CachedRecord, MAX_ROWS, RecordCache};
 use crate::error::Error;
-use crate::new::{HOUR, New, TokenType};
+use crate::new::{HOUR, NewToken, TokenType};
 use crate::record::{Record, SESSION, SIGNING_KEY, Secret, with_json_field};
 use crate::refresh::{Chain, Tags};
 use crate::signing::{Claims, SigningKeys};
@@ -35,13 +35,13 @@ use crate::table::{self, Table};
 use crate::uses::{MAC_KEYS_FIELD, MacKeys};
 use crate::value::{TokenId, Value, ValueKind, digest, random};
 
-pub use import::{ImportOutcome, Imported};
-pub use keys::Rotated;
+pub use import::{ImportOutcome, ImportedKey};
+pub use keys::RotationOutcome;
 pub use links::Consumption;
-pub use restored::{EndedEarlier, Restored};
-pub use revoke::Ended;
-pub use revoked::{Revoked, ScanReport};
-pub use unused::Unused;
+pub use restored::{EarlierRevocation, RestoreOutcome};
+pub use revoke::RevokeOutcome;
+pub use revoked::{RevocationTarget, ScanReport};
+pub use unused::UnusedPage;
 
 /// Revoking a session also revokes its access tokens that are issued up to this many seconds later.
 const REVOCATION_LEAD_SECS: Unix = 240;
@@ -94,7 +94,8 @@ impl fmt::Debug for Tokens {
 /// A token that was just issued.
 #[derive(Debug, Clone)]
 #[non_exhaustive]
-pub struct Issued {
+#[doc(alias = "Issued")]
+pub struct IssuedToken {
     /// The token's ID.
     pub id: TokenId,
     /// The secret that the holder presents. The table does not store it, so it is available only here.
@@ -108,7 +109,7 @@ pub struct Issued {
     issued_at: Unix,
 }
 
-impl Issued {
+impl IssuedToken {
     /// Builds the claims of an access token for [`Tokens::sign`], from this token's owner, scopes and session.
     pub fn claims(&self, audience: impl Into<String>) -> Claims {
         let claims = Claims::new(&self.record.owner, audience).scopes(&self.record.scopes);
@@ -211,7 +212,7 @@ impl Tokens {
     /// # Errors
     /// [`Error::Invalid`] if a limit is exceeded. [`Error::TooMany`] after 5 links or codes in an hour for one owner
     /// and purpose.
-    pub async fn create(&self, new: New) -> Result<Issued, Error> {
+    pub async fn create(&self, new: NewToken) -> Result<IssuedToken, Error> {
         let kind = new.token_type.as_str();
         self.count_call("create", kind, self.create_inner(new).await)
     }
@@ -222,7 +223,7 @@ impl Tokens {
         result
     }
 
-    async fn create_inner(&self, new: New) -> Result<Issued, Error> {
+    async fn create_inner(&self, new: NewToken) -> Result<IssuedToken, Error> {
         let store = self.store();
         let (mut row, mut value) = self.generate_row(&new)?;
         if let Some(cutoff) = self.imminent_cutoff(&row) {
@@ -254,7 +255,7 @@ impl Tokens {
             store.swap(&revoked_row).await?;
             return Err(error);
         }
-        Ok(Issued {
+        Ok(IssuedToken {
             id,
             value,
             record,
@@ -276,7 +277,7 @@ impl Tokens {
         Err(Error::TooMany { retry_after })
     }
 
-    fn generate_row(&self, new: &New) -> Result<(Row, Value), Error> {
+    fn generate_row(&self, new: &NewToken) -> Result<(Row, Value), Error> {
         let mut row = new.to_row(self.now(), random()?)?;
         let (value, secret, key_id) = self.generate_secret(new, row.id)?;
         row.secret = secret.to_bytes();
@@ -289,7 +290,7 @@ impl Tokens {
 
     /// Generates a token's value. Also returns what the table stores to verify the value (`Secret`). Codes and refresh
     /// tokens use a MAC, so the third element is the ID of the key-ring key that computed it.
-    fn generate_secret(&self, new: &New, id: TokenId) -> Result<(Value, Secret, Option<SealKeyId>), Error> {
+    fn generate_secret(&self, new: &NewToken, id: TokenId) -> Result<(Value, Secret, Option<SealKeyId>), Error> {
         let value_format = &self.0.table.brand;
         let with_digest = |kind| {
             let value = value_format.encode_secret(kind, id, &random()?);

@@ -3,11 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use authmesh_core::{CommitState, RevocationOrder, Subject};
+use authmesh_core::{CommitState, RevocationRequest, Subject};
 use authmesh_proto::time::Unix;
 use tokio::time::{Instant, sleep};
 
-use super::revoke::{CONFIRM_TIMEOUT, Ended, audit_key_revocation};
+use super::revoke::{CONFIRM_TIMEOUT, RevokeOutcome, audit_key_revocation};
 use super::{DELETE_BATCH_ROWS, Tokens};
 use crate::cache::{CachedRecord, MAX_ROWS};
 use crate::error::Error;
@@ -29,8 +29,9 @@ impl Tokens {
     /// for the next second, so that the user can sign in again at once.
     ///
     /// # Errors
-    /// As [`Tokens::end`].
-    pub async fn end_all(&self, owner: &str, kind: &str) -> Result<Ended, Error> {
+    /// As [`Tokens::revoke`].
+    #[doc(alias = "end_all")]
+    pub async fn revoke_all(&self, owner: &str, kind: &str) -> Result<RevokeOutcome, Error> {
         let result = match kind {
             SESSION => self.with_access_tokens(owner, self.revoke_kind(owner, kind)).await,
             _ => self.revoke_kind(owner, kind).await,
@@ -38,8 +39,8 @@ impl Tokens {
         self.count_call("end", "all", result)
     }
 
-    /// The part of [`Tokens::end_all`] that concerns records.
-    pub(super) async fn revoke_kind(&self, owner: &str, kind: &str) -> Result<Ended, Error> {
+    /// The part of [`Tokens::revoke_all`] that concerns records.
+    pub(super) async fn revoke_kind(&self, owner: &str, kind: &str) -> Result<RevokeOutcome, Error> {
         check_owner(owner)?;
         check_kind(kind)?;
         if [LINK, CODE].contains(&kind) {
@@ -89,7 +90,7 @@ impl Tokens {
         confirmed &= self.revoke_in_mesh(missed_ids.map(|id| (*id, Some(kind)))).await?;
         // Another node may have seen the revocation and updated the rows first.
         let ended_elsewhere = records().filter(|record| record.is_live(now) && !ended_ids.contains(&record.id));
-        Ok(Ended {
+        Ok(RevokeOutcome {
             rows: (ended_ids.len() + ended_elsewhere.count()) as u64,
             confirmed,
             spared: None,
@@ -100,8 +101,8 @@ impl Tokens {
     /// those from [`Tokens::sign`]. If their revocation is not confirmed, the records stay: repeat the call.
     ///
     /// # Errors
-    /// As [`Tokens::end`].
-    pub async fn delete_owner(&self, owner: &str) -> Result<Ended, Error> {
+    /// As [`Tokens::revoke`].
+    pub async fn delete_owner(&self, owner: &str) -> Result<RevokeOutcome, Error> {
         self.check_deletable(owner)?;
         self.with_access_tokens(owner, self.delete_records(owner)).await
     }
@@ -115,13 +116,13 @@ impl Tokens {
         Ok(())
     }
 
-    async fn delete_records(&self, owner: &str) -> Result<Ended, Error> {
+    async fn delete_records(&self, owner: &str) -> Result<RevokeOutcome, Error> {
         // If the database is down, both calls fail, but each still revokes what it can.
         let (api_keys, sessions) = tokio::join!(self.revoke_kind(owner, API_KEY), self.revoke_kind(owner, SESSION));
         let confirmed = api_keys?.confirmed & sessions?.confirmed;
         if !confirmed {
             // Without the records, a repetition at another node would confirm the deletion and revoke nothing.
-            return Ok(Ended {
+            return Ok(RevokeOutcome {
                 confirmed,
                 ..self.revoke_each(owner, None).await?
             });
@@ -149,26 +150,26 @@ impl Tokens {
         };
         let rows = self.0.cache.write_and_invalidate(owner, delete).await;
         let rows = rows.map_err(Error::with_revocation_in_effect)?;
-        Ok(Ended {
+        Ok(RevokeOutcome {
             rows,
             confirmed,
             spared: None,
         })
     }
 
-    /// [`Tokens::end_all`] or, without a kind, [`Tokens::delete_owner`], except that the keys of services stay valid. A
-    /// user may have registered under the name of a service. For the server's token API.
+    /// [`Tokens::revoke_all`] or, without a kind, [`Tokens::delete_owner`], except that the keys of services stay
+    /// valid. A user may have registered under the name of a service. For the server's token API.
     ///
     /// # Errors
-    /// As [`Tokens::end`].
+    /// As [`Tokens::revoke`].
     #[doc(hidden)]
-    pub async fn end_for_service(&self, owner: &str, kind: Option<&str>) -> Result<Ended, Error> {
+    pub async fn end_for_service(&self, owner: &str, kind: Option<&str>) -> Result<RevokeOutcome, Error> {
         check_owner(owner)?;
         let records = async {
             match (self.count_service_keys(owner).await?, kind) {
-                (0, Some(kind)) => self.end_all(owner, kind).await,
+                (0, Some(kind)) => self.revoke_all(owner, kind).await,
                 (0, None) => self.delete_records(owner).await,
-                (count, _) => Ok(Ended {
+                (count, _) => Ok(RevokeOutcome {
                     spared: Some(count),
                     ..self.revoke_each(owner, kind).await?
                 }),
@@ -180,7 +181,7 @@ impl Tokens {
                 self.with_access_tokens(owner, records).await
             }
             Some(API_KEY) => records.await,
-            Some(kind) => self.end_all(owner, kind).await,
+            Some(kind) => self.revoke_all(owner, kind).await,
         }
     }
 
@@ -213,7 +214,7 @@ impl Tokens {
 
     /// Revokes an owner's tokens of one kind or of all kinds, except the keys of services. It goes row by row, because
     /// the store can select only by the `kind` column.
-    pub(super) async fn revoke_each(&self, owner: &str, kind: Option<&str>) -> Result<Ended, Error> {
+    pub(super) async fn revoke_each(&self, owner: &str, kind: Option<&str>) -> Result<RevokeOutcome, Error> {
         let is_selected = |row: &Row| {
             let cached = CachedRecord::from(row.clone());
             row.kind != SIGNING_KEY && !cached.record.is_service_key() && kind.is_none_or(|kind| cached.has_kind(kind))
@@ -225,7 +226,7 @@ impl Tokens {
             .revoke_in_mesh(Vec::from_iter(rows.iter().map(|row| (row.id, Some(&*row.kind)))))
             .await?;
         rows.retain(|row| row.is_live(self.now()));
-        let ended = Ended {
+        let ended = RevokeOutcome {
             rows: rows.len() as u64,
             confirmed,
             spared: None,
@@ -243,12 +244,12 @@ impl Tokens {
     async fn with_access_tokens(
         &self,
         owner: &str,
-        records: impl Future<Output = Result<Ended, Error>>,
-    ) -> Result<Ended, Error> {
+        records: impl Future<Output = Result<RevokeOutcome, Error>>,
+    ) -> Result<RevokeOutcome, Error> {
         check_owner(owner)?;
         let (is_confirmed, ended) = tokio::join!(self.revoke_access_tokens(owner), records);
         let is_confirmed = is_confirmed?;
-        ended.map(|ended| Ended {
+        ended.map(|ended| RevokeOutcome {
             confirmed: ended.confirmed && is_confirmed,
             ..ended
         })
@@ -257,7 +258,7 @@ impl Tokens {
     /// Revokes an owner's access tokens, including those that belong to no session. Returns whether the cluster
     /// confirmed.
     pub(super) async fn revoke_access_tokens(&self, owner: &str) -> Result<bool, Error> {
-        let order = RevocationOrder::new(Subject::exact(self.issuer(), owner));
+        let order = RevocationRequest::new(Subject::exact(self.issuer(), owner));
         let batch = self.0.mesh.revoke_all([order.sparing_records().covering(self.now())]);
         let receipts = batch.why("the sessions were ended").deadline(CONFIRM_TIMEOUT).await;
         let receipts = receipts.map_err(|batch| batch.error)?;

@@ -1,6 +1,6 @@
 //! Recovery after the table was restored from a backup. A restore revives the tokens that were revoked since then.
 
-use authmesh_core::{RevocationOrder, SigningKey, WholeIssuer};
+use authmesh_core::{RevocationRequest, SigningKey, WholeIssuer};
 use authmesh_proto::time::Unix;
 use tokio::time::Instant;
 
@@ -11,10 +11,11 @@ use crate::error::Error;
 use crate::record::{API_KEY, SESSION, SIGNING_KEY};
 use crate::value::TokenId;
 
-/// What [`Tokens::restored`] did.
+/// What [`Tokens::secure_after_restore`] did.
 #[derive(Debug, Clone, PartialEq, Eq, serde::Serialize)]
 #[non_exhaustive]
-pub struct Restored {
+#[doc(alias = "Restored")]
+pub struct RestoreOutcome {
     /// The number of single-use links and one-time codes that were revoked.
     pub links: u64,
     /// The cursor for the next call, or `None` when the recovery is complete.
@@ -24,7 +25,8 @@ pub struct Restored {
 /// API keys that were revoked after the backup was made.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
-pub enum EndedEarlier {
+#[doc(alias = "EndedEarlier")]
+pub enum EarlierRevocation {
     /// The key with this ID.
     Key(TokenId),
     /// All keys of an owner that were created up to `at`.
@@ -41,14 +43,16 @@ impl Tokens {
     /// compromised since. All sessions are revoked, and refreshing one raises no alert about a reused refresh
     /// token. Single-use links and codes are revoked too, because they may have been consumed.
     ///
-    /// Call this with `None` first, then with [`Restored::next`] until that is `None`. Only then are all rows updated.
+    /// Call this with `None` first, then with [`RestoreOutcome::next`] until that is `None`. Only then are all rows
+    /// updated.
     ///
-    /// API keys stay valid: see [`Tokens::end_again`].
+    /// API keys stay valid: see [`Tokens::revoke_again`].
     ///
     /// # Errors
     /// When this process has no key ring, the database is unavailable, or this node's clock is a minute behind. After
     /// an error, start again with `None`.
-    pub async fn restored(&self, after: Option<TokenId>) -> Result<Restored, Error> {
+    #[doc(alias = "restored")]
+    pub async fn secure_after_restore(&self, after: Option<TokenId>) -> Result<RestoreOutcome, Error> {
         let after = match after {
             Some(after) => after,
             None => {
@@ -66,11 +70,11 @@ impl Tokens {
         let old_kids = self.0.signing.replace_all().await?;
         // The `kid` of each signing key is its thumbprint.
         let keys = old_kids.iter().map(|kid| {
-            let key = RevocationOrder::new(SigningKey::thumbprint(issuer, kid));
+            let key = RevocationRequest::new(SigningKey::thumbprint(issuer, kid));
             key.not_before(self.revocation_cutoff())
         });
         // Revoking the whole issuer makes nodes reject the sessions at once, while updating all rows takes a while.
-        let whole_issuer = RevocationOrder::new(WholeIssuer::new(issuer)).not_before(self.now() + 1);
+        let whole_issuer = RevocationRequest::new(WholeIssuer::new(issuer)).not_before(self.now() + 1);
         let revocation = self.0.mesh.revoke_all(keys.chain([whole_issuer]));
         let revocation = revocation.why("the table was restored from a backup").await;
         revocation.map_err(|error| Error::unavailable(error.to_string()).with_revocation_in_effect())?;
@@ -79,7 +83,7 @@ impl Tokens {
     }
 
     /// Revokes the sessions, links and codes whose IDs follow `after`, for at most [`SCAN_TIME_LIMIT`].
-    async fn revoke_sessions_and_links(&self, mut after: TokenId) -> Result<Restored, Error> {
+    async fn revoke_sessions_and_links(&self, mut after: TokenId) -> Result<RestoreOutcome, Error> {
         let started_at = Instant::now();
         let now = self.now();
         let mut links = 0;
@@ -94,26 +98,27 @@ impl Tokens {
                 }
                 if started_at.elapsed() >= SCAN_TIME_LIMIT {
                     let next = Some(after);
-                    return Ok(Restored { links, next });
+                    return Ok(RestoreOutcome { links, next });
                 }
             }
             if is_last_page {
-                return Ok(Restored { links, next: None });
+                return Ok(RestoreOutcome { links, next: None });
             }
         }
     }
 
     /// Repeats a revocation of API keys that the restore has undone. Returns how many of the keys were live.
-    /// [`Tokens::restored`] handles sessions and links.
+    /// [`Tokens::secure_after_restore`] handles sessions and links.
     ///
     /// # Errors
-    /// As [`Tokens::end`].
-    pub async fn end_again(&self, ended: &EndedEarlier) -> Result<u64, Error> {
+    /// As [`Tokens::revoke`].
+    #[doc(alias = "end_again")]
+    pub async fn revoke_again(&self, ended: &EarlierRevocation) -> Result<u64, Error> {
         let store = self.store();
         let now = self.now();
         let rows = match ended {
-            EndedEarlier::Key(id) => store.get(*id).await?.into_iter().collect(),
-            EndedEarlier::Owner { owner, at } => {
+            EarlierRevocation::Key(id) => store.get(*id).await?.into_iter().collect(),
+            EarlierRevocation::Owner { owner, at } => {
                 let rows = self.list_all(owner, Some(API_KEY)).await?;
                 // If the owner has no newer key, one revocation covers all keys.
                 if rows.iter().all(|row| row.created_at <= *at) {

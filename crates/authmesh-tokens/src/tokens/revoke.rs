@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use authmesh_core::{CommitState, JwtId, RevocationOrder, Session};
+use authmesh_core::{CommitState, JwtId, RevocationRequest, Session};
 use authmesh_proto::crypto::ScopeKind;
 use authmesh_proto::time::Unix;
 
@@ -20,8 +20,9 @@ pub(super) const CONFIRM_TIMEOUT: Duration = Duration::from_millis(250);
 /// The result of revoking tokens.
 #[derive(Debug, Clone, PartialEq, Eq, serde::Serialize)]
 #[non_exhaustive]
-#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
-pub struct Ended {
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema), schemars(rename = "Ended"))]
+#[doc(alias = "Ended")]
+pub struct RevokeOutcome {
     /// Number of tokens that this call revoked. Tokens that were already revoked or used up are not counted.
     pub rows: u64,
     /// Whether the cluster confirmed the revocation in time. If not, the revocation is in effect on this node, which
@@ -49,12 +50,13 @@ impl Tokens {
     /// # Errors
     /// [`Refusal::Unknown`] if there is no such token. [`Error::Unavailable`] says whether the token is already
     /// rejected.
-    pub async fn end(&self, id: TokenId) -> Result<Ended, Error> {
+    #[doc(alias = "end")]
+    pub async fn revoke(&self, id: TokenId) -> Result<RevokeOutcome, Error> {
         self.count_call("end", "one", self.revoke_by_id(id).await)
     }
 
-    /// [`Tokens::end`] without the metric.
-    pub(super) async fn revoke_by_id(&self, id: TokenId) -> Result<Ended, Error> {
+    /// [`Tokens::revoke`] without the metric.
+    pub(super) async fn revoke_by_id(&self, id: TokenId) -> Result<RevokeOutcome, Error> {
         let kind = self.0.cache.cached_by_id(id).map(|cached| cached.record.kind);
         let started_at = self.now();
         let unrevoked_kinds = self.kinds_unrevoked_in_mesh(id, started_at);
@@ -73,7 +75,7 @@ impl Tokens {
             audit_key_revocation(id, "its ID was revoked");
         }
         let has_changed = self.set_ended_at(row).await.map_err(Error::with_revocation_in_effect)?;
-        Ok(Ended {
+        Ok(RevokeOutcome {
             rows: (has_changed || is_ended_by_this_call).into(),
             confirmed,
             spared: None,
@@ -134,10 +136,11 @@ impl Tokens {
         let cutoff = self.revocation_cutoff();
         let revocations = tokens.into_iter().flat_map(|(id, kind)| {
             let may_be = |candidate| kind.is_none_or(|kind| kind == candidate);
-            let key = may_be(API_KEY).then(|| RevocationOrder::new(JwtId::new(&inner.api_key_issuer, id.to_string())));
+            let key =
+                may_be(API_KEY).then(|| RevocationRequest::new(JwtId::new(&inner.api_key_issuer, id.to_string())));
             let session = may_be(SESSION).then(|| {
                 let session = Session::new(inner.signing.issuer(), id.to_string());
-                RevocationOrder::new(session).not_before(cutoff)
+                RevocationRequest::new(session).not_before(cutoff)
             });
             key.into_iter().chain(session)
         });

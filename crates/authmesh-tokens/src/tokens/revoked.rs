@@ -27,10 +27,11 @@ const MAX_SCAN_PAUSE: Duration = Duration::from_secs(1800);
 /// The pause between scans, as a multiple of the scan's duration.
 const SCAN_PAUSE_FACTOR: u32 = 20;
 
-/// The target of a revocation, for [`Tokens::end_revoked`].
+/// The target of a revocation, for [`Tokens::apply_revocations`].
 #[derive(Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
-pub enum Revoked<'a> {
+#[doc(alias = "Revoked")]
+pub enum RevocationTarget<'a> {
     /// An API key, by its value.
     Value(&'a str),
     /// An API key by its `jti`, or a session by its `sid`.
@@ -51,7 +52,7 @@ pub struct ScanReport {
     pub unknown_sessions: u64,
 }
 
-impl fmt::Debug for Revoked<'_> {
+impl fmt::Debug for RevocationTarget<'_> {
     // Token values and user IDs must not be logged.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
@@ -70,19 +71,21 @@ impl Tokens {
     /// # Errors
     /// [`Refusal::Unknown`] if the table has no API key with this value. [`Error::Unavailable`] if the database or the
     /// cluster is unavailable; the nodes keep retrying in the background.
-    pub async fn end_revoked(&self, target: Revoked<'_>) -> Result<u64, Error> {
+    #[doc(alias = "end_revoked")]
+    pub async fn apply_revocations(&self, target: RevocationTarget<'_>) -> Result<u64, Error> {
         Ok(self.scan_revoked(target).await?.ended)
     }
 
-    /// Like [`Tokens::end_revoked`], but also counts the sessions that a revocation by claim or by client cannot match.
+    /// Like [`Tokens::apply_revocations`], but also counts the sessions that a revocation by claim or by client cannot
+    /// match.
     ///
     /// # Errors
-    /// As [`Tokens::end_revoked`].
+    /// As [`Tokens::apply_revocations`].
     #[doc(hidden)]
-    pub async fn scan_revoked(&self, target: Revoked<'_>) -> Result<ScanReport, Error> {
+    pub async fn scan_revoked(&self, target: RevocationTarget<'_>) -> Result<ScanReport, Error> {
         let store = self.store();
         let rows = match target {
-            Revoked::Value(value) => {
+            RevocationTarget::Value(value) => {
                 let value = value.trim();
                 let row = match api_key_id(value) {
                     Some(id) => store.get(id).await?,
@@ -96,11 +99,11 @@ impl Tokens {
                 let row = row.filter(|row| row.kind == API_KEY);
                 vec![row.ok_or(Error::Refused(Refusal::Unknown))?]
             }
-            Revoked::Id(id) => match id.parse() {
+            RevocationTarget::Id(id) => match id.parse() {
                 Ok(id) => store.get(id).await?.into_iter().collect(),
                 Err(_) => Vec::new(),
             },
-            Revoked::Owner(owner) => {
+            RevocationTarget::Owner(owner) => {
                 let mut rows = store.list(owner, Some(API_KEY), MAX_ROWS as u32).await?;
                 rows.extend(store.list(owner, Some(SESSION), MAX_ROWS as u32).await?);
                 // A list that has reached the limit may be incomplete.
@@ -109,7 +112,7 @@ impl Tokens {
                 }
                 rows
             }
-            Revoked::All => return self.scan_table(None).await,
+            RevocationTarget::All => return self.scan_table(None).await,
         };
         self.revoke_covered(rows).await
     }

@@ -3,7 +3,7 @@
 use authmesh_proto::crypto::SealKeyId;
 use authmesh_proto::time::Unix;
 
-use super::{Issued, MAX_SWAP_ATTEMPTS, Tokens};
+use super::{IssuedToken, MAX_SWAP_ATTEMPTS, Tokens};
 use crate::access::{ACCESS_FIELD, Access};
 use crate::error::{Error, Refusal};
 use crate::new::{DAY, SESSION_IDLE_TIMEOUT, session_deadline};
@@ -53,7 +53,7 @@ impl Tokens {
     ///
     /// # Errors
     /// [`Error::Refused`] means that the user must sign in again. After any other error, retry with the same token.
-    pub async fn refresh(&self, value: &str) -> Result<Issued, Error> {
+    pub async fn refresh(&self, value: &str) -> Result<IssuedToken, Error> {
         self.count_call("refresh", "session", self.exchange(value, None).await)
     }
 
@@ -62,7 +62,7 @@ impl Tokens {
     /// # Errors
     /// As [`Tokens::refresh`].
     #[doc(hidden)]
-    pub async fn refresh_with(&self, value: &str, changes: Access) -> Result<Issued, Error> {
+    pub async fn refresh_with(&self, value: &str, changes: Access) -> Result<IssuedToken, Error> {
         self.count_call("refresh", "session", self.exchange(value, Some(changes)).await)
     }
 
@@ -119,7 +119,7 @@ impl Tokens {
     }
 
     /// Exchanges the refresh token `value`. `changes` overrides the stored settings of the session's access tokens.
-    async fn exchange(&self, value: &str, changes: Option<Access>) -> Result<Issued, Error> {
+    async fn exchange(&self, value: &str, changes: Option<Access>) -> Result<IssuedToken, Error> {
         let (id, tags, presented_mac_key) = self.read_refresh_token(value)?;
         let store = self.store();
         for _ in 0..MAX_SWAP_ATTEMPTS {
@@ -170,7 +170,7 @@ impl Tokens {
                     new_row
                 }
             };
-            return Ok(Issued {
+            return Ok(IssuedToken {
                 id,
                 value,
                 record: row.into(),

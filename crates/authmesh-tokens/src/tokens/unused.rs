@@ -17,7 +17,8 @@ pub(super) const SCAN_TIME_LIMIT: Duration = Duration::from_secs(1);
 /// One page of unused tokens.
 #[derive(Debug, Clone, PartialEq, serde::Serialize)]
 #[non_exhaustive]
-pub struct Unused {
+#[doc(alias = "Unused")]
+pub struct UnusedPage {
     /// Up to 1,000 tokens. A page may be empty even if more pages follow.
     pub tokens: Vec<Record>,
     /// The cursor for the next page, or `None` on the last page.
@@ -32,7 +33,7 @@ impl Tokens {
     ///
     /// # Errors
     /// When the database is unavailable.
-    pub async fn unused(&self, time: Duration, after: Option<TokenId>) -> Result<Unused, Error> {
+    pub async fn unused(&self, time: Duration, after: Option<TokenId>) -> Result<UnusedPage, Error> {
         let started_at = Instant::now();
         let now = self.now();
         let cutoff = now.saturating_sub(time.as_secs());
@@ -46,7 +47,7 @@ impl Tokens {
             let tokens: Vec<Record> = rows.into_iter().filter(is_unused).map(Record::from).collect();
             match next {
                 Some(id) if tokens.is_empty() && started_at.elapsed() < SCAN_TIME_LIMIT => after = id,
-                _ => return Ok(Unused { tokens, next }),
+                _ => return Ok(UnusedPage { tokens, next }),
             }
         }
     }

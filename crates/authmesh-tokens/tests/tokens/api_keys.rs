@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use authmesh_core::{Subject, VerifyError};
-use authmesh_tokens::{Imported, MemoryStore, NEVER, New, Refusal, Row, Store as _, Table, WithTokens as _};
+use authmesh_tokens::{ImportedKey, MemoryStore, NEVER, NewToken, Refusal, Row, Store as _, Table, WithTokens as _};
 use serde_json::json;
 use sha2::{Digest as _, Sha256};
 
@@ -14,7 +14,7 @@ use crate::setup::{AUDIENCE, ISSUER, TokenCluster};
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn revoked_key_is_rejected_by_every_node() {
     let setup = TokenCluster::in_memory(4).await;
-    let new = New::api_key("alice")
+    let new = NewToken::api_key("alice")
         .scopes(["read", "write"])
         .label("CI")
         .data(json!({"team": 7}));
@@ -33,14 +33,14 @@ async fn revoked_key_is_rejected_by_every_node() {
     setup.node(0).revoke(Subject::new(ISSUER, "alice")).await.unwrap();
     setup.node(1).verifier().verify(&key.value).await.unwrap();
 
-    let ended = setup.tokens[2].end(key.id).await.unwrap();
+    let ended = setup.tokens[2].revoke(key.id).await.unwrap();
     assert_eq!(ended.rows, 1);
     for node in 0..4 {
         setup.until_refused(node, &key.value, "the key is refused").await;
         let record = setup.tokens[node].get(key.id).await.unwrap().unwrap();
         assert!(record.ended_at.is_some(), "node {node} has an old view");
     }
-    assert_eq!(setup.tokens[3].end(key.id).await.unwrap().rows, 0);
+    assert_eq!(setup.tokens[3].revoke(key.id).await.unwrap().rows, 0);
     setup.mesh.shutdown().await;
 }
 
@@ -49,10 +49,10 @@ async fn revoked_key_is_rejected_by_every_node() {
 async fn table_alone_rejects_revoked_and_expired_keys() {
     let table = Table::new(MemoryStore::default());
     let setup = TokenCluster::on_table(1, table.clone()).await;
-    let ended = setup.tokens[0].create(New::api_key("alice")).await.unwrap();
-    let short = New::api_key("alice").lifetime(Duration::from_secs(1));
+    let ended = setup.tokens[0].create(NewToken::api_key("alice")).await.unwrap();
+    let short = NewToken::api_key("alice").lifetime(Duration::from_secs(1));
     let expired = setup.tokens[0].create(short).await.unwrap();
-    setup.tokens[0].end_all("alice", "api-key").await.unwrap();
+    setup.tokens[0].revoke_all("alice", "api-key").await.unwrap();
     setup.mesh.shutdown().await;
     // Another cluster has no revocations.
     let other = TokenCluster::on_table(1, table).await;
@@ -68,7 +68,7 @@ async fn imported_keys_keep_working() {
     let table = Table::new(MemoryStore::default()).with_imported();
     let setup = TokenCluster::on_table(2, table).await;
     let old = "old-system:7f3a-Zz";
-    let imported = || Imported {
+    let imported = || ImportedKey {
         sha256: hex::encode_upper(Sha256::digest(old)),
         owner: "bob".into(),
         scopes: vec!["read".into()],
@@ -86,7 +86,7 @@ async fn imported_keys_keep_working() {
     let verdict = setup.node(1).verifier().verify(old).await.unwrap();
     assert_eq!(verdict.subject(), Some("bob"));
     let record = &setup.tokens[1].list("bob").await.unwrap()[0];
-    setup.tokens[1].end(record.id).await.unwrap();
+    setup.tokens[1].revoke(record.id).await.unwrap();
     setup.until_refused(0, old, "it is refused").await;
     setup.mesh.shutdown().await;
 }
@@ -95,10 +95,10 @@ async fn imported_keys_keep_working() {
 async fn a_deleted_user_leaves_nothing() {
     let setup = TokenCluster::in_memory(2).await;
     let tokens = &setup.tokens[0];
-    let key = tokens.create(New::api_key("carol")).await.unwrap();
-    let session = tokens.create(New::session("carol")).await.unwrap();
-    tokens.create(New::link("reset", "carol")).await.unwrap();
-    let other = tokens.create(New::api_key("carola")).await.unwrap();
+    let key = tokens.create(NewToken::api_key("carol")).await.unwrap();
+    let session = tokens.create(NewToken::session("carol")).await.unwrap();
+    tokens.create(NewToken::link("reset", "carol")).await.unwrap();
+    let other = tokens.create(NewToken::api_key("carola")).await.unwrap();
     setup.node(1).verifier().verify(&key.value).await.unwrap();
     assert_eq!(tokens.delete_owner("carol").await.unwrap().rows, 3);
     assert!(setup.tokens[1].list("carol").await.unwrap().is_empty());
@@ -168,13 +168,13 @@ async fn values_with_a_former_prefix_keep_working() {
     let store = FaultyStore::default();
     let before = TokenCluster::on(1, store.clone()).await;
     let tokens = &before.tokens[0];
-    let key = tokens.create(New::api_key("alice")).await.unwrap();
-    let session = tokens.create(New::session("alice")).await.unwrap();
-    let link = tokens.create(New::link("reset", "alice")).await.unwrap();
+    let key = tokens.create(NewToken::api_key("alice")).await.unwrap();
+    let session = tokens.create(NewToken::session("alice")).await.unwrap();
+    let link = tokens.create(NewToken::link("reset", "alice")).await.unwrap();
     before.mesh.shutdown().await;
 
     for is_imported in [false, true] {
-        let table = Table::new(store.clone()).brand("acme").unwrap();
+        let table = Table::new(store.clone()).prefix("acme").unwrap();
         let table = if is_imported { table.with_imported() } else { table };
         let after = TokenCluster::on_table(1, table).await;
         let tokens = &after.tokens[0];
@@ -189,7 +189,7 @@ async fn values_with_a_former_prefix_keep_working() {
                 .starts_with("acme_refresh_")
         );
         tokens.peek("reset", &link.value).await.unwrap();
-        let new = tokens.create(New::api_key("alice")).await.unwrap();
+        let new = tokens.create(NewToken::api_key("alice")).await.unwrap();
         assert!(new.value.starts_with("acme_key_"));
         verifier.verify(&new.value).await.unwrap();
         if is_imported {
@@ -201,7 +201,7 @@ async fn values_with_a_former_prefix_keep_working() {
                 .unwrap();
             assert_eq!(
                 tokens
-                    .end_revoked(authmesh_tokens::Revoked::Value(&key.value))
+                    .apply_revocations(authmesh_tokens::RevocationTarget::Value(&key.value))
                     .await
                     .unwrap(),
                 1
@@ -215,7 +215,7 @@ async fn values_with_a_former_prefix_keep_working() {
 #[tokio::test(start_paused = true)]
 async fn an_unconfirmed_deletion_can_be_repeated_at_another_node() {
     let setup = TokenCluster::in_memory(2).await;
-    let key = setup.tokens[0].create(New::api_key("carol")).await.unwrap();
+    let key = setup.tokens[0].create(NewToken::api_key("carol")).await.unwrap();
     setup.node(1).verifier().verify(&key.value).await.unwrap();
     setup.mesh.cut_from_redis(&[0]);
     assert!(!setup.tokens[0].delete_owner("carol").await.unwrap().confirmed);

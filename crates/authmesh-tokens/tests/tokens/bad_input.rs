@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use authmesh_tokens::{Claims, Error, Imported, MemoryStore, New, Refusal, Table};
+use authmesh_tokens::{Claims, Error, ImportedKey, MemoryStore, NewToken, Refusal, Table};
 use serde_json::json;
 
 use crate::setup::{AUDIENCE, TokenCluster};
@@ -11,8 +11,8 @@ use crate::setup::{AUDIENCE, TokenCluster};
 async fn invalid_values_are_all_rejected_as_unknown() {
     let setup = TokenCluster::in_memory(1).await;
     let tokens = &setup.tokens[0];
-    let link = tokens.create(New::link("reset", "alice")).await.unwrap();
-    let session = tokens.create(New::session("alice")).await.unwrap();
+    let link = tokens.create(NewToken::link("reset", "alice")).await.unwrap();
+    let session = tokens.create(NewToken::session("alice")).await.unwrap();
     let long = "a".repeat(1 << 20);
     let cut = &link.value[..link.value.len() - 1];
     for value in [
@@ -47,20 +47,20 @@ async fn new_tokens_have_limits() {
     let day = Duration::from_secs(86_400);
     let long = "x".repeat(5000);
     for (new, part) in [
-        (New::api_key(""), "owner"),
-        (New::api_key("a\0b"), "owner"),
-        (New::api_key(&long), "owner"),
-        (New::link("Reset", "a"), "purpose"),
-        (New::link("session", "a"), "reserved"),
-        (New::link("reset", "a").ends("api_key"), "reserved"),
-        (New::link("reset", "a").ends("x y"), "purpose"),
-        (New::link("reset", "a").lifetime(31 * day), "lifetime"),
-        (New::code("phone", "a").lifetime(day), "lifetime"),
-        (New::api_key("a").lifetime(Duration::ZERO), "lifetime"),
-        (New::api_key("a").scopes(["a b"]), "scopes"),
-        (New::api_key("a").scopes((0..65).map(|n| n.to_string())), "scopes"),
-        (New::api_key("a").label(&long), "label"),
-        (New::api_key("a").data(long.as_str()), "data"),
+        (NewToken::api_key(""), "owner"),
+        (NewToken::api_key("a\0b"), "owner"),
+        (NewToken::api_key(&long), "owner"),
+        (NewToken::link("Reset", "a"), "purpose"),
+        (NewToken::link("session", "a"), "reserved"),
+        (NewToken::link("reset", "a").also_revokes("api_key"), "reserved"),
+        (NewToken::link("reset", "a").also_revokes("x y"), "purpose"),
+        (NewToken::link("reset", "a").lifetime(31 * day), "lifetime"),
+        (NewToken::code("phone", "a").lifetime(day), "lifetime"),
+        (NewToken::api_key("a").lifetime(Duration::ZERO), "lifetime"),
+        (NewToken::api_key("a").scopes(["a b"]), "scopes"),
+        (NewToken::api_key("a").scopes((0..65).map(|n| n.to_string())), "scopes"),
+        (NewToken::api_key("a").label(&long), "label"),
+        (NewToken::api_key("a").data(long.as_str()), "data"),
     ] {
         let refused = tokens.create(new).await.unwrap_err();
         assert!(
@@ -69,7 +69,7 @@ async fn new_tokens_have_limits() {
         );
     }
     let owner = "\u{1f9d1}\u{200d}\u{1f680} d'Arc\"; DROP TABLE authmesh_tokens; --";
-    let key = tokens.create(New::api_key(owner)).await.unwrap();
+    let key = tokens.create(NewToken::api_key(owner)).await.unwrap();
     assert_eq!(
         setup.node(0).verifier().verify(&key.value).await.unwrap().subject(),
         Some(owner)
@@ -78,7 +78,7 @@ async fn new_tokens_have_limits() {
     for claims in [claims.clone().with("sub", "root"), claims.lifetime(2 * day)] {
         assert!(matches!(tokens.sign(claims), Err(Error::Invalid(_))));
     }
-    let import = |sha256: &str| Imported {
+    let import = |sha256: &str| ImportedKey {
         sha256: sha256.into(),
         owner: "a".into(),
         scopes: Vec::new(),
@@ -102,13 +102,13 @@ async fn missing_key_ring_is_reported() {
         .start()
         .await
         .unwrap();
-    let tokens = table.on(&mesh).await.unwrap();
+    let tokens = table.tokens(&mesh).await.unwrap();
     let key = tokens
-        .create(New::api_key("alice"))
+        .create(NewToken::api_key("alice"))
         .await
         .expect("API keys need no ring");
     mesh.verifier().verify(&key.value).await.unwrap();
-    let session = tokens.create(New::session("alice")).await.unwrap_err();
+    let session = tokens.create(NewToken::session("alice")).await.unwrap_err();
     let signed = tokens.sign(Claims::new("a", AUDIENCE)).unwrap_err();
     for refused in [session, signed, tokens.rotate(None).await.unwrap_err()] {
         assert!(
@@ -124,8 +124,8 @@ async fn a_clock_that_jumps_signs_no_one_out() {
     let setup = TokenCluster::in_memory(2).await;
     let tokens = &setup.tokens[0];
     let clock = setup.mesh.clock();
-    let key = tokens.create(New::api_key("alice")).await.unwrap();
-    let mut session = tokens.create(New::session("alice")).await.unwrap();
+    let key = tokens.create(NewToken::api_key("alice")).await.unwrap();
+    let mut session = tokens.create(NewToken::session("alice")).await.unwrap();
     let now = clock.unix();
     // The other node finds an answer from the future in L2.
     for (wall, node) in [(now - 43_200, 0), (now + 3600, 0), (now + 3 * 86_400, 0), (now, 1)] {

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use authmesh_core::Builder;
 use authmesh_testkit::{TestClock, TestMesh, key_ring};
-use authmesh_tokens::{Claims, New, Row, Store, Table, WithTokens as _};
+use authmesh_tokens::{Claims, NewToken, Row, Store, Table, WithTokens as _};
 
 use crate::faulty_store::FaultyStore;
 use crate::month::cluster::Cluster;
@@ -35,12 +35,14 @@ async fn the_clock_of_the_database_protects_records() {
 
     let server = Postgres::start().await;
     let setup = TokenCluster::on_postgres(1, &server).await;
-    let session = setup.tokens[0].create(New::session("alice")).await.unwrap();
-    let key = New::api_key("alice").lifetime(60 * DAY);
+    let session = setup.tokens[0].create(NewToken::session("alice")).await.unwrap();
+    let key = NewToken::api_key("alice").lifetime(60 * DAY);
     let key = setup.tokens[0].create(key).await.unwrap();
     setup.mesh.shutdown().await;
 
-    let store = SqlStore::new(&server.url()).unwrap().patience(Duration::from_secs(120));
+    let store = SqlStore::new(&server.url())
+        .unwrap()
+        .statement_timeout(Duration::from_secs(120));
     let old = insert_old(&store).await;
     // That of Redis is right.
     let ahead = Arc::new(TestClock::at(TestClock::new().unix() + 100 * DAY.as_secs()));
@@ -55,7 +57,7 @@ async fn the_clock_of_the_database_protects_records() {
         .customize(build)
         .start()
         .await;
-    let tokens = table.on(&mesh[0]).await.unwrap();
+    let tokens = table.tokens(&mesh[0]).await.unwrap();
     eventually("old rows are deleted", async || {
         store.get(old.id).await.unwrap().is_none()
     })
@@ -72,7 +74,7 @@ async fn the_clock_of_the_database_protects_records() {
 async fn a_clock_that_is_corrected_soon_deletes_nothing() {
     let store = FaultyStore::default();
     let setup = TokenCluster::on(1, store.clone()).await;
-    let session = setup.tokens[0].create(New::session("alice")).await.unwrap();
+    let session = setup.tokens[0].create(NewToken::session("alice")).await.unwrap();
     setup.mesh.shutdown().await;
 
     let old = insert_old(&store).await;
@@ -93,15 +95,15 @@ async fn a_wrong_clock_signs_no_one_out() {
     let mut cluster = Cluster::new(2, None).await;
     cluster.set_clock(1, 7200);
     let [one, other] = [0, 1].map(|node| cluster.node(node).1.clone());
-    let mut session = one.create(New::session("alice")).await.unwrap();
+    let mut session = one.create(NewToken::session("alice")).await.unwrap();
     for _ in 0..3 {
         let next = one.refresh(&session.value).await.unwrap();
         assert_eq!(other.refresh(&session.value).await.unwrap().value, next.value);
         session = next;
     }
-    other.create(New::code("login", "alice")).await.unwrap();
+    other.create(NewToken::code("login", "alice")).await.unwrap();
     cluster.pass(2).await;
-    let newest = one.create(New::code("login", "alice")).await.unwrap();
+    let newest = one.create(NewToken::code("login", "alice")).await.unwrap();
     one.consume_code("login", "alice", &newest.value).await.unwrap();
 }
 
@@ -120,11 +122,11 @@ async fn a_slow_node_revokes_the_newest_signed_tokens_and_none_of_the_next_sign_
             .tokens(&of_nodes[node], ISSUER, AUDIENCE)
     };
     let mesh = builder.customize(build).start().await;
-    let slow = tables[0].on(&mesh[0]).await.unwrap();
-    let other = tables[1].on(&mesh[1]).await.unwrap();
+    let slow = tables[0].tokens(&mesh[0]).await.unwrap();
+    let other = tables[1].tokens(&mesh[1]).await.unwrap();
     let claims = Claims::new("alice", AUDIENCE);
     let old = other.sign(claims.clone()).unwrap();
-    slow.end_all("alice", "session").await.unwrap();
+    slow.revoke_all("alice", "session").await.unwrap();
     assert_eq!(mesh[0].verifier().verify(old).await.unwrap_err().code(), "revoked");
     mesh[0].verifier().verify(slow.sign(claims).unwrap()).await.unwrap();
 }

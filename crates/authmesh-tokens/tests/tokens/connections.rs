@@ -44,12 +44,12 @@ async fn connections_to_an_unresponsive_server_are_replaced() {
     let url = format!("postgres://postgres@{}/postgres", relay.address());
     Table::migrate(&url).await.unwrap();
     let store = SqlStore::new(&url).unwrap();
-    let with_long_timeout = store.clone().patience(LONG_TIMEOUT);
+    let with_long_timeout = store.clone().statement_timeout(LONG_TIMEOUT);
     for _ in 0..3 {
         assert_eq!(query_concurrently(&[&with_long_timeout], 32).await, vec![Ok(()); 32]);
         relay.stall_connections();
         // They may have been sent to the old server, and keep no place after their time.
-        query_concurrently(&[&store.clone().patience(Duration::from_secs(2))], 32).await;
+        query_concurrently(&[&store.clone().statement_timeout(Duration::from_secs(2))], 32).await;
     }
     assert_eq!(query_concurrently(&[&with_long_timeout], 32).await, vec![Ok(()); 32]);
 }
@@ -65,7 +65,7 @@ async fn writable_host_is_chosen_among_several() {
     new.restart_as_standby().await;
     let hosts = format!("{},{}", new.address(), old.address());
     let url = format!("postgres://postgres@{hosts}/postgres?target_session_attrs=read-write");
-    let store = SqlStore::new(&url).unwrap().patience(LONG_TIMEOUT);
+    let store = SqlStore::new(&url).unwrap().statement_timeout(LONG_TIMEOUT);
     assert_eq!(store.insert(&row(1)).await, Ok(true));
     // One that takes no changes for the moment.
     run(&old, "ALTER SYSTEM SET default_transaction_read_only = on").await;
@@ -89,7 +89,10 @@ async fn each_connection_reads_the_password_again() {
     let file = folder.path().join("password");
     std::fs::write(&file, "first\n").unwrap();
     let url = format!("postgres://auth@{}/postgres", server.address());
-    let store = SqlStore::new(&url).unwrap().password_file(&file).patience(LONG_TIMEOUT);
+    let store = SqlStore::new(&url)
+        .unwrap()
+        .password_file(&file)
+        .statement_timeout(LONG_TIMEOUT);
     store.migrate().await.unwrap();
     store.check().await.unwrap();
 
@@ -113,7 +116,7 @@ async fn nodes_share_the_servers_connection_limit() {
     run(&server, "CREATE ROLE auth SUPERUSER LOGIN CONNECTION LIMIT 3").await;
     run(&server, "ALTER ROLE auth NOSUPERUSER; GRANT pg_read_all_data TO auth").await;
     let url = format!("postgres://auth@{}/postgres", server.address());
-    let stores = [(); 5].map(|()| SqlStore::new(&url).unwrap().patience(LONG_TIMEOUT));
+    let stores = [(); 5].map(|()| SqlStore::new(&url).unwrap().statement_timeout(LONG_TIMEOUT));
     let stores: Vec<&SqlStore> = stores.iter().collect();
     for _ in 0..3 {
         assert_eq!(query_concurrently(&stores, 40).await, vec![Ok(()); 200]);
@@ -127,7 +130,7 @@ async fn pool_respects_its_connection_limit() {
     let store = SqlStore::new(&server.url())
         .unwrap()
         .connections(2)
-        .patience(LONG_TIMEOUT);
+        .statement_timeout(LONG_TIMEOUT);
     let mut busy = PgConnection::connect(&server.url()).await.unwrap();
     let mut lock = busy.begin().await.unwrap();
     sqlx::raw_sql("LOCK TABLE authmesh_tokens")
@@ -158,7 +161,7 @@ async fn server_cancels_statements_after_the_client_times_out() {
         .execute(&mut *lock)
         .await
         .unwrap();
-    let refused = store.patience(Duration::from_secs(1)).get(row(1).id).await;
+    let refused = store.statement_timeout(Duration::from_secs(1)).get(row(1).id).await;
     refused.unwrap_err();
     eventually("the statement ends", async || {
         count(&server, "wait_event_type = 'Lock'").await == 0

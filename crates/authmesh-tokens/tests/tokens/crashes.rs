@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use authmesh_test_support::eventually;
-use authmesh_tokens::{Issued, New, Refusal, Table, Tokens};
+use authmesh_tokens::{IssuedToken, NewToken, Refusal, Table, Tokens};
 
 use crate::faulty_store::FaultyStore;
 use crate::links::refused;
@@ -13,9 +13,9 @@ use crate::signing::{kid, sign};
 
 /// What alice has before the node crashes.
 struct AliceTokens {
-    key: Issued,
-    session: Issued,
-    link: Issued,
+    key: IssuedToken,
+    session: IssuedToken,
+    link: IssuedToken,
     signed: String,
 }
 
@@ -32,10 +32,10 @@ async fn crash_at_each_step<F: Future<Output = ()> + Send + 'static>(
         let mut setup = TokenCluster::with(2, |node| Table::new([&first, &second][node].clone())).await;
         let tokens = &setup.tokens[1];
         let alice = AliceTokens {
-            key: tokens.create(New::api_key("alice")).await.unwrap(),
-            session: tokens.create(New::session("alice")).await.unwrap(),
+            key: tokens.create(NewToken::api_key("alice")).await.unwrap(),
+            session: tokens.create(NewToken::session("alice")).await.unwrap(),
             link: tokens
-                .create(New::link("reset", "alice").ends("session"))
+                .create(NewToken::link("reset", "alice").also_revokes("session"))
                 .await
                 .unwrap(),
             signed: sign(tokens),
@@ -101,18 +101,18 @@ async fn key_is_rejected_after_a_crash_during_its_revocation() {
     };
     let end = |tokens: Tokens, alice: &AliceTokens| {
         let id = alice.key.id;
-        async move { drop(tokens.end(id).await) }
+        async move { drop(tokens.revoke(id).await) }
     };
     crash_at_each_step(end, async |setup, alice| {
         setup.until_refused(1, &alice.key.value, "the key is refused").await;
-        setup.tokens[1].end(alice.key.id).await.expect("it can be repeated");
+        setup.tokens[1].revoke(alice.key.id).await.expect("it can be repeated");
         assert!(has_ended(setup, alice).await);
     })
     .await;
-    let end_all = |tokens: Tokens, _: &AliceTokens| async move { drop(tokens.end_all("alice", "api-key").await) };
+    let end_all = |tokens: Tokens, _: &AliceTokens| async move { drop(tokens.revoke_all("alice", "api-key").await) };
     crash_at_each_step(end_all, async |setup, alice| {
         setup.until_refused(1, &alice.key.value, "the key is refused").await;
-        setup.tokens[1].end_all("alice", "api-key").await.unwrap();
+        setup.tokens[1].revoke_all("alice", "api-key").await.unwrap();
         assert!(has_ended(setup, alice).await);
     })
     .await;
@@ -127,9 +127,10 @@ async fn key_is_rejected_after_a_crash_during_its_revocation() {
 
 #[tokio::test(start_paused = true)]
 async fn crash_during_creation_leaves_no_lasting_token() {
-    let flow = |tokens: Tokens, _: &AliceTokens| async move { drop(tokens.create(New::link("invite", "alice")).await) };
+    let flow =
+        |tokens: Tokens, _: &AliceTokens| async move { drop(tokens.create(NewToken::link("invite", "alice")).await) };
     crash_at_each_step(flow, async |setup, _| {
-        let more = setup.tokens[1].create(New::link("invite", "alice")).await.unwrap();
+        let more = setup.tokens[1].create(NewToken::link("invite", "alice")).await.unwrap();
         setup.tokens[1].consume("invite", &more.value).await.unwrap();
         let invitations = setup.tokens[1].list_kind("alice", "invite").await.unwrap();
         assert!(invitations.iter().all(|record| record.ended_at.is_some()));

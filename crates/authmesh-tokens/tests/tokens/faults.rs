@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use authmesh_test_support::eventually;
 use authmesh_test_support::postgres::Postgres;
-use authmesh_tokens::{Claims, Done, Error, New, Row, SqlStore, Store as _, StoreError, Table, TokenId};
+use authmesh_tokens::{Claims, Error, NewToken, PartialEffect, Row, SqlStore, Store as _, StoreError, Table, TokenId};
 use sqlx::PgPool;
 use sqlx::sqlite::{SqliteConnectOptions, SqlitePoolOptions};
 use tokio::task::JoinSet;
@@ -15,7 +15,7 @@ use crate::setup::{AUDIENCE, TokenCluster, row};
 
 async fn store_of(server: &Postgres, timeout: Duration) -> SqlStore {
     Table::migrate(&server.url()).await.unwrap();
-    SqlStore::new(&server.url()).unwrap().patience(timeout)
+    SqlStore::new(&server.url()).unwrap().statement_timeout(timeout)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -29,7 +29,7 @@ async fn calls_wait_for_a_failover_but_not_for_a_database_that_is_down() {
     server.stop().await;
     let waiting = store.clone();
     let id = first.id;
-    let waiting = tokio::spawn(async move { waiting.patience(Duration::from_secs(60)).get(id).await });
+    let waiting = tokio::spawn(async move { waiting.statement_timeout(Duration::from_secs(60)).get(id).await });
     server.restart().await;
     assert_eq!(waiting.await.unwrap(), Ok(Some(first.clone())));
 
@@ -96,10 +96,10 @@ async fn read_only_or_full_database_still_serves_reads() {
         let setup = TokenCluster::on(1, SqlStore::from(pool.clone())).await;
         let tokens = &setup.tokens[0];
         let verifier = setup.node(0).verifier();
-        let key = tokens.create(New::api_key("alice")).await.unwrap();
+        let key = tokens.create(NewToken::api_key("alice")).await.unwrap();
 
         sqlx::query(begin).execute(&pool).await.unwrap();
-        let large = || New::api_key("bob").data("x".repeat(4000));
+        let large = || NewToken::api_key("bob").data("x".repeat(4000));
         let refused = tokens.create(large()).await.unwrap_err();
         assert!(
             matches!(&refused, Error::Unavailable { what, .. } if what.contains(why)),
@@ -112,9 +112,15 @@ async fn read_only_or_full_database_still_serves_reads() {
             verifier.verify(&signed).await.is_ok() && verifier.verify(&key.value).await.is_ok()
         })
         .await;
-        if let Err(refused) = tokens.end(key.id).await {
+        if let Err(refused) = tokens.revoke(key.id).await {
             assert!(
-                matches!(refused, Error::Unavailable { done: Done::Marked, .. }),
+                matches!(
+                    refused,
+                    Error::Unavailable {
+                        done: PartialEffect::Marked,
+                        ..
+                    }
+                ),
                 "{refused}"
             );
         }
@@ -122,7 +128,7 @@ async fn read_only_or_full_database_still_serves_reads() {
 
         sqlx::query(end).execute(&pool).await.unwrap();
         tokens.create(large()).await.unwrap();
-        tokens.end(key.id).await.unwrap();
+        tokens.revoke(key.id).await.unwrap();
         let ended: Option<TokenId> = tokens
             .get(key.id)
             .await

@@ -6,7 +6,7 @@ use authmesh_core::VerifyError;
 use authmesh_test_support::eventually;
 use authmesh_test_support::postgres::Postgres;
 use authmesh_tokens::{
-    EndedEarlier, Error, Imported, MemoryStore, NEVER, New, Row, SqlStore, Store as _, Table, TokenId,
+    EarlierRevocation, Error, ImportedKey, MemoryStore, NEVER, NewToken, Row, SqlStore, Store as _, Table, TokenId,
 };
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
@@ -37,7 +37,7 @@ async fn assert_keys_stay_revoked(store: SqlStore) {
     let setup = TokenCluster::on_table(1, table.clone()).await;
     let tokens = &setup.tokens[0];
     let import = async |tokens: &authmesh_tokens::Tokens, key: &str, owner: &str| {
-        let key = Imported::from_json(import_json(key, owner)).unwrap();
+        let key = ImportedKey::from_json(import_json(key, owner)).unwrap();
         tokens.import(key).await.unwrap()
     };
     for (key, owner) in [
@@ -47,8 +47,8 @@ async fn assert_keys_stay_revoked(store: SqlStore) {
     ] {
         assert!(import(tokens, key, owner).await);
     }
-    let own = tokens.create(New::api_key("alice")).await.unwrap();
-    tokens.end_all("alice", "api-key").await.unwrap();
+    let own = tokens.create(NewToken::api_key("alice")).await.unwrap();
+    tokens.revoke_all("alice", "api-key").await.unwrap();
     tokens.delete_owner("bob").await.unwrap();
     let of_alice = tokens.list("alice").await.unwrap();
     setup.mesh.shutdown().await;
@@ -82,17 +82,23 @@ async fn oldest_key_of_an_owner_with_more_than_a_page_stays_revoked() {
     let setup = TokenCluster::on_table(1, Table::new(MemoryStore::default()).with_imported()).await;
     let tokens = &setup.tokens[0];
     let import = async || {
-        let key = Imported::from_json(import_json("old-key-of-alice", "alice")).unwrap();
+        let key = ImportedKey::from_json(import_json("old-key-of-alice", "alice")).unwrap();
         tokens.import(key).await.unwrap()
     };
     assert!(import().await);
     let at = tokens.list("alice").await.unwrap()[0].created_at;
     setup.mesh.clock().skip(Duration::from_secs(5));
     for _ in 0..1000 {
-        tokens.create(New::api_key("alice")).await.unwrap();
+        tokens.create(NewToken::api_key("alice")).await.unwrap();
     }
     let owner = "alice".to_owned();
-    assert_eq!(tokens.end_again(&EndedEarlier::Owner { owner, at }).await.unwrap(), 1);
+    assert_eq!(
+        tokens
+            .revoke_again(&EarlierRevocation::Owner { owner, at })
+            .await
+            .unwrap(),
+        1
+    );
     tokens.delete_owner("alice").await.unwrap();
     assert!(!import().await, "the key comes back");
     setup.mesh.shutdown().await;
@@ -123,7 +129,7 @@ async fn times_in_milliseconds_are_refused() {
     ] {
         let mut key = import_json(&format!("{name} {at}"), "alice");
         key[name] = at.into();
-        let result = setup.tokens[0].import(Imported::from_json(key).unwrap()).await;
+        let result = setup.tokens[0].import(ImportedKey::from_json(key).unwrap()).await;
         match result {
             Ok(_) => assert!(is_right, "{name} {at}"),
             Err(Error::Invalid(why)) => {
@@ -139,7 +145,7 @@ async fn times_in_milliseconds_are_refused() {
 async fn an_owner_that_a_revocation_would_miss_is_refused() {
     let setup = TokenCluster::on_table(1, Table::new(MemoryStore::default()).with_imported()).await;
     let import = async |owner| {
-        let key = Imported::from_json(import_json(owner, owner)).unwrap();
+        let key = ImportedKey::from_json(import_json(owner, owner)).unwrap();
         setup.tokens[0].import(key).await
     };
     for owner in ["ben     ", "\tben", "ben\r", "ben\u{a0}", "b\u{200b}en", "\"ben\""] {
@@ -166,10 +172,12 @@ fn import_error_names_the_field_but_not_its_value() {
     ] {
         let mut key = import_json("a key", "alice");
         key[name] = value;
-        let why = Imported::from_json(key).unwrap_err().to_string();
+        let why = ImportedKey::from_json(key).unwrap_err().to_string();
         assert!(why.contains(&format!("`{name}`")) && !why.contains("s3cret"), "{why}");
     }
-    let why = Imported::from_json(json!({ "sha256": "00" })).unwrap_err().to_string();
+    let why = ImportedKey::from_json(json!({ "sha256": "00" }))
+        .unwrap_err()
+        .to_string();
     assert!(why.contains("`owner` is missing"), "{why}");
-    Imported::from_json(json!("s3cret")).unwrap_err();
+    ImportedKey::from_json(json!("s3cret")).unwrap_err();
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use authmesh_tokens::{Error, New, Refusal};
+use authmesh_tokens::{Error, NewToken, Refusal};
 use tokio::task::JoinSet;
 
 use crate::setup::TokenCluster;
@@ -18,7 +18,7 @@ pub(crate) fn refused<T: std::fmt::Debug>(answer: Result<T, Error>) -> Refusal {
 async fn link_is_bound_to_its_purpose_and_expires() {
     let setup = TokenCluster::in_memory(1).await;
     let tokens = &setup.tokens[0];
-    let link = tokens.create(New::link("reset", "alice")).await.unwrap();
+    let link = tokens.create(NewToken::link("reset", "alice")).await.unwrap();
     assert_eq!(
         refused(tokens.consume("confirm-email", &link.value).await),
         Refusal::Unknown
@@ -33,7 +33,10 @@ async fn link_is_bound_to_its_purpose_and_expires() {
 async fn codes_are_limited_to_five_guesses_and_five_per_hour() {
     let setup = TokenCluster::in_memory(4).await;
     for n in 0..5 {
-        let code = setup.tokens[n % 4].create(New::code("phone", "alice")).await.unwrap();
+        let code = setup.tokens[n % 4]
+            .create(NewToken::code("phone", "alice"))
+            .await
+            .unwrap();
         assert!(code.value.len() == 6 && code.value.parse::<u32>().is_ok());
         let wrong = if &*code.value == "000000" { "000001" } else { "000000" };
         let mut guesses = JoinSet::new();
@@ -45,15 +48,15 @@ async fn codes_are_limited_to_five_guesses_and_five_per_hour() {
         let late = setup.tokens[0].consume_code("phone", "alice", &code.value).await;
         assert_eq!(refused(late), Refusal::Unknown, "the right code comes too late");
     }
-    let many = setup.tokens[0].create(New::code("phone", "alice")).await;
+    let many = setup.tokens[0].create(NewToken::code("phone", "alice")).await;
     assert!(matches!(many, Err(Error::TooMany { retry_after }) if retry_after <= Duration::from_secs(3600)));
     setup.tokens[0]
-        .create(New::code("phone", "bob"))
+        .create(NewToken::code("phone", "bob"))
         .await
         .expect("others are not concerned");
 
     setup.mesh.clock().skip(Duration::from_secs(3601));
-    let code = setup.tokens[1].create(New::code("phone", "alice")).await.unwrap();
+    let code = setup.tokens[1].create(NewToken::code("phone", "alice")).await.unwrap();
     let typed = format!(" {}-{} ", &code.value[..3], &code.value[3..]);
     assert_eq!(
         setup.tokens[2]
@@ -90,7 +93,7 @@ async fn pasted_code_is_normalized() {
     ];
     for (n, way) in ways.into_iter().enumerate() {
         let owner = n.to_string();
-        let code = tokens.create(New::code("login", &owner)).await.unwrap();
+        let code = tokens.create(NewToken::code("login", &owner)).await.unwrap();
         let typed = way(&code.value);
         let used = tokens.consume_code("login", &owner, &typed).await;
         assert!(used.is_ok(), "{typed:?}: {used:?}");

@@ -6,7 +6,7 @@ use std::time::Duration;
 use authmesh_test_support::eventually;
 use authmesh_test_support::pgbouncer::PgBouncer;
 use authmesh_test_support::postgres::Postgres;
-use authmesh_tokens::{New, Refusal, SqlStore, StoreError, Table, conformance};
+use authmesh_tokens::{NewToken, Refusal, SqlStore, StoreError, Table, conformance};
 use sqlx::{Connection as _, PgConnection, PgPool};
 use tokio::task::JoinSet;
 
@@ -21,7 +21,7 @@ const IGNORE: &str = "ignore_startup_parameters = extra_float_digits";
 
 /// The machine may be busy.
 fn store(url: &str) -> SqlStore {
-    SqlStore::new(url).unwrap().patience(Duration::from_secs(120))
+    SqlStore::new(url).unwrap().statement_timeout(Duration::from_secs(120))
 }
 
 /// Both ways to keep prepared statements apart: none, and that of PgBouncer 1.21.
@@ -85,7 +85,7 @@ async fn no_statement_of_another_client_runs_in_place_of_ours() {
         let setup = TokenCluster::with(3, move |_| Table::new(store(&url))).await;
         let mut keys = Vec::new();
         for n in 0..KEYS {
-            let new = New::api_key(format!("user-{n}"));
+            let new = NewToken::api_key(format!("user-{n}"));
             keys.push(setup.tokens[n % 3].create(new).await.unwrap());
         }
         occupy_statement_names(&pooler).await;
@@ -124,7 +124,7 @@ async fn a_link_is_used_in_a_transaction_through_a_pooler() {
     let pool = PgPool::connect(&pooler.url()).await.unwrap();
     let setup = TokenCluster::on(1, SqlStore::from(pool.clone())).await;
     let tokens = &setup.tokens[0];
-    let link = tokens.create(New::link("reset", "alice")).await.unwrap();
+    let link = tokens.create(NewToken::link("reset", "alice")).await.unwrap();
     occupy_statement_names(&pooler).await;
 
     let mut transaction = pool.begin().await.unwrap();
@@ -179,7 +179,7 @@ async fn standby_behind_a_pooler_is_rejected() {
     eventually("the standby is refused", async || {
         let refused = store
             .clone()
-            .patience(Duration::from_secs(2))
+            .statement_timeout(Duration::from_secs(2))
             .check()
             .await
             .unwrap_err();

@@ -6,7 +6,7 @@ use std::time::Duration;
 use authmesh_core::Fault;
 use authmesh_test_support::eventually;
 use authmesh_test_support::postgres::Postgres;
-use authmesh_tokens::{Done, Error, New, Refusal, SqlStore, Table};
+use authmesh_tokens::{Error, NewToken, PartialEffect, Refusal, SqlStore, Table};
 use serde_json::json;
 use sqlx::{PgPool, SqlitePool};
 use tokio::task::JoinSet;
@@ -22,11 +22,11 @@ async fn only_one_concurrent_use_of_a_link_succeeds() {
     let setup = TokenCluster::on_postgres(16, &server).await;
     let email = json!({"email": "new@example.com"});
     let link = setup.tokens[0]
-        .create(New::link("reset", "alice").data(email.clone()))
+        .create(NewToken::link("reset", "alice").data(email.clone()))
         .await
         .unwrap();
     // Another one, which the first use ends.
-    let second = setup.tokens[1].create(New::link("reset", "alice")).await.unwrap();
+    let second = setup.tokens[1].create(NewToken::link("reset", "alice")).await.unwrap();
     for tokens in &setup.tokens {
         tokens.peek("reset", &link.value).await.expect("looking uses nothing");
     }
@@ -60,9 +60,9 @@ async fn link_is_consumed_only_if_the_transaction_commits() {
     let server = Postgres::start().await;
     let setup = TokenCluster::on_postgres(2, &server).await;
     let tokens = &setup.tokens[0];
-    let session = tokens.create(New::session("alice")).await.unwrap();
+    let session = tokens.create(NewToken::session("alice")).await.unwrap();
     let link = tokens
-        .create(New::link("reset", "alice").ends("session"))
+        .create(NewToken::link("reset", "alice").also_revokes("session"))
         .await
         .unwrap();
     let pool = PgPool::connect(&server.url()).await.unwrap();
@@ -98,7 +98,7 @@ async fn link_can_be_consumed_in_a_sqlite_transaction() {
     let url = format!("sqlite://{}/t.db", folder.path().display());
     Table::migrate(&url).await.unwrap();
     let setup = TokenCluster::on(1, SqlStore::new(&url).unwrap()).await;
-    let link = setup.tokens[0].create(New::link("invite", "alice")).await.unwrap();
+    let link = setup.tokens[0].create(NewToken::link("invite", "alice")).await.unwrap();
     let pool = SqlitePool::connect(&url).await.unwrap();
     let mut transaction = pool.begin_with("BEGIN IMMEDIATE").await.unwrap();
     setup.tokens[0]
@@ -118,7 +118,7 @@ async fn link_can_be_consumed_in_a_sqlite_transaction() {
 async fn concurrent_refreshes_agree_and_none_escapes_revocation() {
     let server = Postgres::start().await;
     let setup = TokenCluster::on_postgres(8, &server).await;
-    let session = setup.tokens[0].create(New::session("alice")).await.unwrap();
+    let session = setup.tokens[0].create(NewToken::session("alice")).await.unwrap();
     let mut refreshes = JoinSet::new();
     for n in 0..64 {
         let tokens = setup.tokens[n % 8].clone();
@@ -138,7 +138,7 @@ async fn concurrent_refreshes_agree_and_none_escapes_revocation() {
             Some(access(&tokens, &refreshed))
         });
     }
-    setup.tokens[3].end(session.id).await.unwrap();
+    setup.tokens[3].revoke(session.id).await.unwrap();
     while let Some(token) = refreshes.join_next().await {
         let Some(token) = token.unwrap() else { continue };
         for node in 0..8 {
@@ -165,11 +165,14 @@ async fn cached_keys_work_and_can_be_revoked_without_the_database() {
     Table::migrate(&server.url()).await.unwrap();
     let url = server.url();
     let timeout = Duration::from_secs(3);
-    let setup = TokenCluster::with(2, move |_| Table::new(SqlStore::new(&url).unwrap().patience(timeout))).await;
+    let setup = TokenCluster::with(2, move |_| {
+        Table::new(SqlStore::new(&url).unwrap().statement_timeout(timeout))
+    })
+    .await;
     let tokens = &setup.tokens[0];
-    let key = tokens.create(New::api_key("alice")).await.unwrap();
-    let other = tokens.create(New::api_key("alice")).await.unwrap();
-    let session = tokens.create(New::session("alice")).await.unwrap();
+    let key = tokens.create(NewToken::api_key("alice")).await.unwrap();
+    let other = tokens.create(NewToken::api_key("alice")).await.unwrap();
+    let session = tokens.create(NewToken::session("alice")).await.unwrap();
     setup.node(1).verifier().verify(&key.value).await.unwrap();
     server.stop().await;
 
@@ -185,13 +188,19 @@ async fn cached_keys_work_and_can_be_revoked_without_the_database() {
     assert!(matches!(
         failed,
         Error::Unavailable {
-            done: Done::Nothing,
+            done: PartialEffect::Nothing,
             ..
         }
     ));
-    let failed = tokens.end(key.id).await.unwrap_err();
+    let failed = tokens.revoke(key.id).await.unwrap_err();
     assert!(
-        matches!(failed, Error::Unavailable { done: Done::Marked, .. }),
+        matches!(
+            failed,
+            Error::Unavailable {
+                done: PartialEffect::Marked,
+                ..
+            }
+        ),
         "{failed}"
     );
     setup.until_refused(1, &key.value, "the key is refused").await;
@@ -221,10 +230,10 @@ async fn cached_keys_work_and_can_be_revoked_without_the_database() {
 async fn error_explains_a_read_only_or_slow_database() {
     let server = Postgres::start().await;
     let setup = TokenCluster::on_postgres(1, &server).await;
-    let key = setup.tokens[0].create(New::api_key("alice")).await.unwrap();
+    let key = setup.tokens[0].create(NewToken::api_key("alice")).await.unwrap();
     let failure = async |store: SqlStore| {
         let other = TokenCluster::on(1, store).await;
-        let failed = other.tokens[0].create(New::api_key("alice")).await.unwrap_err();
+        let failed = other.tokens[0].create(NewToken::api_key("alice")).await.unwrap_err();
         other
             .node(0)
             .verifier()
@@ -243,9 +252,9 @@ async fn error_explains_a_read_only_or_slow_database() {
     let lock = "LOCK TABLE authmesh_tokens IN SHARE MODE";
     sqlx::query(lock).execute(&mut *busy).await.unwrap();
     let timeout = Duration::from_millis(300);
-    let failed = failure(SqlStore::new(&server.url()).unwrap().patience(timeout)).await;
+    let failed = failure(SqlStore::new(&server.url()).unwrap().statement_timeout(timeout)).await;
     assert!(failed.contains("no response within 300ms"), "{failed}");
     busy.rollback().await.unwrap();
-    setup.tokens[0].create(New::api_key("alice")).await.unwrap();
+    setup.tokens[0].create(NewToken::api_key("alice")).await.unwrap();
     setup.mesh.shutdown().await;
 }

@@ -2,7 +2,7 @@
 
 use authmesh_test_support::eventually;
 use authmesh_test_support::postgres::Postgres;
-use authmesh_tokens::{EndedEarlier, Error, Issued, New, Refusal, Table, Tokens};
+use authmesh_tokens::{EarlierRevocation, Error, IssuedToken, NewToken, Refusal, Table, Tokens};
 use sqlx::{Connection as _, PgConnection, SqliteConnection};
 
 use crate::links::refused;
@@ -23,7 +23,7 @@ async fn run(url: &str, sql: &'static str) {
     }
 }
 
-async fn refreshed(tokens: &Tokens, mut session: Issued) -> Issued {
+async fn refreshed(tokens: &Tokens, mut session: IssuedToken) -> IssuedToken {
     for _ in 0..4 {
         session = tokens.refresh(&session.value).await.unwrap();
     }
@@ -35,9 +35,9 @@ async fn assert_tokens_stay_revoked(url: &str) {
     let setup = TokenCluster::on_url(1, url).await;
     let tokens = &setup.tokens[0];
     let stolen = sign(tokens);
-    let session = tokens.create(New::session("alice")).await.unwrap();
-    let link = tokens.create(New::link("reset", "alice")).await.unwrap();
-    let key = async |owner: &str| tokens.create(New::api_key(owner)).await.unwrap();
+    let session = tokens.create(NewToken::session("alice")).await.unwrap();
+    let link = tokens.create(NewToken::link("reset", "alice")).await.unwrap();
+    let key = async |owner: &str| tokens.create(NewToken::api_key(owner)).await.unwrap();
     let leaked = key("alice").await;
     let of_bob = key("bob").await;
     let kept = key("carol").await;
@@ -46,8 +46,8 @@ async fn assert_tokens_stay_revoked(url: &str) {
     let session = refreshed(tokens, session).await;
     tokens.rotate(Some(&kid(&stolen))).await.unwrap();
     tokens.consume("reset", &link.value).await.unwrap();
-    tokens.end(leaked.id).await.unwrap();
-    tokens.end_all("bob", "api-key").await.unwrap();
+    tokens.revoke(leaked.id).await.unwrap();
+    tokens.revoke_all("bob", "api-key").await.unwrap();
     setup.mesh.shutdown().await;
 
     run(url, RESTORE).await;
@@ -55,11 +55,11 @@ async fn assert_tokens_stay_revoked(url: &str) {
     let setup = TokenCluster::on_url(2, url).await;
     let tokens = &setup.tokens[0];
     let verifier = setup.node(1).verifier();
-    let before = access(tokens, &tokens.create(New::session("dave")).await.unwrap());
+    let before = access(tokens, &tokens.create(NewToken::session("dave")).await.unwrap());
     let mut next = None;
     let mut links = 0;
     loop {
-        let done = tokens.restored(next).await.unwrap();
+        let done = tokens.secure_after_restore(next).await.unwrap();
         links += done.links;
         next = done.next;
         if next.is_none() {
@@ -67,19 +67,19 @@ async fn assert_tokens_stay_revoked(url: &str) {
         }
     }
     assert_eq!(links, 1);
-    let ended = tokens.end_again(&EndedEarlier::Key(leaked.id)).await.unwrap();
+    let ended = tokens.revoke_again(&EarlierRevocation::Key(leaked.id)).await.unwrap();
     let at = of_bob.record.created_at;
-    tokens.create(New::api_key("bob")).await.unwrap();
-    let of_owner = |at| EndedEarlier::Owner {
+    tokens.create(NewToken::api_key("bob")).await.unwrap();
+    let of_owner = |at| EarlierRevocation::Owner {
         owner: "bob".into(),
         at,
     };
     assert_eq!(
-        tokens.end_again(&of_owner(at - 1)).await.unwrap(),
+        tokens.revoke_again(&of_owner(at - 1)).await.unwrap(),
         0,
         "it was made later"
     );
-    assert!(tokens.end_again(&of_owner(at)).await.unwrap() >= 1);
+    assert!(tokens.revoke_again(&of_owner(at)).await.unwrap() >= 1);
     assert_eq!(ended, 1);
 
     for token in [&stolen, &before] {
@@ -104,7 +104,7 @@ async fn assert_tokens_stay_revoked(url: &str) {
     })
     .await;
     eventually("users sign in again", async || {
-        let session = tokens.create(New::session("alice")).await.unwrap();
+        let session = tokens.create(NewToken::session("alice")).await.unwrap();
         verifier.verify(&access(tokens, &session)).await.is_ok() && tokens.refresh(&session.value).await.is_ok()
     })
     .await;

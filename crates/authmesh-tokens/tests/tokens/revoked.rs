@@ -8,7 +8,9 @@ use authmesh_core::ports::Clock as _;
 use authmesh_core::{AuthMesh, JwtId, Rules, Session, Subject, Token, VerifyError};
 use authmesh_test_support::eventually;
 use authmesh_testkit::{TestClock, TestMesh, key_ring};
-use authmesh_tokens::{Claims, Elsewhere, MemoryStore, New, Refusal, Revoked, Store, Table, TokenId, WithTokens as _};
+use authmesh_tokens::{
+    Claims, Elsewhere, MemoryStore, NewToken, Refusal, RevocationTarget, Store, Table, TokenId, WithTokens as _,
+};
 
 use crate::links::refused;
 use crate::setup::{AUDIENCE, ISSUER, TokenCluster};
@@ -28,8 +30,8 @@ async fn assert_tokens_stay_revoked(store: impl Store + 'static) {
     let table = Table::new(store);
     let setup = TokenCluster::on_table(2, table.clone()).await;
     let tokens = &setup.tokens[0];
-    let key = async |owner: &str| tokens.create(New::api_key(owner)).await.unwrap();
-    let session = async |owner: &str| tokens.create(New::session(owner)).await.unwrap();
+    let key = async |owner: &str| tokens.create(NewToken::api_key(owner)).await.unwrap();
+    let session = async |owner: &str| tokens.create(NewToken::session(owner)).await.unwrap();
     let by_value = key("alice").await;
     let by_id = key("alice").await;
     let of_bob = [key("bob").await, key("bob").await];
@@ -112,12 +114,12 @@ async fn revocation_by_a_node_without_the_table_updates_records() {
         })
         .start()
         .await;
-    let tokens = table.on(&mesh[0]).await.unwrap();
-    let session = tokens.create(New::session("alice")).await.unwrap();
+    let tokens = table.tokens(&mesh[0]).await.unwrap();
+    let session = tokens.create(NewToken::session("alice")).await.unwrap();
     let without: &AuthMesh = &mesh[1];
     eventually("the node knows who ends records", async || {
         let now = mesh.clock().now().wall;
-        let found = Elsewhere::of(without, Some(ISSUER), Revoked::Owner("alice"), now).await;
+        let found = Elsewhere::of(without, Some(ISSUER), RevocationTarget::Owner("alice"), now).await;
         found == Some(Elsewhere::Ends)
     })
     .await;
@@ -133,20 +135,26 @@ async fn revocation_by_a_node_without_the_table_updates_records() {
 async fn caller_can_wait_until_records_are_revoked() {
     let setup = TokenCluster::in_memory(1).await;
     let tokens = &setup.tokens[0];
-    let key = tokens.create(New::api_key("alice")).await.unwrap();
-    let session = tokens.create(New::session("alice")).await.unwrap();
+    let key = tokens.create(NewToken::api_key("alice")).await.unwrap();
+    let session = tokens.create(NewToken::session("alice")).await.unwrap();
     let is_live = async |id| tokens.get(id).await.unwrap().unwrap().ended_at.is_none();
     assert_eq!(
-        tokens.end_revoked(Revoked::Value(&key.value)).await,
+        tokens.apply_revocations(RevocationTarget::Value(&key.value)).await,
         Ok(0),
         "nothing is revoked"
     );
     setup.node(0).revoke(Token::new(key.value.as_bytes())).await.unwrap();
-    tokens.end_revoked(Revoked::Value(&key.value)).await.unwrap();
+    tokens
+        .apply_revocations(RevocationTarget::Value(&key.value))
+        .await
+        .unwrap();
     assert!(!is_live(key.id).await);
     assert!(is_live(session.id).await);
     setup.node(0).revoke(Subject::new(ISSUER, "alice")).await.unwrap();
-    tokens.end_revoked(Revoked::Owner("alice")).await.unwrap();
+    tokens
+        .apply_revocations(RevocationTarget::Owner("alice"))
+        .await
+        .unwrap();
     assert!(!is_live(session.id).await);
     assert_eq!(tokens.session_of(&session.value), Some(session.id));
     assert_eq!(tokens.session_of(&key.value), None);
@@ -162,9 +170,9 @@ async fn standalone_node_detects_token_records_by_their_session_ids() {
     let rules = Rules::for_audiences([AUDIENCE.to_owned()]);
     let alone = AuthMesh::builder().issuer(ISSUER, keys, rules).start().await.unwrap();
     let now = setup.mesh.clock().now().wall;
-    let found = async || Elsewhere::of(&alone, Some(ISSUER), Revoked::Owner("alice"), now).await;
+    let found = async || Elsewhere::of(&alone, Some(ISSUER), RevocationTarget::Owner("alice"), now).await;
     assert_eq!(found().await, None);
-    let session = tokens.create(New::session("alice")).await.unwrap();
+    let session = tokens.create(NewToken::session("alice")).await.unwrap();
     let token = tokens.sign(session.claims(AUDIENCE)).unwrap();
     alone.verifier().verify(&token).await.unwrap();
     let command = ["--owner", "alice", "--kind", "session"].map(str::to_owned);
@@ -181,11 +189,14 @@ async fn many_revoked_keys_leave_the_owners_other_keys_alone() {
     let setup = TokenCluster::in_memory(1).await;
     let mesh = setup.node(0);
     let tokens = &setup.tokens[0];
-    let production = tokens.create(New::api_key("ci-bot")).await.unwrap();
+    let production = tokens.create(NewToken::api_key("ci-bot")).await.unwrap();
     for _ in 0..MANY {
-        let job = tokens.create(New::api_key("ci-bot")).await.unwrap();
+        let job = tokens.create(NewToken::api_key("ci-bot")).await.unwrap();
         mesh.revoke(Token::new(job.value.as_bytes())).await.unwrap();
-        tokens.end_revoked(Revoked::Owner("ci-bot")).await.unwrap();
+        tokens
+            .apply_revocations(RevocationTarget::Owner("ci-bot"))
+            .await
+            .unwrap();
         assert!(tokens.get(job.id).await.unwrap().unwrap().ended_at.is_some());
     }
     mesh.verifier().verify(&production.value).await.unwrap();
@@ -197,14 +208,20 @@ async fn many_revoked_access_tokens_leave_the_owners_sessions_alone() {
     let setup = TokenCluster::in_memory(1).await;
     let mesh = setup.node(0);
     let tokens = &setup.tokens[0];
-    let session = tokens.create(New::session("alice")).await.unwrap();
+    let session = tokens.create(NewToken::session("alice")).await.unwrap();
     for n in 0..MANY {
         let token = tokens.sign(Claims::new("alice", AUDIENCE)).unwrap();
         let receipt = mesh.revoke(Token::new(token.as_str())).await.unwrap();
         assert_eq!(receipt.collapsed, n >= 64);
         mesh.verifier().verify(&token).await.unwrap_err();
     }
-    assert_eq!(tokens.end_revoked(Revoked::Owner("alice")).await.unwrap(), 0);
+    assert_eq!(
+        tokens
+            .apply_revocations(RevocationTarget::Owner("alice"))
+            .await
+            .unwrap(),
+        0
+    );
     tokens.refresh(&session.value).await.unwrap();
 }
 
@@ -217,19 +234,22 @@ async fn records_beyond_the_first_page_are_revoked_when_the_call_returns() {
         let setup = TokenCluster::in_memory(1).await;
         let tokens = &setup.tokens[0];
         for _ in 0..MORE_THAN_A_PAGE {
-            tokens.create(New::session("alice")).await.unwrap();
+            tokens.create(NewToken::session("alice")).await.unwrap();
         }
         setup.mesh.clock().skip(Duration::from_secs(1));
         let has_live_records = async || !tokens.unused(Duration::ZERO, None).await.unwrap().tokens.is_empty();
         assert!(has_live_records().await);
         if is_restored {
-            let mut next = tokens.restored(None).await.unwrap().next;
+            let mut next = tokens.secure_after_restore(None).await.unwrap().next;
             while next.is_some() {
-                next = tokens.restored(next).await.unwrap().next;
+                next = tokens.secure_after_restore(next).await.unwrap().next;
             }
         } else {
             setup.node(0).revoke(Subject::new(ISSUER, "alice")).await.unwrap();
-            tokens.end_revoked(Revoked::Owner("alice")).await.unwrap();
+            tokens
+                .apply_revocations(RevocationTarget::Owner("alice"))
+                .await
+                .unwrap();
         }
         assert!(!has_live_records().await, "restored: {is_restored}");
         setup.mesh.shutdown().await;
@@ -244,12 +264,12 @@ async fn tokens_that_are_created_right_after_a_sign_out_work() {
     // The cutoff is ahead if the clock of the revoking node is.
     for lead in [0, 3] {
         let cutoff = || setup.mesh.clock().now().wall + lead;
-        let old = tokens.create(New::session("alice")).await.unwrap();
+        let old = tokens.create(NewToken::session("alice")).await.unwrap();
         mesh.revoke(Subject::new(ISSUER, "alice"))
             .not_before(cutoff())
             .await
             .unwrap();
-        let new = tokens.create(New::session("alice")).await.unwrap();
+        let new = tokens.create(NewToken::session("alice")).await.unwrap();
         mesh.verifier()
             .verify(tokens.sign(new.claims(AUDIENCE)).unwrap())
             .await
@@ -261,7 +281,7 @@ async fn tokens_that_are_created_right_after_a_sign_out_work() {
             .not_before(cutoff())
             .await
             .unwrap();
-        let key = tokens.create(New::api_key("alice")).await.unwrap();
+        let key = tokens.create(NewToken::api_key("alice")).await.unwrap();
         mesh.verifier().verify(&key.value).await.unwrap();
     }
 }

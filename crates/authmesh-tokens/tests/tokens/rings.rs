@@ -6,7 +6,7 @@ use authmesh_core::KeyRing;
 use authmesh_test_support::eventually;
 use authmesh_test_support::postgres::Postgres;
 use authmesh_testkit::TestClock;
-use authmesh_tokens::{Claims, Error, New, Refusal, SqlStore, Table};
+use authmesh_tokens::{Claims, Error, NewToken, Refusal, SqlStore, Table};
 
 use crate::setup::{AUDIENCE, TokenCluster};
 use crate::signing::{kid, sign};
@@ -26,16 +26,16 @@ async fn sessions_and_signatures_survive(store: SqlStore) {
     let setup = TokenCluster::with(2, |_| Table::new(store.clone())).await;
     let tokens = &setup.tokens;
     let set = |node: usize, keys: &[u8]| tokens[node].set_key_ring(&ring(keys)).unwrap();
-    let first = tokens[0].create(New::session("alice")).await.unwrap();
-    let idle = tokens[0].create(New::session("bob")).await.unwrap();
-    let code = tokens[0].create(New::code("phone", "alice")).await.unwrap();
+    let first = tokens[0].create(NewToken::session("alice")).await.unwrap();
+    let idle = tokens[0].create(NewToken::session("bob")).await.unwrap();
+    let code = tokens[0].create(NewToken::code("phone", "alice")).await.unwrap();
     let signed = sign(&tokens[0]);
 
     // First every node gets the new key, then one after the other uses it.
     for step in [&[2, 3][..], &[3, 2]] {
         for node in 0..2 {
             set(node, step);
-            let made = tokens[node].create(New::session("carol")).await.unwrap();
+            let made = tokens[node].create(NewToken::session("carol")).await.unwrap();
             tokens[1 - node].refresh(&made.value).await.unwrap();
             tokens[1 - node].refresh(&first.value).await.unwrap();
         }
@@ -57,7 +57,7 @@ async fn sessions_and_signatures_survive(store: SqlStore) {
     let second = tokens[1].refresh(&first.value).await.unwrap();
     let third = tokens[0].refresh(&second.value).await.unwrap();
     tokens[0].consume_code("phone", "alice", &code.value).await.unwrap();
-    tokens[0].end_all("carol", "session").await.unwrap();
+    tokens[0].revoke_all("carol", "session").await.unwrap();
     tokens[0].rotate(Some(&kid(&signed))).await.unwrap();
     let old = needs(2).await;
     assert_eq!(
@@ -65,7 +65,7 @@ async fn sessions_and_signatures_survive(store: SqlStore) {
         (0, 0, 1),
         "only bob needs it"
     );
-    tokens[0].end(idle.id).await.unwrap();
+    tokens[0].revoke(idle.id).await.unwrap();
     assert!(!needs(2).await.is_needed());
     assert_eq!(table.key_uses().await.unwrap().untold, 0);
 
@@ -98,7 +98,7 @@ async fn the_ring_rotates_in_sqlite() {
 async fn the_ring_rotates_in_postgresql() {
     let server = Postgres::start().await;
     let store = SqlStore::new(&server.url()).unwrap();
-    sessions_and_signatures_survive(store.patience(Duration::from_secs(120))).await;
+    sessions_and_signatures_survive(store.statement_timeout(Duration::from_secs(120))).await;
 }
 
 /// The key that sealed the present signing key was removed too early, and a node starts.

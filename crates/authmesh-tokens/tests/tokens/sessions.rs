@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use authmesh_core::Subject;
 use authmesh_test_support::eventually;
-use authmesh_tokens::{Issued, New, Refusal, Tokens};
+use authmesh_tokens::{IssuedToken, NewToken, Refusal, Tokens};
 
 use crate::links::refused;
 use crate::setup::{AUDIENCE, ISSUER, TokenCluster};
 
-pub(crate) fn access(tokens: &Tokens, session: &Issued) -> String {
+pub(crate) fn access(tokens: &Tokens, session: &IssuedToken) -> String {
     tokens.sign(session.claims(AUDIENCE).with("role", "admin")).unwrap()
 }
 
@@ -17,7 +17,7 @@ pub(crate) fn access(tokens: &Tokens, session: &Issued) -> String {
 async fn a_copied_refresh_token_ends_the_session_on_every_node() {
     let setup = TokenCluster::in_memory(3).await;
     let session = setup.tokens[0]
-        .create(New::session("alice").scopes(["read"]))
+        .create(NewToken::session("alice").scopes(["read"]))
         .await
         .unwrap();
     let stolen = session.value.clone();
@@ -49,7 +49,7 @@ async fn a_copied_refresh_token_ends_the_session_on_every_node() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn late_tab_gets_the_current_successor() {
     let setup = TokenCluster::in_memory(2).await;
-    let first = setup.tokens[0].create(New::session("alice")).await.unwrap();
+    let first = setup.tokens[0].create(NewToken::session("alice")).await.unwrap();
     let second = setup.tokens[0].refresh(&first.value).await.unwrap();
     let third = setup.tokens[1].refresh(&second.value).await.unwrap();
     setup.mesh.clock().skip(Duration::from_secs(100));
@@ -63,7 +63,7 @@ async fn late_tab_gets_the_current_successor() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn revoking_the_subject_terminates_the_session() {
     let setup = TokenCluster::in_memory(2).await;
-    let session = setup.tokens[0].create(New::session("alice")).await.unwrap();
+    let session = setup.tokens[0].create(NewToken::session("alice")).await.unwrap();
     setup
         .node(0)
         .revoke(Subject::new(ISSUER, "alice"))
@@ -75,7 +75,7 @@ async fn revoking_the_subject_terminates_the_session() {
     })
     .await;
     setup.mesh.clock().skip(Duration::from_secs(2));
-    let again = setup.tokens[1].create(New::session("alice")).await.unwrap();
+    let again = setup.tokens[1].create(NewToken::session("alice")).await.unwrap();
     setup.tokens[1]
         .refresh(&again.value)
         .await
@@ -89,8 +89,8 @@ async fn session_expires_when_idle_and_after_ninety_days() {
     let tokens = &setup.tokens[0];
     let clock = setup.mesh.clock();
     let day = Duration::from_secs(86_400);
-    let idle = tokens.create(New::session("alice")).await.unwrap();
-    let mut used = tokens.create(New::session("alice")).await.unwrap();
+    let idle = tokens.create(NewToken::session("alice")).await.unwrap();
+    let mut used = tokens.create(NewToken::session("alice")).await.unwrap();
     for _ in 0..4 {
         clock.skip(29 * day / 2 * 3 / 2);
         used = tokens.refresh(&used.value).await.unwrap();

@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
-use authmesh_core::proto::log_reader::FollowerConfig;
+use authmesh_core::proto::log_reader::LogReaderConfig;
 use authmesh_core::{AuthMesh, Builder, KeyRing};
 use authmesh_test_support::eventually;
 #[cfg(feature = "sql")]
 use authmesh_test_support::postgres::Postgres;
-use authmesh_testkit::{TestClock, TestMesh, key_ring, quick};
+use authmesh_testkit::{TestClock, TestMesh, fast_log_reader, key_ring};
 #[cfg(feature = "sql")]
 use authmesh_tokens::SqlStore;
 use authmesh_tokens::{MemoryStore, Row, Store, Table, Tokens, WithTokens as _};
@@ -33,12 +33,12 @@ pub(crate) fn row(n: u8) -> Row {
 
 /// Retries quickly, but polls the log as seldom as in production. Polling would take most of the CPU time of tests
 /// with many nodes, or in which minutes pass.
-fn rarely_polling() -> FollowerConfig {
-    let production = FollowerConfig::default();
-    FollowerConfig {
+fn rarely_polling() -> LogReaderConfig {
+    let production = LogReaderConfig::default();
+    LogReaderConfig {
         watermark_period: production.watermark_period,
         audit_period: production.audit_period,
-        ..quick()
+        ..fast_log_reader()
     }
 }
 
@@ -66,7 +66,10 @@ impl TokenCluster {
     pub(crate) async fn on_url(nodes: usize, url: &str) -> Self {
         // The machine may be busy.
         let timeout = std::time::Duration::from_secs(120);
-        Self::with(nodes, |_| Table::new(SqlStore::new(url).unwrap().patience(timeout))).await
+        Self::with(nodes, |_| {
+            Table::new(SqlStore::new(url).unwrap().statement_timeout(timeout))
+        })
+        .await
     }
 
     pub(crate) async fn on(nodes: usize, store: impl Store + 'static) -> Self {
@@ -94,7 +97,7 @@ impl TokenCluster {
         let tables: Arc<[Table]> = tables.collect();
         let of_nodes = Arc::clone(&tables);
         let build = move |node: usize, builder: Builder| {
-            let builder = builder.follower(rarely_polling());
+            let builder = builder.log_reader(rarely_polling());
             builder.tokens(&of_nodes[node], ISSUER, AUDIENCE)
         };
         let mesh = TestMesh::builder()
@@ -107,7 +110,7 @@ impl TokenCluster {
             .await;
         let mut tokens = Vec::new();
         for (node, table) in tables.iter().enumerate() {
-            tokens.push(table.on(&mesh[node]).await.unwrap());
+            tokens.push(table.tokens(&mesh[node]).await.unwrap());
         }
         Self { mesh, tokens }
     }

@@ -4,7 +4,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use authmesh_test_support::eventually;
-use authmesh_tokens::{Claims, MemoryStore, Signature, Table, Tokens};
+use authmesh_tokens::{Claims, MemoryStore, SigningAlgorithm, Table, Tokens};
 use serde_json::Value;
 
 use crate::faulty_store::FaultyStore;
@@ -30,8 +30,12 @@ pub(crate) fn kid(token: &str) -> String {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn tokens_of_every_algorithm_verify() {
-    for signature in [Signature::Es256, Signature::Rs256, Signature::EdDsa] {
-        let setup = TokenCluster::on_table(1, Table::new(MemoryStore::default()).signature(signature)).await;
+    for signature in [
+        SigningAlgorithm::Es256,
+        SigningAlgorithm::Rs256,
+        SigningAlgorithm::EdDsa,
+    ] {
+        let setup = TokenCluster::on_table(1, Table::new(MemoryStore::default()).signing_algorithm(signature)).await;
         let token = sign(&setup.tokens[0]);
         let verdict = setup.node(0).verifier().verify(&token).await.unwrap();
         assert_eq!(verdict.subject(), Some("robot"), "{signature:?}");

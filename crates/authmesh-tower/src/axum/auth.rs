@@ -16,7 +16,7 @@ pub(super) async fn require_auth<C>(parts: &Parts, max_age: Option<Duration>) ->
 where
     C: DeserializeOwned + Send + Sync + 'static,
 {
-    let result = Auth::demand(&RequestHead::from(parts), max_age).await;
+    let result = Auth::require(&RequestHead::from(parts), max_age).await;
     result.map_err(|rejection| AuthRejection::new(rejection, parts))
 }
 

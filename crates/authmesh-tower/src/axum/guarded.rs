@@ -73,7 +73,7 @@ where
         let head = RequestHead::from(&*parts);
         let layer = AuthLayer::from_ref(state);
         // A layer that has admitted the request has left a `RequestScope` in its extensions.
-        if RequestScope::of(&head).is_none() || layer.guard().demands().of_the_token() {
+        if RequestScope::of(&head).is_none() || layer.guard().demands().is_restrictive() {
             // The guard decides about requests. `try_admit` uses only the L1 cache, and `admit` handles a miss.
             let decision = match layer.guard().try_admit(&head) {
                 Some(decision) => decision,
@@ -81,7 +81,7 @@ where
             };
             match decision {
                 Ok(admission) => {
-                    layer.guard().hide(&mut parts.headers); // Keeps tokens out of the headers' `Debug` output.
+                    layer.guard().redact_tokens(&mut parts.headers); // Keeps tokens out of the headers' `Debug` output.
                     parts.extensions.insert(admission.scope);
                 }
                 Err(rejection) => {

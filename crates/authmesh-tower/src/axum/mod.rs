@@ -83,7 +83,7 @@ impl AuthRejection {
         let head = RequestHead::from(parts);
         // The `RequestScope` lists the guards, one for each layer that has admitted the request. The innermost guard's
         // `MapRejection` builds the response.
-        let response = match RequestScope::of(&head).and_then(RequestScope::innermost) {
+        let response = match RequestScope::of(&head).and_then(RequestScope::innermost_guard) {
             Some(guard) => guard.respond(&rejection, &head),
             None => respond::respond(&Standard, &rejection, &head),
         };

@@ -54,7 +54,7 @@ where
     async fn from_request_parts(parts: &mut Parts, _: &T) -> Result<Self, Self::Rejection> {
         let max_age = None;
         let auth = require_auth::<C>(parts, max_age).await?;
-        match auth.demand_scopes::<S>() {
+        match auth.require_scopes::<S>() {
             Ok(()) => Ok(Self {
                 auth,
                 scopes: PhantomData,

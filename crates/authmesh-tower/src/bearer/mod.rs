@@ -1,7 +1,8 @@
 //! Finds the token of a request (RFC 6750 section 2).
 //!
 //! A request may have only one valid token. If it had two, a proxy, a service and this crate could each pick another.
-//! But an expired cookie beside a valid token is harmless: [`Rivals`] holds competing tokens, and picks the valid one.
+//! But an expired cookie beside a valid token is harmless: [`ConflictingTokens`] holds competing tokens, and picks the
+//! valid one.
 //!
 //! | the request has | result |
 //! | --- | --- |
@@ -14,7 +15,7 @@
 //! | the query parameter, if configured with [`TokenSource::danger_or_query`] | the token |
 //! | the same token in the cookie and in another place, or twice in the cookie | the token, because browsers always send cookies |
 //! | no token, another scheme, `Bearer` alone, an empty cookie or one that cannot be a token | `None`: 401 without an error |
-//! | two `Authorization` headers, two different tokens | [`CredentialError`]: 400, unless [`Rivals`] finds the one that is valid; [`TokenSource::header_first`] ignores a different cookie |
+//! | two `Authorization` headers, two different tokens | [`CredentialError`]: 400, unless [`ConflictingTokens`] finds the one that is valid; [`TokenSource::header_first`] ignores a different cookie |
 //! | `Bearer` or `DPoP` with something that cannot be a token | [`CredentialError`]: 400 |
 //!
 //! If the `Authorization` header has another scheme, the token in the cookie is used.
@@ -40,9 +41,13 @@ use http::{HeaderMap, HeaderName};
 mod places;
 mod rivals;
 
-pub use rivals::Rivals;
+pub use rivals::ConflictingTokens;
 
 use crate::head::RequestHead;
+
+/// The former name. Hidden, but stable.
+#[doc(hidden)]
+pub type Rivals<'a> = ConflictingTokens<'a>;
 
 /// Where to look for a token. The `Authorization` header is always checked.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]

@@ -3,7 +3,7 @@
 //! A browser may have two cookies with the same name: one for the site, and one for a path or a parent domain. Often
 //! one is expired or belongs to another application. Signing in again does not remove it, so it must be tolerated.
 
-use authmesh_core::{Answer, Fault, Verdict, VerifyError};
+use authmesh_core::{Fault, Verdict, Verification, VerifyError};
 
 use super::places::cookies;
 use super::{CredentialError, Place, Token, TokenSource, find_outside_cookies};
@@ -13,16 +13,17 @@ use crate::head::RequestHead;
 const MAX_TOKENS: usize = 4;
 
 /// The conflicting tokens of a request for which [`find_presented`](super::find_presented) returned an error. Verify
-/// all of them, then let [`Rivals::decide`] choose.
+/// all of them, then let [`ConflictingTokens::decide`] choose.
 #[derive(Debug, Clone)]
-pub struct Rivals<'a> {
+#[doc(alias = "Rivals")]
+pub struct ConflictingTokens<'a> {
     /// The error to return if no token can be chosen.
     conflict: CredentialError,
     /// A token from outside the cookies comes first.
     tokens: Vec<(Token<'a>, Place)>,
 }
 
-impl<'a> Rivals<'a> {
+impl<'a> ConflictingTokens<'a> {
     /// The tokens that caused a conflict.
     ///
     /// # Errors
@@ -55,7 +56,8 @@ impl<'a> Rivals<'a> {
         &self.tokens
     }
 
-    /// Chooses the token to use. `answers` has the verification results of [`Rivals::tokens`], in the same order.
+    /// Chooses the token to use. `answers` has the verification results of [`ConflictingTokens::tokens`], in the same
+    /// order.
     ///
     /// 1. A token that an outage kept from being verified is chosen first, so that its error is reported.
     /// 2. Otherwise the token from outside the cookies is chosen, valid or not.
@@ -63,7 +65,7 @@ impl<'a> Rivals<'a> {
     ///
     /// # Errors
     /// If there are valid tokens of different users.
-    pub fn decide(&self, answers: &[Result<Answer, VerifyError>]) -> Result<(Token<'a>, Place), CredentialError> {
+    pub fn decide(&self, answers: &[Result<Verification, VerifyError>]) -> Result<(Token<'a>, Place), CredentialError> {
         let results = || self.tokens.iter().copied().zip(answers);
         let first_failure = |predicate: fn(&VerifyError) -> bool| {
             let mut failures =

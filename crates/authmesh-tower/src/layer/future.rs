@@ -97,7 +97,7 @@ where
         }
         Self::Admitted {
             future: service.call(request),
-            changes: Some(admission.finish).filter(|changes| !changes.is_nothing()),
+            changes: Some(admission.finish).filter(|changes| !changes.is_empty()),
         }
     }
 }

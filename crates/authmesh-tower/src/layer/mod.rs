@@ -99,12 +99,13 @@ impl AuthLayer {
         self.guard.map_rejection(map).into()
     }
 
-    /// Uses the cache for only this fraction of the requests; see [`Guard::share`].
+    /// Uses the cache for only this fraction of the requests; see [`Guard::cache_fraction`].
     ///
     /// # Errors
     /// If the share is not between 0 and 1.
-    pub fn share(self, share: f64) -> Result<Self, PolicyError> {
-        self.guard.share(share).map(Self::from)
+    #[doc(alias = "share")]
+    pub fn cache_fraction(self, share: f64) -> Result<Self, PolicyError> {
+        self.guard.cache_fraction(share).map(Self::from)
     }
 
     /// Verifies tokens without the cache, and compares the results with the cached ones; see [`Guard::shadow`].
@@ -169,7 +170,7 @@ where
 
     fn call(&mut self, mut request: Request<B>) -> Self::Future {
         // Keeps the token out of `Debug` output.
-        self.guard.hide(request.headers_mut());
+        self.guard.redact_tokens(request.headers_mut());
         let head = RequestHead::of(&request);
         match self.guard.try_admit(&head) {
             Some(Ok(admission)) => AuthFuture::admit(&mut self.inner, request, admission),

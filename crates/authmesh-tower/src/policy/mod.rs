@@ -31,7 +31,7 @@ use crate::scopes::is_scope;
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[must_use]
 pub struct RoutePolicy {
-    demands: Demands,
+    demands: RouteRequirements,
     /// The JSON pointer of the last [`RoutePolicy::roles_at_claim`].
     roles_at: Option<String>,
     /// An error from an earlier builder call or from a combined policy, which `build` reports.
@@ -108,7 +108,7 @@ pub enum PolicyError {
 impl RoutePolicy {
     const fn new(public: bool) -> Self {
         Self {
-            demands: Demands::new(public),
+            demands: RouteRequirements::new(public),
             roles_at: None,
             deferred_error: None,
         }
@@ -213,7 +213,7 @@ impl RoutePolicy {
     ///
     /// # Errors
     /// The first contradiction, see [`PolicyError`].
-    pub fn build(self) -> Result<Demands, PolicyError> {
+    pub fn build(self) -> Result<RouteRequirements, PolicyError> {
         match self.final_error() {
             Some(error) => Err(error),
             None => Ok(self.demands),
@@ -245,7 +245,7 @@ impl RoutePolicy {
         if self.deferred_error.is_some() {
             return self.deferred_error.clone();
         }
-        if self.demands.public && self.demands.of_the_token() {
+        if self.demands.public && self.demands.is_restrictive() {
             return Some(PolicyError::PublicWithDemands);
         }
         if let Some(pointer) = &self.roles_at
@@ -315,14 +315,19 @@ impl Requirement {
 
 /// What a route requires: a validated [`RoutePolicy`]. Each field is explained at the builder method that sets it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Demands {
+#[doc(alias = "Demands")]
+pub struct RouteRequirements {
     public: bool,
     requirements: Vec<Requirement>,
     sensitive: bool,
     max_age: Option<Duration>,
 }
 
-impl Demands {
+/// The former name. Hidden, but stable.
+#[doc(hidden)]
+pub type Demands = RouteRequirements;
+
+impl RouteRequirements {
     /// Requires only a valid token.
     #[must_use]
     pub const fn authenticated() -> Self {
@@ -346,7 +351,8 @@ impl Demands {
 
     /// Whether the policy requires anything beyond a valid token.
     #[must_use]
-    pub const fn of_the_token(&self) -> bool {
+    #[doc(alias = "of_the_token")]
+    pub const fn is_restrictive(&self) -> bool {
         !self.requirements.is_empty() || self.sensitive || self.max_age.is_some()
     }
 

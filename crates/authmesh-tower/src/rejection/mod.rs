@@ -36,10 +36,20 @@ use crate::possession::DPOP_NONCE;
 use crate::scopes::is_scope;
 
 /// The maximum length of a problem's `detail` message, in bytes. Longer ones are truncated.
-pub const MAX_DETAIL: usize = 512;
+#[doc(alias = "MAX_DETAIL")]
+pub const MAX_DETAIL_BYTES: usize = 512;
+
+/// The former name. Hidden, but stable.
+#[doc(hidden)]
+pub const MAX_DETAIL: usize = MAX_DETAIL_BYTES;
 
 /// The maximum length of the scopes in a challenge, in bytes. Scopes beyond it are omitted.
-pub const MAX_SCOPES: usize = 2048;
+#[doc(alias = "MAX_SCOPES")]
+pub const MAX_SCOPES_BYTES: usize = 2048;
+
+/// The former name. Hidden, but stable.
+#[doc(hidden)]
+pub const MAX_SCOPES: usize = MAX_SCOPES_BYTES;
 
 /// The maximum `Retry-After`: one hour. Longer ones are reduced to it.
 pub const MAX_RETRY_AFTER: Duration = Duration::from_secs(3600);
@@ -93,7 +103,7 @@ impl Rejection {
     fn new(problem: &'static ProblemType, detail: &str, challenge: Challenge) -> Self {
         Self {
             problem,
-            detail: truncate(detail, MAX_DETAIL).into(),
+            detail: truncate(detail, MAX_DETAIL_BYTES).into(),
             realm: None,
             challenge,
             dpop_algs: None,
@@ -138,7 +148,7 @@ impl Rejection {
         let mut scopes = String::new();
         for scope in required_scopes.into_iter().filter(|scope| is_scope(scope)) {
             let space = if scopes.is_empty() { "" } else { " " };
-            if scopes.len() + space.len() + scope.len() <= MAX_SCOPES {
+            if scopes.len() + space.len() + scope.len() <= MAX_SCOPES_BYTES {
                 scopes.push_str(space);
                 scopes.push_str(scope);
             }
@@ -183,7 +193,8 @@ impl Rejection {
 
     /// The token is valid, but its claims cannot be read into the handler's type: 401.
     #[must_use]
-    pub fn unfit_claims() -> Self {
+    #[doc(alias = "unfit_claims")]
+    pub fn invalid_claims() -> Self {
         Self::new(
             problems::UNFIT_CLAIMS,
             "the token's claims do not have the form that this service expects",
@@ -248,7 +259,7 @@ impl Rejection {
 
     /// Adds the unmet requirement to a rejection for a missing role or claim.
     pub(crate) fn with_requirement(mut self, requirement: &str) -> Self {
-        self.challenge = Challenge::Forbidden(OperatorNote(truncate(requirement, MAX_DETAIL).into()));
+        self.challenge = Challenge::Forbidden(OperatorNote(truncate(requirement, MAX_DETAIL_BYTES).into()));
         self
     }
 
@@ -256,7 +267,7 @@ impl Rejection {
     /// ASCII are omitted.
     #[must_use]
     pub fn with_realm(mut self, realm: &str) -> Self {
-        self.realm = Some(sanitize(truncate(realm, MAX_DETAIL)).into());
+        self.realm = Some(sanitize(truncate(realm, MAX_DETAIL_BYTES)).into());
         self
     }
 
@@ -299,7 +310,7 @@ impl Rejection {
         self.problem
     }
 
-    /// What is wrong with this request, in at most [`MAX_DETAIL`] bytes.
+    /// What is wrong with this request, in at most [`MAX_DETAIL_BYTES`] bytes.
     #[must_use]
     pub fn detail(&self) -> &str {
         &self.detail
@@ -396,7 +407,7 @@ impl From<CredentialError> for Rejection {
 
 impl From<VerifyError> for Rejection {
     fn from(error: VerifyError) -> Self {
-        let is_issuer_response_invalid = error.issuer_answered();
+        let is_issuer_response_invalid = error.is_invalid_response();
         let problem = match is_issuer_response_invalid {
             true => Some(problems::ISSUER_ANSWER_REFUSED),
             false => ProblemType::from_code(error.code()),

@@ -53,7 +53,7 @@ fn every_other_rejection() -> Vec<Rejection> {
         Rejection::insufficient_role(),
         Rejection::insufficient_claim(),
         Rejection::claims_too_long(),
-        Rejection::unfit_claims(),
+        Rejection::invalid_claims(),
         Rejection::not_protected(),
         Rejection::unavailable(WAIT),
         Rejection::timed_out(),
@@ -279,16 +279,16 @@ fn retry_after_is_whole_seconds_rounded_up() {
 
 #[test]
 fn long_details_and_scopes_are_truncated() {
-    let long = Rejection::bad_request(&"ü".repeat(MAX_DETAIL));
-    assert_eq!(long.detail(), "ü".repeat(MAX_DETAIL / 2));
-    let odd = Rejection::bad_request(&format!("x{}", "ü".repeat(MAX_DETAIL)));
-    assert_eq!(odd.detail().len(), MAX_DETAIL - 1, "cut between two characters");
+    let long = Rejection::bad_request(&"ü".repeat(MAX_DETAIL_BYTES));
+    assert_eq!(long.detail(), "ü".repeat(MAX_DETAIL_BYTES / 2));
+    let odd = Rejection::bad_request(&format!("x{}", "ü".repeat(MAX_DETAIL_BYTES)));
+    assert_eq!(odd.detail().len(), MAX_DETAIL_BYTES - 1, "cut between two characters");
     let scopes: Vec<String> = (0..1000).map(|n| format!("scope-{n:04}")).collect();
     let challenge = Rejection::insufficient_scope(scopes.iter().map(String::as_str))
         .challenge()
         .unwrap();
     let (_, list) = challenge.trim_end_matches('"').rsplit_once('"').unwrap();
-    assert!(list.starts_with("scope-0000 scope-0001 ") && list.len() <= MAX_SCOPES);
+    assert!(list.starts_with("scope-0000 scope-0001 ") && list.len() <= MAX_SCOPES_BYTES);
     assert!(list.split(' ').all(|scope| scope.len() == 10), "whole scopes only");
 }
 

@@ -1,7 +1,7 @@
 //! Introduces the cache gradually. Either only a share of the requests use the cache, or, in shadow mode, cached
 //! results are only compared with those of a verification that bypasses the cache.
 //!
-//! [`Guard::share`](crate::Guard::share) and [`Guard::shadow`](crate::Guard::shadow) use it.
+//! [`Guard::cache_fraction`](crate::Guard::cache_fraction) and [`Guard::shadow`](crate::Guard::shadow) use it.
 
 #[cfg(test)]
 mod tests;
@@ -9,7 +9,7 @@ mod tests;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use authmesh_core::possession::Presentation;
-use authmesh_core::{Answer, Verifier, VerifyError};
+use authmesh_core::{Verification, Verifier, VerifyError};
 
 use crate::policy::PolicyError;
 
@@ -109,16 +109,21 @@ impl Rollout {
     }
 
     /// Verifies a token with its proof of possession, if any. Shadow mode checks a DPoP proof twice, so build the
-    /// presentation with [`Presentation::within`]; otherwise the second check counts as a replay.
+    /// presentation with [`Presentation::request_proof`]; otherwise the second check counts as a replay.
     ///
     /// # Errors
     /// If the token is rejected or cannot be verified.
-    pub async fn answer(&self, verifier: &Verifier, presentation: &Presentation<'_>) -> Result<Answer, VerifyError> {
+    #[doc(alias = "answer")]
+    pub async fn verify(
+        &self,
+        verifier: &Verifier,
+        presentation: &Presentation<'_>,
+    ) -> Result<Verification, VerifyError> {
         let is_in_share = self.share.includes(self.next_request.fetch_add(1, Ordering::Relaxed));
         let counter = if is_in_share { &self.drawn } else { &self.direct };
         counter.fetch_add(1, Ordering::Relaxed);
         if is_in_share && !self.shadow {
-            return verifier.answer_presented(presentation).await;
+            return verifier.verify_with_proof(presentation).await;
         }
         let cached_result = is_in_share.then(|| verifier.try_hit_presented(presentation)).flatten();
         let direct_result = verifier.answer_directly(presentation).await;
@@ -128,7 +133,11 @@ impl Rollout {
         direct_result
     }
 
-    fn compare(&self, cached_result: &Result<Answer, VerifyError>, direct_result: &Result<Answer, VerifyError>) {
+    fn compare(
+        &self,
+        cached_result: &Result<Verification, VerifyError>,
+        direct_result: &Result<Verification, VerifyError>,
+    ) {
         self.compared.fetch_add(1, Ordering::Relaxed);
         let cached_name = result_name(cached_result);
         let direct_name = result_name(direct_result);
@@ -148,7 +157,7 @@ impl Rollout {
 }
 
 /// The result as a code for the log, without details about the caller.
-const fn result_name(answer: &Result<Answer, VerifyError>) -> &'static str {
+const fn result_name(answer: &Result<Verification, VerifyError>) -> &'static str {
     match answer {
         Ok(_) => "accepted",
         Err(error) => error.code(),

@@ -24,7 +24,7 @@ fn a_share_outside_0_and_1_is_an_error() {
 #[test]
 fn only_different_refusals_count_as_differences() {
     let rollout = Rollout::new(1.0, true).unwrap();
-    let refused = |error: VerifyError| -> Result<Answer, VerifyError> { Err(error) };
+    let refused = |error: VerifyError| -> Result<Verification, VerifyError> { Err(error) };
     rollout.compare(&refused(VerifyError::Inactive), &refused(VerifyError::Inactive));
     rollout.compare(&refused(VerifyError::Inactive), &refused(VerifyError::UnknownKey));
     let stats = rollout.stats();

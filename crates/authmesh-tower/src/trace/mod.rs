@@ -10,7 +10,7 @@ mod propagation {
     use http::HeaderMap;
 
     /// Only calls `make`. With the feature, the spans that `make` creates belong to the trace that the headers name.
-    pub fn continued<T>(_: &HeaderMap, make: impl FnOnce() -> T) -> T {
+    pub fn with_remote_parent<T>(_: &HeaderMap, make: impl FnOnce() -> T) -> T {
         make()
     }
 
@@ -19,5 +19,11 @@ mod propagation {
     }
 }
 
-pub use propagation::continued;
 pub(crate) use propagation::with_caller_trace;
+pub use propagation::with_remote_parent;
+
+/// The former name. Hidden, but stable.
+#[doc(hidden)]
+pub fn continued<T>(headers: &http::HeaderMap, make: impl FnOnce() -> T) -> T {
+    with_remote_parent(headers, make)
+}

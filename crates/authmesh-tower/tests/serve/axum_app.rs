@@ -208,7 +208,7 @@ async fn a_revocation_during_a_request_takes_effect() {
     let handler = async move |auth: Auth, request: Request| {
         assert!(request.auth().is_ok());
         mesh.revoke(Subject::new(ISSUER, "alice")).await.unwrap();
-        assert!(auth.answer().ended_now().is_some());
+        assert!(auth.verification().end_reason().is_some());
         let scope = request.extensions().get::<RequestScope>().unwrap().stats();
         assert_eq!(scope.verified, 1, "the token was not verified again");
         request.auth().unwrap_err().problem().to_owned()
@@ -353,7 +353,7 @@ async fn requirements_make_an_optional_token_mandatory() {
         .unwrap()
         .guard()
         .clone()
-        .with_demands(demands);
+        .with_requirements(demands);
     let server = Server::behind(guard.into(), get(async || "in")).await;
     assert_eq!(server.request("GET /", &[]).await.status, 401);
 }

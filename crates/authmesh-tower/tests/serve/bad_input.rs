@@ -1,6 +1,6 @@
 //! Invalid requests, end to end: they are refused with a reason, and do not affect others.
 
-use authmesh_testkit::soon;
+use authmesh_testkit::with_deadline;
 use authmesh_tower::axum::Auth;
 use authmesh_tower::{Protect as _, RoutePolicy, TokenSource};
 use axum::Router;
@@ -37,7 +37,7 @@ async fn a_panic_in_a_handler_does_not_affect_other_requests() {
         let mut stream = server.send("GET /panic", &[("authorization", &bearer)]).await;
         let mut bytes = Vec::new();
         // The connection ends without a response.
-        let _ = soon("the connection ends", stream.read_to_end(&mut bytes)).await;
+        let _ = with_deadline("the connection ends", stream.read_to_end(&mut bytes)).await;
         assert!(bytes.is_empty());
         assert_eq!(server.get("/", &token).await.body, "in");
     }
@@ -58,7 +58,7 @@ async fn a_missing_body_does_not_delay_the_response() {
             .await;
         let mut head = [0; 12];
         let read = stream.read_exact(&mut head);
-        soon("a response before the body", read).await.unwrap();
+        with_deadline("a response before the body", read).await.unwrap();
         assert_eq!(&head[9..], status.as_bytes());
     }
 }

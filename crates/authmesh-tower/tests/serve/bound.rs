@@ -207,7 +207,7 @@ async fn the_certificate_comes_from_tls_or_a_trusted_header() {
 
     // TLS takes precedence over the header.
     for (der, passes) in [(&der[..], true), (&[0x30; 90], false)] {
-        let connection = Extension(CertificateThumbprint::of_der(der));
+        let connection = Extension(CertificateThumbprint::from_der(der));
         let server = Server::start(route().layer(trusting.clone()).layer(connection)).await;
         assert_eq!(server.request("GET /", &with_header).await.status == 200, passes);
         assert_eq!(server.get("/", &token).await.status == 200, passes);

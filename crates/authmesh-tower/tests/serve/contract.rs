@@ -9,7 +9,7 @@ use std::task::{Context, Poll};
 use authmesh_core::AuthMesh;
 use authmesh_core::clock::SystemClock;
 use authmesh_core::ports::{Clock, Now};
-use authmesh_testkit::{DEADLINE, TestIssuer, soon};
+use authmesh_testkit::{DEADLINE, TestIssuer, with_deadline};
 use authmesh_tower::axum::Auth;
 use authmesh_tower::{Protect as _, RequestScope, TokenSource};
 use axum::Router;
@@ -193,12 +193,12 @@ async fn a_disconnect_during_a_key_fetch_does_not_affect_others() {
     let stays = async { server.get("/", &stays).await };
     let leave = async {
         let mut requests = open.subscribe();
-        soon("both requests have arrived", requests.wait_for(|n| *n == 2))
+        with_deadline("both requests have arrived", requests.wait_for(|n| *n == 2))
             .await
             .unwrap();
-        held.holds(1).await;
+        held.wait_for_held(1).await;
         drop(gone);
-        soon("the end of the cancelled request", requests.wait_for(|n| *n == 1))
+        with_deadline("the end of the cancelled request", requests.wait_for(|n| *n == 1))
             .await
             .unwrap();
         held.lift();
@@ -209,7 +209,7 @@ async fn a_disconnect_during_a_key_fetch_does_not_affect_others() {
     assert_eq!((reply.status, &*reply.body), (200, "stays"));
     assert_eq!(setup.issuer.requests(), 1, "both waited for one fetch");
     assert_eq!(handled.load(Ordering::Relaxed), 1);
-    soon("the end of all requests", open.subscribe().wait_for(|n| *n == 0))
+    with_deadline("the end of all requests", open.subscribe().wait_for(|n| *n == 0))
         .await
         .unwrap();
 }

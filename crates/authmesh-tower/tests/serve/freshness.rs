@@ -40,7 +40,7 @@ async fn routes_that_require_freshness_refuse_on_a_blind_node() {
     let sensitive = RoutePolicy::authenticated().sensitive();
     let strict = setup.mesh.layer().policy(sensitive).unwrap();
     let app = Router::new()
-        .route("/", get(async |auth: Auth| auth.answer().outcome.as_str()))
+        .route("/", get(async |auth: Auth| auth.verification().outcome.as_str()))
         .route("/fresh", get(async |_: Fresh| "in"))
         .route("/within", get(async |_: FreshWithin<60>| "in"))
         .route("/sensitive", get(async || "in").layer(strict));
@@ -49,7 +49,7 @@ async fn routes_that_require_freshness_refuse_on_a_blind_node() {
     for path in ["/", "/fresh", "/within", "/sensitive"] {
         assert_eq!(server.get(path, &token).await.status, 200, "{path}");
     }
-    cluster.set_up(false);
+    cluster.set_available(false);
     clock.advance(Duration::from_secs(3));
     assert_eq!(server.get("/", &token).await.body, "blind");
     for path in ["/fresh", "/within", "/sensitive"] {
@@ -62,13 +62,13 @@ async fn routes_that_require_freshness_refuse_on_a_blind_node() {
 #[tokio::test]
 async fn a_verification_that_is_too_old_is_repeated() {
     let (setup, _cluster, clock) = clustered().await;
-    let age = async |auth: Auth| auth.answer().age.as_secs().to_string();
+    let age = async |auth: Auth| auth.verification().age.as_secs().to_string();
     let hour = RoutePolicy::authenticated().max_age(Duration::from_secs(100));
     let app = Router::new()
         .route("/", get(age))
         .route(
             "/within",
-            get(async |auth: FreshWithin<60>| auth.answer().age.as_secs().to_string()),
+            get(async |auth: FreshWithin<60>| auth.verification().age.as_secs().to_string()),
         )
         .route("/policy", get(age).layer(setup.mesh.layer().policy(hour).unwrap()));
     let server = setup.serve(app).await;
@@ -92,7 +92,7 @@ async fn the_strictest_layer_applies_to_later_checks() {
     let (setup, cluster, clock) = clustered().await;
     let later = async move |request: Request| {
         assert!(request.auth().is_ok());
-        cluster.set_up(false);
+        cluster.set_available(false);
         clock.advance(Duration::from_secs(3));
         request.auth().map_or_else(
             |refused| format!("refused: {}", refused.problem()),
@@ -107,7 +107,7 @@ async fn the_strictest_layer_applies_to_later_checks() {
     let (setup, cluster, clock) = clustered().await;
     let lax = async move |request: Request| {
         assert!(request.auth().is_ok());
-        cluster.set_up(false);
+        cluster.set_available(false);
         clock.advance(Duration::from_secs(3));
         request.auth().map_or_else(
             |_| "refused".to_owned(),
@@ -161,7 +161,11 @@ async fn a_route_does_not_raise_the_maximum_age_of_its_verifier() {
         .layer()
         .policy(lax)
         .unwrap();
-    let server = Server::behind(layer, get(async |auth: Auth| auth.answer().age.as_secs().to_string())).await;
+    let server = Server::behind(
+        layer,
+        get(async |auth: Auth| auth.verification().age.as_secs().to_string()),
+    )
+    .await;
     let token = setup.token(json!({}));
     server.get("/", &token).await;
     clock.advance(Duration::from_secs(2));

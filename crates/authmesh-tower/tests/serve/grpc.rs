@@ -4,7 +4,7 @@ use std::convert::Infallible;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
-use authmesh_testkit::{TestIssuer, soon};
+use authmesh_testkit::{TestIssuer, with_deadline};
 use authmesh_tower::{AuthExt as _, AuthLayer, Protect as _, Rejection};
 use http::uri::PathAndQuery;
 use serde_json::json;
@@ -138,7 +138,7 @@ impl Client {
         let server = tokio::spawn(async move { served.await.unwrap() });
         let endpoint = Endpoint::from_shared(format!("http://{address}")).unwrap();
         Self {
-            channel: soon("the connection", endpoint.connect()).await.unwrap(),
+            channel: with_deadline("the connection", endpoint.connect()).await.unwrap(),
             server,
         }
     }
@@ -153,14 +153,14 @@ impl Client {
         let path = PathAndQuery::from_static("/test.Orders/Who");
         let mut grpc = self.ready().await;
         let call = grpc.unary(request, path, Text);
-        soon("the response", call).await.map(Response::into_inner)
+        with_deadline("the response", call).await.map(Response::into_inner)
     }
 
     async fn watch(&self, token: &str) -> Result<tonic::Streaming<String>, Status> {
         let path = PathAndQuery::from_static("/test.Orders/Watch");
         let mut grpc = self.ready().await;
         let call = grpc.server_streaming(with(token), path, Text);
-        soon("the stream", call).await.map(Response::into_inner)
+        with_deadline("the stream", call).await.map(Response::into_inner)
     }
 }
 
@@ -229,9 +229,12 @@ async fn stream_closes_when_its_token_is_revoked() {
     let client = Client::of(setup.mesh.layer()).await;
     let token = setup.token(json!({}));
     let mut stream = client.watch(&token).await.unwrap();
-    assert_eq!(soon("a message", stream.next()).await.unwrap().unwrap(), "first");
+    assert_eq!(
+        with_deadline("a message", stream.next()).await.unwrap().unwrap(),
+        "first"
+    );
     setup.revoke_alice().await;
-    let end = soon("the end", stream.next()).await.unwrap().unwrap_err();
+    let end = with_deadline("the end", stream.next()).await.unwrap().unwrap_err();
     let revoked = "the subject was revoked";
     assert_eq!((end.code(), end.message()), (Code::Unauthenticated, revoked));
     let again = client.watch(&token).await.unwrap_err();

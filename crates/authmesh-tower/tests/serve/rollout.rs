@@ -18,7 +18,7 @@ async fn cache_serves_only_its_share_of_requests() {
     let token = setup.token(json!({}));
     setup.mesh.verifier().verify(&token).await.unwrap();
     for (share, verified) in [(0.0, 20), (0.5, 10), (1.0, 0)] {
-        let layer = setup.mesh.layer().share(share).unwrap();
+        let layer = setup.mesh.layer().cache_fraction(share).unwrap();
         let server = served(&layer).await;
         let before = setup.mesh.stats().counts;
         for _ in 0..20 {
@@ -31,7 +31,7 @@ async fn cache_serves_only_its_share_of_requests() {
         assert_eq!(after.verified - before.verified, stats.direct);
         assert_eq!(after.hits - before.hits, stats.drawn);
     }
-    assert!(setup.mesh.layer().share(1.5).is_err());
+    assert!(setup.mesh.layer().cache_fraction(1.5).is_err());
 }
 
 #[tokio::test]
@@ -60,7 +60,7 @@ async fn shadow_mode_uses_the_uncached_result() {
 #[tokio::test]
 async fn shadow_mode_refuses_tokens_of_a_removed_key() {
     let setup = TestNode::new().await;
-    let layer = setup.mesh.layer().shadow().share(1.0).unwrap();
+    let layer = setup.mesh.layer().shadow().cache_fraction(1.0).unwrap();
     let server = served(&layer).await;
     let token = setup.token(json!({}));
     assert_eq!(server.get("/", &token).await.status, 200);

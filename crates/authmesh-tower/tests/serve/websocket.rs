@@ -1,6 +1,6 @@
 //! WebSockets with the token in a sub-protocol.
 
-use authmesh_testkit::soon;
+use authmesh_testkit::with_deadline;
 use authmesh_tower::axum::Auth;
 use authmesh_tower::{Protect as _, TokenSource};
 use axum::extract::ws::WebSocketUpgrade;
@@ -27,7 +27,11 @@ async fn open(server: &Server, protocols: &str) -> (String, TcpStream) {
     let mut stream = server.send("GET /", &headers).await;
     let mut head = Vec::new();
     while !head.ends_with(b"\r\n\r\n") {
-        head.push(soon("the head of the response", stream.read_u8()).await.unwrap());
+        head.push(
+            with_deadline("the head of the response", stream.read_u8())
+                .await
+                .unwrap(),
+        );
     }
     (String::from_utf8(head).unwrap().to_ascii_lowercase(), stream)
 }
@@ -39,7 +43,7 @@ async fn a_socket_closes_when_its_token_is_revoked() {
         upgrade.protocols(["feed.v1"]).on_upgrade(async move |mut socket| {
             let hello = format!("hello {}", auth.subject().unwrap());
             socket.send(hello.into()).await.unwrap();
-            let ended = auth.answer().revoked().await;
+            let ended = auth.verification().revoked().await;
             socket.send(ended.code().into()).await.unwrap();
         })
     };
@@ -50,11 +54,15 @@ async fn a_socket_closes_when_its_token_is_revoked() {
     assert!(head.starts_with("http/1.1 101 "), "{head}");
     assert!(head.contains("sec-websocket-protocol: feed.v1\r\n"), "{head}");
     let mut frame = [0; 13];
-    soon("the first frame", socket.read_exact(&mut frame)).await.unwrap();
+    with_deadline("the first frame", socket.read_exact(&mut frame))
+        .await
+        .unwrap();
     assert_eq!(&frame[2..], b"hello alice");
     setup.revoke_alice().await;
     let mut rest = Vec::new();
-    soon("the socket closes", socket.read_to_end(&mut rest)).await.unwrap();
+    with_deadline("the socket closes", socket.read_to_end(&mut rest))
+        .await
+        .unwrap();
     assert!(rest.windows(7).any(|part| part == b"revoked"), "{rest:?}");
 
     let (head, _) = open(&server, &format!("bearer, {token}, feed.v1")).await;

@@ -3,7 +3,7 @@
 use std::future::pending;
 use std::time::Duration;
 
-use authmesh::testkit::{TestIssuer, soon};
+use authmesh::testkit::{TestIssuer, with_deadline};
 use authmesh_examples::Login;
 use authmesh_examples::greeter::GreeterClient;
 use tokio_stream::StreamExt as _;
@@ -37,10 +37,10 @@ async fn grpc_calls_need_a_token_and_streams_end_with_it() {
     assert_eq!(missing.code(), Code::Unauthenticated);
 
     let mut news = client.watch(with_token("", &alice)).await.unwrap();
-    assert_eq!(soon("news", news.next()).await.unwrap().unwrap(), "news 0");
+    assert_eq!(with_deadline("news", news.next()).await.unwrap().unwrap(), "news 0");
     client.hello(with_token("sign out", &alice)).await.unwrap();
     let end = loop {
-        match soon("the end of the stream", news.next()).await.unwrap() {
+        match with_deadline("the end of the stream", news.next()).await.unwrap() {
             Ok(_) => {}
             Err(end) => break end,
         }

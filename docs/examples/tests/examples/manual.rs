@@ -11,10 +11,11 @@ use authmesh::ports::{TokenSource as Source, UpstreamError, UpstreamFault};
 use authmesh::prelude::*;
 use authmesh::redis::RedisConfig;
 use authmesh::testkit::{Op, Port, TestMesh};
-use authmesh::tokens::{New, Table};
+use authmesh::tokens::{NewToken, Table};
 use authmesh::tower::{Rejection, RequestHead, RoutePolicy, TokenSource};
 use authmesh::{
-    AuthMesh, Cache, Fault, GossipConfig, IssuerTemplate, KeyPolicy, Load, Namespace, Rules, Subject, UpstreamRules,
+    AuthMesh, Cache, CacheValue, Fault, GossipConfig, IssuerTemplate, KeyPolicy, Namespace, Rules, Subject,
+    UpstreamRules,
 };
 use authmesh_examples::Error;
 use axum::body::Body;
@@ -220,11 +221,11 @@ async fn records() -> Result<(), Error> {
         .tokens(&table, "https://auth.example.com", "orders-api")
         .start()
         .await?;
-    let tokens = table.on(&mesh).await?;
+    let tokens = table.tokens(&mesh).await?;
 
-    let key = tokens.create(New::api_key("alice").scopes(["read"])).await?; // key.value is shown once
+    let key = tokens.create(NewToken::api_key("alice").scopes(["read"])).await?; // key.value is shown once
     let verdict = mesh.verifier().verify(&key.value).await?;
-    tokens.end(key.id).await?; // rejected by every node
+    tokens.revoke(key.id).await?; // rejected by every node
     drop(verdict);
     Ok(())
 }
@@ -233,7 +234,7 @@ async fn own_data(mesh: &AuthMesh) -> Result<Json<Profile>, Error> {
     let profiles: Cache<Profile> = mesh.cache(Namespace::new("profiles").lifetime(Duration::from_secs(600)))?;
     let profile = profiles
         .get_or_load("acme/alice", || async {
-            Ok::<_, DatabaseError>(Load::new(read_profile("alice").await?).tag("tenant:acme"))
+            Ok::<_, DatabaseError>(CacheValue::new(read_profile("alice").await?).tag("tenant:acme"))
         })
         .await?;
     let written = profiles
@@ -322,7 +323,7 @@ async fn a_revoked_user_is_refused_everywhere() {
         .revoke(Subject::new(mesh.issuer().url(), "alice"))
         .await
         .unwrap();
-    mesh.refused(2, &token).await;
+    mesh.wait_until_revoked(2, &token).await;
 }
 
 #[tokio::test]

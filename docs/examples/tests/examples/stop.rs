@@ -2,7 +2,7 @@
 
 use std::future::{Future, pending};
 
-use authmesh::testkit::{TestIssuer, soon};
+use authmesh::testkit::{TestIssuer, with_deadline};
 use authmesh_examples::greeter::GreeterClient;
 use authmesh_examples::{Error, Login};
 use authmesh_test_support::client::http;
@@ -42,13 +42,17 @@ where
     let (base, serving, stopper) = serve(|listener, stop| run(login, listener, stop)).await;
     let client = async {
         let request = http().get(format!("{base}/news")).bearer_auth(token);
-        let mut news = soon("the stream", request.send()).await.unwrap();
+        let mut news = with_deadline("the stream", request.send()).await.unwrap();
         assert_eq!(news.status(), 200);
-        assert!(soon("the first news", news.chunk()).await.unwrap().is_some());
+        assert!(with_deadline("the first news", news.chunk()).await.unwrap().is_some());
         stopper.send(()).unwrap();
-        while soon("the end of the stream", news.chunk()).await.unwrap().is_some() {}
+        while with_deadline("the end of the stream", news.chunk())
+            .await
+            .unwrap()
+            .is_some()
+        {}
     };
-    let (served, ()) = soon("the service stops", async { tokio::join!(serving, client) }).await;
+    let (served, ()) = with_deadline("the service stops", async { tokio::join!(serving, client) }).await;
     served.unwrap();
 }
 
@@ -73,10 +77,10 @@ async fn tonic_stops_despite_an_open_stream() {
         let value = format!("Bearer {token}").parse().unwrap();
         request.metadata_mut().insert("authorization", value);
         let mut news = GreeterClient::new(channel).watch(request).await.unwrap();
-        assert_eq!(soon("news", news.next()).await.unwrap().unwrap(), "news 0");
+        assert_eq!(with_deadline("news", news.next()).await.unwrap().unwrap(), "news 0");
         stopper.send(()).unwrap();
-        while let Some(Ok(_)) = soon("the end of the stream", news.next()).await {}
+        while let Some(Ok(_)) = with_deadline("the end of the stream", news.next()).await {}
     };
-    let (served, ()) = soon("the service stops", async { tokio::join!(serving, client) }).await;
+    let (served, ()) = with_deadline("the service stops", async { tokio::join!(serving, client) }).await;
     served.unwrap();
 }

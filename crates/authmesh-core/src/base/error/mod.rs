@@ -115,7 +115,7 @@ pub enum VerifyError {
     #[error("the identity provider reports that the token is not active")]
     Inactive,
     /// The node needed the issuer's keys or called it about the token, but the issuer was unavailable or its response
-    /// was invalid ([`VerifyError::issuer_answered`]). The token may still be valid, so try again.
+    /// was invalid ([`VerifyError::is_invalid_response`]). The token may still be valid, so try again.
     #[error("{}", upstream::full_message(what))]
     CouldNotAsk {
         /// What happened, for the operator. If the issuer responded, it begins with a [summary](VerifyError::headline).
@@ -213,7 +213,8 @@ impl VerifyError {
 
     /// Whether the issuer sent an invalid response. Waiting does not help: fix the issuer or the configuration.
     #[must_use]
-    pub fn issuer_answered(&self) -> bool {
+    #[doc(alias = "issuer_answered")]
+    pub fn is_invalid_response(&self) -> bool {
         matches!(self, Self::CouldNotAsk { what, .. } if upstream::is_invalid_response(what))
     }
 
@@ -372,7 +373,7 @@ pub enum WriteError {
     #[error("the node is shutting down; the write has not run")]
     ShutDown,
     /// The node shut down during the write, which continues as long as the runtime does. The write's cache keys were
-    /// invalidated, and are not cached for the duration [`WriteRules::hold`](crate::WriteRules::hold).
+    /// invalidated, and are not cached for the duration [`WriteOptions::hold`](crate::WriteOptions::hold).
     #[error("the node shut down before the write ended")]
     StillRunning,
     /// The write panicked, or the runtime is shutting down. It may have taken effect; its keys were invalidated.

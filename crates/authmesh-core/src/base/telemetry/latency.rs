@@ -26,8 +26,8 @@ impl Histogram {
         }
     }
 
-    pub(crate) fn read(&self) -> Durations {
-        Durations(self.0.iter().map(|bucket| bucket.load(Ordering::Relaxed)).collect())
+    pub(crate) fn read(&self) -> LatencyHistogram {
+        LatencyHistogram(self.0.iter().map(|bucket| bucket.load(Ordering::Relaxed)).collect())
     }
 }
 
@@ -49,21 +49,23 @@ fn bucket_midpoint(bucket: usize) -> Duration {
 /// A histogram of response times since the node started. Serialized as `timed`, `p50_microseconds` and
 /// `p99_microseconds`.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize)]
-#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema), schemars(rename = "Durations"))]
 #[serde(into = "Quantiles")]
-pub struct Durations(Box<[u64]>);
+#[doc(alias = "Durations")]
+pub struct LatencyHistogram(Box<[u64]>);
 
-impl Durations {
+impl LatencyHistogram {
     /// How many token checks were timed.
     #[must_use]
-    pub fn timed(&self) -> u64 {
+    #[doc(alias = "timed")]
+    pub fn count(&self) -> u64 {
         self.0.iter().sum()
     }
 
     /// The quantile for `share`, from 0 to 1, within 13 %. Returns `None` if nothing was timed.
     #[must_use]
     pub fn quantile(&self, share: f64) -> Option<Duration> {
-        let timed = self.timed();
+        let timed = self.count();
         let rank = ((timed as f64 * share).ceil() as u64).clamp(1, timed.max(1));
         let mut cumulative = 0;
         let bucket = self.0.iter().position(|count| {
@@ -82,7 +84,7 @@ impl Durations {
     }
 }
 
-/// [`Durations`] as JSON.
+/// [`LatencyHistogram`] as JSON.
 #[derive(Serialize)]
 #[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 struct Quantiles {
@@ -94,11 +96,11 @@ struct Quantiles {
     p99_microseconds: Option<f64>,
 }
 
-impl From<Durations> for Quantiles {
-    fn from(durations: Durations) -> Self {
+impl From<LatencyHistogram> for Quantiles {
+    fn from(durations: LatencyHistogram) -> Self {
         let micros = |share| durations.quantile(share).map(|time| time.as_nanos() as f64 / 1000.0);
         Self {
-            timed: durations.timed(),
+            timed: durations.count(),
             p50_microseconds: micros(0.5),
             p99_microseconds: micros(0.99),
         }
@@ -111,9 +113,9 @@ impl From<Durations> for Quantiles {
 #[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 pub struct Latency {
     /// Checks that were served from L1 (the in-process cache). One in 64 is timed.
-    pub hits: Durations,
+    pub hits: LatencyHistogram,
     /// All other checks, including rejections.
-    pub misses: Durations,
+    pub misses: LatencyHistogram,
 }
 
 #[derive(Debug, Default)]
@@ -141,7 +143,7 @@ mod tests {
         assert_eq!(histogram.read().quantile(0.5), None);
         (1..=1000).for_each(|micros| histogram.add(Duration::from_micros(micros)));
         let earlier = histogram.read();
-        assert_eq!(earlier.timed(), 1000);
+        assert_eq!(earlier.count(), 1000);
         for (share, micros) in [(0.0, 1.0), (0.5, 500.0), (0.99, 990.0), (1.0, 1000.0)] {
             let found = earlier.quantile(share).unwrap().as_secs_f64() * 1e6;
             assert!((found / micros - 1.0).abs() < 0.13, "{share}: {found}");
@@ -149,8 +151,8 @@ mod tests {
         histogram.add(Duration::MAX);
         histogram.add(Duration::ZERO);
         let new = histogram.read().since(&earlier);
-        assert_eq!(new.timed(), 2);
+        assert_eq!(new.count(), 2);
         assert!(new.quantile(1.0).unwrap() > Duration::from_secs(60));
-        assert_eq!(histogram.read().since(&Durations::default()).timed(), 1002);
+        assert_eq!(histogram.read().since(&LatencyHistogram::default()).count(), 1002);
     }
 }

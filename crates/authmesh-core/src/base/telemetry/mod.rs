@@ -14,7 +14,7 @@ use crate::base::thread;
 
 pub use catalog::{Metric, MetricAttribute, MetricKind, metrics};
 pub(crate) use latency::Latencies;
-pub use latency::{Durations, Latency};
+pub use latency::{Latency, LatencyHistogram};
 pub(crate) use spans::{Empty, span};
 pub(crate) use timings::{Attribute, Timer, Timing, Timings, attr_value};
 

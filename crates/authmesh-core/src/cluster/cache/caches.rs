@@ -15,7 +15,7 @@ use super::warm::{self, WarmupState};
 use super::{Entry, Namespace};
 use crate::cluster::l1::{Digester, Pool, Store};
 use crate::cluster::node::{Extension, Node};
-use crate::ports::{Asked, Entropy};
+use crate::ports::{Entropy, GossipRequest};
 
 #[derive(Debug)]
 pub(crate) struct Caches {
@@ -54,7 +54,7 @@ impl Extension for Caches {
         HotEntriesRequest::matches(request)
     }
 
-    fn respond(self: Arc<Self>, node: &Arc<Node>, request: Asked) {
+    fn respond(self: Arc<Self>, node: &Arc<Node>, request: GossipRequest) {
         warm::respond(self, node, request);
     }
 

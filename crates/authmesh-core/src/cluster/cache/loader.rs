@@ -4,7 +4,7 @@ use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::Load;
+use super::CacheValue;
 use super::fill::FILL_CONFIG;
 
 /// Decides whether a value from L2, or from another caller's concurrent load, is acceptable.
@@ -30,7 +30,7 @@ pub(crate) trait Loader<V, E>: Send + 'static {
     fn admit(&mut self) -> impl Future<Output = Result<Self::Permit, E>> + Send;
 
     /// Returns the value, with its lifetime and tags.
-    fn load(self, permit: Self::Permit) -> impl Future<Output = Result<Load<V>, E>> + Send;
+    fn load(self, permit: Self::Permit) -> impl Future<Output = Result<CacheValue<V>, E>> + Send;
 }
 
 /// Wraps a closure as a loader that accepts every cached value and needs no permit.
@@ -40,7 +40,7 @@ impl<V, L, F, E, R> Loader<V, E> for ClosureLoader<L>
 where
     L: FnOnce() -> F + Send + 'static,
     F: Future<Output = Result<R, E>> + Send,
-    R: Into<Load<V>> + Send,
+    R: Into<CacheValue<V>> + Send,
 {
     type Permit = ();
 
@@ -48,7 +48,7 @@ where
         Ok(())
     }
 
-    async fn load(self, (): ()) -> Result<Load<V>, E> {
+    async fn load(self, (): ()) -> Result<CacheValue<V>, E> {
         (self.0)().await.map(Into::into)
     }
 }

@@ -42,7 +42,7 @@ use entry::Stamps;
 use loader::ClosureLoader;
 pub(crate) use loader::{Loader, ValueFilter};
 pub(crate) use summary::summarize_l2;
-pub use write::{WriteRules, Written};
+pub use write::{WriteOptions, WriteOutcome};
 
 /// After the node has been blind for this long, L1 is bypassed and the loader runs.
 const DEFAULT_MAX_BLIND_TIME: Duration = Duration::from_secs(300);
@@ -115,13 +115,14 @@ impl Namespace {
 
 /// A value for the cache, with its lifetime and tags.
 #[derive(Debug, Clone)]
-pub struct Load<V> {
+#[doc(alias = "Load")]
+pub struct CacheValue<V> {
     value: V,
     lifetime: Option<Duration>,
     tags: Vec<String>,
 }
 
-impl<V> Load<V> {
+impl<V> CacheValue<V> {
     /// A value with the namespace's lifetime and no tags.
     #[must_use]
     pub fn new(value: V) -> Self {
@@ -147,7 +148,7 @@ impl<V> Load<V> {
     }
 }
 
-impl<V> From<V> for Load<V> {
+impl<V> From<V> for CacheValue<V> {
     fn from(value: V) -> Self {
         Self::new(value)
     }
@@ -315,7 +316,7 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
     where
         L: FnOnce() -> F + Send + 'static,
         F: Future<Output = Result<R, E>> + Send,
-        R: Into<Load<V>> + Send,
+        R: Into<CacheValue<V>> + Send,
         E: Clone + Send + Sync + 'static,
     {
         match self.lookup_l1(key.as_ref()) {
@@ -329,7 +330,7 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
     ///
     /// # Errors
     /// When the value cannot be encoded, or the old one cannot be invalidated. Nothing has changed then.
-    pub async fn insert(&self, key: impl AsRef<[u8]>, value: impl Into<Load<V>>) -> Result<(), CacheError<()>> {
+    pub async fn insert(&self, key: impl AsRef<[u8]>, value: impl Into<CacheValue<V>>) -> Result<(), CacheError<()>> {
         let name = self.shared.name(key.as_ref());
         let prepared = self.shared.prepare(value.into()).map_err(CacheError::Encode)?;
         let invalidation = self
@@ -406,7 +407,7 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
     pub async fn insert_if_absent(
         &self,
         key: impl AsRef<[u8]>,
-        value: impl Into<Load<V>>,
+        value: impl Into<CacheValue<V>>,
     ) -> Result<bool, CacheError<()>> {
         let name = self.shared.name(key.as_ref());
         let prepared = self.shared.prepare(value.into()).map_err(CacheError::Encode)?;
@@ -570,7 +571,7 @@ impl CacheState {
         (entry, has_all_stamps)
     }
 
-    fn prepare<V: Serialize + Send + Sync + 'static>(&self, load: Load<V>) -> Result<PreparedValue, String> {
+    fn prepare<V: Serialize + Send + Sync + 'static>(&self, load: CacheValue<V>) -> Result<PreparedValue, String> {
         let encoded = serde_json::to_vec(&load.value).map_err(|error| error.to_string())?;
         let lifetime = load
             .lifetime

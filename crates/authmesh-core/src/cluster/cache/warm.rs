@@ -16,7 +16,7 @@ use tokio::task::JoinSet;
 
 use super::{Cache, Caches};
 use crate::cluster::node::Node;
-use crate::ports::{Asked, GossipPeer};
+use crate::ports::{GossipPeer, GossipRequest};
 
 const MAX_CONCURRENT_READS: usize = 32;
 const MAX_KEYS: usize = 100_000;
@@ -176,7 +176,7 @@ async fn request_hot_names(node: &Node, member: &GossipPeer, query: &HotEntriesR
 
 /// Serves a member's request on a blocking thread, because scanning a million entries takes about 0.1 s. Requests that
 /// arrive meanwhile are dropped, so that members cannot overload this node.
-pub(super) fn respond(caches: Arc<Caches>, node: &Arc<Node>, incoming: Asked) {
+pub(super) fn respond(caches: Arc<Caches>, node: &Arc<Node>, incoming: GossipRequest) {
     let Ok(permit) = Arc::clone(&caches.warmup.request_permits).try_acquire_owned() else {
         return;
     };

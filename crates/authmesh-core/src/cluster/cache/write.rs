@@ -4,7 +4,7 @@
 //! `docs/design/decisions/0010-a-write-holds-its-keys.md` explains this order. An old value can stay cached until it
 //! expires only if the writer dies and one of the following also happens:
 //!
-//! - The source executes the write only after the hold has expired ([`WriteRules::hold`]).
+//! - The source executes the write only after the hold has expired ([`WriteOptions::hold`]).
 //! - Redis lost the hold, and a node filled the key before the writer next renewed the hold.
 //! - A node that filled the key during the write could not reach L2, and keeps the value in its L1.
 
@@ -35,13 +35,14 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// How long a write keeps nodes from caching its keys.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct WriteRules {
+#[doc(alias = "WriteRules")]
+pub struct WriteOptions {
     hold: Duration,
     longest: Duration,
     linger: Duration,
 }
 
-impl Default for WriteRules {
+impl Default for WriteOptions {
     fn default() -> Self {
         let [hold, longest] = limits::WRITE_TIMES;
         Self {
@@ -52,7 +53,7 @@ impl Default for WriteRules {
     }
 }
 
-impl WriteRules {
+impl WriteOptions {
     /// How long the keys stay uncached if this node dies during the write. Set it above the longest time that the
     /// source may need for the write. At least 1 s. Default: 10 s.
     #[must_use]
@@ -64,7 +65,8 @@ impl WriteRules {
     /// The longest time that a write keeps its keys out of the caches. A longer write continues, but nodes may cache
     /// the keys again. Default: 60 s.
     #[must_use]
-    pub fn longest(mut self, longest: Duration) -> Self {
+    #[doc(alias = "longest")]
+    pub fn max_hold(mut self, longest: Duration) -> Self {
         self.longest = longest;
         self
     }
@@ -80,12 +82,13 @@ impl WriteRules {
 
 /// The result of a write.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Written<T> {
+#[doc(alias = "Written")]
+pub struct WriteOutcome<T> {
     /// The return value of the write. If the write failed, its error is here and is reported nowhere else.
     pub answer: T,
     /// Whether the keys stayed uncached on all nodes during the write. If not, and this node dies just after the write,
     /// other nodes can keep old values until they expire. `false` if Redis is unavailable, if the write took longer
-    /// than [`WriteRules::longest`], or if this cache does not use Redis.
+    /// than [`WriteOptions::max_hold`], or if this cache does not use Redis.
     pub held: bool,
     /// Whether every key's invalidation is committed, so that all nodes will apply it. If not, the invalidations are in
     /// effect on this node, and are committed as soon as possible.
@@ -98,9 +101,9 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
     ///
     /// The keys are invalidated, `write` runs, and the keys are invalidated again, even after an error. Meanwhile every
     /// read loads them from the source, and no node caches them. So no old value stays even if this node dies, provided
-    /// that [`WriteRules::hold`] is longer than the source takes.
+    /// that [`WriteOptions::hold`] is longer than the source takes.
     ///
-    /// If Redis is unavailable, the write runs all the same, see [`Written::held`]. Writes of the same keys run
+    /// If Redis is unavailable, the write runs all the same, see [`WriteOutcome::held`]. Writes of the same keys run
     /// concurrently; the source orders them.
     ///
     /// ```
@@ -119,14 +122,18 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
     ///
     /// # Errors
     /// [`WriteError`], which says whether `write` has run.
-    pub async fn write<K, L, F, T>(&self, keys: impl IntoIterator<Item = K>, write: L) -> Result<Written<T>, WriteError>
+    pub async fn write<K, L, F, T>(
+        &self,
+        keys: impl IntoIterator<Item = K>,
+        write: L,
+    ) -> Result<WriteOutcome<T>, WriteError>
     where
         K: AsRef<[u8]>,
         L: FnOnce() -> F + Send + 'static,
         F: Future<Output = T> + Send + 'static,
         T: Send + 'static,
     {
-        self.write_with(WriteRules::default(), keys, write).await
+        self.write_with(WriteOptions::default(), keys, write).await
     }
 
     /// [`Cache::write`] with these rules.
@@ -137,10 +144,10 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
     /// As [`Cache::write`].
     pub async fn write_with<K, L, F, T>(
         &self,
-        rules: WriteRules,
+        rules: WriteOptions,
         keys: impl IntoIterator<Item = K>,
         write: L,
-    ) -> Result<Written<T>, WriteError>
+    ) -> Result<WriteOutcome<T>, WriteError>
     where
         K: AsRef<[u8]>,
         L: FnOnce() -> F + Send + 'static,
@@ -177,7 +184,7 @@ struct SourceWriter {
     names: BTreeSet<EntryName>,
     /// Identifies this write's holds among those of concurrent writes.
     nonce: Nonce,
-    rules: WriteRules,
+    rules: WriteOptions,
     /// Lets this write invalidate its keys even after the shutdown has begun.
     guard: WriteGuard,
 }
@@ -193,7 +200,7 @@ enum HoldState {
 }
 
 impl SourceWriter {
-    async fn run<L, F, T>(self, write: L) -> Result<Written<T>, WriteError>
+    async fn run<L, F, T>(self, write: L) -> Result<WriteOutcome<T>, WriteError>
     where
         L: FnOnce() -> F + Send + 'static,
         F: Future<Output = T> + Send + 'static,
@@ -219,7 +226,7 @@ impl SourceWriter {
         if committed && !matches!(result, Err(WriteError::StillRunning)) {
             self.release_holds().await;
         }
-        result.map(|answer| Written {
+        result.map(|answer| WriteOutcome {
             answer,
             held: is_protected,
             committed,

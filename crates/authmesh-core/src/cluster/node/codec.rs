@@ -13,7 +13,7 @@ use authmesh_proto::notice::Notice;
 use authmesh_proto::revocations::element_digest;
 use authmesh_proto::statement::{Revocation, Statement};
 
-use crate::ports::{Entropy, StoredMark};
+use crate::ports::{Entropy, StoredRevocation};
 
 /// Derives scopes and entry names, and seals and opens with the current key ring.
 #[derive(Debug)]
@@ -108,10 +108,10 @@ impl Codec {
 
     /// Encrypts a revocation for a table in Redis. Redis needs some plaintext to merge revocations: the `hour` of the
     /// expiry, the `field` of the Redis hash, and the `rank` (`not_before`), of which the higher one wins.
-    pub(crate) fn seal_revocation(&self, revocation: &Revocation) -> StoredMark {
+    pub(crate) fn seal_revocation(&self, revocation: &Revocation) -> StoredRevocation {
         let field = revocation.key.field();
         let channel = revocation.key.scope.slot().channel;
-        StoredMark {
+        StoredRevocation {
             hour: revocation.expires / 3600,
             field,
             rank: revocation.not_before,
@@ -144,7 +144,7 @@ impl Codec {
     pub(crate) fn open_revocation(
         &self,
         channel: ChannelId,
-        stored: &StoredMark,
+        stored: &StoredRevocation,
     ) -> Result<Revocation, UnreadableRevocation> {
         let context = revocation_context(channel, &stored.field, stored.rank);
         let bytes = match self.sealer().open(Kind::Revocation, &context, &stored.sealed) {

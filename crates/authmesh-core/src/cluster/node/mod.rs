@@ -31,7 +31,7 @@ use authmesh_proto::crypto::Namer;
 use authmesh_proto::freshness::{InvalidationVersions, RevocationCounter};
 use authmesh_proto::ident::{ChannelId, EntryName, Epoch, Nonce, Origin, Position, ScopeId};
 use authmesh_proto::lifetimes;
-use authmesh_proto::log_reader::FollowerConfig;
+use authmesh_proto::log_reader::LogReaderConfig;
 use authmesh_proto::member::MemberStatistics;
 use authmesh_proto::node::{
     AllRules, Invalidation, NodeConfig, NodeMachine, ServingState, SharedState, StatementSource,
@@ -50,7 +50,7 @@ use crate::base::error::VerifyError;
 use crate::base::problems::Problems;
 use crate::base::reports::{CommitFailure, Reports};
 use crate::base::telemetry::{Attribute, Counters, Empty, Timer, Timing, Timings, attr_value, span};
-use crate::ports::{Asked, BoxFuture, Gossip, LeaseOutcome, PortError};
+use crate::ports::{BoxFuture, Gossip, GossipRequest, LeaseOutcome, PortError};
 
 pub(crate) use authmesh_proto::node::CommitProgress;
 pub(crate) use codec::Codec;
@@ -124,7 +124,7 @@ pub(crate) trait Extension: fmt::Debug + Send + Sync {
     fn handles(&self, request: &[u8]) -> bool;
 
     /// Responds to a member's request in its own task, so that the driver does not wait.
-    fn respond(self: Arc<Self>, node: &Arc<Node>, incoming: Asked);
+    fn respond(self: Arc<Self>, node: &Arc<Node>, incoming: GossipRequest);
 
     /// Called after a cache entry was invalidated.
     fn on_key_invalidated(&self, _name: &EntryName) {}
@@ -170,7 +170,7 @@ pub(crate) struct NodeParts {
     pub(crate) address: String,
     pub(crate) ports: Ports,
     pub(crate) codec: Codec,
-    pub(crate) log_reader: FollowerConfig,
+    pub(crate) log_reader: LogReaderConfig,
     /// The maximum number of revocations.
     pub(crate) revocation_cap: usize,
     pub(crate) max_skew: Duration,

@@ -21,7 +21,7 @@ use tokio::sync::Notify;
 use super::Node;
 use super::codec::UnreadableRevocation;
 use super::driver::call_redis;
-use crate::ports::StoredMark;
+use crate::ports::StoredRevocation;
 
 /// Twice the 16 keys that a ring can have.
 const MAX_RETIRED_KEYS: usize = 32;
@@ -131,7 +131,7 @@ impl Node {
     pub(super) fn read_revocation(
         &self,
         channel: ChannelId,
-        stored: &StoredMark,
+        stored: &StoredRevocation,
     ) -> Result<Revocation, UnreadableRevocation> {
         let opened = self.codec.open_revocation(channel, stored);
         opened.or_else(|error| match error {
@@ -142,7 +142,7 @@ impl Node {
 
     /// Reconstructs an undecryptable element from a local revocation that covers it. The element's digest, which only
     /// needs the naming key, confirms everything but the note of who revoked and why.
-    fn reconstruct_revocation(&self, channel: ChannelId, stored: &StoredMark) -> Option<Revocation> {
+    fn reconstruct_revocation(&self, channel: ChannelId, stored: &StoredRevocation) -> Option<Revocation> {
         // The revocation's key, cutoff (`rank`) and hour of expiry are not encrypted.
         let id = RevocationKey::from_field(&stored.field).filter(|id| id.scope.slot().channel == channel)?;
         let expires = stored.hour.checked_mul(3600)?;
@@ -209,7 +209,7 @@ async fn reencrypt_table(node: &Node, channel: ChannelId) -> Option<usize> {
     outdated.retain(|stored| key_of(Kind::Revocation, &stored.sealed).ok() != current_key);
     // If a lifetime guarantee cannot be read, the table is retried later. Other unreadable elements are skipped.
     let guarantee_scope = lifetimes::scope(&node.codec.namer);
-    let is_guarantee = |stored: &StoredMark| stored.field.starts_with(guarantee_scope.as_bytes());
+    let is_guarantee = |stored: &StoredRevocation| stored.field.starts_with(guarantee_scope.as_bytes());
     let needs_retry = outdated
         .iter()
         .any(|stored| is_guarantee(stored) && node.read_revocation(channel, stored).is_err());
@@ -223,7 +223,7 @@ async fn reencrypt_table(node: &Node, channel: ChannelId) -> Option<usize> {
                 .sealed;
             Some((stored, sealed))
         });
-        let elements: Vec<(StoredMark, Vec<u8>)> = elements.collect();
+        let elements: Vec<(StoredRevocation, Vec<u8>)> = elements.collect();
         if !elements.is_empty() {
             count += elements.len();
             call_redis(node, "reseal", node.ports.log.reseal(channel, elements)).await?;

@@ -10,7 +10,7 @@ use std::time::Duration;
 use authmesh_proto::crypto::KeyRing;
 use authmesh_proto::gossip::GossipConfig;
 use authmesh_proto::keys::KeyPolicy;
-use authmesh_proto::log_reader::FollowerConfig;
+use authmesh_proto::log_reader::LogReaderConfig;
 use authmesh_proto::node::RevocationSummary;
 
 use crate::base::error::BuildError;
@@ -57,7 +57,7 @@ pub struct Builder {
     logouts: BTreeMap<String, LogoutRules>,
     logout_keys: BTreeMap<String, (Arc<dyn KeySource>, KeyPolicy)>,
     policy: Policy,
-    log_reader: FollowerConfig,
+    log_reader: LogReaderConfig,
     verdict_bytes: u64,
     entry_bytes: u64,
     cache_memory: Option<CacheMemory>,
@@ -117,7 +117,7 @@ impl Builder {
             logouts: BTreeMap::new(),
             logout_keys: BTreeMap::new(),
             policy: Policy::default(),
-            log_reader: FollowerConfig::default(),
+            log_reader: LogReaderConfig::default(),
             verdict_bytes: 64 << 20,
             entry_bytes: 64 << 20,
             cache_memory: None,
@@ -230,11 +230,12 @@ impl Builder {
     /// Joins a cluster through one adapter, such as Redis, for the revocation log, pub/sub, L2 and the member list.
     /// Default: none; the node is a local cache, and revocations stay on it.
     pub fn join<A: Log + Bus + Store + Members + 'static>(self, adapter: Arc<A>) -> Self {
-        self.join_through(adapter.clone(), adapter.clone(), adapter.clone(), adapter)
+        self.join_with_adapters(adapter.clone(), adapter.clone(), adapter.clone(), adapter)
     }
 
     /// Like [`Builder::join`], with a separate adapter for each trait, for instance to inject faults.
-    pub fn join_through(
+    #[doc(alias = "join_through")]
+    pub fn join_with_adapters(
         mut self,
         log: Arc<dyn Log>,
         bus: Arc<dyn Bus>,
@@ -282,8 +283,8 @@ impl Builder {
     /// the key source for an exact `iss`. It must not block or do I/O.
     ///
     /// A node learns such an issuer from the first token that names it and whose claims pass the rules. Until one of
-    /// its tokens is verified, its JWKS fetches are limited by [`IssuerTemplate::first_fetches`]. If the node cannot
-    /// learn the issuer now, it returns [`VerifyError::CouldNotAsk`](crate::VerifyError::CouldNotAsk).
+    /// its tokens is verified, its JWKS fetches are limited by [`IssuerTemplate::first_fetch_limit`]. If the node
+    /// cannot learn the issuer now, it returns [`VerifyError::CouldNotAsk`](crate::VerifyError::CouldNotAsk).
     ///
     /// Policies and [`Builder::logout`] refer to a template by its pattern. An individually configured issuer takes
     /// precedence over a template. Default: none. See `docs/rust/configure.md`.
@@ -340,8 +341,9 @@ impl Builder {
         self
     }
 
-    /// Timing settings for reading the revocation log. Default: [`FollowerConfig::default`].
-    pub fn follower(mut self, log_reader: FollowerConfig) -> Self {
+    /// Timing settings for reading the revocation log. Default: [`LogReaderConfig::default`].
+    #[doc(alias = "follower")]
+    pub fn log_reader(mut self, log_reader: LogReaderConfig) -> Self {
         self.log_reader = log_reader;
         self
     }
@@ -369,7 +371,8 @@ impl Builder {
 
     /// The node creates no more revocations once the cluster has this many, except those of clients, signing keys and
     /// issuers. Default: 1,000,000.
-    pub fn mark_cap(mut self, cap: usize) -> Self {
+    #[doc(alias = "mark_cap")]
+    pub fn max_revocations(mut self, cap: usize) -> Self {
         self.max_revocations = cap;
         self
     }

@@ -94,7 +94,7 @@ impl Builder {
             let entry_pool = Arc::clone(&entry_pool);
             // Without Redis, L2 is in this process. It only has to keep the values that a full L1 rejects. Its limit
             // is a quarter of L1's current limit, so it shrinks with L1 when the container is low on memory.
-            let local = memory::Cluster::of_one_node(Arc::clone(&self.clock), move || entry_pool.limit() / 4);
+            let local = memory::Cluster::single_node(Arc::clone(&self.clock), move || entry_pool.limit() / 4);
             let local = Arc::new(local);
             // The same adapter serves as the log, pub/sub, L2 and the member list.
             (local.clone() as _, local.clone() as _, local.clone() as _, local as _)

@@ -43,13 +43,13 @@ impl AuthMesh {
         let issuer = shared.issuer(issuer).ok_or(VerifyError::WrongIssuer)?;
         let mut keys = issuer.use_keys(&shared.node).await?;
         // `names` tests whether the JWKS has the `kid`, and `named` returns the keys with it.
-        if !keys.jwks.names(kid) {
+        if !keys.jwks.contains_kid(kid) {
             let may_query_owners = true;
             keys = issuer
-                .await_key(&shared.node, kid, may_query_owners, |jwks| jwks.names(kid))
+                .await_key(&shared.node, kid, may_query_owners, |jwks| jwks.contains_kid(kid))
                 .await?;
         }
-        keys.jwks.named(kid).first().cloned().ok_or(VerifyError::UnknownKey)
+        keys.jwks.by_kid(kid).first().cloned().ok_or(VerifyError::UnknownKey)
     }
 
     /// Derives an OAuth client's secret from the node's key ring. See [`client_secret`](crate::keyring::client_secret).

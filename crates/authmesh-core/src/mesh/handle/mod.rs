@@ -20,16 +20,16 @@ use crate::base::limits;
 use crate::base::reports::Topic;
 use crate::cluster::cache::{self, Cache, Namespace};
 use crate::cluster::node::{COMMIT_WAIT, Member, Node};
-use crate::mesh::cleanup::{Cleaned, clean};
-use crate::mesh::observer::{Observation, ObserveError, Observer, Report};
+use crate::mesh::cleanup::{CleanupCounts, clean};
+use crate::mesh::observer::{ConsistencyReport, ObserveError, ObserveOptions, Observer};
 use crate::ports::PortError;
 use crate::revoke::follow::{ControlScopes, Fanout, Follower, OnDemand, SignOutScopes};
 use crate::revoke::logout::{LogoutError, LogoutRules};
 use crate::revoke::revoker::{
-    BulkRevocation, MarkInfo, MarkPage, MarkQuery, Receipt, Revocation, RevocationBatch, RevocationOrder, Revoker,
-    Target,
+    BulkRevocation, PendingRevocation, Receipt, RevocationBatch, RevocationInfo, RevocationPage, RevocationQuery,
+    RevocationRequest, Revoker, Target,
 };
-use crate::verify::claims::Doubt;
+use crate::verify::claims::RevocationWarning;
 use crate::verify::policy::{ClaimNames, Policy};
 use crate::verify::verifier::{AgeLimit, Verifier, VerifierState};
 
@@ -129,8 +129,8 @@ impl AuthMesh {
     ///     .await?;
     /// # let _ = receipt; Ok(()) }
     /// ```
-    pub fn revoke(&self, target: impl Into<Target>) -> Revocation<'_> {
-        Revocation::new(&self.0.revoker, RevocationOrder::new(target))
+    pub fn revoke(&self, target: impl Into<Target>) -> PendingRevocation<'_> {
+        PendingRevocation::new(&self.0.revoker, RevocationRequest::new(target))
     }
 
     /// Revokes several targets, at most 1,000: all or none. Returns the receipts in the same order.
@@ -138,20 +138,20 @@ impl AuthMesh {
     /// ```
     /// # use authmesh_core as authmesh;
     /// # async fn doc(mesh: authmesh::AuthMesh) -> Result<(), authmesh::BatchError> {
-    /// use authmesh::{RevocationOrder, Subject};
+    /// use authmesh::{RevocationRequest, Subject};
     ///
     /// let issuer = "https://login.example.com";
     /// let receipts = mesh
     ///     .revoke_all([
-    ///         RevocationOrder::new(Subject::new(issuer, "alice")),
-    ///         RevocationOrder::new(Subject::new(issuer, "bob")).except_session("the present one"),
+    ///         RevocationRequest::new(Subject::new(issuer, "alice")),
+    ///         RevocationRequest::new(Subject::new(issuer, "bob")).except_session("the present one"),
     ///     ])
     ///     .why("password database leaked")
     ///     .await?;
     /// assert_eq!(receipts.len(), 2);
     /// # Ok(()) }
     /// ```
-    pub fn revoke_all<T: Into<RevocationOrder>>(&self, orders: impl IntoIterator<Item = T>) -> RevocationBatch<'_> {
+    pub fn revoke_all<T: Into<RevocationRequest>>(&self, orders: impl IntoIterator<Item = T>) -> RevocationBatch<'_> {
         // One more than the limit, so that a larger batch is rejected.
         let orders = orders.into_iter().take(limits::BATCH + 1);
         RevocationBatch::new(&self.0.revoker, orders.map(Into::into).collect())
@@ -175,7 +175,7 @@ impl AuthMesh {
     /// ```
     pub fn revoke_bulk<T, I>(&self, orders: I) -> BulkRevocation<'_, I::IntoIter>
     where
-        T: Into<RevocationOrder>,
+        T: Into<RevocationRequest>,
         I: IntoIterator<Item = T>,
     {
         BulkRevocation::new(&self.0.revoker, orders.into_iter())
@@ -185,7 +185,8 @@ impl AuthMesh {
     /// since its start. For example, revoking an e-mail address has no effect if `sub` is a UUID. `None` means no
     /// warning. The result is only advice: it never prevents a revocation.
     #[must_use]
-    pub fn doubt(&self, target: &Target) -> Option<Doubt> {
+    #[doc(alias = "doubt")]
+    pub fn revocation_warning(&self, target: &Target) -> Option<RevocationWarning> {
         target.doubt(&self.0.revoker)
     }
 
@@ -244,13 +245,15 @@ impl AuthMesh {
     /// A page of the revocations in effect. A revocation that exists from the first page to the last appears on exactly
     /// one page.
     #[must_use]
-    pub fn marks(&self, query: MarkQuery) -> MarkPage {
+    #[doc(alias = "marks")]
+    pub fn revocations(&self, query: RevocationQuery) -> RevocationPage {
         self.0.revoker.revocations(query)
     }
 
     /// The newest active revocations, newest first. At most 1,000.
     #[must_use]
-    pub fn newest_marks(&self, limit: usize) -> Vec<MarkInfo> {
+    #[doc(alias = "newest_marks")]
+    pub fn newest_revocations(&self, limit: usize) -> Vec<RevocationInfo> {
         self.0.revoker.newest(limit)
     }
 
@@ -259,7 +262,8 @@ impl AuthMesh {
     ///
     /// # Errors
     /// When the issuer is unknown, or a value or token is invalid.
-    pub async fn explain_marks(&self, target: impl Into<Target>) -> Result<Vec<MarkInfo>, RevokeError> {
+    #[doc(alias = "explain_marks")]
+    pub async fn revocations_for(&self, target: impl Into<Target>) -> Result<Vec<RevocationInfo>, RevokeError> {
         self.0.revoker.revocations_against(target.into()).await
     }
 
@@ -351,7 +355,7 @@ impl AuthMesh {
     /// Finds the scopes of an order, so that a follower can get its revocations ahead of the stream. Call this before
     /// the order is executed, which can make a token unknown. For authmesh's own crates.
     #[doc(hidden)]
-    pub async fn sign_out_scopes(&self, order: &RevocationOrder) -> Result<SignOutScopes, RevokeError> {
+    pub async fn sign_out_scopes(&self, order: &RevocationRequest) -> Result<SignOutScopes, RevokeError> {
         Ok(SignOutScopes {
             scopes: self.0.revoker.scopes_of(order).await?,
             node: Arc::clone(self.0.revoker.node()),
@@ -366,7 +370,7 @@ impl AuthMesh {
     /// Cancel safety: it changes nothing.
     ///
     /// # Errors
-    /// As [`AuthMesh::explain_marks`], and [`RevokeError::ShutDown`] if the runtime is shutting down.
+    /// As [`AuthMesh::revocations_for`], and [`RevokeError::ShutDown`] if the runtime is shutting down.
     pub async fn preview(&self, target: impl Into<Target>) -> Result<u64, RevokeError> {
         self.0.revoker.preview(target.into()).await
     }
@@ -406,7 +410,7 @@ impl AuthMesh {
     }
 
     /// Removes expired verdicts and entries from this node's L1. The node also does this every minute.
-    pub async fn cleanup(&self) -> Cleaned {
+    pub async fn cleanup(&self) -> CleanupCounts {
         let remove_invalidated = false;
         clean(&self.0.shared, remove_invalidated).await
     }
@@ -547,7 +551,8 @@ impl AuthMesh {
     /// Whether a restart of this node loses its revocations: it has no Redis, no gossip and no
     /// [`snapshot`](crate::Builder::snapshot) that it can write.
     #[must_use]
-    pub fn forgets_at_restart(&self) -> bool {
+    #[doc(alias = "forgets_at_restart")]
+    pub fn loses_revocations_on_restart(&self) -> bool {
         let node = self.node();
         let has_redis = node.ports.has_log;
         !has_redis && node.gossip().is_none() && !node.on_disk.load(Ordering::Relaxed)
@@ -556,7 +561,8 @@ impl AuthMesh {
     /// Whether all members of the cluster support this kind of statement. In a rolling upgrade, a new
     /// kind is used after the last node of the old version has gone.
     #[must_use]
-    pub fn may_send(&self, kind: u16) -> bool {
+    #[doc(alias = "may_send")]
+    pub fn cluster_supports(&self, kind: u16) -> bool {
         self.node().may_send(kind)
     }
 
@@ -597,17 +603,18 @@ impl AuthMesh {
         self.0.shared.claim_names(issuer)
     }
 
-    /// Checks a sample of this node's L1 against its revocations, Redis and other members. See [`Report`] for what this
-    /// proves.
+    /// Checks a sample of this node's L1 against its revocations, Redis and other members. See [`ConsistencyReport`]
+    /// for what this proves.
     ///
-    /// Each call runs one round of checks. If the round finds differences, it waits up to about `Observation::settle`
-    /// for them to disappear. It scans all of L1 on its own thread, about 0.1 s for a million entries.
+    /// Each call runs one round of checks. If the round finds differences, it waits up to about
+    /// `ObserveOptions::settle` for them to disappear. It scans all of L1 on its own thread, about 0.1 s for a million
+    /// entries.
     ///
     /// Cancel safety: the round continues, and its findings are counted and logged.
     ///
     /// # Errors
     /// [`ObserveError::Busy`] while another round of this node runs, and [`ObserveError::ShutDown`].
-    pub async fn observe(&self, observation: Observation) -> Result<Report, ObserveError> {
+    pub async fn observe(&self, observation: ObserveOptions) -> Result<ConsistencyReport, ObserveError> {
         self.0.observer.observe(observation).await
     }
 
@@ -620,9 +627,9 @@ impl AuthMesh {
         node.reports.admits(node.monotonic_now(), topic, reason, each_minute)
     }
 
-    /// Begins the shutdown: [`Answer::revoked`](crate::Answer::revoked) resolves with
-    /// [`Ended::ShutDown`](crate::Ended::ShutDown), so that open streams and sockets close. The node continues to
-    /// answer requests until [`AuthMesh::shutdown`].
+    /// Begins the shutdown: [`Verification::revoked`](crate::Verification::revoked) resolves with
+    /// [`EndReason::ShutDown`](crate::EndReason::ShutDown), so that open streams and sockets close. The node continues
+    /// to answer requests until [`AuthMesh::shutdown`].
     ///
     /// Call it when the process has to stop, before the server waits for its open connections. Otherwise the server
     /// waits for a stream that never ends.
@@ -632,7 +639,7 @@ impl AuthMesh {
 
     /// Resolves when the time `after` has passed since [`AuthMesh::begin_shutdown`]. Limits the time that a server
     /// waits for open connections: a client that does not read, or a handler that ignores
-    /// [`Answer::revoked`](crate::Answer::revoked), could block it forever.
+    /// [`Verification::revoked`](crate::Verification::revoked), could block it forever.
     ///
     /// Cancel safety: it can be called again.
     pub async fn shutdown_overdue(&self, after: Duration) {

@@ -64,7 +64,7 @@ pub struct Stats {
     pub marks: usize,
     /// The number of revocations at which the node stops creating new ones.
     ///
-    /// See [`Builder::mark_cap`](crate::Builder::mark_cap).
+    /// See [`Builder::max_revocations`](crate::Builder::max_revocations).
     pub mark_cap: usize,
     /// When the last revocation by a claim or by two values expires. Until then, nodes whose version does not support
     /// such revocations cannot become ready. `None` if there is no such revocation.
@@ -145,7 +145,8 @@ pub struct Validations {
 impl Validations {
     /// The share of accepted tokens, from 0 to 1.
     #[must_use]
-    pub fn share(&self) -> Option<f64> {
+    #[doc(alias = "share")]
+    pub fn success_rate(&self) -> Option<f64> {
         (self.total > 0).then(|| self.successful as f64 / self.total as f64)
     }
 }
@@ -167,7 +168,7 @@ impl From<Validations> for ValidationsWithShare {
         Self {
             total: validations.total,
             successful: validations.successful,
-            share: validations.share(),
+            share: validations.success_rate(),
         }
     }
 }

@@ -7,7 +7,7 @@ use authmesh_proto::ident::EntryName;
 use authmesh_proto::observe::ValueSummary;
 use tokio::task::JoinSet;
 
-use super::report::{Checked, Explained, Inconsistency, LastingDifference};
+use super::report::{ComparisonCounts, Inconsistency, InconsistencyDetail, LastingDifference};
 use super::round::MAX_TRACKED;
 use crate::cluster::cache::{self, Entry};
 use crate::cluster::node::Node;
@@ -53,7 +53,7 @@ pub(super) fn seconds_different(node: &Node, entry: &Entry, other_value: &ValueS
 pub(super) async fn compare(
     shared: &Arc<VerifierState>,
     sample: &[(EntryName, Arc<Entry>)],
-    checked: &mut Checked,
+    checked: &mut ComparisonCounts,
 ) -> Vec<L2Mismatch> {
     let served = sample.iter().filter(|(_, entry)| is_served(&shared.node, entry));
     let comparisons = compare_entries(shared, served.map(|(name, entry)| (*name, Arc::clone(entry))).collect()).await;
@@ -127,7 +127,7 @@ impl L2Mismatch {
         let ago = |filled_at| wall.saturating_sub(filled_at);
         LastingDifference {
             kind: Inconsistency::Level2,
-            explained: Explained {
+            explained: InconsistencyDetail {
                 what: format!(
                     "L1 serves a value loaded {} s ago, but L2 has a different valid value loaded {} s ago",
                     ago(self.entry.summary.filled_at),

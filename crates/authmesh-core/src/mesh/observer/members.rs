@@ -14,7 +14,7 @@ use authmesh_proto::observe::{
 use authmesh_proto::time::Unix;
 
 use super::l2::{is_served, is_still_served, seconds_different};
-use super::report::{Checked, Explained, Inconsistency, LastingDifference};
+use super::report::{ComparisonCounts, Inconsistency, InconsistencyDetail, LastingDifference};
 use super::responder::{BucketEntry, elements};
 use super::round::MAX_TRACKED;
 use crate::base::random::reservoir;
@@ -51,7 +51,7 @@ pub(super) async fn compare(
     shared: &VerifierState,
     sample: &[(EntryName, Arc<Entry>)],
     member_count: usize,
-    checked: &mut Checked,
+    checked: &mut ComparisonCounts,
     failure_count: &mut u64,
 ) -> Vec<MemberMismatch> {
     let mut mismatches = Vec::new();
@@ -73,7 +73,7 @@ async fn compare_member(
     shared: &VerifierState,
     member: &GossipPeer,
     sample: &[(EntryName, Arc<Entry>)],
-    checked: &mut Checked,
+    checked: &mut ComparisonCounts,
 ) -> Option<Vec<Difference>> {
     let node = &shared.node;
     // Only entries that this node would return to a caller.
@@ -253,7 +253,7 @@ impl MemberMismatch {
         };
         LastingDifference {
             kind,
-            explained: Explained {
+            explained: InconsistencyDetail {
                 what,
                 name,
                 channel: channel.number(),

@@ -2,7 +2,7 @@
 //!
 //! A round compares a random sample of L1 with the node's revocations, L2 and other members. It also compares the
 //! revocations with Redis and other members. Differences are normal while an update propagates, so they only count if
-//! they last for `Observation::settle`. The observer repairs nothing. Its reports identify entries only by keyed
+//! they last for `ObserveOptions::settle`. The observer repairs nothing. Its reports identify entries only by keyed
 //! hashes.
 
 mod l2;
@@ -25,13 +25,14 @@ use tokio::sync::Semaphore;
 use crate::cluster::node::Node;
 use crate::verify::verifier::VerifierState;
 
-pub use report::{Checked, Explained, Findings, Inconsistency, ObserveError, Report};
+pub use report::{ComparisonCounts, ConsistencyReport, Findings, Inconsistency, InconsistencyDetail, ObserveError};
 pub(crate) use responder::ObserverResponder;
 
 /// Settings for one round of consistency checks.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
-pub struct Observation {
+#[doc(alias = "Observation")]
+pub struct ObserveOptions {
     /// How many verdicts to sample, and how many entries of your own cached data. At most 1,000. Default: 100.
     pub sample: usize,
     /// How many members to ask. At most 16. Default: 3.
@@ -43,7 +44,7 @@ pub struct Observation {
     pub settle: Duration,
 }
 
-impl Default for Observation {
+impl Default for ObserveOptions {
     fn default() -> Self {
         Self {
             sample: 100,
@@ -54,7 +55,7 @@ impl Default for Observation {
     }
 }
 
-impl Observation {
+impl ObserveOptions {
     /// Sets the size of the sample.
     #[must_use]
     pub fn sample(mut self, sample: usize) -> Self {
@@ -116,7 +117,10 @@ impl Observer {
         })
     }
 
-    pub(crate) async fn observe(self: &Arc<Self>, observation: Observation) -> Result<Report, ObserveError> {
+    pub(crate) async fn observe(
+        self: &Arc<Self>,
+        observation: ObserveOptions,
+    ) -> Result<ConsistencyReport, ObserveError> {
         let Ok(permit) = Arc::clone(&self.rounds).try_acquire_owned() else {
             return Err(ObserveError::Busy);
         };
@@ -147,7 +151,7 @@ impl Observer {
                 () = tokio::time::sleep(interval.mul_f64(0.75) + jitter) => {}
             }
             // Ignores `Busy`, which means that an operator has started a round.
-            let _ = self.observe(Observation::default()).await;
+            let _ = self.observe(ObserveOptions::default()).await;
         }
     }
 

@@ -55,8 +55,9 @@ impl fmt::Display for Inconsistency {
 /// consistent.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
-#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
-pub struct Report {
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema), schemars(rename = "Report"))]
+#[doc(alias = "Report")]
+pub struct ConsistencyReport {
     /// The node that ran the round.
     pub node: String,
     /// When the round began, by the wall clock.
@@ -69,7 +70,7 @@ pub struct Report {
     /// Whether the node was coherent. A blind node only compares its L1 with its own revocations.
     pub coherent: bool,
     /// The number of items that were compared.
-    pub checked: Checked,
+    pub checked: ComparisonCounts,
     /// Number of differences that disappeared in time, because an invalidation or a value was still in transit.
     pub in_flight: u64,
     /// Number of comparisons that failed because Redis or a member was unavailable, or because the member was blind.
@@ -86,7 +87,8 @@ pub struct Report {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize)]
 #[non_exhaustive]
 #[cfg_attr(feature = "schemars", derive(schemars::JsonSchema), schemars(inline))]
-pub struct Checked {
+#[doc(alias = "Checked")]
+pub struct ComparisonCounts {
     /// Verdicts in L1 that were checked against the revocations.
     pub verdicts: u64,
     /// Valid generic cache entries that were sampled from L1.
@@ -113,7 +115,7 @@ pub struct Findings {
     /// Age of the oldest inconsistency, in seconds.
     pub oldest_seconds: u64,
     /// The first inconsistency of this kind.
-    pub first: Explained,
+    pub first: InconsistencyDetail,
 }
 
 /// A human-readable description of an inconsistency. It contains only keyed hashes, so it reveals no token, user or
@@ -121,7 +123,8 @@ pub struct Findings {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
 #[cfg_attr(feature = "schemars", derive(schemars::JsonSchema), schemars(inline))]
-pub struct Explained {
+#[doc(alias = "Explained")]
+pub struct InconsistencyDetail {
     /// What is wrong.
     pub what: String,
     /// The keyed hash of the entry, scope or revocation, in hexadecimal.
@@ -150,7 +153,7 @@ pub enum ObserveError {
 #[derive(Debug, Clone)]
 pub(super) struct LastingDifference {
     pub(super) kind: Inconsistency,
-    pub(super) explained: Explained,
+    pub(super) explained: InconsistencyDetail,
 }
 
 pub(super) fn by_kind(findings: &[LastingDifference]) -> Vec<Findings> {

@@ -13,7 +13,7 @@ use tokio::sync::Semaphore;
 use super::l2::is_served;
 use crate::cluster::cache::Caches;
 use crate::cluster::node::{Extension, Node};
-use crate::ports::Asked;
+use crate::ports::GossipRequest;
 
 #[derive(Debug)]
 pub(crate) struct ObserverResponder {
@@ -36,7 +36,7 @@ impl Extension for ObserverResponder {
         CheckRequest::matches(request)
     }
 
-    fn respond(self: Arc<Self>, node: &Arc<Node>, incoming: Asked) {
+    fn respond(self: Arc<Self>, node: &Arc<Node>, incoming: GossipRequest) {
         let Ok(permit) = Arc::clone(&self.permits).try_acquire_owned() else {
             return;
         };

@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering;
 use authmesh_proto::crypto::ScopeKind;
 use authmesh_proto::revocations::RevocationMatch;
 
-use super::report::{Checked, Explained, Inconsistency, LastingDifference};
+use super::report::{ComparisonCounts, Inconsistency, InconsistencyDetail, LastingDifference};
 use crate::cluster::l1::Row as _;
 use crate::cluster::node::Node;
 use crate::verify::verifier::{VerdictEntry, VerifierState};
@@ -20,7 +20,11 @@ pub(super) struct MissedRevocation {
 }
 
 /// Returns the verdicts of `sample` that L1 would serve despite a revocation. `checked` counts the comparisons.
-pub(super) fn compare(node: &Node, sample: &[Arc<VerdictEntry>], checked: &mut Checked) -> Vec<MissedRevocation> {
+pub(super) fn compare(
+    node: &Node,
+    sample: &[Arc<VerdictEntry>],
+    checked: &mut ComparisonCounts,
+) -> Vec<MissedRevocation> {
     let mut mismatches = Vec::new();
     for entry in sample {
         if !is_served_unchecked(node, entry) {
@@ -66,7 +70,7 @@ impl MissedRevocation {
         let scope = revoked_scope.or(token_scope).map(|(_, scope)| scope);
         LastingDifference {
             kind: Inconsistency::Marks,
-            explained: Explained {
+            explained: InconsistencyDetail {
                 what: format!(
                     "L1 would serve a verdict although a revocation on this node ({}) covers it",
                     self.revocation.kind

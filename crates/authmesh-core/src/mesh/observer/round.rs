@@ -1,5 +1,5 @@
 //! One round of consistency checks: compares this node's L1 and revocations with each other, with Redis and with other
-//! nodes. A difference may be an update in flight, so it counts only if it lasts for `Observation::settle`.
+//! nodes. A difference may be an update in flight, so it counts only if it lasts for `ObserveOptions::settle`.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::report::{Checked, Inconsistency, LastingDifference, Report, by_kind, millis};
-use super::{Observation, Observer, l2, members, revocations, sample, table};
+use super::report::{ComparisonCounts, ConsistencyReport, Inconsistency, LastingDifference, by_kind, millis};
+use super::{ObserveOptions, Observer, l2, members, revocations, sample, table};
 use crate::cluster::node::Node;
 use crate::verify::verifier::VerifierState;
 
@@ -83,14 +83,14 @@ impl Mismatches {
 
 impl Observer {
     /// Runs one round. `observation` says how much to sample, and sets the settle time.
-    pub(super) async fn round(&self, observation: Observation) -> Report {
+    pub(super) async fn round(&self, observation: ObserveOptions) -> ConsistencyReport {
         let shared = &self.shared;
         let node = &self.shared.node;
         let started_at = node.now();
         let stopwatch = Instant::now();
         let coherent = node.coherence_at(started_at.boot).is_coherent();
         let sample = sample::take(shared, observation.sample).await;
-        let mut checked = Checked::default();
+        let mut checked = ComparisonCounts::default();
         let mut failure_count = 0;
         let mut mismatches = Mismatches {
             in_l1: revocations::compare(node, &sample.verdicts, &mut checked),
@@ -118,7 +118,7 @@ impl Observer {
         let in_flight = (initial_count - findings.len()) as u64;
         node.counters.observations.add();
         (0..in_flight).for_each(|_| node.counters.observed_in_flight.add());
-        Report {
+        ConsistencyReport {
             node: node.name.clone(),
             at: started_at.wall,
             took_ms: millis(stopwatch.elapsed()),

@@ -9,7 +9,7 @@ use authmesh_proto::observe::MissingAt;
 use authmesh_proto::statement::{Revocation, RevocationKey};
 use authmesh_proto::time::Unix;
 
-use super::report::{Checked, Explained, Inconsistency, LastingDifference};
+use super::report::{ComparisonCounts, Inconsistency, InconsistencyDetail, LastingDifference};
 use super::round::MAX_TRACKED;
 use crate::base::random::reservoir;
 use crate::cluster::node::{Node, compare_table};
@@ -36,7 +36,7 @@ pub(super) struct TableMismatch {
 pub(super) async fn compare(
     node: &Arc<Node>,
     sample_size: usize,
-    checked: &mut Checked,
+    checked: &mut ComparisonCounts,
     failure_count: &mut u64,
 ) -> Vec<TableMismatch> {
     // A cluster that uses only gossip has no table in Redis. A standalone node has one in memory.
@@ -128,7 +128,7 @@ impl TableMismatch {
         };
         LastingDifference {
             kind: Inconsistency::Table,
-            explained: Explained {
+            explained: InconsistencyDetail {
                 what: what.into(),
                 name,
                 channel: self.channel.number(),

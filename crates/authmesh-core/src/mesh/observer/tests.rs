@@ -10,13 +10,13 @@ use authmesh_proto::statement::{Note, Revocation, RevocationKey};
 use authmesh_testkit::{ISSUER, TestClock, TestIssuer, eventually};
 use tokio::sync::oneshot;
 
-use super::{Inconsistency, LoggedKinds, Observation, ObserveError, ObserverResponder, Report};
+use super::{ConsistencyReport, Inconsistency, LoggedKinds, ObserveError, ObserveOptions, ObserverResponder};
 use crate::Namespace;
 use crate::base::random::reservoir;
 use crate::cluster::node::{Extension as _, Node};
 use crate::memory::{Cluster, Hub, Limits};
 use crate::mesh::handle::AuthMesh;
-use crate::ports::{Asked, Clock, Gossip, GossipPeer, MAX_LARGE};
+use crate::ports::{Clock, Gossip, GossipPeer, GossipRequest, MAX_PULL_BYTES};
 use crate::verify::policy::Rules;
 
 const START: u64 = 1_800_000_000;
@@ -93,20 +93,20 @@ async fn load(mesh: &AuthMesh, key: &str, value: &str) {
 }
 
 /// A complete comparison.
-fn full_observation() -> Observation {
-    Observation::default().sample(1000).peers(16).channels(64)
+fn full_observation() -> ObserveOptions {
+    ObserveOptions::default().sample(1000).peers(16).channels(64)
 }
 
-async fn observe(mesh: &AuthMesh) -> Report {
+async fn observe(mesh: &AuthMesh) -> ConsistencyReport {
     mesh.observe(full_observation()).await.unwrap()
 }
 
-fn is_consistent(report: &Report) -> bool {
+fn is_consistent(report: &ConsistencyReport) -> bool {
     report.inconsistent == 0 && report.found.is_empty() && report.oldest_seconds.is_none()
 }
 
 /// Exactly one inconsistency, of this kind.
-fn only_finding(report: &Report, kind: Inconsistency) -> super::Explained {
+fn only_finding(report: &ConsistencyReport, kind: Inconsistency) -> super::InconsistencyDetail {
     let [found] = &*report.found else {
         panic!("{report:#?}");
     };
@@ -164,17 +164,17 @@ async fn a_served_verdict_that_is_revoked_is_found() {
 }
 
 /// A request as a member sends it, and the receiver of the response.
-fn incoming_request(from: &Node, request: &CheckRequest) -> (Asked, oneshot::Receiver<Vec<u8>>) {
+fn incoming_request(from: &Node, request: &CheckRequest) -> (GossipRequest, oneshot::Receiver<Vec<u8>>) {
     let (sender, receiver) = oneshot::channel();
     let from = GossipPeer {
         origin: from.origin,
         address: ([10, 0, 0, 9], 7946).into(),
         name: "a".into(),
     };
-    let incoming = Asked {
+    let incoming = GossipRequest {
         from,
         request: request.encode(),
-        limit: MAX_LARGE,
+        limit: MAX_PULL_BYTES,
         answer: sender,
     };
     (incoming, receiver)
@@ -203,7 +203,7 @@ async fn the_settings_of_a_round_are_limited() {
     let setup = ObservedCluster::new();
     let a = setup.node("a").await;
     let node = a.node();
-    let greedy = Observation::default()
+    let greedy = ObserveOptions::default()
         .sample(usize::MAX)
         .peers(usize::MAX)
         .channels(usize::MAX)
@@ -214,7 +214,7 @@ async fn the_settings_of_a_round_are_limited() {
     for key in 0..50 {
         load(&a, &format!("k{key}"), "value").await;
     }
-    let report = a.observe(Observation::default().sample(10)).await.unwrap();
+    let report = a.observe(ObserveOptions::default().sample(10)).await.unwrap();
     assert_eq!((report.checked.entries, report.checked.channels), (10, 8));
 }
 
@@ -252,7 +252,7 @@ async fn a_blind_node_responds_that_it_is_blind() {
     };
     for is_blind in [false, true] {
         if is_blind {
-            setup.cluster.set_up(false);
+            setup.cluster.set_available(false);
             setup.hub.cut(setup.addresses()[0], setup.addresses()[1], true);
             eventually("b is blind", || async { !b.health().coherent }).await;
         }

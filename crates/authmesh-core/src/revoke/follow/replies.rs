@@ -13,7 +13,7 @@ use super::controls::CacheControls;
 use super::tags::FollowerRules;
 use super::{encode_key, encode_scope};
 use crate::cluster::node::{Node, WhenBlind};
-use crate::verify::verdict::{Answer, Basis};
+use crate::verify::verdict::{Basis, Verification};
 use crate::verify::verifier::Verifier;
 
 /// Bounds how long a follower misses a change that no tag on its stream reports.
@@ -99,7 +99,7 @@ impl<'a> FollowerCall<'a> {
 
     /// The terms for the verifier's `answer`. `claim_pointers` locate the claims that the follower has revocations for.
     #[must_use]
-    pub fn cache_terms(&self, answer: &Answer, claim_pointers: &[&str]) -> CacheTerms {
+    pub fn cache_terms(&self, answer: &Verification, claim_pointers: &[&str]) -> CacheTerms {
         let node = &self.verifier.shared.node;
         let verdict = &answer.verdict;
         let mut scopes: Vec<ScopeId> = verdict.revocable_by.iter().map(|(_, scope)| scope).collect();
@@ -138,7 +138,7 @@ impl<'a> FollowerCall<'a> {
     }
 
     /// `None` if the signing key has just left the JWKS.
-    fn tag(&self, answer: &Answer) -> Option<String> {
+    fn tag(&self, answer: &Verification) -> Option<String> {
         let Basis::Key { issuer, signer } = &answer.verdict.basis else {
             return Some(self.rules.tag(self.controls, None));
         };

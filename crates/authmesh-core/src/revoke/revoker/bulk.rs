@@ -9,7 +9,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 use super::combined::NewClaims;
 use super::submission::{self, SubmittedOrder};
-use super::{Confirmer, Receipt, RevocationOrder, Revoker};
+use super::{Confirmer, Receipt, RevocationRequest, Revoker};
 use crate::base::error::{BatchError, RevokeError};
 use crate::cluster::node::COMMIT_WAIT;
 use crate::ports::BoxFuture;
@@ -106,7 +106,7 @@ pub struct BulkRevocation<'a, I> {
     /// The position in the caller's list of the next order to read.
     next_index: usize,
     /// Orders that are not submitted yet, with their indexes.
-    portion: VecDeque<(usize, RevocationOrder)>,
+    portion: VecDeque<(usize, RevocationRequest)>,
     /// Submitted, and not confirmed by all members yet.
     submitted: VecDeque<PendingOrder>,
     /// The members that have missed a confirmation, by `incarnation`, which identifies one run of a node.
@@ -121,7 +121,7 @@ pub struct BulkRevocation<'a, I> {
 impl<'a, I, T> BulkRevocation<'a, I>
 where
     I: Iterator<Item = T>,
-    T: Into<RevocationOrder>,
+    T: Into<RevocationRequest>,
 {
     pub(crate) const fn new(revoker: &'a Revoker, orders: I) -> Self {
         Self {
@@ -140,13 +140,13 @@ where
         }
     }
 
-    /// The reason for the audit log, for orders that have none. At most 256 bytes.
+    /// The reason for the audit log, for requests that have none. At most 256 bytes.
     pub fn why(mut self, why: impl Into<String>) -> Self {
         self.why = Some(why.into());
         self
     }
 
-    /// The author for the audit log, for orders that have none. At most 256 bytes.
+    /// The author for the audit log, for requests that have none. At most 256 bytes.
     pub fn by(mut self, by: impl Into<String>) -> Self {
         self.by = Some(by.into());
         self
@@ -323,7 +323,7 @@ where
 impl<'a, I, T> IntoFuture for BulkRevocation<'a, I>
 where
     I: Iterator<Item = T> + Send + 'a,
-    T: Into<RevocationOrder> + 'a,
+    T: Into<RevocationRequest> + 'a,
 {
     type Output = Result<BulkProgress, BatchError>;
     type IntoFuture = BoxFuture<'a, Self::Output>;

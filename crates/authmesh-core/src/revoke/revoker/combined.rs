@@ -11,7 +11,7 @@ use crate::base::error::RevokeError;
 use crate::base::limits;
 use crate::base::text::is_pointer;
 use crate::cluster::node::Revocable;
-use crate::verify::claims::Doubt;
+use crate::verify::claims::RevocationWarning;
 
 /// The error for two targets that no token can match together, or that cannot be combined.
 pub(super) const NOT_COMBINED: RevokeError = RevokeError::BadValue(
@@ -58,7 +58,7 @@ impl Claim {
     }
 
     /// A warning if the issuer's tokens probably never have this value.
-    pub(super) fn doubt(&self, revoker: &Revoker) -> Option<Doubt> {
+    pub(super) fn doubt(&self, revoker: &Revoker) -> Option<RevocationWarning> {
         // `id_formats` records the formats of claim values in the tokens that this node has verified.
         let formats = &revoker.verifier.shared.id_formats;
         let pointer = self.pointer(revoker).ok()?;

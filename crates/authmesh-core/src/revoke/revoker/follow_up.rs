@@ -15,7 +15,7 @@ use authmesh_proto::statement::{Condition, Note, Revocation, RevocationKey, Stat
 use authmesh_proto::time::{Now, Unix};
 use tokio::time::{Instant, sleep};
 
-use super::MarkId;
+use super::RevocationId;
 use super::bulk::{MAX_BATCH_SIZE, MAX_UNCOMMITTED};
 use crate::base::error::RevokeError;
 use crate::cluster::node::Node;
@@ -62,7 +62,7 @@ impl Reminders {
                 ..revocation.clone()
             };
         }
-        let id = MarkId::from_revocation(revocation).to_string();
+        let id = RevocationId::from_revocation(revocation).to_string();
         // `Except` normally spares one session. Here its made-up hash only makes the table key unique. The hash
         // includes the due time, because a later reminder with the same key would replace this one, and so postpone it.
         let namer = &node.codec.namer;
@@ -140,7 +140,7 @@ impl Reminders {
 /// tokens that were issued after it was due. `None` if the revocation has been repeated, or has not reached this node
 /// yet. All nodes build the same follow-up, so it does no harm if several submit it.
 fn build_follow_up(table: &RevocationTable, reminder: &Revocation) -> Option<Revocation> {
-    let MarkId(key) = reminder.note.why.parse().ok()?;
+    let RevocationId(key) = reminder.note.why.parse().ok()?;
     let mut revocation = table.of_scope(key.scope).find(|revocation| revocation.key == key)?;
     if revocation.not_before >= reminder.not_before {
         return None;
@@ -160,7 +160,7 @@ fn submit(node: &Node, follow_ups: &[Revocation]) -> Result<(), RevokeError> {
         for revocation in batch {
             tracing::info!(
                 target: "authmesh::audit",
-                scope = revocation.kind.as_str(), mark = %MarkId::from_revocation(revocation), "repeated a revocation"
+                scope = revocation.kind.as_str(), mark = %RevocationId::from_revocation(revocation), "repeated a revocation"
             );
         }
     }

@@ -1,12 +1,12 @@
 //! Revokes tokens. An *order* is a request to revoke one *target*, such as a user, a session or a token. Its *receipt*
 //! says whether every node has applied it.
 //!
-//! A [`Revocation`] resolves its target to a scope. It builds a [`statement::Revocation`] and submits it to the node
-//! ([`Node::submit`]), where it takes effect at once. The state machine in [`authmesh_proto::node`] commits it and
+//! A [`PendingRevocation`] resolves its target to a scope. It builds a [`statement::Revocation`] and submits it to the
+//! node ([`Node::submit`]), where it takes effect at once. The state machine in [`authmesh_proto::node`] commits it and
 //! sends it to the other members. An order may also store a *reminder*: an entry of the revocation table that makes the
 //! nodes repeat the revocation later.
 //!
-//! The stages: [`RevocationOrder`], [`submission::PreparedOrder`], [`SubmittedOrder`], [`Receipt`].
+//! The stages: [`RevocationRequest`], [`submission::PreparedOrder`], [`SubmittedOrder`], [`Receipt`].
 
 mod bulk;
 mod collapse;
@@ -48,9 +48,9 @@ use combined::NewClaims;
 pub(crate) use confirm::Wait;
 pub use confirm::{Confirm, Confirmer};
 use follow_up::Reminders;
-pub use order::RevocationOrder;
+pub use order::RevocationRequest;
 use revocations::NewestCache;
-pub use revocations::{BadMarkId, MarkId, MarkInfo, MarkPage, MarkQuery};
+pub use revocations::{ParseRevocationIdError, RevocationId, RevocationInfo, RevocationPage, RevocationQuery};
 use submission::SubmittedOrder;
 pub use target::{Client, JwtId, Session, SigningKey, Subject, Target, Token, WholeIssuer};
 use unverified::UnverifiedRevocations;
@@ -197,7 +197,8 @@ fn deserialize_scope<'de, D: Deserializer<'de>>(deserializer: D) -> Result<&'sta
 pub enum CommitState {
     /// This node has read the revocation from the log while the other members considered this node alive, or every
     /// member in its view has applied the revocation. A node without Redis has also written the revocation to its
-    /// snapshot, unless [`AuthMesh::forgets_at_restart`](crate::AuthMesh::forgets_at_restart) is true.
+    /// snapshot, unless [`AuthMesh::loses_revocations_on_restart`](crate::AuthMesh::loses_revocations_on_restart) is
+    /// true.
     Committed,
     /// The revocation is in effect on this node, which keeps trying to commit it and never rolls it back.
     Unconfirmed,
@@ -220,14 +221,15 @@ impl CommitState {
 /// target that is a token is verified first, which may wait for keys. Dropping the future before then has no effect.
 #[must_use = "a revocation does nothing until it is awaited"]
 #[derive(Debug)]
-pub struct Revocation<'a> {
+#[doc(alias = "Revocation")]
+pub struct PendingRevocation<'a> {
     revoker: &'a Revoker,
-    order: RevocationOrder,
+    order: RevocationRequest,
     wait: Wait,
 }
 
-impl<'a> Revocation<'a> {
-    pub(crate) fn new(revoker: &'a Revoker, order: RevocationOrder) -> Self {
+impl<'a> PendingRevocation<'a> {
+    pub(crate) fn new(revoker: &'a Revoker, order: RevocationRequest) -> Self {
         Self {
             revoker,
             order,
@@ -248,7 +250,7 @@ impl<'a> Revocation<'a> {
         self
     }
 
-    fn map(mut self, change: impl FnOnce(RevocationOrder) -> RevocationOrder) -> Self {
+    fn map(mut self, change: impl FnOnce(RevocationRequest) -> RevocationRequest) -> Self {
         self.order = change(self.order);
         self
     }
@@ -263,12 +265,12 @@ impl<'a> Revocation<'a> {
         self.map(|order| order.by(by))
     }
 
-    /// Exempts one session from the revocation. See [`RevocationOrder::except_session`].
+    /// Exempts one session from the revocation. See [`RevocationRequest::except_session`].
     pub fn except_session(self, session: impl Into<String>) -> Self {
         self.map(|order| order.except_session(session))
     }
 
-    /// Exempts one token from the revocation. See [`RevocationOrder::except_token`].
+    /// Exempts one token from the revocation. See [`RevocationRequest::except_token`].
     pub fn except_token(self, token: impl Into<Vec<u8>>) -> Self {
         self.map(|order| order.except_token(token))
     }
@@ -303,7 +305,7 @@ impl<'a> Revocation<'a> {
     }
 }
 
-impl<'a> IntoFuture for Revocation<'a> {
+impl<'a> IntoFuture for PendingRevocation<'a> {
     type Output = Result<Receipt, RevokeError>;
     type IntoFuture = BoxFuture<'a, Self::Output>;
 
@@ -316,17 +318,17 @@ impl<'a> IntoFuture for Revocation<'a> {
 ///
 /// A batch has at most 1,000 revocations, which are committed concurrently. They share one deadline, by default 2 s.
 ///
-/// Cancel safety: as [`Revocation`]. No revocation is in effect before all targets are known.
+/// Cancel safety: as [`PendingRevocation`]. No revocation is in effect before all targets are known.
 #[must_use = "a batch does nothing until it is awaited"]
 #[derive(Debug)]
 pub struct RevocationBatch<'a> {
     revoker: &'a Revoker,
-    orders: Vec<RevocationOrder>,
+    orders: Vec<RevocationRequest>,
     wait: Wait,
 }
 
 impl<'a> RevocationBatch<'a> {
-    pub(crate) fn new(revoker: &'a Revoker, orders: Vec<RevocationOrder>) -> Self {
+    pub(crate) fn new(revoker: &'a Revoker, orders: Vec<RevocationRequest>) -> Self {
         Self {
             revoker,
             orders,
@@ -340,13 +342,13 @@ impl<'a> RevocationBatch<'a> {
         self
     }
 
-    /// How long to wait in all. As [`Revocation::deadline`].
+    /// How long to wait in all. As [`PendingRevocation::deadline`].
     pub fn deadline(mut self, at_most: Duration) -> Self {
         self.wait.at_most = Some(at_most);
         self
     }
 
-    /// The reason for the audit log, for orders that have none. At most 256 bytes.
+    /// The reason for the audit log, for requests that have none. At most 256 bytes.
     pub fn why(mut self, why: &str) -> Self {
         for order in &mut self.orders {
             order.why.get_or_insert_with(|| why.to_owned());
@@ -354,7 +356,7 @@ impl<'a> RevocationBatch<'a> {
         self
     }
 
-    /// The author for the audit log, for orders that have none. At most 256 bytes.
+    /// The author for the audit log, for requests that have none. At most 256 bytes.
     pub fn by(mut self, by: &str) -> Self {
         for order in &mut self.orders {
             order.by.get_or_insert_with(|| by.to_owned());
@@ -406,7 +408,7 @@ pub(crate) struct DraftReceipt {
     issuer: String,
     /// The revoked ID, for the audit log. For a token, its subject.
     audit_id: Option<String>,
-    revocation: MarkId,
+    revocation: RevocationId,
     by: String,
     why: String,
     scope: &'static str,
@@ -433,7 +435,7 @@ impl DraftReceipt {
         Self {
             issuer,
             audit_id,
-            revocation: MarkId::from_revocation(revocation),
+            revocation: RevocationId::from_revocation(revocation),
             by: revocation.note.by.clone(),
             why: revocation.note.why.clone(),
             scope: revocation.kind.as_str(),

@@ -15,10 +15,11 @@ use super::target::{Scope, TargetKind};
 use super::{DraftReceipt, MAX_TIME_AHEAD, Revoker, Target, Token};
 use crate::base::error::RevokeError;
 
-/// One revocation of a batch: a target with its options. Any target can be converted into an order. See
+/// One revocation of a batch: a target with its options. Any target can be converted into a request. See
 /// [`AuthMesh::revoke_all`](crate::AuthMesh::revoke_all).
 #[derive(Debug, Clone)]
-pub struct RevocationOrder {
+#[doc(alias = "RevocationOrder")]
+pub struct RevocationRequest {
     pub(super) target: Target,
     pub(super) by: Option<String>,
     pub(super) why: Option<String>,
@@ -32,13 +33,13 @@ pub struct RevocationOrder {
     repeat_after: Duration,
 }
 
-impl<T: Into<Target>> From<T> for RevocationOrder {
+impl<T: Into<Target>> From<T> for RevocationRequest {
     fn from(target: T) -> Self {
         Self::new(target)
     }
 }
 
-impl RevocationOrder {
+impl RevocationRequest {
     /// Revokes what the target covers, up to now.
     #[must_use]
     pub fn new(target: impl Into<Target>) -> Self {
@@ -70,7 +71,7 @@ impl RevocationOrder {
     }
 
     /// Exempts one session (`sid`) of the same issuer: "sign out my other devices". Cannot be combined with
-    /// [`RevocationOrder::except_token`].
+    /// [`RevocationRequest::except_token`].
     #[must_use]
     pub fn except_session(mut self, session: impl Into<String>) -> Self {
         self.except_session = Some(session.into());

@@ -17,7 +17,7 @@ use hex::FromHex as _;
 use serde::{Serialize, Serializer};
 
 use super::collapse::TOKEN_RECORDS_SCOPE;
-use super::{RevocationOrder, Revoker, Target};
+use super::{RevocationRequest, Revoker, Target};
 use crate::base::error::RevokeError;
 use crate::cluster::node::Revocable;
 
@@ -25,12 +25,13 @@ const MAX_PAGE_SIZE: usize = 1000;
 /// Limits the scan for one page, so that listing cannot hold the lock and delay new revocations for long.
 const MAX_SCANNED: usize = 16_384;
 
-/// The ID of a revocation: its scope in 32 hex digits. An exception ([`MarkInfo::except`]) adds `-` and 32 more digits.
-/// A second scope that tokens must also match ([`MarkInfo::only`]) adds `.` and 32 more digits.
+/// The ID of a revocation: its scope in 32 hex digits. An exception ([`RevocationInfo::except`]) adds `-` and 32 more
+/// digits. A second scope that tokens must also match ([`RevocationInfo::only`]) adds `.` and 32 more digits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct MarkId(pub(super) RevocationKey);
+#[doc(alias = "MarkId")]
+pub struct RevocationId(pub(super) RevocationKey);
 
-impl MarkId {
+impl RevocationId {
     pub(crate) const fn from_revocation(revocation: &Revocation) -> Self {
         Self(revocation.key)
     }
@@ -39,9 +40,10 @@ impl MarkId {
 /// The string is not a valid revocation ID.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("a revocation ID is 32 hexadecimal digits, or two groups of 32 separated by a hyphen or a dot")]
-pub struct BadMarkId;
+#[doc(alias = "BadMarkId")]
+pub struct ParseRevocationIdError;
 
-impl fmt::Display for MarkId {
+impl fmt::Display for RevocationId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&hex::encode(self.0.scope.as_bytes()))?;
         match self.0.condition {
@@ -52,10 +54,10 @@ impl fmt::Display for MarkId {
     }
 }
 
-impl FromStr for MarkId {
-    type Err = BadMarkId;
+impl FromStr for RevocationId {
+    type Err = ParseRevocationIdError;
 
-    fn from_str(text: &str) -> Result<Self, BadMarkId> {
+    fn from_str(text: &str) -> Result<Self, ParseRevocationIdError> {
         let (scope, condition) = match (text.split_once('-'), text.split_once('.')) {
             (Some((scope, except)), _) => (scope, Condition::Except(scope_id(except)?)),
             (None, Some((scope, only))) => (scope, Condition::Only(scope_id(only)?)),
@@ -66,14 +68,16 @@ impl FromStr for MarkId {
     }
 }
 
-impl Serialize for MarkId {
+impl Serialize for RevocationId {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         serializer.collect_str(self)
     }
 }
 
-fn scope_id(text: &str) -> Result<ScopeId, BadMarkId> {
-    <[u8; 16]>::from_hex(text).map(ScopeId).map_err(|_| BadMarkId)
+fn scope_id(text: &str) -> Result<ScopeId, ParseRevocationIdError> {
+    <[u8; 16]>::from_hex(text)
+        .map(ScopeId)
+        .map_err(|_| ParseRevocationIdError)
 }
 
 /// The names of the kinds of revocations, optionally including cache tags.
@@ -89,12 +93,13 @@ pub(super) fn kinds(with_tags: bool) -> Vec<&'static str> {
 
 /// Which revocations to list.
 #[derive(Debug, Clone, Copy, Default)]
-pub struct MarkQuery {
+#[doc(alias = "MarkQuery")]
+pub struct RevocationQuery {
     /// Lists only this kind. Default: all kinds that revoke tokens. [`ScopeKind::Tag`] lists tag invalidations, and
     /// [`ScopeKind::KeySet`] lists the announcements of new JWKS versions.
     pub kind: Option<ScopeKind>,
-    /// The cursor: [`MarkPage::next`] of the previous page.
-    pub after: Option<MarkId>,
+    /// The cursor: [`RevocationPage::next`] of the previous page.
+    pub after: Option<RevocationId>,
     /// The page size, 1 to 1,000. The default, 0, means 100.
     pub limit: usize,
 }
@@ -102,21 +107,23 @@ pub struct MarkQuery {
 /// A page of revocations, in an order that does not change.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
-pub struct MarkPage {
+#[doc(alias = "MarkPage")]
+pub struct RevocationPage {
     /// The revocations. There may be fewer than the limit, or none, although more follow.
-    pub marks: Vec<MarkInfo>,
-    /// [`MarkQuery::after`] for the next page; `None` on the last one.
-    pub next: Option<MarkId>,
+    pub marks: Vec<RevocationInfo>,
+    /// [`RevocationQuery::after`] for the next page; `None` on the last one.
+    pub next: Option<RevocationId>,
 }
 
 /// A human-readable description of a revocation.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
 #[cfg_attr(feature = "schemars", derive(schemars::JsonSchema), schemars(rename = "Mark"))]
-pub struct MarkInfo {
+#[doc(alias = "MarkInfo")]
+pub struct RevocationInfo {
     /// The revocation's ID.
     #[cfg_attr(feature = "schemars", schemars(with = "String"))]
-    pub id: MarkId,
+    pub id: RevocationId,
     /// The kind of scope that was revoked: token, jti, session, subject, client, key, issuer, claim or tag.
     #[cfg_attr(feature = "schemars", schemars(extend("enum" = kinds(true))))]
     pub kind: &'static str,
@@ -142,7 +149,7 @@ pub struct MarkInfo {
     pub why: String,
 }
 
-impl From<Revocation> for MarkInfo {
+impl From<Revocation> for RevocationInfo {
     fn from(revocation: Revocation) -> Self {
         let to_hex = |scope: ScopeId| Some(hex::encode(scope.as_bytes()));
         let (except, only) = match revocation.key.condition {
@@ -153,7 +160,7 @@ impl From<Revocation> for MarkInfo {
         };
         let only_kind = revocation.extension.as_ref().and_then(|extension| extension.condition);
         Self {
-            id: MarkId(revocation.key),
+            id: RevocationId(revocation.key),
             kind: revocation.kind.as_str(),
             scope: hex::encode(revocation.key.scope.as_bytes()),
             except,
@@ -175,11 +182,11 @@ impl From<Revocation> for MarkInfo {
 pub(super) struct NewestCache {
     /// The cache key: the counter of changes to the revocation table, the table's size, and the requested limit.
     key: (u64, usize, usize),
-    revocations: Vec<MarkInfo>,
+    revocations: Vec<RevocationInfo>,
 }
 
 impl Revoker {
-    pub(crate) fn revocations(&self, query: MarkQuery) -> MarkPage {
+    pub(crate) fn revocations(&self, query: RevocationQuery) -> RevocationPage {
         let limit = match query.limit {
             0 => 100,
             limit => limit.min(MAX_PAGE_SIZE),
@@ -194,19 +201,19 @@ impl Revoker {
         let is_shown = |revocation: &Revocation| {
             !is_guarantee(revocation.kind, &revocation.key.condition) && !self.reminders.has_scope(revocation.key.scope)
         };
-        MarkPage {
+        RevocationPage {
             marks: page
                 .revocations
                 .into_iter()
                 .filter(is_shown)
-                .map(MarkInfo::from)
+                .map(RevocationInfo::from)
                 .collect(),
-            next: page.next.map(MarkId),
+            next: page.next.map(RevocationId),
         }
     }
 
     /// The newest revocations of tokens, the newest first.
-    pub(crate) fn newest(&self, limit: usize) -> Vec<MarkInfo> {
+    pub(crate) fn newest(&self, limit: usize) -> Vec<RevocationInfo> {
         let limit = limit.min(MAX_PAGE_SIZE);
         // Read the counter before the scan, so that a change during the scan invalidates the cached list.
         let counter = self.node().validity.revocation_counter.load();
@@ -224,7 +231,7 @@ impl Revoker {
         revocations
     }
 
-    fn find_newest(&self, limit: usize) -> Vec<MarkInfo> {
+    fn find_newest(&self, limit: usize) -> Vec<RevocationInfo> {
         let mut newest = BTreeSet::new();
         for channel in ChannelId::all() {
             // Lock once per channel, so that listing cannot delay new revocations for long.
@@ -244,11 +251,11 @@ impl Revoker {
             .into_iter()
             .rev()
             .filter_map(|(_, key)| table.of_scope(key.scope).find(|revocation| revocation.key == key));
-        matches.map(MarkInfo::from).collect()
+        matches.map(RevocationInfo::from).collect()
     }
 
     /// The revocations of the target (such as a subject), in any spelling of its ID, and of its whole issuer.
-    pub(crate) async fn revocations_against(&self, target: Target) -> Result<Vec<MarkInfo>, RevokeError> {
+    pub(crate) async fn revocations_against(&self, target: Target) -> Result<Vec<RevocationInfo>, RevokeError> {
         let resolved = target.resolve_spellings(self).await?;
         let node = self.node();
         let target_scopes = resolved
@@ -266,11 +273,11 @@ impl Revoker {
             .collect();
         let revocations = node.revocations();
         let matches = scopes.into_iter().flat_map(|scope| revocations.of_scope(scope));
-        Ok(matches.map(MarkInfo::from).collect())
+        Ok(matches.map(RevocationInfo::from).collect())
     }
 
     /// The scopes under which an order may be stored: those of its target, and for a token also that of its subject.
-    pub(crate) async fn scopes_of(&self, order: &RevocationOrder) -> Result<Vec<ScopeId>, RevokeError> {
+    pub(crate) async fn scopes_of(&self, order: &RevocationRequest) -> Result<Vec<ScopeId>, RevokeError> {
         let resolved = order.target.clone().resolve_spellings(self).await?;
         let scopes = resolved
             .iter()
@@ -331,14 +338,14 @@ mod tests {
     fn revocation_ids_round_trip_and_invalid_ones_are_rejected() {
         let other = ScopeId([0xfe; 16]);
         for condition in [Condition::None, Condition::Except(other), Condition::Only(other)] {
-            let id = MarkId(RevocationKey {
+            let id = RevocationId(RevocationKey {
                 scope: ScopeId([0x0a; 16]),
                 condition,
             });
             assert_eq!(id.to_string().parse(), Ok(id));
         }
         let good = "0a".repeat(16);
-        assert!(good.parse::<MarkId>().is_ok());
+        assert!(good.parse::<RevocationId>().is_ok());
         for bad in [
             String::new(),
             good[1..].to_owned(),
@@ -351,7 +358,7 @@ mod tests {
             good.replacen('0', "+", 1),
             good.replacen("0a", "\u{f6}", 1),
         ] {
-            assert_eq!(bad.parse::<MarkId>(), Err(BadMarkId), "{bad}");
+            assert_eq!(bad.parse::<RevocationId>(), Err(ParseRevocationIdError), "{bad}");
         }
     }
 }

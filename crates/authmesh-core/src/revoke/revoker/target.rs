@@ -15,7 +15,7 @@ use crate::base::error::{RevokeError, VerifyError};
 use crate::base::limits;
 use crate::base::text::{id, unquote};
 use crate::jose::{self, CompactJws, base64url};
-use crate::verify::claims::{self, Doubt};
+use crate::verify::claims::{self, RevocationWarning};
 use crate::verify::issuer::Issuer;
 use crate::verify::verdict::Verdict;
 use crate::verify::verifier::ProviderQuery;
@@ -470,7 +470,7 @@ impl Target {
     }
 
     /// A warning if the target probably matches no token, because its ID does not look like those in recent tokens.
-    pub(crate) fn doubt(&self, revoker: &Revoker) -> Option<Doubt> {
+    pub(crate) fn doubt(&self, revoker: &Revoker) -> Option<RevocationWarning> {
         let formats = &revoker.verifier.shared.id_formats;
         match &self.0 {
             TargetKind::Exact(kind, issuer, value) => formats.doubt(issuer, *kind, None, value),
@@ -484,7 +484,7 @@ impl Target {
             TargetKind::Claim(claim) => claim.doubt(revoker),
             TargetKind::Both(both) => {
                 // A mismatch with the known ID formats says more than the warning that no formats are known yet.
-                let is_mismatch = |doubt: &Doubt| matches!(doubt, Doubt::Unlike(_));
+                let is_mismatch = |doubt: &RevocationWarning| matches!(doubt, RevocationWarning::Unlike(_));
                 let first = both.0.doubt(revoker);
                 let second = both.1.doubt(revoker);
                 first.clone().filter(is_mismatch).or(second).or(first)

@@ -22,17 +22,19 @@ const MAX_PREFIX_BYTES: usize = 24;
 /// A dummy claim name in [`IssuerFormats`]. Its presence records that the warning about a missing `sub` was logged.
 const MISSING_SUB_WARNED: &str = "";
 
-/// A warning that a revocation may match no token. See [`AuthMesh::doubt`](crate::AuthMesh::doubt).
+/// A warning that a revocation may match no token. See
+/// [`AuthMesh::revocation_warning`](crate::AuthMesh::revocation_warning).
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
-pub enum Doubt {
+#[doc(alias = "Doubt")]
+pub enum RevocationWarning {
     /// This node has accepted no token of the issuer yet.
     NotKnownYet,
     /// The value matches no known ID format. The string describes the known formats, and contains no ID.
     Unlike(String),
 }
 
-impl fmt::Display for Doubt {
+impl fmt::Display for RevocationWarning {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::NotKnownYet => f.write_str("ID not checked: this node has not accepted a token from this issuer yet"),
@@ -335,17 +337,23 @@ impl IdFormats {
 
     /// Returns a warning if a revocation of `value` probably matches no token of the issuer. `kind` says what `value`
     /// is, such as a subject or a session ID. For a non-standard claim, `pointer` is its JSON pointer.
-    pub(crate) fn doubt(&self, issuer: &str, kind: ScopeKind, pointer: Option<&str>, value: &str) -> Option<Doubt> {
+    pub(crate) fn doubt(
+        &self,
+        issuer: &str,
+        kind: ScopeKind,
+        pointer: Option<&str>,
+        value: &str,
+    ) -> Option<RevocationWarning> {
         let claim = pointer.or_else(|| standard_claim(kind))?;
         let issuers = self.by_issuer.lock();
         let Some(claims) = issuers.get(issuer) else {
-            return Some(Doubt::NotKnownYet);
+            return Some(RevocationWarning::NotKnownYet);
         };
         let claim_name = claim.trim_start_matches('/');
         let Some(seen) = claims.get(claim) else {
             // Only standard and configured claims are tracked, so nothing is known about other JSON pointers.
             let message = format!("the tokens of this issuer have no `{claim_name}`. Probably no token matches");
-            return pointer.is_none().then_some(Doubt::Unlike(message));
+            return pointer.is_none().then_some(RevocationWarning::Unlike(message));
         };
         if seen.has_too_many {
             return None;
@@ -357,7 +365,7 @@ impl IdFormats {
         }
         if let Some((format, case)) = case_mismatch {
             let cases: Vec<_> = format.cases.iter().map(|case| case.as_str()).collect();
-            return Some(Doubt::Unlike(format!(
+            return Some(RevocationWarning::Unlike(format!(
                 "`{claim_name}` of this issuer is {format} in {} case; you gave one in {} case. Probably no token matches",
                 cases.join(" or "),
                 case.as_str()
@@ -365,7 +373,7 @@ impl IdFormats {
         }
         let value_format = IdFormat::classify(value);
         let descriptions: Vec<String> = seen.formats.iter().map(IdFormat::to_string).collect();
-        Some(Doubt::Unlike(format!(
+        Some(RevocationWarning::Unlike(format!(
             "`{claim_name}` of this issuer is {}; you gave {value_format}. Probably no token matches",
             descriptions.join(" or ")
         )))
@@ -481,7 +489,7 @@ mod tests {
         );
         let tenant = |value| forms.doubt(ISSUER, ScopeKind::Claim, Some("/org"), value);
         assert_eq!(tenant("org_9b6fcd92a7d14f"), None);
-        assert!(matches!(tenant("Acme Ltd"), Some(Doubt::Unlike(_))));
+        assert!(matches!(tenant("Acme Ltd"), Some(RevocationWarning::Unlike(_))));
         assert_eq!(forms.doubt(ISSUER, ScopeKind::Claim, Some("/other"), "x"), None);
     }
 }

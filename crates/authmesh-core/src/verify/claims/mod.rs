@@ -21,8 +21,8 @@ use crate::verify::policy::{AUDIENCE, Rules};
 
 pub use binding::Binding;
 pub use caller::CallerIds;
-pub use forms::Doubt;
 pub(crate) use forms::IdFormats;
+pub use forms::RevocationWarning;
 pub(crate) use named::read_at;
 pub use named::{NamedClaims, claim_has};
 

@@ -16,7 +16,7 @@ use super::{Upstream, UpstreamRules};
 use crate::base::error::{CacheError, VerifyError, upstream};
 use crate::base::limits;
 use crate::base::telemetry::{Empty, Timing, attr_value, span};
-use crate::cluster::cache::{Load, Loader, ValueFilter};
+use crate::cluster::cache::{CacheValue, Loader, ValueFilter};
 use crate::cluster::node::Node;
 use crate::jose::json::parse_object;
 use crate::ports::{ActiveToken, TokenState, UpstreamError, UpstreamFault};
@@ -314,7 +314,7 @@ impl Loader<ProviderResponse, ProviderError> for ProviderRequest {
         })
     }
 
-    async fn load(self, permit: CallPermit) -> Result<Load<ProviderResponse>, ProviderError> {
+    async fn load(self, permit: CallPermit) -> Result<CacheValue<ProviderResponse>, ProviderError> {
         let response = self.upstream.call_provider(&self.node, &self.token, permit).await;
         if let Err(ProviderError::Inactive) = response {
             self.cache_as_inactive(self.was_active());
@@ -322,6 +322,6 @@ impl Loader<ProviderResponse, ProviderError> for ProviderRequest {
         let response = response?;
         self.upstream.inactive.remove(&self.name);
         let lifetime = response.lifetime(&self.upstream.rules);
-        Ok(Load::new(response).lifetime(lifetime))
+        Ok(CacheValue::new(response).lifetime(lifetime))
     }
 }

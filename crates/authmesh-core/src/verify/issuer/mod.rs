@@ -587,12 +587,12 @@ impl Issuer {
         );
         let Some(current) = current else { return };
         let name = |key: &VerificationKey| key.kid().map_or_else(|| "(none)".to_owned(), ToString::to_string);
-        for key in parsed.jwks.added_to(&current.jwks) {
+        for key in parsed.jwks.difference(&current.jwks) {
             node.counters.keys_added.add();
             tracing::info!(target: "authmesh::audit", issuer = &*self.url, generation, kid = name(key), "a signing key was added");
         }
-        // With the arguments swapped, `added_to` returns the removed keys.
-        for key in current.jwks.added_to(&parsed.jwks) {
+        // With the arguments swapped, `difference` returns the removed keys.
+        for key in current.jwks.difference(&parsed.jwks) {
             node.counters.keys_removed.add();
             if key.kid().is_some() && parsed.jwks.iter().any(|other| other.kid() == key.kid()) {
                 tracing::warn!(target: "authmesh::audit", issuer = &*self.url, generation, kid = name(key),
@@ -738,7 +738,7 @@ impl SigningKeys {
     /// The key with this `kid`.
     #[must_use]
     pub fn get(&self, kid: &str) -> Option<&VerificationKey> {
-        self.0.jwks.named(kid).first().map(|key| &**key)
+        self.0.jwks.by_kid(kid).first().map(|key| &**key)
     }
 
     /// The cluster-wide generation of the JWKS. It increases when the JWKS changes.

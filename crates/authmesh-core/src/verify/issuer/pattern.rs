@@ -410,10 +410,10 @@ mod tests {
             good().allow("tenant", ["a"]),
             good().allow("tenantid", [] as [&str; 0]),
             good().allow("tenantid", ["a", "a/b"]),
-            good().most(7),
-            good().most(4097),
-            good().first_fetches(0, Duration::from_secs(1)),
-            good().first_fetches(1, Duration::ZERO),
+            good().max_issuers(7),
+            good().max_issuers(4097),
+            good().first_fetch_limit(0, Duration::from_secs(1)),
+            good().first_fetch_limit(1, Duration::ZERO),
         ] {
             assert!(bad.compile().is_err(), "{bad:?}");
         }

@@ -10,7 +10,7 @@ use tokio::sync::Semaphore;
 
 use super::Issuer;
 use crate::cluster::node::{Extension, Node};
-use crate::ports::Asked;
+use crate::ports::GossipRequest;
 
 /// Limits concurrent key requests from members, for all issuers together. See also
 /// [`MAX_REQUESTS_PER_ISSUER`](super::refresh::MAX_REQUESTS_PER_ISSUER).
@@ -55,7 +55,7 @@ impl Extension for Registry {
     }
 
     /// Drops requests beyond the limits, so that members cannot overload this node.
-    fn respond(self: Arc<Self>, node: &Arc<Node>, incoming: Asked) {
+    fn respond(self: Arc<Self>, node: &Arc<Node>, incoming: GossipRequest) {
         let Ok(permit) = Arc::clone(&self.request_slots).try_acquire_owned() else {
             return;
         };

@@ -45,7 +45,7 @@ pub struct IssuerTemplate {
     pub(super) pattern: String,
     pub(super) allowed: BTreeMap<String, BTreeSet<String>>,
     pub(super) max_issuers: usize,
-    /// The rate limit of [`IssuerTemplate::first_fetches`]: a burst, and the period in which one fetch is added.
+    /// The rate limit of [`IssuerTemplate::first_fetch_limit`]: a burst, and the period in which one fetch is added.
     pub(super) burst: u32,
     pub(super) period: Duration,
     pub(super) failure_delay: Duration,
@@ -77,7 +77,8 @@ impl IssuerTemplate {
     /// The maximum number of learned issuers, 8 to 4,096. A sixteenth of the slots, and at least one, is reserved for
     /// issuers that have had no valid token yet. Default: 256.
     #[must_use]
-    pub fn most(mut self, issuers: usize) -> Self {
+    #[doc(alias = "most")]
+    pub fn max_issuers(mut self, issuers: usize) -> Self {
         self.max_issuers = issuers;
         self
     }
@@ -85,7 +86,8 @@ impl IssuerTemplate {
     /// Rate-limits JWKS fetches for issuers that have had no valid token yet: `burst` fetches, and one more per
     /// `period`. An issuer's first valid token refunds one fetch. Default: 10, and 10 s.
     #[must_use]
-    pub fn first_fetches(mut self, burst: u32, period: Duration) -> Self {
+    #[doc(alias = "first_fetches")]
+    pub fn first_fetch_limit(mut self, burst: u32, period: Duration) -> Self {
         self.burst = burst;
         self.period = period;
         self
@@ -93,7 +95,8 @@ impl IssuerTemplate {
 
     /// How long to wait after a failed first fetch of an issuer. Default: 30 s.
     #[must_use]
-    pub fn failed_for(mut self, time: Duration) -> Self {
+    #[doc(alias = "failed_for")]
+    pub fn retry_delay(mut self, time: Duration) -> Self {
         self.failure_delay = time;
         self
     }

@@ -4,7 +4,7 @@
 //! token is verified and cached like any other. **The proof is checked on every call**, wherever the verdict came from:
 //!
 //! ```text
-//! token --> verdict (L1, L2, provider, signature) --> bound? --> certificate, proof, nonce, replay --> answer
+//! token --> verdict (L1, L2, provider, signature) --> bound? --> certificate, proof, nonce, replay --> verification
 //! ```
 //!
 //! A token that is bound to a key must be sent with the scheme `DPoP`, and any other token with `Bearer`.
@@ -17,7 +17,7 @@
 //! let presentation = Presentation::new(token, Scheme::Dpop)
 //!     .proofs([proof])
 //!     .request("POST", RequestUri::absolute("https://api.example.com/orders"));
-//! let answer = verifier.answer_presented(&presentation).await?;
+//! let verification = verifier.verify_with_proof(&presentation).await?;
 //! # Ok(()) }
 //! ```
 //!

@@ -18,7 +18,7 @@ pub struct Presentation<'a> {
     /// The request's method and URI, if known.
     pub(super) request: Option<(&'a str, RequestUri<'a>)>,
     certificate: Certificate<'a>,
-    /// See [`Presentation::within`].
+    /// See [`Presentation::request_proof`].
     pub(super) used_proof: Option<&'a RequestProof>,
 }
 
@@ -95,7 +95,8 @@ impl<'a> RequestUri<'a> {
     /// Adds the prefix of the path that a proxy or a router has removed, such as `/v1` or `/v1/`. Does not change an
     /// absolute URI.
     #[must_use]
-    pub const fn below(mut self, path: &'a str) -> Self {
+    #[doc(alias = "below")]
+    pub const fn with_path_prefix(mut self, path: &'a str) -> Self {
         if let UriParts::Split { prefix, .. } = &mut self.0 {
             *prefix = path;
         }
@@ -181,7 +182,8 @@ impl<'a> Presentation<'a> {
 
     /// Lets several components check the same proof within one request. Default: the proof is accepted only once.
     #[must_use]
-    pub const fn within(mut self, request: &'a RequestProof) -> Self {
+    #[doc(alias = "within")]
+    pub const fn request_proof(mut self, request: &'a RequestProof) -> Self {
         self.used_proof = Some(request);
         self
     }
@@ -222,8 +224,8 @@ impl fmt::Debug for Presentation<'_> {
 
 /// Remembers the DPoP proof of one request, so that several middleware layers can check it without a replay error.
 ///
-/// Create one per request, and pass it to each [`Presentation`] of the request ([`Presentation::within`]). Outside of
-/// this request, the proof is a replay.
+/// Create one per request, and pass it to each [`Presentation`] of the request ([`Presentation::request_proof`]).
+/// Outside of this request, the proof is a replay.
 #[derive(Default)]
 pub struct RequestProof(OnceLock<[u8; 16]>);
 

@@ -177,7 +177,11 @@ mod tests {
         let parts = |scheme, authority, path| RequestUri::from_parts(scheme, authority, path).normalize();
         assert_eq!(parts("https", "H:443", "/a?b").as_deref(), Some("https://h/a"));
         assert_eq!(parts("https", "h", "").as_deref(), Some("https://h/"));
-        let below = |prefix, path| RequestUri::from_parts("https", "h", path).below(prefix).normalize();
+        let below = |prefix, path| {
+            RequestUri::from_parts("https", "h", path)
+                .with_path_prefix(prefix)
+                .normalize()
+        };
         for prefix in ["/v1", "/v1/"] {
             assert_eq!(below(prefix, "/a").as_deref(), Some("https://h/v1/a"));
         }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use authmesh_proto::crypto::ScopeKind;
 use tokio::sync::watch;
 
-use super::{Answer, Basis, Verdict};
+use super::{Basis, Verdict, Verification};
 use crate::cluster::node::{Coherence, Node, WhenBlind};
 use crate::verify::issuer::CompletedRefresh;
 
@@ -19,7 +19,8 @@ const MIN_SLEEP: Duration = Duration::from_millis(5);
 /// Why a verdict is not valid any more.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[non_exhaustive]
-pub enum Ended {
+#[doc(alias = "Ended")]
+pub enum EndReason {
     /// The token was revoked.
     Revoked(ScopeKind),
     /// The token has expired, leeway included.
@@ -37,10 +38,11 @@ pub enum Ended {
     ShutDown,
 }
 
-impl Ended {
+impl EndReason {
     /// Whether the token itself is invalid. If not, the client can reconnect with the same token.
     #[must_use]
-    pub const fn is_verdict(self) -> bool {
+    #[doc(alias = "is_verdict")]
+    pub const fn is_token_invalid(self) -> bool {
         matches!(self, Self::Revoked(_) | Self::Expired | Self::KeyGone)
     }
 
@@ -58,7 +60,7 @@ impl Ended {
     }
 }
 
-impl fmt::Display for Ended {
+impl fmt::Display for EndReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Revoked(kind) => write!(f, "the {kind} was revoked"),
@@ -71,15 +73,15 @@ impl fmt::Display for Ended {
     }
 }
 
-impl Answer {
+impl Verification {
     /// Resolves when the verdict is not valid any more, by the `when_blind` rule of the verifier that gave it.
     ///
     /// ```no_run
     /// # use authmesh_core as authmesh;
-    /// # async fn doc(answer: authmesh::Answer, mut socket: impl AsyncFnMut() -> Option<Vec<u8>>) {
+    /// # async fn doc(verification: authmesh::Verification, mut socket: impl AsyncFnMut() -> Option<Vec<u8>>) {
     /// loop {
     ///     tokio::select! {
-    ///         ended = answer.revoked() => {
+    ///         ended = verification.revoked() => {
     ///             println!("closing: {ended}");
     ///             break;
     ///         }
@@ -90,19 +92,19 @@ impl Answer {
     /// # }
     /// ```
     /// See [`Verdict::revoked_when`] for the timing and for cancel safety.
-    pub async fn revoked(&self) -> Ended {
+    pub async fn revoked(&self) -> EndReason {
         self.verdict.revoked_when(self.when_blind).await
     }
 }
 
 impl Verdict {
     /// [`Verdict::revoked_when`] with the default rule: a blind node keeps serving.
-    pub async fn revoked(&self) -> Ended {
+    pub async fn revoked(&self) -> EndReason {
         self.revoked_when(WhenBlind::default()).await
     }
 
-    /// Resolves when the verdict is not valid any more, see [`Ended`]; immediately if that is already the case. `rule`
-    /// says how long a blind node may serve.
+    /// Resolves when the verdict is not valid any more, see [`EndReason`]; immediately if that is already the case.
+    /// `rule` says how long a blind node may serve.
     ///
     /// The future resolves as soon as this node applies a revocation or a new JWKS. It detects blindness within 250 ms
     /// of the end of the lease. It detects expiry within a second, or within 30 s if the wall clock jumped. Evicting
@@ -112,12 +114,12 @@ impl Verdict {
     /// A waiter takes about 1.5 KB, polls nothing, and does not keep the node alive.
     ///
     /// Cancel safety: a new call also sees what happened meanwhile.
-    pub async fn revoked_when(&self, rule: WhenBlind) -> Ended {
+    pub async fn revoked_when(&self, rule: WhenBlind) -> EndReason {
         let Some((wakes, stopping)) = self
             .node()
             .map(|node| (node.validity.wakes.clone(), node.tasks.stopping.clone()))
         else {
-            return Ended::ShutDown;
+            return EndReason::ShutDown;
         };
         // `wakes` signals new revocations and changes of coherence. `refreshes` signals each JWKS refresh.
         let mut refreshes = match &self.basis {
@@ -131,7 +133,7 @@ impl Verdict {
             refreshes.iter_mut().for_each(watch::Receiver::mark_unchanged);
             coherence.mark_unchanged();
             let Some(node) = self.node() else {
-                return Ended::ShutDown;
+                return EndReason::ShutDown;
             };
             let sleep = match self.check_validity(&node, rule) {
                 Ok(sleep) => sleep.clamp(MIN_SLEEP, MAX_SLEEP),
@@ -151,10 +153,11 @@ impl Verdict {
 
     /// Why the verdict is no longer valid, or `None` if it still is. The non-waiting form of [`Verdict::revoked_when`].
     #[must_use]
-    pub fn ended_now(&self, rule: WhenBlind) -> Option<Ended> {
+    #[doc(alias = "ended_now")]
+    pub fn end_reason(&self, rule: WhenBlind) -> Option<EndReason> {
         match self.node() {
             Some(node) => self.check_validity(&node, rule).err(),
-            None => Some(Ended::ShutDown),
+            None => Some(EndReason::ShutDown),
         }
     }
 
@@ -166,20 +169,20 @@ impl Verdict {
     }
 
     /// Returns how long to sleep until the next check, or why the verdict is no longer valid.
-    fn check_validity(&self, node: &Node, rule: WhenBlind) -> Result<Duration, Ended> {
+    fn check_validity(&self, node: &Node, rule: WhenBlind) -> Result<Duration, EndReason> {
         if let Some(revocation) = node.find_revocation(&self.revocable()) {
-            return Err(Ended::Revoked(revocation.kind));
+            return Err(EndReason::Revoked(revocation.kind));
         }
         let now = node.issuer_now(self.issuer());
         // The limit includes the leeway.
         if now.wall >= self.valid_until {
-            return Err(Ended::Expired);
+            return Err(EndReason::Expired);
         }
         let mut sleep = Duration::from_secs(self.valid_until - now.wall);
         if let Basis::Key { issuer, signer } = &self.basis {
-            let keys = issuer.trusted_keys(now.boot).ok_or(Ended::KeysUntrusted)?;
+            let keys = issuer.trusted_keys(now.boot).ok_or(EndReason::KeysUntrusted)?;
             if !keys.jwks.contains(&signer.key) {
-                return Err(Ended::KeyGone);
+                return Err(EndReason::KeyGone);
             }
             sleep = sleep.min(issuer.trusted_until().since(now.boot));
         }
@@ -188,11 +191,11 @@ impl Verdict {
             (Coherence::Blind(blind_for), WhenBlind::Serve { at_most }) if blind_for <= at_most => {
                 sleep = sleep.min(at_most - blind_for);
             }
-            (Coherence::Blind(time), _) => return Err(Ended::Blind { blind_for: Some(time) }),
-            (Coherence::NeverYet, _) => return Err(Ended::Blind { blind_for: None }),
+            (Coherence::Blind(time), _) => return Err(EndReason::Blind { blind_for: Some(time) }),
+            (Coherence::NeverYet, _) => return Err(EndReason::Blind { blind_for: None }),
         }
         if node.tasks.stopping.is_cancelled() {
-            return Err(Ended::ShutDown);
+            return Err(EndReason::ShutDown);
         }
         Ok(sleep)
     }

@@ -1,4 +1,4 @@
-//! The [`Verdict`], and the [`Answer`] that says how a caller obtained it.
+//! The [`Verdict`], and the [`Verification`] that says how a caller obtained it.
 
 mod ended;
 mod text;
@@ -22,7 +22,7 @@ use crate::verify::introspection::Provider;
 use crate::verify::issuer::{Issuer, Signer};
 use crate::verify::policy::ClaimNames;
 
-pub use ended::Ended;
+pub use ended::EndReason;
 
 /// The result of verifying a token under a policy. Immutable.
 ///
@@ -49,7 +49,8 @@ pub(crate) enum Basis {
 /// What a verdict is based on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
-pub enum VouchedBy<'a> {
+#[doc(alias = "VouchedBy")]
+pub enum VerifiedBy<'a> {
     /// A signature, verified here.
     Key {
         /// The key that signed the token.
@@ -245,31 +246,32 @@ impl Verdict {
 
     /// What the verdict is based on.
     #[must_use]
-    pub fn vouched_by(&self) -> VouchedBy<'_> {
+    #[doc(alias = "vouched_by")]
+    pub fn verified_by(&self) -> VerifiedBy<'_> {
         match &self.basis {
-            Basis::Key { signer, .. } => VouchedBy::Key {
+            Basis::Key { signer, .. } => VerifiedBy::Key {
                 key: &signer.key,
                 generation: signer.generation,
             },
-            Basis::Provider(_) => VouchedBy::Provider,
+            Basis::Provider(_) => VerifiedBy::Provider,
         }
     }
 
     /// The key that signed the token, if it was verified by its signature.
     #[must_use]
     pub fn key(&self) -> Option<&KeyIdentity> {
-        match self.vouched_by() {
-            VouchedBy::Key { key, .. } => Some(key),
-            VouchedBy::Provider => None,
+        match self.verified_by() {
+            VerifiedBy::Key { key, .. } => Some(key),
+            VerifiedBy::Provider => None,
         }
     }
 
     /// The generation of the issuer's JWKS in which the key was found, if it was verified by its signature.
     #[must_use]
     pub fn key_generation(&self) -> Option<u64> {
-        match self.vouched_by() {
-            VouchedBy::Key { generation, .. } => Some(generation),
-            VouchedBy::Provider => None,
+        match self.verified_by() {
+            VerifiedBy::Key { generation, .. } => Some(generation),
+            VerifiedBy::Provider => None,
         }
     }
 
@@ -289,7 +291,7 @@ impl fmt::Debug for Verdict {
             .field("issuer", &self.issuer())
             .field("issued_at", &self.issued_at())
             .field("expires_at", &self.expires_at)
-            .field("vouched_by", &self.vouched_by())
+            .field("verified_by", &self.verified_by())
             .finish_non_exhaustive()
     }
 }
@@ -304,7 +306,7 @@ pub struct ClaimsError {
     pub column: usize,
 }
 
-/// How an answer was reached.
+/// How a result was reached.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, serde::Serialize)]
 #[serde(rename_all = "lowercase")]
 #[non_exhaustive]
@@ -347,7 +349,8 @@ impl fmt::Display for Outcome {
 
 /// A verdict, and how it was reached.
 #[derive(Debug, Clone)]
-pub struct Answer {
+#[doc(alias = "Answer")]
+pub struct Verification {
     /// The verdict.
     pub verdict: Arc<Verdict>,
     /// How the verdict was obtained.

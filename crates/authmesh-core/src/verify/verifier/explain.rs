@@ -54,7 +54,7 @@ pub struct Explanation {
     /// The result of confirming the token with the provider, if its issuer has rechecks.
     pub recheck: Option<ExplainedRecheck>,
     /// The revocation that covers the token.
-    pub revoked: Option<ExplainedMark>,
+    pub revoked: Option<ExplainedRevocation>,
 }
 
 impl Explanation {
@@ -145,7 +145,8 @@ pub struct ExplainedTime {
 /// The revocation that covers a token.
 #[derive(Debug, Clone, Serialize)]
 #[cfg_attr(feature = "schemars", derive(schemars::JsonSchema), schemars(inline))]
-pub struct ExplainedMark {
+#[doc(alias = "ExplainedMark")]
+pub struct ExplainedRevocation {
     /// The kind of scope that was revoked: token, jti, session, subject, client, key, issuer or claim.
     pub scope: &'static str,
     /// When the revocation was created, by the wall clock of the node that created it.
@@ -158,7 +159,7 @@ pub struct ExplainedMark {
     pub not_before: Unix,
 }
 
-impl From<RevocationMatch> for ExplainedMark {
+impl From<RevocationMatch> for ExplainedRevocation {
     fn from(revocation: RevocationMatch) -> Self {
         Self {
             scope: revocation.kind.as_str(),
@@ -290,7 +291,7 @@ impl Verifier {
         });
         if explanation.code == Some("revoked") {
             let revocation = response.and_then(|response| self.revocation_for(query, &response, now));
-            explanation.revoked = revocation.map(ExplainedMark::from);
+            explanation.revoked = revocation.map(ExplainedRevocation::from);
         }
     }
 
@@ -344,7 +345,7 @@ impl Verifier {
                         issuer: url,
                         claims: jws.payload(),
                     });
-                    explanation.revoked = revocation.map(ExplainedMark::from);
+                    explanation.revoked = revocation.map(ExplainedRevocation::from);
                 }
             }
         } else if let Ok(url) = claims::issuer(&payload) {

@@ -6,12 +6,12 @@ use std::time::Duration;
 use super::{VerdictSource, Verifier};
 use crate::jose::CompactJws;
 use crate::verify::claims;
-use crate::verify::verdict::{Answer, Basis};
+use crate::verify::verdict::{Basis, Verification};
 
 impl Verifier {
     /// The time until this verifier would start to refresh the verdict of `answer`. A service that caches the result
     /// for this long sends its next request in time to start that refresh in the background.
-    pub(crate) fn time_until_refresh(&self, token: &[u8], answer: &Answer) -> Duration {
+    pub(crate) fn time_until_refresh(&self, token: &[u8], answer: &Verification) -> Duration {
         if answer.outcome.is_stale_or_blind() {
             return Duration::ZERO;
         }
@@ -37,7 +37,7 @@ impl Verifier {
 
     /// For how long `answer` stays true unless its key leaves the JWKS. `None` if it rests on more than a signature, if
     /// its age is limited, or if only requests make the node notice a new JWKS.
-    pub(crate) fn signature_lifetime(&self, answer: &Answer) -> Option<Duration> {
+    pub(crate) fn signature_lifetime(&self, answer: &Verification) -> Option<Duration> {
         let Basis::Key { issuer, .. } = &answer.verdict.basis else {
             return None;
         };

@@ -44,17 +44,17 @@ use crate::verify::claims::{self, Claims};
 use crate::verify::issuer::{Issuer, Keys};
 use crate::verify::policy::{CompiledPolicy, Policy, Rules};
 use crate::verify::possession::{Presentation, Scheme, next_nonce};
-use crate::verify::verdict::{Answer, Basis, Level, Outcome, Verdict};
+use crate::verify::verdict::{Basis, Level, Outcome, Verdict, Verification};
 
 pub use age_limit::AgeLimit;
 pub(crate) use age_limit::TemporaryLimit;
 pub(crate) use entry::{VerdictEntry, VerdictSource};
 pub use explain::{
-    Decision, ExplainedBinding, ExplainedIssuer, ExplainedKey, ExplainedMark, ExplainedProvider, ExplainedTime,
+    Decision, ExplainedBinding, ExplainedIssuer, ExplainedKey, ExplainedProvider, ExplainedRevocation, ExplainedTime,
     Explanation,
 };
 pub(crate) use provider::ProviderQuery;
-pub use recall::Kept;
+pub use recall::RetainedVerification;
 pub use recheck::ExplainedRecheck;
 pub use refusals::Refusal;
 pub(crate) use shared::{KnownIssuer, VerifierState};
@@ -215,25 +215,27 @@ impl Verifier {
     /// # Errors
     /// [`VerifyError`]. Its [`fault`](VerifyError::fault) distinguishes an invalid token from a service failure.
     pub async fn verify(&self, token: impl AsRef<[u8]>) -> Result<Arc<Verdict>, VerifyError> {
-        self.answer(token).await.map(|answer| answer.verdict)
+        self.verify_detailed(token).await.map(|answer| answer.verdict)
     }
 
-    /// Verifies a bearer token, and returns how the answer was reached.
+    /// Verifies a bearer token, and returns how the result was reached.
     ///
     /// # Errors
     /// As [`Verifier::verify`].
-    pub async fn answer(&self, token: impl AsRef<[u8]>) -> Result<Answer, VerifyError> {
-        self.answer_presented(&Presentation::bearer(&token)).await
+    #[doc(alias = "answer")]
+    pub async fn verify_detailed(&self, token: impl AsRef<[u8]>) -> Result<Verification, VerifyError> {
+        self.verify_with_proof(&Presentation::bearer(&token)).await
     }
 
-    /// Verifies the token of a request, with the sender's proof of possession, and returns how the answer was reached.
+    /// Verifies the token of a request, with the sender's proof of possession, and returns how the result was reached.
     /// See [`possession`](crate::possession).
     ///
     /// Cancel safety: as [`Verifier::verify`], but the proof may count as used.
     ///
     /// # Errors
     /// As [`Verifier::verify`].
-    pub async fn answer_presented(&self, presentation: &Presentation<'_>) -> Result<Answer, VerifyError> {
+    #[doc(alias = "answer_presented")]
+    pub async fn verify_with_proof(&self, presentation: &Presentation<'_>) -> Result<Verification, VerifyError> {
         if let Some(answer) = self.try_hit_presented(presentation) {
             return answer;
         }
@@ -243,7 +245,7 @@ impl Verifier {
     /// Verifies a token, ignoring its cached verdict, but not the cached result of a recheck.
     /// For authmesh's own crates.
     #[doc(hidden)]
-    pub async fn answer_directly(&self, presentation: &Presentation<'_>) -> Result<Answer, VerifyError> {
+    pub async fn answer_directly(&self, presentation: &Presentation<'_>) -> Result<Verification, VerifyError> {
         let token = presentation.token();
         // A maximum age of zero would also discard the recheck's result, and so call the provider on every request.
         if self.is_rechecked(token) {
@@ -251,11 +253,11 @@ impl Verifier {
         }
         self.clone()
             .max_age(Duration::ZERO)
-            .answer_presented(presentation)
+            .verify_with_proof(presentation)
             .await
     }
 
-    async fn answer_after_miss(&self, presentation: &Presentation<'_>) -> Result<Answer, VerifyError> {
+    async fn answer_after_miss(&self, presentation: &Presentation<'_>) -> Result<Verification, VerifyError> {
         let verification = async {
             let answer = self.verify_uncached(presentation.token()).await?;
             self.check_possession(answer, presentation)
@@ -270,21 +272,21 @@ impl Verifier {
     ///
     /// # Errors
     /// The errors of [`Verifier::verify`] that need no I/O: too large, expired, revoked, blind or bound.
-    pub fn try_hit(&self, token: impl AsRef<[u8]>) -> Option<Result<Answer, VerifyError>> {
+    pub fn try_hit(&self, token: impl AsRef<[u8]>) -> Option<Result<Verification, VerifyError>> {
         self.hit_presented(&Presentation::bearer(&token))
     }
 
-    /// Like [`Verifier::answer_presented`], but uses L1 only. On `None`, the token has to be verified, and the proof is
-    /// still unused. Unlike [`Verifier::try_hit`], this times one in 64 hits and logs hits at level `debug`.
+    /// Like [`Verifier::verify_with_proof`], but uses L1 only. On `None`, the token has to be verified, and the proof
+    /// is still unused. Unlike [`Verifier::try_hit`], this times one in 64 hits and logs hits at level `debug`.
     ///
     /// # Errors
     /// As [`Verifier::try_hit`], and those about the proof.
-    pub fn try_hit_presented(&self, presentation: &Presentation<'_>) -> Option<Result<Answer, VerifyError>> {
+    pub fn try_hit_presented(&self, presentation: &Presentation<'_>) -> Option<Result<Verification, VerifyError>> {
         self.instrument_hit(|| self.hit_presented(presentation))
     }
 
     /// Verifies a token without a proof of possession. The result is for information only, and must not grant access.
-    pub(crate) async fn answer_without_proof(&self, token: &[u8]) -> Result<Answer, VerifyError> {
+    pub(crate) async fn answer_without_proof(&self, token: &[u8]) -> Result<Verification, VerifyError> {
         if let Some(answer) = self.hit(token, |answer, _, _| Ok(answer)) {
             return answer;
         }
@@ -317,8 +319,8 @@ impl Verifier {
     #[inline]
     fn instrument_hit(
         &self,
-        hit: impl FnOnce() -> Option<Result<Answer, VerifyError>>,
-    ) -> Option<Result<Answer, VerifyError>> {
+        hit: impl FnOnce() -> Option<Result<Verification, VerifyError>>,
+    ) -> Option<Result<Verification, VerifyError>> {
         let start = should_time_next_hit().then(Instant::now);
         let result = hit();
         if let Some(Ok(answer)) = &result {
@@ -340,7 +342,10 @@ impl Verifier {
     ///
     /// # Errors
     /// As [`Verifier::try_hit_presented`].
-    pub fn try_keep_presented(&self, presentation: &Presentation<'_>) -> Option<Result<Kept, VerifyError>> {
+    pub fn try_keep_presented(
+        &self,
+        presentation: &Presentation<'_>,
+    ) -> Option<Result<RetainedVerification, VerifyError>> {
         let mut lookup = None;
         let check_sender = |answer, digest: &RowKey, now| {
             lookup = Some((*digest, now));
@@ -353,7 +358,7 @@ impl Verifier {
         }))
     }
 
-    fn hit_presented(&self, presentation: &Presentation<'_>) -> Option<Result<Answer, VerifyError>> {
+    fn hit_presented(&self, presentation: &Presentation<'_>) -> Option<Result<Verification, VerifyError>> {
         self.hit(presentation.token(), |answer, _, _| {
             self.check_possession(answer, presentation)
         })
@@ -364,8 +369,8 @@ impl Verifier {
     fn hit(
         &self,
         token: &[u8],
-        check_sender: impl FnOnce(Answer, &RowKey, Moment) -> Result<Answer, VerifyError>,
-    ) -> Option<Result<Answer, VerifyError>> {
+        check_sender: impl FnOnce(Verification, &RowKey, Moment) -> Result<Verification, VerifyError>,
+    ) -> Option<Result<Verification, VerifyError>> {
         if let Err(error) = self.check_size(token) {
             let answer = Err(error);
             self.count_result(&answer);
@@ -389,7 +394,12 @@ impl Verifier {
     /// Runs all checks of a hit. Returns `None` if the entry cannot be used. Inlined into its only caller, to save two
     /// moves of the result.
     #[inline]
-    fn check_hit(&self, token: &[u8], entry: &Arc<VerdictEntry>, now: Now) -> Result<Option<Answer>, VerifyError> {
+    fn check_hit(
+        &self,
+        token: &[u8],
+        entry: &Arc<VerdictEntry>,
+        now: Now,
+    ) -> Result<Option<Verification>, VerifyError> {
         let node = &self.shared.node;
         let age = now.boot.since(entry.verified_at);
         if age >= self.max_age {
@@ -449,7 +459,7 @@ impl Verifier {
             entry.revocation_counter.store(revocation_counter, Ordering::Release);
         }
         let blind_for = self.check_coherence(now)?;
-        Ok(Some(Answer {
+        Ok(Some(Verification {
             verdict: Arc::clone(&entry.verdict),
             outcome: blind_for.map_or(Outcome::Hit, |_| Outcome::Blind),
             level: Level::L1,
@@ -508,9 +518,9 @@ impl Verifier {
     #[inline]
     pub(crate) fn check_possession(
         &self,
-        answer: Answer,
+        answer: Verification,
         presentation: &Presentation<'_>,
-    ) -> Result<Answer, VerifyError> {
+    ) -> Result<Verification, VerifyError> {
         if answer.verdict.binding.is_some() || presentation.scheme() == Scheme::Dpop {
             let proof_result = self.check_proof(&answer.verdict, presentation);
             self.count_proof(&proof_result);
@@ -572,7 +582,7 @@ impl Verifier {
     }
 
     #[inline]
-    pub(crate) fn count_result(&self, answer: &Result<Answer, VerifyError>) {
+    pub(crate) fn count_result(&self, answer: &Result<Verification, VerifyError>) {
         let counters = &self.shared.node.counters;
         match answer {
             Ok(answer) if answer.outcome == Outcome::Hit && answer.level == Level::L1 => counters.hits.add(),
@@ -594,7 +604,7 @@ impl Verifier {
 
 // The miss path: verify the signature, or call the provider.
 impl Verifier {
-    async fn verify_uncached(&self, token: &[u8]) -> Result<Answer, VerifyError> {
+    async fn verify_uncached(&self, token: &[u8]) -> Result<Verification, VerifyError> {
         if let Some(query) = self.provider_query(token)? {
             return self.verify_by_provider(query).await;
         }
@@ -699,9 +709,9 @@ impl Verifier {
         outcome: Outcome,
         level: Level,
         age: Duration,
-    ) -> Result<Answer, VerifyError> {
+    ) -> Result<Verification, VerifyError> {
         let blind_for = self.check_coherence(self.shared.node.now())?;
-        Ok(Answer {
+        Ok(Verification {
             verdict,
             outcome: match (outcome, blind_for) {
                 (Outcome::Stale, _) | (_, None) => outcome,
@@ -718,8 +728,8 @@ impl Verifier {
     async fn instrument_miss(
         &self,
         token: &[u8],
-        verification: impl Future<Output = Result<Answer, VerifyError>>,
-    ) -> Result<Answer, VerifyError> {
+        verification: impl Future<Output = Result<Verification, VerifyError>>,
+    ) -> Result<Verification, VerifyError> {
         let span = span!(
             "authmesh.verify",
             authmesh.outcome = Empty,
@@ -758,7 +768,7 @@ impl Verifier {
     }
 
     /// Adds a miss to the miss report. Not called when an operator explains or revokes a token.
-    fn record_miss(&self, token: &[u8], answer: &Result<Answer, VerifyError>) {
+    fn record_miss(&self, token: &[u8], answer: &Result<Verification, VerifyError>) {
         if let Some(miss) = answer.as_ref().ok().filter(|answer| answer.level != Level::L1) {
             let now = self.shared.node.issuer_now(miss.verdict.issuer());
             let token_hash = self.digest(token).word();
@@ -768,7 +778,7 @@ impl Verifier {
 
     /// Adds the request's user agent to the miss report, if its token missed L1. For authmesh's own crates.
     #[doc(hidden)]
-    pub fn came_from(&self, answer: &Answer, user_agent: Option<&[u8]>) {
+    pub fn came_from(&self, answer: &Verification, user_agent: Option<&[u8]>) {
         if answer.level != Level::L1 {
             let agent = String::from_utf8_lossy(user_agent.unwrap_or_default());
             self.shared
@@ -840,7 +850,7 @@ fn may_log() -> bool {
 }
 
 #[cold]
-fn log_hit(result: Option<&Result<Answer, VerifyError>>) {
+fn log_hit(result: Option<&Result<Verification, VerifyError>>) {
     match result {
         Some(Ok(answer)) => tracing::debug!(
             target: TARGET,
@@ -853,7 +863,7 @@ fn log_hit(result: Option<&Result<Answer, VerifyError>>) {
     }
 }
 
-fn outcome_label(answer: &Result<Answer, VerifyError>) -> &'static str {
+fn outcome_label(answer: &Result<Verification, VerifyError>) -> &'static str {
     match answer {
         Ok(answer) => answer.outcome.as_str(),
         Err(VerifyError::Revoked(_)) => "revoked",

@@ -21,7 +21,7 @@ use crate::jose::json::parse_object;
 use crate::verify::claims::{self, Binding, Claims};
 use crate::verify::introspection::{Freshness, ProviderError, ProviderResponse, Upstream};
 use crate::verify::policy::Rules;
-use crate::verify::verdict::{Answer, Basis, Level, Outcome, Verdict};
+use crate::verify::verdict::{Basis, Level, Outcome, Verdict, Verification};
 
 /// A token and its provider. The token's own claims count only if the provider reports it as active.
 pub(crate) struct ProviderQuery<'a> {
@@ -111,7 +111,7 @@ impl Verifier {
     }
 
     /// Gets the response from L1, L2 or the provider. Serves a stale verdict if that fails or takes too long.
-    pub(crate) async fn verify_by_provider(&self, query: ProviderQuery<'_>) -> Result<Answer, VerifyError> {
+    pub(crate) async fn verify_by_provider(&self, query: ProviderQuery<'_>) -> Result<Verification, VerifyError> {
         let upstream = query.upstream;
         let pre_read = self.capture_state(&query);
         let digest = self.digest(query.token.as_bytes());
@@ -268,7 +268,7 @@ impl Verifier {
         pre_read: &PreReadState,
         response: &ProviderResponse,
         level: Level,
-    ) -> Result<Answer, VerifyError> {
+    ) -> Result<Verification, VerifyError> {
         let node = &self.shared.node;
         let upstream = query.upstream;
         let now = node.issuer_now(upstream.issuer());
@@ -335,7 +335,7 @@ impl Verifier {
     }
 
     /// Serves a stale verdict if it passes every check except that of its age.
-    fn serve_stale(&self, entry: &VerdictEntry, error: ProviderError) -> Result<Answer, VerifyError> {
+    fn serve_stale(&self, entry: &VerdictEntry, error: ProviderError) -> Result<Verification, VerifyError> {
         let node = &self.shared.node;
         let now = node.issuer_now(entry.verdict.issuer());
         if !self.may_serve_stale(entry)

@@ -12,37 +12,39 @@ use crate::base::error::VerifyError;
 use crate::cluster::l1::RowKey;
 use crate::cluster::node::{Coherence, WhenBlind};
 use crate::verify::policy::CompiledPolicy;
-use crate::verify::verdict::{Answer, Ended, Level, Outcome};
+use crate::verify::verdict::{EndReason, Level, Outcome, Verification};
 
 /// For this long, a result that did not come from a cache may be reused in its request, even if `max_age` is zero.
 const SAME_REQUEST_WINDOW: Duration = Duration::from_secs(1);
 
-/// An answer that is kept during a request, made by [`Verifier::keep`]. Does not contain the token.
+/// A result that is kept during a request, made by [`Verifier::keep`]. Does not contain the token.
 ///
-/// [`Verifier::recall`] and [`Kept::judge`] check it again at each use.
+/// [`Verifier::recall`] and [`RetainedVerification::check_again`] check it again at each use.
 #[derive(Clone)]
-pub struct Kept {
-    answer: Answer,
+#[doc(alias = "Kept")]
+pub struct RetainedVerification {
+    answer: Verification,
     /// The token's key in L1.
     digest: RowKey,
     policy: Arc<CompiledPolicy>,
     kept_at: Moment,
-    /// The age limit of the verifier that gave the answer.
+    /// The age limit of the verifier that gave the result.
     max_age: Duration,
 }
 
-impl fmt::Debug for Kept {
+impl fmt::Debug for RetainedVerification {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Kept")
+        f.debug_struct("RetainedVerification")
             .field("answer", &self.answer)
             .finish_non_exhaustive()
     }
 }
 
-impl Kept {
+impl RetainedVerification {
     /// The original result, without a new check.
     #[must_use]
-    pub const fn answer(&self) -> &Answer {
+    #[doc(alias = "answer")]
+    pub const fn verification(&self) -> &Verification {
         &self.answer
     }
 
@@ -54,30 +56,31 @@ impl Kept {
     ///
     /// # Errors
     /// The error that [`Verifier::verify`] would return now, as far as this node knows without any I/O.
-    pub fn judge(&self) -> Result<Answer, VerifyError> {
+    #[doc(alias = "judge")]
+    pub fn check_again(&self) -> Result<Verification, VerifyError> {
         self.revalidate(self.answer.clone())
     }
 
-    fn revalidate(&self, mut answer: Answer) -> Result<Answer, VerifyError> {
-        match answer.ended_now() {
+    fn revalidate(&self, mut answer: Verification) -> Result<Verification, VerifyError> {
+        match answer.end_reason() {
             // `ShutDown` implies that all other checks passed. A stopping node serves until it becomes blind.
-            None | Some(Ended::ShutDown) => {}
-            Some(Ended::Revoked(kind)) => return Err(VerifyError::Revoked(kind)),
-            Some(Ended::Expired) => {
+            None | Some(EndReason::ShutDown) => {}
+            Some(EndReason::Revoked(kind)) => return Err(VerifyError::Revoked(kind)),
+            Some(EndReason::Expired) => {
                 let wall = answer
                     .verdict
                     .node()
                     .map_or(0, |node| node.issuer_now(answer.verdict.issuer()).wall);
                 return Err(VerifyError::expired(wall, answer.verdict.expires_at()));
             }
-            Some(Ended::KeyGone) => return Err(VerifyError::UnknownKey),
-            Some(Ended::KeysUntrusted) => {
+            Some(EndReason::KeyGone) => return Err(VerifyError::UnknownKey),
+            Some(EndReason::KeysUntrusted) => {
                 return Err(VerifyError::CouldNotAsk {
                     what: "the issuer's signing keys could not be refreshed for too long".into(),
                     retry_after: Duration::from_secs(1),
                 });
             }
-            Some(Ended::Blind { blind_for }) => return Err(VerifyError::Blind { blind_for }),
+            Some(EndReason::Blind { blind_for }) => return Err(VerifyError::Blind { blind_for }),
         }
         let Some(node) = answer.verdict.node() else {
             // Without the node, revocations are unknown.
@@ -101,24 +104,30 @@ impl Kept {
     }
 }
 
-impl Answer {
-    /// Why the verdict is no longer valid, or `None` if it still is. Like [`Answer::revoked`], but does not wait.
+impl Verification {
+    /// Why the verdict is no longer valid, or `None` if it still is. Like [`Verification::revoked`], but does not wait.
     #[must_use]
-    pub fn ended_now(&self) -> Option<Ended> {
-        self.verdict.ended_now(self.when_blind)
+    #[doc(alias = "ended_now")]
+    pub fn end_reason(&self) -> Option<EndReason> {
+        self.verdict.end_reason(self.when_blind)
     }
 }
 
 impl Verifier {
-    /// Keeps an answer that this verifier has just given about this token, for further checks during **the same
+    /// Keeps a result that this verifier has just given about this token, for further checks during **the same
     /// request**. The proof of possession ([`possession`](crate::possession)) is not checked again.
     #[must_use]
-    pub fn keep(&self, token: impl AsRef<[u8]>, answer: Answer) -> Kept {
+    pub fn keep(&self, token: impl AsRef<[u8]>, answer: Verification) -> RetainedVerification {
         self.keep_with_digest(self.digest(token.as_ref()), self.shared.now(), answer)
     }
 
-    pub(super) fn keep_with_digest(&self, digest: RowKey, kept_at: Moment, answer: Answer) -> Kept {
-        Kept {
+    pub(super) fn keep_with_digest(
+        &self,
+        digest: RowKey,
+        kept_at: Moment,
+        answer: Verification,
+    ) -> RetainedVerification {
+        RetainedVerification {
             digest,
             policy: Arc::clone(&self.policy),
             kept_at,
@@ -129,13 +138,17 @@ impl Verifier {
 
     /// Returns a kept result if it is still valid under this verifier's rules. Returns `None` if it belongs to another
     /// token or policy, or is too old: verify the token again in that case. The proof for a bound token can be reused
-    /// in the same request ([`Presentation::within`](crate::possession::Presentation::within)).
+    /// in the same request ([`Presentation::request_proof`](crate::possession::Presentation::request_proof)).
     ///
     /// A token that was verified within the last second is not too old, even if [`Verifier::max_age`] is zero.
     ///
     /// # Errors
-    /// As [`Kept::judge`], under this verifier's rule for blindness.
-    pub fn recall(&self, token: impl AsRef<[u8]>, kept: &Kept) -> Option<Result<Answer, VerifyError>> {
+    /// As [`RetainedVerification::check_again`], under this verifier's rule for blindness.
+    pub fn recall(
+        &self,
+        token: impl AsRef<[u8]>,
+        kept: &RetainedVerification,
+    ) -> Option<Result<Verification, VerifyError>> {
         if kept.digest != self.digest(token.as_ref()) {
             return None;
         }
@@ -146,7 +159,7 @@ impl Verifier {
     ///
     /// # Errors
     /// The token is revoked or expired, its key is not trusted, or the node is blind.
-    pub fn recall_of_policy(&self, kept: &Kept) -> Option<Result<Answer, VerifyError>> {
+    pub fn recall_of_policy(&self, kept: &RetainedVerification) -> Option<Result<Verification, VerifyError>> {
         // The fingerprint is a hash of the verification rules.
         if kept.policy.fingerprint != self.policy.fingerprint {
             return None;
@@ -157,7 +170,7 @@ impl Verifier {
             return None;
         }
         // If the provider also confirms the token, `age` is only that of the signature check. The
-        // confirmation may be older than this verifier allows, if the verifier that kept the answer was less strict.
+        // confirmation may be older than this verifier allows, if the verifier that kept the result was less strict.
         if self.max_age < kept.max_age
             && let Some(rechecker) = self.shared.rechecks.get(kept.answer.verdict.issuer())
             && self.max_age < rechecker.lifetime()
@@ -178,7 +191,7 @@ impl Verifier {
         } else if age >= limit {
             return None;
         }
-        let answer = Answer {
+        let answer = Verification {
             when_blind: self.when_blind,
             ..kept.answer.clone()
         };

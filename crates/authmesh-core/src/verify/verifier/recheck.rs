@@ -16,7 +16,7 @@ use crate::verify::claims;
 use crate::verify::introspection::{Freshness, ProviderError};
 use crate::verify::issuer::Issuer;
 use crate::verify::recheck::{Confirmation, Rechecker, Schedule, SignedToken, is_unsupported};
-use crate::verify::verdict::{Answer, Level, Outcome, Verdict};
+use crate::verify::verdict::{Level, Outcome, Verdict, Verification};
 
 type RecheckFuture = BoxFuture<'static, Result<(), ProviderError>>;
 
@@ -81,7 +81,7 @@ impl Verifier {
         entry: &VerdictEntry,
         state: &Arc<RecheckState>,
         now: Now,
-    ) -> Result<Option<Answer>, VerifyError> {
+    ) -> Result<Option<Verification>, VerifyError> {
         // This check comes first, because a revoked token must not cause a call to the provider.
         self.check_revocations(&entry.verdict.revocable())?;
         let rechecker = self.shared.rechecks.get(&state.issuer.url);
@@ -343,7 +343,7 @@ impl Verifier {
     pub(super) fn explain_recheck(
         &self,
         token: &[u8],
-        answer: &Result<Answer, VerifyError>,
+        answer: &Result<Verification, VerifyError>,
         explanation: &mut Explanation,
     ) {
         let Some(rechecker) = self.rechecker_for(token) else {

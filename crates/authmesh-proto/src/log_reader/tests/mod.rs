@@ -70,7 +70,7 @@ fn drain(log_reader: &mut LogReader) -> Vec<Action> {
 
 /// A new log reader, which has just asked to load every channel.
 fn loading() -> LogReader {
-    let mut log_reader = LogReader::new(FollowerConfig::default(), ms(0));
+    let mut log_reader = LogReader::new(LogReaderConfig::default(), ms(0));
     log_reader.tick(ms(0));
     log_reader
 }
@@ -220,7 +220,7 @@ fn a_log_only_revocation_applies_at_once_and_is_recommitted() {
         "the channel stays settled"
     );
 
-    let pause = FollowerConfig::default().mint_period;
+    let pause = LogReaderConfig::default().mint_period;
     let later = ms(100).plus(pause);
     log_reader.tick(later);
     let read = drain(&mut log_reader);

@@ -4,8 +4,8 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use authmesh_core::ports::{
-    Commit, Effect, LeaseOutcome, Log, LogSlice, MarkTable, MemberEntry, Members, PortError, Store, StoreRead,
-    StoredMark,
+    Commit, Effect, LeaseOutcome, Log, LogSlice, MemberEntry, Members, PortError, Store, StoreRead, StoredRevocation,
+    StoredTable,
 };
 use authmesh_proto::log::{LogEntry, Payload};
 use authmesh_proto::member::MemberRecord;
@@ -21,7 +21,7 @@ pub(super) enum Reply {
     /// A revocation is in the log, but not in the table.
     LogOnly,
     Slice(LogSlice),
-    Table(MarkTable),
+    Table(StoredTable),
     Value(StoreRead),
     Lock(LeaseOutcome),
     /// Whether a lock was renewed, or replaced by a value.
@@ -182,7 +182,7 @@ pub(super) fn model_reply(op: &Op, answer: Answer, has_effect: bool) -> Reply {
             first: slice.first,
             entries: to_log_entries(&slice.entries),
         }),
-        Answer::Table(table) => Reply::Table(MarkTable {
+        Answer::Table(table) => Reply::Table(StoredTable {
             head: table.head,
             marks: table.revocations.iter().map(to_stored_revocation).collect(),
             same: Buckets::NONE,
@@ -218,8 +218,8 @@ fn to_log_entry(entry: &model::Entry) -> LogEntry {
 }
 
 /// Redis never decrypts, so the key's number and the plain revocation stand in for the ciphertext.
-fn to_stored_revocation(element: &Element) -> StoredMark {
-    StoredMark {
+fn to_stored_revocation(element: &Element) -> StoredRevocation {
+    StoredRevocation {
         hour: element.revocation.expires / 3600,
         field: element.revocation.key.field(),
         rank: element.revocation.not_before,

@@ -67,8 +67,8 @@ fn as_json(preset: &Preset) -> Value {
         "title": preset.title(),
         "about": preset.about(),
         "issuer": preset.issuer_template(),
-        "audience": preset.audience_is(),
-        "why": preset.why(),
+        "audience": preset.audience_description(),
+        "why": preset.rationale(),
         "note": preset.note(),
         "parameters": parameters,
         "claims": preset.claims().collect::<std::collections::BTreeMap<_, _>>(),
@@ -80,14 +80,14 @@ fn as_json(preset: &Preset) -> Value {
 fn print(out: &mut dyn io::Write, preset: &Preset) -> io::Result<()> {
     writeln!(out, "{}   {}", preset.name(), preset.about())?;
     row(out, "issuer", preset.issuer_template())?;
-    row(out, "audience", preset.audience_is())?;
-    if !preset.why().is_empty() {
-        row(out, "why", preset.why())?;
+    row(out, "audience", preset.audience_description())?;
+    if !preset.rationale().is_empty() {
+        row(out, "why", preset.rationale())?;
     }
     if !preset.note().is_empty() {
         row(out, "note", preset.note())?;
     }
-    if let Some(needs) = preset.sign_out_needs() {
+    if let Some(needs) = preset.sign_out_requirements() {
         row(out, "sign_out", needs)?;
     }
     for parameter in preset.parameters() {

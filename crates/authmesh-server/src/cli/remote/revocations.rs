@@ -145,7 +145,7 @@ fn list(args: &RevocationsListArgs, io: &mut Io<'_>) -> Result<Exit, Failure> {
         let is_valid_cursor = page
             .next
             .as_ref()
-            .is_none_or(|next| next.parse::<authmesh_core::MarkId>().is_ok());
+            .is_none_or(|next| next.parse::<authmesh_core::RevocationId>().is_ok());
         if !has_advanced || !is_valid_cursor || page.revocations.len() as u64 > remaining {
             return Err(Failure::new(
                 "the node returned inconsistent pages. Check that the URL points to a node's admin API and that the \

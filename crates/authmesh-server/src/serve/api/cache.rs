@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use authmesh_core::{AuthMesh, Cache, CacheError, Load, Namespace, RedisHealth};
+use authmesh_core::{AuthMesh, Cache, CacheError, CacheValue, Namespace, RedisHealth};
 use axum::body::Body;
 use axum::extract::rejection::{PathRejection, QueryRejection};
 use axum::extract::{Path, Query, Request, State};
@@ -214,8 +214,8 @@ async fn write(
             "the value is not valid JSON. To store a string, enclose it in double quotes",
         )
     })?;
-    let entry = Load::new(value).lifetime(options.ttl.unwrap_or(DEFAULT_TTL));
-    let entry = options.tags.into_iter().fold(entry, Load::tag);
+    let entry = CacheValue::new(value).lifetime(options.ttl.unwrap_or(DEFAULT_TTL));
+    let entry = options.tags.into_iter().fold(entry, CacheValue::tag);
     match headers.get(IF_NONE_MATCH).map(HeaderValue::as_bytes) {
         None => cache.insert(key, entry).await?,
         Some(b"*") if cache.insert_if_absent(key, entry).await? => {}

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use authmesh_core::text::{self, id, unquote};
 use authmesh_core::{
-    API_KEYS_SUFFIX, AuthMesh, Claim, Client, Confirm, JwtId, RevocationOrder, Session, SigningKey, Subject, Target,
+    API_KEYS_SUFFIX, AuthMesh, Claim, Client, Confirm, JwtId, RevocationRequest, Session, SigningKey, Subject, Target,
     WholeIssuer,
 };
 use schemars::JsonSchema;
@@ -491,7 +491,7 @@ impl RevokeRequest {
         let has_one_target = self.ids().count() + self.claims.len() == 1;
         let subject = self.subject.as_deref().filter(|_| has_one_target);
         let subjects = subject.map(|subject| self.spellings(subject)).unwrap_or_default();
-        let mut order = RevocationOrder::new(target).by(author);
+        let mut order = RevocationRequest::new(target).by(author);
         if let Some(reason) = self.why {
             order = order.why(reason);
         }

@@ -99,7 +99,7 @@ impl<'a> NodeBuilder<'a> {
         let mut tokens = None;
         if let Some(((table, ring), settings)) = self.table.zip(config.tokens.as_ref()) {
             // `on` attaches the table to the running node, and returns the API for issuing and revoking tokens.
-            let table_handle = table.on(&mesh).await.map_err(ServeError::new)?;
+            let table_handle = table.tokens(&mesh).await.map_err(ServeError::new)?;
             tokens = Some(table_handle.clone());
             let file = ComparableKeyRing::file("tokens.key_ring_file", &settings.key_ring_file, ring);
             files.watch(file, move |ComparableKeyRing(ring)| {

@@ -10,7 +10,7 @@ use authmesh_core::{Rules, UpstreamRules};
 use authmesh_oidc::presets::{Provider, SignOutPlan};
 use authmesh_oidc::{
     AssertionAudience, ClientAuth, CredentialError, HttpClient, HttpKeySource, Introspection, PrivateKeyJwt, SignOut,
-    SignedAnswers, SigningKey, UserInfo,
+    SignedResponses, SigningKey, UserInfo,
 };
 
 use crate::config::{
@@ -153,7 +153,7 @@ impl IssuerClients {
             .map_err(|error| issuer_error(issuer, &error))?
             .honour_no_store(upstream.honour_no_store);
         if upstream.signed {
-            let signing = SignedAnswers::new(&issuer.url, Arc::new(self.key_source()?))
+            let signing = SignedResponses::new(&issuer.url, Arc::new(self.key_source()?))
                 .algorithms(algorithms(issuer, &issuer.algorithms)?);
             source = source.signed(signing).map_err(|error| issuer_error(issuer, &error))?;
         }
@@ -208,14 +208,18 @@ impl IssuerClients {
         let key_file = settings.private_key_file.as_deref();
         let credential = self.load_credential(&client, settings.client_secret.as_ref(), key_file)?;
         let auth = client.auth(&credential).map_err(|error| issuer_error(issuer, &error))?;
-        // Without a URL, `client_of` finds the token endpoint by discovery.
+        // Without a URL, `discover_client_credentials` finds the token endpoint by discovery.
         let with_client = match &plan.token_url {
-            Some(url) => sign_out.client_at(url, auth),
-            None => sign_out.client_of(&issuer.url, auth),
+            Some(url) => sign_out.client_credentials(url, auth),
+            None => sign_out.discover_client_credentials(&issuer.url, auth),
         };
         let scope = or_preset(&settings.scope, plan.scope.clone());
         let audience = or_preset(&settings.audience, plan.audience.clone());
-        let sign_out = Arc::new(with_client.map_err(|error| fail(&error))?.access(scope, audience));
+        let sign_out = Arc::new(
+            with_client
+                .map_err(|error| fail(&error))?
+                .scope_and_audience(scope, audience),
+        );
         let sign_out_handle = Arc::clone(&sign_out);
         let secret_file = settings.client_secret_file.as_deref();
         self.watch_credential(client, credential, secret_file, key_file, move |auth| {

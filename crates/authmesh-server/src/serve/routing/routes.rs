@@ -281,9 +281,9 @@ impl RouteRule {
         let requirements = policy(route)
             .build()
             .map_err(|error| ServeError::new(format!("routes: {}: {error}", route.path)))?;
-        let mut guard = guard.with_demands(requirements);
+        let mut guard = guard.with_requirements(requirements);
         if let Some(share) = route.share {
-            guard = guard.share(share).map_err(ServeError::new)?;
+            guard = guard.cache_fraction(share).map_err(ServeError::new)?;
         }
         if route.shadow {
             guard = guard.shadow();

@@ -91,7 +91,7 @@ async fn invalid_requests_change_nothing() {
     assert_eq!(call(&client.0, "GET", "/v1/cache/p/k", &[], "").await.status(), 401);
     assert_eq!(client.send("GET", "p/k", &[], "").await, (200, "1".to_owned()));
 
-    setup.cluster.set_up(false);
+    setup.cluster.set_available(false);
     assert_eq!(client.send("POST", "p/n/increment", &[], "").await.0, 503);
     assert_eq!(client.send("PUT", "p/x", &[("If-None-Match", "*")], "1").await.0, 503);
 }

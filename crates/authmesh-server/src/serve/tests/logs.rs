@@ -116,12 +116,12 @@ async fn redis_outages_log_one_line_at_start_and_end() {
     let setup = TestServer::new(&[]).await;
     // A node that has not read the log yet cannot notice that it lost data.
     coherent(&setup).await;
-    setup.cluster.set_up(false);
+    setup.cluster.set_available(false);
     let blind = log.line("problem=\"blind\" cause=\"unavailable").await;
     assert!(blind.contains(" WARN "), "{blind}");
     // It comes back empty, like a Redis without persistence.
     setup.cluster.wipe();
-    setup.cluster.set_up(true);
+    setup.cluster.set_available(true);
     log.line("is coherent again").await;
     log.line("Redis lost data").await;
     coherent(&setup).await;

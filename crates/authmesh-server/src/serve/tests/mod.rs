@@ -338,7 +338,7 @@ async fn only_sensitive_routes_reject_requests_while_blind() {
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
     };
-    setup.cluster.set_up(false);
+    setup.cluster.set_available(false);
     let refused = until(false).await;
     assert_eq!(refused.status(), 503);
     assert!(!header(&refused, "Retry-After").is_empty());
@@ -349,7 +349,7 @@ async fn only_sensitive_routes_reject_requests_while_blind() {
     );
     assert!(!header(&served, "X-Authmesh-Blind-For").is_empty());
     assert_eq!(setup.get("/v1/health").await.1["status"], "blind");
-    setup.cluster.set_up(true);
+    setup.cluster.set_available(true);
     until(true).await;
 }
 

@@ -8,15 +8,15 @@ use std::path::PathBuf;
 use authmesh_core::jose::{Algorithm, pair};
 use authmesh_core::memory::{self, Hub, HubGossip};
 use authmesh_core::ports::{
-    ActiveToken, BoxFuture, Bus, BusStream, ChannelId, Clock, Commit, Committed, Digests, Epoch, Fetched, Gossip as _,
-    Head, KeyFetch, KeySource, KeyStore, Log, LogSlice, MarkTable, Nonce, PortError, Position, StoredMark, TokenSource,
-    TokenState, UpstreamError, UpstreamFault,
+    ActiveToken, BoxFuture, Bus, BusStream, ChannelId, Clock, Commit, CommitResponse, Digests, Epoch, FetchedJwks,
+    Gossip as _, Head, KeyFetch, KeySource, KeyStore, Log, LogSlice, Nonce, PortError, Position, StoredRevocation,
+    StoredTable, TokenSource, TokenState, UpstreamError, UpstreamFault,
 };
 use authmesh_core::proto::keys::KeyPolicy;
 use authmesh_core::proto::time::{Moment, Now, Unix};
 use authmesh_core::{LogoutRules, PROBLEM_KINDS, ProblemKind, Rules, Severity, Status, Token, UpstreamRules};
 use authmesh_oidc::{HttpClient, SignOut};
-use authmesh_tokens::{MemoryStore, New, Row, Store, StoreError, Sweep, Table, TokenId, Tokens, WithTokens as _};
+use authmesh_tokens::{MemoryStore, NewToken, Row, Store, StoreError, Sweep, Table, TokenId, Tokens, WithTokens as _};
 use parking_lot::Mutex;
 use rcgen::KeyPair;
 use tempfile::TempDir;
@@ -177,7 +177,7 @@ impl Clock for Mock<(Instant, Unix)> {
 
 /// The second JWKS has another key under a `kid` of the first.
 impl KeySource for Mock<[FixedKeys; 2]> {
-    fn fetch(&self, request: KeyFetch) -> BoxFuture<'_, Result<Fetched, UpstreamError>> {
+    fn fetch(&self, request: KeyFetch) -> BoxFuture<'_, Result<FetchedJwks, UpstreamError>> {
         let conditions = self.0.lock();
         match conditions.is_jwks_down {
             true => Box::pin(async { Err(UpstreamError::new(UpstreamFault::Unreachable, "no route")) }),
@@ -245,7 +245,7 @@ impl Log for Mock<Arc<Cluster>> {
         self.0.lock().is_wait_denied.then(|| "Redis rejects WAIT".to_owned())
     }
 
-    fn commit(&self, commit: Commit) -> LogResult<'_, Committed> {
+    fn commit(&self, commit: Commit) -> LogResult<'_, CommitResponse> {
         match self.0.lock().are_commits_refused {
             true => Box::pin(async { Err(PortError::Refused("NOPERM".into())) }),
             false => self.1.commit(commit),
@@ -260,7 +260,7 @@ impl Log for Mock<Arc<Cluster>> {
         Log::read(&*self.1, channel, from, limit)
     }
 
-    fn load(&self, channel: ChannelId, known: Option<Digests>) -> LogResult<'_, MarkTable> {
+    fn load(&self, channel: ChannelId, known: Option<Digests>) -> LogResult<'_, StoredTable> {
         self.1.load(channel, known)
     }
 
@@ -268,7 +268,7 @@ impl Log for Mock<Arc<Cluster>> {
         self.1.mint(channel, expected, epoch, nonce)
     }
 
-    fn purge(&self, channel: ChannelId, elements: Vec<StoredMark>) -> LogResult<'_, ()> {
+    fn purge(&self, channel: ChannelId, elements: Vec<StoredRevocation>) -> LogResult<'_, ()> {
         self.1.purge(channel, elements)
     }
 }
@@ -381,7 +381,7 @@ impl Environment {
         let mut new = Conditions::default();
         change(&mut new);
         let old = std::mem::replace(&mut *self.conditions.lock(), new.clone());
-        self.redis.set_up(!new.is_redis_down);
+        self.redis.set_available(!new.is_redis_down);
         if let [Some(a), Some(b)] = self.gossip.each_ref().map(|gossip| gossip.address()) {
             self.hub.cut(a, b, new.is_gossip_cut);
         }
@@ -453,7 +453,7 @@ impl Fixture {
         let builder = |name, index: usize| {
             let builder = AuthMesh::builder().name(name).key_ring(ring());
             builder
-                .join_through(
+                .join_with_adapters(
                     Arc::new(environment.mock(redis())),
                     Arc::new(environment.mock(redis())),
                     redis(),
@@ -481,7 +481,7 @@ impl Fixture {
         logout_rules.whole_subject = true;
         let mesh = builder("a", 0)
             .clock(Arc::new(environment.mock(environment.started)))
-            .mark_cap(10)
+            .max_revocations(10)
             .publish_keys(Arc::new(environment.mock(())))
             .snapshot(environment.path("state/marks"))
             .issuer_with(
@@ -504,7 +504,7 @@ impl Fixture {
             .clock(Arc::new(Mock(Arc::default(), environment.started)))
             .issuer("https://other.test", Arc::new(keys()), rules);
         let member = member.start().await.unwrap();
-        let tokens = table.on(&mesh).await.unwrap();
+        let tokens = table.tokens(&mesh).await.unwrap();
         let password_file = WatchedFile::new(
             "redis.password_file",
             environment.path("password"),
@@ -662,7 +662,7 @@ impl Fixture {
             Traffic::KeyRefreshes if step == 0 => {
                 drop(send(&self.admin, "POST", "/v1/keys/refresh", "{}".into()).await)
             }
-            Traffic::ApiKeys if step == 0 => drop(self.tokens.create(New::api_key(name)).await),
+            Traffic::ApiKeys if step == 0 => drop(self.tokens.create(NewToken::api_key(name)).await),
             Traffic::TokenRevocations if step < 9 && self.conditions.lock().is_flooded_with_revocations => {
                 drop(mesh.revoke(Token::new(signed())).await);
             }

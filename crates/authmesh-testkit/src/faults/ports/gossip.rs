@@ -8,7 +8,7 @@ use authmesh_core::ports::{
 };
 
 use crate::faults::stream::{FaultyStream, MessageKind};
-use crate::faults::{Call, Faulty, Heard};
+use crate::faults::{Call, Faulty, IncomingEvent};
 
 #[deny(clippy::missing_trait_methods)]
 impl<T: Gossip + ?Sized + 'static> Gossip for Faulty<T> {
@@ -17,8 +17,8 @@ impl<T: Gossip + ?Sized + 'static> Gossip for Faulty<T> {
             let forward = || self.inner.open(me.clone());
             let events = self.faults.request(Call::Open, forward).await?;
             let kind = MessageKind {
-                to_call: |event: &GossipEvent| Call::Hear(Heard::from_event(event)),
-                copy: Heard::copy,
+                to_call: |event: &GossipEvent| Call::Hear(IncomingEvent::from_event(event)),
+                copy: IncomingEvent::copy,
                 // A fault that fails an event drops it, because the stream has no error event.
                 replacement: || None,
             };

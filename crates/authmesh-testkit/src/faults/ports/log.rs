@@ -2,7 +2,9 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use authmesh_core::ports::{BoxFuture, Commit, Committed, Log, LogSlice, MarkTable, PortError, StoredMark};
+use authmesh_core::ports::{
+    BoxFuture, Commit, CommitResponse, Log, LogSlice, PortError, StoredRevocation, StoredTable,
+};
 use authmesh_core::proto::ident::{ChannelId, Epoch, Nonce, Position};
 use authmesh_core::proto::log::Head;
 use authmesh_core::proto::revocations::Digests;
@@ -19,7 +21,7 @@ impl<T: Log + ?Sized> Log for Faulty<T> {
         self.inner.replication_warning()
     }
 
-    fn commit(&self, commit: Commit) -> BoxFuture<'_, Result<Committed, PortError>> {
+    fn commit(&self, commit: Commit) -> BoxFuture<'_, Result<CommitResponse, PortError>> {
         let call = Call::Commit(commit.clone());
         let forward = move || self.inner.commit(commit.clone());
         Box::pin(self.faults.request(call, forward))
@@ -35,7 +37,11 @@ impl<T: Log + ?Sized> Log for Faulty<T> {
         Box::pin(self.faults.request(call, forward))
     }
 
-    fn load(&self, channel: ChannelId, known_digests: Option<Digests>) -> BoxFuture<'_, Result<MarkTable, PortError>> {
+    fn load(
+        &self,
+        channel: ChannelId,
+        known_digests: Option<Digests>,
+    ) -> BoxFuture<'_, Result<StoredTable, PortError>> {
         let call = Call::Load {
             channel,
             known: known_digests.map(Box::new),
@@ -48,7 +54,7 @@ impl<T: Log + ?Sized> Log for Faulty<T> {
         &self,
         channel: ChannelId,
         known_digests: Option<Digests>,
-    ) -> BoxFuture<'_, Result<(MarkTable, bool), PortError>> {
+    ) -> BoxFuture<'_, Result<(StoredTable, bool), PortError>> {
         Box::pin(async move {
             let call = Call::Load {
                 channel,
@@ -57,7 +63,7 @@ impl<T: Log + ?Sized> Log for Faulty<T> {
             // Faults treat this call as `load`, whose result is only the table, so the flag is returned separately.
             // It is `false` if Redis rejects commits, in which case the table may be out of date.
             let is_proven = AtomicBool::new(true);
-            let forward = || -> BoxFuture<'_, Result<MarkTable, PortError>> {
+            let forward = || -> BoxFuture<'_, Result<StoredTable, PortError>> {
                 Box::pin(async {
                     let (table, proven) = self.inner.load_unproven(channel, known_digests).await?;
                     is_proven.store(proven, Ordering::Relaxed);
@@ -86,7 +92,7 @@ impl<T: Log + ?Sized> Log for Faulty<T> {
         Box::pin(self.faults.request(call, forward))
     }
 
-    fn purge(&self, channel: ChannelId, elements: Vec<StoredMark>) -> BoxFuture<'_, Result<(), PortError>> {
+    fn purge(&self, channel: ChannelId, elements: Vec<StoredRevocation>) -> BoxFuture<'_, Result<(), PortError>> {
         let call = Call::Purge {
             channel,
             elements: elements.clone(),
@@ -95,7 +101,11 @@ impl<T: Log + ?Sized> Log for Faulty<T> {
         Box::pin(self.faults.request(call, forward))
     }
 
-    fn reseal(&self, channel: ChannelId, elements: Vec<(StoredMark, Vec<u8>)>) -> BoxFuture<'_, Result<(), PortError>> {
+    fn reseal(
+        &self,
+        channel: ChannelId,
+        elements: Vec<(StoredRevocation, Vec<u8>)>,
+    ) -> BoxFuture<'_, Result<(), PortError>> {
         let call = Call::Reseal {
             channel,
             elements: elements.clone(),

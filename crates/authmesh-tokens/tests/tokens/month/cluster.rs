@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use authmesh_core::proto::log_reader::FollowerConfig;
+use authmesh_core::proto::log_reader::LogReaderConfig;
 use authmesh_core::{AuthMesh, Builder};
 use authmesh_testkit::{TestClock, TestMesh, key_ring};
 use authmesh_tokens::{Table, Tokens, WithTokens as _};
@@ -61,12 +61,12 @@ impl Cluster {
             let tables = tables.clone();
             move |node: usize, builder: Builder| {
                 let Settings { brand, longest } = *settings.lock().unwrap();
-                let table = Table::new(links[node].clone()).ring(key_ring()).brand(brand).unwrap();
+                let table = Table::new(links[node].clone()).ring(key_ring()).prefix(brand).unwrap();
                 let table = table.clock(clocks[node].clone());
                 tables.lock().unwrap()[node] = Some(table.clone());
                 let builder = builder.clock(clocks[node].clone()).max_token_lifetime(longest);
                 builder
-                    .follower(FollowerConfig::default())
+                    .log_reader(LogReaderConfig::default())
                     .tokens(&table, ISSUER, AUDIENCE)
             }
         };
@@ -95,7 +95,7 @@ impl Cluster {
 
     async fn open(&mut self, node: usize) {
         let table = self.tables.lock().unwrap()[node].clone().unwrap();
-        self.tokens[node] = Some(table.on(&self.mesh[node]).await.unwrap());
+        self.tokens[node] = Some(table.tokens(&self.mesh[node]).await.unwrap());
     }
 
     /// The true time, in seconds since 1970.

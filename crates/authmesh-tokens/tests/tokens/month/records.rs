@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use authmesh_core::{JwtId, Subject, Token};
-use authmesh_tokens::{Done, Error, Issued, New, Refusal};
+use authmesh_tokens::{Error, IssuedToken, NewToken, PartialEffect, Refusal};
 use tokio::time::sleep;
 
 use super::Violation;
@@ -20,7 +20,7 @@ const HOUR: u64 = 3600;
 
 impl Users {
     /// Makes a record. `None`: the node cannot do so now.
-    async fn create(&mut self, new: New) -> Result<Option<Issued>, Violation> {
+    async fn create(&mut self, new: NewToken) -> Result<Option<IssuedToken>, Violation> {
         let Some(node) = self.some_node() else { return Ok(None) };
         let created = self.tokens(node).create(new).await;
         self.note(|| {
@@ -33,7 +33,7 @@ impl Users {
         Ok(created.ok())
     }
 
-    fn track(&self, issued: Issued, lifetime: u64) -> ExpectedToken {
+    fn track(&self, issued: IssuedToken, lifetime: u64) -> ExpectedToken {
         let created_at = self.cluster.now();
         ExpectedToken {
             issued,
@@ -47,7 +47,7 @@ impl Users {
     pub(super) async fn exercise_keys(&mut self) -> Result<(), Violation> {
         if self.rng.per_mille(300) {
             let lifetime = [u64::MAX, 2 * HOUR, 3 * DAY][self.rng.index(3)];
-            let mut new = New::api_key(self.owner());
+            let mut new = NewToken::api_key(self.owner());
             if lifetime != u64::MAX {
                 new = new.lifetime(Duration::from_secs(lifetime));
             }
@@ -117,13 +117,13 @@ impl Users {
                 let owner = Subject::new(API_KEYS, &issued.record.owner);
                 Ok(mesh.revoke(owner).await.map(drop))
             }
-            _ => Err(tokens.end(id).await),
+            _ => Err(tokens.revoke(id).await),
         };
         let is_over = self.expected_validity(self.keys[key].expires_at, self.keys[key].ended_at) != Some(true);
         let is_refused = match &revoked {
             Ok(revoked) => revoked.is_ok() || is_over,
             Err(Ok(_)) => true,
-            Err(Err(Error::Unavailable { done, .. })) => *done == Done::Marked,
+            Err(Err(Error::Unavailable { done, .. })) => *done == PartialEffect::Marked,
             Err(Err(Error::Refused(_))) => is_over,
             Err(Err(_)) => false,
         };
@@ -148,7 +148,7 @@ impl Users {
     pub(super) async fn exercise_links(&mut self) -> Result<(), Violation> {
         if self.rng.per_mille(400) {
             let lifetime = [HOUR, 2 * DAY][self.rng.index(2)];
-            let new = New::link("reset", self.owner()).lifetime(Duration::from_secs(lifetime));
+            let new = NewToken::link("reset", self.owner()).lifetime(Duration::from_secs(lifetime));
             if let Some(issued) = self.create(new).await? {
                 let link = self.track(issued, lifetime);
                 self.links.push(link);
@@ -213,7 +213,7 @@ impl Users {
         let Some(node) = self.some_node() else { return Ok(()) };
         let now = self.cluster.now();
         self.sent.retain(|at| now <= at + HOUR + 5);
-        let created = self.tokens(node).create(New::link("reset", "eve")).await;
+        let created = self.tokens(node).create(NewToken::link("reset", "eve")).await;
         match created {
             Ok(_) => self.sent.push(now),
             Err(Error::TooMany { .. }) if self.sent.len() < 5 => {
@@ -242,11 +242,11 @@ impl Users {
             return Ok(());
         }
         let owner = self.owner();
-        let Some(_) = self.create(New::code("login", &owner)).await? else {
+        let Some(_) = self.create(NewToken::code("login", &owner)).await? else {
             return Ok(());
         };
         sleep(Duration::from_secs(2)).await;
-        let Some(newest) = self.create(New::code("login", &owner)).await? else {
+        let Some(newest) = self.create(NewToken::code("login", &owner)).await? else {
             return Ok(());
         };
         let Some(node) = self.some_node() else { return Ok(()) };
@@ -261,7 +261,7 @@ impl Users {
 
     pub(super) async fn exercise_sessions(&mut self) -> Result<(), Violation> {
         if self.rng.per_mille(300) {
-            let new = New::session(self.owner());
+            let new = NewToken::session(self.owner());
             if let Some(issued) = self.create(new).await? {
                 let values = vec![(issued.value.clone(), 0)];
                 self.sessions.push(Session {
@@ -284,7 +284,7 @@ impl Users {
     }
 
     /// Refreshes on a node. `None`: it is unable to.
-    async fn refresh(&mut self, session: usize, value: usize) -> Result<Option<(usize, Issued)>, Violation> {
+    async fn refresh(&mut self, session: usize, value: usize) -> Result<Option<(usize, IssuedToken)>, Violation> {
         let Some(node) = self.some_node() else { return Ok(None) };
         let id = self.sessions[session].issued.id;
         let shown = self.sessions[session].values[value].0.clone();
@@ -393,7 +393,7 @@ impl Users {
         // Such a revocation compares times, so that of a node whose clock is wrong reaches less far.
         let is_done = match self.cluster.skew[node] == 0 && self.rng.per_mille(500) {
             true => mesh.revoke(Subject::new(ISSUER, &owner)).await.is_ok(),
-            false => tokens.end_all(&owner, "session").await.is_ok(),
+            false => tokens.revoke_all(&owner, "session").await.is_ok(),
         };
         self.note(|| format!("node {node} signs {owner} out: {is_done}"));
         if is_done {

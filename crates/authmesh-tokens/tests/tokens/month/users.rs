@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use authmesh_core::VerifyError;
 use authmesh_sim::rng::Rng;
-use authmesh_tokens::{EndedEarlier, Error, Issued, Refusal, Tokens, Value};
+use authmesh_tokens::{EarlierRevocation, Error, IssuedToken, Refusal, Tokens, Value};
 use tokio::time::sleep;
 
 use super::cluster::Cluster;
@@ -48,7 +48,7 @@ impl Counters {
 /// What is true of an API key or a link, whatever any clock says.
 #[derive(Debug)]
 pub(super) struct ExpectedToken {
-    pub(super) issued: Issued,
+    pub(super) issued: IssuedToken,
     pub(super) created_at: u64,
     pub(super) expires_at: u64,
     pub(super) ended_at: Option<u64>,
@@ -59,7 +59,7 @@ pub(super) struct ExpectedToken {
 /// A session as its user knows it.
 #[derive(Debug)]
 pub(super) struct Session {
-    pub(super) issued: Issued,
+    pub(super) issued: IssuedToken,
     /// The refresh tokens so far, each with the time at which it was first used. That of the last one is 0.
     pub(super) values: Vec<(Value, u64)>,
     /// When one was last used.
@@ -290,7 +290,7 @@ impl Users {
             let tokens = self.cluster.node(0).1.clone();
             let mut next = None;
             loop {
-                let done = tokens.restored(next).await;
+                let done = tokens.secure_after_restore(next).await;
                 next = done.map_err(|error| Violation(format!("restored: {error}")))?.next;
                 if next.is_none() {
                     break;
@@ -301,8 +301,8 @@ impl Users {
                 .iter()
                 .filter(|key| key.ended_at.is_some_and(|at| at >= backup_at));
             for key in since {
-                let again = tokens.end_again(&EndedEarlier::Key(key.issued.id)).await;
-                again.map_err(|error| Violation(format!("end_again: {error}")))?;
+                let again = tokens.revoke_again(&EarlierRevocation::Key(key.issued.id)).await;
+                again.map_err(|error| Violation(format!("revoke_again: {error}")))?;
             }
         }
         for node in up {

@@ -9,10 +9,10 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use authmesh_proto::ident::{Epoch, Nonce};
-use authmesh_testkit::{DEADLINE, eventually, soon};
+use authmesh_testkit::{DEADLINE, eventually, with_deadline};
 use tokio::sync::{Barrier, Notify};
 
-use super::{Cache, Load, Namespace};
+use super::{Cache, CacheValue, Namespace};
 use crate::base::error::CacheError;
 use crate::clock::ManualClock;
 use crate::memory::{Cluster, FixedKeys};
@@ -147,7 +147,7 @@ async fn of_two_nodes_that_miss_at_once_one_loads() {
     let (started, release, loading) = gated(Ok::<_, ()>("one".to_owned()));
     let cache = users(&a);
     let first = tokio::spawn(async move { cache.get_or_load("key", loading).await.unwrap().to_string() });
-    soon("the first loader starts", started.notified()).await;
+    with_deadline("the first loader starts", started.notified()).await;
     let cache = users(&b);
     let second = tokio::spawn(async move { load(&cache, "key", "two").await });
     // On one thread, with ports that never wait, this is more than enough to get as far as possible.
@@ -156,8 +156,8 @@ async fn of_two_nodes_that_miss_at_once_one_loads() {
     }
     assert!(!second.is_finished(), "it waits for the lock of the first");
     release.notify_one();
-    assert_eq!(soon("the first", first).await.unwrap(), "one");
-    assert_eq!(soon("the second", second).await.unwrap(), "one");
+    assert_eq!(with_deadline("the first", first).await.unwrap(), "one");
+    assert_eq!(with_deadline("the second", second).await.unwrap(), "one");
     assert_eq!((loads(&a), loads(&b)), (1, 0));
 }
 
@@ -194,7 +194,7 @@ async fn waiters_share_one_load_and_its_error() {
         eventually("the loader runs", || async { runs.load(Ordering::SeqCst) > 0 }).await;
         release.notify_one();
         for waiter in waiting {
-            match soon("a waiter", waiter).await.unwrap() {
+            match with_deadline("a waiter", waiter).await.unwrap() {
                 Ok(value) => assert!(!fails && *value == "value"),
                 Err(error) => assert!(fails && error == CacheError::Load("no database")),
             }
@@ -211,9 +211,9 @@ async fn a_loader_that_panics_affects_only_its_callers() {
     async fn panics() -> Result<String, ()> {
         panic!("on purpose")
     }
-    let answer = soon("it ends", cache.get_or_load("key", panics)).await;
+    let answer = with_deadline("it ends", cache.get_or_load("key", panics)).await;
     assert_eq!(answer.unwrap_err(), CacheError::NoAnswer);
-    assert_eq!(soon("the next call", load(&cache, "key", "one")).await, "one");
+    assert_eq!(with_deadline("the next call", load(&cache, "key", "one")).await, "one");
 }
 
 /// Callers of one flight need not agree on the type of their errors.
@@ -226,10 +226,10 @@ async fn a_load_error_of_another_type_becomes_no_answer() {
         let cache = cache.clone();
         tokio::spawn(async move { cache.get_or_load("key", fails).await })
     };
-    soon("it flies", started.notified()).await;
+    with_deadline("it flies", started.notified()).await;
     let second = cache.get_or_load("key", || ready(Err::<String, &str>("not run")));
-    let (second, ()) = tokio::join!(soon("the second", second), async { release.notify_one() });
-    let first = soon("the first", first).await.unwrap();
+    let (second, ()) = tokio::join!(with_deadline("the second", second), async { release.notify_one() });
+    let first = with_deadline("the first", first).await.unwrap();
     assert_eq!(first.unwrap_err(), CacheError::Load(7));
     assert_eq!(second.unwrap_err(), CacheError::NoAnswer);
 }
@@ -242,7 +242,10 @@ async fn a_cancelled_caller_does_not_cancel_the_load() {
     let gone = tokio::time::timeout(Duration::from_millis(50), cache.get_or_load("key", loading)).await;
     assert!(gone.is_err());
     release.notify_one();
-    assert_eq!(soon("the load goes on", load(&cache, "key", "two")).await, "one");
+    assert_eq!(
+        with_deadline("the load goes on", load(&cache, "key", "two")).await,
+        "one"
+    );
 }
 
 /// An insert first invalidates what other nodes hold.
@@ -269,7 +272,7 @@ async fn an_insert_that_cannot_use_l2_releases_its_lock() {
     let epoch = Store::read(&cluster, name).await.unwrap().head.unwrap().incarnation;
     // The log starts a new epoch, which the node cannot load.
     let started = cluster.mint(name.slot().channel, Some(epoch), Epoch([9; 16]), Nonce([9; 16]));
-    cluster.set_takes_commits(false);
+    cluster.set_accepts_commits(false);
     assert!(started.await.unwrap());
     cache.insert("key", "one".to_owned()).await.unwrap();
     assert_eq!(Store::read(&cluster, name).await.unwrap().value, None);
@@ -293,7 +296,7 @@ async fn insert_if_absent_is_won_once() {
         }
         let mut winners = Vec::new();
         for attempt in tries {
-            let (n, won) = soon("an attempt", attempt).await.unwrap();
+            let (n, won) = with_deadline("an attempt", attempt).await.unwrap();
             winners.extend(won.then_some(n));
         }
         let [winner] = winners[..] else {
@@ -312,13 +315,13 @@ async fn insert_if_absent_is_won_once() {
 async fn without_l2_only_counters_and_insert_if_absent_fail() {
     let cluster = Cluster::new();
     let mesh = node(&cluster).await;
-    cluster.set_up(false);
+    cluster.set_available(false);
     let cache = users(&mesh);
     let incremented = cache.increment("n", 1, DEADLINE).await;
     let inserted = cache.insert_if_absent("key", "one".to_owned()).await;
     assert!(matches!(incremented, Err(CacheError::Store(_))));
     assert!(matches!(inserted, Err(CacheError::Store(_))));
-    assert_eq!(soon("a read", load(&cache, "key", "one")).await, "one");
+    assert_eq!(with_deadline("a read", load(&cache, "key", "one")).await, "one");
     assert_eq!(load(&cache, "key", "two").await, "one");
 }
 
@@ -331,7 +334,7 @@ async fn clear_and_tags_invalidate_their_entries_in_one_statement() {
     let teams = a.cache::<String>(Namespace::new("teams")).unwrap();
     load(&teams, "key", "kept").await;
     let fill = async |tag: &'static str, key: String| {
-        let load = move || ready(Ok::<_, ()>(Load::new("old".to_owned()).tag(tag)));
+        let load = move || ready(Ok::<_, ()>(CacheValue::new("old".to_owned()).tag(tag)));
         users(&a).get_or_load(key, load).await.unwrap();
     };
     for n in 0..200 {

@@ -47,7 +47,7 @@ async fn an_entry_expires_with_the_shorter_of_its_lifetimes() {
         .l2(false);
     let cache = mesh.cache::<String>(space).unwrap();
     let put = async |key: &'static str, lifetime: u64| {
-        let load = Load::new("value".to_owned()).lifetime(Duration::from_secs(lifetime));
+        let load = CacheValue::new("value".to_owned()).lifetime(Duration::from_secs(lifetime));
         cache.get_or_load(key, move || ready(Ok::<_, ()>(load))).await.unwrap();
     };
     put("shorter", 4).await;
@@ -77,7 +77,7 @@ async fn a_blind_node_serves_from_memory_as_its_namespace_says() {
     for cache in [&serve, &deny] {
         load(cache, "key", "one").await;
     }
-    cluster.set_up(false);
+    cluster.set_available(false);
     clock.advance(Duration::from_secs(3));
     assert_eq!(load(&serve, "key", "two").await, "one");
     assert_eq!(load(&deny, "key", "two").await, "two");

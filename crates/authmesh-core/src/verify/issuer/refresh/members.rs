@@ -84,7 +84,7 @@ impl Issuer {
         let response = response.ok().flatten().ok_or(None)?;
         match JwksResponse::decode(&response) {
             Ok(JwksResponse::Jwks { jwks, proof }) => {
-                let has_key = |jwks: &KeySet| needed_kid.as_ref().is_some_and(|kid| jwks.names(kid));
+                let has_key = |jwks: &KeySet| needed_kid.as_ref().is_some_and(|kid| jwks.contains_kid(kid));
                 self.accept_shared(node, jwks, proof, &has_key).ok_or(None)
             }
             Ok(JwksResponse::RetryLater(millis)) => Err(Some(Duration::from_millis(millis.into()))),
@@ -183,7 +183,7 @@ impl Issuer {
             let (_, requester_fetched_at) = request.have;
             let is_new = keys.shared.requested_at > requester_fetched_at;
             let kid = kid.filter(|kid| *kid != REPLACED_KID);
-            let has_kid = kid.is_none_or(|kid| keys.jwks.names(kid));
+            let has_kid = kid.is_none_or(|kid| keys.jwks.contains_kid(kid));
             // A request for a certain `kid` or generation needs only that. Any other request needs a later fetch.
             keys.generation() >= request.generation && has_kid && (is_new || kid.is_some() || request.generation > 0)
         };
@@ -206,7 +206,7 @@ impl Issuer {
                 .await
                 .map(|completed| completed.proves_absence),
             Some(kid) => match self
-                .await_key(node, kid, may_query_owners, |jwks| jwks.names(kid))
+                .await_key(node, kid, may_query_owners, |jwks| jwks.contains_kid(kid))
                 .await
             {
                 Ok(_) => Ok(false),

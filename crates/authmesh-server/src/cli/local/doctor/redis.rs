@@ -7,7 +7,7 @@ use authmesh_core::KeyRing;
 use authmesh_core::ports::PortError;
 use authmesh_core::proto::time::Unix;
 use authmesh_redis::RedisAdapter;
-use authmesh_redis::survey::{Missing, SLOTS, Server, Survey, Tested, survey};
+use authmesh_redis::survey::{MissingPermission, SLOTS, Server, Survey, TestMethod, survey};
 
 use super::report::Findings;
 use crate::cli::common::text::{count, format_duration};
@@ -265,13 +265,13 @@ fn check_permissions(server: &Server, report: &mut Findings) {
     let user = permissions.user.as_deref().unwrap_or("default");
     if permissions.missing.is_empty() {
         let method = match permissions.tested {
-            Tested::DryRun => "by ACL DRYRUN",
-            Tested::Queued => "in a transaction that was discarded",
+            TestMethod::DryRun => "by ACL DRYRUN",
+            TestMethod::Queued => "in a transaction that was discarded",
             _ => "with test keys",
         };
         report.ok(format!("user {user} has all required permissions (tested {method})"));
     }
-    let mut by_limitation: BTreeMap<Option<&str>, Vec<&Missing>> = BTreeMap::new();
+    let mut by_limitation: BTreeMap<Option<&str>, Vec<&MissingPermission>> = BTreeMap::new();
     for missing in &permissions.missing {
         by_limitation.entry(missing.limitation()).or_default().push(missing);
     }
@@ -286,19 +286,19 @@ fn check_permissions(server: &Server, report: &mut Findings) {
 }
 
 /// Returns up to two (problem, advice) pairs: for commands that the server lacks, and for the user's ACL rules.
-fn describe_missing(user: &str, missing: &[&Missing]) -> Vec<(String, String)> {
+fn describe_missing(user: &str, missing: &[&MissingPermission]) -> Vec<(String, String)> {
     let mut absent = Vec::new();
     let mut denied = Vec::new();
     let mut rules = Vec::new();
     for missing in missing {
         let (description, rule) = match missing {
-            Missing::Absent(command) => {
+            MissingPermission::Absent(command) => {
                 absent.push(command.to_ascii_uppercase());
                 continue;
             }
-            Missing::Command(command) => (command.clone(), format!("+{command}")),
-            Missing::Keys(prefix) => (format!("keys {prefix}:*"), format!("~{prefix}:*")),
-            Missing::Channels(prefix) => (format!("channels {prefix}:*"), format!("&{prefix}:*")),
+            MissingPermission::Command(command) => (command.clone(), format!("+{command}")),
+            MissingPermission::Keys(prefix) => (format!("keys {prefix}:*"), format!("~{prefix}:*")),
+            MissingPermission::Channels(prefix) => (format!("channels {prefix}:*"), format!("&{prefix}:*")),
             _ => ("another permission".to_owned(), String::new()),
         };
         denied.push(description);
@@ -326,7 +326,13 @@ fn report_test_calls(server: &Server, report: &mut Findings) {
     if let Some(reason) = &server.refusal {
         report.fail(format!("a test revocation failed: {reason}"), "");
     }
-    let reported_limitations = || server.permissions.missing.iter().filter_map(Missing::limitation);
+    let reported_limitations = || {
+        server
+            .permissions
+            .missing
+            .iter()
+            .filter_map(MissingPermission::limitation)
+    };
     for limitation in &server.limitations {
         // If a missing permission is the cause, `check_permissions` has already warned with better advice.
         if !reported_limitations().any(|reported| limitation.starts_with(reported)) {

@@ -163,7 +163,7 @@ async fn count_log(
 #[cfg(test)]
 mod tests {
     use authmesh_core::memory::Cluster;
-    use authmesh_core::ports::{Commit, Effect, StoredMark};
+    use authmesh_core::ports::{Commit, Effect, StoredRevocation};
     use authmesh_core::proto::crypto::{Context, NONCE_BYTES, Sealer};
     use authmesh_core::proto::ident::{Digest, Epoch};
 
@@ -185,7 +185,7 @@ mod tests {
             channel: ChannelId::new(5).unwrap(),
             nonce: Nonce([field; 16]),
             birth: Epoch([9; 16]),
-            effect: Effect::Mark(StoredMark {
+            effect: Effect::Mark(StoredRevocation {
                 hour,
                 field: [field; 33],
                 rank: 1,
@@ -233,7 +233,7 @@ mod tests {
         let cluster = Cluster::new();
         revocation(&cluster, 1, HOUR, 2, sealed(9, Kind::Statement)).await;
         revocation(&cluster, 2, HOUR + 1, 3, sealed(9, Kind::Statement)).await;
-        cluster.forge_bare(ChannelId::new(6).unwrap(), sealed(4, Kind::Statement));
+        cluster.forge_log_only(ChannelId::new(6).unwrap(), sealed(4, Kind::Statement));
         cluster.announce(vec![1], sealed(5, Kind::Member)).await.unwrap();
         let ring = KeyRing::new([1; 32], [[9; 32]]).unwrap();
         // Entries of this log have the times 1 ms, 2 ms, ...

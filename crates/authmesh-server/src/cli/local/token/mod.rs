@@ -8,7 +8,7 @@ mod verify;
 
 use std::io;
 
-use authmesh_core::offline::Offline;
+use authmesh_core::offline::VerifiedClaims;
 use authmesh_core::proto::time::Unix;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -51,7 +51,7 @@ fn describe_binding(jkt: Option<&str>, certificate: Option<&str>) -> String {
 }
 
 /// Prints the claims and the key of a token that passed the offline verification.
-fn print_token_details(out: &mut dyn io::Write, verdict: &Offline, now: Unix) -> io::Result<()> {
+fn print_token_details(out: &mut dyn io::Write, verdict: &VerifiedClaims, now: Unix) -> io::Result<()> {
     let or_none = |text: Option<&str>| text.map_or_else(|| "(none)".to_owned(), sanitize);
     row(out, "issuer", &or_none(verdict.issuer.as_deref()))?;
     row(out, "subject", &or_none(verdict.subject.as_deref()))?;

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use authmesh_core::Rules;
 use authmesh_core::jose::{Algorithm, AlgorithmSet, KeySet};
-use authmesh_core::offline::{self, Offline};
+use authmesh_core::offline::{self, VerifiedClaims};
 use authmesh_core::proto::time::Unix;
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
@@ -67,7 +67,7 @@ impl RuleArgs {
         token: &Token,
         keys: &KeySet,
         io: &mut Io<'_>,
-    ) -> std::io::Result<Result<Offline, TokenRejection>> {
+    ) -> std::io::Result<Result<VerifiedClaims, TokenRejection>> {
         for (is_set, option, claim) in [
             (!self.issuer.is_empty(), "--issuer", "the issuer"),
             (!self.audience.is_empty(), "--audience", "the audience"),

@@ -133,7 +133,7 @@ fn status_fails_if_redis_is_unreachable() {
 #[test]
 fn status_counts_what_needs_the_keys_of_a_table() {
     use authmesh_core::AuthMesh;
-    use authmesh_tokens::{New, Table, WithTokens as _};
+    use authmesh_tokens::{NewToken, Table, WithTokens as _};
 
     let folder = tempfile::tempdir().unwrap();
     let at = |name: &str| folder.path().join(name).to_str().unwrap().to_owned();
@@ -147,9 +147,9 @@ fn status_counts_what_needs_the_keys_of_a_table() {
         Table::migrate(&database).await.unwrap();
         let table = Table::open(&database, &ring).await.unwrap();
         let mesh = AuthMesh::builder().tokens(&table, ISSUER, "a").start().await.unwrap();
-        let tokens = table.on(&mesh).await.unwrap();
+        let tokens = table.tokens(&mesh).await.unwrap();
         for owner in ["alice", "bob"] {
-            tokens.create(New::session(owner)).await.unwrap();
+            tokens.create(NewToken::session(owner)).await.unwrap();
         }
         mesh.shutdown().await;
     });

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::sync::{Arc, Mutex, mpsc};
 
 use authmesh_core::memory::{Cluster, FixedKeys};
-use authmesh_core::{AuthMesh, KeyRing, MarkQuery, Rules};
+use authmesh_core::{AuthMesh, KeyRing, RevocationQuery, Rules};
 use axum::Router;
 use axum::extract::Request;
 use axum::middleware::{Next, from_fn};
@@ -64,7 +64,7 @@ impl TestNode {
                     Arc::new(FixedKeys::new(key_set(&[]).to_string())),
                     Rules::for_audiences(["orders-api"]),
                 )
-                .mark_cap(cap)
+                .max_revocations(cap)
                 .start()
                 .await
                 .unwrap();
@@ -129,7 +129,7 @@ fn list_is_revoked_after_one_prompt() {
     let output = revoke.terminal_input("yes\n").run();
     output.assert_output(Exit::Success, &summary(3));
     assert_eq!(node.revocations(), 2_500);
-    let revocation = node.mesh.marks(MarkQuery::default()).marks.remove(0);
+    let revocation = node.mesh.revocations(RevocationQuery::default()).marks.remove(0);
     assert_eq!(
         (revocation.kind, &*revocation.why, &*revocation.by),
         ("subject", "left", "jo")
@@ -158,7 +158,10 @@ fn values_of_a_table_are_revoked_as_the_given_kind_of_id() {
         }],
     });
     assert_eq!((output.exit, report), (Exit::Success, expected), "{output:?}");
-    assert_eq!(node.mesh.marks(MarkQuery::default()).marks[0].kind, "session");
+    assert_eq!(
+        node.mesh.revocations(RevocationQuery::default()).marks[0].kind,
+        "session"
+    );
 
     let clients = node.revoke(&["-", "--as", "client", "--yes"]).stdin("app\n").run();
     clients

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use authmesh_core::{AgeLimit, Cleaned};
+use authmesh_core::{AgeLimit, CleanupCounts};
 use axum::Json;
 use axum::extract::State;
 use axum::response::NoContent;
@@ -20,7 +20,7 @@ pub(super) async fn clear(State(app): State<AdminState>) -> Result<Json<ChangeRe
     Ok(Json(ChangeResult::new(app.node.mesh.clear().await?)))
 }
 
-pub(super) async fn cleanup(State(app): State<AdminState>) -> Json<Cleaned> {
+pub(super) async fn cleanup(State(app): State<AdminState>) -> Json<CleanupCounts> {
     Json(app.node.mesh.cleanup().await)
 }
 

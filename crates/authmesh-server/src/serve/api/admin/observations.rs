@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use authmesh_core::{Observation, ObserveError, Report};
+use authmesh_core::{ConsistencyReport, ObserveError, ObserveOptions};
 use axum::Json;
 use axum::extract::State;
 use schemars::JsonSchema;
@@ -21,20 +21,20 @@ pub(super) const EXTRA_TIMEOUT: Duration = Duration::from_secs(30);
 #[schemars(inline)]
 pub(super) struct ObserveRequest {
     /// Number of randomly chosen verdicts and cache entries to check.
-    #[schemars(range(max = 1000), extend("default" = Observation::default().sample))]
+    #[schemars(range(max = 1000), extend("default" = ObserveOptions::default().sample))]
     sample: Option<usize>,
     /// Number of other members to compare with.
-    #[schemars(range(max = 16), extend("default" = Observation::default().peers))]
+    #[schemars(range(max = 16), extend("default" = ObserveOptions::default().peers))]
     peers: Option<usize>,
     /// Number of channels whose revocations are compared with those in Redis.
-    #[schemars(range(max = 64), extend("default" = Observation::default().channels))]
+    #[schemars(range(max = 64), extend("default" = ObserveOptions::default().channels))]
     channels: Option<usize>,
 }
 
 pub(super) async fn observe(
     State(app): State<AdminState>,
     JsonBody(body): JsonBody<ObserveRequest>,
-) -> Result<Json<Report>, Problem> {
+) -> Result<Json<ConsistencyReport>, Problem> {
     let limits = [
         (body.sample, 1000, "`sample` must be at most 1,000"),
         (body.peers, 16, "`peers` must be at most 16"),
@@ -46,7 +46,7 @@ pub(super) async fn observe(
     {
         return Err(Problem::new(problem::BODY, detail));
     }
-    let mut observation = Observation::default();
+    let mut observation = ObserveOptions::default();
     observation.sample = body.sample.unwrap_or(observation.sample);
     observation.peers = body.peers.unwrap_or(observation.peers);
     observation.channels = body.channels.unwrap_or(observation.channels);

@@ -3,7 +3,7 @@
 use authmesh_core::possession::{RequestProof, RequestUri};
 use authmesh_tower::guard::Guard;
 use authmesh_tower::head::RequestHead;
-use authmesh_tower::proxied::{self, Admitted, ClientRequest};
+use authmesh_tower::proxied::{self, ClientRequest, ProxyAdmission};
 use authmesh_tower::rejection::Rejection;
 use axum::response::Response;
 use http::HeaderMap;
@@ -116,8 +116,8 @@ impl<'a> AuthRequest<'a> {
         self.rules.iter().map(|rule| &rule.guard)
     }
 
-    fn to_headers(&self, admission: Result<Admitted, Rejection>) -> Result<AllowHeaders, Rejection> {
-        let headers = admission.and_then(|Admitted { answer, finish }| {
+    fn to_headers(&self, admission: Result<ProxyAdmission, Rejection>) -> Result<AllowHeaders, Rejection> {
+        let headers = admission.and_then(|ProxyAdmission { answer, finish }| {
             let mut headers = AllowHeaders::default();
             self.settings.identity.write(&answer.verdict, &mut headers.identity);
             self.settings.claims.write(&answer.verdict, &mut headers.identity)?;

@@ -267,7 +267,7 @@ async fn logout_gets_503_while_the_log_is_unavailable() {
     let own = world.access_token("s1");
     world.mesh.verifier().verify(&own).await.unwrap();
     let token = world.logout_token("s1");
-    world.cluster.set_up(false);
+    world.cluster.set_available(false);
     for _ in 0..2 {
         let response = world.log_out(&token).await;
         assert_eq!(
@@ -280,7 +280,7 @@ async fn logout_gets_503_while_the_log_is_unavailable() {
     let refused = world.mesh.verifier().verify(&own).await.unwrap_err();
     assert!(matches!(refused, VerifyError::Revoked(_)), "{refused:?}");
     assert_eq!(world.mesh.stats().counts.statements_made, 1);
-    world.cluster.set_up(true);
+    world.cluster.set_available(true);
     // The issuer retries until the logout is confirmed.
     let started = std::time::Instant::now();
     while world.log_out(&token).await.status != 200 {

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use authmesh_core::{Answer, Fault};
+use authmesh_core::{Fault, Verification};
 use axum::Json;
 use axum::extract::{Request, State};
 use axum::response::{IntoResponse as _, Response};
@@ -55,7 +55,13 @@ pub(super) async fn handle(State(app): State<Arc<OAuthState>>, request: Request)
 
 impl OAuthState {
     /// Waits up to `wait` for the token to become invalid, and then verifies it again.
-    async fn long_poll(&self, client: &OAuthClient, token: &[u8], mut answer: Answer, wait: Duration) -> VerifyResult {
+    async fn long_poll(
+        &self,
+        client: &OAuthClient,
+        token: &[u8],
+        mut answer: Verification,
+        wait: Duration,
+    ) -> VerifyResult {
         let Some(_permit) = self.endpoint_metrics.try_admit_long_request() else {
             return Err(unavailable(
                 Duration::from_secs(1),
@@ -86,7 +92,7 @@ fn parse_wait(text: Option<&str>) -> Result<Duration, &'static str> {
         .ok_or("`wait` must be an integer number of seconds between 0 and 300")
 }
 
-fn active_response(answer: &Answer, now: u64) -> Response {
+fn active_response(answer: &Verification, now: u64) -> Response {
     // A token that is bound to a key or certificate needs a proof of possession, which this request does not have.
     if answer.verdict.binding().is_some() {
         return inactive_response();

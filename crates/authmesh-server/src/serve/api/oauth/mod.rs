@@ -13,7 +13,7 @@ mod revoke;
 use std::sync::Arc;
 use std::time::Duration;
 
-use authmesh_core::{Answer, Refusal, Verifier, VerifyError};
+use authmesh_core::{Refusal, Verification, Verifier, VerifyError};
 use authmesh_tower::rejection::Rejection;
 use axum::Router;
 use axum::extract::{DefaultBodyLimit, Request, State};
@@ -112,7 +112,7 @@ async fn serve_if_enabled(
 }
 
 /// The result of verifying a token, or the error response if the request has timed out.
-type VerifyResult = Result<Result<Answer, VerifyError>, Response>;
+type VerifyResult = Result<Result<Verification, VerifyError>, Response>;
 
 impl OAuthState {
     /// Also returns the request's span. Only requests that need more than a cache hit get one.
@@ -131,7 +131,7 @@ impl OAuthState {
     }
 
     async fn verify(&self, verifier: &Verifier, token: &[u8]) -> VerifyResult {
-        let result = tokio::time::timeout(self.limits.request_timeout, verifier.answer(token)).await;
+        let result = tokio::time::timeout(self.limits.request_timeout, verifier.verify_detailed(token)).await;
         result.map_err(|_| timed_out())
     }
 }

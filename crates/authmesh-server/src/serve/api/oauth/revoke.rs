@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use authmesh_core::{Fault, RevocationOrder, RevokeError, VerifyError};
+use authmesh_core::{Fault, RevocationRequest, RevokeError, VerifyError};
 use axum::extract::{Request, State};
 use axum::response::{IntoResponse as _, Response};
 use http::StatusCode;
@@ -55,7 +55,7 @@ pub(super) async fn handle(State(app): State<Arc<OAuthState>>, request: Request)
             Ok(_) => {}
         }
     }
-    let order = RevocationOrder::new(target).by(format!("client {}", request.client.name));
+    let order = RevocationRequest::new(target).by(format!("client {}", request.client.name));
     let sign_out = SignOutRequest {
         records: app.node.tokens.is_some().then_some(records),
         ..SignOutRequest::new(order.why("POST /revoke"))
@@ -105,10 +105,10 @@ impl OAuthState {
         let is_jwt = token.matches('.').count() == 2;
         is_jwt
             && matches!(
-                client.verifier.answer(token).await,
+                client.verifier.verify_detailed(token).await,
                 Err(VerifyError::WrongAudience | VerifyError::WrongIssuer)
             )
-            && self.node.mesh.verifier().answer(token).await.is_ok()
+            && self.node.mesh.verifier().verify_detailed(token).await.is_ok()
     }
 }
 

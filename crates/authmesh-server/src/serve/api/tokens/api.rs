@@ -8,7 +8,8 @@ use std::time::Duration;
 
 use authmesh_core::AuthMesh;
 use authmesh_tokens::{
-    Consumption, Ended, Error, ImportOutcome, Imported, Record, Refusal, Rotated, SERVICE_SCOPE_PREFIX, TokenId, Tokens,
+    Consumption, Error, ImportOutcome, ImportedKey, Record, Refusal, RevokeOutcome, RotationOutcome,
+    SERVICE_SCOPE_PREFIX, TokenId, Tokens,
 };
 use axum::extract::{FromRef, FromRequestParts, Query};
 use axum::{Extension, Json, Router};
@@ -296,12 +297,12 @@ async fn revoke(
     TokenTable(tokens): TokenTable,
     PathParam(id): PathParam<TokenId>,
     Params(OwnerCheck { owner }): Params<OwnerCheck>,
-) -> AuditedResult<Ended> {
+) -> AuditedResult<RevokeOutcome> {
     // Without an owner, the token can be revoked even while the database is down.
     if owner.is_some() {
         find_record(&tokens, id, owner).await?;
     }
-    match tokens.end(id).await {
+    match tokens.revoke(id).await {
         Ok(revoked) => Ok(audited(id, revoked)),
         Err(Error::Refused(Refusal::Unknown)) => Err(not_found()),
         Err(error) => Err(error.into()),
@@ -387,11 +388,11 @@ async fn revoke_all(
     Extension(caller): Extension<Caller>,
     uri: Uri,
     Params(OwnerQuery { owner, kind }): Params<OwnerQuery>,
-) -> AuditedResult<Ended> {
+) -> AuditedResult<RevokeOutcome> {
     let owner = choose_owner(&tokens, owner, &uri).await;
     let revoked = match (caller, kind.as_deref()) {
         (Caller::Service { .. }, kind) => tokens.end_for_service(&owner, kind).await?,
-        (Caller::Operator, Some(kind)) => tokens.end_all(&owner, kind).await?,
+        (Caller::Operator, Some(kind)) => tokens.revoke_all(&owner, kind).await?,
         (Caller::Operator, None) => tokens.delete_owner(&owner).await?,
     };
     // After a restore, the last two forms revoke every API key of the owner.
@@ -411,7 +412,7 @@ async fn import(
     let mut rejected = Vec::new();
     let mut first_problem = None;
     for (at, key) in keys.into_iter().enumerate() {
-        let result = match Imported::from_json(key) {
+        let result = match ImportedKey::from_json(key) {
             Ok(key) => tokens.import_key(key).await,
             Err(error) => Err(error),
         };
@@ -447,7 +448,7 @@ async fn import(
 async fn rotate(
     TokenTable(tokens): TokenTable,
     JsonBody(RotateRequest { compromised }): JsonBody<RotateRequest>,
-) -> AuditedResult<Rotated> {
+) -> AuditedResult<RotationOutcome> {
     let rotated = tokens.rotate_key(compromised.as_deref()).await?;
     let rotated = rotated.ok_or_else(|| Problem::new(problem::KEY_NOT_FOUND, "no signing key has this `kid`"))?;
     Ok(audited(format!("signing key {}", rotated.replaced), rotated))
@@ -461,7 +462,7 @@ async fn restore(
 ) -> AuditedResult<RestoreResponse> {
     match body {
         RestoreRequest { after, trail: None } => {
-            let progress = tokens.restored(after).await?;
+            let progress = tokens.secure_after_restore(after).await?;
             let response = RestoreResponse {
                 links: Some(progress.links),
                 next: Some(progress.next),
@@ -475,7 +476,7 @@ async fn restore(
         } => {
             let mut api_keys = 0;
             for key in lines.iter().filter_map(parse_revoked_keys) {
-                api_keys += tokens.end_again(&key).await?;
+                api_keys += tokens.revoke_again(&key).await?;
             }
             let subject = format!("{api_keys} API keys that a backup had revived");
             let response = RestoreResponse {

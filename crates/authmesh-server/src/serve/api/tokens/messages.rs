@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use authmesh_tokens::{self as records, Access, Claims, Done, Error, Imported, New, Record, TokenId, Tokens};
+use authmesh_tokens::{
+    self as records, Access, Claims, Error, ImportedKey, NewToken, PartialEffect, Record, TokenId, Tokens,
+};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
@@ -25,10 +27,9 @@ impl From<Error> for Problem {
             Error::TooMany { retry_after } => Self::new(problem::TOO_MANY_TOKENS, error.to_string())
                 .with("retry_after_seconds", retry_after.as_secs()),
             Error::Invalid(detail) => bad_value(detail),
-            // `Done::Marked`: the nodes already reject the token, but its record is unchanged.
-            Error::Unavailable { done, .. } => {
-                Self::new(problem::STORE_UNAVAILABLE, error.to_string()).with("refused_already", *done == Done::Marked)
-            }
+            // `PartialEffect::Marked`: the nodes already reject the token, but its record is unchanged.
+            Error::Unavailable { done, .. } => Self::new(problem::STORE_UNAVAILABLE, error.to_string())
+                .with("refused_already", *done == PartialEffect::Marked),
             _ => Self::new(problem::INTERNAL, error.to_string()),
         }
     }
@@ -138,13 +139,13 @@ impl CreateRequest {
         self.ends.as_ref().is_some_and(|kind| kind != "session")
     }
 
-    pub(super) fn to_new_token(&self, client: Option<&str>) -> Result<New, Problem> {
+    pub(super) fn to_new_token(&self, client: Option<&str>) -> Result<NewToken, Problem> {
         let purpose = self.purpose.as_deref().unwrap_or_default();
         let mut token = match &*self.kind {
-            "api-key" => New::api_key(&self.owner),
-            "session" => New::session(&self.owner),
-            "link" => New::link(purpose, &self.owner),
-            "code" => New::code(purpose, &self.owner),
+            "api-key" => NewToken::api_key(&self.owner),
+            "session" => NewToken::session(&self.owner),
+            "link" => NewToken::link(purpose, &self.owner),
+            "code" => NewToken::code(purpose, &self.owner),
             _ => return Err(bad_value("`kind` must be api-key, session, link or code")),
         };
         let single_use = ("links and codes", self.is_single_use());
@@ -170,7 +171,7 @@ impl CreateRequest {
             token = token.lifetime(Duration::from_secs(seconds));
         }
         if let Some(ends) = &self.ends {
-            token = token.ends(ends);
+            token = token.also_revokes(ends);
         }
         if let Some(seconds) = self.retry_for_seconds {
             token = token.retry_for(Duration::from_secs(seconds));
@@ -331,7 +332,7 @@ pub(super) struct TokenResponse {
 }
 
 impl TokenResponse {
-    pub(super) fn new(tokens: &Tokens, issued: &records::Issued) -> Result<Self, Problem> {
+    pub(super) fn new(tokens: &Tokens, issued: &records::IssuedToken) -> Result<Self, Problem> {
         let sign_access = |access: &Access| Some(sign(tokens, access, issued.claims(access.audience.as_deref()?)));
         let access = issued.access.as_ref().and_then(sign_access);
         Ok(Self {
@@ -402,7 +403,7 @@ pub(super) struct RecordPage {
 /// API keys from another system.
 #[derive(Deserialize, JsonSchema)]
 #[schemars(inline)]
-pub(super) struct ImportRequest(#[schemars(with = "Vec<Imported>")] pub(super) Vec<Value>);
+pub(super) struct ImportRequest(#[schemars(with = "Vec<ImportedKey>")] pub(super) Vec<Value>);
 
 /// The result of an import.
 #[derive(Default, Serialize, JsonSchema)]

@@ -1,17 +1,17 @@
 //! Finds revoked API keys in the audit trail. Restoring the database from a backup makes the keys that were revoked
-//! since valid again, so they must be revoked once more. [`EndedEarlier`] selects such keys: by ID, or by owner and
-//! time.
+//! since valid again, so they must be revoked once more. [`EarlierRevocation`] selects such keys: by ID, or by owner
+//! and time.
 
 use authmesh_core::proto::time::Unix;
-use authmesh_tokens::EndedEarlier;
+use authmesh_tokens::EarlierRevocation;
 use serde_json::Value;
 use time::UtcDateTime;
 use time::format_description::well_known::Rfc3339;
 
 /// Returns the API keys that a line of `audit.file` or of the JSON log records as revoked, if any.
-pub(crate) fn parse_revoked_keys(line: &Value) -> Option<EndedEarlier> {
+pub(crate) fn parse_revoked_keys(line: &Value) -> Option<EarlierRevocation> {
     let field = |name: &str| line[name].as_str().or_else(|| line["fields"][name].as_str());
-    let key = |id: &str| id.parse().ok().map(EndedEarlier::Key);
+    let key = |id: &str| id.parse().ok().map(EarlierRevocation::Key);
     // The token table logs each key that it revokes, with the kind of token in the field `of`.
     if field("of") == Some("api-key") {
         return key(field("id")?);
@@ -24,7 +24,7 @@ pub(crate) fn parse_revoked_keys(line: &Value) -> Option<EndedEarlier> {
             let owner = about.strip_prefix("every api-key of ");
             let owner = owner.or_else(|| about.strip_prefix("everything of "))?.to_owned();
             let at = parse_unix_time(field("time").or_else(|| field("timestamp"))?)?;
-            Some(EndedEarlier::Owner { owner, at })
+            Some(EarlierRevocation::Owner { owner, at })
         }
         _ => None,
     }
@@ -46,11 +46,11 @@ mod tests {
 
     #[test]
     fn revoked_keys_are_parsed_from_audit_lines() {
-        let owner = |owner: &str| EndedEarlier::Owner {
+        let owner = |owner: &str| EarlierRevocation::Owner {
             owner: owner.into(),
             at: 1_797_916_468,
         };
-        let key = EndedEarlier::Key(ID.parse().unwrap());
+        let key = EarlierRevocation::Key(ID.parse().unwrap());
         let time = "2026-12-22T05:14:28.569200Z";
         for (line, expected) in [
             (

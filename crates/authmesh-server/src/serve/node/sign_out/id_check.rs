@@ -1,6 +1,6 @@
 //! Checks whether a revoked ID is likely to match any token. Revoking a mistyped ID succeeds, but signs no one out.
 
-use authmesh_core::{AuthMesh, Doubt, Target};
+use authmesh_core::{AuthMesh, RevocationWarning, Target};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -36,9 +36,13 @@ impl IdCheck {
             true => mesh.preview(target.clone()).await.ok(),
             false => None,
         };
-        // `mesh.doubt` returns `Unlike` if the ID resembles no known ID, and another `Doubt` if the node cannot tell.
-        let (likely, doubt) = match (mesh.doubt(target), mistake.filter(|_| verdicts.unwrap_or(0) == 0)) {
-            (Some(Doubt::Unlike(reason)), _) | (_, Some(reason)) => (Some(false), Some(reason)),
+        // `mesh.revocation_warning` returns `Unlike` if the ID resembles no known ID, and another `RevocationWarning`
+        // if the node cannot tell.
+        let (likely, doubt) = match (
+            mesh.revocation_warning(target),
+            mistake.filter(|_| verdicts.unwrap_or(0) == 0),
+        ) {
+            (Some(RevocationWarning::Unlike(reason)), _) | (_, Some(reason)) => (Some(false), Some(reason)),
             (Some(doubt), None) => (None, Some(doubt.to_string())),
             (None, None) => (Some(true), None),
         };

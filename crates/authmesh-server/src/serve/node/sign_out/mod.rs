@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use authmesh_core::proto::time::Unix;
 use authmesh_core::{
-    AuthMesh, BatchError, Confirm, Receipt, RevocationBatch, RevocationOrder, Session, Target, Token, Verdict,
+    AuthMesh, BatchError, Confirm, Receipt, RevocationBatch, RevocationRequest, Session, Target, Token, Verdict,
     VerifyError,
 };
 use authmesh_tokens::Tokens;
@@ -53,7 +53,7 @@ pub(crate) struct SignOutService {
 #[derive(Debug)]
 pub(crate) struct SignOutRequest {
     /// What to revoke, with the author and the reason.
-    pub(crate) order: RevocationOrder,
+    pub(crate) order: RevocationRequest,
     /// The index of the entry in the caller's list. An entry with `all_issuers` has one request for each issuer.
     pub(crate) entry_index: Option<usize>,
     /// `None` for a token that is given by its value.
@@ -74,7 +74,7 @@ pub(crate) struct SignOutRequest {
 
 impl SignOutRequest {
     /// A request that only revokes tokens.
-    pub(crate) fn new(order: RevocationOrder) -> Self {
+    pub(crate) fn new(order: RevocationRequest) -> Self {
         Self {
             order,
             entry_index: None,
@@ -267,7 +267,7 @@ impl SignOutService {
             issuer: request.issuer.clone(),
             issuers: Vec::new(),
             success: Success::default(),
-            forgotten_at_restart: self.mesh.forgets_at_restart(),
+            forgotten_at_restart: self.mesh.loses_revocations_on_restart(),
             clock_behind_seconds: missed_seconds.max(token_lead.filter(|seconds| *seconds > 0)),
             clock_ahead_seconds: issuer.and_then(|issuer| self.mesh.clock_lead(issuer)),
             records: RecordsOutcome::default(),

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use authmesh_core::RevocationOrder;
+use authmesh_core::RevocationRequest;
 use tokio::time::timeout_at;
 
 use super::providers::{QueuePlace, count_abandoned_call};
@@ -17,7 +17,7 @@ const QUEUE_FULL: &str = "too many sign-outs are pending at this provider: use `
 
 impl SignOutService {
     /// Returns the outcome for the receipt: `pending`, or `failed` if the queue is full.
-    pub(super) fn terminate_later(&self, owner: &SessionOwner, order: &RevocationOrder) -> ProviderOutcome {
+    pub(super) fn terminate_later(&self, owner: &SessionOwner, order: &RevocationRequest) -> ProviderOutcome {
         let Some(place) = self.providers.enqueue(&owner.issuer) else {
             report_abandoned(owner, QUEUE_FULL);
             return ProviderOutcome::new("failed", QUEUE_FULL);
@@ -43,7 +43,7 @@ impl SignOutService {
     async fn finish_pending(
         &self,
         owner: &SessionOwner,
-        order: &RevocationOrder,
+        order: &RevocationRequest,
         place: &QueuePlace,
     ) -> Result<(), String> {
         let turn = timeout_at(place.expiry, place.turn.lock()).await.map_err(|_| EXPIRED)?;

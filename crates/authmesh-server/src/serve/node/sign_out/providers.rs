@@ -8,7 +8,7 @@ use std::time::Duration;
 use authmesh_core::AuthMesh;
 use authmesh_core::ports::{UpstreamError, UpstreamFault};
 use authmesh_oidc::presets::SignOutPlan;
-use authmesh_oidc::{SignOut, SignedOut};
+use authmesh_oidc::{SignOut, SignOutOutcome};
 use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore, watch};
 use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 use tokio_util::sync::CancellationToken;
@@ -317,7 +317,7 @@ impl ProviderClient {
             *earliest_call = (*earliest_call).max(Some(Instant::now() + pause.min(MAX_PAUSE)));
         }
         match (response.map_err(|error| ProviderError::Other(error.what))?, id) {
-            (SignedOut::Unknown, ProviderId::Subject(subject)) => Err(self.explain_unknown_user(subject)),
+            (SignOutOutcome::Unknown, ProviderId::Subject(subject)) => Err(self.explain_unknown_user(subject)),
             (_, ProviderId::Session(_)) if self.plan.session_keeps_refresh_tokens => Err(ProviderError::Partial(
                 "the provider has terminated the login, but the session's refresh tokens still work: revoke the \
                  subject to terminate them"

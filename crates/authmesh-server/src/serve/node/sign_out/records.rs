@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use authmesh_core::API_KEYS_SUFFIX;
-use authmesh_tokens::{Elsewhere, Error, Refusal, Revoked};
+use authmesh_tokens::{Elsewhere, Error, Refusal, RevocationTarget};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, timeout_at};
@@ -39,12 +39,12 @@ pub(crate) enum RecordSelector {
 }
 
 impl RecordSelector {
-    fn to_target(&self) -> Revoked<'_> {
+    fn to_target(&self) -> RevocationTarget<'_> {
         match self {
-            Self::FullToken(value) => Revoked::Value(value),
-            Self::Jti(id) | Self::Session(id) => Revoked::Id(id),
-            Self::Subject(owner) => Revoked::Owner(owner),
-            Self::WholeIssuer => Revoked::All,
+            Self::FullToken(value) => RevocationTarget::Value(value),
+            Self::Jti(id) | Self::Session(id) => RevocationTarget::Id(id),
+            Self::Subject(owner) => RevocationTarget::Owner(owner),
+            Self::WholeIssuer => RevocationTarget::All,
             Self::Filtered { within, .. } => within.to_target(),
         }
     }
@@ -180,10 +180,10 @@ impl SignOutService {
 }
 
 /// The arguments of `authmesh tokens end` for all records of `target` that have this kind.
-fn cli_arguments<'a>(target: Revoked<'a>, kind: &'a str) -> Vec<&'a str> {
+fn cli_arguments<'a>(target: RevocationTarget<'a>, kind: &'a str) -> Vec<&'a str> {
     match target {
-        Revoked::Id(id) => vec![id],
-        Revoked::Owner(owner) => vec!["--owner", owner, "--kind", kind],
+        RevocationTarget::Id(id) => vec![id],
+        RevocationTarget::Owner(owner) => vec!["--owner", owner, "--kind", kind],
         _ => Vec::new(),
     }
 }

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use authmesh_core::{BatchError, Receipt, RevocationOrder, without_tokens};
+use authmesh_core::{BatchError, Receipt, RevocationRequest, without_tokens};
 use serde::Serialize;
 use tokio::time::Instant;
 
@@ -69,7 +69,7 @@ impl Termination {
     }
 
     /// The order for the second revocation. If `settle_time` is not zero, the cluster revokes a third time after it.
-    pub(super) fn second_order(&self, first_order: &RevocationOrder) -> RevocationOrder {
+    pub(super) fn second_order(&self, first_order: &RevocationRequest) -> RevocationRequest {
         first_order.clone().repeat_after(self.settle_time.unwrap_or_default())
     }
 

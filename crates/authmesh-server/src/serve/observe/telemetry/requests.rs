@@ -1,6 +1,6 @@
 //! Spans of requests. They continue the trace of the caller.
 
-use authmesh_tower::trace::continued;
+use authmesh_tower::trace::with_remote_parent;
 use axum::extract::Request;
 use axum::middleware::Next;
 use axum::response::Response;
@@ -24,7 +24,7 @@ pub(crate) fn span(method: &Method, route: &'static str, headers: &HeaderMap) ->
         _ => "_OTHER",
     };
     // Makes the new span a child of the trace context in the headers.
-    continued(headers, || {
+    with_remote_parent(headers, || {
         tracing::debug_span!(
             target: SPAN_TARGET,
             "authmesh.request",

@@ -134,7 +134,10 @@ async fn broad_revocations_need_confirmation() {
 async fn two_values_or_a_claim_select_what_is_revoked() {
     let setup = TestServer::new(&[("ISSUERS_0_CLAIMS", "user=/sub")]).await;
     // It reads them right after its start.
-    while !setup.mesh.may_send(authmesh_core::proto::statement::KIND_EXTENDED) {
+    while !setup
+        .mesh
+        .cluster_supports(authmesh_core::proto::statement::KIND_EXTENDED)
+    {
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
     let alice = setup.token("alice", "read");

@@ -494,7 +494,7 @@ async fn a_receipt_says_whether_the_sign_out_has_succeeded() {
     check(&admin, json!({ "subject": "mallory" }), [false, true]).await;
     check(&admin, json!({ "subject": "nobody" }), [false, false]).await;
     check(&admin, json!({ "session": "s1" }), [false, false]).await;
-    setup.cluster.set_up(false);
+    setup.cluster.set_available(false);
     check(
         &admin,
         json!({ "subject": "nobody", "deadline_seconds": 0 }),

@@ -279,7 +279,7 @@ async fn outages_reach_the_client() {
     let setup = TestServer::new(&[("CLUSTER_WHEN_BLIND", "deny")]).await;
     let bearer = format!("Bearer {}", setup.token("alice", "read"));
     let http = get("shop.example", "/", &[("authorization", &*bearer)]);
-    setup.cluster.set_up(false);
+    setup.cluster.set_available(false);
     let deadline = tokio::time::Instant::now() + Duration::from_secs(15);
     let denied = loop {
         let response = check(&setup.forward, rpc(http.clone(), "")).await;

@@ -352,7 +352,11 @@ async fn a_sign_out_returns_its_revocations_and_names_the_follower() {
         (&response["marks"], &response["key"]),
         (&json!(revocations(&messages)), &messages[0]["key"])
     );
-    let listed = fixture.setup.mesh.marks(authmesh_core::MarkQuery::default()).marks;
+    let listed = fixture
+        .setup
+        .mesh
+        .revocations(authmesh_core::RevocationQuery::default())
+        .marks;
     assert_eq!((&*listed[0].by, &*listed[0].why), ("follower orders-api", "left"));
 
     // A token that is already revoked can be signed out again, as a retry does.

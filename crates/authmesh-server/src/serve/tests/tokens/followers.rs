@@ -228,7 +228,7 @@ async fn a_token_that_its_provider_calls_inactive_is_revoked() {
     let node = FollowerFixture::with_opaque_tokens(Rules::for_audiences([NAME])).await;
     let token = node.provider.mint().opaque();
     let names = node.verify(&json!(token)).await["names"].take();
-    node.provider.opaque_tokens().end(&token);
+    node.provider.opaque_tokens().revoke(&token);
     node.apis.mesh.clear().await.unwrap();
     let response = node.sign_out("", json!({ "token": token })).await;
     assert!(names.as_array().unwrap().contains(&response["marks"][0][0]));
@@ -332,7 +332,7 @@ async fn a_follower_cannot_revoke_the_key_of_a_service() {
 
 #[tokio::test]
 async fn services_leave_room_in_the_table_for_operators() {
-    let node = FollowerFixture::with(|builder, provider| provider.add_to(builder).mark_cap(40)).await;
+    let node = FollowerFixture::with(|builder, provider| provider.add_to(builder).max_revocations(40)).await;
     let user = |number: u32| json!({ "subject": format!("user-{number}"), "issuer": node.provider.url() });
     let mut statuses = Vec::new();
     for number in 0..41 {

@@ -29,7 +29,7 @@ impl Fixture {
         let table = Table::new(MemoryStore::default()).ring(KeyRing::new([1; 32], [[2; 32]]).unwrap());
         let mesh = AuthMesh::builder().tokens(&table, ISSUER, "orders-api");
         let mesh = more(mesh).start().await.unwrap();
-        let tokens = table.on(&mesh).await.unwrap();
+        let tokens = table.tokens(&mesh).await.unwrap();
         let service = SignOutService::new(mesh.clone(), Some(tokens.clone()), Providers::default());
         Self {
             services: for_services(mesh.clone(), tokens.clone(), Limits::default()),
@@ -620,7 +620,7 @@ async fn a_receipt_says_that_sessions_with_unknown_claims_stay_valid() {
     let apis = Fixture::open().await;
     let session = apis
         .tokens
-        .create(authmesh_tokens::New::session("alice"))
+        .create(authmesh_tokens::NewToken::session("alice"))
         .await
         .unwrap();
     for (order, records, command) in [

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use authmesh_core::clock::SystemClock;
 use authmesh_core::ports::Clock as _;
-use authmesh_core::{AuthMesh, Durations, Latency, Stats};
+use authmesh_core::{AuthMesh, Latency, LatencyHistogram, Stats};
 use authmesh_tower::rejection::problem_types;
 use parking_lot::Mutex;
 use schemars::JsonSchema;
@@ -64,8 +64,8 @@ pub(crate) struct LastHour {
 #[derive(Serialize, JsonSchema)]
 #[schemars(inline)]
 struct HitMissLatency {
-    hits: Durations,
-    misses: Durations,
+    hits: LatencyHistogram,
+    misses: LatencyHistogram,
 }
 
 #[derive(Serialize, JsonSchema)]
@@ -132,7 +132,7 @@ impl History {
 impl HistoryState {
     fn take_sample(&mut self, stats: Stats) {
         let counts = &stats.counts;
-        let p99 = |current: &Durations, previous: &Durations| {
+        let p99 = |current: &LatencyHistogram, previous: &LatencyHistogram| {
             let latency = current.since(previous).quantile(0.99)?;
             Some(latency.as_nanos() as f64 / 1000.0)
         };

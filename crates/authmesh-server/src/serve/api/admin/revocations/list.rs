@@ -1,7 +1,7 @@
 //! Lists all revocations, or those that affect one target.
 
 use authmesh_core::proto::crypto::ScopeKind;
-use authmesh_core::{MarkInfo, MarkQuery};
+use authmesh_core::{RevocationInfo, RevocationQuery};
 use axum::Json;
 use axum::extract::State;
 use schemars::JsonSchema;
@@ -36,7 +36,7 @@ pub(crate) struct ListQuery {
 #[schemars(rename = "MarkPage")]
 pub(crate) struct RevocationPage {
     /// A page may have fewer entries than requested, or none, even if more pages follow.
-    marks: Vec<MarkInfo>,
+    marks: Vec<RevocationInfo>,
     /// The value of `after` for the next page. Null on the last page.
     next: Option<String>,
 }
@@ -45,7 +45,7 @@ pub(crate) struct RevocationPage {
 #[derive(Serialize, JsonSchema)]
 #[schemars(inline)]
 pub(crate) struct ExplainResponse {
-    marks: Vec<MarkInfo>,
+    marks: Vec<RevocationInfo>,
 }
 
 pub(crate) async fn list(
@@ -60,7 +60,7 @@ pub(crate) async fn list(
         if query.kind.is_some() || query.after.is_some() {
             return Err(bad_query("`newest=true` cannot be combined with `kind` or `after`"));
         }
-        let revocations = app.node.mesh.newest_marks(query.limit.unwrap_or(DEFAULT_LIMIT));
+        let revocations = app.node.mesh.newest_revocations(query.limit.unwrap_or(DEFAULT_LIMIT));
         return Ok(Json(RevocationPage {
             marks: revocations,
             next: None,
@@ -75,7 +75,7 @@ pub(crate) async fn list(
             .parse()
             .map_err(|_| bad_query("`after` must be the value of `next` from the previous page"))
     });
-    let page = app.node.mesh.marks(MarkQuery {
+    let page = app.node.mesh.revocations(RevocationQuery {
         kind: kind.transpose()?,
         after: after.transpose()?,
         limit: query.limit.unwrap_or(DEFAULT_LIMIT),
@@ -91,6 +91,6 @@ pub(crate) async fn explain(
     JsonBody(body): JsonBody<ExplainRequest>,
 ) -> Result<Json<ExplainResponse>, Problem> {
     let parsed = body.parse_target(&app.node)?;
-    let revocations = app.node.mesh.explain_marks(parsed.target).await?;
+    let revocations = app.node.mesh.revocations_for(parsed.target).await?;
     Ok(Json(ExplainResponse { marks: revocations }))
 }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use authmesh_core::{Answer, CacheTerms, Fault, FollowerCall, VerifyError};
+use authmesh_core::{CacheTerms, Fault, FollowerCall, Verification, VerifyError};
 use axum::Json;
 use axum::extract::{Request, State};
 use axum::response::{IntoResponse as _, Response};
@@ -84,7 +84,7 @@ pub(in crate::serve::api::oauth) async fn handle(State(app): State<Arc<OAuthStat
 }
 
 impl VerifyRequest {
-    fn active_response(&self, call: &FollowerCall<'_>, answer: &Answer) -> Response {
+    fn active_response(&self, call: &FollowerCall<'_>, answer: &Verification) -> Response {
         let pointers: Vec<&str> = self.claim_pointers.iter().map(String::as_str).collect();
         let (claims, named) = claims::with_hidden_names(&answer.verdict);
         let response = ActiveResponse {
