@@ -181,9 +181,12 @@ pub use verify::recheck::RecheckStatus;
 pub use verify::verdict::{ClaimsError, EndReason, Level, Outcome, Verdict, Verification, VerifiedBy};
 #[doc(hidden)]
 pub use verify::verifier::Refusal;
+/// For middleware. Hidden, but stable.
+#[doc(hidden)]
+pub use verify::verifier::RetainedVerification;
 pub use verify::verifier::{
     AgeLimit, Decision, ExplainedBinding, ExplainedIssuer, ExplainedKey, ExplainedProvider, ExplainedRecheck,
-    ExplainedRevocation, ExplainedTime, Explanation, RetainedVerification, Verifier,
+    ExplainedRevocation, ExplainedTime, Explanation, Verifier,
 };
 pub use verify::{offline, possession};
 

@@ -40,5 +40,6 @@ pub use adapter::SwimGossip;
 pub use builder::WithSwim;
 pub use config::{ConfigError, GossipConfig};
 pub use packet_filter::PacketFilter;
+/// The former name. Hidden, but stable.
 #[doc(hidden)]
 pub use packet_filter::PacketFilter as Sieve;

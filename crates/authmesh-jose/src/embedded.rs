@@ -9,6 +9,7 @@ use super::{SkipReason, VerificationKey, base64url, json, jwk};
 ///
 /// # Errors
 /// [`SkipReason`] if `jwk` is missing, contains a private key, or is not a valid signature key.
+#[doc(hidden)]
 pub fn embedded_key(token: &[u8]) -> Result<VerificationKey, SkipReason> {
     let header = token.split(|byte| *byte == b'.').next().unwrap_or_default();
     let header_fields = base64url::decode(header).and_then(|header| json::parse_object(&header).ok());

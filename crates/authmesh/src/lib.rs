@@ -97,8 +97,28 @@
 
 mod off; // Placeholders for the methods of disabled features, so that the compiler's error names the feature.
 
-#[doc(inline)]
+// When rustdoc inlines a glob or a module of another crate, it also shows the hidden re-exports. So this file lists
+// what to show, and `cargo xtask api` checks that the lists are complete.
+
+/// Includes the former names. Hidden, but stable.
+#[doc(hidden)]
 pub use authmesh_core::*;
+#[doc(inline)]
+pub use authmesh_core::{
+    AgeLimit, AuthMesh, BatchError, BuildError, Builder, BulkProgress, BulkRevocation, Cache, CacheError, CacheMemory,
+    CacheValue, Claim, ClaimNames, ClaimsError, CleanupCounts, Client, Coherence, CommitState, ComparisonCounts,
+    Confirm, Confirmer, ConsistencyReport, Counts, Decision, EndReason, ExplainedBinding, ExplainedIssuer,
+    ExplainedKey, ExplainedProvider, ExplainedRecheck, ExplainedRevocation, ExplainedTime, Explanation, Fault,
+    Findings, GossipConfig, GossipHealth, GossipStats, Health, Inconsistency, InconsistencyDetail, IssuerStatus,
+    IssuerTemplate, JwtId, KeyPolicy, KeyRing, KeyRingError, Latency, LatencyHistogram, Level, LogReaderConfig,
+    LogoutError, LogoutRules, Member, Metric, MetricAttribute, MetricKind, MissCause, MissReport, NamedClaims,
+    Namespace, ObserveError, ObserveOptions, Outcome, ParseRevocationIdError, PendingRevocation, Policy, Problem,
+    Receipt, RecheckStatus, RedisHealth, RevocationBatch, RevocationId, RevocationInfo, RevocationPage,
+    RevocationQuery, RevocationRequest, RevocationWarning, RevokeError, Rules, Session, Severity, SigningKey,
+    SigningKeys, Stats, Status, Subject, Target, Token, UpstreamRules, UpstreamStatus, Validations, Verdict,
+    Verification, VerifiedBy, Verifier, VerifyError, WhenBlind, WholeIssuer, WriteError, WriteOptions, WriteOutcome,
+    claim_has, clock, jose, keyring, memory, metrics, offline, ports, possession,
+};
 
 // These are modules and not crate aliases. With aliases, the compiler would tell a user who forgets the prelude to
 // `use authmesh::authmesh_tower::Protect`, which does not exist.
@@ -117,8 +137,11 @@ pub mod actix {
 /// Overview: [`authmesh_gossip`].
 #[cfg(feature = "gossip")]
 pub mod gossip {
-    #[doc(inline)]
+    /// Includes the former names. Hidden, but stable.
+    #[doc(hidden)]
     pub use authmesh_gossip::*;
+    #[doc(inline)]
+    pub use authmesh_gossip::{ConfigError, GossipConfig, PacketFilter, SwimGossip, WithSwim};
 }
 
 /// Identity providers: discovery, JWKS, opaque tokens, presets.
@@ -126,8 +149,15 @@ pub mod gossip {
 /// Overview: [`authmesh_oidc`].
 #[cfg(feature = "oidc")]
 pub mod oidc {
-    #[doc(inline)]
+    /// Includes the former names. Hidden, but stable.
+    #[doc(hidden)]
     pub use authmesh_oidc::*;
+    #[doc(inline)]
+    pub use authmesh_oidc::{
+        AssertionAudience, ClientAuth, CredentialError, HttpClient, HttpClientBuilder, HttpClientError, HttpKeySource,
+        Introspection, PrivateKeyJwt, SignOut, SignOutOutcome, SignedResponses, SigningKey, UserInfo, WithOidc,
+        presets,
+    };
 }
 
 /// Clustering through Redis: revocation log, pub/sub and the L2 cache.
@@ -135,8 +165,10 @@ pub mod oidc {
 /// Overview: [`authmesh_redis`].
 #[cfg(feature = "redis")]
 pub mod redis {
+    #[doc(no_inline)]
+    pub use authmesh_redis::survey;
     #[doc(inline)]
-    pub use authmesh_redis::*;
+    pub use authmesh_redis::{ConnectError, RedisAdapter, RedisConfig, Secret, WithRedis, check_client_certificate};
 }
 
 /// In-memory nodes, a mock issuer, a controllable clock and fault injection for your tests.
@@ -144,8 +176,17 @@ pub mod redis {
 /// Overview: [`authmesh_testkit`].
 #[cfg(feature = "testkit")]
 pub mod testkit {
-    #[doc(inline)]
+    #[doc(no_inline)]
+    pub use authmesh_testkit::faults;
+    /// Includes the former names. Hidden, but stable.
+    #[doc(hidden)]
     pub use authmesh_testkit::*;
+    #[doc(inline)]
+    pub use authmesh_testkit::{
+        AUDIENCE, Action, Call, DEADLINE, Failure, Fault, FaultBuilder, Faults, Faulty, ISSUER, IncomingEvent,
+        IssuerBuilder, JwksEndpoint, MeshBuilder, Op, OpaqueTokens, Port, Reply, TestClock, TestIssuer, TestMesh,
+        TestNode, TokenBuilder, eventually, fast_log_reader, forge, key_ring, with_deadline,
+    };
 }
 
 /// API keys, single-use links, sessions and signing keys in PostgreSQL or SQLite.
@@ -153,8 +194,16 @@ pub mod testkit {
 /// Overview: [`authmesh_tokens`].
 #[cfg(feature = "tokens")]
 pub mod tokens {
-    #[doc(inline)]
+    /// Includes the former names. Hidden, but stable.
+    #[doc(hidden)]
     pub use authmesh_tokens::*;
+    #[doc(inline)]
+    pub use authmesh_tokens::{
+        Audiences, Claims, Connection, EarlierRevocation, Error, ImportedKey, IssuedToken, KeyUse, KeyUses,
+        MemoryStore, NEVER, NewToken, ParseTokenIdError, PartialEffect, Record, Refusal, RestoreOutcome,
+        RevocationTarget, RevokeOutcome, RotationOutcome, Row, SigningAlgorithm, SqlStore, Store, StoreError, Sweep,
+        Table, TokenId, Tokens, UnusedPage, Value, WithTokens, conformance,
+    };
 }
 
 /// The layer for axum, tonic and other `tower` services, and building blocks for adapters to other frameworks.

@@ -3,6 +3,7 @@
 //! cargo-semver-checks compares the items that each crate defines. It does not follow a re-export into another crate,
 //! so [`paths`] checks those.
 
+mod hidden;
 mod paths;
 
 use std::fs;
@@ -29,7 +30,19 @@ pub(crate) fn run(workspace: &Workspace) -> Result<Exit> {
     let new_folder = document(workspace, &build_folder(workspace))?;
     let old = paths::Docs::read(&old_folder)?;
     let new = paths::Docs::read(&new_folder)?;
+    // `new` still has the items hidden, as rustdoc's readers see them.
+    reveal_stable_items(&new_folder, &new)?;
     let mut steps = Steps::default();
+    steps.run("facade", "the crate authmesh shows every documented item", || {
+        match new.paths_hidden_by_facade().as_slice() {
+            [] => Ok(()),
+            hidden => Err(Error(format!(
+                "list these in crates/authmesh/src/lib.rs: {}",
+                hidden.join(", ")
+            ))),
+        }
+        .into()
+    });
     steps.run("paths", "every public path exists, including re-exports", || {
         let mut missing = old.paths_missing_from(&new);
         missing.retain(|path| path.split("::").next() != Some(UNSTABLE_CRATE));
@@ -59,6 +72,11 @@ pub(crate) fn run(workspace: &Workspace) -> Result<Exit> {
     Ok(if steps.any_failed() { Exit::Failed } else { Exit::Passed })
 }
 
+fn reveal_stable_items(folder: &Path, docs: &paths::Docs) -> Result<()> {
+    docs.crate_names()
+        .try_for_each(|name| hidden::reveal_stable_items(&folder.join(format!("{name}.json"))))
+}
+
 /// The target directory for both versions, so that their dependencies are compiled once.
 fn build_folder(workspace: &Workspace) -> PathBuf {
     workspace.target().join("previous/target")
@@ -78,6 +96,7 @@ fn document_last_release(workspace: &Workspace, tools: &Tools) -> Result<PathBuf
     let sources = previous::check_out(workspace, tools, &release)?;
     let old_workspace = Workspace::containing(&sources)?;
     let docs = document(&old_workspace, &target)?;
+    reveal_stable_items(&docs, &paths::Docs::read(&docs)?)?;
     // Cargo tells the two checkouts apart only by the times of their files, and would take these builds for current.
     let mut clean = cargo_for_public_crates("clean", &old_workspace, &target);
     run_command(&mut clean)?;

@@ -7,6 +7,7 @@ use std::path::Path;
 use serde::Deserialize;
 use serde_json::Value;
 
+use super::hidden::is_doc_hidden;
 use crate::{Error, Result};
 
 /// The documentation of several crates, by their names in code.
@@ -89,6 +90,21 @@ impl Docs {
         old.difference(&new).filter(has_parent).cloned().collect()
     }
 
+    /// The paths in the crate `authmesh` that are hidden or missing, although the item's own crate shows the item.
+    pub(super) fn paths_hidden_by_facade(&self) -> Vec<String> {
+        let shown = self.paths(false);
+        let in_facade = |path: &String| match path.split_once("::") {
+            Some(("authmesh_core" | "authmesh_ports", rest)) => format!("authmesh::{rest}"),
+            _ => path
+                .strip_prefix("authmesh_")
+                .map_or_else(|| path.clone(), |rest| format!("authmesh::{rest}")),
+        };
+        let has_parent = |path: &String| path.rsplit_once("::").is_some_and(|(parent, _)| shown.contains(parent));
+        let is_hidden = |path: &String| has_parent(path) && !shown.contains(path);
+        let members = shown.iter().filter(|path| path.contains("::"));
+        members.map(in_facade).filter(is_hidden).collect()
+    }
+
     fn paths(&self, includes_hidden: bool) -> BTreeSet<String> {
         let mut paths: BTreeSet<String> = self.0.keys().cloned().collect();
         for (name, docs) in &self.0 {
@@ -103,7 +119,7 @@ impl Docs {
             return;
         };
         for (&id, item) in module.items.iter().filter_map(|id| docs.index.get_key_value(id)) {
-            let is_hidden = item.attrs.iter().any(|attr| attr.to_string().contains("doc(hidden)"));
+            let is_hidden = item.attrs.iter().any(is_doc_hidden);
             if item.visibility != "public" || (is_hidden && !includes_hidden) {
                 continue;
             }

@@ -60,6 +60,13 @@ pub use refusals::Refusal;
 pub(crate) use shared::{KnownIssuer, VerifierState};
 
 /// Verifies tokens under one policy. Cheap to clone.
+///
+/// | method | use it to |
+/// | --- | --- |
+/// | [`verify`](Self::verify) | verify a bearer token and read its claims |
+/// | [`verify_detailed`](Self::verify_detailed) | also learn which cache had the result, and its age |
+/// | [`verify_with_proof`](Self::verify_with_proof) | accept tokens that are bound by DPoP or mutual TLS |
+/// | [`try_hit`](Self::try_hit) | look in L1 from synchronous code |
 #[derive(Debug, Clone)]
 pub struct Verifier {
     pub(crate) shared: Arc<VerifierState>,
@@ -281,6 +288,9 @@ impl Verifier {
     ///
     /// # Errors
     /// As [`Verifier::try_hit`], and those about the proof.
+    ///
+    /// For middleware. Hidden, but stable.
+    #[doc(hidden)]
     pub fn try_hit_presented(&self, presentation: &Presentation<'_>) -> Option<Result<Verification, VerifyError>> {
         self.instrument_hit(|| self.hit_presented(presentation))
     }
@@ -342,6 +352,9 @@ impl Verifier {
     ///
     /// # Errors
     /// As [`Verifier::try_hit_presented`].
+    ///
+    /// For middleware. Hidden, but stable.
+    #[doc(hidden)]
     pub fn try_keep_presented(
         &self,
         presentation: &Presentation<'_>,

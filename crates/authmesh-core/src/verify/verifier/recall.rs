@@ -20,6 +20,9 @@ const SAME_REQUEST_WINDOW: Duration = Duration::from_secs(1);
 /// A result that is kept during a request, made by [`Verifier::keep`]. Does not contain the token.
 ///
 /// [`Verifier::recall`] and [`RetainedVerification::check_again`] check it again at each use.
+///
+/// For middleware. Hidden, but stable.
+#[doc(hidden)]
 #[derive(Clone)]
 #[doc(alias = "Kept")]
 pub struct RetainedVerification {
@@ -116,6 +119,9 @@ impl Verification {
 impl Verifier {
     /// Keeps a result that this verifier has just given about this token, for further checks during **the same
     /// request**. The proof of possession ([`possession`](crate::possession)) is not checked again.
+    ///
+    /// For middleware. Hidden, but stable.
+    #[doc(hidden)]
     #[must_use]
     pub fn keep(&self, token: impl AsRef<[u8]>, answer: Verification) -> RetainedVerification {
         self.keep_with_digest(self.digest(token.as_ref()), self.shared.now(), answer)
@@ -144,6 +150,9 @@ impl Verifier {
     ///
     /// # Errors
     /// As [`RetainedVerification::check_again`], under this verifier's rule for blindness.
+    ///
+    /// For middleware. Hidden, but stable.
+    #[doc(hidden)]
     pub fn recall(
         &self,
         token: impl AsRef<[u8]>,
@@ -159,6 +168,9 @@ impl Verifier {
     ///
     /// # Errors
     /// The token is revoked or expired, its key is not trusted, or the node is blind.
+    ///
+    /// For middleware. Hidden, but stable.
+    #[doc(hidden)]
     pub fn recall_of_policy(&self, kept: &RetainedVerification) -> Option<Result<Verification, VerifyError>> {
         // The fingerprint is a hash of the verification rules.
         if kept.policy.fingerprint != self.policy.fingerprint {
