@@ -1,7 +1,7 @@
 //! The revocation log of a channel: its entries and its head.
 //!
 //! The *log* is a capped Redis Stream, and its *head* is its last entry. Each entry has the log's epoch and its
-//! *generation*, a counter whose increment invalidates the channel's L2 values. The two together are a *place*. A
+//! *L2 generation*, a counter whose increment invalidates the channel's L2 values. The two together are a *place*. A
 //! commit during a hash slot migration can change only the log, and appends a *log-only entry*.
 //!
 //! The layout is fixed and big-endian, because a Lua script has to write it:
@@ -108,7 +108,7 @@ impl LogEntry {
         let [channel, kind] = reader.take()?;
         let channel = ChannelId::new(channel).ok_or(WireError::Malformed)?;
         let epoch = Epoch(reader.take()?);
-        let generation = reader.take_u64()?;
+        let l2_generation = reader.take_u64()?;
         let position = take_position(&mut reader)?;
         let [has_previous] = reader.take()?;
         let previous = take_position(&mut reader)?;
@@ -138,7 +138,7 @@ impl LogEntry {
             channel,
             head: Head {
                 incarnation: epoch,
-                generation,
+                generation: l2_generation,
                 position,
                 previous,
                 root,

@@ -1,6 +1,6 @@
 //! What L2 stores for a cache entry: an *L2 record* with the sealed value, a lock, or a hold.
 //!
-//! Each value stores the epoch and generation of its channel, and is outdated once either has changed. The header is
+//! Each value stores the epoch and L2 generation of its channel, and is outdated once either has changed. The header is
 //! not encrypted, because the Redis script that takes a lock must recognize outdated values. It is authenticated as
 //! associated data, so a record with a changed header cannot be decrypted.
 //!
@@ -108,7 +108,7 @@ impl Stored {
             return Err(WireError::Version(version));
         }
         let epoch = Epoch(reader.take()?);
-        let generation = reader.take_u64()?;
+        let l2_generation = reader.take_u64()?;
         let content = match kind {
             1 => Content::Lock(Nonce(reader.0.try_into().map_err(|_| WireError::Malformed)?)),
             2 => Content::Record {
@@ -120,7 +120,7 @@ impl Stored {
         };
         Ok(Self {
             epoch,
-            generation,
+            generation: l2_generation,
             content,
         })
     }
@@ -198,9 +198,9 @@ impl Record {
     }
 }
 
-fn context(name: &EntryName, (epoch, generation): (Epoch, u64), expires: Unix) -> Context {
+fn context(name: &EntryName, (epoch, l2_generation): (Epoch, u64), expires: Unix) -> Context {
     let context = Context::new().entry(name);
-    context.epoch(epoch, generation).expires(expires)
+    context.epoch(epoch, l2_generation).expires(expires)
 }
 
 /// Encrypts an L2 value with the encryption key for this `kind` of data, bound to its name, place and expiry.
@@ -214,10 +214,10 @@ pub(crate) fn seal_as<T: Encode>(
     nonce: [u8; NONCE_BYTES],
 ) -> Stored {
     let sealed = sealer.seal(kind, &context(name, place, expires), nonce, &wire::encode(value));
-    let (epoch, generation) = place;
+    let (epoch, l2_generation) = place;
     Stored {
         epoch,
-        generation,
+        generation: l2_generation,
         content: Content::Record { expires, sealed },
     }
 }

@@ -1,6 +1,6 @@
 //! The L2 cache: one Redis key for each entry and each counter, in the hash slot of its channel's log. An entry
-//! contains a value, a lock or a hold, and is valid only while its epoch and generation match the log's head. A request
-//! that may have been executed is never retried.
+//! contains a value, a lock or a hold, and is valid only while its epoch and L2 generation match the log's head. A
+//! request that may have been executed is never retried.
 
 use std::time::Duration;
 
@@ -214,7 +214,7 @@ fn check_length(value: &[u8]) -> Result<(), PortError> {
 }
 
 /// Whether the entry still contains the lock with this nonce. A lock is invalid once the log has another epoch, because
-/// Redis lost writes, or another generation, because the whole channel was invalidated.
+/// Redis lost writes, or another L2 generation, because the whole channel was invalidated.
 fn is_locked(read: &StoreRead, nonce: Nonce) -> bool {
     let (Some(head), Some(value)) = (&read.head, &read.value) else {
         return false;
@@ -234,10 +234,10 @@ fn parse_lock(reply: Value) -> Option<LeaseOutcome> {
         b"H" => Some(LeaseOutcome::Held(Nonce(bytes(parts.next()?)?.try_into().ok()?))),
         b"T" => {
             let log_state = bytes(parts.next()?)?;
-            let (epoch, generation) = log_state.split_first_chunk()?;
+            let (epoch, l2_generation) = log_state.split_first_chunk()?;
             Some(LeaseOutcome::Taken(
                 Epoch(*epoch),
-                u64::from_be_bytes(generation.try_into().ok()?),
+                u64::from_be_bytes(l2_generation.try_into().ok()?),
             ))
         }
         _ => None,

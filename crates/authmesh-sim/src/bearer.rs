@@ -9,7 +9,7 @@ use authmesh_proto::statement::{ClaimLocation, Condition, Extension, Note, Revoc
 use authmesh_proto::time::Unix;
 
 use crate::names::{self, ISSUER, namer};
-use crate::rules::{Defect, Rules};
+use crate::rules::{Defect, EnabledRules};
 
 pub(crate) const LIFETIME_HOURS: u16 = 24;
 
@@ -59,7 +59,7 @@ impl Bearer {
         self.scopes.iter().map(|(_, scope)| scope).chain([self.org])
     }
 
-    pub(crate) fn is_revoked(&self, revocations: &RevocationTable, rules: Rules) -> bool {
+    pub(crate) fn is_revoked(&self, revocations: &RevocationTable, rules: EnabledRules) -> bool {
         if rules.has_defect(Defect::ConditionsIgnored) {
             let covers = |scope_revocation: Revocation| self.scopes.issued_at() <= Some(scope_revocation.not_before);
             let mut scopes = self.scopes.iter();

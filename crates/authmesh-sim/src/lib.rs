@@ -35,13 +35,13 @@ pub mod spread;
 pub mod trace;
 pub mod world;
 
-use rules::Rules;
+use rules::EnabledRules;
 use scenario::Scenario;
 use world::{Outcome, World};
 
 /// Runs a seed. If an invariant is violated, runs it again to record the trace as text.
 #[must_use]
-pub fn simulate(scenario: &Scenario, rules: Rules) -> Outcome {
+pub fn simulate(scenario: &Scenario, rules: EnabledRules) -> Outcome {
     let run = |keep_text| World::new(scenario.clone(), rules, keep_text).run();
     let outcome = run(false);
     match outcome.violation {

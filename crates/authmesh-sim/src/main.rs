@@ -8,7 +8,7 @@ use std::time::Instant;
 
 use authmesh_sim::checker::ExcuseCounts;
 use authmesh_sim::issuers;
-use authmesh_sim::rules::{Defect, Rules};
+use authmesh_sim::rules::{Defect, EnabledRules};
 use authmesh_sim::scenario::{Scenario, Transports, Trap};
 use authmesh_sim::simulate;
 use authmesh_sim::trace::Seconds;
@@ -207,7 +207,7 @@ fn simulate_cluster(seed: u64, options: &Options) -> Outcome {
     scenario.appends_log_only |= options.appends_log_only;
     simulate(
         &scenario,
-        Rules {
+        EnabledRules {
             defect: options.without.cluster,
         },
     )

@@ -1,6 +1,6 @@
 //! Negative controls. Each one injects a defect into the nodes or the simulation, to show that the checker notices.
 
-use authmesh_proto::node::{self, Rule};
+use authmesh_proto::node::{self, SafetyRule};
 
 /// A defect that a simulation injects by disabling one rule.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -213,11 +213,11 @@ impl Defect {
 
 /// The protocol rules that nodes follow: all of them, except the one that `defect` disables.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct Rules {
+pub struct EnabledRules {
     pub defect: Option<Defect>,
 }
 
-impl Rules {
+impl EnabledRules {
     #[must_use]
     pub fn has_defect(&self, defect: Defect) -> bool {
         self.defect == Some(defect)
@@ -226,27 +226,27 @@ impl Rules {
 
 // The state machines ask whether a rule is on. Each rule is on unless this simulation injects the defect beside it,
 // whose description above also explains the rule.
-impl node::Rules for Rules {
-    fn on(&self, rule: Rule) -> bool {
+impl node::SafetyRules for EnabledRules {
+    fn on(&self, rule: SafetyRule) -> bool {
         self.defect
             != Some(match rule {
-                Rule::PositionBeforeRead => Defect::EarlyDropsReadable,
-                Rule::PositionBeforeRequest => Defect::L2OlderThanDrop,
-                Rule::HeadBesideValue => Defect::L2WithoutHead,
-                Rule::SettledTags | Rule::KnownTags => Defect::TagsUnsettled,
-                Rule::RetryCommits => Defect::NoRetry,
-                Rule::ApplyAgainFromLog => Defect::DedupAcrossTransports,
-                Rule::HoldUnpositioned => Defect::UnpositionedForgotten,
-                Rule::ChangesBeforeProof => Defect::ProvenBeforeApplied,
-                Rule::RemovedNodesAsk => Defect::RemovedGoesOn,
-                Rule::RegisteredNodesGoOn => Defect::LapsedAsksAll,
-                Rule::AwaitMembers => Defect::NoOneAwaited,
-                Rule::MembersAfterCommit => Defect::MembersBeforeCommit,
-                Rule::DoubtLostRegistry => Defect::RegistryTrusted,
-                Rule::ProofsOfMembers => Defect::ProofsOfStrangers,
-                Rule::AnswersAfterLoss => Defect::LossesForgiven,
-                Rule::ExpiredIsPast => Defect::ExpiredReturn,
-                Rule::LongestLifetime => Defect::OwnLifetimes,
+                SafetyRule::PositionBeforeRead => Defect::EarlyDropsReadable,
+                SafetyRule::PositionBeforeRequest => Defect::L2OlderThanDrop,
+                SafetyRule::HeadBesideValue => Defect::L2WithoutHead,
+                SafetyRule::SettledTags | SafetyRule::KnownTags => Defect::TagsUnsettled,
+                SafetyRule::RetryCommits => Defect::NoRetry,
+                SafetyRule::ApplyAgainFromLog => Defect::DedupAcrossTransports,
+                SafetyRule::HoldUnpositioned => Defect::UnpositionedForgotten,
+                SafetyRule::ChangesBeforeProof => Defect::ProvenBeforeApplied,
+                SafetyRule::RemovedNodesAsk => Defect::RemovedGoesOn,
+                SafetyRule::RegisteredNodesGoOn => Defect::LapsedAsksAll,
+                SafetyRule::AwaitMembers => Defect::NoOneAwaited,
+                SafetyRule::MembersAfterCommit => Defect::MembersBeforeCommit,
+                SafetyRule::DoubtLostRegistry => Defect::RegistryTrusted,
+                SafetyRule::ProofsOfMembers => Defect::ProofsOfStrangers,
+                SafetyRule::AnswersAfterLoss => Defect::LossesForgiven,
+                SafetyRule::ExpiredIsPast => Defect::ExpiredReturn,
+                SafetyRule::LongestLifetime => Defect::OwnLifetimes,
             })
     }
 }

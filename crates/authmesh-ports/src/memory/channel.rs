@@ -1,7 +1,7 @@
 //! One channel of the in-memory cluster: its log, revocation table, L2 values and counters.
 //!
-//! A log-only entry and a new epoch both increment the generation. An L2 value is valid only while it has the head's
-//! epoch and generation.
+//! A log-only entry and a new epoch both increment the L2 generation. An L2 value is valid only while it has the head's
+//! epoch and L2 generation.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -281,7 +281,7 @@ impl Channel {
         (now < *until).then_some(value)
     }
 
-    /// The value under a name, if it has not expired and has the current epoch and generation.
+    /// The value under a name, if it has not expired and has the current epoch and L2 generation.
     fn current_value(&self, name: &EntryName, now: Moment) -> Option<Stored> {
         let stored = Stored::decode(self.value(name, now)?).ok()?;
         let head = self.head()?;
@@ -325,7 +325,7 @@ impl Channel {
         has_lock
     }
 
-    /// The writers that have a hold on an entry in the current epoch and generation, including expired holds.
+    /// The writers that have a hold on an entry in the current epoch and L2 generation, including expired holds.
     fn holders(&self, name: &EntryName) -> Option<Vec<Holder>> {
         let stored = Stored::decode(&self.values.get(name)?.0).ok()?;
         let head = self.head()?;

@@ -15,7 +15,7 @@ use super::{BoxFuture, PortError};
 /// value. [`Store::hold`] keeps a name empty while a writer changes the value's source.
 ///
 /// A value is an encoded [`Stored`](authmesh_proto::record::Stored). The store reads only its unencrypted part, the
-/// epoch and the generation. A value is outdated unless both equal those of its channel's log. Committing the
+/// epoch and the L2 generation. A value is outdated unless both equal those of its channel's log. Committing the
 /// invalidation of a cache key deletes its value or lock without going through this trait, which makes a late
 /// [`Store::store`] fail. Such a commit does not delete a hold.
 ///

@@ -105,10 +105,10 @@ impl Context {
         self.field(2, name.as_bytes())
     }
 
-    /// Binds the epoch and the generation of a channel's log.
+    /// Binds the epoch and the L2 generation of a channel's log.
     #[must_use]
-    pub fn epoch(self, epoch: Epoch, generation: u64) -> Self {
-        self.field(3, epoch.as_bytes()).field(4, &generation.to_be_bytes())
+    pub fn epoch(self, epoch: Epoch, l2_generation: u64) -> Self {
+        self.field(3, epoch.as_bytes()).field(4, &l2_generation.to_be_bytes())
     }
 
     /// Binds an absolute expiry in seconds since the Unix epoch.

@@ -55,14 +55,14 @@ impl Default for FillConfig {
     }
 }
 
-/// The epoch and generation of a channel's log. An L2 value is valid only while the log has the pair that it was stored
-/// with.
+/// The epoch and L2 generation of a channel's log. An L2 value is valid only while the log has the pair that it was
+/// stored with.
 pub type Place = (Epoch, u64);
 
 /// The result of an attempt to take the lock in L2.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum LeaseOutcome {
-    /// This node has the lock. The value must be stored with this epoch and generation (see [`Place`]).
+    /// This node has the lock. The value must be stored with this epoch and L2 generation (see [`Place`]).
     Taken(Epoch, u64),
     /// Another fill has the lock. The nonce identifies that fill.
     Held(Nonce),
@@ -139,7 +139,7 @@ pub enum Action {
     StoreInL1,
     /// Return the value to the callers without caching it: the key is on hold.
     ReturnUncached,
-    /// In L2, replace the lock with the value, bound to this epoch and generation.
+    /// In L2, replace the lock with the value, bound to this epoch and L2 generation.
     StoreInL2(Place),
     /// Release the lock.
     ReleaseLock,
@@ -153,7 +153,7 @@ pub struct Fill {
     state: FillState,
     /// The `captured` field of the last [`Input::L2Read`].
     captured_epoch: Option<Epoch>,
-    /// The epoch and generation of the fill lock, if this node has taken one.
+    /// The epoch and L2 generation of the fill lock, if this node has taken one.
     lock_place: Option<Place>,
     on_hold: bool,
     /// The nonces of the locks that this fill has waited for. After [`LeaseOutcome::Present`], the fill adds its own
@@ -280,8 +280,8 @@ impl Fill {
 
     fn on_lock(&mut self, now: Moment, outcome: Option<LeaseOutcome>) {
         match outcome {
-            Some(LeaseOutcome::Taken(epoch, generation)) => {
-                self.lock_place = Some((epoch, generation));
+            Some(LeaseOutcome::Taken(epoch, l2_generation)) => {
+                self.lock_place = Some((epoch, l2_generation));
                 self.load(now);
             }
             // Waits only once per nonce, because a holder that still has the lock after a full wait may have died.

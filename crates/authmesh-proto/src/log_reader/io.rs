@@ -92,7 +92,7 @@ const RESTORED_LOG_AGE_MS: u64 = 60_000;
 impl Slice {
     /// Whether this log, whose epoch differs from the one that the node follows, was restored from a backup and may
     /// come with outdated L2 values. That is the case if the last entry before this slice is far older than the
-    /// watermark, and no epoch or generation has begun since, which would already have invalidated those values.
+    /// watermark, and no epoch or L2 generation has begun since, which would already have invalidated those values.
     pub(super) fn is_from_restored_log(&self, watermark: &Position) -> bool {
         let starts_generation =
             |entry: &OpenedEntry| matches!(entry.payload, OpenedPayload::Nothing | OpenedPayload::LogOnly(_));

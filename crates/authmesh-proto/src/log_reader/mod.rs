@@ -19,7 +19,7 @@
 //! | another epoch | **adopts** it: invalidates the channel, loads the revocations, and commits those that the table lacks. It starts no epoch. If the watermark is gone from the log, entries were lost. The invalidation then spares cached introspection responses |
 //! | the same epoch, trimmed past the watermark | **reloads**: invalidates the channel, loads, and goes on from the head. It starts no epoch |
 //! | the same epoch without the watermark | the log lost writes. The log reader loads, commits the missing revocations, **starts an epoch**, and adopts it |
-//! | an epoch that this node followed earlier, or a lower generation although the log was not recreated | the log lost the start of an epoch. The log reader handles this as lost writes |
+//! | an epoch that this node followed earlier, or a lower L2 generation although the log was not recreated | the log lost the start of an epoch. The log reader handles this as lost writes |
 //! | another epoch, older than the watermark by more than a minute | an old log was restored. The log reader handles this as lost writes |
 //! | an entry that cannot be decrypted | renews no lease, since the entry's content is unknown. The log reader needs a complete revocation table, and a **new epoch** that invalidates whatever the entry may have invalidated |
 //! | a statement of an unknown kind | renews no lease: only a newer version knows what the statement invalidates |
@@ -121,7 +121,7 @@ impl LogReader {
         self.channels[channel.index()].watermark
     }
 
-    /// The head whose epoch and generation a channel's L2 values must have; `None` while no L2 value may be used.
+    /// The head whose epoch and L2 generation a channel's L2 values must have; `None` while no L2 value may be used.
     #[must_use]
     pub fn settled(&self, channel: ChannelId) -> Option<Head> {
         let channel = &self.channels[channel.index()];
@@ -304,8 +304,8 @@ impl LogReader {
         let watermark_index = slice.entries.iter().position(is_watermark);
         if head.incarnation != watermark.incarnation {
             // If the log is back in an earlier epoch, the start of the later epoch is among the lost writes. Each new
-            // epoch increments the generation, so a lower generation also shows a loss, unless the log was recreated
-            // and counts from 0 again.
+            // epoch increments the L2 generation, so a lower L2 generation also shows a loss, unless the log was
+            // recreated and counts from 0 again.
             let begins_by_watermark = slice.first.is_some_and(|first| first.id <= watermark.position.id);
             let is_rolled_back = head.generation < watermark.generation && begins_by_watermark;
             if is_rolled_back || channel.has_followed(head.incarnation) {

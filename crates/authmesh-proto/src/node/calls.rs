@@ -5,7 +5,7 @@ use alloc::collections::{BTreeMap, VecDeque};
 use super::io::{Action, Call, CallId, CallResult, Heads};
 use super::shared::SharedState;
 use super::tables::{ReadPurpose, Repair};
-use super::{NodeMachine, Rule, Rules, Work};
+use super::{NodeMachine, SafetyRule, SafetyRules, Work};
 use crate::commit::{self, Attempt};
 use crate::ident::{ChannelId, Origin, Position, StatementId};
 use crate::log_reader;
@@ -60,7 +60,7 @@ pub(super) struct Calls {
     pub(super) reads_in_flight: usize,
 }
 
-impl<S: Rules> NodeMachine<S> {
+impl<S: SafetyRules> NodeMachine<S> {
     pub(super) fn call(&mut self, now: Now, call: Call, purpose: CallPurpose) {
         self.calls.last_id += 1;
         self.calls.reads_in_flight += usize::from(purpose.needs_read_slot());
@@ -186,7 +186,7 @@ impl<S: Rules> NodeMachine<S> {
             }
             Some(CallResult::LogOnly) => Attempt::LogOnly,
             // A deliberate bug for the simulator: treat the failed commit as successful and seen in the log.
-            _ if !self.rules.on(Rule::RetryCommits) => {
+            _ if !self.rules.on(SafetyRule::RetryCommits) => {
                 self.work
                     .push_back(Work::Commit(commit::Input::SeenInLog { id, is_stored: true }));
                 Attempt::Complete { replicas: 0 }

@@ -3,7 +3,7 @@
 use core::time::Duration;
 
 use super::shared::SharedState;
-use super::{NodeMachine, Rule, Rules};
+use super::{NodeMachine, SafetyRule, SafetyRules};
 use crate::announced::{self, LONGEST_HOURS};
 use crate::gossip::Gossip;
 use crate::ident::{CHANNELS, ChannelId, ScopeId};
@@ -89,7 +89,7 @@ fn seconds(at: Moment) -> i64 {
     signed(at.since(Moment::ORIGIN).as_secs())
 }
 
-impl<S: Rules> NodeMachine<S> {
+impl<S: SafetyRules> NodeMachine<S> {
     pub(super) fn read_clocks(&mut self, now: Now, shared: &impl SharedState) {
         self.record_second_clock(now, shared.other_clock(now));
     }
@@ -103,7 +103,7 @@ impl<S: Rules> NodeMachine<S> {
     }
 
     fn record_second_clock(&mut self, now: Now, other_time: Option<Unix>) {
-        if let Some(other_time) = other_time.filter(|_| self.rules.on(Rule::ExpiredIsPast)) {
+        if let Some(other_time) = other_time.filter(|_| self.rules.on(SafetyRule::ExpiredIsPast)) {
             self.confirmed_time.record(now.boot, now.wall.min(other_time));
         }
     }
@@ -161,7 +161,7 @@ impl<S: Rules> NodeMachine<S> {
 }
 
 // The lifetime of revocations, and the guarantees about it.
-impl<S: Rules> NodeMachine<S> {
+impl<S: SafetyRules> NodeMachine<S> {
     /// The longest token lifetime that this node accepts, encoded by [`announced::lifetime`] as a message kind. Nodes
     /// announce it to each other in the list of the message kinds that they support.
     #[must_use]
@@ -191,7 +191,7 @@ impl<S: Rules> NodeMachine<S> {
         let fallback = (!self.is_alone() && !self.has_loaded()).then_some(LONGEST_HOURS);
         let limits = guarantees.iter().map(|guarantee| guarantee.hours);
         let limits = limits.chain(self.announced_hours(now)).chain(fallback);
-        let limits = limits.filter(|_| self.rules.on(Rule::LongestLifetime));
+        let limits = limits.filter(|_| self.rules.on(SafetyRule::LongestLifetime));
         lifetimes::expires(from, limits.max().unwrap_or(own_hours).max(own_hours))
     }
 
@@ -338,11 +338,11 @@ mod tests {
     use crate::log_reader;
     use crate::node::io::{Call, Table};
     use crate::node::tables::ReadPurpose;
-    use crate::node::{Action, AllRules, Invalidation, NodeConfig, ServingState, StatementSource};
+    use crate::node::{Action, AllSafetyRules, Invalidation, NodeConfig, ServingState, StatementSource};
     use crate::revocations::{RevocationTable, element_digest};
     use crate::statement::{Note, Revocation, RevocationKey};
 
-    type Delivery<'a> = &'a dyn Fn(&mut NodeMachine<AllRules>, &TestState);
+    type Delivery<'a> = &'a dyn Fn(&mut NodeMachine<AllSafetyRules>, &TestState);
 
     const HOUR: u64 = 3600;
     const NOON: Unix = 500_000 * HOUR;
@@ -383,14 +383,14 @@ mod tests {
     }
 
     /// A node at noon, whose clock and that of Redis agree.
-    fn node() -> (NodeMachine<AllRules>, TestState) {
+    fn node() -> (NodeMachine<AllSafetyRules>, TestState) {
         let ring = KeyRing::new([1; 32], [[2; 32]]).unwrap();
         let shared = TestState {
             held: RefCell::new(RevocationTable::new(10)),
             other_clock: Cell::new(Some(NOON)),
             namer: Namer::new(&ring, "test"),
         };
-        let mut node = NodeMachine::new(NodeConfig::default(), Origin([1; 16]), AllRules, at(0).boot);
+        let mut node = NodeMachine::new(NodeConfig::default(), Origin([1; 16]), AllSafetyRules, at(0).boot);
         node.read_clocks(at(0), &shared);
         (node, shared)
     }
@@ -476,7 +476,7 @@ mod tests {
         let (mut node, shared) = node();
         let statement = revocation(NOON + 5 * HOUR);
         node.apply_from_log(at(0), &statement, true, log_position(), &shared);
-        let restated = |node: &mut NodeMachine<AllRules>, hours| {
+        let restated = |node: &mut NodeMachine<AllSafetyRules>, hours| {
             shared.other_clock.set(Some(at(hours).wall));
             node.read_clocks(at(hours), &shared);
             let reading = (statement.id.channel, ReadPurpose::Audit, false);
@@ -520,12 +520,12 @@ mod tests {
     }
 
     /// A node that accepts tokens of 168 h. Its logs guarantee 24 h, and were written `written_before` seconds ago.
-    fn with_a_longer_limit(written_before: u64, shared: &TestState) -> NodeMachine<AllRules> {
+    fn with_a_longer_limit(written_before: u64, shared: &TestState) -> NodeMachine<AllSafetyRules> {
         let config = NodeConfig {
             max_token_lifetime: Some(Duration::from_secs(168 * HOUR)),
             ..NodeConfig::default()
         };
-        let mut node = NodeMachine::new(config, Origin([1; 16]), AllRules, at(0).boot);
+        let mut node = NodeMachine::new(config, Origin([1; 16]), AllSafetyRules, at(0).boot);
         let (epoch, mut position) = log_position();
         position.id.millis = (NOON - written_before) * 1000;
         let head = Head {
@@ -551,7 +551,7 @@ mod tests {
     }
 
     /// After how many seconds a node first guarantees 168 h, and since when.
-    fn first_start(node: &mut NodeMachine<AllRules>, ahead: u64, shared: &TestState) -> Option<(u64, Unix)> {
+    fn first_start(node: &mut NodeMachine<AllSafetyRules>, ahead: u64, shared: &TestState) -> Option<(u64, Unix)> {
         let scope = lifetimes::scope(shared.namer());
         (0..60).find_map(|secs| {
             let now = Now {

@@ -4,7 +4,7 @@ use alloc::vec::Vec;
 use core::ops::Deref;
 
 use super::shared::SharedState;
-use super::{NodeMachine, Rule, Rules};
+use super::{NodeMachine, SafetyRule, SafetyRules};
 use crate::commit::InvalidationTarget;
 use crate::ident::{EntryName, Epoch, ScopeId};
 use crate::log::Head;
@@ -36,14 +36,14 @@ pub enum L2Validity {
     Miss,
 }
 
-impl<S: Rules> NodeMachine<S> {
+impl<S: SafetyRules> NodeMachine<S> {
     /// Begins an L2 read. `None`: treat it as a miss, because an invalidation of the entry has no log position yet.
     /// [`validate_l2`] checks that too, but would miss an invalidation that gets its position while the read is in
     /// flight.
     #[must_use]
     pub fn begin_read(&self, now: Now, name: EntryName) -> Option<L2Read> {
         let is_blocked =
-            self.awaits_position(InvalidationTarget::Entry(name)) && self.rules.on(Rule::PositionBeforeRequest);
+            self.awaits_position(InvalidationTarget::Entry(name)) && self.rules.on(SafetyRule::PositionBeforeRequest);
         let sent_at = now.boot;
         (!is_blocked).then_some(L2Read { name, sent_at })
     }
@@ -55,7 +55,7 @@ impl<S: Rules> NodeMachine<S> {
         let channel = read.name.slot().channel;
         let is_proven =
             self.log_reader.settled(channel).is_some() && self.log_reader.proves(channel, head, read.sent_at);
-        (is_proven || !self.rules.on(Rule::HeadBesideValue))
+        (is_proven || !self.rules.on(SafetyRule::HeadBesideValue))
             && !self.awaits_position(InvalidationTarget::Entry(read.name))
     }
 
@@ -84,10 +84,10 @@ impl<S: Rules> NodeMachine<S> {
         let mut all_valid = true;
         for (TagPosition { tag, applied }, (was_invalidated, is_value_newer)) in tags.iter().zip(tag_states) {
             let channel = tag.slot().channel;
-            if was_invalidated && self.rules.on(Rule::SettledTags) {
+            if was_invalidated && self.rules.on(SafetyRule::SettledTags) {
                 self.log_reader.settled(channel)?;
             }
-            if was_invalidated && self.rules.on(Rule::KnownTags) {
+            if was_invalidated && self.rules.on(SafetyRule::KnownTags) {
                 all_valid &= applied.is_some_and(|(_, position)| self.log_reader.knows(channel, &position));
             }
             all_valid &= is_value_newer;
@@ -97,7 +97,7 @@ impl<S: Rules> NodeMachine<S> {
 
     /// Whether this node has applied an invalidation of an entry or tag (`target`), but not yet read it from the log.
     fn awaits_position(&self, target: InvalidationTarget) -> bool {
-        self.unpositioned.contains(&target) && self.rules.on(Rule::PositionBeforeRead)
+        self.unpositioned.contains(&target) && self.rules.on(SafetyRule::PositionBeforeRead)
     }
 }
 
@@ -105,7 +105,7 @@ impl<S: Rules> NodeMachine<S> {
 ///
 /// `machine` locks the state machine, and is not called while `open` runs. `open` decrypts the value, given its place
 /// and expiry; its error becomes the result. `namespace_tag` is the tag that all entries of this cache must have.
-pub fn validate_l2<S: Rules, M: Deref<Target = NodeMachine<S>>>(
+pub fn validate_l2<S: SafetyRules, M: Deref<Target = NodeMachine<S>>>(
     machine: impl Fn() -> M,
     now: Now,
     read: &L2Read,
@@ -115,7 +115,7 @@ pub fn validate_l2<S: Rules, M: Deref<Target = NodeMachine<S>>>(
     shared: &impl SharedState,
 ) -> L2Validity {
     let (expires, sealed) = match Stored::decode(value) {
-        // A value from another epoch or generation is outdated. Not `Outdated`: Redis lets a fill replace it anyway.
+        // A value from another epoch or L2 generation is outdated. Not `Outdated`: Redis lets a fill replace it anyway.
         Ok(stored) if (stored.epoch, stored.generation) != head.place() => return L2Validity::Miss,
         // A hold needs no check against the log, since it only delays caching.
         Ok(stored) if matches!(stored.content, Content::Hold(_)) => return L2Validity::OnHold,

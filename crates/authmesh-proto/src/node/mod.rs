@@ -62,7 +62,7 @@ pub use io::{
 pub use l2::{L2Read, L2Validity, validate_l2};
 use registration::Registration;
 pub use registration::STALE_AFTER;
-pub use rules::{AllRules, Rule, Rules};
+pub use rules::{AllSafetyRules, SafetyRule, SafetyRules};
 pub use shared::{Invalidation, ServingState, SharedState, StatementSource};
 pub use startup::RevocationSummary;
 use startup::Wait;
@@ -122,7 +122,7 @@ enum Work {
 
 /// One run of a node.
 #[derive(Debug, Clone)]
-pub struct NodeMachine<S = AllRules> {
+pub struct NodeMachine<S = AllSafetyRules> {
     rules: S,
     config: NodeConfig,
     origin: Origin,
@@ -166,7 +166,7 @@ pub struct NodeMachine<S = AllRules> {
     actions: VecDeque<Action>,
 }
 
-impl<S: Rules> NodeMachine<S> {
+impl<S: SafetyRules> NodeMachine<S> {
     /// A node that has just started. Without a shared log and gossip it is alone, and always coherent.
     #[must_use]
     pub fn new(config: NodeConfig, origin: Origin, rules: S, now: Moment) -> Self {
@@ -494,7 +494,7 @@ impl<S: Rules> NodeMachine<S> {
         let is_restated = id.counter == StatementId::RESTATED;
         let is_expired = self.is_expired(now, statement);
         // Outside of tests, this is always true: a statement that gossip has delivered is applied again.
-        let should_apply = self.rules.on(Rule::ApplyAgainFromLog)
+        let should_apply = self.rules.on(SafetyRule::ApplyAgainFromLog)
             || id.origin == self.origin
             || !self.gossip.as_ref().is_some_and(|gossip| gossip.has_applied(&id));
         // Gossip relays new statements. Of a restatement, it only learns which bucket changes.
@@ -526,7 +526,7 @@ impl<S: Rules> NodeMachine<S> {
 
     /// Forwards an input from the log to gossip, unless the log is private to this node.
     fn forward_to_gossip(&mut self, input: gossip::Input) {
-        if self.config.shares_log && self.gossip.is_some() && self.rules.on(Rule::ChangesBeforeProof) {
+        if self.config.shares_log && self.gossip.is_some() && self.rules.on(SafetyRule::ChangesBeforeProof) {
             self.work.push_back(Work::Gossip(input));
         }
     }
@@ -683,9 +683,9 @@ impl<S: Rules> NodeMachine<S> {
 
     /// Applies a statement from gossip. The log may not have it yet. If no other node commits it, this one does.
     fn apply_from_gossip(&mut self, now: Now, statement: Statement, shared: &impl SharedState) {
-        let may_commit = self.rules.on(Rule::HoldUnpositioned);
-        if let Some(entry_or_tag) =
-            InvalidationTarget::of(&statement.body).filter(|_| may_commit && self.rules.on(Rule::ApplyAgainFromLog))
+        let may_commit = self.rules.on(SafetyRule::HoldUnpositioned);
+        if let Some(entry_or_tag) = InvalidationTarget::of(&statement.body)
+            .filter(|_| may_commit && self.rules.on(SafetyRule::ApplyAgainFromLog))
         {
             self.unpositioned.add(entry_or_tag);
         }
@@ -763,7 +763,7 @@ struct DeferredInvalidations {
 // replaced it. If the earlier run is still alive, it must be unable to renew its lease. Redis stops renewing it once
 // its registration is removed, which happens first. Gossip stops renewing it because the members no longer confirm
 // that the run is up to date (`gossip::removed`).
-impl<S: Rules> NodeMachine<S> {
+impl<S: SafetyRules> NodeMachine<S> {
     /// How long an earlier run's registration must be unchanged. A live node would have rewritten it by then.
     fn old_run_timeout(&self) -> Duration {
         self.config.register_period.saturating_mul(3) / 2
@@ -832,7 +832,7 @@ impl<S: Rules> NodeMachine<S> {
 
     /// This node's registration was missing, so other members may have removed the node.
     fn on_unregistered(&mut self) {
-        if self.config.shares_log && self.rules.on(Rule::RemovedNodesAsk) {
+        if self.config.shares_log && self.rules.on(SafetyRule::RemovedNodesAsk) {
             self.work.push_back(Work::Gossip(gossip::Input::Unregistered));
         }
     }
@@ -842,7 +842,7 @@ impl<S: Rules> NodeMachine<S> {
 //
 // With gossip, the members' responses supply every statement that this node lacks, so it can keep its cache. Until all
 // of them have responded, the node does not renew its lease.
-impl<S: Rules> NodeMachine<S> {
+impl<S: SafetyRules> NodeMachine<S> {
     /// Invalidates entries. An invalidation that is needed only if a statement was lost waits for the members.
     fn invalidate_if_missed(&mut self, now: Now, invalidation: Invalidation, shared: &impl SharedState) {
         let is_loss = matches!(invalidation, Invalidation::LostChannel(_) | Invalidation::LostTag(_));
@@ -873,7 +873,7 @@ impl<S: Rules> NodeMachine<S> {
         let (Some(deferred), Some(gossip)) = (&self.deferred, &self.gossip) else {
             return;
         };
-        let has_evidence_of_all = match self.rules.on(Rule::AnswersAfterLoss) {
+        let has_evidence_of_all = match self.rules.on(SafetyRule::AnswersAfterLoss) {
             true => gossip.has_evidence_of_all(deferred.last_deferred_at, deferred.last_proof_before_loss),
             false => true,
         };
@@ -900,7 +900,7 @@ mod tests {
         let dead = Origin([2; 16]);
         let live = Origin([3; 16]);
         let start = Moment::ORIGIN.plus(Duration::from_secs(100));
-        let mut node = NodeMachine::new(NodeConfig::default(), Origin([1; 16]), AllRules, start);
+        let mut node = NodeMachine::new(NodeConfig::default(), Origin([1; 16]), AllSafetyRules, start);
         for secs in (0..60).step_by(10) {
             let now = Now {
                 boot: start.plus(Duration::from_secs(secs)),

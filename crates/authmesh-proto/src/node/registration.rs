@@ -11,7 +11,7 @@ use core::time::Duration;
 
 use super::calls::CallPurpose;
 use super::io::{Action, Call, Members};
-use super::{NodeMachine, Rule, Rules, Work};
+use super::{NodeMachine, SafetyRule, SafetyRules, Work};
 use crate::gossip::{self, Gossip, MemberInfo, Registered};
 use crate::ident::{Origin, StatementId};
 use crate::log_reader;
@@ -214,7 +214,7 @@ impl Registration {
     }
 }
 
-impl<S: Rules> NodeMachine<S> {
+impl<S: SafetyRules> NodeMachine<S> {
     /// Writes the registration within a second. Redis responds with its time.
     pub fn register_soon(&mut self) {
         self.registration.register_soon();
@@ -265,7 +265,7 @@ impl<S: Rules> NodeMachine<S> {
                 }
                 // Tells gossip that other members may have dropped this node. A failed write is no reason for that
                 // if the record still existed. Only tests turn that rule off.
-                if !existed || was_in_doubt && !self.rules.on(Rule::RegisteredNodesGoOn) {
+                if !existed || was_in_doubt && !self.rules.on(SafetyRule::RegisteredNodesGoOn) {
                     self.on_unregistered();
                 }
                 if self.config.shares_log {
@@ -305,7 +305,7 @@ impl<S: Rules> NodeMachine<S> {
     /// Registrations may have been lost, so unlisted nodes may be coherent for one more lease.
     fn suspect_lost_records(&mut self, now: Now) {
         // An adapter that reports no server ID never loses registrations.
-        if !self.registration.server_id.is_empty() && self.rules.on(Rule::DoubtLostRegistry) {
+        if !self.registration.server_id.is_empty() && self.rules.on(SafetyRule::DoubtLostRegistry) {
             self.registration.unlisted_until = now.boot.plus(self.config.log_reader.lease);
         }
     }
@@ -324,7 +324,7 @@ impl<S: Rules> NodeMachine<S> {
     /// therefore count only if it was registered before them, and only while no member can have removed its record.
     pub(super) fn redis_lease_end(&self) -> Moment {
         let until = self.log_reader.coherent_until();
-        if !self.config.shares_log || !self.rules.on(Rule::ProofsOfMembers) {
+        if !self.config.shares_log || !self.rules.on(SafetyRule::ProofsOfMembers) {
             return until;
         }
         match self.registration.own_record {
@@ -400,7 +400,7 @@ impl<S: Rules> NodeMachine<S> {
         let origins: BTreeSet<Origin> = members.origins().collect();
         for origin in old_members.into_iter().filter(|origin| !origins.contains(origin)) {
             let until = registration.left.remove(&origin).unwrap_or(lease_end);
-            if self.rules.on(Rule::DoubtLostRegistry) {
+            if self.rules.on(SafetyRule::DoubtLostRegistry) {
                 registration.departed.insert(origin, until);
             }
         }

@@ -2,10 +2,10 @@
 
 /// A safety rule. All rules are on in production.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Rule {
+pub enum SafetyRule {
     /// L2 is not read for an entry while a statement that invalidates it has no position.
     PositionBeforeRead,
-    /// [`Rule::PositionBeforeRead`] is checked before the read is sent, not only after its response.
+    /// [`SafetyRule::PositionBeforeRead`] is checked before the read is sent, not only after its response.
     PositionBeforeRequest,
     /// An L2 value is valid only if this node has applied the log up to the head that the same Redis call returned.
     HeadBesideValue,
@@ -26,7 +26,8 @@ pub enum Rule {
     /// A node whose registration was removed gets no lease from Redis until every member has confirmed that it knows
     /// the node.
     RemovedNodesAsk,
-    /// [`Rule::RemovedNodesAsk`] does not apply after a failed renewal, if the next one finds the registration intact.
+    /// [`SafetyRule::RemovedNodesAsk`] does not apply after a failed renewal, if the next one finds the registration
+    /// intact.
     RegisteredNodesGoOn,
     /// A revocation is reported as being on every node only after every member has confirmed it.
     AwaitMembers,
@@ -46,18 +47,18 @@ pub enum Rule {
 }
 
 /// Which rules are on.
-pub trait Rules {
+pub trait SafetyRules {
     /// Whether a rule is on.
-    fn on(&self, rule: Rule) -> bool;
+    fn on(&self, rule: SafetyRule) -> bool;
 }
 
 /// For production: every rule is on, and the compiler removes the checks.
 #[derive(Debug, Clone, Copy, Default)]
-pub struct AllRules;
+pub struct AllSafetyRules;
 
-impl Rules for AllRules {
+impl SafetyRules for AllSafetyRules {
     #[inline(always)]
-    fn on(&self, _rule: Rule) -> bool {
+    fn on(&self, _rule: SafetyRule) -> bool {
         true
     }
 }

@@ -12,7 +12,7 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use super::expiry::MIN_PLAUSIBLE_TIME;
-use super::{NodeMachine, Rules, SharedState};
+use super::{NodeMachine, SafetyRules, SharedState};
 use crate::announced::LONGEST_HOURS;
 use crate::gossip::Gossip;
 use crate::lifetimes;
@@ -61,7 +61,7 @@ impl Wait {
     }
 }
 
-impl<S: Rules> NodeMachine<S> {
+impl<S: SafetyRules> NodeMachine<S> {
     /// Sets whether this node is known to lack revocations. If so, it creates no log in Redis, bootstraps no cluster
     /// and serves no request until the log or a coherent member supplies them. Call it before the first `tick`.
     pub const fn await_cluster(&mut self, should_wait: bool) {

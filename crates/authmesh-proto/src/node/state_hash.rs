@@ -5,13 +5,13 @@ use core::hash::{Hash, Hasher};
 
 use super::calls::{CallPurpose, Calls};
 use super::l2::L2Read;
-use super::{NodeMachine, Rules};
+use super::{NodeMachine, SafetyRules};
 use crate::ident::{ChannelId, Position};
 use crate::log_reader::LogReader;
 use crate::state_hash::ms_until;
 use crate::time::Moment;
 
-impl<S: Rules> NodeMachine<S> {
+impl<S: SafetyRules> NodeMachine<S> {
     /// Restricts a new machine to the first `count` channels, which keeps the number of states small.
     #[doc(hidden)]
     #[must_use]

@@ -7,7 +7,7 @@ use core::time::Duration;
 
 use super::io::{Action, CommitProgress};
 use super::shared::{self, SharedState, StatementSource};
-use super::{NodeMachine, Rule, Rules, Work};
+use super::{NodeMachine, SafetyRule, SafetyRules, Work};
 use crate::commit::{self, InvalidationTarget};
 use crate::gossip::{self, Confirmations, Gossip};
 use crate::ident::{CHANNELS, ChannelId, Origin, StatementId};
@@ -101,7 +101,7 @@ impl Statements {
     }
 }
 
-impl<S: Rules> NodeMachine<S> {
+impl<S: SafetyRules> NodeMachine<S> {
     /// Submits statements, all or none. They are in force on this node when this returns, and will be committed. Their
     /// progress is reported until they are done, or the caller [stops waiting](super::Input::Unawaited).
     ///
@@ -342,7 +342,7 @@ impl PendingNotices {
 }
 
 // Who has applied a revocation. Members with gossip confirm by gossip, all others through Redis.
-impl<S: Rules> NodeMachine<S> {
+impl<S: SafetyRules> NodeMachine<S> {
     /// This node has applied a revocation from the log. Its origin may wait for the confirmation.
     pub(super) fn queue_confirmation(&mut self, id: &StatementId) {
         let by_gossip = self.gossip.as_ref().is_some_and(|gossip| gossip.reaches(&id.origin));
@@ -392,11 +392,11 @@ impl<S: Rules> NodeMachine<S> {
         let due = now.boot.after_lease(self.config.log_reader.lease);
         self.statements.deadlines.push_back((due, id));
         // Both rules are always on in production. Only the simulation turns one off, to test its own checks.
-        if !self.rules.on(Rule::AwaitMembers) {
+        if !self.rules.on(SafetyRule::AwaitMembers) {
             self.set_confirmers(now, &[id], Arc::default());
         } else if self.has_gossip_members() {
             // They confirm by gossip.
-        } else if self.rules.on(Rule::MembersAfterCommit) {
+        } else if self.rules.on(SafetyRule::MembersAfterCommit) {
             // Reads the registrations again, to include members that joined before the commit.
             self.request_members(Some(id));
         } else {

@@ -8,7 +8,7 @@ use alloc::vec::Vec;
 use super::calls::CallPurpose;
 use super::io::{Call, CallResult, Table};
 use super::shared::{self, SharedState};
-use super::{NodeMachine, Rules, Work};
+use super::{NodeMachine, SafetyRules, Work};
 use crate::gossip;
 use crate::ident::{CHANNELS, ChannelId, Digest, Epoch, Position, StatementId};
 use crate::log::Head;
@@ -116,7 +116,7 @@ impl Merge {
     }
 }
 
-impl<S: Rules> NodeMachine<S> {
+impl<S: SafetyRules> NodeMachine<S> {
     /// Reads a table, skipping the buckets whose digests match this node's.
     pub(super) fn read_table(&mut self, channel: ChannelId, read_purpose: ReadPurpose, shared: &impl SharedState) {
         let digests = match read_purpose {

@@ -10,7 +10,8 @@ use authmesh_proto::gossip::{GossipConfig, MemberInfo};
 use authmesh_proto::ident::{ChannelId, Digest, Epoch, Origin, Position, ScopeId, StatementId};
 use authmesh_proto::log_reader::LogReaderConfig;
 use authmesh_proto::node::{
-    CallId, Invalidation, L2Read, NodeConfig, NodeMachine, Rule, Rules, ServingState, SharedState, StatementSource,
+    CallId, Invalidation, L2Read, NodeConfig, NodeMachine, SafetyRule, SafetyRules, ServingState, SharedState,
+    StatementSource,
 };
 use authmesh_proto::revocations::{RevocationTable, element_digest};
 use authmesh_proto::statement::{Note, Revocation, RevocationKey, Statement};
@@ -121,10 +122,10 @@ pub(crate) const fn origin(n: usize) -> Origin {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct DisabledRules(&'static [Control]);
 
-impl Rules for DisabledRules {
-    fn on(&self, rule: Rule) -> bool {
+impl SafetyRules for DisabledRules {
+    fn on(&self, rule: SafetyRule) -> bool {
         // Registrations and receipts are not searched.
-        let is_searched = !matches!(rule, Rule::ProofsOfMembers | Rule::AwaitMembers);
+        let is_searched = !matches!(rule, SafetyRule::ProofsOfMembers | SafetyRule::AwaitMembers);
         is_searched && !self.0.iter().any(|control| control.rule() == Some(rule))
     }
 }

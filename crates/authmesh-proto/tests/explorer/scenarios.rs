@@ -1,6 +1,6 @@
 //! The scenarios of the search, and the controls that disable one rule each.
 
-use authmesh_proto::node::Rule;
+use authmesh_proto::node::SafetyRule;
 
 use Calls::{OneStep, ThreeSteps, TwoSteps};
 use Control::*;
@@ -164,14 +164,14 @@ pub(crate) enum Control {
 
 impl Control {
     /// The rule to disable in the node's machine. `None`: the model of its environment breaks the rule.
-    pub(crate) const fn rule(self) -> Option<Rule> {
+    pub(crate) const fn rule(self) -> Option<SafetyRule> {
         match self {
-            MissWhileUnpositioned => Some(Rule::PositionBeforeRead),
-            MissIfSentUnpositioned => Some(Rule::PositionBeforeRequest),
-            EarlyCopies => Some(Rule::ApplyAgainFromLog),
-            HeadProves => Some(Rule::HeadBesideValue),
-            TagSettled => Some(Rule::SettledTags),
-            TagLineage => Some(Rule::KnownTags),
+            MissWhileUnpositioned => Some(SafetyRule::PositionBeforeRead),
+            MissIfSentUnpositioned => Some(SafetyRule::PositionBeforeRequest),
+            EarlyCopies => Some(SafetyRule::ApplyAgainFromLog),
+            HeadProves => Some(SafetyRule::HeadBesideValue),
+            TagSettled => Some(SafetyRule::SettledTags),
+            TagLineage => Some(SafetyRule::KnownTags),
             _ => None,
         }
     }

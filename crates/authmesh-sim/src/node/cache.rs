@@ -239,8 +239,8 @@ impl Node {
         }
     }
 
-    /// The record is valid only while the log has this epoch and generation.
-    fn encode_record(&self, now: Now, flight: &Flight, (epoch, generation): (Epoch, u64)) -> Vec<u8> {
+    /// The record is valid only while the log has this epoch and L2 generation.
+    fn encode_record(&self, now: Now, flight: &Flight, (epoch, l2_generation): (Epoch, u64)) -> Vec<u8> {
         let tags = self.keys[flight.key].tags.iter().map(|tag| TagPosition {
             tag: *tag,
             applied: flight.log_positions[tag.slot().channel.index()],
@@ -256,7 +256,7 @@ impl Node {
         };
         Stored {
             epoch,
-            generation,
+            generation: l2_generation,
             content,
         }
         .encode()

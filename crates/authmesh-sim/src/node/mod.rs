@@ -33,7 +33,7 @@ use crate::clock::MS;
 use crate::names;
 use crate::redis::{Answer, Entry, Op, SealingKey};
 use crate::rng::Rng;
-use crate::rules::{Defect, Rules};
+use crate::rules::{Defect, EnabledRules};
 
 use cache::{CachedEntry, Flight};
 use calls::PendingHeads;
@@ -88,7 +88,7 @@ impl Default for Bounds {
 /// The configuration of one run of a node.
 #[derive(Debug, Clone)]
 pub struct Setup {
-    pub rules: Rules,
+    pub rules: EnabledRules,
     /// Whether the node runs an older software version.
     pub is_older: bool,
     /// The longest lifetime of tokens that it accepts, in hours.
@@ -189,7 +189,7 @@ enum Job {
 /// One run of one node.
 pub struct Node {
     /// The machine, which makes all decisions.
-    pub machine: NodeMachine<Rules>,
+    pub machine: NodeMachine<EnabledRules>,
     /// The state that the machine reads and updates, such as the revocation table and the invalidation counters.
     shared: NodeState,
     address: String,
@@ -222,7 +222,7 @@ pub struct Node {
     /// While other nodes refill an empty Redis, a new node without gossip ignores coherence leases that end earlier.
     min_lease_end: Moment,
     value_ttl: Duration,
-    rules: Rules,
+    rules: EnabledRules,
     outputs: Vec<Output>,
 }
 

@@ -180,7 +180,7 @@ impl State {
             .map(|(value, _)| value)
     }
 
-    /// The value under a name, if it has not expired and has the head's epoch and generation.
+    /// The value under a name, if it has not expired and has the head's epoch and L2 generation.
     fn current_value(&self, name: &EntryName, now: Nanos) -> Option<Stored> {
         let stored = Stored::decode(self.value(name, now)?).ok()?;
         let head = self.head()?;
@@ -314,7 +314,7 @@ impl State {
     }
 
     fn log_only_entries(&self, now_millis: u64) -> Vec<Rc<Entry>> {
-        // Each log-only entry raises the generation, so a log at generation 0 has none.
+        // Each log-only entry raises the L2 generation, so a log at L2 generation 0 has none.
         if self.head().is_none_or(|head| head.generation == 0) {
             return Vec::new();
         }
@@ -346,15 +346,15 @@ impl State {
     ) -> Result<(Answer, Vec<Effect>), CallError> {
         let previous = self.head();
         let mut root = previous.map_or_else(|| self.root(), |head| head.root);
-        let (epoch, mut generation) = previous.map_or((first_epoch, 0), |head| (head.incarnation, head.generation));
+        let (epoch, mut l2_generation) = previous.map_or((first_epoch, 0), |head| (head.incarnation, head.generation));
         let mut effects = Vec::new();
         if script.is_migrating {
             let is_repeated = has_log_only_entry && matches!(statement.body, StatementBody::Revocation(_));
             if is_repeated || !script.appends_log_only || previous.is_none() {
                 return Err(CallError);
             }
-            // During a migration the script can write only the log. The new generation invalidates the channel's L2.
-            generation += 1;
+            // During a migration the script can write only the log. The new L2 generation invalidates the channel's L2.
+            l2_generation += 1;
         } else {
             match &statement.body {
                 StatementBody::KeyInvalidation(name) => effects.push(Effect::Delete(*name)),
@@ -387,7 +387,7 @@ impl State {
             channel: statement.id.channel,
             head: Head {
                 incarnation: epoch,
-                generation,
+                generation: l2_generation,
                 position,
                 previous: previous.map(|head| head.position),
                 root,

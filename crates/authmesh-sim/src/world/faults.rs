@@ -9,7 +9,7 @@ use super::{Event, World};
 use crate::clock::{MS, Nanos, SECOND};
 use crate::node::{Node, Setup};
 use crate::redis::{Entry, Shard, State};
-use crate::rules::{Defect, Rules};
+use crate::rules::{Defect, EnabledRules};
 use crate::scenario::{Fault, LinkFault};
 use crate::trace::Topic;
 
@@ -291,7 +291,7 @@ impl World {
         let keys = Rc::clone(&self.keys);
         let setup = Setup {
             // The previous release treats expired revocations as missing, and applies them again.
-            rules: Rules {
+            rules: EnabledRules {
                 defect: is_older.then_some(Defect::ExpiredReturn).or(self.rules.defect),
             },
             is_older,

@@ -32,7 +32,7 @@ use crate::names;
 use crate::node::{CacheKey, Node, Output};
 use crate::redis::{SealingKey, Shard, State};
 use crate::rng::Rng;
-use crate::rules::{Defect, Rules};
+use crate::rules::{Defect, EnabledRules};
 use crate::scenario::{Fault, LinkFault, Scenario};
 use crate::trace::{Topic, Trace};
 use events::{Delivery, Event};
@@ -196,7 +196,7 @@ struct Waiter {
 /// A cluster in virtual time.
 pub(crate) struct World {
     scenario: Scenario,
-    rules: Rules,
+    rules: EnabledRules,
     now: Nanos,
     /// Orders the events that are due at the same time.
     sequence: u64,
@@ -242,7 +242,7 @@ pub(crate) struct World {
 impl World {
     /// With `keep_text`, the trace is also kept as text.
     #[must_use]
-    pub(crate) fn new(scenario: Scenario, rules: Rules, keep_text: bool) -> Self {
+    pub(crate) fn new(scenario: Scenario, rules: EnabledRules, keep_text: bool) -> Self {
         let mut rng = Rng::new(scenario.seed);
         // Keys and tags are in the channels of the subjects, so that few channels are busy.
         let mut busy_channels: Vec<ChannelId> = (0..scenario.subjects)

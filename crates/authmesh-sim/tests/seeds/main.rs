@@ -10,7 +10,7 @@ mod months;
 
 use authmesh_sim::checker::Excuse;
 use authmesh_sim::clock::{MS, SECOND};
-use authmesh_sim::rules::{Defect, Rules};
+use authmesh_sim::rules::{Defect, EnabledRules};
 use authmesh_sim::scenario::{Fault, Scenario, Transports, Trap};
 use authmesh_sim::simulate;
 use authmesh_sim::trace::Seconds;
@@ -41,7 +41,7 @@ fn assert_holds<T>(outcome: &Outcome<T>) {
 /// Runs seeds on as many threads as the machine has cores.
 fn in_parallel(
     seeds: std::ops::Range<u64>,
-    rules: Rules,
+    rules: EnabledRules,
     scenario: impl Fn(u64) -> Scenario + Copy + Send,
 ) -> Vec<Outcome> {
     let threads = std::thread::available_parallelism().map_or(1, |n| n.get() as u64);
@@ -62,7 +62,7 @@ fn in_parallel(
 /// Runs seeds with all rules, checks that every invariant holds, and returns the sum of their tallies.
 fn assert_seeds_hold(seeds: std::ops::Range<u64>, scenario: impl Fn(u64) -> Scenario + Copy + Send) -> Tally {
     let mut tally = Tally::default();
-    for outcome in &in_parallel(seeds, Rules::default(), scenario) {
+    for outcome in &in_parallel(seeds, EnabledRules::default(), scenario) {
         assert_holds(outcome);
         tally.add(&outcome.tally);
     }
@@ -99,7 +99,7 @@ fn every_invariant_holds_in_every_seed() {
 #[test]
 fn nodes_get_time_to_heal_after_a_late_fault() {
     for seed in [1170, 2888, 2962, 3781] {
-        assert_holds(&simulate(&Scenario::mixed(seed), Rules::default()));
+        assert_holds(&simulate(&Scenario::mixed(seed), EnabledRules::default()));
     }
 }
 
@@ -112,7 +112,7 @@ fn rare_holes_are_excused() {
         (3163, Excuse::SilentMajority),
         (4603, Excuse::LostCommit),
     ] {
-        let outcome = simulate(&Scenario::mixed(seed), Rules::default());
+        let outcome = simulate(&Scenario::mixed(seed), EnabledRules::default());
         assert_holds(&outcome);
         assert!(outcome.tally.excuses.periods(excuse) > 0, "{seed}: {:?}", outcome.tally);
     }
@@ -194,7 +194,7 @@ fn every_invariant_holds_in_every_trap() {
 #[test]
 fn the_checker_notices_nodes_that_stay_blind_after_an_outage() {
     for control in Defect::FOR_OUTAGES {
-        let rules = Rules { defect: Some(control) };
+        let rules = EnabledRules { defect: Some(control) };
         let mut outcomes = (0..10).map(|seed| simulate(&Scenario::trap(seed, Trap::CrashedInOutage), rules));
         let noticed = outcomes.find_map(|outcome| outcome.violation);
         let invariant = noticed.map(|violation| violation.invariant);
@@ -254,7 +254,7 @@ fn is_unsafe(outcome: &Outcome) -> bool {
 
 /// Searches from `first_seed` on. A seed that is known to reveal the control keeps the search short.
 fn assert_noticed(control: Defect, first_seed: u64, scenario: impl Fn(u64) -> Scenario) {
-    let rules = Rules { defect: Some(control) };
+    let rules = EnabledRules { defect: Some(control) };
     let mut seeds = first_seed..first_seed + NOTICED_WITHIN;
     let noticed = seeds.any(|seed| is_unsafe(&simulate(&scenario(seed), rules)));
     assert!(
@@ -321,7 +321,7 @@ fn the_checker_notices_a_lease_that_starts_at_the_response() {
 #[test]
 fn the_same_seed_gives_the_same_trace() {
     let run = |seed| {
-        let outcome = simulate(&Scenario::mixed(seed), Rules::default());
+        let outcome = simulate(&Scenario::mixed(seed), EnabledRules::default());
         (outcome.hash, outcome.events, outcome.tally)
     };
     let hashes: Vec<_> = (1000..1000 + SEEDS / 4).map(run).collect();
@@ -353,7 +353,7 @@ fn every_invariant_holds_with_a_thousand_nodes() {
     // Only the size matters here. One second of a thousand nodes is as much work as the whole simulation of a small
     // cluster.
     scenario.call_interval = 5_000_000;
-    assert_holds(&simulate(&scenario, Rules::default()));
+    assert_holds(&simulate(&scenario, EnabledRules::default()));
 }
 
 /// A checker that notices nothing proves nothing. `cargo run --release -p authmesh-sim -- --without RULE` leaves out
@@ -365,7 +365,7 @@ fn the_checker_notices_every_missing_rule() {
         .into_iter()
         .filter(|control| !Defect::RARELY_SEEN.contains(control))
         .filter(|control| {
-            let rules = Rules { defect: Some(*control) };
+            let rules = EnabledRules { defect: Some(*control) };
             (0..NOTICED_WITHIN).step_by(20).all(|first| {
                 let outcomes = in_parallel(first..first + 20, rules, Scenario::from_seed);
                 let caught = outcomes.iter().find(|outcome| outcome.violation.is_some());
@@ -393,7 +393,9 @@ const ALL_TRANSPORTS: [Transports; 3] = [Transports::Log, Transports::Both, Tran
 #[test]
 fn expired_revocations_stay_expired() {
     for transports in ALL_TRANSPORTS {
-        for outcome in &in_parallel(0..AGED_SEEDS, Rules::default(), |seed| Scenario::aged(seed, transports)) {
+        for outcome in &in_parallel(0..AGED_SEEDS, EnabledRules::default(), |seed| {
+            Scenario::aged(seed, transports)
+        }) {
             assert_holds(outcome);
             assert!(
                 outcome.tally.revocations > 20 && outcome.tally.revoked > 20,
@@ -401,7 +403,7 @@ fn expired_revocations_stay_expired() {
                 outcome.tally
             );
         }
-        let rules = Rules {
+        let rules = EnabledRules {
             defect: Some(Defect::ExpiredReturn),
         };
         let mut outcomes = (0..4).map(|seed| simulate(&Scenario::aged(seed, transports), rules));

@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use authmesh_sim::checker::Excuse;
-use authmesh_sim::rules::{Defect, Rules};
+use authmesh_sim::rules::{Defect, EnabledRules};
 use authmesh_sim::scenario::{ClusterEvent, Evidence, RedisRecovery, Rotation, Scenario, Window};
 use authmesh_sim::simulate;
 use authmesh_sim::world::Tally;
@@ -120,9 +120,9 @@ fn a_newcomer_does_not_release_a_waiting_node() {
     for evidence in [Evidence::StateFile, Evidence::Existing] {
         for seed in [7, 3] {
             let scenario = with_newcomer(seed, evidence);
-            assert_holds(&simulate(&scenario, Rules::default()));
+            assert_holds(&simulate(&scenario, EnabledRules::default()));
             let defect = Some(Defect::NewcomerTrusted);
-            let outcome = simulate(&scenario, Rules { defect });
+            let outcome = simulate(&scenario, EnabledRules { defect });
             assert!(is_unsafe(&outcome), "{seed}, {evidence:?}: {:?}", outcome.violation);
         }
     }
@@ -157,7 +157,7 @@ fn the_checker_notices_a_node_that_starts_without_the_revocations() {
         .into_iter()
         .zip([excerpt(23, 0..4), excerpt(14, 0..3)])
     {
-        let outcome = simulate(&scenario, Rules { defect: Some(control) });
+        let outcome = simulate(&scenario, EnabledRules { defect: Some(control) });
         assert!(is_unsafe(&outcome), "{control:?}: {:?}", outcome.violation);
     }
 }
@@ -166,7 +166,7 @@ fn the_checker_notices_a_node_that_starts_without_the_revocations() {
 #[cfg_attr(debug_assertions, ignore = "needs an optimized build: cargo xtask soak")]
 fn the_checker_notices_every_missing_rule_of_a_month() {
     for control in Defect::FOR_AGE.into_iter().chain(Defect::FOR_OUTAGES) {
-        let rules = Rules { defect: Some(control) };
+        let rules = EnabledRules { defect: Some(control) };
         let months = (0..NOTICED_WITHIN).step_by(4);
         let noticed = months
             .flat_map(|first| in_parallel(first..first + 4, rules, Scenario::month))

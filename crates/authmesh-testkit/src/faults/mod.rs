@@ -43,9 +43,9 @@
 //! [`BusEvent::Broken`]: authmesh_core::ports::BusEvent::Broken
 
 mod call;
+mod injection;
 mod ports;
 mod reply;
-mod rule;
 mod stream;
 mod when;
 
@@ -57,12 +57,12 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use tokio::sync::watch;
 
 pub use call::{Call, IncomingEvent, Op, Port, TokenText};
+pub use injection::{Action, CallSelector, Fault};
 pub use reply::{Failure, Reply};
-pub use rule::{Action, CallSelector, Fault};
 pub use when::FaultBuilder;
 
+use injection::Injection;
 use reply::Outcome;
-use rule::Rule;
 
 // `with_deadline` awaits a future, and panics if it takes too long.
 use crate::wait::with_deadline;
@@ -117,9 +117,9 @@ impl<T: ?Sized + fmt::Debug> fmt::Debug for Faulty<T> {
 pub struct Faults(Arc<FaultsInner>);
 
 struct FaultsInner {
-    /// One rule for each active fault, in the order in which they were created.
-    rules: Mutex<Vec<Arc<Rule>>>,
-    rules_created: AtomicU64,
+    /// One injection for each active fault, in the order in which they were created.
+    injections: Mutex<Vec<Arc<Injection>>>,
+    injections_created: AtomicU64,
     counts: watch::Sender<Counts>,
     /// `None` until [`Faults::record`] is called.
     recorded: Mutex<Option<Vec<Call>>>,
@@ -141,7 +141,7 @@ impl Default for Faults {
 impl fmt::Debug for Faults {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Faults")
-            .field("rules", &self.0.rules.lock().len())
+            .field("injections", &self.0.injections.lock().len())
             .finish_non_exhaustive()
     }
 }
@@ -152,8 +152,8 @@ impl Faults {
     pub fn new() -> Self {
         let zeros = [0; Op::ALL.len()];
         Self(Arc::new(FaultsInner {
-            rules: Mutex::default(),
-            rules_created: AtomicU64::new(0),
+            injections: Mutex::default(),
+            injections_created: AtomicU64::new(0),
             counts: watch::Sender::new(Counts {
                 started: zeros,
                 ended: zeros,
@@ -192,9 +192,9 @@ impl Faults {
 
     /// Lifts all faults, and releases the calls that they block.
     pub fn clear(&self) {
-        let rules = std::mem::take(&mut *self.0.rules.lock());
-        for rule in rules {
-            rule.lift();
+        let injections = std::mem::take(&mut *self.0.injections.lock());
+        for injection in injections {
+            injection.lift();
         }
     }
 
@@ -239,16 +239,16 @@ impl Faults {
         self.0.recorded.lock().clone().unwrap_or_default()
     }
 
-    fn add(&self, mut rule: Rule) -> Fault {
-        let mut rules = self.0.rules.lock();
-        rules.retain(|rule| !rule.is_finished());
-        rule.number = 1 + self.0.rules_created.fetch_add(1, Ordering::Relaxed);
-        let rule = Arc::new(rule);
-        rules.push(Arc::clone(&rule));
-        Fault(rule)
+    fn add(&self, mut injection: Injection) -> Fault {
+        let mut injections = self.0.injections.lock();
+        injections.retain(|injection| !injection.is_finished());
+        injection.number = 1 + self.0.injections_created.fetch_add(1, Ordering::Relaxed);
+        let injection = Arc::new(injection);
+        injections.push(Arc::clone(&injection));
+        Fault(injection)
     }
 
-    /// Counts and records a call, and collects the actions of the rules that match it.
+    /// Counts and records a call, and collects the actions of the injections that match it.
     fn plan(&self, call: Call) -> Plan {
         let op = call.op();
         self.0.counts.send_modify(|counts| counts.started[op as usize] += 1);
@@ -260,9 +260,9 @@ impl Faults {
         let mut plan = Plan {
             call,
             actions: Vec::new(),
-            last_rule: 0,
+            last_injection: 0,
         };
-        plan.add_new_rules(self);
+        plan.add_new_injections(self);
         plan
     }
 
@@ -298,13 +298,13 @@ impl Faults {
         Result<T, E>: Outcome,
     {
         let mut index = 0;
-        while let Some((rule, action)) = plan.actions.get(index).cloned() {
+        while let Some((injection, action)) = plan.actions.get(index).cloned() {
             index += 1;
             match action {
                 Action::Delay(time) => tokio::time::sleep(time).await,
                 Action::Hang => {
-                    rule.wait_until_lifted().await;
-                    plan.add_new_rules(self);
+                    injection.wait_until_lifted().await;
+                    plan.add_new_injections(self);
                 }
                 Action::Fail(failure) => return Err(failure.into()),
                 Action::Lose => return Err(Failure::lost().into()),
@@ -314,9 +314,9 @@ impl Faults {
             }
         }
         let mut result = forward().await;
-        for (rule, action) in &plan.actions {
+        for (injection, action) in &plan.actions {
             match action {
-                Action::HangAnswer => rule.wait_until_lifted().await,
+                Action::HangAnswer => injection.wait_until_lifted().await,
                 Action::LoseAnswer => return Err(Failure::lost().into()),
                 Action::Alter(alteration) => alteration.apply(&plan.call, result.reply()),
                 _ => {}
@@ -348,37 +348,40 @@ impl Faults {
     }
 }
 
-/// The actions that the matching rules apply to one call.
+/// The actions that the matching injections apply to one call.
 struct Plan {
     call: Call,
-    actions: Vec<(Arc<Rule>, Action)>,
-    /// The `Rule::number` of the last rule that was checked.
-    last_rule: u64,
+    actions: Vec<(Arc<Injection>, Action)>,
+    /// The `Injection::number` of the last injection that was checked.
+    last_injection: u64,
 }
 
 impl Plan {
-    /// Adds the actions of the rules that were created after `last_rule`.
-    fn add_new_rules(&mut self, faults: &Faults) {
-        // Clone the rules to release the lock, because a rule's closure may call methods of `Faults`.
-        let rules = faults.0.rules.lock().clone();
-        for rule in rules.iter().filter(|rule| rule.number > self.last_rule) {
-            let Some(action) = rule.match_call(&self.call) else {
+    /// Adds the actions of the injections that were created after `last_injection`.
+    fn add_new_injections(&mut self, faults: &Faults) {
+        // Clone the injections to release the lock, because an injection's closure may call methods of `Faults`.
+        let injections = faults.0.injections.lock().clone();
+        for injection in injections
+            .iter()
+            .filter(|injection| injection.number > self.last_injection)
+        {
+            let Some(action) = injection.match_call(&self.call) else {
                 continue;
             };
             let ends_call = action.ends_call();
-            self.actions.push((Arc::clone(rule), action));
+            self.actions.push((Arc::clone(injection), action));
             if ends_call {
                 break;
             }
         }
-        self.last_rule = rules
-            .last()
-            .map_or(self.last_rule, |rule| rule.number.max(self.last_rule));
+        self.last_injection = injections.last().map_or(self.last_injection, |injection| {
+            injection.number.max(self.last_injection)
+        });
     }
 }
 
 /// How often a message with these actions arrives.
-fn delivery_count(actions: &[(Arc<Rule>, Action)]) -> usize {
+fn delivery_count(actions: &[(Arc<Injection>, Action)]) -> usize {
     let mut count = 1;
     for (_, action) in actions {
         match action {
@@ -390,11 +393,11 @@ fn delivery_count(actions: &[(Arc<Rule>, Action)]) -> usize {
     count
 }
 
-async fn apply_delays(actions: &[(Arc<Rule>, Action)]) {
-    for (rule, action) in actions {
+async fn apply_delays(actions: &[(Arc<Injection>, Action)]) {
+    for (injection, action) in actions {
         match action {
             Action::Delay(time) => tokio::time::sleep(*time).await,
-            Action::Hang | Action::HangAnswer => rule.wait_until_lifted().await,
+            Action::Hang | Action::HangAnswer => injection.wait_until_lifted().await,
             _ => {}
         }
     }

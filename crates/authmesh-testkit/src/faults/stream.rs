@@ -10,7 +10,7 @@ use super::{Action, Call, Faults, apply_delays, delivery_count};
 
 /// How to inject faults into messages of type `E`.
 pub(super) struct MessageKind<E> {
-    /// Describes the message in the form that fault rules match.
+    /// Describes the message in the form that fault injections match.
     pub(super) to_call: fn(&E) -> Call,
     /// A copy of the message; `None` if it cannot be copied.
     pub(super) copy: fn(&E) -> Option<E>,

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use super::Faults;
 use super::call::Call;
+use super::injection::{Action, CallSelector, Fault, Injection};
 use super::reply::{Failure, Reply};
-use super::rule::{Action, CallSelector, Fault, Rule};
 
 /// Builds a fault: for which calls, and how often. Default: for all matching calls, until [`Fault::lift`].
 #[must_use = "the fault is created by choosing an action"]
@@ -116,8 +116,8 @@ impl<'a> FaultBuilder<'a> {
 
     /// Lets a closure choose the action for each call.
     pub fn decide(self, decide: impl Fn(&Call) -> Action + Send + Sync + 'static) -> Fault {
-        let rule = Rule::new(self.select, self.to_skip, self.every, self.times, Box::new(decide));
-        self.faults.add(rule)
+        let injection = Injection::new(self.select, self.to_skip, self.every, self.times, Box::new(decide));
+        self.faults.add(injection)
     }
 
     fn with_action(self, action: Action) -> Fault {

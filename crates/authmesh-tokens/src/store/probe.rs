@@ -78,13 +78,14 @@ async fn run_statements(session: &mut (dyn Statements + Send), row: &Row) -> Pro
         version: row.version + 1,
         ..row.clone()
     };
+    // `end` always takes two kinds, and skips expired rows.
+    let kinds = [row.kind.as_str(); 2];
+    let before_expiry = row.expires_at - 1;
     let has_effect = session.insert(row).await?
         && session.get(row.id).await?.as_ref() == Some(row)
         && !session.list(&row.owner, Some(&row.kind), 1).await?.is_empty()
         && session.swap(&changed_row).await?
-        // `swap` is a compare-and-swap on the version. `end` revokes the owner's tokens and always takes two kinds. It
-        // skips expired rows, so it runs at the time 0, before this row expires.
-        && session.end(&row.owner, [&row.kind, &row.kind], 0).await? == [row.id];
+        && session.end(&row.owner, kinds, before_expiry).await? == [row.id];
     let message = "it ignores writes or hides rows: check the row-level security policies and the triggers of the \
         table authmesh_tokens";
     Ok(match has_effect {

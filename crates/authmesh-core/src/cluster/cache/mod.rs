@@ -344,9 +344,9 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
         let applied_epoch = captured.applied[name.slot().channel.index()].map(|(epoch, _)| epoch);
         match self.shared.acquire_lock(&name, nonce, None).await {
             // This node got the lock. The value records log positions, which are only comparable within one epoch. It
-            // is also bound to the generation, whose change outdates all L2 values of the channel.
-            Some(LeaseOutcome::Taken(epoch, generation)) if applied_epoch == Some(epoch) => {
-                let log_version = (epoch, generation);
+            // is also bound to the L2 generation, whose change outdates all L2 values of the channel.
+            Some(LeaseOutcome::Taken(epoch, l2_generation)) if applied_epoch == Some(epoch) => {
+                let log_version = (epoch, l2_generation);
                 self.shared.store(&name, nonce, log_version, &captured, &prepared).await;
             }
             // This value may be outdated: its source is being written, or another writer has stored a value or has the

@@ -34,7 +34,7 @@ use authmesh_proto::lifetimes;
 use authmesh_proto::log_reader::LogReaderConfig;
 use authmesh_proto::member::MemberStatistics;
 use authmesh_proto::node::{
-    AllRules, Invalidation, NodeConfig, NodeMachine, ServingState, SharedState, StatementSource,
+    AllSafetyRules, Invalidation, NodeConfig, NodeMachine, ServingState, SharedState, StatementSource,
 };
 use authmesh_proto::revocations::{GRACE, RevocationMatch, RevocationTable};
 use authmesh_proto::statement::{Revocation, RevocationKey, Statement};
@@ -205,7 +205,7 @@ impl Node {
             codec: Arc::new(parts.codec),
             validity: Validity::new(parts.is_alone, parts.revocation_cap, now.boot),
             feed: feed::RevocationFeed::new(now),
-            machine: Mutex::new(NodeMachine::new(config, origin, AllRules, now.boot)),
+            machine: Mutex::new(NodeMachine::new(config, origin, AllSafetyRules, now.boot)),
             statements: statements::Statements::default(),
             extensions: parts.extensions,
             counters: Counters::default(),

@@ -48,13 +48,13 @@ mod tests {
     #[test]
     fn the_oldest_subjects_are_forgotten() {
         let seen = SeenSubjects::default();
-        let add_generation = |issuer| (0..MAX_SUBJECTS_PER_MAP).for_each(|n| seen.record(issuer, &n.to_string(), 1));
+        let fill_map = |issuer| (0..MAX_SUBJECTS_PER_MAP).for_each(|n| seen.record(issuer, &n.to_string(), 1));
         seen.record("a", "ann", 7);
         seen.record("a", "ann", 5);
         assert_eq!(seen.newest_token("b", "ann"), None);
-        add_generation("b");
+        fill_map("b");
         assert_eq!(seen.newest_token("a", "ann"), Some(7));
-        add_generation("c");
+        fill_map("c");
         assert_eq!(seen.newest_token("a", "ann"), None);
         assert!(seen.maps.lock().iter().all(|map| map.len() <= MAX_SUBJECTS_PER_MAP));
     }

@@ -9,7 +9,7 @@ use authmesh_proto::time::Moment;
 
 /// Opens after `failures` consecutive failures. The backoff stays between `floor` and `ceiling`.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct BreakerRules {
+pub(crate) struct BreakerConfig {
     pub(crate) failures: u32,
     pub(crate) floor: Duration,
     pub(crate) ceiling: Duration,
@@ -17,7 +17,7 @@ pub(crate) struct BreakerRules {
 
 #[derive(Debug)]
 pub(crate) struct Breaker {
-    rules: BreakerRules,
+    rules: BreakerConfig,
     /// Consecutive failures so far.
     failures: u32,
     /// `None` while the breaker is closed.
@@ -31,7 +31,7 @@ struct OpenState {
 }
 
 impl Breaker {
-    pub(crate) const fn new(rules: BreakerRules) -> Self {
+    pub(crate) const fn new(rules: BreakerConfig) -> Self {
         Self {
             rules,
             failures: 0,
@@ -85,7 +85,7 @@ impl Breaker {
         if self.failures < self.rules.failures && retry_after.is_none() && !is_probe {
             return;
         }
-        let BreakerRules { floor, ceiling, .. } = self.rules;
+        let BreakerConfig { floor, ceiling, .. } = self.rules;
         let backoff = floor.saturating_mul(2u32.saturating_pow(extra_failures.saturating_add(1)));
         let jitter_range = backoff.min(ceiling).saturating_sub(floor);
         let wait = floor + jitter_range.mul_f64(f64::from(jitter) / f64::from(u32::MAX));
@@ -101,7 +101,7 @@ impl Breaker {
 mod tests {
     use super::*;
 
-    const RULES: BreakerRules = BreakerRules {
+    const RULES: BreakerConfig = BreakerConfig {
         failures: 5,
         floor: Duration::from_millis(500),
         ceiling: Duration::from_secs(30),

@@ -12,7 +12,7 @@ use authmesh_proto::time::Moment;
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use super::breaker::{Breaker, BreakerRules};
+use super::breaker::{Breaker, BreakerConfig};
 use super::rules::UpstreamRules;
 use crate::ports::{UpstreamError, UpstreamFault};
 
@@ -52,7 +52,7 @@ pub(crate) struct CallPermit {
 
 impl Gate {
     pub(crate) fn new(rules: &UpstreamRules) -> Self {
-        let breaker = BreakerRules {
+        let breaker = BreakerConfig {
             failures: rules.failures,
             floor: rules.backoff_floor,
             ceiling: rules.backoff_ceiling,

@@ -37,11 +37,11 @@ pub(crate) struct ReplayCache {
     shards: [Mutex<ProofShard>; SHARDS],
 }
 
-/// Two generations of proofs. The older one is dropped when all of its proofs have been there for at least `retention`.
+/// Two batches of proofs. The older one is dropped when all of its proofs have been there for at least `retention`.
 #[derive(Debug, Default)]
 struct ProofShard {
-    young: Generation,
-    old: Generation,
+    young: Batch,
+    old: Batch,
     /// When `young` began, by the monotonic clock.
     young_since: Moment,
     /// The highest `iat` of the dropped proofs.
@@ -49,7 +49,7 @@ struct ProofShard {
 }
 
 #[derive(Debug, Default)]
-struct Generation {
+struct Batch {
     /// The IDs of the proofs, by the first 16 bytes of the thumbprint of the client's public key.
     by_key: HashMap<[u8; 16], HashSet<[u8; 16]>>,
     proof_count: usize,
@@ -106,7 +106,7 @@ impl ReplayCache {
         Ok(())
     }
 
-    /// Once per `retention`, drops the old generation and makes the young one the old one.
+    /// Once per `retention`, drops the old batch and makes the young one the old one.
     fn rotate(&self, shard: &mut ProofShard, retention: Duration, now: Moment) {
         let age = now.since(shard.young_since);
         if age < retention {
@@ -115,16 +115,16 @@ impl ReplayCache {
         shard.young_since = now;
         let young = std::mem::take(&mut shard.young);
         self.drop_all(std::mem::replace(&mut shard.old, young), &mut shard.newest_dropped);
-        // The shard was idle, or it would have rotated earlier. So the proofs of the former young generation were all
+        // The shard was idle, or it would have rotated earlier. So the proofs of the former young batch were all
         // added in its first `retention`, and have expired too.
         if age >= retention.saturating_mul(2) {
             self.drop_all(std::mem::take(&mut shard.old), &mut shard.newest_dropped);
         }
     }
 
-    fn drop_all(&self, generation: Generation, newest_dropped: &mut Option<Unix>) {
-        *newest_dropped = (*newest_dropped).max(generation.newest_iat);
-        self.total.fetch_sub(generation.proof_count, Ordering::AcqRel);
+    fn drop_all(&self, batch: Batch, newest_dropped: &mut Option<Unix>) {
+        *newest_dropped = (*newest_dropped).max(batch.newest_iat);
+        self.total.fetch_sub(batch.proof_count, Ordering::AcqRel);
     }
 
     #[cfg(test)]
@@ -135,12 +135,12 @@ impl ReplayCache {
 
 impl ProofShard {
     fn contains(&self, key: &[u8; 16], proof: &[u8; 16]) -> bool {
-        let is_in = |generation: &Generation| generation.by_key.get(key).is_some_and(|proofs| proofs.contains(proof));
+        let is_in = |batch: &Batch| batch.by_key.get(key).is_some_and(|proofs| proofs.contains(proof));
         is_in(&self.young) || is_in(&self.old)
     }
 
     fn count_for_key(&self, key: &[u8; 16]) -> usize {
-        let count = |generation: &Generation| generation.by_key.get(key).map_or(0, HashSet::len);
+        let count = |batch: &Batch| batch.by_key.get(key).map_or(0, HashSet::len);
         count(&self.young) + count(&self.old)
     }
 }

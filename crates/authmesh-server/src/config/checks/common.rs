@@ -31,7 +31,12 @@ fn is_same_port(one: SocketAddr, other: SocketAddr) -> bool {
 }
 
 /// Reports each setting that has no effect because its section is disabled.
-pub(crate) fn reject_if_set(settings: &ValueMap, enabling_setting: &str, message: &str, problems: &mut Diagnostics) {
+pub(crate) fn reject_settings_of_disabled_section(
+    settings: &ValueMap,
+    enabling_setting: &str,
+    message: &str,
+    problems: &mut Diagnostics,
+) {
     let section = enabling_setting.split('.').next().unwrap_or_default();
     for setting in catalog::settings_in(None).filter(|setting| setting.section() == section) {
         // The output of `config print` sets every default and must pass this check. So only a setting without a

@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 
-use super::common::{check_port, reject_if_set};
+use super::common::{check_port, reject_settings_of_disabled_section};
 use crate::config::base::problem::Diagnostics;
 use crate::config::base::units::format_duration;
 use crate::config::engine::value::Value;
@@ -16,8 +16,7 @@ pub(crate) fn check(settings: &ValueMap, problems: &mut Diagnostics, warnings: &
     let Some(bind) = settings.address("gossip.bind") else {
         let message = "is set, but gossip is disabled because gossip.bind is not set: set gossip.bind, for example \
                        to \"0.0.0.0:7946\", or remove this setting.";
-        // Reports every other setting of the section that the user has set.
-        reject_if_set(settings, "gossip.bind", message, problems);
+        reject_settings_of_disabled_section(settings, "gossip.bind", message, problems);
         return;
     };
     check_advertise(settings, bind, problems);

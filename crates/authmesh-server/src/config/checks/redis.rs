@@ -5,7 +5,7 @@ use std::path::Path;
 
 use authmesh_core::text::unquote;
 
-use super::common::reject_if_set;
+use super::common::reject_settings_of_disabled_section;
 use crate::config::base::problem::Diagnostics;
 use crate::config::base::secret::Secret;
 use crate::config::base::source;
@@ -25,8 +25,7 @@ pub(crate) fn check(settings: &ValueMap, problems: &mut Diagnostics, warnings: &
     let urls = settings.list("redis.url");
     let Some(first) = urls.first() else {
         let message = "is set, but redis.url is not: set redis.url, or remove this setting.";
-        // Reports the other settings of the section `[redis]` that are set.
-        reject_if_set(settings, "redis.url", message, problems);
+        reject_settings_of_disabled_section(settings, "redis.url", message, problems);
         if settings.flag("danger.any_eviction_policy") {
             let message = "has no effect without Redis: remove it.";
             warnings.report(settings, "danger.any_eviction_policy", message);

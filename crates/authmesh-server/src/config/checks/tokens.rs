@@ -2,7 +2,7 @@
 
 use authmesh_tokens::PostgresUrl;
 
-use super::common::{check_port, reject_if_set};
+use super::common::{check_port, reject_settings_of_disabled_section};
 use super::redis::check_password;
 use super::tls;
 use crate::config::base::problem::{Diagnostics, printable_name};
@@ -19,7 +19,7 @@ pub(crate) fn check(settings: &ValueMap, problems: &mut Diagnostics, warnings: &
     }
     let Some(database) = settings.text(database_setting) else {
         let message = "is set, but tokens.database is not: set tokens.database, or remove this setting.";
-        reject_if_set(settings, database_setting, message, problems);
+        reject_settings_of_disabled_section(settings, database_setting, message, problems);
         return;
     };
     for (setting, message) in [

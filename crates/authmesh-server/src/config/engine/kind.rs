@@ -8,7 +8,7 @@ use authmesh_core::text;
 
 use super::value::{Value, WhenBlind};
 use crate::config::base::problem::{Diagnostics, Location};
-use crate::config::base::rules::{self, RuleResult};
+use crate::config::base::rules::{self, ValidationResult};
 use crate::config::base::secret::Secret;
 use crate::config::base::suggest;
 use crate::config::base::units::{self, format_duration, format_size};
@@ -41,7 +41,7 @@ pub(crate) enum ValueKind {
     /// A string that must pass `rule`. `description` is what error messages call such a string.
     Text {
         description: &'static str,
-        rule: fn(&str) -> RuleResult,
+        rule: fn(&str) -> ValidationResult,
     },
     OneOf(&'static [&'static str]),
     /// A number from 0 to 1.
@@ -51,7 +51,7 @@ pub(crate) enum ValueKind {
         description: &'static str,
         min: usize,
         max: usize,
-        rule: fn(&str) -> RuleResult,
+        rule: fn(&str) -> ValidationResult,
         /// Whether a string without brackets may contain spaces, commas or semicolons. If not, it is a mistyped list.
         allow_spaces: bool,
     },
@@ -300,7 +300,7 @@ fn check_items(
     setting: &str,
     items: &[InputValue],
     description: &str,
-    rule: fn(&str) -> RuleResult,
+    rule: fn(&str) -> ValidationResult,
     problems: &mut Diagnostics,
 ) -> Option<Value> {
     let mut values: Vec<String> = Vec::with_capacity(items.len());

@@ -4,7 +4,7 @@ use authmesh_oidc::presets::{self, Preset};
 use serde_json::{Map, Value, json};
 
 use super::shape;
-use crate::config::base::rules::{self, RuleResult};
+use crate::config::base::rules::{self, ValidationResult};
 use crate::config::engine::alias;
 use crate::config::engine::kind::{BLIND_SERVE_LIMITS, ValueKind};
 use crate::config::engine::schema::{self, Fallback, Setting};
@@ -123,7 +123,7 @@ fn kind_and_limits(setting: &Setting) -> (&'static str, Value) {
 
 /// The length limit of a string setting, and the patterns that it must (`"must": true`) or must not match.
 /// `rule` is the node's own validation of the setting, which supplies the error messages.
-fn string_limits(setting: &Setting, rule: fn(&str) -> RuleResult) -> Value {
+fn string_limits(setting: &Setting, rule: fn(&str) -> ValidationResult) -> Value {
     let Some(shape) = shape::for_setting(setting.path) else {
         return json!({});
     };

@@ -7,7 +7,8 @@
 
 use crate::config::base::rules::conditions::METHODS;
 use crate::config::base::rules::{
-    ALGORITHMS, FORWARDED_PREFIX, LISTENERS, QUOTES, REQUEST_HEADERS, RESERVED_HEADERS, RESERVED_PREFIXES, RuleResult,
+    ALGORITHMS, FORWARDED_PREFIX, LISTENERS, QUOTES, REQUEST_HEADERS, RESERVED_HEADERS, RESERVED_PREFIXES,
+    ValidationResult,
 };
 
 /// `tchar` of RFC 9110 section 5.6.2, for a character class.
@@ -36,14 +37,14 @@ pub(crate) struct PatternCheck {
 
 impl PatternCheck {
     /// The error message of the setting's rule for the counterexample.
-    pub(crate) fn reason(&self, rule: fn(&str) -> RuleResult) -> String {
+    pub(crate) fn reason(&self, rule: fn(&str) -> ValidationResult) -> String {
         rule(self.counterexample).err().unwrap_or_default()
     }
 }
 
 /// The constraints on a string setting.
 #[derive(Debug)]
-pub(crate) struct StringRules {
+pub(crate) struct StringConstraints {
     pub(crate) max_bytes: usize,
     pub(crate) checks: Vec<PatternCheck>,
 }
@@ -64,7 +65,7 @@ fn must_not_match(pattern: impl Into<String>, counterexample: &'static str) -> P
 }
 
 /// Returns the constraints of a setting. Every setting of kind `Text` or `List` has some.
-pub(crate) fn for_setting(setting: &str) -> Option<StringRules> {
+pub(crate) fn for_setting(setting: &str) -> Option<StringConstraints> {
     let (max_bytes, checks) = match setting {
         "cluster.name" => (64, vec![must_not_match("[^a-z0-9-]", "A")]),
         "cluster.node" | "redis.prefix" => (64, vec![must_not_match("[^A-Za-z0-9._-]", "a b")]),
@@ -149,7 +150,7 @@ pub(crate) fn for_setting(setting: &str) -> Option<StringRules> {
         "telemetry.attributes" => (256, appended(printable(), must_match("(?s)^[^=]+=.", "prod"))),
         _ => return None,
     };
-    Some(StringRules { max_bytes, checks })
+    Some(StringConstraints { max_bytes, checks })
 }
 
 /// Patterns that no string setting may match, with the reasons. The node checks them with

@@ -6,7 +6,7 @@ use serde_json::Value;
 
 use super::super::settings_as_json;
 use super::*;
-use crate::config::base::rules::RuleResult;
+use crate::config::base::rules::ValidationResult;
 use crate::config::engine::alias;
 use crate::config::engine::kind::ValueKind;
 use crate::config::engine::schema::Setting;
@@ -15,7 +15,7 @@ use crate::config::settings::catalog::SETTINGS;
 /// The constraints that `config settings` lists for a string setting.
 struct StringConstraints {
     setting: &'static Setting,
-    rule: fn(&str) -> RuleResult,
+    rule: fn(&str) -> ValidationResult,
     max_bytes: u64,
     checks: Vec<(Regex, bool, String)>,
 }

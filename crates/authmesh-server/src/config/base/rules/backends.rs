@@ -4,13 +4,13 @@ use std::net::SocketAddr;
 
 use http::Uri;
 
-use super::{MAX_URL_BYTES, RuleResult, check_length, host_and_port, is_visible_ascii};
+use super::{MAX_URL_BYTES, ValidationResult, check_length, host_and_port, is_visible_ascii};
 
 /// The longest host name with a port.
 const MAX_SEED_BYTES: usize = 253 + 6;
 
 /// The address of a possible cluster member: `host:port`.
-pub(crate) fn gossip_seed(text: &str) -> RuleResult {
+pub(crate) fn gossip_seed(text: &str) -> ValidationResult {
     check_length(text, MAX_SEED_BYTES)?;
     if text.contains("://") {
         return Err("is a URL: write only host and port, as in \"authmesh.prod.svc:7946\"".into());
@@ -43,7 +43,7 @@ pub(crate) fn gossip_seed(text: &str) -> RuleResult {
 }
 
 /// A URL with only a scheme, a host and a port.
-pub(crate) fn redis_url(text: &str) -> RuleResult {
+pub(crate) fn redis_url(text: &str) -> ValidationResult {
     check_length(text, MAX_URL_BYTES)?;
     if text.trim() != text {
         return Err("begins or ends with a space".into());
@@ -76,7 +76,7 @@ pub(crate) fn redis_url(text: &str) -> RuleResult {
     host_and_port(&uri)
 }
 
-pub(crate) fn redis_username(text: &str) -> RuleResult {
+pub(crate) fn redis_username(text: &str) -> ValidationResult {
     check_length(text, 256)?;
     if is_visible_ascii(text) {
         return Ok(());
@@ -85,7 +85,7 @@ pub(crate) fn redis_username(text: &str) -> RuleResult {
 }
 
 /// A PostgreSQL or SQLite URL without a password.
-pub(crate) fn database_url(text: &str) -> RuleResult {
+pub(crate) fn database_url(text: &str) -> ValidationResult {
     check_length(text, MAX_URL_BYTES)?;
     if !is_visible_ascii(text) {
         return Err("has a space, a control character or a non-ASCII character: percent-encode it, as in %20".into());
@@ -115,7 +115,7 @@ pub(crate) fn database_url(text: &str) -> RuleResult {
 }
 
 /// The prefix of the tokens that the node issues: API keys, refresh tokens and the tokens in one-time links.
-pub(crate) fn token_prefix(text: &str) -> RuleResult {
+pub(crate) fn token_prefix(text: &str) -> ValidationResult {
     check_length(text, 20)?;
     let is_allowed = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit();
     match text.bytes().all(is_allowed) {

@@ -2,7 +2,7 @@
 //!
 //! Patterns such as `/users/:id` are rejected, because a route that never matches protects nothing.
 
-use super::{RuleResult, check_length, is_token, is_visible_ascii};
+use super::{ValidationResult, check_length, is_token, is_visible_ascii};
 use crate::config::base::suggest;
 
 #[rustfmt::skip]
@@ -29,7 +29,7 @@ fn is_wildcard(method: &str) -> bool {
 }
 
 /// An HTTP method in upper case (RFC 9110 section 9.1), or `*` or `ANY` for all.
-pub(crate) fn method(text: &str) -> RuleResult {
+pub(crate) fn method(text: &str) -> ValidationResult {
     check_length(text, 32)?;
     if is_wildcard(text) {
         return Ok(());
@@ -56,7 +56,7 @@ pub(crate) fn method(text: &str) -> RuleResult {
 }
 
 /// A host name or address without a port, as in `Host` (RFC 9110 section 7.2).
-pub(crate) fn host(text: &str) -> RuleResult {
+pub(crate) fn host(text: &str) -> ValidationResult {
     check_length(text, 253)?;
     if text.contains('*') || text.starts_with('.') {
         return Err(
@@ -90,7 +90,7 @@ pub(crate) fn host(text: &str) -> RuleResult {
 }
 
 /// A plain path prefix. Also rejects anything that proxies and services may interpret differently.
-pub(crate) fn path(text: &str) -> RuleResult {
+pub(crate) fn path(text: &str) -> ValidationResult {
     check_length(text, 1024)?;
     if text.contains("://") {
         return Err("is a URL: write only its path, as in \"/admin\", and its host in host".into());

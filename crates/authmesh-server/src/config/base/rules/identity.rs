@@ -3,7 +3,7 @@
 use authmesh_core::ClaimNames;
 use authmesh_tower::policy::RoutePolicy;
 
-use super::{RuleResult, check_length, header_name, printable};
+use super::{ValidationResult, check_length, header_name, printable};
 
 const MAX_CLIENT_NAME_BYTES: usize = 64;
 
@@ -19,7 +19,7 @@ pub(crate) fn parse_claim_header(text: &str) -> (&str, String) {
     (text, format!("X-Auth{}", words.collect::<String>()))
 }
 
-pub(crate) fn claim_header(text: &str) -> RuleResult {
+pub(crate) fn claim_header(text: &str) -> ValidationResult {
     let (claim, header) = parse_claim_header(text);
     if !ClaimNames::is_name(claim) {
         return Err(
@@ -33,7 +33,7 @@ pub(crate) fn claim_header(text: &str) -> RuleResult {
 }
 
 /// A claim with a value, such as "tenant=acme".
-pub(crate) fn required_claim(text: &str) -> RuleResult {
+pub(crate) fn required_claim(text: &str) -> ValidationResult {
     check_length(text, 1024)?;
     printable(text)?;
     let policy = RoutePolicy::authenticated().claims([text]).build();
@@ -44,7 +44,7 @@ pub(crate) fn required_claim(text: &str) -> RuleResult {
 }
 
 /// A client ID. It is limited to characters that all HTTP clients encode the same way.
-pub(crate) fn client_name(text: &str) -> RuleResult {
+pub(crate) fn client_name(text: &str) -> ValidationResult {
     let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte);
     match text.len() {
         1..=MAX_CLIENT_NAME_BYTES if text.bytes().all(is_plain) => Ok(()),
@@ -53,7 +53,7 @@ pub(crate) fn client_name(text: &str) -> RuleResult {
 }
 
 /// An entry of `server.clients`: `NAME` or `NAME=AUDIENCE`.
-pub(crate) fn client(text: &str) -> RuleResult {
+pub(crate) fn client(text: &str) -> ValidationResult {
     check_length(text, MAX_CLIENT_NAME_BYTES + 1 + 1024)?;
     printable(text)?;
     let (id, audience) = text.split_once('=').unwrap_or((text, text));

@@ -13,7 +13,7 @@ use http::Uri;
 
 use super::units;
 
-pub(crate) type RuleResult = Result<(), String>;
+pub(crate) type ValidationResult = Result<(), String>;
 
 /// The algorithms that can be configured, as spelled in RFC 7518 section 3.1 and RFC 8037 section 3.1. `Ed25519` is the
 /// name that RFC 9864 gives to `EdDSA` with that curve.
@@ -35,7 +35,7 @@ pub(crate) fn is_token(text: &str) -> bool {
             .all(|b| b.is_ascii_alphanumeric() || b"!#$%&'*+-.^_`|~".contains(&b))
 }
 
-pub(crate) fn check_length(text: &str, max: usize) -> RuleResult {
+pub(crate) fn check_length(text: &str, max: usize) -> ValidationResult {
     if text.is_empty() {
         return Err("is empty".into());
     }
@@ -45,7 +45,7 @@ pub(crate) fn check_length(text: &str, max: usize) -> RuleResult {
     Ok(())
 }
 
-pub(crate) fn cache_memory(text: &str) -> RuleResult {
+pub(crate) fn cache_memory(text: &str) -> ValidationResult {
     parse_cache_memory(text).map(drop)
 }
 
@@ -61,7 +61,7 @@ pub(crate) fn parse_cache_memory(text: &str) -> Result<CacheMemory, String> {
     Ok(CacheMemory::Bytes(bytes))
 }
 
-pub(crate) fn cluster_name(text: &str) -> RuleResult {
+pub(crate) fn cluster_name(text: &str) -> ValidationResult {
     check_length(text, 64)?;
     if text
         .bytes()
@@ -72,7 +72,7 @@ pub(crate) fn cluster_name(text: &str) -> RuleResult {
     Err("may have only lower-case letters, digits and \"-\"".into())
 }
 
-pub(crate) fn node_name(text: &str) -> RuleResult {
+pub(crate) fn node_name(text: &str) -> ValidationResult {
     check_length(text, 64)?;
     if text.bytes().all(is_node_name_byte) {
         return Ok(());
@@ -87,14 +87,14 @@ pub(crate) fn is_node_name_byte(b: u8) -> bool {
 /// The sections that have the setting `listen`.
 pub(crate) const LISTENERS: [&str; 5] = ["server", "admin", "logout", "cache_api", "tokens"];
 
-pub(crate) fn listener(text: &str) -> RuleResult {
+pub(crate) fn listener(text: &str) -> ValidationResult {
     match LISTENERS.contains(&text) {
         true => Ok(()),
         false => Err(format!("is not one of {}", LISTENERS.join(", "))),
     }
 }
 
-pub(crate) fn cookie_name(text: &str) -> RuleResult {
+pub(crate) fn cookie_name(text: &str) -> ValidationResult {
     check_length(text, 128)?;
     if is_token(text) {
         return Ok(());
@@ -103,7 +103,7 @@ pub(crate) fn cookie_name(text: &str) -> RuleResult {
 }
 
 /// The name of an identity header, which passes a claim to the service. An empty string disables the header.
-pub(crate) fn header_name(text: &str) -> RuleResult {
+pub(crate) fn header_name(text: &str) -> ValidationResult {
     if text.is_empty() {
         return Ok(());
     }
@@ -173,7 +173,7 @@ fn is_reserved_header(name: &str) -> bool {
 
 /// The header that carries a client certificate. Despite the reserved prefix, it may be `X-Forwarded-Client-Cert` or
 /// similar: proxies use such names, and clients cannot set them.
-pub(crate) fn certificate_header(text: &str) -> RuleResult {
+pub(crate) fn certificate_header(text: &str) -> ValidationResult {
     let name = text.to_ascii_lowercase();
     match name.starts_with(FORWARDED_PREFIX) && name[FORWARDED_PREFIX.len()..].ends_with("cert") && is_token(text) {
         true => check_length(text, 128),
@@ -195,7 +195,7 @@ pub(crate) const REQUEST_HEADERS: [&str; 9] = [
 ];
 
 /// The header for access tokens. It may have a reserved prefix, as `X-Forwarded-Access-Token` of oauth2-proxy does.
-pub(crate) fn token_header(text: &str) -> RuleResult {
+pub(crate) fn token_header(text: &str) -> ValidationResult {
     check_length(text, 128)?;
     if !is_token(text) {
         return Err("is not a header name: use letters, digits and \"-\" (RFC 9110 section 5.1)".into());
@@ -212,7 +212,7 @@ pub(crate) fn token_header(text: &str) -> RuleResult {
 }
 
 /// A `scope-token` (RFC 6749 section 3.3).
-pub(crate) fn scope(text: &str) -> RuleResult {
+pub(crate) fn scope(text: &str) -> ValidationResult {
     check_length(text, 256)?;
     no_stray_punctuation(text)?;
     if is_visible_ascii(text) && !text.contains(['"', '\\']) {
@@ -225,7 +225,7 @@ pub(crate) fn scope(text: &str) -> RuleResult {
     )
 }
 
-pub(crate) fn algorithm(text: &str) -> RuleResult {
+pub(crate) fn algorithm(text: &str) -> ValidationResult {
     if ALGORITHMS.contains(&text) {
         return Ok(());
     }
@@ -252,7 +252,7 @@ pub(crate) fn algorithm(text: &str) -> RuleResult {
 }
 
 /// A media type without parameters, with or without `application/` (RFC 7515 section 4.1.9).
-pub(crate) fn typ(text: &str) -> RuleResult {
+pub(crate) fn typ(text: &str) -> ValidationResult {
     check_length(text, 127)?;
     if text.split('/').count() <= 2 && text.split('/').all(is_token) {
         return Ok(());
@@ -261,11 +261,11 @@ pub(crate) fn typ(text: &str) -> RuleResult {
 }
 
 /// The name or a parameter of a preset. The preset itself validates it further.
-pub(crate) fn preset_value(text: &str) -> RuleResult {
+pub(crate) fn preset_value(text: &str) -> ValidationResult {
     check_length(text, MAX_URL_BYTES)
 }
 
-pub(crate) fn claim_name(text: &str) -> RuleResult {
+pub(crate) fn claim_name(text: &str) -> ValidationResult {
     check_length(text, 256)?;
     printable(text)?;
     no_stray_punctuation(text)?;
@@ -273,20 +273,20 @@ pub(crate) fn claim_name(text: &str) -> RuleResult {
 }
 
 /// A name that the user chooses for a claim, and the JSON pointer to that claim in a token: "tenant=/org_id".
-pub(crate) fn named_claim(text: &str) -> RuleResult {
+pub(crate) fn named_claim(text: &str) -> ValidationResult {
     printable(text)?;
     no_stray_punctuation(text)?;
     ClaimNames::parse(text).map(drop).map_err(str::to_owned)
 }
 
 /// An audience, or another value that is compared exactly, such as a client ID or a role.
-pub(crate) fn audience(text: &str) -> RuleResult {
+pub(crate) fn audience(text: &str) -> ValidationResult {
     line(text)?;
     no_stray_punctuation(text)
 }
 
 /// A single line of text, such as a header value.
-pub(crate) fn line(text: &str) -> RuleResult {
+pub(crate) fn line(text: &str) -> ValidationResult {
     check_length(text, 1024)?;
     printable(text)?;
     plain_hyphens(text)
@@ -296,7 +296,7 @@ pub(crate) fn line(text: &str) -> RuleResult {
 pub(crate) const QUOTES: [char; 3] = ['"', '\'', '`'];
 
 /// Rejects punctuation that was copied along with a name from a list or from JSON. Such a name would match no token.
-fn no_stray_punctuation(text: &str) -> RuleResult {
+fn no_stray_punctuation(text: &str) -> ValidationResult {
     let is_at_edge = |c: char| text.starts_with(c) || text.ends_with(c);
     let has_separator = [',', ';', '\\'].into_iter().any(is_at_edge);
     let is_unpaired = |quote: char| is_at_edge(quote) && text.matches(quote).count() % 2 == 1;
@@ -311,7 +311,7 @@ fn no_stray_punctuation(text: &str) -> RuleResult {
 }
 
 /// Word processors and chat programs replace hyphens by similar characters, which do not match.
-fn plain_hyphens(text: &str) -> RuleResult {
+fn plain_hyphens(text: &str) -> ValidationResult {
     match text.contains(['\u{2010}', '\u{2011}', '\u{2012}', '\u{2013}', '\u{2212}']) {
         true => Err("has a dash that only looks like \"-\": type it again".into()),
         false => Ok(()),
@@ -319,7 +319,7 @@ fn plain_hyphens(text: &str) -> RuleResult {
 }
 
 /// Rejects control characters and surrounding whitespace, which is almost always a mistake that prevents a match.
-pub(crate) fn printable(text: &str) -> RuleResult {
+pub(crate) fn printable(text: &str) -> ValidationResult {
     if text.chars().any(char::is_control) {
         return Err("has a control character".into());
     }
@@ -329,7 +329,7 @@ pub(crate) fn printable(text: &str) -> RuleResult {
     Ok(())
 }
 
-pub(crate) fn output_file(text: &str) -> RuleResult {
+pub(crate) fn output_file(text: &str) -> ValidationResult {
     if text.starts_with('~') {
         Err("begins with \"~\", which only a shell expands: write the full path".into())
     } else if text.is_empty() || text.ends_with('/') {
@@ -343,7 +343,7 @@ pub(crate) const MULTI_TENANT_ADVICE: &str =
     "To accept several tenants, add one [[issuers]] section for each. Only the Rust SDK can accept all tenants";
 
 /// An issuer identifier (OpenID Connect Discovery 1.0 section 3).
-pub(crate) fn issuer_url(text: &str) -> RuleResult {
+pub(crate) fn issuer_url(text: &str) -> ValidationResult {
     // The discovery document of Entra ID's shared endpoints has this placeholder in its issuer.
     if text.contains("{tenantid}") {
         return Err(format!(
@@ -368,7 +368,7 @@ pub(crate) fn issuer_url(text: &str) -> RuleResult {
 
 /// The `iss` of tokens (RFC 7519 section 4.1.1): a URL, or a name such as a URN. A later check rejects a name if the
 /// node needs it for discovery.
-pub(crate) fn issuer(text: &str) -> RuleResult {
+pub(crate) fn issuer(text: &str) -> ValidationResult {
     let is_name = text
         .bytes()
         .all(|byte| byte.is_ascii_alphanumeric() || b"._~%+=@:/-".contains(&byte))
@@ -381,7 +381,7 @@ pub(crate) fn issuer(text: &str) -> RuleResult {
 }
 
 /// The identifier of a protected resource (RFC 9728 section 1.2). It must fit into a quoted string in a header.
-pub(crate) fn resource(text: &str) -> RuleResult {
+pub(crate) fn resource(text: &str) -> ValidationResult {
     url(text)?;
     if text.contains(['?', '"', '\\']) {
         return Err("has a query, a quotation mark or a backslash: write the plain URL".into());
@@ -390,7 +390,7 @@ pub(crate) fn resource(text: &str) -> RuleResult {
 }
 
 /// A URL with only a scheme, a host and an optional port.
-pub(crate) fn origin(text: &str) -> RuleResult {
+pub(crate) fn origin(text: &str) -> ValidationResult {
     url(text)?;
     let rest = text.split_once("://").map_or("", |(_, rest)| rest);
     if rest.trim_end_matches('/').contains(['/', '?']) {
@@ -400,7 +400,7 @@ pub(crate) fn origin(text: &str) -> RuleResult {
 }
 
 /// The URL of a JWKS, not of the discovery document that refers to it.
-pub(crate) fn jwks_url(text: &str) -> RuleResult {
+pub(crate) fn jwks_url(text: &str) -> ValidationResult {
     url(text)?;
     if text.ends_with("/.well-known/openid-configuration") || text.ends_with("/.well-known/oauth-authorization-server")
     {
@@ -413,7 +413,7 @@ pub(crate) fn jwks_url(text: &str) -> RuleResult {
 }
 
 /// A request that signs a user out at the provider: a method, and a URL with placeholders that is fully checked later.
-pub(crate) fn request(text: &str) -> RuleResult {
+pub(crate) fn request(text: &str) -> ValidationResult {
     check_length(text, MAX_URL_BYTES)?;
     let is_url = |url: &str| {
         let rest = url.strip_prefix("https://").or_else(|| url.strip_prefix("http://"));
@@ -426,7 +426,7 @@ pub(crate) fn request(text: &str) -> RuleResult {
 }
 
 /// A URL for requests. Plain HTTP passes here, and a later check rejects it unless `danger.allow_http` is on.
-pub(crate) fn url(text: &str) -> RuleResult {
+pub(crate) fn url(text: &str) -> ValidationResult {
     check_length(text, MAX_URL_BYTES)?;
     if text.trim() != text {
         return Err("begins or ends with a space".into());
@@ -452,7 +452,7 @@ pub(crate) fn url(text: &str) -> RuleResult {
 }
 
 /// Checks the host and the port of a URL without user information.
-pub(crate) fn host_and_port(uri: &Uri) -> RuleResult {
+pub(crate) fn host_and_port(uri: &Uri) -> ValidationResult {
     if uri.host().is_none_or(str::is_empty) {
         return Err("has no host".into());
     }

@@ -1,9 +1,9 @@
 //! Rules for the section `[telemetry]`.
 
-use super::{RuleResult, check_length, printable, url};
+use super::{ValidationResult, check_length, printable, url};
 
 /// The base URL of an OpenTelemetry collector.
-pub(crate) fn collector(text: &str) -> RuleResult {
+pub(crate) fn collector(text: &str) -> ValidationResult {
     url(text)?;
     if text.contains('?') || text.ends_with("/v1/traces") || text.ends_with("/v1/metrics") {
         return Err(
@@ -17,13 +17,13 @@ pub(crate) fn collector(text: &str) -> RuleResult {
 }
 
 /// Text that telemetry systems display.
-pub(crate) fn label(text: &str) -> RuleResult {
+pub(crate) fn label(text: &str) -> ValidationResult {
     check_length(text, 256)?;
     printable(text)
 }
 
 /// A name and a value, separated by `=`.
-pub(crate) fn attribute(text: &str) -> RuleResult {
+pub(crate) fn attribute(text: &str) -> ValidationResult {
     label(text)?;
     match text.split_once('=') {
         Some((name, value)) if !name.trim().is_empty() && !value.is_empty() => Ok(()),

@@ -56,12 +56,17 @@ const fn millis(min: u64, max: u64) -> ValueKind {
 }
 
 /// A string that must pass `rule`. `description` names the value in messages.
-const fn text(description: &'static str, rule: fn(&str) -> rules::RuleResult) -> ValueKind {
+const fn text(description: &'static str, rule: fn(&str) -> rules::ValidationResult) -> ValueKind {
     ValueKind::Text { description, rule }
 }
 
 /// A list of `min` to `max` strings, each of which must pass `rule`.
-const fn list(description: &'static str, min: usize, max: usize, rule: fn(&str) -> rules::RuleResult) -> ValueKind {
+const fn list(
+    description: &'static str,
+    min: usize,
+    max: usize,
+    rule: fn(&str) -> rules::ValidationResult,
+) -> ValueKind {
     ValueKind::List {
         description,
         min,

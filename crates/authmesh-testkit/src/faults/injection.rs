@@ -1,4 +1,4 @@
-//! A fault: which calls it applies to, how often, and what it does. [`Fault`] is the public handle of a [`Rule`].
+//! A fault: which calls it applies to, how often, and what it does. [`Fault`] is the public handle of an [`Injection`].
 
 use std::fmt;
 use std::sync::Arc;
@@ -11,7 +11,7 @@ use super::call::{Call, Op, Port};
 use super::reply::{Failure, Reply};
 use crate::wait::with_deadline;
 
-/// Chooses the action for a call that a rule applies to.
+/// Chooses the action for a call that an injection applies to.
 pub(super) type Decide = Box<dyn Fn(&Call) -> Action + Send + Sync>;
 
 /// What happens to a call or message. The table in [`crate::faults`] has the details.
@@ -117,7 +117,7 @@ impl<const N: usize> From<[Port; N]> for CallSelector {
 
 /// A handle to a fault. Dropping all handles does not end the fault: [`Fault::lift`] does.
 #[derive(Debug, Clone)]
-pub struct Fault(pub(super) Arc<Rule>);
+pub struct Fault(pub(super) Arc<Injection>);
 
 impl Fault {
     /// Ends the fault, and releases the calls that it blocks.
@@ -163,45 +163,45 @@ impl Fault {
     }
 }
 
-pub(super) struct Rule {
-    /// The rule's position in the order of creation, from 1. It is 0 until the rule is installed.
+pub(super) struct Injection {
+    /// The injection's position in the order of creation, from 1. It is 0 until the injection is installed.
     pub(super) number: u64,
     select: CallSelector,
-    /// The rule applies to every nth matching call.
+    /// The injection applies to every nth matching call.
     every: u64,
     decide: Decide,
-    state: Mutex<RuleCounters>,
+    state: Mutex<InjectionCounters>,
     hits: watch::Sender<u64>,
     hanging_calls: watch::Sender<usize>,
     is_lifted: watch::Sender<bool>,
 }
 
-struct RuleCounters {
+struct InjectionCounters {
     /// The number of matching calls, without the skipped ones.
     matches: u64,
-    /// How many more matching calls pass before the rule begins to apply.
+    /// How many more matching calls pass before the injection begins to apply.
     to_skip: u64,
-    /// How many more times the rule may take effect.
+    /// How many more times the injection may take effect.
     remaining_hits: u64,
 }
 
-impl fmt::Debug for Rule {
+impl fmt::Debug for Injection {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Rule")
+        f.debug_struct("Injection")
             .field("hits", &*self.hits.borrow())
             .field("held", &*self.hanging_calls.borrow())
             .finish_non_exhaustive()
     }
 }
 
-impl Rule {
+impl Injection {
     pub(super) fn new(select: CallSelector, to_skip: u64, every: u64, times: u64, decide: Decide) -> Self {
         Self {
             number: 0,
             select,
             every,
             decide,
-            state: Mutex::new(RuleCounters {
+            state: Mutex::new(InjectionCounters {
                 matches: 0,
                 to_skip,
                 remaining_hits: times,
@@ -212,7 +212,7 @@ impl Rule {
         }
     }
 
-    /// The action for a call, if the rule applies. Counts the call.
+    /// The action for a call, if the injection applies. Counts the call.
     pub(super) fn match_call(&self, call: &Call) -> Option<Action> {
         if *self.is_lifted.borrow() || !(self.select.0)(call) {
             return None;
@@ -251,7 +251,7 @@ impl Rule {
 }
 
 /// Counts a hanging call until it continues or is cancelled.
-struct HangGuard<'a>(&'a Rule);
+struct HangGuard<'a>(&'a Injection);
 
 impl Drop for HangGuard<'_> {
     fn drop(&mut self) {
