@@ -195,6 +195,23 @@ mod tests {
     }
 
     #[test]
+    fn an_item_that_the_facade_hides_is_reported() {
+        let mut docs = docs(&[1], true);
+        let mut facade = docs.0.remove("facade").unwrap();
+        let mut core = docs.0.remove("inner").unwrap();
+        for definition in facade.paths.values_mut().chain(core.paths.values_mut()) {
+            definition.path = vec!["authmesh_core".into()];
+        }
+        docs.0.insert("authmesh".into(), facade);
+        docs.0.insert("authmesh_core".into(), core);
+        assert_eq!(docs.paths_hidden_by_facade(), [""; 0]);
+
+        let glob = docs.0.get_mut("authmesh").unwrap().index.get_mut(&1).unwrap();
+        glob.attrs.push(json!({"other": "#[doc(hidden)]"}));
+        assert_eq!(docs.paths_hidden_by_facade(), ["authmesh::A"]);
+    }
+
+    #[test]
     fn a_removed_crate_is_reported_once() {
         let mut new = docs(&[1, 2], true);
         new.0.remove("facade");
