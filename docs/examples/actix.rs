@@ -37,7 +37,7 @@ async fn delete_order(_: RequireScope<DeleteOrders>, _: Fresh) -> impl Responder
 /// A stream that ends when its token does, or when the service stops.
 async fn news(auth: Auth) -> impl Responder {
     let (news, stream) = mpsc::channel::<Result<Bytes, actix_web::Error>>(8);
-    let answer = auth.verification().clone();
+    let verification = auth.verification().clone();
     actix_web::rt::spawn(async move {
         let sending = async {
             // Ends when the client disconnects.
@@ -47,7 +47,7 @@ async fn news(auth: Auth) -> impl Responder {
         };
         tokio::select! {
             () = sending => {}
-            _ = answer.revoked() => {}
+            _ = verification.revoked() => {}
         }
     });
     HttpResponse::Ok()

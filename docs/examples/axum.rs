@@ -39,7 +39,7 @@ async fn delete_order(_: RequireScope<DeleteOrders>, _: Fresh) -> &'static str {
 /// A stream that ends when its token does, or when the service stops.
 async fn news(auth: Auth) -> Sse<ReceiverStream<Result<Event, Infallible>>> {
     let (news, stream) = mpsc::channel(8);
-    let answer = auth.verification().clone();
+    let verification = auth.verification().clone();
     tokio::spawn(async move {
         let sending = async {
             // Ends when the client disconnects.
@@ -49,7 +49,7 @@ async fn news(auth: Auth) -> Sse<ReceiverStream<Result<Event, Infallible>>> {
         };
         tokio::select! {
             () = sending => {}
-            _ = answer.revoked() => {}
+            _ = verification.revoked() => {}
         }
     });
     Sse::new(ReceiverStream::new(stream))

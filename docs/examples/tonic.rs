@@ -28,10 +28,10 @@ struct Hello {
 
 impl Greeter for Hello {
     async fn hello(&self, request: Request<String>) -> Result<Response<String>, Status> {
-        let answer = request.extensions().auth().map_err(status)?;
-        let caller = answer.verdict.subject().unwrap_or("anonymous");
+        let verification = request.extensions().auth().map_err(status)?;
+        let caller = verification.verdict.subject().unwrap_or("anonymous");
         if request.get_ref() == "sign out" {
-            let subject = Subject::exact(answer.verdict.issuer(), caller);
+            let subject = Subject::exact(verification.verdict.issuer(), caller);
             let receipt = self.mesh.revoke(subject).why("signed out").await;
             receipt.map_err(|error| Status::unavailable(error.to_string()))?;
         }
@@ -40,7 +40,7 @@ impl Greeter for Hello {
 
     /// A stream can outlive its token, so it also waits for the token to end.
     async fn watch(&self, request: Request<String>) -> Result<Response<Messages>, Status> {
-        let answer = request.extensions().auth().map_err(status)?;
+        let verification = request.extensions().auth().map_err(status)?;
         let (news, stream) = tokio::sync::mpsc::channel(8);
         tokio::spawn(async move {
             let sending = async {
@@ -53,7 +53,7 @@ impl Greeter for Hello {
             };
             let ended = tokio::select! {
                 () = sending => return,
-                ended = answer.revoked() => ended,
+                ended = verification.revoked() => ended,
             };
             // Fails if the client has already disconnected.
             let _ = news.send(Err(Status::unauthenticated(ended.to_string()))).await;

@@ -34,7 +34,7 @@
 //! | create | nothing, or a record whose value was never returned |
 //! | consume | the link still works, or it is used up and its side effect ([`NewToken::also_revokes`] revokes tokens) is done |
 //! | refresh | the refresh token can be exchanged again |
-//! | revoke (`end`) | every node rejects the token, and another node marks the token's record as revoked |
+//! | revoke | every node rejects the token, and another node marks the token's record as revoked |
 //! | replace a compromised signing key | all nodes can still sign and verify; repeat the call |
 //!
 //! Nothing that is stored in the table or in Redis can be used as a token. Revocations go to all nodes first, then to

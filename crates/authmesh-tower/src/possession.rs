@@ -120,7 +120,6 @@ impl PossessionSettings {
                 Some(request) => request.target(),
                 None => self.origin(head).map(|origin| {
                     let uri = RequestUri::from_parts(origin.scheme, &origin.authority, head.uri.path());
-                    // `below` puts the removed prefix back in front of the path.
                     (head.method.as_str(), uri.with_path_prefix(&origin.path_prefix))
                 }),
             };

@@ -42,7 +42,6 @@ impl AuthMesh {
         let shared = &self.0.shared;
         let issuer = shared.issuer(issuer).ok_or(VerifyError::WrongIssuer)?;
         let mut keys = issuer.use_keys(&shared.node).await?;
-        // `names` tests whether the JWKS has the `kid`, and `named` returns the keys with it.
         if !keys.jwks.contains_kid(kid) {
             let may_query_owners = true;
             keys = issuer

@@ -591,7 +591,6 @@ impl Issuer {
             node.counters.keys_added.add();
             tracing::info!(target: "authmesh::audit", issuer = &*self.url, generation, kid = name(key), "a signing key was added");
         }
-        // With the arguments swapped, `difference` returns the removed keys.
         for key in current.jwks.difference(&parsed.jwks) {
             node.counters.keys_removed.add();
             if key.kid().is_some() && parsed.jwks.iter().any(|other| other.kid() == key.kid()) {

@@ -208,7 +208,6 @@ impl IssuerClients {
         let key_file = settings.private_key_file.as_deref();
         let credential = self.load_credential(&client, settings.client_secret.as_ref(), key_file)?;
         let auth = client.auth(&credential).map_err(|error| issuer_error(issuer, &error))?;
-        // Without a URL, `discover_client_credentials` finds the token endpoint by discovery.
         let with_client = match &plan.token_url {
             Some(url) => sign_out.client_credentials(url, auth),
             None => sign_out.discover_client_credentials(&issuer.url, auth),

@@ -188,7 +188,6 @@ impl Refresh {
             Action::ReadL2 => {
                 let kid = issuer.wanted_kid();
                 Box::pin(async move {
-                    // `names` says whether the JWKS has a key with this `kid`.
                     let has_key = move |jwks: &KeySet| kid.as_ref().is_some_and(|kid| jwks.contains_kid(kid));
                     ActionResult::L2Read(Box::new(issuer.read_l2(&node, &has_key).await))
                 })
@@ -340,7 +339,6 @@ impl Refresh {
         let jwks = &response.parsed.jwks;
         let changed = current.as_ref().is_none_or(|keys| *keys.jwks != **jwks);
         tracing::debug!(target: "authmesh::issuer", issuer = &*self.issuer.url, changed, "refresh: fetched the JWKS");
-        // `a.difference(b)` returns the keys of `a` that `b` lacks.
         let keys_removed = current.is_some_and(|keys| keys.jwks.difference(jwks).next().is_some());
         // A newer generation was announced after the request, so this response may be outdated.
         let is_outdated = self.issuer.announced_generation(node) > response.announced;
