@@ -40,9 +40,9 @@ fn check(input: &[u8]) {
         let jwk = key.to_jwk();
         serde_json::from_str::<Jwk>(&jwk).expect("jsonwebtoken reads the key");
         assert_eq!(parse(&jwk).unwrap().iter().next().unwrap().to_jwk(), jwk);
-        assert!(key.kid().is_none_or(|kid| set.named(kid).contains(key)));
+        assert!(key.kid().is_none_or(|kid| set.by_kid(kid).contains(key)));
     }
-    let document = json::document(input);
+    let document = json::to_utf8(input);
     assert_eq!(parse(to_utf16(str::from_utf8(&document).unwrap())).as_ref(), Some(&set));
 
     let document: Value = serde_json::from_slice(&document).unwrap();
