@@ -20,9 +20,6 @@ const SAME_REQUEST_WINDOW: Duration = Duration::from_secs(1);
 /// A result that is kept during a request, made by [`Verifier::keep`]. Does not contain the token.
 ///
 /// [`Verifier::recall`] and [`RetainedVerification::check_again`] check it again at each use.
-///
-/// For middleware. Hidden, but stable.
-#[doc(hidden)]
 #[derive(Clone)]
 #[doc(alias = "Kept")]
 pub struct RetainedVerification {
