@@ -43,6 +43,8 @@ def tls_and_renewal(release: Release) -> None:
     namespace.kubectl("create", "secret", "generic", "test-token", f"--from-literal=token={token}")
     namespace.apply(manifests.pod("client", manifests.pod_spec(manifests.CURL_IMAGE, ["sleep", "3600"])))
     release.values["workload"]["replicas"] = 1
+    # On a busy machine, the TLS handshake of `doctor` takes longer than the default allows.
+    release.values["issuers"][0]["http"] = {"connect_timeout": "20s", "total_timeout": "30s"}
     release.install()
     release.upgrade("tls.existingSecret=authmesh-tls", f"tls.serverName={SERVER_NAME}", "test.tokenSecret=test-token")
     namespace.wait_for_rollout("statefulset/authmesh")
