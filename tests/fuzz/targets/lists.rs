@@ -102,8 +102,9 @@ fn check_round_trips(mut ids: Vec<&str>) {
     ids.retain(|id| unquote(id) == *id && !id.contains(['\r', '\n']));
     let quote = |id: &str| format!("\"{}\"\r\n", id.replace('"', "\"\""));
     expect(ids.iter().map(|id| quote(id)).collect(), None, &ids);
-    // A row with the name of a column counts as a second header.
-    ids.retain(|id| !matches!(&*id.to_lowercase(), "n" | "id"));
+    // A table is refused if a row could be a second header, with any separator.
+    let is_column = |word: &str| matches!(&*word.to_lowercase(), "n" | "id");
+    ids.retain(|id| !id.split(|c: char| !c.is_alphanumeric()).any(is_column));
     let rows: String = ids.iter().map(|id| format!("1;{}", quote(id))).collect();
     expect(format!("n;id\r\n{rows}"), Some("id"), &ids);
 }

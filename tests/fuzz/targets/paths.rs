@@ -85,6 +85,8 @@ fn check_dpop_uri(uri: &str) {
         normal_form.replacen("https", "http", 1),
         format!("{normal_form}/"),
         format!("{}{}", &url[..Position::AfterHost], url.path()),
+        format!("{}:80{}", &url[..Position::AfterHost], url.path()),
+        format!("{}:443{}", &url[..Position::AfterHost], url.path()),
     ] {
         if is_same(&other) {
             assert_eq!(resource(&Url::parse(&other).unwrap()), resource(&url));
