@@ -72,7 +72,6 @@ const TOOLS: &[Tool] = &[
         &["curl"],
         "runs the commands of the README",
     ),
-    tool(PROVIDERS, "jq", &["jq"], "runs the guide for FastAPI and Keycloak"),
     tool(
         &[Task::Integration, Task::Providers, Task::Soak],
         "nginx",
@@ -122,6 +121,7 @@ const TOOLS: &[Tool] = &[
         &["python3-pip", "python3-venv"],
         "installs those, and cargo-deny",
     ),
+    tool(PROVIDERS, "jq", &["jq"], "runs the guide for FastAPI and Keycloak"),
 ];
 
 const LINUX_TOOLS: &[Tool] = &[
