@@ -119,7 +119,7 @@ async fn the_examples_for_go_run_as_printed() {
         folder.path().join(name)
     };
     fs::write(project.join("main.go"), block(readme, "package main").text).unwrap();
-    for line in block(readme, "go mod edit").text.lines() {
+    for line in block(readme, "go mod init").text.lines() {
         let words = line.split_whitespace().take_while(|word| *word != "#");
         go(&words.skip(1).collect::<Vec<_>>());
     }
