@@ -1,9 +1,7 @@
 //! `authmesh client-secret`: prints the secret of an OAuth client, or of a follower.
 
 use std::ffi::OsStr;
-use std::fs::{self, File};
 use std::io::Write as _;
-use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
 use authmesh_core::keyring::{self, RingFile};
@@ -104,10 +102,7 @@ pub(crate) fn run(args: &ClientSecretArgs, io: &mut Io<'_>) -> Result<Exit, Fail
 }
 
 fn write_secret(path: &Path, secret: &str) -> Result<(), Failure> {
-    // An existing file may be readable by others. If it cannot be removed, creating the new one fails.
-    let _ = fs::remove_file(path);
-    let file = File::options().write(true).create_new(true).mode(0o600).open(path);
-    file.and_then(|mut file| writeln!(file, "{secret}"))
+    authmesh_core::replace_file(path, ".tmp", 0o600, |mut file| writeln!(file, "{secret}"))
         .map_err(|error| Failure::new(format!("cannot write {}: {error}", path.display())))
 }
 
