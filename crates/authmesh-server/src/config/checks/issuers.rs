@@ -72,15 +72,12 @@ pub(crate) fn check_called_urls(
     let is_called = !discovered.is_empty() || settings.is_set(&path("preset.name"));
     let keys = ["jwks_url", "upstream.endpoint", "preset.admin"];
     // With a preset, the user has written the scheme in one of its parameters.
-    let is_plain_http = |key: &&str| settings.text(&path(key)).is_some_and(|url| url.starts_with("http://"));
+    let is_plain_http = |key: &str| settings.text(&path(key)).is_some_and(|url| url.starts_with("http://"));
     let url_key = ["preset.server", "preset.domain", "preset.issuer"]
         .into_iter()
-        .find(is_plain_http);
-    for key in is_called
-        .then_some(url_key.filter(|_| is_plain_http(&"url")).unwrap_or("url"))
-        .into_iter()
-        .chain(keys)
-    {
+        .find(|key| is_plain_http("url") && is_plain_http(key))
+        .unwrap_or("url");
+    for key in is_called.then_some(url_key).into_iter().chain(keys) {
         let setting = path(key);
         let Some(url) = settings.text(&setting).filter(|url| !url.starts_with("https://")) else {
             continue;
