@@ -211,7 +211,7 @@ async fn a_result_expires_by_the_clock_of_its_issuer() {
     issuer.jwks_endpoint().date(Some(issuer_time));
     let mesh = node("a", &cluster, &issuer).await;
     assert!(mesh.wait_for_keys(MINUTE).await);
-    let token = issuer.token_with(json!({ "exp": issuer_time + 600 }));
+    let token = issuer.token_with(json!({ "iat": issuer_time, "exp": issuer_time + 600 }));
     let terms = Service::at(&mesh).terms(&token).await;
     assert!(terms["tag_ttl_ms"].as_u64().unwrap() < 660_000, "{terms}");
 }

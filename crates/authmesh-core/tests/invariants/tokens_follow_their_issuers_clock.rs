@@ -83,8 +83,12 @@ async fn a_node_and_its_redis_share_a_slow_clock() {
     let issuer = TestIssuer::at(clock(START));
     let machine = clock(SLOW);
     let mesh = node(machine.clone(), Some(machine.clone()), &[&issuer], 0).await;
-    assert_follows(&mesh, &issuer).await;
     assert_problem(&mesh, "about 30 min behind the clock of https://issuer.test");
+    let long_expired = issuer.token_with(json!({"iat": SLOW, "exp": SLOW + 600}));
+    accepted(&mesh, &long_expired).await;
+    accepted(&mesh, issuer.token("alice")).await;
+    assert_eq!(outcome(&mesh, &long_expired).await, "expired");
+    assert_follows(&mesh, &issuer).await;
 
     let order = RevocationRequest::from(Subject::new(issuer.url(), "carol")).repeat_after(5 * SECOND);
     mesh.revoke_all([order]).await.unwrap();
@@ -144,9 +148,13 @@ async fn an_old_reading_causes_no_401_while_the_issuer_is_down() {
     let all = clock(START);
     let issuer = TestIssuer::at(all.clone());
     let mesh = node(all.clone(), None, &[&issuer], 0).await;
+    let from_before = issuer.token("carol");
     issuer.fail();
     all.jump_to(START - 7200);
     pass(2 * SECOND).await;
+    accepted(&mesh, issuer.token("bob")).await;
+    // A token from before the jump seems to confirm the old reading.
+    accepted(&mesh, from_before).await;
     assert_eq!(outcome(&mesh, &issuer.token("alice")).await, "clocks_disagree");
     assert!(mesh.clock_lead(issuer.url()).is_some());
     assert_problem(&mesh, "behind");
@@ -164,7 +172,7 @@ async fn an_issuer_alone_neither_turns_the_time_back_nor_moves_it_by_days() {
         let issuer = TestIssuer::at(issuer_clock.clone());
         let mesh = node(machine.clone(), Some(machine.clone()), &[&issuer], 0).await;
         assert_eq!(outcome(&mesh, &issuer.token("alice")).await, "clocks_disagree");
-        assert_problem(&mesh, "get 503");
+        assert_problem(&mesh, "gives 503");
         // The receipt of a sign-out reports either of these.
         let receipt = mesh.revoke(Subject::new(issuer.url(), "bob")).await.unwrap();
         let may_miss_tokens = receipt.not_before.unwrap() + 5 < mesh.latest_issuer_time(issuer.url());
@@ -176,5 +184,32 @@ async fn an_issuer_alone_neither_turns_the_time_back_nor_moves_it_by_days() {
         issuer_clock.jump_to(machine.unix());
         pass(31 * SECOND).await;
         assert_eq!((mesh.health().status, issuer.requests()), (Status::Ok, 3));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_wrong_date_header_rejects_no_token_and_locks_no_one_out() {
+    for date in [START + 7200, START - 7200] {
+        let all = clock(START);
+        let issuer = TestIssuer::at(all.clone());
+        issuer.published().date(Some(date));
+        let builder = AuthMesh::builder().key_ring(ring()).clock(all);
+        let mesh = builder
+            .issuer(issuer.url(), issuer.source(), issuer.rules())
+            .start()
+            .await
+            .unwrap();
+        pass(5 * SECOND).await;
+        assert_problem(&mesh, "by its own clock");
+
+        let token = issuer.token("alice");
+        let future = issuer.token_with(json!({"iat": date, "exp": date + 600}));
+        let forged = [future.rsplit_once('.').unwrap().0, token.rsplit_once('.').unwrap().1].join(".");
+        assert_ne!(outcome(&mesh, &forged).await, "verified");
+        accepted(&mesh, token).await;
+        let expired = issuer.token_with(json!({"iat": START - 900, "exp": START - 600}));
+        assert_eq!(outcome(&mesh, &expired).await, "expired");
+        let receipt = mesh.revoke(Subject::new(issuer.url(), "bob")).await.unwrap();
+        assert!(receipt.not_before.unwrap() <= issuer.now() + 300, "{receipt:?}");
     }
 }

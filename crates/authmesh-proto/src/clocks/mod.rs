@@ -3,8 +3,9 @@
 //! | the issuer's clock | the time for its tokens |
 //! | --- | --- |
 //! | agrees with the machine's | the machine's |
-//! | is up to a day ahead, or the cluster's clock sides with it | the issuer's |
-//! | differs in any other way | the machine's; a token that is valid only by the issuer's clock is undecided |
+//! | differs, and the cluster's clock sides with it | the issuer's |
+//! | differs, and a signed `iat` confirms the later of the two | the later one |
+//! | differs, and nothing confirms either | the machine's; a token that is valid only by the issuer's is undecided |
 //! | is unknown | the node's own |
 
 mod readings;
@@ -26,7 +27,7 @@ pub use readings::{Clocks, Disagreement, REREAD_PERIOD, Reading, TokenTime, Wall
 pub const MAX_SKEW_SECS: u64 = 30;
 /// The clocks of the cluster and of the issuer agree if they differ by at most this many seconds.
 const MAX_DISAGREEMENT_SECS: u64 = 2 * MAX_SKEW_SECS;
-/// How far an issuer's clock alone may move the time forward. That accepts no expired token, but it moves the cutoff of
+/// How far an issuer alone may move the time forward. That accepts no expired token, but it moves the cutoff of
 /// revocations, which cannot be undone.
 pub const MAX_ISSUER_LEAD_SECS: u64 = 24 * 3600;
 /// Members round the time that they announce down to a minute.
@@ -42,11 +43,13 @@ pub struct OtherClocks {
 }
 
 impl OtherClocks {
-    /// The time for the issuer's tokens, if the machine's clock shows `wall`.
-    #[must_use]
-    pub fn token_time(&self, wall: Unix) -> Unix {
-        let is_ahead = |time: &Unix| (MAX_SKEW_SECS + 1..=MAX_ISSUER_LEAD_SECS).contains(&time.saturating_sub(wall));
-        self.overrule(wall).or(self.issuer.filter(is_ahead)).unwrap_or(wall)
+    /// The later of `wall` and the issuer's clock, if the two disagree and a token's `iat` is closer to the later one.
+    /// A token never confirms the earlier clock, because the token may be old.
+    fn confirmed_by_token(&self, wall: Unix, issued_at: Unix) -> Option<Unix> {
+        let date = self.issuer.filter(|_| self.issuer_contradicts(wall))?;
+        let later = date.max(wall);
+        let is_closer = (date.midpoint(wall)..=later.saturating_add(MAX_SKEW_SECS)).contains(&issued_at);
+        (is_closer && later - wall <= MAX_ISSUER_LEAD_SECS).then_some(later)
     }
 
     /// The time of both other clocks, if they contradict `wall` and agree with each other.

@@ -11,6 +11,7 @@ use crate::time::{Moment, Now, Unix};
 
 /// How often an issuer's clock is read while it contradicts the machine's.
 pub const REREAD_PERIOD: Duration = Duration::from_secs(30);
+const NANOS_PER_SEC: u64 = 1_000_000_000;
 
 /// The wall clock's offset from the monotonic clock, as a range that allows for the wall clock's rounding to seconds.
 /// The offset leaves the range only when the wall clock is set.
@@ -26,19 +27,16 @@ impl WallOffset {
     /// The range around the offset at `now`.
     #[must_use]
     pub const fn at(now: Now) -> Self {
-        Self(Self::nanos(now).wrapping_sub(Self::WIDTH_NANOS / 2))
+        let offset = now.wall.wrapping_mul(NANOS_PER_SEC).wrapping_sub(now.boot.as_nanos());
+        Self(offset.wrapping_sub(Self::WIDTH_NANOS / 2))
     }
 
     /// Whether the offset is still in the range. Every cache hit calls this.
     #[inline]
     #[must_use]
     pub const fn matches(self, now: Now) -> bool {
-        Self::nanos(now).wrapping_sub(self.0) < Self::WIDTH_NANOS
-    }
-
-    #[inline]
-    const fn nanos(now: Now) -> u64 {
-        now.wall.wrapping_mul(1_000_000_000).wrapping_sub(now.boot.as_nanos())
+        let earliest = now.boot.as_nanos().wrapping_add(self.0);
+        now.wall.wrapping_mul(NANOS_PER_SEC).wrapping_sub(earliest) < Self::WIDTH_NANOS
     }
 }
 
@@ -112,12 +110,32 @@ enum Reread {
 #[derive(Debug, Default)]
 struct IssuerClock {
     reading: Option<Reading>,
+    /// The `iat` of a token that has settled a disagreement. It is signed, whereas `Date` may be a proxy's.
+    issued_at: Option<Reading>,
     is_trusted: bool,
     /// When the node last began to read this clock again, and the last result. `None` once another clock was set.
     reread: Option<(Now, Reread)>,
 }
 
 impl IssuerClock {
+    /// Returns whether the clock has kept running since the previous reading.
+    fn replace_reading(&mut self, reading: Option<Reading>) -> bool {
+        let previous = core::mem::replace(&mut self.reading, reading);
+        let continues = reading.zip(previous).is_some_and(|(new, old)| new.continues(&old));
+        self.issued_at.take_if(|_| !continues);
+        continues
+    }
+
+    /// The time for the issuer's tokens, if its clock contradicts the machine's and a third source has decided.
+    fn settled_time(&self, others: &OtherClocks, now: Now) -> Option<Unix> {
+        let by_token = || others.confirmed_by_token(now.wall, self.issued_at?.earliest(now.boot));
+        others.overrule(now.wall).or_else(by_token)
+    }
+
+    fn is_followed(&self, others: &OtherClocks, now: Now) -> bool {
+        self.settled_time(others, now).is_some_and(|time| time != now.wall)
+    }
+
     fn reread(&self, now: Now) -> Option<Reread> {
         let (began, result) = self.reread?;
         (!has_jumped(began, now)).then_some(result)
@@ -199,10 +217,27 @@ impl Clocks {
     /// Records an issuer's time. It has no effect before [`Clocks::trust_issuer`].
     pub fn record_issuer(&mut self, issuer: &str, reading: Reading) {
         let clock = self.entry(issuer);
-        let previous = clock.reading.replace(reading);
-        if !previous.is_some_and(|previous| reading.continues(&previous)) {
+        if !clock.replace_reading(Some(reading)) {
             clock.reread = None;
         }
+    }
+
+    /// Records the `iat` of a token with a valid signature. Returns whether that has settled a disagreement.
+    pub fn record_token(&mut self, issuer: &str, issued_at: Unix, now: Now) -> bool {
+        let settles = self.issuers.get(issuer).is_some_and(|clock| {
+            let others = self.with_cluster(clock.reading, now);
+            let is_settled = clock.is_trusted && clock.settled_time(&others, now).is_some();
+            !is_settled && others.confirmed_by_token(now.wall, issued_at).is_some()
+        });
+        if settles {
+            self.trust_issuer(issuer);
+            self.entry(issuer).issued_at = Some(Reading {
+                time: Duration::from_secs(issued_at),
+                uncertainty: Duration::ZERO,
+                at: now,
+            });
+        }
+        settles
     }
 
     /// Lets an issuer's clock count. An issuer that only an unverified token has named may be an attacker's invention.
@@ -269,7 +304,7 @@ impl Clocks {
             valid_at: WallOffset::at(now),
             overruling: known().find_map(|(_, clock, _)| clock.reading).filter(|_| all_overrule),
             is_machine_confirmed: known().any(|(.., others)| !others.issuer_contradicts(now.wall)),
-            uses_only_machine: known().all(|(.., others)| others.token_time(now.wall) == now.wall),
+            uses_only_machine: known().all(|(_, clock, others)| !clock.is_followed(&others, now)),
         };
         *self.summary.insert(summary)
     }
@@ -289,13 +324,10 @@ impl Clocks {
     pub fn token_time(&mut self, issuer: &str, now: Now) -> TokenTime {
         let others = self.others(issuer, now);
         let machine = now.wall..=now.wall;
-        let (time, alternative) = match others.issuer {
-            Some(date) => match others.token_time(now.wall) {
-                time if time == now.wall => (time, Some(date..=date)),
-                time => (
-                    time,
-                    (self.reread(issuer, now) != Some(Reread::Succeeded)).then_some(machine),
-                ),
+        let (time, alternative) = match self.issuers.get(issuer).zip(others.issuer) {
+            Some((clock, date)) => match clock.settled_time(&others, now) {
+                Some(time) => (time, (clock.reread(now) != Some(Reread::Succeeded)).then_some(machine)),
+                None => (now.wall, Some(date..=date)),
             },
             None => match self.node_time(now) {
                 time if time == now.wall => (time, self.unopposed_cluster(now)),
@@ -321,7 +353,7 @@ impl Clocks {
             others.issuer.filter(|_| lasts).map(|time| Disagreement {
                 issuer: Some(issuer.into()),
                 time,
-                is_followed: others.token_time(now.wall) != now.wall,
+                is_followed: clock.is_followed(&others, now),
             })
         });
         with_issuer.or_else(|| {
@@ -380,7 +412,7 @@ impl Clocks {
     /// Records the issuer's response. `reading` is `None` if the response had no `Date` header.
     pub fn finish_reread(&mut self, issuer: &str, reading: Option<Reading>) {
         let clock = self.entry(issuer);
-        clock.reading = reading;
+        clock.replace_reading(reading);
         clock.reread = clock.reread.map(|(began, _)| (began, Reread::Succeeded));
     }
 

@@ -3,7 +3,7 @@
 //! The rules match the SDK's `revoke/revoker`, and "Choosing `not_before` and `expires`" in
 //! docs/design/protocol/formats.md.
 
-use authmesh_proto::clocks::{MAX_ISSUER_LEAD_SECS, MAX_SKEW_SECS, MEMBERS_CLOCK_RESOLUTION_SECS, OtherClocks};
+use authmesh_proto::clocks::{MAX_SKEW_SECS, MEMBERS_CLOCK_RESOLUTION_SECS, OtherClocks};
 use authmesh_proto::lifetimes;
 use authmesh_proto::node::SharedState as _;
 use authmesh_proto::time::{Now, Unix};
@@ -45,13 +45,9 @@ impl Node {
         if self.rules.has_defect(Defect::ClockUncorrected) {
             return now.wall;
         }
+        let wall = now.wall;
         let redis_time = self.shared.other_clock(now);
         let issuer_time = self.knows_issuer_time().then_some(true_time);
-        let others = OtherClocks {
-            cluster: None,
-            issuer: issuer_time,
-        };
-        let wall = others.token_time(now.wall);
         let max_cutoff = wall + MAX_TIME_AHEAD;
         let is_redis_ahead = redis_time.is_some_and(|redis| wall < redis && redis <= max_cutoff);
         let reading = self.shared.redis_clock.get().filter(|_| is_redis_ahead);
@@ -64,13 +60,13 @@ impl Node {
     }
 
     /// Whether the documented rule lets this node correct a clock that is `lag` seconds behind: a small error needs one
-    /// other clock, an error of up to a day needs the issuer's, and a larger one needs both.
+    /// other clock, and a large error needs both.
     #[must_use]
     pub fn can_correct(&self, lag: u64) -> bool {
         match lag {
             0 => true,
             1..=MAX_TIME_AHEAD => self.shared.redis_clock.get().is_some() || self.knows_issuer_time(),
-            _ => self.is_overruled(lag) || lag <= MAX_ISSUER_LEAD_SECS && self.knows_issuer_time(),
+            _ => self.is_overruled(lag),
         }
     }
 

@@ -26,6 +26,7 @@ const STOP_SECS: u64 = 20_000;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Defect {
     NoReread,
+    TokensIgnored,
     /// All issuers' tokens are judged by the node's own time.
     OneTimeForAll,
 }
@@ -178,6 +179,9 @@ impl World {
         let now = self.now();
         for (issuer, machine) in ISSUERS.into_iter().zip(self.issuers) {
             let real = self.time(machine);
+            if self.defect != Some(Defect::TokensIgnored) {
+                self.clocks.record_token(issuer, real, now);
+            }
             let mut time = self.clocks.token_time(issuer, now);
             if self.defect == Some(Defect::OneTimeForAll) {
                 time.now = self.clocks.node_time(now);
@@ -232,7 +236,7 @@ fn tokens_are_judged_by_their_issuers_clock() {
 
 #[test]
 fn a_missing_rule_is_noticed() {
-    for defect in [Defect::NoReread, Defect::OneTimeForAll] {
+    for defect in [Defect::NoReread, Defect::TokensIgnored, Defect::OneTimeForAll] {
         assert!(
             (0..SEEDS).any(|seed| World::new(seed, Some(defect)).run().is_err()),
             "{defect:?}"

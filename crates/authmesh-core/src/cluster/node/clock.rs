@@ -34,6 +34,7 @@ pub(crate) struct NodeClock {
     issuers_offset: AtomicU64,
     readings: Mutex<Clocks>,
     readings_changed: Notify,
+    advances: AtomicU64,
     /// Wakes the task that reads the issuers' clocks again.
     pub(crate) reread_wanted: Notify,
     /// Until when revocations wait for a new reading.
@@ -49,6 +50,7 @@ impl NodeClock {
             issuers_offset: AtomicU64::new(WallOffset::NONE.0),
             readings: Mutex::default(),
             readings_changed: Notify::new(),
+            advances: AtomicU64::new(0),
             reread_wanted: Notify::new(),
             reading_deadline: Mutex::default(),
             next_members_read: Mutex::default(),
@@ -113,9 +115,30 @@ impl NodeClock {
     pub(crate) fn update(&self, change: impl FnOnce(&mut Clocks)) {
         let mut readings = self.readings.lock();
         change(&mut readings);
+        self.announce_change();
+    }
+
+    /// The caller must hold the lock of `readings`.
+    fn announce_change(&self) {
         self.node_offset.store(WallOffset::NONE.0, Ordering::Relaxed);
         self.issuers_offset.store(WallOffset::NONE.0, Ordering::Relaxed);
         self.readings_changed.notify_waiters();
+    }
+
+    /// Call this with the `iat` of each token whose signature is valid, before its times are checked.
+    pub(crate) fn record_token(&self, issuer: &str, issued_at: Unix) {
+        let mut readings = self.readings.lock();
+        let now = self.system.exactly();
+        if readings.record_token(issuer, issued_at, now) {
+            self.announce_change();
+            let has_advanced = readings.token_time(issuer, now).now > now.wall;
+            self.advances.fetch_add(has_advanced.into(), Ordering::Release);
+        }
+    }
+
+    /// How often a token has moved its issuer's time forward.
+    pub(crate) fn advances(&self) -> u64 {
+        self.advances.load(Ordering::Acquire)
     }
 
     pub(crate) fn start_rereads(&self, limit: usize) -> Vec<Box<str>> {
@@ -185,7 +208,7 @@ impl NodeClock {
         if let Some(other) = disagreement {
             let effect = match other.is_followed {
                 true => "The node judges tokens by that clock",
-                false => "Tokens that are valid only by that clock get 503",
+                false => "The node judges tokens by its own clock, and gives 503 if in doubt",
             };
             let cause = format!(
                 "this machine's clock is about {} {} the clock of {}. {effect}",

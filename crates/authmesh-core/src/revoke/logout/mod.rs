@@ -21,7 +21,7 @@ use crate::base::reports::Topic;
 use crate::jose::{CompactJws, JwsError};
 use crate::revoke::revoker::{CommitState, DraftReceipt, Receipt, Revoker, Wait};
 use crate::verify::claims;
-use crate::verify::issuer::Issuer;
+use crate::verify::issuer::{Issuer, time_for_new_issuer};
 use crate::verify::policy::Rules;
 use crate::verify::verifier::{KnownIssuer, check_signature};
 
@@ -158,14 +158,16 @@ impl Revoker {
         }
         let typ = jws.header().typ();
         let node = self.node();
-        let check = || {
-            token::check(logout_rules, rules, typ, node.issuer_now(url).wall, &payload).map_err(|error| match error {
+        let check = |now| {
+            token::check(logout_rules, rules, typ, now, &payload).map_err(|error| match error {
                 LogoutError::Token(error) => node.ports.clock.unless_disputed(url, error).into(),
                 error => error,
             })
         };
         // An issuer that matches a template is learned on first use, but only if the claims are valid.
-        let issuer = shared.get_or_learn_issuer(&known_issuer, url, || check().map(drop))?;
+        let issuer = shared.get_or_learn_issuer(&known_issuer, url, || {
+            check(time_for_new_issuer(node, &payload)).map(drop)
+        })?;
         let keys = shared.keys_for(&issuer, &jws).await?;
         let mut key = check_signature(&keys, &jws, algorithms).inspect_err(|_| issuer.signature_failed(shared.now()));
         if key.is_err() && issuer.await_replaced_key(shared.now()).await {
@@ -175,7 +177,7 @@ impl Revoker {
         // As for access tokens, the key must be usable with this algorithm.
         key.identity(algorithm)
             .ok_or(VerifyError::from(JwsError::KeyMismatch))?;
-        let logout = check()?;
+        let logout = check(issuer.time_for_signed(node, &payload).wall)?;
         issuer.record_valid_token(node);
         Ok((issuer, logout))
     }

@@ -7,19 +7,38 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use authmesh_proto::clocks::{Clocks, IssuerOffset};
+use authmesh_proto::clocks::{Clocks, IssuerOffset, MAX_ISSUER_LEAD_SECS};
 use authmesh_proto::ident::EntryName;
 use authmesh_proto::record::{Content, Stored};
 use authmesh_proto::time::{Now, Unix};
+use serde_json::{Map, Value};
 
 use super::Issuer;
 use crate::cluster::node::Node;
 use crate::ports::KeyFetch;
+use crate::verify::claims;
 
 const OFFSET_NAMESPACE: &str = "authmesh/keys/clock";
 const REREAD_TIMEOUT: Duration = Duration::from_secs(10);
 
+/// The time by which to check a token before its issuer's clock has been read. That clock may be ahead.
+pub(crate) fn time_for_new_issuer(node: &Node, payload: &Map<String, Value>) -> Unix {
+    let now = node.now().wall;
+    let issued_at = claims::time(payload, "iat").ok().flatten();
+    issued_at
+        .unwrap_or(now)
+        .clamp(now, now.saturating_add(MAX_ISSUER_LEAD_SECS))
+}
+
 impl Issuer {
+    /// The time by which to check a token whose signature is valid. Its `iat` may show which clock is right.
+    pub(crate) fn time_for_signed(&self, node: &Node, payload: &Map<String, Value>) -> Now {
+        if let Ok(Some(issued_at)) = claims::time(payload, "iat") {
+            node.ports.clock.record_token(&self.url, issued_at);
+        }
+        node.issuer_now(&self.url)
+    }
+
     pub(crate) fn record_issued_at(&self, iat: Unix) {
         self.highest_iat.fetch_max(iat, Ordering::AcqRel);
     }

@@ -34,6 +34,7 @@ use crate::jose::{Algorithm, KeyIdentity, KeySet, KeySetError, KeySetLimits, Ski
 use crate::ports::{KeySource, KeyStore, PortError, UpstreamError, UpstreamFault};
 use crate::verify::policy::ClaimNames;
 
+pub(crate) use clock::time_for_new_issuer;
 pub(crate) use pattern::escape_regex;
 use refresh::{IssuerNames, Refresh};
 pub(crate) use registry::Registry;

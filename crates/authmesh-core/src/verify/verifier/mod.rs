@@ -41,7 +41,7 @@ use crate::cluster::l1::{Digester, Row as _, RowKey, RowState};
 use crate::cluster::node::{Coherence, Node, Revocable, WhenBlind};
 use crate::jose::{AlgorithmSet, CompactJws, JwsError, VerificationKey};
 use crate::verify::claims::{self, Claims};
-use crate::verify::issuer::{Issuer, Keys};
+use crate::verify::issuer::{Issuer, Keys, time_for_new_issuer};
 use crate::verify::policy::{CompiledPolicy, Policy, Rules};
 use crate::verify::possession::{Presentation, Scheme, next_nonce};
 use crate::verify::verdict::{Basis, Level, Outcome, Verdict, Verification};
@@ -635,7 +635,7 @@ impl Verifier {
         let node = &self.shared.node;
         let issuer = &self.shared.get_or_learn_issuer(&matched, issuer_url, || {
             // Do not add a new issuer (from a template) for a token whose claims are invalid anyway.
-            claims::check(rules, jws.header().typ(), node.issuer_now(issuer_url).wall, &payload).map(drop)
+            claims::check(rules, jws.header().typ(), time_for_new_issuer(node, &payload), &payload).map(drop)
         })?;
         let keys = self.shared.keys_for(issuer, &jws).await.inspect_err(|_| {
             // Issuers that a template added are removed when idle. During an outage, valid tokens still count as use.
@@ -654,12 +654,12 @@ impl Verifier {
         // Captured before the checks, so that a hit notices any invalidation or revocation that arrives during them.
         let stamps = self.capture_stamps(&name);
         let revocation_counter = node.validity.revocation_counter.load();
-        let started_at = node.issuer_now(issuer_url);
 
-        let key =
-            check_signature(&keys, &jws, rules.algorithms).inspect_err(|_| issuer.signature_failed(started_at.boot))?;
-        let claims = claims::check(rules, jws.header().typ(), started_at.wall, &payload)?;
-        node.check_lifetime(claims.issued_at, claims.expires_at, started_at.wall)?;
+        let key = check_signature(&keys, &jws, rules.algorithms)
+            .inspect_err(|_| issuer.signature_failed(node.monotonic_now()))?;
+        let now = issuer.time_for_signed(node, &payload);
+        let claims = claims::check(rules, jws.header().typ(), now.wall, &payload)?;
+        node.check_lifetime(claims.issued_at, claims.expires_at, now.wall)?;
         // Verdicts with the same key, algorithm and JWKS generation share one `signer`.
         let signer = keys
             .signers
@@ -698,7 +698,7 @@ impl Verifier {
             stamps,
             revocation_counter: AtomicU64::new(revocation_counter),
             jwks_version: AtomicU64::new(keys.jwks_version),
-            verified_at: started_at.boot,
+            verified_at: now.boot,
             valid_from: claims.valid_from,
             valid_until: claims.valid_until,
         };
