@@ -1,13 +1,14 @@
 //! Revocations in the stream's JSON, encoded once for all followers.
 
 use std::collections::BTreeSet;
+use std::sync::{Arc, OnceLock};
 
 use authmesh_proto::crypto::ScopeKind;
 use authmesh_proto::ident::ScopeId;
 use authmesh_proto::statement::{Condition, Revocation};
 use serde_json::{Value, json};
 
-use super::encode_scope;
+use super::{encode_event, encode_scope};
 
 /// The maximum number of revocations in one message.
 pub(super) const MAX_ROWS: usize = 500;
@@ -20,6 +21,7 @@ pub(super) struct Batch {
     claim_pointers: BTreeSet<String>,
     /// The revocations of signing keys, which each stream compares with the JWKS.
     pub(super) signing_keys: Vec<Revocation>,
+    event: OnceLock<Arc<str>>,
 }
 
 impl Batch {
@@ -45,6 +47,7 @@ impl Batch {
         if self.count + other.count > MAX_ROWS {
             return false;
         }
+        self.event.take();
         self.rows.push_str(&other.rows);
         self.count += other.count;
         self.claim_pointers.extend(other.claim_pointers.iter().cloned());
@@ -53,13 +56,16 @@ impl Batch {
     }
 
     /// `None` if the batch is empty.
-    pub(super) fn to_message(&self) -> Option<String> {
+    pub(super) fn event(&self) -> Option<Arc<str>> {
         let rows = self.rows.strip_suffix(',')?;
-        let claims = match self.claim_pointers.is_empty() {
-            true => String::new(),
-            false => format!(r#""claims":{},"#, json!(self.claim_pointers)),
-        };
-        Some(["{", &claims, r#""marks":["#, rows, "]}"].concat())
+        let event = self.event.get_or_init(|| {
+            let claims = match self.claim_pointers.is_empty() {
+                true => String::new(),
+                false => format!(r#""claims":{},"#, json!(self.claim_pointers)),
+            };
+            encode_event(&["{", &claims, r#""marks":["#, rows, "]}"])
+        });
+        Some(Arc::clone(event))
     }
 }
 

@@ -19,6 +19,8 @@ mod tags;
 mod tests;
 mod transfer;
 
+use std::sync::Arc;
+
 use authmesh_proto::ident::ScopeId;
 
 use crate::cluster::node::Node;
@@ -29,6 +31,14 @@ pub(crate) use self::fanout::{Fanout, OnDemand};
 pub use self::replies::{CacheTerms, FollowerCall, SignOutScopes};
 pub use self::stream::Follower;
 pub use self::tags::FollowerRules;
+
+const EVENT_START: &str = "data: ";
+const EVENT_END: &str = "\n\n";
+
+/// The server-sent event whose message consists of these parts.
+fn encode_event(parts: &[&str]) -> Arc<str> {
+    [&[EVENT_START], parts, &[EVENT_END]].concat().concat().into()
+}
 
 pub(crate) fn encode_key(node: &Node) -> String {
     base64url::encode(node.codec.namer.scope_key())

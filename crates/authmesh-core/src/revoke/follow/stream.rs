@@ -11,11 +11,11 @@ use tokio::time::{Instant, sleep_until, timeout};
 
 use super::batch::Batch;
 use super::cursor::{Checkpoint, Cursor};
-use super::encode_key;
 use super::fanout::{Fanout, FeedRead};
 use super::keys::KeyRevocations;
 use super::tags::{FollowerRules, TagUpdates};
 use super::transfer::Transfer;
+use super::{EVENT_END, EVENT_START, encode_event, encode_key};
 use crate::cluster::node::Node;
 use crate::verify::issuer::escape_regex;
 use crate::verify::policy::Rules;
@@ -116,11 +116,17 @@ impl Follower {
     ///
     /// Cancel safety: no message is lost.
     pub async fn next(&mut self) -> Option<String> {
+        let event = self.next_event().await?;
+        Some(event.strip_prefix(EVENT_START)?.strip_suffix(EVENT_END)?.to_owned())
+    }
+
+    /// Like [`Follower::next`], but returns a server-sent event, whose bytes the followers may share.
+    pub async fn next_event(&mut self) -> Option<Arc<str>> {
         let node = Arc::clone(&self.verifier.shared.node);
         while !node.tasks.stopping.is_cancelled() && !self.has_ended {
-            let message = if !std::mem::replace(&mut self.has_sent_header, true) {
+            let event = if !std::mem::replace(&mut self.has_sent_header, true) {
                 self.start_transfer(&node);
-                Some(self.header(&node))
+                Some(encode_event(&[&self.header(&node)]))
             } else if self.transfer.is_some() {
                 self.next_from_table(&node).await
             } else if self.is_lease_next(&node) {
@@ -130,11 +136,12 @@ impl Follower {
                     .map(|message| message.to_string())
                     .or_else(|| self.tags.next(&node))
                     .or_else(|| self.take_lease(&node))
+                    .map(|message| encode_event(&[&message]))
             } else {
                 self.next_from_feed(&node).await
             };
-            if message.is_some() {
-                return message;
+            if event.is_some() {
+                return event;
             }
         }
         None
@@ -151,28 +158,28 @@ impl Follower {
         self.lease = None;
     }
 
-    async fn next_from_table(&mut self, node: &Node) -> Option<String> {
+    async fn next_from_table(&mut self, node: &Node) -> Option<Arc<str>> {
         // Sending a large table must not block other tasks.
         tokio::task::yield_now().await;
         let transfer = self.transfer.as_mut()?;
         match timeout(HEARTBEAT_INTERVAL, transfer.wait_for_turn()).await {
             Ok(position) => self.feed_position = position?,
-            Err(_) => return Some("{}".to_owned()),
+            Err(_) => return Some(encode_event(&["{}"])),
         }
         let Some(batch) = transfer.next_batch(node) else {
             self.transfer = None;
             return None;
         };
-        self.revocations_message(&batch)
+        self.revocations_event(&batch)
     }
 
     /// Returns the next revocations of the feed, or else waits until there may be something to send.
-    async fn next_from_feed(&mut self, node: &Arc<Node>) -> Option<String> {
+    async fn next_from_feed(&mut self, node: &Arc<Node>) -> Option<Arc<str>> {
         self.feed_changes.mark_unchanged();
         match self.fanout.read(node, self.feed_position) {
             FeedRead::Batch(batch, end) => {
                 self.feed_position = end;
-                return self.revocations_message(&batch);
+                return self.revocations_event(&batch);
             }
             FeedRead::Dropped => self.start_transfer(node),
             FeedRead::WaitUntil(due) => sleep_until(due).await,
@@ -185,11 +192,11 @@ impl Follower {
         None
     }
 
-    fn revocations_message(&mut self, batch: &Batch) -> Option<String> {
+    fn revocations_event(&mut self, batch: &Batch) -> Option<Arc<str>> {
         for revocation in &batch.signing_keys {
             self.key_revocations.add(revocation);
         }
-        batch.to_message()
+        batch.event()
     }
 
     /// Reads the node's lease if it is due. Returns whether all revocations that it vouches for have been sent.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use authmesh_core::Follower;
-use axum::body::Body;
+use axum::body::{Body, Bytes};
 use axum::extract::{Request, State};
 use axum::response::{IntoResponse as _, Response};
 use http::header::CONTENT_TYPE;
@@ -77,11 +77,11 @@ async fn send_messages(
     mut stream: Follower,
     name: &str,
     mut clients: watch::Receiver<Arc<Clients>>,
-    sender: mpsc::Sender<Result<String, Infallible>>,
+    sender: mpsc::Sender<Result<Bytes, Infallible>>,
 ) -> Option<()> {
     clients.mark_changed();
     loop {
-        let message = tokio::select! {
+        let event = tokio::select! {
             biased;
             () = sender.closed() => return None,
             reloaded = clients.changed() => {
@@ -89,9 +89,9 @@ async fn send_messages(
                 stream.set_rules(clients.borrow_and_update().follower(name)?.rules.clone());
                 continue;
             }
-            message = stream.next() => message?,
+            event = stream.next_event() => event?,
         };
-        let event = ["data: ", &message, "\n\n"].concat();
+        let event = Bytes::from_owner(Arc::<[u8]>::from(event));
         timeout(SEND_TIMEOUT, sender.send(Ok(event))).await.ok()?.ok()?;
     }
 }
