@@ -38,6 +38,12 @@ impl NamedClaims {
         &self.claims
     }
 
+    /// Like [`NamedClaims::all`], but gives up ownership.
+    #[must_use]
+    pub fn into_all(self) -> Map<String, Value> {
+        self.claims
+    }
+
     /// The claim names configured for the issuer.
     #[must_use]
     pub const fn names(&self) -> &ClaimNames {

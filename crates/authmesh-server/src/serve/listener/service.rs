@@ -18,7 +18,11 @@ use crate::serve::base::replies::respond;
 pub(crate) trait FastPath: Send + Sync + 'static {
     fn accepts(request: &Request<Incoming>) -> bool;
 
-    fn call(&self, request: Request<Incoming>) -> impl Future<Output = Response> + Send;
+    fn call(
+        &self,
+        request: Request<Incoming>,
+        add_extensions: impl FnOnce(&mut Extensions) + Send,
+    ) -> impl Future<Output = Response> + Send;
 
     /// Builds the response for a request that the listener rejects, as HTTP or gRPC depending on its path.
     fn reject(_path: &str, rejection: Rejection) -> Response {
@@ -34,7 +38,7 @@ impl FastPath for NoFastPath {
         false
     }
 
-    async fn call(&self, _: Request<Incoming>) -> Response {
+    async fn call(&self, _: Request<Incoming>, _: impl FnOnce(&mut Extensions) + Send) -> Response {
         match *self {}
     }
 }
@@ -77,17 +81,17 @@ impl<F: FastPath> ListenerService<F> {
         }
     }
 
-    /// `add_extensions` attaches facts about the connection to the request. The fast path does not call it.
+    /// `add_extensions` attaches facts about the connection to the request. The fast path may skip that.
     pub(crate) async fn call(
         &self,
         request: Request<Incoming>,
-        add_extensions: impl FnOnce(&mut Extensions),
+        add_extensions: impl FnOnce(&mut Extensions) + Send,
     ) -> Response {
         if let Some(fast_path) = &self.fast_path
             && self.startup.as_ref().is_none_or(Startup::has_ended)
             && F::accepts(&request)
         {
-            return fast_path.call(request).await;
+            return fast_path.call(request, add_extensions).await;
         }
         let mut request = request.map(Body::new);
         add_extensions(request.extensions_mut());

@@ -23,6 +23,7 @@ use http::{Method, StatusCode};
 use hyper::body::Incoming;
 
 use super::{oauth, tokens};
+use crate::serve::api::oauth::OAuthState;
 use crate::serve::base::replies::{no_store, respond};
 use crate::serve::listener::service::{FastPath, ListenerService};
 use crate::serve::node::sign_out::SignOutService;
@@ -44,6 +45,7 @@ pub(crate) struct ForwardState {
     /// The headers that Envoy must remove from allowed requests, such as look-alikes of the headers that carry the
     /// caller's identity. Already encoded as protobuf.
     pub(crate) encoded_removals: Vec<u8>,
+    oauth: Arc<OAuthState>,
     metrics: Metrics,
     pub(crate) endpoint_metrics: Arc<EndpointMetrics>,
     pub(crate) limits: Limits,
@@ -61,13 +63,14 @@ pub(crate) fn service(
     let node_name = mesh.stats().node;
     let endpoint_metrics = EndpointMetrics::new(&metrics.meter(), &node_name);
     let clients = settings.clients.subscribe();
-    let oauth = oauth::router(sign_out, clients, Arc::clone(&endpoint_metrics), limits);
+    let oauth = OAuthState::new(sign_out, clients, Arc::clone(&endpoint_metrics), limits);
     let jwks_router = tokens.map(tokens::public_router);
     let encoded_removals = ext_authz::encode_removals(&settings.empty_identity_headers());
     let app = Arc::new(ForwardState {
         mesh,
         settings,
         encoded_removals,
+        oauth: Arc::clone(&oauth),
         metrics,
         endpoint_metrics,
         limits,
@@ -90,21 +93,31 @@ pub(crate) fn service(
         .route("/metrics", get(metrics_text))
         .fallback(|| async { respond(Rejection::not_found().into_response()) })
         .with_state(Arc::clone(&app))
-        .merge(oauth)
+        .merge(oauth::router(oauth))
         .merge(jwks_router.unwrap_or_default());
     ListenerService::with_fast_path(router, app)
 }
 
-/// The two authorization endpoints (`ext_authz` is Envoy's, over gRPC) bypass the router, for speed.
+/// The endpoints that verify tokens (`ext_authz` is Envoy's, over gRPC) bypass the router, for speed.
 impl FastPath for ForwardState {
     fn accepts(request: &http::Request<Incoming>) -> bool {
         let path = request.uri().path();
-        path == VERIFY_PATH || path == ext_authz::PATH && request.method() == Method::POST
+        path == VERIFY_PATH
+            || (path == ext_authz::PATH || path == oauth::VERIFY_PATH) && request.method() == Method::POST
     }
 
-    async fn call(&self, request: http::Request<Incoming>) -> Response {
+    async fn call(
+        &self,
+        mut request: http::Request<Incoming>,
+        add_extensions: impl FnOnce(&mut http::Extensions) + Send,
+    ) -> Response {
         match request.uri().path() {
             VERIFY_PATH => verify(self, request).await,
+            oauth::VERIFY_PATH => {
+                add_extensions(request.extensions_mut());
+                // Boxed, so that the future stays small for the other endpoints.
+                Box::pin(self.oauth.verify_for_follower(request.map(Body::new))).await
+            }
             _ => ext_authz::check(self, request.map(Body::new)).await,
         }
     }

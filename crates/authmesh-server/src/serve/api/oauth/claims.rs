@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
+use authmesh_core::Verdict;
 use authmesh_core::proto::time::Unix;
-use authmesh_core::{NamedClaims, Verdict};
 use serde_json::{Map, Value, json};
 
 /// How long clients may use a response. They must not cache it beyond `exp` (RFC 7662 section 4), and many cache it
@@ -11,14 +11,20 @@ use serde_json::{Map, Value, json};
 pub(super) const MAX_RESPONSE_LIFETIME: Duration = Duration::from_secs(60);
 
 /// The token's claims in standard spelling, with the issuer's named claims, such as `tenant`. Those do not replace a
-/// claim of the same name.
-fn normalized(verdict: &Verdict, named_claims: &NamedClaims) -> Map<String, Value> {
-    // `all` returns every claim of the token, not only the named ones.
-    let mut claims = named_claims.all().clone();
+/// claim of the same name. The second map has the named claims that are hidden in this way, because a follower must
+/// not take the token's own `roles` for the roles that the operator has configured.
+pub(super) fn normalize(verdict: &Verdict) -> (Map<String, Value>, Map<String, Value>) {
+    let parsed = verdict.named_claims();
+    let names = parsed.names().clone();
+    let named: Vec<_> = names
+        .iter()
+        .map(|(name, _)| (name, parsed.get(name).cloned()))
+        .collect();
+    let mut claims = parsed.into_all();
     claims.retain(|_, value| !value.is_null());
-    for (name, _) in named_claims.names().iter() {
-        if let Some(value) = named_claims.get(name) {
-            claims.entry(name).or_insert_with(|| value.clone());
+    for (name, value) in &named {
+        if let Some(value) = value {
+            claims.entry(*name).or_insert_with(|| value.clone());
         }
     }
     // A scope from a list may contain a space, which would split it in two.
@@ -39,28 +45,17 @@ fn normalized(verdict: &Verdict, named_claims: &NamedClaims) -> Map<String, Valu
         }
     }
     claims.insert("exp".to_owned(), verdict.expires_at().into());
-    claims
-}
-
-/// The normalized claims, and the values of those named claims that a claim of the same name hides. A follower must
-/// not take the token's own `roles` for the roles that the operator has configured.
-pub(super) fn with_hidden_names(verdict: &Verdict) -> (Map<String, Value>, Map<String, Value>) {
-    let named_claims = verdict.named_claims();
-    let claims = normalized(verdict, &named_claims);
-    let values = named_claims
-        .names()
-        .iter()
-        .map(|(name, _)| (name, named_claims.get(name)));
-    let hidden = values
-        .filter(|(name, value)| claims.get(*name) != *value)
-        .map(|(name, value)| (name.to_owned(), value.cloned().unwrap_or_default()))
+    let hidden = named
+        .into_iter()
+        .filter(|(name, value)| claims.get(*name) != value.as_ref())
+        .map(|(name, value)| (name.to_owned(), value.unwrap_or_default()))
         .collect();
     (claims, hidden)
 }
 
 /// The introspection response. It has an earlier `exp` than the token, and the real one in `token_exp`.
 pub(super) fn for_response(verdict: &Verdict, now: Unix) -> Map<String, Value> {
-    let mut claims = normalized(verdict, &verdict.named_claims());
+    let (mut claims, _) = normalize(verdict);
     let token_exp = verdict.expires_at();
     for (name, value) in [
         ("active", json!(true)),

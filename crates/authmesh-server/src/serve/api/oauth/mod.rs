@@ -32,11 +32,12 @@ use crate::serve::observe::telemetry::endpoints::{EndpointLabel, EndpointMetrics
 use crate::serve::observe::telemetry::requests::{self, traced};
 
 pub(crate) use clients::Clients;
+pub(crate) use follower_api::verify::PATH as VERIFY_PATH;
 
 const BODY_LIMIT: usize = 64 << 10;
 
 #[derive(Debug)]
-struct OAuthState {
+pub(crate) struct OAuthState {
     /// The node, with its token records and the means to sign users out at their providers.
     node: SignOutService,
     /// They change when the configuration is reloaded.
@@ -46,25 +47,13 @@ struct OAuthState {
 }
 
 /// The followers' endpoints return 404 while there are no followers, and the others while there are no OAuth clients.
-pub(crate) fn router(
-    node: SignOutService,
-    clients: watch::Receiver<Arc<Clients>>,
-    endpoint_metrics: Arc<EndpointMetrics>,
-    limits: Limits,
-) -> Router {
-    let app = Arc::new(OAuthState {
-        node,
-        clients,
-        endpoint_metrics,
-        limits,
-    });
+pub(crate) fn router(app: Arc<OAuthState>) -> Router {
     report::track_configured_followers(&app);
     let revoke = post(revoke::handle).layer(from_fn(|request, next| traced("/revoke", request, next)));
-    let body_limit = DefaultBodyLimit::max(follower_api::BODY_LIMIT);
-    let verify = post(follower_api::verify::handle).layer(body_limit);
+    let verify = post(follower_api::verify::handle);
     let sign_out_route = |path: &'static str, method: MethodRouter<_>| {
         let method: MethodRouter<_> = method.layer(from_fn(move |request, next| traced(path, request, next)));
-        (path, EndpointLabel::FollowSignOut, method.layer(body_limit))
+        (path, EndpointLabel::FollowSignOut, method)
     };
     let mut router = Router::new();
     for (path, label, method) in [
@@ -76,11 +65,7 @@ pub(crate) fn router(
         sign_out_route(sign_out::PATH, post(sign_out::by_id)),
         sign_out_route(sign_out::USER_PATH, post(sign_out::user)),
         sign_out_route(sign_out::SESSION_PATH, post(sign_out::session)),
-        (
-            report::PATH,
-            EndpointLabel::FollowReport,
-            post(report::handle).layer(body_limit),
-        ),
+        (report::PATH, EndpointLabel::FollowReport, post(report::handle)),
     ] {
         let hint = match label {
             EndpointLabel::Follow => "use GET",
@@ -93,28 +78,56 @@ pub(crate) fn router(
     router.layer(DefaultBodyLimit::max(BODY_LIMIT)).with_state(app)
 }
 
-/// Middleware that also counts the responses of an enabled endpoint.
 async fn serve_if_enabled(
     State((app, endpoint)): State<(Arc<OAuthState>, EndpointLabel)>,
     request: Request,
     next: Next,
 ) -> Response {
-    let is_for_clients = matches!(endpoint, EndpointLabel::Introspect | EndpointLabel::Revoke);
-    if is_for_clients && !app.clients.borrow().has_clients() {
-        return respond(Rejection::not_found().into_response());
-    }
-    if !is_for_clients && !app.clients.borrow().has_followers() {
-        return follow::not_configured();
-    }
-    let response = oauth_no_store(next.run(request).await).await;
-    app.endpoint_metrics.count(endpoint, response.status());
-    response
+    app.serve_if_enabled(endpoint, || next.run(request)).await
 }
 
 /// The result of verifying a token, or the error response if the request has timed out.
 type VerifyResult = Result<Result<Verification, VerifyError>, Response>;
 
 impl OAuthState {
+    pub(crate) fn new(
+        node: SignOutService,
+        clients: watch::Receiver<Arc<Clients>>,
+        endpoint_metrics: Arc<EndpointMetrics>,
+        limits: Limits,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            node,
+            clients,
+            endpoint_metrics,
+            limits,
+        })
+    }
+
+    /// Serves [`VERIFY_PATH`] without the router.
+    pub(crate) fn verify_for_follower(self: &Arc<Self>, request: Request) -> impl Future<Output = Response> {
+        let handler = || follower_api::verify::handle(State(Arc::clone(self)), request);
+        self.serve_if_enabled(EndpointLabel::FollowVerify, handler)
+    }
+
+    /// Also counts the responses of an enabled endpoint.
+    async fn serve_if_enabled<F: Future<Output = Response>>(
+        &self,
+        endpoint: EndpointLabel,
+        handler: impl FnOnce() -> F,
+    ) -> Response {
+        let is_for_clients = matches!(endpoint, EndpointLabel::Introspect | EndpointLabel::Revoke);
+        if is_for_clients && !self.clients.borrow().has_clients() {
+            return respond(Rejection::not_found().into_response());
+        }
+        if !is_for_clients && !self.clients.borrow().has_followers() {
+            return follow::not_configured();
+        }
+        let response = oauth_no_store(handler().await).await;
+        self.endpoint_metrics.count(endpoint, response.status());
+        response
+    }
+
     /// Also returns the request's span. Only requests that need more than a cache hit get one.
     async fn verify_traced(
         &self,
@@ -127,7 +140,9 @@ impl OAuthState {
             return (Ok(hit), Span::none());
         }
         let span = requests::span(&Method::POST, path, headers);
-        (self.verify(verifier, token).instrument(span.clone()).await, span)
+        // Boxed, so that the future stays small for hits.
+        let verification = Box::pin(self.verify(verifier, token));
+        (verification.instrument(span.clone()).await, span)
     }
 
     async fn verify(&self, verifier: &Verifier, token: &[u8]) -> VerifyResult {

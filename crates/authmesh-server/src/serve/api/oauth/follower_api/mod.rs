@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use authmesh_core::FollowerRules;
 use axum::body::Bytes;
-use axum::extract::{FromRequest as _, Request};
+use axum::extract::{DefaultBodyLimit, FromRequest as _, Request};
 use axum::response::Response;
 use http::{HeaderMap, StatusCode};
 use serde::de::DeserializeOwned;
@@ -21,7 +21,7 @@ use crate::serve::base::peer::PeerAddr;
 use crate::serve::base::problems::FOLLOWER_REFUSED;
 use crate::serve::base::replies::oauth_error;
 
-pub(super) const BODY_LIMIT: usize = 1 << 20;
+const BODY_LIMIT: usize = 1 << 20;
 
 struct FollowerRequest<T> {
     follower: Arc<Follower>,
@@ -58,10 +58,11 @@ impl OAuthState {
     }
 
     /// The error is the response.
-    async fn read_json<T: DeserializeOwned>(&self, request: Request) -> Result<T, Response> {
+    async fn read_json<T: DeserializeOwned>(&self, mut request: Request) -> Result<T, Response> {
         if request.uri().query().is_some_and(|query| !query.is_empty()) {
             return Err(bad_request("send all parameters in the body"));
         }
+        DefaultBodyLimit::max(BODY_LIMIT).apply(&mut request);
         let body = tokio::time::timeout(self.limits.request_timeout, Bytes::from_request(request, &())).await;
         let body = body.map_err(|_| timed_out())?.map_err(|error| match error.status() {
             StatusCode::PAYLOAD_TOO_LARGE => bad_request("the body is larger than 1 MiB"),

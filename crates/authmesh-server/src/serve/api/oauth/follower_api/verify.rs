@@ -5,9 +5,11 @@ use std::time::Duration;
 
 use authmesh_core::{CacheTerms, Fault, FollowerCall, Verification, VerifyError};
 use axum::Json;
+use axum::body::Body;
 use axum::extract::{Request, State};
 use axum::response::{IntoResponse as _, Response};
-use http::StatusCode;
+use http::header::CONTENT_TYPE;
+use http::{HeaderValue, StatusCode};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 use tracing::Span;
@@ -21,6 +23,7 @@ pub(crate) const PATH: &str = "/follow/verify";
 /// For calls that wait for a provider. A proxy can give this path a longer timeout.
 pub(crate) const SLOW_PATH: &str = "/follow/verify/slow";
 const MAX_CLAIM_POINTERS: usize = 1024;
+const TYPICAL_RESPONSE_BYTES: usize = 1024;
 
 /// Unknown fields are ignored, so that newer packages can add some. Not `Debug`, because it contains a token.
 #[derive(Deserialize)]
@@ -86,14 +89,23 @@ pub(in crate::serve::api::oauth) async fn handle(State(app): State<Arc<OAuthStat
 impl VerifyRequest {
     fn active_response(&self, call: &FollowerCall<'_>, answer: &Verification) -> Response {
         let pointers: Vec<&str> = self.claim_pointers.iter().map(String::as_str).collect();
-        let (claims, named) = claims::with_hidden_names(&answer.verdict);
+        let (claims, named) = claims::normalize(&answer.verdict);
         let response = ActiveResponse {
             active: true,
             claims,
             named,
             terms: call.cache_terms(answer, &pointers),
         };
-        Json(response).into_response()
+        // `Json` starts with a buffer that would have to grow several times.
+        let mut body = Vec::with_capacity(TYPICAL_RESPONSE_BYTES);
+        match serde_json::to_writer(&mut body, &response) {
+            Ok(()) => (
+                [(CONTENT_TYPE, HeaderValue::from_static("application/json"))],
+                Body::from(body),
+            )
+                .into_response(),
+            Err(_) => StatusCode::INTERNAL_SERVER_ERROR.into_response(),
+        }
     }
 }
 
