@@ -60,7 +60,7 @@ impl AuthMesh {
     /// The verifier of the configured issuers and their rules.
     #[must_use]
     pub fn verifier(&self) -> Verifier {
-        Verifier::clone(&self.0.revoker.current_verifier.load())
+        Verifier::clone(&self.0.revoker.verifier.load())
     }
 
     /// Replaces the audiences of issuers, by their URL, for later calls of [`verifier`](Self::verifier) and for
@@ -84,7 +84,7 @@ impl AuthMesh {
             }
         }
         let verifier = Verifier::new(Arc::clone(&self.0.shared), policy)?;
-        self.0.revoker.current_verifier.store(Arc::new(verifier));
+        self.0.revoker.verifier.store(Arc::new(verifier));
         Ok(())
     }
 
@@ -103,7 +103,7 @@ impl AuthMesh {
             return Err(BuildError::new("max_token_lifetime", problem));
         }
         // A revocation by the user's second ID must apply under every policy.
-        for (issuer, configured) in &self.0.revoker.verifier.policy().issuers {
+        for (issuer, configured) in &self.verifier().policy().issuers {
             if let Some(rules) = policy
                 .issuers
                 .get_mut(issuer)
@@ -331,7 +331,7 @@ impl AuthMesh {
     #[doc(hidden)]
     #[must_use]
     pub fn follow(&self) -> Option<Follower> {
-        Follower::new(&self.0.revoker.verifier, self.0.fanout.get())
+        Follower::new(&self.verifier(), self.0.fanout.get())
     }
 
     /// Whether the revocation table has room for a sign-out that a service requests. For authmesh's own crates.
@@ -545,7 +545,7 @@ impl AuthMesh {
     #[must_use]
     pub fn is_ready(&self) -> bool {
         let node = self.node();
-        !node.is_forgotten() && (node.was_coherent() || self.0.revoker.verifier.check_coherence(node.now()).is_ok())
+        !node.is_forgotten() && (node.was_coherent() || self.verifier().check_coherence(node.now()).is_ok())
     }
 
     /// Whether a restart of this node loses its revocations: it has no Redis, no gossip and no

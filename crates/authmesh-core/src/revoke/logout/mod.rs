@@ -83,7 +83,7 @@ impl Revoker {
     /// Raises a problem if the logout of a single session revokes less than the operator expects.
     fn warn_if_ineffective(&self, issuer: &Issuer, logout: &token::Logout) {
         let node = self.node();
-        let tokens_lack_session_ids = self.verifier.shared.id_formats.lacks_sessions(&issuer.url);
+        let tokens_lack_session_ids = self.shared.id_formats.lacks_sessions(&issuer.url);
         if tokens_lack_session_ids {
             node.counters.logouts_without_session.add();
         }
@@ -138,9 +138,10 @@ impl Revoker {
         rules_by_issuer: &BTreeMap<String, LogoutRules>,
         token: &[u8],
     ) -> Result<(Arc<Issuer>, token::Logout), LogoutError> {
-        let shared = &self.verifier.shared;
-        let policy = self.verifier.policy();
-        self.verifier.check_size(token)?;
+        let shared = &self.shared;
+        let verifier = self.verifier.load_full();
+        let policy = verifier.policy();
+        verifier.check_size(token)?;
         let jws = CompactJws::parse(token).map_err(VerifyError::from)?;
         let payload = claims::parse(&jws)?;
         // Keys are only ever fetched from the issuer in `iss`.

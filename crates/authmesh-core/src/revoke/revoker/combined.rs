@@ -60,7 +60,7 @@ impl Claim {
     /// A warning if the issuer's tokens probably never have this value.
     pub(super) fn doubt(&self, revoker: &Revoker) -> Option<RevocationWarning> {
         // `id_formats` records the formats of claim values in the tokens that this node has verified.
-        let formats = &revoker.verifier.shared.id_formats;
+        let formats = &revoker.shared.id_formats;
         let pointer = self.pointer(revoker).ok()?;
         formats.doubt(&self.issuer, ScopeKind::Claim, Some(pointer), &self.value)
     }
@@ -73,7 +73,7 @@ impl Claim {
                 "the path of a claim must be a JSON pointer of at most 256 bytes, such as \"/org_id\"",
             ));
         }
-        let names = revoker.verifier.shared.claim_names(&self.issuer);
+        let names = revoker.shared.claim_names(&self.issuer);
         let mut pointers = names.ok_or(RevokeError::UnknownIssuer)?.pointers(&self.claim);
         let first = pointers.next();
         match (first, pointers.find(|other| Some(*other) != first)) {

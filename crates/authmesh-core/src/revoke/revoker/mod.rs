@@ -37,7 +37,7 @@ use crate::base::reports::without_tokens;
 use crate::base::telemetry::{Empty, span};
 use crate::cluster::node::{CommitProgress, Deduplication, Node};
 use crate::ports::BoxFuture;
-use crate::verify::verifier::Verifier;
+use crate::verify::verifier::{Verifier, VerifierState};
 
 use bulk::Pace;
 pub use bulk::{BulkProgress, BulkRevocation};
@@ -61,10 +61,9 @@ pub(crate) const MAX_TIME_AHEAD: Duration = Duration::from_secs(300);
 /// Makes and lists the revocations of one node.
 #[derive(Debug)]
 pub(crate) struct Revoker {
-    /// Uses the default policy as it was at the start.
-    pub(crate) verifier: Verifier,
+    pub(crate) shared: Arc<VerifierState>,
     /// Uses the default policy with the current audiences. Only tokens that it accepts can be revoked.
-    pub(crate) current_verifier: ArcSwap<Verifier>,
+    pub(crate) verifier: ArcSwap<Verifier>,
     /// The longest token lifetime that any policy may accept. Revocations are kept for this long.
     pub(crate) max_token_lifetime: Duration,
     /// Whether revocations by claim are enabled ([`Builder::claim_revocations`](crate::Builder::claim_revocations)).
@@ -83,8 +82,8 @@ impl Revoker {
     pub(crate) fn new(verifier: Verifier, max_token_lifetime: Duration, allows_claim_revocations: bool) -> Self {
         Self {
             reminders: Reminders::new(&verifier.shared.node.codec.namer),
-            current_verifier: ArcSwap::from_pointee(verifier.clone()),
-            verifier,
+            shared: Arc::clone(&verifier.shared),
+            verifier: ArcSwap::from_pointee(verifier),
             max_token_lifetime,
             allows_claim_revocations,
             subjects: SubjectCounts::default(),
@@ -95,13 +94,13 @@ impl Revoker {
     }
 
     pub(crate) fn node(&self) -> &Arc<Node> {
-        &self.verifier.shared.node
+        &self.shared.node
     }
 
     /// The current time for a revocation of an issuer's tokens. A slow clock would miss the newest tokens, and a fast
     /// one would keep the user from signing in again.
     fn now(&self, issuer: &str) -> Now {
-        let shared = &self.verifier.shared;
+        let shared = &self.shared;
         let now = shared.node.issuer_now(issuer);
         // Some providers of opaque tokens, such as a database, report the clock that dates their tokens.
         let provider_time = shared.upstreams.get(issuer).and_then(|upstream| upstream.source_time());
@@ -114,7 +113,7 @@ impl Revoker {
     /// An upper estimate of an issuer's time, so that a node with a slow clock does not miss the newest tokens. The
     /// issuer's `Date` header and the Redis clock are capped at `max_time`. `None` if the issuer is unknown.
     fn issuer_time(&self, issuer: &str, now: Now, max_time: Unix) -> Option<Unix> {
-        let shared = &self.verifier.shared;
+        let shared = &self.shared;
         // Redis counts only if it proves that `now` is behind, by a plausible time. Then err on the late side.
         let redis = shared.node.ports.clock.redis().map(|redis| redis.range(now.boot));
         let redis = redis.filter(|redis| now.wall < *redis.start() && *redis.start() <= max_time);
@@ -131,7 +130,7 @@ impl Revoker {
     /// The issuers at which the subject is not revoked. For each issuer, this takes the subject's newest token that
     /// this node has accepted, and checks that no revocation of the subject covers it.
     pub(crate) fn issuers_accepting(&self, subject: &str) -> Vec<String> {
-        let shared = &self.verifier.shared;
+        let shared = &self.shared;
         let Some(seen_subjects) = &shared.id_formats.subjects else {
             return Vec::new();
         };

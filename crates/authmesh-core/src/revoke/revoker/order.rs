@@ -208,7 +208,8 @@ impl RevocationRequest {
             Some(at) => at,
             None => {
                 let issuer_time = revoker.issuer_time(&scope.issuer, now, max_cutoff);
-                let rules = revoker.verifier.rules_by_issuer(&scope.issuer);
+                let verifier = revoker.verifier.load();
+                let rules = verifier.rules_by_issuer(&scope.issuer);
                 let max_issued_at = now.wall.saturating_add(rules.map_or(0, |rules| rules.leeway.as_secs()));
                 issuer_time
                     .ok_or(RevokeError::UnknownIssuer)?

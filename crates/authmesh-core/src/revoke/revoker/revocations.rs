@@ -315,7 +315,7 @@ impl Revoker {
     /// Counts the verdicts in L1 that the target covers.
     pub(crate) async fn preview(&self, target: Target) -> Result<u64, RevokeError> {
         let targets = target.resolve_spellings(self).await?;
-        let shared = self.verifier.shared.clone();
+        let shared = self.shared.clone();
         let count = tokio::task::spawn_blocking(move || {
             let covered = shared.verdicts.rows().filter(|entry| {
                 let verdict = &entry.verdict;

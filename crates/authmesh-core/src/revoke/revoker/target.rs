@@ -153,7 +153,7 @@ impl SigningKey {
     /// This then assumes that the `kid` was the thumbprint, as it is for the keys that sign token records.
     fn kid_scopes(&self, revoker: &Revoker) -> Result<Vec<Scope>, RevokeError> {
         let thumbprint = self.resolve_thumbprint(revoker)?;
-        let issuer = revoker.verifier.shared.issuer(&self.issuer);
+        let issuer = revoker.shared.issuer(&self.issuer);
         let keys = issuer.and_then(|issuer| issuer.current_keys());
         let jwks = keys.iter().flat_map(|keys| keys.jwks.iter());
         let same_key = jwks.filter(|key| key.thumbprint()[..] == thumbprint[..]);
@@ -177,7 +177,7 @@ impl SigningKey {
                     "a thumbprint must be 43 base64url characters (SHA-256, RFC 7638)",
                 )),
             KeyName::Kid(kid) => {
-                let shared = &revoker.verifier.shared;
+                let shared = &revoker.shared;
                 let issuer = shared.issuer(&self.issuer);
                 // An issuer that only matches a template is not learned until its first token arrives.
                 if issuer.is_none() && shared.find_issuer(&self.issuer).is_some() {
@@ -253,7 +253,7 @@ impl Token {
     /// Verifies the token, and returns what identifies it. `Revoked` and `Blind` are not errors here, because they are
     /// only reported after the signature and the claims have passed.
     pub(super) async fn resolve(&self, revoker: &Revoker) -> Result<TokenIdentity, RevokeError> {
-        let verifier = revoker.current_verifier.load_full();
+        let verifier = revoker.verifier.load_full();
         // Revoking a key-bound token needs no DPoP proof. `provider_query` is `None` for a token that is verified by
         // its signature, and `Some` for one that the provider validates.
         let verification = verifier.answer_without_proof(&self.value);
@@ -330,7 +330,7 @@ impl Token {
 
     fn unverified_issuer(&self, revoker: &Revoker) -> Option<Arc<Issuer>> {
         let claims = claims::parse(&CompactJws::parse(&self.value).ok()?).ok()?;
-        revoker.verifier.shared.issuer(claims::issuer(&claims).ok()?)
+        revoker.shared.issuer(claims::issuer(&claims).ok()?)
     }
 
     /// The token's `sid`, if that session is a token record. Such IDs are UUIDs of version 8, so a node without the
@@ -471,7 +471,7 @@ impl Target {
 
     /// A warning if the target probably matches no token, because its ID does not look like those in recent tokens.
     pub(crate) fn doubt(&self, revoker: &Revoker) -> Option<RevocationWarning> {
-        let formats = &revoker.verifier.shared.id_formats;
+        let formats = &revoker.shared.id_formats;
         match &self.0 {
             TargetKind::Exact(kind, issuer, value) => formats.doubt(issuer, *kind, None, value),
             TargetKind::AnySpelling(kind, issuer, value) => {
@@ -517,7 +517,7 @@ impl Scope {
         value: &[u8],
         audit_id: Option<String>,
     ) -> Result<Self, RevokeError> {
-        if !revoker.verifier.shared.has_issuer(&issuer) {
+        if !revoker.shared.has_issuer(&issuer) {
             return Err(RevokeError::UnknownIssuer);
         }
         Ok(Self {
