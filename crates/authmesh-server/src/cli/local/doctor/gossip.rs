@@ -36,8 +36,7 @@ pub(super) async fn check(config: &Config, report: &mut Findings) {
     }
     if let Some(expected_nodes) = gossip.expect.filter(|_| config.redis.is_none()) {
         report.info(format!(
-            "no Redis: the cluster forms when {} have discovered each other. Without snapshots, revocations are lost \
-             if all nodes stop",
+            "no Redis: the cluster forms when it has {}. Without snapshots, revocations are lost if all nodes stop",
             count(expected_nodes as u64, "node", "nodes")
         ));
     }
@@ -192,7 +191,7 @@ mod tests {
         assert_finding(&found, "ok", "seed 127.0.0.1:7946: 1 address");
         assert_finding(&found, "ok", "seed localhost:7947: ");
         assert_finding(&found, "ok", "advertises 127.0.0.1:7946");
-        assert_finding(&found, "info", "forms when 3 nodes have discovered each other");
+        assert_finding(&found, "info", "forms when it has 3 nodes");
         assert!(
             found.iter().all(|(level, _)| level == "ok" || level == "info"),
             "{found:?}"
