@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use authmesh_test_support::mock_provider::MockBehavior;
 use tokio::task::JoinSet;
 
+use super::redis::flush_revocations;
 use super::scenario;
 use crate::deployment::{ClusterSpec, Network};
 use crate::history::{Decision, TokenId};
@@ -162,9 +163,7 @@ async fn cold_start(scenario: &mut RunningScenario) {
     scenario.end_fault(fault, "the providers' ports are closed");
     scenario.check_failover();
 
-    // Gossip can commit a revocation before Redis has it. Without snapshots, it would die with the last node.
-    scenario.load.set_revocation_rate(0);
-    scenario.wait(Duration::from_secs(3)).await;
+    flush_revocations(scenario).await;
     let fault = scenario.begin_fault("all nodes start, and L2 contains no keys");
     (0..nodes).for_each(|node| scenario.deployment.kill(node));
     scenario.load.set_revocation_rate(4);

@@ -281,10 +281,8 @@ async fn wipe_redis(scenario: &mut RunningScenario) {
     check_restored(scenario).await;
 }
 
-/// Checks that Redis has all revocations again. Then restarts all nodes at once, so that they can only learn the
-/// revocations from Redis.
-async fn check_restored(scenario: &mut RunningScenario) {
-    // A revocation after the comparison might not reach Redis before the nodes die.
+/// Stops revoking, and waits until Redis has all revocations. One that only gossip has committed dies with the last node.
+pub(super) async fn flush_revocations(scenario: &mut RunningScenario) {
     scenario.load.set_revocation_rate(0);
     // Nodes commit lost revocations again after a random delay. Wait until a node confirms that Redis has all of them.
     let began = Instant::now();
@@ -305,6 +303,12 @@ async fn check_restored(scenario: &mut RunningScenario) {
         format!("Redis lacks revocations after 90 s: {difference}")
     });
     scenario.record_duration("until Redis had every revocation", began.elapsed(), None);
+}
+
+/// Checks that Redis has all revocations again. Then restarts all nodes at once, so that they can only learn the
+/// revocations from Redis.
+async fn check_restored(scenario: &mut RunningScenario) {
+    flush_revocations(scenario).await;
     let fault = scenario.begin_fault("all nodes are killed and restart with the data in Redis");
     for node in 0..scenario.deployment.spec.nodes {
         scenario.deployment.kill(node);

@@ -2,9 +2,9 @@
 
 import contextlib
 
-from harness import manifests
 from harness.namespace import TIMEOUT_SECONDS, CommandError, Namespace, wait_for
 from harness.release import Release
+from harness.service import start_client
 
 # Unlike the Service's name, this one does not resolve.
 SERVER_NAME = "authmesh.example.com"
@@ -41,7 +41,7 @@ def tls_and_renewal(release: Release) -> None:
     namespace = release.namespace
     token, first_ca = release.create_token("bob"), issue_certificate(namespace)
     namespace.kubectl("create", "secret", "generic", "test-token", f"--from-literal=token={token}")
-    namespace.apply(manifests.pod("client", manifests.pod_spec(manifests.CURL_IMAGE, ["sleep", "3600"])))
+    start_client(namespace)
     release.values["workload"]["replicas"] = 1
     # On a busy machine, the TLS handshake of `doctor` takes longer than the default allows.
     release.values["issuers"][0]["http"] = {"connect_timeout": "20s", "total_timeout": "30s"}
