@@ -379,11 +379,15 @@ impl Clocks {
         self.issuers.get(issuer)?.reread(now)
     }
 
-    /// Whether the time for an issuer's tokens rests on a reading that the node is about to repeat.
+    /// Whether the time for an issuer's tokens is in doubt because of a reading that the node is about to repeat.
     pub fn awaits_reading(&mut self, issuer: &str, now: Now) -> bool {
         let time = self.token_time(issuer, now);
-        let has_failed = self.reread(issuer, now) == Some(Reread::Failed);
-        time.now != now.wall && time.alternative.is_some() && (!has_failed || self.is_cluster_outdated(now))
+        let reread = self.reread(issuer, now);
+        let is_pending = match time.now == now.wall {
+            true => matches!(reread, None | Some(Reread::Running)) && self.others(issuer, now).issuer.is_some(),
+            false => reread != Some(Reread::Failed) || self.is_cluster_outdated(now),
+        };
+        is_pending && time.alternative.is_some()
     }
 
     /// Up to `limit` issuers whose clocks the node must read now, the most overdue first. Report each result to
