@@ -192,7 +192,7 @@ async fn a_wrong_date_header_rejects_no_token_and_locks_no_one_out() {
     for date in [START + 7200, START - 7200] {
         let all = clock(START);
         let issuer = TestIssuer::at(all.clone());
-        issuer.published().date(Some(date));
+        issuer.jwks_endpoint().date(Some(date));
         let builder = AuthMesh::builder().key_ring(ring()).clock(all);
         let mesh = builder
             .issuer(issuer.url(), issuer.source(), issuer.rules())
@@ -212,4 +212,11 @@ async fn a_wrong_date_header_rejects_no_token_and_locks_no_one_out() {
         let receipt = mesh.revoke(Subject::new(issuer.url(), "bob")).await.unwrap();
         assert!(receipt.not_before.unwrap() <= issuer.now() + 300, "{receipt:?}");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_fast_redis_alone_casts_no_doubt_on_a_sign_out() {
+    let issuer = TestIssuer::at(clock(START));
+    let mesh = node(clock(START), Some(clock(START + 1800)), &[&issuer], 0).await;
+    assert_follows(&mesh, &issuer).await;
 }

@@ -271,7 +271,7 @@ async fn a_slow_machine_learns_each_tenants_clock_from_its_first_token() {
         while !stream.next().await.unwrap().contains("until") {}
         let tenant = provider.tenant(name);
         let time = tenant.now() + 1800;
-        tenant.published().date(Some(time));
+        tenant.jwks_endpoint().date(Some(time));
         let token = tenant.token_with(json!({"iat": time, "exp": time + 600}));
         mesh.verifier().verify(token).await.unwrap();
         // Followers drop their results, whose lifetimes may come from the slow clock.

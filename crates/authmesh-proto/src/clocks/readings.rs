@@ -340,6 +340,17 @@ impl Clocks {
         }
     }
 
+    /// The latest time that an issuer may have, if its clock is known. The cluster's clock counts only until the node
+    /// has read the issuer's again.
+    pub fn latest_time(&mut self, issuer: &str, now: Now) -> Option<Unix> {
+        let others = self.others(issuer, now);
+        let cluster = others
+            .cluster
+            .filter(|_| self.reread(issuer, now) != Some(Reread::Succeeded));
+        let latest = others.issuer?.max(cluster.map_or(0, |clock| *clock.start()));
+        Some(latest.max(self.token_time(issuer, now).now))
+    }
+
     /// The cluster's clock, if its reading is fresh and no issuer confirms the machine's clock.
     fn unopposed_cluster(&mut self, now: Now) -> Option<RangeInclusive<Unix>> {
         let counts = !self.is_cluster_outdated(now) && !self.summary(now).is_machine_confirmed;

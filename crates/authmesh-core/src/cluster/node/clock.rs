@@ -157,6 +157,10 @@ impl NodeClock {
         self.readings.lock().others(issuer, self.system.exactly())
     }
 
+    pub(crate) fn latest_time(&self, issuer: &str) -> Option<Unix> {
+        self.readings.lock().latest_time(issuer, self.system.exactly())
+    }
+
     fn token_time(&self, issuer: &str) -> TokenTime {
         self.readings.lock().token_time(issuer, self.system.exactly())
     }

@@ -219,11 +219,8 @@ impl AuthMesh {
     #[doc(hidden)]
     #[must_use]
     pub fn latest_issuer_time(&self, issuer: &str) -> Unix {
-        let others = self.node().ports.clock.others(issuer);
-        let cluster = others.cluster.map_or(0, |clock| *clock.start());
-        others
-            .issuer
-            .map_or_else(|| self.cluster_time(), |time| time.max(cluster))
+        let latest_time = self.node().ports.clock.latest_time(issuer);
+        latest_time.unwrap_or_else(|| self.cluster_time())
     }
 
     /// The seconds by which the time for this issuer's tokens may be off, if the node cannot settle which clock is

@@ -38,6 +38,8 @@ pub(crate) use self::sessions::{SessionOwner, SessionsProgress};
 /// This node's clock is reported as slow only if the cutoff lags further than this behind another clock. Both
 /// times are rounded estimates.
 const CLOCK_TOLERANCE_SECONDS: u64 = 5;
+/// The largest leeway. A cutoff that is further ahead covers tokens from before the issuer's clock was set back.
+const MAX_CUTOFF_LEAD_SECONDS: u64 = 300;
 /// How long a sign-out waits to learn more about a token that is given in full.
 const INSPECT_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -253,6 +255,8 @@ impl SignOutService {
         let latest_time = self
             .mesh
             .latest_issuer_time(request.issuer.as_deref().unwrap_or_default());
+        let cutoff_lead = cutoff.map(|cutoff| cutoff.saturating_sub(latest_time));
+        let cutoff_lead = cutoff_lead.filter(|seconds| *seconds > MAX_CUTOFF_LEAD_SECONDS);
         let latest_time = latest_time.saturating_sub(began.elapsed().as_secs());
         let missed_seconds = cutoff.map(|cutoff| latest_time.saturating_sub(cutoff));
         let missed_seconds = missed_seconds.filter(|seconds| *seconds > CLOCK_TOLERANCE_SECONDS);
@@ -269,7 +273,7 @@ impl SignOutService {
             success: Success::default(),
             forgotten_at_restart: self.mesh.loses_revocations_on_restart(),
             clock_behind_seconds: missed_seconds.max(token_lead.filter(|seconds| *seconds > 0)),
-            clock_ahead_seconds: issuer.and_then(|issuer| self.mesh.clock_lead(issuer)),
+            clock_ahead_seconds: issuer.and_then(|issuer| self.mesh.clock_lead(issuer).max(cutoff_lead)),
             records: RecordsOutcome::default(),
             id_check: request.id_check.clone(),
             provider: None,

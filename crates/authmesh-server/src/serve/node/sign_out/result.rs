@@ -205,8 +205,8 @@ fn describe_slow_clock(seconds: u64) -> Effect {
 
 fn describe_fast_clock(seconds: u64) -> Effect {
     let text = format!(
-        "this node's clock differs by {seconds} s from the cluster's or the issuer's, so the revocation may cover too \
-         much or too little. Check the time up to which it covers tokens, and correct the clock that is wrong"
+        "this node's clock differs by {seconds} s from the cluster's, the issuer's or a token's, so the revocation may \
+         cover too much or too little. Check the time up to which it covers tokens, and correct the clock that is wrong"
     );
     Effect::new("clock", Warning, text)
 }

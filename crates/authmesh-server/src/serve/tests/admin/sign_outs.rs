@@ -5,6 +5,7 @@ use std::sync::Mutex;
 use authmesh_core::Rules;
 use authmesh_core::clock::ManualClock;
 use authmesh_core::proto::time::{Moment, Now};
+use authmesh_testkit::{TestClock, TestIssuer};
 use axum::extract::{Path, State};
 use axum::routing::{delete, get, post};
 
@@ -434,6 +435,19 @@ async fn audit_trail_does_not_record_a_failure_as_a_sign_out() {
 async fn a_node_whose_clock_is_far_off_says_so_in_its_receipts() {
     assert_receipts_report_clock(now() - 600, "clock_behind_seconds", "failed").await;
     assert_receipts_report_clock(now() + 600, "clock_ahead_seconds", "warning").await;
+}
+
+#[tokio::test]
+async fn a_cutoff_from_before_the_clocks_were_set_back_has_a_warning() {
+    let clock = Arc::new(TestClock::at(now() + 1800));
+    let issuer = TestIssuer::at(clock.clone());
+    let builder = AuthMesh::builder().issuer(issuer.url(), issuer.source(), issuer.rules());
+    let mesh = builder.clock(clock.clone()).start().await.unwrap();
+    mesh.verifier().verify(issuer.token("alice")).await.unwrap();
+    clock.jump_to(now());
+    let admin = admin_api(mesh, CREDENTIAL);
+    let (_, receipt) = send(&admin, "POST", REVOCATIONS, json!({ "subject": "alice" }).to_string()).await;
+    assert!(receipt["clock_ahead_seconds"].as_u64() > Some(1500), "{receipt}");
 }
 
 async fn assert_receipts_report_clock(wall: u64, field: &str, status: &str) {
