@@ -50,6 +50,10 @@ async fn new_tokens_have_limits() {
         (NewToken::api_key(""), "owner"),
         (NewToken::api_key("a\0b"), "owner"),
         (NewToken::api_key(&long), "owner"),
+        (
+            NewToken::api_key("a").data(serde_json::json!({"$serde_json::private::RawValue": "1"})),
+            "reserved",
+        ),
         (NewToken::link("Reset", "a"), "purpose"),
         (NewToken::link("session", "a"), "reserved"),
         (NewToken::link("reset", "a").also_revokes("api_key"), "reserved"),

@@ -68,6 +68,11 @@ async fn keys_may_be_in_a_json_array() {
         (format!("{a:#}\n{b:#}\n"), 0, "imported 0 keys, 2 already present"),
         (format!("{:#}", json!([a, wrong])), 1, "element 2 (line 6) was rejected"),
         (String::new(), 0, "the input has no keys"),
+        (
+            json!({"$serde_json::private::RawValue": "{}"}).to_string(),
+            2,
+            "reserved",
+        ),
         (json!([a, 7, b]).to_string(), 1, "2 already present, 1 rejected"),
         (json!([7, 8]).to_string(), 2, "element 1 (line 1) is not a JSON object"),
         (format!("\n[{a},\n{b}\n{c}]"), 2, "syntax error in line 4"),

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use authmesh_core::jose::json::reject_reserved_names;
 use authmesh_core::{AuthMesh, Cache, CacheError, CacheValue, Namespace, RedisHealth};
 use axum::body::Body;
 use axum::extract::rejection::{PathRejection, QueryRejection};
@@ -208,6 +209,7 @@ async fn write(
             "the value is incomplete or larger than 256 KiB",
         )
     })?;
+    reject_reserved_names(&body).map_err(|error| Problem::new(problem::BODY, error.to_string()))?;
     let value: Box<RawValue> = serde_json::from_slice(&body).map_err(|_| {
         Problem::new(
             problem::BODY,

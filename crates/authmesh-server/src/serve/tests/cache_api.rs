@@ -71,6 +71,7 @@ async fn invalid_requests_change_nothing() {
         ("PUT", "p/k", "text", 400),
         ("PUT", "p/k", "1 2", 400),
         ("PUT", "p/k", "", 400),
+        ("PUT", "p/k", r#"{"$serde_json::private::RawValue":"1"}"#, 400),
         ("PUT", "p/k", &long, 413),
         ("PUT", "p/k?ttl=5", "2", 400),
         ("PUT", "p/k?ttl=0s", "2", 400),

@@ -291,6 +291,7 @@ async fn a_rejected_request_of_a_follower_names_its_cause() {
     let sign_out = "/follow/sign-out";
     let too_large = json!({ "token": "x".repeat(1 << 20) }).to_string();
     let many_pointers = json!({ "token": "x", "claim_pointers": vec!["/a"; 1025] }).to_string();
+    let reserved_name = r#"{"claims":{"a":{"$serde_json::private::RawValue":"1"}}}"#;
     for (path, name, body, expected_status, cause) in [
         (verify, "unknown", "{}", 401, "--follower"),
         (verify, "stock-api", "{}", 403, "stock-api=AUDIENCE"),
@@ -298,6 +299,7 @@ async fn a_rejected_request_of_a_follower_names_its_cause() {
         (verify, "orders-api", "{}", 400, "missing"),
         (verify, "orders-api", &too_large, 400, "1 MiB"),
         (verify, "orders-api", &many_pointers, 400, "1,024"),
+        ("/follow/sign-out/user", "orders-api", reserved_name, 400, "reserved"),
         (sign_out, "unknown", "{}", 401, "--follower"),
         (
             sign_out,
