@@ -99,6 +99,12 @@ it('tries three connections to a load balancer, unless all nodes are probably bl
   assert.deepEqual([await ask('a'), await ask('b'), node.calls.length, connections()], ['accepted', 'accepted', 2, 1]);
 });
 
+it('passes on why a node cannot decide', async (t) => {
+  const { node, mesh } = await setUp(t);
+  node.onCall = (call) => call.respond(503, { reason: 'blind' });
+  await assert.rejects(mesh.verify('alice'), { reason: 'unavailable', reasonCode: 'blind' });
+});
+
 it('lets a slow issuer delay neither quick tokens nor another issuer', async (t) => {
   const { node, ask } = await setUp(t);
   node.onCall = (call) => {

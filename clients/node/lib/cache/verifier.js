@@ -96,7 +96,7 @@ class Verifier {
    * @param {Policy} policy
    * @param {Failure} failure
    */
-  #verifyWithoutNode(token, digest, policy, { failure, cause }) {
+  #verifyWithoutNode(token, digest, policy, { failure, cause, reasonCode }) {
     const latest = this.#store.latest(digest);
     if (latest && this.#state.assess(latest) === 'revoked') throw new Refused('revoked');
     const entry = this.#store.get(digest, policy.maxAge);
@@ -108,7 +108,7 @@ class Verifier {
     const allowsFallback = (failure === 'no_response' || failure === 'too_old') && parseJwtPart(token, 1) !== undefined;
     if (policy.fallback && allowsFallback) return policy.fallback(token);
     const isBlind = failure === 'no_response' && this.#state.blindTime() >= policy.maxBlindTime;
-    throw new Refused(isBlind ? 'blind' : 'unavailable', { detail: cause });
+    throw new Refused(isBlind ? 'blind' : 'unavailable', { reasonCode, detail: cause });
   }
 
   /**

@@ -1,5 +1,6 @@
 'use strict';
 
+const { printable } = require('../errors.js');
 const { classify, decide, highest } = require('./decide.js');
 const { explain, isSignOutResult, isVerifyResult } = require('./responses.js');
 
@@ -27,6 +28,8 @@ class Call {
   #earlier = null;
   /** @type {string[]} */
   #causes = [];
+  /** @type {string | undefined} The reason of the last node that could not decide. */
+  #reasonCode;
   /** @type {URL | undefined} Where the stream was when the current attempt started. */
   #streamAtStart;
 
@@ -87,7 +90,9 @@ class Call {
     if (action === 'wait') return action;
     this.#earlier = highest(this.#earlier, outcome);
     if (outcome !== 'blind') this.#causes.push(`${endpoint.streamUrl.host}: ${explain(received, outcome)}`);
-    return action === 'next' ? action : { failure: this.#earlier, cause: [...new Set(this.#causes)].join('; ') };
+    if (outcome === 'undecided' || outcome === 'provider_failed') this.#reasonCode = printable(received.body.reason);
+    if (action === 'next') return action;
+    return { failure: this.#earlier, cause: [...new Set(this.#causes)].join('; '), reasonCode: this.#reasonCode };
   }
 }
 

@@ -8,7 +8,10 @@ const { printable } = require('../errors.js');
 /** @import { Outcome } from './decide.js' */
 /** @import { Response } from './endpoint.js' */
 
-/** @typedef {{ failure: Outcome | 'busy' | 'closed', cause: string }} Failure Why a call has no result. */
+/**
+ * Why a call has no result.
+ * @typedef {{ failure: Outcome | 'busy' | 'closed', cause: string, reasonCode?: string }} Failure
+ */
 
 const MAX_PLAIN_TEXT_LENGTH = 300;
 
