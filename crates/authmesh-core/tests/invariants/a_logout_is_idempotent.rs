@@ -61,7 +61,7 @@ async fn roots(cluster: &Cluster) -> Vec<Digest> {
 /// Every revocation as the API shows it: its key, its times and its note.
 fn revocations(mesh: &AuthMesh) -> Vec<Value> {
     let page = mesh.revocations(RevocationQuery::default());
-    page.marks.iter().map(|revocation| json!(revocation)).collect()
+    page.revocations().iter().map(|revocation| json!(revocation)).collect()
 }
 
 /// A `sid` ends that session alone. Only a token without one ends all sessions of its `sub`.
@@ -99,7 +99,7 @@ async fn a_replay_changes_nothing() {
     // It can be replayed hours later, when a revocation in the node's time would be another one.
     let token = logout_token(&issuer, json!({ "exp": START + 3 * 3600 }));
     let first = a.back_channel_logout(&token).await.unwrap();
-    until("b has the revocation", || b.stats().marks == 1).await;
+    until("b has the revocation", || b.stats().revocations() == 1).await;
     let before = revocations(&a);
     let digests = roots(&cluster).await;
     let statements = made(&a);
@@ -253,7 +253,7 @@ async fn access_tokens_and_id_tokens_log_no_one_out() {
         let error = a.back_channel_logout(token).await.unwrap_err();
         assert_eq!((error.code(), error.fault()), (code, Fault::Token));
     }
-    assert_eq!((made(&a), a.stats().marks), (0, 0));
+    assert_eq!((made(&a), a.stats().revocations()), (0, 0));
     assert_eq!(a.stats().counts.logouts_refused, 3);
 }
 
@@ -326,7 +326,7 @@ async fn logout_tokens_need_a_signature_valid_for_access() {
         let error = a.back_channel_logout(token).await.unwrap_err();
         assert_eq!((error.code(), error.fault()), (code, Fault::Token));
     }
-    assert_eq!(a.stats().marks, 0);
+    assert_eq!(a.stats().revocations(), 0);
 }
 
 #[tokio::test]

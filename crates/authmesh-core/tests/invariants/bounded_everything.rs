@@ -33,7 +33,7 @@ async fn at_the_cap_revoking_fails_and_no_revocation_is_evicted() {
     let later = issuer.now() + 20;
     let receipt = mesh.revoke(user(0)).not_before(later).await.unwrap();
     assert_eq!(receipt.not_before, Some(later));
-    assert_eq!(mesh.stats().marks, CAP);
+    assert_eq!(mesh.stats().revocations(), CAP);
     for n in 0..=CAP {
         let token = issuer.token_with(json!({"sub": format!("user-{n}")}));
         assert_eq!(mesh.verifier().verify(&token).await.is_err(), n < CAP, "user-{n}");
@@ -89,7 +89,7 @@ async fn concurrent_revocations_cannot_exceed_the_cap() {
     assert!(first.is_ok() && !clock.is_armed());
     let second = tokio::task::spawn_blocking(move || second.recv()).await.unwrap();
     assert_eq!(second.unwrap().unwrap_err(), RevokeError::Full { cap: 1 });
-    assert_eq!(mesh.stats().marks, 1);
+    assert_eq!(mesh.stats().revocations(), 1);
 }
 
 #[tokio::test]
@@ -129,7 +129,7 @@ async fn names_and_notes_above_their_limits_are_refused() {
     assert!(matches!(far.await, Err(RevokeError::AbsurdTime { .. })));
     let unknown = mesh.revoke(Subject::new("https://elsewhere.test", "x")).await;
     assert_eq!(unknown.unwrap_err(), RevokeError::UnknownIssuer);
-    assert_eq!(mesh.stats().marks, 0);
+    assert_eq!(mesh.stats().revocations(), 0);
     subject(1024).why("y".repeat(256)).by("z".repeat(256)).await.unwrap();
 }
 

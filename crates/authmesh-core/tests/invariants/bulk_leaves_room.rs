@@ -32,7 +32,7 @@ async fn memory_and_work_do_not_grow_with_the_number() {
     let done = bulk.finish().await;
     assert_eq!((done.committed, done.everywhere), (ALL as u64, ALL as u64));
     assert_eq!(done.missing, []);
-    assert_eq!(mesh.stats().marks, ALL);
+    assert_eq!(mesh.stats().revocations(), ALL);
     assert_eq!(wire.faults().calls(Op::Commit) - before, ALL as u64);
     assert!(is_revoked(&mesh, &issuer.token("user-2999")).await);
 }
@@ -89,7 +89,7 @@ async fn refused_targets_are_named_and_the_others_go_on() {
     }
     assert_eq!(refused, [(Some(70), RevokeError::UnknownIssuer)]);
     assert_eq!(bulk.finish().await.committed, 80);
-    assert_eq!(mesh.stats().marks, 80);
+    assert_eq!(mesh.stats().revocations(), 80);
 }
 
 #[tokio::test]
@@ -97,10 +97,10 @@ async fn a_full_table_stops_bulk_and_keeps_what_was_done() {
     let cluster = Cluster::new();
     let issuer = TestIssuer::new();
     let mesh: AuthMesh = join(builder("a", &issuer).max_revocations(100), &cluster).await;
-    assert_eq!(mesh.stats().mark_cap, 100);
+    assert_eq!(mesh.stats().max_revocations(), 100);
     let full = mesh.revoke_bulk(users(&issuer, 1000)).await.unwrap_err();
     assert_eq!(full.error, RevokeError::Full { cap: 100 });
-    assert_eq!(mesh.stats().marks, 64, "the first portion");
+    assert_eq!(mesh.stats().revocations(), 64, "the first portion");
 }
 
 #[tokio::test(start_paused = true)]

@@ -111,9 +111,9 @@ async fn a_clock_jump_removes_no_revocation() {
     };
 
     collect(Duration::from_secs(70), START + 100 * HOUR).await;
-    assert_eq!(mesh.stats().marks, 1, "only the wall clock jumped");
+    assert_eq!(mesh.stats().revocations(), 1, "only the wall clock jumped");
     collect(Duration::from_secs(100 * HOUR), START + 70).await;
-    assert_eq!(mesh.stats().marks, 1, "only the monotonic clock went on");
+    assert_eq!(mesh.stats().revocations(), 1, "only the monotonic clock went on");
     assert!(is_revoked(&mesh, &token).await);
 }
 
@@ -131,7 +131,7 @@ async fn an_expired_revocation_is_removed_permanently() {
         }
         eventually("the revocation is removed", || async {
             clock.advance(Duration::from_secs(1));
-            mesh.stats().marks == 0
+            mesh.stats().revocations() == 0
         })
         .await;
     }

@@ -118,7 +118,7 @@ async fn no_statement_is_made_that_a_member_does_not_know() {
     assert!(a.mesh.cluster_supports(KEY_INVALIDATION) && !a.mesh.cluster_supports(REVOCATION));
     let refused = a.mesh.revoke(Subject::new(testbed.issuer.url(), "alice")).await;
     assert_eq!(refused.unwrap_err(), RevokeError::UnknownKind { kind: REVOCATION });
-    assert_eq!(a.mesh.stats().marks, 0, "nothing was revoked");
+    assert_eq!(a.mesh.stats().revocations(), 0, "nothing was revoked");
 
     pass(Duration::from_secs(40)).await;
     a.mesh.members().await.unwrap();

@@ -37,7 +37,7 @@ async fn shutdown_commits_pending_statements_and_takes_no_more() {
     assert!(is_revoked(&b, &bob).await, "it was committed");
     assert_eq!(b.members().await.unwrap().len(), 1, "a has removed its member record");
 
-    let revocations = a.stats().marks;
+    let revocations = a.stats().revocations();
     let revoked = a.revoke(Subject::new(issuer.url(), "carol")).await;
     assert_eq!(revoked.unwrap_err(), RevokeError::ShutDown);
     assert_eq!(a.clear().await, Err(RevokeError::ShutDown));
@@ -45,7 +45,11 @@ async fn shutdown_commits_pending_statements_and_takes_no_more() {
     assert_eq!(cache(&a).remove("one").await, Err(RevokeError::ShutDown));
     let inserted = cache(&a).insert("one", "1".to_owned()).await;
     assert_eq!(inserted.unwrap_err(), CacheError::Statement(RevokeError::ShutDown));
-    assert_eq!(a.stats().marks, revocations, "a refused revocation does not apply");
+    assert_eq!(
+        a.stats().revocations(),
+        revocations,
+        "a refused revocation does not apply"
+    );
     a.verifier().verify(&token).await.unwrap();
     a.shutdown().await;
 }

@@ -31,7 +31,7 @@ async fn a_revocation_invalidates_a_kept_answer() {
     let of_bob = kept(&verifier, &bob).await;
     assert_eq!(revalidate(&verifier, &alice, &of_alice), Ok(Outcome::Verified));
     b.revoke(Subject::new(issuer.url(), "alice")).await.unwrap();
-    until("a has the revocation", || a.stats().marks == 1).await;
+    until("a has the revocation", || a.stats().revocations() == 1).await;
     let refused = a.stats().counts.revoked;
     let revoked = VerifyError::Revoked(ScopeKind::Subject);
     assert_eq!(revalidate(&verifier, &alice, &of_alice), Err(revoked));
@@ -40,7 +40,7 @@ async fn a_revocation_invalidates_a_kept_answer() {
     let answer = of_bob.check_again().unwrap();
     assert_eq!(answer.end_reason(), None);
     b.revoke(Subject::new(issuer.url(), "bob")).await.unwrap();
-    until("a has the second revocation", || a.stats().marks == 2).await;
+    until("a has the second revocation", || a.stats().revocations() == 2).await;
     assert_eq!(answer.end_reason(), Some(EndReason::Revoked(ScopeKind::Subject)));
 }
 

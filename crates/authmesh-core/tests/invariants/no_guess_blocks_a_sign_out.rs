@@ -15,9 +15,12 @@ async fn an_id_is_revoked_as_given_cleaned_and_decoded() {
         ("HarveyJones", &[]),
         ("100%", &[]),
     ] {
-        let before = mesh.stats().marks;
+        let before = mesh.stats().revocations();
         let receipts = mesh.revoke_all([Subject::new(issuer.url(), given)]).await.unwrap();
-        assert_eq!((receipts.len(), mesh.stats().marks - before), (1, 1 + also.len()));
+        assert_eq!(
+            (receipts.len(), mesh.stats().revocations() - before),
+            (1, 1 + also.len())
+        );
         for subject in also.iter().chain([&given]) {
             assert!(is_revoked(&mesh, &issuer.token(subject)).await, "{subject:?}");
         }
@@ -52,7 +55,7 @@ async fn only_an_empty_id_or_a_whole_token_is_rejected() {
         let error = mesh.revoke(Subject::new(issuer.url(), id)).await.unwrap_err();
         assert!(matches!(error, RevokeError::BadValue(_)), "{id:?}: {error}");
     }
-    assert_eq!(mesh.stats().marks, 0);
+    assert_eq!(mesh.stats().revocations(), 0);
 }
 
 #[tokio::test]
@@ -69,5 +72,5 @@ async fn a_long_list_of_ids_with_four_spellings_is_revoked() {
     let (_, issuer, mesh) = one_node().await;
     let subjects = (0..1_000).map(|n| Subject::new(issuer.url(), format!("'a%7C{n}'")));
     assert_eq!(mesh.revoke_bulk(subjects).await.unwrap().committed, 1_000);
-    assert_eq!(mesh.stats().marks, 4_000);
+    assert_eq!(mesh.stats().revocations(), 4_000);
 }

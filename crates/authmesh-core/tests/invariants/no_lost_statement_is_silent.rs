@@ -72,7 +72,7 @@ async fn repaired(notifications: Notifications) {
         eventually(&what, || is_revoked(&b, token)).await;
         eventually(&what, || async { cache(&b).get(user(n)).await.is_none() }).await;
     }
-    assert_eq!(b.stats().marks, a.stats().marks, "{notifications:?}");
+    assert_eq!(b.stats().revocations(), a.stats().revocations(), "{notifications:?}");
     // The log lost nothing, and no node claims that it did.
     for mesh in [&a, &b] {
         assert_eq!(mesh.stats().counts.lost_writes, 0, "{notifications:?}");

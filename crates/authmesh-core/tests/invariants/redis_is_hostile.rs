@@ -293,7 +293,7 @@ async fn a_damaged_table_is_repaired_before_a_node_can_join() {
     })
     .await;
     until("nothing is lost", || {
-        b.health().coherent && b.stats().marks == a.stats().marks
+        b.health().coherent && b.stats().revocations() == a.stats().revocations()
     })
     .await;
     assert_eq!(refused(&b, &bob).await, VerifyError::Revoked(ScopeKind::Subject));

@@ -98,7 +98,10 @@ async fn a_batch_is_applied_completely_or_not_at_all() {
     assert_eq!((unknown.at, unknown.error), (Some(1), RevokeError::UnknownIssuer));
     let long = mesh.revoke_all(users(1001)).await.unwrap_err();
     assert!(matches!((long.at, long.error), (None, RevokeError::BadValue(_))));
-    assert_eq!((mesh.stats().marks, mesh.stats().counts.statements_made), (0, 0));
+    assert_eq!(
+        (mesh.stats().revocations(), mesh.stats().counts.statements_made),
+        (0, 0)
+    );
     mesh.verifier().verify(&token).await.unwrap();
     assert_eq!(mesh.stats().outbox, 0, "a refused batch takes no room");
 
@@ -181,7 +184,10 @@ async fn a_preview_counts_verdicts_and_changes_nothing() {
     assert_eq!(mesh.preview(WholeIssuer::new(issuer.url())).await.unwrap(), 30);
     assert_eq!(mesh.preview(Subject::new(issuer.url(), "user-1")).await.unwrap(), 1);
     assert_eq!(mesh.preview(Subject::new(issuer.url(), "user-99")).await.unwrap(), 0);
-    assert_eq!((mesh.stats().marks, mesh.stats().counts.statements_made), (0, 0));
+    assert_eq!(
+        (mesh.stats().revocations(), mesh.stats().counts.statements_made),
+        (0, 0)
+    );
 }
 
 #[tokio::test]
@@ -241,7 +247,7 @@ async fn an_exception_spares_one_token_in_both_signature_forms() {
     let fresh = mesh.verifier().max_age(Duration::ZERO);
     fresh.verify(&kept).await.unwrap();
 
-    let revocations = mesh.stats().marks;
+    let revocations = mesh.stats().revocations();
     let input = kept.rsplit_once('.').unwrap().0;
     let signature = lost.rsplit_once('.').unwrap().1;
     let forged = alice().except_token(format!("{input}.{signature}")).await.unwrap_err();
@@ -250,7 +256,11 @@ async fn an_exception_spares_one_token_in_both_signature_forms() {
     assert!(matches!(foreign, RevokeError::BadValue(_)), "{foreign}");
     let both = alice().except_token(&*kept).except_session("s1").await.unwrap_err();
     assert!(matches!(both, RevokeError::BadValue(_)), "{both}");
-    assert_eq!(mesh.stats().marks, revocations, "a refused call revokes nothing");
+    assert_eq!(
+        mesh.stats().revocations(),
+        revocations,
+        "a refused call revokes nothing"
+    );
 
     alice().await.unwrap();
     // A revocation without the exception counts as well.

@@ -48,7 +48,7 @@ async fn beyond_64_revoked_tokens_their_subject_is_revoked() {
         assert_eq!((receipt.scope, receipt.collapsed), ("token", false));
         gone.push(token);
     }
-    assert_eq!(a.stats().marks, 64);
+    assert_eq!(a.stats().revocations(), 64);
     assert!(!is_revoked(&a, &older).await, "so far each revocation covers one token");
     // Revoking the same token again adds nothing.
     assert!(!log_out(&a, &gone[0]).await.collapsed);
@@ -63,7 +63,7 @@ async fn beyond_64_revoked_tokens_their_subject_is_revoked() {
         assert_eq!(receipt.state, CommitState::Committed);
         gone.push(token);
     }
-    assert_eq!(a.stats().marks, 65, "no more, however many tokens are revoked");
+    assert_eq!(a.stats().revocations(), 65, "no more, however many tokens are revoked");
     for mesh in [&a, &b] {
         for token in &gone {
             eventually("each of them is revoked", || is_revoked(mesh, token)).await;
@@ -88,7 +88,7 @@ async fn revocations_of_one_batch_collapse_too() {
     let batch = tokens.iter().map(|token| Token::new(token.as_str()));
     let receipts = a.revoke_all(batch).await.unwrap();
     assert_eq!(receipts.iter().filter(|receipt| receipt.collapsed).count(), 16);
-    assert_eq!(a.stats().marks, 65);
+    assert_eq!(a.stats().revocations(), 65);
     assert_all_revoked(&a, &tokens).await;
 }
 

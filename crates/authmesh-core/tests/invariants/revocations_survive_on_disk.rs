@@ -63,7 +63,7 @@ fn key_ring(keys: &[u8]) -> KeyRing {
 
 /// How many revocations a node has, and how many files and statements it could not open.
 fn revocations_and_unopened(mesh: &AuthMesh) -> (usize, u64) {
-    (mesh.stats().marks, mesh.stats().counts.unopened)
+    (mesh.stats().revocations(), mesh.stats().counts.unopened)
 }
 
 /// Writes a file with the revocations of some users, and returns their tokens.
@@ -153,7 +153,7 @@ async fn a_file_does_not_make_a_node_coherent() {
     let a = builder("a", &issuer).join(Arc::clone(&wire)).snapshot(&path);
     let a = a.start().await.unwrap();
     assert!(!a.is_ready() && !a.health().coherent);
-    assert_eq!(a.stats().marks, 1);
+    assert_eq!(a.stats().revocations(), 1);
     for token in [&tokens[0], &issuer.token_with(json!({}))] {
         let answer = a.verifier().verify(token).await;
         let refused = matches!(answer, Err(VerifyError::Blind { .. } | VerifyError::Revoked(_)));
@@ -306,7 +306,7 @@ async fn expired_revocations_in_a_file_are_not_committed() {
     let cluster = Cluster::new();
     let a = keeping("a", &path, &cluster, &issuer).await;
     // The clock may be wrong, so they apply for another hour.
-    assert_eq!(a.stats().marks, 5);
+    assert_eq!(a.stats().revocations(), 5);
     // The node has committed what it knows and the table lacks by the time it is ready.
     assert!(a.is_ready());
     for channel in ChannelId::all() {

@@ -263,7 +263,7 @@ async fn senseless_combinations_are_refused() {
     a.mesh.revoke(Claim::new(issuer, "/claim-0", "y")).await.unwrap();
     let off = c.mesh.revoke(alice().only(shop())).await;
     assert_eq!(off.unwrap_err(), RevokeError::ClaimRevocationsOff);
-    assert_eq!(a.mesh.stats().marks, 33, "nothing else was revoked");
+    assert_eq!(a.mesh.stats().revocations(), 33, "nothing else was revoked");
 }
 
 #[tokio::test(start_paused = true)]
@@ -272,7 +272,7 @@ async fn revocations_that_are_made_together_share_the_limit_of_claims() {
     let [a, ..] = sites(&testbed).await;
     let claim = |n: usize| Claim::new(testbed.issuer.url(), format!("/claim-{n}"), "x");
     let error = a.mesh.revoke_all((0..40).map(claim)).await.unwrap_err();
-    assert_eq!((error.at, a.mesh.stats().marks), (Some(32), 0));
+    assert_eq!((error.at, a.mesh.stats().revocations()), (Some(32), 0));
     a.mesh.revoke_all((0..31).chain(0..31).map(claim)).await.unwrap();
     let two_new = a.mesh.revoke(claim(31).only(claim(32))).await;
     assert!(matches!(two_new, Err(RevokeError::BadValue(_))), "{two_new:?}");

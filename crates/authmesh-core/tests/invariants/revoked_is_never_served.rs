@@ -268,7 +268,7 @@ async fn revoking_a_token_needs_only_a_valid_signature() {
     assert_eq!(refused(&blind, &other).await, VerifyError::Blind { blind_for: None });
     let revoking = blind.clone();
     let revoked = tokio::spawn(async move { revoking.revoke(Token::new(other)).await });
-    until("the blind node has the revocation", || blind.stats().marks == 1).await;
+    until("the blind node has the revocation", || blind.stats().revocations() == 1).await;
     never.faults().clear();
     with_deadline("it is committed", revoked).await.unwrap().unwrap();
     // With another token's signature it is refused.

@@ -276,7 +276,7 @@ async fn an_extended_revocation_wakes_waiters() {
     let (_, issuer, a, b) = two_nodes().await;
     let alice = || Subject::new(issuer.url(), "alice");
     a.revoke(alice()).not_before(issuer.now() - 60).await.unwrap();
-    until("b has the first revocation", || b.stats().marks == 1).await;
+    until("b has the first revocation", || b.stats().revocations() == 1).await;
     let ending = waiting(answer(&b, &issuer.token_with(json!({}))).await).await;
     a.revoke(alice()).await.unwrap();
     assert_eq!(woken(ending).await, EndReason::Revoked(ScopeKind::Subject));

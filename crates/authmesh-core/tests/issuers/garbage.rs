@@ -48,7 +48,7 @@ async fn a_flood_of_unknown_tenants_costs_only_the_budget() {
     }
     assert_eq!(provider.fetches() - before, 10, "no tenant is asked again after a 404");
     assert!(mesh.stats().counts.issuers_refused >= 4_900);
-    assert_eq!((mesh.stats().marks, learned(&mesh, true).len()), (0, 0));
+    assert_eq!((mesh.stats().revocations(), learned(&mesh, true).len()), (0, 0));
     assert_eq!(mesh.health().status, Status::Ok, "garbage does not degrade the node");
     // Known tenants are not affected.
     assert_eq!(

@@ -45,7 +45,11 @@ async fn a_busy_token_is_rejected_on_all_nodes_within_the_lifetime() {
         assert_eq!(outcome(mesh, &token).await, "inactive");
     }
     assert_eq!(explained(&b, &token).await, ExplainedRecheck::Inactive);
-    assert_eq!(a.stats().marks, 0, "no revocation, which the provider could not undo");
+    assert_eq!(
+        a.stats().revocations(),
+        0,
+        "no revocation, which the provider could not undo"
+    );
 }
 
 #[tokio::test(start_paused = true)]

@@ -37,7 +37,7 @@ async fn a_revoked_token_is_refused_from_every_level() {
         eventually("b has the revocation", || is_revoked(&b, "good")).await;
         revoked(&b).await;
         // L2 gives `c` the provider's answer and not a verdict, so `c` checks revocations itself.
-        until("c has the revocation", || c.stats().marks == 1).await;
+        until("c has the revocation", || c.stats().revocations() == 1).await;
         revoked(&c).await;
         pass(LIFETIME + SECOND).await;
         setup.provider.go_down();
@@ -56,7 +56,7 @@ async fn a_call_from_before_a_revocation_restores_no_token() {
     let asking = spawn_outcome(&a, "good");
     setup.provider.until_called(1).await;
     b.revoke(Subject::new(ISSUER, "alice")).await.unwrap();
-    until("a has the revocation", || a.stats().marks == 1).await;
+    until("a has the revocation", || a.stats().revocations() == 1).await;
     setup.provider.unblock();
     assert_eq!(with_deadline("the caller", asking).await.unwrap(), "revoked");
     for mesh in [&a, &b] {

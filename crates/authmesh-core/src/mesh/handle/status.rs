@@ -60,11 +60,15 @@ pub struct Stats {
     pub follower_age_limit: Option<AgeLimit>,
     /// The latency of token checks.
     pub latency: Latency,
-    /// Number of revocations in effect.
+    /// The number of revocations in effect.
+    ///
+    /// Hidden, but stable.
+    #[doc(hidden)]
     pub marks: usize,
     /// The number of revocations at which the node stops creating new ones.
     ///
-    /// See [`Builder::max_revocations`](crate::Builder::max_revocations).
+    /// Hidden, but stable.
+    #[doc(hidden)]
     pub mark_cap: usize,
     /// When the last revocation by a claim or by two values expires. Until then, nodes whose version does not support
     /// such revocations cannot become ready. `None` if there is no such revocation.
@@ -76,6 +80,22 @@ pub struct Stats {
     pub clock_ahead_seconds: Option<i64>,
     /// Gossip statistics. `None` if the node does not use gossip.
     pub gossip: Option<GossipStats>,
+}
+
+impl Stats {
+    /// The number of revocations in effect.
+    #[must_use]
+    #[doc(alias = "marks")]
+    pub const fn revocations(&self) -> usize {
+        self.marks
+    }
+
+    /// The limit that [`Builder::max_revocations`](crate::Builder::max_revocations) has set.
+    #[must_use]
+    #[doc(alias = "mark_cap")]
+    pub const fn max_revocations(&self) -> usize {
+        self.mark_cap
+    }
 }
 
 /// The health of a node.

@@ -109,10 +109,20 @@ pub struct RevocationQuery {
 #[non_exhaustive]
 #[doc(alias = "MarkPage")]
 pub struct RevocationPage {
-    /// The revocations. There may be fewer than the limit, or none, although more follow.
+    /// Hidden, but stable.
+    #[doc(hidden)]
     pub marks: Vec<RevocationInfo>,
     /// [`RevocationQuery::after`] for the next page; `None` on the last one.
     pub next: Option<RevocationId>,
+}
+
+impl RevocationPage {
+    /// The revocations. There may be fewer than the limit, or none, although more follow.
+    #[must_use]
+    #[doc(alias = "marks")]
+    pub fn revocations(&self) -> &[RevocationInfo] {
+        &self.marks
+    }
 }
 
 /// A human-readable description of a revocation.
