@@ -43,7 +43,13 @@ impl Commits {
             (foreign, needs_search, due_in, in_flight, failed_attempts).hash(hasher);
             // Only foreign statements are deferred.
             if *foreign {
-                (deferrals, age(now, last_seen.get(&id.origin).copied(), ACTIVE_WINDOW)).hash(hasher);
+                deferrals.hash(hasher);
+            }
+        }
+        // These times also defer statements that have yet to arrive.
+        for (origin, at) in last_seen {
+            if let Some(age) = age(now, Some(*at), ACTIVE_WINDOW) {
+                (origin, age).hash(hasher);
             }
         }
         due.iter().for_each(|(_, id)| id.hash(hasher));
