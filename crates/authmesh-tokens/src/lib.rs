@@ -3,8 +3,8 @@
 //! keys.
 //!
 //! ```no_run
-//! # use authmesh_core as authmesh;
 //! # #[cfg(feature = "sql")] mod doc {
+//! # use authmesh_core as authmesh;
 //! use authmesh::AuthMesh;
 //! use authmesh_tokens::{NewToken, Table, WithTokens as _};
 //!
