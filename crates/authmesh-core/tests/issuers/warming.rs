@@ -127,3 +127,16 @@ async fn a_silent_member_delays_no_caller() {
     assert!(before.elapsed() < Duration::from_secs(1));
     b.mesh.shutdown().await;
 }
+
+/// `serde_json` would parse the member's string as another document, without a limit on its depth.
+#[tokio::test(start_paused = true)]
+async fn a_value_with_a_reserved_member_name_is_not_read_from_l2() {
+    let testbed = Testbed::new();
+    let (a, b) = pair(&testbed).await;
+    let [writer, reader] = [&a, &b].map(|mesh| mesh.cache::<serde_json::Value>(Namespace::new("json")).unwrap());
+    for (name, is_read) in [("$ref", true), ("$serde_json::private::RawValue", false)] {
+        writer.insert(name, serde_json::json!({ name: "1" })).await.unwrap();
+        pass(Duration::from_secs(1)).await;
+        assert_eq!(reader.get(name).await.is_some(), is_read, "{name}");
+    }
+}
