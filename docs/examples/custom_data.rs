@@ -96,7 +96,7 @@ async fn rename(State(app): State<App>, auth: Auth<Claims>, name: String) -> Sta
     let change = move || async move { database.write(&changed, name) };
     match app.profiles.write([&user], change).await {
         // `write` itself has worked, but the database has refused.
-        Ok(written) if written.answer.is_err() => StatusCode::UNPROCESSABLE_ENTITY,
+        Ok(written) if written.result().is_err() => StatusCode::UNPROCESSABLE_ENTITY,
         Ok(written) if written.committed => StatusCode::NO_CONTENT,
         // Changed, but not yet confirmed for the other nodes.
         Ok(_) => StatusCode::ACCEPTED,

@@ -98,8 +98,8 @@ impl Store for RedisAdapter {
             match reply.as_deref() {
                 Some(b"T") => Ok(HoldOutcome::Taken),
                 Some(b"R") => Ok(HoldOutcome::Renewed),
-                Some(b"C") => Ok(HoldOutcome::Crowded),
-                Some(b"U") => Ok(HoldOutcome::Unborn),
+                Some(b"C") => Ok(HoldOutcome::TOO_MANY_WRITERS),
+                Some(b"U") => Ok(HoldOutcome::NO_LOG),
                 _ => Err(unreadable(self.link().peer())),
             }
         })
@@ -228,7 +228,7 @@ fn is_locked(read: &StoreRead, nonce: Nonce) -> bool {
 fn parse_lock(reply: Value) -> Option<LeaseOutcome> {
     let mut parts = array(reply)?.into_iter();
     match &bytes(parts.next()?)?[..] {
-        b"U" => Some(LeaseOutcome::Unborn),
+        b"U" => Some(LeaseOutcome::NO_LOG),
         b"P" => Some(LeaseOutcome::Present),
         b"B" => Some(LeaseOutcome::OnHold),
         b"H" => Some(LeaseOutcome::Held(Nonce(bytes(parts.next()?)?.try_into().ok()?))),

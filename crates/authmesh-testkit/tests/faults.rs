@@ -129,7 +129,7 @@ async fn only_lose_answer_executes_the_call() {
     assert_eq!(head().await, None);
     lost.lift();
 
-    port.faults().on(Op::Commit).lose_answer();
+    port.faults().on(Op::Commit).lose_response();
     assert!(matches!(port.commit(commit()).await, Err(PortError::Unknown(_))));
     assert!(head().await.is_some());
 }
@@ -169,7 +169,7 @@ async fn hanging_calls_continue_when_the_fault_is_lifted() {
     assert_eq!(with_deadline("the end of the call", waiting).await.unwrap(), Ok(1));
     assert_eq!(before.held(), 0);
 
-    let answer = port.faults().on(Op::Increment).once().hang_answer();
+    let answer = port.faults().on(Op::Increment).once().hang_response();
     let waiting = increment();
     with_deadline("a hanging answer", answer.wait_for_held(1)).await;
     assert_eq!(port.inner().increment(NAME, 0, TTL).await, Ok(2), "carried out");
@@ -470,7 +470,7 @@ async fn a_key_source_returns_the_chosen_errors() {
     assert_eq!(fetch().await.unwrap_err().fault, UpstreamFault::Unreachable);
     source.faults().on(Op::Fetch).once().lose();
     assert_eq!(fetch().await.unwrap_err().fault, UpstreamFault::Timeout);
-    let mut busy = UpstreamError::new(UpstreamFault::Answer, "503");
+    let mut busy = UpstreamError::new(UpstreamFault::INVALID_RESPONSE, "503");
     busy.retry_after = Some(SECOND);
     source.faults().on(Op::Fetch).once().fail_with(busy.clone());
     assert_eq!(fetch().await.unwrap_err(), busy);

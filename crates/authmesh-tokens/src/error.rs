@@ -72,11 +72,16 @@ impl Refusal {
 pub enum PartialEffect {
     /// Nothing, except perhaps a row whose token value was never returned.
     Nothing,
-    /// The tokens were revoked in the cluster, so every node rejects them for a day. The table may not be updated yet.
+    /// Hidden, but stable.
+    #[doc(hidden)]
     Marked,
 }
 
 impl PartialEffect {
+    /// The tokens were revoked in the cluster, so every node rejects them for a day. The table may not be updated yet.
+    #[doc(alias = "Marked")]
+    pub const REVOKED_IN_CLUSTER: Self = Self::Marked;
+
     const fn message_suffix(self) -> &'static str {
         match self {
             Self::Nothing => "",
@@ -96,7 +101,7 @@ impl Error {
     /// Adds to the error that the cluster already rejects the tokens.
     pub(crate) fn with_revocation_in_effect(mut self) -> Self {
         if let Self::Unavailable { done, .. } = &mut self {
-            *done = PartialEffect::Marked;
+            *done = PartialEffect::REVOKED_IN_CLUSTER;
         }
         self
     }

@@ -75,11 +75,19 @@ impl KeyUse {
 pub struct KeyUses {
     /// The uses of each key, by the key's ID.
     pub keys: BTreeMap<SealKeyId, KeyUse>,
-    /// Live sessions whose key is unknown, because an older release created or refreshed them. They may need any key.
+    /// Hidden, but stable.
+    #[doc(hidden)]
     pub untold: u64,
 }
 
 impl KeyUses {
+    /// Live sessions whose key is unknown, because an older release created or refreshed them. They may need any key.
+    #[must_use]
+    #[doc(alias = "untold")]
+    pub const fn sessions_with_unknown_key(&self) -> u64 {
+        self.untold
+    }
+
     fn add_session_or_code(&mut self, row: &Row, now: Unix) {
         let secret = Secret::from_row(row).filter(|_| row.is_live(now));
         let mac_keys = match secret {

@@ -3,8 +3,8 @@
 //! 1. [`Guard::try_admit`] decides from the L1 cache. On a miss, [`Guard::admit`] waits for the verification.
 //! 2. The middleware puts the [`RequestScope`] of the [`Admission`] into the request's extensions, for inner guards and
 //!    extractors.
-//! 3. It applies the [`ResponseChanges`] in [`Admission::finish`] to the response. [`Guard::respond`] turns a
-//!    [`Rejection`] into a response.
+//! 3. It applies the [`ResponseChanges`] from [`Admission::into_response_changes`] to the response.
+//!    [`Guard::respond`] turns a [`Rejection`] into a response.
 
 use std::fmt;
 use std::sync::Arc;
@@ -475,10 +475,28 @@ pub struct Admission {
     pub scope: RequestScope,
     /// Whether this is the first guard to see the request.
     pub is_new: bool,
-    /// The result; `None` if the route is public, or if the token is optional and absent.
+    /// Hidden, but stable.
+    #[doc(hidden)]
     pub answer: Option<Verification>,
-    /// The changes to make to the response.
+    /// Hidden, but stable.
+    #[doc(hidden)]
     pub finish: ResponseChanges,
+}
+
+impl Admission {
+    /// The result; `None` if the route is public, or if the token is optional and absent.
+    #[must_use]
+    #[doc(alias = "answer")]
+    pub const fn verification(&self) -> Option<&Verification> {
+        self.answer.as_ref()
+    }
+
+    /// The changes to make to the response.
+    #[must_use]
+    #[doc(alias = "finish")]
+    pub fn into_response_changes(self) -> ResponseChanges {
+        self.finish
+    }
 }
 
 /// The changes to make to the response of an admitted request. Most responses need none.

@@ -32,10 +32,28 @@ pub trait ClientRequest: Sync {
 #[derive(Debug)]
 #[doc(alias = "Admitted")]
 pub struct ProxyAdmission {
-    /// The result of verifying the token, from the last guard.
+    /// Hidden, but stable.
+    #[doc(hidden)]
     pub answer: Verification,
-    /// The headers to add to the client's response.
+    /// Hidden, but stable.
+    #[doc(hidden)]
     pub finish: ResponseChanges,
+}
+
+impl ProxyAdmission {
+    /// The result of verifying the token, from the last guard.
+    #[must_use]
+    #[doc(alias = "answer")]
+    pub const fn verification(&self) -> &Verification {
+        &self.answer
+    }
+
+    /// The headers to add to the client's response.
+    #[must_use]
+    #[doc(alias = "finish")]
+    pub fn into_response_changes(self) -> ResponseChanges {
+        self.finish
+    }
 }
 
 /// The former name. Hidden, but stable.

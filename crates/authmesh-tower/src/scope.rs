@@ -69,10 +69,20 @@ struct ParsedClaims {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub struct RequestStats {
-    /// How often layers and extractors needed the caller.
+    /// Hidden, but stable.
+    #[doc(hidden)]
     pub asked: u32,
     /// How many of those calls used the verifier. The others reused an earlier result of the request.
     pub verified: u32,
+}
+
+impl RequestStats {
+    /// How often layers and extractors needed the caller.
+    #[must_use]
+    #[doc(alias = "asked")]
+    pub const fn lookups(&self) -> u32 {
+        self.asked
+    }
 }
 
 impl RequestScope {

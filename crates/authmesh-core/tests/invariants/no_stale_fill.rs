@@ -214,7 +214,7 @@ async fn l2_read_is_a_miss_if_invalidated_during_the_read() {
         async move { on_a.remove(KEY).await }
     });
     with_deadline("the drop is being committed", commits.wait_for_held(1)).await;
-    let answers = wire.faults().on(Op::ReadValue).hang_answer();
+    let answers = wire.faults().on(Op::ReadValue).hang_response();
     let reading = tokio::spawn(async move { on_a.get(KEY).await });
     let held = answers.wait_for_held(1);
     let asked = async {

@@ -66,7 +66,7 @@ async fn failures_of_unknown_tokens_do_not_block_known_ones() {
         let token = format!("odd-{n}");
         setup
             .provider
-            .set_response(&token, Response::fails(UpstreamFault::Answer));
+            .set_response(&token, Response::fails(UpstreamFault::INVALID_RESPONSE));
         assert_eq!(outcome(&mesh, &token).await, "could_not_ask");
     }
     assert!(setup.provider.calls() <= 6);

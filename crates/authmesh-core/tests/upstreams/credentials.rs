@@ -73,7 +73,7 @@ async fn rejected_credentials_are_a_problem_until_a_later_test_passes() {
 
 #[tokio::test(start_paused = true)]
 async fn errors_about_invalid_tokens_are_only_a_warning_and_cause_few_test_calls() {
-    for fault in [UpstreamFault::Answer, UpstreamFault::Configuration] {
+    for fault in [UpstreamFault::INVALID_RESPONSE, UpstreamFault::Configuration] {
         let (provider, mesh) = start(Response::Inactive).await;
         flood(&provider, &mesh, fault).await;
         assert!(mesh.health().upstreams[0].open);
@@ -85,9 +85,9 @@ async fn errors_about_invalid_tokens_are_only_a_warning_and_cause_few_test_calls
 
 #[tokio::test(start_paused = true)]
 async fn test_calls_prove_nothing_at_a_provider_that_fails_for_every_unknown_token() {
-    let (provider, mesh) = start(Response::fails(UpstreamFault::Answer)).await;
+    let (provider, mesh) = start(Response::fails(UpstreamFault::INVALID_RESPONSE)).await;
     assert_eq!(kinds(&mesh), ["provider_failing"]);
     provider.set_response("good", Response::Active(active()));
     outcome(&mesh, "good").await;
-    flood(&provider, &mesh, UpstreamFault::Answer).await;
+    flood(&provider, &mesh, UpstreamFault::INVALID_RESPONSE).await;
 }

@@ -196,7 +196,7 @@ async fn an_outage_of_the_provider_is_never_a_verdict() {
     for fault in [
         UpstreamFault::Unreachable,
         UpstreamFault::Timeout,
-        UpstreamFault::Answer,
+        UpstreamFault::INVALID_RESPONSE,
         UpstreamFault::Configuration,
     ] {
         let (setup, a, b) = UpstreamSetup::with_two_nodes().await;

@@ -195,7 +195,7 @@ async fn after_five_failures_there_is_one_probe_at_a_time() {
 #[tokio::test(start_paused = true)]
 async fn retry_after_of_the_provider_is_respected() {
     let (setup, mesh) = UpstreamSetup::with_node().await;
-    let mut busy = UpstreamError::new(UpstreamFault::Answer, "429");
+    let mut busy = UpstreamError::new(UpstreamFault::INVALID_RESPONSE, "429");
     busy.retry_after = Some(20 * SECOND);
     setup.provider.set_all_responses(Response::Fails(busy));
     assert_eq!(refused(&mesh, "good").await.retry_after(), Some(20 * SECOND));

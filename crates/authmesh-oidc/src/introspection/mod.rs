@@ -212,7 +212,7 @@ impl Introspection {
         let body = response.body.unwrap_or_default();
         let invalid_response = |reason: String| {
             let message = format!("the response from {endpoint} is not an introspection response: {reason}");
-            Failure::from(UpstreamError::new(UpstreamFault::Answer, message))
+            Failure::from(UpstreamError::new(UpstreamFault::INVALID_RESPONSE, message))
         };
 
         // Read the clock now, because the request may have taken a while.

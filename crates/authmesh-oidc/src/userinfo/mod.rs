@@ -158,7 +158,7 @@ impl UserInfo {
         let response = exchange::send(http, request, endpoint, Document::UserInfo).await?;
         let invalid_response = |reason: &str| {
             let message = format!("the response from {endpoint} is not a userinfo response: {reason}");
-            Failure::from(UpstreamError::new(UpstreamFault::Answer, message))
+            Failure::from(UpstreamError::new(UpstreamFault::INVALID_RESPONSE, message))
         };
         let body = response.body.unwrap_or_default();
         let mut fields =

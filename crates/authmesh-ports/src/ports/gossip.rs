@@ -160,12 +160,18 @@ pub struct GossipCounts {
     /// Datagrams sent.
     pub datagrams_sent: u64,
     /// Datagrams received and accepted.
+    ///
+    /// Hidden, but stable.
+    #[doc(hidden)]
     pub datagrams_taken: u64,
     /// Bytes sent, in datagrams and streams.
     pub bytes_sent: u64,
     /// Bytes received, in datagrams and streams.
     pub bytes_received: u64,
     /// Datagrams and frames that could not be decrypted.
+    ///
+    /// Hidden, but stable.
+    #[doc(hidden)]
     pub unopened: u64,
     /// Datagrams that were replayed, or older than the replay window.
     pub replayed: u64,
@@ -180,7 +186,33 @@ pub struct GossipCounts {
     /// Streams opened to other nodes.
     pub streams_opened: u64,
     /// Streams that other nodes opened.
+    ///
+    /// Hidden, but stable.
+    #[doc(hidden)]
     pub streams_taken: u64,
     /// Members that SWIM considers alive.
     pub members: u64,
+}
+
+impl GossipCounts {
+    /// Datagrams received and accepted.
+    #[must_use]
+    #[doc(alias = "datagrams_taken")]
+    pub const fn datagrams_accepted(&self) -> u64 {
+        self.datagrams_taken
+    }
+
+    /// Datagrams and frames that could not be decrypted.
+    #[must_use]
+    #[doc(alias = "unopened")]
+    pub const fn decryption_failures(&self) -> u64 {
+        self.unopened
+    }
+
+    /// Streams that other nodes opened.
+    #[must_use]
+    #[doc(alias = "streams_taken")]
+    pub const fn streams_accepted(&self) -> u64 {
+        self.streams_taken
+    }
 }

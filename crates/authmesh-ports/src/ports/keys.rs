@@ -84,17 +84,22 @@ pub enum UpstreamFault {
     Unreachable,
     /// Connecting, or the whole call, timed out.
     Timeout,
-    /// The response is invalid: a wrong status, content type, size or issuer, or a redirect.
+    /// Hidden, but stable.
+    #[doc(hidden)]
     Answer,
     /// The local configuration is wrong: a URL that policy forbids, or credentials that the upstream rejects. Retrying
     /// does not help.
     Configuration,
-    /// Like [`Self::Answer`], for a token that the upstream has denied before without saying why. This is no new sign
+    /// Like [`Self::INVALID_RESPONSE`], for a token that the upstream has denied before without saying why. This is no new sign
     /// of an outage, so it does not open the circuit breaker.
     RepeatedDenial,
 }
 
 impl UpstreamFault {
+    /// The response is invalid: a wrong status, content type, size or issuer, or a redirect.
+    #[doc(alias = "Answer")]
+    pub const INVALID_RESPONSE: Self = Self::Answer;
+
     /// A stable label for metrics and traces.
     #[must_use]
     pub const fn code(self) -> &'static str {

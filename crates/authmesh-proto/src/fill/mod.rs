@@ -61,6 +61,7 @@ pub type Place = (Epoch, u64);
 
 /// The result of an attempt to take the lock in L2.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[expect(clippy::manual_non_exhaustive, reason = "the hidden variant is `NO_LOG`")]
 pub enum LeaseOutcome {
     /// This node has the lock. The value must be stored with this epoch and L2 generation (see [`Place`]).
     Taken(Epoch, u64),
@@ -68,10 +69,17 @@ pub enum LeaseOutcome {
     Held(Nonce),
     /// L2 has a current value: read again.
     Present,
-    /// The channel has no log yet, and so no [`Place`] with which a value could be stored.
+    /// Hidden, but stable.
+    #[doc(hidden)]
     Unborn,
     /// The key's source is being written, so no value may be kept.
     OnHold,
+}
+
+impl LeaseOutcome {
+    /// The channel has no log yet, and so no [`Place`] with which a value could be stored.
+    #[doc(alias = "Unborn")]
+    pub const NO_LOG: Self = Self::Unborn;
 }
 
 /// The result of a writer's attempt to put a key on hold in L2. A nonce identifies the writer.
@@ -81,10 +89,22 @@ pub enum HoldOutcome {
     Taken,
     /// This writer's hold had not expired, and is extended.
     Renewed,
-    /// The channel has no log yet.
+    /// Hidden, but stable.
+    #[doc(hidden)]
     Unborn,
-    /// The maximum number of writers already have a hold on the key.
+    /// Hidden, but stable.
+    #[doc(hidden)]
     Crowded,
+}
+
+impl HoldOutcome {
+    /// The channel has no log yet.
+    #[doc(alias = "Unborn")]
+    pub const NO_LOG: Self = Self::Unborn;
+
+    /// The maximum number of writers already have a hold on the key.
+    #[doc(alias = "Crowded")]
+    pub const TOO_MANY_WRITERS: Self = Self::Crowded;
 }
 
 /// What an L2 read found.

@@ -282,7 +282,7 @@ impl World<'_> {
             Value::Lock(..) | Value::Record { .. }
                 if !self.is_live() && self.is_disabled(Control::LockReplacesOutdated) =>
             {
-                LeaseOutcome::Unborn
+                LeaseOutcome::NO_LOG
             }
             _ => {
                 let place = self.logs[KEY].head().place();

@@ -40,13 +40,31 @@ const WITHOUT_L2: &str = "the L2 cache does not work fully, so nodes may not sha
 pub struct Survey {
     /// The servers that answered: the single server, or the primaries of a Redis Cluster in the order of their slots.
     pub servers: Vec<Server>,
-    /// The configured addresses and primaries that did not respond or are unusable, with the reason.
+    /// Hidden, but stable.
+    #[doc(hidden)]
     pub silent: Vec<FailedServer>,
     /// How many of the [`SLOTS`] have a primary, according to the configured address that reports the most. `None` for
     /// a single server, and if the cluster did not report its slots.
     pub slots: Option<u32>,
-    /// The error, if the servers of the Redis Cluster could not be listed.
+    /// Hidden, but stable.
+    #[doc(hidden)]
     pub topology: Option<String>,
+}
+
+impl Survey {
+    /// The configured addresses and primaries that did not respond or are unusable, with the reason.
+    #[must_use]
+    #[doc(alias = "silent")]
+    pub fn failed_servers(&self) -> &[FailedServer] {
+        &self.silent
+    }
+
+    /// The error, if the servers of the Redis Cluster could not be listed.
+    #[must_use]
+    #[doc(alias = "topology")]
+    pub fn topology_error(&self) -> Option<&str> {
+        self.topology.as_deref()
+    }
 }
 
 /// An address that could not be surveyed: its server did not respond, or responded but is unusable.

@@ -30,9 +30,9 @@
 //! | [`FaultBuilder::delay`] | forwarded later | arrives later; an incoming message also delays all later ones |
 //! | [`FaultBuilder::fail`], [`FaultBuilder::fail_with`] | not forwarded, returns the error | a notification becomes [`BusEvent::Broken`]; others are lost |
 //! | [`FaultBuilder::lose`] | not forwarded, returns an error with unknown outcome | is lost |
-//! | [`FaultBuilder::lose_answer`] | executed, returns an error with unknown outcome | is lost |
+//! | [`FaultBuilder::lose_response`] | executed, returns an error with unknown outcome | is lost |
 //! | [`FaultBuilder::hang`] | forwarded when the fault is lifted | arrives when the fault is lifted; an incoming message also blocks all later ones |
-//! | [`FaultBuilder::hang_answer`] | executed, returns when the fault is lifted | as `hang` |
+//! | [`FaultBuilder::hang_response`] | executed, returns when the fault is lifted | as `hang` |
 //! | [`FaultBuilder::double`] | executed twice, returns the second response | arrives twice |
 //! | [`FaultBuilder::swap`] | - | an incoming message arrives after the next one |
 //! | [`FaultBuilder::alter`] | the response is changed | - |

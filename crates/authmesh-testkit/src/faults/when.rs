@@ -85,8 +85,15 @@ impl<'a> FaultBuilder<'a> {
     }
 
     /// Executes the call, but loses the response.
-    pub fn lose_answer(self) -> Fault {
+    #[doc(alias = "lose_answer")]
+    pub fn lose_response(self) -> Fault {
         self.with_action(Action::LoseAnswer)
+    }
+
+    /// The former name. Hidden, but stable.
+    #[doc(hidden)]
+    pub fn lose_answer(self) -> Fault {
+        self.lose_response()
     }
 
     /// Holds the call until the fault is lifted.
@@ -95,8 +102,15 @@ impl<'a> FaultBuilder<'a> {
     }
 
     /// Executes the call, but holds the response until the fault is lifted.
-    pub fn hang_answer(self) -> Fault {
+    #[doc(alias = "hang_answer")]
+    pub fn hang_response(self) -> Fault {
         self.with_action(Action::HangAnswer)
+    }
+
+    /// The former name. Hidden, but stable.
+    #[doc(hidden)]
+    pub fn hang_answer(self) -> Fault {
+        self.hang_response()
     }
 
     /// Executes the call twice, or delivers the message twice.

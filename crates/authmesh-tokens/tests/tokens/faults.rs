@@ -117,7 +117,7 @@ async fn read_only_or_full_database_still_serves_reads() {
                 matches!(
                     refused,
                     Error::Unavailable {
-                        done: PartialEffect::Marked,
+                        done: PartialEffect::REVOKED_IN_CLUSTER,
                         ..
                     }
                 ),

@@ -40,7 +40,8 @@ impl Share {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub struct RolloutStats {
-    /// Verifications within the share, which may use the cache.
+    /// Hidden, but stable.
+    #[doc(hidden)]
     pub drawn: u64,
     /// Verifications outside the share, which bypassed the cache.
     pub direct: u64,
@@ -50,6 +51,15 @@ pub struct RolloutStats {
     pub differed: u64,
     /// Comparisons in which the cache accepted a token that direct verification rejected.
     pub would_have_passed: u64,
+}
+
+impl RolloutStats {
+    /// Verifications within the share, which may use the cache.
+    #[must_use]
+    #[doc(alias = "drawn")]
+    pub const fn through_cache(&self) -> u64 {
+        self.drawn
+    }
 }
 
 /// Verifies tokens during a gradual rollout, and counts the results.

@@ -240,7 +240,7 @@ async fn own_data(mesh: &AuthMesh) -> Result<Json<Profile>, Error> {
     let written = profiles
         .write(["acme/alice"], || save_profile("alice", "Alice L."))
         .await?;
-    written.answer?;
+    written.into_result()?;
     Ok(Json((*profile).clone()))
 }
 

@@ -38,9 +38,9 @@ pub(crate) fn describe_token_error(error: UpstreamError) -> UpstreamError {
     prepend_headline(error, INVALID_TOKEN_RESPONSE)
 }
 
-/// Only an invalid response ([`UpstreamFault::Answer`]) gets a headline, and only once.
+/// Only an invalid response ([`UpstreamFault::INVALID_RESPONSE`]) gets a headline, and only once.
 fn prepend_headline(mut error: UpstreamError, headline: &str) -> UpstreamError {
-    if matches!(error.fault, UpstreamFault::Answer | UpstreamFault::RepeatedDenial) && !is_invalid_response(&error.what)
+    if matches!(error.fault, UpstreamFault::INVALID_RESPONSE | UpstreamFault::RepeatedDenial) && !is_invalid_response(&error.what)
     {
         error.what = format!("{headline}: {}", error.what);
     }
@@ -65,8 +65,8 @@ mod tests {
         };
         for (fault, headline, is_known) in [
             (UpstreamFault::Unreachable, ISSUER_UNAVAILABLE, false),
-            (UpstreamFault::Answer, NOT_A_JWKS, false),
-            (UpstreamFault::Answer, INVALID_JWKS, true),
+            (UpstreamFault::INVALID_RESPONSE, NOT_A_JWKS, false),
+            (UpstreamFault::INVALID_RESPONSE, INVALID_JWKS, true),
         ] {
             let message = format!("{headline}: no keys");
             let error = error(fault, if is_known { &message } else { "no keys" });

@@ -142,6 +142,9 @@ counters! {
     /// Tokens rejected as revoked.
     revoked: "authmesh.verify.answers", "outcome" = "revoked";
     /// Tokens that could not be checked because an issuer or a provider was unavailable.
+    ///
+    /// Hidden, but stable.
+    #[doc(hidden)]
     could_not_ask: "authmesh.verify.answers", "outcome" = "could_not_ask";
     /// Tokens that could not be checked because the node was blind and `when_blind` did not allow serving.
     blind_denied: "authmesh.verify.answers", "outcome" = "blind_denied";
@@ -156,14 +159,23 @@ counters! {
     /// DPoP proofs rejected because the replay cache was full.
     possession_full: "authmesh.possession", "result" = "full";
     /// L1 entries that were evicted because they were no longer valid.
+    ///
+    /// Hidden, but stable.
+    #[doc(hidden)]
     voided: "authmesh.l1.voided";
     /// Successful JWKS fetches.
     key_fetches_ok: "authmesh.keys.fetches", "result" = "ok";
     /// Failed JWKS fetches.
     key_fetches_failed: "authmesh.keys.fetches", "result" = "failed";
     /// JWKS fetches that were avoided because another node supplied the JWKS.
+    ///
+    /// Hidden, but stable.
+    #[doc(hidden)]
     key_sets_taken: "authmesh.keys.fetches", "result" = "shared";
     /// JWKS refreshes that were skipped because another node's fetch had just failed, or the budget was exhausted.
+    ///
+    /// Hidden, but stable.
+    #[doc(hidden)]
     key_trips_refused: "authmesh.keys.fetches", "result" = "refused";
     /// Signing keys that were added.
     keys_added: "authmesh.keys.changes", "change" = "added";
@@ -188,6 +200,9 @@ counters! {
     /// Calls to a provider that failed.
     upstream_failed: "authmesh.upstream.calls", "result" = "failed";
     /// Calls to a provider that a limit or the circuit breaker prevented.
+    ///
+    /// Hidden, but stable.
+    #[doc(hidden)]
     upstream_not_asked: "authmesh.upstream.calls", "result" = "not_asked";
     /// Cached provider responses that were refreshed before they expired.
     upstream_refreshes: "authmesh.upstream.refreshes";
@@ -220,18 +235,33 @@ counters! {
     /// Malformed gossip messages from members.
     gossip_malformed: "authmesh.gossip.malformed";
     /// Values or statements that could not be decrypted.
+    ///
+    /// Hidden, but stable.
+    #[doc(hidden)]
     unopened: "authmesh.unopened";
     /// Failed attempts to write the revocation snapshot.
     snapshot_failures: "authmesh.snapshot.failures";
     /// Pub/sub notifications that were not valid log entries of this protocol version.
+    ///
+    /// Hidden, but stable.
+    #[doc(hidden)]
     malformed_bells: "authmesh.bells.malformed";
     /// Times that a channel became suspect because a log entry may have been missed.
+    ///
+    /// Hidden, but stable.
+    #[doc(hidden)]
     suspects: "authmesh.channel.events", "event" = "suspect";
     /// Times that the node adopted a new epoch of a channel's log.
+    ///
+    /// Hidden, but stable.
+    #[doc(hidden)]
     adoptions: "authmesh.channel.events", "event" = "adopted";
     /// Times that a channel's log was found to have lost writes.
     lost_writes: "authmesh.channel.events", "event" = "lost_writes";
     /// Key invalidations that invalidated a whole channel because the commit queue was full.
+    ///
+    /// Hidden, but stable.
+    #[doc(hidden)]
     soiled: "authmesh.channel.events", "event" = "soiled";
     /// Generic cache reads served from L1.
     cache_hits (hot): "authmesh.cache.reads", "outcome" = "hit";
@@ -248,15 +278,107 @@ counters! {
     /// Differences that the observer found and that disappeared within the time limit.
     observed_in_flight: "authmesh.observer.in_flight";
     /// Verdicts in L1 that would have been served although their token was revoked.
+    ///
+    /// Hidden, but stable.
+    #[doc(hidden)]
     inconsistent_marks: "authmesh.inconsistencies", "kind" = "marks";
     /// Entries with different values in L1 and L2.
     inconsistent_level2: "authmesh.inconsistencies", "kind" = "level2";
     /// Revocations that this node or the table in Redis lacked.
     inconsistent_table: "authmesh.inconsistencies", "kind" = "table";
     /// Revocations that this node or a coherent member lacked.
+    ///
+    /// Hidden, but stable.
+    #[doc(hidden)]
     inconsistent_peer_marks: "authmesh.inconsistencies", "kind" = "peer_marks";
     /// Entries with a different value on a coherent member.
     inconsistent_peer_values: "authmesh.inconsistencies", "kind" = "peer_value";
+}
+
+impl Counts {
+    /// Tokens that could not be checked because an issuer or a provider was unavailable.
+    #[must_use]
+    #[doc(alias = "could_not_ask")]
+    pub const fn upstream_unavailable(&self) -> u64 {
+        self.could_not_ask
+    }
+
+    /// L1 entries that were evicted because they were no longer valid.
+    #[must_use]
+    #[doc(alias = "voided")]
+    pub const fn l1_invalidated(&self) -> u64 {
+        self.voided
+    }
+
+    /// JWKS fetches that were avoided because another node supplied the JWKS.
+    #[must_use]
+    #[doc(alias = "key_sets_taken")]
+    pub const fn key_fetches_shared(&self) -> u64 {
+        self.key_sets_taken
+    }
+
+    /// JWKS refreshes that were skipped because another node's fetch had just failed, or the budget was exhausted.
+    #[must_use]
+    #[doc(alias = "key_trips_refused")]
+    pub const fn key_fetches_skipped(&self) -> u64 {
+        self.key_trips_refused
+    }
+
+    /// Calls to a provider that a limit or the circuit breaker prevented.
+    #[must_use]
+    #[doc(alias = "upstream_not_asked")]
+    pub const fn upstream_skipped(&self) -> u64 {
+        self.upstream_not_asked
+    }
+
+    /// Values or statements that could not be decrypted.
+    #[must_use]
+    #[doc(alias = "unopened")]
+    pub const fn decryption_failures(&self) -> u64 {
+        self.unopened
+    }
+
+    /// Pub/sub notifications that were not valid log entries of this protocol version.
+    #[must_use]
+    #[doc(alias = "malformed_bells")]
+    pub const fn malformed_notifications(&self) -> u64 {
+        self.malformed_bells
+    }
+
+    /// Times that a channel became suspect because a log entry may have been missed.
+    #[must_use]
+    #[doc(alias = "suspects")]
+    pub const fn suspected_log_gaps(&self) -> u64 {
+        self.suspects
+    }
+
+    /// Times that the node adopted a new epoch of a channel's log.
+    #[must_use]
+    #[doc(alias = "adoptions")]
+    pub const fn epoch_changes(&self) -> u64 {
+        self.adoptions
+    }
+
+    /// Key invalidations that invalidated a whole channel because the commit queue was full.
+    #[must_use]
+    #[doc(alias = "soiled")]
+    pub const fn commit_queue_overflows(&self) -> u64 {
+        self.soiled
+    }
+
+    /// Verdicts in L1 that would have been served although their token was revoked.
+    #[must_use]
+    #[doc(alias = "inconsistent_marks")]
+    pub const fn inconsistent_verdicts(&self) -> u64 {
+        self.inconsistent_marks
+    }
+
+    /// Revocations that this node or a coherent member lacked.
+    #[must_use]
+    #[doc(alias = "inconsistent_peer_marks")]
+    pub const fn inconsistent_peer_revocations(&self) -> u64 {
+        self.inconsistent_peer_marks
+    }
 }
 
 #[cfg(test)]

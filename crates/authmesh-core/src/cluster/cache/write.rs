@@ -84,7 +84,8 @@ impl WriteOptions {
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[doc(alias = "Written")]
 pub struct WriteOutcome<T> {
-    /// The return value of the write. If the write failed, its error is here and is reported nowhere else.
+    /// Hidden, but stable.
+    #[doc(hidden)]
     pub answer: T,
     /// Whether the keys stayed uncached on all nodes during the write. If not, and this node dies just after the write,
     /// other nodes can keep old values until they expire. `false` if Redis is unavailable, if the write took longer
@@ -93,6 +94,21 @@ pub struct WriteOutcome<T> {
     /// Whether every key's invalidation is committed, so that all nodes will apply it. If not, the invalidations are in
     /// effect on this node, and are committed as soon as possible.
     pub committed: bool,
+}
+
+impl<T> WriteOutcome<T> {
+    /// The return value of the write. If the write failed, its error is here and is reported nowhere else.
+    #[must_use]
+    #[doc(alias = "answer")]
+    pub const fn result(&self) -> &T {
+        &self.answer
+    }
+
+    /// Like [`Self::result`], but returns the value itself.
+    #[must_use]
+    pub fn into_result(self) -> T {
+        self.answer
+    }
 }
 
 impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
@@ -112,8 +128,8 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
     /// let written = users
     ///     .write(["user:7"], || async { /* UPDATE users SET .. WHERE id = 7 */ Ok::<_, std::io::Error>(1) })
     ///     .await?;
-    /// if let Err(refused) = written.answer {
-    ///     println!("nothing has changed: {refused}");
+    /// if let Err(error) = written.result() {
+    ///     println!("nothing has changed: {error}");
     /// }
     /// # Ok(()) }
     /// ```
@@ -282,7 +298,7 @@ impl SourceWriter {
                 Some(HoldOutcome::Taken) if state != HoldState::Missing => state = HoldState::Taken,
                 Some(HoldOutcome::Renewed | HoldOutcome::Taken) => {}
                 // The key's channel has no log in Redis yet, the key has too many holds, or the call failed.
-                Some(HoldOutcome::Unborn | HoldOutcome::Crowded) | None => state = HoldState::Missing,
+                Some(HoldOutcome::NO_LOG | HoldOutcome::TOO_MANY_WRITERS) | None => state = HoldState::Missing,
             }
         }
         state

@@ -38,12 +38,18 @@ pub struct Member {
     /// Whether the member is live: its registration changed within the last 35 s, or SWIM can reach it.
     pub live: bool,
     /// Whether the member is the node that handled this request.
+    ///
+    /// Hidden, but stable.
+    #[doc(hidden)]
     pub this: bool,
     /// Whether the member is registered in Redis.
     pub registered: bool,
     /// The member's gossip address. Empty if the member does not use gossip.
     pub gossip: String,
     /// Whether SWIM can reach the member. `None` if this node does not use gossip.
+    ///
+    /// Hidden, but stable.
+    #[doc(hidden)]
     pub found: Option<bool>,
     /// Whether the member is in this node's view, the set of members on which its gossip lease depends.
     pub in_view: bool,
@@ -54,9 +60,36 @@ pub struct Member {
     pub waited_for: bool,
     /// The member's statistics. `None` if the member's version publishes none. Without Redis, only this node has
     /// statistics.
+    ///
+    /// Hidden, but stable.
+    #[doc(hidden)]
     #[serde(serialize_with = "statistics::serialize")]
     #[cfg_attr(feature = "schemars", schemars(with = "Option<statistics::FiguresJson>"))]
     pub figures: Option<MemberStatistics>,
+}
+
+impl Member {
+    /// Whether the member is the node that handled this request.
+    #[must_use]
+    #[doc(alias = "this")]
+    pub const fn is_this_node(&self) -> bool {
+        self.this
+    }
+
+    /// Whether SWIM can reach the member. `None` if this node does not use gossip.
+    #[must_use]
+    #[doc(alias = "found")]
+    pub const fn reachable_by_gossip(&self) -> Option<bool> {
+        self.found
+    }
+
+    /// The member's statistics. `None` if the member's version publishes none. Without Redis, only this node has
+    /// statistics.
+    #[must_use]
+    #[doc(alias = "figures")]
+    pub const fn statistics(&self) -> Option<&MemberStatistics> {
+        self.figures.as_ref()
+    }
 }
 
 /// What a member's registration says about it, and gossip does not.

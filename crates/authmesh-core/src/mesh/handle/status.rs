@@ -120,6 +120,9 @@ pub struct Health {
     pub ready: bool,
     /// The current error with Redis, with loading the revocations or with the clock. `None` if there is no such error.
     /// `problems` is more complete.
+    ///
+    /// Hidden, but stable.
+    #[doc(hidden)]
     pub trouble: Option<String>,
     /// Whether the node uses Redis and can reach it.
     pub redis: RedisHealth,
@@ -133,6 +136,16 @@ pub struct Health {
     pub rechecks: Vec<RecheckStatus>,
     /// The state of gossip. `None` if the node does not use gossip.
     pub gossip: Option<GossipHealth>,
+}
+
+impl Health {
+    /// The current error with Redis, with loading the revocations or with the clock. `None` if there is no such error.
+    /// `problems` is more complete.
+    #[must_use]
+    #[doc(alias = "trouble")]
+    pub fn current_error(&self) -> Option<&str> {
+        self.trouble.as_deref()
+    }
 }
 
 /// Whether a node can reach Redis.

@@ -14,18 +14,32 @@ use serde::Serialize;
 #[cfg_attr(feature = "schemars", derive(schemars::JsonSchema), schemars(inline))]
 pub enum Inconsistency {
     /// L1 would serve a verdict although this node has a revocation of the token. This must never happen.
+    ///
+    /// Hidden, but stable.
+    #[doc(hidden)]
     Marks,
     /// L1 and L2 have different valid values for the same key.
     Level2,
     /// Redis lacks a revocation that this node has, or has a revocation that this node lacks.
     Table,
     /// A coherent member lacks a revocation that this node has, or has a revocation that this node lacks.
+    ///
+    /// Hidden, but stable.
+    #[doc(hidden)]
     PeerMarks,
     /// A coherent member's L1 has a different value for the same key.
     PeerValue,
 }
 
 impl Inconsistency {
+    /// L1 would serve a verdict although this node has a revocation of the token. This must never happen.
+    #[doc(alias = "Marks")]
+    pub const REVOKED_VERDICT: Self = Self::Marks;
+
+    /// A coherent member lacks a revocation that this node has, or has a revocation that this node lacks.
+    #[doc(alias = "PeerMarks")]
+    pub const PEER_REVOCATIONS: Self = Self::PeerMarks;
+
     /// All kinds.
     pub const ALL: [Self; 5] = [Self::Marks, Self::Level2, Self::Table, Self::PeerMarks, Self::PeerValue];
 
@@ -74,6 +88,9 @@ pub struct ConsistencyReport {
     /// Number of differences that disappeared in time, because an invalidation or a value was still in transit.
     pub in_flight: u64,
     /// Number of comparisons that failed because Redis or a member was unavailable, or because the member was blind.
+    ///
+    /// Hidden, but stable.
+    #[doc(hidden)]
     pub could_not_ask: u64,
     /// Number of inconsistencies of all kinds. There may be more, because a round rechecks at most 1,000 differences.
     pub inconsistent: u64,
@@ -81,6 +98,15 @@ pub struct ConsistencyReport {
     pub oldest_seconds: Option<u64>,
     /// The inconsistencies, grouped by kind. Kinds that did not occur are omitted.
     pub found: Vec<Findings>,
+}
+
+impl ConsistencyReport {
+    /// Number of comparisons that failed because Redis or a member was unavailable, or because the member was blind.
+    #[must_use]
+    #[doc(alias = "could_not_ask")]
+    pub const fn failed_comparisons(&self) -> u64 {
+        self.could_not_ask
+    }
 }
 
 /// The number of items that a round compared.

@@ -137,11 +137,11 @@ impl Observer {
     fn log(&self, findings: &[LastingDifference]) {
         let counters = &self.shared.node.counters;
         for LastingDifference { kind, explained } in findings {
-            let counter = match kind {
-                Inconsistency::Marks => &counters.inconsistent_marks,
+            let counter = match *kind {
+                Inconsistency::REVOKED_VERDICT => &counters.inconsistent_marks,
                 Inconsistency::Level2 => &counters.inconsistent_level2,
                 Inconsistency::Table => &counters.inconsistent_table,
-                Inconsistency::PeerMarks => &counters.inconsistent_peer_marks,
+                Inconsistency::PEER_REVOCATIONS => &counters.inconsistent_peer_marks,
                 Inconsistency::PeerValue => &counters.inconsistent_peer_values,
             };
             counter.add();

@@ -145,7 +145,7 @@ async fn a_served_verdict_that_is_revoked_is_found() {
     );
 
     let report = site.observe(full_observation().channels(0)).await.unwrap();
-    let first = only_finding(&report, Inconsistency::Marks);
+    let first = only_finding(&report, Inconsistency::REVOKED_VERDICT);
     assert_eq!(report.checked.verdicts, 1);
     assert!(first.age_seconds >= 30 && first.what.contains("subject"));
     assert_eq!(first.name.len(), 32);

@@ -149,7 +149,7 @@ impl Issuer {
 
     fn last_error(&self) -> UpstreamError {
         let error = self.last_error.lock().clone();
-        error.unwrap_or_else(|| UpstreamError::new(UpstreamFault::Answer, "the issuer returned no usable JWKS"))
+        error.unwrap_or_else(|| UpstreamError::new(UpstreamFault::INVALID_RESPONSE, "the issuer returned no usable JWKS"))
     }
 
     pub(crate) fn trusted_keys(&self, now: Moment) -> Option<Arc<Keys>> {
@@ -687,6 +687,9 @@ pub struct IssuerStatus {
     /// Whether the circuit breaker is open. After repeated failures, the node sends the issuer only test calls.
     pub circuit_open: bool,
     /// The most recent error.
+    ///
+    /// Hidden, but stable.
+    #[doc(hidden)]
     pub trouble: Option<String>,
     /// The issuer template from which the node learned this issuer. `None` if the issuer is configured directly.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -694,6 +697,15 @@ pub struct IssuerStatus {
     /// Whether the issuer was learned from a template, and the node has not seen a valid token from it yet.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub on_trial: bool,
+}
+
+impl IssuerStatus {
+    /// The most recent error.
+    #[must_use]
+    #[doc(alias = "trouble")]
+    pub fn last_error(&self) -> Option<&str> {
+        self.trouble.as_deref()
+    }
 }
 
 impl Issuer {

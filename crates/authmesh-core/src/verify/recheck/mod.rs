@@ -72,12 +72,34 @@ pub struct RecheckStatus {
     /// Number of failed calls since the last successful call.
     pub failures: u32,
     /// Whether the circuit breaker is open. While it is, signatures decide, and sensitive routes return 503.
+    ///
+    /// Hidden, but stable.
+    #[doc(hidden)]
     pub open: bool,
     /// The most recent error.
+    ///
+    /// Hidden, but stable.
+    #[doc(hidden)]
     pub trouble: Option<String>,
-    /// Whether the provider reports every token as inactive, which suggests a wrong setup. `trouble` then says what to
-    /// check.
+    /// Whether the provider reports every token as inactive, which suggests a wrong setup. The most recent error then
+    /// says what to check.
     pub all_inactive: bool,
+}
+
+impl RecheckStatus {
+    /// Whether the circuit breaker is open. While it is, signatures decide, and sensitive routes return 503.
+    #[must_use]
+    #[doc(alias = "open")]
+    pub const fn circuit_open(&self) -> bool {
+        self.open
+    }
+
+    /// The most recent error.
+    #[must_use]
+    #[doc(alias = "trouble")]
+    pub fn last_error(&self) -> Option<&str> {
+        self.trouble.as_deref()
+    }
 }
 
 impl Rechecker {

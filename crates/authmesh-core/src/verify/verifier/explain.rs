@@ -121,13 +121,45 @@ pub struct ExplainedBinding {
 #[cfg_attr(feature = "schemars", derive(schemars::JsonSchema), schemars(inline))]
 pub struct ExplainedProvider {
     /// Age of the provider's response about the token, in seconds, if this node has that response.
+    ///
+    /// Hidden, but stable.
+    #[doc(hidden)]
     pub asked_seconds_ago: Option<u64>,
     /// Number of failed calls since the last successful call.
     pub failures: u32,
     /// Whether the circuit breaker is open. While it is, the node sends the provider only one test call at a time.
+    ///
+    /// Hidden, but stable.
+    #[doc(hidden)]
     pub open: bool,
     /// The most recent error, or what to check if the provider reports every token as inactive.
+    ///
+    /// Hidden, but stable.
+    #[doc(hidden)]
     pub trouble: Option<String>,
+}
+
+impl ExplainedProvider {
+    /// Age of the provider's response about the token, in seconds, if this node has that response.
+    #[must_use]
+    #[doc(alias = "asked_seconds_ago")]
+    pub const fn response_age_seconds(&self) -> Option<u64> {
+        self.asked_seconds_ago
+    }
+
+    /// Whether the circuit breaker is open. While it is, the node sends the provider only one test call at a time.
+    #[must_use]
+    #[doc(alias = "open")]
+    pub const fn circuit_open(&self) -> bool {
+        self.open
+    }
+
+    /// The most recent error, or what to check if the provider reports every token as inactive.
+    #[must_use]
+    #[doc(alias = "trouble")]
+    pub fn last_error(&self) -> Option<&str> {
+        self.trouble.as_deref()
+    }
 }
 
 /// The timestamps of an explained token, in seconds since the Unix epoch.

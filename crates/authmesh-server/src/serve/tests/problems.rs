@@ -140,7 +140,7 @@ const CASES: &[Case] = &[
     // Anyone can cause these two with invalid tokens.
     ("token_checks_failing", "no route", Traffic::OpaqueSinceStart, |c| c.introspection = Response::FailsForClients(UpstreamFault::Configuration)),
     ("tokens_inactive", "every token as inactive", Traffic::OpaqueSinceStart, |c| c.introspection = Response::Inactive),
-    ("rechecks_failing", "no route", Traffic::Signed, |c| c.rechecks = Response::FailsForClients(UpstreamFault::Answer)),
+    ("rechecks_failing", "no route", Traffic::Signed, |c| c.rechecks = Response::FailsForClients(UpstreamFault::INVALID_RESPONSE)),
     ("rechecks_reject_all", "every token as inactive", Traffic::SignedSinceStart, |c| c.rechecks = Response::Inactive),
     ("rechecks_behind", "after its recheck was due", Traffic::OneSigned, |c| c.rechecks = Response::FailsForClients(UpstreamFault::Timeout)),
     ("rechecks_unsupported", "openid", Traffic::Signed, |c| c.rechecks = Response::Declines),

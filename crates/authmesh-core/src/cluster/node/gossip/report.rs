@@ -17,6 +17,9 @@ pub struct GossipHealth {
     /// blind until it is restarted.
     pub forgotten: bool,
     /// Whether the node's Redis proofs count: its registration is fresh, and no member can consider the node gone.
+    ///
+    /// Hidden, but stable.
+    #[doc(hidden)]
     pub vouched: bool,
     /// Whether the node has a lease through Redis.
     pub coherent_by_redis: bool,
@@ -34,6 +37,15 @@ pub struct GossipHealth {
     pub redis_proof_age_seconds: Option<u64>,
 }
 
+impl GossipHealth {
+    /// Whether the node's Redis proofs count: its registration is fresh, and no member can consider the node gone.
+    #[must_use]
+    #[doc(alias = "vouched")]
+    pub const fn is_known_to_all_members(&self) -> bool {
+        self.vouched
+    }
+}
+
 /// The SWIM gossip statistics of a node that uses gossip.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
@@ -44,14 +56,37 @@ pub struct GossipStats {
     /// Number of those members that SWIM can reach.
     pub up: usize,
     /// Number of recent statements (revocations and cache invalidations) that the node keeps for other members.
+    ///
+    /// Hidden, but stable.
+    #[doc(hidden)]
     pub ring: usize,
     /// Number of invalidations that the node has not read from the revocation log yet. Until it has, L2 reads of the
     /// affected entries are misses.
+    ///
+    /// Hidden, but stable.
+    #[doc(hidden)]
     pub unpositioned: usize,
     /// Number of statements that were lost because no member had them. The node invalidated their channels.
     pub lost_statements: u64,
     /// Counters of the gossip transport.
     pub counts: GossipCounts,
+}
+
+impl GossipStats {
+    /// Number of recent statements (revocations and cache invalidations) that the node keeps for other members.
+    #[must_use]
+    #[doc(alias = "ring")]
+    pub const fn recent_statements(&self) -> usize {
+        self.ring
+    }
+
+    /// Number of invalidations that the node has not read from the revocation log yet. Until it has, L2 reads of the
+    /// affected entries are misses.
+    #[must_use]
+    #[doc(alias = "unpositioned")]
+    pub const fn invalidations_ahead_of_log(&self) -> usize {
+        self.unpositioned
+    }
 }
 
 impl Node {

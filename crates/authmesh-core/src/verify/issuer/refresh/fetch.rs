@@ -83,7 +83,7 @@ impl Issuer {
         };
         let parsed = match (response.body, current) {
             (FetchedBody::Document(bytes), _) => self.parse(to_shared(bytes, response.etag)).map_err(|error| {
-                UpstreamError::new(UpstreamFault::Answer, format!("{}: {error}", upstream::INVALID_JWKS))
+                UpstreamError::new(UpstreamFault::INVALID_RESPONSE, format!("{}: {error}", upstream::INVALID_JWKS))
             })?,
             (FetchedBody::NotModified, Some(keys)) if has_etag => ParsedJwks {
                 jwks: Arc::clone(&keys.jwks),
@@ -95,7 +95,7 @@ impl Issuer {
             },
             (FetchedBody::NotModified, _) => {
                 let what = "304 to a request without an entity tag";
-                return Err(UpstreamError::new(UpstreamFault::Answer, what));
+                return Err(UpstreamError::new(UpstreamFault::INVALID_RESPONSE, what));
             }
         };
         Ok(JwksResponse {

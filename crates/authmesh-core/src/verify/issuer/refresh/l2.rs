@@ -219,7 +219,7 @@ impl Issuer {
             Some(LeaseOutcome::Held(holder)) => (LockOutcome::Held(holder), None),
             Some(LeaseOutcome::Present) => (LockOutcome::Present, None),
             // L2 cannot store a value: the revocation log does not exist yet, or a writer has blocked the key.
-            Some(LeaseOutcome::Unborn | LeaseOutcome::OnHold) | None => (LockOutcome::Unknown, None),
+            Some(LeaseOutcome::NO_LOG | LeaseOutcome::OnHold) | None => (LockOutcome::Unknown, None),
         }
     }
 
