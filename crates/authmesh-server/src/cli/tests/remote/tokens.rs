@@ -55,7 +55,8 @@ fn restored_table_is_secured_with_the_audit_trail() {
     );
     assert_eq!(stub.seen()[1].body, json!({ "trail": [ended] }));
 
-    fs::write(&trail, "some text\n").unwrap();
+    let reserved_name = json!({ "$serde_json::private::RawValue": "{}" });
+    fs::write(&trail, format!("some text\n{reserved_name}\n")).unwrap();
     let stub = Stub::start(&[]);
     stub.run(&["tokens", "restored", "--audit", file])
         .assert_error("not an audit trail");
