@@ -215,8 +215,36 @@ async fn a_wrong_date_header_rejects_no_token_and_locks_no_one_out() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_fast_redis_alone_casts_no_doubt_on_a_sign_out() {
+async fn a_fast_redis_alone_adds_only_a_warning_to_a_sign_out() {
     let issuer = TestIssuer::at(clock(START));
     let mesh = node(clock(START), Some(clock(START + 1800)), &[&issuer], 0).await;
     assert_follows(&mesh, &issuer).await;
+    assert!(mesh.clock_lead(issuer.url()) > Some(1790));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_slow_node_notices_that_its_slow_issuer_was_corrected() {
+    let issuer_clock = clock(SLOW);
+    let issuer = TestIssuer::at(issuer_clock.clone());
+    let mesh = node(clock(SLOW), Some(clock(START)), &[&issuer], 0).await;
+    issuer_clock.jump_to(issuer.now() + 1800);
+    pass(31 * SECOND).await;
+    assert_follows(&mesh, &issuer).await;
+    assert_eq!(mesh.clock_lead(issuer.url()), None);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_token_with_the_time_of_redis_shows_that_sign_outs_miss_tokens() {
+    let issuer = TestIssuer::at(clock(SLOW));
+    let redis = clock(START);
+    let mesh = node(clock(SLOW), Some(redis.clone()), &[&issuer], 0).await;
+    let token = issuer.token_with(json!({"iat": START, "exp": START + 600}));
+    mesh.verifier().verify(token).await.unwrap_err();
+    pass(60 * SECOND).await;
+    assert!(mesh.latest_issuer_time(issuer.url()) >= START);
+
+    // The token says nothing about another time of Redis.
+    redis.jump_to(START + 3600);
+    pass(15 * SECOND).await;
+    assert!(mesh.latest_issuer_time(issuer.url()) <= issuer.now());
 }

@@ -48,8 +48,19 @@ impl OtherClocks {
     fn confirmed_by_token(&self, wall: Unix, issued_at: Unix) -> Option<Unix> {
         let date = self.issuer.filter(|_| self.issuer_contradicts(wall))?;
         let later = date.max(wall);
-        let is_closer = (date.midpoint(wall)..=later.saturating_add(MAX_SKEW_SECS)).contains(&issued_at);
-        (is_closer && later - wall <= MAX_ISSUER_LEAD_SECS).then_some(later)
+        (is_closer_to_later(issued_at, date, wall) && later - wall <= MAX_ISSUER_LEAD_SECS).then_some(later)
+    }
+
+    /// The seconds by which the cluster's clock is ahead of `time`, if the two disagree and the issuer's is known.
+    #[must_use]
+    pub fn cluster_lead(&self, time: Unix) -> Option<u64> {
+        let lead = self.cluster.as_ref()?.start().saturating_sub(time);
+        (self.issuer.is_some() && lead > MAX_SKEW_SECS).then_some(lead)
+    }
+
+    fn token_confirms_cluster(&self, wall: Unix, issued_at: Unix) -> bool {
+        self.cluster_lead(wall)
+            .is_some_and(|lead| is_closer_to_later(issued_at, wall, wall + lead))
     }
 
     /// The time of both other clocks, if they contradict `wall` and agree with each other.
@@ -68,6 +79,10 @@ impl OtherClocks {
     fn issuer_contradicts(&self, wall: Unix) -> bool {
         self.issuer.is_some_and(|time| time.abs_diff(wall) > MAX_SKEW_SECS)
     }
+}
+
+fn is_closer_to_later(issued_at: Unix, a: Unix, b: Unix) -> bool {
+    (a.midpoint(b)..=a.max(b).saturating_add(MAX_SKEW_SECS)).contains(&issued_at)
 }
 
 fn agrees(clock: &RangeInclusive<Unix>, time: Unix) -> bool {

@@ -9,7 +9,7 @@ use core::time::Duration;
 use super::{MAX_SKEW_SECS, MEMBERS_CLOCK_RESOLUTION_SECS, OtherClocks, agrees};
 use crate::time::{Moment, Now, Unix};
 
-/// How often an issuer's clock is read while it contradicts the machine's.
+/// How often an issuer's clock is read while it contradicts the machine's, or the cluster's clock is ahead of both.
 pub const REREAD_PERIOD: Duration = Duration::from_secs(30);
 const NANOS_PER_SEC: u64 = 1_000_000_000;
 
@@ -112,6 +112,8 @@ struct IssuerClock {
     reading: Option<Reading>,
     /// The `iat` of a token that has settled a disagreement. It is signed, whereas `Date` may be a proxy's.
     issued_at: Option<Reading>,
+    /// The `iat` of a token that had the cluster's time while that was ahead of the machine's.
+    issued_ahead: Option<Reading>,
     is_trusted: bool,
     /// When the node last began to read this clock again, and the last result. `None` once another clock was set.
     reread: Option<(Now, Reread)>,
@@ -224,18 +226,28 @@ impl Clocks {
 
     /// Records the `iat` of a token with a valid signature. Returns whether that has settled a disagreement.
     pub fn record_token(&mut self, issuer: &str, issued_at: Unix, now: Now) -> bool {
-        let settles = self.issuers.get(issuer).is_some_and(|clock| {
-            let others = self.with_cluster(clock.reading, now);
-            let is_settled = clock.is_trusted && clock.settled_time(&others, now).is_some();
-            !is_settled && others.confirmed_by_token(now.wall, issued_at).is_some()
+        let Some(clock) = self.issuers.get(issuer) else {
+            return false;
+        };
+        let others = self.with_cluster(clock.reading, now);
+        let is_settled = clock.is_trusted && clock.settled_time(&others, now).is_some();
+        if is_settled {
+            return false;
+        }
+        let reading = Some(Reading {
+            time: Duration::from_secs(issued_at),
+            uncertainty: Duration::ZERO,
+            at: now,
         });
+        if others.token_confirms_cluster(now.wall, issued_at)
+            && let Some(clock) = self.issuers.get_mut(issuer)
+        {
+            clock.issued_ahead = reading;
+        }
+        let settles = others.confirmed_by_token(now.wall, issued_at).is_some();
         if settles {
             self.trust_issuer(issuer);
-            self.entry(issuer).issued_at = Some(Reading {
-                time: Duration::from_secs(issued_at),
-                uncertainty: Duration::ZERO,
-                at: now,
-            });
+            self.entry(issuer).issued_at = reading;
         }
         settles
     }
@@ -340,13 +352,14 @@ impl Clocks {
         }
     }
 
-    /// The latest time that an issuer may have, if its clock is known. The cluster's clock counts only until the node
-    /// has read the issuer's again.
+    /// The latest time that an issuer may have, if its clock is known. The cluster's clock counts until the node has
+    /// read the issuer's again, and while a token confirms it.
     pub fn latest_time(&mut self, issuer: &str, now: Now) -> Option<Unix> {
         let others = self.others(issuer, now);
-        let cluster = others
-            .cluster
-            .filter(|_| self.reread(issuer, now) != Some(Reread::Succeeded));
+        let clock = self.issuers.get(issuer)?;
+        let confirms = |token: Reading| others.token_confirms_cluster(now.wall, token.earliest(now.boot));
+        let counts = clock.reread(now) != Some(Reread::Succeeded) || clock.issued_ahead.is_some_and(confirms);
+        let cluster = others.cluster.filter(|_| counts);
         let latest = others.issuer?.max(cluster.map_or(0, |clock| *clock.start()));
         Some(latest.max(self.token_time(issuer, now).now))
     }
@@ -408,9 +421,10 @@ impl Clocks {
         let due = self.trusted(now).filter_map(|(issuer, clock, others)| {
             let began = clock.reread.map(|(began, _)| began.boot);
             let result = clock.reread(now);
-            // One reading settles a disagreement with the cluster, so a wrong Redis causes no steady traffic.
-            let needs_third_clock =
-                is_cluster_fresh && others.cluster_contradicts(now.wall) && result != Some(Reread::Succeeded);
+            // One reading settles a disagreement with the cluster, unless its clock is ahead. The issuer may then be
+            // corrected to that time, after which revocations would miss its tokens.
+            let is_settled = result == Some(Reread::Succeeded) && others.cluster_lead(now.wall).is_none();
+            let needs_third_clock = is_cluster_fresh && others.cluster_contradicts(now.wall) && !is_settled;
             let is_due = result.is_none() || began.is_some_and(|began| now.boot.since(began) >= REREAD_PERIOD);
             ((others.issuer_contradicts(now.wall) || needs_third_clock) && is_due).then_some((began, issuer))
         });

@@ -138,9 +138,12 @@ fn issuers_take_turns_to_be_read_again() {
 }
 
 #[test]
-fn a_wrong_redis_clock_costs_one_request() {
-    for date in [None, Some(reading(0, 0))] {
-        assert_eq!(clocks(Some(900), date).start_rereads(after(3600), 1).concat(), "");
+fn a_wrong_redis_clock_costs_one_request_unless_it_is_ahead_of_a_date_header() {
+    let date = Some(reading(0, 0));
+    for (redis_lead, date, expected) in [(900, None, ""), (-900, date, ""), (900, date, "a")] {
+        let mut clocks = clocks(Some(redis_lead), date);
+        let turns = [29, 30, 31].map(|secs| clocks.start_rereads(after(secs), 1).concat());
+        assert_eq!(turns, ["", expected, ""]);
     }
 }
 

@@ -177,10 +177,11 @@ impl NodeClock {
     pub(crate) fn undecided_lead(&self, issuer: &str) -> Option<u64> {
         let time = self.token_time(issuer);
         let others = self.others(issuer);
+        if time.alternative.is_none() && others.issuer.is_some() {
+            return others.cluster_lead(time.now);
+        }
         // Even an outdated reading of the cluster's clock is worth a warning, if there is no better one.
-        let alternative = time
-            .alternative
-            .or(others.cluster.filter(|_| others.issuer.is_none()))?;
+        let alternative = time.alternative.or(others.cluster)?;
         let latest = time.now.max(self.system.exactly().wall.min(*alternative.start()));
         Some(latest - time.now.min(*alternative.end())).filter(|lead| *lead > MAX_SKEW_SECS)
     }
