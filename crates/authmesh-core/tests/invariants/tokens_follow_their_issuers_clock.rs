@@ -220,6 +220,10 @@ async fn a_fast_redis_alone_adds_only_a_warning_to_a_sign_out() {
     let mesh = node(clock(START), Some(clock(START + 1800)), &[&issuer], 0).await;
     assert_follows(&mesh, &issuer).await;
     assert!(mesh.clock_lead(issuer.url()) > Some(1790));
+
+    issuer.fail();
+    pass(65 * SECOND).await;
+    assert!(mesh.latest_issuer_time(issuer.url()) <= issuer.now());
 }
 
 #[tokio::test(start_paused = true)]
@@ -234,17 +238,15 @@ async fn a_slow_node_notices_that_its_slow_issuer_was_corrected() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_token_with_the_time_of_redis_shows_that_sign_outs_miss_tokens() {
+async fn a_token_between_the_clocks_of_node_and_redis_shows_that_sign_outs_miss_tokens() {
     let issuer = TestIssuer::at(clock(SLOW));
-    let redis = clock(START);
-    let mesh = node(clock(SLOW), Some(redis.clone()), &[&issuer], 0).await;
-    let token = issuer.token_with(json!({"iat": START, "exp": START + 600}));
-    mesh.verifier().verify(token).await.unwrap_err();
+    let mesh = node(clock(SLOW), Some(clock(START)), &[&issuer], 0).await;
+    for issued_at in [SLOW + 100, START + 3600] {
+        let token = issuer.token_with(json!({"iat": issued_at, "exp": issued_at + 600}));
+        mesh.verifier().verify(token).await.unwrap_err();
+    }
+    pass(40 * SECOND).await;
+    assert_eq!(mesh.latest_issuer_time(issuer.url()), SLOW + 100);
     pass(60 * SECOND).await;
-    assert!(mesh.latest_issuer_time(issuer.url()) >= START);
-
-    // The token says nothing about another time of Redis.
-    redis.jump_to(START + 3600);
-    pass(15 * SECOND).await;
     assert!(mesh.latest_issuer_time(issuer.url()) <= issuer.now());
 }

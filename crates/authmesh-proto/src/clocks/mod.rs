@@ -48,19 +48,8 @@ impl OtherClocks {
     fn confirmed_by_token(&self, wall: Unix, issued_at: Unix) -> Option<Unix> {
         let date = self.issuer.filter(|_| self.issuer_contradicts(wall))?;
         let later = date.max(wall);
-        (is_closer_to_later(issued_at, date, wall) && later - wall <= MAX_ISSUER_LEAD_SECS).then_some(later)
-    }
-
-    /// The seconds by which the cluster's clock is ahead of `time`, if the two disagree and the issuer's is known.
-    #[must_use]
-    pub fn cluster_lead(&self, time: Unix) -> Option<u64> {
-        let lead = self.cluster.as_ref()?.start().saturating_sub(time);
-        (self.issuer.is_some() && lead > MAX_SKEW_SECS).then_some(lead)
-    }
-
-    fn token_confirms_cluster(&self, wall: Unix, issued_at: Unix) -> bool {
-        self.cluster_lead(wall)
-            .is_some_and(|lead| is_closer_to_later(issued_at, wall, wall + lead))
+        let is_closer = (date.midpoint(wall)..=later.saturating_add(MAX_SKEW_SECS)).contains(&issued_at);
+        (is_closer && later - wall <= MAX_ISSUER_LEAD_SECS).then_some(later)
     }
 
     /// The time of both other clocks, if they contradict `wall` and agree with each other.
@@ -72,6 +61,19 @@ impl OtherClocks {
         (both_contradict && distance(cluster, issuer) <= MAX_DISAGREEMENT_SECS).then(|| issuer.max(*cluster.start()))
     }
 
+    /// The seconds by which the cluster's clock is ahead of `time`, if the two disagree and the issuer's is known.
+    #[must_use]
+    pub fn cluster_lead(&self, time: Unix) -> Option<u64> {
+        let lead = self.cluster.as_ref()?.start().saturating_sub(time);
+        (self.issuer.is_some() && lead > MAX_SKEW_SECS).then_some(lead)
+    }
+
+    /// Whether a token is from the future by `wall`, but not by the cluster's clock.
+    fn only_cluster_allows(&self, wall: Unix, issued_at: Unix) -> bool {
+        let excess = issued_at.saturating_sub(wall).saturating_sub(MAX_SKEW_SECS);
+        self.cluster_lead(wall).is_some_and(|lead| (1..=lead).contains(&excess))
+    }
+
     fn cluster_contradicts(&self, wall: Unix) -> bool {
         self.cluster.as_ref().is_some_and(|clock| !agrees(clock, wall))
     }
@@ -79,10 +81,6 @@ impl OtherClocks {
     fn issuer_contradicts(&self, wall: Unix) -> bool {
         self.issuer.is_some_and(|time| time.abs_diff(wall) > MAX_SKEW_SECS)
     }
-}
-
-fn is_closer_to_later(issued_at: Unix, a: Unix, b: Unix) -> bool {
-    (a.midpoint(b)..=a.max(b).saturating_add(MAX_SKEW_SECS)).contains(&issued_at)
 }
 
 fn agrees(clock: &RangeInclusive<Unix>, time: Unix) -> bool {

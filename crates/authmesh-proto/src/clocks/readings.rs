@@ -112,8 +112,8 @@ struct IssuerClock {
     reading: Option<Reading>,
     /// The `iat` of a token that has settled a disagreement. It is signed, whereas `Date` may be a proxy's.
     issued_at: Option<Reading>,
-    /// The `iat` of a token that had the cluster's time while that was ahead of the machine's.
-    issued_ahead: Option<Reading>,
+    /// The latest signed `iat` that was in the future by the machine's clock, but not by the cluster's.
+    issued_ahead: Option<Unix>,
     is_trusted: bool,
     /// When the node last began to read this clock again, and the last result. `None` once another clock was set.
     reread: Option<(Now, Reread)>,
@@ -132,6 +132,10 @@ impl IssuerClock {
     fn settled_time(&self, others: &OtherClocks, now: Now) -> Option<Unix> {
         let by_token = || others.confirmed_by_token(now.wall, self.issued_at?.earliest(now.boot));
         others.overrule(now.wall).or_else(by_token)
+    }
+
+    fn issued_ahead(&self, others: &OtherClocks, now: Now) -> Option<Unix> {
+        self.issued_ahead.filter(|at| others.only_cluster_allows(now.wall, *at))
     }
 
     fn is_followed(&self, others: &OtherClocks, now: Now) -> bool {
@@ -234,20 +238,19 @@ impl Clocks {
         if is_settled {
             return false;
         }
-        let reading = Some(Reading {
-            time: Duration::from_secs(issued_at),
-            uncertainty: Duration::ZERO,
-            at: now,
-        });
-        if others.token_confirms_cluster(now.wall, issued_at)
+        if others.only_cluster_allows(now.wall, issued_at)
             && let Some(clock) = self.issuers.get_mut(issuer)
         {
-            clock.issued_ahead = reading;
+            clock.issued_ahead = clock.issued_ahead(&others, now).max(Some(issued_at));
         }
         let settles = others.confirmed_by_token(now.wall, issued_at).is_some();
         if settles {
             self.trust_issuer(issuer);
-            self.entry(issuer).issued_at = reading;
+            self.entry(issuer).issued_at = Some(Reading {
+            time: Duration::from_secs(issued_at),
+            uncertainty: Duration::ZERO,
+            at: now,
+        });
         }
         settles
     }
@@ -353,14 +356,15 @@ impl Clocks {
     }
 
     /// The latest time that an issuer may have, if its clock is known. The cluster's clock counts until the node has
-    /// read the issuer's again, and while a token confirms it.
+    /// read the issuer's again, and then only as far as a token confirms it.
     pub fn latest_time(&mut self, issuer: &str, now: Now) -> Option<Unix> {
         let others = self.others(issuer, now);
         let clock = self.issuers.get(issuer)?;
-        let confirms = |token: Reading| others.token_confirms_cluster(now.wall, token.earliest(now.boot));
-        let counts = clock.reread(now) != Some(Reread::Succeeded) || clock.issued_ahead.is_some_and(confirms);
-        let cluster = others.cluster.filter(|_| counts);
-        let latest = others.issuer?.max(cluster.map_or(0, |clock| *clock.start()));
+        let by_cluster = match clock.reread(now) {
+            Some(Reread::Succeeded) => clock.issued_ahead(&others, now),
+            _ => others.cluster.map(|cluster| *cluster.start()),
+        };
+        let latest = others.issuer?.max(by_cluster.unwrap_or(0));
         Some(latest.max(self.token_time(issuer, now).now))
     }
 
@@ -448,6 +452,13 @@ impl Clocks {
     /// Records that the issuer has not responded. Its last reading stays in use.
     pub fn fail_reread(&mut self, issuer: &str) {
         let clock = self.entry(issuer);
-        clock.reread = clock.reread.map(|(began, _)| (began, Reread::Failed));
+        let Some((began, result)) = &mut clock.reread else {
+            return;
+        };
+        // An outage is no reason to doubt a machine's clock that the issuer has confirmed.
+        let date = clock.reading.and_then(|reading| reading.resolve_date(*began, None));
+        if *result != Reread::Succeeded || date.is_none_or(|date| date.abs_diff(began.wall) > MAX_SKEW_SECS) {
+            *result = Reread::Failed;
+        }
     }
 }
