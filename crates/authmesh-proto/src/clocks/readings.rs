@@ -79,10 +79,12 @@ impl Reading {
         wall.saturating_sub_unsigned(self.earliest(now.boot))
     }
 
-    /// Whether two readings can come from a clock that was not set in between.
+    /// Whether two readings can come from a clock that was not set in between. Only the ends of their ranges count,
+    /// because the `Age` of a cached response could hide a large jump.
     fn continues(&self, previous: &Self) -> bool {
-        let now = self.at.boot;
-        agrees(&previous.range(now), self.earliest(now)) || agrees(&self.range(now), previous.earliest(now))
+        let ends = |reading: &Self| <[Unix; 2]>::from(reading.range(self.at.boot).into_inner());
+        let was_expected = |new: &Unix| ends(previous).iter().any(|old| old.abs_diff(*new) <= MAX_SKEW_SECS);
+        ends(self).iter().any(was_expected)
     }
 
     /// The time that a `Date` header stands for. An HTTP cache either keeps the issuer's `Date` or writes its own, so
