@@ -192,7 +192,11 @@ async fn an_ambiguous_denial_counts_once_the_endpoint_has_confirmed_another_toke
 #[tokio::test]
 async fn a_failure_names_the_status_and_the_time_to_wait() {
     let blocked = fetch_userinfo(|_| answer("403 Forbidden", "application/json", "", r#"{"error":"blocked"}"#)).await;
-    assert_error(&blocked.unwrap_err(), UpstreamFault::INVALID_RESPONSE, &["403", "blocked"]);
+    assert_error(
+        &blocked.unwrap_err(),
+        UpstreamFault::INVALID_RESPONSE,
+        &["403", "blocked"],
+    );
     let slow = fetch_userinfo(|_| status("429 Too Many Requests", "Retry-After: 3\r\n"))
         .await
         .unwrap_err();

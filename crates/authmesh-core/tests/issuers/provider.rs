@@ -123,7 +123,10 @@ impl KeySource for Source {
         Box::pin(async move {
             match tenant {
                 Some(tenant) => tenant.source().fetch(request).await,
-                None => Err(UpstreamError::new(UpstreamFault::INVALID_RESPONSE, "status 404: no such tenant")),
+                None => Err(UpstreamError::new(
+                    UpstreamFault::INVALID_RESPONSE,
+                    "status 404: no such tenant",
+                )),
             }
         })
     }

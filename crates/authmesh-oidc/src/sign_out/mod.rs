@@ -274,7 +274,9 @@ impl SignOut {
                         let result = match self.end_session(&session).await {
                             // Only an error response (`Answer`) is specific to this session. An outage, a wrong setting
                             // or a rate limit would fail the other sessions too.
-                            Err(error) if error.fault != UpstreamFault::INVALID_RESPONSE || error.retry_after.is_some() => {
+                            Err(error)
+                                if error.fault != UpstreamFault::INVALID_RESPONSE || error.retry_after.is_some() =>
+                            {
                                 return Err(error);
                             }
                             result => result,

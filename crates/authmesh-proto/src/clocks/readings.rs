@@ -249,10 +249,10 @@ impl Clocks {
         if settles {
             self.trust_issuer(issuer);
             self.entry(issuer).issued_at = Some(Reading {
-            time: Duration::from_secs(issued_at),
-            uncertainty: Duration::ZERO,
-            at: now,
-        });
+                time: Duration::from_secs(issued_at),
+                uncertainty: Duration::ZERO,
+                at: now,
+            });
         }
         settles
     }

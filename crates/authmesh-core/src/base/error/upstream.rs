@@ -40,7 +40,10 @@ pub(crate) fn describe_token_error(error: UpstreamError) -> UpstreamError {
 
 /// Only an invalid response ([`UpstreamFault::INVALID_RESPONSE`]) gets a headline, and only once.
 fn prepend_headline(mut error: UpstreamError, headline: &str) -> UpstreamError {
-    if matches!(error.fault, UpstreamFault::INVALID_RESPONSE | UpstreamFault::RepeatedDenial) && !is_invalid_response(&error.what)
+    if matches!(
+        error.fault,
+        UpstreamFault::INVALID_RESPONSE | UpstreamFault::RepeatedDenial
+    ) && !is_invalid_response(&error.what)
     {
         error.what = format!("{headline}: {}", error.what);
     }

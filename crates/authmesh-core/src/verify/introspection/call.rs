@@ -237,7 +237,12 @@ impl Upstream {
 
 /// Returns the response's claims, which must be a JSON object of limited size.
 fn validate_claims(token: &ActiveToken) -> Result<String, UpstreamError> {
-    let invalid = |what: &str| UpstreamError::new(UpstreamFault::INVALID_RESPONSE, format!("the response is invalid: {what}"));
+    let invalid = |what: &str| {
+        UpstreamError::new(
+            UpstreamFault::INVALID_RESPONSE,
+            format!("the response is invalid: {what}"),
+        )
+    };
     if token.claims.len() > limits::PROVIDER_RESPONSE {
         return Err(invalid("it is larger than 64 KiB"));
     }

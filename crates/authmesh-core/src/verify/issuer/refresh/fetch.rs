@@ -83,7 +83,10 @@ impl Issuer {
         };
         let parsed = match (response.body, current) {
             (FetchedBody::Document(bytes), _) => self.parse(to_shared(bytes, response.etag)).map_err(|error| {
-                UpstreamError::new(UpstreamFault::INVALID_RESPONSE, format!("{}: {error}", upstream::INVALID_JWKS))
+                UpstreamError::new(
+                    UpstreamFault::INVALID_RESPONSE,
+                    format!("{}: {error}", upstream::INVALID_JWKS),
+                )
             })?,
             (FetchedBody::NotModified, Some(keys)) if has_etag => ParsedJwks {
                 jwks: Arc::clone(&keys.jwks),
