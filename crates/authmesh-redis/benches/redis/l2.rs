@@ -7,6 +7,7 @@ use std::time::Instant;
 use authmesh_core::{Cache, Namespace};
 use authmesh_redis::{RedisAdapter, RedisConfig};
 use authmesh_test_support::bench::{Figure, median, quantile};
+use redis::AsyncTypedCommands as _;
 use redis::aio::MultiplexedConnection;
 
 use crate::{node_on, run_concurrently};
@@ -40,13 +41,19 @@ pub(crate) async fn measure(what: &str, config: RedisConfig, primaries: &[String
     .await;
     filler.shutdown().await;
 
+    let value_bytes: usize = value(0).values().map(String::len).sum();
     let mut names = Vec::new();
     for url in primaries {
         let client = redis::Client::open(url.as_str()).unwrap();
         let mut connection = client.get_multiplexed_async_connection().await.unwrap();
         let keys = redis::cmd("KEYS").arg("*:e:*").query_async(&mut connection).await;
         let keys: Vec<String> = keys.unwrap();
-        names.extend(keys.into_iter().map(|name| (connection.clone(), name)));
+        for name in keys {
+            // L2 may also have the short record of a JWKS fetch.
+            if connection.strlen(&name).await.unwrap() >= value_bytes {
+                names.push((connection.clone(), name));
+            }
+        }
     }
     assert_eq!(names.len(), reads);
     // In a task, as in a service: a future under `block_on` is woken across threads.
