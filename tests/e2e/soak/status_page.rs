@@ -168,7 +168,7 @@ async fn an_open_status_page_costs_little_and_stays_responsive() {
         );
     }
     assert_eq!(measured.errors, Vec::<String>::new());
-    assert_eq!(measured.views.len(), 8);
+    assert_eq!(measured.views.len(), 9);
     let is_optimized = !tools::authmesh_binary().iter().any(|folder| folder == "debug");
     let share = if is_optimized {
         MAX_CPU_SHARE
