@@ -353,10 +353,11 @@ async fn only_an_empty_id_or_a_whole_token_is_rejected() {
 #[tokio::test]
 async fn exact_id_is_revoked_in_no_other_spelling() {
     let setup = TestServer::new(&[]).await;
+    let [exact, decoded] = ["%61nn", "ann"].map(|subject| setup.token(subject, "read"));
     let (_, receipt) = setup.revoke(json!({ "subject": "%61nn", "exact": true })).await;
     assert!(receipt.get("warning").is_none(), "{receipt}");
-    assert!(!setup.accepts(&setup.token("%61nn", "read")).await);
-    assert!(setup.accepts(&setup.token("ann", "read")).await);
+    assert!(!setup.accepts(&exact).await);
+    assert!(setup.accepts(&decoded).await);
 }
 
 #[tokio::test]
