@@ -68,6 +68,14 @@ async fn one_surviving_node_restores_every_revocation() {
 #[tokio::test]
 async fn restored_revocations_keep_their_kind_and_exception() {
     let (cluster, issuer, a) = one_node().await;
+    let covered = [
+        json!({"sid": "s9"}),
+        json!({"sub": "bob", "sid": "s2"}),
+        json!({"sub": "bob", "jti": "j3"}),
+    ];
+    let covered = covered.map(|claims| issuer.token_with(claims));
+    let kept = [json!({"sid": "s1"}), json!({"sub": "bob", "sid": "s1", "jti": "j1"})];
+    let kept = kept.map(|claims| issuer.token_with(claims));
     let revocation = a.revoke(Subject::new(issuer.url(), "alice"));
     revocation.except_session("s1").await.unwrap();
     a.revoke(Session::new(issuer.url(), "s2")).await.unwrap();
@@ -75,16 +83,11 @@ async fn restored_revocations_keep_their_kind_and_exception() {
     cluster.wipe();
 
     let b = node("b", &cluster, &issuer).await;
-    for covered in [
-        json!({"sid": "s9"}),
-        json!({"sub": "bob", "sid": "s2"}),
-        json!({"sub": "bob", "jti": "j3"}),
-    ] {
-        let token = issuer.token_with(covered);
+    for token in covered {
         eventually("the joiner has the revocation", || is_revoked(&b, &token)).await;
     }
-    for kept in [json!({"sid": "s1"}), json!({"sub": "bob", "sid": "s1", "jti": "j1"})] {
-        accepted(&b, issuer.token_with(kept)).await;
+    for token in kept {
+        accepted(&b, token).await;
     }
 }
 
