@@ -135,15 +135,14 @@ proptest! {
             let contacted = address_book.start_round(members.iter().copied(), std::iter::empty(), now);
             let may_contact = |address| address_book.addresses.contains_key(address) && !members.contains(address);
             prop_assert!(contacted.iter().all(may_contact));
-            for n in 0..3000 {
-                let is_kept = address_book.addresses.contains_key(&address_of(n));
-                let is_from_seed = by_seed.values().any(|addresses| addresses.contains(&n));
-                let is_suggested = suggested_at.get(&n).is_some_and(|at| now.since(*at) < SUGGESTION_LIFETIME);
-                prop_assert!(is_kept || !is_from_seed, "a seed has this address: {n}");
-                prop_assert!(is_kept || !is_suggested || was_full, "the address book had space: {n}");
-                let is_needed = is_from_seed || is_suggested || members.contains(&address_of(n));
-                prop_assert!(!is_kept || is_needed, "kept, but not needed: {n}");
-            }
+            let is_kept = |n: &usize| address_book.addresses.contains_key(&address_of(*n));
+            let from_seeds = || by_seed.values().flatten();
+            suggested_at.retain(|_, at| now.since(*at) < SUGGESTION_LIFETIME);
+            prop_assert!(from_seeds().all(is_kept), "an address of a seed is missing");
+            prop_assert!(was_full || suggested_at.keys().all(is_kept), "the address book had space");
+            let needed = from_seeds().chain(suggested_at.keys()).map(|n| address_of(*n));
+            let needed: BTreeSet<_> = needed.chain(members.iter().copied()).collect();
+            prop_assert_eq!(address_book.addresses.keys().find(|kept| !needed.contains(kept)), None);
         }
     }
 }
