@@ -6,6 +6,7 @@
 
 use std::borrow::Cow;
 
+use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
 
 /// The maximum nesting depth of objects and arrays. The outermost one counts as 1.
@@ -115,6 +116,14 @@ pub fn parse_object(document: &[u8]) -> Result<Map<String, Value>, JsonError> {
         Value::Object(object) => Ok(object),
         _ => Err(JsonError::NotAnObject),
     }
+}
+
+/// Deserializes untrusted text that need not be strict JSON. Returns `None` if it is not a `T`, or has a reserved name.
+#[doc(hidden)]
+#[must_use]
+pub fn deserialize<T: DeserializeOwned>(document: &[u8]) -> Option<T> {
+    reject_reserved_names(document).ok()?;
+    serde_json::from_slice(document).ok()
 }
 
 /// Call this before serde_json parses untrusted text into a [`Value`].

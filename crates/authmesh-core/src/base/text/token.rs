@@ -215,8 +215,7 @@ fn begins_as_jwt(text: &str) -> bool {
 fn find_candidates(text: &str) -> Result<Vec<Candidate>, String> {
     // A list of tokens can be long, so only text that looks like JSON is parsed.
     if text.trim_start().starts_with(['{', '[', '"'])
-        && json::reject_reserved_names(text.as_bytes()).is_ok()
-        && let Ok(json) = serde_json::from_str::<Value>(text)
+        && let Some(json) = json::deserialize(text.as_bytes())
     {
         return read_json(json);
     }

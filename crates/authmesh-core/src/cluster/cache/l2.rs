@@ -18,7 +18,7 @@ use super::fill::FILL_CONFIG;
 use super::{Cache, CacheState, Entry, FillCapture, PreparedValue};
 use crate::base::limits;
 use crate::base::reports::label_for_record_error;
-use crate::jose::json::reject_reserved_names;
+use crate::jose::json;
 use crate::ports::{LeaseOutcome, PortError, StoreRead};
 
 impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
@@ -41,8 +41,7 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
             // `read_record` never returns `Insufficient`.
             L2Lookup::Nothing | L2Lookup::Insufficient(..) => return L2Lookup::Nothing,
         };
-        let parsed = reject_reserved_names(&record.value).map(|()| serde_json::from_slice::<V>(&record.value));
-        let Ok(Ok(value)) = parsed else {
+        let Some(value) = json::deserialize::<V>(&record.value) else {
             tracing::warn!(target: "authmesh::cache::l2", namespace = %shared.namespace.name, "a value in L2 does not match its type; loading it again");
             return L2Lookup::Void(stored_bytes);
         };

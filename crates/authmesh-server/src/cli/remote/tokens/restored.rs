@@ -5,7 +5,7 @@ use std::io::{BufRead as _, BufReader, Read};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use authmesh_core::jose::json::reject_reserved_names;
+use authmesh_core::jose::json::deserialize;
 use clap::Args;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -122,7 +122,7 @@ fn read_key_revocations(path: &Path, io: &mut Io<'_>) -> Result<Vec<Value>, Fail
         if limited_source.read_until(b'\n', &mut line).map_err(to_failure)? == 0 {
             break;
         }
-        let Ok(Ok(event)) = reject_reserved_names(&line).map(|()| serde_json::from_slice::<Value>(&line)) else {
+        let Some(event) = deserialize::<Value>(&line) else {
             continue;
         };
         has_json_object |= event.is_object();
