@@ -19,7 +19,7 @@ use crate::client::HttpClient;
 use crate::credentials::{self, ClientAuth};
 use crate::discovery::{EndpointKind, Location, Metadata, ResolvedEndpoint};
 use crate::exchange::{self, Document};
-use crate::failure::{Failure, config_error, quoted};
+use crate::failure::{Failure, config_error, quoted, response_error};
 use crate::headers;
 
 /// Queries an issuer's introspection endpoint (RFC 7662).
@@ -212,7 +212,7 @@ impl Introspection {
         let body = response.body.unwrap_or_default();
         let invalid_response = |reason: String| {
             let message = format!("the response from {endpoint} is not an introspection response: {reason}");
-            Failure::from(UpstreamError::new(UpstreamFault::INVALID_RESPONSE, message))
+            Failure::from(response_error(message))
         };
 
         // Read the clock now, because the request may have taken a while.

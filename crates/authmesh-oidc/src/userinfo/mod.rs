@@ -18,7 +18,7 @@ use crate::credentials;
 use crate::discovery::{EndpointKind, Location};
 use crate::endpoint::Endpoint;
 use crate::exchange::{self, Document};
-use crate::failure::{Failure, config_error};
+use crate::failure::{Failure, config_error, response_error};
 use crate::headers;
 use crate::members;
 
@@ -158,7 +158,7 @@ impl UserInfo {
         let response = exchange::send(http, request, endpoint, Document::UserInfo).await?;
         let invalid_response = |reason: &str| {
             let message = format!("the response from {endpoint} is not a userinfo response: {reason}");
-            Failure::from(UpstreamError::new(UpstreamFault::INVALID_RESPONSE, message))
+            Failure::from(response_error(message))
         };
         let body = response.body.unwrap_or_default();
         let mut fields =

@@ -90,8 +90,8 @@ pub enum UpstreamFault {
     /// The local configuration is wrong: a URL that policy forbids, or credentials that the upstream rejects. Retrying
     /// does not help.
     Configuration,
-    /// Like [`Self::INVALID_RESPONSE`], for a token that the upstream has denied before without saying why. This is no new sign
-    /// of an outage, so it does not open the circuit breaker.
+    /// Like [`Self::INVALID_RESPONSE`], for a token that the upstream has denied before without saying why. This is
+    /// no new sign of an outage, so it does not open the circuit breaker.
     RepeatedDenial,
 }
 
