@@ -458,8 +458,11 @@ impl Clocks {
             return;
         };
         // An outage is no reason to doubt a machine's clock that the issuer has confirmed.
-        let date = clock.reading.and_then(|reading| reading.resolve_date(*began, None));
-        if *result != Reread::Succeeded || date.is_none_or(|date| date.abs_diff(began.wall) > MAX_SKEW_SECS) {
+        let others = OtherClocks {
+            cluster: None,
+            issuer: clock.reading.and_then(|reading| reading.resolve_date(*began, None)),
+        };
+        if *result != Reread::Succeeded || others.issuer.is_none() || others.issuer_contradicts(began.wall) {
             *result = Reread::Failed;
         }
     }

@@ -142,8 +142,8 @@ fn a_wrong_redis_clock_costs_one_request_unless_it_is_ahead_of_a_date_header() {
     let date = Some(reading(0, 0));
     for (redis_lead, date, expected) in [(900, None, ""), (-900, date, ""), (900, date, "a")] {
         let mut clocks = clocks(Some(redis_lead), date);
-        let turns = [29, 30, 31].map(|secs| clocks.start_rereads(after(secs), 1).concat());
-        assert_eq!(turns, ["", expected, ""]);
+        let turns = [29, 30, 31, 3600].map(|secs| clocks.start_rereads(after(secs), 1).concat());
+        assert_eq!(turns, ["", expected, "", expected]);
     }
 }
 
