@@ -449,6 +449,27 @@ async fn a_joiner_waits_for_as_long_as_a_write_back_lasts() {
     assert_all_revoked(&joiner, &tokens).await;
 }
 
+/// While a slot migrates, a commit reaches only the log, and the writer tries again every 10 s.
+#[tokio::test(start_paused = true)]
+async fn a_joiner_stops_waiting_once_a_write_back_has_reached_the_log() {
+    let setup = SnapshotNodes::new();
+    setup.stopped_node("old").await;
+    let cluster = &setup.testbed.cluster;
+    join(setup.builder("newcomer"), cluster).await.shutdown().await;
+    let wire = faulty_wire(cluster);
+    let failing = wire.faults().on(Op::Commit).fail();
+    let _writer = setup.builder("old").join(wire.clone()).start().await.unwrap();
+    let joiner = join(setup.builder("joiner"), cluster).await;
+    pass(Duration::from_secs(OUTAGE_SECONDS)).await;
+    assert!(!joiner.is_ready());
+
+    failing.lift();
+    let log_only = PortError::Partly("the slot is moving".into());
+    wire.faults().on(Op::Commit).fail_with(log_only);
+    pass(Duration::from_secs(OUTAGE_SECONDS)).await;
+    assert!(joiner.is_ready());
+}
+
 /// The writer's repair never ends, because it cannot read a table in which it has nothing to write.
 #[tokio::test(start_paused = true)]
 async fn a_joiner_does_not_wait_for_a_node_that_has_stopped_writing() {

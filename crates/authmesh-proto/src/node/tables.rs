@@ -29,6 +29,8 @@ pub(super) struct Tables {
     damaged: BTreeSet<ChannelId>,
     /// Channels with a failed repair that the log reader was not waiting for. Only an audit retries such a repair.
     unrepaired: BTreeSet<ChannelId>,
+    /// Channels in which a revocation has reached neither the table nor the log, since their last recommit began.
+    failed_write_backs: BTreeSet<ChannelId>,
     /// The tables that were read and are not fully applied yet, oldest first.
     merges: VecDeque<Merge>,
     /// The number of audits so far, plus a start offset. It selects the next channel.
@@ -63,8 +65,10 @@ pub(super) struct Repair {
     /// Table entries that were not written by a node with the key ring.
     forged: Vec<StoredRevocation>,
     /// The revocations to commit, each with `true` if the log already has it. The flag keeps the commit from appending
-    /// the revocation again while a Redis Cluster slot migrates.
+    /// the revocation again while a Redis Cluster slot migrates. Those that the log lacks come first.
     missing: VecDeque<(Revocation, bool)>,
+    /// Whether the current call or a later one commits a revocation that the log lacks.
+    is_writing_back: bool,
     /// Whether every call so far has succeeded.
     succeeded: bool,
     /// Whether the log reader waits for the result.
@@ -77,9 +81,12 @@ impl Repair {
             let is_in_log = table.has_log_only(&revocation);
             (revocation, is_in_log)
         });
+        let mut missing: Vec<_> = missing.collect();
+        missing.sort_by_key(|(_, is_in_log)| *is_in_log);
         Self {
             forged: table.forged.clone(),
-            missing: missing.collect(),
+            missing: missing.into(),
+            is_writing_back: false,
             succeeded: true,
             is_awaited: false,
         }
@@ -325,8 +332,25 @@ impl<S: SafetyRules> NodeMachine<S> {
         self.repair(channel, repair);
     }
 
+    /// Whether Redis may lack revocations that this node has yet to write back, so that a starting node would miss them.
+    ///
+    /// A revocation with a log-only entry does not count, although its recommit fails for as long as its slot migrates:
+    /// a starting node reads it from the log.
+    #[must_use]
+    pub fn is_writing_back(&self) -> bool {
+        let has_unsettled_channel = self
+            .log_reader
+            .ids()
+            .any(|channel| self.log_reader.settled(channel).is_none());
+        let mut calls = self.calls.pending.values();
+        has_unsettled_channel
+            || !self.tables.failed_write_backs.is_empty()
+            || calls.any(|(purpose, _)| matches!(purpose, CallPurpose::Repair(_, repair) if repair.is_writing_back))
+    }
+
     /// Commits the revocations that the table lacked in the last load.
     pub(super) fn recommit(&mut self, channel: ChannelId) {
+        self.tables.failed_write_backs.remove(&channel);
         let repair = self.tables.repairs.remove(&channel).unwrap_or_default();
         let repair = Repair {
             succeeded: true,
@@ -339,6 +363,7 @@ impl<S: SafetyRules> NodeMachine<S> {
     /// Runs the next step of a repair: first removes the forged entries, then commits the missing revocations one at a
     /// time.
     fn repair(&mut self, channel: ChannelId, mut repair: Repair) {
+        repair.is_writing_back = repair.missing.front().is_some_and(|(_, is_in_log)| !is_in_log);
         let call = if !repair.forged.is_empty() {
             Call::Purge(channel, core::mem::take(&mut repair.forged))
         } else if let Some((revocation, is_in_log)) = repair.missing.pop_front() {
@@ -362,6 +387,9 @@ impl<S: SafetyRules> NodeMachine<S> {
         repair.succeeded &= has_succeeded;
         if !has_succeeded && !repair.is_awaited {
             self.tables.unrepaired.insert(channel);
+        }
+        if result.is_none() && repair.is_awaited && repair.is_writing_back {
+            self.tables.failed_write_backs.insert(channel);
         }
         self.repair(channel, repair);
     }

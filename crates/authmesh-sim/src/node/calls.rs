@@ -27,7 +27,10 @@ impl Node {
                 .machine
                 .handle(now, Input::CallEnded(id, Some(response)), &self.shared);
         }
-        if let Call::Commit { statement, .. } = &call
+        if let Call::Commit {
+            statement,
+            has_log_only_entry: false,
+        } = &call
             && !self.rules.has_defect(Defect::WriteBackUnannounced)
         {
             self.is_recommitting |= statement.id.counter == StatementId::RESTATED;

@@ -439,7 +439,7 @@ impl Node {
         if self.rules.has_defect(Defect::NewcomerTrusted) && self.machine.has_incomplete_cluster() {
             self.machine.await_cluster(false);
         }
-        self.is_recommitting = self.is_recommitting && self.machine.log_reader().is_repairing();
+        self.is_recommitting = self.is_recommitting && self.machine.is_writing_back();
         self.coherent_until = Some(self.lease())
             .filter(|until| self.was_coherent || *until >= self.min_lease_end)
             .unwrap_or_default();

@@ -496,7 +496,8 @@ async fn commit(node: &Node, statement: &Statement, is_log_only: bool) -> Option
     // The log may exist although the table lacks revocations: another node created it, or a backup restored it. Every
     // kind of entry counts, because an old lifetime guarantee is enough to release a node that waits for its cluster.
     let is_write_back = statement.id.counter == StatementId::RESTATED && node.machine().log_reader().is_repairing();
-    if is_write_back && node.ports.has_log {
+    // A joining node reads log-only entries, so it need not wait for the end of a slot migration.
+    if is_write_back && !is_log_only && node.ports.has_log {
         // Boxed, since thousands of ordinary commits can run at once.
         Box::pin(node.announce_writing()).await;
     }

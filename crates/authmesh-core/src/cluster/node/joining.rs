@@ -180,8 +180,7 @@ impl Node {
         let mut announcement = self.joining.announcement.lock().await;
         let now = self.monotonic_now();
         let has_recent_write = announcement.is_some_and(|last| now.since(last.last_write_at) < MAX_WRITE_PAUSE);
-        // The log reader's repair writes the revocations that Redis lacks.
-        if has_recent_write && self.machine().log_reader().is_repairing() {
+        if has_recent_write && self.machine().is_writing_back() {
             return false;
         }
         *announcement = None;

@@ -78,8 +78,8 @@ impl Fixture {
     }
 
     /// A new node, which knows only what Redis contains.
-    async fn start_new_node(&self) -> AuthMesh {
-        node("late", RedisAdapter::lazy(self.config.clone()).unwrap(), &self.issuer).await
+    async fn start_new_node(&self, name: &str) -> AuthMesh {
+        node(name, RedisAdapter::lazy(self.config.clone()).unwrap(), &self.issuer).await
     }
 
     /// Counts log-only entries in all logs.
@@ -227,7 +227,7 @@ impl Fixture {
             stored == self.revoked().len()
         })
         .await;
-        let late = self.start_new_node().await;
+        let late = self.start_new_node("late").await;
         for (_, token) in self.revoked() {
             eventually("the new node refuses", async || refuses(&late, &token).await).await;
         }
@@ -245,6 +245,19 @@ async fn bounded_under_load(what: &str, fault: impl AsyncFnOnce(&Fixture)) -> Fi
         "{what}: a token was served {late:?} after it was revoked"
     );
     fixture
+}
+
+/// Begins to migrate the slots of [`TAGS`]. Returns each slot with its old and its new primary.
+async fn begin_moves(cluster: &RedisCluster) -> Vec<(u16, usize, usize)> {
+    let mut moves = Vec::new();
+    for tag in TAGS {
+        let slot = cluster.slot_of(tag).await;
+        let from = cluster.primary_of(slot).await;
+        let to = cluster.primaries().await.into_iter().find(|n| *n != from).unwrap();
+        cluster.begin_move(slot, from, to).await;
+        moves.push((slot, from, to));
+    }
+    moves
 }
 
 async fn test_slot_primary(cluster: &RedisCluster) -> usize {
@@ -276,18 +289,40 @@ async fn revocations_during_a_takeover_are_refused_everywhere() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn nodes_start_while_a_revocation_is_only_in_the_log() {
+    let fixture = Fixture::new().await;
+    let moves = begin_moves(&fixture.cluster).await;
+    let mut revoked = Vec::new();
+    eventually("a revocation falls into a moving slot", async || {
+        let subject = format!("subject-{}", revoked.len());
+        revoked.push(fixture.issuer.token(&subject));
+        fixture.nodes[0].revoke(Subject::new(ISSUER, &subject)).await.unwrap();
+        fixture.log_only_entries().await > 0
+    })
+    .await;
+    // Each new node tries at once to add the revocation to the table. The next one must not wait for that.
+    let good = fixture.issuer.token("unaffected");
+    let mut running = Vec::new();
+    for name in ["late", "later"] {
+        let late = fixture.start_new_node(name).await;
+        eventually("the new node is coherent", async || accepts(&late, &good).await).await;
+        for token in &revoked {
+            assert!(refuses(&late, token).await);
+        }
+        running.push(late);
+    }
+    for (slot, from, to) in moves {
+        fixture.cluster.move_keys(slot, from, to, None).await;
+        fixture.cluster.end_move(slot, from, to).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "measures time, on an idle machine: cargo xtask soak"]
 async fn no_lost_statement_is_silent_slots_move_under_load() {
     let fixture = bounded_under_load("slot migration", async |fixture| {
         let cluster = &fixture.cluster;
-        let mut moves = Vec::new();
-        for tag in TAGS {
-            let slot = cluster.slot_of(tag).await;
-            let from = cluster.primary_of(slot).await;
-            let to = cluster.primaries().await.into_iter().find(|n| *n != from).unwrap();
-            cluster.begin_move(slot, from, to).await;
-            moves.push((slot, from, to));
-        }
+        let moves = begin_moves(cluster).await;
         for moved in [false, true] {
             for (slot, from, to) in moves.iter().copied().filter(|_| moved) {
                 cluster.move_keys(slot, from, to, None).await;
@@ -295,7 +330,7 @@ async fn no_lost_statement_is_silent_slots_move_under_load() {
             tokio::time::sleep(Duration::from_millis(500)).await;
             // A new node gets from the log what the table lacks.
             let known = fixture.revoked();
-            let late = fixture.start_new_node().await;
+            let late = fixture.start_new_node("late").await;
             let good = fixture.issuer.token("unaffected");
             eventually("the new node is coherent", async || accepts(&late, &good).await).await;
             for (at, token) in known {
