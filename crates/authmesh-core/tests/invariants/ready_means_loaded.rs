@@ -451,23 +451,30 @@ async fn a_joiner_waits_for_as_long_as_a_write_back_lasts() {
 
 /// While a slot migrates, a commit reaches only the log, and the writer tries again every 10 s.
 #[tokio::test(start_paused = true)]
-async fn a_joiner_stops_waiting_once_a_write_back_has_reached_the_log() {
+async fn a_joiner_waits_only_until_the_log_keeps_a_write_back() {
     let setup = SnapshotNodes::new();
     setup.stopped_node("old").await;
     let cluster = &setup.testbed.cluster;
     join(setup.builder("newcomer"), cluster).await.shutdown().await;
     let wire = faulty_wire(cluster);
-    let failing = wire.faults().on(Op::Commit).fail();
-    let _writer = setup.builder("old").join(wire.clone()).start().await.unwrap();
-    let joiner = join(setup.builder("joiner"), cluster).await;
-    pass(Duration::from_secs(OUTAGE_SECONDS)).await;
-    assert!(!joiner.is_ready());
-
-    failing.lift();
     let log_only = PortError::Partly("the slot is moving".into());
     wire.faults().on(Op::Commit).fail_with(log_only);
+    wire.faults().record();
+    let _writer = setup.builder("old").join(wire.clone()).start().await.unwrap();
+    let joiner = join(setup.builder("joiner"), cluster).await;
+    // The log does not keep the entries, as if later ones had pushed them out.
+    setup
+        .assert_stays_unready(&joiner, "writing its revocations back")
+        .await;
+
+    for call in wire.faults().recorded() {
+        if let Call::Commit(commit) = call {
+            cluster.forge_log_only(commit.channel, commit.statement);
+        }
+    }
     pass(Duration::from_secs(OUTAGE_SECONDS)).await;
     assert!(joiner.is_ready());
+    assert!(is_revoked(&joiner, &setup.token).await);
 }
 
 /// The writer's repair never ends, because it cannot read a table in which it has nothing to write.

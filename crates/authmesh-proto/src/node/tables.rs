@@ -29,7 +29,7 @@ pub(super) struct Tables {
     damaged: BTreeSet<ChannelId>,
     /// Channels with a failed repair that the log reader was not waiting for. Only an audit retries such a repair.
     unrepaired: BTreeSet<ChannelId>,
-    /// Channels in which a revocation has reached neither the table nor the log, since their last recommit began.
+    /// Channels whose last recommit could not add to the table a revocation that the log also lacked.
     failed_write_backs: BTreeSet<ChannelId>,
     /// The tables that were read and are not fully applied yet, oldest first.
     merges: VecDeque<Merge>,
@@ -334,8 +334,8 @@ impl<S: SafetyRules> NodeMachine<S> {
 
     /// Whether Redis may lack revocations that this node has yet to write back, so that a starting node would miss them.
     ///
-    /// A revocation with a log-only entry does not count, although its recommit fails for as long as its slot migrates:
-    /// a starting node reads it from the log.
+    /// A revocation that the last load found in a log-only entry does not count, although its recommit fails for as long
+    /// as its slot migrates: a starting node reads it from the log.
     #[must_use]
     pub fn is_writing_back(&self) -> bool {
         let has_unsettled_channel = self
@@ -388,7 +388,8 @@ impl<S: SafetyRules> NodeMachine<S> {
         if !has_succeeded && !repair.is_awaited {
             self.tables.unrepaired.insert(channel);
         }
-        if result.is_none() && repair.is_awaited && repair.is_writing_back {
+        // A new log-only entry is not enough: it may have pushed another one out of the log.
+        if !has_succeeded && repair.is_awaited && repair.is_writing_back {
             self.tables.failed_write_backs.insert(channel);
         }
         self.repair(channel, repair);
