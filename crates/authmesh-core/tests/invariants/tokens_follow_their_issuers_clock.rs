@@ -220,8 +220,19 @@ async fn a_fast_redis_alone_adds_only_a_warning_to_a_sign_out() {
     let mesh = node(clock(START), Some(clock(START + 1800)), &[&issuer], 0).await;
     assert_follows(&mesh, &issuer).await;
     assert!(mesh.clock_lead(issuer.url()) > Some(1790));
+}
 
+/// The issuer's clock may have been corrected during the outage.
+#[tokio::test(start_paused = true)]
+async fn a_later_redis_clock_counts_for_sign_outs_while_the_issuer_is_down() {
+    let issuer = TestIssuer::at(clock(SLOW));
+    let mesh = node(clock(SLOW), Some(clock(START)), &[&issuer], 0).await;
+    assert_follows(&mesh, &issuer).await;
     issuer.fail();
+    pass(65 * SECOND).await;
+    assert!(mesh.latest_issuer_time(issuer.url()) >= START);
+
+    issuer.recover();
     pass(65 * SECOND).await;
     assert!(mesh.latest_issuer_time(issuer.url()) <= issuer.now());
 }

@@ -454,16 +454,6 @@ impl Clocks {
     /// Records that the issuer has not responded. Its last reading stays in use.
     pub fn fail_reread(&mut self, issuer: &str) {
         let clock = self.entry(issuer);
-        let Some((began, result)) = &mut clock.reread else {
-            return;
-        };
-        // An outage is no reason to doubt a machine's clock that the issuer has confirmed.
-        let others = OtherClocks {
-            cluster: None,
-            issuer: clock.reading.and_then(|reading| reading.resolve_date(*began, None)),
-        };
-        if *result != Reread::Succeeded || others.issuer.is_none() || others.issuer_contradicts(began.wall) {
-            *result = Reread::Failed;
-        }
+        clock.reread = clock.reread.map(|(began, _)| (began, Reread::Failed));
     }
 }
