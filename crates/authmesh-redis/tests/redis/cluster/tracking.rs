@@ -49,10 +49,10 @@ async fn next_read_sees_each_commit_during_a_migration() {
 /// The server keeps the log, and sends no invalidation.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn cached_head_is_not_used_after_its_hash_slot_is_removed() {
-    let cluster = shared().await;
+    // Not shared: even after `ADDSLOTS`, Redis 7.0 can lose a deleted slot at the next failover.
+    let cluster = RedisCluster::start().await;
     let (reader, _) = cached(&cluster).await;
     let primary = cluster.primary_of(SLOT).await;
-    let run = async |words: &[&str]| cluster.cli(primary, words).await.unwrap();
     // The probe uses the first channel of a server, so take a later one.
     let mut slot = SLOT;
     for tag in ["6q", "6h", "9a"] {
@@ -61,15 +61,9 @@ async fn cached_head_is_not_used_after_its_hash_slot_is_removed() {
             slot = other;
         }
     }
-    let slot = slot.to_string();
-    let setting = "cluster-require-full-coverage";
-    let coverage = run(&["CONFIG", "GET", setting]).await;
-    run(&["CONFIG", "SET", setting, "no"]).await;
-    run(&["CLUSTER", "DELSLOTS", &slot]).await;
-    let heads = reader.heads().await;
-    run(&["CLUSTER", "ADDSLOTS", &slot]).await;
-    run(&["CONFIG", "SET", setting, coverage.lines().nth(1).unwrap()]).await;
-    assert!(heads.is_err());
+    let delete = ["CLUSTER", "DELSLOTS", &slot.to_string()];
+    cluster.cli(primary, &delete).await.unwrap();
+    assert!(reader.heads().await.is_err());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
