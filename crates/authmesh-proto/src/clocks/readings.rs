@@ -11,6 +11,8 @@ use crate::time::{Moment, Now, Unix};
 
 /// How often an issuer's clock is read while it contradicts the machine's, or the cluster's clock is ahead of both.
 pub const REREAD_PERIOD: Duration = Duration::from_secs(30);
+/// Sign-outs within this time share one reading. A `Date` header is no more precise.
+const FRESH_PERIOD: Duration = Duration::from_secs(1);
 const NANOS_PER_SEC: u64 = 1_000_000_000;
 
 /// The wall clock's offset from the monotonic clock, as a range that allows for the wall clock's rounding to seconds.
@@ -119,6 +121,7 @@ struct IssuerClock {
     is_trusted: bool,
     /// When the node last began to read this clock again, and the last result. `None` once another clock was set.
     reread: Option<(Now, Reread)>,
+    is_reread_requested: bool,
 }
 
 impl IssuerClock {
@@ -420,8 +423,24 @@ impl Clocks {
         is_pending && time.alternative.is_some()
     }
 
-    /// Up to `limit` issuers whose clocks the node must read now, the most overdue first. Report each result to
-    /// [`Clocks::finish_reread`] or [`Clocks::fail_reread`].
+    /// Whether [`Clocks::latest_time`] is behind the cluster's clock because of a reading that was already old at
+    /// `revoked_at`. The issuer may have been corrected in between.
+    pub fn relies_on_old_reading(&mut self, issuer: &str, revoked_at: Moment, now: Now) -> bool {
+        let is_old = |reading: Reading| revoked_at.since(reading.at.boot) > FRESH_PERIOD;
+        let others = self.others(issuer, now);
+        let cluster_lead = self.latest_time(issuer, now).and_then(|time| others.cluster_lead(time));
+        cluster_lead.is_some() && self.issuer(issuer).is_some_and(is_old)
+    }
+
+    /// Makes an issuer's next reading due now.
+    pub fn request_reread(&mut self, issuer: &str) {
+        if let Some(clock) = self.issuers.get_mut(issuer) {
+            clock.is_reread_requested = true;
+        }
+    }
+
+    /// Up to `limit` issuers whose clocks the node must read now: first the requested ones, then the most overdue.
+    /// Report each result to [`Clocks::finish_reread`] or [`Clocks::fail_reread`].
     pub fn start_rereads(&mut self, now: Now, limit: usize) -> Vec<Box<str>> {
         let is_cluster_fresh = !self.is_cluster_outdated(now);
         let due = self.trusted(now).filter_map(|(issuer, clock, others)| {
@@ -432,14 +451,16 @@ impl Clocks {
             let is_settled = result == Some(Reread::Succeeded) && others.cluster_lead(now.wall).is_none();
             let needs_third_clock = is_cluster_fresh && others.cluster_contradicts(now.wall) && !is_settled;
             let is_due = result.is_none() || began.is_some_and(|began| now.boot.since(began) >= REREAD_PERIOD);
-            ((others.issuer_contradicts(now.wall) || needs_third_clock) && is_due).then_some((began, issuer))
+            let is_needed = (others.issuer_contradicts(now.wall) || needs_third_clock) && is_due;
+            (clock.is_reread_requested || is_needed).then_some((!clock.is_reread_requested, began, issuer))
         });
         let mut due: Vec<_> = due.collect();
         due.sort_unstable();
-        let issuers: Vec<Box<str>> = due.into_iter().take(limit).map(|(_, issuer)| issuer.into()).collect();
+        let issuers: Vec<Box<str>> = due.into_iter().take(limit).map(|(.., issuer)| issuer.into()).collect();
         for issuer in &issuers {
             let clock = self.entry(issuer);
             clock.reread = Some((now, clock.reread(now).unwrap_or(Reread::Running)));
+            clock.is_reread_requested = false;
         }
         issuers
     }

@@ -135,6 +135,10 @@ fn issuers_take_turns_to_be_read_again() {
     assert_eq!(clocks.disagreement(after(0)), None);
     let turns = [0, 30, 31, 59, 60].map(|secs| clocks.start_rereads(after(secs), 2).concat());
     assert_eq!(turns, ["ab", "ca", "b", "", "ac"]);
+
+    clocks.request_reread("c");
+    let turns = [61; 3].map(|secs| clocks.start_rereads(after(secs), 1).concat());
+    assert_eq!(turns, ["c", "b", ""]);
 }
 
 #[test]

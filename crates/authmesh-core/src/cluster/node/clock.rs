@@ -1,5 +1,6 @@
 //! The time that a node acts on, for itself and for each issuer. [`Clocks`] has the readings and the rule.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -159,6 +160,29 @@ impl NodeClock {
 
     pub(crate) fn latest_time(&self, issuer: &str) -> Option<Unix> {
         self.readings.lock().latest_time(issuer, self.system.exactly())
+    }
+
+    /// See [`AuthMesh::confirm_issuer_times`](crate::AuthMesh::confirm_issuer_times).
+    pub(crate) async fn confirm_latest_times(&self, mut issuers: BTreeSet<&str>) {
+        let revoked_at = self.system.exactly().boot;
+        let is_unconfirmed = |issuer: &&str| {
+            let mut readings = self.readings.lock();
+            readings.relies_on_old_reading(issuer, revoked_at, self.system.exactly())
+        };
+        let mut changed = self.readings_changed.notified();
+        issuers.retain(is_unconfirmed);
+        if issuers.is_empty() {
+            return;
+        }
+        self.update(|readings| issuers.iter().for_each(|issuer| readings.request_reread(issuer)));
+        self.reread_wanted.notify_one();
+        let deadline = Instant::now() + NEW_READING_TIMEOUT;
+        while !issuers.is_empty() && Instant::now() < deadline {
+            let _ = tokio::time::timeout_at(deadline, changed).await;
+            changed = self.readings_changed.notified();
+            issuers.retain(is_unconfirmed);
+        }
+        self.update(|readings| issuers.iter().for_each(|issuer| readings.fail_reread(issuer)));
     }
 
     fn token_time(&self, issuer: &str) -> TokenTime {

@@ -4,6 +4,7 @@ mod keys;
 mod status;
 
 use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -212,6 +213,13 @@ impl AuthMesh {
     pub fn cluster_time(&self) -> Unix {
         let node = self.node();
         node.machine().latest_wall_time(node.now(), &**node)
+    }
+
+    /// Brings [`AuthMesh::latest_issuer_time`] up to date after a revocation. If the cluster's clock is ahead, this
+    /// waits up to 2 s for the issuers. For authmesh's own crates.
+    #[doc(hidden)]
+    pub async fn confirm_issuer_times(&self, issuers: BTreeSet<&str>) {
+        self.node().ports.clock.confirm_latest_times(issuers).await;
     }
 
     /// The latest time that the issuer may have. A revocation with an earlier cutoff may miss tokens. For authmesh's

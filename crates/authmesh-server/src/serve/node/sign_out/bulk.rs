@@ -71,6 +71,7 @@ impl SignOutService {
         }
         let (mut progress, mut receipts) = bulk.finish_with_receipts().await;
         receipts.truncate(round_to_whole_entries(&requests, receipts.len()));
+        self.confirm_clocks(&requests, &receipts).await;
 
         let mut results = Vec::with_capacity(receipts.len());
         let mut provider_can_terminate = false;

@@ -89,6 +89,12 @@ impl SignOutRequest {
             records: None,
         }
     }
+
+    /// Only a cutoff that this node has just read from its clock can reveal a wrong clock. A receipt is `collapsed` if
+    /// a revocation of the whole subject replaces the requested one. It then has that revocation's cutoff.
+    fn cutoff_from_clock(&self, receipt: &Receipt) -> Option<Unix> {
+        receipt.not_before.filter(|_| !self.has_cutoff && !receipt.collapsed)
+    }
 }
 
 /// Replaces the index of the rejected request with the index of its entry in the caller's list.
@@ -155,6 +161,7 @@ impl SignOutService {
         };
         let outcome = tokio::try_join!(wait.apply(self.mesh.revoke_all(orders)).into_future(), early_records);
         let (receipts, records) = outcome.map_err(|error| locate_error(&requests, error))?;
+        self.confirm_clocks(&requests, &receipts).await;
         let results = requests.iter().zip(receipts);
         let mut results: Vec<_> = results
             .map(|(request, receipt)| self.new_result(request, receipt, began))
@@ -247,11 +254,19 @@ impl SignOutService {
         }
     }
 
+    /// Call this before [`Self::new_result`], which compares each cutoff with its issuer's clock.
+    async fn confirm_clocks(&self, requests: &[SignOutRequest], receipts: &[Receipt]) {
+        let issuers = requests
+            .iter()
+            .zip(receipts)
+            .filter_map(|(request, receipt)| request.cutoff_from_clock(receipt).and(request.issuer.as_deref()))
+            .collect();
+        self.mesh.confirm_issuer_times(issuers).await;
+    }
+
     /// The result before sessions and records are handled. The revocation was made after `began`.
     fn new_result(&self, request: &SignOutRequest, receipt: Receipt, began: Instant) -> SignOutResult {
-        // Only a cutoff that this node has just read from its clock can reveal a wrong clock. A receipt is `collapsed`
-        // if a revocation of the whole subject replaces the requested one. It then has that revocation's cutoff.
-        let cutoff = receipt.not_before.filter(|_| !request.has_cutoff && !receipt.collapsed);
+        let cutoff = request.cutoff_from_clock(&receipt);
         let latest_time = self
             .mesh
             .latest_issuer_time(request.issuer.as_deref().unwrap_or_default());

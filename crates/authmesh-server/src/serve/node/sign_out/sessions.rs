@@ -241,6 +241,7 @@ impl SignOutService {
                 return progress;
             }
         };
+        self.confirm_clocks(requests, &receipts).await;
         terminations.truncate(round_to_whole_entries(requests, terminations.len()));
         let mut processed = terminations.into_iter().zip(receipts);
         for entry in requests[..processed.len()].chunk_by(|a, b| a.entry_index == b.entry_index) {

@@ -450,6 +450,59 @@ async fn a_cutoff_from_before_the_clocks_were_set_back_has_a_warning() {
     assert!(receipt["clock_ahead_seconds"].as_u64() > Some(1500), "{receipt}");
 }
 
+/// A node and its issuer that are both 30 min behind Redis.
+async fn slow_node() -> (TestIssuer, AuthMesh) {
+    let clock = Arc::new(TestClock::at(now() - 1800));
+    let issuer = TestIssuer::at(clock.clone());
+    issuer.jwks_endpoint().date(Some(issuer.now()));
+    let builder = AuthMesh::builder().join(Arc::new(Cluster::new())).clock(clock);
+    let builder = builder.key_ring(KeyRing::new([1; 32], [[2; 32]]).unwrap());
+    let builder = builder.issuer(issuer.url(), issuer.source(), issuer.rules());
+    let mesh = builder.start().await.unwrap();
+    tokio::time::sleep(Duration::from_secs(5)).await;
+    (issuer, mesh)
+}
+
+/// Signs out alice, and returns whether the receipt says that her newest tokens may still be valid.
+async fn reports_slow_clock(mesh: &AuthMesh, path: &str) -> bool {
+    let admin = admin_api(mesh.clone(), CREDENTIAL);
+    let (_, response) = send(&admin, "POST", path, json!([{ "subject": "alice" }]).to_string()).await;
+    assert!(response["receipts"][0].is_object(), "{response}");
+    response["receipts"][0]["clock_behind_seconds"].is_u64()
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_sign_out_notices_that_a_slow_issuer_has_just_been_corrected() {
+    for path in [
+        REVOCATIONS,
+        "/v1/revocations/bulk",
+        "/v1/revocations/bulk?provider=true",
+    ] {
+        let (issuer, mesh) = slow_node().await;
+        issuer.jwks_endpoint().date(Some(now()));
+        let token = issuer.mint().subject("alice").issued_at(now() - 10).sign();
+        assert!(reports_slow_clock(&mesh, path).await, "{path}");
+        assert!(!reports_slow_clock(&mesh, path).await, "{path}");
+        let error = mesh.verifier().verify(token).await.unwrap_err();
+        assert!(matches!(error, authmesh_core::VerifyError::Revoked { .. }), "{error}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn sign_outs_share_one_reading_of_the_issuers_clock_and_wait_briefly_for_it() {
+    let (issuer, mesh) = slow_node().await;
+    let requests = issuer.requests();
+    for _ in 0..3 {
+        assert!(!reports_slow_clock(&mesh, REVOCATIONS).await);
+    }
+    assert_eq!(issuer.requests(), requests + 1);
+
+    let _hang = issuer.hang();
+    tokio::time::sleep(Duration::from_secs(2)).await;
+    let sign_out = tokio::time::timeout(Duration::from_secs(3), reports_slow_clock(&mesh, REVOCATIONS));
+    assert!(sign_out.await.unwrap());
+}
+
 async fn assert_receipts_report_clock(wall: u64, field: &str, status: &str) {
     let clock = Arc::new(ManualClock::new(Now {
         boot: Moment::ORIGIN,
