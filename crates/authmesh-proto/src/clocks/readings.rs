@@ -423,13 +423,20 @@ impl Clocks {
         is_pending && time.alternative.is_some()
     }
 
-    /// Whether [`Clocks::latest_time`] is behind the cluster's clock because of a reading that was already old at
-    /// `revoked_at`. The issuer may have been corrected in between.
-    pub fn relies_on_old_reading(&mut self, issuer: &str, revoked_at: Moment, now: Now) -> bool {
+    /// Whether the issuer's clock is behind the cluster's, by a reading that was already old at `revoked_at`. The
+    /// issuer may have been corrected in between.
+    #[must_use]
+    pub fn may_have_caught_up(&self, issuer: &str, revoked_at: Moment, now: Now) -> bool {
         let is_old = |reading: Reading| revoked_at.since(reading.at.boot) > FRESH_PERIOD;
         let others = self.others(issuer, now);
-        let cluster_lead = self.latest_time(issuer, now).and_then(|time| others.cluster_lead(time));
+        let cluster_lead = others.issuer.and_then(|date| others.cluster_lead(date.max(now.wall)));
         cluster_lead.is_some() && self.issuer(issuer).is_some_and(is_old)
+    }
+
+    /// Whether the last attempt to read the issuer's clock again has failed.
+    #[must_use]
+    pub fn has_reread_failed(&self, issuer: &str, now: Now) -> bool {
+        self.reread(issuer, now) == Some(Reread::Failed)
     }
 
     /// Makes an issuer's next reading due now.

@@ -164,23 +164,27 @@ impl NodeClock {
 
     /// See [`AuthMesh::confirm_issuer_times`](crate::AuthMesh::confirm_issuer_times).
     pub(crate) async fn confirm_latest_times(&self, mut issuers: BTreeSet<&str>) {
-        let revoked_at = self.system.exactly().boot;
-        let is_unconfirmed = |issuer: &&str| {
-            let mut readings = self.readings.lock();
-            readings.relies_on_old_reading(issuer, revoked_at, self.system.exactly())
-        };
-        let mut changed = self.readings_changed.notified();
-        issuers.retain(is_unconfirmed);
+        let start = self.system.exactly();
+        issuers.retain(|issuer| self.readings.lock().may_have_caught_up(issuer, start.boot, start));
         if issuers.is_empty() {
             return;
         }
         self.update(|readings| issuers.iter().for_each(|issuer| readings.request_reread(issuer)));
         self.reread_wanted.notify_one();
+        // During an outage, sign-outs do not wait. The requested reading then serves their retries.
+        let is_awaited = |issuer: &&str| {
+            let readings = self.readings.lock();
+            let now = self.system.exactly();
+            readings.may_have_caught_up(issuer, start.boot, now) && !readings.has_reread_failed(issuer, now)
+        };
         let deadline = Instant::now() + NEW_READING_TIMEOUT;
-        while !issuers.is_empty() && Instant::now() < deadline {
+        loop {
+            let changed = self.readings_changed.notified();
+            issuers.retain(is_awaited);
+            if issuers.is_empty() || Instant::now() >= deadline {
+                break;
+            }
             let _ = tokio::time::timeout_at(deadline, changed).await;
-            changed = self.readings_changed.notified();
-            issuers.retain(is_unconfirmed);
         }
         self.update(|readings| issuers.iter().for_each(|issuer| readings.fail_reread(issuer)));
     }

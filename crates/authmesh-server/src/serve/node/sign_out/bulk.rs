@@ -71,14 +71,13 @@ impl SignOutService {
         }
         let (mut progress, mut receipts) = bulk.finish_with_receipts().await;
         receipts.truncate(round_to_whole_entries(&requests, receipts.len()));
-        self.confirm_clocks(&requests, &receipts).await;
 
         let mut results = Vec::with_capacity(receipts.len());
         let mut provider_can_terminate = false;
         let mut records_by_issuer = HashMap::new();
         let deadline = Instant::now() + RECORDS_TIMEOUT;
         for (request, receipt) in requests.iter().zip(receipts) {
-            let mut result = self.new_result(request, receipt, start);
+            let mut result = self.new_result(request, receipt);
             result.records = self
                 .revoke_listed_records(request, &mut records_by_issuer, deadline)
                 .await;
@@ -89,8 +88,9 @@ impl SignOutService {
                     ProviderOutcome::new("not asked", "send the list again with `?provider=true`")
                 })
             });
-            results.push(self.complete_listed(request, result));
+            results.push(result);
         }
+        let results = self.complete_listed(&requests, results, start).await;
 
         let entries = || results.chunk_by(|a: &SignOutResult, b| a.at == b.at);
         // Count entries instead of requests. `everywhere` counts those that every coherent node has applied.
@@ -137,12 +137,19 @@ impl SignOutService {
         outcome
     }
 
-    /// Like `complete`, which adds warnings and a description to a result. Also shortens the receipt's lists of nodes,
-    /// because a response has up to 1,000 results.
-    pub(super) fn complete_listed(&self, request: &SignOutRequest, mut result: SignOutResult) -> SignOutResult {
-        result.receipt.confirmed_by.clear();
-        result.receipt.missing.truncate(MAX_MISSING_PER_RECEIPT);
-        self.complete(request, result)
+    /// Like [`Self::complete_all`], but also shortens the receipts' lists of nodes, because a response has up to 1,000
+    /// results.
+    pub(super) async fn complete_listed(
+        &self,
+        requests: &[SignOutRequest],
+        mut results: Vec<SignOutResult>,
+        began: Instant,
+    ) -> Vec<SignOutResult> {
+        for result in &mut results {
+            result.receipt.confirmed_by.clear();
+            result.receipt.missing.truncate(MAX_MISSING_PER_RECEIPT);
+        }
+        self.complete_all(requests, results, began).await
     }
 }
 

@@ -2,6 +2,7 @@
 //! revokes the token records. [`SignOutService`] takes the steps in order.
 
 mod bulk;
+mod clocks;
 mod id_check;
 mod one_user;
 mod pending;
@@ -35,11 +36,6 @@ pub(crate) use self::records::{RecordSelector, RecordSet};
 pub(crate) use self::result::{Effect, EffectStatus, SignOutResult, join_names};
 pub(crate) use self::sessions::{SessionOwner, SessionsProgress};
 
-/// This node's clock is reported as slow only if the cutoff lags further than this behind another clock. Both
-/// times are rounded estimates.
-const CLOCK_TOLERANCE_SECONDS: u64 = 5;
-/// The largest leeway. A cutoff that is further ahead covers tokens from before the issuer's clock was set back.
-const MAX_CUTOFF_LEAD_SECONDS: u64 = 300;
 /// How long a sign-out waits to learn more about a token that is given in full.
 const INSPECT_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -88,12 +84,6 @@ impl SignOutRequest {
             sessions: None,
             records: None,
         }
-    }
-
-    /// Only a cutoff that this node has just read from its clock can reveal a wrong clock. A receipt is `collapsed` if
-    /// a revocation of the whole subject replaces the requested one. It then has that revocation's cutoff.
-    fn cutoff_from_clock(&self, receipt: &Receipt) -> Option<Unix> {
-        receipt.not_before.filter(|_| !self.has_cutoff && !receipt.collapsed)
     }
 }
 
@@ -161,10 +151,9 @@ impl SignOutService {
         };
         let outcome = tokio::try_join!(wait.apply(self.mesh.revoke_all(orders)).into_future(), early_records);
         let (receipts, records) = outcome.map_err(|error| locate_error(&requests, error))?;
-        self.confirm_clocks(&requests, &receipts).await;
         let results = requests.iter().zip(receipts);
         let mut results: Vec<_> = results
-            .map(|(request, receipt)| self.new_result(request, receipt, began))
+            .map(|(request, receipt)| self.new_result(request, receipt))
             .collect();
         if requests.iter().any(|request| request.sessions.is_some()) {
             self.terminate_all_sessions(&requests, &mut results, wait).await;
@@ -176,10 +165,7 @@ impl SignOutService {
         for (result, records) in results.iter_mut().zip(records) {
             result.records = records;
         }
-        let results = requests.iter().zip(results);
-        Ok(results
-            .map(|(request, result)| self.complete(request, result))
-            .collect())
+        Ok(self.complete_all(&requests, results, began).await)
     }
 
     /// Verifies a token that is given in full, before it is revoked. A node without the database needs its issuer.
@@ -254,32 +240,8 @@ impl SignOutService {
         }
     }
 
-    /// Call this before [`Self::new_result`], which compares each cutoff with its issuer's clock.
-    async fn confirm_clocks(&self, requests: &[SignOutRequest], receipts: &[Receipt]) {
-        let issuers = requests
-            .iter()
-            .zip(receipts)
-            .filter_map(|(request, receipt)| request.cutoff_from_clock(receipt).and(request.issuer.as_deref()))
-            .collect();
-        self.mesh.confirm_issuer_times(issuers).await;
-    }
-
-    /// The result before sessions and records are handled. The revocation was made after `began`.
-    fn new_result(&self, request: &SignOutRequest, receipt: Receipt, began: Instant) -> SignOutResult {
-        let cutoff = request.cutoff_from_clock(&receipt);
-        let latest_time = self
-            .mesh
-            .latest_issuer_time(request.issuer.as_deref().unwrap_or_default());
-        let cutoff_lead = cutoff.map(|cutoff| cutoff.saturating_sub(latest_time));
-        let cutoff_lead = cutoff_lead.filter(|seconds| *seconds > MAX_CUTOFF_LEAD_SECONDS);
-        let latest_time = latest_time.saturating_sub(began.elapsed().as_secs());
-        let missed_seconds = cutoff.map(|cutoff| latest_time.saturating_sub(cutoff));
-        let missed_seconds = missed_seconds.filter(|seconds| *seconds > CLOCK_TOLERANCE_SECONDS);
-        let token_lead = request
-            .issued_at
-            .zip(cutoff)
-            .map(|(at, cutoff)| at.saturating_sub(cutoff));
-        let issuer = request.issuer.as_deref().filter(|_| cutoff.is_some());
+    /// The result before sessions, records and clocks are handled.
+    fn new_result(&self, request: &SignOutRequest, receipt: Receipt) -> SignOutResult {
         SignOutResult {
             receipt,
             at: request.entry_index,
@@ -287,8 +249,8 @@ impl SignOutService {
             issuers: Vec::new(),
             success: Success::default(),
             forgotten_at_restart: self.mesh.loses_revocations_on_restart(),
-            clock_behind_seconds: missed_seconds.max(token_lead.filter(|seconds| *seconds > 0)),
-            clock_ahead_seconds: issuer.and_then(|issuer| self.mesh.clock_lead(issuer).max(cutoff_lead)),
+            clock_behind_seconds: None,
+            clock_ahead_seconds: None,
             records: RecordsOutcome::default(),
             id_check: request.id_check.clone(),
             provider: None,
@@ -297,7 +259,21 @@ impl SignOutService {
         }
     }
 
-    /// The last step for every result: lists the other issuers at which the subject is not revoked, and the effects.
+    /// The last step of every sign-out. The revocations were made after `began`.
+    async fn complete_all(
+        &self,
+        requests: &[SignOutRequest],
+        mut results: Vec<SignOutResult>,
+        began: Instant,
+    ) -> Vec<SignOutResult> {
+        self.check_clocks(requests, &mut results, began).await;
+        let results = requests.iter().zip(results);
+        results
+            .map(|(request, result)| self.complete(request, result))
+            .collect()
+    }
+
+    /// Lists the other issuers at which the subject is not revoked, and the effects.
     fn complete(&self, request: &SignOutRequest, mut result: SignOutResult) -> SignOutResult {
         let issuers = request
             .subjects

@@ -73,7 +73,7 @@ impl SignOutService {
             confirmed_by: Vec::new(),
             missing: Vec::new(),
         };
-        let mut result = self.new_result(request, receipt, tokio::time::Instant::now());
+        let mut result = self.new_result(request, receipt);
         result.forgotten_at_restart = false;
         result.conclude()
     }

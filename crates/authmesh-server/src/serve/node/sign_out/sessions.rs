@@ -241,7 +241,6 @@ impl SignOutService {
                 return progress;
             }
         };
-        self.confirm_clocks(requests, &receipts).await;
         terminations.truncate(round_to_whole_entries(requests, terminations.len()));
         let mut processed = terminations.into_iter().zip(receipts);
         for entry in requests[..processed.len()].chunk_by(|a, b| a.entry_index == b.entry_index) {
@@ -249,20 +248,20 @@ impl SignOutService {
             let mut is_known_at_any_issuer = false;
             let mut has_failed = false;
             for (request, (termination, receipt)) in entry.iter().zip(&mut processed) {
-                let mut result = self.new_result(request, receipt, began);
+                let mut result = self.new_result(request, receipt);
                 if let Some(termination) = termination {
                     is_unknown_at_any_issuer |= termination.outcome.state == "not found";
                     is_known_at_any_issuer |= termination.has_terminated_sessions();
                     has_failed |= termination.has_failed();
                     result.provider = Some(termination.into_outcome(&result.receipt));
                 }
-                // `complete_listed` adds warnings and a description, and shortens the receipt's lists of nodes.
-                progress.receipts.push(self.complete_listed(request, result));
+                progress.receipts.push(result);
             }
             progress.done += 1;
             progress.unknown += usize::from(is_unknown_at_any_issuer && !is_known_at_any_issuer && !has_failed);
             progress.failed += usize::from(has_failed);
         }
+        progress.receipts = self.complete_listed(requests, progress.receipts, began).await;
         progress
     }
 

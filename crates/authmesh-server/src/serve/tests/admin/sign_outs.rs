@@ -51,7 +51,10 @@ async fn with_provider() -> (TestServer, Router, MockSignOutProvider) {
 }
 
 async fn with_limits(limits: CallLimits) -> (TestServer, Router, MockSignOutProvider) {
-    let setup = TestServer::new(&[]).await;
+    add_provider(TestServer::new(&[]).await, limits).await
+}
+
+async fn add_provider(setup: TestServer, limits: CallLimits) -> (TestServer, Router, MockSignOutProvider) {
     let provider = MockSignOutProvider {
         issuer: setup.issuer.clone(),
         calls: Arc::default(),
@@ -453,7 +456,7 @@ async fn a_cutoff_from_before_the_clocks_were_set_back_has_a_warning() {
 /// A node and its issuer that are both 30 min behind Redis.
 async fn slow_node() -> (TestIssuer, AuthMesh) {
     let clock = Arc::new(TestClock::at(now() - 1800));
-    let issuer = TestIssuer::at(clock.clone());
+    let issuer = TestIssuer::named(ISSUER, clock.clone());
     issuer.jwks_endpoint().date(Some(issuer.now()));
     let builder = AuthMesh::builder().join(Arc::new(Cluster::new())).clock(clock);
     let builder = builder.key_ring(KeyRing::new([1; 32], [[2; 32]]).unwrap());
@@ -501,6 +504,32 @@ async fn sign_outs_share_one_reading_of_the_issuers_clock_and_wait_briefly_for_i
     tokio::time::sleep(Duration::from_secs(2)).await;
     let sign_out = tokio::time::timeout(Duration::from_secs(3), reports_slow_clock(&mesh, REVOCATIONS));
     assert!(sign_out.await.unwrap());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_retried_sign_out_repeats_a_failed_reading_of_the_issuers_clock() {
+    let (issuer, mesh) = slow_node().await;
+    issuer.fail();
+    assert!(reports_slow_clock(&mesh, REVOCATIONS).await);
+    issuer.recover();
+    assert!(reports_slow_clock(&mesh, REVOCATIONS).await, "this one does not wait");
+    tokio::time::sleep(Duration::from_secs(2)).await;
+    assert!(!reports_slow_clock(&mesh, REVOCATIONS).await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn sessions_are_terminated_before_a_sign_out_waits_for_the_issuers_clock() {
+    let (issuer, mesh) = slow_node().await;
+    tokio::time::resume();
+    let mut setup = TestServer::new(&[]).await;
+    setup.mesh = mesh;
+    let (_setup, admin, provider) = add_provider(setup, CallLimits::default()).await;
+    let _hang = issuer.hang();
+    let reading = issuer.wait_for_requests(issuer.requests() + 1);
+    tokio::select! {
+        () = reading => assert_eq!(provider.calls.lock().unwrap().len(), 1),
+        outcome = provider_outcome(&admin, json!({ "subject": "alice" })) => panic!("no reading: {outcome}"),
+    }
 }
 
 async fn assert_receipts_report_clock(wall: u64, field: &str, status: &str) {
