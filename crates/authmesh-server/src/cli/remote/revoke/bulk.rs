@@ -505,12 +505,15 @@ impl BulkRun<'_> {
     }
 
     fn record_provider_outcomes(&mut self, batch: &[usize], receipts: &[SignOutResult]) {
-        let has_status = |effect: &Effect, status| effect.name == Effect::PROVIDER && effect.status == status;
-        self.count_effects(batch, receipts, |effect| has_status(effect, EffectStatus::Warning));
+        self.count_effects(batch, receipts, |effect| match effect.name {
+            Effect::PROVIDER => effect.status == EffectStatus::Warning,
+            _ => effect.status == EffectStatus::Failed,
+        });
         // An entry has one receipt for each issuer.
         for entry in receipts.chunk_by(|a, b| a.at == b.at) {
             let mut effects = entry.iter().flat_map(SignOutResult::list_effects);
-            let failure = effects.find(|effect| has_status(effect, EffectStatus::Failed));
+            let failure =
+                effects.find(|effect| effect.name == Effect::PROVIDER && effect.status == EffectStatus::Failed);
             if let Some(index) = entry[0].at.and_then(|at| batch.get(at)) {
                 self.journal
                     .set_provider_failure(*index, failure.map(|effect| effect.text));

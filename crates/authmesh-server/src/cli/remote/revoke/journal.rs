@@ -165,6 +165,8 @@ impl Journal {
     pub(super) fn count_effect(&mut self, entries: &[ListEntry], index: usize, effect: Effect) {
         let is_same = |known: &&mut EffectCount| known.name == effect.name && known.status == effect.status;
         match self.effects.iter_mut().find(is_same) {
+            // Both passes over the list can report the same failure.
+            Some(known) if known.status == EffectStatus::Failed && index <= known.last_index => {}
             Some(known) => {
                 known.count += usize::from(known.last_index != index);
                 known.last_index = index;

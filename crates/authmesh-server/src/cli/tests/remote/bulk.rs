@@ -447,6 +447,23 @@ fn provider_is_called_after_all_ids_are_revoked() {
     output.assert_stdout_has("provider terminated the sessions of 2 subjects (1 not found)\n");
 }
 
+#[test]
+fn a_failure_of_the_second_revocation_is_reported_once() {
+    const REVOKED: &str = r#"{"committed":2,"everywhere":2,"missing":[],"provider":true}"#;
+    // Has the fields of both passes.
+    const MISSED: &str = r#"{"committed":2,"everywhere":2,"missing":[],"provider":true,"done":2,"unknown":0,"receipts":[
+        {"at":0,"state":"committed","scope":"subject","clock_behind_seconds":1800},
+        {"at":1,"state":"committed","scope":"subject","clock_behind_seconds":1800}]}"#;
+    for first_pass in [REVOKED, MISSED] {
+        let node = TestNode::start(10, [(1, 200, first_pass), (2, 200, MISSED)]);
+        let (_folder, list) = file("leavers.txt", "a\nb\n");
+        let output = node.revoke(&[&list, "--yes", "--json"]).run();
+        output.assert_exit(Exit::Error);
+        let effect = &serde_json::from_str::<Value>(&output.stdout).unwrap()["effects"][0];
+        assert!(effect["name"] == "clock" && effect["count"] == 2, "{output:?}");
+    }
+}
+
 /// A node that rejects IDs that begin with `odd`, and the users that its provider has processed. The provider processes
 /// one user per request. It does not know any `stranger`. It always fails for a `guest`, and once for `unlucky`. The
 /// node makes no progress at `stuck`.
