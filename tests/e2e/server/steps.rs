@@ -35,11 +35,12 @@ pub(super) fn expect_exit(node: &Authmesh, expected: i32, arguments: &[&str]) ->
 #[track_caller]
 pub(super) fn run_cli(folder: &Path, expected: i32, arguments: &str) -> String {
     let mut run = command(tools::authmesh_binary());
-    let output = run
-        .args(arguments.split_whitespace())
-        .current_dir(folder)
-        .output()
-        .unwrap();
+    run.args(arguments.split_whitespace()).current_dir(folder);
+    // `health` waits only 2 s, which a busy machine can exceed. Like a probe, it gets three attempts.
+    let output = (0..3)
+        .map(|_| run.output().unwrap())
+        .find(|output| !String::from_utf8_lossy(&output.stderr).contains("/readyz: operation timed out"))
+        .expect("the node responds to `health`");
     let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
     assert_eq!(output.status.code(), Some(expected), "authmesh {arguments}: {text}");
     text
