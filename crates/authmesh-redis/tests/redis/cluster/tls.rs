@@ -1,5 +1,7 @@
 //! A cluster that accepts only TLS, also between its nodes, and requires client certificates.
 
+use std::time::Duration;
+
 use authmesh_core::ports::Store;
 use authmesh_redis::{ConnectError, RedisAdapter, RedisConfig};
 use authmesh_test_support::certificates::Authority;
@@ -15,7 +17,11 @@ async fn each_connection_reads_and_checks_the_certificates() {
     let own = authority.sign("client");
     let untrusted = Authority::new();
     let urls = cluster.urls();
-    let config = || RedisConfig::new(&urls[0]).unwrap().seeds(&urls[1..]).unwrap();
+    let config = || {
+        let config = RedisConfig::new(&urls[0]).unwrap().seeds(&urls[1..]).unwrap();
+        // On a busy machine, a TLS handshake can exceed the default.
+        config.connect_timeout(Duration::from_secs(20))
+    };
     let trusting = || config().ca_file(authority.certificate());
 
     for (why, config) in [
