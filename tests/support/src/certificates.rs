@@ -2,7 +2,9 @@
 
 use std::path::{Path, PathBuf};
 
-use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair, KeyUsagePurpose};
+use rcgen::{
+    BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair, KeyUsagePurpose, PKCS_ECDSA_P256_SHA256,
+};
 use tempfile::TempDir;
 
 /// A certificate and its private key, both as PEM files.
@@ -29,7 +31,7 @@ impl Authority {
         let mut parameters = certificate_params("authority", &[]);
         parameters.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         parameters.key_usages = vec![KeyUsagePurpose::KeyCertSign];
-        let key = KeyPair::generate().expect("a key");
+        let key = generate_key();
         let certificate = parameters.self_signed(&key).expect("a self-signed certificate");
         let root = write(folder.path(), "authority", &certificate.pem(), &key);
         Self {
@@ -51,7 +53,7 @@ impl Authority {
 
     /// Signs a certificate for these names and addresses.
     pub fn sign_for(&self, name: &str, hosts: &[&str]) -> CertifiedKey {
-        let key = KeyPair::generate().expect("a key");
+        let key = generate_key();
         let parameters = certificate_params(name, hosts);
         let certificate = parameters.signed_by(&key, &self.issuer).expect("a signed certificate");
         write(self.folder.path(), name, &certificate.pem(), &key)
@@ -62,6 +64,11 @@ impl Default for Authority {
     fn default() -> Self {
         Self::new()
     }
+}
+
+/// With rcgen's default curve, P-384, handshakes take so much CPU time that they time out on a busy machine.
+fn generate_key() -> KeyPair {
+    KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).expect("a key")
 }
 
 fn certificate_params(name: &str, hosts: &[&str]) -> CertificateParams {
