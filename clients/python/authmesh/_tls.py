@@ -1,4 +1,4 @@
-"""TLS in memory, where no call of OpenSSL waits for the network, so that a fork can wait for each call."""
+"""TLS in memory, where no call of OpenSSL waits for the network, so that a fork or an exit can wait for each call."""
 
 from __future__ import annotations
 
@@ -8,6 +8,7 @@ from contextlib import suppress
 from typing import TypeVar
 
 from ._errors import SetupError
+from ._exit import delay_exit
 from ._forks import delay_forks
 
 _RECEIVE_BYTES = 1 << 16
@@ -32,7 +33,7 @@ class TlsSession:
         """Completes the handshake. Raises `SetupError` if the peer is not trusted, or does not speak TLS."""
         self._send, self._receive = send, receive
         self._incoming, self._outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
-        with delay_forks():
+        with delay_forks(), delay_exit():
             context = context or ssl.create_default_context()
             self._ssl = context.wrap_bio(self._incoming, self._outgoing, server_hostname=hostname)
         try:
@@ -59,7 +60,7 @@ class TlsSession:
         """Repeats a call of OpenSSL until it has the data that it needs."""
         while True:
             try:
-                with delay_forks():
+                with delay_forks(), delay_exit():
                     result = call()
             except ssl.SSLWantReadError:
                 pass

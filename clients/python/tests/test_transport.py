@@ -1,9 +1,11 @@
-"""Tests TLS, and forks while a connection is being made."""
+"""Tests TLS, and forks and exits while a connection is being made."""
 
 import ipaddress
 import os
 import socket
 import ssl
+import subprocess
+import sys
 import tempfile
 import threading
 import time
@@ -32,7 +34,8 @@ class TlsTestCase(NodeTestCase):
             Path(folder, "node.pem").write_bytes(private + certificate.public_bytes(pem))
             server.load_cert_chain(Path(folder, "node.pem"))
         self.node, self.trusting = ScriptedNode(tls=server), ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-        self.trusting.load_verify_locations(cadata=certificate.public_bytes(pem).decode())
+        self.certificate = certificate.public_bytes(pem).decode()
+        self.trusting.load_verify_locations(cadata=self.certificate)
         self.patch("_calls.nodes._CONNECT_TIMEOUT", 60)
 
 
@@ -116,3 +119,52 @@ class ForkTest(TlsTestCase):
             mesh = self.follow(self.node.url, is_loading=False, ssl_context=self.trusting)
             eventually(lambda: lookup.called)
         self.assertTrue(holds_in_a_child(lambda: outcome(mesh, "alice") == "accepted"))
+
+
+EXIT_DURING_A_CALL = """
+import atexit, socket, ssl, sys, threading, time
+
+url, certificate, owner, name = sys.argv[1:]
+has_begun, is_exiting = threading.Event(), threading.Event()
+real = getattr(getattr(ssl, owner), name)
+
+def slow(*arguments, **options):
+    if threading.current_thread().name == "authmesh" and not has_begun.is_set():
+        has_begun.set()
+        is_exiting.wait()
+        time.sleep(0.1)
+        print("finished")
+    return real(*arguments, **options)
+
+# These handlers run after those of the package, in reverse order.
+atexit.register(is_exiting.set)
+atexit.register(lambda: print(mesh.sign_out(subject="bob").state))
+import authmesh._exit
+
+authmesh._exit._MAX_EXIT_DELAY = authmesh._calls.nodes._CONNECT_TIMEOUT = 60
+mesh = authmesh.follow(url, client="dev", secret="any", ssl_context=ssl.create_default_context(cadata=certificate))
+mesh.ready(60)
+# Some versions of Python start no thread during the exit.
+mesh.sign_out(subject="alice")
+
+setattr(getattr(ssl, owner), name, slow)
+silent = socket.create_server(("127.0.0.1", 0))
+authmesh.follow(f"https://127.0.0.1:{silent.getsockname()[1]}", client="dev", secret="any")
+has_begun.wait()
+"""
+
+
+class ExitTest(TlsTestCase):
+    def test_the_exit_waits_for_openssl_after_the_last_handler_has_signed_out(self):
+        for call in [("SSLContext", "wrap_bio"), ("SSLObject", "do_handshake")]:
+            command = [sys.executable, "-c", EXIT_DURING_A_CALL, self.node.url, self.certificate, *call]
+            result = subprocess.run(command, capture_output=True, text=True, timeout=120)
+            self.assertEqual((result.returncode, result.stdout), (0, "committed\nfinished\n"), result.stderr)
+
+    def test_the_exit_gives_up_on_a_call_that_never_ends(self):
+        script = "from authmesh import _exit; _exit._MAX_EXIT_DELAY = 0.05; call = _exit.delay_exit(); call.__enter__()"
+        self.assertEqual(subprocess.run([sys.executable, "-c", script], timeout=60).returncode, 0)
+
+    def test_calls_resume_if_the_exit_handlers_are_only_cleared(self):
+        script = "import atexit; from authmesh import _exit; atexit._clear(); _exit.delay_exit().__enter__()"
+        self.assertEqual(subprocess.run([sys.executable, "-c", script], timeout=60).returncode, 0)
