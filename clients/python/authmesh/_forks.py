@@ -8,42 +8,23 @@ from __future__ import annotations
 
 import os
 import time
-from collections.abc import Iterator
-from contextlib import contextmanager
 
-# All times are in seconds.
-#: A call that takes longer is waiting for a name server, and holds no lock meanwhile.
+from ._gate import CallGate
+
+#: In seconds. A call that takes longer is waiting for a name server, and holds no lock meanwhile.
 _MAX_FORK_DELAY = 3.0
-#: A lock could not be shared by threads and by the greenlets of a later monkey patch, so both sides poll.
-_POLL_INTERVAL = 0.001
 
-#: One item for each call in progress.
-_calls: set[object] = set()
 #: This process's ID, once for each fork in progress.
 _forks: list[int] = []
+_gate = CallGate(is_closed=lambda: bool(_forks) and os.getpid() in _forks)
 
-
-@contextmanager
-def delay_forks() -> Iterator[None]:
-    """Makes `os.fork` wait for the end of the block. The block does not begin during a fork."""
-    call = object()
-    try:
-        # Each side announces itself before it looks for the other, so they cannot both proceed.
-        _calls.add(call)
-        while _forks and os.getpid() in _forks:
-            _calls.discard(call)
-            time.sleep(_POLL_INTERVAL)
-            _calls.add(call)
-        yield
-    finally:
-        _calls.discard(call)
+#: Makes `os.fork` wait for the end of a `with` block. The block does not begin during a fork.
+delay_forks = _gate.enter
 
 
 def _before_fork() -> None:
     _forks.append(os.getpid())
-    deadline = time.monotonic() + _MAX_FORK_DELAY
-    while _calls and time.monotonic() < deadline:
-        time.sleep(_POLL_INTERVAL)
+    _gate.wait_for_calls(time.monotonic() + _MAX_FORK_DELAY)
 
 
 def _after_fork_in_parent() -> None:
@@ -52,7 +33,7 @@ def _after_fork_in_parent() -> None:
 
 def _after_fork_in_child() -> None:
     _forks.clear()
-    _calls.clear()
+    _gate.forget_calls()
 
 
 if hasattr(os, "register_at_fork"):
