@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 
 use crate::ports::{Clock, Entropy};
 
-/// The machine's clocks: `CLOCK_BOOTTIME` if there is one, which includes suspend, and the wall clock.
+/// The machine's clocks: the wall clock, and a monotonic clock that also counts sleep on Linux and macOS.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct SystemClock;
 
@@ -32,9 +32,15 @@ impl Clock for SystemClock {
     }
 }
 
-#[cfg(target_os = "linux")]
+/// `Instant` stops during sleep on these systems, so a node would wake up and trust a lease that has expired.
+#[cfg(any(target_os = "linux", target_vendor = "apple"))]
 fn boot_time() -> Moment {
-    let time = rustix::time::clock_gettime(rustix::time::ClockId::Boottime);
+    #[cfg(target_os = "linux")]
+    let clock = rustix::time::ClockId::Boottime;
+    // Apple's clock_gettime(3): it "will continue to increment while the system is asleep".
+    #[cfg(target_vendor = "apple")]
+    let clock = rustix::time::ClockId::Monotonic;
+    let time = rustix::time::clock_gettime(clock);
     let seconds = u64::try_from(time.tv_sec).unwrap_or(0);
     let nanos = u64::try_from(time.tv_nsec).unwrap_or(0);
     Moment::from_nanos(seconds.saturating_mul(1_000_000_000).saturating_add(nanos))
@@ -57,7 +63,7 @@ fn exact_wall_time() -> u64 {
     since.map_or(0, |since| since.as_secs())
 }
 
-#[cfg(not(target_os = "linux"))]
+#[cfg(not(any(target_os = "linux", target_vendor = "apple")))]
 fn boot_time() -> Moment {
     use std::sync::OnceLock;
     use std::time::Instant;

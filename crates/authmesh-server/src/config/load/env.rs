@@ -61,7 +61,10 @@ impl Environment {
 
     /// The default of `cluster.node`: the host name, adapted to the rule for node names.
     pub(crate) fn host_name(&self) -> String {
+        #[cfg(target_os = "linux")]
         let kernel_name = std::fs::read_to_string("/proc/sys/kernel/hostname").ok();
+        #[cfg(not(target_os = "linux"))]
+        let kernel_name = rustix::system::uname().nodename().to_str().ok().map(str::to_owned);
         node_name(kernel_name.as_deref().or(self.host_name.as_deref()).unwrap_or(""))
     }
 }
@@ -372,6 +375,13 @@ fn unknown_variable_message(name: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_host_name_is_found_without_a_variable() {
+        let uname = std::process::Command::new("uname").arg("-n").output().unwrap();
+        let expected = node_name(&String::from_utf8_lossy(&uname.stdout));
+        assert_eq!(Environment::new(std::iter::empty()).host_name(), expected);
+    }
 
     #[test]
     fn host_names_become_node_names() {
