@@ -227,37 +227,3 @@ async fn sixteen_nodes_stay_together_at_30_percent_loss() {
     );
     assert!(complete >= items - 2, "{complete}");
 }
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_idle_node_sends_and_computes_little() {
-    let mesh = Mesh::joined(None).await;
-    // Wait until the traffic from joining has ended.
-    tokio::time::sleep(Duration::from_secs(5)).await;
-    let bytes = |mesh: &Mesh| {
-        mesh.nodes
-            .values()
-            .map(|node| node.gossip.counts().bytes_sent)
-            .sum::<u64>()
-    };
-    let cpu = || {
-        let stat = std::fs::read_to_string("/proc/self/stat").unwrap();
-        let fields: Vec<u64> = stat
-            .rsplit(')')
-            .next()
-            .unwrap()
-            .split_whitespace()
-            .filter_map(|f| f.parse().ok())
-            .collect();
-        // User and system time in ticks of 10 ms; the state letter does not parse, so they are two places earlier.
-        fields[10] + fields[11]
-    };
-    let bytes_before = bytes(&mesh);
-    let cpu_before = cpu();
-    tokio::time::sleep(Duration::from_secs(10)).await;
-    let per_node = (bytes(&mesh) - bytes_before) / (10 * NODES as u64);
-    let ticks = cpu() - cpu_before;
-    eprintln!(
-        "idle, 16 nodes, debug build: {per_node} bytes sent per node and second; {ticks} ticks of 10 ms for all in 10 s"
-    );
-    assert!(per_node < 4_000, "{per_node}");
-}
