@@ -246,6 +246,7 @@ mod tests {
     }
 
     #[test]
+    #[cfg_attr(not(target_os = "linux"), ignore = "this test needs Linux for an ELF binary")]
     fn dynamically_linked_binaries_are_rejected() {
         let own = std::fs::read(std::env::current_exe().unwrap_or_default()).unwrap_or_default();
         assert!(elf_architecture(&own).is_err_and(|reason| reason.starts_with("is not static")));

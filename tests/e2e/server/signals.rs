@@ -1,6 +1,7 @@
 //! Tests the program under a service manager: it reports its start, SIGTERM always stops it gracefully, and SIGHUP
 //! never stops it.
 
+#[cfg(target_os = "linux")]
 use std::os::linux::net::SocketAddrExt as _;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::time::Duration;
@@ -69,6 +70,7 @@ async fn systemd_learns_whether_the_node_has_started() {
     let path = folder.path().join("notify").to_str().unwrap().to_owned();
     for (variable, address) in [
         (path.clone(), SocketAddr::from_pathname(&path)),
+        #[cfg(target_os = "linux")]
         (format!("@{path}"), SocketAddr::from_abstract_name(&path)),
     ] {
         let systemd = UnixDatagram::bind_addr(&address.unwrap()).unwrap();

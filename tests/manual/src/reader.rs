@@ -114,6 +114,7 @@ impl Reader {
 
     /// Runs the script on a new machine, and returns its standard output.
     pub async fn printed(self) -> String {
+        tools::require_linux("namespaces");
         for program in ["unshare", "ip", "nginx", "node", "redis-server", "redis-cli", "curl"] {
             tools::require(program);
         }

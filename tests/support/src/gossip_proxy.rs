@@ -314,6 +314,7 @@ impl LinkState {
 /// Reserves a /24 network for a proxy, by listening on its last address.
 fn claim_network() -> ([u8; 2], TcpListener) {
     static ATTEMPTS: AtomicU32 = AtomicU32::new(0);
+    crate::tools::require_linux("loopback addresses other than 127.0.0.1");
     for _ in 0..10_000 {
         // Different processes start at different numbers to avoid conflicts.
         let number = std::process::id()
@@ -328,7 +329,7 @@ fn claim_network() -> ([u8; 2], TcpListener) {
             return (network, claim);
         }
     }
-    panic!("no free network in 127.0.0.0/8: this needs Linux, where all of it is loopback");
+    panic!("no free network in 127.0.0.0/8");
 }
 
 async fn forward_datagrams(shared: SharedState, to: usize, socket: tokio::net::UdpSocket) {

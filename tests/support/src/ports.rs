@@ -11,9 +11,11 @@ use tokio::net::TcpSocket;
 /// port to others, neither for port 0 nor for outgoing connections, and refuses connections to it. A program can still
 /// listen on the port if it also sets `SO_REUSEADDR`, as nginx, Node.js and tokio do. Therefore, it can be restarted
 /// without losing the port.
+///
+/// Other systems do not let a program listen on a bound port, so there the port is only chosen, and not reserved.
 pub struct Port {
     address: SocketAddr,
-    _reservation: TcpSocket,
+    _reservation: Option<TcpSocket>,
 }
 
 impl Port {
@@ -32,7 +34,7 @@ impl Port {
         let address = reservation.local_addr().expect("address of a bound socket");
         Self {
             address,
-            _reservation: reservation,
+            _reservation: cfg!(target_os = "linux").then_some(reservation),
         }
     }
 
@@ -45,7 +47,7 @@ impl Port {
         reservation.set_reuseaddr(true).expect("SO_REUSEADDR on a new socket");
         Some(Self {
             address,
-            _reservation: reservation,
+            _reservation: cfg!(target_os = "linux").then_some(reservation),
         })
     }
 

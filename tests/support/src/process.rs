@@ -61,6 +61,7 @@ impl fmt::Display for NotReady {
 /// ended already, and execs the program, which keeps the process ID. The environment variables of authmesh and of HTTP
 /// proxies are removed, so that tests do not depend on the caller's settings.
 pub fn command(program: impl AsRef<std::ffi::OsStr>) -> Command {
+    crate::tools::require_linux("`setpriv`, which ends programs with their test");
     let mut command = Command::new("setpriv");
     command.args([
         "--pdeathsig",

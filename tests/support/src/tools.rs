@@ -12,7 +12,6 @@ use crate::{process, repository};
 /// The oldest release of Debian on which packages are tested.
 const DEBIAN_RELEASE: &str = "bookworm";
 const DEBIAN_PACKAGES: &str = "--include=ca-certificates,systemd";
-const NPM_LOCK_FILE: &str = include_str!("../../e2e/fixtures/npm/package-lock.json");
 const NPM_MANIFEST: &str = include_str!("../../e2e/fixtures/npm/package.json");
 /// The newest `go` line among the repository's Go modules.
 const MIN_GO_MINOR_VERSION: u32 = 26;
@@ -27,6 +26,13 @@ pub fn missing(what: &str) -> ! {
 /// Like [`missing`], for an input that cannot be installed. The test is skipped even with `--no-skip`.
 pub fn missing_input(what: &str) -> ! {
     missing(&format!("optional input: {what}"))
+}
+
+/// Ends the test on other systems than Linux. `feature` is what they lack.
+pub fn require_linux(feature: &str) {
+    if !cfg!(target_os = "linux") {
+        missing(&format!("this test needs Linux for {feature}"));
+    }
 }
 
 /// Ends the test if `program` is not installed.
@@ -117,13 +123,19 @@ pub fn node_project(scratch: &Path) -> PathBuf {
 
 /// Returns a program that `tests/support/tools/conda.py` lists. Ends the test if it can be neither found nor installed.
 pub fn conda(program: &str) -> PathBuf {
+    install_with("conda.py", program)
+}
+
+/// Runs a script of `tests/support/tools` that installs `name`, and returns the path that it prints.
+fn install_with(script: &str, name: &str) -> PathBuf {
     require("python3");
-    let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("tools/conda.py");
-    let output = Command::new("python3").arg(script).arg(program).output();
+    let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("tools").join(script);
+    let output = Command::new("python3").arg(script).arg(name).output();
     let output = output.expect("python runs");
     let errors = String::from_utf8_lossy(&output.stderr);
     if output.status.code() == Some(2) {
-        missing(errors.lines().last().unwrap_or(program));
+        eprintln!("{errors}");
+        missing(errors.lines().last().unwrap_or(name));
     }
     assert!(output.status.success(), "{errors}");
     PathBuf::from(String::from_utf8_lossy(&output.stdout).trim())
@@ -241,19 +253,7 @@ fn install_python() -> PathBuf {
 fn install_node_modules() -> PathBuf {
     require("node");
     require("npm");
-    install("npm", NPM_LOCK_FILE, "node_modules", |staging_dir| {
-        std::fs::write(staging_dir.join("package.json"), NPM_MANIFEST).expect("package.json");
-        std::fs::write(staging_dir.join("package-lock.json"), NPM_LOCK_FILE).expect("package-lock.json");
-        let npm = Command::new("npm")
-            .args(["ci", "--ignore-scripts", "--no-audit", "--no-fund"])
-            .current_dir(staging_dir)
-            .output()
-            .expect("npm runs");
-        if !npm.status.success() {
-            eprintln!("{}", String::from_utf8_lossy(&npm.stderr));
-            missing("`npm ci` in tests/e2e/fixtures/npm failed, which requires access to a package registry");
-        }
-    })
+    install_with("libraries.py", "node")
 }
 
 /// Returns `target/tools/NAME-HASH/RESULT`, where HASH is the hash of `version_source`. If that path is missing,

@@ -15,6 +15,7 @@ pub struct CpuTimes {
 impl CpuTimes {
     /// Reads the times of the process with this ID.
     pub fn read(process: u32) -> Self {
+        crate::tools::require_linux("/proc");
         let threads = std::fs::read_dir(format!("/proc/{process}/task")).expect("the process is running");
         let nanos_by_thread = threads.flatten().filter_map(|thread| {
             // The thread may have ended meanwhile.
