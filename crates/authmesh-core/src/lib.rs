@@ -172,7 +172,7 @@ pub use revoke::revoker::{
 };
 #[doc(hidden)]
 pub use verify::claims::CallerIds;
-pub use verify::claims::{NamedClaims, RevocationWarning, claim_has};
+pub use verify::claims::{ClaimRule, NamedClaims, RevocationWarning, claim_has};
 pub use verify::introspection::{UpstreamRules, UpstreamStatus};
 pub use verify::issuer::{IssuerStatus, IssuerTemplate, SigningKeys};
 pub use verify::misses::{MissCause, MissReport};

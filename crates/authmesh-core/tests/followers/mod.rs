@@ -160,6 +160,8 @@ async fn other_rules_have_other_tags() {
         (issuer.rules(), false),
         (issuer.rules(), true),
         (issuer.rules().claim_equals("sub", "ann"), false),
+        (issuer.rules().claim_rule("/sub=ann"), false),
+        (issuer.rules().claim_rule("/sub!=ben"), false),
         (issuer.rules().named_claim("roles", "/groups"), false),
     ] {
         let mesh = builder_with(&issuer, TestIssuer::eager_keys(), rules)

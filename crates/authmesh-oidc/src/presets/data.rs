@@ -148,6 +148,9 @@ pub(super) struct TokenRules {
     /// The claims that every token must have.
     #[serde(default)]
     pub(super) required: Vec<String>,
+    /// Further [claim rules](authmesh_core::Rules::claim_rule).
+    #[serde(default)]
+    pub(super) rules: Vec<String>,
     /// Claims and their allowed values, with parameters in braces.
     #[serde(default)]
     pub(super) exact: BTreeMap<String, Vec<String>>,

@@ -183,6 +183,13 @@ impl Preset {
         aliases.map(|(name, pointer)| (name.as_str(), pointer.as_str()))
     }
 
+    /// The rules that [`Rules::danger_skip_claim_rule`] can remove.
+    pub fn claim_rules(&self) -> impl Iterator<Item = String> {
+        let tokens = &self.data.tokens;
+        let required = tokens.required.iter().map(|name| format!("/{name}"));
+        required.chain(tokens.rules.iter().cloned())
+    }
+
     /// The parameters that [`Preset::with`] accepts.
     pub fn parameters(&self) -> impl ExactSizeIterator<Item = ParameterInfo<'_>> {
         self.data.parameters.iter().map(|(name, parameter)| ParameterInfo {
@@ -364,6 +371,7 @@ impl Preset {
         }
         rules.types.clone_from(&tokens.types);
         rules.required_claims.clone_from(&tokens.required);
+        rules = tokens.rules.iter().fold(rules, Rules::claim_rule);
         if let Some(name) = &tokens.audience_claim {
             rules = rules.audience_claim(name);
         }

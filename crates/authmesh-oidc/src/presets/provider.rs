@@ -21,7 +21,7 @@ use crate::userinfo::UserInfo;
 pub struct Provider {
     /// Its issuer, as in `iss`.
     pub issuer: String,
-    /// The requirements for its tokens. You can add more: `provider.rules.claim_equals("hd", "example.com")`.
+    /// The requirements for its tokens. You can add more: `provider.rules.claim_rule("/hd=example.com")`.
     pub rules: Rules,
     /// How to end a user's sessions at the provider. `None` if authmesh knows no such API for it.
     pub sign_out: Option<SignOutPlan>,

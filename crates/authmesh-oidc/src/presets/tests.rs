@@ -65,7 +65,7 @@ fn describe(name: &str) -> String {
         let values: Vec<String> = values.iter().map(|value| format!("`{value}`")).collect();
         format!("`{claim}` is {}", values.join(" or "))
     });
-    let required = tokens.required.iter().map(|claim| format!("`{claim}`"));
+    let rules = preset.claim_rules().map(|rule| format!("`{rule}`"));
     let optional = preset.parameters().filter_map(|parameter| {
         let default = parameter.default?;
         Some(format!("`{}` (default: `{default}`)", parameter.name))
@@ -76,7 +76,8 @@ fn describe(name: &str) -> String {
         ("issuer", format!("`{}`", preset.issuer_template())),
         ("`audience`", preset.audience_description().to_owned()),
         ("optional parameters", list(optional.collect())),
-        ("tokens must have", list(exact.chain(required).collect())),
+        ("tokens must have", list(exact.collect())),
+        ("[claim rules](token-checks.md#claim-rules)", list(rules.collect())),
         ("named claims", list(claims.collect())),
         ("why these checks", preset.rationale().to_owned()),
         ("note", preset.note().to_owned()),

@@ -156,11 +156,13 @@ async fn entra() {
         ["wrong_audience", {"aud": "00000003-0000-0000-c000-000000000000"}],
         ["wrong_claim", {"tid": OTHER_TENANT}],
         ["wrong_claim", {"ver": "1.0"}],
+        ["missing_claim", {"scp": null}],
         ["wrong_issuer", {"iss": format!("https://login.microsoftonline.com/{OTHER_TENANT}/v2.0"), "tid": OTHER_TENANT}],
         ["wrong_issuer", {"iss": format!("https://sts.windows.net/{TENANT}/"), "ver": "1.0"}],
     ]);
     let long = good.but(json!({"exp": NOW + 28 * 3_600}));
-    check("entra", preset, &requested_urls, &[good, long], mistakes).await;
+    let application = good.but(json!({"scp": null, "roles": ["Orders.Read"]}));
+    check("entra", preset, &requested_urls, &[good, long, application], mistakes).await;
 }
 
 pub(crate) fn entra_v2() -> Value {
@@ -187,6 +189,7 @@ async fn entra_v1() {
         ["wrong_audience", {"aud": "https://graph.microsoft.com"}],
         ["wrong_claim", {"tid": OTHER_TENANT}],
         ["wrong_claim", {"ver": "2.0"}],
+        ["missing_claim", {"scp": null}],
         ["wrong_issuer", {"iss": format!("https://sts.windows.net/{TENANT}")}],
         ["wrong_issuer", {"iss": format!("https://sts.windows.net/{OTHER_TENANT}/")}],
     ]);
@@ -253,12 +256,14 @@ async fn clerk() {
         ["wrong_audience", {"azp": "https://evil.example.com"}],
         ["missing_claim", {"azp": null}],
         ["wrong_audience", {"azp": "https://app.example.com/"}],
+        ["wrong_claim", {"sts": "pending"}],
         // A token from a JWT template, for another service.
         ["missing_claim", {"sid": null, "aud": "hasura", "exp": NOW + 600}],
         ["wrong_issuer", {"iss": "https://other.clerk.accounts.dev"}],
     ]);
     let requested_urls = ["https://clerk.example.com/.well-known/jwks.json"];
-    check("clerk", preset, &requested_urls, &[good], mistakes).await;
+    let without_status = good.but(json!({"sts": null}));
+    check("clerk", preset, &requested_urls, &[good, without_status], mistakes).await;
 }
 
 #[tokio::test]

@@ -4,6 +4,7 @@ mod binding;
 mod caller;
 mod forms;
 mod named;
+mod rule;
 mod subjects;
 #[cfg(test)]
 mod tests;
@@ -25,6 +26,7 @@ pub(crate) use forms::IdFormats;
 pub use forms::RevocationWarning;
 pub(crate) use named::read_at;
 pub use named::{NamedClaims, claim_has};
+pub use rule::ClaimRule;
 
 /// The `typ` of a logout token (OpenID Connect Back-Channel Logout 1.0 section 2.4).
 pub(crate) const LOGOUT_TYPE: &str = "logout+jwt";
@@ -152,6 +154,11 @@ pub(crate) fn check(
             Some(_) => return Err(VerifyError::WrongClaim(name.clone())),
             None => return Err(VerifyError::MissingClaim(name.clone())),
         }
+    }
+    for rule in &rules.claim_rules {
+        // A node has checked the syntax at its start, but an offline check has not.
+        let rule = ClaimRule::parse(rule).map_err(|_| VerifyError::Unsupported("a claim rule is invalid"))?;
+        rule.check(claims)?;
     }
     let client = match text(claims, "client_id")? {
         None => text(claims, "azp")?,

@@ -344,3 +344,14 @@ fn a_second_subject_claim_counts_for_revocations_only() {
         assert_eq!(read(other).other_ids, []);
     }
 }
+
+#[test]
+fn claim_rules_add_to_all_other_rules() {
+    let rules = rules()
+        .claim_one_of("a", ["x", "y", "z"])
+        .claim_rule("/a!=x")
+        .claim_rule("/a!=y");
+    let accepted = ["w", "x", "y", "z"].map(|value| check_by(&rules, json!({"a": value})).is_ok());
+    assert_eq!(accepted, [false, false, false, true]);
+    check_by(&rules.claim_rule("invalid"), json!({"a": "z"})).unwrap_err();
+}

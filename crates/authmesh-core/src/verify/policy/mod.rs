@@ -13,6 +13,7 @@ use crate::base::limits;
 use crate::base::text::is_pointer;
 use crate::cluster::node::WhenBlind;
 use crate::jose::AlgorithmSet;
+use crate::verify::claims::ClaimRule;
 
 pub use names::ClaimNames;
 pub use proofs::{DpopRules, ProofMemory};
@@ -74,6 +75,8 @@ pub struct Rules {
     /// The longest time between `iat` and `exp`. Revocations are kept for this long. Default: 24 h.
     pub max_token_lifetime: Duration,
     /// Required claims besides `iss`, `exp`, `iat` and, if there are accepted audiences, `aud`. Default: none.
+    ///
+    /// A preset fills this list, so add to it instead of replacing it, or use [`Rules::claim_rule`].
     pub required_claims: Vec<String>,
     /// Whether the issuer's provider validates all opaque tokens that no other issuer recognizes.
     pub(crate) opaque: bool,
@@ -84,6 +87,7 @@ pub struct Rules {
     pub(crate) audience_claim: String,
     /// The claims that must equal one of the given strings.
     pub(crate) exact_claims: BTreeMap<String, BTreeSet<String>>,
+    pub(crate) claim_rules: BTreeSet<String>,
     /// Short names for claims, each with its JSON pointer. See [`Rules::named_claim`].
     pub(crate) claims: ClaimNames,
     /// A JSON pointer to a second user ID.
@@ -123,6 +127,7 @@ impl Rules {
             opaque_form: None,
             audience_claim: AUDIENCE.to_owned(),
             exact_claims: BTreeMap::new(),
+            claim_rules: BTreeSet::new(),
             claims: ClaimNames::default(),
             also_subject: None,
             require_bound: false,
@@ -132,8 +137,34 @@ impl Rules {
         }
     }
 
-    /// Requires that a claim is exactly this string. Lists, numbers and booleans never match. Replaces earlier
-    /// requirements for the claim.
+    /// Adds a rule that every token must meet, beside all earlier rules and those of a preset. The node does not start
+    /// if a rule is invalid.
+    ///
+    /// | rule | the claim at the JSON pointer `/p` |
+    /// | --- | --- |
+    /// | `/p` | is present, and not `null` |
+    /// | `!/p` | is absent or `null` |
+    /// | `/p=value` | [has](crate::claim_has) the value |
+    /// | `/p!=value` | is absent, or does not have the value |
+    ///
+    /// Join alternatives with ` or `, as in `/scp or /roles`.
+    #[must_use]
+    pub fn claim_rule(mut self, rule: impl Into<String>) -> Self {
+        self.claim_rules.insert(rule.into());
+        self
+    }
+
+    /// Removes a [claim rule](Rules::claim_rule) of a preset, spelled as in its description. A required claim counts as
+    /// the rule `/name`. Tokens then pass that the provider's own verifier may reject.
+    #[must_use]
+    pub fn danger_skip_claim_rule(mut self, rule: &str) -> Self {
+        self.claim_rules.remove(rule);
+        self.required_claims.retain(|name| rule.strip_prefix('/') != Some(name));
+        self
+    }
+
+    /// Requires that a claim is exactly this string. Lists, numbers and booleans never match. Replaces an earlier value
+    /// for the claim, even that of a preset. [`Rules::claim_rule`] replaces nothing.
     #[must_use]
     pub fn claim_equals(self, name: impl Into<String>, value: impl Into<String>) -> Self {
         self.claim_one_of(name, [value])
@@ -381,6 +412,11 @@ fn check(policy: &Policy) -> Result<(), BuildError> {
             let problem = format!("{name:?} has no name or no value: no token could be accepted");
             return reject("claim_one_of", &problem);
         }
+        for rule in &rules.claim_rules {
+            if let Err(problem) = ClaimRule::parse(rule) {
+                return reject("claim_rule", &format!("{rule:?} {problem}"));
+            }
+        }
         rules.claims.check(issuer)?;
         if rules.also_subject.as_deref().is_some_and(|path| !is_pointer(path)) {
             return reject("also_subject", "must be a JSON pointer, such as \"/oid\"");
@@ -443,6 +479,11 @@ fn fingerprint(policy: &Policy) -> [u8; 32] {
         if let Some(pointer) = &rules.also_subject {
             hash(pointer);
         }
+        // An empty list adds nothing, so that followers keep their tags at nodes that lack these settings.
+        for rule in &rules.claim_rules {
+            hash("claim rule");
+            hash(rule);
+        }
     }
     hasher.finalize().into()
 }
@@ -472,6 +513,10 @@ mod tests {
             plain().claim_one_of("a", ["b", "c"]),
             plain().claim_equals("a", "b").claim_equals("c", "d"),
             plain().claim_one_of("a", ["b", "c", "d"]),
+            plain().claim_rule("/a"),
+            plain().also_subject("/a"),
+            plain().claim_rule("/a or /b"),
+            plain().claim_rule("/a").claim_rule("/b"),
             plain().require_bound(),
             plain().danger_bound_as_bearer(),
             plain().opaque_prefix("acme_"),
@@ -491,6 +536,7 @@ mod tests {
         for rules in [
             plain().opaque_prefix(""),
             plain().audience_claim(""),
+            plain().claim_rule("a=b"),
             plain().claim_equals("", "x"),
             plain().claim_one_of("a", [] as [&str; 0]),
         ] {

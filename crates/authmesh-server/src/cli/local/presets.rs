@@ -27,7 +27,7 @@ pub(crate) struct PresetsArgs {
     /// Show only this preset
     #[arg(value_name = "NAME")]
     name: Option<String>,
-    /// Print one JSON object: {"presets": [{"name", "title", "about", "issuer", "audience", "why", "note", "parameters", "claims", "docs"}]}
+    /// Print one JSON object: {"presets": [{"name", "title", "about", "issuer", "audience", "why", "note", "parameters", "claims", "claim_rules", "docs"}]}
     #[arg(long)]
     json: bool,
 }
@@ -72,6 +72,7 @@ fn as_json(preset: &Preset) -> Value {
         "note": preset.note(),
         "parameters": parameters,
         "claims": preset.claims().collect::<std::collections::BTreeMap<_, _>>(),
+        "claim_rules": preset.claim_rules().collect::<Vec<_>>(),
         "docs": preset.docs().collect::<Vec<_>>(),
     })
 }
@@ -92,6 +93,9 @@ fn print(out: &mut dyn io::Write, preset: &Preset) -> io::Result<()> {
     }
     for parameter in preset.parameters() {
         row(out, parameter.name, parameter.about)?;
+    }
+    for rule in preset.claim_rules() {
+        row(out, "rule", &rule)?;
     }
     for (name, pointer) in preset.claims() {
         row(out, "claim", &format!("{name}={pointer}"))?;

@@ -1,9 +1,10 @@
-//! Checks the headers and routes that refer to claims by name. `issuers[].claims` defines such names, as in
-//! `tenant=/org_id`, and so do presets.
+//! Checks the settings that refer to a named claim or to a preset's claim rule. `issuers[].claims` defines such names,
+//! as in `tenant=/org_id`, and so do presets.
 
 use std::collections::BTreeSet;
 
 use authmesh_core::ClaimNames;
+use authmesh_oidc::presets::Preset;
 
 use crate::config::base::problem::Diagnostics;
 use crate::config::engine::value_map::ValueMap;
@@ -15,6 +16,7 @@ const CLAIM_HEADERS_SETTING: &str = "server.claim_headers";
 pub(crate) fn check(settings: &ValueMap, problems: &mut Diagnostics, warnings: &mut Diagnostics) {
     let mut claim_names = BTreeSet::from([ClaimNames::ROLES.to_owned()]);
     for index in 0..settings.count("issuers") {
+        check_skipped_rules(index, settings, problems);
         let path = format!("issuers[{index}].claims");
         // An invalid list is already reported. Without its names, correct uses of them would be reported too.
         if settings.is_invalid(&path) {
@@ -48,6 +50,17 @@ pub(crate) fn check(settings: &ValueMap, problems: &mut Diagnostics, warnings: &
                                \"tenant=/org_id\".";
                 problems.push(settings.location(&path), format!("{path}[{number}]"), message);
             }
+        }
+    }
+}
+
+fn check_skipped_rules(index: usize, settings: &ValueMap, problems: &mut Diagnostics) {
+    let path = format!("issuers[{index}].skip_preset_rules");
+    for (number, skipped) in settings.list(&path).iter().enumerate() {
+        let preset = preset::from_settings(index, settings).and_then(|preset| Preset::named(&preset.name).ok());
+        if !preset.is_some_and(|preset| preset.claim_rules().any(|rule| rule == *skipped)) {
+            let message = "is not a rule of the issuer's preset: copy it from `authmesh presets`.";
+            problems.push(settings.location(&path), format!("{path}[{number}]"), message);
         }
     }
 }

@@ -103,6 +103,9 @@ pub(crate) fn for_setting(setting: &str) -> Option<StringConstraints> {
         "issuers[].algorithms" | "issuers[].logout.algorithms" => (16, algorithm()),
         "issuers[].typ" => (127, vec![must_match(format!("^[{TCHAR}]+(?:/[{TCHAR}]+)?$"), "a b")]),
         "issuers[].required_claims" => (256, claim_text()),
+        "issuers[].claim_rules" | "issuers[].skip_preset_rules" => {
+            (1024, appended(claim_text(), must_match("^!?/", "a=b")))
+        }
         // `NAME=POINTER`, with a JSON pointer.
         "issuers[].claims" => (
             257,

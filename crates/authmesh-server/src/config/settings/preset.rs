@@ -106,7 +106,6 @@ fn provider_values(provider: &Provider) -> BTreeMap<&'static str, String> {
         ("issuers[].url", provider.issuer.clone()),
         ("issuers[].algorithms", algorithms.join(",")),
         ("issuers[].typ", rules.types.join(",")),
-        ("issuers[].required_claims", rules.required_claims.join(",")),
         (
             "issuers[].audience_optional",
             rules.accepts_without_audience().to_string(),

@@ -63,6 +63,7 @@ fn non_default_value(setting: &Setting, file: &str) -> (String, String) {
             "telemetry.attributes" => "a=1, b=2",
             "server.claim_headers" => "roles=A, roles=B",
             "issuers[].claims" => "a=/a, b=/b",
+            "issuers[].claim_rules" => "/a or /b, /c!=d",
             "routes[].claims" => "roles=a, roles=b",
             _ => "one, two",
         }),
@@ -74,6 +75,7 @@ fn variables_of_all_settings_override_the_file() {
     // Presets and files with secrets have their own tests.
     let own = |path: &str| {
         path.starts_with("issuers[].preset.")
+            || path == "issuers[].skip_preset_rules"
             || path == "issuers[].upstream.client_secret_file"
             || path == "issuers[].sign_out.private_key_file"
     };

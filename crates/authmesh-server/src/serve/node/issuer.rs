@@ -320,7 +320,7 @@ pub(crate) fn upstream_rules(
     Ok(upstream_rules)
 }
 
-/// Returns the rules for an issuer's tokens. Settings override the preset, whose other checks still apply.
+/// Returns the rules for an issuer's tokens. Settings override the preset's defaults, and add to its claim rules.
 pub(crate) fn rules(issuer: &Issuer, danger: &Danger) -> Result<Rules, ServeError> {
     let mut rules = match preset(issuer)? {
         Some(preset) => preset.rules,
@@ -337,7 +337,11 @@ pub(crate) fn rules(issuer: &Issuer, danger: &Danger) -> Result<Rules, ServeErro
     rules.types.clone_from(&issuer.typ);
     rules.leeway = issuer.leeway;
     rules.max_token_lifetime = issuer.max_token_lifetime;
-    rules.required_claims.clone_from(&issuer.required_claims);
+    for rule in &issuer.skip_preset_rules {
+        rules = rules.danger_skip_claim_rule(rule);
+    }
+    rules.required_claims.extend_from_slice(&issuer.required_claims);
+    rules = issuer.claim_rules.iter().fold(rules, Rules::claim_rule);
     for (name, location) in &issuer.claims {
         rules = rules.named_claim(name, location);
     }

@@ -31,9 +31,27 @@ fn settings_keep_the_further_checks_of_presets() {
     let own = &config(&[&COGNITO[..], &own].concat()).issuers[0];
     let mut expected = provider.rules.clone();
     expected.leeway = std::time::Duration::from_secs(3);
-    expected.required_claims = vec!["tenant".into()];
+    expected.required_claims = vec!["sub".into(), "tenant".into()];
     assert_eq!(rules(own, &config(&COGNITO).danger).unwrap(), expected);
     assert_ne!(expected, Rules::for_audiences(["app-one", "app-two"]));
+}
+
+#[test]
+fn only_the_named_rules_of_a_preset_are_skipped() {
+    let config = config(&[
+        ("ISSUERS_0_PRESET_NAME", "clerk"),
+        ("ISSUERS_0_PRESET_FRONTEND_API", "clerk.example.com"),
+        ("ISSUERS_0_AUDIENCE", "https://app.example.com"),
+        ("ISSUERS_0_SKIP_PRESET_RULES", "/sts!=pending, /nbf"),
+        ("ISSUERS_0_CLAIM_RULES", "/v=2 or /org_id"),
+    ]);
+    let issuer = &config.issuers[0];
+    let preset = issuer.preset.as_ref().unwrap().provider(&issuer.audience).unwrap();
+    let mut with_status_rule = preset.rules.claim_rule("/v=2 or /org_id");
+    with_status_rule.required_claims = vec!["sid".into(), "sub".into()];
+    let actual = rules(issuer, &config.danger).unwrap();
+    assert_ne!(actual, with_status_rule);
+    assert_eq!(actual.claim_rule("/sts!=pending"), with_status_rule);
 }
 
 #[test]

@@ -8,7 +8,7 @@ pub(crate) mod conditions;
 pub(crate) mod identity;
 pub(crate) mod telemetry;
 
-use authmesh_core::{CacheMemory, ClaimNames};
+use authmesh_core::{CacheMemory, ClaimNames, ClaimRule};
 use http::Uri;
 
 use super::units;
@@ -270,6 +270,11 @@ pub(crate) fn claim_name(text: &str) -> ValidationResult {
     printable(text)?;
     no_stray_punctuation(text)?;
     plain_hyphens(text)
+}
+
+pub(crate) fn claim_rule(text: &str) -> ValidationResult {
+    audience(text)?;
+    ClaimRule::parse(text).map(drop).map_err(str::to_owned)
 }
 
 /// A name that the user chooses for a claim, and the JSON pointer to that claim in a token: "tenant=/org_id".

@@ -22,6 +22,13 @@ const NONZERO_KEY_DURATION: ValueKind = ValueKind::Duration {
     min: Duration::from_millis(1),
     max: KeyPolicy::MAX_TRUST_AGE,
 };
+const CLAIM_RULES: ValueKind = ValueKind::List {
+    description: "claim rules",
+    min: 0,
+    max: 64,
+    rule: rules::claim_rule,
+    allow_spaces: true,
+};
 
 settings! {
     /// The issuers whose tokens are accepted. Add one section per issuer. In environment variables, issuers are
@@ -66,8 +73,14 @@ settings! {
         /// Maximum lifetime of a token, from iat to exp. Tokens with a longer lifetime are rejected, because a
         /// revocation must outlive every token that it revokes.
         pub max_token_lifetime: Duration = Fixed("24h"), seconds(60, 168 * HOUR);
-        /// Claims that every token must have, in addition to the claims that authmesh always requires.
+        /// Claims that every token must have, in addition to those that authmesh and the preset require.
         pub required_claims: Vec<String> = Fixed(""), list("claim names", 0, 64, rules::claim_name);
+        /// Rules that every token must meet, in addition to those of the preset. A rule is "/claim" (present),
+        /// "!/claim" (absent), "/claim=value", "/claim!=value", or several of these joined by " or ".
+        pub claim_rules: Vec<String> = Fixed(""), CLAIM_RULES;
+        /// Claim rules of the preset that do not apply, spelled as `authmesh presets` lists them. Tokens then pass that
+        /// the provider's own verifier may reject.
+        pub skip_preset_rules: Vec<String> = Fixed(""), CLAIM_RULES;
         /// Named claims for use in routes and headers. An entry maps a name to a JSON pointer into the token, such as
         /// "tenant=/org_id". An entry replaces the preset's claim of the same name.
         pub claims: Vec<(String, String)> = Fixed(""),
@@ -101,7 +114,8 @@ pub(crate) const PRESET: Section = Section {
             kind: text("the name of a preset", rules::preset_value),
             fallback: Unset { example: "auth0" },
             doc: "Name of the preset. The preset supplies url and the defaults that suit the provider. Settings that \
-                  you set on the issuer override those defaults.",
+                  you set on the issuer override those defaults, but required_claims and claim_rules add to the \
+                  preset's rules.",
         }),
         parameter("issuers[].preset.issuer", "https://login.example.com"),
         parameter("issuers[].preset.tenant", "acme.eu.auth0.com"),

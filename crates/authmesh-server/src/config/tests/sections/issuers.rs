@@ -73,7 +73,6 @@ fn preset_parameters_match_the_settings() {
         let provider = issuer.preset.as_ref().unwrap().provider(&issuer.audience).unwrap();
         assert_eq!(issuer.url, provider.issuer, "{name}");
         assert_eq!(issuer.typ, provider.rules.types, "{name}");
-        assert_eq!(issuer.required_claims, provider.rules.required_claims, "{name}");
         assert_eq!(issuer.max_token_lifetime, provider.rules.max_token_lifetime, "{name}");
         assert_eq!(issuer.algorithms.len(), provider.rules.algorithms.len(), "{name}");
         assert_print_loads_the_same(&loaded);
@@ -89,7 +88,6 @@ fn explicit_settings_override_the_preset() {
     let issuer = &loaded.config.issuers[0];
     assert_eq!(issuer.url, "https://acme.eu.auth0.com/");
     assert_eq!((issuer.leeway, issuer.algorithms.len()), (Duration::from_secs(5), 1));
-    assert_eq!(issuer.required_claims, ["sub"]);
     let of = |setting: &str| loaded.effective.iter().find(|e| e.setting == setting).unwrap();
     assert_eq!(of("issuers[0].url").source, Source::Preset("auth0".into()));
     assert!(matches!(of("issuers[0].leeway").source, Source::File { line: 3, .. }));
@@ -293,4 +291,12 @@ fn issuer_secrets_are_not_read_from_the_file() {
         .collect();
     assert!(!secrets.is_empty());
     assert!(secrets.iter().all(|setting| setting.kind.is_secret()));
+}
+
+#[test]
+fn mistaken_claim_rules_are_rejected() {
+    let google = |text: &str| preset(&format!("preset = {{ name = \"google\" }}\n{text}\n"));
+    google("claim_rules = [\"/hd != a\"]").assert_rejected_with(&[], "has a space beside its operator");
+    google("skip_preset_rules = [\"/hd\"]").assert_rejected_with(&[], "is not a rule of the issuer's preset");
+    assert_print_loads_the_same(&google("skip_preset_rules = \"/sub\"\nclaim_rules = \"/a or /b=c,d\"").loaded(&[]));
 }
