@@ -156,6 +156,9 @@ pub(super) struct TokenRules {
     pub(super) exact: BTreeMap<String, Vec<String>>,
     /// The claim that holds the audience, if it is not `aud`.
     pub(super) audience_claim: Option<String>,
+    /// See [`Rules::check_resource`](authmesh_core::Rules::check_resource).
+    #[serde(default)]
+    pub(super) check_resource: bool,
     /// Whether tokens without an audience are accepted.
     #[serde(default)]
     pub(super) audience_optional: bool,

@@ -375,6 +375,9 @@ impl Preset {
         if let Some(name) = &tokens.audience_claim {
             rules = rules.audience_claim(name);
         }
+        if tokens.check_resource {
+            rules = rules.check_resource();
+        }
         for (name, pointer) in &tokens.claims {
             rules = rules.named_by_preset(name, pointer);
         }

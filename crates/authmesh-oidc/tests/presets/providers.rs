@@ -221,7 +221,8 @@ async fn cognito() {
     let issuer = format!("https://cognito-idp.eu-central-1.amazonaws.com/{pool}");
     let preset = presets::cognito("eu-central-1", pool)
         .unwrap()
-        .audience("3n4b5urk1ft4fl3mg5e62d9ado");
+        .audience("3n4b5urk1ft4fl3mg5e62d9ado")
+        .audience("https://orders.example.com");
     let requested_urls = [
         format!("{issuer}/.well-known/openid-configuration"),
         format!("{issuer}/.well-known/jwks.json"),
@@ -237,11 +238,13 @@ async fn cognito() {
         ["missing_claim", id],
         ["wrong_claim", {"token_use": "id"}],
         ["wrong_audience", {"client_id": "1example23456789"}],
-        // aud would match, but for Cognito only client_id counts.
+        ["wrong_audience", {"aud": "https://partner.example.net"}],
+        // aud would match, but client_id must match too.
         ["wrong_audience", {"client_id": "1example23456789", "aud": "3n4b5urk1ft4fl3mg5e62d9ado"}],
         ["wrong_issuer", {"iss": "https://cognito-idp.eu-central-1.amazonaws.com/eu-central-1_Other1234"}],
     ]);
-    check("cognito", preset, &requested_urls, &[good], mistakes).await;
+    let bound = good.but(json!({"aud": "https://orders.example.com"}));
+    check("cognito", preset, &requested_urls, &[good, bound], mistakes).await;
 }
 
 #[tokio::test]

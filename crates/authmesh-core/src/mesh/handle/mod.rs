@@ -76,12 +76,8 @@ impl AuthMesh {
     ) -> Result<(), BuildError> {
         let mut policy = self.verifier().policy().clone();
         for (issuer, audiences) in issuers {
-            if let Some(accepted) = policy
-                .issuers
-                .get_mut(issuer)
-                .and_then(|rules| rules.audiences.as_mut())
-            {
-                *accepted = audiences.to_vec();
+            if let Some(rules) = policy.issuers.get_mut(issuer).filter(|rules| rules.audiences.is_some()) {
+                rules.set_audiences(audiences.to_vec());
             }
         }
         let verifier = Verifier::new(Arc::clone(&self.0.shared), policy)?;

@@ -145,6 +145,14 @@ pub(crate) fn check(
         }
         (Some(_), Some(_)) => {}
     }
+    if let Some(resources) = rules.resources.as_ref().filter(|resources| !resources.is_empty())
+        && let Some(bound_to) = strings(claims, AUDIENCE)?
+        && !has_accepted_audience(&bound_to, resources)
+        // Cognito's Lambda triggers can copy the client's ID into `aud`.
+        && !has_accepted_audience(&bound_to, rules.audiences().unwrap_or_default())
+    {
+        return Err(VerifyError::WrongAudience);
+    }
     if let Some(missing) = rules.required_claims.iter().find(|name| claim(claims, name).is_none()) {
         return Err(VerifyError::MissingClaim(missing.clone()));
     }

@@ -355,3 +355,21 @@ fn claim_rules_add_to_all_other_rules() {
     assert_eq!(accepted, [false, false, false, true]);
     check_by(&rules.claim_rule("invalid"), json!({"a": "z"})).unwrap_err();
 }
+
+#[test]
+fn a_token_for_another_api_is_rejected_once_an_api_is_named() {
+    let accepted = |rules: &Rules| {
+        [None, Some("web"), Some("https://a"), Some("app://b"), Some("https://c")]
+            .map(|aud| check_by(rules, json!({"client_id": "web", "aud": aud})).is_ok())
+    };
+    let rules = Rules::for_audiences(["web", "https://a", "app://b"]);
+    let mut rules = rules.audience_claim("client_id").check_resource();
+    assert_eq!(accepted(&rules), [true, true, true, true, false]);
+    assert_eq!(accepted(&rules.with_audiences(["web"])), accepted(&rules));
+    assert_eq!(
+        accepted(&rules.with_audiences(["web", "https://a"])),
+        [true, true, true, false, false]
+    );
+    rules.set_audiences(vec!["web".into()]);
+    assert_eq!(accepted(&rules), [true; 5]);
+}

@@ -85,6 +85,8 @@ pub struct Rules {
     pub(crate) opaque_form: Option<TokenMatcher>,
     /// The claim from which the audiences are read, normally `aud`.
     pub(crate) audience_claim: String,
+    /// The accepted API URLs. `None` without [`Rules::check_resource`].
+    pub(crate) resources: Option<Vec<String>>,
     /// The claims that must equal one of the given strings.
     pub(crate) exact_claims: BTreeMap<String, BTreeSet<String>>,
     pub(crate) claim_rules: BTreeSet<String>,
@@ -126,6 +128,7 @@ impl Rules {
             opaque_prefix: None,
             opaque_form: None,
             audience_claim: AUDIENCE.to_owned(),
+            resources: None,
             exact_claims: BTreeMap::new(),
             claim_rules: BTreeSet::new(),
             claims: ClaimNames::default(),
@@ -188,6 +191,14 @@ impl Rules {
     #[must_use]
     pub fn audience_claim(mut self, name: impl Into<String>) -> Self {
         self.audience_claim = name.into();
+        self
+    }
+
+    /// Checks `aud` in addition to the [audience claim](Rules::audience_claim), for an issuer that can bind a token to
+    /// an API (RFC 8707). If the audiences include a URL, a token that has `aud` must name one of them there.
+    #[must_use]
+    pub fn check_resource(mut self) -> Self {
+        self.resources = Some(urls_among(self.audiences().unwrap_or_default()));
         self
     }
 
@@ -303,11 +314,19 @@ impl Rules {
     /// The same rules with other audiences.
     #[must_use]
     pub fn with_audiences<S: Into<String>>(&self, audiences: impl IntoIterator<Item = S>) -> Self {
-        Self {
-            audiences: Some(audiences.into_iter().map(Into::into).collect()),
-            without_audience: false,
-            ..self.clone()
+        let mut rules = self.clone();
+        rules.without_audience = false;
+        rules.set_audiences(audiences.into_iter().map(Into::into).collect());
+        // A route that lists only a client must not admit that client's tokens for other APIs.
+        if rules.resources.as_ref().is_some_and(Vec::is_empty) {
+            rules.resources.clone_from(&self.resources);
         }
+        rules
+    }
+
+    pub(crate) fn set_audiences(&mut self, audiences: Vec<String>) {
+        self.resources = self.resources.is_some().then(|| urls_among(&audiences));
+        self.audiences = Some(audiences);
     }
 
     /// The accepted audiences; `None`: all.
@@ -315,6 +334,14 @@ impl Rules {
     pub fn audiences(&self) -> Option<&[String]> {
         self.audiences.as_deref()
     }
+}
+
+fn urls_among(audiences: &[String]) -> Vec<String> {
+    audiences
+        .iter()
+        .filter(|audience| audience.contains("://"))
+        .cloned()
+        .collect()
 }
 
 /// A valid policy, with its fingerprint: a hash that keeps the verdicts of different policies apart.
@@ -484,6 +511,10 @@ fn fingerprint(policy: &Policy) -> [u8; 32] {
             hash("claim rule");
             hash(rule);
         }
+        for resource in rules.resources.iter().flatten().collect::<BTreeSet<_>>() {
+            hash("resource");
+            hash(resource);
+        }
     }
     hasher.finalize().into()
 }
@@ -517,6 +548,9 @@ mod tests {
             plain().also_subject("/a"),
             plain().claim_rule("/a or /b"),
             plain().claim_rule("/a").claim_rule("/b"),
+            Rules::for_audiences(["https://a"])
+                .check_resource()
+                .with_audiences(["api"]),
             plain().require_bound(),
             plain().danger_bound_as_bearer(),
             plain().opaque_prefix("acme_"),
