@@ -129,6 +129,9 @@ pub enum SkipReason {
     /// Another key has the same `kid` and supports the same algorithm. Never returned: both keys are tried.
     #[error("another key has the same kid and supports the same algorithm; give each key its own kid")]
     DuplicateKid,
+    /// The key's `issuer` names another tenant. See [`KeySet::parse_for_issuer`](crate::KeySet::parse_for_issuer).
+    #[error("its issuer is another tenant")]
+    OtherTenant,
 }
 
 impl SkipReason {

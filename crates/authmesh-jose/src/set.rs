@@ -8,7 +8,7 @@ use serde_json::Value;
 
 use super::json::JsonError;
 use super::key::{KeyIdentity, VerificationKey};
-use super::{Header, JwsError, KeySetError, SkippedKey, json, jwk};
+use super::{Header, JwsError, KeySetError, SkipReason, SkippedKey, json, jwk};
 
 /// The maximum number of keys to try for a token that has no `kid`, or a `kid` that several keys share.
 ///
@@ -53,6 +53,23 @@ impl KeySet {
     /// # Errors
     /// [`KeySetError`]: too long, not strict JSON, no keys, too many keys, or no usable key.
     pub fn parse(document: &[u8], limits: &KeySetLimits) -> Result<Self, KeySetError> {
+        Self::parse_for_tenant(document, limits, None)
+    }
+
+    /// Like [`KeySet::parse`], but also skips the keys of other tenants.
+    ///
+    /// At Microsoft Entra ID, the path of an issuer's URL begins with the tenant's UUID. A key's member `issuer` has
+    /// the one tenant that the key may sign for in the same place, or `{tenantid}` for all. The rest of the URL is not
+    /// compared, because a tenant has several issuers that share their keys.
+    ///
+    /// # Errors
+    /// As [`KeySet::parse`].
+    pub fn parse_for_issuer(document: &[u8], limits: &KeySetLimits, issuer: &str) -> Result<Self, KeySetError> {
+        let tenant = first_path_segment(issuer).filter(|segment| segment.split('-').map(str::len).eq([8, 4, 4, 4, 12]));
+        Self::parse_for_tenant(document, limits, tenant)
+    }
+
+    fn parse_for_tenant(document: &[u8], limits: &KeySetLimits, tenant: Option<&str>) -> Result<Self, KeySetError> {
         if document.len() > limits.max_document_bytes {
             return Err(KeySetError::DocumentTooLong {
                 bytes: document.len(),
@@ -79,7 +96,7 @@ impl KeySet {
         let mut usable = Vec::with_capacity(entries.len());
         let mut skipped = Vec::new();
         for (index, entry) in entries.iter().enumerate() {
-            match jwk::parse(entry) {
+            match jwk::parse(entry).and_then(|key| check_tenant(entry, tenant).map(|()| key)) {
                 Ok(key) => usable.push(Arc::new(key)),
                 Err(reason) => skipped.push(SkippedKey {
                     index,
@@ -208,6 +225,23 @@ impl KeySet {
         let rest = &self.keys[start..];
         &rest[..rest.partition_point(|key| key.kid.as_deref() == Some(kid))]
     }
+}
+
+fn first_path_segment(url: &str) -> Option<&str> {
+    url.split('/').nth(3)
+}
+
+fn check_tenant(jwk: &Value, tenant: Option<&str>) -> Result<(), SkipReason> {
+    let key_issuer = jwk
+        .get("issuer")
+        .and_then(Value::as_str)
+        .filter(|issuer| !issuer.trim().is_empty());
+    let (Some(tenant), Some(key_issuer)) = (tenant, key_issuer) else {
+        return Ok(());
+    };
+    let key_tenant = first_path_segment(key_issuer).unwrap_or_default();
+    let may_sign = key_tenant.eq_ignore_ascii_case(tenant) || key_tenant.eq_ignore_ascii_case("{tenantid}");
+    may_sign.then_some(()).ok_or(SkipReason::OtherTenant)
 }
 
 /// The keys of a document. Besides the set of RFC 7517 section 5.1, issuers serve a bare JWK (`/token_key` of Cloud

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use authmesh_core::memory::FixedKeys;
 use authmesh_core::ports::KeySource;
-use authmesh_core::{AuthMesh, Verdict, Verifier};
+use authmesh_core::{AuthMesh, KeyPolicy, Verdict, Verifier};
 use authmesh_oidc::presets::Provider;
 use serde_json::{Value, json};
 
@@ -33,16 +33,27 @@ pub(crate) struct PresetNode {
 impl PresetNode {
     /// With the key set at hand, for providers whose names the certificate of the stand-in does not cover.
     pub(crate) async fn with_keys(provider: Provider) -> Self {
-        let own: Value = serde_json::from_str(signer::PUBLIC).unwrap();
+        Self::with_key_issuer(provider, None).await
+    }
+
+    /// The JWK of the signing key has this member `issuer`.
+    pub(crate) async fn with_key_issuer(provider: Provider, issuer: Option<&str>) -> Self {
+        let mut own: Value = serde_json::from_str(signer::PUBLIC).unwrap();
+        own["keys"][0]["issuer"] = issuer.into();
         let kid = own["keys"][0]["kid"].as_str().unwrap_or_default().to_owned();
-        let keys = Arc::new(FixedKeys::new(signer::PUBLIC));
+        let keys = Arc::new(FixedKeys::new(own.to_string()));
         Self::new(provider, keys, RecordedDocuments::start("oidc").await, kid).await
     }
 
     async fn new(provider: Provider, keys: Arc<dyn KeySource>, documents: RecordedDocuments, kid: String) -> Self {
+        // The clock stands still, so a minimum interval would never pass.
+        let policy = KeyPolicy {
+            min_interval: Duration::ZERO,
+            ..KeyPolicy::default()
+        };
         let mesh = AuthMesh::builder()
             .clock(clock())
-            .issuer(provider.issuer, keys, provider.rules)
+            .issuer_with(provider.issuer, keys, policy, provider.rules)
             .start()
             .await
             .unwrap();

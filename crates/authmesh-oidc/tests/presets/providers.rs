@@ -165,6 +165,20 @@ async fn entra() {
     check("entra", preset, &requested_urls, &[good, long, application], mistakes).await;
 }
 
+#[tokio::test]
+async fn a_key_of_entra_signs_only_for_its_tenant() {
+    for (tenant, expected) in [
+        (TENANT, "accepted"),
+        ("{tenantid}", "accepted"),
+        (OTHER_TENANT, "unknown_key"),
+    ] {
+        let provider = presets::entra(TENANT).unwrap().danger_any_audience().build().unwrap();
+        let key_issuer = format!("https://login.microsoftonline.com/{tenant}/v2.0");
+        let node = PresetNode::with_key_issuer(provider, Some(&key_issuer)).await;
+        assert_eq!(node.verify(&token("JWT", entra_v2())).await, expected, "{tenant}");
+    }
+}
+
 pub(crate) fn entra_v2() -> Value {
     json!({"aud": "6e74172b-be56-4843-9ff4-e66a39bb12e3", "iss": format!("https://login.microsoftonline.com/{TENANT}/v2.0"),
         "iat": NOW, "nbf": NOW, "exp": NOW + 4_500, "aio": "AXQAi/8IAAAA", "azp": "6e74172b-be56-4843-9ff4-e66a39bb12e3", "azpacr": "0",

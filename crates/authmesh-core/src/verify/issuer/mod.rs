@@ -512,7 +512,7 @@ struct ParsedJwks {
 
 impl Issuer {
     fn parse(&self, shared: keys::JwksRecord) -> Result<ParsedJwks, KeySetError> {
-        let jwks = KeySet::parse(&shared.document, &self.limits)?;
+        let jwks = KeySet::parse_for_issuer(&shared.document, &self.limits, &self.url)?;
         let current = self
             .current_keys()
             .filter(|_| self.machine.lock().policy().refuse_changed_keys);
@@ -569,7 +569,10 @@ impl Issuer {
             if skipped.reason.exposes_secret() {
                 tracing::error!(target: "authmesh::audit", issuer = &*self.url, index = skipped.index, reason = skipped.reason.to_string(),
                     "the issuer publishes secret key material; the key is not used");
-            } else if !matches!(skipped.reason, SkipReason::UseNotSig | SkipReason::KeyOpsWithoutVerify) {
+            } else if !matches!(
+                skipped.reason,
+                SkipReason::UseNotSig | SkipReason::KeyOpsWithoutVerify | SkipReason::OtherTenant
+            ) {
                 // Keys for other purposes are normal: every Keycloak realm publishes an encryption key.
                 tracing::warn!(
                     target: "authmesh::issuer",

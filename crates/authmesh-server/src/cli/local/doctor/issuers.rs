@@ -183,7 +183,7 @@ async fn fetch_jwks(clients: &IssuerClients) -> Result<JwksResponse, String> {
             issuer.url
         ));
     };
-    let keys = KeySet::parse(&document, &KeySetLimits::default())
+    let keys = KeySet::parse_for_issuer(&document, &KeySetLimits::default(), &issuer.url)
         .map_err(|error| format!("issuer {}: the JWKS is invalid: {error}", issuer.url))?;
     let clock = fetched.date.and_then(|date| {
         // The response was created between our two clock readings, and up to a second after the time in the header.
