@@ -48,12 +48,27 @@ pub(super) struct PresetFile {
     pub(super) parameters: BTreeMap<String, Parameter>,
     #[serde(default)]
     pub(super) keys: KeyUrls,
+    /// `None` if the provider offers no verifier.
+    pub(super) verifier: Option<ProviderVerifier>,
     pub(super) tokens: TokenRules,
     #[serde(default)]
     pub(super) logout: LogoutSettings,
     pub(super) sign_out: Option<SignOutRequests>,
     #[serde(default)]
     pub(super) introspection: IntrospectionSettings,
+}
+
+/// The provider's own library or program for verifying its tokens.
+#[derive(Debug, Clone, Deserialize)]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct ProviderVerifier {
+    /// Its name, and the version that the preset was compared with.
+    pub name: String,
+    /// Where to find it.
+    pub url: String,
+    /// The checks that it makes by default, and that the preset does not make.
+    pub further_checks: String,
 }
 
 #[derive(Debug, Clone, Default, Deserialize)]

@@ -45,6 +45,7 @@ use std::time::Duration;
 use authmesh_core::Rules;
 use authmesh_core::jose::AlgorithmSet;
 
+pub use data::ProviderVerifier;
 pub use error::PresetError;
 pub use provider::{IssuerTemplate, Provider, SignOutPlan};
 
@@ -158,6 +159,12 @@ impl Preset {
     #[doc(alias = "why")]
     pub fn rationale(&self) -> &str {
         &self.data.tokens.why
+    }
+
+    /// The provider's own verifier, if it offers one.
+    #[must_use]
+    pub fn provider_verifier(&self) -> Option<&ProviderVerifier> {
+        self.data.verifier.as_ref()
     }
 
     /// The issuer URL, in which `{name}` stands for the value of a parameter.

@@ -33,6 +33,23 @@ fn all_presets_are_complete_and_build_with_their_examples() {
     }
 }
 
+#[test]
+fn presets_advise_valid_rules_for_what_they_let_through() {
+    for (name, claim) in [
+        ("google", "/hd="),
+        ("google", "/email_verified="),
+        ("supabase", "/aal="),
+        ("supabase", "/is_anonymous="),
+        ("github-actions", "/repository_owner_id="),
+    ] {
+        let preset = Preset::named(name).unwrap();
+        let rule = preset.rationale().split('"').find(|text| text.starts_with(claim));
+        authmesh_core::ClaimRule::parse(rule.expect(claim)).unwrap();
+    }
+    // Google's userinfo endpoint names no audience, so it cannot tell the tokens of other apps from ours.
+    assert!(!google().unwrap().note().contains("userinfo"));
+}
+
 /// A link title for a URL: its last meaningful segment, as words.
 fn page_name(url: &str) -> String {
     let parts = url.trim_end_matches('/').rsplit(['/', '#']);
@@ -72,6 +89,13 @@ fn describe(name: &str) -> String {
     });
     let claims = preset.claims().map(|(name, place)| format!("`{name}={place}`"));
     let sources = preset.docs().map(|url| format!("[{}]({url})", page_name(url)));
+    let (verifier, further_checks) = match preset.provider_verifier() {
+        Some(verifier) => (
+            format!("[{}]({})", verifier.name, verifier.url),
+            verifier.further_checks.clone(),
+        ),
+        None => ("none".to_owned(), String::new()),
+    };
     let rows = [
         ("issuer", format!("`{}`", preset.issuer_template())),
         ("`audience`", preset.audience_description().to_owned()),
@@ -80,6 +104,8 @@ fn describe(name: &str) -> String {
         ("[claim rules](token-checks.md#claim-rules)", list(rules.collect())),
         ("named claims", list(claims.collect())),
         ("why these checks", preset.rationale().to_owned()),
+        ("the provider's own verifier", verifier),
+        ("its checks that authmesh does not make", further_checks),
         ("note", preset.note().to_owned()),
         (
             "[sessions](../sign-out/at-the-provider.md#sessions-at-the-provider)",

@@ -88,6 +88,13 @@ fn print(out: &mut dyn io::Write, preset: &Preset) -> io::Result<()> {
     if !preset.note().is_empty() {
         row(out, "note", preset.note())?;
     }
+    if let Some(verifier) = preset.provider_verifier() {
+        row(
+            out,
+            "verifier",
+            &format!("{} makes further checks. {}", verifier.name, verifier.further_checks),
+        )?;
+    }
     if let Some(needs) = preset.sign_out_requirements() {
         row(out, "sign_out", needs)?;
     }

@@ -122,7 +122,8 @@ settings! {
         pub scopes: Option<String> = Fixed("X-Auth-Scopes"), HEADER;
         /// Header for the session ID (sid).
         pub session: Option<String> = Fixed("X-Auth-Session"), HEADER;
-        /// Header for the email address (email).
+        /// Header for the email address (email). The provider may not have verified the address. To reject such tokens,
+        /// add "/email_verified=true" to the issuer's claim_rules.
         pub email: Option<String> = Fixed("X-Auth-Email"), HEADER;
         /// Header for the expiry time (exp).
         pub expires: Option<String> = Fixed("X-Auth-Expires"), HEADER;
