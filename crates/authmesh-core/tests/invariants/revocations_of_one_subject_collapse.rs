@@ -121,3 +121,18 @@ async fn nothing_collapses_where_tokens_may_lack_iat() {
     }
     assert!(!is_revoked(&a, &token(&issuer, "alice", 900, now - 100)).await);
 }
+
+#[tokio::test]
+async fn a_sub_that_all_users_share_is_never_revoked() {
+    let issuer = TestIssuer::new();
+    let rules = issuer.rules().named_claim("subject", "/user_id");
+    let a = join(builder_with(&issuer, KeyPolicy::default(), rules), &Cluster::new()).await;
+    let token = |user, n: usize| issuer.token_with(json!({"sub": "app", "user_id": user, "jti": n.to_string()}));
+    let bystander = token(Some("ben"), 0);
+    for user in [Some("ann"), None] {
+        for n in 1..=65 {
+            assert_eq!(log_out(&a, &token(user, n)).await.collapsed, n == 65 && user.is_some());
+        }
+        assert!(!is_revoked(&a, &bystander).await);
+    }
+}

@@ -187,6 +187,14 @@ impl AuthMesh {
         target.doubt(&self.0.revoker)
     }
 
+    /// Whether this node has accepted a token of the issuer that has no user ID and has not expired yet. Revoking a
+    /// user does not affect such tokens.
+    #[must_use]
+    pub fn has_tokens_without_user(&self, issuer: &str) -> bool {
+        let now = self.node().issuer_now(issuer).wall;
+        self.0.shared.id_formats.has_tokens_without_user(issuer, now)
+    }
+
     /// The issuers at which a subject is probably still signed in: this node has accepted a token of the subject from
     /// them, and the subject has not been revoked there since. The node remembers its 100,000 most recent subjects. The
     /// list is always empty on a node with only one issuer.

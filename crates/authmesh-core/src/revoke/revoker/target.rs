@@ -17,7 +17,6 @@ use crate::base::text::{id, unquote};
 use crate::jose::{self, CompactJws, base64url};
 use crate::verify::claims::{self, RevocationWarning};
 use crate::verify::issuer::Issuer;
-use crate::verify::verdict::Verdict;
 use crate::verify::verifier::ProviderQuery;
 
 /// How long the revocation of a token waits for the token's provider.
@@ -292,17 +291,23 @@ impl Token {
                 query.upstream.issuer().to_owned(),
                 query.token_hash().to_vec(),
                 // Taken from the provider's response. An inactive token has no subject.
-                verdict.as_deref().and_then(Verdict::subject).map(str::to_owned),
+                verdict.as_ref().and_then(|verdict| {
+                    let named = verdict.named_claims();
+                    claims::user(named.names(), named.all(), verdict.subject()).map(str::to_owned)
+                }),
                 verdict.as_ref().and_then(|verdict| verdict.issued_at()),
             ),
             None => {
                 let jws = CompactJws::parse(&self.value).map_err(VerifyError::from)?;
                 let claims = jose::json::parse_object(jws.payload())
                     .map_err(|_| VerifyError::Malformed("its payload is not a JSON object"))?;
+                let issuer = claims::issuer(&claims)?;
+                let rules = verifier.rules_by_issuer(issuer).ok_or(VerifyError::WrongIssuer)?;
+                let sub = claims::text(&claims, "sub")?;
                 (
-                    claims::issuer(&claims)?.to_owned(),
+                    issuer.to_owned(),
                     jws.signing_input_sha256().to_vec(),
-                    claims::text(&claims, "sub")?.map(String::from),
+                    claims::user(&rules.claims, &claims, sub.as_deref()).map(str::to_owned),
                     claims::time(&claims, "iat")?,
                 )
             }

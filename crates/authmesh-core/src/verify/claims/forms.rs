@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::fmt;
 
 use authmesh_proto::crypto::ScopeKind;
+use authmesh_proto::time::Unix;
 use parking_lot::Mutex;
 use serde_json::{Map, Value};
 
@@ -19,8 +20,6 @@ const MAX_FORMATS: usize = 8;
 const MAX_ISSUERS: usize = 4096;
 /// Long enough for `google-oauth2|`.
 const MAX_PREFIX_BYTES: usize = 24;
-/// A dummy claim name in [`IssuerFormats`]. Its presence records that the warning about a missing `sub` was logged.
-const MISSING_SUB_WARNED: &str = "";
 
 /// A warning that a revocation may match no token. See
 /// [`AuthMesh::revocation_warning`](crate::AuthMesh::revocation_warning).
@@ -252,8 +251,13 @@ impl ClaimFormats {
     }
 }
 
-/// The ID formats of one issuer, by claim name or JSON pointer.
-type IssuerFormats = BTreeMap<Box<str>, ClaimFormats>;
+#[derive(Debug, Default)]
+struct IssuerFormats {
+    /// By claim name or JSON pointer.
+    claims: BTreeMap<Box<str>, ClaimFormats>,
+    /// When the last accepted token without a user ID expires. 0 if there was none.
+    without_user_until: Unix,
+}
 
 #[derive(Debug)]
 pub(crate) struct IdFormats {
@@ -302,17 +306,24 @@ impl IdFormats {
         if !issuers.contains_key(issuer) && issuers.len() < MAX_ISSUERS {
             issuers.insert(issuer.into(), IssuerFormats::default());
         }
-        let Some(claims) = issuers.get_mut(issuer) else {
+        let Some(IssuerFormats {
+            claims,
+            without_user_until,
+        }) = issuers.get_mut(issuer)
+        else {
             return;
         };
-        if token.subject.is_none() && !claims.contains_key("sub") && !claims.contains_key(MISSING_SUB_WARNED) {
-            tracing::warn!(
-                target: "authmesh::verify", issuer,
-                "accepted a token without `sub`: revoking a user does not affect such tokens. If these are user \
-                 tokens, configure the issuer to add `sub` (Keycloak: give the client the scope `basic`), or map \
-                 `subject` to the claim with the user ID in the issuer's named claims"
-            );
-            claims.insert(MISSING_SUB_WARNED.into(), ClaimFormats::default());
+        if super::user(names, payload, token.subject.as_deref()).is_none() {
+            if *without_user_until == 0 {
+                let claim = names.pointer("subject").unwrap_or("sub");
+                tracing::warn!(
+                    target: "authmesh::verify", issuer,
+                    "accepted a token without `{claim}`: revoking a user does not affect such tokens. If these are \
+                     user tokens, configure the issuer to add the claim (Keycloak: give the client the scope `basic`), \
+                     or map `subject` to the claim with the user ID in the issuer's named claims"
+                );
+            }
+            *without_user_until = token.valid_until.max(*without_user_until);
         }
         let mut add = |claim: &str, value: &str| match claims.get_mut(claim) {
             Some(seen) => seen.add(value),
@@ -332,7 +343,16 @@ impl IdFormats {
     /// Whether this node has accepted tokens of the issuer, and none had a session ID.
     pub(crate) fn lacks_sessions(&self, issuer: &str) -> bool {
         let issuers = self.by_issuer.lock();
-        issuers.get(issuer).is_some_and(|claims| !claims.contains_key("sid"))
+        issuers
+            .get(issuer)
+            .is_some_and(|formats| !formats.claims.contains_key("sid"))
+    }
+
+    pub(crate) fn has_tokens_without_user(&self, issuer: &str, now: Unix) -> bool {
+        let issuers = self.by_issuer.lock();
+        issuers
+            .get(issuer)
+            .is_some_and(|formats| now < formats.without_user_until)
     }
 
     /// Returns a warning if a revocation of `value` probably matches no token of the issuer. `kind` says what `value`
@@ -346,7 +366,7 @@ impl IdFormats {
     ) -> Option<RevocationWarning> {
         let claim = pointer.or_else(|| standard_claim(kind))?;
         let issuers = self.by_issuer.lock();
-        let Some(claims) = issuers.get(issuer) else {
+        let Some(IssuerFormats { claims, .. }) = issuers.get(issuer) else {
             return Some(RevocationWarning::NotKnownYet);
         };
         let claim_name = claim.trim_start_matches('/');
@@ -476,6 +496,15 @@ mod tests {
             .collect();
         let many: Vec<&str> = many.iter().map(String::as_str).collect();
         assert_eq!(doubt(&seen(&many), UUID), None);
+    }
+
+    #[test]
+    fn a_token_without_a_user_counts_until_it_expires() {
+        let forms = seen(&["ann", "", "ben"]);
+        assert_eq!(
+            [1029, 1030].map(|now| forms.has_tokens_without_user(ISSUER, now)),
+            [true, false]
+        );
     }
 
     #[test]

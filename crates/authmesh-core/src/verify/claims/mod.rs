@@ -18,7 +18,7 @@ use serde_json::{Map, Value};
 use crate::base::error::VerifyError;
 use crate::jose::CompactJws;
 use crate::jose::json::{JsonError, parse_object};
-use crate::verify::policy::{AUDIENCE, Rules};
+use crate::verify::policy::{AUDIENCE, ClaimNames, Rules};
 
 pub use binding::Binding;
 pub use caller::CallerIds;
@@ -219,6 +219,16 @@ fn named_or_standard(
         }
         Some(_) => Err(VerifyError::WrongClaim(name.to_owned())),
     }
+}
+
+/// The ID of the token's user. `sub` is the standard claim, or what the provider has reported in its place.
+pub(crate) fn user<'a>(names: &ClaimNames, claims: &'a Map<String, Value>, sub: Option<&'a str>) -> Option<&'a str> {
+    let named_id = names
+        .pointer("subject")
+        .and_then(|pointer| named::at(claims, pointer)?.as_str());
+    named_id
+        .or(sub.filter(|_| names.is_sub_a_user()))
+        .filter(|id| !id.is_empty())
 }
 
 /// Rejects a token that is not valid yet, or was issued in the future.

@@ -75,6 +75,12 @@ impl ClaimNames {
         default_pointer.into_iter().chain(claim.map(|claim| &*claim.pointer))
     }
 
+    /// Whether `sub` identifies the user of a token that lacks the claim named `subject`. That is so at Frontegg. But
+    /// an operator names another claim because `sub` does not, and it may then be the same in all tokens.
+    pub(crate) fn is_sub_a_user(&self) -> bool {
+        self.0.get("subject").is_none_or(|claim| claim.is_from_preset)
+    }
+
     pub(super) fn insert(&mut self, name: String, pointer: String, is_from_preset: bool) {
         let claim = NamedClaim {
             pointer: pointer.into(),

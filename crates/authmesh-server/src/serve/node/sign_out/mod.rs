@@ -16,6 +16,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use authmesh_core::proto::crypto::ScopeKind;
 use authmesh_core::proto::time::Unix;
 use authmesh_core::{
     AuthMesh, BatchError, Confirm, Receipt, RevocationBatch, RevocationRequest, Session, Target, Token, Verdict,
@@ -255,6 +256,7 @@ impl SignOutService {
             id_check: request.id_check.clone(),
             provider: None,
             other_issuers: Vec::new(),
+            tokens_without_user: false,
             effects: Vec::new(),
         }
     }
@@ -273,7 +275,7 @@ impl SignOutService {
             .collect()
     }
 
-    /// Lists the other issuers at which the subject is not revoked, and the effects.
+    /// Lists which of the subject's tokens may not be revoked, and the effects.
     fn complete(&self, request: &SignOutRequest, mut result: SignOutResult) -> SignOutResult {
         let issuers = request
             .subjects
@@ -283,6 +285,11 @@ impl SignOutService {
             .filter(|issuer| Some(issuer) != request.issuer.as_ref())
             .collect();
         result.other_issuers = others.into_iter().collect();
+        let issuer = request
+            .issuer
+            .as_ref()
+            .filter(|_| result.scope() == ScopeKind::Subject.as_str());
+        result.tokens_without_user = issuer.is_some_and(|issuer| self.mesh.has_tokens_without_user(issuer));
         result.conclude()
     }
 }

@@ -84,6 +84,7 @@ fn merge(mut first: SignOutResult, next: SignOutResult) -> SignOutResult {
     if !next.is_committed() {
         first.receipt.state = next.receipt.state;
     }
+    first.tokens_without_user |= next.tokens_without_user;
     first.receipt.single_copy |= next.receipt.single_copy;
     if next.receipt.missing.len() > first.receipt.missing.len() {
         first.receipt.missing = next.receipt.missing;

@@ -52,6 +52,10 @@ pub(crate) struct SignOutResult {
     /// Other issuers from which this node has accepted tokens of the subject, and at which the subject is not revoked.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) other_issuers: Vec<String>,
+    /// Present if a subject was revoked, and this node has accepted unexpired tokens of the issuer that have no user
+    /// ID. The revocation does not cover those tokens.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) tokens_without_user: bool,
     /// The other fields in words, for people to read.
     #[serde(skip_deserializing)]
     pub(super) effects: Vec<Effect>,
@@ -160,6 +164,7 @@ impl SignOutResult {
             id_check,
             provider,
             other_issuers,
+            tokens_without_user,
             effects: _,
         } = self;
         let Receipt {
@@ -191,6 +196,7 @@ impl SignOutResult {
         effects.extend(describe_records(records));
         effects.extend(provider.as_ref().map(describe_provider));
         effects.extend(describe_other_issuers(other_issuers));
+        effects.extend(tokens_without_user.then(describe_tokens_without_user));
         effects
     }
 }
@@ -311,6 +317,12 @@ fn describe_provider(outcome: &ProviderOutcome) -> Effect {
         Some(time) => Effect::new(Effect::PROVIDER, status, text + "; revoking again at").with_time(*time),
         None => Effect::new(Effect::PROVIDER, status, text),
     }
+}
+
+fn describe_tokens_without_user() -> Effect {
+    let text = "some tokens of this issuer lack `sub`, or the claim named `subject`, and are not revoked. If users have \
+                such tokens, let the issuer add the claim, and require it in `claim_rules`";
+    Effect::new("user ID", Warning, text)
 }
 
 fn describe_other_issuers(issuers: &[String]) -> Option<Effect> {

@@ -271,6 +271,29 @@ async fn a_named_subject_replaces_the_callers_sub() {
 }
 
 #[tokio::test]
+async fn a_receipt_warns_of_tokens_without_a_user() {
+    let plain = Rules::for_audiences([NAME]);
+    for (rules, sub, warns) in [
+        (plain.clone(), Some("ben"), false),
+        (plain.clone(), None, true),
+        (plain.clone().named_claim("subject", "/uid"), Some("app"), true),
+        (plain.named_by_preset("subject", "/uid"), Some("ben"), false),
+    ] {
+        let node =
+            FollowerFixture::with(|builder, provider| builder.issuer(provider.url(), provider.source(), rules)).await;
+        let first = node.token(json!({ "sub": "ann", "uid": "ann" }));
+        assert_eq!(
+            node.accepts([&first, &node.token(json!({ "sub": sub }))]).await,
+            [true; 2]
+        );
+        let claims = node.verify(&first).await["claims"].take();
+        let receipt = node.sign_out("/user", json!({ "claims": claims })).await["receipt"].take();
+        assert_eq!(receipt["tokens_without_user"] == true, warns, "{receipt}");
+        assert_eq!(receipt["effects"].to_string().contains("lack `sub`"), warns);
+    }
+}
+
+#[tokio::test]
 async fn an_outage_does_not_confirm_the_revocation_of_a_refresh_token() {
     let node = FollowerFixture::with_opaque_tokens(Rules::for_audiences([NAME])).await;
     node.provider.introspection_faults().all().fail();
