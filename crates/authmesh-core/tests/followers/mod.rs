@@ -7,7 +7,9 @@ use authmesh_core::{AuthMesh, Follower, FollowerCall, FollowerRules, KeyPolicy, 
 use authmesh_testkit::TestIssuer;
 use serde_json::{Value, json};
 
-use crate::support::{builder, builder_with, join, manual_clock_node, node, pass, paused_cluster};
+use crate::support::{
+    builder, builder_with, join, manual_clock_cluster, manual_clock_node, node, pass, paused_cluster,
+};
 
 const MINUTE: Duration = Duration::from_secs(60);
 
@@ -204,6 +206,21 @@ async fn a_jump_of_the_clock_withdraws_all_results() {
     let list = service.last_list().await;
     clock.jump_to(mesh.verifier().unix_time() + 1800);
     assert_eq!(service.lists().await, [Vec::new(), list]);
+}
+
+#[tokio::test]
+async fn followers_keep_what_a_node_keeps_after_a_restart_with_a_fast_clock() {
+    let (clock, _, issuer) = manual_clock_cluster();
+    let folder = tempfile::tempdir().unwrap();
+    let start = || builder("a", &issuer).snapshot(folder.path().join("marks")).start();
+    let mesh = start().await.unwrap();
+    let expires = mesh.revoke(Subject::new(issuer.url(), "ann")).await.unwrap().expires;
+    mesh.shutdown().await;
+    clock.jump_to(expires + 5 * 3600);
+    let mesh = start().await.unwrap();
+    assert_eq!(mesh.stats().revocations(), 1);
+    let header = read_to_lease(&mut mesh.follow().unwrap()).await.remove(0);
+    assert!(header["past"].as_u64().unwrap() < expires);
 }
 
 #[tokio::test(start_paused = true)]

@@ -120,6 +120,8 @@ pub struct RevocationTable {
 struct ChannelSummary {
     tags: BTreeMap<ScopeId, TagInvalidation>,
     digests: Digests,
+    /// No revocation of the channel expires earlier. Exact after each removal of expired revocations.
+    earliest_expiry: Unix,
 }
 
 impl ChannelSummary {
@@ -182,6 +184,7 @@ impl RevocationTable {
         let channel = |_| ChannelSummary {
             tags: BTreeMap::new(),
             digests: [Digest::EMPTY; BUCKETS],
+            earliest_expiry: Unix::MAX,
         };
         Self {
             table: RevocationStore::new(),
@@ -343,6 +346,7 @@ impl RevocationTable {
             Err(index) => {
                 let digest = digest.unwrap_or_else(|| value_digest(namer, &revocation.key, &new));
                 channel.toggle(new.expires, digest);
+                channel.earliest_expiry = channel.earliest_expiry.min(new.expires);
                 self.guarantee_count += usize::from(lifetimes::is_guarantee(new.kind, &revocation.key.condition));
                 self.table.insert(index, &revocation.key, &new);
                 true
@@ -663,6 +667,7 @@ impl RevocationTable {
         let old_len = self.table.len();
         let summary = &mut self.channels[channel.index()];
         let guarantee_count = &mut self.guarantee_count;
+        summary.earliest_expiry = Unix::MAX;
         self.table.remove_if(channel, |key, revocation| {
             let is_past_grace =
                 now.boot >= revocation.keep_until() && now.wall >= revocation.expires().saturating_add(GRACE.as_secs());
@@ -679,12 +684,23 @@ impl RevocationTable {
                 summary.tags.remove(&key.scope);
                 let was_guarantee = usize::from(lifetimes::is_guarantee(revocation.kind, &key.condition));
                 *guarantee_count = guarantee_count.saturating_sub(was_guarantee);
+            } else {
+                summary.earliest_expiry = summary.earliest_expiry.min(revocation.expires());
             }
             is_expired
         });
         let removed_count = old_len - self.table.len();
         self.revision += removed_count as u64;
         removed_count
+    }
+
+    /// No revocation in the table expires before this time.
+    #[must_use]
+    pub fn earliest_expiry(&self) -> Unix {
+        self.channels
+            .iter()
+            .map(|channel| channel.earliest_expiry)
+            .fold(Unix::MAX, Unix::min)
     }
 
     fn channel(&self, scope: ScopeId) -> &ChannelSummary {

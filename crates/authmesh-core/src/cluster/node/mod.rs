@@ -312,7 +312,7 @@ impl Node {
     }
 
     /// Followers can drop the revocations that expired before this time. It is rounded down to the hour, and is at
-    /// least an hour ago by all known clocks.
+    /// least an hour ago by all known clocks. Those may all be fast, so it never covers what this node still keeps.
     pub(crate) fn follower_expiry_cutoff(&self) -> Unix {
         let now = self.now();
         // Expired revocations are kept for a grace period of one hour.
@@ -326,6 +326,7 @@ impl Node {
             }
             confirmed => confirmed.min(now.wall),
         };
+        let cutoff = cutoff.min(self.revocations().earliest_expiry().saturating_sub(1));
         cutoff - cutoff % 3600
     }
 

@@ -54,6 +54,18 @@ fn token(namer: &Namer, iat: Option<Unix>, session: &str) -> TokenScopes {
 }
 
 #[test]
+fn the_earliest_expiry_moves_on_only_when_a_revocation_is_removed() {
+    let namer = namer();
+    let mut revocations = RevocationTable::new(10);
+    revocations.apply(NOW, subject(&namer, 100, None), None, &namer);
+    assert_eq!(revocations.earliest_expiry(), 1_008_000);
+    for (uptime, expected) in [(0, 1_008_000), (20_000, Unix::MAX)] {
+        revocations.remove_expired(after(uptime, 20_000), &namer);
+        assert_eq!(revocations.earliest_expiry(), expected);
+    }
+}
+
+#[test]
 fn a_token_issued_in_the_same_second_is_revoked() {
     let namer = namer();
     let mut revocations = RevocationTable::new(10);
