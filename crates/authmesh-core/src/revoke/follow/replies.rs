@@ -108,10 +108,14 @@ impl<'a> FollowerCall<'a> {
         }
         let now = node.issuer_now(verdict.issuer()).wall;
         // The current second may be almost over.
-        let expires_in = Duration::from_secs(verdict.expires_at.saturating_sub(now).saturating_sub(1));
+        let time_until = |end: Unix| Duration::from_secs(end.saturating_sub(now).saturating_sub(1));
         let tag = self.tag(answer);
         let limit = match tag {
-            Some(_) => self.controls.max_age.unwrap_or(Duration::MAX).min(expires_in),
+            Some(_) => self
+                .controls
+                .max_age
+                .unwrap_or(Duration::MAX)
+                .min(time_until(verdict.expires_at)),
             None => Duration::ZERO,
         };
         let until_refresh = self.verifier.time_until_refresh(self.token, answer);
@@ -131,7 +135,7 @@ impl<'a> FollowerCall<'a> {
             ttl_ms: millis(ttl.min(limit)),
             tag: tag.unwrap_or_default(),
             tag_ttl_ms: millis(tag_ttl.min(limit)),
-            expires_in_ms: millis(expires_in),
+            expires_in_ms: millis(time_until(verdict.valid_until)),
             stale: answer.outcome.is_stale_or_blind(),
             blind: answer.blind_for.is_some(),
         }
