@@ -121,12 +121,16 @@ pub struct KeyMachine {
     trusted_until: Moment,
     /// When the periodic refresh is due.
     refresh_at: Moment,
-    /// When to check with the issuer that the JWKS is still current: it is an old one from another node, or the last
-    /// refresh has failed.
+    /// When to check with the issuer that the JWKS is still current, because it is an old one from another node.
     confirm_at: Option<Moment>,
+    /// When to check whether the issuer is back. A failure is a problem of the node until a refresh succeeds, and the
+    /// next periodic one may be hours away.
+    probe_at: Option<Moment>,
     generation: u64,
     announced_generation: u64,
     consecutive_failures: u32,
+    /// How many of those failures were probes. They delay the next probe, but do not raise the backoff for callers.
+    failed_probes: u32,
     retry_at: Moment,
     failed_at: Option<Moment>,
     /// The earliest time for the next attempt to get the announced generation.
@@ -156,9 +160,11 @@ impl KeyMachine {
             trusted_until: Moment::ORIGIN,
             refresh_at: now,
             confirm_at: None,
+            probe_at: None,
             generation: 0,
             announced_generation: 0,
             consecutive_failures: 0,
+            failed_probes: 0,
             retry_at: now,
             failed_at: None,
             catch_up_at: now,
@@ -241,7 +247,7 @@ impl KeyMachine {
             true => Moment::NEVER,
             false => self.refresh_at,
         };
-        if let Some(at) = self.confirm_at {
+        if let Some(at) = self.confirm_at.or(self.probe_at) {
             due = due.min(at);
         }
         if self.announced_generation > self.generation {
@@ -275,7 +281,7 @@ impl KeyMachine {
         if now >= self.refresh_at && !self.is_on_demand() {
             return Some(self.begin(RefreshReason::Due));
         }
-        if self.confirm_at.is_some_and(|at| now >= at) {
+        if self.confirm_at.or(self.probe_at).is_some_and(|at| now >= at) {
             return Some(self.begin(RefreshReason::Confirm));
         }
         if now < self.replaced_key_check_at() {
@@ -398,6 +404,8 @@ impl KeyMachine {
     /// Records the result of the refresh in progress. `jitter` is a random number.
     pub fn record_outcome(&mut self, now: Moment, end: RefreshOutcome, jitter: u32) {
         let refresh = self.in_progress.take();
+        let is_probe =
+            self.confirm_at.is_none() && refresh.is_some_and(|refresh| refresh.reason == RefreshReason::Confirm);
         match end {
             RefreshOutcome::Fetched {
                 requested_at,
@@ -443,8 +451,13 @@ impl KeyMachine {
                 // Otherwise the retries would use up the budget for unknown kids.
                 self.signature_failed_at = None;
                 self.failed_at = Some(now);
-                let wait = self.policy.backoff(self.consecutive_failures, jitter);
-                self.consecutive_failures = self.consecutive_failures.saturating_add(1);
+                let wait = self
+                    .policy
+                    .backoff(self.consecutive_failures - self.failed_probes, jitter);
+                self.record_failure(
+                    is_probe,
+                    now.plus(self.policy.backoff(self.consecutive_failures, jitter)),
+                );
                 let requested_wait = retry_after.unwrap_or_default().min(self.policy.backoff_ceiling);
                 self.retry_at = now.plus(wait.max(requested_wait));
             }
@@ -457,14 +470,10 @@ impl KeyMachine {
                     self.budget_refills_at = until;
                 } else {
                     // Failures of other nodes count too. Otherwise each node would begin its own backoff.
-                    self.consecutive_failures = self.consecutive_failures.saturating_add(1);
+                    self.record_failure(is_probe, until);
                     self.retry_at = until;
                 }
             }
-        }
-        if self.consecutive_failures > 0 && self.fetched_at.is_some() {
-            // A failure is a problem of the node until a refresh succeeds, and the next periodic one may be hours away.
-            self.confirm_at = Some(self.retry_at);
         }
         if self.announced_generation > self.generation {
             // The refresh did not bring the announced generation. The next attempt must wait.
@@ -487,6 +496,13 @@ impl KeyMachine {
         }
     }
 
+    fn record_failure(&mut self, is_probe: bool, probe_at: Moment) {
+        self.consecutive_failures = self.consecutive_failures.saturating_add(1);
+        self.failed_probes = self.failed_probes.saturating_add(u32::from(is_probe));
+        self.probe_at = self.fetched_at.and(Some(probe_at));
+        self.confirm_at = self.confirm_at.and(self.probe_at);
+    }
+
     /// Returns to the budget what `refresh` took from it, if anything. For refreshes that did not call the issuer.
     fn refund(&mut self, refresh: Option<RefreshRequest>) {
         if refresh.is_some_and(|refresh| matches!(refresh.reason, RefreshReason::UnknownKid | RefreshReason::Newer(_)))
@@ -499,6 +515,8 @@ impl KeyMachine {
     /// clamped to zero if the monotonic clock started after the fetch.
     fn record_fetch(&mut self, now: Moment, age: Duration, max_age: Option<Duration>, generation: u64, jitter: u32) {
         self.consecutive_failures = 0;
+        self.failed_probes = 0;
+        self.probe_at = None;
         self.retry_at = now;
         self.fetched_at = Some(Moment::from_nanos(now.as_nanos().saturating_sub(nanos(age))));
         if self.signature_failed_at <= self.fetched_at {

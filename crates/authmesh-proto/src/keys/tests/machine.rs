@@ -304,6 +304,21 @@ fn a_failed_refresh_tells_callers_when_to_retry() {
 }
 
 #[test]
+fn probes_during_an_outage_back_off_but_do_not_delay_a_new_key() {
+    let mut machine = with_jwks(at(0));
+    refresh(machine.want_kid(at(10), "retired"));
+    failed(&mut machine, at(10), u32::MAX);
+    for second in [11, 13, 17, 25, 41, 71] {
+        assert_eq!(machine.poll_timeout(), at(second));
+        assert_eq!(machine.tick(at(second)).unwrap().reason, RefreshReason::Confirm);
+        failed(&mut machine, at(second), u32::MAX);
+    }
+    refresh(machine.want_kid(at(73), "new"));
+    fetched(&mut machine, at(73));
+    assert_eq!(machine.poll_timeout(), at(673));
+}
+
+#[test]
 fn the_circuit_opens_after_failures_and_one_success_closes_it() {
     let mut machine = with_jwks(at(0));
     let mut now = at(600);
