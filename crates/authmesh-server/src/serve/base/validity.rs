@@ -9,10 +9,11 @@ use tokio_rustls::rustls::pki_types::pem::PemObject as _;
 use tokio_rustls::rustls::pki_types::{CertificateDer, UnixTime};
 use tokio_rustls::rustls::server::ParsedCertificate;
 use tokio_rustls::rustls::{CertificateError, Error, RootCertStore};
+use webpki::EndEntityCert;
 
 use crate::config::read_certificate_chain;
 
-/// The dates of each certificate, starting with the node's own. Times are in seconds since the Unix epoch.
+/// The dates of the node's own certificate, and then of its issuers. Times are in seconds since the Unix epoch.
 #[derive(Debug, Clone)]
 pub(crate) struct Validity(Vec<Dates>);
 
@@ -31,21 +32,33 @@ pub(crate) fn read_chain(path: &Path) -> Result<Vec<CertificateDer<'static>>, St
 }
 
 impl Validity {
-    /// Only the first certificate must be readable. A chain may end with an old root, which peers ignore.
+    /// Follows the issuers' names from the first certificate, as peers do. They ignore the rest of a bundle, such as an
+    /// old root, or the expired copy of a renewed authority. Only the first certificate must be readable.
     pub(crate) fn new(chain: &[CertificateDer<'_>]) -> Result<Self, Error> {
-        let mut dates = Vec::new();
-        for (position, certificate) in chain.iter().enumerate() {
-            match read_validity(certificate) {
-                Ok((not_before, not_after)) => dates.push(Dates {
-                    position,
-                    not_before,
-                    not_after,
-                }),
-                Err(error) if position == 0 => return Err(error),
-                Err(_) => {}
-            }
+        let mut certificates = chain
+            .iter()
+            .enumerate()
+            .map(|(position, certificate)| -> Result<_, Error> {
+                let (not_before, not_after) = read_validity(certificate)?;
+                let names = EndEntityCert::try_from(certificate).map_err(|_| CertificateError::BadEncoding)?;
+                Ok((
+                    Dates {
+                        position,
+                        not_before,
+                        not_after,
+                    },
+                    names,
+                ))
+            });
+        let mut next = certificates.next().transpose()?;
+        let mut others: Vec<_> = certificates.flatten().collect();
+        let mut path = Vec::new();
+        while let Some((dates, names)) = next {
+            path.push(dates);
+            let issuers = others.extract_if(.., |(_, other)| other.subject() == names.issuer());
+            next = issuers.max_by_key(|(dates, _)| dates.not_after);
         }
-        Ok(Self(dates))
+        Ok(Self(path))
     }
 
     /// The whole lifetime of the node's own certificate.

@@ -165,6 +165,22 @@ async fn a_chain_expires_with_its_intermediate_certificate() {
     );
 }
 
+#[tokio::test]
+async fn only_the_certificates_that_a_path_needs_must_be_valid() {
+    let mut tls = TlsFixture::start(&[]).await;
+    let first = tls.served_certificate().await;
+    let [leaf, authority] = chain(&tls.key, 90);
+    let [old_leaf, old_authority] = chain(&tls.key, -1);
+    let spare_root = certificate(&KeyPair::generate().unwrap(), [-90, -1]).pem();
+    let bundle = [old_authority, authority, spare_root].concat();
+    tls.cert_file.replace(&(old_leaf + &bundle)).await;
+    assert_eq!(tls.served_certificate().await, first);
+    tls.cert_file.replace(&(leaf + &bundle)).await;
+    assert_ne!(tls.served_certificate().await, first);
+    let settings = tls_config(&tls.cert_file, &tls.key_file, &[]).tls.unwrap();
+    assert_eq!(ServerCertificate::load(&settings).unwrap().date_error(now()), None);
+}
+
 #[tokio::test(start_paused = true)]
 async fn client_certificates_are_a_problem_until_they_are_renewed() {
     let key = KeyPair::generate().unwrap();
