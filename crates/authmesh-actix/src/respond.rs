@@ -3,7 +3,7 @@
 use actix_web::HttpResponse;
 use actix_web::body::BoxBody;
 use actix_web::http::StatusCode;
-use actix_web::http::header::{HeaderMap, HeaderName, HeaderValue, SEC_WEBSOCKET_PROTOCOL};
+use actix_web::http::header::{HeaderMap, HeaderName, HeaderValue};
 use authmesh_tower::guard::ResponseChanges;
 use bytes::Bytes;
 
@@ -24,15 +24,15 @@ pub(crate) fn apply_changes(changes: ResponseChanges, headers: &mut HeaderMap) {
         return;
     }
     let mut new_headers = http::HeaderMap::new();
-    // Copy the WebSocket protocol that the handler chose, so that `changes.write` can remove it if it is the
-    // sub-protocol in which a browser sent the access token.
-    for protocol in headers.get_all(SEC_WEBSOCKET_PROTOCOL) {
-        if let Ok(protocol) = http::HeaderValue::from_bytes(protocol.as_bytes()) {
-            new_headers.append(http::header::SEC_WEBSOCKET_PROTOCOL, protocol);
+    // These are the handler's headers that `changes.write` edits.
+    for name in [http::header::SEC_WEBSOCKET_PROTOCOL, http::header::VARY] {
+        for value in headers.remove(name.as_str()) {
+            if let Ok(value) = http::HeaderValue::from_bytes(value.as_bytes()) {
+                new_headers.append(&name, value);
+            }
         }
     }
     changes.write(&mut new_headers);
-    headers.remove(SEC_WEBSOCKET_PROTOCOL);
     let mut last_name: Option<http::HeaderName> = None;
     for (name, value) in &new_headers {
         let Some((actix_name, value)) = convert_header(name, value) else {

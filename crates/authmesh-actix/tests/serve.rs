@@ -102,6 +102,23 @@ async fn another_header_can_carry_the_token() {
 }
 
 #[tokio::test]
+async fn a_response_varies_by_the_cookie() {
+    let (mesh, issuer) = node().await;
+    let guard = mesh.guard().token_source(TokenSource::header().or_cookie("session"));
+    let server = Server::start(move || {
+        let page = async || actix_web::HttpResponse::Ok().insert_header(("vary", "Origin")).finish();
+        App::new()
+            .wrap(Protection::new(guard.clone()))
+            .route("/", web::get().to(page))
+    });
+    let cookie = format!("session={}", issuer.token("alice"));
+    for _miss_then_hit in 0..2 {
+        let reply = server.request("GET /", &[("cookie", &cookie)]).await;
+        assert_eq!(reply.header("vary"), Some("Origin, Authorization, Cookie"));
+    }
+}
+
+#[tokio::test]
 async fn extractors_and_middleware_share_one_verification() {
     #[derive(serde::Deserialize)]
     struct Claims {

@@ -12,7 +12,9 @@ use std::sync::Arc;
 use authmesh_core::possession::RequestProof;
 use authmesh_core::{RetainedVerification, Verification, Verifier, VerifyError};
 use bytes::Bytes;
-use http::header::{AUTHORIZATION, CACHE_CONTROL, CONTENT_TYPE, COOKIE, HOST, SEC_WEBSOCKET_PROTOCOL, USER_AGENT};
+use http::header::{
+    AUTHORIZATION, CACHE_CONTROL, CONTENT_TYPE, COOKIE, HOST, SEC_WEBSOCKET_PROTOCOL, USER_AGENT, VARY,
+};
 use http::{HeaderMap, HeaderName, HeaderValue, Response};
 
 use crate::bearer::{CredentialError, Place, TokenSource};
@@ -43,6 +45,9 @@ struct Settings {
     source: TokenSource,
     /// The headers that may contain a token or the proof of its possession. Derived from `source` and `possession`.
     credential_headers: Vec<HeaderName>,
+    /// The value for `Vary`, if a token can come in another header than `Authorization`. Shared caches protect only
+    /// the responses to requests with that header (RFC 9111 section 3.5).
+    vary: Option<Arc<String>>,
     demands: RouteRequirements,
     is_token_optional: bool,
     adds_explain_headers: bool,
@@ -64,6 +69,12 @@ impl Settings {
             self.possession.client_cert.clone(),
         ];
         self.credential_headers = names.into_iter().flatten().collect();
+        let cookie = self.source.has_cookie().then_some("Cookie");
+        let others: Vec<&str> = cookie
+            .into_iter()
+            .chain(self.source.other_header().map(HeaderName::as_str))
+            .collect();
+        self.vary = (!others.is_empty()).then(|| Arc::new(format!("Authorization, {}", others.join(", "))));
     }
 }
 
@@ -76,6 +87,7 @@ impl Guard {
             verifier,
             source: TokenSource::header(),
             credential_headers: Vec::new(),
+            vary: None,
             demands: RouteRequirements::authenticated(),
             is_token_optional: false,
             adds_explain_headers: false,
@@ -273,7 +285,7 @@ impl Guard {
             is_new: true,
             finish: self
                 .response_changes(Some(kept.verification()))
-                .with_credentials(Some(credentials)),
+                .with_credentials(self, Some(credentials)),
             answer: Some(kept.verification().clone()),
             scope: RequestScope::with_admission(self, kept, used_proof),
         }))
@@ -391,7 +403,7 @@ impl Guard {
             scope: pending.scope,
             finish: self
                 .response_changes(answer.as_ref())
-                .with_credentials(pending.credentials.as_ref()),
+                .with_credentials(self, pending.credentials.as_ref()),
             answer,
         })
     }
@@ -510,7 +522,8 @@ pub struct ResponseChanges {
     /// The nonce for the client's next DPoP proofs.
     nonce: Option<Box<str>>,
     /// The token that the client offered as a WebSocket sub-protocol.
-    websocket_token: Option<HeaderValue>,
+    websocket_token: Option<Box<HeaderValue>>,
+    vary: Option<Arc<String>>,
 }
 
 /// The former name. Hidden, but stable.
@@ -518,12 +531,15 @@ pub struct ResponseChanges {
 pub type Finish = ResponseChanges;
 
 impl ResponseChanges {
-    /// Adds the changes that depend on where the token was found.
+    /// Adds the changes that depend on where the guard looks for a token, and where it has found one.
     #[inline]
-    fn with_credentials(mut self, credentials: Option<&RequestCredentials<'_>>) -> Self {
+    fn with_credentials(mut self, guard: &Guard, credentials: Option<&RequestCredentials<'_>>) -> Self {
+        if let Some(vary) = &guard.0.vary {
+            self.vary = Some(Arc::clone(vary));
+        }
         match credentials.map(|credentials| (credentials.place, credentials.token())) {
             Some((Place::Query, _)) => self.is_in_query = true,
-            Some((Place::WebSocket, token)) => self.websocket_token = HeaderValue::from_bytes(token).ok(),
+            Some((Place::WebSocket, token)) => self.websocket_token = HeaderValue::from_bytes(token).ok().map(Box::new),
             _ => {}
         }
         self
@@ -533,13 +549,20 @@ impl ResponseChanges {
     #[must_use]
     #[doc(alias = "is_nothing")]
     pub const fn is_empty(&self) -> bool {
-        self.explain_answer.is_none() && !self.is_in_query && self.nonce.is_none() && self.websocket_token.is_none()
+        self.explain_answer.is_none()
+            && !self.is_in_query
+            && self.nonce.is_none()
+            && self.websocket_token.is_none()
+            && self.vary.is_none()
     }
 
     /// Applies the changes to the response's headers.
     pub fn write(self, headers: &mut HeaderMap) {
         if let Some(answer) = self.explain_answer {
             explain_headers(&answer, headers);
+        }
+        if let Some(names) = self.vary {
+            add_vary(headers, &names);
         }
         if self.is_in_query {
             // A cache would return the response to anyone who finds the URL (RFC 6750 section 2.3).
@@ -552,7 +575,7 @@ impl ResponseChanges {
             && headers
                 .get_all(SEC_WEBSOCKET_PROTOCOL)
                 .iter()
-                .any(|protocols| contains_token(protocols, &token))
+                .any(|protocols| elements(protocols).any(|protocol| protocol == token.as_bytes()))
         {
             tracing::error!(
                 "a handler chose the token as the WebSocket protocol, so Sec-WebSocket-Protocol was removed from the \
@@ -563,7 +586,22 @@ impl ResponseChanges {
     }
 }
 
-fn contains_token(protocols: &HeaderValue, token: &HeaderValue) -> bool {
-    let mut elements = protocols.as_bytes().split(|byte| *byte == b',');
-    elements.any(|element| element.trim_ascii() == token.as_bytes())
+/// Writes a single line, because some caches read only one.
+fn add_vary(headers: &mut HeaderMap, names: &str) {
+    let mut all: Vec<&[u8]> = headers.get_all(VARY).iter().flat_map(elements).collect();
+    for name in names.split(", ").map(str::as_bytes) {
+        if !all
+            .iter()
+            .any(|other| other.eq_ignore_ascii_case(name) || *other == b"*")
+        {
+            all.push(name);
+        }
+    }
+    if let Ok(value) = HeaderValue::from_bytes(&all.join(&b", "[..])) {
+        headers.insert(VARY, value);
+    }
+}
+
+fn elements(list: &HeaderValue) -> impl Iterator<Item = &[u8]> {
+    list.as_bytes().split(|byte| *byte == b',').map(<[u8]>::trim_ascii)
 }

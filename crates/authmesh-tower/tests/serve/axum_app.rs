@@ -357,3 +357,28 @@ async fn requirements_make_an_optional_token_mandatory() {
     let server = Server::behind(guard.into(), get(async || "in")).await;
     assert_eq!(server.request("GET /", &[]).await.status, 401);
 }
+
+#[tokio::test]
+async fn a_response_varies_by_every_header_that_can_hold_the_token() {
+    let setup = TestNode::new().await;
+    let cookie = format!("session={}", setup.token(json!({})));
+    let header = authmesh_tower::TokenSource::header;
+    for (source, own, expected) in [
+        (header(), "Origin", "Origin"),
+        (header().or_cookie("session"), "Origin", "Origin, Authorization, Cookie"),
+        (header().or_cookie("session"), "cookie", "cookie, Authorization"),
+        (header().or_cookie("session"), "*", "*"),
+        (
+            header().or_header("x-key".parse().unwrap()),
+            "Origin",
+            "Origin, Authorization, x-key",
+        ),
+    ] {
+        let layer = setup.mesh.layer().token_source(source).optional().unwrap();
+        let server = Server::behind(layer, get(move || async move { [("vary", own)] })).await;
+        for cookie in [&cookie, &cookie, "other=1"] {
+            let reply = server.request("GET /", &[("cookie", cookie)]).await;
+            assert_eq!(reply.header("vary"), Some(expected));
+        }
+    }
+}
