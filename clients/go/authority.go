@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"time"
 
 	"authmesh.invalid/authmesh/internal/ownwatch"
 	"authmesh.invalid/authmesh/internal/policy"
@@ -14,7 +15,7 @@ type authority interface {
 	// identify is like admit, but requires no scopes or claims.
 	identify(ctx context.Context, token string) (Claims, error)
 	admit(ctx context.Context, token string) (*verdict, error)
-	watch(ctx context.Context, token string, admitted *verdict) (context.Context, context.CancelFunc)
+	watch(ctx context.Context, token string, v *verdict, grace time.Duration) (context.Context, context.CancelFunc)
 	countRejection(err error)
 }
 
@@ -36,8 +37,10 @@ func (a *meshAuthority) admit(ctx context.Context, token string) (*verdict, erro
 	return a.verify(ctx, token, a.policy)
 }
 
-func (a *meshAuthority) watch(ctx context.Context, token string, v *verdict) (context.Context, context.CancelFunc) {
-	return a.startWatch(ctx, token, a.policy, v)
+func (a *meshAuthority) watch(
+	ctx context.Context, token string, v *verdict, grace time.Duration,
+) (context.Context, context.CancelFunc) {
+	return a.startWatch(ctx, token, a.policy, v, grace)
 }
 
 type watcher interface {
@@ -62,9 +65,13 @@ func (a *otherAuthority) admit(ctx context.Context, token string) (*verdict, err
 	return &verdict{claims: claims}, err
 }
 
-func (a *otherAuthority) watch(ctx context.Context, token string, _ *verdict) (context.Context, context.CancelFunc) {
-	watch, stop := a.verifier.(watcher).Watch(ownwatch.Hide(ctx), token, a.options...)
-	if cause := context.Cause(watch); errors.Is(cause, ErrInvalid) || errors.Is(cause, ErrIssuer) {
+func (a *otherAuthority) watch(
+	ctx context.Context, token string, v *verdict, grace time.Duration,
+) (context.Context, context.CancelFunc) {
+	stream := ownwatch.Stream{Grace: grace, Claims: v.claims}
+	watch, stop := a.verifier.(watcher).Watch(ownwatch.ForStream(ctx, stream), token, a.options...)
+	cause := context.Cause(watch)
+	if (errors.Is(cause, ErrInvalid) && CodeOf(cause) != "expired") || errors.Is(cause, ErrIssuer) {
 		// A verifier that embeds a mesh inherits Watch, but may also accept tokens that the mesh does not know.
 		if _, err := a.admit(ctx, token); err == nil {
 			return ctx, stop

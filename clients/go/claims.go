@@ -23,6 +23,8 @@ type claimSet struct {
 	text                   string
 	decodeOnce             sync.Once
 	decoded                map[string]any
+	// origin is the verdict that has these claims, if any.
+	origin *verdict
 }
 
 // values decodes the claims on first use. Most services never need that, and the garbage collector would scan them.

@@ -29,6 +29,7 @@ type Mesh struct {
 	nodes    *nodeList
 	signOuts *pool
 	reporter *reporter
+	follower *follower
 
 	hits, misses, stale *counter
 	// These are pointers, so that misses and rejections do not write to a cache line that hits read.
@@ -41,6 +42,8 @@ type Mesh struct {
 	end        context.CancelCauseFunc
 	background *sync.WaitGroup
 	closeOnce  sync.Once
+	// closedAt is valid once isClosed is true.
+	closedAt instant
 }
 
 // Follow returns a mesh, which connects in the background and can be used at once. It fails only if config is invalid.
@@ -79,19 +82,15 @@ func follow(config Config, timing timing) (*Mesh, error) {
 	m.logger = newLogger(config.Logger, m.state)
 	m.reporter = newReporter(m)
 
-	f := &follower{
+	m.follower = &follower{
 		nodes:          nodes,
 		transport:      newTransport(config.TLS),
 		state:          m.state,
 		silenceTimeout: timing.silence,
 		onFirstLease:   m.reporter.onNewStream,
 	}
-	f.transport.DisableKeepAlives = true
-	m.spawn(func() {
-		f.run(m.lifetime)
-		// This also ends an attempt to connect, which outlives its request.
-		f.transport.CloseIdleConnections()
-	})
+	m.follower.transport.DisableKeepAlives = true
+	m.follower.setRunning(true)
 	m.spawn(func() { m.reporter.run(m.lifetime) })
 	// The log polls the state, because no event announces the end of a lease.
 	m.repeat(logInterval, m.logger.logState)
@@ -131,18 +130,35 @@ func (m *Mesh) sweep() {
 // Close closes the connections, stops the mesh's goroutines, and cancels all watches. Running and later calls fail with
 // [ErrClosed]. Close may be called more than once, and always returns nil.
 //
+// Close does not wait for event streams that have a [StreamGrace]. The mesh receives revocations until they have ended.
+//
 // Call it before the process exits. It spends at most 0.5 s on telling a node that this is no failure.
 func (m *Mesh) Close() error {
 	// Calls start under this lock, so none starts during the wait.
 	m.calls.mu.Lock()
-	m.isClosed.Store(true)
+	if !m.isClosed.Load() {
+		m.closedAt = m.timing.now()
+		m.isClosed.Store(true)
+	}
 	m.end(errMeshClosed)
 	m.calls.mu.Unlock()
 	m.checkWatches()
+	m.releaseFollower()
 	m.background.Wait()
 	m.closeOnce.Do(m.reporter.close)
 	m.state.endLease()
 	m.calls.closeConnections()
 	m.signOuts.close()
 	return nil
+}
+
+// releaseFollower stops the follower and waits for it, unless a watch still needs it.
+func (m *Mesh) releaseFollower() {
+	m.watches.mu.Lock()
+	m.followWhileNeeded()
+	isStopping, stopped := m.follower.stop == nil, m.follower.stopped
+	m.watches.mu.Unlock()
+	if isStopping {
+		<-stopped
+	}
 }

@@ -8,6 +8,7 @@ import (
 	"net/url"
 	"slices"
 	"strings"
+	"time"
 
 	"authmesh.invalid/authmesh/internal/policy"
 	"authmesh.invalid/authmesh/internal/refusal"
@@ -24,7 +25,10 @@ type Verifier interface {
 // If the verifier has a method like [Mesh.Watch], the middleware aborts a response of the type text/event-stream when
 // a watch would end: it cancels the request's context, and further writes fail. For that, the handler gets a wrapper of
 // the [http.ResponseWriter], which has the standard library's optional methods and Unwrap. A handler that has passed
-// the request's context to Watch has 2 s to send a last event.
+// the request's context to Watch has 2 s to send a last event. See also [StreamGrace].
+//
+// An aborted response must not look complete. If an outer middleware hides the connection from
+// [http.ResponseController], this one therefore panics with [http.ErrAbortHandler] when the handler has returned.
 //
 // It panics if an option is invalid, or if two options contradict each other.
 func RequireToken(verifier Verifier, options ...Option) func(http.Handler) http.Handler {
@@ -54,9 +58,22 @@ func newGuard(verifier Verifier, options []Option) *guard {
 	return &guard{&otherAuthority{verifier, options}, canWatch, policy.Resolve(policy.Limit{}, options)}
 }
 
+func (g *guard) streamGrace(method string) time.Duration {
+	switch {
+	case method == http.MethodGet, method == http.MethodHead:
+		return 0
+	case g.policy.StreamGrace != nil:
+		return *g.policy.StreamGrace
+	}
+	return defaultStreamGrace
+}
+
 func validate(p *policy.Policy) error {
 	isQuotable := func(s string) bool { return isVisibleASCII(s) && !strings.ContainsAny(s, `"\`) }
 	for _, scope := range p.Scopes {
+		if scope == emptyScopes {
+			return errors.New(emptyScopes)
+		}
 		if !isQuotable(scope) {
 			return fmt.Errorf("%q is not a scope: pass each scope as an argument of its own", scope)
 		}
@@ -68,6 +85,9 @@ func validate(p *policy.Policy) error {
 	}
 	if p.IsOptional && len(p.Scopes)+len(p.Claims) > 0 {
 		return errors.New("an anonymous request has no scopes, roles or claims: remove them or the option Optional")
+	}
+	if p.StreamGrace != nil && *p.StreamGrace < 0 {
+		return fmt.Errorf("the option StreamGrace is negative: %v", *p.StreamGrace)
 	}
 	if p.Cookie != nil && (&http.Cookie{Name: *p.Cookie}).Valid() != nil {
 		return fmt.Errorf("%q is not a name for a cookie", *p.Cookie)
@@ -82,9 +102,18 @@ func validate(p *policy.Policy) error {
 }
 
 func (g *guard) serve(w http.ResponseWriter, r *http.Request, next http.Handler) {
+	readsCookie := g.policy.Cookie != nil
+	if readsCookie {
+		// This is for rejections, and for frameworks that bypass the wrapper.
+		varyByCredentials(w.Header())
+	}
 	token, err := g.findToken(r)
 	if err == nil && token == "" && g.policy.IsOptional {
-		next.ServeHTTP(w, r)
+		if readsCookie {
+			(&responseWriter{ResponseWriter: w, guard: g, ctx: requestContext{Context: r.Context()}}).serve(r, next)
+		} else {
+			next.ServeHTTP(w, r)
+		}
 		return
 	}
 	var v *verdict
@@ -108,11 +137,11 @@ func (g *guard) serve(w http.ResponseWriter, r *http.Request, next http.Handler)
 	admitted.ctx.token = token
 	admitted.ctx.verdict = v
 	admitted.request = *r.WithContext(&admitted.ctx)
-	if g.canWatch {
-		w = admitted.withOptionalMethods()
-		defer admitted.finish()
+	if g.canWatch || readsCookie {
+		admitted.serve(&admitted.request, next)
+	} else {
+		next.ServeHTTP(w, &admitted.request)
 	}
-	next.ServeHTTP(w, &admitted.request)
 }
 
 func (g *guard) writeRejection(w http.ResponseWriter, err error) {

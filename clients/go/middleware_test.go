@@ -66,7 +66,8 @@ func serveWith(verifier Verifier, headers string, options ...Option) *httptest.R
 func TestTheMiddlewareRejectsInvalidOptions(t *testing.T) {
 	for want, options := range map[string][]Option{
 		"is not a scope":       {Scopes(""), Scopes("read write"), Scopes(`"`), Scopes("\r\n")},
-		"at least one value":   {RolesAny(), ClaimAny("tenant"), ClaimAll("", "a")},
+		"at least one value":   {RolesAny(), ClaimAny("tenant"), ClaimAll("", "a"), RolesAll(), Scopes()},
+		"is negative":          {StreamGrace(-1)},
 		"an anonymous request": {Scopes("read"), RolesAll("admin")},
 		"name for a cookie":    {Cookie(""), Cookie("a=b")},
 		"https URL":            {ResourceMetadata(""), ResourceMetadata("/a"), ResourceMetadata(`https://a.test/"`)},
@@ -88,7 +89,7 @@ func TestRequiredClaimsAgreeWithTheVectors(t *testing.T) {
 		Value   string
 		Matches bool
 	}](t, "required_claims") {
-		node.setVerify(replyWith(object{"claims": object{"a": v.Claim}}))
+		node.setVerify(replyWith(object{"claims": object{"a": v.Claim}, "blind": false}))
 		_, err := f.Verify(t.Context(), fmt.Sprint(i), ClaimAny("a", v.Value))
 		expectEqual(t, fmt.Sprintf("%s matches %s", v.Value, v.Claim), err == nil, v.Matches)
 	}
@@ -103,7 +104,7 @@ func TestAllRequirementsApplyAndNamedClaimsComeFirst(t *testing.T) {
 	}))
 	f.expect("alice", nil, RolesAll("a", "b"), RolesAny("c", "b"), ClaimAny("tenant", "named"))
 	for _, unmet := range []Option{
-		RolesAll("a", "c"), RolesAny("c"), RolesAny(),
+		RolesAll("a", "c"), RolesAny("c"), RolesAny(), RolesAll(), Scopes(),
 		ClaimAny("tenant", "own"), ClaimAny("plan", "own"), Scopes("read"),
 	} {
 		f.expect("alice", ErrScope, RolesAny("a"), unmet, RolesAny("b"))
@@ -113,7 +114,9 @@ func TestAllRequirementsApplyAndNamedClaimsComeFirst(t *testing.T) {
 
 func TestChallengesNameTheResourceMetadata(t *testing.T) {
 	const parameter = `resource_metadata="https://a.test/m"`
-	f := followNode(t, newNode(t))
+	node := newNode(t)
+	node.setVerify(replyWith(object{"blind": false}))
+	f := followNode(t, node)
 	options := []Option{ResourceMetadata("https://a.test/m"), RolesAny("admin")}
 	challenge := func(headers string) string {
 		return serveWith(f.Mesh, headers, options...).Header().Get("WWW-Authenticate")
@@ -179,4 +182,15 @@ func TestAMalformedBearerTokenIsNotAnonymous(t *testing.T) {
 	recorder := httptest.NewRecorder()
 	RequireToken(followNode(t, newNode(t)), Optional())(http.NotFoundHandler()).ServeHTTP(recorder, request)
 	expectEqual(t, "status", recorder.Code, http.StatusUnauthorized)
+}
+
+func TestRequiredClaimsNeedANodeThatReportsHiddenOnes(t *testing.T) {
+	node := newNode(t)
+	f := followNode(t, node)
+	node.setVerify(replyWith(object{"claims": object{"roles": "admin", "scope": "read"}, "blind": nil}))
+	for range 2 {
+		expectEqual(t, "status", serveWith(f.Mesh, "Authorization: Bearer a", RolesAny("admin")).Code, 503)
+	}
+	f.expect("a", nil, Scopes("read"))
+	expectEqual(t, "warnings", f.timesLogged("upgrade the nodes"), 1)
 }

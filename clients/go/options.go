@@ -21,11 +21,19 @@ func ServeFor(d time.Duration) BlindPolicy { return BlindPolicy(policy.AtMost(d)
 func Deny() BlindPolicy { return ServeFor(0) }
 
 // An Option changes what [Mesh.Verify], [Mesh.Watch] or [RequireToken] requires of a token.
+//
+// No token meets a requirement with an empty list of scopes, roles or values, and RequireToken panics on one. To
+// require nothing, omit the option.
 type Option func(policy.Policy) policy.Policy
+
+// emptyScopes stands for an empty list. It has spaces, so no token has this scope.
+const emptyScopes = "the option Scopes needs at least one value"
 
 // Scopes requires all of the given OAuth scopes. A token that lacks one is rejected with [ErrScope].
 func Scopes(names ...string) Option {
-	names = slices.Clone(names)
+	if names = slices.Clone(names); len(names) == 0 {
+		names = []string{emptyScopes}
+	}
 	return func(p policy.Policy) policy.Policy {
 		p.Scopes = extend(p.Scopes, names)
 		return p
@@ -57,6 +65,9 @@ func ClaimAny(name string, values ...string) Option {
 
 // ClaimAll is like [ClaimAny], but requires all of the values.
 func ClaimAll(name string, values ...string) Option {
+	if len(values) == 0 {
+		return ClaimAny(name)
+	}
 	var claims []policy.Claim
 	for _, value := range values {
 		claims = append(claims, policy.Claim{Name: name, Values: []string{value}})
@@ -97,7 +108,8 @@ func Optional() Option {
 }
 
 // Cookie lets [RequireToken] also read the token from the cookie with this name. Browsers send cookies by themselves,
-// so protect the service against cross-site request forgery, and check the Origin of a WebSocket.
+// so protect the service against cross-site request forgery, and check the Origin of a WebSocket. The middleware adds
+// Cookie and Authorization to the Vary header of each response.
 func Cookie(name string) Option {
 	return func(p policy.Policy) policy.Policy {
 		p.Cookie = &name
@@ -118,6 +130,16 @@ func WebSocketSubprotocol() Option {
 func ResourceMetadata(url string) Option {
 	return func(p policy.Policy) policy.Policy {
 		p.ResourceMetadata = &url
+		return p
+	}
+}
+
+// StreamGrace sets for how long [RequireToken] lets an event stream continue after its token has expired or the mesh
+// was closed. It does not apply to GET and HEAD, whose clients can reconnect. A revocation still aborts the stream.
+// Default: 5 minutes.
+func StreamGrace(d time.Duration) Option {
+	return func(p policy.Policy) policy.Policy {
+		p.StreamGrace = &d
 		return p
 	}
 }

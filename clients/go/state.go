@@ -22,6 +22,8 @@ type state struct {
 	mu sync.Mutex
 	// failures has the last failure of each host since the last lease.
 	failures map[string]string
+	// isClosed keeps a stream that outlasts the mesh from making it coherent again.
+	isClosed bool
 }
 
 func newState(now func() instant, onChange func()) *state {
@@ -89,7 +91,7 @@ func (s *state) apply(t *table, msg *message, sentAt instant, hasTags bool) {
 			}
 		}
 		w.pointers, w.withdrawn, w.issuers, w.tags = t.pointers, t.withdrawn, t.issuers, t.tags
-		if msg.Until != nil {
+		if msg.Until != nil && !s.isClosed {
 			if end := sentAt.add(fromMilliseconds(*msg.Until)); now.before(end) {
 				clear(s.failures)
 				if now.since(end) < w.blindTime(now) {
@@ -131,6 +133,7 @@ func trimEarlyMarks(set *markSet, now int64) {
 
 func (s *state) endLease() {
 	s.update(func(w *view) bool {
+		s.isClosed = true
 		if now := s.now(); now.before(w.leaseEnd) {
 			w.leaseEnd = now
 		}

@@ -38,6 +38,32 @@ type follower struct {
 	state          *state
 	silenceTimeout time.Duration
 	onFirstLease   func()
+
+	// The lock of the watches guards these fields. stop is nil unless the follower runs.
+	stop    context.CancelFunc
+	stopped chan struct{}
+}
+
+// setRunning starts or stops the follower, and does not wait for that.
+func (f *follower) setRunning(shouldRun bool) {
+	switch {
+	case !shouldRun && f.stop != nil:
+		f.stop()
+		f.stop = nil
+	case shouldRun && f.stop == nil:
+		ctx, stop := context.WithCancel(context.Background())
+		previous, stopped := f.stopped, make(chan struct{})
+		f.stop, f.stopped = stop, stopped
+		go func() {
+			defer close(stopped)
+			if previous != nil {
+				<-previous
+			}
+			f.run(ctx)
+			// This also ends an attempt to connect, which outlives its request.
+			f.transport.CloseIdleConnections()
+		}()
+	}
 }
 
 func (f *follower) run(ctx context.Context) {

@@ -17,6 +17,8 @@ type verdict struct {
 	// checked is twice the version of the last view in which the verdict was current, plus 1 if its tag was listed.
 	checked atomic.Uint64
 	isUsed  atomic.Bool
+	// wasRevoked outlasts the revocation, which a node with a fast clock may declare expired.
+	wasRevoked atomic.Bool
 	// next is the next verdict in the cache's bucket.
 	next atomic.Pointer[verdict]
 	// slot is the position in the cache's ring. The cache's lock guards it.
@@ -34,6 +36,8 @@ type verdict struct {
 	issuedAt int64
 	expiry   instant
 	isStale  bool
+	// lacksNamed says that the node is too old to report hidden claims.
+	lacksNamed bool
 }
 
 func (r *response) verdict(key cacheKey, pointers []string) *verdict {
@@ -52,7 +56,7 @@ func (r *response) verdict(key cacheKey, pointers []string) *verdict {
 	if r.IssuedAt != nil {
 		issuedAt = int64(math.Floor(min(max(*r.IssuedAt, -1<<62), 1<<62)))
 	}
-	return &verdict{
+	v := &verdict{
 		cacheKey:     key,
 		claims:       Claims(r.Claims),
 		named:        Claims(r.Named),
@@ -66,7 +70,13 @@ func (r *response) verdict(key cacheKey, pointers []string) *verdict {
 		sentAt:       r.sentAt.monotonic,
 		expiry:       r.sentAt.add(expiresIn),
 		isStale:      r.Stale,
+		// A node omits "named" if nothing is hidden, but every node that knows that field sends "blind".
+		lacksNamed: r.Named.set == nil && r.Blind == nil,
 	}
+	if v.claims.set != nil {
+		v.claims.set.origin = v
+	}
+	return v
 }
 
 // claim returns the value that a required claim is compared with. The caller must not modify it.

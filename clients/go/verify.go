@@ -18,7 +18,10 @@ const (
 	maxAttempts = 3
 )
 
-var errNotAToken = fmt.Errorf("%w: it is too long, or has characters that a bearer token cannot have", ErrInvalid)
+var (
+	errNotAToken  = fmt.Errorf("%w: it is too long, or has characters that a bearer token cannot have", ErrInvalid)
+	errLacksNamed = setupError("upgrade the nodes, which are too old for required roles or claims")
+)
 
 // Verify returns the claims of a valid token, from the cache or from a node. The token has no "Bearer " in front.
 //
@@ -43,6 +46,13 @@ func (m *Mesh) verify(ctx context.Context, token string, p *policy.Policy) (*ver
 		if !v.claims.HasScope(scope) {
 			return nil, fmt.Errorf("%w: %s", ErrScope, scope)
 		}
+	}
+	if len(p.Claims) == 0 {
+		return v, nil
+	}
+	if v.lacksNamed {
+		m.logCallError(errLacksNamed)
+		return nil, errLacksNamed
 	}
 	if err := p.CheckClaims(v.claim, ErrScope); err != nil {
 		return nil, err

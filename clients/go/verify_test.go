@@ -273,3 +273,16 @@ func TestAFloodIsBoundedAndSparesCachedTokensAndSignOuts(t *testing.T) {
 	release()
 	expectResult(t, due, nil)
 }
+
+func TestARevokedVerdictOutlastsItsRevocation(t *testing.T) {
+	node := newNode(t)
+	f := followNode(t, node)
+	f.expect("alice", nil)
+	f.deliver(node, revocationOf("alice"))
+	f.expect("alice", ErrRevoked)
+	f.deliver(node, object{"past": farFuture})
+	f.expect("alice", ErrRevoked)
+	node.setVerify(hangUp)
+	f.advance(2 * time.Minute)
+	f.expect("alice", ErrRevoked)
+}

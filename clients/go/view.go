@@ -50,10 +50,12 @@ func (w *view) check(v *verdict) standing {
 	isLacking := func(pointer string) bool { return !slices.Contains(v.pointers, pointer) }
 	switch {
 	case w.early.covers(v):
+		v.wasRevoked.Store(true)
 		return revoked
 	case w.table == nil || w.table.key != v.clusterKey:
 		return lacksTable
-	case w.table.marks.covers(v) || slices.ContainsFunc(v.names, isWithdrawn):
+	case v.wasRevoked.Load() || w.table.marks.covers(v) || slices.ContainsFunc(v.names, isWithdrawn):
+		v.wasRevoked.Store(true)
 		return revoked
 	case !slices.Equal(w.pointers, v.pointers) && slices.ContainsFunc(w.pointers, isLacking):
 		return lacksPointer

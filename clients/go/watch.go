@@ -30,23 +30,29 @@ func (m *Mesh) Watch(ctx context.Context, token string, options ...Option) (cont
 	ownwatch.Announce(ctx, token)
 	p := policy.Resolve(m.maxBlind, options)
 	v, err := m.verify(ctx, token, &p)
+	grace, admitted := graceOf(ctx, token)
+	if admitted != nil && startsGrace(err) {
+		v, err = admitted, nil
+	}
 	if err != nil {
 		m.countRejection(err)
 		ctx, cancel := context.WithCancelCause(ctx)
 		cancel(err)
 		return ctx, func() {}
 	}
-	return m.startWatch(ctx, token, &p, v)
+	return m.startWatch(ctx, token, &p, v, grace)
 }
 
 func (m *Mesh) startWatch(
-	ctx context.Context, token string, p *policy.Policy, v *verdict,
+	ctx context.Context, token string, p *policy.Policy, v *verdict, grace time.Duration,
 ) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancelCause(ctx)
-	w := &watch{mesh: m, ctx: ctx, cancel: cancel, token: token, policy: p, retryDelay: m.timing.firstRetry}
+	w := &watch{mesh: m, ctx: ctx, cancel: cancel, token: token, policy: p, grace: grace}
+	w.retryDelay = m.timing.firstRetry
 	m.watches.mu.Lock()
 	m.watches.all[w] = struct{}{}
 	w.adopt(v)
+	m.followWhileNeeded()
 	m.watches.mu.Unlock()
 	stop := context.AfterFunc(ctx, func() { w.lockAndEnd(nil) })
 	return NewContext(ctx, v.claims), func() {
@@ -91,22 +97,30 @@ type watch struct {
 	ctx    context.Context
 	cancel context.CancelCauseFunc
 	policy *policy.Policy
+	grace  time.Duration
 
 	token                     string
 	verdict                   *verdict
 	refreshTimer, expiryTimer *time.Timer
 	retryDelay                time.Duration
 	// tags is the last set that the watch has reacted to.
-	tags *tagSet
+	tags         *tagSet
+	wasTagListed bool
+	// During the grace, the watch keeps its last verdict, and expiryTimer runs until the end of the grace.
+	isInGrace bool
 }
 
 // check ends the watch if its token is revoked or the mesh is closed.
 func (w *watch) check(view *view) standing {
 	standing := view.check(w.verdict)
-	if standing == revoked {
+	w.wasTagListed = w.wasTagListed || view.tags.lists(w.verdict.tag)
+	switch {
+	case standing == revoked:
 		w.end(ErrRevoked)
-	} else if w.mesh.isClosed.Load() {
-		w.end(errMeshClosed)
+	case w.isInGrace && w.needsNode(view):
+		w.end(errUnverifiable)
+	case w.mesh.isClosed.Load():
+		w.endAfterGrace(errMeshClosed)
 	}
 	return standing
 }
@@ -115,12 +129,17 @@ func (w *watch) check(view *view) standing {
 func (w *watch) adopt(v *verdict) {
 	view := w.mesh.state.view.Load()
 	w.verdict = v
+	w.wasTagListed = v.checked.Load()&1 == 1
 	w.tags = view.tags
 	now := w.mesh.timing.now()
 	if w.expiryTimer != nil {
 		w.expiryTimer.Stop()
 	}
-	w.expiryTimer = time.AfterFunc(-now.since(v.expiry), func() { w.lockAndEnd(errExpired) })
+	w.expiryTimer = time.AfterFunc(-now.since(v.expiry), func() {
+		w.mesh.watches.mu.Lock()
+		defer w.mesh.watches.mu.Unlock()
+		w.endAfterGrace(errExpired)
+	})
 	if overdue := view.overdue(v, now); overdue < 0 && !view.tags.withdraws(v) {
 		w.retryDelay = w.mesh.timing.firstRetry
 		w.refreshTimer = time.AfterFunc(-overdue, w.refresh)
@@ -168,13 +187,17 @@ func (w *watch) refresh() {
 	switch {
 	case w.ctx.Err() != nil:
 		w.end(nil)
+	case startsGrace(err):
+		w.endAfterGrace(err)
+	case err != nil && !isOutage(err):
+		w.end(err)
+	case w.isInGrace:
+	// The grace has begun during the call.
 	case err == nil:
 		w.adopt(v)
-	case !isOutage(err):
-		w.end(err)
 	case !w.mesh.timing.now().before(w.verdict.expiry):
 		// The expiry timer is late if the machine has slept.
-		w.end(errExpired)
+		w.endAfterGrace(errExpired)
 	default:
 		w.retryLater()
 	}
@@ -186,6 +209,7 @@ func (w *watch) end(cause error) {
 	w.expiryTimer.Stop()
 	w.token = ""
 	delete(w.mesh.watches.all, w)
+	w.mesh.followWhileNeeded()
 }
 
 func (w *watch) lockAndEnd(cause error) {

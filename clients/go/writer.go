@@ -17,12 +17,14 @@ const (
 	farewellTime = 2 * time.Second
 )
 
-// A responseWriter watches the request's token once the response turns out to be an event stream.
+// A responseWriter watches the request's token once the response turns out to be an event stream. It also
+// restores the Vary header. The ctx of an anonymous request has no verdict.
 type responseWriter struct {
 	http.ResponseWriter
 	ctx requestContext
 	// guard is nil once the header has been written.
 	guard  *guard
+	method string
 	stream *eventStream
 }
 
@@ -38,6 +40,22 @@ type (
 	hijackingWriter struct{ *responseWriter }
 	pushingWriter   struct{ *responseWriter }
 )
+
+func (w *responseWriter) serve(r *http.Request, next http.Handler) {
+	w.method = r.Method
+	w.runHandler(r, next)
+	w.restoreVary()
+	isAborted := w.stream != nil && w.stream.isAborted.Load()
+	// Without a server, as in a unit test, nothing would recover from the panic.
+	if isAborted && !w.failConnection() && w.ctx.Value(http.ServerContextKey) != nil {
+		panic(http.ErrAbortHandler)
+	}
+}
+
+func (w *responseWriter) runHandler(r *http.Request, next http.Handler) {
+	defer w.finish()
+	next.ServeHTTP(w.withOptionalMethods(), r)
+}
 
 func (w *responseWriter) withOptionalMethods() http.ResponseWriter {
 	switch w.ResponseWriter.(type) {
@@ -91,6 +109,7 @@ func (w *responseWriter) WriteString(s string) (int, error) {
 func (w *responseWriter) ReadFrom(source io.Reader) (int64, error) {
 	// An empty source writes no header, so this only looks at it.
 	if original, ok := w.ResponseWriter.(io.ReaderFrom); ok && w.stream == nil && !isEventStream(w.Header()) {
+		w.restoreVary()
 		return original.ReadFrom(source)
 	}
 	return io.Copy(struct{ io.Writer }{w}, source)
@@ -111,8 +130,15 @@ func isEventStream(header http.Header) bool {
 	return len(values) > 0 && len(values[0]) >= length && strings.EqualFold(values[0][:length], eventStreamType)
 }
 
+func (w *responseWriter) restoreVary() {
+	if w.guard != nil && w.guard.policy.Cookie != nil {
+		varyByCredentials(w.Header())
+	}
+}
+
 func (w *responseWriter) inspectHeader() {
-	if w.guard != nil && isEventStream(w.Header()) {
+	w.restoreVary()
+	if w.guard != nil && isEventStream(w.Header()) && w.guard.canWatch && w.ctx.verdict != nil {
 		w.startWatch()
 	}
 	w.guard = nil
@@ -120,7 +146,8 @@ func (w *responseWriter) inspectHeader() {
 
 func (w *responseWriter) startWatch() {
 	// A handler may go on writing after the request's context has ended.
-	watch, stopWatch := w.guard.authority.watch(context.WithoutCancel(w.ctx.Context), w.ctx.token, w.ctx.verdict)
+	ctx := context.WithoutCancel(w.ctx.Context)
+	watch, stopWatch := w.guard.authority.watch(ctx, w.ctx.token, w.ctx.verdict, w.guard.streamGrace(w.method))
 	aborted := make(chan struct{})
 	released := make(chan struct{})
 	w.stream = &eventStream{watch: watch}
@@ -158,6 +185,7 @@ func (w *responseWriter) beforeWrite() error {
 	if w.ctx.hasOwnWatch.Load() && !w.stream.isAborted.Load() {
 		return nil
 	}
+	w.stream.isAborted.Store(true)
 	// The handler may ignore all errors, and the server closes an HTTP/1 connection only when it sees writes fail.
 	if w.failConnection() {
 		io.WriteString(w.ResponseWriter, ":")

@@ -15,7 +15,12 @@ import (
 // open requests a protected handler with the token "alice".
 func open(t *testing.T, verifier Verifier, isHTTP2 bool, handler http.HandlerFunc) io.Reader {
 	t.Helper()
-	server := httptest.NewUnstartedServer(RequireToken(verifier)(handler))
+	return get(t, isHTTP2, RequireToken(verifier)(handler).ServeHTTP).Body
+}
+
+func get(t *testing.T, isHTTP2 bool, handler http.HandlerFunc) *http.Response {
+	t.Helper()
+	server := httptest.NewUnstartedServer(handler)
 	if server.EnableHTTP2 = isHTTP2; isHTTP2 {
 		server.StartTLS()
 	} else {
@@ -27,7 +32,7 @@ func open(t *testing.T, verifier Verifier, isHTTP2 bool, handler http.HandlerFun
 	received, err := server.Client().Do(request)
 	expectEqual(t, "error", err, nil)
 	t.Cleanup(func() { received.Body.Close() })
-	return received.Body
+	return received
 }
 
 func startEvents(w http.ResponseWriter) {
@@ -178,4 +183,49 @@ func TestATokenThatOnlyAWrapperKnowsKeepsItsStream(t *testing.T) {
 		_, err := fmt.Fprint(w, "data: a\n\n")
 		expectEqual(t, "error", err, nil)
 	})).ServeHTTP(httptest.NewRecorder(), request)
+}
+
+func TestAnAbortedStreamNeverLooksComplete(t *testing.T) {
+	type opaqueWriter struct {
+		http.ResponseWriter
+		http.Flusher
+	}
+	for _, isHTTP2 := range []bool{false, true} {
+		f := followNode(t, newNode(t))
+		protected := RequireToken(f.Mesh)(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			startEvents(w)
+			<-r.Context().Done()
+		}))
+		received := get(t, isHTTP2, func(w http.ResponseWriter, r *http.Request) {
+			protected.ServeHTTP(opaqueWriter{w, w.(http.Flusher)}, r)
+		})
+		f.Close()
+		expectAbort(t, received.Body)
+	}
+}
+
+func TestResponsesVaryByTheCookie(t *testing.T) {
+	f := followNode(t, newNode(t))
+	expectEqual(t, "a rejection", serveWith(f.Mesh, "", Cookie("s")).Header().Get("Vary"), "Cookie, Authorization")
+	expectEqual(t, "no option", serveWith(f.Mesh, "Authorization: Bearer a").Header().Get("Vary"), "")
+	for name, finish := range map[string]func(http.ResponseWriter){
+		"returns": func(http.ResponseWriter) {},
+		"writes":  func(w http.ResponseWriter) { fmt.Fprint(w, "a") },
+		"copies":  func(w http.ResponseWriter) { io.CopyN(w, endless{}, 1) },
+		"streams": startEvents,
+	} {
+		handler := http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+			w.Header()["Vary"] = []string{"X-Cookie", "authorization"}
+			finish(w)
+		})
+		for _, verifier := range []Verifier{f.Mesh, struct{ Verifier }{f}} {
+			for _, cookie := range []string{"", "s=alice"} {
+				received := get(t, false, func(w http.ResponseWriter, r *http.Request) {
+					r.Header = http.Header{"Cookie": {cookie}}
+					RequireToken(verifier, Cookie("s"), Optional())(handler).ServeHTTP(w, r)
+				})
+				expectEqual(t, name, received.Header.Get("Vary"), "X-Cookie, authorization, Cookie")
+			}
+		}
+	}
 }

@@ -14,7 +14,6 @@ import (
 
 	"authmesh.invalid/authmesh"
 	"authmesh.invalid/authmesh/internal/identity"
-	"authmesh.invalid/authmesh/internal/ownwatch"
 	"authmesh.invalid/authmesh/internal/policy"
 	"authmesh.invalid/authmesh/internal/refusal"
 )
@@ -36,6 +35,7 @@ type Mesh struct {
 	signOuts   []authmesh.SignOutRequest
 	blindSince time.Time
 	isClosed   bool
+	closedAt   time.Time
 	counts     authmesh.Status
 	rejections refusal.Counts
 }
@@ -44,13 +44,13 @@ type issuedToken struct {
 	claims              authmesh.Claims
 	expiry              time.Time
 	isRevoked, isCached bool
-	watches             map[context.Context]context.CancelCauseFunc
+	watches             map[*watch]struct{}
 }
 
 // Issue returns a new token with the given claims, such as "sub", "sid" and "scope". The token expires only if it has
 // the claim "exp". Issue panics if the claims cannot be encoded as JSON.
 func (m *Mesh) Issue(claims map[string]any) string {
-	t := &issuedToken{claims: toClaims(claims), watches: map[context.Context]context.CancelCauseFunc{}}
+	t := &issuedToken{claims: toClaims(claims), watches: map[*watch]struct{}{}}
 	if exp, ok := t.claims.Get("exp").(json.Number); ok {
 		seconds, _ := exp.Float64()
 		t.expiry = time.UnixMilli(int64(seconds * 1000))
@@ -120,35 +120,6 @@ func (m *Mesh) check(token string, p policy.Policy) (*issuedToken, error) {
 		}
 	}
 	return t, p.CheckClaims(t.claims.Get, authmesh.ErrScope)
-}
-
-// Watch is like [authmesh.Mesh.Watch].
-func (m *Mesh) Watch(
-	ctx context.Context, token string, options ...authmesh.Option,
-) (context.Context, context.CancelFunc) {
-	ownwatch.Announce(ctx, token)
-	ctx, cancel := context.WithCancelCause(ctx)
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	t, err := m.verify(token, options)
-	if err != nil {
-		cancel(err)
-		return ctx, func() {}
-	}
-	t.watches[ctx] = cancel
-	var expiry *time.Timer
-	if !t.expiry.IsZero() {
-		expiry = time.AfterFunc(time.Until(t.expiry), func() { cancel(errExpired) })
-	}
-	context.AfterFunc(ctx, func() {
-		if expiry != nil {
-			expiry.Stop()
-		}
-		m.mu.Lock()
-		defer m.mu.Unlock()
-		delete(t.watches, ctx)
-	})
-	return authmesh.NewContext(ctx, t.claims), func() { cancel(nil) }
 }
 
 // SignOut is like [authmesh.Mesh.SignOut]. It finds a session in the claim "sid". It fails during a simulated outage.
@@ -235,7 +206,9 @@ func (m *Mesh) revokeFunc(covers func(token string, claims authmesh.Claims) bool
 	for token, t := range m.tokens {
 		if covers(token, t.claims) {
 			t.isRevoked = true
-			t.cancelWatches(authmesh.ErrRevoked)
+			for w := range t.watches {
+				w.cancel(authmesh.ErrRevoked)
+			}
 		}
 	}
 }
@@ -288,15 +261,14 @@ func (m *Mesh) Status() authmesh.Status {
 func (m *Mesh) Close() error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.isClosed = true
+	if m.isClosed {
+		return nil
+	}
+	m.isClosed, m.closedAt = true, time.Now()
 	for _, t := range m.tokens {
-		t.cancelWatches(errClosed)
+		for w := range t.watches {
+			w.endAfterGrace(m.closedAt, errClosed)
+		}
 	}
 	return nil
-}
-
-func (t *issuedToken) cancelWatches(cause error) {
-	for _, cancel := range t.watches {
-		cancel(cause)
-	}
 }

@@ -3,6 +3,8 @@ package authmeshtest_test
 import (
 	"context"
 	"errors"
+	"net/http"
+	"net/http/httptest"
 	"slices"
 	"testing"
 	"time"
@@ -132,5 +134,30 @@ func TestCallersAreSignedOutButNotTheirKeys(t *testing.T) {
 	mesh.GoBlind(0)
 	if _, err := mesh.SignOutUser(t.Context(), claims, ""); !errors.As(err, &failure) || !failure.Retryable {
 		t.Errorf("during an outage: %v", err)
+	}
+}
+
+func TestAnAnswerOutlastsCloseButNoRevocation(t *testing.T) {
+	for method, wants := range map[string][2]error{
+		"GET":  {authmesh.ErrClosed, authmesh.ErrClosed},
+		"POST": {nil, authmesh.ErrRevoked},
+	} {
+		for _, hasBegun := range []bool{false, true} {
+			mesh := new(authmeshtest.Mesh)
+			request := httptest.NewRequest(method, "/", nil)
+			request.Header.Set("Authorization", "Bearer "+mesh.Issue(map[string]any{"sub": "alice"}))
+			authmesh.RequireToken(mesh)(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+				if w.Header().Set("Content-Type", "text/event-stream"); hasBegun {
+					w.WriteHeader(http.StatusOK)
+				}
+				mesh.Close()
+				for _, want := range wants {
+					if _, err := w.Write(nil); !errors.Is(err, want) {
+						t.Errorf("%s: Write() = %v, want %v", method, err, want)
+					}
+					mesh.Revoke("sub", "alice")
+				}
+			})).ServeHTTP(httptest.NewRecorder(), request)
+		}
 	}
 }

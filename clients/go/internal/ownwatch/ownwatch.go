@@ -1,7 +1,10 @@
-// Package ownwatch tells the middleware that a handler watches the token of its request itself.
+// Package ownwatch tells a handler's own watches from those of the middleware, even through a wrapper of the mesh.
 package ownwatch
 
-import "context"
+import (
+	"context"
+	"time"
+)
 
 // Key finds a func(token string) in the context of a request that the middleware has admitted.
 type Key struct{}
@@ -13,5 +16,21 @@ func Announce(ctx context.Context, token string) {
 	}
 }
 
-// Hide returns a context for a watch that is not the handler's.
-func Hide(ctx context.Context) context.Context { return context.WithValue(ctx, Key{}, nil) }
+// A Stream is an event stream that the middleware watches.
+type Stream struct {
+	// Grace is for how long the watch outlasts the token and the mesh.
+	Grace time.Duration
+	// Claims are the authmesh.Claims with which the request was admitted.
+	Claims any
+}
+
+// ForStream returns the context for the middleware's watch. [Announce] ignores it.
+func ForStream(ctx context.Context, s Stream) context.Context {
+	return context.WithValue(ctx, Key{}, s)
+}
+
+// StreamOf returns the zero value for a handler's own watch.
+func StreamOf(ctx context.Context) Stream {
+	s, _ := ctx.Value(Key{}).(Stream)
+	return s
+}

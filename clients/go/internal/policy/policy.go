@@ -29,6 +29,7 @@ type Policy struct {
 	// Only the middleware reads these fields.
 	IsOptional, HasSubprotocol bool
 	Cookie, ResourceMetadata   *string
+	StreamGrace                *time.Duration
 }
 
 // Resolve applies options to the defaults. The options pass a Policy by value, so that a cache hit does not allocate.
