@@ -22,7 +22,8 @@ const { hasRevocableIds } = require('./stream/names.js');
  * @property {((token: string) => Promise<Claims>) | undefined} fallback
  */
 
-const VERIFY_OPTIONS = ['scopes', 'rolesAll', 'rolesAny', 'claims', 'claimsAll', 'maxAge', 'whenBlind', 'fallback'];
+const REQUIREMENTS = /** @type {const} */ (['scopes', 'rolesAll', 'rolesAny', 'claims', 'claimsAll']);
+const VERIFY_OPTIONS = [...REQUIREMENTS, 'maxAge', 'whenBlind', 'fallback'];
 const SIGN_OUT_TARGETS = ['subject', 'session', 'token'];
 const SIGN_OUT_FIELDS = [...SIGN_OUT_TARGETS, 'exceptSession', 'issuer', 'why'];
 
@@ -50,6 +51,15 @@ function rejectUnknownOptions(options, names) {
 function parseFlag(value, name) {
   if (value !== undefined && typeof value !== 'boolean') throw invalidArgument(`${name} must be true or false`);
   return value === true;
+}
+
+/**
+ * @param {number | undefined} value
+ * @param {string} name
+ */
+function parseDuration(value, name) {
+  if (value === undefined || (Number.isSafeInteger(value) && value >= 0)) return value;
+  throw invalidArgument(`${name} must be a whole number of milliseconds, 0 or more`);
 }
 
 /**
@@ -112,10 +122,13 @@ function stripBearer(token) {
 /** @param {VerifyOptions} options */
 function parseVerifyOptions(options) {
   rejectUnknownOptions(options, VERIFY_OPTIONS);
-  const { scopes, maxAge, whenBlind, fallback } = options;
-  if (maxAge !== undefined && !(Number.isSafeInteger(maxAge) && maxAge >= 0)) {
-    throw invalidArgument('maxAge must be a whole number of milliseconds');
+  for (const name of REQUIREMENTS) {
+    if (name in options && options[name] === undefined) {
+      throw invalidArgument(`${name} is undefined: give it a value, or omit it to require nothing`);
+    }
   }
+  const { scopes, whenBlind, fallback } = options;
+  const maxAge = parseDuration(options.maxAge, 'maxAge');
   if (fallback !== undefined && typeof fallback !== 'function') {
     throw invalidArgument('fallback must be a function that returns the claims');
   }
@@ -176,6 +189,7 @@ module.exports = {
   parseAddress,
   parseBearer,
   parseCallerSignOut,
+  parseDuration,
   parseFlag,
   parseSignOut,
   parseToken,

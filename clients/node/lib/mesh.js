@@ -27,6 +27,7 @@ const { Counters } = require('./reports/counters.js');
 const { ReportSender } = require('./reports/sender.js');
 const { signOut, signOutCaller } = require('./sign-out.js');
 const { Follower } = require('./stream/follower.js');
+const { Instant } = require('./stream/instant.js');
 const { hasRevocableIds } = require('./stream/names.js');
 const { Reporter } = require('./stream/reporter.js');
 const { State } = require('./stream/state.js');
@@ -56,8 +57,10 @@ const PROCESS_WARNINGS = {
  * complete, and "blind" otherwise. `types/index.d.ts` documents the methods.
  */
 class Mesh {
+  /** @type {State} */
   #state = new State({
     onChange: () => this.#watcher.onRevocations(),
+    cachedTokens: () => this.#store.entries(),
     onNewTable: () => this.#store.clear(),
     onNewStream: () => {
       this.#nodes.onNewStream();
@@ -113,13 +116,14 @@ class Mesh {
     this.#store = new Store(cacheSize);
     const loader = new Loader(this.#nodes, this.#store, state, this.#reporter);
     this.#verifier = new Verifier(this.#store, loader, state, this.#counters, this.#reporter);
-    this.#watcher = new Watcher(this.#store, loader, state);
+    this.#watcher = new Watcher(this.#store, loader, state, () => this.#followWhileNeeded());
     this.#reports = new ReportSender(router, this.#nodes, () => this.status());
     this.#sweepTimer = setInterval(
       () => this.#store.sweep((entry) => entry.isDead(state.tags)),
       SWEEP_INTERVAL,
     ).unref();
     this.#follower = new Follower(urls, credentials, state, this.#reporter);
+    this.#follower.start();
   }
 
   /** @returns {Internals} */
@@ -131,7 +135,7 @@ class Mesh {
         return (token) => this.#verifier.verify(token, policy);
       },
       check: this.#check.bind(this),
-      watch: (token, signal, ownClaims) => this.#watcher.watch(token, signal, ownClaims),
+      watch: (...args) => this.#watcher.watch(...args),
       hasOwnWatch: this.#ownWatches.has,
       counters: this.#counters,
       reporter: this.#reporter,
@@ -258,13 +262,20 @@ class Mesh {
 
   close() {
     if (this.#state.isClosed) return;
-    this.#follower.stop();
+    this.#state.closedAt = new Instant();
     for (const endpoint of this.#endpoints) endpoint.closeBusy();
     void this.#reports.close().then(() => {
       for (const endpoint of this.#endpoints) endpoint.closeIdle();
     });
     this.#watcher.close();
+    this.#followWhileNeeded();
     clearInterval(this.#sweepTimer);
+  }
+
+  /** A sign-out must end an event stream in its grace period, even one that begins after `close`. */
+  #followWhileNeeded() {
+    if (this.#state.isClosed && this.#watcher.isIdle) this.#follower.stop();
+    else this.#follower.start();
   }
 
   /**

@@ -37,19 +37,23 @@ function entriesOf(object, option) {
 }
 
 /** @type {(name: string, values: unknown, option: string) => Requirement[]} */
-const allOf = (name, values, option) => toList(values).map((value) => anyOf(name, [value], option));
+const allOf = (name, values, option) => toList(values, option).map((value) => anyOf(name, [value], option));
 
 /** @type {(name: string, values: unknown, option: string) => Requirement} */
 const anyOf = (name, values, option) => {
-  const list = toList(values);
-  if (list.length === 0) throw invalidArgument(`${option} is empty, so no token could match`);
+  const list = toList(values, option);
   if (!list.every(isScalar)) throw invalidArgument(`the values of ${option} must be strings, numbers or booleans`);
   return { name, anyOf: list.map(String) };
 };
 
-/** @param {unknown} values */
-function toList(values) {
-  return Array.isArray(values) ? [...values] : [values];
+/**
+ * @param {unknown} values
+ * @param {string} option
+ */
+function toList(values, option) {
+  const list = Array.isArray(values) ? [...values] : [values];
+  if (list.length === 0) throw invalidArgument(`${option} is empty: give it a value, or omit it to require nothing`);
+  return list;
 }
 
 /**

@@ -21,11 +21,12 @@ const { Counters } = require('./reports/counters.js');
 const { requireClaims } = require('./required-claims.js');
 const { requireScopes, scopeClaimOf } = require('./scopes.js');
 const { claimValues, hasRevocableIds, toId } = require('./stream/names.js');
+const { timeLeft } = require('./watch/expiry.js');
 const { Listeners } = require('./watch/listeners.js');
 const { OwnWatches } = require('./watch/own-watches.js');
 
 /** @import { Claims, SignOut, SignOutOptions, VerifyOptions, WatchOptions, WhenBlind } from '../types/index.js' */
-/** @import { Internals } from './adapters/internals.js' */
+/** @import { Admission, Internals } from './adapters/internals.js' */
 
 const OUTAGE = 'the outage is simulated';
 const MAX_TIMER_DELAY = 2 ** 31 - 1;
@@ -40,10 +41,10 @@ class FakeMesh {
   #cached = new Set();
   #counters = new Counters();
   #pastBlindTime = 0;
-  /** @type {Map<Listeners, { token: string, claims?: Claims }>} The watched tokens. */
-  #watched = new Map();
+  /** @type {Set<() => void>} Each ends one watch if it is due. */
+  #watches = new Set();
   #ownWatches = new OwnWatches();
-  #isClosed = false;
+  #closedAt = Infinity;
   /** @type {((token: string, claims: Claims) => boolean)[]} Each returns whether a token is revoked. */
   #revocations = [];
   /** @type {Date | null} */
@@ -59,6 +60,10 @@ class FakeMesh {
   /** @returns {Partial<Internals>} For the rest, adapters call the public methods, which a test may have replaced. */
   get [INTERNALS]() {
     return { watch: this.#watch.bind(this), hasOwnWatch: this.#ownWatches.has };
+  }
+
+  get #isClosed() {
+    return this.#closedAt < Infinity;
   }
 
   get coherent() {
@@ -98,7 +103,7 @@ class FakeMesh {
     }
     const claims = this.#issued.get(token);
     if (!claims) throw new Refused('invalid');
-    if (timeLeft(claims) <= 0) throw new Refused('invalid', { reasonCode: 'expired' });
+    if (timeLeft(claims, 0) <= 0) throw new Refused('invalid', { reasonCode: 'expired' });
     this.#check(token, claims, whenBlind);
     rejectBound(claims);
     this.#cached.add(token);
@@ -160,16 +165,31 @@ class FakeMesh {
   /**
    * @param {string} token
    * @param {AbortSignal | undefined} signal
+   * @param {Claims} [ownClaims]
+   * @param {Admission} [admission]
    */
-  #watch(token, signal, claims = this.#issued.get(token)) {
+  #watch(token, signal, ownClaims, admission) {
+    const issued = ownClaims ? undefined : this.#issued.get(token);
+    const claims = ownClaims ?? issued ?? admission?.claims;
+    const expiry = Date.now() + (issued ? timeLeft(issued, 0) : timeLeft(claims ?? {}));
+    /** @type {NodeJS.Timeout | undefined} */
+    let timer;
     const listeners = new Listeners(() => {
       clearTimeout(timer);
-      this.#watched.delete(listeners);
+      this.#watches.delete(review);
     });
-    const delay = timeLeft(claims ?? {});
-    const expire = () => listeners.abortAll(new Refused('invalid', { reasonCode: 'expired' }));
-    const timer = delay <= MAX_TIMER_DELAY ? setTimeout(expire, Math.max(delay, 0)).unref() : undefined;
-    this.#watched.set(listeners, { token, claims });
+    const expire = () => {
+      listeners.abortAll(this.#isClosed ? new Refused('closed') : new Refused('invalid', { reasonCode: 'expired' }));
+    };
+    const review = () => {
+      clearTimeout(timer);
+      const delay = Math.min(expiry, this.#closedAt) + (admission?.grace ?? 0) - Date.now();
+      if (this.#isRevoked(token, claims ?? {})) listeners.abortAll(new Refused('revoked'));
+      else if (delay <= 0) expire();
+      else if (!claims && this.coherent) listeners.abortAll(new Refused('invalid'));
+      else if (delay <= MAX_TIMER_DELAY) timer = setTimeout(expire, delay).unref();
+    };
+    this.#watches.add(review);
     queueMicrotask(() => this.#reviewWatches());
     return listeners.add(signal);
   }
@@ -213,7 +233,7 @@ class FakeMesh {
   }
 
   close() {
-    this.#isClosed = true;
+    this.#closedAt = Math.min(this.#closedAt, Date.now());
     this.#reviewWatches();
   }
 
@@ -267,20 +287,8 @@ class FakeMesh {
   }
 
   #reviewWatches() {
-    for (const [listeners, { token, claims }] of [...this.#watched]) {
-      if (this.#isClosed) listeners.abortAll(new Refused('closed'));
-      else if (this.#isRevoked(token, claims ?? {})) listeners.abortAll(new Refused('revoked'));
-      else if (!claims && this.coherent) listeners.abortAll(new Refused('invalid'));
-    }
+    for (const review of [...this.#watches]) review();
   }
-}
-
-/**
- * The milliseconds until a token expires.
- * @param {Claims} claims
- */
-function timeLeft({ exp }) {
-  return typeof exp === 'number' ? exp * 1000 - Date.now() : Infinity;
 }
 
 module.exports = { FakeMesh };

@@ -230,3 +230,17 @@ it('serves stale or runs the fallback only if no node has responded', async (t) 
   await deliver({ marks: [mark(name)] });
   assert.equal(await ask(token, { fallback }), 'revoked');
 });
+
+it('never serves a revoked entry again, even if its revocation is deleted too early', async (t) => {
+  const { clock, node, mesh, deliver, ask } = await setUp(t);
+  const askAll = () => Promise.all([ask('alice'), ask('alice', { maxAge: MINUTE }), ask('bob')]);
+  await askAll();
+  await deliver({ marks: [mark('alice'), mark('bob')] });
+  assert.equal(await ask('alice'), 'revoked');
+  node.publish({ past: Date.now() / 1000 + 100_000 });
+  await until(() => mesh.status().revocations === 0);
+  assert.deepEqual(await askAll(), Array(3).fill('revoked'));
+  node.onCall = unreachable;
+  await clock.advance(MINUTE);
+  assert.deepEqual(await askAll(), Array(3).fill('revoked'));
+});

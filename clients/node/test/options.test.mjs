@@ -1,20 +1,15 @@
-// Tests required claims, optional authentication, the places of a token, and event streams.
+// Tests required claims, optional authentication, and the places of a token.
 
 import assert from 'node:assert/strict';
-import { once } from 'node:events';
 import { readFileSync } from 'node:fs';
-import http from 'node:http';
-import { text } from 'node:stream/consumers';
 import { it } from 'node:test';
 
 import { requireToken } from 'authmesh/express';
 import { FakeMesh } from 'authmesh/testing';
 
-import { jwt, mark, send, setUp, unreachable, until } from './scripted.mjs';
-import { serve } from './support.mjs';
+import { jwt, send, setUp, unreachable } from './scripted.mjs';
 
 const BAD_ARGUMENT = { code: 'ERR_AUTHMESH_ARGUMENT' };
-const EVENTS = 'text/event-stream';
 const statusOf = async (mesh, token, options) => (await send(requireToken(mesh, options), token))[0];
 
 it('matches claims as the vectors say, from a node, the service and the fake', async (t) => {
@@ -22,7 +17,7 @@ it('matches claims as the vectors say, from a node, the service and the fake', a
   const fake = new FakeMesh();
   for (const { claim, value, matches } of JSON.parse(readFileSync('vectors.json')).required_claims) {
     const claims = { claim: value };
-    node.onCall = (call) => call.accept({ claims: { claim } });
+    node.onCall = (call) => call.accept({ claims: { claim }, tag: 'a' });
     const statuses = [
       await statusOf(mesh, 'alice', { claims, maxAge: 0 }),
       await statusOf(fake, 'alice', { claims, verify: () => ({ claim }) }),
@@ -65,6 +60,7 @@ it('refuses options that it cannot enforce', () => {
     { optional: 'false' },
     { optional: true, scopes: ['a'] },
     { optional: true, rolesAny: ['a'] },
+    ...[-1, '5m', null, NaN, Infinity].map((streamGrace) => ({ streamGrace })),
     { cookie: true },
     { websocketSubprotocol: 'bearer' },
     { resourceMetadata: 'https://a.example/"' },
@@ -143,73 +139,29 @@ it("throws NestJS's exceptions, and guards only HTTP", async () => {
   await assert.rejects(guard.canActivate({ getType: () => 'rpc', switchToHttp }), BAD_ARGUMENT);
 });
 
-/** Opens a response behind the middleware. `ended` resolves to its body, or to "aborted". */
-async function open(t, middleware, token, setHeaders = (response) => response.setHeader('Content-Type', EVENTS)) {
-  let sent;
-  const url = await serve(t, (request, response) => {
-    sent = response;
-    t.after(() => response.destroy());
-    middleware(request, response, () => setHeaders(response).write('open'));
-  });
-  const [received] = await once(
-    http.get(url, { agent: false, headers: { authorization: `Bearer ${token}` } }),
-    'response',
-  );
-  return { sent, received, ended: text(received).catch(() => 'aborted') };
-}
-
-it('aborts only the event streams of a revoked token', async (t) => {
-  const { mesh, deliver } = await setUp(t);
-  const guard = requireToken(mesh);
-  const aborted = await Promise.all(
-    [
-      (response) => response.setHeader('Content-Type', 'Text/Event-Stream; charset=utf-8'),
-      (response) => response.writeHead(200, { 'content-type': EVENTS }),
-      (response) => response.writeHead(200, 'OK', ['Vary', 'Content-Type', 'Content-Type', EVENTS]),
-      (response) => response.writeHead(200, [['Content-Type', EVENTS]]),
-    ].map((setHeaders) => open(t, guard, 'alice', setHeaders)),
-  );
-  const kept = [await open(t, guard, 'bob'), await open(t, guard, 'alice', (response) => response.writeHead(200))];
-  await deliver({ marks: [mark('alice')] });
-  for (const { ended } of aborted) assert.equal(await ended, 'aborted');
-  for (const { sent } of kept) sent.end(', bye');
-  for (const { ended } of kept) assert.equal(await ended, 'open, bye');
+it('takes no missing value for the absence of a rule', async (t) => {
+  const names = ['scopes', 'rolesAll', 'rolesAny', 'claims', 'claimsAll'];
+  const missing = names.flatMap((name) => [
+    { [name]: undefined },
+    { [name]: null },
+    Object.create({ [name]: undefined }),
+  ]);
+  for (const mesh of [(await setUp(t)).mesh, new FakeMesh()]) {
+    for (const options of [...missing, { rolesAll: [] }, { rolesAll: [undefined] }, { claimsAll: { a: [] } }]) {
+      assert.throws(() => requireToken(mesh, options), BAD_ARGUMENT);
+      await assert.rejects(mesh.verify('alice', options), BAD_ARGUMENT);
+    }
+  }
 });
 
-it('gives a handler with its own watch a limited time for a last event', async (t) => {
-  const { clock, mesh, deliver } = await setUp(t);
-  const [polite, stuck, plain] = await Promise.all(
-    ['ann', 'ann', 'ben'].map((one) => open(t, requireToken(mesh), one)),
-  );
-  mesh.watch('ann');
-  await deliver({ marks: [mark('ann'), mark('ben')] });
-  await plain.ended;
-  polite.sent.end(', bye');
-  assert.equal(await polite.ended, 'open, bye');
-  await clock.advance(2000);
-  assert.equal(await stuck.ended, 'aborted');
-});
-
-it('calls no node for the event stream of a token that the service has verified', async (t) => {
-  const { node, mesh, deliver } = await setUp(t);
-  const fake = new FakeMesh();
-  const { token, claims, name } = jwt('alice');
-  const streams = await Promise.all(
-    [mesh, fake].map((one) => open(t, requireToken(one, { verify: () => claims }), token)),
-  );
-  await deliver({ claims: ['/org'], tags: [] });
-  assert.ok(streams.every(({ sent }) => !sent.destroyed));
-  await deliver({ marks: [mark(name)] });
-  fake.revoke({ sub: 'alice' });
-  for (const { ended } of streams) assert.equal(await ended, 'aborted');
-  assert.equal(node.calls.length, 0);
-});
-
-it('releases the watch when the client leaves', async (t) => {
-  const { clock, mesh } = await setUp(t);
-  const timers = clock.timers.size;
-  const { received } = await open(t, requireToken(mesh), 'alice');
-  assert.equal(clock.timers.size, timers + 1);
-  received.destroy();
-  await until(() => clock.timers.size === timers);
+it('requires no roles or claims of a node that cannot report named claims', async (t) => {
+  const { node, mesh } = await setUp(t);
+  const tags = { old: undefined, new: 'a', keyless: '' };
+  node.onCall = (call) => call.accept({ claims: { roles: ['admin'], scope: 'read' }, tag: tags[call.body.token] });
+  for (const options of [{ rolesAny: ['admin'] }, { claims: { roles: 'clerk' } }]) {
+    await assert.rejects(mesh.verify('old', options), { status: 503, message: /upgrade the node/ });
+  }
+  assert.match(mesh.lines.join(), /upgrade the node/);
+  await mesh.verify('old', { scopes: ['read'] });
+  for (const token of ['new', 'keyless']) await mesh.verify(token, { rolesAny: ['admin'] });
 });

@@ -77,7 +77,7 @@ it('ends the stream of a JWT that no node has verified', async (t) => {
   await node.call(1);
   await deliver({ marks: [mark(alice.name)] });
   assert.deepEqual([await endOf(signals[0]), signals[1].aborted], ['revoked', false]);
-  await clock.advance(HOUR);
+  await clock.advance(HOUR + 30 * SECOND);
   assert.equal(await endOf(signals[1]), 'invalid');
 });
 

@@ -70,6 +70,7 @@ export interface Options {
 /** Verifies the signature, expiry, issuer and audience. Returns the claims, and throws if the token is invalid. */
 export type Verify = (token: string) => object | Promise<object>;
 
+/** To require no scopes, roles or claims, omit the option. Setting it to `undefined` is an error. */
 export interface VerifyOptions {
   /** The OAuth scopes that the token must all have. */
   scopes?: readonly string[];
@@ -217,7 +218,7 @@ export class Mesh {
   status(): Status;
   /**
    * Closes the connections, ends running calls and watches, and tells the node that this worker leaves on purpose.
-   * `verify` and `check` then reject every token.
+   * `verify` and `check` then reject every token. Revocations still arrive while an event stream uses its `streamGrace`.
    */
   close(): void;
 }
@@ -284,6 +285,11 @@ export interface GuardOptions extends VerifyOptions, TokenOptions {
   optional?: boolean;
   /** The URL of the service's metadata (RFC 9728), which is added to `WWW-Authenticate`. */
   resourceMetadata?: string | URL;
+  /**
+   * For how many milliseconds an event stream may continue after its token has expired or the mesh was closed. It does
+   * not apply to GET and HEAD, and a revocation still ends the stream. Default: 5 minutes.
+   */
+  streamGrace?: number;
   /** Verifies every token in this process, instead of a node and the cache. It excludes `maxAge` and `fallback`. */
   verify?: Verify;
 }

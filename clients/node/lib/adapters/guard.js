@@ -2,28 +2,37 @@
 
 // Authenticates a request. The adapters only translate a rejection for their framework.
 
-const { VERIFY_OPTIONS, parseBearer, parseFlag, parseVerifyOptions, rejectUnknownOptions } = require('../arguments.js');
+const {
+  VERIFY_OPTIONS,
+  parseBearer,
+  parseDuration,
+  parseFlag,
+  parseVerifyOptions,
+  rejectUnknownOptions,
+} = require('../arguments.js');
 const { isClaims, parseClaims } = require('../claims.js');
 const { Refused, describeReason, invalidArgument } = require('../errors.js');
 const { createLocalVerifier } = require('../local.js');
 const { guardEventStream } = require('./event-streams.js');
 const { internalsOf } = require('./internals.js');
+const { rejectMisuse } = require('./misuse.js');
+const { rawResponseOf, varyByToken } = require('./responses.js');
 const { TOKEN_OPTIONS, chooseToken, createTokenFinder } = require('./tokens.js');
 
 /** @import { Claims, GuardOptions, Mesh, RequestHeaders } from '../../types/index.js' */
 /** @import { Internals } from './internals.js' */
 /** @typedef {{ status: number, headers: Record<string, string>, body: object, cause: Refused }} Rejection */
-/** @typedef {{ headers: RequestHeaders, claims?: Claims }} Request */
+/** @typedef {{ headers: RequestHeaders, method?: string, claims?: Claims }} Request */
 /** @typedef {(error?: any) => void} Next */
 
 /**
  * @template Response
- * @typedef {object} Framework
- * @property {(response: any) => import('node:http').ServerResponse | undefined} rawResponse
- * @property {(response: Response, rejection: Rejection, next: Next) => void} reject
+ * @typedef {(response: Response, rejection: Rejection, next: Next) => void} SendRejection
  */
 
-const GUARD_OPTIONS = ['verify', 'optional', 'resourceMetadata', ...TOKEN_OPTIONS, ...VERIFY_OPTIONS];
+const GUARD_OPTIONS = ['verify', 'optional', 'resourceMetadata', 'streamGrace', ...TOKEN_OPTIONS, ...VERIFY_OPTIONS];
+/** In milliseconds. */
+const DEFAULT_STREAM_GRACE = 300_000;
 
 /**
  * Returns a middleware that sets `request.claims`. On a hit, it calls `next` before it returns.
@@ -31,22 +40,25 @@ const GUARD_OPTIONS = ['verify', 'optional', 'resourceMetadata', ...TOKEN_OPTION
  * It is not an async function. Express 4 ignores a rejected promise, and Node.js then ends the process. After an async
  * hook, Fastify could run the handler while a rejection is still being sent.
  * @template Response
- * @param {Framework<Response>} framework
+ * @param {SendRejection<Response>} sendRejection
  * @param {Mesh} mesh
  * @param {GuardOptions} options
  * @returns {(request: Request, response: Response, next: Next) => void}
  */
-function createGuard(framework, mesh, options = {}) {
-  if (typeof mesh?.check !== 'function') throw invalidArgument('the first argument must be the result of follow');
+function createGuard(sendRejection, mesh, options = {}) {
+  if (typeof mesh?.check !== 'function') {
+    throw invalidArgument('the first argument must be the result of follow, as in requireToken(mesh)');
+  }
   rejectUnknownOptions(options, GUARD_OPTIONS);
   const internals = internalsOf(mesh);
   const isOptional = parseFlag(options.optional, 'optional');
   const hasOwnVerify = 'verify' in options;
   const metadataUrl = parseMetadataUrl(options.resourceMetadata);
+  const streamGrace = parseDuration(options.streamGrace, 'streamGrace') ?? DEFAULT_STREAM_GRACE;
   const strictFinder = createTokenFinder(options);
   const findToken = isOptional || options.cookie || options.websocketSubprotocol ? strictFinder : findBearer;
   const authenticate = createAuthenticator(internals, options);
-  const { verify, fallback, maxAge, whenBlind } = options;
+  const { cookie, verify, fallback, maxAge, whenBlind } = options;
   const identify = createAuthenticator(
     internals,
     hasOwnVerify ? { verify, whenBlind } : { fallback, maxAge, whenBlind },
@@ -55,16 +67,19 @@ function createGuard(framework, mesh, options = {}) {
   /** @type {(request: Request, response: Response, token: string, claims: Claims) => void} */
   const admit = (request, response, token, claims) => {
     request.claims = claims;
-    const ownClaims = hasOwnVerify ? claims : undefined;
-    guardEventStream(framework.rawResponse(response), (cancellation) => ({
-      signal: internals.watch(token, cancellation, ownClaims),
-      hasOwnWatch: () => internals.hasOwnWatch?.(token),
-    }));
+    guardEventStream(rawResponseOf(response), (cancellation) => {
+      // The client of a GET reconnects. Any other request may not be safe to repeat.
+      const grace = request.method === 'GET' || request.method === 'HEAD' ? 0 : streamGrace;
+      return {
+        signal: internals.watch(token, cancellation, hasOwnVerify ? claims : undefined, { claims, grace }),
+        hasOwnWatch: () => internals.hasOwnWatch?.(token),
+      };
+    });
   };
   /** @type {(error: unknown, response: Response, next: Next) => void} */
   const reject = (error, response, next) => {
     internals.counters?.count(error);
-    if (error instanceof Refused) framework.reject(response, toRejection(error, metadataUrl), next);
+    if (error instanceof Refused) sendRejection(response, toRejection(error, metadataUrl), next);
     else next(toError(error));
   };
   /** @type {(request: Request, response: Response, next: Next, token: string, pending: unknown) => Promise<void>} */
@@ -107,7 +122,10 @@ function createGuard(framework, mesh, options = {}) {
     next();
   };
   // Express takes a function with four parameters for an error handler.
-  return (request, response, next) => decide(request, response, next);
+  return rejectMisuse((request, response, next) => {
+    if (cookie) varyByToken(rawResponseOf(response));
+    decide(request, response, next);
+  });
 }
 
 /**

@@ -9,10 +9,15 @@ const { Instant } = require('../stream/instant.js');
 /** For how many milliseconds after its deadline an entry may be served while no node responds. */
 const MAX_OVERDUE_TIME = 300_000;
 
+/** @type {WeakMap<Claims, Entry>} */
+const BY_CLAIMS = new WeakMap();
+
 /** A node's result for a valid token. It does not contain the token. */
 class Entry {
   /** See `Revocable`. */
   checkedVersion = -1;
+  isRevoked = false;
+  wasListed = false;
   #sent;
   // These are milliseconds since the request.
   #ttl;
@@ -44,6 +49,20 @@ class Entry {
     this.#ttl = Math.min(body.ttl_ms, maxTtl);
     this.#tagTtl = Math.min(body.tag_ttl_ms ?? 0, maxTtl);
     this.#lifetime = body.expires_in_ms;
+    BY_CLAIMS.set(this.claims, this);
+  }
+
+  /**
+   * The result that these claims are from, even if the cache does not hold it.
+   * @param {Claims} claims
+   */
+  static of(claims) {
+    return BY_CLAIMS.get(claims);
+  }
+
+  /** A node omits an empty `named`. Only one that sends tags would have sent it otherwise. */
+  get reportsNamedClaims() {
+    return this.named !== undefined || this.tag !== undefined;
   }
 
   get isCacheable() {

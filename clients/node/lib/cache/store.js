@@ -68,6 +68,10 @@ class Store {
     this.#tokens.delete(digest);
   }
 
+  *entries() {
+    for (const { entries } of this.#tokens.values()) yield* entries;
+  }
+
   clear() {
     this.#tokens.clear();
   }

@@ -18,6 +18,8 @@ const { parseJwtPart } = require('../stream/names.js');
 /** @import { Loader } from './loader.js' */
 /** @import { Store } from './store.js' */
 
+const UPGRADE = 'upgrade the node, which is too old for routes that require roles or claims';
+
 /** Decides between the cache, a node and the fallback. docs/reference/follower-api.md has the rules. */
 class Verifier {
   #store;
@@ -60,7 +62,7 @@ class Verifier {
         this.#reporter.debug?.('cache hit');
         if (standing === 'revoked') throw new Refused('revoked');
         if (blindTime >= 0) this.#counters.stale += 1;
-        return accept(entry, policy);
+        return this.#accept(entry, policy);
       }
     }
     this.#counters.misses += 1;
@@ -87,7 +89,7 @@ class Verifier {
     if ('reason' in outcome) throw new Refused(outcome.reason, outcome);
     if (this.#state.assess(outcome) === 'revoked') throw new Refused('revoked');
     if (outcome.isStale) this.#counters.stale += 1;
-    return accept(outcome, policy);
+    return this.#accept(outcome, policy);
   }
 
   /**
@@ -102,7 +104,7 @@ class Verifier {
     const entry = this.#store.get(digest, policy.maxAge);
     if (failure === 'no_response' && entry && this.#canServeStale(entry, policy)) {
       this.#counters.stale += 1;
-      return accept(entry, policy);
+      return this.#accept(entry, policy);
     }
     // Only a JWT can be checked against the revocations. A fallback would answer a valid API key with 401.
     const allowsFallback = (failure === 'no_response' || failure === 'too_old') && parseJwtPart(token, 1) !== undefined;
@@ -120,16 +122,21 @@ class Verifier {
     if (!entry || maxAge !== undefined || entry.isDead(tags) || this.#state.assess(entry) !== 'current') return false;
     return Math.max(this.#state.blindTime(), entry.overdueTime(tags)) < maxBlindTime;
   }
-}
 
-/**
- * @param {Entry} entry
- * @param {Policy} policy
- */
-function accept({ claims, named }, { scopes, requirements }) {
-  requireScopes(typeof claims.scope === 'string' ? claims.scope : undefined, scopes);
-  requireClaims(requirements, claims, named);
-  return claims;
+  /**
+   * @param {Entry} entry
+   * @param {Policy} policy
+   */
+  #accept(entry, { scopes, requirements }) {
+    const { claims, named } = entry;
+    requireScopes(typeof claims.scope === 'string' ? claims.scope : undefined, scopes);
+    if (requirements.length > 0 && !entry.reportsNamedClaims) {
+      this.#reporter.warnRarely('named claims', UPGRADE);
+      throw new Refused('unavailable', { detail: UPGRADE });
+    }
+    requireClaims(requirements, claims, named);
+    return claims;
+  }
 }
 
 module.exports = { Verifier };

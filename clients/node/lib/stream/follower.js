@@ -30,8 +30,10 @@ class Follower {
   #credentials;
   #state;
   #reporter;
+  /** @type {NodeJS.Timeout | undefined} */
   #reportTimer;
-  #stop = new AbortController();
+  /** @type {AbortController | undefined} Set while the follower runs. */
+  #stop;
 
   /**
    * @param {URL[]} urls
@@ -44,19 +46,25 @@ class Follower {
     this.#credentials = credentials;
     this.#state = state;
     this.#reporter = reporter;
+  }
+
+  start() {
+    if (this.#stop) return;
+    this.#stop = new AbortController();
     // Polls the state for the log, because no event announces the end of a lease.
-    this.#reportTimer = setInterval(() => reporter.reportState(), REPORT_INTERVAL).unref();
-    void this.#run();
+    this.#reportTimer = setInterval(() => this.#reporter.reportState(), REPORT_INTERVAL).unref();
+    void this.#run(this.#stop.signal);
   }
 
   stop() {
-    this.#state.isClosed = true;
     clearInterval(this.#reportTimer);
-    this.#stop.abort();
+    this.#stop?.abort();
+    this.#stop = undefined;
   }
 
-  async #run() {
-    const [state, urls, { signal }] = [this.#state, this.#urls, this.#stop];
+  /** @param {AbortSignal} signal */
+  async #run(signal) {
+    const [state, urls] = [this.#state, this.#urls];
     // A random start spreads the followers over the nodes.
     let index = Math.floor(Math.random() * urls.length);
     let failures = 0;

@@ -25,7 +25,8 @@ const MAX_LEASE_GAP = 1000;
 class State {
   /** @type {Table | undefined} Set once a node has sent all revocations. */
   table;
-  isClosed = false;
+  /** @type {Instant | undefined} */
+  closedAt;
   /** @type {URL | undefined} The stream that is open and has delivered a lease. */
   streamUrl;
   /** Whether the node of the latest stream responds within the `timeout_ms` of a call. */
@@ -49,11 +50,16 @@ class State {
   /**
    * @param {object} owner
    * @param {() => void} owner.onChange Called whenever the standing of a token may have changed.
+   * @param {() => Iterable<Revocable>} owner.cachedTokens
    * @param {() => void} owner.onNewTable Called when the table of another cluster takes effect.
    * @param {() => void} owner.onNewStream Called at the first lease of each stream.
    */
   constructor(owner) {
     this.#owner = owner;
+  }
+
+  get isClosed() {
+    return this.closedAt !== undefined;
   }
 
   get tags() {
@@ -67,8 +73,10 @@ class State {
   assess(token) {
     if (token.checkedVersion === this.#version) return 'current';
     const table = this.#tableFor(token.key);
-    if (table?.isRevoked(token.names, token.issuedAt)) return 'revoked';
+    token.isRevoked ||= table?.isRevoked(token.names, token.issuedAt);
+    if (token.isRevoked) return 'revoked';
     if (!table || table !== this.table) return 'foreign';
+    token.wasListed ||= table.tags.isListed(token.tag);
     if (!table.pointers.every((pointer) => token.pointers.includes(pointer))) return 'outdated';
     if (table.tags.isWithdrawn(token)) return 'withdrawn';
     token.checkedVersion = this.#version;
@@ -99,6 +107,8 @@ class State {
    * @param {Message} message
    */
   apply(table, message) {
+    // A node with a fast clock has revocations deleted too early, so the cached tokens must learn of theirs first.
+    if (message.past) for (const token of this.#owner.cachedTokens()) this.assess(token);
     table.apply(message);
     const { marks, claims, withdrawn, tags } = message;
     if (table === this.table && (marks || claims || withdrawn || tags)) this.#recordChange();

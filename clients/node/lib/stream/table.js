@@ -36,6 +36,8 @@ const { Tags } = require('./tags.js');
  * @property {readonly string[]} pointers The claim pointers that the names cover.
  * @property {string} [tag] The tag of a node's result.
  * @property {number} [sentAt] When the request for a node's result was sent, on the monotonic clock.
+ * @property {boolean} [isRevoked] Stays set when the revocation is deleted.
+ * @property {boolean} [wasListed] Whether the stream has ever listed the tag.
  * @property {number} checkedVersion The last version of the state in which the token was found to be "current".
  */
 

@@ -39,6 +39,14 @@ class Tags {
     return tag !== undefined && this.#validFrom?.has(tag) === true;
   }
 
+  /**
+   * Whether the signing key of a result may have been removed. An empty list only turns the cache off.
+   * @param {{ tag?: string, wasListed?: boolean }} result
+   */
+  isDelisted({ tag, wasListed = false }) {
+    return wasListed && Boolean(this.#validFrom?.size) && !this.isListed(tag);
+  }
+
   /** @param {{ tag?: string, sentAt?: number }} result Without `sentAt`, it is not from a node. */
   isWithdrawn({ tag, sentAt }) {
     if (sentAt === undefined) return false;
