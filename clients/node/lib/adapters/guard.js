@@ -13,6 +13,7 @@ const {
 const { isClaims, parseClaims } = require('../claims.js');
 const { Refused, describeReason, invalidArgument } = require('../errors.js');
 const { createLocalVerifier } = require('../local.js');
+const { useDictionaryModeInExpress } = require('./dictionary-mode.js');
 const { guardEventStream } = require('./event-streams.js');
 const { internalsOf } = require('./internals.js');
 const { rejectMisuse } = require('./misuse.js');
@@ -123,6 +124,7 @@ function createGuard(sendRejection, mesh, options = {}) {
   };
   // Express takes a function with four parameters for an error handler.
   return rejectMisuse((request, response, next) => {
+    useDictionaryModeInExpress(request, response);
     if (cookie) varyByToken(rawResponseOf(response));
     decide(request, response, next);
   });
