@@ -31,7 +31,8 @@ def parse_policy(when_blind: str, max_age: float | None) -> Policy:
 
 
 def parse_scopes(scopes: Collection[str]) -> tuple[str, ...]:
-    if isinstance(scopes, str):
+    # An iterator would be empty, and so require nothing, at its second use.
+    if isinstance(scopes, str) or not isinstance(scopes, Collection):
         raise TypeError('scopes must be a list, such as ["refunds"]')
     names = tuple(scopes)
     for name in names:

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import json
 from collections.abc import Mapping, Sequence
-from typing import Any, NoReturn
+from typing import Any, NamedTuple, NoReturn
 
 from ._errors import Reason, Refused
+from ._stream.instant import Instant
 from ._stream.names import decode_base64url
 
 Claims = Mapping[str, Any]
@@ -48,21 +49,34 @@ def is_frozen(claims: Claims) -> bool:
     return isinstance(claims, _FrozenDict)
 
 
+class Terms(NamedTuple):
+    """What ends a node's result. The fields are those of a cache entry."""
+
+    names: tuple[str, ...]
+    issued_at: int
+    tag: str | None
+    sent_at: Instant
+    lifetime: float
+
+
 class NodeClaims(_FrozenDict):
     """The claims from a node, which has put all scopes that it grants into `scope`."""
 
-    __slots__ = ("named",)
-    #: The node's named claims that a claim of the token hides.
+    __slots__ = ("named", "terms")
+    #: The node's named claims that a claim of the token hides. `None` if the node is too old to report them.
     named: Claims | None
+    #: For an event stream, whose result may not be in the cache, and whose token may have expired.
+    terms: Terms
 
 
-def to_node_claims(claims: dict[str, Any], named: Claims | None) -> NodeClaims:
+def to_node_claims(claims: dict[str, Any], named: Claims | None, terms: Terms) -> NodeClaims:
     """Modifies `claims`, which is faster than `freeze`."""
     for name, value in claims.items():
         if type(value) in _CONTAINERS:
             claims[name] = freeze(value)
     frozen = NodeClaims(claims)
     frozen.named = named
+    frozen.terms = terms
     return frozen
 
 

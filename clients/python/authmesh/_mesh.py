@@ -8,6 +8,7 @@ import ssl
 import sys
 import time
 from collections.abc import Iterator, Mapping, Sequence
+from contextlib import suppress
 from typing import Any
 
 from ._arguments import check_claims, parse_policy, parse_token, parse_when_blind
@@ -334,12 +335,14 @@ class Mesh(MeshProtocol):
         )
 
     def close(self) -> None:
-        """Closes the connections and ends all watches. `verify` and `check` then reject every token."""
+        """Closes the connections and ends all watches. `verify` and `check` then reject every token.
+
+        Revocations keep arriving until the last event stream with a `stream_grace` has ended.
+        """
         self._state.is_closed = True
         self._client().close()
         if housekeeper := self._housekeepers.pop(os.getpid(), None):
             housekeeper.close()
-        self._stop_follower()
 
     def _client(self) -> Client:
         """The client of this process. That of a parent has no threads here, and its locks may be held forever."""
@@ -347,7 +350,7 @@ class Mesh(MeshProtocol):
         client = self._clients.get(pid)
         if client is None:
             self._start_follower()
-            client = Client(self._endpoints, self._state, self._cache_size, _are_threads_starved())
+            client = Client(self._endpoints, self._state, self._cache_size, _are_threads_starved(), self._set_following)
             client = self._clients.setdefault(pid, client)
             self._clients, self._latest_verifier = {pid: client}, client.verifier
         return client
@@ -361,9 +364,12 @@ class Mesh(MeshProtocol):
         """Records that an adapter needs the nodes to verify tokens, so that their refusal makes the service unready."""
         self._state.needs_verification = True
 
-    def _watch_verified(self, token: str | bytes, claims: Claims) -> Watch:
-        """Watches a token that the service has verified itself. No node is called, because it might refuse."""
-        return self._client().watcher.add(parse_token(token), claims)
+    def _watch_response(self, token: str | bytes, claims: Claims, is_own: bool, grace: float) -> Watch:
+        """Watches the token of an admitted request, until `grace` seconds after its expiry or `close`.
+
+        `is_own` says that the service has verified the token itself. No node is called then, because it might refuse.
+        """
+        return self._client().watcher.add(parse_token(token), claims, is_own, grace)
 
     def _report_departure(self) -> None:
         if housekeeper := self._housekeepers.get(os.getpid()):
@@ -435,7 +441,21 @@ class Mesh(MeshProtocol):
             # The system has no thread to spare. The next call tries again.
             self._followers = {}
             raise
+        if self._state.is_closed:
+            # Another thread has closed the mesh in the meantime, and may have missed this follower.
+            self._client().watcher.close()
         return True
+
+    def _set_following(self, is_needed: bool) -> None:
+        """Runs after `close`. A request that was admitted earlier may begin its event stream only now."""
+        if not is_needed:
+            self._stop_follower()
+        elif os.getpid() not in self._followers:
+            follower = Follower(self._endpoints, self._state)
+            # The system may have no thread to spare. The watcher must still end its watches.
+            with suppress(RuntimeError):
+                follower.start()
+                self._followers = {os.getpid(): follower}
 
     def _stop_follower(self, wait: bool = False) -> None:
         if follower := self._followers.pop(os.getpid(), None):

@@ -9,7 +9,9 @@ from ._adapters.event_streams import WatchedResponse, is_event_stream
 from ._adapters.guard import CLAIMS_KEY, Guard, render
 from ._adapters.options import Options, parse_public_paths
 from ._adapters.tokens import find_authorization
-from ._adapters.websocket import WatchedWebSocket, is_disconnection
+from ._adapters.vary import vary_asgi
+from ._adapters.websocket import WatchedWebSocket
+from ._claims import Claims
 from ._errors import Refused
 from ._mesh import Mesh
 from ._own_verify import AsyncVerify
@@ -27,7 +29,7 @@ class AuthmeshMiddleware:
     """Puts the claims of the request's token into `scope["authmesh.claims"]`, or responds with 401, 403 or 503.
 
     If the token of a new WebSocket is rejected, the ASGI server responds with 403. An event stream ends when its token
-    is revoked or expires. So does a WebSocket, unless you pass `verify`.
+    is revoked or expires (see `stream_grace`). So does a WebSocket, unless you pass `verify`.
 
     Args:
         verify: Verifies tokens instead of a node: the signature, expiry, issuer and audience. Returns the claims, and
@@ -62,6 +64,8 @@ class AuthmeshMiddleware:
         ):
             return await self._app(scope, receive, send)
         guard = self._guard
+        if guard.cookie:
+            send = vary_asgi(send)
         token: str | bytes
         token = header = find_authorization(scope["headers"])
         try:
@@ -80,6 +84,8 @@ class AuthmeshMiddleware:
             with guard.watch(token, claims) as watch:
                 return await WatchedWebSocket(watch, receive, send).serve(self._app, scope)
         stream: WatchedResponse | None = None
+        # Each variable of a closure costs an allocation.
+        request = (guard, token, claims, scope, receive)
 
         # Every response passes here, so this creates no coroutine, and compares lengths first.
         def send_and_watch(message: Any) -> Awaitable[None]:
@@ -91,18 +97,19 @@ class AuthmeshMiddleware:
                     headers = message["headers"] = list(headers)
                 for name, value in headers:
                     if len(value) >= 17 and len(name) == 12 and _starts_event_stream(message, name, value):
-                        stream = WatchedResponse(guard.watch(token, claims), send)
+                        stream = _watch(*request, send)
                         return stream.start(message)
             return send(message)
 
         try:
             await self._app(scope, receive, send_and_watch)
-        except Exception as error:
-            if stream is None or not is_disconnection(error):
+        except BaseException as error:
+            if stream is None:
                 raise
-        finally:
+            stream.close(error)
+        else:
             if stream is not None:
-                await stream.close()
+                stream.close()
 
     async def _serve_lifespan(self, scope: Any, receive: Any, send: _Send) -> None:
         # uvicorn ends its process with a signal, so `atexit` does not run.
@@ -128,6 +135,10 @@ def _without_root_path(scope: MutableMapping[str, Any]) -> str:
 def _starts_event_stream(message: Any, name: bytes, value: bytes) -> bool:
     is_content_type = message["type"] == "http.response.start" and name.lower() == b"content-type"
     return is_content_type and is_event_stream(value.decode("latin-1"))
+
+
+def _watch(guard: Guard, token: str | bytes, claims: Claims, scope: Any, receive: Any, send: _Send) -> WatchedResponse:
+    return WatchedResponse(guard.watch(token, claims, scope.get("method", "GET")), scope, receive, send)
 
 
 async def _reject(protocol: str, error: Refused, send: _Send) -> None:

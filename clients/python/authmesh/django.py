@@ -6,18 +6,22 @@ is required. It, `VERIFY` and `FALLBACK` may be dotted paths.
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Callable
 from functools import partial, wraps
 from typing import TYPE_CHECKING, Any
 
-from asgiref.sync import iscoroutinefunction, markcoroutinefunction
-from django.http import HttpResponse
+from asgiref.sync import async_to_sync, iscoroutinefunction, markcoroutinefunction
+from django.http import HttpResponse, HttpResponseBase
 
+from ._adapters.connections import abort_daphne, abort_wsgi
+from ._adapters.django_cache import bypass_outer_cache, check_middleware_order
 from ._adapters.django_setting import ViewOptions, load_setting, remember_caller, set_claims
 from ._adapters.event_streams import WatchedBody, is_event_stream, watch_async_body
 from ._adapters.guard import Guard, render
 from ._adapters.options import Options
 from ._adapters.tokens import Caller
+from ._adapters.vary import merge_vary
 from ._errors import Refused
 
 if TYPE_CHECKING:
@@ -32,13 +36,14 @@ class AuthmeshMiddleware:
     """Puts the claims of the request's token into `request.claims`, or responds with 401, 403 or 503.
 
     A request with a valid token needs no CSRF token, unless a cookie holds the token. An event stream ends when its
-    token is revoked or expires.
+    token is revoked or expires (see `stream_grace`).
     """
 
     sync_capable = async_capable = True
 
     def __init__(self, get_response: _View) -> None:
         load_setting()
+        check_middleware_order(type(self))
         self._get_response = get_response
         self._is_async = iscoroutinefunction(get_response)
         if self._is_async:
@@ -54,17 +59,17 @@ class AuthmeshMiddleware:
         try:
             caller = setting.guard.authenticate(request.META)
         except Refused as error:
-            return _reject(error)
+            return _reject(error, setting.guard)
         _admit(request, caller)
-        return _watch(self._get_response(request), setting.guard, caller)
+        return _finish(request, self._get_response(request), setting.guard, caller)
 
     async def _call_async(self, request: Any, guard: Guard) -> Any:
         try:
             caller = await guard.authenticate_async(request.META)
         except Refused as error:
-            return _reject(error)
+            return _reject(error, guard)
         _admit(request, caller)
-        return _watch(await self._get_response(request), guard, caller)
+        return _finish(request, await self._get_response(request), guard, caller)
 
 
 def require_token(**options: Unpack[Options]) -> Callable[[_View], _View]:
@@ -73,20 +78,28 @@ def require_token(**options: Unpack[Options]) -> Callable[[_View], _View]:
 
     def decorate(view: _View) -> _View:
         def protected(request: Any, *args: Any, **kwargs: Any) -> Any:
+            guard = rules.guard()
             try:
-                caller = rules.authorize_known(request) or rules.guard().authenticate(request.META)
+                known = rules.authorize_known(request)
+                caller = known or guard.authenticate(request.META)
             except Refused as error:
-                return _reject(error)
+                return _reject(error, guard)
             set_claims(request, caller)
-            return _watch(view(request, *args, **kwargs), rules.guard(), caller)
+            if not known:
+                bypass_outer_cache(request)
+            return _finish(request, view(request, *args, **kwargs), guard, caller)
 
         async def protected_async(request: Any, *args: Any, **kwargs: Any) -> Any:
+            guard = rules.guard()
             try:
-                caller = rules.authorize_known(request) or await rules.guard().authenticate_async(request.META)
+                known = rules.authorize_known(request)
+                caller = known or await guard.authenticate_async(request.META)
             except Refused as error:
-                return _reject(error)
+                return _reject(error, guard)
             set_claims(request, caller)
-            return _watch(await view(request, *args, **kwargs), rules.guard(), caller)
+            if not known:
+                bypass_outer_cache(request)
+            return _finish(request, await view(request, *args, **kwargs), guard, caller)
 
         return wraps(view)(protected_async if iscoroutinefunction(view) else protected)
 
@@ -100,13 +113,38 @@ def _admit(request: Any, caller: Caller | None) -> None:
         request.csrf_processing_done = True
 
 
-def _reject(error: Refused) -> Any:
+def _reject(error: Refused, guard: Guard) -> Any:
     headers, body = render(error)
-    return HttpResponse(body, status=error.status, headers=headers)
+    return HttpResponse(body, status=error.status, headers=[*headers, ("Vary", guard.vary)])
 
 
-def _watch(response: Any, guard: Guard, caller: Caller | None) -> Any:
-    if caller and getattr(response, "streaming", False) and is_event_stream(response.get("Content-Type", "")):
+def _finish(request: Any, response: Any, guard: Guard, caller: Caller | None) -> Any:
+    # An outer decorator may turn another result into a response.
+    if not isinstance(response, HttpResponseBase):
+        return response
+    # Django's own lookup and validation of a header would take as long as the rest of a cache hit.
+    store = getattr(response.headers, "_store", None)
+    if store is None or "vary" in store:
+        response["Vary"] = merge_vary(response.get("Vary", ""), guard.vary)
+    else:
+        store["vary"] = ("Vary", guard.vary)
+    if response.streaming and caller and is_event_stream(response.get("Content-Type", "")):
         wrap = watch_async_body if response.is_async else WatchedBody
-        response.streaming_content = wrap(response.streaming_content, partial(guard.watch, caller.token, caller.claims))
+        watch = partial(guard.watch, caller.token, caller.claims, request.method)
+        abort = partial(_abort, request, is_in_thread=not response.is_async)
+        response.streaming_content = wrap(response.streaming_content, watch, abort)
     return response
+
+
+def _abort(request: Any, is_in_thread: bool) -> BaseException:
+    async def abort_on_loop() -> None:
+        abort_daphne(request.scope)
+
+    if "wsgi.version" in request.META or not hasattr(request, "scope"):
+        return abort_wsgi(request.META)
+    if is_in_thread:
+        async_to_sync(abort_on_loop)()
+    else:
+        abort_daphne(request.scope)
+    # Django takes this for a client that has left. It cleans up, and does not complete the response.
+    return asyncio.CancelledError()

@@ -4,7 +4,7 @@
 from collections.abc import Awaitable, Callable
 from typing import TYPE_CHECKING, Literal, Optional, overload
 
-from fastapi import HTTPException, WebSocketException, status
+from fastapi import HTTPException, Response, WebSocketException, status
 from fastapi.requests import HTTPConnection
 from fastapi.security import HTTPBearer, SecurityScopes
 
@@ -12,6 +12,7 @@ from ._adapters.guard import Guard
 from ._adapters.options import Options
 from ._adapters.requirements import Requirements
 from ._adapters.tokens import find_authorization
+from ._adapters.vary import VARY_WITH_COOKIE, vary_asgi
 from ._claims import Claims
 from ._errors import Refused
 from ._own_verify import AsyncVerify
@@ -24,6 +25,7 @@ __all__ = ["Claims", "require_token"]
 
 #: For a service that calls the dependency itself, with only the request.
 _NO_SCOPES = SecurityScopes()
+_NO_RESPONSE = Response()
 
 
 @overload
@@ -54,7 +56,8 @@ def require_token(
         optional: Provides `None` for a request without a token.
         options: See `authmesh.Options`.
     """
-    return _Dependency(Guard(mesh, verify, optional, options))
+    guard = Guard(mesh, verify, optional, options)
+    return _CookieDependency(guard) if guard.cookie else _Dependency(guard)
 
 
 class _Dependency(HTTPBearer):
@@ -80,4 +83,22 @@ class _Dependency(HTTPBearer):
         except Refused as error:
             if request.scope["type"] == "websocket":
                 raise WebSocketException(status.WS_1008_POLICY_VIOLATION, error.reason.description) from error
+            if guard.cookie:
+                error.headers["Vary"] = VARY_WITH_COOKIE
             raise HTTPException(error.status, error.reason.description, error.headers) from error
+
+
+class _CookieDependency(_Dependency):
+    async def __call__(  # type: ignore[override]
+        self, request: HTTPConnection, security_scopes: SecurityScopes = _NO_SCOPES, response: Response = _NO_RESPONSE
+    ) -> Optional[Claims]:
+        # FastAPI ignores `response` if the handler returns its own, and gives a dependency no other hook. But every
+        # response passes through a closure that Starlette creates around the `send` of this request.
+        try:
+            sender = request._send  # type: ignore[attr-defined]
+            send = sender.__closure__[sender.__code__.co_freevars.index("send")]
+            send.cell_contents = vary_asgi(send.cell_contents)
+        except (AttributeError, ValueError):
+            if response is not _NO_RESPONSE:
+                response.headers.add_vary_header(VARY_WITH_COOKIE)
+        return await super().__call__(request, security_scopes)

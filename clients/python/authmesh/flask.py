@@ -8,10 +8,12 @@ from typing import TYPE_CHECKING, Any
 
 from flask import Blueprint, Flask, abort, after_this_request, current_app, g, request
 
+from ._adapters.connections import abort_wsgi
 from ._adapters.event_streams import WatchedBody, is_event_stream
 from ._adapters.guard import CLAIMS_KEY, Guard, render
 from ._adapters.options import Options, parse_public_paths
 from ._adapters.tokens import Caller
+from ._adapters.vary import VARY_WITH_COOKIE, merge_vary
 from ._errors import Refused
 from ._own_verify import Verify
 from ._protocol import MeshProtocol
@@ -72,14 +74,18 @@ def _authenticate(guard: Guard) -> None:
     try:
         caller = guard.authenticate(environ)
     except Refused as error:
+        after_this_request(partial(_finish, guard, None))
         headers, body = render(error)
         abort(error.status, error.reason.description, current_app.response_class(body, error.status, headers))
     g.claims = environ[CLAIMS_KEY] = caller and caller.claims
-    if caller:
-        after_this_request(partial(_watch, guard, caller))
+    if caller or guard.cookie:
+        after_this_request(partial(_finish, guard, caller))
 
 
-def _watch(guard: Guard, caller: Caller, response: Any) -> Any:
-    if response.is_streamed and is_event_stream(response.content_type or ""):
-        response.response = WatchedBody(response.response, partial(guard.watch, caller.token, caller.claims))
+def _finish(guard: Guard, caller: Caller | None, response: Any) -> Any:
+    if guard.cookie:
+        response.headers.set("Vary", merge_vary(",".join(response.headers.getlist("Vary")), VARY_WITH_COOKIE))
+    if caller and response.is_streamed and is_event_stream(response.content_type or ""):
+        watch = partial(guard.watch, caller.token, caller.claims, request.method)
+        response.response = WatchedBody(response.response, watch, partial(abort_wsgi, request.environ))
     return response

@@ -4,12 +4,17 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
+from django.core.exceptions import ObjectDoesNotExist
 from rest_framework.authentication import BaseAuthentication, SessionAuthentication
 from rest_framework.exceptions import APIException
 from rest_framework.permissions import BasePermission
 
-from ._adapters.django_setting import ViewOptions, known_caller, load_setting, remember_caller
+from ._adapters.django_cache import bypass_outer_cache
+from ._adapters.django_setting import ViewOptions, known_caller, load_setting, remember_caller, unwrap
+from ._adapters.guard import Guard
 from ._adapters.options import Options
+from ._adapters.tokens import Caller
+from ._adapters.vary import merge_vary
 from ._claims import Claims
 from ._errors import Reason, Refused
 
@@ -43,12 +48,17 @@ class AuthmeshAuthentication(BaseAuthentication):
     """Puts the claims into `request.auth`. A request without a token is left to the view's permissions."""
 
     def get_user(self, claims: Claims) -> Any:
-        """Returns `request.user`. Override this to load one of your own users."""
+        """Returns `request.user`. Override this to load one of your own users.
+
+        The response is 401 if the user is `None` or not active, or if this raises `DoesNotExist`.
+        """
         return TokenUser(claims)
 
     def authenticate(self, request: Any) -> tuple[Any, Claims] | None:
+        guard = load_setting().lenient_guard
+        _add_vary(request, guard)
         try:
-            caller = known_caller(request) or load_setting().lenient_guard.authenticate(request.META)
+            caller = known_caller(unwrap(request)) or _verify(request, guard)
         except Refused as error:
             if error.reason is Reason.MISSING and request.path_info in load_setting().public_paths:
                 return None
@@ -56,7 +66,16 @@ class AuthmeshAuthentication(BaseAuthentication):
         if caller and caller.is_from_cookie:
             SessionAuthentication().enforce_csrf(request)
         remember_caller(request, caller)
-        return (self.get_user(caller.claims), caller.claims) if caller else None
+        if caller is None:
+            return None
+        try:
+            user = self.get_user(caller.claims)
+        except ObjectDoesNotExist:
+            user = None
+        # The permissions of REST framework leave this check to the authentication class.
+        if user is None or not getattr(user, "is_active", True):
+            raise _Rejection(guard.refuse_user())
+        return user, caller.claims
 
     def authenticate_header(self, request: Any) -> str:
         return load_setting().guard.refuse_anonymous().headers["WWW-Authenticate"]
@@ -71,7 +90,10 @@ def has_token(**options: Unpack[Options]) -> Any:
             if not isinstance(request.successful_authenticator, AuthmeshAuthentication):
                 return False
             try:
-                return bool(rules.authorize_known(request) or rules.guard().authenticate(request.META))
+                if rules.authorize_known(request):
+                    return True
+                _add_vary(request, rules.guard())
+                return bool(_verify(request, rules.guard()))
             except Refused as error:
                 if error.status != 403:
                     raise _Rejection(error) from error
@@ -82,6 +104,19 @@ def has_token(**options: Unpack[Options]) -> Any:
                 return False
 
     return HasToken
+
+
+def _verify(request: Any, guard: Guard) -> Caller | None:
+    if caller := guard.authenticate(unwrap(request).META):
+        bypass_outer_cache(request)
+    return caller
+
+
+def _add_vary(request: Any, guard: Guard) -> None:
+    """The view merges this header with that of its response."""
+    view = getattr(request, "parser_context", {}).get("view")
+    if (headers := getattr(view, "headers", None)) is not None:
+        headers["Vary"] = merge_vary(headers.get("Vary", ""), guard.vary)
 
 
 class _Rejection(APIException):

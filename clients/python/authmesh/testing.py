@@ -10,12 +10,12 @@ import time
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from datetime import datetime, timezone
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from ._arguments import Policy, check_claims, parse_policy, parse_token, parse_when_blind
 from ._calls.caller import CallerSignOut, is_api_key
 from ._calls.sign_out import Receipt, SignOutError, SignOutRequest
-from ._calls.watch import Watch
+from ._calls.watch import DEFAULT_LEEWAY, Watch
 from ._claims import Claims, freeze, reject_bound
 from ._counters import Counters
 from ._errors import Reason, Refused
@@ -35,6 +35,22 @@ else:
     _Base = MeshProtocol
 
 
+class _Watched(NamedTuple):
+    token: str
+    claims: Claims | None
+    grace: float
+    timers: list[threading.Timer]
+
+    def end_at(self, watch: Watch, unix_time: float, reason: Reason) -> None:
+        """Ends the watch once the grace after this time has passed."""
+        if (delay := unix_time + self.grace - time.time()) <= 0:
+            return watch._end(reason)
+        timer = threading.Timer(min(delay, threading.TIMEOUT_MAX), watch._end, [reason])
+        timer.daemon = True
+        self.timers.append(timer)
+        timer.start()
+
+
 @Mesh.register
 class FakeMesh(_Base):
     """A mesh that needs no node. `verify` accepts the tokens from `issue`, and `check` accepts any string."""
@@ -50,9 +66,8 @@ class FakeMesh(_Base):
         self._issued: dict[str, Claims] = {}
         self._cached: set[str] = set()
         self._counters = Counters()
-        #: The token and claims of each watch, and the timer for its expiry.
-        self._watches: dict[Watch, tuple[str, Claims | None, threading.Timer | None]] = {}
-        self._is_closed = False
+        self._watches: dict[Watch, _Watched] = {}
+        self._closed_at: float | None = None
 
     def issue(self, **claims: Any) -> str:
         """Returns a new token with these claims, for example `sub="alice", scope="refunds"`."""
@@ -156,7 +171,7 @@ class FakeMesh(_Base):
         why: str | None = None,
     ) -> Receipt:
         request = SignOutRequest.parse(subject, session, token, except_session, issuer, why)
-        if self._is_closed:
+        if self._closed_at is not None:
             raise SignOutError("the mesh is closed")
         if not self.coherent:
             raise SignOutError("the sign-out has failed: the outage is simulated", retryable=True)
@@ -171,17 +186,17 @@ class FakeMesh(_Base):
         return self.sign_out(**arguments)
 
     def watch(self, token: str | bytes) -> Watch:
-        return self._watch_verified(token, self._issued.get(parse_token(token)))
+        return self._watch_response(token, {}, is_own=False, grace=0)
 
-    def _watch_verified(self, token: str | bytes, claims: Claims | None) -> Watch:
-        watch = Watch(self._forget_watch, parse_token(token))
-        timer = None
-        if (expires_at := (claims or {}).get("exp")) is not None:
-            timer = threading.Timer(min(expires_at - time.time(), threading.TIMEOUT_MAX), watch._end, [Reason.INVALID])
-            timer.daemon = True
-            timer.start()
-        self._watches[watch] = (parse_token(token), claims, timer)
+    def _watch_response(self, token: str | bytes, claims: Claims, is_own: bool, grace: float) -> Watch:
+        text = parse_token(token)
+        watch = Watch(self._forget_watch, text)
+        watched = self._watches[watch] = _Watched(text, claims if is_own else self._issued.get(text), grace, [])
+        if self._closed_at is not None:
+            watched.end_at(watch, self._closed_at, Reason.CLOSED)
         self._review_watches()
+        if (expires_at := (watched.claims or {}).get("exp")) is not None:
+            watched.end_at(watch, expires_at + (DEFAULT_LEEWAY if is_own else 0), Reason.INVALID)
         return watch
 
     async def until_revoked(self, token: str | bytes) -> Reason:
@@ -195,7 +210,7 @@ class FakeMesh(_Base):
             self._check(parse_token(token), claims, max_blind_time)
 
     def _check(self, jwt: str, claims: Claims, max_blind_time: float) -> None:
-        if self._is_closed:
+        if self._closed_at is not None:
             raise Refused(Reason.CLOSED)
         if not has_revocable_ids(claims):
             raise Refused(Reason.INVALID)
@@ -218,12 +233,15 @@ class FakeMesh(_Base):
             cached=len(self._cached),
             rejections=self._counters.rejections.copy(),
             blind_time=self._counters.blind_time(),
-            ready=not self._is_closed,
+            ready=self._closed_at is None,
         )
 
     def close(self) -> None:
-        self._is_closed = True
-        self._review_watches()
+        self._closed_at = self._closed_at or time.time()
+        for watch, watched in self._watches.copy().items():
+            watched.end_at(watch, self._closed_at, Reason.CLOSED)
+            if watch.reason:
+                watch.close()
 
     def _rely_on_nodes(self) -> None:
         """The fake has no nodes that could refuse the service."""
@@ -255,7 +273,7 @@ class FakeMesh(_Base):
 
     def _look_up(self, token: str, policy: Policy) -> Claims | None:
         """The claims of a token from `issue`, or `None` if the outage hides them."""
-        if self._is_closed:
+        if self._closed_at is not None:
             raise Refused(Reason.CLOSED)
         claims = self._issued.get(token)
         is_valid = claims is not None and claims.get("exp", math.inf) > time.time()
@@ -274,19 +292,16 @@ class FakeMesh(_Base):
         return claims
 
     def _review_watches(self) -> None:
-        for watch, (token, claims, _) in self._watches.copy().items():
-            if self._is_closed:
-                watch._end(Reason.CLOSED)
-                watch.close()
-            elif self._is_revoked(token, claims or {}):
+        for watch, (token, claims, _, _) in self._watches.copy().items():
+            if self._is_revoked(token, claims or {}):
                 watch._end(Reason.REVOKED)
             elif claims is None and self.coherent:
                 watch._end(Reason.INVALID)
 
     def _forget_watch(self, watch: Watch) -> None:
-        _, _, timer = self._watches.pop(watch, ("", None, None))
-        if timer:
-            timer.cancel()
+        if watched := self._watches.pop(watch, None):
+            for timer in watched.timers:
+                timer.cancel()
 
 
 def _has_claims(claims: Claims, wanted: Mapping[str, str | int]) -> bool:

@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterable
+from functools import partial
 from http import HTTPStatus
 from typing import TYPE_CHECKING, Any
 
+from ._adapters.connections import abort_wsgi
 from ._adapters.event_streams import WatchedBody, is_event_stream
 from ._adapters.guard import CLAIMS_KEY, Guard, render
 from ._adapters.options import Options, parse_public_paths
+from ._adapters.vary import vary_wsgi
 from ._errors import Refused
 from ._own_verify import Verify
 from ._protocol import MeshProtocol
@@ -22,7 +25,7 @@ __all__ = ["AuthmeshMiddleware"]
 class AuthmeshMiddleware:
     """Puts the claims of the request's token into `environ["authmesh.claims"]`, or responds with 401, 403 or 503.
 
-    After its token is revoked or has expired, an event stream ends in place of its next chunk.
+    After its token is revoked or has expired (see `stream_grace`), an event stream is cut in place of its next chunk.
 
     Args:
         verify: Verifies tokens instead of a node: the signature, expiry, issuer and audience. Returns the claims, and
@@ -49,6 +52,8 @@ class AuthmeshMiddleware:
     def __call__(self, environ: dict[str, Any], start_response: Callable[..., Any]) -> Iterable[bytes]:
         if environ.get("PATH_INFO") in self._public_paths:
             return self._app(environ, start_response)
+        if self._guard.cookie:
+            start_response = vary_wsgi(start_response)
         try:
             caller = self._guard.authenticate(environ)
         except Refused as error:
@@ -71,4 +76,5 @@ class AuthmeshMiddleware:
         body = self._app(environ, start)
         if is_stream is False:
             return body
-        return WatchedBody(body, lambda: self._guard.watch(caller.token, caller.claims) if is_stream else None)
+        watch = partial(self._guard.watch, caller.token, caller.claims, environ.get("REQUEST_METHOD", "GET"))
+        return WatchedBody(body, lambda: watch() if is_stream else None, partial(abort_wsgi, environ))

@@ -8,10 +8,10 @@ from typing import Annotated, Optional
 from unittest import TestCase, mock
 
 import jwt
-from fastapi import Depends, FastAPI, Request, Security, WebSocket, WebSocketDisconnect
+from fastapi import Depends, FastAPI, Request, Response, Security, WebSocket, WebSocketDisconnect
 from fastapi.responses import StreamingResponse
 from fastapi.testclient import TestClient
-from scripted_node import NodeTestCase, later, mark, outcome
+from scripted_node import DROP, NodeTestCase, later, mark, outcome
 from support import NODES, Relay, eventually, issue, judge, revoke
 
 from authmesh import Claims, SignOutError, asgi, wsgi
@@ -96,6 +96,16 @@ class AdapterTest(NodeTestCase):
         node.deliver(mesh, marks=[mark("alice")])
         self.assertEqual([status for status, _ in call_all(mesh, "Bearer alice")], [401])
 
+    def test_a_cached_token_stays_revoked_after_its_revocation_is_pruned(self):
+        node, mesh = self.scripted()
+        cookie = {"more": [("Cookie", "id=alice")], "cookie": "id"}
+        for message, expected in [({}, 200), ({"marks": [mark("alice", 10)]}, 401), ({"past": 10}, 401)]:
+            node.deliver(mesh, **message)
+            self.assertEqual({status_of(mesh, "alice"), status_of(mesh, "", **cookie)}, {expected})
+        node.respond = lambda _: DROP
+        with later(61):
+            self.assertEqual(outcome(mesh, "alice"), "revoked")
+
     def test_the_fallback_is_passed_on(self):
         mesh = FakeMesh()
         mesh.go_blind()
@@ -111,6 +121,11 @@ class AdapterTest(NodeTestCase):
             {"role": ["admin"]},
             {"roles_any": []},
             {"roles_any": None},
+            {"roles_all": []},
+            {"scopes": None},
+            {"scopes": iter(["a"])},
+            {"claims_all": {"permissions": []}},
+            *({"stream_grace": grace} for grace in (-1, None, "5m", True, float("nan"))),
             {"roles_all": "admin"},
             {"claims": {"tenant": []}},
             {"claims": {"tenant": None}},
@@ -236,7 +251,9 @@ class OptionTest(NodeTestCase):
     def test_required_claims_agree_with_the_vectors(self):
         node, mesh = self.scripted()
         for number, vector in enumerate(json.loads(Path("vectors.json").read_text())["required_claims"]):
-            node.respond = lambda request, claim=vector["claim"]: node.accept(request, claims={"tenant": claim})
+            node.respond = lambda request, claim=vector["claim"]: node.accept(
+                request, claims={"tenant": claim}, tag="a"
+            )
             status = status_of(mesh, f"user{number}", claims={"tenant": vector["value"]})
             self.assertEqual(status, 200 if vector["matches"] else 403, vector)
 
@@ -261,6 +278,36 @@ class OptionTest(NodeTestCase):
         fake.go_blind()
         for name, expected in [("verify", 200), ("fallback", 503)]:
             self.assertEqual(status_of(fake, "alice", roles_any=["admin"], **{name: lambda _: claims}), expected)
+
+    def test_roles_need_a_node_that_reports_hidden_claims(self):
+        node, mesh = self.scripted()
+        claims = {"roles": ["admin"], "scope": "a"}
+        node.respond = lambda request: node.accept(request, claims=claims)
+        with self.assertLogs("authmesh", "WARNING") as log:
+            self.assertEqual(status_of(mesh, "alice", roles_any=["admin"]), 503)
+        self.assertIn("upgrade the node", str(log.output))
+        self.assertEqual(status_of(mesh, "alice", scopes=["a"]), 200)
+        node.respond = lambda request: node.accept(request, claims=claims, tag="")
+        self.assertEqual(status_of(mesh, "bob", roles_any=["admin"]), 200)
+
+    def test_a_response_varies_on_the_cookie(self):
+        def overwrite(response: Response):
+            response.headers["Vary"] = "cookie, Origin"
+
+        mesh, options = FakeMesh(), {"cookie": "id", "optional": True}
+        own = {"Vary": "cookie, Origin"}
+        apps = FastAPI(dependencies=[Depends(require_token(mesh, **options))]), asgi_client(mesh, **options).app
+        for app in apps:
+            app.get("/own")(lambda: Response(headers=own))
+            app.get("/overwritten")(overwrite)
+        middleware = wsgi.AuthmeshMiddleware(lambda _, start: start("200 OK", [*own.items()]), mesh, **options)
+        merged = "cookie, Origin, Authorization"
+        for cookie, expected in [(f"id={mesh.issue()}", merged), ("", merged), ("id=bad", "Authorization, Cookie")]:
+            middleware({"HTTP_COOKIE": cookie}, started := mock.Mock())
+            found = {dict(started.call_args[0][1]).get("Vary")}
+            for path in ("/own", "/overwritten"):
+                found |= {TestClient(app).get(path, headers={"Cookie": cookie}).headers.get("Vary") for app in apps}
+            self.assertEqual(found, {expected})
 
     def test_optional_admits_no_bad_token(self):
         mesh = FakeMesh()
@@ -329,6 +376,34 @@ class OptionTest(NodeTestCase):
 
 
 class EventStreamTest(NodeTestCase):
+    def read(self, client, path, token, method="GET"):
+        """The body, and "!" if the response is cut."""
+        chunks = []
+
+        async def app(scope, receive, send):
+            async def record(message):
+                chunks.append(message.get("body", b""))
+                await send(message)
+
+            await client.app(scope, receive, record)
+
+        try:
+            TestClient(app).request(method, path, headers={"Authorization": f"Bearer {token}"})
+        except ConnectionResetError:
+            chunks.append(b"!")
+        return b"".join(chunks).decode()
+
+    def test_asgi_completes_an_answer_after_close(self):
+        async def chunks():
+            yield "a"
+            mesh.close()
+            yield "b"
+
+        for method, expected in [("POST", "ab"), ("GET", "a!")]:
+            client = asgi_client(mesh := FakeMesh())
+            client.app.add_route("/a", lambda _: StreamingResponse(chunks(), media_type="text/event-stream"), [method])
+            self.assertEqual(self.read(client, "/a", mesh.issue(), method), expected)
+
     def test_asgi_ends_a_busy_and_an_idle_stream_but_no_other_response(self):
         async def chunks(kind):
             yield "a"
@@ -340,11 +415,11 @@ class EventStreamTest(NodeTestCase):
         def respond(kind):
             return StreamingResponse(chunks(kind), media_type="text/plain" if kind == "plain" else "text/event-stream")
 
-        for kind, expected in [("busy", "a"), ("idle", "a"), ("plain", "ab")]:
+        for kind, expected in [("busy", "a!"), ("idle", "a!"), ("plain", "ab")]:
             client = asgi_client(mesh := FakeMesh())
             client.app.get("/{kind}")(respond)
-            response = client.get(f"/{kind}", headers={"Authorization": f"Bearer {mesh.issue(sub='alice')}"})
-            self.assertEqual((response.text, mesh._watches), (expected, {}))
+            text = self.read(client, f"/{kind}", mesh.issue(sub="alice"))
+            self.assertEqual((text, mesh._watches), (expected, {}))
 
     def test_a_handler_with_its_own_watch_has_a_limited_time_for_a_last_event(self):
         async def chunks(kind):
@@ -357,12 +432,12 @@ class EventStreamTest(NodeTestCase):
             if kind == "stuck":
                 await asyncio.Event().wait()
 
-        for kind, expected in [("done", "bye"), ("stuck", "bye"), ("released", "")]:
+        for kind, expected in [("done", "bye"), ("stuck", "bye!"), ("released", "!")]:
             client = asgi_client(mesh := FakeMesh())
             token = mesh.issue(sub="alice")
             client.app.get("/{kind}")(lambda kind: StreamingResponse(chunks(kind), media_type="text/event-stream"))
-            response = client.get(f"/{kind}", headers={"Authorization": f"Bearer {token}"})
-            self.assertEqual((response.text, mesh._watches), (expected, {}))
+            text = self.read(client, f"/{kind}", token)
+            self.assertEqual((text, mesh._watches), (expected, {}))
 
     def test_wsgi_ends_and_closes_a_stream_without_a_call_if_the_service_verifies(self):
         def app(_, start):
@@ -381,7 +456,7 @@ class EventStreamTest(NodeTestCase):
         chunks = iter(body)
         self.assertEqual(next(chunks), b"tick")
         revoke("python-events")
-        eventually(lambda: next(chunks, None) is None)
+        self.assertRaises(ConnectionResetError, eventually, lambda: not next(chunks))
         body.close()
         self.assertEqual((closed.called, call.called), (True, False))
 

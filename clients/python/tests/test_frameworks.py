@@ -3,14 +3,17 @@
 import asyncio
 import gc
 import weakref
-from unittest import TestCase
+from unittest import TestCase, mock
 
 import django
 from django import conf
-from django.core.exceptions import ImproperlyConfigured
+from django.core.cache import cache
+from django.core.exceptions import ImproperlyConfigured, ObjectDoesNotExist
 from django.http import HttpResponse, StreamingHttpResponse
 from django.test import AsyncClient, Client, override_settings
 from django.urls import path
+from django.utils.decorators import method_decorator
+from django.views.decorators.cache import cache_page
 from flask import Flask, Response, g
 from flask_cors import CORS
 from support import recipe
@@ -22,6 +25,8 @@ from authmesh.testing import FakeMesh
 
 ORIGIN = {"Origin": "https://app.example.com"}
 PREFLIGHT = {**ORIGIN, "Access-Control-Request-Method": "GET"}
+GUARD = "authmesh.django.AuthmeshMiddleware"
+STORE, FETCH = (f"django.middleware.cache.{name}CacheMiddleware" for name in ("Update", "FetchFrom"))
 urlpatterns = []
 
 
@@ -36,6 +41,15 @@ class FrameworkTestCase(TestCase):
         yield "a"
         self.mesh.revoke(sub="alice")
         yield "b"
+
+    def closing_chunks(self):
+        yield "a"
+        self.mesh.close()
+        yield "b"
+
+    def assert_cut(self, chunks):
+        self.assertEqual(next(chunks), b"a")
+        self.assertRaises(ConnectionResetError, next, chunks)
 
 
 class FlaskTest(FrameworkTestCase):
@@ -84,8 +98,18 @@ class FlaskTest(FrameworkTestCase):
     def test_an_event_stream_ends(self):
         self.app.get("/")(lambda: Response(self.revoking_chunks(), mimetype="text/event-stream"))
         with self.client.get("/", headers=self.bearer()) as response:
-            self.assertEqual(response.text, "a")
+            self.assert_cut(response.iter_encoded())
         self.assertEqual(self.mesh._watches, {})
+
+    def test_an_answer_is_completed_after_close(self):
+        self.app.post("/")(lambda: Response(self.closing_chunks(), mimetype="text/event-stream"))
+        with self.client.post("/", headers=self.bearer()) as response:
+            self.assertEqual(response.text, "ab")
+
+    def test_a_response_varies_on_the_cookie(self):
+        self.app.get("/open")(flask.require_token(self.mesh, cookie="id", optional=True)(lambda: ("", {"Vary": "A"})))
+        for headers, own in [(self.bearer(), "A, "), ({}, "A, "), ({"Authorization": "Bearer bad"}, "")]:
+            self.assertEqual(self.client.get("/open", headers=headers).headers["Vary"], own + "Authorization, Cookie")
 
 
 class DjangoTest(FrameworkTestCase):
@@ -113,7 +137,20 @@ class DjangoTest(FrameworkTestCase):
         async def coroutine(request):
             return HttpResponse(request.claims["sub"])
 
+        class Reports(refunds):
+            get = refunds.post
+
+        class CachedReports(refunds):
+            get = method_decorator(cache_page(600))(refunds.post)
+
+        report = require_token(roles_any=["admin"])(lambda _: HttpResponse(headers={"Vary": "Accept"}))
         urlpatterns[:] = [
+            path("report", report),
+            path("inner", require_token(roles_any=["admin"])(cache_page(600)(lambda _: HttpResponse()))),
+            path("api-inner", CachedReports.as_view()),
+            path("api-report", Reports.as_view()),
+            path("cached-report", cache_page(600)(report)),
+            path("cached-api-report", cache_page(600)(Reports.as_view())),
             *(path(name, refunds.as_view(permission_classes=[each])) for name, each in permissions.items()),
             *(path(name, lambda request: HttpResponse(str(request.claims))) for name in ("plain", "healthz")),
             path("orders", views["orders"]),
@@ -186,6 +223,41 @@ class DjangoTest(FrameworkTestCase):
         gc.collect()
         self.assertIsNone(guard())
 
+    def test_no_page_cache_serves_another_user_or_a_revoked_token(self):
+        self.configure(COOKIE="id", OPTIONAL=True)
+        for order in ([STORE, GUARD, FETCH], [STORE, FETCH], [GUARD], []):
+            for route in ("/report", "/api-report", "/cached-report", "/cached-api-report", "/inner", "/api-inner"):
+                with self.subTest(order=order, route=route), override_settings(MIDDLEWARE=order):
+                    cache.clear()
+                    admin, clerk = self.mesh.issue(sub="ann", roles="admin"), self.mesh.issue(sub="ben")
+                    responses = [Client().get(route, HTTP_COOKIE=f"id={token}") for token in (admin, clerk, "")]
+                    self.mesh.revoke_token(admin)
+                    responses.append(Client().get(route, HTTP_COOKIE=f"id={admin}"))
+                    self.assertEqual([each.status_code for each in responses], [200, 403, 401, 401])
+                    self.assertTrue(all("Authorization, Cookie" in each["Vary"] for each in responses))
+
+    def test_the_page_cache_works_around_the_middleware_and_any_other_order_is_refused(self):
+        self.configure()
+        with override_settings(MIDDLEWARE=[STORE, GUARD, FETCH]):
+            headers = self.bearer(roles="admin")
+            self.assertEqual(["Age" in Client().get("/report", headers=headers) for _ in range(2)], [False, True])
+        for order in ([GUARD, STORE, FETCH], [STORE, FETCH, GUARD]):
+            with override_settings(MIDDLEWARE=order):
+                self.assertRaises(ImproperlyConfigured, Client().get, "/plain")
+
+    def test_every_response_varies_on_the_authorization(self):
+        for has_middleware, route in [(True, "/plain"), (False, "/report"), (False, "/async"), (False, "/api-report")]:
+            self.configure(has_middleware, OPTIONAL=True)
+            for headers in ({}, self.bearer(roles="admin", scope="orders")):
+                self.assertIn("Authorization", Client().get(route, headers=headers)["Vary"])
+                self.assertIn("Authorization", asyncio.run(AsyncClient().get(route, headers=headers))["Vary"])
+
+    def test_rest_framework_refuses_an_inactive_or_unknown_user(self):
+        self.configure()
+        users = [mock.Mock(is_active=True), mock.Mock(is_active=False), None, ObjectDoesNotExist]
+        with mock.patch("authmesh.rest_framework.AuthmeshAuthentication.get_user", side_effect=users):
+            self.assertEqual(self.post("/refunds", *[self.bearer(roles="admin")] * 4), [200, 401, 401, 401])
+
     def test_a_wrong_setting_is_an_error(self):
         for value in ({}, {"MESH": None}, {"MESH": self.mesh, "SCOPE": ["a"]}):
             with override_settings(AUTHMESH=value):
@@ -195,7 +267,13 @@ class DjangoTest(FrameworkTestCase):
     def test_an_event_stream_ends(self):
         self.configure()
         DjangoTest.body = self.revoking_chunks()
-        self.assertEqual((Client().get("/events", headers=self.bearer()).getvalue(), self.mesh._watches), (b"a", {}))
+        self.assert_cut(iter(Client().get("/events", headers=self.bearer())))
+        self.assertEqual(self.mesh._watches, {})
+
+    def test_an_answer_is_completed_after_close(self):
+        self.configure()
+        DjangoTest.body = self.closing_chunks()
+        self.assertEqual(Client().post("/events", headers=self.bearer()).getvalue(), b"ab")
 
     def test_an_idle_asynchronous_event_stream_ends(self):
         async def chunks():
@@ -204,8 +282,11 @@ class DjangoTest(FrameworkTestCase):
             await asyncio.Event().wait()
 
         async def read():
-            return [chunk async for chunk in await AsyncClient().get("/events", headers=self.bearer())]
+            body = (await AsyncClient().get("/events", headers=self.bearer())).streaming_content
+            first = await body.__anext__()
+            await asyncio.wait([second := asyncio.ensure_future(body.__anext__())])
+            return [first, second.cancelled()]
 
         self.configure()
         DjangoTest.body = chunks()
-        self.assertEqual((asyncio.run(asyncio.wait_for(read(), 60)), self.mesh._watches), ([b"a"], {}))
+        self.assertEqual((asyncio.run(asyncio.wait_for(read(), 60)), self.mesh._watches), ([b"a", True], {}))

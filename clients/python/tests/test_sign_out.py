@@ -186,7 +186,7 @@ class WatchTest(NodeTestCase):
 
     def test_the_delay_between_retries_doubles_up_to_30_s(self):
         self.patch("_calls.watcher._MIN_RETRY_DELAY", 1)
-        stream, delays = _Stream(None, "alice"), []
+        stream, delays = _Stream(None, "alice", None, False, 0), []
         with mock.patch("authmesh._stream.instant.time", monotonic=lambda: 0, time=lambda: 0):
             for _ in range(7):
                 stream.back_off()

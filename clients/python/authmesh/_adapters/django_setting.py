@@ -39,6 +39,7 @@ class ViewOptions:
         check_options(options)
         self._requirements = Requirements.parse(options)
         self._options = options
+        self._has_only_requirements = options.keys() <= _REQUIREMENTS
         self._setting: Setting | None = None
 
     def guard(self) -> Guard:
@@ -50,7 +51,7 @@ class ViewOptions:
 
     def authorize_known(self, request: Any) -> Caller | None:
         """Checks a caller that the setting has accepted. Returns `None` if the view's guard has to verify the token."""
-        if self._options.keys() <= _REQUIREMENTS and (caller := known_caller(request)):
+        if self._has_only_requirements and (caller := known_caller(request)):
             load_setting().guard.authorize(caller.claims, self._requirements)
             return caller
         return None
@@ -74,11 +75,16 @@ def set_claims(request: Any, caller: Caller | None) -> None:
 def remember_caller(request: Any, caller: Caller | None) -> None:
     """Records the result of the setting's guard, so that a request is verified and counted once."""
     request._authmesh_caller = caller
-    set_claims(request, caller)
+    request.claims = request.META[CLAIMS_KEY] = caller and caller.claims
 
 
 def known_caller(request: Any) -> Caller | None:
     return getattr(request, "_authmesh_caller", None)
+
+
+def unwrap(request: Any) -> Any:
+    """Django's own request, which REST framework wraps."""
+    return getattr(request, "_request", request)
 
 
 def _forget_setting(setting: str, **_: object) -> None:

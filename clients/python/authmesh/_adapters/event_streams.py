@@ -1,17 +1,18 @@
-"""Ends a `text/event-stream` response when the watch on its token ends."""
+"""Cuts a `text/event-stream` response when the watch on its token ends."""
 
 from __future__ import annotations
 
 import asyncio
 import sys
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator
-from contextlib import suppress
 from typing import Any, Generic, TypeVar
 
 from .._calls.watch import Watch
-from .websocket import Disconnected
+from .connections import Disconnected, abort_daphne, abort_uvicorn, is_disconnection
 
 _T = TypeVar("_T")
+#: Breaks the connection, and returns the exception that the body must raise.
+_Abort = Callable[[], BaseException]
 
 
 def is_event_stream(content_type: str) -> bool:
@@ -19,12 +20,13 @@ def is_event_stream(content_type: str) -> bool:
 
 
 class WatchedBody(Generic[_T]):
-    """A WSGI body. A thread cannot be interrupted, so the body ends in place of its next chunk."""
+    """A WSGI body. A thread cannot be interrupted, so the body fails in place of its next chunk."""
 
-    def __init__(self, body: Iterable[_T], start_watch: Callable[[], Watch | None]) -> None:
+    def __init__(self, body: Iterable[_T], start_watch: Callable[[], Watch | None], abort: _Abort) -> None:
         """`start_watch` is repeated until it returns a watch, because an application may send its headers late."""
         self._body = body
         self._start_watch = start_watch
+        self._abort = abort
         self._watch: Watch | None = None
 
     def __iter__(self) -> Iterator[_T]:
@@ -32,7 +34,7 @@ class WatchedBody(Generic[_T]):
         for chunk in self._body:
             self._watch = self._watch or self._start_watch()
             if self._watch and self._watch._is_overdue():
-                return
+                raise self._abort()
             yield chunk
 
     def close(self) -> None:
@@ -42,7 +44,9 @@ class WatchedBody(Generic[_T]):
             close()
 
 
-async def watch_async_body(body: AsyncIterator[_T], start_watch: Callable[[], Watch]) -> AsyncIterator[_T]:
+async def watch_async_body(
+    body: AsyncIterator[_T], start_watch: Callable[[], Watch], abort: _Abort
+) -> AsyncIterator[_T]:
     """Interrupts the body as `asyncio.timeout` would, so that it stays in one task."""
     reader: asyncio.Task[Any] | None = None
 
@@ -61,45 +65,67 @@ async def watch_async_body(body: AsyncIterator[_T], start_watch: Callable[[], Wa
                 if not watch._is_overdue():
                     yield chunk
         except StopAsyncIteration:
-            pass
+            return
         except asyncio.CancelledError:
-            if not reader or not interrupter.done() or (sys.version_info >= (3, 11) and reader.uncancel()):
+            if not (reader and interrupter.done() and _uncancel(reader)):
                 raise
         finally:
             interrupter.cancel()
+    raise abort()
 
 
 class WatchedResponse:
-    """An ASGI response. To the application, the end of the watch looks like a client that has disconnected."""
+    """An ASGI response. To the application, the end of the watch looks like a client that has disconnected.
 
-    def __init__(self, watch: Watch, send: Callable[[Any], Awaitable[None]]) -> None:
+    If the server's connection is out of reach, the sending task is cancelled, and the server gets an exception.
+    """
+
+    def __init__(self, watch: Watch, scope: Any, receive: object, send: Callable[[Any], Awaitable[None]]) -> None:
         self._watch = watch
+        self._abort: Callable[[], bool] = lambda: abort_uvicorn(scope, receive) or abort_daphne(scope)
         self._server_send = send
         self._closer: asyncio.Future[None] | None = None
-        self._is_complete = False
+        self._sender: asyncio.Task[Any] | None = None
+        self._is_complete = self._is_aborted = self._has_cancelled = False
 
     async def start(self, message: Any) -> None:
         await self._server_send(message)
-        self._closer = asyncio.ensure_future(self._complete_when_watch_ends())
+        self._sender = asyncio.current_task()
+        self._closer = asyncio.ensure_future(self._cut_when_watch_ends())
 
     async def send(self, message: Any) -> None:
         if not self._is_complete:
             if self._watch._is_overdue():
-                raise Disconnected("the token is no longer valid")
+                raise Disconnected
             self._is_complete = message["type"] == "http.response.body" and not message.get("more_body")
         await self._server_send(message)
 
-    async def close(self) -> None:
-        """Call this when the application has returned."""
-        with self._watch:
-            if self._closer and self._watch.reason and not self._is_complete:
-                await self._closer
-            elif self._closer:
-                self._closer.cancel()
+    def close(self, error: BaseException | None = None) -> None:
+        """Call this when the application has returned, or raised `error`. Raises what the server must see."""
+        is_cut = self._watch.reason is not None and not self._is_complete
+        self._watch.close()
+        if self._closer:
+            self._closer.cancel()
+        if is_cut:
+            self._is_aborted = self._is_aborted or self._abort()
+        task = asyncio.current_task()
+        is_own_cancellation = self._has_cancelled and task is not None and task is self._sender and _uncancel(task)
+        if isinstance(error, asyncio.CancelledError):
+            if not is_own_cancellation:
+                raise error
+        elif error is not None and not (is_cut and is_disconnection(error)):
+            raise error
+        if is_cut and not self._is_aborted:
+            raise Disconnected from None
 
-    async def _complete_when_watch_ends(self) -> None:
+    async def _cut_when_watch_ends(self) -> None:
         await self._watch._wait_until_overdue()
         if not self._is_complete:
-            # The server then passes `http.disconnect` to the application. The client may have left already.
-            with suppress(OSError):
-                await self._server_send({"type": "http.response.body", "body": b""})
+            self._is_aborted = self._abort()
+            if self._sender and not self._is_aborted:
+                self._has_cancelled = self._sender.cancel()
+
+
+def _uncancel(task: asyncio.Task[Any]) -> bool:
+    """Takes back one cancellation, and returns whether it was the only one."""
+    return sys.version_info < (3, 11) or not task.uncancel()

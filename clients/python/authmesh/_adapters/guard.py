@@ -15,12 +15,15 @@ from .._mesh import Mesh
 from .._own_verify import AsyncVerify, OwnVerify, Verify
 from .._protocol import MeshProtocol
 from .._stream.reporter import Reporter
-from .options import Options, check_options
+from .options import DEFAULT_STREAM_GRACE, Options, check_options
 from .requirements import Requirements
 from .tokens import Caller, Environ, choose, find_browser_headers, find_callers, require_valid
+from .vary import VARY_WITH_COOKIE
 
 #: The key of the claims in an ASGI scope or a WSGI environment.
 CLAIMS_KEY = "authmesh.claims"
+
+_new = object.__new__
 
 
 class Guard:
@@ -36,7 +39,10 @@ class Guard:
         self._max_age = options.get("max_age")
         self._when_blind = options.get("when_blind")
         self._fallback = options.get("fallback")
-        self._cookie = options.get("cookie")
+        self.cookie = options.get("cookie")
+        #: The request headers on which a response depends.
+        self.vary = VARY_WITH_COOKIE if self.cookie else "Authorization"
+        self._reporter = Reporter()
         self._reads_subprotocol = options.get("websocket_subprotocol", False)
         if not hasattr(mesh, "check"):
             raise TypeError("mesh must be the result of authmesh.follow, or a FakeMesh")
@@ -49,13 +55,15 @@ class Guard:
         if optional and self.requirements:
             raise TypeError("an anonymous request has no scopes or claims: omit them, or omit optional")
         self._max_age_ms = parse_policy("serve", self._max_age).max_age_ms
-        self._own_verify = None if verify is None else OwnVerify(verify, Reporter())
-        self._reads_browser_headers = bool(self._cookie or self._reads_subprotocol)
+        self._own_verify = None if verify is None else OwnVerify(verify, self._reporter)
+        self._reads_browser_headers = bool(self.cookie or self._reads_subprotocol)
         self._shortcut: Mesh | None = None
+        self._browser_shortcut: Mesh | None = None
         if verify is None and isinstance(mesh, Mesh):
             mesh._rely_on_nodes()
             # A subclass may have its own `verify`.
             self._shortcut = mesh if type(mesh) is Mesh and not self._reads_browser_headers else None
+            self._browser_shortcut = mesh if type(mesh) is Mesh and self._reads_browser_headers else None
 
     def refine(self, options: Options, optional: bool = False) -> Guard:
         """A guard with further scopes and claims. Its other options replace those of this one."""
@@ -83,8 +91,9 @@ class Guard:
     def authenticate(self, environ: Environ) -> Caller | None:
         header = environ.get("HTTP_AUTHORIZATION", "")
         if claims := self.find_cached(header.encode("utf-8", "surrogatepass")):
-            caller = Caller(header[7:])
-            caller.claims = claims
+            # This is faster than the constructor.
+            caller = _new(Caller)
+            caller.token, caller.claims, caller.is_from_cookie = header[7:], claims, False
             return caller
         callers = self._find_callers(environ)
         errors = {}
@@ -94,7 +103,7 @@ class Guard:
                     caller.claims = self._call_own_verify(self._own_verify, caller.token)
                 else:
                     fallback = cast("Verify | None", self._fallback)
-                    caller.claims = self._mesh.verify(
+                    caller.claims = self._find_unchanged(caller) or self._mesh.verify(
                         caller.token, max_age=self._max_age, when_blind=self._when_blind, fallback=fallback
                     )
             except Refused as error:
@@ -109,7 +118,7 @@ class Guard:
                 if self._own_verify:
                     caller.claims = await self._call_own_verify_async(self._own_verify, caller.token)
                 else:
-                    caller.claims = await self._mesh.verify_async(
+                    caller.claims = self._find_unchanged(caller) or await self._mesh.verify_async(
                         caller.token, max_age=self._max_age, when_blind=self._when_blind, fallback=self._fallback
                     )
             except Refused as error:
@@ -124,19 +133,32 @@ class Guard:
                 raise Refused(Reason.UNAVAILABLE, "only a node knows the named claims that the route requires")
             requirements.check(claims)
         except Refused as error:
+            if error.reason is Reason.UNAVAILABLE:
+                self._reporter.warn("named claims", str(error))
             self._record(error)
             raise
 
     def refuse_anonymous(self) -> Refused:
         return self._add_metadata(Refused(Reason.MISSING))
 
-    def watch(self, token: str | bytes, claims: Claims) -> Watch:
-        if self._own_verify and isinstance(self._mesh, Mesh):
-            watch = self._mesh._watch_verified(token, claims)
+    def refuse_user(self) -> Refused:
+        return self._add_metadata(Refused(Reason.INVALID, "its user is unknown or not active", code="user_inactive"))
+
+    def watch(self, token: str | bytes, claims: Claims, method: str = "GET") -> Watch:
+        if isinstance(self._mesh, Mesh):
+            # The client of a GET reconnects, but another request may not be repeatable.
+            grace = 0 if method in ("GET", "HEAD") else self._options.get("stream_grace", DEFAULT_STREAM_GRACE)
+            watch = self._mesh._watch_response(token, claims, self._own_verify is not None, grace)
         else:
             watch = self._mesh.watch(token)
         watch._disown()
         return watch
+
+    def _find_unchanged(self, caller: Caller) -> Claims | None:
+        """The shortcut for a guard that cannot use `find_cached`, because it must look for several tokens."""
+        if (mesh := self._browser_shortcut) and (verifier := mesh._latest_verifier):
+            return verifier.find_unchanged(caller.token.encode("utf-8", "surrogatepass"), self._max_age_ms)
+        return None
 
     def _decide(self, callers: list[Caller], errors: dict[Caller, Refused]) -> Caller | None:
         if not callers:
@@ -155,7 +177,7 @@ class Guard:
 
     def _find_callers(self, environ: Environ) -> list[Caller]:
         try:
-            return find_callers(environ, self._cookie, self._reads_subprotocol)
+            return find_callers(environ, self.cookie, self._reads_subprotocol)
         except Refused as error:
             self._record(error)
             raise

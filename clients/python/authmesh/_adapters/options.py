@@ -1,5 +1,6 @@
 """The options of all adapters."""
 
+import math
 import re
 from collections.abc import Collection, Mapping
 from typing import Optional, TypedDict, Union
@@ -8,6 +9,8 @@ from .._arguments import parse_policy
 from .._own_verify import AsyncVerify
 
 ClaimValues = Union[str, int, Collection[Union[str, int]]]
+
+DEFAULT_STREAM_GRACE = 300.0
 
 #: RFC 6265, section 4.1.1.
 _COOKIE_NAME = re.compile(r"[\w!#$%&'*+.^`|~-]+", re.ASCII)
@@ -29,6 +32,8 @@ class Options(TypedDict, total=False):
         cookie: The name of a cookie that may hold the token. The service must then prevent cross-site requests.
         websocket_subprotocol: Whether a WebSocket may offer its token after the subprotocol `bearer`.
         resource_metadata: A URL for `WWW-Authenticate`, at which MCP clients learn where to get a token (RFC 9728).
+        stream_grace: For how many seconds an event stream may continue after its token has expired or the mesh was
+            closed, unless it responds to GET or HEAD. A revocation still ends it. Default: 300.
     """
 
     scopes: Collection[str]
@@ -42,6 +47,7 @@ class Options(TypedDict, total=False):
     cookie: Optional[str]
     websocket_subprotocol: bool
     resource_metadata: Optional[str]
+    stream_grace: float
 
 
 def check_options(options: Options) -> None:
@@ -59,6 +65,9 @@ def check_options(options: Options) -> None:
         raise ValueError("cookie must be the name of a cookie")
     if not _is_absent_or_matches(options.get("resource_metadata"), _QUOTABLE_URL):
         raise ValueError("resource_metadata must be a URL in visible ASCII, without quotes and backslashes")
+    grace = options.get("stream_grace", DEFAULT_STREAM_GRACE)
+    if isinstance(grace, bool) or not isinstance(grace, (int, float)) or not 0 <= grace < math.inf:
+        raise ValueError("stream_grace must be a number of seconds, 0 or more")
 
 
 def parse_public_paths(paths: Collection[str]) -> frozenset[str]:

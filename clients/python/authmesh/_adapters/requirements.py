@@ -23,12 +23,10 @@ class Requirements:
     def parse(cls, options: Options) -> Requirements:
         any_of = _parse_claims("claims", options.get("claims", {}))
         all_of = _parse_claims("claims_all", options.get("claims_all", {}))
-        all_of.append(("roles", _parse_values("roles_all", options.get("roles_all", ()))))
+        if "roles_all" in options:
+            all_of.append(("roles", _parse_values("roles_all", options["roles_all"])))
         if "roles_any" in options:
             any_of.append(("roles", _parse_values("roles_any", options["roles_any"])))
-        for name, values in any_of:
-            if not values:
-                raise ValueError(f"the list of values for the claim {name!r} is empty, so no token could match")
         any_of += [(name, frozenset([value])) for name, values in all_of for value in values]
         return cls(parse_scopes(options.get("scopes", ())), tuple(any_of))
 
@@ -42,9 +40,12 @@ class Requirements:
         if self.scopes:
             require_scopes(claims, self.scopes)
         for name, values in self.claims:
-            source = (
-                claims.named if isinstance(claims, NodeClaims) and claims.named and name in claims.named else claims
-            )
+            source = claims
+            if type(claims) is NodeClaims:
+                if (named := claims.named) is None:
+                    raise Refused(Reason.UNAVAILABLE, "upgrade the node, which is too old for required roles or claims")
+                if name in named:
+                    source = named
             if values.isdisjoint(_to_strings(source.get(name))):
                 raise Refused(Reason.INSUFFICIENT_SCOPE, f"the claim {name} does not match", code="insufficient_claims")
 
@@ -65,6 +66,8 @@ def _parse_values(option: str, values: object) -> frozenset[str]:
         or not all(isinstance(value, (str, int)) for value in values)
     ):
         raise TypeError(f'{option} must be a list of strings, integers or booleans, such as ["admin"]')
+    if not values:
+        raise ValueError(f"{option} is empty: list the required values, or omit it")
     return frozenset(claim_values(list(values)))
 
 

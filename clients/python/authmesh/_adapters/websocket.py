@@ -10,6 +10,7 @@ from typing import Any
 
 from .._calls.watch import Watch
 from .._errors import Reason
+from .connections import Disconnected, is_disconnection
 
 # Close codes of RFC 6455.
 _GOING_AWAY = 1001
@@ -18,17 +19,6 @@ _POLICY_VIOLATION = 1008
 _SUBSTITUTES = {_GOING_AWAY: 1000, _POLICY_VIOLATION: 3000}
 
 _logger = logging.getLogger("authmesh")
-
-
-class Disconnected(OSError):
-    """ASGI specifies an `OSError` for a message to a closed connection."""
-
-
-def is_disconnection(error: BaseException) -> bool:
-    """Whether an error is `Disconnected`, or what a framework has made of it."""
-    if members := getattr(error, "exceptions", None):
-        return all(map(is_disconnection, members))
-    return isinstance(error, Disconnected) or (error.__context__ is not None and is_disconnection(error.__context__))
 
 
 class WatchedWebSocket:
@@ -81,7 +71,7 @@ class WatchedWebSocket:
     async def _send(self, message: Any) -> None:
         if self._watch.reason:
             if message["type"] != "websocket.close":
-                raise Disconnected("the token is no longer valid")
+                raise Disconnected
             return
         if message["type"] in ("websocket.close", "websocket.http.response.start"):
             self._is_closed = True

@@ -10,7 +10,7 @@ from collections import OrderedDict
 from collections.abc import Mapping
 from typing import Any
 
-from .._claims import Claims, to_node_claims
+from .._claims import Claims, Terms, to_node_claims
 from .._stream.instant import Instant
 from .._stream.state import State
 
@@ -22,6 +22,7 @@ _SWEEP_SLICE = 500
 _SWEEP_PAUSE_SECONDS = 0.001
 #: Copying it is faster than letting OpenSSL look up the algorithm again.
 SHA256 = hashlib.sha256()
+_NOTHING_HIDDEN: Claims = {}
 
 
 def hash_token(token: str) -> bytes:
@@ -46,6 +47,7 @@ class Entry:
         "tag",
         "tag_ttl",
         "ttl",
+        "was_revoked",
     )
 
     def __init__(
@@ -54,13 +56,14 @@ class Entry:
         """Raises `LookupError`, `TypeError` or `ValueError` if the response is malformed."""
         claims = response["claims"]
         names = response["names"]
-        named = response.get("named")
+        # A node omits `named` if nothing is hidden. A node without tags never sends it.
+        if (named := response.get("named")) is None and "tag" in response:
+            named = _NOTHING_HIDDEN
         if not (isinstance(claims, dict) and isinstance(names, list) and (named is None or isinstance(named, dict))):
             raise TypeError("the claims or the names have the wrong type")
         # Joining also checks that the names are strings.
         if not "".join(names):
             raise ValueError("no revocation could cover a token without names")
-        self.claims: Claims = to_node_claims(claims, named)
         self.names = tuple(names)
         self.issued_at = int(response["iat"] or 0)
         self.key = sys.intern(response["key"])
@@ -75,6 +78,10 @@ class Entry:
         self.tag_ttl: float = ttl if (ttl := response.get("tag_ttl_ms", 0) / 1000) < limit else limit
         #: The version of the state in which the entry was last found to be current and not revoked.
         self.accepted_version: object = None
+        #: Stays set, because a node with a wrong clock can make the table drop the revocation.
+        self.was_revoked = False
+        terms = Terms(self.names, self.issued_at, self.tag, sent_at, self.lifetime)
+        self.claims = to_node_claims(claims, named, terms)
 
     def time_left(self) -> float:
         """The seconds until the token expires."""
@@ -96,7 +103,9 @@ class Entry:
         return age >= self.lifetime or age >= max(self.ttl, self.tag_ttl) + MAX_OVERDUE_TIME or self.is_withdrawn(state)
 
     def is_revoked(self, state: State) -> bool:
-        return state.covers(self.names, self.issued_at)
+        if state.covers(self.names, self.issued_at):
+            self.was_revoked, self.accepted_version = True, None
+        return self.was_revoked
 
     def lacks_pointer(self, state: State) -> bool:
         """Whether tokens have been revoked by a claim for which the entry has no scope names."""
@@ -110,7 +119,7 @@ class Entry:
         if self.accepted_version is not version:
             if table is None or table.key != self.key or not table.pointers <= self.pointers:
                 return False
-            if self.is_withdrawn(state) or table.covers(self.names, self.issued_at):
+            if self.is_withdrawn(state) or self.is_revoked(state) or table is not state.table:
                 return False
             self.accepted_version = version
         return True

@@ -26,7 +26,14 @@ _MAX_WAITING_FALLBACKS = 1000
 class Client:
     """It is created on first use, so after a server has forked and gevent has patched `threading`."""
 
-    def __init__(self, endpoints: Sequence[Endpoint], state: State, cache_size: int, is_stream_starved: bool) -> None:
+    def __init__(
+        self,
+        endpoints: Sequence[Endpoint],
+        state: State,
+        cache_size: int,
+        is_stream_starved: bool,
+        set_following: Callable[[bool], None],
+    ) -> None:
         self._nodes = Nodes(endpoints, state)
         self._state = state
         self._cache = TokenCache(cache_size)
@@ -35,7 +42,7 @@ class Client:
         self._fallbacks = ThreadPool("authmesh-fallback", _MAX_FALLBACK_THREADS, _MAX_WAITING_FALLBACKS)
         self.verifier = Verifier(self._calls, self._loop_calls, state, self._cache, is_stream_starved)
         self.sign_outs = SignOutSender(self._nodes, state)
-        self.watcher = Watcher(self._calls, state, self._cache)
+        self.watcher = Watcher(self._calls, state, self._cache, set_following)
 
     async def to_thread(self, function: Callable[[str], Any], token: str) -> Any:
         """Like `asyncio.to_thread`, but a flood of tokens cannot take the threads that the service's handlers use."""
@@ -53,7 +60,7 @@ class Client:
             part.sweep()
 
     def close(self) -> None:
+        self.watcher.close()
         for part in (self._calls, self._fallbacks, self.sign_outs, self._nodes, self._loop_calls):
             part.close()
         self._cache.clear()
-        self.watcher.wake()

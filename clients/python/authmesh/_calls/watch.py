@@ -14,6 +14,8 @@ from weakref import WeakValueDictionary
 from .._errors import Reason
 from .._threads import create_future
 
+#: A node's default leeway, in seconds. It is added to the `exp` of a token for which no node has stated the expiry.
+DEFAULT_LEEWAY = 30.0
 #: For how many seconds the middleware leaves an event stream to a service that also watches the token.
 _FAREWELL_TIME = 2.0
 #: By the hash of a token, the IDs of the service's own watches, except for those that it has closed before their end.

@@ -13,7 +13,7 @@ from collections.abc import Callable
 from concurrent.futures import Future
 from functools import partial
 
-from .._claims import Claims, unverified_claims
+from .._claims import Claims, NodeClaims, unverified_claims
 from .._errors import Reason
 from .._stream.instant import Instant
 from .._stream.state import State
@@ -22,7 +22,7 @@ from .._threads import create_thread
 from .cache import Entry, TokenCache, hash_token
 from .verify_call import Query, Rejection, Result
 from .verify_calls import VerifyCalls
-from .watch import Watch
+from .watch import DEFAULT_LEEWAY, Watch
 
 # All times are in seconds.
 _MIN_RETRY_DELAY = 1.0
@@ -36,20 +36,24 @@ _MAX_CALLS = 8
 class _Stream:
     """What is known about the token of a watch."""
 
-    def __init__(self, watch: Watch, token: str, own_claims: Claims | None = None) -> None:
+    def __init__(self, watch: Watch, token: str, claims: Claims | None, is_own: bool, grace: float) -> None:
         self.watch = watch
         self.token = token
         self.digest = hash_token(token)
         #: Set if the service has verified the token itself. The token then never becomes due.
-        self.own_claims = own_claims
+        self.own_claims = claims if is_own else None
+        self.terms = claims.terms if isinstance(claims, NodeClaims) else None
+        self.grace = grace
+        #: When a node reported that the token has expired.
+        self.expired_at: Instant | None = None
         self.entry: Entry | None = None
         #: When to verify the token again. `None` while it waits for a call.
-        self.due: Instant | None = Instant.now() if own_claims is None else None
+        self.due: Instant | None = None if is_own else Instant.now()
         self.retry_delay = _MIN_RETRY_DELAY
         self.timer: int | None = None
 
     def adopt(self, entry: Entry, state: State) -> None:
-        self.entry = entry
+        self.entry, self.terms = entry, entry.claims.terms
         if (overdue_time := entry.overdue_time(state)) < 0 and not entry.is_withdrawn(state):
             self.due = Instant.now().plus(-overdue_time)
             self.retry_delay = _MIN_RETRY_DELAY
@@ -66,15 +70,24 @@ class _Stream:
         self.retry_delay = min(self.retry_delay * 2, _MAX_RETRY_DELAY)
 
     def time_left(self) -> float:
-        if self.entry:
-            return self.entry.time_left()
+        """The seconds until the token expires. Negative after that."""
+        reported = -self.expired_at.elapsed() if self.expired_at else math.inf
+        if self.terms:
+            return min(reported, self.terms.lifetime - self.terms.sent_at.elapsed())
         expires_at = to_seconds((self.own_claims or unverified_claims(self.token) or {}).get("exp"))
-        return math.inf if expires_at is None else max(0, min(expires_at, 1 << 53)) - time.time()
+        if expires_at is None:
+            return reported
+        return min(reported, max(0, min(expires_at, 1 << 53)) + DEFAULT_LEEWAY - time.time())
+
+    def has_lost_key(self, state: State) -> bool:
+        return self.terms is not None and state.tags.has_removed(self.terms.tag, self.terms.sent_at.monotonic)
 
     def is_revoked(self, state: State) -> bool:
         if self.entry and self.entry.is_acceptable(state):
             return False
         if self.entry and self.entry.is_revoked(state):
+            return True
+        if self.terms and state.covers(self.terms.names, self.terms.issued_at):
             return True
         # No node has supplied current scope names, as after a fallback. Those of a JWT can be computed here.
         claims = self.own_claims or unverified_claims(self.token)
@@ -84,7 +97,12 @@ class _Stream:
 class Watcher:
     """Only its thread touches the timers and the inserted streams. Other threads send it tasks."""
 
-    def __init__(self, calls: VerifyCalls, state: State, cache: TokenCache) -> None:
+    def __init__(
+        self, calls: VerifyCalls, state: State, cache: TokenCache, set_following: Callable[[bool], None]
+    ) -> None:
+        """After `close`, `set_following` keeps the stream of revocations open for the watches that have a grace."""
+        self._set_following = set_following
+        self._closed_at: Instant | None = None
         self._calls = calls
         self._state = state
         self._cache = cache
@@ -104,13 +122,14 @@ class Watcher:
         self._backlog: dict[Watch, _Stream] = {}
         self._running_calls = 0
 
-    def add(self, token: str, own_claims: Claims | None = None) -> Watch:
+    def add(self, token: str, claims: Claims | None = None, is_own: bool = False, grace: float = 0) -> Watch:
+        """The arguments are those of `Mesh._watch_response`."""
         watch = Watch(lambda watch: self._post(partial(self._remove, watch)), token)
-        stream = _Stream(watch, token, own_claims)
-        if own_claims is None and (entry := self._cache.get(stream.digest, None)):
+        stream = _Stream(watch, token, claims, is_own, grace)
+        if not is_own and (entry := self._cache.get(stream.digest, None)):
             stream.adopt(entry, self._state)
         with self._lock:
-            if self._state.is_closed:
+            if self._state.is_closed and not grace:
                 watch._end(Reason.CLOSED)
                 return watch
             # The thread would notice this only after the caller has sent its first message.
@@ -124,8 +143,14 @@ class Watcher:
         return watch
 
     def wake(self) -> None:
-        """Call this after the revocations have changed, or the mesh was closed."""
+        """Call this after the revocations have changed."""
         self._wakeup.set()
+
+    def close(self) -> None:
+        self._closed_at = self._closed_at or Instant.now()
+        if not self._is_running:
+            self._set_following(False)
+        self._post(self._review_all)
 
     def _post(self, task: Callable[[], None]) -> None:
         if os.getpid() == self._pid:
@@ -135,10 +160,14 @@ class Watcher:
     def _run(self) -> None:
         while os.getpid() == self._pid:
             self._wakeup.clear()
-            if self._state.is_closed:
-                self._end_all()
-                return
             self._work()
+            if self._closed_at:
+                # `add` either posts its stream before this check, or starts another thread.
+                with self._lock:
+                    self._is_running = bool(self._streams or self._tasks)
+                    self._set_following(self._is_running)
+                    if not self._is_running:
+                        return
             delay = self._schedule[0][0] - time.monotonic() if self._schedule else _MAX_SLEEP
             self._wakeup.wait(max(0, min(delay, _MAX_SLEEP)))
 
@@ -159,13 +188,9 @@ class Watcher:
         if len(self._schedule) > 2 * len(self._timers):
             self._schedule = sorted(timer for timer in self._schedule if timer[1] in self._timers)
 
-    def _end_all(self) -> None:
-        # Once this thread has held the lock, `add` posts no more streams.
-        with self._lock:
-            while self._tasks:
-                self._tasks.popleft()()
-        for watch in list(self._streams):
-            self._end(watch, Reason.CLOSED)
+    def _review_all(self) -> None:
+        for stream in list(self._streams.values()):
+            self._review(stream)
 
     def _insert(self, stream: _Stream) -> None:
         self._streams[stream.watch] = stream
@@ -175,9 +200,13 @@ class Watcher:
         """Ends the watch, or sets its timer."""
         if stream.is_revoked(self._state):
             return self._end(stream.watch, Reason.REVOKED)
-        if (delay := stream.time_left()) <= 0:
-            return self._end(stream.watch, Reason.INVALID)
-        if stream.due:
+        delay = min(stream.time_left(), -self._closed_at.elapsed() if self._closed_at else math.inf)
+        if delay <= 0:
+            # The token cannot be verified again, so only the stream of revocations can end the grace early.
+            delay += stream.grace
+            if delay <= 0 or stream.has_lost_key(self._state):
+                return self._end(stream.watch, Reason.CLOSED if self._closed_at else Reason.INVALID)
+        elif stream.due:
             if is_outdated or stream.due.elapsed() >= 0:
                 stream.due, self._backlog[stream.watch] = None, stream
             else:
@@ -203,7 +232,10 @@ class Watcher:
 
     def _apply(self, stream: _Stream, result: Result | None) -> None:
         if isinstance(result, Rejection):
-            return self._end(stream.watch, result.reason)
+            if result.code == "expired":
+                stream.expired_at = Instant.now()
+            elif result.reason is not Reason.CLOSED:
+                return self._end(stream.watch, result.reason)
         if isinstance(result, Entry):
             stream.adopt(result, self._state)
         if stream.due is None:

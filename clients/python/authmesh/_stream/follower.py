@@ -56,7 +56,7 @@ class Follower:
 
     def _is_active(self) -> bool:
         # Under gevent, a copy of this thread continues in a forked child.
-        return not self._is_stopped and not self._state.is_closed and os.getpid() == self._pid
+        return not self._is_stopped and os.getpid() == self._pid
 
     def _follow(self) -> None:
         count = len(self._endpoints)

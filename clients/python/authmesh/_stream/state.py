@@ -112,7 +112,7 @@ class State:
             self.table = table
             self.announce_change()
         self._last_lease_at = Instant.now()
-        if lease and lease.elapsed() < 0:
+        if lease and lease.elapsed() < 0 and not self.is_closed:
             if has_tags:
                 self.tags_end = lease.plus(_TAG_GRACE)
             elif self.tags.is_cache_off:

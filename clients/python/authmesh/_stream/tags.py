@@ -27,6 +27,10 @@ class Tags(NamedTuple):
         last_removal = time.monotonic() if has_removal else self.last_removal
         return Tags({tag: self.listed.get(tag, last_removal) for tag in tags}, last_removal, not tags)
 
+    def has_removed(self, tag: str | None, sent_at: float) -> bool:
+        """Whether a result's signing key may have been removed since its request. An empty list does not tell."""
+        return tag is not None and bool(self.listed) and tag not in self.listed and sent_at <= self.last_removal
+
     def withdraws(self, tag: str | None, sent_at: float) -> bool:
         """Whether a result must not be served from the cache."""
         return self.is_cache_off or sent_at <= self.listed.get(tag, self.last_removal + _MAX_NODE_LAG)
