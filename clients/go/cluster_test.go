@@ -12,12 +12,9 @@ import (
 	"testing"
 )
 
-// followCluster follows a running "authmesh serve --dev". It needs the variables NODES (a list with commas), ISSUER,
-// ADMIN, ADMIN_TOKEN and AUTHMESH_SECRET.
+// followCluster follows the nodes of "authmesh serve --dev".
 func followCluster(t *testing.T, secret string) *fixture {
-	if os.Getenv("NODES") == "" {
-		t.Skip("NODES is not set")
-	}
+	needCluster(t)
 	t.Parallel()
 	return startMesh(t, strings.Split(os.Getenv("NODES"), ","), func(c *Config, t *timing) {
 		c.Secret, t.now = secret, systemNow
@@ -25,6 +22,7 @@ func followCluster(t *testing.T, secret string) *fixture {
 }
 
 func followAsDev(t *testing.T) *fixture {
+	needCluster(t)
 	f := followCluster(t, os.Getenv("AUTHMESH_SECRET"))
 	eventually(t, "the mesh is coherent", func() bool { return f.Status().Coherent })
 	return f

@@ -8,13 +8,15 @@ import { setTimeout as sleep } from 'node:timers/promises';
 
 import { follow } from 'authmesh';
 
-export const NODES = process.env.NODES.split(',');
+/** `npm test` starts the nodes only for a file that imports this. */
+export const NODES = process.env.NODES?.split(',');
+const secret = process.env.AUTHMESH_SECRET ?? 'secret';
 
 /** A mesh that is closed after the test, with its log in `mesh.lines`. */
 export function start(t, addresses, options) {
   const lines = [];
   const logger = { info: (line) => lines.push(line), warn: (line) => lines.push(line) };
-  const mesh = follow(addresses, { client: 'dev', secret: process.env.AUTHMESH_SECRET, logger, ...options });
+  const mesh = follow(addresses, { client: 'dev', secret, logger, ...options });
   t.after(() => mesh.close());
   return Object.assign(mesh, { lines });
 }

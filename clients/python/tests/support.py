@@ -15,11 +15,20 @@ from urllib.request import Request, urlopen
 
 from authmesh import Refused, follow
 
-NODES = os.environ["NODES"].split(",")
+
+def __getattr__(name):
+    """Importing `NODES` starts the nodes, unless the environment names them. `issue` and `revoke` need that too."""
+    if name != "NODES":
+        raise AttributeError(name)
+    if "NODES" not in os.environ:
+        from tests import start_nodes
+
+        start_nodes()
+    return os.environ["NODES"].split(",")
 
 
 def start(url, **options):
-    return follow(url, **{"client": "dev", "secret": os.environ["AUTHMESH_SECRET"], **options})
+    return follow(url, **{"client": "dev", "secret": os.environ.get("AUTHMESH_SECRET", "secret"), **options})
 
 
 def issue(subject):

@@ -1,38 +1,41 @@
 //! Runs the tests that are written in the languages of the packages, against `authmesh serve --dev`.
 
-use std::process::Command;
+use std::collections::BTreeMap;
+use std::io::{BufRead as _, BufReader};
+use std::process::{Command, Stdio};
 
-use authmesh_test_support::client::{http, send};
-use authmesh_test_support::dev::DevCluster;
 use authmesh_test_support::process::run;
 use authmesh_test_support::repository::root;
 use authmesh_test_support::tools;
-use serde_json::{Value, json};
 
 use super::{Packages, source};
 
-/// Starts two nodes with 2,000 revocations, and runs the commands at the same time.
-async fn run_all(commands: Vec<Command>) {
-    let mut cluster = DevCluster::start(2).await;
-    let variables = cluster.service_variables().await;
-    let printed = cluster.printed();
-    let admin = &printed.nodes[0].admin;
-    let credential = printed.admin_credential();
-    for batch in 0..2 {
-        let revocation = |number| json!({ "subject": format!("user-{batch}-{number}"), "provider": false });
-        let body: Vec<Value> = (0..1000).map(revocation).collect();
-        let request = http().post(format!("{admin}/v1/revocations")).bearer_auth(credential);
-        send(request.json(&body)).await.expect(200, "a batch");
-    }
-    let nodes = format!("{},{}", printed.nodes[0].forward_auth, printed.nodes[1].forward_auth);
+/// Starts the nodes, and runs the commands at the same time.
+fn run_all(commands: Vec<Command>) {
+    // The script stops the nodes when its input is closed.
+    let mut cluster = Command::new("python3")
+        .arg(root().join("tests/support/tools/dev_cluster.py"))
+        .env("AUTHMESH_BIN", tools::authmesh_binary())
+        .env_remove("NODES")
+        .stdin(Stdio::piped())
+        .stdout(Stdio::piped())
+        .spawn()
+        .unwrap();
+    let line = BufReader::new(cluster.stdout.take().unwrap()).lines().next();
+    let variables: BTreeMap<String, String> = serde_json::from_str(&line.expect("the nodes start").unwrap()).unwrap();
     std::thread::scope(|scope| {
         for mut command in commands {
-            command.env("NODES", &nodes).env("ISSUER", &printed.issuer);
-            command.env("ADMIN", admin).env("ADMIN_TOKEN", credential);
-            command.envs(variables.clone()).env("MANUAL", root().join("docs"));
+            command.envs(&variables).env("MANUAL", root().join("docs"));
             scope.spawn(move || run(&mut command));
         }
     });
+    cluster.wait().unwrap();
+}
+
+/// Runs a command in a package's folder, as a contributor does. It must start the nodes itself.
+fn run_in_clone(package: &str, command: &mut Command) -> String {
+    command.current_dir(source(package)).env_remove("NODES");
+    run(command.env("AUTHMESH_BIN", tools::authmesh_binary()))
 }
 
 /// The names of the files in the installed project that start and end with these strings.
@@ -47,15 +50,15 @@ fn test_files(packages: &Packages, prefix: &str, suffix: &str) -> Vec<String> {
     names
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn the_package_for_node_passes_its_tests() {
+#[test]
+fn the_package_for_node_passes_its_tests() {
     let packages = Packages::install();
     let files = test_files(&packages, "", ".test.mjs");
-    run_all(files.iter().map(|file| packages.run(file)).collect()).await;
+    run_all(files.iter().map(|file| packages.run(file)).collect());
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn the_package_for_python_passes_its_tests() {
+#[test]
+fn the_package_for_python_passes_its_tests() {
     let packages = Packages::install();
     let unittest = |name: &str| packages.python(&["-m", "unittest", name]);
     let mut commands = Vec::new();
@@ -71,13 +74,28 @@ async fn the_package_for_python_passes_its_tests() {
             .filter_map(|line| line.strip_prefix("class ")?.split('(').next());
         commands.extend(classes.map(|class| unittest(&format!("test_package.{class}"))));
     }
-    run_all(commands).await;
+    run_all(commands);
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn the_package_for_go_passes_its_tests_under_the_race_detector() {
-    let mut go = tools::go();
-    go.args(["test", "-race", "-count=1", "./..."]);
-    go.current_dir(source("go"));
-    run_all(vec![go]).await;
+#[test]
+fn the_package_for_go_passes_its_tests_under_the_race_detector() {
+    let output = run_in_clone("go", tools::go().args(["test", "-race", "-count=1", "-v", "./..."]));
+    assert!(output.contains("--- PASS: TestCluster"), "{output}");
+}
+
+#[test]
+fn npm_runs_a_test_file_in_a_clone() {
+    tools::require("npm");
+    run_in_clone(
+        "node",
+        Command::new("npm").args(["test", "--", "test/cluster.test.mjs"]),
+    );
+}
+
+#[test]
+fn unittest_runs_a_test_in_a_clone() {
+    tools::require("python3");
+    let mut unittest = Command::new("python3");
+    unittest.args(["-m", "unittest", "tests/test_adapters.py", "-k", "vectors"]);
+    run_in_clone("python", &mut unittest);
 }

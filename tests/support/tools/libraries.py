@@ -16,8 +16,8 @@ from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[3]
 TOOLS = ROOT / os.environ.get("CARGO_TARGET_DIR", "target") / "tools"
-# The oldest Python that the versions in `requirements.txt` support.
-MIN_PINNED_PYTHON = (3, 11)
+# The pinned versions lack wheels for other Pythons, which get the newest versions that they support.
+HAS_PINNED_WHEELS = (3, 11) <= sys.version_info < (3, 15)
 
 
 def for_node() -> Path:
@@ -31,7 +31,7 @@ def for_python() -> Path:
     command = [sys.executable, "-m", "pip", "install", "--disable-pip-version-check", "--quiet", "--no-compile"]
     # Wheels run no scripts when they are installed.
     command += ["--only-binary=:all:", "--no-warn-conflicts", "--target=site", "--requirement=libraries.txt"]
-    if sys.version_info >= MIN_PINNED_PYTHON:
+    if HAS_PINNED_WHEELS:
         command.append("--constraint=requirements.txt")
     return install(sys.implementation.cache_tag, files, command) / "site"
 

@@ -1,0 +1,50 @@
+"""Runs the tests of the package for Node.js: `npm test -- [--OPTION=VALUE...] [FILE...]`.
+
+The options are those of `node --test`. The tests run in a temporary project that has a copy of the package, so they
+import it as a service does.
+"""
+
+import os
+import shutil
+import subprocess
+import sys
+import tempfile
+from contextlib import ExitStack
+from pathlib import Path
+
+import dev_cluster
+import libraries
+from libraries import ROOT
+
+PACKAGE = ROOT / "clients/node"
+
+
+def create_project(scratch: Path) -> Path:
+    project = scratch / "test"
+    (scratch / "node_modules").symlink_to(libraries.for_node())
+    shutil.copytree(PACKAGE / "test", project)
+    shutil.copytree(PACKAGE, project / "node_modules/authmesh", ignore=shutil.ignore_patterns("test", "node_modules"))
+    shutil.copy(ROOT / "clients/vectors.json", project)
+    (project / "package.json").write_text('{"private": true, "type": "module"}')
+    return project
+
+
+def main(arguments: list[str]) -> int:
+    options = [argument for argument in arguments if argument.startswith("-")]
+    files = [Path(argument) for argument in arguments if argument not in options]
+    if unknown := [file for file in files if not file.is_file()]:
+        sys.exit(f"{unknown[0]} is not a file. Name one such as test/cache.test.mjs, or an option as --NAME=VALUE")
+    if not files:
+        files = sorted(PACKAGE.glob("test/*.test.mjs"))
+        if os.environ.get("AUTHMESH_QUICK"):
+            files = [file for file in files if not dev_cluster.is_needed_by(file)]
+    with ExitStack() as stack:
+        project = create_project(Path(stack.enter_context(tempfile.TemporaryDirectory())))
+        os.environ["MANUAL"] = str(ROOT / "docs")
+        if any(map(dev_cluster.is_needed_by, files)):
+            os.environ.update(stack.enter_context(dev_cluster.start()))
+        return subprocess.call(["node", "--test", *options, *(file.name for file in files)], cwd=project)
+
+
+if __name__ == "__main__":
+    sys.exit(main(sys.argv[1:]))
