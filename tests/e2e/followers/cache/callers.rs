@@ -19,24 +19,17 @@ struct Scenario<'a> {
 }
 
 pub(super) async fn run(language: Language) {
-    run_with(language, &Program::authmesh(), async |scenario| {
-        scenario.ids_are_exact().await;
-        scenario.an_expired_token_is_signed_out().await;
-    })
-    .await;
+    run_with(language, &Program::authmesh()).await;
 }
 
 pub(super) async fn with_the_previous_release(language: Language) {
     let Some(program) = Program::previous() else {
         tools::missing_input("AUTHMESH_PREVIOUS_BIN is not set");
     };
-    run_with(language, &program, async |scenario| {
-        scenario.an_ambiguous_id_needs_an_upgrade().await
-    })
-    .await;
+    run_with(language, &program).await;
 }
 
-async fn run_with(language: Language, program: &Program, more: impl AsyncFn(&Scenario<'_>)) {
+async fn run_with(language: Language, program: &Program) {
     let servers = Servers::install(language);
     let admin_api = MockProvider::scripted(|request| match request.path.contains("/refused") {
         true => mock_provider::status("403 Forbidden", ""),
@@ -62,7 +55,8 @@ async fn run_with(language: Language, program: &Program, more: impl AsyncFn(&Sce
         scenario.an_issuer_without_a_provider_sign_out().await;
         scenario.token_records().await;
         scenario.the_provider_refuses().await;
-        more(&scenario).await;
+        scenario.ids_are_exact().await;
+        scenario.an_expired_token_is_signed_out().await;
     }
 }
 
@@ -187,12 +181,5 @@ impl Scenario<'_> {
         let times = json!({ "iat": now() - 20, "exp": now() - 10 });
         let target = json!({ "token": self.deployment.cluster.idp.token_with(times) });
         sign_out(&self.service, &target).await.expect(200, "an expired token");
-    }
-
-    async fn an_ambiguous_id_needs_an_upgrade(&self) {
-        let error = self.fails("user", &self.jwt("%61nn", "e")).await;
-        assert!(error["error"].as_str().unwrap().contains("upgrade"), "{error}");
-        self.assert_statuses(&[(&self.jwt("ann", "a"), 200)], "an encoded ID")
-            .await;
     }
 }

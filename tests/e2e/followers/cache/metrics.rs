@@ -128,3 +128,11 @@ async fn totals_equal_the_sums_of_the_workers_after_a_fork_and_a_move() {
     let expected = json!({ "expired": 2 * count, "insufficient_scope": 2 * count, "revoked": count });
     assert_eq!(json!(rejections), expected);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn totals_include_the_packages_of_the_previous_release() {
+    let pair = Pair::with_previous_packages().await;
+    let workers = pair.services().await;
+    send_requests(&pair, &workers, "alice").await;
+    agreed_totals(&pair, &workers, &json!({ "hits": 0, "misses": 0, "stale": 0 })).await;
+}

@@ -3,8 +3,11 @@
 use std::time::Duration;
 
 use authmesh_test_support::client::{RequestBuilder, http};
+use authmesh_test_support::fleet::Program;
 use authmesh_test_support::forge::with_broken_signature;
 use authmesh_test_support::packages::Service;
+use authmesh_test_support::servers::{Servers, start_all};
+use authmesh_test_support::tools;
 use serde_json::json;
 use tokio::time::timeout;
 
@@ -14,6 +17,17 @@ pub(super) async fn run(deployment: &Deployment, services: &[Service]) {
     required_claims(deployment, services).await;
     optional_authentication(deployment, services).await;
     event_streams(deployment, services).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_options_work_at_the_previous_release() {
+    let Some(program) = Program::previous() else {
+        tools::missing_input("AUTHMESH_PREVIOUS_BIN is not set");
+    };
+    let servers = Servers::install_all();
+    let deployment = Deployment::start_with(&program, "5m", |node| node).await;
+    let services = start_all(&servers, &deployment.url(), &deployment.secret).await;
+    run(&deployment, &services).await;
 }
 
 async fn required_claims(deployment: &Deployment, services: &[Service]) {
@@ -100,9 +114,13 @@ impl EventStream {
         );
     }
 
-    /// Some servers end the body, and others close the connection.
+    /// Fails if the response ends as a complete one does.
     async fn ends_within(&mut self, time: Duration) -> bool {
-        let reading = async { while let Ok(Some(_)) = self.0.chunk().await {} };
+        let reading = async {
+            while let Ok(chunk) = self.0.chunk().await {
+                assert!(chunk.is_some(), "{}: the event stream looks complete", self.1);
+            }
+        };
         timeout(time, reading).await.is_ok()
     }
 }

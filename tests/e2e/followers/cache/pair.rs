@@ -1,17 +1,24 @@
 //! Two nodes, of which services can at first reach only node 0.
 
+use std::net::SocketAddr;
+use std::sync::Arc;
+
 use authmesh_test_support::authmesh::NodeSite;
 use authmesh_test_support::cluster::Cluster;
 use authmesh_test_support::eventually;
 use authmesh_test_support::fleet::Fleet;
 use authmesh_test_support::packages::Service;
 use authmesh_test_support::ports::Port;
+use authmesh_test_support::process::{command, run};
 use authmesh_test_support::relay::Relay;
+use authmesh_test_support::repository::root;
 use authmesh_test_support::servers::{Servers, start_all};
+use authmesh_test_support::tools;
 use serde_json::json;
 
 use super::deployment::{READY_TIMEOUT, cache, until_status};
 use crate::followers::secret;
+use crate::followers::setups::{COMMIT_WITH_TAGS, install_from};
 
 pub(super) const FOLLOWERS: &str = "followers = [\"orders-api\"]\nfollowers_may_sign_out = [\"orders-api\"]\n";
 
@@ -29,7 +36,31 @@ pub(super) struct Pair {
 
 impl Pair {
     pub(super) async fn start() -> Self {
-        let servers = Servers::install_all();
+        Self::start_with(Servers::install_all()).await
+    }
+
+    /// Current nodes for the packages of the previous release.
+    pub(super) async fn with_previous_packages() -> Self {
+        // Only the runs that compare with that release spend the time.
+        if tools::previous_binary().is_none() {
+            tools::missing_input("AUTHMESH_PREVIOUS_BIN is not set");
+        }
+        let packages = Arc::new(install_from(COMMIT_WITH_TAGS));
+        let go = Arc::new(tempfile::tempdir().unwrap());
+        let mut git = command("git");
+        git.args(["archive", &format!("{COMMIT_WITH_TAGS}:clients/go"), "--output"]);
+        run(git.arg(go.path().join("go.tar")).current_dir(root()));
+        run(command("tar").args(["-xf", "go.tar"]).current_dir(&*go));
+        run(tools::go().args(["build", "./internal/testservice"]).current_dir(&*go));
+        Self::start_with([
+            Servers::Python(Arc::clone(&packages)),
+            Servers::Node(packages),
+            Servers::Go(go),
+        ])
+        .await
+    }
+
+    async fn start_with(servers: [Servers; 3]) -> Self {
         let cluster = Cluster::start().await;
         let to_redis = Relay::to(cluster.redis.address()).await;
         let redis_urls = [[to_redis.url("redis")], [cluster.redis.url()]];
@@ -53,7 +84,12 @@ impl Pair {
 
     /// The addresses of both nodes, for a service.
     pub(super) fn urls(&self) -> String {
-        format!("http://{},{}", self.fleet.node(0).address(), self.to_second.url("http"))
+        self.urls_via(self.fleet.node(0).address())
+    }
+
+    /// Like [`Self::urls`], with another address for node 0.
+    pub(super) fn urls_via(&self, first: SocketAddr) -> String {
+        format!("http://{first},{}", self.to_second.url("http"))
     }
 
     /// Starts services of all packages, which follow node 0.

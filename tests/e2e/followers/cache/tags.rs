@@ -1,18 +1,20 @@
 //! A cached result lasts for as long as what it rests on.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 use std::time::Duration;
 
 use authmesh_test_support::client::Method;
 use authmesh_test_support::eventually;
 use authmesh_test_support::packages::Service;
-use tokio::time::{Instant, sleep_until};
+use authmesh_test_support::relay::{Chunk, Relay};
+use authmesh_test_support::servers::start_all;
+use tokio::time::Instant;
 
 use super::deployment::{READY_TIMEOUT, Stream, count, is_hit};
 use super::pair::Pair;
 
 const LEASE: Duration = Duration::from_secs(3);
-/// The longest time for which a package keeps a result without a tag.
-const MAX_TTL: Duration = Duration::from_secs(60);
 
 /// Fails if a check that begins after one lease finds no effect. A slow check does not fail.
 async fn assert_takes_effect(services: &[Service], what: &str, has_effect: impl AsyncFn(&Service) -> bool) {
@@ -30,7 +32,15 @@ async fn assert_takes_effect(services: &[Service], what: &str, has_effect: impl 
 
 #[tokio::test(flavor = "multi_thread")]
 async fn commands_and_withdrawn_keys_reach_the_services_within_a_lease() {
-    let pair = Pair::start().await;
+    assert_changes_arrive(Pair::start().await).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn tags_reach_the_packages_of_the_previous_release() {
+    assert_changes_arrive(Pair::with_previous_packages().await).await;
+}
+
+async fn assert_changes_arrive(pair: Pair) {
     let services = pair.services().await;
     // On `/deny`, a service that a busy machine has made blind does not use its cache.
     for node in [0, 1] {
@@ -70,14 +80,53 @@ async fn commands_and_withdrawn_keys_reach_the_services_within_a_lease() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_changed_claim_rule_ends_the_cached_results() {
+    let mut pair = Pair::start().await;
+    let services = pair.services().await;
+    let kept = pair.cached_token(&services, "alice").await;
+    let excluded = pair.cached_token(&services, "bob").await;
+    let with_rule = "[[issuers]]\nclaim_rules = [\"/sub=alice\"]";
+    pair.fleet.node(0).edit_config("[[issuers]]", with_rule);
+    pair.fleet.leave(0, READY_TIMEOUT).await;
+    pair.fleet.restart(0).await;
+    for service in &services {
+        service.until(&excluded, 401).await;
+        service.until(&kept, 200).await;
+    }
+}
+
+/// Shortens the `ttl_ms` of a node's results to 1, so that only their tags keep them in a cache.
+#[derive(Default)]
+struct TtlFilter {
+    results: AtomicUsize,
+    tag_lists: AtomicUsize,
+}
+
+impl TtlFilter {
+    fn apply(&self, chunk: &mut Chunk) {
+        let text = String::from_utf8_lossy(&chunk.bytes);
+        self.tag_lists.fetch_add(text.matches("\"tags\":").count(), SeqCst);
+        if let Some((start, rest)) = text.split_once("\"ttl_ms\":") {
+            // Padding keeps the Content-Length right.
+            let width = rest.bytes().take_while(u8::is_ascii_digit).count();
+            chunk.bytes = format!("{start}\"ttl_ms\":{:width$}{}", 1, &rest[width..]).into_bytes();
+            self.results.fetch_add(1, SeqCst);
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_result_outlasts_a_restart_a_move_and_its_ttl() {
     let mut pair = Pair::start().await;
     // A restarted node must also arrive at the same tags after a clear.
     pair.command(1, &["cache", "clear"]);
-    let services = pair.services().await;
+    let filter = Arc::new(TtlFilter::default());
+    let shared = Arc::clone(&filter);
+    let relay = Relay::filtered(pair.fleet.node(0).address(), move |chunk| shared.apply(chunk)).await;
+    let services = start_all(&pair.servers, &pair.urls_via(relay.address()), &pair.secret).await;
     let sentinel = pair.cached_token(&services, "bob").await;
     let token = pair.cached_token(&services, "alice").await;
-    let cached_at = Instant::now();
+    assert!(filter.results.load(SeqCst) >= 2 * services.len());
     let assert_cached = async |after: &str| {
         for service in &services {
             let misses = count(service, "misses").await;
@@ -87,15 +136,16 @@ async fn a_result_outlasts_a_restart_a_move_and_its_ttl() {
     };
 
     pair.fleet.leave(0, READY_TIMEOUT).await;
+    filter.tag_lists.store(0, SeqCst);
     pair.fleet.restart(0).await;
+    // The restarted node may send its tags later than its first lease.
+    eventually("the services have its tags", async || {
+        filter.tag_lists.load(SeqCst) >= services.len()
+    })
+    .await;
     pair.until_following(&services, &sentinel).await;
     assert_cached("a restart").await;
 
-    // The restarted node may send its tags later than its first lease, so it gets half of the remaining time.
-    sleep_until(cached_at + MAX_TTL / 2).await;
     pair.blind_first_node(&services).await;
     assert_cached("a move").await;
-
-    sleep_until(cached_at + MAX_TTL).await;
-    assert_cached("the TTL").await;
 }
