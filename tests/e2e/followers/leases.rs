@@ -62,30 +62,18 @@ async fn no_token_passes_after_the_last_lease() {
     let last = watchers.until("revoked").await;
     assert!(last <= stopped, "{} ms later", last - stopped);
 
-    // What is known to be revoked stays so, also without a node.
+    // A killed node leaves one lease. What is known to be revoked stays so, also without a node.
+    let bystanders = Watchers::start(&packages, &[&link.url(), &secret, &idp.token("bob")]);
+    bystanders.until("accepted").await;
     node.process().kill();
+    let killed = now_millis();
     let others = Watchers::start(&packages, &[&link.url(), &secret, &token]);
-    tokio::time::sleep(Duration::from_secs(4)).await;
+    let accepted = bystanders.until("blind").await;
+    assert!(accepted <= killed + MAX_LEASE_MILLIS, "{} ms later", accepted - killed);
     assert_eq!(
         (watchers.until("revoked").await, others.until("blind").await),
         (last, 0)
     );
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_killed_node_leaves_a_lease_of_3_seconds() {
-    let idp = MockProvider::start().await;
-    let packages = Packages::install();
-    let cluster = Cluster::new(&idp, NoRedis);
-    let (mut node, secret) = node(&cluster).await;
-    let token = idp.token("alice");
-    let url = format!("http://{}", node.address());
-    let watchers = Watchers::start(&packages, &[&url, &secret, &token]);
-    watchers.until("accepted").await;
-    node.process().kill();
-    let killed = now_millis();
-    let last = watchers.until("blind").await;
-    assert!(last <= killed + MAX_LEASE_MILLIS, "{} ms later", last - killed);
 }
 
 #[tokio::test(flavor = "multi_thread")]
