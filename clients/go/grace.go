@@ -35,7 +35,7 @@ func (w *watch) endAfterGrace(cause error) {
 		return
 	}
 	now := w.mesh.timing.now()
-	elapsed := max(now.since(w.verdict.expiry), 0)
+	elapsed := max(now.since(w.verdict.validUntil()), 0)
 	if w.mesh.isClosed.Load() {
 		elapsed = max(elapsed, now.since(w.mesh.closedAt))
 	}

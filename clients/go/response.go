@@ -49,6 +49,7 @@ type responseBody struct {
 	Tag         string         `json:"tag"`
 	TagTTL      float64        `json:"tag_ttl_ms"`
 	ExpiresIn   *float64       `json:"expires_in_ms"`
+	Leeway      float64        `json:"leeway_ms"`
 	Stale       bool           `json:"stale"`
 	Blind       *bool          `json:"blind"`
 	Reason      string         `json:"reason"`

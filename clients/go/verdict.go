@@ -35,7 +35,9 @@ type verdict struct {
 	sentAt   time.Duration
 	issuedAt int64
 	expiry   instant
-	isStale  bool
+	// leeway is for how long after expiry a node still accepts the token. Only watches use it.
+	leeway  time.Duration
+	isStale bool
 	// lacksNamed says that the node is too old to report hidden claims.
 	lacksNamed bool
 }
@@ -69,6 +71,7 @@ func (r *response) verdict(key cacheKey, pointers []string) *verdict {
 		tagExtension: max(tagTTL-ttl, 0),
 		sentAt:       r.sentAt.monotonic,
 		expiry:       r.sentAt.add(expiresIn),
+		leeway:       fromMilliseconds(r.Leeway),
 		isStale:      r.Stale,
 		// A node omits "named" if nothing is hidden, but every node that knows that field sends "blind".
 		lacksNamed: r.Named.set == nil && r.Blind == nil,
@@ -78,6 +81,8 @@ func (r *response) verdict(key cacheKey, pointers []string) *verdict {
 	}
 	return v
 }
+
+func (v *verdict) validUntil() instant { return v.expiry.add(v.leeway) }
 
 // claim returns the value that a required claim is compared with. The caller must not modify it.
 func (v *verdict) claim(name string) any {

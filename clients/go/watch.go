@@ -135,7 +135,7 @@ func (w *watch) adopt(v *verdict) {
 	if w.expiryTimer != nil {
 		w.expiryTimer.Stop()
 	}
-	w.expiryTimer = time.AfterFunc(-now.since(v.expiry), func() {
+	w.expiryTimer = time.AfterFunc(-now.since(v.validUntil()), func() {
 		w.mesh.watches.mu.Lock()
 		defer w.mesh.watches.mu.Unlock()
 		w.endAfterGrace(errExpired)
@@ -195,7 +195,7 @@ func (w *watch) refresh() {
 	// The grace has begun during the call.
 	case err == nil:
 		w.adopt(v)
-	case !w.mesh.timing.now().before(w.verdict.expiry):
+	case !w.mesh.timing.now().before(w.verdict.validUntil()):
 		// The expiry timer is late if the machine has slept.
 		w.endAfterGrace(errExpired)
 	default:

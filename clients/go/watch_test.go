@@ -57,6 +57,16 @@ func TestAWatchEndsAtExpiryWhileItsNodeHangs(t *testing.T) {
 	expectEnd(t, f.watch("alice"), errExpired)
 }
 
+func TestAWatchLastsThroughTheLeeway(t *testing.T) {
+	node := newNode(t)
+	f := followNode(t, node)
+	node.setVerify(func(w http.ResponseWriter, r *http.Request, reply object) {
+		node.setVerify(replyWith(object{"active": false, "reason": "revoked"}))
+		replyWith(object{"ttl_ms": 0, "expires_in_ms": 0, "leeway_ms": 200_000})(w, r, reply)
+	})
+	expectEnd(t, f.watch("alice"), ErrRevoked)
+}
+
 func TestTheRetriesOfAWatchSlowDown(t *testing.T) {
 	w := &watch{retryDelay: time.Second}
 	var delays []time.Duration

@@ -51,11 +51,11 @@ it('verifies a watched token again at each deadline', async (t) => {
   assert.deepEqual(await Promise.all(signals.map(endOf)), ['revoked', 'revoked']);
 });
 
-it('backs off while no result can be cached, and ends only at expiry', async (t) => {
+it('backs off while no result can be cached, and ends only after the leeway', async (t) => {
   const { clock, node, mesh } = await setUp(t);
   const expiry = 100 * SECOND;
   node.onCall = (call) =>
-    node.calls.length > 1 ? unreachable(call) : call.accept({ ttl_ms: 0, expires_in_ms: expiry });
+    node.calls.length > 1 ? unreachable(call) : call.accept({ ttl_ms: 0, expires_in_ms: 0, leeway_ms: expiry });
   const signal = mesh.watch('alice');
   for (const [index, seconds] of [1, 2, 4, 8, 16, 30, 30].entries()) {
     await node.call(index);

@@ -50,7 +50,7 @@ def is_frozen(claims: Claims) -> bool:
 
 
 class Terms(NamedTuple):
-    """What ends a node's result. The fields are those of a cache entry."""
+    """What ends a node's result. The fields are those of a cache entry, but `lifetime` includes the leeway."""
 
     names: tuple[str, ...]
     issued_at: int

@@ -65,6 +65,12 @@ class GraceTest(NodeTestCase):
             mesh._wake_watches()
             self.assert_cut(answer)
 
+    def test_a_subscription_lasts_through_the_leeway(self):
+        node, mesh = self.responding(**EXPIRED, leeway_ms=200_000)
+        self.assert_open(mesh, stream := self.admit(mesh, "alice", "GET"))
+        node.respond = lambda _: rejection("expired")
+        self.assert_cut(stream)
+
     def test_a_revocation_ends_the_grace_of_a_result_that_was_never_cached(self):
         node, mesh = self.responding(**EXPIRED)
         answer = self.admit(mesh, "alice")

@@ -23,6 +23,7 @@ class Entry {
   #ttl;
   #tagTtl;
   #lifetime;
+  #leeway;
 
   /**
    * @param {Response} response
@@ -49,6 +50,7 @@ class Entry {
     this.#ttl = Math.min(body.ttl_ms, maxTtl);
     this.#tagTtl = Math.min(body.tag_ttl_ms ?? 0, maxTtl);
     this.#lifetime = body.expires_in_ms;
+    this.#leeway = body.leeway_ms ?? 0;
     BY_CLAIMS.set(this.claims, this);
   }
 
@@ -73,8 +75,9 @@ class Entry {
     return this.#sent.monotonic;
   }
 
+  /** When nodes stop accepting the token. */
   get expiry() {
-    return this.#sent.plus(this.#lifetime);
+    return this.#sent.plus(this.#lifetime + this.#leeway);
   }
 
   /**

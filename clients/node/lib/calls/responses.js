@@ -52,7 +52,8 @@ function explain({ status, text }, outcome) {
 /** @param {any} body */
 function isVerifyResult(body) {
   if (body?.active !== true) return body?.active === false && typeof body.reason === 'string';
-  const hasTimes = [body.ttl_ms, body.expires_in_ms, body.iat ?? 0, body.tag_ttl_ms ?? 0].every(Number.isFinite);
+  const times = [body.ttl_ms, body.expires_in_ms, body.leeway_ms ?? 0, body.iat ?? 0, body.tag_ttl_ms ?? 0];
+  const hasTimes = times.every(Number.isFinite);
   // No revocation could cover a token without names.
   const hasNames = Array.isArray(body.names) && body.names.length > 0;
   return isClaims(body.claims) && isClaims(body.named ?? {}) && hasTimes && hasNames && typeof body.key === 'string';

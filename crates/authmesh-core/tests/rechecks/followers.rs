@@ -25,11 +25,10 @@ async fn a_signed_token_is_cached_for_a_minute_and_never_past_its_expiry() {
     assert_eq!(ttl(&verifier, &token).await, 60 * SECOND);
     let brief = setup.issuer.token_with(json!({ "exp": setup.issuer.now() + 10 }));
     assert_eq!(ttl(&verifier, &brief).await, 9 * SECOND);
-    assert_eq!(
-        terms(&verifier, &brief).await["expires_in_ms"],
-        39_000,
-        "with the leeway"
-    );
+    assert_eq!(terms(&verifier, &brief).await["expires_in_ms"], 9000);
+    assert_eq!(terms(&verifier, &brief).await["leeway_ms"], 30_000);
+    let late = setup.issuer.token_with(json!({ "exp": setup.issuer.now() - 5 }));
+    assert_eq!(terms(&verifier, &late).await["leeway_ms"], 24_000);
     pass(2 * SECOND).await;
     assert_eq!(ttl(&verifier.clone().max_age(5 * SECOND), &token).await, 3 * SECOND);
 

@@ -29,6 +29,7 @@ pub struct CacheTerms {
     tag: String,
     tag_ttl_ms: u64,
     expires_in_ms: u64,
+    leeway_ms: u64,
     stale: bool,
     blind: bool,
 }
@@ -109,13 +110,10 @@ impl<'a> FollowerCall<'a> {
         let now = node.issuer_now(verdict.issuer()).wall;
         // The current second may be almost over.
         let time_until = |end: Unix| Duration::from_secs(end.saturating_sub(now).saturating_sub(1));
+        let expires_in = time_until(verdict.expires_at);
         let tag = self.tag(answer);
         let limit = match tag {
-            Some(_) => self
-                .controls
-                .max_age
-                .unwrap_or(Duration::MAX)
-                .min(time_until(verdict.expires_at)),
+            Some(_) => self.controls.max_age.unwrap_or(Duration::MAX).min(expires_in),
             None => Duration::ZERO,
         };
         let until_refresh = self.verifier.time_until_refresh(self.token, answer);
@@ -135,7 +133,8 @@ impl<'a> FollowerCall<'a> {
             ttl_ms: millis(ttl.min(limit)),
             tag: tag.unwrap_or_default(),
             tag_ttl_ms: millis(tag_ttl.min(limit)),
-            expires_in_ms: millis(time_until(verdict.valid_until)),
+            expires_in_ms: millis(expires_in),
+            leeway_ms: millis(time_until(verdict.valid_until).saturating_sub(expires_in)),
             stale: answer.outcome.is_stale_or_blind(),
             blind: answer.blind_for.is_some(),
         }
