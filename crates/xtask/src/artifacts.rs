@@ -3,10 +3,12 @@
 use std::io::{BufRead as _, BufReader};
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
+use std::time::Instant;
 
 use serde_json::Value;
 
 use crate::shell;
+use crate::steps::format_duration;
 use crate::tools::Tools;
 use crate::workspace::Workspace;
 use crate::{Error, Result};
@@ -57,6 +59,7 @@ impl BuildArtifacts {
         println!("    $ {}", shell::command_line(&command));
         // Cargo writes its progress and diagnostics to stderr, which is not captured, so the user sees them.
         command.stdin(Stdio::null()).stdout(Stdio::piped());
+        let started = Instant::now();
         let mut cargo = command.spawn().map_err(|error| shell::spawn_error(&command, &error))?;
         let mut programs = Vec::new();
         if let Some(messages) = cargo.stdout.take() {
@@ -68,6 +71,7 @@ impl BuildArtifacts {
                 programs.push(program);
             }
         }
+        println!("    the build took {}", format_duration(started.elapsed()));
         match cargo.wait() {
             Ok(status) if status.success() => Ok(Self(programs)),
             Ok(status) => Err(Error(format!("the build failed: {status}"))),

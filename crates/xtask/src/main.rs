@@ -5,6 +5,7 @@
 //! | [`mod@test`], [`integration`] | run the quick tests; run the tests that need external programs such as nginx |
 //! | [`artifacts`], [`suite`] | build test programs, and run them in parallel |
 //! | [`watchdog`], [`libtest`] | kill a test program that hangs; read its output |
+//! | [`clients`] | runs the tests of the packages for Python, Node.js and Go |
 //! | [`instructions`] | counts the instructions of a cache hit |
 //! | [`lint`] | checks that need no test run |
 //! | [`mod@clippy`] | lints the Rust code and its documentation |
@@ -16,6 +17,7 @@
 //! | [`addresses`] | checks that no file has a URL, image or crate under our name that a stranger could own |
 //! | [`soak`] | checks that take hours or need an idle machine |
 //! | [`fuzz`] | runs each fuzz target for a short time |
+//! | [`platforms`] | type-checks for macOS and Windows |
 //! | [`previous`] | checks out the last release, and builds its server |
 //! | [`api`] | compares the API of each public crate with that of the last release |
 //! | [`mod@chaos`], [`mod@simulate`] | inject faults into real processes; simulate clusters in virtual time |
@@ -34,6 +36,7 @@ mod api;
 mod artifacts;
 mod bench;
 mod chaos;
+mod clients;
 mod clippy;
 mod deny;
 mod dist;
@@ -50,6 +53,7 @@ mod log_fields;
 mod machine;
 mod manual;
 mod pages;
+mod platforms;
 mod plot;
 mod previous;
 mod probe;
@@ -89,6 +93,8 @@ struct Cli {
 #[derive(Debug, Subcommand)]
 enum Command {
     /// Build and run the tests that need no external program except Redis, PostgreSQL and PgBouncer.
+    ///
+    /// Also runs the quick tests of the packages for Python, Node.js and Go, where their language is installed.
     ///
     /// Exit codes: 0 all passed, 1 a test failed.
     Test(test::TestOptions),

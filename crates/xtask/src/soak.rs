@@ -11,8 +11,8 @@ use crate::suite::{self, RunOptions};
 use crate::tools::{Task, Tools};
 use crate::workspace::Workspace;
 use crate::{
-    Error, Exit, Result, api, bench, chaos, dist, frameworks, fuzz, integration, kubernetes, lint, previous, providers,
-    test,
+    Error, Exit, Result, api, bench, chaos, clients, dist, frameworks, fuzz, integration, kubernetes, lint, platforms,
+    previous, providers, test,
 };
 
 const ALL_TESTS: [&str; 2] = ["--", "--include-ignored"];
@@ -99,6 +99,11 @@ const STEPS: &[Step] = &[
                 &["check", "--package=authmesh-server", "--no-default-features"],
             )
         },
+    },
+    Step {
+        name: "platforms",
+        description: "the server and the SDK type-check for macOS, and the SDK for Windows",
+        run: |workspace, tools, _| platforms::check(workspace, tools).into(),
     },
     Step {
         name: "examples",
@@ -222,6 +227,11 @@ const STEPS: &[Step] = &[
         name: "frameworks",
         description: "the packages in Django, Flask, Channels, NestJS and MCP servers",
         run: |workspace, _, _| to_outcome(frameworks::run(workspace)),
+    },
+    Step {
+        name: "runtimes",
+        description: "the packages with the oldest and the newest Python and Node.js",
+        run: |workspace, tools, _| clients::test_runtimes(workspace, tools).into(),
     },
     Step {
         name: "providers",

@@ -118,7 +118,7 @@ pub(crate) fn run(
 }
 
 /// Prints a line while cargo may be running. On a terminal, it first erases cargo's progress bar.
-fn print_line(line: &str) {
+pub(crate) fn print_line(line: &str) {
     let erase = if io::stdout().is_terminal() { "\r\x1b[K" } else { "" };
     println!("{erase}    {line}");
 }

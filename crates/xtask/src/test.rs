@@ -7,16 +7,23 @@ use std::thread;
 use clap::Args;
 
 use crate::artifacts::{BuildArtifacts, Program};
+use crate::libtest::Counts;
 use crate::suite::{self, RunOptions, TestSelection};
 use crate::tools::{Task, Tools};
 use crate::workspace::Workspace;
-use crate::{Exit, Result, clippy};
+use crate::{Exit, Result, clients, clippy};
 
 /// Arguments of `cargo xtask test`.
 #[derive(Debug, Args)]
 pub(crate) struct TestOptions {
     #[command(flatten)]
     selection: TestSelection,
+    /// Build and test only this crate, such as authmesh-core.
+    #[arg(long, short, value_name = "NAME")]
+    package: Option<String>,
+    /// Leave out the packages for Python, Node.js and Go. `integration` runs all their tests.
+    #[arg(long)]
+    only_rust: bool,
     /// Also install the programs for `lint` and `integration`, while the tests compile.
     #[arg(long)]
     install_all: bool,
@@ -39,23 +46,32 @@ impl TestOptions {
                 no_skip: true,
                 clippy: false,
             },
+            package: None,
+            only_rust: true,
             install_all: false,
             seed: Some(seed),
             fast: false,
         }
     }
-}
 
-/// Cargo's arguments. The excluded packages have their own commands. No selected test starts the `authmesh` binary.
-const TARGETS: [&str; 7] = [
-    "--workspace",
-    "--exclude",
-    "authmesh-chaos",
-    "--exclude",
-    "authmesh-costs",
-    "--tests",
-    "--keep-going",
-];
+    fn selects_all(&self) -> bool {
+        self.package.is_none() && self.selection.filter.is_none()
+    }
+
+    fn cargo_arguments(&self) -> Vec<&str> {
+        let mut arguments = match &self.package {
+            Some(name) => vec!["--package", name],
+            // The excluded packages have their own commands. No selected test starts the `authmesh` binary.
+            None => vec!["--workspace", "--exclude=authmesh-chaos", "--exclude=authmesh-costs"],
+        };
+        arguments.extend(["--tests", "--keep-going"]);
+        if self.seed.is_some() {
+            // A run with an explicit seed searches for new bugs, so it is worth the slower build.
+            arguments.push("--config=profile.dev.debug-assertions=true");
+        }
+        arguments
+    }
+}
 
 pub(crate) fn run(workspace: &Workspace, options: &TestOptions) -> Result<Exit> {
     let mut tools = Tools::installed()?;
@@ -73,21 +89,24 @@ pub(crate) fn run(workspace: &Workspace, options: &TestOptions) -> Result<Exit> 
         hang_timeout: suite::HANG_TIMEOUT,
         seed: options.seed,
     };
-    let mut arguments = TARGETS.to_vec();
-    if options.seed.is_some() {
-        // A run with an explicit seed searches for new bugs, so it is worth the slower build.
-        arguments.push("--config=profile.dev.debug-assertions=true");
-    }
+    let arguments = options.cargo_arguments();
     let (sender, programs) = mpsc::channel();
     let mut build_result = Ok(());
     let mut lint_result = None;
+    let mut client_counts = Counts::default();
     let counts = thread::scope(|scope| {
         scope.spawn(|| {
             // This closure owns the sender, so the channel closes when the build ends, and `suite::run` can return.
             let start_test = move |program: &Program| drop(sender.send(program.clone()));
             build_result = BuildArtifacts::build(workspace, &tools, &arguments, start_test).map(drop);
-            if options.selection.clippy && options.selection.filter.is_none() && build_result.is_ok() {
+            if build_result.is_err() || !options.selects_all() {
+                return;
+            }
+            if options.selection.clippy {
                 lint_result = Some(clippy::build(workspace, &tools));
+            }
+            if !options.only_rust {
+                client_counts = clients::run_quick_tests(workspace, &tools);
             }
         });
         // The build needs none of the programs, so they are installed in the meantime.
@@ -99,8 +118,25 @@ pub(crate) fn run(workspace: &Workspace, options: &TestOptions) -> Result<Exit> 
     });
     build_result?;
     let mut counts = counts?;
+    counts.add(client_counts);
     if let Some(result) = lint_result {
         counts.add_check("clippy", result.into());
     }
     Ok(suite::conclude("test", &counts, !options.selection.no_skip))
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser as _;
+
+    use crate::{Cli, Command};
+
+    #[test]
+    fn a_package_is_built_without_the_rest_of_the_workspace() {
+        let Command::Test(options) = Cli::parse_from(["xtask", "test", "--package", "a"]).command else {
+            panic!("another command");
+        };
+        assert_eq!(options.cargo_arguments(), ["--package", "a", "--tests", "--keep-going"]);
+        assert!(!options.selects_all());
+    }
 }

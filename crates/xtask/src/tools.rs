@@ -171,6 +171,21 @@ impl Tools {
         })
     }
 
+    /// Tools that prefer a program of `tests/support/tools/conda.py`, and the other programs in its folder.
+    pub(crate) fn with_conda_program(&self, workspace: &Workspace, name: &str) -> Result<Self> {
+        let mut python = self.program(workspace, "python3");
+        let output = capture(python.args(["tests/support/tools/conda.py", name]))?;
+        if !output.ok {
+            return Err(Error(output.stderr.trim().to_owned()));
+        }
+        // If the program is a link on `PATH`, its neighbours are where the link points.
+        let program = fs::canonicalize(output.stdout.trim()).map_err(|e| Error(format!("`{name}`: {e}")))?;
+        Ok(Self {
+            path: search_path(program.parent())?,
+            compiles_with_clippy: false,
+        })
+    }
+
     /// Cargo with these tools on its `PATH`, in the workspace root.
     pub(crate) fn cargo(&self, workspace: &Workspace) -> Command {
         let mut command = shell::cargo();

@@ -18,12 +18,15 @@ from typing import NamedTuple
 
 INSTALLERS = ("micromamba", "mamba", "conda")
 KUBERNETES_VERSION = "1.34.3"
+RUST_TARGETS = ("rust-std-aarch64-apple-darwin", "rust-std-x86_64-pc-windows-msvc")
 
 
 class Package(NamedTuple):
     name: str
     version: str
     executable: str
+    # Further packages of the same version.
+    extras: tuple[str, ...] = ()
 
 
 PROGRAMS = {
@@ -38,7 +41,12 @@ PROGRAMS = {
     "kube-controller-manager": Package("kubernetes-server", KUBERNETES_VERSION, "kube-controller-manager"),
     "kube-scheduler": Package("kubernetes-server", KUBERNETES_VERSION, "kube-scheduler"),
     "kubectl": Package("kubernetes-client", KUBERNETES_VERSION, "kubectl"),
+    "node-newest": Package("nodejs", "26.10.0", "node"),
+    "node-oldest": Package("nodejs", "18.20.5", "node"),
     "oauth2-proxy": Package("oauth2-proxy", "7.15.1", "oauth2-proxy"),
+    "python-newest": Package("python", "3.15.1", "python3"),
+    "python-oldest": Package("python", "3.9.23", "python3"),
+    "rustc": Package("rust", "1.96.0", "rustc", RUST_TARGETS),
     "staticcheck": Package("staticcheck", "2026.1", "staticcheck"),
     "traefik": Package("traefik", "3.7.1", "traefik"),
     "valkey-cli": Package("valkey-server", "9.1.0", "valkey-cli"),
@@ -98,6 +106,7 @@ def install(installer: str, package: Package, prefix: Path) -> None:
         print(f"installing {requirement} from conda-forge into {prefix}", file=sys.stderr)
         command = [installer, "create", "--quiet", "--yes", "--prefix", str(prefix)]
         command += ["--override-channels", "--channel", "conda-forge", requirement]
+        command += [f"{name}={package.version}" for name in package.extras]
         if subprocess.run(command, stdin=subprocess.DEVNULL, stdout=sys.stderr, check=False).returncode != 0:
             shutil.rmtree(prefix, ignore_errors=True)
 

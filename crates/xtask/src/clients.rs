@@ -1,0 +1,138 @@
+//! Runs the tests of the packages for Python, Node.js and Go, with the usual command of each language.
+
+use std::process::Command;
+use std::time::Instant;
+
+use crate::libtest::Counts;
+use crate::shell::{self, capture};
+use crate::steps::{Outcome, format_duration};
+use crate::tools::Tools;
+use crate::workspace::Workspace;
+use crate::{Result, suite};
+
+struct Client {
+    folder: &'static str,
+    /// Each program that the tests need, with the argument that prints its version, and its oldest version.
+    needs: &'static [(&'static str, &'static str, [u32; 2])],
+    /// The argument for `tests/support/tools/libraries.py`, if the tests import libraries.
+    libraries: Option<&'static str>,
+    command: &'static [&'static str],
+}
+
+const PYTHON: Client = Client {
+    folder: "clients/python",
+    needs: &[("python3", "--version", [3, 9])],
+    libraries: Some("python"),
+    command: &["python3", "-m", "unittest"],
+};
+
+const NODE: Client = Client {
+    folder: "clients/node",
+    needs: &[
+        ("node", "--version", [18, 19]),
+        ("npm", "--version", [7, 0]),
+        PYTHON.needs[0],
+    ],
+    libraries: Some("node"),
+    command: &["npm", "test"],
+};
+
+const GO: Client = Client {
+    folder: "clients/go",
+    needs: &[("go", "version", [1, 24])],
+    libraries: None,
+    command: &["go", "test", "-short", "-vet=off", "./..."],
+};
+
+impl Client {
+    fn test_command(&self, workspace: &Workspace, tools: &Tools) -> Command {
+        let mut command = tools.program_in(&workspace.root().join(self.folder), self.command[0]);
+        command.args(&self.command[1..]);
+        command
+    }
+
+    fn run_quick_tests(&self, workspace: &Workspace, tools: &Tools) -> Result<Outcome> {
+        for &(program, argument, oldest @ [major, minor]) in self.needs {
+            let output = capture(tools.program(workspace, program).arg(argument));
+            if output.ok().and_then(|output| parse_version(&output.stdout)) < Some(oldest) {
+                let reason = format!("`{program}` {major}.{minor} or newer is not installed");
+                return Ok(Outcome::Skipped(reason));
+            }
+        }
+        if let Some(language) = self.libraries {
+            let mut python = tools.program(workspace, "python3");
+            let output = capture(python.args(["tests/support/tools/libraries.py", language]))?;
+            if !output.ok {
+                return Ok(Outcome::Skipped(output.stderr.trim().to_owned()));
+            }
+        }
+        let output = capture(self.test_command(workspace, tools).env("AUTHMESH_QUICK", "1"))?;
+        Ok(match output.ok {
+            true => Outcome::Passed,
+            false => Outcome::Failed(output.stdout + &output.stderr),
+        })
+    }
+}
+
+/// Runs the tests that need no node. Each package counts as one test, which is skipped if its language is missing.
+pub(crate) fn run_quick_tests(workspace: &Workspace, tools: &Tools) -> Counts {
+    let mut counts = Counts::default();
+    for client in [PYTHON, NODE, GO] {
+        suite::print_line(&format!("running: {}", client.folder));
+        let started = Instant::now();
+        let outcome = client.run_quick_tests(workspace, tools).unwrap_or_else(Outcome::from);
+        let time = format_duration(started.elapsed());
+        suite::print_line(&format!("{:<36} {} in {time}", client.folder, outcome.label()));
+        counts.add_check(client.folder, outcome);
+    }
+    counts
+}
+
+/// Runs all tests with the oldest and the newest Python and Node.js. A failed run does not stop the others.
+pub(crate) fn test_runtimes(workspace: &Workspace, tools: &Tools) -> Result<()> {
+    let runs = [
+        (PYTHON, "python-oldest"),
+        (PYTHON, "python-newest"),
+        (NODE, "node-oldest"),
+        (NODE, "node-newest"),
+    ];
+    let results = runs.iter().map(|(client, runtime)| {
+        println!("    {runtime}");
+        let tools = tools.with_conda_program(workspace, runtime)?;
+        shell::run(&mut client.test_command(workspace, &tools))
+    });
+    results.fold(Ok(()), Result::and)
+}
+
+/// The major and the minor version in the output of a program.
+fn parse_version(text: &str) -> Option<[u32; 2]> {
+    let mut numbers = text.split(|c: char| !c.is_ascii_digit()).flat_map(str::parse);
+    Some([numbers.next()?, numbers.next()?])
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_version_of_each_language_is_parsed() {
+        assert_eq!(parse_version("Python 3.11.7\n"), Some([3, 11]));
+        assert_eq!(parse_version("v20.9.2\n"), Some([20, 9]));
+        assert_eq!(parse_version("go version go1.26rc1 linux/amd64"), Some([1, 26]));
+        assert_eq!(parse_version(""), None);
+    }
+
+    #[test]
+    fn only_a_missing_or_old_language_skips_the_tests() {
+        let workspace = Workspace::find().unwrap();
+        let run = |needs, command| {
+            let client = Client { needs, command, ..GO };
+            let outcome = client.run_quick_tests(&workspace, &Tools::installed().unwrap());
+            outcome.unwrap().label()
+        };
+        assert_eq!(run(&[("no-such-language", "", [1, 0])], &["false"]), "skipped");
+        assert_eq!(run(&[("echo", "1.9", [1, 24])], &["false"]), "skipped");
+        assert_eq!(run(&[("echo", "1.24", [1, 24])], &["false"]), "FAILED");
+        assert_eq!(run(&[("echo", "2.0", [1, 24])], &["true"]), "ok");
+    }
+}
