@@ -6,6 +6,8 @@ on:
   workflow_dispatch:
 permissions:
   contents: read
+env:
+  CARGO_INCREMENTAL: "0"
 jobs:
   soak:
     runs-on: ubuntu-latest
