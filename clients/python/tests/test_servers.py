@@ -109,6 +109,7 @@ class ServerTest(TestCase):
         self.assertEqual({each.fp.read(4) for each in sockets}, {b"\x88\x02" + (3000).to_bytes(2, "big")})
         self.assertRaises(CUT, events.read, 2400)
 
+    @skipUnless(sys.version_info >= (3, 10), "the MCP SDK needs Python 3.10")
     def test_the_mcp_recipe_binds_a_session_ends_its_stream_and_reports_an_outage(self):
         self.assertIn(recipe("MCPServer").partition("\n\n")[2], Path("service_mcp.py").read_text())
         node = ScriptedNode()

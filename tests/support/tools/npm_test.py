@@ -29,13 +29,23 @@ def create_project(scratch: Path) -> Path:
     return project
 
 
+def is_supported(file: Path) -> bool:
+    """NestJS calls `require` on ES modules, which the package's oldest Node.js cannot do."""
+    if "@nestjs/platform" not in file.read_text(encoding="utf-8"):
+        return True
+    if subprocess.call(["node", "--eval", "process.exitCode = process.features.require_module ? 0 : 1"]) == 0:
+        return True
+    print(f"skipped {file.name}: NestJS needs Node.js 20.19, 22.12 or newer", flush=True)
+    return False
+
+
 def main(arguments: list[str]) -> int:
     options = [argument for argument in arguments if argument.startswith("-")]
     files = [Path(argument) for argument in arguments if argument not in options]
     if unknown := [file for file in files if not file.is_file()]:
         sys.exit(f"{unknown[0]} is not a file. Name one such as test/cache.test.mjs, or an option as --NAME=VALUE")
     if not files:
-        files = sorted(PACKAGE.glob("test/*.test.mjs"))
+        files = sorted(filter(is_supported, PACKAGE.glob("test/*.test.mjs")))
         if os.environ.get("AUTHMESH_QUICK"):
             files = [file for file in files if not dev_cluster.is_needed_by(file)]
     with ExitStack() as stack:
