@@ -13,6 +13,7 @@ from itertools import product
 from pathlib import Path
 from unittest import TestCase, skipUnless
 
+import django
 from scripted_node import DROP, ScriptedNode, mark
 from support import NODES, issue, recipe, revoke
 
@@ -78,7 +79,9 @@ class ServerTest(TestCase):
                 self.assertEqual(self.request(path, token, Connection="close").status, 401)
 
     def test_a_cut_response_is_incomplete_in_uvicorn(self):
-        self.serve("uvicorn", "service_streams:app", errors="Traceback")
+        # Django 4 lets a cancellation reach the server, which logs it.
+        errors = "Traceback" if django.VERSION >= (5,) else "Internal Server Error"
+        self.serve("uvicorn", "service_streams:app", errors=errors)
         for body, app in product(("busy", "idle"), ("plain", "wrapped", "django")):
             self.assert_cut(f"/{body}?{app}")
 
