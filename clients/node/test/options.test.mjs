@@ -131,7 +131,8 @@ it('adds the resource metadata to a challenge', async () => {
   assert.match(challenge, /^Bearer error="invalid_token", .*", resource_metadata="https:\/\/a.example\/m"$/);
 });
 
-it("throws NestJS's exceptions, and guards only HTTP", async () => {
+it("throws NestJS's exceptions, and guards only HTTP", async (t) => {
+  if (!process.features.require_module) return t.skip('this NestJS needs Node.js 20.19, 22.12 or newer');
   const { UnauthorizedException } = await import('@nestjs/common');
   const guard = (await import('authmesh/nestjs')).requireToken(new FakeMesh());
   const switchToHttp = () => ({ getRequest: () => ({ headers: {} }), getResponse: () => ({ header() {} }) });

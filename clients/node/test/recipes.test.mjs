@@ -50,7 +50,7 @@ it("has the manual's TypeScript in files that compile", async () => {
   await compiled.catch(({ stdout }) => assert.fail(stdout));
 });
 
-it('runs in a bundle of either format', async () => {
+it('runs in a bundle of either format', async (t) => {
   const [token] = await issue('node-bundle');
   const program = `
     import { follow } from 'authmesh';
@@ -59,8 +59,11 @@ it('runs in a bundle of either format', async () => {
     const mesh = follow(process.argv[2], { client: 'dev', secret: process.env.AUTHMESH_SECRET });
     mesh.verify(process.argv[3]).then(({ sub }) => console.log(sub));`;
   for (const [format, file] of Object.entries({ esm: 'bundle.mjs', cjs: 'bundle.cjs' })) {
-    await bundle(program, format, file);
-    assert.equal((await run(file, NODES[0], token)).stdout, 'node-bundle\n');
+    const skip = format === 'esm' && !process.getBuiltinModule && 'this format needs Node.js 20.16';
+    await t.test(format, { skip }, async () => {
+      await bundle(program, format, file);
+      assert.equal((await run(file, NODES[0], token)).stdout, 'node-bundle\n');
+    });
   }
 });
 
@@ -77,6 +80,7 @@ it('shares errors and a mesh with a second copy', async (t) => {
 // In these tests, the mesh follows the second node, and the first node revokes.
 
 it('protects an MCP server', PATIENT, async (t) => {
+  if (!globalThis.crypto) return t.skip('the MCP SDK needs Node.js 20');
   const relay = await startRelay(t, NODES[1]);
   const url = new URL('/mcp', await serve(t, createApp(start(t, relay.url))));
   const challenge = (await fetch(url)).headers.get('www-authenticate');
