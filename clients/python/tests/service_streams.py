@@ -1,4 +1,4 @@
-"""Event streams whose token is revoked after the first event, for each kind of server."""
+"""Event streams whose token is revoked after the first event, for ASGI servers."""
 
 import asyncio
 
@@ -6,36 +6,18 @@ from django.conf import settings
 from django.core.asgi import get_asgi_application
 from django.http import StreamingHttpResponse
 from django.urls import path
+from service_streams_wsgi import EVENTS, busy, mesh, verify
 from starlette.middleware.base import BaseHTTPMiddleware
 from starlette.responses import StreamingResponse
 
-from authmesh import asgi, wsgi
+from authmesh import asgi
 from authmesh.django import require_token
-from authmesh.testing import FakeMesh
-
-EVENTS = "text/event-stream"
-mesh = FakeMesh()
-
-
-def verify(token):
-    return {"sub": token}
-
-
-def busy(claims):
-    yield b"first"
-    mesh.revoke(**claims)
-    yield b"second"
 
 
 async def idle(claims):
     yield b"first"
     mesh.revoke(**claims)
     await asyncio.Event().wait()
-
-
-def respond_wsgi(environ, start):
-    start("200 OK", [("Content-Type", EVENTS)])
-    return busy(environ["authmesh.claims"])
 
 
 async def respond_asgi(scope, receive, send):
@@ -59,7 +41,6 @@ APPS = {
     b"wrapped": pass_through(pass_through(asgi.AuthmeshMiddleware(pass_through(respond_asgi), mesh, verify))),
     b"django": get_asgi_application(),
 }
-wsgi_app = wsgi.AuthmeshMiddleware(respond_wsgi, mesh, verify)
 
 
 async def app(scope, receive, send):

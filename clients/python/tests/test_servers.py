@@ -79,8 +79,8 @@ class ServerTest(TestCase):
                 self.assertEqual(self.request(path, token, Connection="close").status, 401)
 
     def test_a_cut_response_is_incomplete_in_uvicorn(self):
-        # Django 4 lets a cancellation reach the server, which logs it.
-        errors = "Traceback" if django.VERSION >= (5,) else "Internal Server Error"
+        # Django 4 and 6 let a cancellation reach the server, which logs it.
+        errors = "Traceback" if django.VERSION[0] == 5 else "Internal Server Error"
         self.serve("uvicorn", "service_streams:app", errors=errors)
         for body, app in product(("busy", "idle"), ("plain", "wrapped", "django")):
             self.assert_cut(f"/{body}?{app}")
@@ -91,12 +91,12 @@ class ServerTest(TestCase):
             self.assert_cut(f"/{body}?{app}")
 
     def test_a_cut_response_is_incomplete_in_gunicorn(self):
-        self.serve("gunicorn", "service_streams:wsgi_app")
+        self.serve("gunicorn", "service_streams_wsgi:wsgi_app")
         self.assert_cut("/")
 
     @skipUnless(shutil.which("uwsgi_python3"), "uwsgi_python3 is not installed")
     def test_a_cut_response_is_incomplete_in_uwsgi(self):
-        self.serve("uwsgi", "service_streams:wsgi_app", errors="ERROR")
+        self.serve("uwsgi", "service_streams_wsgi:wsgi_app", errors="ERROR")
         self.assert_cut("/")
 
     def test_daphne_closes_the_websockets_and_event_streams_of_a_revoked_token(self):
