@@ -80,7 +80,9 @@ class Entry:
         self.accepted_version: object = None
         #: Stays set, because a node with a wrong clock can make the table drop the revocation.
         self.was_revoked = False
-        terms = Terms(self.names, self.issued_at, self.tag, sent_at, self.lifetime + response.get("leeway_ms", 0) / 1000)
+        terms = Terms(
+            self.names, self.issued_at, self.tag, sent_at, self.lifetime + response.get("leeway_ms", 0) / 1000
+        )
         self.claims = to_node_claims(claims, named, terms)
 
     def time_left(self) -> float:
