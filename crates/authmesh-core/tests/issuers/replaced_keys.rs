@@ -239,3 +239,19 @@ async fn tenants_on_trial_find_their_keys_within_one_budget() {
     assert_eq!(refused(&mesh, b).await, VerifyError::BadSignature);
     accepted(&mesh, a).await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn one_forged_token_during_an_outage_is_a_problem_only_briefly() {
+    let (cluster, issuer) = crate::support::paused_cluster();
+    let mesh = crate::support::node("a", &cluster, &issuer).await;
+    let forged = with_broken_signature(&accepted_token(&mesh, &issuer).await);
+    pass(PERIOD).await;
+    issuer.fail();
+    refused(&mesh, forged).await;
+    for (wait, is_reported) in [(8 * SECOND, true), (20 * SECOND, false)] {
+        pass(wait).await;
+        let health = mesh.health();
+        assert_eq!(!health.problems.is_empty(), is_reported, "{:?}", health.problems);
+        assert_eq!(health.issuers[0].last_error().is_some(), is_reported);
+    }
+}

@@ -24,7 +24,8 @@ impl Issuer {
             review.raise(kinds::KEY_REFUSED, subject, &cause);
         }
         let is_first_fetch = self.completed.borrow().number == 0;
-        let error = self.last_error.lock().clone();
+        let has_lapsed = self.machine.lock().has_failure_lapsed(now);
+        let error = self.last_error.lock().clone().filter(|_| !has_lapsed);
         match (
             self.is_trusted(now),
             error.map(|error| upstream::full_message(&error.what)),
