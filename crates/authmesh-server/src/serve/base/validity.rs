@@ -1,5 +1,6 @@
 //! The dates between which a chain of certificates is valid.
 
+use std::cmp::Reverse;
 use std::path::Path;
 use std::time::Duration;
 
@@ -50,15 +51,27 @@ impl Validity {
                     names,
                 ))
             });
-        let mut next = certificates.next().transpose()?;
+        let mut path = Vec::from_iter(certificates.next().transpose()?);
         let mut others: Vec<_> = certificates.flatten().collect();
-        let mut path = Vec::new();
-        while let Some((dates, names)) = next {
-            path.push(dates);
-            let issuers = others.extract_if(.., |(_, other)| other.subject() == names.issuer());
-            next = issuers.max_by_key(|(dates, _)| dates.not_after);
+        others.sort_by_key(|(dates, _)| Reverse(dates.not_after));
+        // Only a signature could tell which of two keys with one name is the issuer's, so both count.
+        while let Some(at) = others
+            .iter()
+            .position(|(_, other)| path.iter().any(|(_, own)| own.issuer() == other.subject()))
+        {
+            let (mut dates, issuer) = others.remove(at);
+            let key = issuer.subject_public_key_info();
+            let copies = others.extract_if(.., |(_, other)| {
+                other.subject() == issuer.subject() && other.subject_public_key_info() == key
+            });
+            for (copy, _) in copies {
+                if copy.not_after >= dates.not_before {
+                    dates.not_before = dates.not_before.min(copy.not_before);
+                }
+            }
+            path.push((dates, issuer));
         }
-        Ok(Self(path))
+        Ok(Self(path.into_iter().map(|(dates, _)| dates).collect()))
     }
 
     /// The whole lifetime of the node's own certificate.

@@ -130,16 +130,7 @@ impl Version {
         }
         let leaf = ParsedCertificate::try_from(self.chain.first()?).ok()?;
         let mut roots = RootCertStore::empty();
-        // rustls ignores the dates of roots.
-        roots.add_parsable_certificates(
-            self.chain
-                .iter()
-                .filter(|certificate| {
-                    Validity::new(std::slice::from_ref(certificate))
-                        .map_or(true, |validity| validity.is_leaf_valid(now))
-                })
-                .cloned(),
-        );
+        roots.add_parsable_certificates(self.chain.iter().cloned());
         let time = UnixTime::since_unix_epoch(Duration::from_secs(now));
         let algorithms = self.config.crypto_provider().signature_verification_algorithms.all;
         let result = verify_server_cert_signed_by_trust_anchor(&leaf, &roots, &[], time, algorithms);

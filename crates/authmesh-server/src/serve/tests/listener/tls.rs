@@ -25,13 +25,17 @@ pub(in crate::serve::tests) fn certificate(key: &KeyPair, [first_day, last_day]:
 
 /// The PEM of a valid certificate, and that of its authority, which is valid until `last_day`.
 fn chain(key: &KeyPair, last_day: i64) -> [String; 2] {
+    chain_signed_by(&KeyPair::generate().unwrap(), key, last_day)
+}
+
+fn chain_signed_by(authority_key: &KeyPair, key: &KeyPair, last_day: i64) -> [String; 2] {
     let mut params = CertificateParams::default();
     params
         .distinguished_name
         .push(rcgen::DnType::CommonName, "intermediate");
     params.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
     params.not_after = OffsetDateTime::now_utc() + time::Duration::days(last_day);
-    let authority = rcgen::CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap();
+    let authority = rcgen::CertifiedIssuer::self_signed(params, authority_key).unwrap();
     let leaf = CertificateParams::new(["127.0.0.1".to_owned()]).unwrap();
     [leaf.signed_by(key, &authority).unwrap().pem(), authority.pem()]
 }
@@ -169,11 +173,13 @@ async fn a_chain_expires_with_its_intermediate_certificate() {
 async fn only_the_certificates_that_a_path_needs_must_be_valid() {
     let mut tls = TlsFixture::start(&[]).await;
     let first = tls.served_certificate().await;
-    let [leaf, authority] = chain(&tls.key, 90);
-    let [old_leaf, old_authority] = chain(&tls.key, -1);
+    let authority_key = KeyPair::generate().unwrap();
+    let [leaf, authority] = chain_signed_by(&authority_key, &tls.key, 90);
+    let [_, expired_copy] = chain_signed_by(&authority_key, &tls.key, -1);
     let spare_root = certificate(&KeyPair::generate().unwrap(), [-90, -1]).pem();
-    let bundle = [old_authority, authority, spare_root].concat();
-    tls.cert_file.replace(&(old_leaf + &bundle)).await;
+    let bundle = [expired_copy, authority, spare_root].concat();
+    // This expired authority has the same name, but another key.
+    tls.cert_file.replace(&(chain(&tls.key, -1).concat() + &bundle)).await;
     assert_eq!(tls.served_certificate().await, first);
     tls.cert_file.replace(&(leaf + &bundle)).await;
     assert_ne!(tls.served_certificate().await, first);
