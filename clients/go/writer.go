@@ -3,6 +3,7 @@ package authmesh
 import (
 	"bufio"
 	"context"
+	"crypto/tls"
 	"io"
 	"net"
 	"net/http"
@@ -23,14 +24,15 @@ type responseWriter struct {
 	http.ResponseWriter
 	ctx requestContext
 	// guard is nil once the header has been written.
-	guard  *guard
-	method string
-	stream *eventStream
+	guard   *guard
+	request *http.Request
+	stream  *eventStream
 }
 
 type eventStream struct {
 	watch     context.Context
 	isAborted atomic.Bool
+	isReset   bool
 	// release returns when no other goroutine uses the response any more.
 	release func()
 }
@@ -42,12 +44,12 @@ type (
 )
 
 func (w *responseWriter) serve(r *http.Request, next http.Handler) {
-	w.method = r.Method
+	w.request = r
 	w.runHandler(r, next)
 	w.restoreVary()
 	isAborted := w.stream != nil && w.stream.isAborted.Load()
 	// Without a server, as in a unit test, nothing would recover from the panic.
-	if isAborted && !w.failConnection() && w.ctx.Value(http.ServerContextKey) != nil {
+	if isAborted && !w.resetIfUnchunked() && !w.failConnection() && w.ctx.Value(http.ServerContextKey) != nil {
 		panic(http.ErrAbortHandler)
 	}
 }
@@ -147,7 +149,7 @@ func (w *responseWriter) inspectHeader() {
 func (w *responseWriter) startWatch() {
 	// A handler may go on writing after the request's context has ended.
 	ctx := context.WithoutCancel(w.ctx.Context)
-	watch, stopWatch := w.guard.authority.watch(ctx, w.ctx.token, w.ctx.verdict, w.guard.streamGrace(w.method))
+	watch, stopWatch := w.guard.authority.watch(ctx, w.ctx.token, w.ctx.verdict, w.guard.streamGrace(w.request.Method))
 	aborted := make(chan struct{})
 	released := make(chan struct{})
 	w.stream = &eventStream{watch: watch}
@@ -178,6 +180,27 @@ func (w *responseWriter) failConnection() (hasFailed bool) {
 	return http.NewResponseController(w.ResponseWriter).SetWriteDeadline(time.Unix(1, 0)) == nil
 }
 
+// resetIfUnchunked is for HTTP/1.0, nginx's default, in which an orderly close marks the end of a complete body. It
+// must not run beside a write.
+func (w *responseWriter) resetIfUnchunked() (isReset bool) {
+	if w.stream.isReset || w.request.ProtoAtLeast(1, 1) {
+		return w.stream.isReset
+	}
+	connection, _, err := http.NewResponseController(w.ResponseWriter).Hijack()
+	if err != nil {
+		return false
+	}
+	if secured, ok := connection.(*tls.Conn); ok {
+		connection = secured.NetConn()
+	}
+	if tcp, ok := connection.(*net.TCPConn); ok {
+		tcp.SetLinger(0)
+	}
+	connection.Close()
+	w.stream.isReset = true
+	return true
+}
+
 func (w *responseWriter) beforeWrite() error {
 	if w.inspectHeader(); w.stream == nil || w.stream.watch.Err() == nil {
 		return nil
@@ -187,7 +210,7 @@ func (w *responseWriter) beforeWrite() error {
 	}
 	w.stream.isAborted.Store(true)
 	// The handler may ignore all errors, and the server closes an HTTP/1 connection only when it sees writes fail.
-	if w.failConnection() {
+	if !w.resetIfUnchunked() && w.failConnection() {
 		io.WriteString(w.ResponseWriter, ":")
 		http.NewResponseController(w.ResponseWriter).Flush()
 	}

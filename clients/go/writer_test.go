@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net"
 	"net/http"
 	"net/http/httptest"
 	"strings"
@@ -95,6 +96,30 @@ func TestARevocationAbortsAnEventStream(t *testing.T) {
 				expectEqual(t, "lookups", f.Status().Hits+f.Status().Misses, 1)
 			})
 		}
+	}
+}
+
+func TestAnEventStreamWithoutChunksIsReset(t *testing.T) {
+	for _, laterWrites := range []int{0, 2} {
+		node := newNode(t)
+		f := followNode(t, node)
+		server := httptest.NewServer(RequireToken(f.Mesh)(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			w.Header().Set("Content-Type", eventStreamType)
+			w.(http.Flusher).Flush()
+			<-r.Context().Done()
+			for range laterWrites {
+				io.WriteString(w, "data: a\n\n")
+			}
+		})))
+		t.Cleanup(server.Close)
+		connection, err := net.Dial("tcp", server.Listener.Addr().String())
+		expectEqual(t, "error", err, nil)
+		t.Cleanup(func() { connection.Close() })
+		io.WriteString(connection, "GET / HTTP/1.0\r\nAuthorization: Bearer alice\r\n\r\n")
+		_, err = connection.Read(make([]byte, 1))
+		expectEqual(t, "error", err, nil)
+		f.deliver(node, revocationOf("alice"))
+		expectAbort(t, connection)
 	}
 }
 
