@@ -269,7 +269,7 @@ class Mesh(MeshProtocol):
 
         An outage does not end a watch, so authenticate the request first.
         """
-        return self._client().watcher.add(parse_token(token))
+        return self._watch_response(token, {}, is_own=False, grace=0)
 
     async def until_revoked(self, token: str | bytes) -> Reason:
         """Waits until a `watch` on the token ends, and returns the reason."""

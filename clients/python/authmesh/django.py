@@ -15,10 +15,10 @@ from asgiref.sync import async_to_sync, iscoroutinefunction, markcoroutinefuncti
 from django.http import HttpResponse, HttpResponseBase
 
 from ._adapters.connections import abort_daphne, abort_wsgi
-from ._adapters.django_cache import bypass_outer_cache, check_middleware_order
-from ._adapters.django_setting import ViewOptions, load_setting, remember_caller, set_claims
+from ._adapters.django_cache import bypass_outer_cache, check_middleware_order, forbid_caching, has_site_cache
+from ._adapters.django_setting import ViewOptions, load_setting, set_claims
 from ._adapters.event_streams import WatchedBody, is_event_stream, watch_async_body
-from ._adapters.guard import Guard, render
+from ._adapters.guard import CLAIMS_KEY, Guard, render
 from ._adapters.options import Options
 from ._adapters.tokens import Caller
 from ._adapters.vary import merge_vary
@@ -44,6 +44,7 @@ class AuthmeshMiddleware:
     def __init__(self, get_response: _View) -> None:
         load_setting()
         check_middleware_order(type(self))
+        self._has_site_cache = has_site_cache()
         self._get_response = get_response
         self._is_async = iscoroutinefunction(get_response)
         if self._is_async:
@@ -60,7 +61,7 @@ class AuthmeshMiddleware:
             caller = setting.guard.authenticate(request.META)
         except Refused as error:
             return _reject(error, setting.guard)
-        _admit(request, caller)
+        self._admit(request, caller, setting.guard)
         return _finish(request, self._get_response(request), setting.guard, caller)
 
     async def _call_async(self, request: Any, guard: Guard) -> Any:
@@ -68,8 +69,19 @@ class AuthmeshMiddleware:
             caller = await guard.authenticate_async(request.META)
         except Refused as error:
             return _reject(error, guard)
-        _admit(request, caller)
+        self._admit(request, caller, guard)
         return _finish(request, await self._get_response(request), guard, caller)
+
+    def _admit(self, request: Any, caller: Caller | None, guard: Guard) -> None:
+        # This is `remember_caller`, without the time for a call.
+        request._authmesh_caller = caller
+        request.claims = request.META[CLAIMS_KEY] = caller and caller.claims
+        # A browser adds cookies to a forged request, but no other header.
+        if caller and not caller.is_from_cookie:
+            request.csrf_processing_done = True
+        # Django 4.2 joins the headers of `Vary` without a separator, so an anonymous request can have a caller's key.
+        if self._has_site_cache and caller and guard.is_optional:
+            forbid_caching(request)
 
 
 def require_token(**options: Unpack[Options]) -> Callable[[_View], _View]:
@@ -80,25 +92,21 @@ def require_token(**options: Unpack[Options]) -> Callable[[_View], _View]:
         def protected(request: Any, *args: Any, **kwargs: Any) -> Any:
             guard = rules.guard()
             try:
-                known = rules.authorize_known(request)
-                caller = known or guard.authenticate(request.META)
+                caller = rules.authorize_known(request) or guard.authenticate(request.META)
             except Refused as error:
                 return _reject(error, guard)
             set_claims(request, caller)
-            if not known:
-                bypass_outer_cache(request)
+            bypass_outer_cache(request)
             return _finish(request, view(request, *args, **kwargs), guard, caller)
 
         async def protected_async(request: Any, *args: Any, **kwargs: Any) -> Any:
             guard = rules.guard()
             try:
-                known = rules.authorize_known(request)
-                caller = known or await guard.authenticate_async(request.META)
+                caller = rules.authorize_known(request) or await guard.authenticate_async(request.META)
             except Refused as error:
                 return _reject(error, guard)
             set_claims(request, caller)
-            if not known:
-                bypass_outer_cache(request)
+            bypass_outer_cache(request)
             return _finish(request, await view(request, *args, **kwargs), guard, caller)
 
         return wraps(view)(protected_async if iscoroutinefunction(view) else protected)
@@ -106,28 +114,22 @@ def require_token(**options: Unpack[Options]) -> Callable[[_View], _View]:
     return decorate
 
 
-def _admit(request: Any, caller: Caller | None) -> None:
-    remember_caller(request, caller)
-    # A browser adds cookies to a forged request, but no other header.
-    if caller and not caller.is_from_cookie:
-        request.csrf_processing_done = True
-
-
 def _reject(error: Refused, guard: Guard) -> Any:
     headers, body = render(error)
-    return HttpResponse(body, status=error.status, headers=[*headers, ("Vary", guard.vary)])
+    return HttpResponse(body, status=error.status, headers=[*headers, guard.vary_header])
 
 
 def _finish(request: Any, response: Any, guard: Guard, caller: Caller | None) -> Any:
-    # An outer decorator may turn another result into a response.
-    if not isinstance(response, HttpResponseBase):
-        return response
     # Django's own lookup and validation of a header would take as long as the rest of a cache hit.
-    store = getattr(response.headers, "_store", None)
-    if store is None or "vary" in store:
+    try:
+        is_added = response.headers._store.setdefault("vary", guard.vary_header) is guard.vary_header
+    except AttributeError:
+        # An outer decorator may turn another result into a response.
+        if not isinstance(response, HttpResponseBase):
+            return response
+        is_added = False
+    if not is_added:
         response["Vary"] = merge_vary(response.get("Vary", ""), guard.vary)
-    else:
-        store["vary"] = ("Vary", guard.vary)
     if response.streaming and caller and is_event_stream(response.get("Content-Type", "")):
         wrap = watch_async_body if response.is_async else WatchedBody
         watch = partial(guard.watch, caller.token, caller.claims, request.method)

@@ -13,7 +13,6 @@ from ._adapters.django_cache import bypass_outer_cache
 from ._adapters.django_setting import ViewOptions, known_caller, load_setting, remember_caller, unwrap
 from ._adapters.guard import Guard
 from ._adapters.options import Options
-from ._adapters.tokens import Caller
 from ._adapters.vary import merge_vary
 from ._claims import Claims
 from ._errors import Reason, Refused
@@ -58,7 +57,7 @@ class AuthmeshAuthentication(BaseAuthentication):
         guard = load_setting().lenient_guard
         _add_vary(request, guard)
         try:
-            caller = known_caller(unwrap(request)) or _verify(request, guard)
+            caller = known_caller(unwrap(request)) or guard.authenticate(unwrap(request).META)
         except Refused as error:
             if error.reason is Reason.MISSING and request.path_info in load_setting().public_paths:
                 return None
@@ -68,6 +67,7 @@ class AuthmeshAuthentication(BaseAuthentication):
         remember_caller(request, caller)
         if caller is None:
             return None
+        bypass_outer_cache(request)
         try:
             user = self.get_user(caller.claims)
         except ObjectDoesNotExist:
@@ -93,7 +93,7 @@ def has_token(**options: Unpack[Options]) -> Any:
                 if rules.authorize_known(request):
                     return True
                 _add_vary(request, rules.guard())
-                return bool(_verify(request, rules.guard()))
+                return bool(rules.guard().authenticate(unwrap(request).META))
             except Refused as error:
                 if error.status != 403:
                     raise _Rejection(error) from error
@@ -104,12 +104,6 @@ def has_token(**options: Unpack[Options]) -> Any:
                 return False
 
     return HasToken
-
-
-def _verify(request: Any, guard: Guard) -> Caller | None:
-    if caller := guard.authenticate(unwrap(request).META):
-        bypass_outer_cache(request)
-    return caller
 
 
 def _add_vary(request: Any, guard: Guard) -> None:

@@ -185,8 +185,7 @@ class FakeMesh(_Base):
     async def sign_out_async(self, **arguments: Any) -> Receipt:
         return self.sign_out(**arguments)
 
-    def watch(self, token: str | bytes) -> Watch:
-        return self._watch_response(token, {}, is_own=False, grace=0)
+    watch = Mesh.watch
 
     def _watch_response(self, token: str | bytes, claims: Claims, is_own: bool, grace: float) -> Watch:
         text = parse_token(token)

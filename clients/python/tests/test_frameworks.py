@@ -240,10 +240,18 @@ class DjangoTest(FrameworkTestCase):
         self.configure()
         with override_settings(MIDDLEWARE=[STORE, GUARD, FETCH]):
             headers = self.bearer(roles="admin")
-            self.assertEqual(["Age" in Client().get("/report", headers=headers) for _ in range(2)], [False, True])
+            self.assertEqual(["Age" in Client().get("/plain", headers=headers) for _ in range(2)], [False, True])
         for order in ([GUARD, STORE, FETCH], [STORE, FETCH, GUARD]):
             with override_settings(MIDDLEWARE=order):
                 self.assertRaises(ImproperlyConfigured, Client().get, "/plain")
+
+    def test_the_site_cache_stores_no_page_that_it_could_serve_without_a_check(self):
+        for route, is_optional in [("/inner", False), ("/api-inner", False), ("/api-inner", True), ("/plain", True)]:
+            self.configure(OPTIONAL=is_optional)
+            with self.subTest(route=route), override_settings(MIDDLEWARE=[STORE, GUARD, FETCH]):
+                cache.clear()
+                self.assertEqual(Client().get(route, headers=self.bearer(roles="admin")).status_code, 200)
+                self.assertEqual(len(cache._cache), 0)
 
     def test_every_response_varies_on_the_authorization(self):
         for has_middleware, route in [(True, "/plain"), (False, "/report"), (False, "/async"), (False, "/api-report")]:

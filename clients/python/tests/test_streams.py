@@ -65,6 +65,12 @@ class GraceTest(NodeTestCase):
             mesh._wake_watches()
             self.assert_cut(answer)
 
+    def test_the_middleware_calls_an_overridden_watch(self):
+        mesh = FakeMesh()
+        with mock.patch.object(mesh, "watch", wraps=mesh.watch) as watch:
+            next(self.admit(mesh, mesh.issue(sub="alice")))
+        watch.assert_called_once()
+
     def test_a_subscription_lasts_through_the_leeway(self):
         node, mesh = self.responding(**EXPIRED, leeway_ms=200_000)
         self.assert_open(mesh, stream := self.admit(mesh, "alice", "GET"))

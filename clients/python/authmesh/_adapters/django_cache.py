@@ -17,21 +17,35 @@ _WILL_CACHE = "_cache_update_cache"
 
 
 def bypass_outer_cache(request: Any) -> None:
-    """A cache that has seen the request before its token was verified would serve the response after a revocation."""
-    if getattr(unwrap(request), _WILL_CACHE, False):
-        for each in {request, unwrap(request)}:
-            each.__class__ = _without_caching(each.__class__)
+    """A cache that has seen the request before a check would serve the response without that check."""
+    if hasattr(unwrap(request), _WILL_CACHE) and request.method in ("GET", "HEAD"):
+        forbid_caching(request)
+
+
+def forbid_caching(request: Any) -> None:
+    for each in {request, unwrap(request)}:
+        each.__class__ = _without_caching(each.__class__)
 
 
 @cache
 def _without_caching(base: type) -> type:
     """Clearing the attribute would not do. An inner `cache_page` sets it again, and shares the outer cache's keys."""
+    if hasattr(base, _WILL_CACHE):
+        return base
     return type(base.__name__, (base,), {_WILL_CACHE: property(lambda _: False, lambda *_: None)})
+
+
+def _middleware_classes() -> list[type]:
+    return [each for each in map(import_string, settings.MIDDLEWARE) if isinstance(each, type)]
+
+
+def has_site_cache() -> bool:
+    return any(issubclass(each, FetchFromCacheMiddleware) for each in _middleware_classes())
 
 
 def check_middleware_order(guard: type) -> None:
     """The cache must look a page up after the token is verified, and store it after it has `Vary`."""
-    chain = [each for each in map(import_string, settings.MIDDLEWARE) if isinstance(each, type)]
+    chain = _middleware_classes()
     if guard not in chain:
         return
     position = chain.index(guard)

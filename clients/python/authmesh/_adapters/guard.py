@@ -34,7 +34,7 @@ class Guard:
         self.requirements = Requirements.parse(options) or None
         self._mesh = mesh
         self._verify = verify
-        self._is_optional = optional
+        self.is_optional = optional
         self._options = options
         self._max_age = options.get("max_age")
         self._when_blind = options.get("when_blind")
@@ -42,6 +42,7 @@ class Guard:
         self.cookie = options.get("cookie")
         #: The request headers on which a response depends.
         self.vary = VARY_WITH_COOKIE if self.cookie else "Authorization"
+        self.vary_header = ("Vary", self.vary)
         self._reporter = Reporter()
         self._reads_subprotocol = options.get("websocket_subprotocol", False)
         if not hasattr(mesh, "check"):
@@ -145,7 +146,8 @@ class Guard:
         return self._add_metadata(Refused(Reason.INVALID, "its user is unknown or not active", code="user_inactive"))
 
     def watch(self, token: str | bytes, claims: Claims, method: str = "GET") -> Watch:
-        if isinstance(self._mesh, Mesh):
+        is_overridden = getattr(getattr(self._mesh, "watch", None), "__func__", None) is not Mesh.watch
+        if isinstance(self._mesh, Mesh) and (self._own_verify or not is_overridden):
             # The client of a GET reconnects, but another request may not be repeatable.
             grace = 0 if method in ("GET", "HEAD") else self._options.get("stream_grace", DEFAULT_STREAM_GRACE)
             watch = self._mesh._watch_response(token, claims, self._own_verify is not None, grace)
@@ -162,7 +164,7 @@ class Guard:
 
     def _decide(self, callers: list[Caller], errors: dict[Caller, Refused]) -> Caller | None:
         if not callers:
-            if self._is_optional:
+            if self.is_optional:
                 return None
             raise self.refuse_anonymous()
         valid = require_valid(callers, errors) if errors else callers
