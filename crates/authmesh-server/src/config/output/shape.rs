@@ -103,9 +103,7 @@ pub(crate) fn for_setting(setting: &str) -> Option<StringConstraints> {
         "issuers[].algorithms" | "issuers[].logout.algorithms" => (16, algorithm()),
         "issuers[].typ" => (127, vec![must_match(format!("^[{TCHAR}]+(?:/[{TCHAR}]+)?$"), "a b")]),
         "issuers[].required_claims" => (256, claim_text()),
-        "issuers[].claim_rules" | "issuers[].skip_preset_rules" => {
-            (1024, appended(claim_text(), must_match("^!?/", "a=b")))
-        }
+        "issuers[].claim_rules" | "issuers[].skip_preset_rules" => (1024, claim_rule()),
         // `NAME=POINTER`, with a JSON pointer.
         "issuers[].claims" => (
             257,
@@ -192,6 +190,22 @@ fn printable() -> Vec<PatternCheck> {
 /// A string that appears in tokens, such as the name of a claim or an audience.
 fn claim_text() -> Vec<PatternCheck> {
     appended(printable(), no_stray_punctuation())
+}
+
+fn claim_rule() -> Vec<PatternCheck> {
+    let in_condition = |pattern: &str, example| must_not_match(format!("(?:^| or ) *(?:{pattern})"), example);
+    let other_separator = format!("[,;|&]|(?:[^r ]|[^o]r|[^ ]or){SPACE}+");
+    let mut checks = claim_text();
+    checks.extend([
+        must_not_match(format!("(?:{other_separator})(?:!+/|/[^ ])| or$"), "/a and /b"),
+        in_condition("[^ !/]|!(?:[^/]|$)|!(?:[^= ]| +[^=/! ])*=|[^=]*~(?:[^01]|$)", "a=b"),
+        in_condition("[^=]*/(?:/|!?=|$| or )", "/"),
+        in_condition("[^=]*=(?:null)?(?:$| or )", "/a="),
+        in_condition(&format!("[^=]*(?:{SPACE}!?=|={SPACE})"), "/a = b"),
+        in_condition("[^=]*(?:[<>]!?=|==)", "/a==b"),
+        in_condition(r#"[^=]*=["'`\[\x{2018}\x{201C}]"#, "/a=[b]"),
+    ]);
+    checks
 }
 
 fn no_stray_punctuation() -> PatternCheck {

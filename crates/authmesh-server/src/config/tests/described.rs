@@ -98,6 +98,38 @@ fn patterns_have_reasons_and_accept_the_examples() {
     }
 }
 
+#[test]
+fn the_patterns_of_claim_rules_agree_with_a_node() {
+    let all = all_constraints();
+    let constraints = all.iter().find(|each| each.setting.key() == "claim_rules").unwrap();
+    let conditions = [
+        "/a",
+        "!/a",
+        "/a b/c~1",
+        "/a!=b",
+        "/a=https://b/~c/",
+        "/a=b=c, d / e",
+        "a",
+        "!/a=b",
+        "/a/",
+        "/a~",
+        "/a!=",
+        "/a !=b",
+    ];
+    for (first, second) in conditions
+        .iter()
+        .flat_map(|first| conditions.map(|second| (first, second)))
+    {
+        for text in [format!("{first} or {second}"), format!("{first} and {second}")] {
+            assert_eq!(
+                constraints.rejection(&text).is_none(),
+                (constraints.rule)(&text).is_ok(),
+                "{text}"
+            );
+        }
+    }
+}
+
 /// Parts of valid and invalid names, paths, addresses and URLs.
 const PIECES: &[&str] = &[
     "a",
