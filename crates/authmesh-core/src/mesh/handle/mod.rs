@@ -188,7 +188,7 @@ impl AuthMesh {
     }
 
     /// Whether this node has accepted a token of the issuer that has no user ID and has not expired yet. Revoking a
-    /// user does not affect such tokens.
+    /// user may miss such tokens.
     #[must_use]
     pub fn has_tokens_without_user(&self, issuer: &str) -> bool {
         let now = self.node().issuer_now(issuer).wall;

@@ -318,7 +318,7 @@ impl IdFormats {
                 let claim = names.pointer("subject").unwrap_or("sub");
                 tracing::warn!(
                     target: "authmesh::verify", issuer,
-                    "accepted a token without `{claim}`: revoking a user does not affect such tokens. If these are \
+                    "accepted a token without `{claim}`: revoking a user may miss such tokens. If these are \
                      user tokens, configure the issuer to add the claim (Keycloak: give the client the scope `basic`), \
                      or map `subject` to the claim with the user ID in the issuer's named claims"
                 );

@@ -53,7 +53,7 @@ pub(crate) struct SignOutResult {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) other_issuers: Vec<String>,
     /// Present if a subject was revoked, and this node has accepted unexpired tokens of the issuer that have no user
-    /// ID. The revocation does not cover those tokens.
+    /// ID. The revocation may miss those tokens.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) tokens_without_user: bool,
     /// The other fields in words, for people to read.
@@ -320,7 +320,7 @@ fn describe_provider(outcome: &ProviderOutcome) -> Effect {
 }
 
 fn describe_tokens_without_user() -> Effect {
-    let text = "some tokens of this issuer lack `sub`, or the claim named `subject`, and are not revoked. If users have \
+    let text = "some tokens of this issuer lack `sub`, or the claim named `subject`, and may still pass. If users have \
                 such tokens, let the issuer add the claim, and require it in `claim_rules`";
     Effect::new("user ID", Warning, text)
 }
