@@ -240,7 +240,9 @@ class DjangoTest(FrameworkTestCase):
         self.configure()
         with override_settings(MIDDLEWARE=[STORE, GUARD, FETCH]):
             headers = self.bearer(roles="admin")
-            self.assertEqual(["Age" in Client().get("/plain", headers=headers) for _ in range(2)], [False, True])
+            requests = [Client().get("/plain", headers=headers).wsgi_request for _ in range(2)]
+            # A cached page is served before the URL is resolved.
+            self.assertEqual([each.resolver_match is None for each in requests], [False, True])
         for order in ([GUARD, STORE, FETCH], [STORE, FETCH, GUARD]):
             with override_settings(MIDDLEWARE=order):
                 self.assertRaises(ImproperlyConfigured, Client().get, "/plain")
