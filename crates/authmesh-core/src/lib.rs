@@ -172,11 +172,11 @@ pub use revoke::revoker::{
 };
 #[doc(hidden)]
 pub use verify::claims::CallerIds;
-pub use verify::claims::{ClaimRule, NamedClaims, RevocationWarning, claim_has};
+pub use verify::claims::{NamedClaims, RevocationWarning, claim_has};
 pub use verify::introspection::{UpstreamRules, UpstreamStatus};
 pub use verify::issuer::{IssuerStatus, IssuerTemplate, SigningKeys};
 pub use verify::misses::{MissCause, MissReport};
-pub use verify::policy::{ClaimNames, Policy, Rules};
+pub use verify::policy::{ClaimNames, ClaimRule, Policy, Rules};
 pub use verify::recheck::RecheckStatus;
 pub use verify::verdict::{ClaimsError, EndReason, Level, Outcome, Verdict, Verification, VerifiedBy};
 #[doc(hidden)]

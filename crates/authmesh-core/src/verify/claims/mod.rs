@@ -18,7 +18,7 @@ use serde_json::{Map, Value};
 use crate::base::error::VerifyError;
 use crate::jose::CompactJws;
 use crate::jose::json::{JsonError, parse_object};
-use crate::verify::policy::{AUDIENCE, ClaimNames, Rules};
+use crate::verify::policy::{AUDIENCE, ClaimNames, ClaimRule, Rules};
 
 pub use binding::Binding;
 pub use caller::CallerIds;
@@ -26,7 +26,6 @@ pub(crate) use forms::IdFormats;
 pub use forms::RevocationWarning;
 pub(crate) use named::read_at;
 pub use named::{NamedClaims, claim_has};
-pub use rule::ClaimRule;
 
 /// The `typ` of a logout token (OpenID Connect Back-Channel Logout 1.0 section 2.4).
 pub(crate) const LOGOUT_TYPE: &str = "logout+jwt";

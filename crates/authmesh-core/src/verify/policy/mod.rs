@@ -1,5 +1,6 @@
 //! Policies for the verification of tokens.
 
+mod claim_rule;
 mod names;
 mod proofs;
 
@@ -13,8 +14,9 @@ use crate::base::limits;
 use crate::base::text::is_pointer;
 use crate::cluster::node::WhenBlind;
 use crate::jose::AlgorithmSet;
-use crate::verify::claims::ClaimRule;
 
+pub use claim_rule::ClaimRule;
+pub(crate) use claim_rule::Condition;
 pub use names::ClaimNames;
 pub use proofs::{DpopRules, ProofMemory};
 
