@@ -13,7 +13,8 @@ use tokio::time::Instant;
 
 use super::provider::{PATTERN, Provider};
 use crate::support::{
-    TestIssuer, Testbed, accepted, accepted_token, builder_with, is_revoked, join, pass, rare_polling, refused,
+    TestIssuer, Testbed, accepted, accepted_token, builder_with, is_revoked, join, pass, paused_cluster, rare_polling,
+    refused,
 };
 
 const PERIOD: Duration = KeyPolicy::DEFAULT.unknown_kid_period;
@@ -241,17 +242,30 @@ async fn tenants_on_trial_find_their_keys_within_one_budget() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn one_forged_token_during_an_outage_is_a_problem_only_briefly() {
-    let (cluster, issuer) = crate::support::paused_cluster();
-    let mesh = crate::support::node("a", &cluster, &issuer).await;
-    let forged = with_broken_signature(&accepted_token(&mesh, &issuer).await);
+async fn only_the_node_whose_call_has_failed_keeps_reporting_an_outage() {
+    let (cluster, issuer) = paused_cluster();
+    // One attempt, and a backoff that outlasts the second node's request.
+    let policy = KeyPolicy {
+        attempts: 1,
+        backoff_floor: 8 * SECOND,
+        ..KeyPolicy::DEFAULT
+    };
+    let node = |name: &str| join(builder_with(&issuer, policy, issuer.rules()).name(name), &cluster);
+    let meshes = [node("a").await, node("b").await];
+    for mesh in &meshes {
+        accepted_token(mesh, &issuer).await;
+    }
     pass(PERIOD).await;
+    issuer.rotate();
     issuer.fail();
-    refused(&mesh, forged).await;
-    for (wait, is_reported) in [(8 * SECOND, true), (20 * SECOND, false)] {
+    for mesh in &meshes {
+        refused(mesh, issuer.token("ann")).await;
+    }
+    for (wait, expected) in [(3 * SECOND, [true, true]), (40 * SECOND, [true, false])] {
         pass(wait).await;
-        let health = mesh.health();
-        assert_eq!(!health.problems.is_empty(), is_reported, "{:?}", health.problems);
-        assert_eq!(health.issuers[0].last_error().is_some(), is_reported);
+        for (health, is_reported) in meshes.iter().map(AuthMesh::health).zip(expected) {
+            assert_eq!(!health.problems.is_empty(), is_reported, "{:?}", health.problems);
+            assert_eq!(health.issuers[0].last_error().is_some(), is_reported);
+        }
     }
 }

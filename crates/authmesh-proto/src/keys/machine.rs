@@ -9,7 +9,7 @@ use super::policy::fraction;
 use super::{KeyPolicy, MAX_KID_BYTES, REPLACED_KID};
 use crate::time::{Moment, nanos};
 
-/// For how long after its backoff a failure still says something about the issuer.
+/// For how long after its backoff another node's failure still says something about the issuer.
 const FAILURE_LIFETIME: Duration = Duration::from_secs(10);
 
 /// Why a newer JWKS is needed.
@@ -19,7 +19,7 @@ pub enum RefreshReason {
     Cold,
     /// The current JWKS is due for its periodic refresh.
     Due,
-    /// The issuer must confirm the current JWKS: it is an old one from another node, or an operator's refresh has failed.
+    /// The issuer must confirm the current JWKS, because it is an old one from another node, or a refresh has failed.
     Confirm,
     /// A token needs a key that the current JWKS does not have: see [`KeyMachine::wanted_kid`].
     UnknownKid,
@@ -124,12 +124,16 @@ pub struct KeyMachine {
     trusted_until: Moment,
     /// When the periodic refresh is due.
     refresh_at: Moment,
-    /// When to check with the issuer that the JWKS is still current: it is an old one from another node, or an
-    /// operator's refresh has failed.
+    /// When to check with the issuer that the JWKS is still current, because it is an old one from another node.
     confirm_at: Option<Moment>,
+    /// When to check whether the issuer is back, because the next periodic refresh may be an hour away. Only a node
+    /// whose own call has failed probes, so that one failure does not set off the whole cluster.
+    probe_at: Option<Moment>,
     generation: u64,
     announced_generation: u64,
     consecutive_failures: u32,
+    /// How many of those failures were probes. They delay the next probe, but do not raise the backoff for callers.
+    failed_probes: u32,
     retry_at: Moment,
     failed_at: Option<Moment>,
     /// The earliest time for the next attempt to get the announced generation.
@@ -159,9 +163,11 @@ impl KeyMachine {
             trusted_until: Moment::ORIGIN,
             refresh_at: now,
             confirm_at: None,
+            probe_at: None,
             generation: 0,
             announced_generation: 0,
             consecutive_failures: 0,
+            failed_probes: 0,
             retry_at: now,
             failed_at: None,
             catch_up_at: now,
@@ -222,12 +228,12 @@ impl KeyMachine {
         self.consecutive_failures
     }
 
-    /// Whether the last failure, if any, is no longer worth reporting: the JWKS is fresh, and nothing has needed
-    /// another one for a while. The next periodic refresh, which would clear the failure, may be an hour away.
+    /// Whether the last failure, if any, is no longer worth reporting: it was another node's, which keeps probing, and
+    /// this node has not needed a newer JWKS for a while.
     #[must_use]
     pub fn has_failure_lapsed(&self, now: Moment) -> bool {
-        let is_fresh = now < self.refresh_at.min(self.trusted_until);
-        is_fresh && self.in_progress.is_none() && now >= self.retry_at.plus(FAILURE_LIFETIME)
+        let is_idle = self.in_progress.is_none() && self.probe_at.is_none();
+        is_idle && (self.retry_at.plus(FAILURE_LIFETIME)..self.refresh_at.min(self.trusted_until)).contains(&now)
     }
 
     /// Whether the circuit breaker is open: see [`KeyPolicy::open_after`].
@@ -252,7 +258,7 @@ impl KeyMachine {
             true => Moment::NEVER,
             false => self.refresh_at,
         };
-        if let Some(at) = self.confirm_at {
+        if let Some(at) = self.confirm_at.or(self.probe_at) {
             due = due.min(at);
         }
         if self.announced_generation > self.generation {
@@ -286,7 +292,7 @@ impl KeyMachine {
         if now >= self.refresh_at && !self.is_on_demand() {
             return Some(self.begin(RefreshReason::Due));
         }
-        if self.confirm_at.is_some_and(|at| now >= at) {
+        if self.confirm_at.or(self.probe_at).is_some_and(|at| now >= at) {
             return Some(self.begin(RefreshReason::Confirm));
         }
         if now < self.replaced_key_check_at() {
@@ -409,6 +415,8 @@ impl KeyMachine {
     /// Records the result of the refresh in progress. `jitter` is a random number.
     pub fn record_outcome(&mut self, now: Moment, end: RefreshOutcome, jitter: u32) {
         let refresh = self.in_progress.take();
+        let is_probe =
+            self.confirm_at.is_none() && refresh.is_some_and(|refresh| refresh.reason == RefreshReason::Confirm);
         match end {
             RefreshOutcome::Fetched {
                 requested_at,
@@ -451,11 +459,14 @@ impl KeyMachine {
                         let _ = self.budget.take(now, Spender::Request);
                     }
                 }
-                // Otherwise one forged token would cause retries for as long as the issuer is down.
+                // Otherwise the retries would use up the budget for unknown kids.
                 self.signature_failed_at = None;
                 self.failed_at = Some(now);
-                let wait = self.policy.backoff(self.consecutive_failures, jitter);
-                self.consecutive_failures = self.consecutive_failures.saturating_add(1);
+                let wait = self
+                    .policy
+                    .backoff(self.consecutive_failures - self.failed_probes, jitter);
+                let probe_at = now.plus(self.policy.backoff(self.consecutive_failures, jitter));
+                self.record_failure(now, is_probe, Some(probe_at));
                 let requested_wait = retry_after.unwrap_or_default().min(self.policy.backoff_ceiling);
                 self.retry_at = now.plus(wait.max(requested_wait));
             }
@@ -468,15 +479,10 @@ impl KeyMachine {
                     self.budget_refills_at = until;
                 } else {
                     // Failures of other nodes count too. Otherwise each node would begin its own backoff.
-                    self.consecutive_failures = self.consecutive_failures.saturating_add(1);
+                    self.record_failure(now, is_probe, self.probe_at);
                     self.retry_at = until;
                 }
             }
-        }
-        // A refresh for a token is not retried. The retries would raise the backoff, and so delay the next new key.
-        let is_by_operator = refresh.is_some_and(|refresh| refresh.reason == RefreshReason::Operator);
-        if is_by_operator && self.consecutive_failures > 0 && self.fetched_at.is_some() {
-            self.confirm_at = Some(self.retry_at);
         }
         if self.announced_generation > self.generation {
             // The refresh did not bring the announced generation. The next attempt must wait.
@@ -499,6 +505,13 @@ impl KeyMachine {
         }
     }
 
+    fn record_failure(&mut self, now: Moment, is_probe: bool, probe_at: Option<Moment>) {
+        self.consecutive_failures = self.consecutive_failures.saturating_add(1);
+        self.failed_probes = self.failed_probes.saturating_add(u32::from(is_probe));
+        self.probe_at = self.fetched_at.and(probe_at);
+        self.confirm_at = self.confirm_at.and(Some(now));
+    }
+
     /// Returns to the budget what `refresh` took from it, if anything. For refreshes that did not call the issuer.
     fn refund(&mut self, refresh: Option<RefreshRequest>) {
         if refresh.is_some_and(|refresh| matches!(refresh.reason, RefreshReason::UnknownKid | RefreshReason::Newer(_)))
@@ -511,6 +524,8 @@ impl KeyMachine {
     /// clamped to zero if the monotonic clock started after the fetch.
     fn record_fetch(&mut self, now: Moment, age: Duration, max_age: Option<Duration>, generation: u64, jitter: u32) {
         self.consecutive_failures = 0;
+        self.failed_probes = 0;
+        self.probe_at = None;
         self.retry_at = now;
         self.fetched_at = Some(Moment::from_nanos(now.as_nanos().saturating_sub(nanos(age))));
         if self.signature_failed_at <= self.fetched_at {

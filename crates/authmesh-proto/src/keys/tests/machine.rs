@@ -79,7 +79,10 @@ fn a_failed_signature_needs_a_later_fetch() {
     machine.signature_failed(at(30));
     machine.tick(at(30)).unwrap();
     failed(&mut machine, at(30), 0);
-    assert_eq!(machine.poll_timeout(), at(616), "one token causes one refresh");
+    assert_eq!(machine.poll_timeout(), machine.retry_at(), "a failure is retried");
+    assert_eq!(machine.tick(at(31)).unwrap().reason, RefreshReason::Confirm);
+    fetched(&mut machine, at(31));
+    assert_eq!(machine.poll_timeout(), at(631));
 }
 
 #[test]
@@ -94,6 +97,8 @@ fn a_failed_signature_waits_for_the_budget_of_unknown_kids() {
     fetched(&mut machine, at(0));
     refresh(machine.want_kid(at(20), "x"));
     failed(&mut machine, at(20), 0);
+    machine.tick(at(21)).unwrap();
+    shared(&mut machine, at(21), 15, 1, 0);
     machine.signature_failed(at(22));
     assert_eq!((machine.tick(at(22)), machine.poll_timeout()), (None, at(30)));
     machine.tick(at(30)).unwrap();
@@ -299,26 +304,38 @@ fn a_failed_refresh_tells_callers_when_to_retry() {
 }
 
 #[test]
-fn a_failure_for_a_token_lapses_and_does_not_delay_a_new_key() {
+fn probes_during_an_outage_back_off_but_do_not_delay_a_new_key() {
     let mut machine = with_jwks(at(0));
     refresh(machine.want_kid(at(10), "retired"));
     failed(&mut machine, at(10), u32::MAX);
-    assert_eq!(machine.poll_timeout(), at(600));
-    assert_eq!(
-        [20, 21, 600].map(|second| machine.has_failure_lapsed(at(second))),
-        [false, true, false]
-    );
-    refresh(machine.want_kid(at(60), "new"));
+    for second in [11, 13, 17, 25, 41, 71] {
+        assert_eq!(machine.poll_timeout(), at(second));
+        assert_eq!(machine.tick(at(second)).unwrap().reason, RefreshReason::Confirm);
+        failed(&mut machine, at(second), u32::MAX);
+    }
+    refresh(machine.want_kid(at(73), "new"));
+    fetched(&mut machine, at(73));
+    assert_eq!(machine.poll_timeout(), at(673));
 }
 
 #[test]
-fn an_operators_failed_refresh_is_retried() {
+fn only_a_node_whose_own_call_has_failed_probes() {
     let mut machine = with_jwks(at(0));
-    refresh(machine.want_refresh_now(at(10)));
-    for (failed_at, retried_at) in [(10, 11), (11, 13)] {
-        failed(&mut machine, at(failed_at), u32::MAX);
-        assert_eq!(machine.tick(at(retried_at)).unwrap().reason, RefreshReason::Confirm);
-    }
+    refresh(machine.want_kid(at(10), "new"));
+    failed(&mut machine, at(10), u32::MAX);
+    assert!(!machine.has_failure_lapsed(at(100)));
+    machine.tick(at(11)).unwrap();
+    skipped(&mut machine, at(11), secs(1), false);
+    assert_eq!(machine.poll_timeout(), at(12), "it may have found its own fetch record");
+
+    let mut machine = with_jwks(at(0));
+    refresh(machine.want_kid(at(11), "new"));
+    skipped(&mut machine, at(11), secs(1), false);
+    assert_eq!(machine.poll_timeout(), at(600));
+    assert_eq!(
+        [21, 22, 600].map(|second| machine.has_failure_lapsed(at(second))),
+        [false, true, false]
+    );
 }
 
 #[test]

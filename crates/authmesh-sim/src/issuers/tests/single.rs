@@ -158,7 +158,8 @@ fn new_keys_wait_for_a_slow_issuer_until_the_deadline() {
         script.run(40 * SECOND);
         assert_eq!(script.assert_responses(FIRST_KEY, Accepted, 0), 300);
         script.set_behavior(Behavior::Healthy);
-        script.run(10 * SECOND);
+        // The node has kept retrying: one attempt may still be running, and a backoff follows it.
+        script.run(nanos(POLICY.deadline + POLICY.backoff_ceiling));
         assert_eq!(script.verify(0, key).outcome, Accepted);
     }
 }
