@@ -23,7 +23,7 @@ class Counters:
     def count_rejection(self, error: Refused) -> None:
         if error.reason is Reason.MISSING:
             return
-        code = error.reason.value if error.reason is Reason.INSUFFICIENT_SCOPE else error.code
+        code = error.code
         if code not in self.rejections and len(self.rejections) >= _MAX_REJECTION_CODES - 1:
             code = "other"
         self.rejections.setdefault(code, 0)

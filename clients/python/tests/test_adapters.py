@@ -267,7 +267,13 @@ class OptionTest(NodeTestCase):
             ("claims_all", {"roles": ["a", "b"]}, {"roles": ["a", "c"]}),
         ]:
             self.assertEqual([status_of(mesh, token, **{option: each}) for each in (met, unmet)], [200, 403], option)
-        self.assertEqual(mesh.status().rejections, {"insufficient_scope": 12})
+        self.assertEqual(mesh.status().rejections, {"insufficient_claims": 12})
+
+    def test_rejections_are_counted_as_in_the_vectors(self):
+        for vector in json.loads(Path("vectors.json").read_text())["rejections"]:
+            mesh = FakeMesh()
+            status_of(mesh, mesh.issue(**vector["claims"]), scopes=vector["scopes"], roles_any=vector["roles_any"])
+            self.assertEqual(list(mesh.status().rejections) or [None], [vector["counted_as"]], vector)
 
     def test_a_claim_of_the_token_cannot_stand_in_for_a_named_claim(self):
         (node, mesh), fake = self.scripted(), FakeMesh()

@@ -109,6 +109,21 @@ fn claim_vectors() -> Vec<Value> {
     cases.map(vector).into()
 }
 
+/// The reason under which a route with both requirements counts a token in `rejections`.
+fn rejection_vectors() -> Vec<Value> {
+    let cases = [
+        ("refunds", "support", None),
+        ("read", "support", Some("insufficient_scope")),
+        ("refunds", "clerk", Some("insufficient_claims")),
+        ("read", "clerk", Some("insufficient_scope")),
+    ];
+    let vectors = cases.map(|(scope, role, counted_as)| {
+        let claims = json!({ "scope": scope, "roles": [role] });
+        json!({ "claims": claims, "scopes": ["refunds"], "roles_any": ["support"], "counted_as": counted_as })
+    });
+    vectors.into()
+}
+
 fn vectors() -> Value {
     let ring = KeyRing::new([0xa0; 32], [[0x0b; 32]]).unwrap();
     let namer = Namer::new(&ring, "orders");
@@ -168,6 +183,7 @@ fn vectors() -> Value {
         "tokens": tokens.collect::<Vec<_>>(),
         "scopes": scope_vectors(),
         "required_claims": claim_vectors(),
+        "rejections": rejection_vectors(),
         "decisions": super::decision_vectors::all(),
         "sign_outs": super::sign_out_vectors::all(),
     })
