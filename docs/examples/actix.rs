@@ -7,12 +7,12 @@ use std::time::Duration;
 use actix_web::web::Bytes;
 use actix_web::{App, HttpResponse, HttpServer, Responder, web};
 use authmesh::AuthMesh;
-use authmesh::actix::{Auth, Fresh, RequireScope};
+use authmesh::actix::{Auth, Fresh, RequireScope, Watch};
 use authmesh::prelude::*;
 use authmesh_examples::{Error, Login, listen, stop, try_orders};
 use tokio::net::TcpListener;
-use tokio::sync::mpsc;
-use tokio_stream::wrappers::ReceiverStream;
+use tokio_stream::StreamExt as _;
+use tokio_stream::wrappers::IntervalStream;
 
 // Each scope is a type, so its name is spelled only once.
 authmesh::actix::scope!(struct ReadOrders = "orders:read");
@@ -35,24 +35,12 @@ async fn delete_order(_: RequireScope<DeleteOrders>, _: Fresh) -> impl Responder
 }
 
 /// A stream that ends when its token does, or when the service stops.
-async fn news(auth: Auth) -> impl Responder {
-    let (news, stream) = mpsc::channel::<Result<Bytes, actix_web::Error>>(8);
-    let verification = auth.verification().clone();
-    actix_web::rt::spawn(async move {
-        let sending = async {
-            // Ends when the client disconnects.
-            while news.send(Ok(Bytes::from_static(b"data: news\n\n"))).await.is_ok() {
-                tokio::time::sleep(Duration::from_secs(1)).await;
-            }
-        };
-        tokio::select! {
-            () = sending => {}
-            _ = verification.revoked() => {}
-        }
-    });
+async fn news(watch: Watch) -> impl Responder {
+    let ticks = IntervalStream::new(tokio::time::interval(Duration::from_secs(1)));
+    let events = ticks.map(|_| Ok::<_, actix_web::Error>(Bytes::from_static(b"data: news\n\n")));
     HttpResponse::Ok()
         .content_type("text/event-stream")
-        .streaming(ReceiverStream::new(stream))
+        .streaming(watch.stream(events))
 }
 
 /// Serves until `stop`.

@@ -2,19 +2,19 @@
 //!
 //! `cargo run -p authmesh-examples --example axum`. The guide is `docs/rust/sdk.md`.
 
-use std::convert::Infallible;
 use std::time::Duration;
 
 use authmesh::AuthMesh;
-use authmesh::axum::{Auth, Fresh, RequireScope};
+use authmesh::axum::{Auth, Fresh, RequireScope, Watch};
 use authmesh::prelude::*;
 use authmesh_examples::{Error, Login, listen, stop, try_orders};
 use axum::Router;
+use axum::response::IntoResponse;
 use axum::response::sse::{Event, Sse};
 use axum::routing::{delete, get};
 use tokio::net::TcpListener;
-use tokio::sync::mpsc;
-use tokio_stream::wrappers::ReceiverStream;
+use tokio_stream::StreamExt as _;
+use tokio_stream::wrappers::IntervalStream;
 
 // Each scope is a type, so its name is spelled only once.
 authmesh::tower::scope!(struct ReadOrders = "orders:read");
@@ -37,22 +37,10 @@ async fn delete_order(_: RequireScope<DeleteOrders>, _: Fresh) -> &'static str {
 }
 
 /// A stream that ends when its token does, or when the service stops.
-async fn news(auth: Auth) -> Sse<ReceiverStream<Result<Event, Infallible>>> {
-    let (news, stream) = mpsc::channel(8);
-    let verification = auth.verification().clone();
-    tokio::spawn(async move {
-        let sending = async {
-            // Ends when the client disconnects.
-            while news.send(Ok(Event::default().data("news"))).await.is_ok() {
-                tokio::time::sleep(Duration::from_secs(1)).await;
-            }
-        };
-        tokio::select! {
-            () = sending => {}
-            _ = verification.revoked() => {}
-        }
-    });
-    Sse::new(ReceiverStream::new(stream))
+async fn news(watch: Watch) -> impl IntoResponse {
+    let ticks = IntervalStream::new(tokio::time::interval(Duration::from_secs(1)));
+    let events = ticks.map(|_| Event::default().json_data("news"));
+    Sse::new(watch.stream(events))
 }
 
 /// Serves until `stop`.

@@ -10,9 +10,12 @@ use std::time::Duration;
 use actix_web::dev::Payload;
 use actix_web::http::StatusCode;
 use actix_web::{FromRequest, HttpMessage as _, HttpRequest, HttpResponse, ResponseError};
+use authmesh_core::EndReason;
 use authmesh_tower::scopes::ScopeSet;
+use authmesh_tower::watch::WatchedStream;
 use authmesh_tower::{MapRejection as _, NoClaims, Rejection, RequestScope};
 use bytes::Bytes;
+use futures_core::Stream;
 use serde::de::DeserializeOwned;
 
 use crate::head::Head;
@@ -258,6 +261,46 @@ where
                 auth,
                 scopes: PhantomData,
             })
+        })
+    }
+}
+
+/// Watches the token of a request whose response is a stream or a socket. Rejects with 401 if there is no valid token.
+#[derive(Debug, Clone)]
+#[must_use = "call `stream` or `ended`"]
+pub struct Watch(authmesh_tower::Watch);
+
+impl Watch {
+    /// Sets the grace period of [`Watch::stream`]. It has no effect on GET and HEAD. Default: 5 minutes.
+    pub fn grace(self, period: Duration) -> Self {
+        Self(self.0.grace(period))
+    }
+
+    /// Passes the items of a response on, and aborts the response when the token becomes invalid. See
+    /// [`authmesh_tower::Watch::stream`].
+    pub fn stream<S, T, E>(self, items: S) -> WatchedStream<S>
+    where
+        S: Stream<Item = Result<T, E>>,
+    {
+        self.0.stream(items)
+    }
+
+    /// Resolves when a WebSocket must close. See [`authmesh_tower::Watch::ended`].
+    pub async fn ended(self) -> EndReason {
+        self.0.ended().await
+    }
+}
+
+impl FromRequest for Watch {
+    type Error = AuthError;
+    type Future = ExtractorFuture<Self>;
+
+    fn from_request(request: &HttpRequest, _: &mut Payload) -> Self::Future {
+        let head = Head::convert(request, None);
+        Box::pin(async move {
+            let head = head.map_err(AuthError::without_head)?;
+            let result = authmesh_tower::Watch::require(&head.as_ref()).await;
+            result.map(Self).map_err(|rejection| AuthError::new(rejection, &head))
         })
     }
 }

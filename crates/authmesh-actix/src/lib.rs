@@ -37,6 +37,7 @@
 //! | --- | --- |
 //! | [`Protection`] | the middleware, for an app, a scope or a resource; a request must meet the policies of all of them |
 //! | [`Auth`], [`OptionalAuth`], [`Fresh`], [`FreshWithin`], [`RequireScope`] | extractors |
+//! | [`Watch`] | an extractor that ends a stream or a socket when its token becomes invalid |
 //! | [`AuthError`] | the rejection of an extractor |
 //!
 //! As for axum and tonic, [`authmesh_tower`] makes the decisions and builds the responses: [`Guard`], [`RoutePolicy`],
@@ -47,12 +48,6 @@
 //! Without a [`Protection`], an extractor rejects every request with 500 (`not-protected`) and logs an error. In
 //! actix-web, the middleware that is registered last runs first, but the order of several [`Protection`]s does not
 //! matter.
-//!
-//! # Sockets and streams
-//!
-//! A socket or stream outlives its request. It should also wait for
-//! [`Verification::revoked`](authmesh_core::Verification::revoked) on
-//! [`Auth::verification`](authmesh_tower::Auth::verification), and close when that resolves.
 #![forbid(unsafe_code)]
 #![deny(missing_docs)]
 
@@ -62,12 +57,13 @@ mod protection;
 mod respond;
 
 use authmesh_core::{AuthMesh, Verifier};
+pub use authmesh_tower::watch::{StreamError, WatchedStream};
 pub use authmesh_tower::{
     CertificateThumbprint, Guard, MapRejection, NoClaims, PolicyError, Rejection, RequestScope, RoutePolicy,
     TokenSource, scope,
 };
 
-pub use extract::{Auth, AuthError, Fresh, FreshWithin, OptionalAuth, RequireScope};
+pub use extract::{Auth, AuthError, Fresh, FreshWithin, OptionalAuth, RequireScope, Watch};
 pub use protection::{Protection, ProtectionService};
 
 /// Creates the middleware: `mesh.protect()`.

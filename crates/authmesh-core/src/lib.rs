@@ -179,8 +179,6 @@ pub use verify::misses::{MissCause, MissReport};
 pub use verify::policy::{ClaimNames, ClaimRule, Policy, Rules};
 pub use verify::recheck::RecheckStatus;
 pub use verify::verdict::{ClaimsError, EndReason, Level, Outcome, Verdict, Verification, VerifiedBy};
-#[doc(hidden)]
-pub use verify::verifier::Refusal;
 /// For middleware. Hidden, but stable.
 #[doc(hidden)]
 pub use verify::verifier::RetainedVerification;
@@ -188,6 +186,8 @@ pub use verify::verifier::{
     AgeLimit, Decision, ExplainedBinding, ExplainedIssuer, ExplainedKey, ExplainedProvider, ExplainedRecheck,
     ExplainedRevocation, ExplainedTime, Explanation, Verifier,
 };
+#[doc(hidden)]
+pub use verify::verifier::{Refusal, TokenWatch};
 pub use verify::{offline, possession};
 
 /// The former names. Hidden, but stable.

@@ -36,8 +36,7 @@ impl<C> Auth<C> {
         Arc::clone(&self.claims)
     }
 
-    /// The verdict and how it was reached. Sockets and streams can wait for [`Verification::revoked`], which resolves
-    /// when the verdict is no longer valid.
+    /// The verdict and how it was reached.
     #[must_use]
     #[doc(alias = "answer")]
     pub const fn verification(&self) -> &Verification {

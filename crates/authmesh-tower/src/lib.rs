@@ -19,7 +19,7 @@
 //! | module | purpose |
 //! | --- | --- |
 //! | [`layer`] | the layer: all requests to the service behind it need a valid token (feature `layer`, on by default) |
-//! | `axum` | extractors: `Auth`, `OptionalAuth`, `RequireScope`, `Fresh`, `Guarded` (feature `axum`) |
+//! | `axum` | extractors: `Auth`, `OptionalAuth`, `RequireScope`, `Fresh`, `Guarded`, `Watch` (feature `axum`) |
 //! | [`ext`] | reads the authenticated caller, for tonic and other frameworks without extractors |
 //! | [`policy`] | what a route requires: scopes, roles, freshness |
 //! | [`possession`] | DPoP proofs and client certificates, for tokens that are bound to a key |
@@ -33,6 +33,7 @@
 //! | [`identity`] | headers that describe the caller to a service behind a proxy |
 //! | [`explain`] | diagnostic headers that show how a token was verified |
 //! | [`scopes`] | OAuth scopes as types |
+//! | [`watch`] | ends a stream or a socket when its token becomes invalid |
 //! | [`trace`] | continues the caller's trace |
 //!
 //! All HTTP interfaces of authmesh use this crate, so they behave alike. With `default-features = false`, it depends on
@@ -64,6 +65,7 @@ pub mod rollout;
 pub mod scope;
 pub mod scopes;
 pub mod trace;
+pub mod watch;
 
 pub use bearer::TokenSource;
 pub use caller::Auth;
@@ -79,3 +81,4 @@ pub use rejection::Rejection;
 pub use respond::MapRejection;
 pub use rollout::RolloutStats;
 pub use scope::{RequestScope, RequestStats};
+pub use watch::Watch;

@@ -10,10 +10,11 @@ use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use authmesh_core::possession::RequestProof;
-use authmesh_core::{RetainedVerification, Verdict, Verification, Verifier, VerifyError};
+use authmesh_core::{RetainedVerification, TokenWatch, Verdict, Verification, Verifier, VerifyError};
 use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
 
+use crate::bearer::{self, ConflictingTokens};
 use crate::claims::NoClaims;
 use crate::credentials::RequestCredentials;
 use crate::guard::Guard;
@@ -216,6 +217,22 @@ impl RequestScope {
         Ok(Some(answer))
     }
 
+    /// A watch for the current result, by the rules of the innermost guard that it applies to. Finds the token in the
+    /// request again, because keeping a copy would slow every request down.
+    pub(crate) fn watch(&self, head: &RequestHead<'_>) -> Option<TokenWatch> {
+        let state = self.0.state.lock();
+        let current = state.current.as_ref()?;
+        let source = current.guard.source();
+        let tokens = match bearer::find_presented(head, source) {
+            Ok(token) => vec![token?],
+            Err(conflict) => ConflictingTokens::of(head, source, conflict).ok()?.tokens().to_vec(),
+        };
+        state.guards().rev().find_map(|guard| {
+            let mut tokens = tokens.iter();
+            tokens.find_map(|(token, _)| TokenWatch::new(guard.policy_verifier(), token.as_bytes(), &current.kept))
+        })
+    }
+
     /// Returns the result from this scope or from the L1 cache, without waiting. `None` if neither has it.
     pub(crate) fn try_verify(
         &self,
@@ -381,7 +398,7 @@ impl RequestScope {
 }
 
 impl ScopeState {
-    fn guards(&self) -> impl Iterator<Item = &Guard> {
+    fn guards(&self) -> impl DoubleEndedIterator<Item = &Guard> {
         self.outermost.iter().chain(&self.later_guards)
     }
 

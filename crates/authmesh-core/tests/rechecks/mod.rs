@@ -6,3 +6,4 @@ mod inactive;
 mod outages;
 mod setup;
 mod simulation;
+mod watches;

@@ -7,7 +7,7 @@ use axum_core::extract::{FromRequestParts, OptionalFromRequestParts};
 use http::request::Parts;
 use serde::de::DeserializeOwned;
 
-use super::{AuthRejection, NoClaims};
+use super::{AuthRejection, NoClaims, Watch};
 pub use crate::caller::Auth;
 use crate::head::RequestHead;
 
@@ -100,5 +100,14 @@ where
 
     async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Self::Rejection> {
         require_auth(parts, Some(Duration::from_secs(SECS))).await.map(Self)
+    }
+}
+
+impl<S: Send + Sync> FromRequestParts<S> for Watch {
+    type Rejection = AuthRejection;
+
+    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Self::Rejection> {
+        let result = Self::require(&RequestHead::from(&*parts)).await;
+        result.map_err(|rejection| AuthRejection::new(rejection, parts))
     }
 }

@@ -39,6 +39,7 @@
 //! | [`RequireScope<S, C>`] | a valid token with the scopes of `S` |
 //! | [`Fresh<C>`] | a token that was verified for this request, and a coherent node |
 //! | [`FreshWithin<SECS, C>`] | a token that was verified at most `SECS` seconds ago, and a coherent node |
+//! | [`Watch`] | a valid token, for as long as a stream or a socket is open |
 //! | [`Guarded<E>`] | what `E` requires, behind the layer in the router's state |
 //!
 //! Without `C`, no claims are parsed. All extractors of a request share one verification, and parse the claims once per
@@ -68,6 +69,7 @@ use crate::head::RequestHead;
 use crate::rejection::Rejection;
 use crate::respond::{self, Standard};
 use crate::scope::RequestScope;
+pub use crate::watch::Watch;
 
 /// The rejection of an extractor. It includes the response, as built by the layer's
 /// [`MapRejection`](crate::respond::MapRejection).

@@ -7,4 +7,5 @@ mod freshness;
 mod grpc;
 mod rollout;
 pub(crate) mod setup;
+mod streams;
 mod websocket;

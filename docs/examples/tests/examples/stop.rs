@@ -46,11 +46,9 @@ where
         assert_eq!(news.status(), 200);
         assert!(with_deadline("the first news", news.chunk()).await.unwrap().is_some());
         stopper.send(()).unwrap();
-        while with_deadline("the end of the stream", news.chunk())
-            .await
-            .unwrap()
-            .is_some()
-        {}
+        while let Ok(chunk) = with_deadline("the end of the stream", news.chunk()).await {
+            assert!(chunk.is_some(), "the stream looks complete");
+        }
     };
     let (served, ()) = with_deadline("the service stops", async { tokio::join!(serving, client) }).await;
     served.unwrap();

@@ -36,6 +36,8 @@ pub enum EndReason {
     },
     /// The node is shutting down ([`begin_shutdown`](crate::AuthMesh::begin_shutdown)). The token may still be valid.
     ShutDown,
+    /// A `Watch` has verified the token again, and the provider no longer confirms it.
+    Inactive,
 }
 
 impl EndReason {
@@ -43,7 +45,7 @@ impl EndReason {
     #[must_use]
     #[doc(alias = "is_verdict")]
     pub const fn is_token_invalid(self) -> bool {
-        matches!(self, Self::Revoked(_) | Self::Expired | Self::KeyGone)
+        matches!(self, Self::Revoked(_) | Self::Expired | Self::KeyGone | Self::Inactive)
     }
 
     /// A stable code, for metrics and responses.
@@ -56,6 +58,7 @@ impl EndReason {
             Self::KeysUntrusted => "could_not_ask",
             Self::Blind { .. } => "blind",
             Self::ShutDown => "shut_down",
+            Self::Inactive => "inactive",
         }
     }
 }
@@ -69,6 +72,7 @@ impl fmt::Display for EndReason {
             Self::KeysUntrusted => f.write_str("the issuer's signing keys could not be refreshed"),
             Self::Blind { .. } => f.write_str("the node cannot prove that it has every revocation"),
             Self::ShutDown => f.write_str("the node is shutting down"),
+            Self::Inactive => f.write_str("the provider no longer confirms the token"),
         }
     }
 }
@@ -109,12 +113,17 @@ impl Verdict {
     /// The future resolves as soon as this node applies a revocation or a new JWKS. It detects blindness within 250 ms
     /// of the end of the lease. It detects expiry within a second, or within 30 s if the wall clock jumped. Evicting
     /// the verdict ([`clear`](crate::AuthMesh::clear), [`invalidate`](crate::Verifier::invalidate)) has no effect,
-    /// since the token stays valid. To apply `max_verdict_age` or a provider's later response, verify the token again.
+    /// since the token stays valid. To apply `max_verdict_age` or a provider's later response, use the extractor `Watch`.
     ///
     /// A waiter takes about 1.5 KB, polls nothing, and does not keep the node alive.
     ///
     /// Cancel safety: a new call also sees what happened meanwhile.
     pub async fn revoked_when(&self, rule: WhenBlind) -> EndReason {
+        self.wait_for_end(|node| self.check_validity(node, rule)).await
+    }
+
+    /// Runs `check` after each change that may concern the verdict, and after the time that it returns, until it fails.
+    pub(crate) async fn wait_for_end(&self, check: impl Fn(&Node) -> Result<Duration, EndReason>) -> EndReason {
         let Some((wakes, stopping)) = self
             .node()
             .map(|node| (node.validity.wakes.clone(), node.tasks.stopping.clone()))
@@ -132,10 +141,11 @@ impl Verdict {
             let mut revocations = wakes.listen(&self.revocable_by);
             refreshes.iter_mut().for_each(watch::Receiver::mark_unchanged);
             coherence.mark_unchanged();
+            let was_stopping = stopping.is_cancelled();
             let Some(node) = self.node() else {
                 return EndReason::ShutDown;
             };
-            let sleep = match self.check_validity(&node, rule) {
+            let sleep = match check(&node) {
                 Ok(sleep) => sleep.clamp(MIN_SLEEP, MAX_SLEEP),
                 Err(reason) => return reason,
             };
@@ -145,7 +155,7 @@ impl Verdict {
                 () = revocations.changed() => {}
                 () = next_refresh(&mut refreshes) => {}
                 _ = coherence.changed() => {}
-                () = stopping.cancelled() => {}
+                () = stopping.cancelled(), if !was_stopping => {}
                 () = tokio::time::sleep(sleep) => {}
             }
         }

@@ -20,6 +20,7 @@ mod recheck;
 mod refusals;
 mod shared;
 mod spelling;
+mod watch;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -58,6 +59,7 @@ pub use recall::RetainedVerification;
 pub use recheck::ExplainedRecheck;
 pub use refusals::Refusal;
 pub(crate) use shared::{KnownIssuer, VerifierState};
+pub use watch::TokenWatch;
 
 /// Verifies tokens under one policy. Cheap to clone.
 ///

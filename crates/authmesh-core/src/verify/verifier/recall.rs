@@ -25,7 +25,7 @@ const SAME_REQUEST_WINDOW: Duration = Duration::from_secs(1);
 pub struct RetainedVerification {
     answer: Verification,
     /// The token's key in L1.
-    digest: RowKey,
+    pub(super) digest: RowKey,
     policy: Arc<CompiledPolicy>,
     kept_at: Moment,
     /// The age limit of the verifier that gave the result.
@@ -74,6 +74,7 @@ impl RetainedVerification {
                 return Err(VerifyError::expired(wall, answer.verdict.expires_at()));
             }
             Some(EndReason::KeyGone) => return Err(VerifyError::UnknownKey),
+            Some(EndReason::Inactive) => return Err(VerifyError::Inactive),
             Some(EndReason::KeysUntrusted) => {
                 return Err(VerifyError::CouldNotAsk {
                     what: "the issuer's signing keys could not be refreshed for too long".into(),
