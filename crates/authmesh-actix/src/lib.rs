@@ -59,8 +59,8 @@ mod respond;
 use authmesh_core::{AuthMesh, Verifier};
 pub use authmesh_tower::watch::{StreamError, WatchedStream};
 pub use authmesh_tower::{
-    CertificateThumbprint, Guard, MapRejection, NoClaims, PolicyError, Rejection, RequestScope, RoutePolicy,
-    TokenSource, scope,
+    CertificateThumbprint, Guard, MapRejection, NoClaims, PolicyError, Rejection, RequestHead, RequestScope,
+    RoutePolicy, TokenSource, scope,
 };
 
 pub use extract::{Auth, AuthError, Fresh, FreshWithin, OptionalAuth, RequireScope, Watch};

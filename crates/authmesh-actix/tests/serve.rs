@@ -8,12 +8,11 @@ use actix_web::dev::{ServerHandle, ServiceFactory, ServiceRequest, ServiceRespon
 use actix_web::{App, Error, FromRequest as _, HttpServer, web};
 use authmesh_actix::{
     Auth, CertificateThumbprint, Fresh, Guard, NoClaims, OptionalAuth, Protect as _, Protection, Rejection,
-    RequireScope, RoutePolicy, TokenSource,
+    RequestHead, RequireScope, RoutePolicy, TokenSource,
 };
 use authmesh_core::{AuthMesh, Subject};
 use authmesh_test_support::guesses::{self, Reply};
 use authmesh_testkit::{TestIssuer, forge, with_deadline};
-use authmesh_tower::head::RequestHead;
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
 use serde_json::json;

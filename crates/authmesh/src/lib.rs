@@ -82,7 +82,7 @@
 //! | feature | adds | purpose |
 //! | --- | --- | --- |
 //! | `axum` | `authmesh::axum`, `authmesh::tower` | extractors and the layer for axum 0.8 |
-//! | `actix` | `authmesh::actix` | middleware and extractors for actix-web 4 |
+//! | `actix` | `authmesh::actix`, `authmesh::tower` | middleware and extractors for actix-web 4 |
 //! | `tonic` | `authmesh::tower` | the layer for gRPC and other `tower` services |
 //! | `oidc` | `authmesh::oidc` | identity providers: discovery, JWKS, opaque tokens, presets |
 //! | `redis` | `authmesh::redis` | clustering through Redis: revocation log, pub/sub and the L2 cache |
@@ -209,7 +209,7 @@ pub mod tokens {
 /// The layer for axum, tonic and other `tower` services, and building blocks for adapters to other frameworks.
 ///
 /// Overview: [`authmesh_tower`].
-#[cfg(any(feature = "axum", feature = "tonic"))]
+#[cfg(any(feature = "actix", feature = "axum", feature = "tonic"))]
 pub mod tower {
     #[doc(inline)]
     pub use authmesh_tower::*;
