@@ -108,6 +108,10 @@ pub enum Defect {
     WriteBackUnannounced,
     /// A node acts on its own clock, even if other clocks show that it is wrong.
     ClockUncorrected,
+    /// A sign-out succeeds although a known time is past its cutoff.
+    LaterClockIgnored,
+    /// A cutoff moves to the latest known time, however far that is.
+    CutoffUncapped,
 }
 
 impl Defect {
@@ -149,7 +153,7 @@ impl Defect {
     pub const RARELY_SEEN: [Self; 2] = [Self::TagsUnsettled, Self::LeaseFromAnswer];
 
     /// Defects that show up under random faults in a cluster without gossip.
-    pub const FOR_LOG: [Self; 16] = [
+    pub const FOR_LOG: [Self; 18] = [
         Self::GapsApplied,
         Self::NoBump,
         Self::NoRecommit,
@@ -166,6 +170,8 @@ impl Defect {
         Self::DeposedFollowed,
         Self::NoRetry,
         Self::ClockUncorrected,
+        Self::LaterClockIgnored,
+        Self::CutoffUncapped,
     ];
 
     /// Defects for revocations by a claim, or with a condition such as "only this client".

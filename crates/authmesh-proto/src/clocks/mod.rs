@@ -8,6 +8,7 @@
 //! | differs, and nothing confirms either | the machine's; a token that is valid only by the issuer's is undecided |
 //! | is unknown | the node's own |
 
+mod cutoff;
 mod readings;
 #[cfg(test)]
 mod tests;
@@ -21,6 +22,7 @@ use crate::ident::{EntryName, Epoch};
 use crate::record::{RecordError, Stored, open_as, seal_as};
 use crate::time::Unix;
 
+pub use cutoff::{Cutoff, KnownTimes, MAX_CUTOFF_MOVE_SECS, TOLERANCE_SECS};
 pub use readings::{Clocks, Disagreement, REREAD_PERIOD, Reading, TokenTime, WallOffset};
 
 /// A clock contradicts the node's if the two differ by more than this many seconds.

@@ -6,7 +6,7 @@ use alloc::vec::Vec;
 use core::ops::RangeInclusive;
 use core::time::Duration;
 
-use super::{MAX_SKEW_SECS, MEMBERS_CLOCK_RESOLUTION_SECS, OtherClocks, agrees};
+use super::{KnownTimes, MAX_SKEW_SECS, MEMBERS_CLOCK_RESOLUTION_SECS, OtherClocks, agrees};
 use crate::time::{Moment, Now, Unix};
 
 /// How often an issuer's clock is read while it contradicts the machine's, or the cluster's clock is ahead of both.
@@ -357,6 +357,25 @@ impl Clocks {
         TokenTime {
             now: time,
             alternative: alternative.filter(|clock| !agrees(clock, time)),
+        }
+    }
+
+    /// The clocks that decide the cutoff of a revocation. The caller adds what it knows from tokens.
+    pub fn known_times(&mut self, issuer: &str, now: Now) -> KnownTimes {
+        let time = self.token_time(issuer, now);
+        let OtherClocks { cluster, issuer } = self.others(issuer, now);
+        let cluster = cluster.filter(|_| issuer.is_none());
+        KnownTimes {
+            now: time.now,
+            redis: self.redis.map(|redis| redis.range(now.boot)),
+            issuer,
+            members: cluster
+                .as_ref()
+                .filter(|_| self.redis.is_none())
+                .map(|clock| *clock.start()),
+            // Even an outdated reading of the cluster's clock is worth a warning, if there is no better one.
+            alternative: time.alternative.or(cluster).filter(|clock| !agrees(clock, time.now)),
+            ..KnownTimes::default()
         }
     }
 

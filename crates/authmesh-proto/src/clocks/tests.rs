@@ -166,3 +166,60 @@ fn the_wall_offset_survives_rounding_and_no_jump() {
     }
     assert!(!WallOffset::NONE.matches(after(0)));
 }
+
+#[test]
+fn a_cutoff_moves_by_at_most_five_minutes_and_says_what_it_misses() {
+    // Redis, the issuer, an accepted `iat` and the caller's, relative to the machine. Then cutoff, missed and skew.
+    for (times, expected) in [
+        ([0, 0, 0, 0], (0, None, None)),
+        ([5, -20, -900, -900], (5, None, None)),
+        ([6, 0, 0, 0], (6, None, Some(6))),
+        ([300, 0, 0, 0], (300, None, Some(300))),
+        ([301, 0, 0, 0], (0, Some(301), None)),
+        ([-900, 0, 0, 0], (0, None, None)),
+        ([0, 120, 0, 0], (120, None, Some(120))),
+        ([0, 301, 0, 0], (300, Some(1), Some(300))),
+        ([0, -900, 0, 0], (0, None, Some(900))),
+        ([0, 0, 20, 20], (20, None, Some(20))),
+        ([0, 0, 7200, 0], (300, Some(6900), Some(300))),
+        ([0, 0, 0, 1], (0, Some(1), None)),
+        // The machine's clock is overruled.
+        ([900, 900, 0, 0], (900, None, None)),
+        ([-900, -900, -900, -900], (-900, None, None)),
+    ] {
+        let [redis, issuer, accepted, caller] = times;
+        let mut known = clocks(Some(redis), Some(reading(issuer, 0))).known_times("a", after(0));
+        known.accepted = NOW.checked_add_signed(accepted);
+        known.caller = NOW.checked_add_signed(caller);
+        let cutoff = known.cutoff();
+        assert_eq!(
+            (lead(cutoff.time), cutoff.missed_secs, cutoff.skew_secs),
+            expected,
+            "{times:?}"
+        );
+    }
+}
+
+#[test]
+fn a_cutoff_follows_the_issuer_whether_a_cache_keeps_the_date_or_writes_its_own() {
+    for date in [10 - 600, 10] {
+        let cutoff = clocks(Some(0), Some(reading(date, 600)))
+            .known_times("a", after(0))
+            .cutoff();
+        assert_eq!((lead(cutoff.time), cutoff.missed_secs), (10, None), "{date}");
+    }
+}
+
+#[test]
+fn the_members_move_no_cutoff_but_show_that_it_is_too_early() {
+    for (members, date, missed) in [
+        (5, None, None),
+        (100, None, Some(100)),
+        (100, Some(reading(0, 0)), None),
+    ] {
+        let mut clocks = clocks(None, date);
+        clocks.record_members(NOW + members, after(0));
+        let cutoff = clocks.known_times("a", after(0)).cutoff();
+        assert_eq!((cutoff.time, cutoff.missed_secs), (NOW, missed));
+    }
+}

@@ -25,6 +25,8 @@ pub const LEASE: Nanos = 3 * SECOND + 2 * MS + MS;
 
 /// The tolerated clock skew, in seconds.
 const MAX_SKEW: Unix = 300;
+/// By how many seconds a cutoff may be past the time by which its node judges tokens.
+const MAX_CUTOFF_MOVE: Unix = 300;
 /// By how many seconds a node can overshoot when it corrects its slow clock: up to one round trip to Redis.
 const MAX_OVERCORRECTION: Unix = 5;
 
@@ -108,8 +110,10 @@ pub struct RevocationTime {
     pub at: Unix,
     /// By how many seconds the node's clock was ahead. Negative if it was behind.
     pub clock_error: i64,
-    /// Whether the node could compare with enough other clocks to correct its own, if that was behind.
-    pub is_correctable: bool,
+    /// How much of the true time the node had evidence of.
+    pub evident_time: Unix,
+    /// Whether the node reported that the cutoff is certain.
+    pub has_succeeded: bool,
     /// Whether two other clocks contradicted the node's clock, so that the node had to use their time.
     pub is_overruled: bool,
 }
@@ -523,19 +527,37 @@ impl Checker {
             .map(|_| Excuse::LostCommit)
     }
 
-    /// Checks that an accepted token did not escape a later revocation whose cutoff came from a slow clock.
+    /// Checks a new cutoff against the time by which its node judges tokens.
+    pub fn check_cutoff_move(&mut self, node: usize, cutoff: Unix, node_time: Unix, now: Nanos) {
+        if cutoff.abs_diff(node_time) > MAX_CUTOFF_MOVE {
+            let message = format!("node {node} revoked up to {cutoff} when its time was {node_time}");
+            self.fail(
+                "5: a cutoff moves by at most 5 minutes",
+                now,
+                vec![Topic::Node(node)],
+                message,
+            );
+        }
+    }
+
+    /// Checks that an accepted token did not escape a later, successful sign-out whose cutoff came from a slow clock.
     fn check_cutoffs(&mut self, node: usize, token: &Token, now: Nanos) -> Option<Excuse> {
         let times = self.matching_revocations(token).flat_map(|(_, record)| &record.times);
-        let later_times = times.filter(|time| token.iat <= time.at);
-        let time = *later_times.max_by_key(|time| time.is_correctable)?;
-        if time.is_correctable {
+        let later_times = times.filter(|time| time.has_succeeded && token.iat <= time.at);
+        let time = *later_times.max_by_key(|time| time.evident_time)?;
+        if token.iat <= time.evident_time {
             let message = format!(
                 "node {node} accepted a token of subject {} (iat {}), which was revoked at {} by a node whose clock was \
                  off by {} s",
                 token.subject, token.iat, time.at, time.clock_error
             );
             let topics = vec![Topic::Subject(token.subject)];
-            self.fail("1: a revocation covers all earlier tokens", now, topics, message);
+            self.fail(
+                "1: a successful sign-out covers all earlier tokens",
+                now,
+                topics,
+                message,
+            );
         }
         Some(Excuse::ClockBehind)
     }

@@ -1,5 +1,8 @@
 //! Executes the calls of a node's state machine against the model of Redis.
 
+use std::time::Duration;
+
+use authmesh_proto::clocks::Reading;
 use authmesh_proto::ident::{CHANNELS, ChannelId, Epoch, Nonce, StatementId};
 use authmesh_proto::log_reader::{OpenedEntry, OpenedPayload, Slice};
 use authmesh_proto::member::MemberRecord;
@@ -7,7 +10,6 @@ use authmesh_proto::node::{self, CALL_TIMEOUT, Call, CallId, CallResult, Input, 
 use authmesh_proto::statement::StatementBody;
 use authmesh_proto::time::{Moment, Now};
 
-use super::shared::ClockReading;
 use super::{Job, Node, Output};
 use crate::redis::{self, Entry, Op, Payload};
 use crate::rules::Defect;
@@ -180,10 +182,11 @@ impl Node {
                 // Use the time only if there is a Redis. Otherwise the log is in memory, and reports this node's clock.
                 // Ignore a very late response, which has waited while the node was suspended.
                 if self.machine.config().shares_log && now.boot.since(sent_at) < 2 * CALL_TIMEOUT {
-                    self.shared.redis_clock.set(Some(ClockReading {
-                        time: redis_time,
-                        sent_at,
-                        received_at: now.boot,
+                    self.shared.redis_clock.set(Some(Reading {
+                        time: Duration::from_secs(redis_time),
+                        // The model of Redis rounds its time down.
+                        uncertainty: Duration::from_secs(1) + now.boot.since(sent_at),
+                        at: now,
                     }));
                 }
                 CallResult::Registered(was_listed)

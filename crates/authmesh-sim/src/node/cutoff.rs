@@ -1,18 +1,15 @@
-//! Corrects a node's clock, and chooses the expiry and the cutoff of a new revocation.
-//!
-//! The rules match the SDK's `revoke/revoker`, and "Choosing `not_before` and `expires`" in
-//! docs/design/protocol/formats.md.
+//! Gives the product's rules for clocks ([`Clocks`]) what a simulated node has read.
 
-use authmesh_proto::clocks::{MAX_SKEW_SECS, MEMBERS_CLOCK_RESOLUTION_SECS, OtherClocks};
+use std::time::Duration;
+
+use authmesh_proto::clocks::{Clocks, Cutoff, MAX_SKEW_SECS, Reading, TOLERANCE_SECS};
 use authmesh_proto::lifetimes;
-use authmesh_proto::node::SharedState as _;
 use authmesh_proto::time::{Now, Unix};
 
 use super::Node;
 use crate::rules::Defect;
 
-/// By how many seconds the clock of Redis or of the issuer alone may move a cutoff past the node's own clock.
-const MAX_TIME_AHEAD: Unix = 300;
+const ISSUER: &str = "issuer";
 
 impl Node {
     /// The time that this node acts on, if its own clock shows `now` and the issuer's shows `true_time`.
@@ -21,16 +18,27 @@ impl Node {
         if now.wall.abs_diff(true_time) <= MAX_SKEW_SECS || self.rules.has_defect(Defect::ClockUncorrected) {
             return now;
         }
-        let members = || self.machine.gossip()?.members_clock(now.boot);
-        let others = OtherClocks {
-            cluster: match self.shared.other_clock(now) {
-                Some(redis) => Some(redis..=redis),
-                None => members().map(|time| time..=time + MEMBERS_CLOCK_RESOLUTION_SECS),
-            },
-            issuer: self.knows_issuer_time().then_some(true_time),
-        };
-        let wall = others.overrule(now.wall).unwrap_or(now.wall);
+        let wall = self.clocks(now, true_time).token_time(ISSUER, now).now;
         Now { wall, ..now }
+    }
+
+    fn clocks(&self, now: Now, true_time: Unix) -> Clocks {
+        let mut clocks = Clocks::default();
+        if let Some(reading) = self.shared.redis_clock.get() {
+            clocks.record_redis(reading);
+        } else if let Some(time) = self.machine.gossip().and_then(|gossip| gossip.members_clock(now.boot)) {
+            clocks.record_members(time, now);
+        }
+        if self.knows_issuer_time() {
+            let date = Reading {
+                time: Duration::from_secs(true_time),
+                uncertainty: Duration::ZERO,
+                at: now,
+            };
+            clocks.trust_issuer(ISSUER);
+            clocks.record_issuer(ISSUER, date);
+        }
+        clocks
     }
 
     /// Not every issuer sends a `Date` header, and without Redis only the node that fetches the JWKS sees it. A byte of
@@ -39,35 +47,30 @@ impl Node {
         self.machine.origin().as_bytes()[1].is_multiple_of(2)
     }
 
-    /// The cutoff of a revocation that is made at the corrected time `now`.
+    /// The cutoff of a revocation that is made when the machine's clock shows `now`.
     #[must_use]
-    pub fn choose_cutoff(&self, now: Now, true_time: Unix) -> Unix {
-        if self.rules.has_defect(Defect::ClockUncorrected) {
-            return now.wall;
+    pub fn choose_cutoff(&self, now: Now, true_time: Unix) -> Cutoff {
+        let mut known = self.clocks(now, true_time).known_times(ISSUER, now);
+        known.accepted = Some(self.highest_iat);
+        let mut cutoff = known.cutoff();
+        match self.rules.defect {
+            Some(Defect::ClockUncorrected) => (cutoff.time, cutoff.missed_secs) = (now.wall, None),
+            Some(Defect::LaterClockIgnored) => cutoff.missed_secs = None,
+            Some(Defect::CutoffUncapped) => cutoff.time += cutoff.missed_secs.take().unwrap_or(0),
+            _ => {}
         }
-        let wall = now.wall;
-        let redis_time = self.shared.other_clock(now);
-        let issuer_time = self.knows_issuer_time().then_some(true_time);
-        let max_cutoff = wall + MAX_TIME_AHEAD;
-        let is_redis_ahead = redis_time.is_some_and(|redis| wall < redis && redis <= max_cutoff);
-        let reading = self.shared.redis_clock.get().filter(|_| is_redis_ahead);
-        // An upper bound for the clock of Redis: the reading was rounded down, and may be as old as its request.
-        let redis_upper_bound = reading.map(|reading| reading.time + 1 + now.boot.since(reading.sent_at).as_secs());
-        let cutoff_by_other_clocks = redis_upper_bound
-            .max(issuer_time)
-            .map_or(0, |time| time.min(max_cutoff));
-        wall.max(self.highest_iat).max(cutoff_by_other_clocks)
+        cutoff
     }
 
-    /// Whether the documented rule lets this node correct a clock that is `lag` seconds behind: a small error needs one
-    /// other clock, and a large error needs both.
+    /// For the checker: how much of the true time this node has evidence of, if its machine's clock shows `now`.
     #[must_use]
-    pub fn can_correct(&self, lag: u64) -> bool {
-        match lag {
-            0 => true,
-            1..=MAX_TIME_AHEAD => self.shared.redis_clock.get().is_some() || self.knows_issuer_time(),
-            _ => self.is_overruled(lag),
+    pub fn evident_time(&self, now: Now, true_time: Unix) -> Unix {
+        if self.shared.redis_clock.get().is_some() || self.knows_issuer_time() {
+            return true_time;
         }
+        let members = self.machine.gossip().and_then(|gossip| gossip.members_clock(now.boot));
+        let by_members = members.unwrap_or(0).saturating_sub(TOLERANCE_SECS);
+        now.wall.max(self.highest_iat).max(by_members).min(true_time)
     }
 
     /// Whether Redis and the issuer must overrule a clock that is `error` seconds off. One second allows for rounding.

@@ -2,26 +2,18 @@
 
 use std::cell::{Cell, RefCell};
 
+use authmesh_proto::clocks::Reading;
 use authmesh_proto::crypto::Namer;
 use authmesh_proto::freshness::{InvalidationVersions, RevocationCounter};
 use authmesh_proto::ident::ScopeId;
 use authmesh_proto::node::{Invalidation, ServingState, SharedState, StatementSource};
 use authmesh_proto::revocations::RevocationTable;
 use authmesh_proto::statement::{Revocation, Statement};
-use authmesh_proto::time::{Moment, Now, Unix};
+use authmesh_proto::time::{Now, Unix};
 
 use super::Output;
 use crate::names;
 use crate::rng::Rng;
-
-/// A reading of the clock of Redis, taken when the node registered. The times of the request and its response are by
-/// the node's monotonic clock.
-#[derive(Clone, Copy)]
-pub(super) struct ClockReading {
-    pub(super) time: Unix,
-    pub(super) sent_at: Moment,
-    pub(super) received_at: Moment,
-}
 
 pub(super) struct NodeState {
     pub(super) versions: InvalidationVersions,
@@ -29,7 +21,7 @@ pub(super) struct NodeState {
     pub(super) revocations: RefCell<RevocationTable>,
     pub(super) serving_state: Cell<ServingState>,
     pub(super) rng: RefCell<Rng>,
-    pub(super) redis_clock: Cell<Option<ClockReading>>,
+    pub(super) redis_clock: Cell<Option<Reading>>,
     /// Events that wait to be passed to the simulation.
     pub(super) outputs: RefCell<Vec<Output>>,
     /// An injected defect (`NoBump`), which the checker must notice.
@@ -93,7 +85,7 @@ impl SharedState for NodeState {
     /// A lower bound on the current time of Redis.
     fn other_clock(&self, now: Now) -> Option<Unix> {
         let reading = self.redis_clock.get()?;
-        Some(reading.time + now.boot.since(reading.received_at).as_secs())
+        Some(reading.earliest(now.boot))
     }
 
     /// The keyed hash that derives the IDs of revoked users, sessions and tags.

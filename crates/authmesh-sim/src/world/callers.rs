@@ -302,13 +302,17 @@ impl World {
         let now = self.local_time(run.0);
         let host = &self.hosts[run.0];
         let Some(node) = &host.node else { return };
-        let not_before = node.choose_cutoff(now, self.wall_time());
+        let machine_time = host.clock.at(self.now);
+        let cutoff = node.choose_cutoff(machine_time, self.wall_time());
+        let not_before = cutoff.time;
+        self.checker.check_cutoff_move(run.0, not_before, now.wall, self.now);
         let expires = node.revocation_expires(now, not_before);
         let clock_error = host.clock_error.ahead_secs;
         let time = RevocationTime {
             at: self.wall_time(),
             clock_error,
-            is_correctable: node.can_correct(clock_error.min(0).unsigned_abs()),
+            evident_time: node.evident_time(machine_time, self.wall_time()),
+            has_succeeded: cutoff.missed_secs.is_none(),
             is_overruled: node.is_overruled(clock_error.unsigned_abs()),
         };
         // The count of revocations so far cycles through the variants. Some variants revoke by a claim, and cover so

@@ -139,10 +139,11 @@ fn wrong_clocks_are_corrected_or_excused() {
         small.corrected_cutoffs > 0 && large.corrected_cutoffs > 0,
         "{small:?} {large:?}"
     );
-    assert!(large.excuses.periods(Excuse::ClockBehind) > 0, "{large:?}");
     assert!(ahead.excuses.periods(Excuse::ClockAhead) > 0, "{ahead:?}");
     assert_noticed(Defect::ClockUncorrected, 0, with_clock_error(-40));
     assert_noticed(Defect::ClockUncorrected, 0, with_clock_error(7200));
+    assert_noticed(Defect::LaterClockIgnored, 0, with_clock_error(-7200));
+    assert_noticed(Defect::CutoffUncapped, 0, with_clock_error(-7200));
 }
 
 /// Each of these traps catches its race in only some seeds.
