@@ -137,15 +137,10 @@ pub(crate) fn sentinel_error(peer: &str, info: &str) -> Option<String> {
         return None;
     }
     let mut fields = field(info, "master0").unwrap_or_default().split(',');
-    let address = fields.find_map(|field| field.strip_prefix("address="));
-    // Sentinel writes an IPv6 address without the brackets that a URL needs.
-    let address = address.map(|address| match address.rsplit_once(':') {
-        Some((host, port)) if host.contains(':') && !host.starts_with('[') => format!("[{host}]:{port}"),
-        _ => address.to_owned(),
-    });
-    let address_hint = address.map_or_else(String::new, |address| format!(", which is at {address} now"));
+    let name = fields.find_map(|field| field.strip_prefix("name="));
+    let example = name.map_or_else(String::new, |name| format!(", such as \"{name}\""));
     Some(format!(
-        "{peer} is a Sentinel, which holds no data: set redis.url to the primary{address_hint}"
+        "{peer} is a Sentinel: set redis.sentinel_primary to the name of the primary{example}"
     ))
 }
 
@@ -230,15 +225,11 @@ mod tests {
                 "redis_version:7.2.4\r\nserver_name:valkey\r\nvalkey_version:9.1.0\r\nserver_mode:sentinel\r\n\
                  master0:name=mymaster,status=ok,address=127.0.0.1:52247,slaves=0,sentinels=1"
                     .into(),
-                "a Sentinel, which holds no data: set redis.url to the primary, which is at 127.0.0.1:52247 now",
+                "a Sentinel: set redis.sentinel_primary to the name of the primary, such as \"mymaster\"",
             ),
             (
                 "redis_version:7.0.15\r\nredis_mode:sentinel\r\nmaster0:name=m,status=ok,address=10.0.0.1:6379,slaves=1".into(),
-                "a Sentinel, which holds no data: set redis.url to the primary, which is at 10.0.0.1:6379 now",
-            ),
-            (
-                "redis_version:7.0.15\r\nredis_mode:sentinel\r\nmaster0:name=m,status=ok,address=::1:6379,slaves=1".into(),
-                "which is at [::1]:6379 now",
+                "such as \"m\"",
             ),
         ];
         for (info, word) in cases {

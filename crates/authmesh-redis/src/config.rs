@@ -37,9 +37,17 @@ impl fmt::Debug for Secret {
     }
 }
 
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Credentials {
+    pub(crate) username: Option<String>,
+    pub(crate) password: Option<Secret>,
+    pub(crate) password_file: Option<PathBuf>,
+}
+
 /// How to connect to Redis and use it. The documentation of each setter ends with the default.
 ///
-/// A Redis Cluster needs no setting: the adapter detects it from the first server that responds.
+/// A Redis Cluster needs no setting: the adapter detects it from the first server that responds. Redis Sentinel needs
+/// [`RedisConfig::sentinel_primary`].
 ///
 /// Every new connection rereads the password and certificate files, so rotating them needs no restart. While a file is
 /// unusable, its last usable content is used.
@@ -50,9 +58,10 @@ pub struct RedisConfig {
     /// The servers to contact first: the address of the URL, then those of [`RedisConfig::seeds`].
     pub(crate) seeds: Vec<Address>,
     pub(crate) database: i64,
-    pub(crate) username: Option<String>,
-    pub(crate) password: Option<Secret>,
-    pub(crate) password_file: Option<PathBuf>,
+    pub(crate) credentials: Credentials,
+    /// If set, the `seeds` are Sentinels that monitor a primary of this name.
+    pub(crate) sentinel_primary: Option<String>,
+    pub(crate) sentinel_credentials: Credentials,
     pub(crate) ca_file: Option<PathBuf>,
     pub(crate) client_certificate: Option<(PathBuf, PathBuf)>,
     /// The last usable content of the password and TLS files.
@@ -83,9 +92,13 @@ impl RedisConfig {
             tls,
             seeds: vec![address],
             database: settings.db(),
-            username: settings.username().map(str::to_owned),
-            password: settings.password().map(Secret::new),
-            password_file: None,
+            credentials: Credentials {
+                username: settings.username().map(str::to_owned),
+                password: settings.password().map(Secret::new),
+                password_file: None,
+            },
+            sentinel_primary: None,
+            sentinel_credentials: Credentials::default(),
             ca_file: None,
             client_certificate: None,
             connector_cache: ConnectorCache::default(),
@@ -101,8 +114,8 @@ impl RedisConfig {
         })
     }
 
-    /// Up to 31 more servers of the same Redis Cluster, to connect to while the first is unavailable. They use the
-    /// credentials of the first address. Do not set this for a single server. Default: none.
+    /// Up to 31 more servers of the same Redis Cluster, or more Sentinels, to connect to while the first is unavailable.
+    /// They use the same credentials as the first. Do not set this for a single server. Default: none.
     ///
     /// # Errors
     /// When a URL is invalid, has credentials or a database, or differs from the first in its use of TLS.
@@ -131,20 +144,56 @@ impl RedisConfig {
 
     /// The ACL user. Default: that of the URL, else Redis' user `default`.
     pub fn username(mut self, username: impl Into<String>) -> Self {
-        self.username = Some(username.into());
+        self.credentials.username = Some(username.into());
         self
     }
 
     /// The password. Default: that of the URL, else none.
     pub fn password(mut self, password: Secret) -> Self {
-        self.password = Some(password);
+        self.credentials.password = Some(password);
         self
     }
 
     /// A file that contains only the password; a line break at the end is ignored. It takes precedence over
     /// [`RedisConfig::password`]. Default: none.
     pub fn password_file(mut self, path: impl Into<PathBuf>) -> Self {
-        self.password_file = Some(path.into());
+        self.credentials.password_file = Some(path.into());
+        self
+    }
+
+    /// Finds the primary through Redis Sentinel. `name` is the one from `sentinel monitor`. The URL and the
+    /// [`seeds`](RedisConfig::seeds) are then the addresses of Sentinels. The URL's credentials and database still apply
+    /// to Redis, and the TLS settings apply to both. Default: no Sentinel.
+    ///
+    /// ```
+    /// # use authmesh_redis::{ConnectError, RedisConfig};
+    /// let config = RedisConfig::new("rediss://sentinel-1.example.com:26379")?
+    ///     .seeds(["rediss://sentinel-2.example.com:26379", "rediss://sentinel-3.example.com:26379"])?
+    ///     .sentinel_primary("mymaster")
+    ///     .sentinel_password_file("/run/secrets/sentinel-password")
+    ///     .password_file("/run/secrets/redis-password");
+    /// # Ok::<(), ConnectError>(())
+    /// ```
+    pub fn sentinel_primary(mut self, name: impl Into<String>) -> Self {
+        self.sentinel_primary = Some(name.into());
+        self
+    }
+
+    /// The ACL user at the Sentinels. Default: their user `default`.
+    pub fn sentinel_username(mut self, username: impl Into<String>) -> Self {
+        self.sentinel_credentials.username = Some(username.into());
+        self
+    }
+
+    /// The password of the Sentinels, which never get the password of Redis. Default: none.
+    pub fn sentinel_password(mut self, password: Secret) -> Self {
+        self.sentinel_credentials.password = Some(password);
+        self
+    }
+
+    /// Like [`RedisConfig::password_file`], for the Sentinels. Default: none.
+    pub fn sentinel_password_file(mut self, path: impl Into<PathBuf>) -> Self {
+        self.sentinel_credentials.password_file = Some(path.into());
         self
     }
 
@@ -207,9 +256,8 @@ impl RedisConfig {
         self
     }
 
-    /// How long to use a connection to a single server before replacing it, 1 s to 30 s. This is how a node notices
-    /// that the address now leads to another server while the old one still answers. A Redis Cluster does not need
-    /// this, because it redirects clients. Default: 30 s.
+    /// How long to use a connection before connecting to its address again, 1 s to 30 s. This is how a node notices that
+    /// an address now leads to another server or Redis Cluster while the old one still responds. Default: 30 s.
     pub fn reconnect_after(mut self, time: Duration) -> Self {
         self.reconnect_after = time;
         self
@@ -222,8 +270,16 @@ impl RedisConfig {
         self
     }
 
+    /// How long before `reconnect_after` a renewal begins, so that it is done in time.
+    pub(crate) fn renewal_margin(&self) -> Duration {
+        self.reconnect_after / 6
+    }
+
     /// The name of this Redis for error messages, without credentials.
     pub(crate) fn peer(&self) -> String {
+        if let Some(name) = &self.sentinel_primary {
+            return format!("Redis primary \"{name}\"");
+        }
         match &self.seeds[..] {
             [only] => format!("Redis at {only}"),
             [first, other_seeds @ ..] => format!("Redis at {first} and {} more", other_seeds.len()),
@@ -286,7 +342,25 @@ impl RedisConfig {
                 ));
             }
         }
-        Ok(())
+        self.check_sentinel()
+    }
+
+    fn check_sentinel(&self) -> Result<(), ConnectError> {
+        let Credentials {
+            username,
+            password,
+            password_file,
+        } = &self.sentinel_credentials;
+        let problem = match &self.sentinel_primary {
+            Some(name) if name.is_empty() || !name.bytes().all(|byte| byte.is_ascii_graphic()) => {
+                "must be the name from `sentinel monitor`, in ASCII and without spaces"
+            }
+            None if username.is_some() || password.is_some() || password_file.is_some() => {
+                "is missing, but the Sentinels have credentials: set it, or remove them"
+            }
+            _ => return Ok(()),
+        };
+        Err(ConnectError::setting("sentinel_primary", problem))
     }
 }
 
@@ -358,6 +432,8 @@ mod tests {
             (config().response_timeout(Duration::MAX), "response_timeout"),
             (config().replica_wait(Duration::from_millis(501)), "replica_wait"),
             (config().reconnect_after(Duration::from_secs(31)), "reconnect_after"),
+            (config().sentinel_primary("my master"), "sentinel_primary"),
+            (config().sentinel_password_file("password"), "sentinel_primary"),
             (config().ca_file("ca.pem"), "ca_file"),
             (config().client_certificate("c.pem", "k.pem"), "client_certificate"),
             (

@@ -1,5 +1,5 @@
 //! The Redis adapter of an authmesh cluster: revocation log, pub/sub, L2 cache and registry of members. It works with a
-//! single server or a Redis Cluster, version 7.0 or newer.
+//! single server, Redis Sentinel or a Redis Cluster, version 7.0 or newer.
 //!
 //! [`WithRedis`] adds it to a builder in one line. To use the adapter directly:
 //!
@@ -51,10 +51,12 @@
 //!   [`replica_wait`](RedisConfig::replica_wait);
 //! - one for each pub/sub subscription, with a heartbeat every 250 ms, or every second while it is idle.
 //!
-//! Each new connection rereads the password and certificate files. Without Redis Cluster, a failover may point the
-//! configured address to a new primary. So connections are replaced every 30 s, immediately when the server becomes a
-//! replica, and up to twice a second while it rejects writes. `authmesh-heads` is replaced only if the address leads to
-//! another server. At `maxclients`, the open connections stay in use.
+//! It also opens one connection to each Sentinel. Each new connection rereads the password and certificate files.
+//!
+//! An address can move to another server or Redis Cluster. So the adapter connects again within 30 s, and derives the
+//! topology from the configured addresses again. It reconnects up to twice a second while a server is a replica, rejects
+//! writes or redirects to its own address. `authmesh-heads` and the connections to a Redis Cluster are replaced only if
+//! the address leads to another process. At `maxclients`, the open connections stay in use.
 //!
 //! Before it first uses a Redis process at a configured address, the adapter briefly opens 8 more connections, 4 at a
 //! time. It rejects an address that leads to several unrelated primaries, until 32 connections in a row lead to one.

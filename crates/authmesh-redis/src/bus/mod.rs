@@ -167,12 +167,9 @@ impl Subscription {
         }
     }
 
-    /// Without Redis Cluster, retires the connections that are older than the shared connection, since the address may
-    /// now lead to another server. Returns `true` for a routine renewal: some were retired, and none had failed.
+    /// Retires the connections that are older than the shared connection, since the address may now lead to another
+    /// server. Returns `true` for a routine renewal: some were retired, and none had failed.
     fn retire_outdated(&mut self, link: &Link) -> bool {
-        if !link.known_map().is_some_and(|map| map.is_single) {
-            return false;
-        }
         let connections = std::mem::take(&mut self.connections).into_iter();
         let (outdated, current): (Vec<_>, Vec<_>) =
             connections.partition(|(address, connection)| connection.is_outdated(&link.server(address)));
@@ -308,11 +305,11 @@ impl Subscription {
                 Ok((address, SubscribeOutcome { connection, replies })) => {
                     made_progress = true;
                     if let Some(connection) = connection {
-                        self.connections.insert(address, connection);
+                        self.connections.insert(address.clone(), connection);
                     }
                     for (channel, result) in replies {
                         if let Err(call_error) = result {
-                            error = Some(self.handle_error(channel, call_error));
+                            error = Some(self.handle_error(&address, channel, call_error));
                         }
                     }
                 }
@@ -328,11 +325,13 @@ impl Subscription {
     }
 
     /// Updates the slot map after a redirection. Returns the reason why the channel is not subscribed.
-    fn handle_error(&self, channel: ChannelId, call_error: CallError) -> PortError {
+    fn handle_error(&self, from: &Address, channel: ChannelId, call_error: CallError) -> PortError {
         match call_error {
             CallError::Failed(failure) => failure.error,
             CallError::Moved(to) => {
-                self.adapter.link().handle_moved(SlotId::for_channel(channel), &to);
+                self.adapter
+                    .link()
+                    .handle_moved(SlotId::for_channel(channel), from, &to);
                 PortError::Unavailable(format!("channel {channel} has moved to {to}"))
             }
             CallError::Ask(_) | CallError::TryAgain | CallError::NoScript => {
@@ -346,11 +345,8 @@ fn serves_any_channel(map: &SlotMap, address: &Address) -> bool {
     ChannelId::all().any(|channel| map.primary(SlotId::for_channel(channel)) == Some(address))
 }
 
-/// Waits until the slot map changes. With a single server, this never returns.
+/// Waits until the slot map changes.
 async fn wait_for_new_map(link: &Link, old_map: &Arc<SlotMap>) {
-    if old_map.is_single {
-        return std::future::pending().await;
-    }
     let mut latest_map = Arc::clone(old_map);
     loop {
         match link.search(Some(&latest_map)).await {

@@ -147,12 +147,12 @@ impl Connector {
             .set_protocol(ProtocolVersion::RESP3)
             .set_db(config.database)
             .set_lib_name("authmesh", env!("CARGO_PKG_VERSION"));
-        if let Some(username) = &config.username {
+        if let Some(username) = &config.credentials.username {
             redis = redis.set_username(username);
         }
-        if let Some(path) = &config.password_file {
+        if let Some(path) = &config.credentials.password_file {
             redis = redis.set_password(read_password(path)?.as_str());
-        } else if let Some(password) = &config.password {
+        } else if let Some(password) = &config.credentials.password {
             redis = redis.set_password(password.expose());
         }
         let keepalive = TcpKeepalive::new()

@@ -20,7 +20,7 @@ pub(crate) struct SlotMap {
     /// The primary of each hash slot that authmesh uses: one for each of the 64 channels, and one for the registry of
     /// nodes. Indexed by [`SlotId`]. `None` if no server has the slot.
     primaries: Vec<Option<Address>>,
-    /// All servers that can report a newer map.
+    /// The single server, or all servers that the Redis Cluster announces.
     pub(crate) servers: BTreeSet<Address>,
     /// Host names that the cluster announces in addition to the addresses.
     pub(crate) names: BTreeMap<Address, String>,
@@ -42,7 +42,7 @@ impl SlotMap {
         let mut map = Self {
             is_single: false,
             primaries: vec![None; CHANNELS + 1],
-            servers: BTreeSet::from([source.clone()]),
+            servers: BTreeSet::new(),
             names: BTreeMap::new(),
         };
         for range in array(slots)? {
@@ -152,7 +152,7 @@ mod tests {
         assert_eq!(map.primary(channel(0)), Some(&Address::new("a", 7)));
         assert_eq!(map.primary(channel(31)), Some(&Address::new("a", 7)));
         assert_eq!(map.primary(channel(32)), Some(&Address::new("a", 9)));
-        assert_eq!(map.servers.len(), 5);
+        assert_eq!(map.servers.len(), 4);
         let moved = map.with_primary(channel(0), &Address::new("c", 3));
         assert_eq!(moved.primary(channel(0)), Some(&Address::new("c", 3)));
         assert_eq!(moved.primary(channel(1)), map.primary(channel(1)));

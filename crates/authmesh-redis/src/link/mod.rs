@@ -11,7 +11,10 @@ mod heads;
 mod identity;
 pub(crate) mod map;
 mod probe;
+mod query;
+mod resolve;
 mod search;
+mod sentinel;
 mod server;
 mod slot;
 mod tracking;
@@ -20,7 +23,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize};
 
-use authmesh_core::ports::PortError;
+use authmesh_core::ports::{BoxFuture, PortError};
 use parking_lot::Mutex;
 use redis::{Cmd, Value};
 use tokio::sync::watch;
@@ -30,10 +33,12 @@ use crate::config::RedisConfig;
 use crate::error::{CallError, ConnectError, Failure};
 use crate::reply::unreadable;
 use map::{MAX_SERVERS, SlotMap};
+use resolve::{LastResolution, Schedule};
 use search::LastSearch;
 
 pub(crate) use call::{Call, Script};
 pub(crate) use heads::head_command;
+pub(crate) use sentinel::Sentinels;
 pub(crate) use server::{CommandConnection, RedisServer, Replies, pipeline};
 pub(crate) use slot::SlotId;
 
@@ -58,6 +63,21 @@ struct LinkState {
     is_searching: AtomicBool,
     /// Round-robin offset of the server that the next search starts with.
     search_offset: AtomicUsize,
+    /// Also locked while `map` is replaced.
+    schedule: Mutex<Schedule>,
+    last_resolution: tokio::sync::Mutex<LastResolution>,
+    sentinels: Option<Sentinels>,
+}
+
+/// Runs a future in its own task, so that a caller that gives up does not cancel it.
+fn detached<T: Send + 'static>(
+    future: impl Future<Output = Result<T, PortError>> + Send + 'static,
+) -> BoxFuture<'static, Result<T, PortError>> {
+    let task = tokio::spawn(future);
+    Box::pin(async move {
+        let result = task.await;
+        result.unwrap_or_else(|_| Err(PortError::Unavailable("the process is shutting down".into())))
+    })
 }
 
 #[derive(Clone, Debug, thiserror::Error)]
@@ -119,6 +139,9 @@ impl Link {
             search: tokio::sync::Mutex::default(),
             is_searching: AtomicBool::new(false),
             search_offset: AtomicUsize::new(0),
+            schedule: Mutex::default(),
+            last_resolution: tokio::sync::Mutex::default(),
+            sentinels: Sentinels::new(config),
         })))
     }
 
@@ -228,7 +251,7 @@ impl Link {
     async fn route(&self, slot: SlotId, request: Request<'_>) -> Result<RoutedReply, RouteError> {
         let mut server = self.server_for(slot).await?;
         let mut is_importing = false;
-        for _ in 0..MAX_HOPS {
+        for hop in 0..MAX_HOPS {
             let reply = |value, replicas, probe_error| RoutedReply {
                 value,
                 replicas,
@@ -253,7 +276,12 @@ impl Link {
             match result {
                 Ok(reply) => return Ok(reply),
                 Err(CallError::Moved(to)) => {
-                    self.handle_moved(slot, &to);
+                    self.handle_moved(slot, server.address(), &to);
+                    if hop > 0 {
+                        // A redirection named this address, so it may lead to a new server while the connection still
+                        // leads to the replaced one.
+                        server.renew_now().await;
+                    }
                     (server, is_importing) = (self.server(&to), false);
                 }
                 Err(CallError::Ask(to)) => (server, is_importing) = (self.server(&to), true),
@@ -283,7 +311,7 @@ impl Link {
 
     /// Refreshes the slot map if the failure suggests a failover. Returns the error for the caller.
     pub(crate) fn handle_failure(&self, failure: Failure) -> PortError {
-        if failure.suggests_failover {
+        if failure.suggests_failover || failure.rejects_writes {
             self.spawn_slot_map_refresh();
         }
         failure.error

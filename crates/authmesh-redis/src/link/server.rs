@@ -13,6 +13,7 @@ use tokio::time::Instant;
 
 use super::call::Call;
 use super::commits::CommitPool;
+use super::detached;
 use super::identity::{AddressSample, setup_error};
 use super::probe::{self, ProbeOutcome};
 use super::tracking::TrackingState;
@@ -30,8 +31,6 @@ const MAX_CONCURRENT_REQUESTS: usize = 1024;
 const INITIAL_BACKOFF: Duration = Duration::from_millis(50);
 const MAX_BACKOFF: Duration = Duration::from_secs(1);
 const ERROR_LOG_INTERVAL: Duration = Duration::from_secs(10);
-/// The next connection is opened at 5/6 of the maximum age (`reconnect_after`), so that it is ready in time.
-const RENEW_AFTER_SIXTHS: u32 = 5;
 /// Only a connection that is at least this old is renewed early. Otherwise every failed write would reconnect.
 const MIN_RENEWAL_AGE: Duration = Duration::from_millis(500);
 
@@ -122,6 +121,8 @@ pub(crate) struct SharedConnection {
     pub(super) facts: ServerFacts,
     /// See [`ConnectionState::number`].
     pub(crate) number: u64,
+    /// See [`OpenConnection::confirmed_at`].
+    pub(super) confirmed_at: Instant,
     is_renewal_due: bool,
     is_expired: bool,
 }
@@ -198,7 +199,7 @@ impl RedisServer {
 
     /// Whether there is a shared connection. It may have broken unnoticed.
     pub(super) fn is_connected(&self) -> bool {
-        self.0.state.lock().current.is_some()
+        self.current_connection().is_some()
     }
 
     /// Each renewal of the connection reads the server's settings again.
@@ -216,11 +217,6 @@ impl RedisServer {
     /// The number of the shared connection. Connections opened under a lower number may lead to another server.
     pub(crate) fn connection_number(&self) -> u64 {
         self.0.state.lock().number
-    }
-
-    /// What the server reported about itself at the last connection.
-    pub(super) async fn facts(&self) -> Result<ServerFacts, PortError> {
-        Ok(self.shared_connection().await?.facts)
     }
 
     /// Runs a script by its hash, or by its code if the server does not know it yet. `is_importing`: see [`pipeline`].
@@ -371,7 +367,7 @@ impl RedisServer {
     pub(super) fn on_failure(&self, shared: &SharedConnection, failure: &Failure) {
         if failure.is_connection_broken {
             self.discard(shared);
-        } else if failure.rejects_writes && !shared.facts.is_cluster {
+        } else if failure.rejects_writes {
             // Sentinel demotes a replaced primary only about 10 s after a failover. Until then, the only sign is that
             // it rejects writes for lack of replicas.
             self.renew_early(shared);
@@ -388,6 +384,14 @@ impl RedisServer {
             current.renews_early = true;
             drop(state);
             self.spawn_renewal();
+        }
+    }
+
+    /// Like [`Self::renew_early`], but waits for the new connection. If that fails, the next request reports it.
+    pub(super) async fn renew_now(&self) {
+        if let Some(shared) = self.current_connection() {
+            self.renew_early(&shared);
+            let _ = self.renewed_connection().await;
         }
     }
 
@@ -428,8 +432,7 @@ impl RedisServer {
         self.open_connection().filter(|open| !open.is_expired)
     }
 
-    /// The shared connection of any age, unless it is closed. Connections to a Redis Cluster have no maximum age,
-    /// because a server there redirects commands after a failover.
+    /// The shared connection of any age, unless it is closed.
     fn open_connection(&self) -> Option<SharedConnection> {
         let max_age = self.config().reconnect_after;
         let state = self.0.state.lock();
@@ -437,15 +440,13 @@ impl RedisServer {
             .current
             .as_ref()
             .filter(|current| !current.connection.is_closed())?;
-        let age = match current.facts.is_cluster {
-            true => Duration::ZERO,
-            false => current.confirmed_at.elapsed(),
-        };
+        let age = current.confirmed_at.elapsed();
         Some(SharedConnection {
             connection: current.connection.clone(),
             facts: current.facts,
             number: state.number,
-            is_renewal_due: current.renews_early || age >= max_age * RENEW_AFTER_SIXTHS / 6,
+            confirmed_at: current.confirmed_at,
+            is_renewal_due: current.renews_early || age + self.config().renewal_margin() >= max_age,
             is_expired: age >= max_age,
         })
     }
@@ -457,10 +458,13 @@ impl RedisServer {
             }
             return Ok(current);
         }
-        // In its own task, so that a caller that gives up does not cancel connecting.
+        self.renewed_connection().await
+    }
+
+    /// The shared connection, after its renewal if that is due.
+    pub(super) async fn renewed_connection(&self) -> Result<SharedConnection, PortError> {
         let server = self.clone();
-        let result = tokio::spawn(async move { server.reconnect().await }).await;
-        result.unwrap_or_else(|_| Err(PortError::Unavailable("the process is shutting down".into())))
+        detached(async move { server.reconnect().await }).await
     }
 
     async fn reconnect(&self) -> Result<SharedConnection, PortError> {
@@ -479,26 +483,7 @@ impl RedisServer {
                 attempts.last_failure = None;
                 attempts.last_logged = None;
                 self.0.commits.set_replicas(facts.replicas);
-                // The idle commit connections are as old as the replaced connection.
-                self.0.commits.clear();
-                let mut state = self.0.state.lock();
-                state.number += 1;
-                state.current = Some(OpenConnection {
-                    connection: connection.clone(),
-                    facts,
-                    confirmed_at: Instant::now(),
-                    renews_early: false,
-                });
-                let number = state.number;
-                drop(state);
-                self.0.reconnections.send_modify(|count| *count += 1);
-                Ok(SharedConnection {
-                    connection,
-                    facts,
-                    number,
-                    is_renewal_due: false,
-                    is_expired: false,
-                })
+                Ok(self.adopt(connection, facts))
             }
             Err(error) => {
                 attempts.log(&error);
@@ -510,6 +495,42 @@ impl RedisServer {
                 kept.ok_or(error)
             }
         }
+    }
+
+    /// Makes a new connection the shared one, which also replaces the other connections to this address.
+    ///
+    /// If it leads to the same process of a Redis Cluster, it only confirms the old connections. Subscribing again takes
+    /// two commands for each channel there, which would add a fifth to the load of an idle node.
+    fn adopt(&self, connection: CommandConnection, facts: ServerFacts) -> SharedConnection {
+        let mut state = self.0.state.lock();
+        let confirmed = state.current.take().filter(|old| {
+            facts.is_cluster
+                && facts.run_id.is_some()
+                && old.facts.run_id == facts.run_id
+                && !old.connection.is_closed()
+        });
+        let is_replacement = confirmed.is_none();
+        state.number += u64::from(is_replacement);
+        let shared = SharedConnection {
+            connection: confirmed.map_or(connection, |old| old.connection),
+            facts,
+            number: state.number,
+            confirmed_at: Instant::now(),
+            is_renewal_due: false,
+            is_expired: false,
+        };
+        state.current = Some(OpenConnection {
+            connection: shared.connection.clone(),
+            facts,
+            confirmed_at: shared.confirmed_at,
+            renews_early: false,
+        });
+        drop(state);
+        if is_replacement {
+            self.0.commits.clear();
+            self.0.reconnections.send_modify(|count| *count += 1);
+        }
+        shared
     }
 
     /// Decides on the old connection after a failed renewal. Returns it if the address still leads to its server.
@@ -554,6 +575,12 @@ impl RedisServer {
             && let Ok(Some(policy)) = connect::read_setting(&mut connection.redis, "maxmemory-policy").await
         {
             info.push_str(&format!("\nmaxmemory_policy:{policy}"));
+        }
+        if self.config().sentinel_primary.is_some() && !check::is_primary(&info) {
+            return Err(PortError::Unavailable(format!(
+                "{} is not a primary, although the Sentinels named it: wait for the failover to end",
+                self.peer()
+            )));
         }
         let facts = check::verify(self.peer(), &info, self.config().any_eviction_policy).map_err(PortError::Refused)?;
         // A server that rejects scripts is unusable, unless it is still loading its data. Other reasons to reject a

@@ -20,7 +20,7 @@ use crate::config::RedisConfig;
 use crate::connect::{self, CertificateName};
 use crate::error::{self, ConnectError};
 use crate::keys::Keys;
-use crate::link::map;
+use crate::link::{Sentinels, map};
 use crate::reply::{array, number};
 
 /// The former names. Hidden, but stable.
@@ -49,6 +49,8 @@ pub struct Survey {
     /// Hidden, but stable.
     #[doc(hidden)]
     pub topology: Option<String>,
+    /// The addresses of the Sentinels that name the current primary. The others are among the failed servers.
+    pub sentinels: Vec<String>,
 }
 
 impl Survey {
@@ -217,7 +219,43 @@ async fn survey_all_seeds(config: &RedisConfig) -> Result<Survey, ConnectError> 
         silent: Vec::new(),
         slots: None,
         topology: None,
+        sentinels: Vec::new(),
     };
+    match Sentinels::new(config) {
+        Some(sentinels) => inspect_sentinels(config, &keys, &sentinels, &mut report).await,
+        None => inspect_seeds(config, &keys, &mut report).await,
+    }
+    // Makes the same calls as a node, on scratch keys, and records the failures in each `Server`.
+    smoke_test::run(config, &keys, &mut report.servers).await?;
+    Ok(report)
+}
+
+async fn inspect_sentinels(config: &RedisConfig, keys: &Keys, sentinels: &Sentinels, report: &mut Survey) {
+    let mut replies = Vec::new();
+    for sentinel in &sentinels.all {
+        match sentinel.query().await {
+            Ok(primary) => replies.push((&sentinel.address, primary)),
+            Err(error) => report.silent.push(FailedServer::new(&sentinel.address, error)),
+        }
+    }
+    let Some((_, newest)) = replies.iter().max_by_key(|(_, primary)| primary.epoch) else {
+        return;
+    };
+    for (sentinel, primary) in &replies {
+        if primary.address == newest.address {
+            report.sentinels.push(sentinel.to_string());
+        } else {
+            let why = format!(
+                "Sentinel at {sentinel} names {} as the primary, but another names {}: check that they reach each other",
+                primary.address, newest.address
+            );
+            report.silent.push(FailedServer::new(sentinel, PortError::Refused(why)));
+        }
+    }
+    inspect_primaries(config, keys, vec![(newest.address.clone(), None)], report).await;
+}
+
+async fn inspect_seeds(config: &RedisConfig, keys: &Keys, report: &mut Survey) {
     // The address whose topology covers the most slots.
     let mut best: Option<(SurveyClient, Topology)> = None;
     // Try every address, because nodes may need any of them while the others are unavailable.
@@ -233,26 +271,30 @@ async fn survey_all_seeds(config: &RedisConfig) -> Result<Survey, ConnectError> 
         }
     }
     match best {
-        None => return Ok(report),
-        Some((_, Topology::Cluster(slots))) => inspect_primaries(config, &keys, slots, &mut report).await,
+        None => {}
+        Some((_, Topology::Cluster(slots))) => {
+            report.slots = Some(slots.covered);
+            inspect_primaries(config, keys, slots.primaries, report).await;
+        }
         Some((mut client, topology)) => {
             if let Topology::Unreadable(why) = topology {
                 report.topology = Some(why);
             }
-            match server::inspect(&mut client, &keys).await {
+            match server::inspect(&mut client, keys).await {
                 Ok(server) => report.servers.push(server),
                 Err(silent) => report.silent.push(silent),
             }
         }
     }
-    // Makes the same calls as a node, on scratch keys, and records the failures in each `Server`.
-    smoke_test::run(config, &keys, &mut report.servers).await?;
-    Ok(report)
 }
 
-async fn inspect_primaries(config: &RedisConfig, keys: &Keys, slots: Slots, report: &mut Survey) {
-    report.slots = Some(slots.covered);
-    for (primary, name) in slots.primaries.into_iter().take(MAX_PRIMARIES) {
+async fn inspect_primaries(
+    config: &RedisConfig,
+    keys: &Keys,
+    primaries: Vec<(Address, Option<String>)>,
+    report: &mut Survey,
+) {
+    for (primary, name) in primaries.into_iter().take(MAX_PRIMARIES) {
         let result = match SurveyClient::connect(config, &primary, name.as_deref()).await {
             Ok(mut client) => server::inspect(&mut client, keys).await,
             Err(silent) => Err(silent),

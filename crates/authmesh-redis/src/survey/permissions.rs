@@ -72,7 +72,7 @@ pub(super) async fn inspect(
     let mut whoami = redis::cmd("ACL");
     let user = match whoami.arg("WHOAMI").query_async(&mut client.connection).await {
         Ok(user) => Some(user),
-        Err(_) => client.config.username.clone(),
+        Err(_) => client.config.credentials.username.clone(),
     };
     let commands = commands(&key_prefix, is_cluster);
     let (tested, refusals) = match &user {

@@ -42,8 +42,8 @@ impl RedisServer {
     }
 
     /// Returns the connection for values. Opens a new one if there is none, or if the shared connection was replaced,
-    /// which means that the server failed. To detect a replacement, the connection for values is cached together with
-    /// the shared connection's sequence `number`.
+    /// which means that the server failed or was replaced. To detect that, the connection for values is cached together
+    /// with the shared connection's sequence `number`.
     async fn connect_for_values(&self) -> Result<CommandConnection, PortError> {
         let if_usable = |cached: &Option<(u64, CommandConnection)>, number| match cached {
             Some((n, connection)) if *n == number && !connection.is_closed() => Some(connection.clone()),

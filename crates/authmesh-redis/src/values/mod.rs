@@ -95,6 +95,8 @@ impl Values {
     async fn send(&self, slot: SlotId, commands: &[Cmd]) -> Result<Replies, RouteError> {
         let map = self.link.map().await?;
         if map.is_single {
+            // After a move from a Redis Cluster, its client would keep the connections open.
+            *self.client.lock() = None;
             let server = self.link.server_for(slot).await?;
             let is_importing_slot = false;
             let replies = server.commands(commands, is_importing_slot).await;
