@@ -28,6 +28,17 @@ pub(crate) fn settings(config: &Config) -> Result<Option<RedisConfig>, ConnectEr
         (None, Some(path)) => settings = settings.password_file(path),
         (None, None) => {}
     }
+    if let Some(name) = &redis.sentinel_primary {
+        settings = settings.sentinel_primary(name);
+    }
+    if let Some(username) = &redis.sentinel_username {
+        settings = settings.sentinel_username(username);
+    }
+    match (&redis.sentinel_password, &redis.sentinel_password_file) {
+        (Some(password), _) => settings = settings.sentinel_password(authmesh_redis::Secret::new(password.expose())),
+        (None, Some(path)) => settings = settings.sentinel_password_file(path),
+        (None, None) => {}
+    }
     if let Some(path) = &redis.ca_file {
         settings = settings.ca_file(path);
     }

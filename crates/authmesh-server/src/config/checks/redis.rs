@@ -18,7 +18,8 @@ const TLS_FILES: [&str; 3] = ["redis.ca_file", "redis.client_cert_file", "redis.
 
 pub(crate) fn check(settings: &ValueMap, problems: &mut Diagnostics, warnings: &mut Diagnostics) {
     check_client_cert_pair(settings, problems);
-    check_password(settings, "redis", problems, warnings);
+    check_password(settings, "redis.password", problems, warnings);
+    check_password(settings, "redis.sentinel_password", problems, warnings);
     if settings.is_invalid("redis.url") {
         return;
     }
@@ -32,6 +33,7 @@ pub(crate) fn check(settings: &ValueMap, problems: &mut Diagnostics, warnings: &
         }
         return;
     };
+    check_sentinel(settings, problems);
     let uses_tls = is_tls(first);
     if urls.iter().any(|url| is_tls(url) != uses_tls) {
         let message = "mixes URLs with and without TLS: use rediss:// for all of them.";
@@ -50,6 +52,22 @@ pub(crate) fn check(settings: &ValueMap, problems: &mut Diagnostics, warnings: &
     }
 }
 
+fn check_sentinel(settings: &ValueMap, problems: &mut Diagnostics) {
+    if settings.is_set("redis.sentinel_primary") || settings.is_invalid("redis.sentinel_primary") {
+        return;
+    }
+    for setting in [
+        "redis.sentinel_username",
+        "redis.sentinel_password",
+        "redis.sentinel_password_file",
+    ] {
+        if settings.is_set(setting) {
+            let message = "is set, but redis.sentinel_primary is not: set the primary's name, or remove this setting.";
+            problems.report(settings, setting, message);
+        }
+    }
+}
+
 fn check_client_cert_pair(settings: &ValueMap, problems: &mut Diagnostics) {
     let cert = "redis.client_cert_file";
     let key = "redis.client_key_file";
@@ -61,20 +79,20 @@ fn check_client_cert_pair(settings: &ValueMap, problems: &mut Diagnostics) {
     }
 }
 
-/// Checks `SECTION.password_file`. `SECTION.password` comes from an environment variable, and takes precedence.
+/// Checks the setting `{password}_file`. The setting `password` comes from a variable, and takes precedence.
 pub(crate) fn check_password(
     settings: &ValueMap,
-    section: &str,
+    password: &str,
     problems: &mut Diagnostics,
     warnings: &mut Diagnostics,
 ) {
-    let setting = format!("{section}.password_file");
+    let setting = format!("{password}_file");
     let Some(path) = settings.file(&setting) else {
         return;
     };
     let location = settings.location(&setting);
-    if settings.is_set(&format!("{section}.password")) {
-        let variable = format!("AUTHMESH_{}_PASSWORD", section.to_ascii_uppercase());
+    if settings.is_set(password) {
+        let variable = format!("AUTHMESH_{}", password.replace('.', "_").to_ascii_uppercase());
         let message = format!("is ignored, because {variable} takes precedence. Remove one of the two.");
         warnings.push(location, setting, message);
         return;

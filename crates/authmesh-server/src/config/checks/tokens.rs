@@ -13,7 +13,7 @@ const MAX_KEY_RING_BYTES: u64 = 64 << 10;
 
 pub(crate) fn check(settings: &ValueMap, problems: &mut Diagnostics, warnings: &mut Diagnostics) {
     let database_setting = "tokens.database";
-    check_password(settings, "tokens", problems, warnings);
+    check_password(settings, "tokens.password", problems, warnings);
     if settings.is_invalid(database_setting) {
         return;
     }

@@ -82,7 +82,9 @@ pub(crate) fn for_setting(setting: &str) -> Option<StringConstraints> {
         _ if setting.starts_with("server.headers.") => (128, header_name()),
         "possession.origins" => (2048, appended(url(), must_match("^https?://[^/?]*/*$", "https://a/v1"))),
         "redis.url" => (2048, redis_url()),
-        "redis.username" => (256, vec![must_not_match("[^!-~]", "a b")]),
+        "redis.username" | "redis.sentinel_username" | "redis.sentinel_primary" => {
+            (256, vec![must_not_match("[^!-~]", "a b")])
+        }
         // `HOST:PORT`: 253 + 1 + 5 bytes.
         "gossip.seeds" => (259, gossip_seed()),
         "tokens.database" => (2048, database()),

@@ -132,6 +132,9 @@ fn variables_of_all_settings_override_the_file() {
         match setting.path {
             "redis.client_cert_file" => env.push(("AUTHMESH_REDIS_CLIENT_KEY_FILE", &file)),
             "redis.client_key_file" => env.push(("AUTHMESH_REDIS_CLIENT_CERT_FILE", &file)),
+            "redis.sentinel_username" | "redis.sentinel_password" | "redis.sentinel_password_file" => {
+                env.push(("AUTHMESH_REDIS_SENTINEL_PRIMARY", "main"));
+            }
             "gossip.probe_period" => env.push(("AUTHMESH_GOSSIP_SUSPICION", "1m")),
             "gossip.probe_rtt" => env.extend([
                 ("AUTHMESH_GOSSIP_PROBE_PERIOD", "1m"),

@@ -115,6 +115,10 @@ fn report_survey(survey: &Survey, allow_any_eviction: bool, report: &mut Finding
         return;
     };
     report_summary(survey, first, report);
+    if !survey.sentinels.is_empty() {
+        let sentinels = count(survey.sentinels.len() as u64, "Sentinel names", "Sentinels name");
+        report.ok(format!("{sentinels} {} as the primary", first.address));
+    }
     if let Some(reason) = &survey.topology {
         report.fail(format!("cannot read the topology of the Redis Cluster: {reason}"), "");
     }

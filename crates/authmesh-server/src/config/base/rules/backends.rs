@@ -84,6 +84,14 @@ pub(crate) fn redis_username(text: &str) -> ValidationResult {
     Err("has a space, a control character or a non-ASCII character: write it as in the ACL of Redis".into())
 }
 
+pub(crate) fn sentinel_primary(text: &str) -> ValidationResult {
+    check_length(text, 256)?;
+    if is_visible_ascii(text) {
+        return Ok(());
+    }
+    Err("has a space, a control character or a non-ASCII character: write only the name from `sentinel monitor`".into())
+}
+
 /// A PostgreSQL or SQLite URL without a password.
 pub(crate) fn database_url(text: &str) -> ValidationResult {
     check_length(text, MAX_URL_BYTES)?;

@@ -223,7 +223,8 @@ settings! {
     /// and without gossip, each node is standalone. `authmesh doctor` checks your Redis.
     pub struct Redis in "redis" {
         /// Address of Redis: redis://HOST:PORT, or rediss://HOST:PORT for TLS. For Redis Cluster, list several servers;
-        /// the rest are discovered automatically. Redis 7.0 or Valkey 7.2 is the minimum version.
+        /// the rest are discovered automatically. With sentinel_primary, list the Sentinels. Redis 7.0 or Valkey 7.2 is
+        /// the minimum version.
         pub url: Vec<String> = Unset { example: "rediss://redis.example.com:6379" },
             list("URLs", 0, 16, backends::redis_url);
         /// Name of the ACL user. If not set, the node connects as the Redis user "default".
@@ -234,6 +235,18 @@ settings! {
         /// The password itself. It takes precedence over password_file. Surrounding quotation marks are removed, so use
         /// password_file if they are part of the password.
         pub password: Option<Secret> = Unset { example: "" }, ValueKind::Password;
+        /// Name of the primary in Redis Sentinel, as in `sentinel monitor`. If it is set, url lists the Sentinels. The
+        /// TLS settings apply to both the Sentinels and Redis.
+        pub sentinel_primary: Option<String> = Unset { example: "mymaster" },
+            text("the name of a primary", backends::sentinel_primary);
+        /// Name of the ACL user at the Sentinels. If not set, the node connects as their user "default".
+        pub sentinel_username: Option<String> = Unset { example: "authmesh" },
+            text("a user name", backends::redis_username);
+        /// Like password_file, for the Sentinels. They never get the password of Redis.
+        pub sentinel_password_file: Option<PathBuf> = Unset { example: "/run/secrets/authmesh-sentinel-password" },
+            ValueKind::File;
+        /// The password of the Sentinels itself. It takes precedence over sentinel_password_file.
+        pub sentinel_password: Option<Secret> = Unset { example: "" }, ValueKind::Password;
         /// PEM file with the root certificates for Redis. They replace the system's root certificates. The file is read
         /// for each new connection.
         pub ca_file: Option<PathBuf> = Unset { example: "/etc/ssl/redis-ca.pem" }, ValueKind::File;

@@ -104,6 +104,8 @@ fn redis_settings_without_effect_are_rejected() {
         .assert_rejected("8: redis.client_cert_file is set, but redis.client_key_file is not");
     setup("url = \"rediss://h\"\nclient_key_file = \"pem\"")
         .assert_rejected("8: redis.client_key_file is set, but redis.client_cert_file is not");
+    setup("url = \"rediss://h\"\nsentinel_username = \"node\"")
+        .assert_rejected("8: redis.sentinel_username is set, but redis.sentinel_primary is not");
     setup("url = [\"rediss://h\", \"redis://i\"]").assert_rejected("7: redis.url mixes URLs with and without TLS");
     setup("url = \"redis://127.0.0.1\"\npassword_file = \"ring\"")
         .assert_rejected("8: redis.password_file names a file that is empty");
