@@ -42,6 +42,10 @@ pub(super) async fn inspect(client: &mut SurveyClient, keys: &Keys) -> Result<Se
             .entry("maxmemory-policy".into())
             .or_insert_with(|| policy.to_owned());
     }
+    if let Some(is_enabled) = info.field("aof_enabled") {
+        let value = if is_enabled == "1" { "yes" } else { "no" };
+        settings.entry("appendonly".into()).or_insert_with(|| value.to_owned());
+    }
     let clock = measure_clock(client).await;
     let cluster = check::is_cluster(info.0);
     let product = info.field("server_name").unwrap_or("redis");

@@ -36,7 +36,7 @@ pub(super) async fn check(config: &Config, ring: Option<&KeyRing>, now: Unix, re
         }
     };
     match survey(&settings).await {
-        Ok(survey) => report_survey(&survey, config.danger.any_eviction_policy, report),
+        Ok(survey) => report_survey(&survey, config, report),
         Err(error) => {
             report.fail(error.to_string(), "");
             return;
@@ -103,7 +103,7 @@ async fn check_key_ring(adapter: &RedisAdapter, ring: &KeyRing, now: Unix, repor
     }
 }
 
-fn report_survey(survey: &Survey, allow_any_eviction: bool, report: &mut Findings) {
+fn report_survey(survey: &Survey, config: &Config, report: &mut Findings) {
     for failure in &survey.silent {
         if survey.servers.is_empty() || failure.primary {
             report.fail(failure.why.clone(), "");
@@ -130,8 +130,8 @@ fn report_survey(survey: &Survey, allow_any_eviction: bool, report: &mut Finding
     }
     let server_findings = survey.servers.iter().map(|server| {
         let mut findings = Findings::new(TOPIC);
-        check_requirements(server, allow_any_eviction, &mut findings);
-        check_durability(server, &mut findings);
+        check_requirements(server, config.danger.any_eviction_policy, &mut findings);
+        check_durability(server, config, &mut findings);
         check_permissions(server, &mut findings);
         report_test_calls(server, &mut findings);
         if let Some(ahead) = server.clock_ahead_millis {
@@ -213,15 +213,21 @@ fn check_requirements(server: &Server, allow_any_eviction: bool, report: &mut Fi
     }
 }
 
-fn check_durability(server: &Server, report: &mut Findings) {
+fn check_durability(server: &Server, config: &Config, report: &mut Findings) {
+    let setting = |name: &str| server.settings.get(name).map(String::as_str);
     if server.persistent == Some(false) {
         report.warn(
             "persistence is off: if Redis and all nodes restart together, revocations are lost unless a node has a \
              snapshot",
             "Set appendonly yes.",
         );
+    } else if setting("appendonly") == Some("no") && config.revocations.snapshot.is_none() {
+        report.warn(
+            "appendonly no: if Redis and all nodes crash together, the revocations since the last save are lost unless \
+             a node has a snapshot",
+            "Set appendonly yes, or set revocations.snapshot.",
+        );
     }
-    let setting = |name: &str| server.settings.get(name).map(String::as_str);
     if server.cluster {
         if server.replicas == 0 {
             report.warn(
