@@ -8,7 +8,7 @@ mod permissions;
 mod server;
 mod smoke_test;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use authmesh_core::ports::{BoxFuture, PortError};
@@ -127,6 +127,9 @@ pub struct Server {
     pub clock_uncertainty: Duration,
     /// What the Redis user may do.
     pub permissions: Permissions,
+    /// The percent-encoded names of other authmesh clusters that have running nodes here, under the same prefix. `None`
+    /// if the server rejects `PUBSUB SHARDCHANNELS`.
+    pub other_clusters: Option<BTreeSet<String>>,
     /// Why the server rejects revocations or another essential call despite sufficient permissions, and what to change.
     pub refusal: Option<String>,
     /// The optional features that fail on the server, and why. Nodes can verify and revoke tokens without them.

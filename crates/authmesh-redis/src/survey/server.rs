@@ -1,6 +1,6 @@
 //! Reads the version, role, settings and clock of one Redis server, for `authmesh doctor`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use redis::{RedisError, Value};
@@ -57,6 +57,7 @@ pub(super) async fn inspect(client: &mut SurveyClient, keys: &Keys) -> Result<Se
     };
     let primary = info.field("role") == Some("master");
     let permissions = permissions::inspect(client, keys, cluster).await?;
+    let other_clusters = find_other_clusters(client, keys).await;
     Ok(Server {
         address: client.address.to_string(),
         product: product.to_owned(),
@@ -72,10 +73,26 @@ pub(super) async fn inspect(client: &mut SurveyClient, keys: &Keys) -> Result<Se
         clock_ahead_millis: clock.map(|(offset, _)| offset),
         clock_uncertainty: clock.map(|(_, uncertainty)| uncertainty).unwrap_or_default(),
         permissions,
+        other_clusters,
         // Later steps of the survey fill in which calls the server rejects.
         refusal: None,
         limitations: Vec::new(),
     })
+}
+
+/// Lists the subscriptions of running nodes. Unlike `SCAN`, that is fast, and needs no further permission.
+async fn find_other_clusters(client: &mut SurveyClient, keys: &Keys) -> Option<BTreeSet<String>> {
+    let prefix = format!("{}:1:", client.config.prefix);
+    let mut list = redis::cmd("PUBSUB");
+    list.arg("SHARDCHANNELS").arg(format!("{prefix}*:bell"));
+    let channels: Vec<String> = list.query_async(&mut client.connection).await.ok()?;
+    let names = channels.iter().filter_map(|channel| {
+        let (root, _) = channel.split_once(":{")?;
+        let name = root.strip_prefix(prefix.as_str())?;
+        // Only the scratch keys of a survey have a colon there.
+        (root != keys.root() && !name.contains(':')).then(|| name.to_owned())
+    });
+    Some(names.collect())
 }
 
 /// The reply to `INFO`.

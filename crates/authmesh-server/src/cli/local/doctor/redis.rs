@@ -133,6 +133,7 @@ fn report_survey(survey: &Survey, config: &Config, report: &mut Findings) {
         check_requirements(server, config.danger.any_eviction_policy, &mut findings);
         check_durability(server, config, &mut findings);
         check_permissions(server, &mut findings);
+        check_cluster_name(server, &config.cluster.name, &mut findings);
         report_test_calls(server, &mut findings);
         if let Some(ahead) = server.clock_ahead_millis {
             let uncertainty = u64::try_from(server.clock_uncertainty.as_millis()).unwrap_or(u64::MAX);
@@ -266,6 +267,22 @@ fn check_durability(server: &Server, config: &Config, report: &mut Findings) {
     }
     if setting("maxmemory-policy").is_none() || setting("min-replicas-to-write").is_none() {
         report.info("the Redis user may not run CONFIG GET, so some settings were not checked");
+    }
+}
+
+fn check_cluster_name(server: &Server, own_name: &str, report: &mut Findings) {
+    let Some(names) = &server.other_clusters else {
+        return report.info("Redis rejects PUBSUB SHARDCHANNELS, so other cluster names were not checked");
+    };
+    if !names.is_empty() {
+        let names: Vec<&str> = names.iter().map(String::as_str).collect();
+        report.warn(
+            format!(
+                "nodes with another cluster name use this Redis, and share no revocations with \"{own_name}\": {}",
+                names.join(", ")
+            ),
+            "If they should share revocations, give all nodes and embedded services the same cluster name.",
+        );
     }
 }
 
