@@ -213,7 +213,7 @@ impl VerificationKey {
     /// Checks the signature of `jws` with this key, and returns the signature's algorithm.
     ///
     /// [`KeySet::candidates`](super::KeySet::candidates) picks the key. This method rejects a key with another `kid`
-    /// than the header's.
+    /// than the header's. A key without a `kid` fits any header.
     ///
     /// # Errors
     /// In this order: [`JwsError::AlgorithmNotAllowed`] if the header's `alg` is not in `allowed`;
@@ -224,7 +224,11 @@ impl VerificationKey {
         if !allowed.contains(algorithm) {
             return Err(JwsError::AlgorithmNotAllowed(algorithm));
         }
-        let has_other_kid = jws.header().kid().is_some() && jws.header().kid() != self.kid();
+        let has_other_kid = jws
+            .header()
+            .kid()
+            .zip(self.kid())
+            .is_some_and(|(wanted, own)| wanted != own);
         if has_other_kid || !self.algorithms().contains(algorithm) {
             return Err(JwsError::KeyMismatch);
         }

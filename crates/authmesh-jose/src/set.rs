@@ -41,6 +41,7 @@ pub struct KeySet {
     /// Sorted by `kid` ([`VerificationKey::total_cmp`]). No key appears twice with the same `kid` and algorithm.
     keys: Vec<Arc<VerificationKey>>,
     skipped: Vec<SkippedKey>,
+    has_unnamed_fallback: bool,
 }
 
 impl KeySet {
@@ -116,11 +117,24 @@ impl KeySet {
                 keys.push(key);
             }
         }
-        Ok(Self { keys, skipped })
+        Ok(Self {
+            keys,
+            skipped,
+            has_unnamed_fallback: false,
+        })
+    }
+
+    /// Lets the keys without a `kid` verify tokens whose `kid` no key has. Use it only for configured keys. At a
+    /// provider, an unknown `kid` is the sign of a rotation.
+    #[must_use]
+    pub fn with_unnamed_fallback(mut self) -> Self {
+        self.has_unnamed_fallback = true;
+        self
     }
 
     /// The keys that may have signed a token with this header: at least one, at most [`MAX_UNNAMED_CANDIDATES`]. For a
     /// header with a `kid`, only keys with the same `kid`. That is one key, unless the issuer uses a `kid` for several.
+    /// [`with_unnamed_fallback`](Self::with_unnamed_fallback) makes an exception.
     ///
     /// # Errors
     /// [`JwsError::UnknownKey`], [`JwsError::KeyMismatch`] or [`JwsError::AmbiguousKey`].
@@ -128,11 +142,14 @@ impl KeySet {
         let algorithm = header.algorithm();
         let (pool, no_match_error) = match header.kid() {
             Some(kid) => {
-                let keys_with_kid = self.by_kid(kid);
-                if keys_with_kid.is_empty() {
+                let mut pool = self.by_kid(kid);
+                if pool.is_empty() && self.has_unnamed_fallback {
+                    pool = &self.keys[..self.keys.partition_point(|key| key.kid.is_none())];
+                }
+                if pool.is_empty() {
                     return Err(JwsError::UnknownKey);
                 }
-                (keys_with_kid, JwsError::KeyMismatch)
+                (pool, JwsError::KeyMismatch)
             }
             None => (self.keys.as_slice(), JwsError::UnknownKey),
         };
@@ -195,8 +212,7 @@ impl KeySet {
                 _ => keys.extend_from_slice(same_kid),
             }
         }
-        let skipped = self.skipped;
-        (Self { keys, skipped }, conflicting)
+        (Self { keys, ..self }, conflicting)
     }
 
     /// The number of usable keys, at least one.

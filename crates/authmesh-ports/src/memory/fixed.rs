@@ -6,8 +6,8 @@ use parking_lot::Mutex;
 
 use crate::ports::{BoxFuture, FetchedBody, FetchedJwks, KeyFetch, KeySource, UpstreamError, UpstreamFault};
 
-/// A [`KeySource`] with a JWKS that the program supplies, and can replace at any time. Nodes see a new JWKS at their
-/// next fetch.
+/// A [`KeySource`] with a JWKS that the program supplies, and can replace at any time. The node sees a new JWKS at
+/// its next fetch. The keys are [local](KeySource::is_local), so replace them on every node.
 pub struct FixedKeys(Mutex<FixedKeysState>);
 
 // Users may pass the source to `catch_unwind`, and the mutex of `parking_lot` does not implement this trait.
@@ -66,5 +66,9 @@ impl KeySource for FixedKeys {
             None => Err(UpstreamError::new(UpstreamFault::Unreachable, "the key source is down")),
         };
         Box::pin(std::future::ready(fetched))
+    }
+
+    fn is_local(&self) -> bool {
+        true
     }
 }

@@ -33,6 +33,13 @@ pub trait KeySource: fmt::Debug + Send + Sync {
     fn other_issuer_name(&self) -> Option<String> {
         None
     }
+
+    /// Whether the keys belong to this node's own configuration, and not to a provider that all nodes can call. A node
+    /// never shares local keys, and never replaces them with another node's. A local key without a `kid` also verifies
+    /// tokens that have one. Default: `false`.
+    fn is_local(&self) -> bool {
+        false
+    }
 }
 
 /// A request to a [`KeySource`].

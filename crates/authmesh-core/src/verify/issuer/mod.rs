@@ -512,7 +512,10 @@ struct ParsedJwks {
 
 impl Issuer {
     fn parse(&self, shared: keys::JwksRecord) -> Result<ParsedJwks, KeySetError> {
-        let jwks = KeySet::parse_for_issuer(&shared.document, &self.limits, &self.url)?;
+        let mut jwks = KeySet::parse_for_issuer(&shared.document, &self.limits, &self.url)?;
+        if self.source.is_local() {
+            jwks = jwks.with_unnamed_fallback();
+        }
         let current = self
             .current_keys()
             .filter(|_| self.machine.lock().policy().refuse_changed_keys);
@@ -613,8 +616,11 @@ impl Issuer {
         }
     }
 
-    /// The newest generation in the cluster, as far as this node knows.
+    /// The newest generation in the cluster, as far as this node knows. Local keys have their own generations.
     fn announced_generation(&self, node: &Node) -> u64 {
+        if self.source.is_local() {
+            return 0;
+        }
         let revocations = node.revocations();
         let generations = revocations
             .of_scope(self.names.scope)

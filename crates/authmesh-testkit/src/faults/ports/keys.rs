@@ -34,4 +34,8 @@ impl<T: KeySource + ?Sized> KeySource for Faulty<T> {
     fn other_issuer_name(&self) -> Option<String> {
         self.inner.other_issuer_name()
     }
+
+    fn is_local(&self) -> bool {
+        self.inner.is_local()
+    }
 }

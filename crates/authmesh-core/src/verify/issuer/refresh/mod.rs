@@ -9,6 +9,8 @@
 //! disagree about who is alive, there are more fetches.
 //!
 //! A node without a JWKS, with or without L2, asks random members for their cached JWKS.
+//!
+//! Local keys take no part in any of this. The node reads them from their source, and publishes nothing.
 
 mod fetch;
 mod l2;
@@ -251,6 +253,9 @@ impl Refresh {
                 self.finish(outcome, proof);
                 return None;
             }
+            Action::PublishJwks { .. } if issuer.source.is_local() => {
+                Box::pin(async { ActionResult::Published(false) })
+            }
             Action::PublishJwks { changed } => {
                 let stored_jwks = std::mem::take(&mut self.stored_jwks);
                 Box::pin(async move {
@@ -444,13 +449,15 @@ fn plan(
     may_query_owners: bool,
 ) -> (Vec<GossipPeer>, KeyRefresh) {
     let config = RefreshConfig::for_policy(issuer.machine.lock().policy());
-    let owners = match may_query_owners {
-        true => issuer.owners(node),
-        false => Vec::new(),
+    let is_shared = !issuer.source.is_local();
+    let owners = if is_shared && may_query_owners {
+        issuer.owners(node)
+    } else {
+        Vec::new()
     };
     let nonce = Nonce(node.random());
-    let has_l2 = node.ports.has_log;
-    let may_query_any_member = node.gossip().is_some() && !issuer.is_trusted(node.monotonic_now());
+    let has_l2 = is_shared && node.ports.has_log;
+    let may_query_any_member = is_shared && node.gossip().is_some() && !issuer.is_trusted(node.monotonic_now());
     let owner_count = owners.len();
     let start = Moment::ORIGIN;
     let machine = KeyRefresh::with_search(config, request, nonce, owner_count, may_query_any_member, has_l2, start);
