@@ -49,6 +49,7 @@ mod key;
 pub mod pair;
 mod set;
 mod signature;
+mod spki;
 mod verify;
 
 pub mod json;
@@ -65,6 +66,7 @@ pub use header::Header;
 pub use jws::CompactJws;
 pub use key::{KeyIdentity, KeyOps, KeyType, VerificationKey};
 pub use set::{Candidates, KeySet, KeySetLimits, MAX_UNNAMED_CANDIDATES};
+pub use spki::jwk_from_der;
 pub use verify::{VerifiedJws, verify_jws};
 
 /// The maximum length of a `kid` in bytes, in both token headers and JWKs.
