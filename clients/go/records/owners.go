@@ -73,8 +73,8 @@ func (c *Client) End(ctx context.Context, owner, id string) error {
 	return err
 }
 
-// EndAll revokes the owner's tokens of one kind. [KindSession] also revokes the owner's tokens from [Client.Sign], and
-// waits for the next second, so that the user can sign in again at once. Scope: tokens:end.
+// EndAll revokes the owner's tokens of one kind. [KindSession] also revokes the owner's tokens from [Client.Sign].
+// Scope: tokens:end.
 func (c *Client) EndAll(ctx context.Context, owner, kind string) (Ended, error) {
 	// Without a kind, the request would delete the owner.
 	if kind == "" {

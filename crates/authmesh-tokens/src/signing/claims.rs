@@ -76,11 +76,20 @@ impl Claims {
         self
     }
 
-    /// Sets `sid`, so that the token is revoked with its session, and `iat`, which revocations are compared with.
-    pub(crate) fn for_session(mut self, session: TokenId, issued_at: Unix) -> Self {
+    /// Sets `sid`, so that the token is revoked with its session.
+    pub(crate) fn for_session(mut self, session: TokenId) -> Self {
         self.session = Some(session);
+        self
+    }
+
+    /// Sets `iat`, which revocations are compared with.
+    pub(crate) fn dated(mut self, issued_at: Unix) -> Self {
         self.issued_at = Some(issued_at);
         self
+    }
+
+    pub(crate) const fn issued_at(&self) -> Option<Unix> {
+        self.issued_at
     }
 
     /// Checks the claims, as [`Tokens::sign`](crate::Tokens::sign) does, without signing.

@@ -7,9 +7,11 @@ use authmesh_core::jose::base64url;
 use authmesh_core::{KeyRing, SigningKey};
 use authmesh_proto::crypto::ScopeKind;
 use authmesh_proto::time::Unix;
+use tokio::time::Instant;
 
 use super::Tokens;
 use super::background::KEY_RELOAD_INTERVAL;
+use super::issue_time::MAX_CUTOFF_WAIT;
 use crate::error::Error;
 use crate::signing::Claims;
 
@@ -36,15 +38,30 @@ pub struct RotationOutcome {
 impl Tokens {
     /// Signs an access token, without any I/O.
     ///
+    /// Right after a revocation of its user, a token without a session gets an `iat` just past that revocation. Some
+    /// JWT libraries reject such a token until that time has come, so prefer [`Tokens::wait_and_sign`] there.
+    ///
     /// # Errors
     /// [`Error::Invalid`] if this process has no key ring, or a claim is reserved. [`Error::Unavailable`] before the
     /// signing keys are first read, briefly after the current key is withdrawn, and when this node has reached neither
-    /// the other nodes nor the database for 2 min.
+    /// the other nodes nor the database for 2 min. Also if a revocation would cover the token.
     pub fn sign(&self, claims: Claims) -> Result<String, Error> {
-        self.count_call("sign", "access-token", self.sign_inner(&claims))
+        self.count_call("sign", "access-token", self.sign_inner(claims))
     }
 
-    fn sign_inner(&self, claims: &Claims) -> Result<String, Error> {
+    /// Like [`Tokens::sign`], but first waits for up to 2 s while a revocation covers the current second.
+    ///
+    /// # Errors
+    /// As [`Tokens::sign`].
+    pub async fn wait_and_sign(&self, claims: Claims) -> Result<String, Error> {
+        if claims.issued_at().is_none() {
+            let is_revoked = |at| self.is_revoked_at(&claims, at);
+            self.wait_while(Instant::now() + MAX_CUTOFF_WAIT, is_revoked).await;
+        }
+        self.sign(claims)
+    }
+
+    fn sign_inner(&self, claims: Claims) -> Result<String, Error> {
         let signing = &self.0.signing;
         if self.stop_signing_if_withdrawn() {
             // Wakes the background task that reloads the keys.
@@ -55,7 +72,8 @@ impl Tokens {
                 "the signing key may have been withdrawn: this node can reach neither the other nodes nor the database";
             return Err(Error::unavailable(what));
         }
-        signing.sign(claims)
+        let issued_at = self.issue_time(&claims)?;
+        signing.sign(&claims.dated(issued_at))
     }
 
     /// Stops signing with the current key if it was withdrawn. Returns whether it was.

@@ -3,6 +3,7 @@
 
 mod background;
 mod import;
+mod issue_time;
 mod keys;
 mod links;
 mod owners;
@@ -22,7 +23,9 @@ use authmesh_proto::crypto::SealKeyId;
 use authmesh_proto::time::Unix;
 use parking_lot::RwLock;
 use tokio::sync::Notify;
+use tokio::time::Instant;
 
+use self::issue_time::MAX_CUTOFF_WAIT;
 use crate::access::Access;
 use crate::cache::{CachedRecord, MAX_ROWS, RecordCache};
 use crate::error::Error;
@@ -113,9 +116,10 @@ impl IssuedToken {
     /// Builds the claims of an access token for [`Tokens::sign`], from this token's owner, scopes and session.
     pub fn claims(&self, audience: impl Into<String>) -> Claims {
         let claims = Claims::new(&self.record.owner, audience).scopes(&self.record.scopes);
-        match self.record.kind == SESSION {
-            true => claims.for_session(self.id, self.issued_at),
-            false => claims,
+        if self.record.kind == SESSION {
+            claims.for_session(self.id).dated(self.issued_at)
+        } else {
+            claims
         }
     }
 }
@@ -204,14 +208,14 @@ impl Tokens {
 
     /// Creates a token. Its value is returned only once.
     ///
-    /// A revocation of a user covers its whole second. Right after one, this call waits for the next second, so that
+    /// A revocation of a user covers its whole second. Right after one, this call waits for up to 2 s, so that
     /// the new session or API key is valid.
     ///
     /// Cancel safety: the token may exist, but its value is lost.
     ///
     /// # Errors
     /// [`Error::Invalid`] if a limit is exceeded. [`Error::TooMany`] after 5 links or codes in an hour for one owner
-    /// and purpose.
+    /// and purpose. [`Error::Unavailable`] if a revocation would still cover the token.
     pub async fn create(&self, new: NewToken) -> Result<IssuedToken, Error> {
         let kind = new.token_type.as_str();
         self.count_call("create", kind, self.create_inner(new).await)
@@ -225,12 +229,13 @@ impl Tokens {
 
     async fn create_inner(&self, new: NewToken) -> Result<IssuedToken, Error> {
         let store = self.store();
-        let (mut row, mut value) = self.generate_row(&new)?;
-        if let Some(cutoff) = self.imminent_cutoff(&row) {
-            self.wait_until_after(cutoff).await;
-            (row, value) = self.generate_row(&new)?;
+        let (mut row, mut value) = self.generate_row(&new, self.now())?;
+        let access = new.row_data.access.as_ref();
+        let deadline = Instant::now() + MAX_CUTOFF_WAIT;
+        let now = self.record_time(&row, access, row.created_at, deadline).await?;
+        if now != row.created_at {
+            (row, value) = self.generate_row(&new, now)?;
         }
-        let now = row.created_at;
         let is_rate_limited = matches!(new.token_type, TokenType::Link | TokenType::Code);
         if is_rate_limited {
             self.check_link_rate_limit(&row, now).await?;
@@ -277,8 +282,8 @@ impl Tokens {
         Err(Error::TooMany { retry_after })
     }
 
-    fn generate_row(&self, new: &NewToken) -> Result<(Row, Value), Error> {
-        let mut row = new.to_row(self.now(), random()?)?;
+    fn generate_row(&self, new: &NewToken, now: Unix) -> Result<(Row, Value), Error> {
+        let mut row = new.to_row(now, random()?)?;
         let (value, secret, key_id) = self.generate_secret(new, row.id)?;
         row.secret = secret.to_bytes();
         if let Some(key_id) = key_id {

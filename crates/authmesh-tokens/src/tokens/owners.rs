@@ -1,11 +1,9 @@
 //! Revokes the tokens of an owner: those of one kind, or all of them.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use authmesh_core::{CommitState, RevocationRequest, Subject};
 use authmesh_proto::time::Unix;
-use tokio::time::{Instant, sleep};
 
 use super::revoke::{CONFIRM_TIMEOUT, RevokeOutcome, audit_key_revocation};
 use super::{DELETE_BATCH_ROWS, Tokens};
@@ -16,17 +14,11 @@ use crate::record::{API_KEY, CODE, LINK, Record, SESSION, SIGNING_KEY};
 use crate::store::{Row, Sweep};
 use crate::value::TokenId;
 
-/// Bounds the wait for a revocation's cutoff, which is further ahead if another clock is fast.
-const MAX_CUTOFF_WAIT: Duration = Duration::from_secs(5);
-/// The clock counts whole seconds, so it cannot tell when the next one begins.
-const CLOCK_POLL_INTERVAL: Duration = Duration::from_millis(20);
-
 impl Tokens {
     /// Revokes an owner's tokens of one kind: `session`, `api-key`, `link`, `code`, or the purpose of links and codes,
     /// such as `reset`.
     ///
-    /// `session` also revokes all access tokens of the owner, including those without a session. The call then waits
-    /// for the next second, so that the user can sign in again at once.
+    /// `session` also revokes all access tokens of the owner, including those without a session.
     ///
     /// # Errors
     /// As [`Tokens::revoke`].
@@ -262,29 +254,6 @@ impl Tokens {
         let batch = self.0.mesh.revoke_all([order.sparing_records().covering(self.now())]);
         let receipts = batch.why("the sessions were ended").deadline(CONFIRM_TIMEOUT).await;
         let receipts = receipts.map_err(|batch| batch.error)?;
-        for cutoff in receipts.iter().filter_map(|receipt| receipt.not_before) {
-            self.wait_until_after(cutoff).await;
-        }
         Ok(receipts.iter().all(|receipt| receipt.state == CommitState::Committed))
-    }
-
-    /// The last second in which a revocation covers this new row. `None` if no revocation does, or if that second is
-    /// too far ahead to wait for.
-    pub(super) fn imminent_cutoff(&self, row: &Row) -> Option<Unix> {
-        self.covering_revocation(row)?;
-        let mut later_row = row.clone();
-        (row.created_at..row.created_at + MAX_CUTOFF_WAIT.as_secs()).find(|cutoff| {
-            later_row.created_at = cutoff + 1;
-            self.covering_revocation(&later_row).is_none()
-        })
-    }
-
-    /// Waits until a revocation with this cutoff no longer covers new tokens, so that its user can sign in again.
-    #[doc(hidden)]
-    pub async fn wait_until_after(&self, cutoff: Unix) {
-        let deadline = Instant::now() + MAX_CUTOFF_WAIT;
-        while self.now() <= cutoff && Instant::now() < deadline {
-            sleep(CLOCK_POLL_INTERVAL).await;
-        }
     }
 }

@@ -7,6 +7,7 @@ use std::fmt;
 use std::time::Duration;
 
 use authmesh_proto::crypto::ScopeKind;
+use authmesh_proto::time::Unix;
 use serde_json::Value as Json;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
 
@@ -61,6 +62,18 @@ impl fmt::Debug for RevocationTarget<'_> {
             Self::Owner(_) => "Owner(..)",
             Self::All => "All",
         })
+    }
+}
+
+/// The claims of a session's access tokens, as far as the table knows them.
+pub(super) fn session_claims(row: &Row, access: Option<&Access>) -> Claims {
+    let audience = access.and_then(|access| access.audience.as_deref());
+    let claims = Claims::new(&row.owner, audience.unwrap_or_default())
+        .scopes(RowData::from_row(row).scopes)
+        .for_session(row.id);
+    match access {
+        Some(access) => access.apply(claims),
+        None => claims,
     }
 }
 
@@ -129,13 +142,13 @@ impl Tokens {
             return None;
         }
         match &*row.kind {
-            API_KEY => self.key_revocation(row),
+            API_KEY => self.key_revocation(row, row.created_at),
             SESSION => self.session_revocation(row, RowData::from_row(row).access.as_ref()),
             _ => None,
         }
     }
 
-    fn key_revocation(&self, row: &Row) -> Option<ScopeKind> {
+    pub(super) fn key_revocation(&self, row: &Row, created_at: Unix) -> Option<ScopeKind> {
         let Some(Secret::Digest(digest)) = Secret::from_row(row) else {
             return None;
         };
@@ -149,7 +162,7 @@ impl Tokens {
         let audiences = inner.table.audiences.get().map_or(&[][..], Vec::as_slice);
         let claims = || Vec::from(key_claims(row, &RowData::from_row(row), audiences).to_string());
         let issuer = &inner.api_key_issuer;
-        inner.mesh.revoked_by_claims(issuer, row.created_at, &values, &claims)
+        inner.mesh.revoked_by_claims(issuer, created_at, &values, &claims)
     }
 
     /// If a revocation covers the session, returns its kind. The test uses the claims of an imaginary access token,
@@ -157,13 +170,7 @@ impl Tokens {
     pub(super) fn session_revocation(&self, row: &Row, access: Option<&Access>) -> Option<ScopeKind> {
         let issuer = self.issuer();
         let id = row.id.to_string();
-        let audience = access.and_then(|access| access.audience.as_deref());
-        let claims = Claims::new(&row.owner, audience.unwrap_or_default()).scopes(RowData::from_row(row).scopes);
-        let claims = claims.for_session(row.id, row.created_at);
-        let claims = Json::from(match access {
-            Some(access) => access.apply(claims).constant_claims(issuer),
-            None => claims.constant_claims(issuer),
-        });
+        let claims = Json::from(session_claims(row, access).constant_claims(issuer));
         let mut values = vec![
             (ScopeKind::Session, id.as_bytes()),
             (ScopeKind::Subject, row.owner.as_bytes()),

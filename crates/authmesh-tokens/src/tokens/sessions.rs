@@ -2,7 +2,9 @@
 
 use authmesh_proto::crypto::SealKeyId;
 use authmesh_proto::time::Unix;
+use tokio::time::Instant;
 
+use super::issue_time::MAX_CUTOFF_WAIT;
 use super::{IssuedToken, MAX_SWAP_ATTEMPTS, Tokens};
 use crate::access::{ACCESS_FIELD, Access};
 use crate::error::{Error, Refusal};
@@ -122,6 +124,7 @@ impl Tokens {
     async fn exchange(&self, value: &str, changes: Option<Access>) -> Result<IssuedToken, Error> {
         let (id, tags, presented_mac_key) = self.read_refresh_token(value)?;
         let store = self.store();
+        let deadline = Instant::now() + MAX_CUTOFF_WAIT;
         for _ in 0..MAX_SWAP_ATTEMPTS {
             // Take the time before reading the row, so that a later revocation covers the access token.
             let now = self.now();
@@ -139,6 +142,12 @@ impl Tokens {
             }
             let chain = read_chain(&row)?;
             let (new_chain, replaced) = self.advance_or_end(&row, tags, now).await?;
+            let issued_at = self.record_time(&row, access.as_ref(), now, deadline).await;
+            // The later time must not carry the token past a revocation of the session itself.
+            if issued_at != Ok(now) {
+                self.end_if_revoked(&row, access.as_ref()).await?;
+            }
+            let issued_at = issued_at?;
             let (value, next_mac_key) = self.build_refresh_token(id, new_chain.successor())?;
             // The row lists the ring keys that its tokens' MACs depend on. A retry that changes neither that list, the
             // chain nor the settings needs no write.
@@ -175,7 +184,7 @@ impl Tokens {
                 value,
                 record: row.into(),
                 access,
-                issued_at: now,
+                issued_at,
             });
         }
         Err(Error::unavailable(

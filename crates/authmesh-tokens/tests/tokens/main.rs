@@ -15,6 +15,7 @@ mod faults;
 mod faulty_store;
 #[cfg(feature = "sql")]
 mod imports;
+mod issue_times;
 mod links;
 mod lists;
 mod memory;

@@ -12,8 +12,7 @@ use sqlx::{PgPool, SqlitePool};
 use tokio::task::JoinSet;
 
 use crate::links::refused;
-use crate::sessions::access;
-use crate::setup::TokenCluster;
+use crate::setup::{AUDIENCE, TokenCluster};
 use crate::signing::{kids, sign};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -135,7 +134,7 @@ async fn concurrent_refreshes_agree_and_none_escapes_revocation() {
         let value = next[0].clone();
         refreshes.spawn(async move {
             let refreshed = tokens.refresh(&value).await.ok()?;
-            Some(access(&tokens, &refreshed))
+            tokens.sign(refreshed.claims(AUDIENCE)).ok()
         });
     }
     setup.tokens[3].revoke(session.id).await.unwrap();

@@ -262,7 +262,7 @@ async fn tokens_that_are_created_right_after_a_sign_out_work() {
     let mesh = setup.node(0);
     let tokens = &setup.tokens[0];
     // The cutoff is ahead if the clock of the revoking node is.
-    for lead in [0, 3] {
+    for lead in [0, 1] {
         let cutoff = || setup.mesh.clock().now().wall + lead;
         let old = tokens.create(NewToken::session("alice")).await.unwrap();
         mesh.revoke(Subject::new(ISSUER, "alice"))

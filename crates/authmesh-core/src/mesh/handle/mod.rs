@@ -307,6 +307,26 @@ impl AuthMesh {
         self.0.revoker.revoked_by_claims(issuer, issued_at, values, claims)
     }
 
+    /// Like [`AuthMesh::revoked_by_claims`], for an access token instead of a record.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn covers_token(
+        &self,
+        issuer: &str,
+        issued_at: Unix,
+        values: &[(ScopeKind, &[u8])],
+        claims: &dyn Fn() -> Vec<u8>,
+    ) -> bool {
+        self.0.revoker.covers_token(issuer, issued_at, values, claims)
+    }
+
+    /// Whether a new token may have this future `iat`. If so, this node's next sign-out covers it.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn reserve_issue_time(&self, issuer: &str, issued_at: Unix) -> bool {
+        self.0.revoker.reserve_issue_time(issuer, issued_at)
+    }
+
     /// The session ID of any cached token of the issuer, as an example of the issuer's session ID format.
     #[doc(hidden)]
     #[must_use]

@@ -13,6 +13,7 @@ mod collapse;
 mod combined;
 mod confirm;
 mod follow_up;
+mod issuing;
 mod order;
 mod revocations;
 mod submission;

@@ -313,7 +313,16 @@ impl Revoker {
         let scopes = TokenScopes::new(&node.codec.namer, issuer, Some(issued_at), values.iter().copied());
         // Every record has this made-up session, and no token does. A revocation that makes an exception for this
         // session therefore covers a user's tokens, but not the user's records.
-        let scopes = &scopes.with(ScopeKind::Session, TOKEN_RECORDS_SCOPE);
+        self.covering_kind(issuer, &scopes.with(ScopeKind::Session, TOKEN_RECORDS_SCOPE), claims)
+    }
+
+    pub(super) fn covering_kind(
+        &self,
+        issuer: &str,
+        scopes: &TokenScopes,
+        claims: &dyn Fn() -> Vec<u8>,
+    ) -> Option<ScopeKind> {
+        let node = self.node();
         let read_claims = |pointers: &[&str]| {
             let claims = &claims();
             Revocable { scopes, issuer, claims }.claim_scopes(&node.codec.namer, pointers)

@@ -212,7 +212,7 @@ async fn create(
         return Err(Problem::new(problem::TOKEN_SCOPE, detail));
     }
     let issued = tokens.create(body.to_new_token(caller.client())?).await?;
-    let response = TokenResponse::new(&tokens, &issued)?;
+    let response = TokenResponse::new(&tokens, &issued).await?;
     Ok((Extension(AuditSubject(issued.id.to_string())), CreatedJson(response)))
 }
 
@@ -223,7 +223,7 @@ async fn refresh(
 ) -> Result<Json<TokenResponse>, Problem> {
     let changes = access_settings(access.as_ref(), caller.client())?;
     let issued = tokens.refresh_with(&token, changes).await?;
-    TokenResponse::new(&tokens, &issued).map(Json)
+    TokenResponse::new(&tokens, &issued).await.map(Json)
 }
 
 async fn peek(
@@ -267,7 +267,7 @@ async fn sign(
     Extension(caller): Extension<Caller>,
     JsonBody(body): JsonBody<SignRequest>,
 ) -> Result<Json<SignResponse>, Problem> {
-    body.sign(&tokens, caller.client()).map(Json)
+    body.sign(&tokens, caller.client()).await.map(Json)
 }
 
 fn not_found() -> Problem {

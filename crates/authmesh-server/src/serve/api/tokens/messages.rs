@@ -71,11 +71,11 @@ pub(super) fn access_settings(request: Option<&AccessTokenRequest>, client: Opti
     Ok(access)
 }
 
-fn sign(tokens: &Tokens, access: &Access, claims: Claims) -> Result<SignResponse, Problem> {
+async fn sign(tokens: &Tokens, access: &Access, claims: Claims) -> Result<SignResponse, Problem> {
     let expires_in = access.lifetime_seconds.unwrap_or(DEFAULT_ACCESS_SECONDS);
     let claims = access.apply(claims).lifetime(Duration::from_secs(expires_in));
     Ok(SignResponse {
-        access_token: tokens.sign(claims)?,
+        access_token: tokens.wait_and_sign(claims).await?,
         expires_in,
     })
 }
@@ -304,7 +304,7 @@ pub(super) struct SignRequest {
 }
 
 impl SignRequest {
-    pub(super) fn sign(self, tokens: &Tokens, client: Option<&str>) -> Result<SignResponse, Problem> {
+    pub(super) async fn sign(self, tokens: &Tokens, client: Option<&str>) -> Result<SignResponse, Problem> {
         let access = Access {
             audience: None,
             client: client.map(str::to_owned),
@@ -316,6 +316,7 @@ impl SignRequest {
             &access,
             Claims::new(self.subject, self.audience).scopes(self.scopes),
         )
+        .await
     }
 }
 
@@ -332,13 +333,16 @@ pub(super) struct TokenResponse {
 }
 
 impl TokenResponse {
-    pub(super) fn new(tokens: &Tokens, issued: &records::IssuedToken) -> Result<Self, Problem> {
-        let sign_access = |access: &Access| Some(sign(tokens, access, issued.claims(access.audience.as_deref()?)));
-        let access = issued.access.as_ref().and_then(sign_access);
+    pub(super) async fn new(tokens: &Tokens, issued: &records::IssuedToken) -> Result<Self, Problem> {
+        let settings = issued.access.as_ref();
+        let access = match settings.zip(settings.and_then(|access| access.audience.as_deref())) {
+            Some((access, audience)) => Some(sign(tokens, access, issued.claims(audience)).await?),
+            None => None,
+        };
         Ok(Self {
             record: issued.record.clone(),
             value: (*issued.value).to_owned(),
-            access: access.transpose()?,
+            access,
         })
     }
 }

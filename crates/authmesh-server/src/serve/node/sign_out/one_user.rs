@@ -40,18 +40,6 @@ impl SignOutService {
             .sign_out(requests, Wait::default())
             .await
             .map_err(|batch| batch.error)?;
-        if let Some(tokens) = &self.tokens {
-            let covers_new_sessions = |result: &&SignOutResult| {
-                result.issuer.as_deref() == Some(tokens.issuer()) && result.scope() == ScopeKind::Subject.as_str()
-            };
-            if let Some(cutoff) = results
-                .iter()
-                .find(covers_new_sessions)
-                .and_then(|result| result.receipt.not_before)
-            {
-                tokens.wait_until_after(cutoff).await;
-            }
-        }
         let receipt = results.into_iter().reduce(merge);
         Ok(UserSignOut {
             receipt: receipt.ok_or(RevokeError::UnknownIssuer)?.conclude(),

@@ -1,0 +1,40 @@
+//! Lets token records date a new token past the revocations that would cover it.
+
+use authmesh_proto::crypto::ScopeKind;
+use authmesh_proto::revocations::TokenScopes;
+use authmesh_proto::time::Unix;
+
+use super::{MAX_TIME_AHEAD, Revoker};
+
+impl Revoker {
+    /// Whether a revocation would cover an access token with these IDs and claims.
+    pub(crate) fn covers_token(
+        &self,
+        issuer: &str,
+        issued_at: Unix,
+        values: &[(ScopeKind, &[u8])],
+        claims: &dyn Fn() -> Vec<u8>,
+    ) -> bool {
+        let scopes = TokenScopes::new(
+            &self.node().codec.namer,
+            issuer,
+            Some(issued_at),
+            values.iter().copied(),
+        );
+        self.covering_kind(issuer, &scopes, claims).is_some()
+    }
+
+    /// Allows an `iat` up to the second after the cutoff that a sign-out would get now, and makes the next sign-out
+    /// cover it. A token with a later `iat` would escape the sign-outs of other nodes.
+    pub(crate) fn reserve_issue_time(&self, issuer: &str, issued_at: Unix) -> bool {
+        let now = self.now(issuer);
+        let cutoff = self.issuer_time(issuer, now, now.wall.saturating_add(MAX_TIME_AHEAD.as_secs()));
+        match (self.shared.issuer(issuer), cutoff) {
+            (Some(issuer), Some(cutoff)) if issued_at <= cutoff.saturating_add(1) => {
+                issuer.record_issued_at(issued_at);
+                true
+            }
+            _ => false,
+        }
+    }
+}
