@@ -5,7 +5,7 @@ use std::time::Duration;
 use authmesh_proto::time::Unix;
 use serde_json::{Map, Value as Json, json};
 
-use crate::error::Error;
+use crate::error::{Error, Refusal};
 use crate::new::{DAY, MAX_DATA_BYTES, check_owner, check_scopes};
 use crate::value::{TokenId, random};
 
@@ -26,6 +26,8 @@ pub struct Claims {
     /// The `iat` claim. `None` means the time of signing.
     issued_at: Option<Unix>,
     lifetime: Duration,
+    /// When the record that the token derives from expires.
+    parent_expires_at: Unix,
     custom: Map<String, Json>,
 }
 
@@ -48,6 +50,7 @@ impl Claims {
             scopes: Vec::new(),
             issued_at: None,
             lifetime: DEFAULT_LIFETIME,
+            parent_expires_at: Unix::MAX,
             custom: Map::new(),
         }
     }
@@ -70,9 +73,21 @@ impl Claims {
         self
     }
 
-    /// How long the token is valid: at most 24 h. Default: 10 min.
+    /// How long the token is valid: at most 24 h, and no longer than its session. Default: 10 min.
     pub fn lifetime(mut self, lifetime: Duration) -> Self {
         self.lifetime = lifetime;
+        self
+    }
+
+    /// The lifetime that the token gets: [`Claims::lifetime`], or less if its session expires earlier.
+    #[must_use]
+    pub fn expires_in(&self) -> Duration {
+        let time_left = |at| Duration::from_secs(self.parent_expires_at.saturating_sub(at));
+        self.issued_at.map_or(Duration::MAX, time_left).min(self.lifetime)
+    }
+
+    pub(crate) fn expiring_by(mut self, parent_expires_at: Option<Unix>) -> Self {
+        self.parent_expires_at = parent_expires_at.unwrap_or(Unix::MAX);
         self
     }
 
@@ -124,12 +139,16 @@ impl Claims {
     pub(super) fn to_json(&self, issuer: &str, now: Unix) -> Result<Json, Error> {
         self.check()?;
         let issued_at = self.issued_at.unwrap_or(now);
+        let expires_at = (issued_at + self.lifetime.as_secs()).min(self.parent_expires_at);
+        if expires_at <= issued_at {
+            return Err(Error::Refused(Refusal::Expired));
+        }
         // A `TokenId` consists of the token's expiry and random bytes.
-        let id = TokenId::new(Some(issued_at + self.lifetime.as_secs()), random()?);
+        let id = TokenId::new(Some(expires_at), random()?);
         let mut claims = self.constant_claims(issuer);
         claims.extend([
             ("iat".to_owned(), issued_at.into()),
-            ("exp".to_owned(), (issued_at + self.lifetime.as_secs()).into()),
+            ("exp".to_owned(), expires_at.into()),
             ("jti".to_owned(), json!(id)),
         ]);
         Ok(claims.into())

@@ -45,6 +45,7 @@ impl Tokens {
     /// [`Error::Invalid`] if this process has no key ring, or a claim is reserved. [`Error::Unavailable`] before the
     /// signing keys are first read, briefly after the current key is withdrawn, and when this node has reached neither
     /// the other nodes nor the database for 2 min. Also if a revocation would cover the token.
+    /// [`Error::Refused`] if the claims are those of a record that has expired.
     pub fn sign(&self, claims: Claims) -> Result<String, Error> {
         self.count_call("sign", "access-token", self.sign_inner(claims))
     }

@@ -114,8 +114,11 @@ pub struct IssuedToken {
 
 impl IssuedToken {
     /// Builds the claims of an access token for [`Tokens::sign`], from this token's owner, scopes and session.
+    /// The access token expires no later than this token.
     pub fn claims(&self, audience: impl Into<String>) -> Claims {
-        let claims = Claims::new(&self.record.owner, audience).scopes(&self.record.scopes);
+        let claims = Claims::new(&self.record.owner, audience)
+            .scopes(&self.record.scopes)
+            .expiring_by(self.record.expires_at);
         if self.record.kind == SESSION {
             claims.for_session(self.id).dated(self.issued_at)
         } else {

@@ -100,3 +100,22 @@ async fn session_expires_when_idle_and_after_ninety_days() {
     assert_eq!(refused(tokens.refresh(&used.value).await), Refusal::Expired);
     setup.mesh.shutdown().await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn an_access_token_expires_with_its_record() {
+    let setup = TokenCluster::in_memory(1).await;
+    let tokens = &setup.tokens[0];
+    let minute = Duration::from_secs(60);
+    let session = tokens.create(NewToken::session("ann").lifetime(minute)).await.unwrap();
+    let key = tokens.create(NewToken::api_key("ann").lifetime(minute)).await.unwrap();
+    assert_eq!(session.claims(AUDIENCE).expires_in(), minute);
+    setup.mesh.clock().skip(Duration::from_secs(2));
+    let refreshed = tokens.refresh(&session.value).await.unwrap();
+    for issued in [&session, &refreshed, &key] {
+        let token = tokens.sign(issued.claims(AUDIENCE)).unwrap();
+        let verdict = setup.node(0).verifier().verify(token).await.unwrap();
+        assert_eq!(Some(verdict.expires_at()), issued.record.expires_at);
+    }
+    setup.mesh.clock().skip(minute);
+    assert_eq!(refused(tokens.sign(key.claims(AUDIENCE))), Refusal::Expired);
+}

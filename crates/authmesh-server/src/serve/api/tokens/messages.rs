@@ -44,7 +44,7 @@ const MAX_ACCESS_SECONDS: u64 = 86_400;
 pub(super) struct AccessTokenRequest {
     /// The service that the token is for (the `aud` claim).
     audience: String,
-    /// The access token's lifetime in seconds.
+    /// The access token's lifetime in seconds. The token expires no later than its session.
     #[schemars(range(min = 1, max = MAX_ACCESS_SECONDS), extend("default" = DEFAULT_ACCESS_SECONDS))]
     lifetime_seconds: Option<u64>,
     /// Custom claims, at most 4 KiB.
@@ -72,8 +72,8 @@ pub(super) fn access_settings(request: Option<&AccessTokenRequest>, client: Opti
 }
 
 async fn sign(tokens: &Tokens, access: &Access, claims: Claims) -> Result<SignResponse, Problem> {
-    let expires_in = access.lifetime_seconds.unwrap_or(DEFAULT_ACCESS_SECONDS);
-    let claims = access.apply(claims).lifetime(Duration::from_secs(expires_in));
+    let claims = access.apply(claims);
+    let expires_in = claims.expires_in().as_secs();
     Ok(SignResponse {
         access_token: tokens.wait_and_sign(claims).await?,
         expires_in,
