@@ -240,9 +240,11 @@ impl Tokens {
             (row, value) = self.generate_row(&new, now)?;
         }
         let is_rate_limited = matches!(new.token_type, TokenType::Link | TokenType::Code);
-        if is_rate_limited {
-            self.check_link_rate_limit(&row, now).await?;
-        }
+        let earlier_rows = if is_rate_limited {
+            self.check_link_rate_limit(&row, now).await?
+        } else {
+            Vec::new()
+        };
         let id = row.id;
         let record = Record::from(row.clone());
         let writer = Arc::clone(store);
@@ -263,6 +265,14 @@ impl Tokens {
             store.swap(&revoked_row).await?;
             return Err(error);
         }
+        // Creation times cannot order two codes of one second, so a code revokes those before it.
+        if new.token_type == TokenType::Code {
+            for earlier in earlier_rows {
+                if earlier.is_live(now) && matches!(Secret::from_row(&earlier), Some(Secret::Code { .. })) {
+                    self.set_ended_at(earlier).await?;
+                }
+            }
+        }
         Ok(IssuedToken {
             id,
             value,
@@ -272,13 +282,14 @@ impl Tokens {
         })
     }
 
-    async fn check_link_rate_limit(&self, row: &Row, now: Unix) -> Result<(), Error> {
+    /// Returns the other links and codes of the last hour that have this owner and purpose.
+    async fn check_link_rate_limit(&self, row: &Row, now: Unix) -> Result<Vec<Row>, Error> {
         let store = self.store();
         let hour = HOUR.as_secs();
         let mut rows = store.list(&row.owner, Some(&row.kind), MAX_LINKS_PER_HOUR + 1).await?;
         rows.retain(|other| other.id != row.id && now < other.created_at.saturating_add(hour));
         if rows.len() < MAX_LINKS_PER_HOUR as usize {
-            return Ok(());
+            return Ok(rows);
         }
         let oldest_at = rows.iter().map(|other| other.created_at).min().unwrap_or(now);
         let retry_after = Duration::from_secs((oldest_at + hour).saturating_sub(now));

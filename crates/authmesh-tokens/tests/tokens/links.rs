@@ -100,3 +100,15 @@ async fn pasted_code_is_normalized() {
     }
     setup.mesh.shutdown().await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_code_replaces_the_earlier_codes_of_its_second() {
+    let setup = TokenCluster::in_memory(1).await;
+    let tokens = &setup.tokens[0];
+    let link = tokens.create(NewToken::link("login", "ann")).await.unwrap();
+    tokens.create(NewToken::code("login", "ann")).await.unwrap();
+    let latest = tokens.create(NewToken::code("login", "ann")).await.unwrap();
+    assert_eq!(tokens.list_live("ann", Some("code")).await.unwrap(), [latest.record]);
+    tokens.peek("login", &link.value).await.unwrap();
+    tokens.consume_code("login", "ann", &latest.value).await.unwrap();
+}
