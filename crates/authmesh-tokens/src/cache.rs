@@ -10,7 +10,7 @@ use std::time::Duration;
 #[cfg(feature = "sql")]
 use authmesh_core::WriteOptions;
 use authmesh_core::jose::base64url;
-use authmesh_core::{AuthMesh, BuildError, Cache, CacheError, Namespace};
+use authmesh_core::{AuthMesh, BuildError, Cache, CacheError, CacheValue, Namespace};
 use authmesh_proto::time::Unix;
 use serde::{Deserialize, Serialize};
 use tokio::sync::oneshot;
@@ -26,6 +26,9 @@ pub(crate) const MAX_ROWS: usize = 1000;
 /// How long an owner's records stay out of the caches while the application's own transaction may change them.
 #[cfg(feature = "sql")]
 const TRANSACTION_CACHE_PAUSE: Duration = Duration::from_secs(10);
+
+/// The owner of an API key is cached anew in each period, and for two periods. It therefore outlasts the key's verdict.
+const KEY_OWNER_PERIOD: Duration = Duration::from_secs(2 * HOUR.as_secs());
 
 /// A record as it is cached. For an API key or a single-use link, `digest` is the SHA-256 of the secret value, in
 /// base64url.
@@ -79,6 +82,10 @@ pub(crate) struct RecordCache {
     owner_by_id: Cache<String>,
     /// Cluster-wide locks for periodic jobs that only one node needs to run. An announcement is stored as such a lock.
     job_locks: Cache<()>,
+}
+
+fn key_owner_entry(id: TokenId, now: Unix) -> String {
+    format!("{id} in {}", now / KEY_OWNER_PERIOD.as_secs())
 }
 
 fn job_locks(mesh: &AuthMesh) -> Result<Cache<()>, BuildError> {
@@ -147,6 +154,25 @@ impl RecordCache {
         let is_complete = cached_records.len() < MAX_ROWS;
         let row = if is_complete { None } else { self.store.get(id).await? };
         Ok(row.filter(|row| row.kind != SIGNING_KEY).map(CachedRecord::from))
+    }
+
+    pub(crate) async fn remember_key_owner(&self, id: TokenId, owner: String, now: Unix) {
+        let owner = CacheValue::new(owner).lifetime(2 * KEY_OWNER_PERIOD);
+        let load = move || async move { Ok::<_, LoadError>(owner) };
+        // Without the entry, the owner is read from the table.
+        let _ = self.owner_by_id.get_or_load(key_owner_entry(id, now), load).await;
+    }
+
+    /// Looks an owner up in L1 and L2 only.
+    pub(crate) async fn cached_owner(&self, id: TokenId, now: Unix) -> Option<String> {
+        let owners = &self.owner_by_id;
+        let period_ago = now.saturating_sub(KEY_OWNER_PERIOD.as_secs());
+        let (read, current, previous) = tokio::join!(
+            owners.get(id.as_bytes()),
+            owners.get(key_owner_entry(id, now)),
+            owners.get(key_owner_entry(id, period_ago)),
+        );
+        read.or(current).or(previous).map(Arc::unwrap_or_clone)
     }
 
     /// Looks a record up in L1 only.
@@ -221,7 +247,7 @@ impl RecordCache {
     }
 
     async fn try_lock_job(&self, job: &str, period: Duration) -> Result<bool, CacheError<()>> {
-        let lock = authmesh_core::CacheValue::new(()).lifetime(period);
+        let lock = CacheValue::new(()).lifetime(period);
         self.job_locks.insert_if_absent(job, lock).await
     }
 }

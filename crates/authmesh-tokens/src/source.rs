@@ -86,10 +86,12 @@ impl ApiKeys {
         }
         // Check revocations here. The response has the current time as `iat`, so the verifier would treat the key as
         // newer than any revocation.
-        if let Some(tokens) = self.tokens_handle.get()
-            && tokens.covering_revocation(&row).is_some()
-        {
-            return Ok(TokenState::Inactive);
+        if let Some(tokens) = self.tokens_handle.get() {
+            if tokens.covering_revocation(&row).is_some() {
+                return Ok(TokenState::Inactive);
+            }
+            // The key now passes without the database, so its owner must be able to revoke it without the database.
+            tokio::spawn(tokens.remember_key_owner(row.id, row.owner.clone()));
         }
         if now.saturating_sub(row.used_at) >= TOUCH_INTERVAL.as_secs() {
             let store = Arc::clone(&self.store);

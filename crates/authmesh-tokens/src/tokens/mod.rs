@@ -348,6 +348,16 @@ impl Tokens {
         Ok(self.0.cache.by_id(id).await?.map(|cached| cached.record))
     }
 
+    /// Returns a token's owner without the database, for example to check it before [`Tokens::revoke`] in an outage.
+    /// The cache has the owners of the API keys that are in use, and of the records that [`Tokens::get`] has read.
+    pub async fn cached_owner(&self, id: TokenId) -> Option<String> {
+        self.0.cache.cached_owner(id, self.now()).await
+    }
+
+    pub(crate) async fn remember_key_owner(self, id: TokenId, owner: String) {
+        self.0.cache.remember_key_owner(id, owner, self.now()).await;
+    }
+
     /// Lists up to 1,000 API keys, sessions, links and codes of an owner, newest first, even if revoked or consumed.
     /// The list may come from the cache, so it may not show the uses and refreshes of the last hour.
     ///

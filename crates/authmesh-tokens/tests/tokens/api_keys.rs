@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use authmesh_core::{Subject, VerifyError};
+use authmesh_testkit::TestClock;
 use authmesh_tokens::{ImportedKey, MemoryStore, NEVER, NewToken, Refusal, Row, Store as _, Table, WithTokens as _};
 use serde_json::json;
 use sha2::{Digest as _, Sha256};
@@ -222,4 +223,18 @@ async fn an_unconfirmed_deletion_can_be_repeated_at_another_node() {
     let ended = setup.tokens[1].delete_owner("carol").await.unwrap();
     assert_eq!((ended.confirmed, ended.rows), (true, 1));
     setup.node(1).verifier().verify(&key.value).await.unwrap_err();
+}
+
+#[tokio::test(start_paused = true)]
+async fn every_node_knows_the_owner_of_a_key_for_as_long_as_it_may_be_cached() {
+    let table = Table::new(MemoryStore::default());
+    let setup = TokenCluster::at(TestClock::at(1_800_000_000), 2, |_| table.clone()).await;
+    let key = setup.tokens[0].create(NewToken::api_key("ann")).await.unwrap();
+    let owner = async || setup.tokens[1].cached_owner(key.id).await;
+    setup.node(0).verifier().verify(&key.value).await.unwrap();
+    for (hours, expected) in [(0, Some("ann")), (2, Some("ann")), (2, None)] {
+        setup.mesh.clock().skip(Duration::from_secs(hours * 3595));
+        setup.mesh.clock().advance(Duration::from_secs(10)).await;
+        assert_eq!(owner().await.as_deref(), expected);
+    }
 }

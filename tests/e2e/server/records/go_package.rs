@@ -64,6 +64,28 @@ async fn the_go_package_passes_its_tests_on_postgresql() {
     run_go_tests(&postgres.url()).await;
 }
 
+/// The requests of `End`. A missing table fails at once, whereas a node waits for a stopped database.
+#[tokio::test(flavor = "multi_thread")]
+async fn only_its_owner_revokes_a_key_while_the_database_fails() {
+    let (cluster, postgres) = (Cluster::start().await, Postgres::start().await);
+    let folder = tempfile::tempdir().unwrap();
+    let (file, section) = configure(folder.path(), &postgres.url());
+    assert_eq!(authmesh(&["tokens", "migrate"], &file, "").await.0, 0);
+    let node = cluster.node("a").sections(&section).start().await;
+    let request = json!({ "kind": "api-key", "owner": "ann" });
+    let key = node.admin(Method::POST, "/v1/tokens", Some(&request)).await.json();
+    node.verify(text(&key["value"])).await.expect(200, "before");
+    postgres.sql("postgres", "DROP TABLE authmesh_tokens");
+    for (owner, is_owner, status) in [("ben", false, 200), ("ann", true, 401)] {
+        let path = format!("/v1/tokens/{}?owner={owner}", text(&key["id"]));
+        for (method, field) in [(Method::GET, "owner_matches"), (Method::DELETE, "refused_already")] {
+            let problem = node.admin(method, &path, None).await.expect(503, owner).json();
+            assert_eq!(problem[field] == true, is_owner, "{problem}");
+        }
+        node.verify(text(&key["value"])).await.expect(status, owner);
+    }
+}
+
 /// `go test` runs the example.
 #[test]
 fn the_guide_shows_the_example_of_the_go_package() {

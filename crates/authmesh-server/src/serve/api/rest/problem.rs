@@ -146,6 +146,8 @@ pub(crate) struct ProblemSchema {
     /// Present if revoking a token record failed in the database. If true, every node already rejects the token, but
     /// only for a day, so send the request again.
     refused_already: Option<bool>,
+    /// True if a token record cannot be read, but is known to belong to `owner`. The token can still be revoked.
+    owner_matches: Option<bool>,
 }
 
 #[derive(Debug)]

@@ -279,7 +279,13 @@ fn not_found() -> Problem {
 
 /// `owner` decides about access, so [`choose_owner`] does not apply: the user `a b` must not pass as `a+b`.
 async fn find_record(tokens: &Tokens, id: TokenId, owner: Option<String>) -> Result<Record, Problem> {
-    let record = tokens.get(id).await?;
+    let record = match tokens.get(id).await {
+        Ok(record) => record,
+        Err(error) if owner.is_some() && tokens.cached_owner(id).await == owner => {
+            return Err(Problem::from(error).with("owner_matches", true));
+        }
+        Err(error) => return Err(error.into()),
+    };
     record
         .filter(|record| owner.is_none_or(|owner| owner == record.owner))
         .ok_or_else(not_found)
@@ -298,8 +304,8 @@ async fn revoke(
     PathParam(id): PathParam<TokenId>,
     Params(OwnerCheck { owner }): Params<OwnerCheck>,
 ) -> AuditedResult<RevokeOutcome> {
-    // Without an owner, the token can be revoked even while the database is down.
-    if owner.is_some() {
+    // The cache comes first, so that the token can be revoked while the database is down.
+    if owner.is_some() && tokens.cached_owner(id).await != owner {
         find_record(&tokens, id, owner).await?;
     }
     match tokens.revoke(id).await {
