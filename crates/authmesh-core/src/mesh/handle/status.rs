@@ -316,10 +316,12 @@ impl AuthMesh {
         self.node().problems.set(self.node().now(), kind, subject, cause);
     }
 
-    /// Adds the cache hits that a follower has reported to the node's hit rate. For authmesh's own crates.
+    /// Adds a follower's report to the node's hit rate and miss report. For authmesh's own crates.
     #[doc(hidden)]
-    pub fn count_follower_hits(&self, hits: u64) {
+    pub fn count_follower_checks(&self, hits: u64, misses: u64) {
         self.node().counters.follower_hits.add_reported(hits);
+        let shared = &self.0.shared;
+        shared.misses.record_follower_report(shared.now(), hits, misses);
     }
 
     /// The clients, issuers and user agents that caused the most L1 misses in the last hour, with advice. The usual

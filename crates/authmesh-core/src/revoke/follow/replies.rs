@@ -13,7 +13,7 @@ use super::controls::CacheControls;
 use super::tags::FollowerRules;
 use super::{encode_key, encode_scope};
 use crate::cluster::node::{Node, WhenBlind};
-use crate::verify::verdict::{Basis, Verification};
+use crate::verify::verdict::{Basis, Level, Verification};
 use crate::verify::verifier::Verifier;
 
 /// Bounds how long a follower misses a change that no tag on its stream reports.
@@ -103,6 +103,9 @@ impl<'a> FollowerCall<'a> {
     pub fn cache_terms(&self, answer: &Verification, claim_pointers: &[&str]) -> CacheTerms {
         let node = &self.verifier.shared.node;
         let verdict = &answer.verdict;
+        if answer.level != Level::L1 {
+            self.verifier.shared.misses.record_follower_miss(verdict);
+        }
         let mut scopes: Vec<ScopeId> = verdict.revocable_by.iter().map(|(_, scope)| scope).collect();
         if !claim_pointers.is_empty() {
             scopes.extend(verdict.revocable().claim_scopes(&node.codec.namer, claim_pointers));

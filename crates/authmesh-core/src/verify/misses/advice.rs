@@ -22,14 +22,19 @@ pub(super) enum Advice {
 }
 
 impl Advice {
-    pub(super) fn for_tally(misses: u64, tally: &Tally, suggested_bytes: Option<u64>) -> Option<Self> {
+    pub(super) fn for_tally(
+        misses: u64,
+        tally: &Tally,
+        calls_per_miss: Option<f64>,
+        suggested_bytes: Option<u64>,
+    ) -> Option<Self> {
         if misses < MIN_MISSES {
             return None;
         }
         // `tally` sums up the client's misses. `short_lived` counts those whose token lives less than a minute, and
         // `just_issued` those whose token was at most seconds old.
         let lifetime = tally.lifetime_sum / misses;
-        let is_rarely_reused = tally.hits < 2 * misses;
+        let is_rarely_reused = calls_per_miss.is_some_and(|calls| calls < 3.0);
         // Many new tokens are normal if they belong to different users.
         let has_repeat_users = misses >= 3 * tally.users.estimate().max(1);
         if tally.short_lived * 2 > misses {

@@ -34,6 +34,8 @@ const SHORT_LIFETIME_SECONDS: Unix = 60;
 struct Tally {
     /// L1 hits, estimated from a sample.
     hits: u64,
+    /// Number of misses that came from followers, whose hits the node does not see.
+    follower_misses: u64,
     /// Number of tokens that were verified just after they were issued.
     just_issued: u64,
     /// Number of tokens with a lifetime below [`SHORT_LIFETIME_SECONDS`].
@@ -46,6 +48,7 @@ struct Tally {
 impl Tally {
     fn merge(&mut self, other: &Self) {
         self.hits += other.hits;
+        self.follower_misses += other.follower_misses;
         self.just_issued += other.just_issued;
         self.short_lived += other.short_lived;
         self.lifetime_sum += other.lifetime_sum;
@@ -59,6 +62,9 @@ type ClientKey = (Box<str>, Box<str>);
 #[derive(Debug, Default)]
 struct PeriodTables {
     misses: u64,
+    /// The sums of the followers' reports, which name no client.
+    reported_hits: u64,
+    reported_misses: u64,
     /// The distinct tokens among the misses.
     tokens: DistinctCounter,
     clients: TopKeys<ClientKey, Tally>,
@@ -126,7 +132,8 @@ pub struct MissCause {
     pub misses: u64,
     /// Approximate number of distinct users. For user agents, this field and all following fields are `None`.
     pub users: Option<u64>,
-    /// Approximate number of token checks per miss.
+    /// Approximate number of token checks per miss. For tokens that a package caches, this assumes the average hit
+    /// rate of the services that report to this node.
     pub calls_per_miss: Option<f64>,
     /// The average lifetime of the tokens, in seconds.
     pub lifetime_seconds: Option<u64>,
@@ -179,14 +186,25 @@ impl Misses {
         let Some(mut periods) = self.periods.try_lock() else {
             return;
         };
-        let issuer = verdict.issuer();
-        let client = truncate_name(verdict.client().unwrap_or_default());
-        let Some(Periods { current: tables, .. }) = &mut *periods else {
-            return;
-        };
-        let client = tables.clients.find(|key| *key.0 == *client && *key.1 == *issuer);
-        let issuer = tables.issuers.find(|key| **key == *issuer);
-        client.into_iter().chain(issuer).for_each(|tally| tally.hits += count);
+        if let Some(periods) = &mut *periods {
+            periods.current.update_tallies(verdict, |tally| tally.hits += count);
+        }
+    }
+
+    /// Notes that a recorded miss came from a follower.
+    pub(crate) fn record_follower_miss(&self, verdict: &Verdict) {
+        if let Some(periods) = &mut *self.periods.lock() {
+            periods
+                .current
+                .update_tallies(verdict, |tally| tally.follower_misses += 1);
+        }
+    }
+
+    pub(crate) fn record_follower_report(&self, now: Moment, hits: u64, misses: u64) {
+        let mut periods = self.periods.lock();
+        let tables = Periods::current_tables(&mut periods, now);
+        tables.reported_hits = tables.reported_hits.saturating_add(hits);
+        tables.reported_misses = tables.reported_misses.saturating_add(misses);
     }
 
     pub(crate) fn report(&self, now: Moment, usage: Usage) -> MissReport {
@@ -202,6 +220,9 @@ impl Misses {
         tokens.merge(&previous.tokens);
         let tokens = tokens.estimate();
         let suggested_bytes = advice::suggest_l1_bytes(tokens, usage);
+        let reported_hits = current.reported_hits.saturating_add(previous.reported_hits);
+        let reported_misses = current.reported_misses.saturating_add(previous.reported_misses);
+        let follower_reuse = (reported_misses > 0).then(|| reported_hits as f64 / reported_misses as f64);
         let clients = merge_periods(&current.clients, &previous.clients);
         let issuers = merge_periods(&current.issuers, &previous.issuers);
         let mut agents = BTreeMap::<&str, u64>::new();
@@ -211,7 +232,7 @@ impl Misses {
         let clients = clients.into_iter();
         let client_causes = clients.map(|((client, issuer), (misses, tally))| MissCause {
             issuer: Some(issuer.to_string()),
-            ..describe_cause(client, misses, &tally, suggested_bytes)
+            ..describe_cause(client, misses, &tally, follower_reuse, suggested_bytes)
         });
         let previous_span = if previous.misses > 0 { PERIOD } else { Duration::ZERO };
         MissReport {
@@ -222,7 +243,7 @@ impl Misses {
             clients: top_causes(client_causes),
             issuers: top_causes(issuers.into_iter().map(|(issuer, (misses, tally))| MissCause {
                 advice: None,
-                ..describe_cause(issuer, misses, &tally, suggested_bytes)
+                ..describe_cause(issuer, misses, &tally, follower_reuse, suggested_bytes)
             })),
             user_agents: top_causes(agents.into_iter().map(|(name, misses)| MissCause {
                 name: name.to_owned(),
@@ -230,6 +251,16 @@ impl Misses {
                 ..MissCause::default()
             })),
         }
+    }
+}
+
+impl PeriodTables {
+    fn update_tallies(&mut self, verdict: &Verdict, update: impl FnMut(&mut Tally)) {
+        let issuer = verdict.issuer();
+        let client = truncate_name(verdict.client().unwrap_or_default());
+        let client = self.clients.find(|key| *key.0 == *client && *key.1 == *issuer);
+        let issuer = self.issuers.find(|key| **key == *issuer);
+        client.into_iter().chain(issuer).for_each(update);
     }
 }
 
@@ -271,14 +302,24 @@ fn merge_periods<'a, K: Ord>(
     totals
 }
 
-fn describe_cause(name: &str, misses: u64, tally: &Tally, suggested_bytes: Option<u64>) -> MissCause {
-    let advice = Advice::for_tally(misses, tally, suggested_bytes);
+/// `follower_reuse` is the followers' hits per miss, if any has reported.
+fn describe_cause(
+    name: &str,
+    misses: u64,
+    tally: &Tally,
+    follower_reuse: Option<f64>,
+    suggested_bytes: Option<u64>,
+) -> MissCause {
+    let follower_hits = tally.follower_misses as f64 * follower_reuse.unwrap_or_default();
+    let calls_per_miss = ((misses + tally.hits) as f64 + follower_hits) / misses.max(1) as f64;
+    let are_hits_known = follower_reuse.is_some() || tally.follower_misses * 2 < misses;
+    let advice = Advice::for_tally(misses, tally, are_hits_known.then_some(calls_per_miss), suggested_bytes);
     MissCause {
         name: name.to_owned(),
         issuer: None,
         misses,
         users: Some(tally.users.estimate()),
-        calls_per_miss: Some((misses + tally.hits) as f64 / misses.max(1) as f64),
+        calls_per_miss: Some(calls_per_miss),
         lifetime_seconds: Some(tally.lifetime_sum / misses.max(1)),
         suggested_lifetime_seconds: advice.as_ref().and_then(Advice::suggested_lifetime),
         advice: advice.map(|advice| advice.to_string()),

@@ -84,8 +84,8 @@ impl Services {
         }
     }
 
-    /// Adds what is new in a report of an authenticated follower. Returns the number of new hits.
-    pub(crate) fn record(&self, name: &str, report: Report, now: Instant, wall: Unix) -> u64 {
+    /// Adds what is new in a report of an authenticated follower. Returns that increase.
+    pub(crate) fn record(&self, name: &str, report: Report, now: Instant, wall: Unix) -> Counts {
         self.0
             .lock()
             .entry(name.to_owned())
@@ -130,10 +130,10 @@ impl Default for Service {
 }
 
 impl Service {
-    fn record(&mut self, report: Report, now: Instant, wall: Unix) -> u64 {
+    fn record(&mut self, report: Report, now: Instant, wall: Unix) -> Counts {
         let known = self.workers.get(&report.process);
         if known.is_some_and(|worker| report.sequence <= worker.sequence) {
-            return 0;
+            return Counts::default();
         }
         let mut increase = self.with_bounded_reasons(report.counts);
         let mut counted = self.with_bounded_reasons(report.acknowledged);
@@ -158,7 +158,7 @@ impl Service {
             has_closed: report.closing,
         };
         self.workers.insert(report.process, worker);
-        increase.hits
+        increase
     }
 
     /// Each reason becomes a time series. Malformed reasons and those beyond the limit count as [`OTHER_REASON`].

@@ -43,7 +43,7 @@ fn each_check_is_counted_once() {
         ("from another node", report("c", 8, 100, 98), 2),
     ] {
         total += increase;
-        assert_eq!(services.record("orders", report, now, 1), increase, "{case}");
+        assert_eq!(services.record("orders", report, now, 1).hits, increase, "{case}");
         assert_eq!(summary(&services, now).counts, counts(total), "{case}");
     }
 }

@@ -135,3 +135,20 @@ async fn a_missing_audience_is_a_problem_only_if_the_service_needs_it() {
     set_followers(&setup, &[]).await;
     assert!(!is_listed());
 }
+
+#[tokio::test(start_paused = true)]
+async fn advice_counts_the_hits_in_services() {
+    let setup = TestServer::new(&[]).await;
+    set_followers(&setup, &["orders=dev-api"]).await;
+    for call in 0..20 {
+        let token = setup.token("alice", &format!("call-{call}"));
+        post(&setup, "/follow/verify", &json!({ "token": token })).await;
+    }
+    let client = || setup.mesh.misses().clients.remove(0);
+    assert_eq!(client().advice, None, "the hits are not known yet");
+    report(&setup, json!({ "counts": { "misses": 20 } })).await;
+    assert!(client().advice.unwrap().contains("a new token"));
+    let counts = json!({ "misses": 20, "hits": 1980 });
+    report(&setup, json!({ "sequence": 2, "counts": counts })).await;
+    assert_eq!((client().advice, client().calls_per_miss), (None, Some(100.0)));
+}

@@ -42,8 +42,8 @@ pub(in crate::serve::api::oauth) async fn handle(State(app): State<Arc<OAuthStat
             .set_problem(FOLLOWER_REFUSED, Some(&follower.name), problem.as_deref());
     }
     let services = &app.endpoint_metrics.services;
-    let hits = services.record(&follower.name, report, Instant::now(), SystemClock.exactly().wall);
-    app.node.mesh.count_follower_hits(hits);
+    let increase = services.record(&follower.name, report, Instant::now(), SystemClock.exactly().wall);
+    app.node.mesh.count_follower_checks(increase.hits, increase.misses);
     Json(problem.map_or_else(|| json!({}), |problem| json!({ "problem": problem }))).into_response()
 }
 
