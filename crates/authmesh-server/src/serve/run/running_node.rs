@@ -90,7 +90,8 @@ impl RunningNode {
         if let Some((socket, access)) = sockets.admin {
             // Samples the node's counters for the charts of the status page.
             let history = History::default();
-            task::spawn(history.clone().record(mesh.clone(), stop.clone()));
+            let endpoints = forward_state.as_ref().map(|state| state.endpoint_metrics.clone());
+            task::spawn(history.clone().record(mesh.clone(), endpoints, stop.clone()));
             let mut router = admin::router(sign_out.clone(), access, history, files, limits);
             if let Some(state) = forward_state.clone() {
                 // The admin API shows the routes and followers, and explains tokens by the routes.

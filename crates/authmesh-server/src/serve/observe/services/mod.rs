@@ -32,6 +32,8 @@ pub(crate) struct Services(Mutex<BTreeMap<String, Service>>);
 #[derive(Debug)]
 struct Service {
     totals: Counts,
+    /// The rejections that this node has decided, and therefore also counts itself.
+    rejected_by_node: BTreeMap<&'static str, u64>,
     workers: HashMap<String, Worker>,
     last_running_report: Option<Unix>,
     last_closing_report: Option<Unix>,
@@ -93,6 +95,23 @@ impl Services {
             .record(report, now, wall)
     }
 
+    pub(crate) fn count_rejection_by_node(&self, name: &str, reason: &'static str) {
+        if let Some(service) = self.0.lock().get_mut(name) {
+            *service.rejected_by_node.entry(reason).or_default() += 1;
+        }
+    }
+
+    /// Adds the rejections that only the services know to those of the node.
+    pub(crate) fn add_rejections(&self, by_reason: &mut BTreeMap<String, u64>) {
+        for service in self.0.lock().values() {
+            for (reason, reported) in &service.totals.rejections {
+                let counted = service.rejected_by_node.get(reason.as_str()).copied().unwrap_or(0);
+                let sum = by_reason.entry(reason.clone()).or_default();
+                *sum = sum.saturating_add(reported.saturating_sub(counted));
+            }
+        }
+    }
+
     /// Ordered by name. `streams` has the number of open streams for each name.
     pub(crate) fn summaries(&self, streams: &BTreeMap<String, u64>, now: Instant) -> Vec<ServiceSummary> {
         let summarize = |(name, service): (&String, &Service)| {
@@ -122,6 +141,7 @@ impl Default for Service {
                 rejections: [(OTHER_REASON.to_owned(), 0)].into(),
                 ..Counts::default()
             },
+            rejected_by_node: BTreeMap::new(),
             workers: HashMap::new(),
             last_running_report: None,
             last_closing_report: None,

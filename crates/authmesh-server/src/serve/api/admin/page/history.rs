@@ -13,6 +13,9 @@ use schemars::JsonSchema;
 use serde::Serialize;
 use tokio_util::sync::CancellationToken;
 
+use crate::serve::observe::services::Services;
+use crate::serve::observe::telemetry::endpoints::EndpointMetrics;
+
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(10);
 const MAX_SAMPLES: usize = 360;
 /// The [`Totals`] are too large to keep with every sample, so only checkpoints have them. The statistics for the last
@@ -35,6 +38,7 @@ pub(crate) struct Sample {
     refused: u64,
     could_not_answer: u64,
     /// Unlike `refused`, this includes requests without a token, and those whose token does not satisfy the route.
+    /// It also includes the rejections that services have reported.
     rejected_requests: u64,
     key_fetches: u64,
     /// Calls to introspection and userinfo endpoints.
@@ -57,7 +61,7 @@ pub(crate) struct LastHour {
     samples: Vec<Sample>,
     /// The latency of cache hits and misses.
     latency: HitMissLatency,
-    /// Number of rejected requests, by reason.
+    /// Number of requests that the node or its services have rejected, by reason.
     refusals: Vec<RejectionCount>,
 }
 
@@ -71,8 +75,8 @@ struct HitMissLatency {
 #[derive(Serialize, JsonSchema)]
 #[schemars(inline)]
 struct RejectionCount {
-    reason: &'static str,
-    title: &'static str,
+    reason: String,
+    title: String,
     count: u64,
 }
 
@@ -80,7 +84,7 @@ struct RejectionCount {
 #[derive(Debug, Clone, Default)]
 struct Totals {
     latency: Latency,
-    refusals: BTreeMap<&'static str, u64>,
+    refusals: BTreeMap<String, u64>,
 }
 
 #[derive(Debug, Default)]
@@ -95,12 +99,13 @@ struct HistoryState {
 pub(crate) struct History(Arc<Mutex<HistoryState>>);
 
 impl History {
-    pub(crate) async fn record(self, mesh: AuthMesh, stop: CancellationToken) {
+    pub(crate) async fn record(self, mesh: AuthMesh, endpoints: Option<Arc<EndpointMetrics>>, stop: CancellationToken) {
+        let services = endpoints.as_ref().map(|endpoints| &endpoints.services);
         let mut timer = tokio::time::interval(SAMPLE_INTERVAL);
         loop {
             tokio::select! {
                 () = stop.cancelled() => return,
-                _ = timer.tick() => self.0.lock().take_sample(mesh.stats()),
+                _ = timer.tick() => self.0.lock().take_sample(mesh.stats(), services),
             }
         }
     }
@@ -110,11 +115,13 @@ impl History {
         let state = self.0.lock();
         let baseline = state.checkpoints.front().cloned().unwrap_or_default();
         let refusals = state.latest.refusals.iter().filter_map(|(reason, count)| {
-            let count = count - baseline.refusals.get(reason).unwrap_or(&0);
+            // A count falls when a service is removed.
+            let count = count.saturating_sub(baseline.refusals.get(reason).copied().unwrap_or(0));
             // The endpoints for services write a reason with underscores.
             let name = reason.replace('_', "-");
             let problem_type = problem_types().iter().find(|problem| problem.name == name);
-            let title = problem_type.map_or(*reason, |problem| problem.title);
+            let title = problem_type.map_or(reason.as_str(), |problem| problem.title).to_owned();
+            let reason = reason.clone();
             (count > 0).then_some(RejectionCount { reason, title, count })
         });
         let samples = state.samples.iter().filter(|sample| sample.at > after);
@@ -130,7 +137,12 @@ impl History {
 }
 
 impl HistoryState {
-    fn take_sample(&mut self, stats: Stats) {
+    fn take_sample(&mut self, stats: Stats, services: Option<&Services>) {
+        let by_node = stats.refusals.into_iter();
+        let mut refusals: BTreeMap<_, _> = by_node.map(|(reason, count)| (reason.to_owned(), count)).collect();
+        if let Some(services) = services {
+            services.add_rejections(&mut refusals);
+        }
         let counts = &stats.counts;
         let p99 = |current: &LatencyHistogram, previous: &LatencyHistogram| {
             let latency = current.since(previous).quantile(0.99)?;
@@ -144,7 +156,7 @@ impl HistoryState {
             stale: counts.stale,
             refused: counts.refused + counts.revoked,
             could_not_answer: counts.could_not_ask + counts.blind_denied,
-            rejected_requests: stats.refusals.values().sum(),
+            rejected_requests: refusals.values().copied().fold(0, u64::saturating_add),
             key_fetches: counts.key_fetches_ok + counts.key_fetches_failed,
             provider_calls: counts.upstream_active + counts.upstream_inactive + counts.upstream_failed,
             verdict_bytes: stats.verdict_bytes,
@@ -156,7 +168,7 @@ impl HistoryState {
         push_bounded(&mut self.samples, MAX_SAMPLES, sample);
         let totals = Totals {
             latency: stats.latency,
-            refusals: stats.refusals,
+            refusals,
         };
         let previous = std::mem::replace(&mut self.latest, totals);
         if self.sample_count.is_multiple_of(SAMPLES_PER_CHECKPOINT) {
@@ -191,10 +203,18 @@ mod tests {
         (stats.counts.stale, stats.counts.revoked, stats.counts.upstream_failed) = (50, 4, 2);
         stats.refusals = [("revoked", 4), ("no-credential", 3)].into();
         let history = History::default();
-        history.0.lock().take_sample(stats);
+        let report = serde_json::json!({
+            "process": "a", "sequence": 1, "package": "go", "version": "1", "cached": 0, "coherent": true,
+            "counts": { "rejections": { "revoked": 3, "insufficient_claims": 10 } }, "acknowledged": {},
+        });
+        let report = serde_json::from_value(report).unwrap();
+        let services = Services::default();
+        services.record("orders", report, tokio::time::Instant::now(), 1);
+        services.count_rejection_by_node("orders", "revoked");
+        history.0.lock().take_sample(stats, Some(&services));
         let LastHour { samples, refusals, .. } = history.last_hour(0);
         assert_eq!((samples[0].stale, samples[0].provider_calls), (50, 2));
-        assert_eq!(samples[0].rejected_requests, 7);
-        assert_eq!(refusals.iter().map(|refusal| refusal.count).sum::<u64>(), 7);
+        assert_eq!(samples[0].rejected_requests, 19);
+        assert_eq!(refusals.iter().map(|refusal| refusal.count).sum::<u64>(), 19);
     }
 }

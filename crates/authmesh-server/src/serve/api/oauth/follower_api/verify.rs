@@ -73,6 +73,8 @@ pub(in crate::serve::api::oauth) async fn handle(State(app): State<Arc<OAuthStat
         Ok(Ok(answer)) => body.active_response(&call, &answer),
         Ok(Err(error)) if error.fault() == Fault::Token => {
             log_rejection(call.verifier(), &error, token, PATH, &request.follower.name);
+            let services = &app.endpoint_metrics.services;
+            services.count_rejection_by_node(&request.follower.name, error.code());
             inactive_response(&error)
         }
         // This node has not loaded the revocations yet, which is no decision about the request.

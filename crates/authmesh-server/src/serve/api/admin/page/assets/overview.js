@@ -10,6 +10,7 @@ const MAX_SAMPLES = 360;
 const acceptedCount = (sample) => sample.hits + sample.verified + sample.l2 + sample.stale;
 const checkCount = (sample) => acceptedCount(sample) + sample.refused + sample.could_not_answer;
 const providerCallCount = (sample) => sample.key_fetches + sample.provider_calls;
+const totalCount = (refusals) => refusals.reduce((sum, refusal) => sum + refusal.count, 0);
 
 /** The rate per second between consecutive samples. The counters of a restarted node begin at 0. */
 function rates(samples, count) {
@@ -56,7 +57,7 @@ function tiles(samples, { latency, refusals }, stats) {
   const misses = `${count(verified, "token")} verified${stale > 0 ? `, ${number(stale)} served stale` : ""}`;
   const ageLimit = stats.verdict_age_limit && `cache limited to ${duration(stats.verdict_age_limit.max_age_seconds)}`;
   // The samples cover up to 10 minutes more than the table of reasons, which this total has to agree with.
-  const rejected = refusals.reduce((sum, refusal) => sum + refusal.count, 0);
+  const rejected = totalCount(refusals);
   const calls = (field) => number(hourTotal((sample) => sample[field]));
   const [used, limit] = [stats.verdict_bytes + stats.entry_bytes, stats.memory_bytes_limit];
   return h(
@@ -92,11 +93,15 @@ function tiles(samples, { latency, refusals }, stats) {
 }
 
 function reasons(refusals) {
-  const rows = refusals.sort((a, b) => b.count - a.count).map(({ title, count }) => [title, numberCell(number(count))]);
+  // Proxies and services spell a reason differently, and some reasons of services have no title.
+  const rows = [...Map.groupBy(refusals, ({ title }) => title[0].toUpperCase() + title.slice(1).replaceAll("_", " "))]
+    .map(([title, group]) => ({ title, total: totalCount(group) }))
+    .sort((a, b) => b.total - a.total)
+    .map(({ title, total }) => [title, numberCell(number(total))]);
   return h(
     "div",
     {},
-    h("h2", {}, "Rejections by this node"),
+    h("h2", {}, "Rejections by this node and its services"),
     table(["Reason", "Last hour"], rows, { empty: "No requests were rejected in the last hour.", layout: "grid" }),
     rows.length > 0 &&
       note("To investigate one user or request, see ", h("a", { href: "#refused" }, "Rejections"), "."),

@@ -91,6 +91,9 @@ function renderExplanation({ decision, reason, code, revoked, outcome, level, ..
   ].filter(Boolean);
 }
 
+/** An event with `left_out` only counts the requests that were not logged. */
+const isRejectedRequest = ({ kind, fields }) => kind === "refused" && fields.left_out === undefined;
+
 /** Renders rejected requests, newest first. */
 function renderRejections(events) {
   const rows = events.map(({ at, message, fields: { method, host, path, client, from } }) => {
@@ -182,7 +185,7 @@ export default function refused(context) {
       const newEvents = (await api(`trail?after=${lastNumber}`)).events;
       if (newEvents.length === 0 && recentRejections.hasChildNodes()) return;
       lastNumber = newEvents.at(-1)?.number ?? lastNumber;
-      events = [...newEvents.filter((event) => event.kind === "refused").reverse(), ...events].slice(0, MAX_ROWS);
+      events = [...newEvents.filter(isRejectedRequest).reverse(), ...events].slice(0, MAX_ROWS);
       recentRejections.replaceChildren(renderRejections(events));
     }),
   );
