@@ -216,6 +216,9 @@ const METRICS: &[Metric] = &[
     metric(UpDownCounter, "authmesh.follower.cached_tokens", "{token}")
         .attributes(&[FOLLOWER])
         .meaning("Tokens in the caches of a service's workers"),
+    metric(UpDownCounter, "authmesh.follower.memory", "By")
+        .attributes(&[FOLLOWER, enumerated("kind", &["cache", "revocations"])])
+        .meaning("Memory used by the cached tokens and the revocations of a service's workers (approximate)"),
     metric(Gauge, "authmesh.follower.last_report", "s")
         .attributes(&[FOLLOWER, enumerated("kind", &["running", "closing"])])
         .meaning("Unix time of the last report from a running or a closing worker of a service, or 0")

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::Deserialize;
 
-use crate::cli::common::text::{TextTable, format_percent, or_dash, thousands};
+use crate::cli::common::text::{TextTable, format_percent, format_size, or_dash, thousands};
 
 /// The response of `GET /v1/followers`. Older nodes have no `services`.
 #[derive(Deserialize, Default)]
@@ -20,6 +20,8 @@ pub(super) struct Service {
     workers: u64,
     blind_workers: u64,
     streams: u64,
+    cache_bytes: Option<u64>,
+    revocation_bytes: Option<u64>,
     packages: Vec<String>,
     counts: Counts,
 }
@@ -40,7 +42,7 @@ impl Service {
     }
 }
 
-pub(super) fn services_table(services: &[Service]) -> TextTable<9> {
+pub(super) fn services_table(services: &[Service]) -> TextTable<10> {
     let mut table = TextTable::new([
         "service (at this node)",
         "streams",
@@ -50,12 +52,15 @@ pub(super) fn services_table(services: &[Service]) -> TextTable<9> {
         "hit rate",
         "stale",
         "rejected",
+        "memory",
         "package",
     ]);
     for service in services {
         let counts = &service.counts;
         let checks = counts.hits.saturating_add(counts.misses);
         let packages = (!service.packages.is_empty()).then(|| service.packages.join(", "));
+        let sizes = service.cache_bytes.into_iter().chain(service.revocation_bytes);
+        let memory = sizes.reduce(u64::saturating_add).map(format_size);
         table.row([
             service.name.clone(),
             thousands(service.streams),
@@ -65,6 +70,7 @@ pub(super) fn services_table(services: &[Service]) -> TextTable<9> {
             format_percent((checks > 0).then(|| counts.hits as f64 / checks as f64)),
             thousands(counts.stale),
             thousands(counts.rejections.values().copied().fold(0, u64::saturating_add)),
+            or_dash(memory.as_ref()),
             or_dash(packages.as_ref()),
         ]);
     }

@@ -311,6 +311,7 @@ fn services_are_listed_and_the_hit_rate_says_whose_hits_it_has() {
     let services = json!([
         { "name": "legacy", "streams": 1 },
         { "name": "orders", "streams": 3, "workers": 4, "blind_workers": 1, "packages": ["go 1.2.3"],
+          "cache_bytes": 1024, "revocation_bytes": 512,
           "counts": { "hits": 995, "misses": 5, "stale": 2, "rejections": { "expired": 6, "revoked": 1 } } },
     ]);
     let mut stats = stats();
@@ -324,9 +325,9 @@ fn services_are_listed_and_the_hit_rate_says_whose_hits_it_has() {
     stub.run(&["status"])
         .assert_stdout_has("98.7 %, with 995 hits in services, without the hits of services that do not report")
         .assert_stdout_has(
-            "service (at this node)   streams   workers   blind   checks   hit rate   stale   rejected   package\n\
-             legacy                   1         0         0       0        -          0       0          -\n\
-             orders                   3         4         1       1,000    99.5 %     2       7          go 1.2.3\n",
+            "service (at this node)   streams   workers   blind   checks   hit rate   stale   rejected   memory    package\n\
+             legacy                   1         0         0       0        -          0       0          -         -\n\
+             orders                   3         4         1       1,000    99.5 %     2       7          1.5 KiB   go 1.2.3\n",
         );
     assert_eq!(stub.run(&["status", "--json"]).json()["services"], services);
 }

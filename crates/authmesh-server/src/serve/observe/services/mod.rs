@@ -47,6 +47,8 @@ struct Worker {
     counted: Counts,
     package: String,
     cached: u64,
+    cache_bytes: Option<u64>,
+    revocation_bytes: Option<u64>,
     is_coherent: bool,
     has_closed: bool,
 }
@@ -63,6 +65,10 @@ pub(crate) struct ServiceSummary {
     pub(super) blind_workers: u64,
     /// Number of tokens in the caches of those workers.
     pub(super) cached: u64,
+    /// Approximate memory of those caches, in bytes. `None` if no worker reports it, as with older packages.
+    pub(super) cache_bytes: Option<u64>,
+    /// The same for the revocations of those workers.
+    pub(super) revocation_bytes: Option<u64>,
     /// The packages and versions of those workers, such as `python 0.1.0`. At most 8 are listed.
     packages: Vec<String>,
     /// Number of open streams. Older packages have a stream, but do not report.
@@ -123,6 +129,14 @@ impl Services {
                 workers: running.len() as u64,
                 blind_workers: running.iter().filter(|worker| !worker.is_coherent).count() as u64,
                 cached: running.iter().map(|worker| worker.cached).fold(0, u64::saturating_add),
+                cache_bytes: running
+                    .iter()
+                    .filter_map(|worker| worker.cache_bytes)
+                    .reduce(u64::saturating_add),
+                revocation_bytes: running
+                    .iter()
+                    .filter_map(|worker| worker.revocation_bytes)
+                    .reduce(u64::saturating_add),
                 packages: packages.into_iter().take(MAX_LISTED_PACKAGES).cloned().collect(),
                 streams: streams.get(name).copied().unwrap_or(0),
                 counts: service.totals.clone(),
@@ -174,6 +188,8 @@ impl Service {
             counted,
             package: format!("{} {}", report.package, report.version),
             cached: report.cached,
+            cache_bytes: report.cache_bytes,
+            revocation_bytes: report.revocation_bytes,
             is_coherent: report.coherent,
             has_closed: report.closing,
         };

@@ -30,13 +30,20 @@ const COUNTERS: [(&str, ReadPoints); 5] = [
     }),
 ];
 
-const UP_DOWN_COUNTERS: [(&str, ReadPoints); 3] = [
+const UP_DOWN_COUNTERS: [(&str, ReadPoints); 4] = [
     ("authmesh.follower.workers", |service| {
         let blind = service.blind_workers;
         by_label("state", [("coherent", service.workers - blind), ("blind", blind)])
     }),
     ("authmesh.follower.streams", |service| count(service.streams)),
     ("authmesh.follower.cached_tokens", |service| count(service.cached)),
+    ("authmesh.follower.memory", |service| {
+        let sizes = [
+            ("cache", service.cache_bytes),
+            ("revocations", service.revocation_bytes),
+        ];
+        by_label("kind", sizes.map(|(kind, bytes)| (kind, bytes.unwrap_or(0))))
+    }),
 ];
 
 /// The metrics are reported until `endpoints` is dropped.

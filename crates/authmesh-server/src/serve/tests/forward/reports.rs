@@ -152,3 +152,21 @@ async fn advice_counts_the_hits_in_services() {
     report(&setup, json!({ "sequence": 2, "counts": counts })).await;
     assert_eq!((client().advice, client().calls_per_miss), (None, Some(100.0)));
 }
+
+#[tokio::test(start_paused = true)]
+async fn memory_is_summed_over_the_running_workers_that_report_it() {
+    let setup = TestServer::new(&[]).await;
+    set_followers(&setup, &["orders=dev-api"]).await;
+    let cache_bytes = async || setup.get("/v1/followers").await.1["services"][0]["cache_bytes"].take();
+    report(&setup, json!({})).await;
+    assert_eq!(cache_bytes().await, Value::Null);
+    for (process, closing) in [("b", false), ("c", false), ("d", true)] {
+        let sizes = json!({ "process": process, "closing": closing, "cache_bytes": 300, "revocation_bytes": 20 });
+        report(&setup, sizes).await;
+    }
+    assert_eq!(cache_bytes().await, 600);
+    let line = r#"authmesh_follower_memory_bytes{follower="orders",kind="revocations",node="n1"} 40"#;
+    assert!(setup.metrics().await.contains(line));
+    report(&setup, json!({ "process": "e", "cache_bytes": u64::MAX })).await;
+    assert_eq!(cache_bytes().await, u64::MAX);
+}

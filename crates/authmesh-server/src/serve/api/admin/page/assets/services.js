@@ -1,6 +1,6 @@
 // The view of the services that use a package, with what their workers have reported to this node.
 import { api, repeat } from "./api.js";
-import { duration, h, micros, note, number, numberCell, share, table } from "./dom.js";
+import { bytes, duration, h, micros, note, number, numberCell, share, table } from "./dom.js";
 
 const MAX_ADDRESSES = 10;
 const MAX_OVERVIEW_ROWS = 6;
@@ -65,11 +65,13 @@ function renderRejections(services) {
 function renderCaches(services) {
   const rows = services
     .filter((service) => service.workers + checkCount(service) > 0)
-    .map(({ name, cached, counts }) => [
-      name,
-      ...[number(cached), number(counts.stale), duration(counts.blind_ms / 1000)].map(numberCell),
-    ]);
-  return table(["Service", "Cached tokens", "Served stale", "Time blind"], rows, { empty: "No service has reported." });
+    .map(({ name, cached, counts, cache_bytes: cacheSize, revocation_bytes: revocationSize }) => {
+      const sizes = [cacheSize, revocationSize].map((size) => (size == null ? "–" : bytes(size)));
+      const figures = [number(cached), ...sizes, number(counts.stale), duration(counts.blind_ms / 1000)];
+      return [name, ...figures.map(numberCell)];
+    });
+  const columns = ["Service", "Cached tokens", "Cache memory", "Revocation memory", "Served stale", "Time blind"];
+  return table(columns, rows, { empty: "No service has reported." });
 }
 
 /** One row for each service, because a service may have thousands of processes. */
@@ -96,12 +98,8 @@ export default function servicesView({ container, read }) {
       content.replaceChildren(renderServices(services, health.problems));
       if (services.length === 0) return;
       content.append(
-        h(
-          "div",
-          { class: "halves" },
-          section("Rejections by reason", renderRejections(services)),
-          section("Caches", renderCaches(services)),
-        ),
+        section("Caches", renderCaches(services)),
+        section("Rejections by reason", renderRejections(services)),
         section("Revocation streams", renderStreams(followers)),
       );
     }),
