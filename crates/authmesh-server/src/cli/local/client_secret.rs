@@ -73,32 +73,46 @@ pub(crate) fn run(args: &ClientSecretArgs, io: &mut Io<'_>) -> Result<Exit, Fail
     let cluster = find_cluster(args, io)?;
     let ring = RingFile::read(&cluster.ring_file).map_err(|error| Failure::new(error.to_string()))?;
     let ring = ring.ring().map_err(Failure::new)?;
-    let server = cluster.config.as_ref().map(|config| &config.server);
     for name in &args.names {
-        let (secret, setting, listed) = match args.follower {
-            false => (
-                keyring::client_secret(&ring, &cluster.name, name),
-                "server.clients",
-                server.map(|server| &server.clients),
-            ),
-            true => (
-                keyring::follower_secret(&ring, &cluster.name, name),
-                "server.followers",
-                server.map(|server| &server.followers),
-            ),
+        let secret = if args.follower {
+            keyring::follower_secret(&ring, &cluster.name, name)
+        } else {
+            keyring::client_secret(&ring, &cluster.name, name)
         };
         match &args.output_dir {
             Some(directory) => write_secret(&directory.join(format!("{name}.secret")), &secret)?,
             None => writeln!(io.stdout, "{secret}")?,
         }
-        if listed.is_some_and(|listed| listed.iter().all(|client| client.name != *name)) {
-            io.note(&format!(
-                "{} is not in {setting} yet. Nodes reject the secret until you add the name there",
-                sanitize(name)
-            ))?;
+        if let Some(config) = &cluster.config
+            && let Some(advice) = advice_if_unlisted(config, name, args)
+        {
+            io.note(&format!("{} {advice}", sanitize(name)))?;
         }
     }
     Ok(Exit::Success)
+}
+
+fn advice_if_unlisted(config: &Config, name: &str, args: &ClientSecretArgs) -> Option<String> {
+    let mut lists = [
+        ("server.clients", &config.server.clients, "without"),
+        ("server.followers", &config.server.followers, "with"),
+    ];
+    if args.follower {
+        lists.reverse();
+    }
+    let wanted = lists[0].0;
+    match lists
+        .into_iter()
+        .find(|(_, list, _)| list.iter().any(|client| client.name == name))
+    {
+        Some((setting, ..)) if setting == wanted => None,
+        Some((setting, _, usage)) => Some(format!(
+            "is in {setting}, not in {wanted}, so nodes reject this secret. Run the command {usage} --follower"
+        )),
+        None => Some(format!(
+            "is not in {wanted} yet. Nodes reject the secret until you add the name there"
+        )),
+    }
 }
 
 fn write_secret(path: &Path, secret: &str) -> Result<(), Failure> {

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use serde::Deserialize;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::cli::common::args;
 use crate::cli::common::client::{AdminClient, ClientArgs};
@@ -138,14 +138,22 @@ pub(crate) fn run(command: &CacheCommand, io: &mut Io<'_>) -> Result<Exit, Failu
         CacheCommand::Clear(args) => clear(&args.client, io),
         CacheCommand::Off(args) => limit(Duration::ZERO, &args.duration_args, &args.client, io),
         CacheCommand::Limit(args) => limit(args.age, &args.duration_args, &args.client, io),
-        CacheCommand::On(args) => {
-            AdminClient::new(&args.client, io)?
-                .delete("v1/cache/limit")?
-                .check_status(&[])?;
-            writeln!(io.stdout, "the token cache works as configured again")?;
-            Ok(Exit::Success)
-        }
+        CacheCommand::On(args) => remove_limit(&args.client, io),
     }
+}
+
+fn remove_limit(client: &ClientArgs, io: &mut Io<'_>) -> Result<Exit, Failure> {
+    let client = AdminClient::new(client, io)?;
+    let before: Value = client.get("v1/stats")?.check_status(&[])?.parse()?;
+    client.delete("v1/cache/limit")?.check_status(&[])?;
+    let result = if before["verdict_age_limit"].is_null() {
+        "this node had no limit, and the followers now cache as configured. If another node has a limit, run \
+         `authmesh cache on` there"
+    } else {
+        "the token cache works as configured again"
+    };
+    writeln!(io.stdout, "{result}")?;
+    Ok(Exit::Success)
 }
 
 pub(crate) fn describe_limit(who: &str, max_age_seconds: u64) -> String {

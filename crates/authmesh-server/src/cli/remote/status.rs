@@ -367,6 +367,11 @@ fn print(
     row(out, "hit rate", &hit_rate.join(", "))?;
     row(out, "requests", &requests)?;
     row(out, "memory", &memory)?;
+    let place = if stats.verdict_age_limit.is_some() {
+        ""
+    } else {
+        " at the node that set the limit"
+    };
     for (who, limit) in [
         ("this node", &stats.verdict_age_limit),
         ("every follower", &stats.follower_age_limit),
@@ -374,7 +379,7 @@ fn print(
         let Some(limit) = limit else { continue };
         let time_left = format_duration(limit.ends_in_seconds);
         let effect = describe_limit(who, limit.max_age_seconds);
-        let message = format!("for the next {time_left}, {effect}. Run `authmesh cache on` to cancel");
+        let message = format!("for the next {time_left}, {effect}. Run `authmesh cache on`{place} to cancel");
         row(out, "cache", &message)?;
     }
     if let Some(until) = stats.claim_revocations_until {

@@ -16,7 +16,7 @@ fn secrets_depend_on_the_client_and_the_cluster() {
             "authmesh.toml",
             format!(
                 "[cluster]\nname = \"{cluster}\"\nkey_ring_file = \"{ring}\"\n[server]\nclients = [\"billing=a\", \
-                 \"a\"]\nfollowers = [\"billing\"]\n[[issuers]]\nurl = \"{ISSUER}\"\naudience = \"a\"\n"
+                 \"a\"]\nfollowers = [\"billing\", \"f\"]\n[[issuers]]\nurl = \"{ISSUER}\"\naudience = \"a\"\n"
             ),
         )
     };
@@ -46,12 +46,10 @@ fn secrets_depend_on_the_client_and_the_cluster() {
             (Exit::Success, false),
             "{output:?}"
         );
-        assert_eq!(
-            output.stderr.contains("not in server.followers"),
-            !is_known,
-            "{output:?}"
-        );
+        assert_eq!(output.stderr.contains("without --follower"), !is_known, "{output:?}");
     }
+    let output = authmesh(&["client-secret", "f", "--config", &file]).run();
+    assert!(output.stderr.contains("with --follower"), "{output:?}");
     // A new encryption key changes no secret.
     authmesh(&["keyring", "generate", "--add", &ring]).run();
     assert_eq!(secret("one", "billing"), first);

@@ -20,3 +20,15 @@ fn clear_reports_its_commit_state() {
         assert_eq!(stub.only().method, "POST");
     }
 }
+
+#[test]
+fn on_says_whether_this_node_had_the_limit() {
+    for (limit, says) in [
+        (json!({ "max_age_seconds": 0 }), "works as configured again"),
+        (json!(null), "this node had no limit"),
+    ] {
+        let stats = json!({ "verdict_age_limit": limit }).to_string();
+        let stub = Stub::start(&[("/v1/stats", 200, stats), ("/v1/cache/limit", 204, String::new())]);
+        stub.run(&["cache", "on"]).assert_stdout_has(says);
+    }
+}

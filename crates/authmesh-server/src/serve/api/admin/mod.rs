@@ -113,7 +113,9 @@ async fn guard(State(app): State<AdminState>, request: Request, next: Next) -> R
     if !app.access.is_sign_in_check(&request) {
         audit::log_rejected_request(&app.node.mesh, &request);
     }
+    let is_from_package = request.uri().path().split('/').nth(1) == Some("follow");
     let detail = match bearer(request.headers()) {
+        _ if is_from_package => "this is the admin API: give the package the address in the node's server.listen",
         Some(_) => "the credential is neither this node's admin token nor an operator's credential",
         None => "the admin API requires an admin credential: send `Authorization: Bearer <admin token>`",
     };

@@ -145,3 +145,12 @@ async fn json_that_is_nested_in_strings_cannot_overflow_the_stack() {
     assert_eq!(status, 400);
     assert!(problem["detail"].as_str().unwrap().contains("reserved"), "{problem}");
 }
+
+#[tokio::test]
+async fn a_package_is_sent_to_the_right_listener() {
+    let (_setup, router) = with_operators().await;
+    for (method, path) in [("GET", "/follow"), ("POST", "/follow/verify")] {
+        let problem = json_body(call(&router, method, path, &[], "").await).await;
+        assert!(problem["detail"].as_str().unwrap().contains("server.listen"));
+    }
+}
