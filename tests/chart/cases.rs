@@ -153,6 +153,10 @@ pub(crate) fn refused() -> Vec<(Value, &'static [&'static str])> {
         ),
         (json!({"logout": {"enabled": true}}), &["logout.client_ids"]),
         (
+            json!({"issuers": [{"url": "https://a.example", "audience": "a", "logout": {"client_ids": ["web"]}}]}),
+            &["logout.enabled=true"],
+        ),
+        (
             json!({"redis": {"url": []}, "valkey": {"enabled": true, "tls": {"mode": "existingSecret"}}}),
             &["valkey.tls.existingSecret is empty"],
         ),

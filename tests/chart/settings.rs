@@ -119,7 +119,6 @@ pub(crate) fn cases() -> Vec<(Value, bool)> {
         ),
         (json!({"keys": {"unknown_kid_burst": 2}}), true),
         (json!({"keys": {"unknown_kid_burst": 2, "reserve": 2}}), false),
-        (json!({"logout": {"client_ids": ["a"]}, "validate": "userinfo"}), true),
         (json!({"validate": "introspection"}), false),
         (json!({"validate": "userinfo", "upstream": {"signed": true}}), false),
         (json!({"recheck": "userinfo", "upstream": {"lifetime": "30s"}}), true),
@@ -135,6 +134,9 @@ pub(crate) fn cases() -> Vec<(Value, bool)> {
     ] {
         add(good, issuer(more));
     }
+    let mut logout = issuer(json!({"logout": {"client_ids": ["a"]}, "validate": "userinfo"}));
+    logout["logout"] = json!({"enabled": true});
+    add(true, logout);
     let upstream = json!({"client_id": "a", "client_secret_file": "/run/secrets/idp/secret"});
     let introspection = issuer(json!({"validate": "introspection", "upstream": upstream}));
     add(false, introspection.clone());

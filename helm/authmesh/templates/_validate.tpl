@@ -70,6 +70,11 @@
 {{- if and $v.logout.enabled (not (include "authmesh.logoutClients" .)) -}}
 {{- fail "logout.enabled is true, but no issuer has logout.client_ids, so no logout token could be accepted. Set issuers[0].logout.client_ids" -}}
 {{- end -}}
+{{- $hasLogoutListener := $v.logout.enabled -}}
+{{- range $v.workload.extraEnv -}}{{- if eq .name "AUTHMESH_LOGOUT_LISTEN" -}}{{- $hasLogoutListener = true -}}{{- end -}}{{- end -}}
+{{- if and (include "authmesh.logoutClients" .) (not $hasLogoutListener) -}}
+{{- fail "an issuer has logout.client_ids, but logout.enabled is false, so no logout token could arrive: set logout.enabled=true, or remove logout.client_ids" -}}
+{{- end -}}
 {{- if and $v.valkey.enabled (eq $v.valkey.tls.mode "existingSecret") (not $v.valkey.tls.existingSecret) -}}
 {{- fail "valkey.tls.mode is existingSecret, but valkey.tls.existingSecret is empty: set it to a Secret with tls.crt, tls.key and ca.crt" -}}
 {{- end -}}
