@@ -27,6 +27,9 @@ services: []
 #    maySignOut: true          # Defaults to false.
 #    namespace: shop           # Defaults to the release's namespace.
 #    podLabels: {app: orders}  # For the network policy. Defaults to app.kubernetes.io/name: NAME.
+#  - name: users
+#    member: true              # A Rust service that runs its own node, and gets a patch instead. It holds the cluster's keys.
+#    container: app            # The member's container. Defaults to the name.
 
 # Access rules for paths. Each entry takes the keys of [[routes]] in authmesh.toml.
 routes: []

@@ -43,6 +43,24 @@ pub(crate) fn merge(into: &mut Value, from: Value) {
 pub(crate) fn refused() -> Vec<(Value, &'static [&'static str])> {
     let cases: Vec<(Value, &'static [&'static str])> = vec![
         // Services.
+        (
+            json!({"services": [{"name": "users", "member": true, "namespace": "shop"}]}),
+            &["services[0].namespace", "rotation"],
+        ),
+        (
+            json!({"services": [{"name": "users", "member": true, "maySignOut": false}]}),
+            &["services[0].maySignOut", "any token"],
+        ),
+        (
+            json!({"services": [{"name": "users", "member": true}],
+                   "redis": {"url": []}, "gossip": {"enabled": false}, "workload": {"replicas": 1}}),
+            &["services[0]", "neither Redis nor gossip"],
+        ),
+        (
+            json!({"services": [{"name": "users", "member": true}],
+                   "workload": {"extraEnv": [{"name": "AUTHMESH_REDIS_PREFIX", "value": "a"}]}}),
+            &["AUTHMESH_REDIS_PREFIX", "services[0]"],
+        ),
         (json!({"services": [{"name": "Orders"}]}), &["services", "name"]),
         (
             json!({"services": [{"name": "billing"}]}),

@@ -97,7 +97,8 @@ fn notes_contain_the_right_commands() {
             "{name}: {notes}"
         );
         let sidecar = shape.patch.is_some();
-        assert_eq!(notes.contains("--patch-file"), sidecar, "{name}: {notes}");
+        let needs_patch = sidecar || name == "members";
+        assert_eq!(notes.contains("--patch-file"), needs_patch, "{name}: {notes}");
         assert_eq!(notes.contains("rollout status"), !sidecar, "{name}: {notes}");
         assert_eq!(
             notes.contains("members forget"),

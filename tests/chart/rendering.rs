@@ -60,6 +60,8 @@ pub(crate) struct Shape {
     pub(crate) notes: String,
     /// The patch that adds a sidecar, if there is one.
     pub(crate) patch: Option<Value>,
+    /// The patch of the last embedded member, if there is one.
+    pub(crate) member_patch: Option<Value>,
 }
 
 impl Shape {

@@ -129,3 +129,41 @@ fn services_of_the_manual_are_a_tested_shape() {
         .replace("authmesh", NAME);
     assert!(shape().notes.contains(reference.trim()), "{}", shape().notes);
 }
+
+#[test]
+fn a_member_gets_the_settings_and_files_for_joining() {
+    let example = block("helm/authmesh/README.md", "member: true").text;
+    assert!(repository::read("helm/authmesh/ci/members-values.yaml").contains(&example));
+    let shape = &rendered().shapes["members"];
+    let config: Value = toml::from_str(shape.config()).unwrap();
+    assert_eq!(config["server"]["followers"], json!(["orders-api=orders-api"]));
+    assert!(shape.notes.contains("holds the cluster's keys"));
+
+    let pod = &shape.member_patch.as_ref().unwrap()["spec"]["template"];
+    let container = &pod["spec"]["containers"][0];
+    assert_eq!(container["name"], "app");
+    let variables = &shape.one("ConfigMap", &format!("{NAME}-members"))["data"];
+    for section in ["cluster", "redis", "gossip"] {
+        for (key, value) in config[section].as_object().unwrap() {
+            let name = format!("authmesh_{section}_{key}").to_uppercase();
+            assert_eq!(variables[&name], value.to_string().replace(['"', '[', ']'], ""));
+            let mut entries = container["env"].as_array().unwrap().iter();
+            assert!(entries.any(|entry| entry["name"] == name), "{name}");
+        }
+    }
+
+    let sources = pod["spec"]["volumes"][0]["projected"]["sources"].as_array().unwrap();
+    let files = sources
+        .iter()
+        .flat_map(|source| source["secret"]["items"].as_array().unwrap());
+    let mut files: Vec<_> = files.map(|file| file["path"].as_str().unwrap()).collect();
+    files.sort_unstable();
+    assert_eq!(
+        files,
+        ["key-ring", "redis-ca.crt", "redis-password", "sentinel-password"]
+    );
+
+    let policy = &shape.one("NetworkPolicy", NAME)["spec"];
+    let peers = json!([{"podSelector": {"matchLabels": pod["metadata"]["labels"]}}]);
+    assert_eq!([&policy["ingress"][1]["from"], &policy["egress"][1]["to"]], [&peers; 2]);
+}

@@ -4,19 +4,11 @@ of them.
 */}}
 
 {{- define "authmesh.config" -}}
-{{- $sections := mergeOverwrite (dict "log" (dict "format" "json")) (deepCopy .Values.config) (include "authmesh.ownSettings" . | fromJson) -}}
-{{- /* The listeners with TLS are in a variable of the pod. */ -}}
-{{- $_ := set $sections "tls" (omit (default dict $sections.tls) "listeners") -}}
-{{- $text := include "authmesh.sections" $sections -}}
-{{- if and (not (hasKey $sections.cluster "existing")) (include "authmesh.moves" (dict "root" . "config" $text)) -}}
-{{- $_ := set $sections.cluster "existing" true -}}
-{{- $text = include "authmesh.sections" $sections -}}
-{{- end -}}
 {{- /* Without this line, a running node would take the file for a truncated one, and keep its routes. */ -}}
 {{- if not .Values.routes -}}
 routes = []
 {{ end -}}
-{{- $text }}
+{{- include "authmesh.sections" (include "authmesh.settings" . | fromJson) }}
 {{- range .Values.issuers }}
 {{- $table := . }}
 {{- if include "authmesh.isOwnCluster" . }}
@@ -30,6 +22,18 @@ routes = []
 [[routes]]
 {{- include "authmesh.toml.table" (dict "path" "routes" "table" .) }}
 {{ end }}
+{{- end -}}
+
+{{/* The sections of authmesh.toml, as JSON. */}}
+{{- define "authmesh.settings" -}}
+{{- $sections := mergeOverwrite (dict "log" (dict "format" "json")) (deepCopy .Values.config) (include "authmesh.ownSettings" . | fromJson) -}}
+{{- /* The listeners with TLS are in a variable of the pod. */ -}}
+{{- $_ := set $sections "tls" (omit (default dict $sections.tls) "listeners") -}}
+{{- $text := include "authmesh.sections" $sections -}}
+{{- if and (not (hasKey $sections.cluster "existing")) (include "authmesh.moves" (dict "root" . "config" $text)) -}}
+{{- $_ := set $sections.cluster "existing" true -}}
+{{- end -}}
+{{- toJson $sections -}}
 {{- end -}}
 
 {{/* A checksum of the settings that need a restart. A running node reloads its routes, audiences, clients and followers. */}}

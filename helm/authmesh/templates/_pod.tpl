@@ -13,8 +13,8 @@ env:
     valueFrom:
       fieldRef:
         fieldPath: metadata.name
-  {{- if and (eq .Values.workload.kind "StatefulSet") (not .Values.gossip.extraSeeds) }}
-  # A variable, because pods with an older image also read the ConfigMap. Pods of other releases may have the same names.
+  {{- if include "authmesh.hasUniqueNames" . }}
+  # A variable, because pods with an older image also read the ConfigMap.
   - name: AUTHMESH_CLUSTER_UNIQUE_NAMES
     value: "true"
   {{- end }}
@@ -25,7 +25,7 @@ env:
       fieldRef:
         fieldPath: status.podIP
   - name: AUTHMESH_GOSSIP_ADVERTISE
-    value: {{ printf (ternary "[$(POD_IP)]:%d" "$(POD_IP):%d" (eq .Values.bindAddress "[::]")) (int64 .Values.gossip.port) | quote }}
+    value: {{ include "authmesh.advertise" . | quote }}
   {{- end }}
   {{- if (.Values.tls).existingSecret }}
   # Variables, because during a rollout the ConfigMap also reaches pods that have other probes and no certificate.
@@ -137,6 +137,16 @@ volumeMounts:
   {{- with .Values.workload.extraVolumeMounts }}
   {{- toYaml . | nindent 2 }}
   {{- end }}
+{{- end -}}
+
+{{/* "true" if no two nodes have the same name. Pods of other releases may. */}}
+{{- define "authmesh.hasUniqueNames" -}}
+{{- if and (eq .Values.workload.kind "StatefulSet") (not .Values.gossip.extraSeeds) -}}true{{- end -}}
+{{- end -}}
+
+{{/* A pod's gossip address, from its variable POD_IP. */}}
+{{- define "authmesh.advertise" -}}
+{{- printf (ternary "[$(POD_IP)]:%d" "$(POD_IP):%d" (eq .Values.bindAddress "[::]")) (int64 .Values.gossip.port) -}}
 {{- end -}}
 
 {{/* Secrets are mounted as whole directories, so that a change reaches a running node: it reads key ring, password and certificates again. */}}

@@ -1,14 +1,14 @@
 {{/* The services that use a package. With --reuse-values, an upgrade from an earlier chart has no `services`. */}}
 
-{{/* The entries of `services` with their defaults and the name of their Secret, as a JSON list. */}}
+{{/* The entries of `services` that are no members, with their defaults and the name of their Secret, as a JSON list. */}}
 {{- define "authmesh.services" -}}
 {{- $services := list -}}
-{{- range .Values.services -}}
-{{- $service := dict "name" .name "maySignOut" .maySignOut "namespace" (default $.Release.Namespace .namespace) -}}
+{{- range $index, $entry := .Values.services -}}
+{{- $service := dict "at" (printf "services[%d]" $index) "name" .name "maySignOut" .maySignOut "namespace" (default $.Release.Namespace .namespace) -}}
 {{- $_ := set $service "audiences" (include "authmesh.words" (default .name .audience) | fromJsonArray) -}}
 {{- $_ := set $service "podLabels" (default (dict "app.kubernetes.io/name" .name) .podLabels) -}}
 {{- $_ := set $service "secret" (printf "%s-service-%s" (include "authmesh.fullname" $) .name) -}}
-{{- $services = append $services $service -}}
+{{- if not .member -}}{{- $services = append $services $service -}}{{- end -}}
 {{- end -}}
 {{- toJson $services -}}
 {{- end -}}
@@ -58,12 +58,14 @@
 {{- fail (printf "config.server.followers_may_sign_out[%d] is not a name in config.server.followers: add it there, or set maySignOut in its entry of services instead" $index) -}}
 {{- end -}}
 {{- end -}}
-{{- range $index, $service := include "authmesh.services" $root | fromJsonArray -}}
-{{- $at := printf "services[%d]" $index -}}
+{{- range $index, $service := $root.Values.services -}}
 {{- if has .name $names -}}
-{{- fail (printf "%s.name is already in services or in config.server.followers: list each service once" $at) -}}
+{{- fail (printf "services[%d].name is already in services or in config.server.followers: list each service once" $index) -}}
 {{- end -}}
 {{- $names = append $names .name -}}
+{{- end -}}
+{{- range include "authmesh.services" $root | fromJsonArray -}}
+{{- $at := .at -}}
 {{- if and (eq $root.Values.workload.kind "Sidecar") (ne .namespace $root.Release.Namespace) -}}
 {{- fail (printf "%s.namespace must be the release's namespace, because a sidecar mounts the release's ConfigMap and Secrets" $at) -}}
 {{- end -}}

@@ -104,6 +104,7 @@
 {{- end -}}
 {{- include "authmesh.checkKind" . -}}
 {{- include "authmesh.checkSettings" . -}}
+{{- include "authmesh.checkMembers" . -}}
 {{- include "authmesh.checkTls" . -}}
 {{- end -}}
 

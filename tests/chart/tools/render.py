@@ -137,7 +137,7 @@ class Judge:
 
 
 def patched(patch):
-    """Applies the patch for the sidecar to a Deployment, as `kubectl patch` does."""
+    """Applies the patch for a sidecar or a member to a Deployment, as `kubectl patch` does."""
     labels = {"app": "orders"}
     deployment = {
         "apiVersion": "apps/v1",
@@ -179,7 +179,8 @@ def render_shape(helms, kubeconfig, file):
     shape.update(offline=helms["helm3"].render(file), notes=helms["helm4"].notes(file))
     for document in shape["helm3"]:
         if "patch.yaml" in document.get("data", {}):
-            shape["patch"] = yaml.load(document["data"]["patch.yaml"], Loader=Loader)
+            key = "patch" if document["metadata"]["name"].endswith("-sidecar") else "member_patch"
+            shape[key] = yaml.load(document["data"]["patch.yaml"], Loader=Loader)
     return shape
 
 
@@ -215,8 +216,8 @@ def main():
     for name, shape in answer["shapes"].items():
         for document in shape["helm3"] + shape["offline"]:
             judge.judge(name, document)
-        if "patch" in shape:
-            judge.judge(f"{name}, patched", patched(shape["patch"]))
+        for key in shape.keys() & {"patch", "member_patch"}:
+            judge.judge(f"{name}, patched", patched(shape[key]))
     answer["manifests"] = {Path(file).name: documents(Path(file).read_text()) for file in order["manifests"]}
     for name, found in answer["manifests"].items():
         for document in found:

@@ -63,6 +63,8 @@ EXPLICIT = {
                 "name": LABEL,
                 "audience": {"type": ["string", "array"], "minLength": 1, "items": STRING, "minItems": 1, "uniqueItems": True},
                 "maySignOut": {"type": "boolean"},
+                "member": {"type": "boolean"},
+                "container": LABEL,
                 "namespace": LABEL,
                 "podLabels": {**WORDS, "minProperties": 1},
             },
