@@ -19,6 +19,7 @@ from harness.namespace import REPOSITORY, Namespace
 from harness.release import Release
 from rig.images import AUTHMESH_REPOSITORY
 from scenarios import SCENARIOS, Scenario
+from scenarios.members import embedded_member
 
 
 def parse_arguments() -> argparse.Namespace:
@@ -39,8 +40,15 @@ def parse_arguments() -> argparse.Namespace:
             parser.error(f"no scenario matches {name}: see --list")
     if options.jobs < 1:
         parser.error("--jobs must be at least 1")
-    if not (options.list or options.image or Path(os.environ.get("AUTHMESH_BIN", "")).is_file()):
-        parser.error("AUTHMESH_BIN must be the path of the authmesh binary")
+    options.scenarios = [each for each in SCENARIOS if any(name in each.__name__ for name in options.names or [""])]
+    binaries = {"AUTHMESH_BIN": "the authmesh binary"}
+    if embedded_member in options.scenarios:
+        binaries["AUTHMESH_EXAMPLE_BIN"] = "the binary of docs/examples/service.rs"
+    for variable, description in binaries.items():
+        # The rig has another working directory.
+        os.environ[variable] = os.path.realpath(os.environ.get(variable, ""))
+        if not (options.list or options.image or Path(os.environ[variable]).is_file()):
+            parser.error(f"{variable} must be the path of {description}")
     return options
 
 
@@ -64,7 +72,6 @@ def run_scenario(scenario: Scenario, helm_version: int, options: argparse.Namesp
 def run_in_rig() -> int:
     """Starts a control plane, and runs this program again next to it."""
     environment = os.environ | {
-        "AUTHMESH_BIN": os.path.realpath(os.environ["AUTHMESH_BIN"]),
         "PYTHONPATH": os.pathsep.join(str(REPOSITORY / "tests" / folder) for folder in ("kubernetes", "support/tools")),
     }
     command = [sys.executable, "-m", "rig", sys.executable, *sys.argv, f"--image={AUTHMESH_REPOSITORY}"]
@@ -73,7 +80,7 @@ def run_in_rig() -> int:
 
 def main() -> int:
     options = parse_arguments()
-    scenarios = [each for each in SCENARIOS if any(name in each.__name__ for name in options.names or [""])]
+    scenarios: list[Scenario] = options.scenarios
     if options.list:
         for scenario in scenarios:
             print(f"{scenario.__name__:36} {scenario.__doc__}")

@@ -6,6 +6,12 @@ use crate::tools::{Task, Tools};
 use crate::workspace::Workspace;
 use crate::{Exit, Result, python};
 
+const EXAMPLE: python::Binary = python::Binary {
+    variable: "AUTHMESH_EXAMPLE_BIN",
+    cargo_target: "--example=service",
+    path: "debug/examples/service",
+};
+
 /// Arguments of `cargo xtask kubernetes`.
 #[derive(Debug, Default, Args)]
 #[command(disable_help_flag = true)]
@@ -20,5 +26,5 @@ pub(crate) fn run(workspace: &Workspace, options: &KubernetesOptions) -> Result<
     let tools = Tools::prepare(workspace, Task::Lint)?;
     let mut arguments = vec!["tests/kubernetes/run.py".to_owned()];
     arguments.extend_from_slice(&options.arguments);
-    python::run_suite(workspace, &tools, &arguments)
+    python::run_suite(workspace, &tools, &[python::SERVER, EXAMPLE], &arguments)
 }

@@ -61,7 +61,7 @@ pub(crate) fn run(workspace: &Workspace, options: &ProvidersOptions) -> Result<E
     if options.record {
         arguments.push("--record".to_owned());
     }
-    python::run_suite(workspace, &tools, &arguments)
+    python::run_suite(workspace, &tools, &[python::SERVER], &arguments)
 }
 
 /// Runs the Go middleware's tests. They are in the test program `integration`, marked `#[ignore]` because they need Go.

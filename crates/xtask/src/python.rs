@@ -11,15 +11,40 @@ use crate::{Exit, Result};
 /// The folders that `cargo xtask lint` checks. Their settings are in `tests/pyproject.toml`.
 const LINTED_FOLDERS: &[&str] = &["tests/support/tools", "tests/providers", "tests/kubernetes"];
 
+/// A program that a suite runs.
+pub(crate) struct Binary {
+    /// The variable in which the suite finds it.
+    pub(crate) variable: &'static str,
+    /// The option that makes Cargo build it.
+    pub(crate) cargo_target: &'static str,
+    /// Its path in the target directory.
+    pub(crate) path: &'static str,
+}
+
+pub(crate) const SERVER: Binary = Binary {
+    variable: "AUTHMESH_BIN",
+    cargo_target: "--bin=authmesh",
+    path: "debug/authmesh",
+};
+
 /// Calls Python with `arguments` in the workspace root, and passes its output and exit code through.
 ///
-/// The suite finds the server in `AUTHMESH_BIN`. Unless the caller has set that variable, the server is built first.
-pub(crate) fn run_suite(workspace: &Workspace, tools: &Tools, arguments: &[String]) -> Result<Exit> {
+/// Builds each of `binaries` first, unless the caller has set its variable.
+pub(crate) fn run_suite(
+    workspace: &Workspace,
+    tools: &Tools,
+    binaries: &[Binary],
+    arguments: &[String],
+) -> Result<Exit> {
     let mut suite = tools.program(workspace, prepare_venv(workspace, tools)?);
-    if env::var_os("AUTHMESH_BIN").is_none() {
+    for binary in binaries.iter().filter(|binary| env::var_os(binary.variable).is_none()) {
         // The whole workspace is selected so that the build shares its features, and thus its cache, with the tests.
-        shell::run(tools.cargo(workspace).args(["build", "--workspace", "--bin=authmesh"]))?;
-        suite.env("AUTHMESH_BIN", workspace.target().join("debug/authmesh"));
+        shell::run(
+            tools
+                .cargo(workspace)
+                .args(["build", "--workspace", binary.cargo_target]),
+        )?;
+        suite.env(binary.variable, workspace.target().join(binary.path));
     }
     let status = suite.args(arguments).status();
     Ok(match status.map_err(|e| shell::spawn_error(&suite, &e))?.code() {

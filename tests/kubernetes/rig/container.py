@@ -25,6 +25,8 @@ class Container:
         self._grace_seconds: int = pod_spec["terminationGracePeriodSeconds"]
         self._process: subprocess.Popen[bytes] | None = None
         self._pid = 0
+        # With the values that its variables had at the last start.
+        self._running_spec = spec
         self._next_start = 0.0
         self._last_state: Object = {}
         # By kind of probe: when it is due, and how often it has failed in a row.
@@ -71,7 +73,7 @@ class Container:
         self._record_exit(self._process.wait())
 
     def execute(self, command: list[str], timeout: float | None = None) -> subprocess.CompletedProcess[bytes]:
-        prefix = self._sandbox.exec_prefix(self._spec, self._pid)
+        prefix = self._sandbox.exec_prefix(self._running_spec, self._pid)
         return subprocess.run(
             prefix + command, stdin=subprocess.DEVNULL, capture_output=True, timeout=timeout, check=False
         )
@@ -93,8 +95,8 @@ class Container:
         if image_files is None:
             self.state = {"waiting": {"reason": "ErrImagePull"}}
             return
-        spec = self._spec | {"env": volumes.read_variables(self._spec) + self._spec.get("env", [])}
-        self._process, self._pid = self._sandbox.spawn(spec, image_files, volumes.folders)
+        self._running_spec = self._spec | {"env": volumes.read_variables(self._spec)}
+        self._process, self._pid = self._sandbox.spawn(self._running_spec, image_files, volumes.folders)
         self._next_probe, self._failures = {}, {}
         self.start_count += 1
         self.state = {"running": {"startedAt": timestamp()}}

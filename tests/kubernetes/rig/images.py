@@ -11,6 +11,8 @@ PROGRAMS = ("valkey-server", "valkey-cli")
 AUTHMESH_REPOSITORY = "registry.example.com/authmesh"
 # Python with the authmesh package in /app.
 SERVICE_REPOSITORY = f"{AUTHMESH_REPOSITORY}-python"
+# The program in $AUTHMESH_EXAMPLE_BIN, which is built from docs/examples/service.rs.
+EXAMPLE_REPOSITORY = f"{AUTHMESH_REPOSITORY}-example"
 PYTHON_PACKAGE = Path(__file__).resolve().parents[3] / "clients/python/authmesh"
 
 
@@ -20,6 +22,8 @@ def find_files(image: str) -> dict[str, Path] | None:
     repository = image.split("@")[0].split(":")[0]
     if repository == AUTHMESH_REPOSITORY:
         return {"/usr/local/bin/authmesh": Path(os.environ["AUTHMESH_BIN"])}
+    if repository == EXAMPLE_REPOSITORY:
+        return {"/usr/local/bin/service": Path(os.environ["AUTHMESH_EXAMPLE_BIN"])}
     if repository == SERVICE_REPOSITORY:
         return {"/app/authmesh": PYTHON_PACKAGE}
     if repository.endswith("/valkey"):

@@ -34,9 +34,17 @@ class Volumes:
                     self._contents[name] = files
 
     def read_variables(self, container: Object) -> list[Object]:
-        """Returns the variables from the Secrets in a container's `envFrom`, as entries for its `env`."""
+        """Returns a container's `env`, with the values from ConfigMaps and from the Secrets in its `envFrom`."""
         secrets = [self._read({"secret": source["secretRef"]}) for source in container.get("envFrom", [])]
-        return [{"name": name, "value": value.decode()} for secret in secrets for name, value in secret.items()]
+        variables = [{"name": name, "value": value.decode()} for secret in secrets for name, value in secret.items()]
+        for variable in container.get("env", []):
+            if not (reference := variable.get("valueFrom", {}).get("configMapKeyRef")):
+                variables.append(variable)
+            elif (value := self._read({"configMap": reference}).get(reference["key"])) is not None:
+                variables.append({"name": variable["name"], "value": value.decode()})
+            elif not reference.get("optional"):
+                raise MissingSourceError(f"the key {reference['key']} does not exist")
+        return variables
 
     def _create_folder(self, volume: Object) -> Path:
         folder: Path = self._pod_directory / volume["name"]

@@ -3,7 +3,7 @@
 from collections.abc import Callable
 
 from harness.release import Release
-from scenarios import gitops, install, outages, rollback, services, tls, upgrade, valkey
+from scenarios import gitops, install, members, outages, rollback, services, tls, upgrade, valkey
 
 Scenario = Callable[[Release], None]
 
@@ -20,6 +20,7 @@ SCENARIOS: list[Scenario] = [
     outages.restart_all_and_scale_up,
     valkey.valkey_lost_servers,
     install.uninstall_and_reinstall,
+    members.embedded_member,
     install.pending_pods,
     install.helm_test_waits,
     tls.tls_and_renewal,

@@ -24,6 +24,13 @@ def apply_key_ring(release: Release, naming_key: str, sealing_keys: list[str]) -
     wait_for("every node has the key ring", lambda: all(map(int.__lt__, before, count_reloads())))
 
 
+def rotate_key_ring(release: Release) -> None:
+    ring = tomllib.loads(base64.b64decode(release.secrets()["authmesh-key-ring"]["key-ring"]).decode())
+    [old_key], new_key = ring["sealing"], base64.b64encode(secrets.token_bytes(32)).decode()
+    for sealing_keys in ([old_key, new_key], [new_key, old_key], [new_key]):
+        apply_key_ring(release, ring["naming"], sealing_keys)
+
+
 def rollback_after_key_rotation(release: Release) -> None:
     """A rollback restores neither a removed key nor a replaced admin credential. A service keeps its secret."""
     release.values["services"] = [{"name": "orders-api"}]
@@ -31,10 +38,7 @@ def rollback_after_key_rotation(release: Release) -> None:
     release.install()
     release.revoke("bob")
 
-    ring = tomllib.loads(base64.b64decode(release.secrets()["authmesh-key-ring"]["key-ring"]).decode())
-    [old_key], new_key = ring["sealing"], base64.b64encode(secrets.token_bytes(32)).decode()
-    for sealing_keys in ([old_key, new_key], [new_key, old_key], [new_key]):
-        apply_key_ring(release, ring["naming"], sealing_keys)
+    rotate_key_ring(release)
     credential = json.dumps({"stringData": {"token": secrets.token_hex(16)}})
     release.namespace.kubectl("patch", "secret", "authmesh-admin", "--patch", credential)
     rotated = release.secrets()
