@@ -66,6 +66,7 @@
 
 // The layers, from the top. A module imports only from the modules after it, which `cargo xtask lint` checks.
 //   mesh:    meter, builder, handle, observer, review, cleanup
+//   setup:   variables, redis_note, certificates, validity, reload, file, host, values, units
 //   revoke:  logout, revoker, follow
 //   verify:  verifier, possession, misses, verdict, recheck, introspection, issuer, offline, claims, policy
 //   cluster: snapshot, cache, capacity, node, l1
@@ -80,6 +81,22 @@ mod mesh {
     pub(crate) mod meter;
     pub(crate) mod observer;
     pub(crate) mod review;
+}
+
+/// Reads a node's settings and files. For authmesh's own crates, so that the server and the SDK share this code.
+#[doc(hidden)]
+pub mod setup {
+    #[cfg(feature = "certificates")]
+    pub mod certificates;
+    pub mod file;
+    pub mod host;
+    pub mod redis_note;
+    pub mod reload;
+    pub mod units;
+    #[cfg(feature = "certificates")]
+    pub mod validity;
+    pub mod values;
+    pub mod variables;
 }
 
 /// Revokes tokens on every node. [`revoker`](revoke::revoker) submits revocations to the node.

@@ -2,9 +2,10 @@
 
 use std::sync::Arc;
 
+use authmesh_core::setup::reload::WatchedFiles;
 use authmesh_core::{BuildError, Builder};
 
-use crate::{ConnectError, RedisAdapter, RedisConfig};
+use crate::{ConnectError, RedisAdapter, RedisConfig, files};
 
 /// Adds the Redis methods to [`Builder`].
 ///
@@ -37,7 +38,9 @@ impl WithRedis for Builder {
 }
 
 fn join(builder: Builder, settings: Result<RedisConfig, ConnectError>) -> Result<Builder, BuildError> {
-    let adapter = settings.and_then(|settings| RedisAdapter::lazy(settings.cluster(builder.cluster_name())));
-    let adapter = adapter.map_err(|error| BuildError::new("redis", error.to_string()))?;
-    Ok(builder.join(Arc::new(adapter)))
+    let to_error = |error: ConnectError| BuildError::new("redis", error.to_string());
+    let settings = settings.map_err(to_error)?.cluster(builder.cluster_name());
+    let adapter = RedisAdapter::lazy(settings.clone()).map_err(to_error)?;
+    let builder = builder.join(Arc::new(adapter));
+    Ok(builder.after_start(move |mesh| files::watch(&settings, WatchedFiles::of(mesh))))
 }

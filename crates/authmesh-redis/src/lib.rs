@@ -112,6 +112,7 @@ mod commits;
 mod config;
 mod connect;
 mod error;
+mod files;
 mod key_store;
 mod keys;
 mod link;

@@ -1,13 +1,12 @@
 //! Opens and configures the database table of token records, such as API keys and sessions, and adds it to a node.
 
-#[cfg(feature = "sql")]
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 
 use authmesh_core::clock::SystemClock;
-#[cfg(feature = "sql")]
 use authmesh_core::keyring;
 use authmesh_core::ports::Clock;
+use authmesh_core::setup::reload::WatchedFiles;
 use authmesh_core::{API_KEYS_SUFFIX, AuthMesh, BuildError, Builder, KeyRing, Rules, UpstreamRules};
 use opentelemetry::metrics::Meter;
 
@@ -32,6 +31,11 @@ pub struct Table {
     pub(crate) store: Arc<dyn Store>,
     /// The table's own key ring. Signing, one-time codes and refresh tokens need it.
     pub(crate) ring: Option<Arc<Ring>>,
+    /// The file of the key ring, and what was read from it.
+    ring_file: Option<(PathBuf, KeyRing)>,
+    /// The store, if it may have a password file or a client certificate.
+    #[cfg(feature = "sql")]
+    sql_store: Option<SqlStore>,
     pub(crate) clock: Arc<TableClock>,
     /// The prefix of new token values.
     pub(crate) brand: Brand,
@@ -60,8 +64,10 @@ impl Table {
     /// # Errors
     /// When the ring cannot be read, or the database cannot be reached or has no table ([`Table::migrate`]).
     pub async fn open(url: &str, ring: impl AsRef<Path>) -> Result<Self, Error> {
-        let ring = keyring::load(ring.as_ref()).map_err(|error| Error::Invalid(error.to_string()))?;
-        Ok(Self::read_only(url).await?.ring(ring))
+        let store = SqlStore::new(url)?;
+        let table = Self::new(store.clone()).ring_file(ring)?;
+        store.check().await?;
+        Ok(table)
     }
 
     /// Opens the table without a key ring. A service can then verify tokens, and create API keys and single-use links,
@@ -94,12 +100,15 @@ impl Table {
         let metrics = Arc::<Metrics>::default();
         let failures = Arc::<Failures>::default();
         Self {
+            #[cfg(feature = "sql")]
+            sql_store: (&store as &dyn std::any::Any).downcast_ref::<SqlStore>().cloned(),
             store: Arc::new(TimedStore {
                 inner: Box::new(store),
                 metrics: Arc::clone(&metrics),
                 failures: Arc::clone(&failures),
             }),
             ring: None,
+            ring_file: None,
             clock: Arc::new(TableClock::new(Arc::new(SystemClock))),
             brand: Brand::default(),
             signature: SigningAlgorithm::default(),
@@ -117,7 +126,19 @@ impl Table {
     #[must_use]
     pub fn ring(mut self, ring: KeyRing) -> Self {
         self.ring = Some(Arc::new(Ring::new(ring)));
+        self.ring_file = None;
         self
+    }
+
+    /// Like [`Table::ring`], from a file. The node checks the file for changes every 5 s. `Table::open` calls this.
+    ///
+    /// # Errors
+    /// When the ring cannot be read.
+    pub fn ring_file(self, path: impl AsRef<Path>) -> Result<Self, Error> {
+        let ring = keyring::load(path.as_ref()).map_err(|error| Error::Invalid(error.to_string()))?;
+        let mut table = self.ring(ring.clone());
+        table.ring_file = Some((path.as_ref().to_owned(), ring));
+        Ok(table)
     }
 
     /// The prefix of all new token values: 1 to 20 lower-case letters and digits. Values with an earlier prefix stay
@@ -176,7 +197,21 @@ impl Table {
             self.metrics
                 .register(meter, &mesh.stats().node, Arc::downgrade(signing));
         }
-        Tokens::start(self.clone(), Arc::clone(signing), mesh.clone()).await
+        let tokens = Tokens::start(self.clone(), Arc::clone(signing), mesh.clone()).await?;
+        self.watch_files(WatchedFiles::of(mesh), tokens.clone());
+        Ok(tokens)
+    }
+
+    fn watch_files(&self, files: &WatchedFiles, tokens: Tokens) {
+        if let Some((path, ring)) = &self.ring_file {
+            files.watch_key_ring("tokens.key_ring_file", path, ring.clone(), move |ring| {
+                tokens.set_key_ring(ring)
+            });
+        }
+        #[cfg(feature = "sql")]
+        if let Some(store) = &self.sql_store {
+            store.watch_files(files);
+        }
     }
 
     /// Counts the records that still depend on each key of the table's key ring. Reads the whole table.

@@ -18,7 +18,7 @@
 //   checks:   all, empty_vars, cache_api, certificates, claims, clients, routes, gossip, tokens, tls, redis, issuers, common
 //   settings: typed, operators, preset, catalog, table, fields
 //   engine:   declare, value_map, inputs, alias, schema, kind, value
-//   base:     secret, rules, source, problem, units, suggest
+//   base:     secret, rules, source, problem, suggest
 
 /// Prints the configuration and describes its settings.
 mod output {
@@ -82,12 +82,14 @@ mod base {
     pub(crate) mod secret;
     pub(crate) mod source;
     pub(crate) mod suggest;
-    pub(crate) mod units;
+    pub(crate) use authmesh_core::setup::units;
 }
 
 #[cfg(test)]
 pub(crate) mod tests;
 
+pub(crate) use authmesh_core::setup::values::parse_address;
+pub use authmesh_core::setup::variables::process_environment;
 pub use base::problem::{ConfigProblem, Location, Problems};
 pub(crate) use base::rules::backends::redis_url;
 pub(crate) use base::rules::conditions::{METHODS, is_every_method};
@@ -95,17 +97,12 @@ pub(crate) use base::rules::identity::{client_name, parse_claim_header as claim_
 pub use base::secret::Secret;
 pub(crate) use base::source::file_content;
 pub(crate) use base::units::parse_duration;
-pub(crate) use checks::certificates::{
-    check_certificate, check_private_key, read_certificate_chain, read_certificates, read_private_key,
-};
+pub(crate) use checks::certificates::read_certificates;
 pub(crate) use checks::issuers::{read_key, read_secret};
-pub(crate) use checks::redis::read_password;
 pub(crate) use checks::routes::covers;
-pub(crate) use engine::kind::parse_address;
 pub use engine::value::WhenBlind;
 pub use load::draft::LoadedConfig;
 pub(crate) use load::draft::{DraftConfig, Reloadable};
-pub use load::env::process_environment;
 pub use load::resolve::{EffectiveSetting, Source};
 pub use output::describe::settings_as_json;
 pub use output::print::default_file;

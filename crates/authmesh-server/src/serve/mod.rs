@@ -5,9 +5,9 @@
 //   api:      admin, forward, oauth, logout, cache, tokens, revocation_request, rest
 //   routing:  routes, path_aliases, method_overrides, resources, original, interpretations
 //   listener: accept, idle, transport, certificate, header_limit, slots, service, startup, wake
-//   node:     bootstrap, sign_out, mesh, issuer, token_table, database, client_certificates, node_file, state_dir, redis_note
+//   node:     bootstrap, sign_out, mesh, issuer, token_table, database, node_file, state_dir
 //   observe:  rejection_log, logging, trail, telemetry, services, followers
-//   base:     credential, validity, reload, problems, replies, limits, peer, task, error
+//   base:     credential, reload, problems, replies, limits, peer, task, error
 
 /// Starts and stops the server.
 mod run {
@@ -56,12 +56,10 @@ mod listener {
 /// Builds the node from the configuration, and signs users out.
 mod node {
     pub(crate) mod bootstrap;
-    pub(crate) mod client_certificates;
     pub(crate) mod database;
     pub(crate) mod issuer;
     pub(crate) mod mesh;
     pub(crate) mod node_file;
-    pub(crate) mod redis_note;
     pub(crate) mod sign_out;
     pub(crate) mod state_dir;
     pub(crate) mod token_table;
@@ -87,7 +85,6 @@ mod base {
     pub(crate) mod reload;
     pub(crate) mod replies;
     pub(crate) mod task;
-    pub(crate) mod validity;
 }
 
 #[cfg(test)]
@@ -101,7 +98,6 @@ pub(crate) use base::limits::Limits;
 pub(crate) use base::reload::WatchedFiles;
 pub(crate) use listener::certificate::ServerCertificate;
 pub(crate) use node::bootstrap::Node;
-pub(crate) use node::client_certificates::ClientCertificate;
 pub(crate) use node::database;
 pub(crate) use node::issuer::IssuerClients;
 pub(crate) use node::node_file::NodeFile;

@@ -7,6 +7,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use authmesh_core::ports::BoxFuture;
+use authmesh_core::setup::certificates::ClientCertificate;
+use authmesh_core::setup::file::check_password;
+use authmesh_core::setup::reload::WatchedFiles;
 use authmesh_core::text::tls_in_words;
 use authmesh_proto::time::Unix;
 use sqlx::error::DatabaseError;
@@ -47,6 +50,8 @@ pub struct SqlStore {
     /// Whether the store may reopen a read-only SQLite connection. `false` for the application's own pool, whose
     /// connections may have their own settings.
     may_reopen: bool,
+    password_file: Option<PathBuf>,
+    certificate: Option<ClientCertificate>,
 }
 
 #[derive(Clone)]
@@ -209,6 +214,8 @@ impl SqlStore {
             timeout: DEFAULT_TIMEOUT,
             outage: Arc::default(),
             may_reopen: false,
+            password_file: None,
+            certificate: None,
         }
     }
 
@@ -238,6 +245,7 @@ impl SqlStore {
     /// When the URL is invalid.
     pub fn with_password(url: &str, password: Option<&str>) -> Result<Self, StoreError> {
         let invalid = |message: String| StoreError::Refused(format!("the URL of the database is invalid: {message}"));
+        let certificate = ClientCertificate::for_database(url);
         if let Some(url) = PostgresUrl::parse(url) {
             let password = match password {
                 Some(password) => Password::Text(Zeroizing::new(password.to_owned())),
@@ -246,7 +254,10 @@ impl SqlStore {
             };
             let server = Server::new(url, password).map_err(|error| invalid(one_line(&error)))?;
             let pool = ConnectionPool::new(server, DEFAULT_POOL_SIZE);
-            return Ok(Self::from_pool(Pool::Postgres(pool)));
+            return Ok(Self {
+                certificate,
+                ..Self::from_pool(Pool::Postgres(pool))
+            });
         }
         if !url.starts_with("sqlite:") {
             return Err(invalid("it must begin with postgres:// or sqlite://".into()));
@@ -281,8 +292,20 @@ impl SqlStore {
     /// A file that contains only the PostgreSQL password. Each new connection rereads it. Call this before the first
     /// statement. Default: none.
     #[must_use]
-    pub fn password_file(self, path: impl Into<PathBuf>) -> Self {
-        self.rebuild(None, Some(Password::File(path.into())))
+    pub fn password_file(mut self, path: impl Into<PathBuf>) -> Self {
+        let path = path.into();
+        self.password_file = Some(path.clone());
+        self.rebuild(None, Some(Password::File(path)))
+    }
+
+    /// Reports a file that would make the next connection fail.
+    pub(crate) fn watch_files(&self, files: &WatchedFiles) {
+        if let Some(path) = &self.password_file {
+            files.watch_for_errors("tokens.password_file", path, "password", check_password);
+        }
+        if let Some(certificate) = self.certificate.clone() {
+            certificate.watch(files);
+        }
     }
 
     fn rebuild(mut self, max_connections: Option<u32>, password: Option<Password>) -> Self {

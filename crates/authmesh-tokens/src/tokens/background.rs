@@ -38,10 +38,19 @@ impl Tokens {
                 let work = async { tokio::join!(tokens.run_maintenance(node_started_at), tokens.follow_revocations()) };
                 tokio::select! {
                     _ = work => {}
+                    () = tokens.keep_checking_database() => {}
                     () = mesh.shutdown_overdue(Duration::ZERO) => {}
                 }
             });
         })
+    }
+
+    /// Keeps the node's list of problems up to date. Calls the database only after a call has failed.
+    async fn keep_checking_database(&self) {
+        loop {
+            sleep(POLL_INTERVAL).await;
+            self.database_error().await;
+        }
     }
 
     async fn run_maintenance(&self, node_started_at: Moment) {

@@ -166,7 +166,11 @@ impl Tokens {
     /// the database and waits up to 2 s for the result.
     pub async fn database_error(&self) -> Option<StoreError> {
         let table = &self.0.table;
-        table.failures.probe_if_failed(&table.store).await
+        let error = table.failures.probe_if_failed(&table.store).await;
+        self.0
+            .mesh
+            .set_database_error(error.as_ref().map(ToString::to_string).as_deref());
+        error
     }
 
     fn store(&self) -> &Arc<dyn Store> {

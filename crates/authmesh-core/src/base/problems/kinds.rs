@@ -299,4 +299,37 @@ problem_kinds! {
         remedy: "Use introspection to recheck all tokens.",
         recovery: "no recent token has passed without a recheck",
     }
+    FILE_UNUSABLE {
+        name: "file_unusable",
+        severity: Degraded,
+        log: (ERROR, "authmesh::audit", file),
+        summary: "a configured file cannot be used",
+        remedy: "Fix the file. The node reloads it within seconds.",
+        recovery: "the file can be used again",
+    }
+    CERTIFICATE_EXPIRING {
+        name: "certificate_expiring",
+        severity: Warning,
+        log: (WARN, "authmesh::serve::tls", setting),
+        summary: "a TLS certificate of this node expires soon",
+        remedy: "Replace the certificate and its key. If the certificate in `tls.cert_file` is short-lived and is \
+            renewed automatically, lower `tls.expiry_warning`.",
+        recovery: "the TLS certificate was renewed, or a more severe problem replaces this one",
+    }
+    CERTIFICATE_INVALID {
+        name: "certificate_invalid",
+        severity: Degraded,
+        log: (ERROR, "authmesh::serve::tls", setting),
+        summary: "a TLS certificate of this node is not valid now, so new connections fail",
+        remedy: "Replace the certificate, its intermediate certificates and its key. The node needs no restart.",
+        recovery: "this node has a valid TLS certificate again",
+    }
+    DATABASE_FAILING {
+        name: "database_failing",
+        severity: Degraded,
+        log: (WARN, "authmesh::database"),
+        summary: "this node cannot use the database of its token records",
+        remedy: "Check the database, the node's connection to it, and the permissions of the node's user.",
+        recovery: "this node can use the database of its token records again",
+    }
 }

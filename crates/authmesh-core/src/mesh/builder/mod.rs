@@ -22,12 +22,16 @@ use crate::mesh::handle::AuthMesh;
 use crate::mesh::observer::Observer;
 use crate::ports::{Bus, Clock, Entropy, Gossip, KeySource, KeyStore, Log, Members, Store, TokenSource, UpstreamError};
 use crate::revoke::logout::LogoutRules;
+use crate::setup::redis_note::NoteSettings;
+use crate::setup::reload::WatchedFiles;
 use crate::verify::introspection::UpstreamRules;
 use crate::verify::issuer::{Factory, IssuerTemplate};
 use crate::verify::policy::{Policy, ProofMemory, Rules};
 use crate::verify::verifier::VerifierState;
 
 type StartStep = Box<dyn FnOnce(Builder) -> Result<Builder, BuildError> + Send>;
+
+type StartedStep = Box<dyn FnOnce(&AuthMesh) + Send>;
 
 type RegisterMetrics = Box<dyn FnOnce(&Arc<VerifierState>, &Arc<Observer>) + Send>;
 
@@ -44,6 +48,10 @@ pub struct Builder {
     awaited_revocations: Option<(RevocationSummary, String)>,
     former_ring_file: Option<PathBuf>,
     ring: Option<KeyRing>,
+    /// The file from which `ring` was read.
+    ring_file: Option<PathBuf>,
+    files: WatchedFiles,
+    redis_note: Option<NoteSettings>,
     /// `None` for a node without Redis.
     adapters: Option<Adapters>,
     gossip: Option<Arc<dyn Gossip>>,
@@ -69,6 +77,7 @@ pub struct Builder {
     refusal_logs_per_minute: u32,
     entries_to_warm: usize,
     start_steps: Vec<StartStep>,
+    started_steps: Vec<StartedStep>,
     proof_memory: ProofMemory,
     key_store: Option<Arc<dyn KeyStore>>,
 }
@@ -105,6 +114,9 @@ impl Builder {
             awaited_revocations: None,
             former_ring_file: None,
             ring: None,
+            ring_file: None,
+            files: WatchedFiles::default(),
+            redis_note: None,
             adapters: None,
             gossip: None,
             gossip_config: GossipConfig::default(),
@@ -129,6 +141,7 @@ impl Builder {
             refusal_logs_per_minute: 0,
             entries_to_warm: 0,
             start_steps: Vec::new(),
+            started_steps: Vec::new(),
             proof_memory: ProofMemory::default(),
             key_store: None,
         }
@@ -204,6 +217,20 @@ impl Builder {
         self
     }
 
+    /// Keeps a note on disk, by which the next start detects a Redis that lacks the revocations.
+    #[doc(hidden)]
+    pub fn redis_note(mut self, settings: NoteSettings) -> Self {
+        self.redis_note = Some(settings);
+        self
+    }
+
+    /// For a program that watches files before its node starts.
+    #[doc(hidden)]
+    pub fn watched_files(mut self, files: WatchedFiles) -> Self {
+        self.files = files;
+        self
+    }
+
     /// The node's previous key ring, with which an existing snapshot may still be encrypted.
     #[doc(hidden)]
     pub fn former_key_ring_file(mut self, path: impl Into<PathBuf>) -> Self {
@@ -214,16 +241,21 @@ impl Builder {
     /// The key ring that all nodes of the cluster share. Default: a random one, which suits a single process only.
     pub fn key_ring(mut self, ring: KeyRing) -> Self {
         self.ring = Some(ring);
+        self.ring_file = None;
         self
     }
 
-    /// A file with the key ring ([`RingFile`](keyring::RingFile)), read when the node starts. Only its owner should be
-    /// able to read it. Default: none.
+    /// A file with the key ring ([`RingFile`](keyring::RingFile)). The node checks it for changes every 5 s, so a
+    /// rotation needs no restart. Only its owner should be able to read it. Default: none.
     pub fn key_ring_file(self, path: impl Into<PathBuf>) -> Self {
         let path = path.into();
         self.at_start(move |builder| {
             let ring = keyring::load(&path).map_err(|error| BuildError::new("key_ring_file", error.to_string()))?;
-            Ok(builder.key_ring(ring))
+            Ok(Self {
+                ring: Some(ring),
+                ring_file: Some(path),
+                ..builder
+            })
         })
     }
 
@@ -448,6 +480,13 @@ impl Builder {
     /// calls. Default: none.
     pub fn at_start(mut self, step: impl FnOnce(Self) -> Result<Self, BuildError> + Send + 'static) -> Self {
         self.start_steps.push(Box::new(step));
+        self
+    }
+
+    /// Runs a step once the node is running, before [`Builder::start`] returns. For extensions with background tasks.
+    /// Default: none.
+    pub fn after_start(mut self, step: impl FnOnce(&AuthMesh) + Send + 'static) -> Self {
+        self.started_steps.push(Box::new(step));
         self
     }
 

@@ -32,6 +32,7 @@ use crate::mesh::review::keep_reviewing_problems;
 use crate::ports::{BoxFuture, Gossip, GossipStream};
 use crate::revoke::follow::OnDemand;
 use crate::revoke::revoker::Revoker;
+use crate::setup::redis_note::RedisNote;
 use crate::verify::claims::IdFormats;
 use crate::verify::introspection::Upstream;
 use crate::verify::issuer::{Factory, Issuer, IssuerTemplate, Registry, Template};
@@ -86,6 +87,11 @@ impl Builder {
         let has_redis = self.adapters.is_some();
         let is_alone = !has_redis && self.gossip.is_none();
         let snapshot = self.snapshot.as_deref().map(Snapshot::new).transpose()?;
+        let note = self.redis_note.take().zip(self.ring.as_ref());
+        let note = note.map(|(settings, ring)| RedisNote::new(settings, &self.cluster, ring));
+        if let Some(note) = &note {
+            self.awaited_revocations = note.awaited_revocations(self.snapshot.as_deref());
+        }
         let ring = self.take_ring(is_alone, snapshot.is_some())?;
         let shared_pool = self.cache_memory.map(CacheMemory::pool);
         let pool = |bytes| shared_pool.clone().unwrap_or_else(|| Pool::new(bytes));
@@ -225,6 +231,8 @@ impl Builder {
         };
         if let Some(writer) = snapshot_writer {
             node.tasks.spawn(writer.run(Arc::clone(&node)));
+        } else if let Some(note) = note.filter(|_| has_redis) {
+            node.tasks.spawn(note.keep_updated(Arc::clone(&node)));
         }
         // Delays this node's readiness while other nodes are still writing their revocations back to an emptied Redis.
         start_join_tasks(&node);
@@ -280,14 +288,20 @@ impl Builder {
         // A reminder is a stored plan to repeat a revocation at a later time.
         node.tasks
             .spawn(revoker.reminders.clone().keep_executing(Arc::clone(&node)));
-        Ok(AuthMesh(Arc::new(Inner {
+        let mesh = AuthMesh(Arc::new(Inner {
             shared: verifier_state,
             revoker,
             observer,
             logouts: self.logouts,
             started: now,
             fanout: OnDemand::default(),
-        })))
+            files: self.files,
+        }));
+        mesh.start_reloading(self.ring_file.as_deref(), ring);
+        for step in self.started_steps {
+            step(&mesh);
+        }
+        Ok(mesh)
     }
 
     /// Checks the settings. Returns the longest lifetime that a token may have.

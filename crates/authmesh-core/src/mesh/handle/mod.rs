@@ -1,5 +1,6 @@
 //! The handle of a running node.
 
+mod files;
 mod keys;
 mod status;
 
@@ -30,6 +31,7 @@ use crate::revoke::revoker::{
     BulkRevocation, PendingRevocation, Receipt, RevocationBatch, RevocationInfo, RevocationPage, RevocationQuery,
     RevocationRequest, Revoker, Target,
 };
+use crate::setup::reload::WatchedFiles;
 use crate::verify::claims::RevocationWarning;
 use crate::verify::policy::{ClaimNames, Policy};
 use crate::verify::verifier::{AgeLimit, Verifier, VerifierState};
@@ -55,6 +57,7 @@ pub(crate) struct Inner {
     pub(crate) logouts: BTreeMap<String, LogoutRules>,
     pub(crate) started: Moment,
     pub(crate) fanout: OnDemand<Fanout>,
+    pub(crate) files: WatchedFiles,
 }
 
 impl AuthMesh {
@@ -524,7 +527,8 @@ impl AuthMesh {
     }
 
     /// Replaces the key ring without a restart. From now on the node encrypts with the first encryption key of `ring`,
-    /// and can decrypt with all of them, but not with keys that were removed.
+    /// and can decrypt with all of them, but not with keys that were removed. With
+    /// [`Builder::key_ring_file`](crate::Builder::key_ring_file), the node does this itself.
     ///
     /// Add a new key to all nodes before any node encrypts with it. A node that cannot decrypt a revocation becomes
     /// blind.
@@ -686,6 +690,14 @@ impl AuthMesh {
         node.tasks.shutdown.cancel();
         node.tasks.close();
         node.tasks.wait().await;
+    }
+
+    /// Completes within a second after this node was removed from the cluster, by an operator or by a newer process
+    /// with the same unique name. The node never becomes ready again, so the process should exit and be restarted.
+    pub async fn removed(&self) {
+        while !self.node().is_forgotten() {
+            tokio::time::sleep(Duration::from_secs(1)).await;
+        }
     }
 
     pub(crate) fn node(&self) -> &Arc<Node> {

@@ -316,6 +316,12 @@ impl AuthMesh {
         self.node().problems.set(self.node().now(), kind, subject, cause);
     }
 
+    /// Raises the problem `database_failing`, or clears it if `error` is `None`. For authmesh's own crates.
+    #[doc(hidden)]
+    pub fn set_database_error(&self, error: Option<&str>) {
+        self.set_problem(crate::base::problems::kinds::DATABASE_FAILING, None, error);
+    }
+
     /// Adds a follower's report to the node's hit rate and miss report. For authmesh's own crates.
     #[doc(hidden)]
     pub fn count_follower_checks(&self, hits: u64, misses: u64) {

@@ -2,11 +2,10 @@
 
 use std::fmt;
 
-use authmesh_core::text::{is_placeholder, line};
+use authmesh_core::setup::values::{PLACEHOLDER_ERROR, parse_password};
+use authmesh_core::text::is_placeholder;
 
 use super::rules;
-
-const PLACEHOLDER_ERROR: &str = "is a placeholder that was never filled in";
 
 /// A secret from a file or the environment. Its `Debug` output is redacted, and it has no `Display`.
 ///
@@ -57,18 +56,7 @@ impl Secret {
 
     /// Checks a Redis or database password. Any single line is valid, because it is not sent in a header.
     pub(crate) fn password(text: &str) -> Result<Self, String> {
-        if is_placeholder(text) {
-            return Err(PLACEHOLDER_ERROR.into());
-        }
-        if text.len() > Self::MAX_BYTES {
-            return Err(format!("is longer than {} bytes", Self::MAX_BYTES));
-        }
-        // `line` returns the only line that is not blank, or `None` if there are none or several.
-        match line(text) {
-            None if text.trim().is_empty() => Err("is empty: it must contain the password".into()),
-            Some(password) if !password.contains(char::is_control) => Ok(Self(password.to_owned())),
-            _ => Err("has more than one line: it must contain only the password".into()),
-        }
+        parse_password(text).map(|password| Self(password.to_owned()))
     }
 
     /// Whether the credential contains a word that is typical of examples, and so is probably not random.

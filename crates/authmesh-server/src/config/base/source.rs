@@ -1,17 +1,15 @@
-//! Reads files with a size limit, and maps offsets in the configuration file to lines.
+//! Reads the configuration file, and maps its offsets to lines.
 
-use std::fs::File;
-use std::io::Read as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use authmesh_core::setup::file::ReadError;
+pub(crate) use authmesh_core::setup::file::{file_content, open_regular, read_regular, read_text};
 use authmesh_core::text;
 
-use super::problem::{ConfigProblem, Location, printable_name};
+use super::problem::{ConfigProblem, Location};
 
 const MAX_CONFIG_BYTES: u64 = 1 << 20;
-/// The largest of the size limits for files that settings refer to.
-const MAX_REFERENCED_FILE_BYTES: u64 = 4 << 20;
 
 /// A configuration file in memory. It may contain a misplaced secret, so there is no `Debug`.
 pub(crate) struct ConfigFile {
@@ -111,61 +109,4 @@ pub(crate) fn read(path: &Path) -> Result<ConfigFile, ConfigProblem> {
             "the configuration file is not UTF-8 text: save it as UTF-8.".into(),
         )),
     }
-}
-
-/// Reads a small text file. The error continues a sentence that begins with the name of the setting.
-pub(crate) fn read_text(path: &Path, limit: u64) -> Result<String, String> {
-    let bytes = read_regular(path, limit).map_err(|error| format!("names a file that {error}"))?;
-    let text = text::decode(&bytes).map_err(|_| "names a file that is not text".to_owned())?;
-    Ok(text.into_owned())
-}
-
-/// Why a file could not be read. Each message completes a sentence that begins with "the file".
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum ReadError {
-    #[error("does not exist")]
-    NotFound,
-    #[error("is a directory")]
-    Directory,
-    /// A pipe would block startup and can be read only once.
-    #[error("is not a regular file")]
-    NotRegular,
-    #[error("is larger than {0} bytes")]
-    TooLarge(u64),
-    #[error("cannot be read ({0})")]
-    Io(String),
-}
-
-/// Reads a regular file of at most `limit` bytes. Directories, pipes and devices are errors.
-pub(crate) fn read_regular(path: &Path, limit: u64) -> Result<Vec<u8>, ReadError> {
-    let file = open_regular(path)?;
-    let mut bytes = Vec::new();
-    file.take(limit + 1)
-        .read_to_end(&mut bytes)
-        .map_err(|error| ReadError::Io(printable_name(&error.to_string())))?;
-    if bytes.len() as u64 > limit {
-        return Err(ReadError::TooLarge(limit));
-    }
-    Ok(bytes)
-}
-
-/// The bytes of a file that a setting names, if it can be read.
-pub(crate) fn file_content(path: &Path) -> Option<Vec<u8>> {
-    read_regular(path, MAX_REFERENCED_FILE_BYTES).ok()
-}
-
-pub(crate) fn open_regular(path: &Path) -> Result<File, ReadError> {
-    let to_read_error = |error: std::io::Error| match error.kind() {
-        std::io::ErrorKind::NotFound | std::io::ErrorKind::NotADirectory => ReadError::NotFound,
-        _ => ReadError::Io(printable_name(&error.to_string())),
-    };
-    // Check this first, because opening a pipe blocks until it has a writer.
-    let metadata = std::fs::metadata(path).map_err(to_read_error)?;
-    if metadata.is_dir() {
-        return Err(ReadError::Directory);
-    }
-    if !metadata.is_file() {
-        return Err(ReadError::NotRegular);
-    }
-    File::open(path).map_err(to_read_error)
 }

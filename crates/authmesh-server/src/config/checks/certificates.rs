@@ -2,21 +2,17 @@
 
 use std::path::Path;
 
-use authmesh_core::text;
+use authmesh_core::setup::file::{check_certificate, check_private_key, read_certificate_chain, read_private_key};
 use authmesh_oidc::HttpClient;
 use authmesh_redis::check_client_certificate;
 
 use crate::config::base::problem::Diagnostics;
-use crate::config::base::source;
 use crate::config::engine::value_map::ValueMap;
-
-/// Generous, because even the bundle of all public CAs has only 250 KB.
-const MAX_PEM_BYTES: u64 = 4 << 20;
 
 /// Reads CA certificates from a file and returns only their PEM blocks. The error continues a sentence that begins with
 /// the name of the setting, as do all errors in this file.
 pub(crate) fn read_certificates(path: &Path) -> Result<String, String> {
-    let pem = read_pem(path, text::certificates)?;
+    let pem = read_certificate_chain(path)?;
     // The certificates are valid if a client that trusts only them can be built.
     let client = HttpClient::builder()
         .system_roots(false)
@@ -25,27 +21,6 @@ pub(crate) fn read_certificates(path: &Path) -> Result<String, String> {
         Ok(_) => Ok(pem),
         Err(_) => Err("names a file with an invalid certificate: export it again as PEM".to_owned()),
     }
-}
-
-fn read_pem(path: &Path, extract_blocks: fn(&[u8]) -> Result<String, String>) -> Result<String, String> {
-    let bytes = source::read_regular(path, MAX_PEM_BYTES).map_err(|error| format!("names a file that {error}"))?;
-    extract_blocks(&bytes).map_err(|error| format!("names a file that {error}"))
-}
-
-pub(crate) fn read_certificate_chain(path: &Path) -> Result<String, String> {
-    read_pem(path, text::certificates)
-}
-
-pub(crate) fn read_private_key(path: &Path) -> Result<String, String> {
-    read_pem(path, text::private_key)
-}
-
-pub(crate) fn check_certificate(path: &Path) -> Result<(), String> {
-    read_certificate_chain(path).map(drop)
-}
-
-pub(crate) fn check_private_key(path: &Path) -> Result<(), String> {
-    read_private_key(path).map(drop)
 }
 
 pub(crate) fn check(settings: &ValueMap, problems: &mut Diagnostics) {

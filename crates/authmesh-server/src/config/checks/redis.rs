@@ -110,7 +110,7 @@ pub(crate) fn check_password(
 }
 
 /// Reads a password in the same way as the Redis adapter.
-pub(crate) fn read_password(path: &Path) -> Result<Secret, String> {
+fn read_password(path: &Path) -> Result<Secret, String> {
     let text = source::read_text(path, MAX_PASSWORD_BYTES)?;
     Secret::password(&text).map_err(|error| format!("names a file that {error}"))
 }

@@ -1,12 +1,13 @@
 //! Kinds of settings: how their values are read, checked and described.
 
-use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
+pub(crate) use authmesh_core::setup::values::BLIND_SERVE_LIMITS;
+use authmesh_core::setup::values::{parse_address, parse_duration_within, parse_when_blind};
 use authmesh_core::text;
 
-use super::value::{Value, WhenBlind};
+use super::value::Value;
 use crate::config::base::problem::{Diagnostics, Location};
 use crate::config::base::rules::{self, ValidationResult};
 use crate::config::base::secret::Secret;
@@ -95,9 +96,6 @@ impl InputValue {
         }
     }
 }
-
-/// Minimum and maximum of the duration in a `when_blind` value such as "serve 5m".
-pub(crate) const BLIND_SERVE_LIMITS: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(168 * 3600));
 
 impl ValueKind {
     /// Whether values must not appear in files or output.
@@ -222,7 +220,7 @@ impl ValueKind {
             (Self::Fraction, RawValue::Text(text)) => parse_fraction(text.parse().ok()),
             (Self::Fraction, RawValue::Float(number)) => parse_fraction(Some(*number)),
             (Self::Fraction, RawValue::Int(number)) => parse_fraction(number.map(|number| number as f64)),
-            (Self::WhenBlind, RawValue::Text(text)) => parse_when_blind(text).map(Value::WhenBlind),
+            (Self::WhenBlind, RawValue::Text(text)) => parse_when_blind(text).map(|rule| Value::WhenBlind(rule.into())),
             (Self::Secret { min_bytes }, RawValue::Text(text)) => {
                 Secret::with_min_length(text, min_bytes).map(Value::Secret)
             }
@@ -339,40 +337,6 @@ fn digits(number: Option<u64>) -> String {
     number.map_or_else(String::new, |number| number.to_string())
 }
 
-fn parse_duration_within(text: &str, min: Duration, max: Duration) -> Result<Duration, String> {
-    match units::parse_duration(text)? {
-        value if value < min => Err(format!("is less than the minimum, {}", format_duration(min))),
-        value if value > max => Err(format!("is more than the maximum, {}", format_duration(max))),
-        value => Ok(value),
-    }
-}
-
-/// Also accepts `:8400` for all IPv4 interfaces, and `localhost:8400`.
-pub(crate) fn parse_address(text: &str, allow_off: bool) -> Result<Option<SocketAddr>, String> {
-    if allow_off && (text.is_empty() || text == "off") {
-        return Ok(None);
-    }
-    let with_ip = match text.split_once(':') {
-        Some(("", port)) => format!("0.0.0.0:{port}"),
-        Some((host, port)) if host.eq_ignore_ascii_case("localhost") => format!("127.0.0.1:{port}"),
-        _ => text.to_owned(),
-    };
-    if let Ok(address) = with_ip.parse() {
-        return Ok(Some(address));
-    }
-    Err(if text.is_empty() {
-        "is empty: use an address with a port, as in \"127.0.0.1:8400\"".into()
-    } else if text.contains("://") {
-        "is a URL: use only an address with a port, as in \"127.0.0.1:8400\"".into()
-    } else if text.parse::<std::net::IpAddr>().is_ok() {
-        "has no port: add one, as in \"127.0.0.1:8400\" or \"[::1]:8400\"".into()
-    } else {
-        "is not an IP address with a port, as in \"127.0.0.1:8400\" or \"[::1]:8400\" (the only \
-         supported host name is \"localhost\")"
-            .to_owned()
-    })
-}
-
 fn parse_choice(words: &'static [&'static str], text: &str) -> Result<Value, String> {
     if words.contains(&text) {
         return Ok(Value::Text(text.to_owned()));
@@ -388,18 +352,4 @@ fn parse_fraction(number: Option<f64>) -> Result<Value, String> {
     fraction
         .map(|number| Value::Fraction(number.abs().to_string()))
         .ok_or_else(|| "is not a number from 0 to 1: write it as in 0.1".to_owned())
-}
-
-fn parse_when_blind(text: &str) -> Result<WhenBlind, String> {
-    match text {
-        "deny" => return Ok(WhenBlind::Deny),
-        "serve" => return Ok(WhenBlind::Serve(Duration::MAX)),
-        _ => {}
-    }
-    match text.strip_prefix("serve ") {
-        Some(limit) => parse_duration_within(limit, BLIND_SERVE_LIMITS.0, BLIND_SERVE_LIMITS.1)
-            .map(WhenBlind::Serve)
-            .map_err(|error| format!("has a duration after \"serve\" that {error}")),
-        None => Err("is neither \"deny\" nor \"serve\", alone or with a duration, such as \"serve 5m\"".into()),
-    }
 }

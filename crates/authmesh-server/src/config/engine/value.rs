@@ -155,6 +155,15 @@ pub enum WhenBlind {
     Serve(Duration),
 }
 
+impl From<authmesh_core::WhenBlind> for WhenBlind {
+    fn from(rule: authmesh_core::WhenBlind) -> Self {
+        match rule {
+            authmesh_core::WhenBlind::Deny => Self::Deny,
+            authmesh_core::WhenBlind::Serve { at_most } => Self::Serve(at_most),
+        }
+    }
+}
+
 impl From<WhenBlind> for authmesh_core::WhenBlind {
     fn from(rule: WhenBlind) -> Self {
         match rule {

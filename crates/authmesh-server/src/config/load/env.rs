@@ -5,10 +5,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
+use authmesh_core::setup::host;
+pub(crate) use authmesh_core::setup::variables::NON_SETTING_VARIABLES;
+use authmesh_core::setup::variables::is_kubernetes_service_variable;
 use authmesh_core::text::unquote;
 
 use crate::config::base::problem::{Diagnostics, Location, printable_name};
-use crate::config::base::{rules, suggest};
+use crate::config::base::suggest;
 use crate::config::engine::alias;
 use crate::config::engine::inputs::Inputs;
 use crate::config::engine::kind::ValueKind;
@@ -18,17 +21,6 @@ use crate::config::settings::catalog::{self, REPEATED_SECTIONS, SETTINGS};
 const PREFIX: &str = "AUTHMESH_";
 
 const CONFIG_VARIABLE: &str = "AUTHMESH_CONFIG";
-
-/// `AUTHMESH_` variables that select the file, or configure the CLI, logging, or services that use the packages.
-pub(crate) const NON_SETTING_VARIABLES: [&str; 7] = [
-    CONFIG_VARIABLE,
-    "AUTHMESH_URL",
-    "AUTHMESH_ADMIN_URL",
-    "AUTHMESH_CA_FILE",
-    "AUTHMESH_LOG",
-    "AUTHMESH_CLIENT",
-    "AUTHMESH_SECRET",
-];
 
 const MAX_VALUE_BYTES: usize = 64 * 1024;
 
@@ -61,42 +53,8 @@ impl Environment {
 
     /// The default of `cluster.node`: the host name, adapted to the rule for node names.
     pub(crate) fn host_name(&self) -> String {
-        #[cfg(target_os = "linux")]
-        let kernel_name = std::fs::read_to_string("/proc/sys/kernel/hostname").ok();
-        #[cfg(not(target_os = "linux"))]
-        let kernel_name = rustix::system::uname().nodename().to_str().ok().map(str::to_owned);
-        node_name(kernel_name.as_deref().or(self.host_name.as_deref()).unwrap_or(""))
+        host::node_name(self.host_name.as_deref())
     }
-}
-
-/// Replaces invalid characters with `-` and truncates to 64 bytes. An empty host name becomes `node`.
-fn node_name(host_name: &str) -> String {
-    let name: String = host_name
-        .trim()
-        .bytes()
-        .take(64)
-        .map(|b| {
-            if rules::is_node_name_byte(b) {
-                char::from(b)
-            } else {
-                '-'
-            }
-        })
-        .collect();
-    if name.is_empty() { "node".to_owned() } else { name }
-}
-
-/// All variables of this process, for [`Config::load`](crate::config::Config::load).
-///
-/// Unlike `std::env::vars`, it does not panic if a variable is not Unicode. Invalid bytes become U+FFFD, which the
-/// rules for credentials and names reject.
-pub fn process_environment() -> impl Iterator<Item = (String, String)> {
-    std::env::vars_os().map(|(name, value)| {
-        (
-            name.to_string_lossy().into_owned(),
-            value.to_string_lossy().into_owned(),
-        )
-    })
 }
 
 /// Overrides the file's values in `inputs` with variables. Unknown variables are errors, or warnings if they are empty.
@@ -258,35 +216,6 @@ fn split_indexed(name: &str) -> Option<(&'static RepeatedSection, &str, &str)> {
     })
 }
 
-/// Whether Kubernetes set this variable. Every container gets variables for each Service in its namespace, so a Service
-/// whose name begins with `authmesh` leads to variables with our prefix (`pkg/kubelet/envvars/envvars.go`).
-///
-/// The name of the Service is arbitrary, so only the end of the variable name counts.
-fn is_kubernetes_service_variable(name: &str, value: &str) -> bool {
-    const PROTOCOLS: [&str; 3] = ["TCP", "UDP", "SCTP"];
-    if name.ends_with("_SERVICE_HOST") || name.ends_with("_SERVICE_PORT") || name.contains("_SERVICE_PORT_") {
-        return true;
-    }
-    // AUTHMESH_PORT=tcp://10.0.0.9:8400. A plain number is an attempt to set the port of a node.
-    if name.ends_with("_PORT") && PROTOCOLS.iter().any(|protocol| has_scheme(value, protocol)) {
-        return true;
-    }
-    // AUTHMESH_PORT_8400_TCP, and the same with _PROTO, _PORT, _ADDR.
-    let parts = ["_PROTO", "_PORT", "_ADDR"];
-    let port = parts.iter().find_map(|part| name.strip_suffix(part)).unwrap_or(name);
-    let mut words = port.rsplit('_');
-    words.next().is_some_and(|word| PROTOCOLS.contains(&word))
-        && words
-            .next()
-            .is_some_and(|word| !word.is_empty() && word.bytes().all(|b| b.is_ascii_digit()))
-        && words.next() == Some("PORT")
-}
-
-fn has_scheme(value: &str, protocol: &str) -> bool {
-    let scheme = value.split_once("://").map(|(scheme, _)| scheme);
-    scheme.is_some_and(|scheme| scheme.eq_ignore_ascii_case(protocol))
-}
-
 /// What looks like a comment at the end of a value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum TrailingComment {
@@ -375,24 +304,6 @@ fn unknown_variable_message(name: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn the_host_name_is_found_without_a_variable() {
-        let uname = std::process::Command::new("uname").arg("-n").output().unwrap();
-        let expected = node_name(&String::from_utf8_lossy(&uname.stdout));
-        assert_eq!(Environment::new(std::iter::empty()).host_name(), expected);
-    }
-
-    #[test]
-    fn host_names_become_node_names() {
-        assert_eq!(node_name("web-1.example.com\n"), "web-1.example.com");
-        assert_eq!(node_name("jo's box"), "jo-s-box");
-        assert_eq!(node_name(" \n"), "node");
-        assert_eq!(node_name(&"x".repeat(200)).len(), 64);
-        for name in ["é", "a\0b", ""] {
-            assert_eq!(rules::node_name(&node_name(name)), Ok(()));
-        }
-    }
 
     #[test]
     fn kubernetes_service_variables_are_ignored() {

@@ -62,14 +62,6 @@ authmesh_core::problem_kinds! {
     #[cfg(test)]
     pub(crate) const SERVER_PROBLEM_KINDS;
 
-    FILE_UNUSABLE {
-        name: "file_unusable",
-        severity: Degraded,
-        log: (ERROR, "authmesh::audit", file),
-        summary: "a configured file cannot be used",
-        remedy: "Fix the file. The node reloads it within seconds.",
-        recovery: "the file can be used again",
-    }
     RESTART_NEEDED {
         name: "restart_needed",
         severity: Degraded,
@@ -78,23 +70,6 @@ authmesh_core::problem_kinds! {
         remedy: "Restart the node, or undo the changes. Only routes, audiences, clients and followers change without a \
                  restart.",
         recovery: "the configuration file is in effect again",
-    }
-    CERTIFICATE_EXPIRING {
-        name: "certificate_expiring",
-        severity: Warning,
-        log: (WARN, "authmesh::serve::tls", setting),
-        summary: "a TLS certificate of this node expires soon",
-        remedy: "Replace the certificate and its key. If the certificate in `tls.cert_file` is short-lived and is \
-            renewed automatically, lower `tls.expiry_warning`.",
-        recovery: "the TLS certificate was renewed, or a more severe problem replaces this one",
-    }
-    CERTIFICATE_INVALID {
-        name: "certificate_invalid",
-        severity: Degraded,
-        log: (ERROR, "authmesh::serve::tls", setting),
-        summary: "a TLS certificate of this node is not valid now, so new connections fail",
-        remedy: "Replace the certificate, its intermediate certificates and its key. The node needs no restart.",
-        recovery: "this node has a valid TLS certificate again",
     }
     AUDIT_FILE_FAILING {
         name: "audit_file_failing",
@@ -119,14 +94,6 @@ authmesh_core::problem_kinds! {
         summary: "cannot export telemetry to the collector",
         remedy: "Check the collector, `telemetry.endpoint`, and the credentials in `OTEL_EXPORTER_OTLP_HEADERS`.",
         recovery: "the collector accepts telemetry again",
-    }
-    DATABASE_FAILING {
-        name: "database_failing",
-        severity: Degraded,
-        log: (WARN, "authmesh::database"),
-        summary: "this node cannot use the database of its token records",
-        remedy: "Check the database, the node's connection to it, and the permissions of the node's user.",
-        recovery: "this node can use the database of its token records again",
     }
     SIGN_OUTS_FAILING {
         name: "sign_outs_failing",

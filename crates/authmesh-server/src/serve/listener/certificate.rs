@@ -6,6 +6,9 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use authmesh_core::AuthMesh;
+use authmesh_core::setup::certificates::DateCheck;
+use authmesh_core::setup::file::read_private_key;
+use authmesh_core::setup::validity::{Validity, read_chain};
 use authmesh_core::text::tls_in_words;
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::rustls::client::verify_server_cert_signed_by_trust_anchor;
@@ -15,10 +18,9 @@ use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
 use tokio_rustls::rustls::server::ParsedCertificate;
 use tokio_rustls::rustls::{CertificateError, Error, RootCertStore, ServerConfig};
 
-use crate::config::{Tls, read_private_key};
-use crate::serve::base::problems::{CERTIFICATE_EXPIRING, CERTIFICATE_INVALID, keep_checking};
+use crate::config::Tls;
+use crate::serve::base::problems::keep_checking;
 use crate::serve::base::reload::{FileContent, WatchedFile, WatchedFiles};
-use crate::serve::base::validity::{Validity, read_chain};
 
 /// The certificate in `[tls]`.
 #[derive(Debug)]
@@ -83,10 +85,14 @@ impl ServerCertificate {
         });
         let this = Arc::clone(self);
         let mesh = mesh.clone();
+        let files = files.clone();
         keep_checking(files.stop_token(), move || {
             let now = mesh.verifier().unix_time();
-            mesh.set_problem(CERTIFICATE_INVALID, None, this.date_error(now).as_deref());
-            mesh.set_problem(CERTIFICATE_EXPIRING, None, this.expiry_warning(now).as_deref());
+            let check = DateCheck {
+                error: this.date_error(now),
+                warning: this.expiry_warning(now),
+            };
+            check.report(&files, None);
         });
     }
 }
@@ -102,11 +108,12 @@ impl Version {
         }
         let key = PrivateKeyDer::from_pem_slice(key.as_bytes());
         let key = key.map_err(|_| key_error("names a file that is not valid PEM"))?;
-        let validity = Validity::new(&chain).map_err(describe_error)?;
         let builder = ServerConfig::builder_with_provider(Arc::new(aws_lc_rs::default_provider()));
         let builder = builder.with_safe_default_protocol_versions().map_err(describe_error)?;
         let config = builder.with_no_client_auth().with_single_cert(chain.clone(), key);
         let mut config = config.map_err(describe_error)?;
+        let validity =
+            Validity::new(&chain).map_err(|error| format!("names a certificate with invalid dates ({error})"))?;
         config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
         Ok(Self {
             chain,

@@ -1,36 +1,9 @@
 //! The database of token records. It requires the feature `tokens`.
 
-use std::time::Duration;
-
-use authmesh_core::AuthMesh;
-use authmesh_tokens::Tokens;
-use tokio_util::sync::CancellationToken;
-
-use crate::serve::base::problems::DATABASE_FAILING;
-
 #[cfg(not(feature = "tokens"))]
 pub(crate) use disabled::{TempDatabase, diagnose, migrate, open};
 #[cfg(feature = "tokens")]
 pub(crate) use enabled::{TempDatabase, diagnose, migrate, open};
-
-const CHECK_PERIOD: Duration = Duration::from_secs(1);
-
-/// Raises or clears the database's problem, and returns its error. Calls the database only after a call has failed.
-pub(crate) async fn check(mesh: &AuthMesh, tokens: &Tokens) -> Option<String> {
-    let error = tokens.database_error().await.map(|error| error.to_string());
-    mesh.set_problem(DATABASE_FAILING, None, error.as_deref());
-    error
-}
-
-pub(crate) async fn keep_checking(mesh: AuthMesh, tokens: Tokens, stop: CancellationToken) {
-    while stop
-        .run_until_cancelled(tokio::time::sleep(CHECK_PERIOD))
-        .await
-        .is_some()
-    {
-        check(&mesh, &tokens).await;
-    }
-}
 
 #[cfg(feature = "tokens")]
 mod enabled {

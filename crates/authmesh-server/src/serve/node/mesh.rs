@@ -4,20 +4,14 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use authmesh_core::proto::gossip::GossipConfig;
-use authmesh_core::{AuthMesh, Builder, KeyRing, LogoutRules, Policy, keyring};
-use authmesh_redis::RedisAdapter;
+use authmesh_core::{AuthMesh, Builder, LogoutRules, Policy};
+use authmesh_redis::WithRedis as _;
 
 use super::issuer::{self, IssuerClients};
 use super::state_dir;
 use crate::config::{Config, LogoutCovers, Validate};
 use crate::serve::{Metrics, ServeError};
 use crate::{gossip, redis};
-
-pub(crate) fn key_ring(config: &Config) -> Result<Option<KeyRing>, ServeError> {
-    require_ring_for_secrets(config)?;
-    let ring = config.cluster.key_ring_file.as_deref().map(keyring::load);
-    ring.transpose().map_err(ServeError::new)
-}
 
 pub(crate) fn require_ring_for_secrets(config: &Config) -> Result<(), ServeError> {
     if config.cluster.key_ring_file.is_none() && config.server.has_secrets() {
@@ -35,7 +29,6 @@ pub(crate) fn builder(
     config: &Config,
     issuers: &[IssuerClients],
     address: SocketAddr,
-    ring: Option<&KeyRing>,
     metrics: &Metrics,
 ) -> Result<Builder, ServeError> {
     let mut builder = AuthMesh::builder()
@@ -62,8 +55,8 @@ pub(crate) fn builder(
     if let Some(memory) = config.cache.memory {
         builder = builder.cache_memory(memory.0);
     }
-    if let Some(ring) = ring {
-        builder = builder.key_ring(ring.clone());
+    if let Some(path) = &config.cluster.key_ring_file {
+        builder = builder.key_ring_file(path);
     }
     if let Some(path) = &config.revocations.snapshot {
         builder = builder.snapshot(path);
@@ -73,7 +66,7 @@ pub(crate) fn builder(
         builder = builder.former_key_ring_file(path);
     }
     if let Some(settings) = redis::settings(config).map_err(ServeError::new)? {
-        builder = builder.join(Arc::new(RedisAdapter::lazy(settings).map_err(ServeError::new)?));
+        builder = builder.redis_with(settings);
     }
     if let Some(adapter) = gossip::adapter(config).map_err(ServeError::new)? {
         // Without Redis, a new cluster forms only once this many nodes have met. With Redis, a node finds the others

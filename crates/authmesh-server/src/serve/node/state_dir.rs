@@ -8,24 +8,17 @@ use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 
 use authmesh_core::keyring::{self, RingFile};
+use authmesh_core::setup::host::{self, GENERATED_RING_FILE, SNAPSHOT_FILE, VOLUME, find_state_dir};
 
 use crate::config::{Config, Secret};
 use crate::random;
 use crate::serve::ServeError;
 use crate::serve::base::problems::{ADMIN_API_DISABLED, STATE_DIR_UNUSABLE, StartupProblems};
 
-/// The data directory of the container image and the packages.
-const VOLUME: &str = "/var/lib/authmesh";
-
 /// Where CLI commands on the same machine find the admin credential that a node generated.
 pub(crate) const GENERATED_CREDENTIAL_PATH: &str = "/var/lib/authmesh/admin-token";
 
 pub(crate) const GENERATED_CREDENTIAL_FILE: &str = "admin-token";
-
-const SNAPSHOT_FILE: &str = "marks";
-
-/// The name of the key ring that a single node creates beside its snapshot.
-const GENERATED_RING_FILE: &str = "key-ring.toml";
 
 #[derive(Debug, Default)]
 pub(crate) struct StateDirStatus {
@@ -50,10 +43,7 @@ pub(crate) fn apply_defaults(config: &mut Config, state_dir_flag: Option<&Path>)
                  server"
             ))
         })?),
-        None => {
-            let mounts = fs::read_to_string("/proc/self/mountinfo").unwrap_or_default();
-            find_state_dir(std::env::var_os("STATE_DIRECTORY").as_deref(), &mounts)
-        }
+        None => host::state_dir(std::env::var_os("STATE_DIRECTORY").as_deref()),
     };
     let lock = folder.as_ref().and_then(|folder| File::open(folder).ok());
     // Other errors are ignored, because some network file systems cannot lock a directory.
@@ -197,25 +187,6 @@ fn check_ring(snapshot: &Path, ring: &Path) -> Result<(), String> {
     })
 }
 
-/// Returns systemd's `$STATE_DIRECTORY`, or [`VOLUME`] if `mounts` lists it. Without a mount, a container would lose
-/// the files when it is replaced.
-fn find_state_dir(state_directory: Option<&OsStr>, mounts: &str) -> Option<PathBuf> {
-    let systemd_dir = state_directory.and_then(|list| std::env::split_paths(list).next());
-    let systemd_dir = systemd_dir.filter(|folder| folder.is_absolute());
-    systemd_dir.or_else(|| is_volume(mounts).then(|| PathBuf::from(VOLUME)))
-}
-
-/// Whether persistent storage is mounted at [`VOLUME`]. proc(5) describes the format of `mountinfo`.
-fn is_volume(mountinfo: &str) -> bool {
-    let is_match = |line: &&str| line.split(' ').nth(4) == Some(VOLUME);
-    // The last mount hides earlier ones.
-    let fs_type = mountinfo
-        .lines()
-        .rfind(is_match)
-        .and_then(|line| line.split_once(" - "));
-    fs_type.is_some_and(|(_, fs_type)| !fs_type.starts_with("tmpfs ") && !fs_type.starts_with("ramfs "))
-}
-
 /// Checks that the directory is writable, and creates the key ring if it is needed and missing.
 fn prepare(folder: &Path, needs_ring: bool) -> Result<(), String> {
     // Tests with the snapshot's lock file, which the node would create anyway.
@@ -353,25 +324,6 @@ mod tests {
             apply_in(&mut config, Some(folder.path())).unwrap();
             assert_eq!(config.revocations.snapshot.as_deref(), Some(snapshot), "{more:?}");
             assert_eq!(config.cluster.key_ring_file.as_deref(), Some(&*ring));
-        }
-    }
-
-    #[test]
-    fn state_is_stored_only_in_a_volume_or_a_state_directory() {
-        let mount = |at: &str, kind: &str| format!("36 35 98:0 /data {at} rw,noatime master:1 - {kind} /dev/sda1 rw\n");
-        let place = |given: Option<&str>, mounts: &str| find_state_dir(given.map(OsStr::new), mounts);
-        let volume = Some(PathBuf::from(VOLUME));
-        assert_eq!(place(None, &mount(VOLUME, "ext4")), volume);
-        assert_eq!(place(None, &(mount("/", "overlay") + &mount(VOLUME, "nfs4"))), volume);
-        assert_eq!(place(Some("/srv/one:/srv/two"), ""), Some("/srv/one".into()));
-        assert_eq!(place(Some(""), &mount(VOLUME, "ext4")), volume);
-        for mounts in [
-            mount("/", "overlay"),
-            mount("/var/lib", "ext4"),
-            mount(VOLUME, "tmpfs"),
-            String::new(),
-        ] {
-            assert_eq!(place(None, &mounts), None, "{mounts}");
         }
     }
 }

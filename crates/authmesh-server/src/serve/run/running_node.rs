@@ -18,7 +18,6 @@ use crate::serve::listener::accept;
 use crate::serve::listener::service::ListenerService;
 use crate::serve::listener::startup::Startup;
 use crate::serve::node::bootstrap::Node;
-use crate::serve::node::database;
 
 #[derive(Debug)]
 pub(crate) struct RunningNode {
@@ -40,9 +39,6 @@ impl RunningNode {
         files.report_to(&mesh);
         sockets.problems.report_to(&mesh);
         sign_out.providers.report_to(&mesh, &stop);
-        if let Some(tokens) = sign_out.tokens.clone() {
-            task::spawn(database::keep_checking(mesh.clone(), tokens, stop.clone()));
-        }
         if let Some(certificate) = &sockets.certificate {
             certificate.watch(&files, &mesh);
         }

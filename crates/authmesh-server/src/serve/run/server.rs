@@ -1,9 +1,6 @@
 //! Runs a server from its configuration until it has to stop.
 
 use std::path::PathBuf;
-use std::time::Duration;
-
-use authmesh_core::AuthMesh;
 
 use super::config_reload::ConfigReloader;
 use super::running_node::RunningNode;
@@ -13,10 +10,10 @@ use crate::config::Config;
 use crate::output;
 use crate::serve::api::forward::ForwardSettings;
 use crate::serve::base::problems::{AUDIT_FILE_FAILING, LOG_LINES_DROPPED, STATE_DIR_UNUSABLE, watch_queue};
-use crate::serve::base::reload::WatchedFiles;
+use crate::serve::base::reload::{WatchedFiles, reload_on_sighup, watch_token_files};
 use crate::serve::node::bootstrap::NodeBuilder;
 use crate::serve::node::node_file::NodeFile;
-use crate::serve::node::{client_certificates, state_dir};
+use crate::serve::node::state_dir;
 use crate::serve::observe::logging;
 use crate::serve::observe::telemetry::Exporters;
 use crate::serve::observe::trail::Sinks;
@@ -66,7 +63,8 @@ pub(crate) async fn run(
     let metrics = Metrics::with_exporters(&exporters)?;
     let watched = WatchedFiles::default();
     exporters.watch(&watched);
-    watched.watch_for_errors(config);
+    reload_on_sighup(&watched);
+    watch_token_files(&watched, config);
     let sockets = Sockets::bind(config, state.has_generated_credential, &watched).await?;
     // The addresses of the listeners for forward auth, the admin API and back-channel logout.
     let address = sockets.forward_address()?;
@@ -101,7 +99,6 @@ pub(crate) async fn run(
     let settings = ForwardSettings::from_config(config, &mesh)?;
     exporters.report_to(&mesh);
     state.problems.report_to(&mesh);
-    client_certificates::watch(config, &mesh, &watched.stop_token());
     for (kind, queue) in queues {
         if let Some(queue) = queue {
             watch_queue(&mesh, watched.stop_token(), kind, queue);
@@ -130,22 +127,11 @@ pub(crate) async fn run(
 
     let reason = tokio::select! {
         () = stop.cancelled() => StopReason::Signal,
-        () = wait_until_forgotten(&mesh) => StopReason::RemovedFromCluster,
+        () = mesh.removed() => StopReason::RemovedFromCluster,
     };
     tracing::info!(target: "authmesh::serve", "shutting down: waiting for in-flight requests to finish");
     watched.stop();
     running_node.stop().await;
     exporters.stop(&metrics).await;
     Ok(reason)
-}
-
-/// Resolves when this node has been removed from the cluster. It can never become coherent again.
-async fn wait_until_forgotten(mesh: &AuthMesh) {
-    let mut timer = tokio::time::interval(Duration::from_secs(1));
-    loop {
-        timer.tick().await;
-        if mesh.health().gossip.is_some_and(|gossip| gossip.forgotten) {
-            return;
-        }
-    }
 }

@@ -28,7 +28,6 @@ use super::logs::CapturedLog;
 use super::telemetry::collector::export_span;
 use super::*;
 use crate::cli::tests::run_at;
-use crate::config::read_password;
 use crate::config::tests::config_with;
 use crate::output::{Destination, DropCounts, LineKind, LineQueue};
 use crate::serve::base::problems::{SERVER_PROBLEM_KINDS, StartupProblems, watch_queue};
@@ -510,7 +509,7 @@ impl Fixture {
             environment.path("password"),
             "password",
             (),
-            |path| read_password(path).map(drop),
+            authmesh_core::setup::file::check_password,
         );
         files.watch(password_file, |()| Ok(()));
 

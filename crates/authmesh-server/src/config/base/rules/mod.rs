@@ -8,6 +8,7 @@ pub(crate) mod conditions;
 pub(crate) mod identity;
 pub(crate) mod telemetry;
 
+pub(crate) use authmesh_core::setup::values::{check_length, cluster_name, node_name};
 use authmesh_core::{CacheMemory, ClaimNames, ClaimRule};
 use http::Uri;
 
@@ -35,16 +36,6 @@ pub(crate) fn is_token(text: &str) -> bool {
             .all(|b| b.is_ascii_alphanumeric() || b"!#$%&'*+-.^_`|~".contains(&b))
 }
 
-pub(crate) fn check_length(text: &str, max: usize) -> ValidationResult {
-    if text.is_empty() {
-        return Err("is empty".into());
-    }
-    if text.len() > max {
-        return Err(format!("is longer than {max} bytes"));
-    }
-    Ok(())
-}
-
 pub(crate) fn cache_memory(text: &str) -> ValidationResult {
     parse_cache_memory(text).map(drop)
 }
@@ -59,29 +50,6 @@ pub(crate) fn parse_cache_memory(text: &str) -> Result<CacheMemory, String> {
         return Err("is not between 1MiB and 64GiB, in one of these units".into());
     }
     Ok(CacheMemory::Bytes(bytes))
-}
-
-pub(crate) fn cluster_name(text: &str) -> ValidationResult {
-    check_length(text, 64)?;
-    if text
-        .bytes()
-        .all(|b| b.is_ascii_lowercase() || b.is_ascii_digit() || b == b'-')
-    {
-        return Ok(());
-    }
-    Err("may have only lower-case letters, digits and \"-\"".into())
-}
-
-pub(crate) fn node_name(text: &str) -> ValidationResult {
-    check_length(text, 64)?;
-    if text.bytes().all(is_node_name_byte) {
-        return Ok(());
-    }
-    Err("may have only letters, digits, \".\", \"_\" and \"-\"".into())
-}
-
-pub(crate) fn is_node_name_byte(b: u8) -> bool {
-    b.is_ascii_alphanumeric() || b".-_".contains(&b)
 }
 
 /// The sections that have the setting `listen`.

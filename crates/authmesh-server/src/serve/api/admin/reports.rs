@@ -10,7 +10,6 @@ use super::AdminState;
 use super::page::history::LastHour;
 use crate::serve::api::rest::handler_types::Params;
 use crate::serve::base::reload::FileStatus;
-use crate::serve::node::database;
 use crate::serve::observe::trail::{self, NumberedEntry};
 
 pub(super) async fn stats(State(app): State<AdminState>) -> Json<Stats> {
@@ -48,7 +47,7 @@ pub(super) async fn health(
     Params(HealthQuery { troubled }): Params<HealthQuery>,
 ) -> Json<NodeHealth> {
     let database_trouble = match &app.node.tokens {
-        Some(tokens) => database::check(&app.node.mesh, tokens).await,
+        Some(tokens) => tokens.database_error().await.map(|error| error.to_string()),
         None => None,
     };
     let mut node = app.node.mesh.health();

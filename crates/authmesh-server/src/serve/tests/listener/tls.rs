@@ -9,8 +9,6 @@ use time::OffsetDateTime;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
-use crate::config::tests::clustered_config_with;
-use crate::serve::node::client_certificates;
 use crate::serve::tests::files::MountedFile;
 use crate::serve::tests::*;
 use crate::serve::{Node, RunningNode, ServerCertificate, Sockets};
@@ -187,28 +185,31 @@ async fn only_the_certificates_that_a_path_needs_must_be_valid() {
     assert_eq!(ServerCertificate::load(&settings).unwrap().date_error(now()), None);
 }
 
+#[cfg(feature = "tokens")]
 #[tokio::test(start_paused = true)]
 async fn client_certificates_are_a_problem_until_they_are_renewed() {
+    use authmesh_redis::WithRedis as _;
+    use authmesh_tokens::WithTokens as _;
+
     let key = KeyPair::generate().unwrap();
     let folder = tempfile::tempdir().unwrap();
     let [pem, ring] = ["client.pem", "ring"].map(|name| folder.path().join(name).display().to_string());
     let write = |days| std::fs::write(&pem, certificate(&key, days).pem() + &key.serialize_pem()).unwrap();
     write(VALID);
     RingFile::generate().unwrap().create(ring.as_ref()).unwrap();
-    let config = clustered_config_with(&[
-        ("REDIS_URL", "rediss://127.0.0.1:1"),
-        ("REDIS_CLIENT_CERT_FILE", &pem),
-        ("REDIS_CLIENT_KEY_FILE", &pem),
-        (
-            "TOKENS_DATABASE",
-            &format!("postgres://127.0.0.1:1,127.0.0.1:2/auth?sslcert={pem}&sslkey={pem}"),
-        ),
-        ("TOKENS_ISSUER", "https://own.test"),
-        ("TOKENS_AUDIENCE", "dev-api"),
-        ("TOKENS_KEY_RING_FILE", &ring),
-    ]);
-    let mesh = TestServer::new(&[]).await.mesh;
-    client_certificates::watch(&config, &mesh, &WatchedFiles::default().stop_token());
+    // The SDK does the checks, so this node has no part of the server.
+    let redis = authmesh_redis::RedisConfig::new("rediss://127.0.0.1:1")
+        .unwrap()
+        .client_certificate(&pem, &pem);
+    let database = format!("postgres://127.0.0.1:1,127.0.0.1:2/auth?sslcert={pem}&sslkey={pem}");
+    let table = authmesh_tokens::Table::new(authmesh_tokens::SqlStore::new(&database).unwrap());
+    let builder = AuthMesh::builder().key_ring_file(ring).redis_with(redis);
+    let mesh = builder
+        .tokens(&table, "https://own.test", "dev-api")
+        .start()
+        .await
+        .unwrap();
+    table.tokens(&mesh).await.unwrap();
     // The last certificate is short-lived, and not due for renewal.
     for (days, expected) in [([-80, 10], [2, 0]), ([-90, -1], [0, 2]), ([-1, 1], [0, 0])] {
         write(days);

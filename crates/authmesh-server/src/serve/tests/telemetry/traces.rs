@@ -50,7 +50,7 @@ impl TraceFixture {
         ]);
         let metrics = Metrics::new().unwrap();
         let issuers = IssuerClients::for_node(&config, &WatchedFiles::default()).unwrap();
-        let builder = mesh::builder(&config, &issuers, "127.0.0.1:1".parse().unwrap(), None, &metrics).unwrap();
+        let builder = mesh::builder(&config, &issuers, "127.0.0.1:1".parse().unwrap(), &metrics).unwrap();
         let mesh = builder.start().await.unwrap();
         assert!(
             mesh.wait_for_keys(Duration::from_secs(10)).await,

@@ -7,19 +7,19 @@
 use std::ffi::OsString;
 use std::fs::{self, File};
 use std::io::{self, Read, Write};
-use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
-use authmesh_core::proto::node::RevocationSummary;
-use authmesh_core::proto::revocations::Sample;
-use authmesh_core::proto::statement::RevocationKey;
-use authmesh_core::proto::time::Unix;
-use authmesh_core::{AuthMesh, KeyRing};
+use authmesh_proto::crypto::KeyRing;
+use authmesh_proto::node::RevocationSummary;
+use authmesh_proto::revocations::Sample;
+use authmesh_proto::statement::RevocationKey;
+use authmesh_proto::time::Unix;
 use serde::{Deserialize, Serialize};
-use tokio_util::sync::CancellationToken;
 
-use crate::config::Config;
+use crate::base::atomic_file::replace_file;
+use crate::cluster::node::Node;
 
 /// Short, because a node may be replaced right after a revocation.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -30,6 +30,17 @@ const RETRY_DELAY: Duration = Duration::from_secs(60);
 const MAX_NOTE_AGE: Duration = Duration::from_secs(9 * 24 * 3600);
 /// Enough for the maximum number of servers that can be configured, and a sample of each channel.
 const MAX_NOTE_BYTES: u64 = 64 * 1024;
+
+#[derive(Debug, Clone)]
+pub struct NoteSettings {
+    /// From [`user_state_dir`].
+    pub folder: PathBuf,
+    /// Without credentials. Empty if the node has no Redis.
+    pub urls: Vec<String>,
+    pub prefix: String,
+    /// `cluster.existing`.
+    pub existing: Option<bool>,
+}
 
 /// The path of a cluster's note, and the content that this node would write.
 #[derive(Debug, Clone)]
@@ -80,37 +91,25 @@ impl StoredSample {
 }
 
 impl RedisNote {
-    /// Returns `None` if the node has no key ring, or if there is no directory for the note.
-    pub(crate) fn new(config: &Config, ring: Option<&KeyRing>) -> Option<Self> {
-        Self::in_folder(config, ring, &state_dir(|name| std::env::var_os(name))?)
-    }
-
-    fn in_folder(config: &Config, ring: Option<&KeyRing>, folder: &Path) -> Option<Self> {
-        let redis = config.redis.as_ref();
-        // The ring's naming key never rotates. Its ID identifies the cluster.
-        let path = folder.join(format!("redis-{}.json", ring?.naming_id()));
-        let content = NoteContent {
-            cluster: config.cluster.name.clone(),
-            prefix: redis.map(|redis| redis.prefix.clone()).unwrap_or_default(),
-            servers: redis
-                .iter()
-                .flat_map(|redis| &redis.url)
-                .map(|url| host_and_port(url))
-                .collect(),
-            until: 0,
-            samples: Vec::new(),
-        };
-        Some(Self {
-            path,
-            content,
-            is_overruled: config.cluster.existing == Some(false),
-        })
+    pub(crate) fn new(settings: NoteSettings, cluster: &str, ring: &KeyRing) -> Self {
+        Self {
+            // The ring's naming key never rotates. Its ID identifies the cluster.
+            path: settings.folder.join(format!("redis-{}.json", ring.naming_id())),
+            content: NoteContent {
+                cluster: cluster.to_owned(),
+                prefix: settings.prefix,
+                servers: settings.urls.iter().map(|url| host_and_port(url)).collect(),
+                until: 0,
+                samples: Vec::new(),
+            },
+            is_overruled: settings.existing == Some(false),
+        }
     }
 
     /// The revocations that a starting node must wait for, and the message that explains the wait. The node decides
     /// whether they have expired, because it can compare its clock with that of Redis.
-    pub(super) fn awaited_revocations(&self, config: &Config) -> Option<(RevocationSummary, String)> {
-        let has_snapshot = config.revocations.snapshot.as_ref().is_some_and(|path| path.exists());
+    pub(crate) fn awaited_revocations(&self, snapshot: Option<&Path>) -> Option<(RevocationSummary, String)> {
+        let has_snapshot = snapshot.is_some_and(Path::exists);
         if has_snapshot || self.is_overruled {
             return None;
         }
@@ -140,27 +139,28 @@ impl RedisNote {
         (note.cluster == self.content.cluster && (has_no_redis || note.prefix == self.content.prefix)).then_some(note)
     }
 
-    /// Rewrites the note whenever the revocations change, until `stop` is cancelled.
-    pub(super) async fn keep_updated(self, mesh: AuthMesh, stop: CancellationToken) {
+    /// Rewrites the note whenever the revocations change, until the node shuts down.
+    pub(crate) async fn keep_updated(self, node: Arc<Node>) {
+        let stop = &node.tasks.shutdown;
         let mut attempted_revision = None;
         let mut written_revision = None;
         let mut delay = POLL_INTERVAL;
         while stop.run_until_cancelled(tokio::time::sleep(delay)).await.is_some() {
             delay = POLL_INTERVAL;
             // A counter that rises whenever the revocation table changes.
-            let revision = mesh.revocations_revision();
+            let revision = node.revocations().revision();
             if written_revision == Some(revision) {
                 continue;
             }
             // A blind node does not know which revocations this Redis holds.
-            if !mesh.health().coherent {
+            if !node.coherence().is_coherent() {
                 delay = OUTAGE_POLL_INTERVAL;
                 continue;
             }
             let note = self.clone();
-            let mesh = mesh.clone();
+            let node = Arc::clone(&node);
             let write = move || {
-                let (summary, is_final) = mesh.revocation_summary();
+                let (summary, is_final) = node.revocation_summary();
                 note.write(&summary).map(|()| is_final)
             };
             let is_retry = attempted_revision.replace(revision) == Some(revision);
@@ -191,7 +191,10 @@ impl RedisNote {
             };
         }
         if let Some(folder) = self.path.parent() {
-            fs::DirBuilder::new().recursive(true).mode(0o700).create(folder)?;
+            let mut builder = fs::DirBuilder::new();
+            #[cfg(unix)]
+            std::os::unix::fs::DirBuilderExt::mode(&mut builder, 0o700);
+            builder.recursive(true).create(folder)?;
             remove_old_notes(folder)?;
         }
         let note = NoteContent {
@@ -202,7 +205,7 @@ impl RedisNote {
         // Other nodes on this machine may write the same file.
         let json = serde_json::to_vec(&note)?;
         let suffix = format!(".{}.new", std::process::id());
-        authmesh_core::replace_file(&self.path, &suffix, 0o600, |mut file| file.write_all(&json))
+        replace_file(&self.path, &suffix, 0o600, |mut file| file.write_all(&json))
     }
 }
 
@@ -223,7 +226,7 @@ fn remove_old_notes(folder: &Path) -> io::Result<()> {
 }
 
 /// The user's state directory, as defined by the XDG Base Directory Specification.
-fn state_dir(get_env: impl Fn(&str) -> Option<OsString>) -> Option<PathBuf> {
+pub fn user_state_dir(get_env: impl Fn(&str) -> Option<OsString>) -> Option<PathBuf> {
     let absolute_path = |name| get_env(name).map(PathBuf::from).filter(|path| path.is_absolute());
     let state = absolute_path("XDG_STATE_HOME").or_else(|| absolute_path("HOME").map(|home| home.join(".local/state")));
     state.map(|state| state.join("authmesh"))
@@ -237,20 +240,27 @@ fn host_and_port(url: &str) -> String {
 }
 
 #[cfg(test)]
+#[cfg(unix)]
 mod tests {
     use std::time::SystemTime;
 
-    use authmesh_core::proto::ident::{CHANNELS, ScopeId};
-    use authmesh_core::proto::statement::Condition;
+    use authmesh_proto::ident::{CHANNELS, ScopeId};
+    use authmesh_proto::statement::Condition;
 
     use super::*;
-    use crate::config::tests::clustered_config_with as config;
 
     const UNTIL: Unix = 1_800_000_000;
 
     fn former(folder: &Path, ring: u8, more: &[(&str, &str)]) -> RedisNote {
         let ring = KeyRing::new([ring; 32], [[99; 32]]).unwrap();
-        RedisNote::in_folder(&config(more), Some(&ring), folder).unwrap()
+        let get = |wanted: &str| more.iter().find(|(name, _)| *name == wanted).map(|(_, value)| *value);
+        let settings = NoteSettings {
+            folder: folder.to_owned(),
+            urls: crate::base::text::list(get("REDIS_URL").unwrap()),
+            prefix: get("REDIS_PREFIX").unwrap_or("authmesh").to_owned(),
+            existing: get("CLUSTER_EXISTING").map(|value| value == "true"),
+        };
+        RedisNote::new(settings, get("CLUSTER_NAME").unwrap_or("authmesh"), &ring)
     }
 
     /// The note of a node with the first key ring and these Redis servers.
@@ -274,7 +284,7 @@ mod tests {
     }
 
     fn awaited(note: &RedisNote) -> Option<RevocationSummary> {
-        note.awaited_revocations(&config(&[])).map(|(summary, _)| summary)
+        note.awaited_revocations(None).map(|(summary, _)| summary)
     }
 
     #[test]
@@ -291,7 +301,7 @@ mod tests {
             "rediss://old.example.com:6379/0",
             "",
         ] {
-            let (read, cause) = note(folder.path(), moved).awaited_revocations(&config(&[])).unwrap();
+            let (read, cause) = note(folder.path(), moved).awaited_revocations(None).unwrap();
             assert_eq!(read, summary(), "{moved}");
             assert!(cause.contains("old.example.com:6379, two.example.com:7000"), "{cause}");
         }
@@ -356,10 +366,10 @@ mod tests {
         let node = note(folder.path(), "redis://old.example.com");
         node.write(&summary()).unwrap();
         let revocations = folder.path().join("marks");
-        let on_disk = config(&[("MARKS_SNAPSHOT", revocations.to_str().unwrap())]);
-        assert!(node.awaited_revocations(&on_disk).is_some(), "the snapshot is new");
+        let on_disk = Some(revocations.as_path());
+        assert!(node.awaited_revocations(on_disk).is_some(), "the snapshot is new");
         fs::write(&revocations, "").unwrap();
-        assert_eq!(node.awaited_revocations(&on_disk), None);
+        assert_eq!(node.awaited_revocations(on_disk), None);
 
         let moved = |existing| {
             let settings = [("REDIS_URL", "redis://new.example.com"), ("CLUSTER_EXISTING", existing)];
@@ -376,7 +386,7 @@ mod tests {
     #[test]
     fn notes_are_in_the_xdg_state_directory() {
         let at = |set: &[(&str, &str)]| {
-            let found = state_dir(|name| {
+            let found = user_state_dir(|name| {
                 set.iter()
                     .find(|(known, _)| *known == name)
                     .map(|(_, value)| value.into())

@@ -9,7 +9,7 @@ const DAY: (&str, u64) = ("d", 86_400_000);
 const SIZE_UNITS: [(&str, u64); 4] = [("GiB", 1 << 30), ("MiB", 1 << 20), ("KiB", 1 << 10), ("B", 1)];
 
 /// Parses `30s`, `5m`, `2h`, `7d`, `500ms`. The error continues a sentence that begins with the name of the setting.
-pub(crate) fn parse_duration(text: &str) -> Result<Duration, String> {
+pub fn parse_duration(text: &str) -> Result<Duration, String> {
     let (number, unit) = split_unit(text, "a duration such as \"30s\"")?;
     if unit.is_empty() {
         return Err(missing_duration_unit(number));
@@ -25,7 +25,7 @@ pub(crate) fn parse_duration(text: &str) -> Result<Duration, String> {
 
 /// Parses `64MiB`, `16KiB`. The result is in bytes. The error continues a sentence that begins with the name of the
 /// setting.
-pub(crate) fn parse_size(text: &str) -> Result<u64, String> {
+pub fn parse_size(text: &str) -> Result<u64, String> {
     let (number, unit) = split_unit(text, "a size such as \"64MiB\"")?;
     if unit.is_empty() {
         return Err(missing_size_unit(number));
@@ -42,12 +42,12 @@ pub(crate) fn parse_size(text: &str) -> Result<u64, String> {
     multiply(number, bytes)
 }
 
-pub(crate) fn missing_duration_unit(number: &str) -> String {
+pub fn missing_duration_unit(number: &str) -> String {
     let number = short_number_or(number, "30");
     format!("has no unit: use \"{number}s\" for seconds (units: ms, s, m, h, d)")
 }
 
-pub(crate) fn missing_size_unit(number: &str) -> String {
+pub fn missing_size_unit(number: &str) -> String {
     let number = short_number_or(number, "64");
     format!("has no unit: use \"{number}MiB\" for mebibytes (units: B, KiB, MiB, GiB)")
 }
@@ -62,7 +62,7 @@ fn short_number_or<'a>(number: &'a str, fallback: &'a str) -> &'a str {
 }
 
 /// Formats a duration in the largest unit that gives a whole number. Parsing it returns the same value in milliseconds.
-pub(crate) fn format_duration(duration: Duration) -> String {
+pub fn format_duration(duration: Duration) -> String {
     let millis = duration.as_millis();
     if millis == 0 {
         return "0s".to_owned();
@@ -71,7 +71,7 @@ pub(crate) fn format_duration(duration: Duration) -> String {
 }
 
 /// Formats a size in the largest unit that gives a whole number. Parsing it returns the same value.
-pub(crate) fn format_size(bytes: u64) -> String {
+pub fn format_size(bytes: u64) -> String {
     if bytes == 0 {
         return "0B".to_owned();
     }

@@ -4,19 +4,16 @@ use std::cmp::Reverse;
 use std::path::Path;
 use std::time::Duration;
 
+use rustls_pki_types::pem::PemObject as _;
+use rustls_pki_types::{CertificateDer, UnixTime};
 use time::OffsetDateTime;
-use tokio_rustls::rustls::client::verify_server_cert_signed_by_trust_anchor;
-use tokio_rustls::rustls::pki_types::pem::PemObject as _;
-use tokio_rustls::rustls::pki_types::{CertificateDer, UnixTime};
-use tokio_rustls::rustls::server::ParsedCertificate;
-use tokio_rustls::rustls::{CertificateError, Error, RootCertStore};
-use webpki::EndEntityCert;
+use webpki::{EndEntityCert, Error, KeyUsage};
 
-use crate::config::read_certificate_chain;
+use super::file::read_certificate_chain;
 
 /// The dates of the node's own certificate, and then of its issuers. Times are in seconds since the Unix epoch.
 #[derive(Debug, Clone)]
-pub(crate) struct Validity(Vec<Dates>);
+pub struct Validity(Vec<Dates>);
 
 #[derive(Debug, Clone, Copy)]
 struct Dates {
@@ -26,7 +23,7 @@ struct Dates {
 }
 
 /// The error continues a sentence that begins with the setting's name.
-pub(crate) fn read_chain(path: &Path) -> Result<Vec<CertificateDer<'static>>, String> {
+pub fn read_chain(path: &Path) -> Result<Vec<CertificateDer<'static>>, String> {
     let pem = read_certificate_chain(path)?;
     let chain: Result<_, _> = CertificateDer::pem_slice_iter(pem.as_bytes()).collect();
     chain.map_err(|_| "names a file that is not valid PEM".to_owned())
@@ -35,13 +32,13 @@ pub(crate) fn read_chain(path: &Path) -> Result<Vec<CertificateDer<'static>>, St
 impl Validity {
     /// Follows the issuers' names from the first certificate, as peers do. They ignore the rest of a bundle, such as an
     /// old root, or the expired copy of a renewed authority. Only the first certificate must be readable.
-    pub(crate) fn new(chain: &[CertificateDer<'_>]) -> Result<Self, Error> {
+    pub fn new(chain: &[CertificateDer<'_>]) -> Result<Self, Error> {
         let mut certificates = chain
             .iter()
             .enumerate()
             .map(|(position, certificate)| -> Result<_, Error> {
-                let (not_before, not_after) = read_validity(certificate)?;
-                let names = EndEntityCert::try_from(certificate).map_err(|_| CertificateError::BadEncoding)?;
+                let names = EndEntityCert::try_from(certificate)?;
+                let (not_before, not_after) = read_validity(&names)?;
                 Ok((
                     Dates {
                         position,
@@ -75,7 +72,7 @@ impl Validity {
     }
 
     /// The whole lifetime of the node's own certificate.
-    pub(crate) fn lifetime(&self) -> Duration {
+    pub fn lifetime(&self) -> Duration {
         Duration::from_secs(
             self.0
                 .first()
@@ -83,18 +80,18 @@ impl Validity {
         )
     }
 
-    pub(crate) fn is_leaf_valid(&self, now: u64) -> bool {
+    pub fn is_leaf_valid(&self, now: u64) -> bool {
         self.0.first().is_some_and(|own| own.error(now).is_none())
     }
 
     /// Why peers reject the chain at the time `now`. Continues a sentence about the certificate.
-    pub(crate) fn error(&self, now: u64) -> Option<String> {
+    pub fn error(&self, now: u64) -> Option<String> {
         self.0.iter().find_map(|dates| dates.error(now))
     }
 
     /// States the earliest expiry, if the chain is valid at the time `now` but not `margin` later. Continues a sentence
     /// about the certificate.
-    pub(crate) fn warning(&self, now: u64, margin: Duration) -> Option<String> {
+    pub fn warning(&self, now: u64, margin: Duration) -> Option<String> {
         let earliest = self.0.iter().min_by_key(|dates| dates.not_after)?;
         let is_expiring = earliest.not_after < now.saturating_add(margin.as_secs());
         (is_expiring && self.error(now).is_none()).then(|| earliest.describe("expires at", earliest.not_after))
@@ -118,23 +115,22 @@ impl Dates {
     }
 }
 
-/// Returns `notBefore` and `notAfter`. rustls has no accessor for them, but checks them before anything else and puts
+/// Returns `notBefore` and `notAfter`. webpki has no accessor for them, but checks them before anything else and puts
 /// them into its error. That saves a second X.509 parser.
-fn read_validity(certificate: &CertificateDer<'_>) -> Result<(u64, u64), Error> {
-    let parsed = ParsedCertificate::try_from(certificate)?;
-    let verify_at = |seconds| {
+fn read_validity(certificate: &EndEntityCert<'_>) -> Result<(u64, u64), Error> {
+    let error_at = |seconds| {
         let time = UnixTime::since_unix_epoch(Duration::from_secs(seconds));
-        verify_server_cert_signed_by_trust_anchor(&parsed, &RootCertStore::empty(), &[], time, &[])
+        certificate
+            .verify_for_usage(&[], &[], &[], time, KeyUsage::server_auth(), None, None)
+            .err()
     };
-    let not_before = match verify_at(0) {
-        Err(Error::InvalidCertificate(CertificateError::NotValidYetContext { not_before, .. })) => not_before.as_secs(),
+    let not_before = match error_at(0) {
+        Some(Error::CertNotValidYet { not_before, .. }) => not_before.as_secs(),
         _ => 0,
     };
-    match verify_at(u64::MAX) {
-        Err(Error::InvalidCertificate(CertificateError::ExpiredContext { not_after, .. })) => {
-            Ok((not_before, not_after.as_secs()))
-        }
-        other => Err(other.err().unwrap_or(CertificateError::BadEncoding.into())),
+    match error_at(u64::MAX) {
+        Some(Error::CertExpired { not_after, .. }) => Ok((not_before, not_after.as_secs())),
+        other => Err(other.unwrap_or(Error::BadDer)),
     }
 }
 
