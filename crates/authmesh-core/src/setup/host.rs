@@ -14,6 +14,8 @@ pub const SNAPSHOT_FILE: &str = "marks";
 /// The name of the key ring that a single node creates beside its snapshot.
 pub const GENERATED_RING_FILE: &str = "key-ring.toml";
 
+pub(crate) const UNKNOWN_NAME: &str = "node";
+
 /// The host name, adapted to the rule for node names. `fallback` applies if the system does not reveal it.
 pub fn node_name(fallback: Option<&str>) -> String {
     #[cfg(target_os = "linux")]
@@ -41,7 +43,7 @@ fn sanitize(host_name: &str) -> String {
         .take(64)
         .map(|b| if is_node_name_byte(b) { char::from(b) } else { '-' })
         .collect();
-    if name.is_empty() { "node".to_owned() } else { name }
+    if name.is_empty() { UNKNOWN_NAME.to_owned() } else { name }
 }
 
 /// Returns systemd's `$STATE_DIRECTORY`, or [`VOLUME`] if `mounts` lists it. Without a mount, a container would lose

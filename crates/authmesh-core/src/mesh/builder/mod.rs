@@ -38,7 +38,7 @@ type RegisterMetrics = Box<dyn FnOnce(&Arc<VerifierState>, &Arc<Observer>) + Sen
 /// Builds an [`AuthMesh`]. The documentation of each setter ends with its default.
 #[must_use = "a builder does nothing until `start`"]
 pub struct Builder {
-    name: String,
+    name: Option<String>,
     address: String,
     cluster: String,
     unique_names: bool,
@@ -100,12 +100,11 @@ impl AuthMesh {
 }
 
 impl Builder {
-    const DEFAULT_NAME: &str = "node";
     const DEFAULT_CLUSTER: &str = "authmesh";
 
     fn new() -> Self {
         Self {
-            name: Self::DEFAULT_NAME.into(),
+            name: None,
             address: String::new(),
             cluster: Self::DEFAULT_CLUSTER.into(),
             unique_names: false,
@@ -147,9 +146,9 @@ impl Builder {
         }
     }
 
-    /// The node's name, for logs and metrics. Default: `node`.
+    /// The node's name, for logs, metrics, receipts and the list of members. Default: the host name.
     pub fn name(mut self, name: impl Into<String>) -> Self {
-        self.name = name.into();
+        self.name = Some(name.into());
         self
     }
 

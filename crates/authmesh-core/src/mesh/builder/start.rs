@@ -32,6 +32,7 @@ use crate::mesh::review::keep_reviewing_problems;
 use crate::ports::{BoxFuture, Gossip, GossipStream};
 use crate::revoke::follow::OnDemand;
 use crate::revoke::revoker::Revoker;
+use crate::setup::host;
 use crate::setup::redis_note::RedisNote;
 use crate::verify::claims::IdFormats;
 use crate::verify::introspection::Upstream;
@@ -112,7 +113,7 @@ impl Builder {
         let caches = Arc::new(caches);
         let registry = Arc::new(Registry::default());
         let node = Node::new(NodeParts {
-            name: self.name,
+            name: self.name.unwrap_or_else(|| host::node_name(None)),
             unique_names: self.unique_names,
             address: self.address,
             ports: Ports::new(adapters, self.clock, self.entropy, has_redis),
@@ -309,10 +310,11 @@ impl Builder {
         if self.cluster.is_empty() || self.cluster.len() > 64 {
             return Err(BuildError::new("cluster", "its name must have 1 to 64 bytes"));
         }
-        if self.unique_names && self.name == Self::DEFAULT_NAME {
+        // Several instances of a service may share a host.
+        if self.unique_names && self.name.as_deref().is_none_or(|name| name == host::UNKNOWN_NAME) {
             return Err(BuildError::new(
                 "unique_names",
-                "requires a node name other than the default \"node\": set `name`, or `cluster.node` in the server's configuration",
+                "requires an explicit node name other than \"node\": set `name`, or `cluster.node` in the server's configuration",
             ));
         }
         if self.issuers.is_empty() && self.upstreams.is_empty() && self.templates.is_empty() {
