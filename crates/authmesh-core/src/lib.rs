@@ -66,7 +66,7 @@
 
 // The layers, from the top. A module imports only from the modules after it, which `cargo xtask lint` checks.
 //   mesh:    meter, builder, handle, observer, review, cleanup
-//   setup:   variables, redis_note, certificates, validity, reload, file, host, values, units
+//   setup:   variables, redis_note, certificates, validity, reload, public_keys, file, host, values, units
 //   revoke:  logout, revoker, follow
 //   verify:  verifier, possession, misses, verdict, recheck, introspection, issuer, offline, claims, policy
 //   cluster: snapshot, cache, capacity, node, l1
@@ -90,6 +90,7 @@ pub mod setup {
     pub mod certificates;
     pub mod file;
     pub mod host;
+    pub mod public_keys;
     pub mod redis_note;
     pub mod reload;
     pub mod units;

@@ -14,6 +14,7 @@ use std::borrow::Cow;
 use serde::Deserialize;
 use serde_json::Value;
 
+pub(crate) use pem::public_keys;
 pub use pem::{certificates, private_key};
 pub use tls::tls_in_words;
 pub use token::{token, tokens};

@@ -21,6 +21,11 @@ pub fn private_key(bytes: &[u8]) -> Result<String, String> {
     normalize_blocks(bytes, "PRIVATE KEY", "private key", "pkey")
 }
 
+/// Like [`certificates`], for a PEM file with a public key.
+pub(crate) fn public_keys(bytes: &[u8]) -> Result<String, String> {
+    normalize_blocks(bytes, "PUBLIC KEY", "public key", "pkey -pubin")
+}
+
 /// Requires a block with this `label`. `description` and `command`, a subcommand of `openssl`, are for error messages.
 fn normalize_blocks(bytes: &[u8], label: &str, description: &str, command: &str) -> Result<String, String> {
     // The beginning of a certificate in DER: a sequence with a length of two bytes.
