@@ -3,6 +3,9 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use authmesh_core::BuildError;
+use authmesh_core::setup::variables::Variables;
+
 use crate::swim::Timings;
 
 /// Gossip settings.
@@ -117,6 +120,34 @@ impl GossipConfig {
             in_range,
             "at least probe_period, at most 10 min",
         )
+    }
+
+    /// Reads the server's variables `AUTHMESH_GOSSIP_*`. `None` if gossip is disabled. For `join_from_env`.
+    #[doc(hidden)]
+    pub fn from_variables(env: &mut Variables) -> Result<Option<Self>, BuildError> {
+        const BIND: &str = "AUTHMESH_GOSSIP_BIND";
+        // As in the server, settings with a default are allowed while gossip is off.
+        let probe_period = env.duration("AUTHMESH_GOSSIP_PROBE_PERIOD")?;
+        let probe_rtt = env.duration("AUTHMESH_GOSSIP_PROBE_RTT")?;
+        let suspicion = env.duration("AUTHMESH_GOSSIP_SUSPICION")?;
+        let Some(bind) = env.address(BIND)? else {
+            return env.reject_section("AUTHMESH_GOSSIP_", BIND).map(|()| None);
+        };
+        let default = Self::default();
+        let config = Self {
+            bind,
+            advertise: env.address("AUTHMESH_GOSSIP_ADVERTISE")?,
+            seeds: env.list("AUTHMESH_GOSSIP_SEEDS")?,
+            probe_period: probe_period.unwrap_or(default.probe_period),
+            probe_rtt: probe_rtt.unwrap_or(default.probe_rtt),
+            suspicion: suspicion.unwrap_or(default.suspicion),
+        };
+        config.check().map_err(|error| {
+            let message = error.to_string();
+            let (setting, problem) = message.split_once(": ").unwrap_or(("", &message));
+            env.error(setting, problem)
+        })?;
+        Ok(Some(config))
     }
 
     pub(crate) const fn timings(&self) -> Timings {

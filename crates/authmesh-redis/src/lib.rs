@@ -124,6 +124,7 @@ mod scripts;
 mod store;
 pub mod survey;
 mod values;
+mod variables;
 
 use std::fmt;
 use std::sync::Arc;

@@ -67,6 +67,7 @@
 //! | item | purpose |
 //! | --- | --- |
 //! | [`AuthMesh::builder`], [`Builder`] | configure a node |
+//! | [`WithEnvironment::join_from_env`] | join the cluster that the server's environment variables describe |
 //! | [`Rules`] | define which tokens of an issuer are accepted |
 //! | [`prelude`] | `use authmesh::prelude::*;` adds `.oidc(..)`, `.redis(..)` and `.layer()` |
 //! | `axum::Auth`, `actix::Auth` | extract the authenticated caller in a handler |
@@ -95,7 +96,10 @@
 #![forbid(unsafe_code)]
 #![deny(missing_docs)]
 
+mod environment;
 mod off; // Placeholders for the methods of disabled features, so that the compiler's error names the feature.
+
+pub use environment::WithEnvironment;
 
 // When rustdoc inlines a glob or a module of another crate, it also shows the hidden re-exports. So this file lists
 // what to show, and `cargo xtask api` checks that the lists are complete.
@@ -223,6 +227,7 @@ pub use authmesh_tower::axum;
 ///
 /// | method | feature |
 /// | --- | --- |
+/// | `Builder::join_from_env` | `redis` and `gossip`, if the cluster uses them |
 /// | `Builder::oidc`, `provider` and similar methods | `oidc` |
 /// | `Builder::redis` | `redis` |
 /// | `Builder::swim` | `gossip` |
@@ -243,6 +248,7 @@ pub mod prelude {
     #[cfg(any(feature = "axum", feature = "tonic"))]
     pub use authmesh_tower::{AuthExt as _, Protect as _};
 
+    pub use crate::environment::WithEnvironment as _;
     #[cfg(not(feature = "actix"))]
     #[doc(hidden)]
     pub use crate::off::Actix as _;

@@ -11,9 +11,6 @@ pub const VOLUME: &str = "/var/lib/authmesh";
 
 pub const SNAPSHOT_FILE: &str = "marks";
 
-/// The name of the key ring that a single node creates beside its snapshot.
-pub const GENERATED_RING_FILE: &str = "key-ring.toml";
-
 pub(crate) const UNKNOWN_NAME: &str = "node";
 
 /// The host name, adapted to the rule for node names. `fallback` applies if the system does not reveal it.

@@ -2,6 +2,7 @@
 
 mod local_keys;
 mod start;
+mod variables;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;

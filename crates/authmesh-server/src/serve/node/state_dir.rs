@@ -8,7 +8,7 @@ use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 
 use authmesh_core::keyring::{self, RingFile};
-use authmesh_core::setup::host::{self, GENERATED_RING_FILE, SNAPSHOT_FILE, VOLUME, find_state_dir};
+use authmesh_core::setup::host::{self, SNAPSHOT_FILE, VOLUME, find_state_dir};
 
 use crate::config::{Config, Secret};
 use crate::random;
@@ -19,6 +19,9 @@ use crate::serve::base::problems::{ADMIN_API_DISABLED, STATE_DIR_UNUSABLE, Start
 pub(crate) const GENERATED_CREDENTIAL_PATH: &str = "/var/lib/authmesh/admin-token";
 
 pub(crate) const GENERATED_CREDENTIAL_FILE: &str = "admin-token";
+
+/// The name of the key ring that a single node creates beside its snapshot.
+const GENERATED_RING_FILE: &str = "key-ring.toml";
 
 #[derive(Debug, Default)]
 pub(crate) struct StateDirStatus {

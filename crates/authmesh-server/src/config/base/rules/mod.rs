@@ -8,11 +8,10 @@ pub(crate) mod conditions;
 pub(crate) mod identity;
 pub(crate) mod telemetry;
 
+use authmesh_core::setup::units;
 pub(crate) use authmesh_core::setup::values::{check_length, cluster_name, node_name};
 use authmesh_core::{CacheMemory, ClaimNames, ClaimRule};
 use http::Uri;
-
-use super::units;
 
 pub(crate) type ValidationResult = Result<(), String>;
 
