@@ -66,8 +66,8 @@ pub struct MemberStatistics {
     pub coherent: bool,
     /// The time since the member last proved that, in milliseconds.
     pub proof_age_ms: u64,
-    /// Whether the member is writing its revocations back to a Redis that has lost its data. A starting node without
-    /// gossip waits while any member has this flag, because the revocations in Redis are still incomplete.
+    /// Whether the member has revocations that a table in Redis lacks, because Redis has lost data or a hash slot is
+    /// open. A starting node does not trust the tables while any member has this flag.
     pub writes: bool,
 }
 

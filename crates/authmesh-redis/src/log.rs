@@ -22,6 +22,10 @@ const SUMMARY_FIELD: &[u8] = b"d";
 const VALUE_HEADER_BYTES: usize = 8 + 16;
 
 impl Log for RedisAdapter {
+    fn has_replied(&self) -> bool {
+        self.link().known_map().is_some()
+    }
+
     fn replication_warning(&self) -> Option<String> {
         self.link().replication_warning()
     }

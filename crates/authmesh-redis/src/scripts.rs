@@ -68,7 +68,8 @@ impl Scripts {
             // `ALLOW_OOM`, because a node that cannot register cannot prove that it has every revocation.
             register: script(&[ALLOW_OOM, include_str!("scripts/register.lua")]),
             list: script(&[READS, include_str!("scripts/list.lua")]),
-            publish_statistics: script(&[WRITES, include_str!("scripts/publish_statistics.lua")]),
+            // `ALLOW_OOM`, because the statistics tell starting nodes that the tables are incomplete.
+            publish_statistics: script(&[ALLOW_OOM, include_str!("scripts/publish_statistics.lua")]),
             statistics: script(&[READS, include_str!("scripts/statistics.lua")]),
         }
     }

@@ -104,8 +104,12 @@ pub enum Defect {
     ExistingIgnored,
     /// A node that waits for the revocations is satisfied with any cluster, even one that a new node has just started.
     NewcomerTrusted,
-    /// A node announces that it writes revocations back only if it finds no log, and not if another node has made one.
+    /// A node does not tell starting nodes that it is writing revocations back.
     WriteBackUnannounced,
+    /// A starting node assumes an outage unless all shards reply.
+    RepliesIgnored,
+    /// A revocation that an open slot keeps out of the table does not make starting nodes wait.
+    OpenSlotsIgnored,
     /// A node acts on its own clock, even if other clocks show that it is wrong.
     ClockUncorrected,
     /// A sign-out succeeds although a known time is past its cutoff.
@@ -192,6 +196,9 @@ impl Defect {
     /// Defects that let a node without history release a node that waits for the revocations.
     pub const FOR_NEWCOMERS: [Self; 2] = [Self::NewcomerTrusted, Self::WriteBackUnannounced];
 
+    /// Defects for nodes that start while a part of a Redis Cluster fails.
+    pub const FOR_SHARDS: [Self; 2] = [Self::RepliesIgnored, Self::OpenSlotsIgnored];
+
     pub fn all() -> impl Iterator<Item = Self> {
         let log = Self::FOR_LOG.into_iter().chain(Self::FOR_DEMOTION);
         log.chain(Self::FOR_CLAIMS)
@@ -202,6 +209,7 @@ impl Defect {
             .chain(Self::FOR_AGE)
             .chain(Self::FOR_STARTS)
             .chain(Self::FOR_NEWCOMERS)
+            .chain(Self::FOR_SHARDS)
     }
 
     /// Parses the name of a defect, or one of its aliases.
@@ -253,6 +261,9 @@ impl node::SafetyRules for EnabledRules {
                 SafetyRule::AnswersAfterLoss => Defect::LossesForgiven,
                 SafetyRule::ExpiredIsPast => Defect::ExpiredReturn,
                 SafetyRule::LongestLifetime => Defect::OwnLifetimes,
+                SafetyRule::ReplyRulesOutOutage => Defect::RepliesIgnored,
+                SafetyRule::FlagOpenSlots => Defect::OpenSlotsIgnored,
+                SafetyRule::FlagWriteBacks | SafetyRule::AwaitWriters => Defect::WriteBackUnannounced,
             })
     }
 }

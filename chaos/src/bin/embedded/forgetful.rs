@@ -23,6 +23,10 @@ impl<L: Log> Log for ForgetfulLog<L> {
         self.0.is_in_memory()
     }
 
+    fn has_replied(&self) -> bool {
+        self.0.has_replied()
+    }
+
     fn replication_warning(&self) -> Option<String> {
         self.0.replication_warning()
     }

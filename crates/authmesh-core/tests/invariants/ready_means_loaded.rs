@@ -449,32 +449,38 @@ async fn a_joiner_waits_for_as_long_as_a_write_back_lasts() {
     assert_all_revoked(&joiner, &tokens).await;
 }
 
-/// While a slot migrates, a commit reaches only the log, and the writer tries again every 10 s.
+/// While a slot is open, a commit reaches only the log, where later entries can push it out.
 #[tokio::test(start_paused = true)]
-async fn a_joiner_waits_only_until_the_log_keeps_a_write_back() {
+async fn a_joiner_waits_until_an_open_slot_is_closed() {
     let setup = SnapshotNodes::new();
-    setup.stopped_node("old").await;
     let cluster = &setup.testbed.cluster;
-    join(setup.builder("newcomer"), cluster).await.shutdown().await;
     let wire = faulty_wire(cluster);
-    let log_only = PortError::Partly("the slot is moving".into());
-    wire.faults().on(Op::Commit).fail_with(log_only);
-    wire.faults().record();
-    let _writer = setup.builder("old").join(wire.clone()).start().await.unwrap();
+    let writer = setup.builder("writer").join(wire.clone()).start().await.unwrap();
+    let log_only = PortError::Partly("hash slot 7 is open".into());
+    let open_slot = wire.faults().on(Op::Commit).fail_with(log_only);
+    setup.sign_out(&writer).await;
     let joiner = join(setup.builder("joiner"), cluster).await;
-    // The log does not keep the entries, as if later ones had pushed them out.
-    setup
-        .assert_stays_unready(&joiner, "writing its revocations back")
-        .await;
-
-    for call in wire.faults().recorded() {
-        if let Call::Commit(commit) = call {
-            cluster.forge_log_only(commit.channel, commit.statement);
-        }
-    }
     pass(Duration::from_secs(OUTAGE_SECONDS)).await;
-    assert!(joiner.is_ready());
-    assert!(is_revoked(&joiner, &setup.token).await);
+    setup.assert_stays_unready(&joiner, "hash slot").await;
+    open_slot.lift();
+    setup.assert_rejects_once_ready(&joiner).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_joiner_waits_for_a_shard_that_is_down() {
+    let setup = SnapshotNodes::new();
+    let cluster = &setup.testbed.cluster;
+    setup.sign_out(&join(setup.builder("old"), cluster).await).await;
+    let lost = subject(&setup.testbed.issuer, "alice").slot().channel;
+    let wire = faulty_wire(cluster);
+    let down = PortError::Unavailable("the shard is down".into());
+    wire.faults().on(Op::Heads).fail_with(down.clone());
+    let loads_lost = move |call: &Call| matches!(call, Call::Load { channel, .. } if *channel == lost);
+    wire.faults().when(loads_lost).fail_with(down);
+    let joiner = setup.builder("joiner").join(wire.clone()).start().await.unwrap();
+    setup.assert_stays_unready(&joiner, "the shard is down").await;
+    wire.faults().clear();
+    setup.assert_rejects_once_ready(&joiner).await;
 }
 
 /// The writer's repair never ends, because it cannot read a table in which it has nothing to write.

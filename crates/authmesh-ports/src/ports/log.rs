@@ -31,6 +31,13 @@ pub trait Log: fmt::Debug + Send + Sync {
         false
     }
 
+    /// Whether any server of the store has replied to this adapter, even if every call has failed, as while one shard
+    /// is down. A starting node then waits for the revocations instead of assuming an outage. It must not block.
+    /// Default: `false`.
+    fn has_replied(&self) -> bool {
+        false
+    }
+
     /// Commits a statement: merges the revocation into the table or deletes the L2 entry (or its single-flight lock),
     /// **then** appends to the log, **then** publishes the log notification.
     ///

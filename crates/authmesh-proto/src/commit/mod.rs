@@ -252,6 +252,12 @@ impl Commits {
         self.pending.len()
     }
 
+    /// Whether a statement that is not done has reached only the log ([`Attempt::LogOnly`]).
+    #[must_use]
+    pub fn has_log_only(&self) -> bool {
+        self.pending.values().any(|commit| commit.had_log_only_attempt)
+    }
+
     /// The channels that need [`Input::Settled`]: a commit succeeded there, but the log reader has not seen it.
     pub fn unseen(&self) -> impl Iterator<Item = ChannelId> + '_ {
         self.unseen.keys().copied()

@@ -226,6 +226,7 @@ impl ChannelState {
     }
 
     pub(super) fn recommit(&mut self, id: ChannelId) -> Action {
+        self.reload_at = None;
         if self.recommits == 0 {
             self.recommit_failed = false;
         }
@@ -249,7 +250,6 @@ impl ChannelState {
     }
 
     pub(super) fn load(&mut self, id: ChannelId, purpose: LoadPurpose) -> Action {
-        self.reload_at = None;
         self.phase = Phase::LoadingTable(purpose);
         Action::Load(id)
     }

@@ -374,6 +374,7 @@ impl LogReader {
             return;
         };
         let Some(head) = head else {
+            channel.reload_at = channel.reload_at.map(|_| now.plus(self.config.mint_period));
             // Waits longer after an unreadable entry: the condition may last, and a table can be large.
             let wait = match channel.has_unreadable_entry {
                 true => self.config.watermark_period,
@@ -461,7 +462,11 @@ impl LogReader {
                 channel.dirty_before_new_epoch = core::mem::take(&mut channel.dirty);
                 self.actions.push_back(Action::StartEpoch(id, expected));
             }
-            Phase::Recommitting { .. } => channel.retry_after(now, self.config.retry_period),
+            Phase::Recommitting { .. } => {
+                // The next read may find the log intact, and then loads nothing.
+                channel.schedule_reload(now.plus(self.config.mint_period));
+                channel.retry_after(now, self.config.retry_period);
+            }
             // A recommit after an adoption has failed. The next load finds what the table still lacks. It waits for the
             // minimum time between epochs, because each load invalidates the channel, and Redis may reject writes for a
             // long time.

@@ -40,6 +40,10 @@ pub(super) enum CallPurpose {
     RemoveRegistration,
     /// Remove the registration that an earlier process with this node's name has left behind.
     RemoveOldRun(Origin),
+    PublishFlag {
+        is_set: bool,
+    },
+    Writers,
 }
 
 impl CallPurpose {
@@ -75,9 +79,10 @@ impl<S: SafetyRules> NodeMachine<S> {
 
     pub(super) fn make_calls(&mut self, now: Now) {
         while let Some((call, purpose)) = take_first(&mut self.calls.queue) {
-            match purpose.needs_read_slot() {
-                true => self.calls.waiting_reads.push_back((call, purpose)),
-                false => self.call(now, call, purpose),
+            if purpose.needs_read_slot() {
+                self.calls.waiting_reads.push_back((call, purpose));
+            } else {
+                self.call_after_flag(now, call, purpose);
             }
         }
         // Reads wait until this node has tried to register, because only reads after its registration give it a lease.
@@ -109,6 +114,10 @@ impl<S: SafetyRules> NodeMachine<S> {
             return;
         };
         self.calls.reads_in_flight -= usize::from(purpose.needs_read_slot());
+        self.wait.has_redis_replied |= result.is_some();
+        if matches!(result, Some(CallResult::LogOnly)) {
+            self.raise_flag(now, SafetyRule::FlagOpenSlots);
+        }
         match (purpose, result) {
             (CallPurpose::Heads, result) => {
                 let is_rejected = matches!(result, Some(CallResult::Heads(None)));
@@ -116,7 +125,7 @@ impl<S: SafetyRules> NodeMachine<S> {
                     // Redis returned an error, so it is up and may have revocations. The node must load them first.
                     self.expect_revocations();
                 }
-                self.on_heads_call_ended(now, result.is_some());
+                self.on_heads_call_ended(now, result.is_some(), shared);
                 let heads = match result {
                     Some(CallResult::Heads(Some(Heads { heads, registered }))) => {
                         // The same call also reports whether this node's registration exists.
@@ -126,6 +135,7 @@ impl<S: SafetyRules> NodeMachine<S> {
                     _ => None,
                 };
                 self.notify_log_reader(log_reader::Input::Heads(sent_at, heads));
+                self.catch_up_after_writers(sent_at);
             }
             (CallPurpose::ReadLog(channel), result) => {
                 let slice = match result {
@@ -170,6 +180,16 @@ impl<S: SafetyRules> NodeMachine<S> {
                     _ => None,
                 };
                 self.on_members(now, sent_at, members);
+            }
+            (CallPurpose::PublishFlag { is_set }, result) => {
+                self.on_flag_published(shared.elapsed(now), is_set, result.is_some());
+            }
+            (CallPurpose::Writers, result) => {
+                let flags = match result {
+                    Some(CallResult::Writers(flags)) => Some(flags),
+                    _ => None,
+                };
+                self.on_writers(now, shared.elapsed(now), sent_at, flags);
             }
             (CallPurpose::RemoveOldRun(origin), result) => self.on_run_removed(now, origin, result.is_some()),
             // Read the registrations again, so that gossip sees the removal and drops the member.

@@ -481,6 +481,8 @@ mod tests {
             node.read_clocks(at(hours), &shared);
             let reading = (statement.id.channel, ReadPurpose::Audit, false);
             node.on_table(at(hours), at(hours).boot, reading, Some(table(Vec::new())), &shared);
+            let (is_set, has_succeeded) = (true, true);
+            node.on_flag_published(at(hours).boot, is_set, has_succeeded);
             node.make_calls(at(hours));
             let actions = core::iter::from_fn(|| node.poll());
             actions

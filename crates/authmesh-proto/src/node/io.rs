@@ -88,6 +88,11 @@ pub enum Call {
     Members,
     /// Remove the registration of a member that has stopped or was removed. Response: [`CallResult::Done`].
     Forget(Origin),
+    /// Publish this node's statistics, with the flag [`is_writing_back`](super::NodeMachine::is_writing_back).
+    /// Response: [`CallResult::Done`].
+    PublishFlag,
+    /// Read which nodes have set that flag. Response: [`CallResult::Writers`].
+    Writers,
 }
 
 /// The response to a call.
@@ -114,8 +119,19 @@ pub enum CallResult {
     Registered(bool),
     /// The registrations.
     Members(Members),
+    /// The nodes that have revocations that a table may lack.
+    Writers(Vec<Writer>),
     /// The call succeeded.
     Done,
+}
+
+/// The flag of a node that has revocations that a table in Redis may lack.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Writer {
+    /// The node.
+    pub origin: Origin,
+    /// Changes whenever the node renews its flag.
+    pub version: [u8; 8],
 }
 
 /// The heads of all channels, from one read.

@@ -22,6 +22,7 @@
 //! | `registration` | when this node registers, and who is registered |
 //! | `l2` | which L2 values are valid |
 //! | `startup` | whether this node has the revocations, or may serve without them |
+//! | `write_back` | whether the tables in Redis still lack revocations that other nodes have |
 //! | `shared` | the state that request threads read concurrently |
 //!
 //! The driver calls [`NodeMachine::handle`] with each input, carries out every [`Action`] of [`NodeMachine::poll`], and
@@ -38,6 +39,7 @@ mod startup;
 mod state_hash;
 mod statements;
 mod tables;
+mod write_back;
 
 use alloc::collections::VecDeque;
 use alloc::string::String;
@@ -58,17 +60,20 @@ use calls::{CallPurpose, Calls};
 use expiry::{ConfirmedTime, EXPIRY_SWEEP_PERIOD};
 pub use io::{
     Action, CALL_TIMEOUT, Call, CallId, CallResult, CommitProgress, Heads, Input, Members, Message, Report, Table,
+    Writer,
 };
 pub use l2::{L2Read, L2Validity, validate_l2};
 use registration::Registration;
 pub use registration::STALE_AFTER;
 pub use rules::{AllSafetyRules, SafetyRule, SafetyRules};
 pub use shared::{Invalidation, ServingState, SharedState, StatementSource};
-pub use startup::RevocationSummary;
 use startup::Wait;
+pub use startup::{RevocationSummary, SnapshotState};
 pub use statements::Rejected;
 use statements::{PendingNotices, Statements};
 use tables::Tables;
+pub use write_back::WRITER_TIMEOUT;
+use write_back::{WriterCheck, WriterFlag};
 
 /// How long an earlier run of this node must be silent in gossip before it is removed.
 const OLD_RUN_SILENCE: Duration = Duration::from_secs(5);
@@ -148,6 +153,8 @@ pub struct NodeMachine<S = AllSafetyRules> {
     serving_state: ServingState,
     has_snapshot: bool,
     wait: Wait,
+    writer_flag: WriterFlag,
+    writer_check: WriterCheck,
     /// The dirty channels, as last reported to the gossip machine.
     forwarded_dirty_channels: Vec<ChannelId>,
     forwarded_proof_time: Option<Moment>,
@@ -191,6 +198,8 @@ impl<S: SafetyRules> NodeMachine<S> {
             serving_state: ServingState::default(),
             has_snapshot: false,
             wait: Wait::default(),
+            writer_flag: WriterFlag::default(),
+            writer_check: WriterCheck::default(),
             forwarded_dirty_channels: Vec::new(),
             forwarded_proof_time: None,
             confirmed_time: ConfirmedTime::default(),
@@ -313,7 +322,7 @@ impl<S: SafetyRules> NodeMachine<S> {
     #[must_use]
     pub fn poll_elapsed(&self) -> Moment {
         let due = self.commits.poll_timeout().min(self.registration.poll_timeout());
-        due.min(self.notices.poll_timeout())
+        due.min(self.notices.poll_timeout()).min(self.write_back_timeout())
     }
 
     /// The next action. Call it until it returns `None`.
@@ -409,9 +418,12 @@ impl<S: SafetyRules> NodeMachine<S> {
         self.resolve_deferred_invalidations(now, shared);
         self.read_members(now);
         self.update_wait(now, shared);
+        let at = shared.elapsed(now);
+        self.check_writers(now, at);
         self.renew_guarantee(now, shared);
         self.drain_work(now, shared);
-        self.send_notices(shared.elapsed(now));
+        self.update_flag(now, at);
+        self.send_notices(at);
         self.publish(now, shared);
     }
 
@@ -542,7 +554,10 @@ impl<S: SafetyRules> NodeMachine<S> {
             self.forwarded_dirty_channels.clone_from(&dirty);
             self.work.push_back(Work::Gossip(gossip::Input::Dirty(dirty)));
         }
-        let proven = self.log_reader.proven().filter(|_| self.log_reader.loaded());
+        let proven = self
+            .log_reader
+            .proven()
+            .filter(|_| self.log_reader.loaded() && self.writer_check.has_passed());
         if proven > self.forwarded_proof_time {
             self.forwarded_proof_time = proven;
             self.work
@@ -719,7 +734,7 @@ impl<S: SafetyRules> NodeMachine<S> {
         self.serving_state.forgotten = self.is_forgotten();
         self.serving_state.loaded |= self.has_revocations();
         self.serving_state.coherent_until = match &self.gossip {
-            _ if self.wait.is_pending() => Moment::ORIGIN,
+            _ if self.wait.is_pending() || !self.writer_check.has_passed() => Moment::ORIGIN,
             None if !self.config.shares_log && self.wait.is_set() => Moment::ORIGIN,
             None if !self.config.shares_log => Moment::NEVER,
             // The lease is not renewed until the deferred invalidations are decided.

@@ -44,6 +44,14 @@ pub enum SafetyRule {
     ExpiredIsPast,
     /// A revocation lives as long as the longest token that any member accepts.
     LongestLifetime,
+    /// Once any Redis server has replied, a starting node does not assume an outage.
+    ReplyRulesOutOutage,
+    /// A node sets its flag in Redis while it writes back revocations that Redis has lost.
+    FlagWriteBacks,
+    /// A node sets its flag in Redis while an open slot keeps a revocation out of the table.
+    FlagOpenSlots,
+    /// A starting node waits for the nodes that have set their flags.
+    AwaitWriters,
 }
 
 /// Which rules are on.

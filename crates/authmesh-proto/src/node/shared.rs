@@ -42,6 +42,10 @@ pub trait SharedState {
     fn other_clock(&self, _now: Now) -> Option<Unix> {
         None
     }
+    /// Whether any Redis server has replied to this node, even if every call has failed.
+    fn has_redis_replied(&self) -> bool {
+        false
+    }
     /// The keyed hash that derives scope IDs and digests.
     fn namer(&self) -> &Namer;
     /// Random bytes.

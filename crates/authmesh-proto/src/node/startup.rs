@@ -1,5 +1,8 @@
 //! Decides whether a node that has just started has the revocations of its cluster, or may serve without them.
 //!
+//! A node serves without the revocations only if no Redis server and no member has replied, and nothing suggests that
+//! revocations exist. Otherwise it waits for a complete load, from Redis or from a coherent member.
+//!
 //! Logs in Redis and coherent members show only that some cluster exists. A node without any history may have started
 //! that cluster a moment ago. A node that is known to lack revocations therefore also checks what it has received:
 //!
@@ -8,13 +11,16 @@
 //! | samples of the revocations | every sample that has not expired |
 //! | only that revocations exist | a revocation, lifetime guarantee or log entry from before its own start |
 
+use alloc::collections::BTreeSet;
+use alloc::string::String;
 use alloc::vec::Vec;
 use core::time::Duration;
 
 use super::expiry::MIN_PLAUSIBLE_TIME;
-use super::{NodeMachine, SafetyRules, SharedState};
+use super::{NodeMachine, SafetyRule, SafetyRules, SharedState};
 use crate::announced::LONGEST_HOURS;
 use crate::gossip::Gossip;
+use crate::ident::ChannelId;
 use crate::lifetimes;
 use crate::revocations::{RevocationTable, Sample};
 use crate::statement::Revocation;
@@ -38,6 +44,30 @@ impl RevocationSummary {
     }
 }
 
+/// What a node found in its snapshot.
+#[derive(Debug)]
+pub enum SnapshotState {
+    /// There is no file, or nothing in it matters.
+    Absent,
+    /// The whole file was read.
+    Complete {
+        /// Whether it has no revocations.
+        is_empty: bool,
+    },
+    /// The file is partly or wholly unreadable. The string gives the cause and the remedy.
+    Unreadable(String),
+    /// The file has revocations that were hashed with another key or cluster name, so no node of this cluster has them.
+    Foreign(String),
+}
+
+impl SnapshotState {
+    /// Whether the node has read everything in the file that matters, and may therefore overwrite it.
+    #[must_use]
+    pub const fn is_readable(&self) -> bool {
+        matches!(self, Self::Absent | Self::Complete { .. })
+    }
+}
+
 /// What a starting node waits for.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Wait {
@@ -47,6 +77,13 @@ pub(super) struct Wait {
     /// When the oldest revocation or lifetime guarantee that this node has received was made.
     oldest_received: Option<Unix>,
     is_satisfied: bool,
+    /// No load ends the wait, because the snapshot is [`SnapshotState::Foreign`].
+    is_permanent: bool,
+    /// The node has read a whole snapshot with revocations, so it may serve while Redis is being refilled.
+    has_whole_snapshot: bool,
+    pub(super) has_redis_replied: bool,
+    /// The channels whose whole tables the node has read from a server that rejects writes.
+    pub(super) unproven_tables: BTreeSet<ChannelId>,
 }
 
 impl Wait {
@@ -62,6 +99,31 @@ impl Wait {
 }
 
 impl<S: SafetyRules> NodeMachine<S> {
+    /// Decides what the node needs before it serves. `evidence` is a reason, apart from the snapshot, to believe that
+    /// the cluster has revocations. `is_alone`: it has neither Redis nor gossip. Call it before the first `tick`.
+    ///
+    /// Returns why the node would wait even during an outage.
+    pub fn decide_start(
+        &mut self,
+        snapshot: SnapshotState,
+        evidence: Option<String>,
+        is_alone: bool,
+    ) -> Option<String> {
+        self.wait.is_permanent = matches!(snapshot, SnapshotState::Foreign(_));
+        self.wait.has_whole_snapshot = matches!(snapshot, SnapshotState::Complete { is_empty: false });
+        let cause = match snapshot {
+            SnapshotState::Unreadable(cause) | SnapshotState::Foreign(cause) => cause,
+            // No other node can have revoked anything.
+            SnapshotState::Complete { .. } if is_alone => return None,
+            SnapshotState::Complete { .. } | SnapshotState::Absent => evidence?,
+        };
+        // The node may bootstrap an empty Redis with the revocations of its snapshot. It waits for an unreachable
+        // Redis, which may have newer revocations.
+        self.expect_revocations();
+        self.await_cluster(!self.wait.has_whole_snapshot);
+        Some(cause)
+    }
+
     /// Sets whether this node is known to lack revocations. If so, it creates no log in Redis, bootstraps no cluster
     /// and serves no request until the log or a coherent member supplies them. Call it before the first `tick`.
     pub const fn await_cluster(&mut self, should_wait: bool) {
@@ -101,7 +163,7 @@ impl<S: SafetyRules> NodeMachine<S> {
     /// Whether the node has loaded a cluster's revocations, but those that it waits for are not among them.
     #[must_use]
     pub fn has_incomplete_cluster(&self) -> bool {
-        self.wait.is_pending() && self.has_read_cluster()
+        self.wait.is_pending() && !self.wait.is_permanent && self.has_read_cluster()
     }
 
     /// Records evidence that revocations exist. The node then does not start to serve without them during an outage.
@@ -142,7 +204,7 @@ impl<S: SafetyRules> NodeMachine<S> {
 
     /// Ends the wait if the revocations have arrived or expired.
     pub(super) fn update_wait(&mut self, now: Now, shared: &impl SharedState) {
-        if !self.awaits_cluster() {
+        if !self.awaits_cluster() || self.wait.is_permanent {
             return;
         }
         let other_time = self.other_wall_time(now, shared);
@@ -198,7 +260,8 @@ impl<S: SafetyRules> NodeMachine<S> {
 
     /// Whether the node has the revocations of its cluster.
     pub(super) fn has_revocations(&self) -> bool {
-        !self.wait.is_pending() && self.has_read_cluster()
+        let is_complete = self.writer_check.has_passed() || self.wait.has_whole_snapshot;
+        is_complete && !self.wait.is_pending() && self.has_read_cluster()
     }
 
     /// Whether the node has everything that Redis or a coherent member has. A log in this node's own memory counts only
@@ -210,11 +273,25 @@ impl<S: SafetyRules> NodeMachine<S> {
         is_log_authoritative && has_read_log || self.gossip.as_ref().is_some_and(Gossip::loaded)
     }
 
+    /// Whether the node has read every table, but cannot follow the logs because Redis rejects writes. That is an outage.
+    fn has_unproven_copy(&self) -> bool {
+        let mut unfollowed = self
+            .log_reader
+            .ids()
+            .filter(|id| self.log_reader.watermark(*id).is_none());
+        !self.log_reader.loaded() && unfollowed.all(|id| self.wait.unproven_tables.contains(&id))
+    }
+
     /// Detects an outage at startup, after each read of the heads. An error from Redis counts as a response.
-    pub(super) fn on_heads_call_ended(&mut self, now: Now, has_responded: bool) {
+    pub(super) fn on_heads_call_ended(&mut self, now: Now, has_responded: bool, shared: &impl SharedState) {
         if !self.serving_state.loaded {
+            // The read fails as a whole if one shard is down, although the others may hold revocations.
+            self.wait.has_redis_replied |= shared.has_redis_replied();
+            let awaits_load = self.wait.has_redis_replied
+                && self.rules.on(SafetyRule::ReplyRulesOutOutage)
+                && !self.has_unproven_copy();
             // A log in this node's own memory shows nothing about other nodes.
-            let redis_responded = self.config.shares_log && has_responded;
+            let redis_responded = self.config.shares_log && (has_responded || awaits_load);
             // A reachable member that has not confirmed knowing this node also rules out an outage. It may withhold the
             // confirmation to block the bootstrap, because it knows that revocations are missing.
             let member_responded = |gossip: &Gossip| gossip.has_coherent_member() || gossip.has_unaware_member();

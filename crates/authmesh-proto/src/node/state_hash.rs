@@ -55,6 +55,8 @@ impl<S: SafetyRules> NodeMachine<S> {
             serving_state,
             has_snapshot: _,
             wait: _,
+            writer_flag: _,
+            writer_check: _,
             forwarded_dirty_channels: _,
             forwarded_proof_time: _,
             confirmed_time: _,

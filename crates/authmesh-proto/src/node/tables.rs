@@ -29,8 +29,6 @@ pub(super) struct Tables {
     damaged: BTreeSet<ChannelId>,
     /// Channels with a failed repair that the log reader was not waiting for. Only an audit retries such a repair.
     unrepaired: BTreeSet<ChannelId>,
-    /// Channels whose last recommit could not add to the table a revocation that the log also lacked.
-    failed_write_backs: BTreeSet<ChannelId>,
     /// The tables that were read and are not fully applied yet, oldest first.
     merges: VecDeque<Merge>,
     /// The number of audits so far, plus a start offset. It selects the next channel.
@@ -67,8 +65,6 @@ pub(super) struct Repair {
     /// The revocations to commit, each with `true` if the log already has it. The flag keeps the commit from appending
     /// the revocation again while a Redis Cluster slot migrates. Those that the log lacks come first.
     missing: VecDeque<(Revocation, bool)>,
-    /// Whether the current call or a later one commits a revocation that the log lacks.
-    is_writing_back: bool,
     /// Whether every call so far has succeeded.
     succeeded: bool,
     /// Whether the log reader waits for the result.
@@ -86,7 +82,6 @@ impl Repair {
         Self {
             forged: table.forged.clone(),
             missing: missing.into(),
-            is_writing_back: false,
             succeeded: true,
             is_awaited: false,
         }
@@ -285,6 +280,7 @@ impl<S: SafetyRules> NodeMachine<S> {
         }
         match read_purpose {
             ReadPurpose::Load if !merge.is_fresh => {
+                self.wait.unproven_tables.extend(is_complete.then_some(channel));
                 self.notify_log_reader(log_reader::Input::Loaded(channel, sent_at, None))
             }
             ReadPurpose::Load => {
@@ -332,25 +328,8 @@ impl<S: SafetyRules> NodeMachine<S> {
         self.repair(channel, repair);
     }
 
-    /// Whether Redis may lack revocations that this node has yet to write back, so that a starting node would miss them.
-    ///
-    /// A revocation that the last load found in a log-only entry does not count, although its recommit fails for as long
-    /// as its slot migrates: a starting node reads it from the log.
-    #[must_use]
-    pub fn is_writing_back(&self) -> bool {
-        let has_unsettled_channel = self
-            .log_reader
-            .ids()
-            .any(|channel| self.log_reader.settled(channel).is_none());
-        let mut calls = self.calls.pending.values();
-        has_unsettled_channel
-            || !self.tables.failed_write_backs.is_empty()
-            || calls.any(|(purpose, _)| matches!(purpose, CallPurpose::Repair(_, repair) if repair.is_writing_back))
-    }
-
     /// Commits the revocations that the table lacked in the last load.
     pub(super) fn recommit(&mut self, channel: ChannelId) {
-        self.tables.failed_write_backs.remove(&channel);
         let repair = self.tables.repairs.remove(&channel).unwrap_or_default();
         let repair = Repair {
             succeeded: true,
@@ -363,7 +342,6 @@ impl<S: SafetyRules> NodeMachine<S> {
     /// Runs the next step of a repair: first removes the forged entries, then commits the missing revocations one at a
     /// time.
     fn repair(&mut self, channel: ChannelId, mut repair: Repair) {
-        repair.is_writing_back = repair.missing.front().is_some_and(|(_, is_in_log)| !is_in_log);
         let call = if !repair.forged.is_empty() {
             Call::Purge(channel, core::mem::take(&mut repair.forged))
         } else if let Some((revocation, is_in_log)) = repair.missing.pop_front() {
@@ -387,10 +365,6 @@ impl<S: SafetyRules> NodeMachine<S> {
         repair.succeeded &= has_succeeded;
         if !has_succeeded && !repair.is_awaited {
             self.tables.unrepaired.insert(channel);
-        }
-        // A new log-only entry is not enough: it may have pushed another one out of the log.
-        if !has_succeeded && repair.is_awaited && repair.is_writing_back {
-            self.tables.failed_write_backs.insert(channel);
         }
         self.repair(channel, repair);
     }

@@ -124,8 +124,15 @@ pub(crate) struct DisabledRules(&'static [Control]);
 
 impl SafetyRules for DisabledRules {
     fn on(&self, rule: SafetyRule) -> bool {
-        // Registrations and receipts are not searched.
-        let is_searched = !matches!(rule, SafetyRule::ProofsOfMembers | SafetyRule::AwaitMembers);
+        // Registrations, receipts and starts are not searched.
+        let is_searched = !matches!(
+            rule,
+            SafetyRule::ProofsOfMembers
+                | SafetyRule::AwaitMembers
+                | SafetyRule::FlagWriteBacks
+                | SafetyRule::FlagOpenSlots
+                | SafetyRule::AwaitWriters
+        );
         is_searched && !self.0.iter().any(|control| control.rule() == Some(rule))
     }
 }

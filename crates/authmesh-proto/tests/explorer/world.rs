@@ -238,7 +238,7 @@ impl<'a> World<'a> {
             node::Call::Register { .. } => {
                 return self.handle(n, Input::CallEnded(id, Some(CallResult::Registered(true))));
             }
-            node::Call::Forget(_) | node::Call::Purge(..) => {
+            node::Call::Forget(_) | node::Call::Purge(..) | node::Call::PublishFlag | node::Call::Writers => {
                 return self.handle(n, Input::CallEnded(id, Some(CallResult::Done)));
             }
         };

@@ -29,13 +29,13 @@ impl Node {
                 .machine
                 .handle(now, Input::CallEnded(id, Some(response)), &self.shared);
         }
-        if let Call::Commit {
-            statement,
-            has_log_only_entry: false,
-        } = &call
-            && !self.rules.has_defect(Defect::WriteBackUnannounced)
-        {
-            self.is_recommitting |= statement.id.counter == StatementId::RESTATED;
+        let timeout = CALL_TIMEOUT.as_nanos() as u64;
+        let version = self.machine.is_writing_back().then_some(id.0.to_be_bytes());
+        let flag = Op::Flag(self.machine.origin(), version);
+        self.has_published_flag |= call == Call::PublishFlag;
+        // A real node publishes its statistics as often as it registers, which corrects a flag that a failover restored.
+        if self.has_published_flag && matches!(call, Call::Register { .. }) {
+            self.start_call(Job::IgnoreResponse, flag.clone(), timeout);
         }
         let mut rng = self.shared.rng.borrow_mut();
         let op = match call {
@@ -63,11 +63,12 @@ impl Node {
                 Op::Register(self.machine.origin(), self.member_record(sequence, &view))
             }
             Call::Forget(origin) => Op::Forget(origin),
+            Call::PublishFlag => flag,
+            Call::Writers => Op::Writers,
             // `Purge` never gets here: `local_response` handles it.
             Call::Members | Call::Purge(..) => Op::List,
         };
         drop(rng);
-        let timeout = CALL_TIMEOUT.as_nanos() as u64;
         let heads = matches!(op, Op::Heads).then(|| PendingHeads {
             remaining: self.shards + 1,
             result: node::Heads {
@@ -191,6 +192,7 @@ impl Node {
                 }
                 CallResult::Registered(was_listed)
             }
+            redis::Answer::Writers(writers) => CallResult::Writers(writers),
             redis::Answer::Done => CallResult::Done,
             // `on_call_result` handles the first two. The last two belong to L2, which the state machine never calls.
             redis::Answer::Heads(_)

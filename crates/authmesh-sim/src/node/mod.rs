@@ -213,14 +213,11 @@ pub struct Node {
     sealing: KeyRingState,
     was_coherent: bool,
     has_snapshot: bool,
+    has_published_flag: bool,
     /// The latest time of issue among the tokens that the node has accepted.
     highest_iat: Unix,
     /// Whether the node checked its clock against those of the members, because it had not read Redis's clock yet.
     has_used_members_clocks: bool,
-    /// Whether this node is recommitting revocations that Redis lacks.
-    is_recommitting: bool,
-    /// While other nodes refill an empty Redis, a new node without gossip ignores coherence leases that end earlier.
-    min_lease_end: Moment,
     value_ttl: Duration,
     rules: EnabledRules,
     outputs: Vec<Output>,
@@ -298,10 +295,9 @@ impl Node {
             sealing: KeyRingState::new(ring, is_older || rules.has_defect(Defect::KeysNeeded)),
             was_coherent: false,
             has_snapshot: false,
+            has_published_flag: false,
             highest_iat: 0,
             has_used_members_clocks: false,
-            is_recommitting: false,
-            min_lease_end: Moment::ORIGIN,
             value_ttl: bounds.value_ttl,
             rules,
             outputs: Vec::new(),
@@ -371,18 +367,6 @@ impl Node {
         self.was_coherent
     }
 
-    #[must_use]
-    pub const fn is_recommitting(&self) -> bool {
-        self.is_recommitting
-    }
-
-    /// Makes a new node without gossip wait while other nodes recommit to an empty Redis, as the SDK does.
-    pub fn await_recommits(&mut self, now: Now) {
-        if !self.was_coherent && self.machine.gossip().is_none() {
-            self.min_lease_end = now.boot.plus(LogReaderConfig::default().lease);
-        }
-    }
-
     /// Handles a lost or renewed pub/sub connection, after which notifications may be missing.
     pub fn on_disconnect(&mut self, now: Now) {
         if !self.rules.has_defect(Defect::HeadsNeverCompared) {
@@ -408,6 +392,7 @@ impl Node {
 
     /// Handles the response to a call. `None` means that the call failed or timed out.
     pub fn on_response(&mut self, now: Now, job: u64, response: Option<Answer>) {
+        self.shared.has_redis_replied |= response.is_some();
         match self.jobs.remove(&job) {
             Some(Job::Call(id, sent_at, heads)) => self.on_call_result(now, job, (id, sent_at, heads), response),
             Some(Job::ReadL2 { flight, read }) => self.on_l2_read(now, flight, read, response),
@@ -439,10 +424,7 @@ impl Node {
         if self.rules.has_defect(Defect::NewcomerTrusted) && self.machine.has_incomplete_cluster() {
             self.machine.await_cluster(false);
         }
-        self.is_recommitting = self.is_recommitting && self.machine.is_writing_back();
-        self.coherent_until = Some(self.lease())
-            .filter(|until| self.was_coherent || *until >= self.min_lease_end)
-            .unwrap_or_default();
+        self.coherent_until = self.lease();
         self.was_coherent |= self.is_coherent(now);
     }
 
@@ -553,11 +535,7 @@ impl Node {
     #[must_use]
     pub fn verify_blind(&self, now: Now, token: &Token, bearer: &Bearer) -> Option<BlindResult> {
         let serving_state = self.shared.serving_state.get();
-        // A node serves once it has loaded the revocations, or once it finds that nothing responds. Until its first
-        // lease, a node that has met a write-back serves only if it has a snapshot, as in the SDK.
-        let awaits_writers = !self.was_coherent && self.min_lease_end > Moment::ORIGIN && !self.has_snapshot;
-        let has_revocations = serving_state.loaded && !awaits_writers;
-        let is_serving = has_revocations || serving_state.cut_off || self.rules.has_defect(Defect::BlindFromBirth);
+        let is_serving = serving_state.loaded || serving_state.cut_off || self.rules.has_defect(Defect::BlindFromBirth);
         (is_serving && !serving_state.forgotten).then(|| BlindResult {
             accepted: !bearer.is_revoked(&self.revocations(), self.rules) && !self.is_too_long(now, token),
             loaded: serving_state.loaded,

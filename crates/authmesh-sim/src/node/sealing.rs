@@ -91,9 +91,6 @@ impl Node {
 
     /// Decrypts a table for the state machine. Returns `None` if this node lacks a necessary key.
     pub(super) fn read_table(&mut self, now: Now, table: Table) -> Option<node::Table> {
-        let revocation_count = self.revocations().count_of(table.channel);
-        // A table without a log means that Redis was emptied, so this node writes its revocations back.
-        self.is_recommitting |= table.head.is_none() && revocation_count > 0 && self.machine.config().shares_log;
         let expiry_cutoff = self.machine.expiry_cutoff(now);
         let first_key = self.sealing.first();
         let mut revocations = Vec::with_capacity(table.revocations.len());

@@ -22,6 +22,7 @@ pub(super) struct NodeState {
     pub(super) serving_state: Cell<ServingState>,
     pub(super) rng: RefCell<Rng>,
     pub(super) redis_clock: Cell<Option<Reading>>,
+    pub(super) has_redis_replied: bool,
     /// Events that wait to be passed to the simulation.
     pub(super) outputs: RefCell<Vec<Output>>,
     /// An injected defect (`NoBump`), which the checker must notice.
@@ -37,6 +38,7 @@ impl NodeState {
             serving_state: Cell::default(),
             rng: RefCell::new(rng),
             redis_clock: Cell::new(None),
+            has_redis_replied: false,
             outputs: RefCell::default(),
             ignores_channel_invalidations,
         }
@@ -86,6 +88,10 @@ impl SharedState for NodeState {
     fn other_clock(&self, now: Now) -> Option<Unix> {
         let reading = self.redis_clock.get()?;
         Some(reading.earliest(now.boot))
+    }
+
+    fn has_redis_replied(&self) -> bool {
+        self.has_redis_replied
     }
 
     /// The keyed hash that derives the IDs of revoked users, sessions and tags.

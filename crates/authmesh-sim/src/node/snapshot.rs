@@ -1,10 +1,10 @@
 //! The snapshot, which is a node's revocations on its disk, and what a starting node waits for.
 //!
-//! The rules match the SDK's `cluster/snapshot` and `cluster/node/startup.rs`. A simulated snapshot is always readable.
+//! A simulated snapshot is always readable.
 
 use authmesh_proto::crypto::ScopeKind;
 use authmesh_proto::ident::ChannelId;
-use authmesh_proto::node::RevocationSummary;
+use authmesh_proto::node::{RevocationSummary, SnapshotState};
 use authmesh_proto::statement::Revocation;
 use authmesh_proto::time::Now;
 
@@ -27,11 +27,12 @@ impl Node {
             // Lets the node serve these revocations, and makes the members fetch them.
             self.machine.restored();
         }
-        if is_existing && !self.rules.has_defect(Defect::ExistingIgnored) {
-            self.machine.expect_revocations();
-            // Without a snapshot, the node must get the revocations from Redis or a member.
-            self.machine.await_cluster(!self.has_snapshot);
-        }
+        let state = SnapshotState::Complete {
+            is_empty: snapshot.is_empty(),
+        };
+        let evidence = (is_existing && !self.rules.has_defect(Defect::ExistingIgnored)).then(String::new);
+        let is_alone = false;
+        self.machine.decide_start(state, evidence, is_alone);
     }
 
     /// Makes the node wait for the revocations in its state file. Call it before the first tick.

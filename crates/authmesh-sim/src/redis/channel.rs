@@ -10,19 +10,22 @@ use authmesh_proto::fill::LeaseOutcome;
 use authmesh_proto::ident::{ChannelId, Digest, EntryName, Epoch, Nonce, Origin, Position, StreamId};
 use authmesh_proto::log::Head;
 use authmesh_proto::member::MemberRecord;
+use authmesh_proto::node::Writer;
 use authmesh_proto::record::{Content, Stored};
 use authmesh_proto::revocations::bucket_of_hour;
 use authmesh_proto::statement::{Revocation, Statement, StatementBody};
 use authmesh_proto::time::Unix;
 
 use super::{Answer, CallError, LogSlice, Op, Table};
-use crate::clock::Nanos;
+use crate::clock::{Nanos, SECOND};
 use crate::names;
 
 /// A node that loads the table also gets the log-only entries up to this age.
 const MAX_LOG_ONLY_AGE_MILLIS: u64 = 9 * 24 * 3600 * 1000;
 /// The node does not get log-only entries that were appended more than this long before the current epoch began.
 const LOG_ONLY_BEFORE_EPOCH_MILLIS: u64 = 600 * 1000;
+/// The longest time for which Redis keeps a node's statistics, which carry its flag.
+const FLAG_TTL: Nanos = 120 * SECOND;
 
 /// Identifies an element of the revocation table: the hour of its expiry, and the bytes that say what it revokes.
 pub type ElementId = (u64, [u8; 33]);
@@ -83,6 +86,8 @@ pub enum Effect {
     Register(Origin, Rc<MemberRecord>),
     /// Removed a member's record.
     Forget(Origin),
+    /// Set or cleared a writer's flag, with its expiry time.
+    Flag(Origin, Option<[u8; 8]>, Nanos),
     /// Wrote a revocation.
     Merge(ElementId, Element),
     /// Re-encrypted a revocation.
@@ -100,6 +105,8 @@ pub struct State {
     /// The L2 values and single-flight locks, each with its expiry.
     values: BTreeMap<EntryName, (Vec<u8>, Nanos)>,
     members: BTreeMap<Origin, Rc<MemberRecord>>,
+    /// The writers' flags, each with its expiry.
+    flags: Vec<(Writer, Nanos)>,
 }
 
 impl State {
@@ -157,6 +164,11 @@ impl State {
             }
             Effect::Forget(origin) => {
                 self.members.remove(origin);
+            }
+            &Effect::Flag(origin, version, until) => {
+                self.flags.retain(|(writer, _)| writer.origin != origin);
+                self.flags
+                    .extend(version.map(|version| (Writer { origin, version }, until)));
             }
             Effect::Merge(id, element) => {
                 self.revocations.insert(*id, element.clone());
@@ -265,8 +277,16 @@ impl State {
                 epoch,
                 nonce,
             } => Ok(self.start_epoch(*channel, *expected, *epoch, *nonce, script)),
-            // The other scripts need the log and an L2 entry, and Redis rejects them while the slot is migrating.
+            // The other scripts have several keys, and Redis rejects them while the slot is migrating.
             _ if script.is_migrating => Err(CallError),
+            Op::Flag(origin, version) => {
+                let effect = Effect::Flag(*origin, *version, script.elapsed + FLAG_TTL);
+                Ok((Answer::Done, vec![effect]))
+            }
+            Op::Writers => {
+                let flags = self.flags.iter().filter(|(_, until)| script.elapsed < *until);
+                Ok((Answer::Writers(flags.map(|(writer, _)| *writer).collect()), Vec::new()))
+            }
             Op::Lock {
                 name,
                 nonce,

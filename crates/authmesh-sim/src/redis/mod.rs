@@ -13,6 +13,7 @@ use authmesh_proto::fill::LeaseOutcome;
 use authmesh_proto::ident::{CHANNELS, ChannelId, EntryName, Epoch, Nonce, Origin, Position};
 use authmesh_proto::log::Head;
 use authmesh_proto::member::MemberRecord;
+use authmesh_proto::node::Writer;
 use authmesh_proto::statement::Statement;
 use authmesh_proto::time::Unix;
 
@@ -89,6 +90,10 @@ pub enum Op {
     IsListed(Origin),
     /// Remove a member's record.
     Forget(Origin),
+    /// Set a writer's flag to a version, or clear it.
+    Flag(Origin, Option<[u8; 8]>),
+    /// Read the writers' flags.
+    Writers,
     /// Release a fill lock.
     Release { name: EntryName, nonce: Nonce },
 }
@@ -99,7 +104,9 @@ impl Op {
     pub fn channel(&self) -> Option<ChannelId> {
         match self {
             Self::Heads => None,
-            Self::Register(..) | Self::List | Self::IsListed(_) | Self::Forget(_) => ChannelId::new(0),
+            Self::Register(..) | Self::List | Self::IsListed(_) | Self::Forget(_) | Self::Flag(..) | Self::Writers => {
+                ChannelId::new(0)
+            }
             Self::Read(channel, _)
             | Self::Load(channel)
             | Self::Reseal { channel, .. }
@@ -150,6 +157,7 @@ pub enum Answer {
     Members(Vec<(Origin, MemberRecord)>, u32),
     /// Whether the member has a record.
     Listed(bool),
+    Writers(Vec<Writer>),
     /// Whether the member already had a record, and the primary's wall clock.
     Registered(bool, Unix),
     /// Whether the new epoch was appended.

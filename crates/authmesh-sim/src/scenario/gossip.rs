@@ -124,12 +124,13 @@ impl GossipScenario {
 
 impl Scenario {
     /// The scenario for a random seed, which also chooses the transports. A few seeds choose a special scenario:
-    /// revocations that arrive late (`receipts`), a replaced node that keeps running, or planned Redis failovers
-    /// (`demoted`).
+    /// revocations that arrive late (`receipts`), a replaced node that keeps running, planned Redis failovers
+    /// (`demoted`), or a partial outage of Redis.
     #[must_use]
     pub fn mixed(seed: u64) -> Self {
         let transports = match Rng::new(seed ^ 0x0020_0ad5).below(20) {
-            0..=6 => Transports::Log,
+            0..=5 => Transports::Log,
+            6 => return Self::partial_outage(seed),
             7 => return Self::receipts(seed),
             8..=15 => Transports::Both,
             16 => return Self::replaced(seed),

@@ -7,6 +7,7 @@ mod limits;
 mod month;
 mod receipts;
 mod replaced;
+mod shards;
 mod traps;
 
 pub use gossip::{Direction, GossipScenario, Transports};
@@ -143,6 +144,8 @@ pub struct Scenario {
     /// Whether a commit during a slot migration appends to the log without updating the table. Otherwise the commit is
     /// rejected and retried. A real node first retries, and appends if the migration lasts, so both cases occur.
     pub appends_log_only: bool,
+    /// Whether a starting node must get the log-only revocations too. That needs their senders to stay connected.
+    pub checks_log_only: bool,
     /// Whether a former primary accepts writes while it still responds. Off by default, because such writes can fail a
     /// simulation: a cache invalidation is lost if its sender dies before it commits again at the new primary, and the
     /// nodes may start one more epoch than the simulation's checker allows.
@@ -205,6 +208,7 @@ impl Scenario {
             response_loss: *pick(&mut rng, &[0, 0, 5, 30]),
             write_rate: *pick(&mut rng, &[1000, 1000, 100, 20]),
             appends_log_only: seed % 2 == 1,
+            checks_log_only: false,
             deposed_writes: false,
             call_interval: *pick(&mut rng, &[4 * MS, 10 * MS, 25 * MS]),
             drift: *pick(&mut rng, &[0, 50, MAX_DRIFT]),

@@ -35,6 +35,10 @@ impl Scenario {
             }
             at += rng.between(2 * SECOND, 5 * SECOND);
         }
+        if rng.per_mille(300) {
+            let leave_at = rng.between(10 * SECOND, 15 * SECOND);
+            scenario.faults.push((leave_at, Fault::Leave(joiner)));
+        }
         scenario.faults.sort_by_key(|(at, _)| *at);
         scenario
     }

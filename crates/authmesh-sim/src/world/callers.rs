@@ -30,8 +30,9 @@ pub(super) struct Reachability {
     connected_since: Option<Nanos>,
     /// Since when some shard and every coherent member have been unreachable.
     cut_since: Option<Nanos>,
-    /// Whether the node was ever cut off for at least `MIN_OUTAGE`.
+    /// Whether the node was ever cut off for at least `MIN_OUTAGE`, before any shard had replied.
     was_cut_off: bool,
+    pub(super) has_reply: bool,
 }
 
 impl Reachability {
@@ -180,7 +181,7 @@ impl World {
         let host = &self.hosts[node];
         let reaches_redis = self.shards.iter().all(|shard| shard.down_until <= now)
             && host.links.iter().all(|link| link.fault.is_none());
-        let is_cut_off = !reaches_redis && !self.reaches_coherent_member(node);
+        let is_cut_off = !host.reach.has_reply && !reaches_redis && !self.reaches_coherent_member(node);
         let reach = &mut self.hosts[node].reach;
         reach.connected_since = reaches_redis.then(|| reach.connected_since.unwrap_or(now));
         reach.cut_since = is_cut_off.then(|| reach.cut_since.unwrap_or(now));
@@ -214,7 +215,8 @@ impl World {
             .is_some_and(|since| self.now - since > HEALED_WITHIN);
         let excuse = match result.loaded {
             // With gossip, a node may also be blind because it waits for a member. Other checks limit that wait.
-            true => (!has_healed || self.scenario.gossip.is_some()).then_some(Excuse::BlindNode),
+            true => (!has_healed || self.scenario.gossip.is_some() || self.awaits_dead_writer(node))
+                .then_some(Excuse::BlindNode),
             false => (!has_healed && reach.was_cut_off && !host.is_existing).then_some(Excuse::StartInOutage),
         };
         if result.accepted {

@@ -146,6 +146,12 @@ impl World {
     }
 
     fn deliver(&mut self, run: RunId, delivery: Delivery) {
+        if matches!(delivery, Delivery::Response { response: Some(_), .. })
+            && self.has_redis()
+            && self.hosts[run.0].run == run.1
+        {
+            self.hosts[run.0].reach.has_reply = true;
+        }
         self.drive_node(run, |node, now| match delivery {
             Delivery::Response { job, response } => node.on_response(now, job, response),
             Delivery::Notice(from, notice) => node.handle(now, Input::Notice(from, notice)),

@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 
 use authmesh_proto::ident::Origin;
+use authmesh_proto::node::WRITER_TIMEOUT;
 
 use super::World;
 use crate::checker::{Excuse, RunId};
-use crate::clock::Nanos;
+use crate::clock::{Nanos, SECOND};
 use crate::trace::Topic;
 
 #[derive(Debug)]
@@ -96,6 +97,24 @@ impl World {
             .filter(|host| host.node.is_some() && host.joined.is_some());
         let are_half_dead = dead_members.count() >= survivors.count().max(2);
         (self.departures.lost_data && are_half_dead).then_some(Excuse::SilentMajority)
+    }
+
+    /// Whether a starting node waits for a node that stopped while it was writing revocations back.
+    pub(super) fn awaits_dead_writer(&self, node: usize) -> bool {
+        let mut writers = self.hosts[node]
+            .node
+            .iter()
+            .flat_map(|node| node.machine.awaited_writers());
+        writers.any(|writer| self.departures.ended.contains_key(&writer.origin))
+    }
+
+    /// Extends a short simulation until starting nodes must have given up on dead writers.
+    pub(super) fn outwait_dead_writers(&mut self) {
+        if (0..self.hosts.len()).any(|node| self.awaits_dead_writer(node)) {
+            self.excuse(Excuse::DeadWriter);
+            self.scenario.end += WRITER_TIMEOUT.as_secs() * SECOND;
+            self.run_until(self.scenario.end);
+        }
     }
 
     /// When an operator removed the node that runs on this host.

@@ -13,6 +13,7 @@ mod limits;
 mod members;
 mod month;
 mod net;
+mod starts;
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -210,6 +211,8 @@ pub(crate) struct World {
     /// Whether each channel's slot is migrating to another shard.
     moving: Vec<bool>,
     waiters: Vec<Waiter>,
+    /// The revocations that reached only the log, each with the time of that entry.
+    log_only: Vec<(Nanos, Revocation)>,
     keys: Rc<Vec<CacheKey>>,
     tags: Vec<ScopeId>,
     /// The channels that have the subjects, keys and tags of the workload.
@@ -296,6 +299,7 @@ impl World {
             shard_of: (0..CHANNELS).map(|n| n % scenario.shards).collect(),
             moving: vec![false; CHANNELS],
             waiters: Vec::new(),
+            log_only: Vec::new(),
             source: vec![1; keys.len()],
             tokens: Vec::new(),
             checker: Checker::new(scenario.nodes, keys.len(), scenario.gossip.is_some()),
@@ -361,6 +365,7 @@ impl World {
             Some(month) => self.play_month(&month),
             None => {
                 self.run_until(self.scenario.end);
+                self.outwait_dead_writers();
                 if self.checker.violation.is_none() {
                     self.check_end();
                 }
@@ -430,20 +435,14 @@ impl World {
             return;
         }
         let now = self.local_time(run.0);
-        let must_wait = self.scenario.gossip.is_none() && self.others_recommit(run.0);
         if let Some(node) = &mut self.hosts[run.0].node {
-            if must_wait {
-                node.await_recommits(now);
-            }
+            let had_loaded = node.machine.serving_state().loaded;
             work(node, now);
+            if !had_loaded && node.machine.serving_state().loaded {
+                self.check_first_load(run.0);
+            }
         }
         self.drain_outputs(run);
-    }
-
-    /// Whether another node is committing its revocations again to an emptied Redis. Real nodes announce this in Redis.
-    fn others_recommit(&self, node: usize) -> bool {
-        let mut others = self.hosts.iter().enumerate().filter(|(other, _)| *other != node);
-        others.any(|(_, host)| host.node.as_ref().is_some_and(Node::is_recommitting))
     }
 
     /// Executes the outputs of a node, and sets its timer.

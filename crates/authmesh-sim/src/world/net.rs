@@ -258,6 +258,7 @@ impl World {
         if !at_deposed {
             self.check_not_revived(writer, entry);
             self.check_idle_commit(writer, entry);
+            self.track_log_only(entry);
             let deposed = self.shards[shard].deposed.as_ref();
             // Nodes may miss the entry until the deposed primary should have noticed the failover.
             let visible_at = deposed.map_or(self.now, |deposed| deposed.until.max(self.now));

@@ -235,6 +235,14 @@ fn the_checker_notices_every_missing_rule_of_gossip() {
 }
 
 #[test]
+fn nodes_that_start_in_a_partial_outage_wait_for_a_complete_load() {
+    assert_seeds_hold(0..SEEDS / 2, Scenario::partial_outage);
+    for control in Defect::FOR_SHARDS {
+        assert_noticed(control, 0, Scenario::partial_outage);
+    }
+}
+
+#[test]
 fn demoted_primaries_are_noticed_on_open_connections() {
     let tally = assert_seeds_hold(0..SEEDS / 2, Scenario::demoted);
     assert!(tally.accepted > 25 * SEEDS && tally.revoked > 5 * SEEDS, "{tally:?}");

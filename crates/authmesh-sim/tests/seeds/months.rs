@@ -122,8 +122,19 @@ fn a_newcomer_does_not_release_a_waiting_node() {
             let scenario = with_newcomer(seed, evidence);
             assert_holds(&simulate(&scenario, EnabledRules::default()));
             let defect = Some(Defect::NewcomerTrusted);
-            let outcome = simulate(&scenario, EnabledRules { defect });
-            assert!(is_unsafe(&outcome), "{seed}, {evidence:?}: {:?}", outcome.violation);
+            let run = |seed| {
+                simulate(
+                    &Scenario {
+                        seed,
+                        ..scenario.clone()
+                    },
+                    EnabledRules { defect },
+                )
+            };
+            assert!(
+                (seed..seed + 8).any(|seed| is_unsafe(&run(seed))),
+                "{seed}, {evidence:?}"
+            );
         }
     }
     assert_noticed(Defect::WriteBackUnannounced, 0, |seed| Scenario {

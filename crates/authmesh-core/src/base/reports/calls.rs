@@ -8,7 +8,7 @@ use authmesh_proto::time::Moment;
 /// The operations that a node needs to be coherent. If several fail, the first is probably the cause.
 /// `heads` reads the newest entry of each log, `load` reads a whole revocation table, `read` reads log entries, and
 /// `mint` gives a log a new ID, so that all nodes reload its table.
-const ESSENTIAL_CALLS: [&str; 6] = ["heads", "load", "read", "mint", "register", "subscribe"];
+const ESSENTIAL_CALLS: [&str; 7] = ["heads", "load", "read", "mint", "register", "subscribe", "statistics"];
 /// A node repeats a failed call within 10 s. If it has not done so after this time, it no longer needs the call.
 pub(super) const MAX_ERROR_AGE: Duration = Duration::from_secs(15);
 

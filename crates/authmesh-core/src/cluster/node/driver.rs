@@ -199,7 +199,13 @@ impl Driver {
             // `purge` removes forged table entries, and `mint` starts a new epoch.
             Call::Purge(channel, _) => repair_span("purge", *channel),
             Call::StartEpoch(channel, _) => repair_span("mint", *channel),
-            Call::Heads | Call::Table(..) | Call::Register { .. } | Call::Members | Call::Forget(_) => Span::none(),
+            Call::Heads
+            | Call::Table(..)
+            | Call::Register { .. }
+            | Call::Members
+            | Call::Forget(_)
+            | Call::PublishFlag
+            | Call::Writers => Span::none(),
         }
     }
 
@@ -439,6 +445,8 @@ async fn execute_call(node: &Node, call: Call) -> Option<CallResult> {
             let server = registry.server;
             Some(CallResult::Members(Members { server, ..members }))
         }
+        Call::PublishFlag => node.publish_stats().await.then_some(CallResult::Done),
+        Call::Writers => node.read_writers().await.map(CallResult::Writers),
         Call::Forget(member) => {
             let forget = node.ports.members.forget(member.0.to_vec());
             call_redis(node, "forget", forget).await.map(|()| CallResult::Done)
@@ -493,14 +501,6 @@ async fn read_log(node: &Node, channel: ChannelId, from: Position) -> Option<Sli
 }
 
 async fn commit(node: &Node, statement: &Statement, is_log_only: bool) -> Option<CallResult> {
-    // The log may exist although the table lacks revocations: another node created it, or a backup restored it. Every
-    // kind of entry counts, because an old lifetime guarantee is enough to release a node that waits for its cluster.
-    let is_write_back = statement.id.counter == StatementId::RESTATED && node.machine().log_reader().is_repairing();
-    // A joining node reads log-only entries, so it need not wait for the end of a slot migration.
-    if is_write_back && !is_log_only && node.ports.has_log {
-        // Boxed, since thousands of ordinary commits can run at once.
-        Box::pin(node.announce_writing()).await;
-    }
     let effect = match &statement.body {
         StatementBody::KeyInvalidation(name) => Effect::Drop(*name),
         StatementBody::Revocation(revocation) => Effect::Mark(node.codec.seal_revocation(revocation)),
@@ -585,11 +585,6 @@ async fn register(node: &Node, sequence: u64, view: &[Origin]) -> Option<CallRes
 async fn load_table(node: &Node, channel: ChannelId, known_digests: Option<Digests>) -> Option<Table> {
     // Only a table from a writable primary is known to be current.
     let (table, proves) = call_redis(node, "load", node.ports.log.load_unproven(channel, known_digests)).await?;
-    let will_restore_table = table.head.is_none() && node.ports.has_log && node.revocations().count_of(channel) > 0;
-    // Redis has lost this table. Joining nodes must wait until this node has written its revocations back.
-    if will_restore_table && !node.awaits_cluster() {
-        node.announce_writing().await;
-    }
     let report_unreadable = |event| {
         node.counters.unopened.add();
         node.reports.record_event(node.monotonic_now(), event, channel);

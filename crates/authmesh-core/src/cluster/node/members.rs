@@ -305,6 +305,6 @@ impl Node {
 }
 
 /// The last bytes of an encrypted record. They change with every write, which shows that its writer is alive.
-fn envelope_tail(sealed: &[u8]) -> [u8; 8] {
+pub(super) fn envelope_tail(sealed: &[u8]) -> [u8; 8] {
     sealed.last_chunk().copied().unwrap_or_default()
 }

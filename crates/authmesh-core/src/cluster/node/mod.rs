@@ -8,7 +8,6 @@ mod codec;
 mod driver;
 mod feed;
 mod gossip;
-mod joining;
 mod members;
 mod ports;
 mod problems;
@@ -52,18 +51,16 @@ use crate::base::reports::{CommitFailure, Reports};
 use crate::base::telemetry::{Attribute, Counters, Empty, Timer, Timing, Timings, attr_value, span};
 use crate::ports::{BoxFuture, Gossip, GossipRequest, LeaseOutcome, PortError};
 
-pub(crate) use authmesh_proto::node::CommitProgress;
+pub(crate) use authmesh_proto::node::{CommitProgress, SnapshotState};
 pub(crate) use codec::Codec;
 pub(crate) use driver::{Driver, compare_table, keep_reporting};
 pub use gossip::{GossipHealth, GossipStats};
 pub(crate) use gossip::{gossip_node, to_gossip_peer};
-pub(crate) use joining::start_join_tasks;
 pub use members::Member;
 use ports::split_result;
 pub(crate) use ports::{Adapters, Ports};
 pub(crate) use revocable::{Revocable, other_spelling};
 pub(crate) use rotation::reencrypt_on_key_change;
-pub(crate) use startup::SnapshotState;
 pub(crate) use statements::{COMMIT_WAIT, Deduplication, SubmittedStatement, WriteGuard};
 pub(crate) use statistics::keep_publishing_stats;
 use wakes::Wakes;
@@ -107,8 +104,6 @@ pub(crate) struct Node {
     pub(crate) problems: Problems,
     /// The re-encryption of the revocations in Redis after the key ring has changed.
     rotation: rotation::Rotation,
-    /// Tracks the nodes that are still writing their revocations into an emptied Redis.
-    pub(crate) joining: joining::JoinState,
     startup: startup::Startup,
     /// The revocations that wait to be written to the snapshot.
     pub(crate) write_queue: write_queue::WriteQueue,
@@ -215,7 +210,6 @@ impl Node {
             reports: Reports::default(),
             problems: Problems::default(),
             rotation: rotation::Rotation::default(),
-            joining: joining::JoinState::default(),
             startup: startup::Startup::default(),
             write_queue: write_queue::WriteQueue::default(),
             on_disk: AtomicBool::new(false),
@@ -708,16 +702,9 @@ impl SharedState for Node {
 
     fn publish(&self, state: ServingState) {
         let validity = &self.validity;
-        // The node never serves if its snapshot is from another key ring or cluster.
-        let state = match self.startup.has_foreign_snapshot() {
-            true => ServingState::default(),
-            false => state,
-        };
-        // The node is not coherent while other nodes are still writing their revocations into an emptied Redis.
         let lease_end = state.coherent_until.as_nanos();
-        let (loaded, lease_end) = self.joining.withhold_while_others_write(state.loaded, lease_end);
         // Store the flags before the lease: a change of the lease wakes callers, which then read the flags.
-        validity.loaded.store(loaded, Ordering::Release);
+        validity.loaded.store(state.loaded, Ordering::Release);
         validity.forgotten.store(state.forgotten, Ordering::Release);
         if validity.cut_off.swap(state.cut_off, Ordering::AcqRel) != state.cut_off && !state.loaded {
             log_outage(state.cut_off);
@@ -752,6 +739,10 @@ impl SharedState for Node {
     /// A lower bound on the clock of Redis.
     fn other_clock(&self, now: Now) -> Option<Unix> {
         Some(self.ports.clock.redis()?.earliest(now.boot))
+    }
+
+    fn has_redis_replied(&self) -> bool {
+        self.ports.log.has_replied()
     }
 
     fn namer(&self) -> &Namer {

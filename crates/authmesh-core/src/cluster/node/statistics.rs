@@ -8,9 +8,11 @@ use std::time::Duration;
 use authmesh_proto::crypto::{Context, Kind};
 use authmesh_proto::ident::Origin;
 use authmesh_proto::member::MemberStatistics;
+use authmesh_proto::node::Writer;
 use serde::{Serialize, Serializer};
 
 use super::Node;
+use super::members::envelope_tail;
 use crate::base::telemetry::Counts;
 use crate::ports::MemberEntry;
 
@@ -54,6 +56,7 @@ impl Node {
     fn own_statistics(&self) -> MemberStatistics {
         let now = self.monotonic_now();
         let lease_end = self.validity.coherent_until();
+        let writes = self.machine().is_writing_back();
         MemberStatistics {
             coherent: self.coherence_at(now).is_coherent(),
             // The last proof was one lease before `lease_end`. `u64::MAX`: a node without a cluster needs no proof.
@@ -61,23 +64,25 @@ impl Node {
                 u64::MAX => 0,
                 _ => u64::try_from(now.plus(self.lease).since(lease_end).as_millis()).unwrap_or(u64::MAX),
             },
-            // Whether this node is writing its revocations back to a Redis that has lost them.
-            writes: self.joining.is_writing(),
+            writes,
             ..*self.statistics.lock()
         }
     }
 
-    pub(super) async fn publish_stats(&self) {
+    /// Returns whether Redis has stored the statistics.
+    pub(super) async fn publish_stats(&self) -> bool {
         let id = self.origin.0.to_vec();
         let context = Context::new().name(&self.origin.0);
         let statistics = self.own_statistics().encode();
         let sealer = self.codec.sealer();
         let sealed = sealer.seal(Kind::Statistics, &context, self.codec.nonce(), &statistics);
         let published = self.ports.members.publish_figures(id, sealed);
+        let result = tokio::time::timeout(CALL_TIMEOUT, published).await;
         // Debug level is enough: operators see the missing statistics, and Redis errors are logged elsewhere.
-        if let Ok(Err(error)) = tokio::time::timeout(CALL_TIMEOUT, published).await {
+        if let Ok(Err(error)) = &result {
             tracing::debug!(target: "authmesh::node::members", %error, "this node could not publish its statistics");
         }
+        matches!(result, Ok(Ok(())))
     }
 
     /// The statistics of this node, and of all members that publish theirs.
@@ -91,17 +96,33 @@ impl Node {
         by_origin
     }
 
-    /// The statistics that members have published. `None` if they cannot be read.
-    pub(super) async fn published_stats(&self) -> Option<Vec<(MemberEntry, MemberStatistics)>> {
+    /// The nodes that have revocations that a table in Redis may lack. `None` if the statistics cannot be read.
+    pub(super) async fn read_writers(&self) -> Option<Vec<Writer>> {
+        let published = self.published_stats().await;
+        let error = published.as_ref().err().map(String::as_str);
+        self.reports.record_call(self.monotonic_now(), "statistics", error);
+        let flagged = published.ok()?.into_iter().filter(|(_, statistics)| statistics.writes);
+        let writers = flagged.filter_map(|(entry, _)| {
+            Some(Writer {
+                origin: Origin(entry.id.as_slice().try_into().ok()?),
+                version: envelope_tail(&entry.sealed),
+            })
+        });
+        Some(writers.collect())
+    }
+
+    /// The statistics that members have published.
+    async fn published_stats(&self) -> Result<Vec<(MemberEntry, MemberStatistics)>, String> {
         let published = tokio::time::timeout(CALL_TIMEOUT, self.ports.members.figures()).await;
-        let published = published.ok()?.ok()?.into_iter();
+        let published = published.map_err(|_| format!("no response within {CALL_TIMEOUT:?}"))?;
+        let published = published.map_err(|error| error.to_string())?.into_iter();
         let opened = published.filter_map(|entry| {
             let context = Context::new().name(&entry.id);
             let opened = self.codec.sealer().open(Kind::Statistics, &context, &entry.sealed);
             let statistics = MemberStatistics::decode(&opened.ok()?)?;
             Some((entry, statistics))
         });
-        Some(opened.collect())
+        Ok(opened.collect())
     }
 }
 

@@ -108,10 +108,6 @@ impl Snapshot {
         let state = match result {
             Ok(false) => SnapshotState::Absent,
             Ok(true) => {
-                if count > 0 {
-                    // Lets the node serve before it is coherent.
-                    node.joining.record_snapshot_loaded();
-                }
                 tracing::info!(target: "authmesh::snapshot", marks = count, "read the revocation snapshot");
                 SnapshotState::Complete { is_empty: count == 0 }
             }

@@ -21,7 +21,7 @@ use crate::cluster::capacity::{CacheMemory, resize_to_container};
 use crate::cluster::l1::{Pool, Store};
 use crate::cluster::node::{
     Codec, Driver, Node, NodeParts, Ports, SnapshotState, gossip_node, keep_publishing_stats, keep_reporting,
-    reencrypt_on_key_change, start_join_tasks,
+    reencrypt_on_key_change,
 };
 use crate::cluster::snapshot::{FormerIdentity, Snapshot};
 use crate::memory;
@@ -235,8 +235,6 @@ impl Builder {
         } else if let Some(note) = note.filter(|_| has_redis) {
             node.tasks.spawn(note.keep_updated(Arc::clone(&node)));
         }
-        // Delays this node's readiness while other nodes are still writing their revocations back to an emptied Redis.
-        start_join_tasks(&node);
         node.tasks.spawn(Driver::new(Arc::clone(&node), gossip).run());
         node.reports.set_refusal_log_rate(self.refusal_logs_per_minute);
         node.tasks.spawn(keep_reviewing_problems(Arc::clone(&verifier_state)));

@@ -289,7 +289,7 @@ async fn revocations_during_a_takeover_are_refused_everywhere() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn nodes_start_while_a_revocation_is_only_in_the_log() {
+async fn a_new_node_waits_while_a_revocation_is_only_in_the_log() {
     let fixture = Fixture::new().await;
     let moves = begin_moves(&fixture.cluster).await;
     let mut revoked = Vec::new();
@@ -300,17 +300,12 @@ async fn nodes_start_while_a_revocation_is_only_in_the_log() {
         fixture.log_only_entries().await > 0
     })
     .await;
-    // Each new node tries at once to add the revocation to the table. The next one must not wait for that.
-    let good = fixture.issuer.token("unaffected");
-    let mut running = Vec::new();
-    for name in ["late", "later"] {
-        let late = fixture.start_new_node(name).await;
-        eventually("the new node is coherent", async || accepts(&late, &good).await).await;
-        for token in &revoked {
-            assert!(refuses(&late, token).await);
-        }
-        running.push(late);
-    }
+    let late = fixture.start_new_node("late").await;
+    eventually("the new node says why it waits", async || {
+        late.health().trouble.is_some_and(|cause| cause.contains("hash slot"))
+    })
+    .await;
+    assert!(!late.is_ready());
     for (slot, from, to) in moves {
         fixture.cluster.move_keys(slot, from, to, None).await;
         fixture.cluster.end_move(slot, from, to).await;
@@ -328,21 +323,6 @@ async fn no_lost_statement_is_silent_slots_move_under_load() {
                 cluster.move_keys(slot, from, to, None).await;
             }
             tokio::time::sleep(Duration::from_millis(500)).await;
-            // A new node gets from the log what the table lacks.
-            let known = fixture.revoked();
-            let late = fixture.start_new_node("late").await;
-            let good = fixture.issuer.token("unaffected");
-            eventually("the new node is coherent", async || accepts(&late, &good).await).await;
-            for (at, token) in known {
-                // The latest revocations may not have reached the log yet.
-                if at.elapsed() > Duration::from_secs(1) {
-                    assert!(
-                        refuses(&late, &token).await,
-                        "revoked {:?} ago, but accepted by a new node",
-                        at.elapsed()
-                    );
-                }
-            }
         }
         for (slot, from, to) in moves {
             cluster.end_move(slot, from, to).await;

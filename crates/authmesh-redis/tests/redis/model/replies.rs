@@ -162,6 +162,7 @@ async fn send(adapter: &RedisAdapter, op: Op) -> Result<Reply, PortError> {
             adapter.forget(origin.0.into()).await?;
             Reply::Done
         }
+        Op::Flag(..) | Op::Writers => unreachable!("no statistics are generated"),
         Op::Heads => unreachable!("the head is compared after each command"),
     })
 }
@@ -201,6 +202,7 @@ pub(super) fn model_reply(op: &Op, answer: Answer, has_effect: bool) -> Reply {
         Answer::EpochStarted(has_started) => Reply::EpochStarted(has_started),
         Answer::Done if matches!(op, Op::Renew { .. } | Op::Store { .. }) => Reply::Written(has_effect),
         Answer::Done => Reply::Done,
+        Answer::Writers(_) => unreachable!("no statistics are generated"),
         Answer::Heads(_) => unreachable!("the head is compared after each command"),
     }
 }

@@ -179,8 +179,6 @@ impl World {
         self.hosts[newcomer].takes_requests = false;
         self.run_for(10 * SECOND);
 
-        // A node with gossip does not wait for the end of a write-back, so it may be ready a little too early.
-        self.hosts[waiter].takes_requests = self.scenario.gossip.is_none();
         for &node in others {
             self.start_node(node);
             // Prolongs the write-back.

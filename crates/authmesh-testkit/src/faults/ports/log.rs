@@ -17,6 +17,10 @@ impl<T: Log + ?Sized> Log for Faulty<T> {
         self.inner.is_in_memory()
     }
 
+    fn has_replied(&self) -> bool {
+        self.inner.has_replied()
+    }
+
     fn replication_warning(&self) -> Option<String> {
         self.inner.replication_warning()
     }
