@@ -159,7 +159,7 @@ impl RedisAdapter {
     async fn commit_log_only(&self, commit: &Commit) -> Outcome {
         let channel = commit.channel;
         let keys = self.keys();
-        let migrating = || PortError::from(RouteError::Migrating);
+        let migrating = || PortError::Unavailable(open_slot_message(SlotId::for_channel(channel)));
         let is_revocation = matches!(commit.effect, Effect::Mark(_));
         // After a log-only entry, only a full commit can make progress.
         if is_revocation && commit.bare_done {
@@ -175,10 +175,7 @@ impl RedisAdapter {
         let routed = self.link().commit(SlotId::for_channel(channel), &script).await?;
         let committed = self.parse_append(channel, routed).await?.ok_or_else(migrating)?;
         if is_revocation {
-            return Err(PortError::Partly(format!(
-                "the slot of channel {channel} is moving to another node of the Redis Cluster: every node has the \
-                 revocation, and it is added to the revocation table when the slot has moved"
-            )));
+            return Err(PortError::Partly(open_slot_message(SlotId::for_channel(channel))));
         }
         // A key invalidation needs nothing more, because a log-only entry invalidates all of the channel's entries in
         // L2.
@@ -225,6 +222,14 @@ impl RedisAdapter {
             self.0.pubsub_errors.lock().publish = Some(error);
         }
     }
+}
+
+pub(crate) fn open_slot_message(slot: SlotId) -> String {
+    format!(
+        "hash slot {} of the Redis Cluster is open, because it is moving to another server. If no resharding is \
+         running, close it with `redis-cli --cluster fix`",
+        slot.number()
+    )
 }
 
 /// The first element is the status: `N` for no head, `A` for appended, `E` for an error.

@@ -11,7 +11,8 @@ use authmesh_core::ports::{BoxFuture, MAX_STATS_BYTES, MemberEntry, Members, Por
 use redis::Value;
 
 use crate::RedisAdapter;
-use crate::link::SlotId;
+use crate::commits::open_slot_message;
+use crate::link::{RouteError, SlotId};
 use crate::reply::{array, bytes, fields, number, time, unreadable};
 
 const MAX_ID_BYTES: usize = 32;
@@ -77,7 +78,10 @@ impl Members for RedisAdapter {
     fn figures(&self) -> BoxFuture<'_, Result<Vec<MemberEntry>, PortError>> {
         Box::pin(async move {
             let statistics = self.scripts().statistics.call().keys(self.keys().statistics());
-            let reply = self.values().invoke(SlotId::MEMBERS, &statistics).await?;
+            let reply = match self.link().invoke(SlotId::MEMBERS, &statistics).await {
+                Err(RouteError::Migrating) => return Err(PortError::Unavailable(open_slot_message(SlotId::MEMBERS))),
+                reply => reply?,
+            };
             let parse = || {
                 let [current, previous] = fields(reply)?;
                 let mut current = parse_entries(current)?;

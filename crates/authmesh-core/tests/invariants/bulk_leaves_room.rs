@@ -3,12 +3,13 @@
 use std::cell::Cell;
 
 use authmesh_core::memory::Cluster;
+use authmesh_core::ports::PortError;
 use authmesh_core::{AuthMesh, RevocationRequest, RevokeError, Subject};
-use authmesh_testkit::Op;
+use authmesh_testkit::{Call, Op};
 use tokio::time::Instant;
 
 use crate::support::{
-    TestIssuer, Testbed, builder, is_revoked, join, node_with_faulty_wire, one_node, poll_once, until,
+    TestIssuer, Testbed, builder, is_revoked, join, node_with_faulty_wire, one_node, poll_once, subject, until,
 };
 
 fn users(issuer: &TestIssuer, count: usize) -> impl Iterator<Item = Subject> + Send + 'static {
@@ -111,4 +112,30 @@ async fn members_that_did_not_confirm_are_named_once() {
     assert_eq!((done.committed, done.everywhere), (200, 0));
     let missing: Vec<&str> = done.missing.iter().map(|member| &*member.node).collect();
     assert_eq!(missing, ["c"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_open_slot_does_not_stop_the_rest_of_a_list() {
+    let (_, issuer, wire, mesh) = node_with_faulty_wire().await;
+    let open = subject(&issuer, "user-0").slot().channel;
+    let is_in_slot = move |call: &Call| matches!(call, Call::Commit(commit) if commit.channel == open);
+    let log_only = PortError::Partly("hash slot 7 is open".into());
+    let open_slot = wire.faults().when(is_in_slot).fail_with(log_only);
+    let mut bulk = mesh.revoke_bulk(users(&issuer, 200));
+    let error = loop {
+        match bulk.next().await {
+            Ok(progress) => assert!(progress.is_some(), "the list is not committed"),
+            Err(error) => break error.error,
+        }
+    };
+    let progress = bulk.progress();
+    assert_eq!(
+        (error, progress.committed, progress.pending),
+        (RevokeError::Busy, 0, 200)
+    );
+    assert!(format!("{:?}", mesh.health().problems).contains("hash slot 7"));
+
+    open_slot.lift();
+    let done = bulk.await.unwrap();
+    assert_eq!((done.committed, done.pending), (200, 0));
 }

@@ -161,7 +161,7 @@ impl<S: SafetyRules> NodeMachine<S> {
             (CallPurpose::Search(channel), Some(CallResult::Log(slice))) => {
                 self.on_searched(now, channel, slice.entries, shared);
             }
-            (CallPurpose::Commit(statement_id), result) => self.on_commit_ended(statement_id, result),
+            (CallPurpose::Commit(statement_id), result) => self.on_commit_ended(now, statement_id, result),
             (CallPurpose::Repair(channel, repair), result) => self.on_repaired(channel, repair, result.as_ref()),
             (CallPurpose::StartEpoch(channel), result) => {
                 let is_started = matches!(result, Some(CallResult::EpochStarted(true)));
@@ -198,13 +198,16 @@ impl<S: SafetyRules> NodeMachine<S> {
         }
     }
 
-    fn on_commit_ended(&mut self, id: StatementId, result: Option<CallResult>) {
+    fn on_commit_ended(&mut self, now: Now, id: StatementId, result: Option<CallResult>) {
         let attempt = match result {
             Some(CallResult::Committed { entry, replicas }) => {
                 self.notify_log_reader(log_reader::Input::Notification(entry));
                 Attempt::Complete { replicas }
             }
-            Some(CallResult::LogOnly) => Attempt::LogOnly,
+            Some(CallResult::LogOnly) => {
+                self.on_log_only(now, id);
+                Attempt::LogOnly
+            }
             // A deliberate bug for the simulator: treat the failed commit as successful and seen in the log.
             _ if !self.rules.on(SafetyRule::RetryCommits) => {
                 self.work

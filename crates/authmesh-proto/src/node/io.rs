@@ -230,6 +230,9 @@ pub struct CommitProgress {
     /// Every coherent node is guaranteed to have it within one lease. This is more than a write to Redis: either the
     /// statement is `logged` and all members know this node (so it wrote to their log), or `everywhere` is set.
     pub committed: bool,
+    /// The statement is `committed`, or only an open hash slot keeps it from being so. Running nodes then get it from the
+    /// log, but the table lacks it.
+    pub distributed: bool,
 }
 
 impl CommitProgress {

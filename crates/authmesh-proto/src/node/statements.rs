@@ -229,6 +229,13 @@ impl<S: SafetyRules> NodeMachine<S> {
         self.update_progress(now, id);
     }
 
+    pub(super) fn on_log_only(&mut self, now: Now, id: StatementId) {
+        if let Some(tracked) = self.statements.get_mut(&id) {
+            tracked.progress.distributed = true;
+            self.update_progress(now, id);
+        }
+    }
+
     /// Members have confirmed a statement of this node.
     pub(super) fn on_confirmed(&mut self, now: Now, id: StatementId, is_everywhere: bool) {
         // A node without gossip members also gets here, and then no other node has confirmed anything.
@@ -253,6 +260,7 @@ impl<S: SafetyRules> NodeMachine<S> {
         let progress = &mut tracked.progress;
         let was_committed = progress.committed;
         progress.committed |= progress.everywhere || (progress.logged.is_some() && is_vouched);
+        progress.distributed |= progress.committed;
         let has_changed = core::mem::replace(&mut tracked.last_reported, tracked.progress) != tracked.progress;
         let TrackedStatement {
             progress,

@@ -102,8 +102,8 @@ problem_kinds! {
         severity: Degraded,
         log: (ERROR, "authmesh::reports::commits"),
         summary: "commits to Redis fail, so other nodes may accept tokens that were revoked on this node",
-        remedy: "Check the memory of Redis and the permissions of its user. Do not restart the node, which retries the \
-            commits.",
+        remedy: "Check the memory of Redis, the permissions of its user, and whether a hash slot is open. Do not \
+            restart the node, which retries the commits.",
         recovery: "commits to Redis no longer fail",
     }
     PUBSUB_FAILING {

@@ -515,28 +515,28 @@ async fn commit(node: &Node, statement: &Statement, is_log_only: bool) -> Option
         statement: node.codec.seal_statement(statement),
         bare_done: is_log_only,
     });
+    let mut is_in_log = false;
     let call = async {
-        match call.await {
-            Ok(committed) => Ok(CallResult::Committed {
+        let result = call.await;
+        is_in_log = matches!(result, Err(PortError::Partly(_)));
+        result
+    };
+    let result = try_call_redis(node, "commit", Box::pin(call)).await;
+    match result {
+        Ok(committed) => {
+            node.reports.record_commit_success(statement.id);
+            Some(CallResult::Committed {
                 entry: node.codec.open_entry(committed.entry),
                 replicas: committed.replicas,
-            }),
-            Err(PortError::Partly(_)) => Ok(CallResult::LogOnly),
-            Err(error) => Err(error),
-        }
-    };
-    match try_call_redis(node, "commit", Box::pin(call)).await {
-        Ok(response) => {
-            node.reports.record_commit_success(statement.id);
-            Some(response)
+            })
         }
         Err(error) => {
-            // Not reported if the statement is in the log anyway, or if Redis is down, which has its own report.
-            if !is_log_only && node.log_error().is_none() {
+            // An outage of Redis has its own report.
+            if node.log_error().is_none() {
                 node.reports
                     .record_commit_failure(node.monotonic_now(), statement.id, error);
             }
-            None
+            is_in_log.then_some(CallResult::LogOnly)
         }
     }
 }

@@ -56,7 +56,9 @@ impl SubmittedStatement {
         };
         let mut progress = *self.progress.borrow();
         // A revocation that is neither on disk nor on another machine would be lost in a crash.
-        progress.committed &= is_written || progress.has_copy();
+        let is_durable = is_written || progress.has_copy();
+        progress.committed &= is_durable;
+        progress.distributed &= is_durable;
         progress
     }
 }

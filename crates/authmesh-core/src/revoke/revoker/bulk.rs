@@ -11,7 +11,7 @@ use super::combined::NewClaims;
 use super::submission::{self, SubmittedOrder};
 use super::{Confirmer, Receipt, RevocationRequest, Revoker};
 use crate::base::error::{BatchError, RevokeError};
-use crate::cluster::node::COMMIT_WAIT;
+use crate::cluster::node::{COMMIT_WAIT, CommitProgress};
 use crate::ports::BoxFuture;
 
 /// The target time for committing one portion. A single revocation may be delayed by this long.
@@ -74,6 +74,9 @@ impl Pace {
 pub struct BulkProgress {
     /// Number of committed revocations, counted from the beginning of the list.
     pub committed: u64,
+    /// Number of further revocations that the running nodes have received, but that do not count as committed yet,
+    /// because a hash slot of the Redis Cluster is open.
+    pub pending: u64,
     /// Number of revocations that every coherent node is known to have applied.
     pub everywhere: u64,
     /// Members that did not confirm every revocation in time, because they are down or cannot reach the other nodes.
@@ -112,6 +115,8 @@ pub struct BulkRevocation<'a, I> {
     /// The members that have missed a confirmation, by `incarnation`, which identifies one run of a node.
     missing: BTreeMap<String, Confirmer>,
     committed: u64,
+    /// The number of orders that are committed, or in the log of an open slot.
+    distributed: u64,
     /// The number of orders that every coherent node has applied.
     everywhere: u64,
     /// The receipts of the orders that have left `submitted`, if the caller wants them.
@@ -135,6 +140,7 @@ where
             submitted: VecDeque::new(),
             missing: BTreeMap::new(),
             committed: 0,
+            distributed: 0,
             everywhere: 0,
             receipts: None,
         }
@@ -171,10 +177,12 @@ where
     /// # Errors
     /// An error with an index means that this target was rejected, and the next call skips it. After other errors, the
     /// next call retries. [`RevokeError::Busy`] means that the log has accepted no commit for 10 s.
+    /// An open hash slot of a Redis Cluster causes that error only after the rest of the list is revoked.
     pub async fn next(&mut self) -> Result<Option<BulkProgress>, BatchError> {
-        self.await_commits().await?;
+        self.await_commits(|progress| progress.distributed).await?;
         // Read one order ahead, so that the end of the list is reported without a pause.
         if !self.fill_portion(1) {
+            self.await_commits(|progress| progress.committed).await?;
             return Ok(None);
         }
         let mut pace = self.revoker.pace.lock().await;
@@ -182,7 +190,7 @@ where
         self.fill_portion(self.per_second.map_or(pace.size, |limit| pace.size.min(limit as usize)));
         let start = Instant::now();
         let count = self.submit().await?;
-        let committed = self.await_commits().await;
+        let committed = self.await_commits(|progress| progress.distributed).await;
         let commit_time = *committed.as_ref().unwrap_or(&STALL_TIMEOUT);
         pace.adapt(count, start, commit_time, self.per_second);
         drop(pace);
@@ -196,6 +204,7 @@ where
     pub fn progress(&self) -> BulkProgress {
         BulkProgress {
             committed: self.committed,
+            pending: self.distributed - self.committed,
             everywhere: self.everywhere,
             missing: self.missing.values().cloned().collect(),
         }
@@ -266,13 +275,14 @@ where
         Ok(count)
     }
 
-    /// Waits until all submitted revocations are committed. Returns the time between the first and the last commit.
-    async fn await_commits(&mut self) -> Result<Duration, BatchError> {
+    /// Waits until all submitted revocations pass `is_done`. Returns the time between the first and the last commit.
+    async fn await_commits(&mut self, is_done: fn(&CommitProgress) -> bool) -> Result<Duration, BatchError> {
         let deadline = Instant::now() + STALL_TIMEOUT;
         let mut first_commit = None;
-        for pending in self.submitted.iter_mut().filter(|pending| pending.confirm_by.is_none()) {
-            let progress = pending.order.wait(deadline, |progress| progress.committed).await;
-            if !progress.committed {
+        let uncounted = self.submitted.iter_mut().filter(|pending| pending.confirm_by.is_none());
+        for (number, pending) in (self.committed + 1..).zip(uncounted) {
+            let progress = pending.order.wait(deadline, is_done).await;
+            if !is_done(&progress) {
                 let error = match self.revoker.node().is_shutting_down() {
                     true => RevokeError::ShutDown,
                     false => RevokeError::Busy,
@@ -280,10 +290,16 @@ where
                 return Err(BatchError { at: None, error });
             }
             let now = Instant::now();
-            first_commit.get_or_insert(now);
-            // Members get as long to confirm as for a single revocation.
-            pending.confirm_by = Some(now + COMMIT_WAIT);
-            self.committed += 1;
+            if number > self.distributed {
+                first_commit.get_or_insert(now);
+                self.distributed = number;
+            }
+            // Callers resume after the committed revocations, so the count stops at the first gap.
+            if progress.committed && number == self.committed + 1 {
+                // Members get as long to confirm as for a single revocation.
+                pending.confirm_by = Some(now + COMMIT_WAIT);
+                self.committed = number;
+            }
         }
         Ok(first_commit.map_or(Duration::ZERO, |first_commit| first_commit.elapsed()))
     }

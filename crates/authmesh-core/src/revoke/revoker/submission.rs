@@ -82,6 +82,7 @@ impl SubmittedOrder {
             let mut progress = statement.wait(deadline, &is_done).await;
             if let Some(slowest) = slowest {
                 progress.committed &= slowest.committed;
+                progress.distributed &= slowest.distributed;
                 progress.everywhere &= slowest.everywhere;
                 progress.confirmed &= slowest.confirmed;
                 progress.logged = progress.logged.min(slowest.logged);

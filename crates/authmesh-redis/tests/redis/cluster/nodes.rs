@@ -306,6 +306,13 @@ async fn a_new_node_waits_while_a_revocation_is_only_in_the_log() {
     })
     .await;
     assert!(!late.is_ready());
+    eventually("the revoking node names the slot", async || {
+        let problems = format!("{:?}", fixture.nodes[0].health().problems);
+        moves
+            .iter()
+            .any(|(slot, ..)| problems.contains(&format!("hash slot {slot} ")))
+    })
+    .await;
     for (slot, from, to) in moves {
         fixture.cluster.move_keys(slot, from, to, None).await;
         fixture.cluster.end_move(slot, from, to).await;

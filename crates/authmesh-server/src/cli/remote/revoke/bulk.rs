@@ -39,11 +39,17 @@ const USERS_BEFORE_WARNING: usize = 100;
 /// Batches of the second pass are smaller, because the provider handles only a few users per second.
 const MAX_PROVIDER_BATCH: usize = 100;
 
+const OPEN_SLOT_MESSAGE: &str = "the running nodes have the whole list, but Redis cannot store a part of it while a \
+     hash slot is open. `authmesh status` names the slot";
+
 /// The response of `POST /v1/revocations/bulk`.
 #[derive(Deserialize)]
 struct RevokeProgress {
     /// Number of committed revocations, counted from the start of the batch.
     committed: usize,
+    /// Number of further revocations that an open hash slot keeps from counting as committed.
+    #[serde(default)]
+    pending: usize,
     /// Number of revocations that are in effect on all nodes.
     everywhere: u64,
     /// Members that have not confirmed every revocation.
@@ -136,6 +142,10 @@ pub(super) struct BulkRun<'a> {
     pub(super) journal: Journal,
     /// Where the journal is saved. `None` if the list is not a regular file and `--progress` is missing.
     pub(super) progress_file: Option<PathBuf>,
+    /// The index of the first entry that was never sent. It is ahead of the journal if a hash slot was open.
+    next_unsent: usize,
+    /// Whether the journal's next entry waits for an open slot.
+    is_stalled: bool,
 }
 
 pub(super) fn run(args: &RevokeArgs, list_path: &Path, io: &mut Io<'_>) -> Result<Exit, Failure> {
@@ -169,6 +179,8 @@ pub(super) fn run(args: &RevokeArgs, list_path: &Path, io: &mut Io<'_>) -> Resul
         list,
         journal,
         progress_file,
+        next_unsent: 0,
+        is_stalled: false,
     };
     if !args.yes && !io.is_stdin_terminal {
         return Err(Failure::new(format!(
@@ -364,7 +376,20 @@ impl BulkRun<'_> {
     }
 
     fn revoke_batch(&mut self, admin: &AdminClient, path: &str) -> Step {
-        let (batch, bodies) = self.next_batch(self.journal.next_index..self.list.entries.len(), MAX_BATCH_ENTRIES);
+        // An open slot must not delay the rest of the list. After that, one entry tests whether the slot has closed.
+        let total = self.list.entries.len();
+        let is_ahead = self.is_stalled && (self.next_unsent..total).any(|index| !self.journal.is_rejected(index));
+        let first = if is_ahead {
+            self.next_unsent
+        } else {
+            self.journal.next_index
+        };
+        let limit = if self.is_stalled && !is_ahead {
+            1
+        } else {
+            MAX_BATCH_ENTRIES
+        };
+        let (batch, bodies) = self.next_batch(first..total, limit);
         if batch.is_empty() {
             self.journal.next_index = self.list.entries.len();
             return Step::End;
@@ -376,7 +401,7 @@ impl BulkRun<'_> {
         let reason = response.problem(&[]);
         match response.status {
             200 => match response.parse() {
-                Ok(progress) => self.record_progress(&batch, progress),
+                Ok(progress) => self.record_progress(&batch, progress, is_ahead),
                 Err(failure) => Step::Stop(Interruption::failure(error_message(failure))),
             },
             404 | 405 => Step::Stop(Interruption::failure(format!(
@@ -397,10 +422,21 @@ impl BulkRun<'_> {
     }
 
     /// Adds a response to the journal. `batch` has the list indexes of the entries in the request.
-    fn record_progress(&mut self, batch: &[usize], progress: RevokeProgress) -> Step {
-        if !(1..=batch.len()).contains(&progress.committed) {
+    fn record_progress(&mut self, batch: &[usize], progress: RevokeProgress, is_ahead: bool) -> Step {
+        let sent = progress.committed.saturating_add(progress.pending);
+        if !(1..=batch.len()).contains(&sent) {
             let reason = "the node returned an impossible number of revocations";
             return Step::Stop(Interruption::failure(reason));
+        }
+        self.next_unsent = self.next_unsent.max(batch[sent - 1] + 1);
+        if is_ahead {
+            return Step::Progress(self.journal.next_index);
+        }
+        let was_stalled = std::mem::replace(&mut self.is_stalled, progress.pending > 0);
+        if progress.committed == 0 && was_stalled {
+            return Step::Retry(OPEN_SLOT_MESSAGE.to_owned(), None);
+        } else if progress.committed == 0 {
+            return Step::Progress(self.journal.next_index);
         }
         let journal = &mut self.journal;
         journal.next_index = batch[progress.committed - 1] + 1;

@@ -300,6 +300,21 @@ fn outages_are_retried_until_the_timeout() {
 }
 
 #[test]
+fn an_open_slot_does_not_delay_later_batches() {
+    let batch = r#"{"committed":0,"pending":1000,"everywhere":0,"missing":[]}"#;
+    let entry = r#"{"committed":0,"pending":1,"everywhere":0,"missing":[]}"#;
+    let stays_open = (3..100).map(|at| (at, 200, entry));
+    let node = TestNode::start(10_000, stays_open.chain([(1, 200, batch)]));
+    let output = node.revoke(&["-", "--yes"]).stdin(users(1_010)).run();
+    output.assert_exit(Exit::Error).assert_stderr_has("hash slot is open");
+    assert_eq!(node.revocations(), 10, "the second batch");
+
+    let node = TestNode::start(10, [(1, 200, entry)]);
+    let output = node.revoke(&["-", "--yes"]).stdin(users(3)).run();
+    assert_eq!((output.exit, node.revocations()), (Exit::Success, 3), "{output:?}");
+}
+
+#[test]
 fn rejected_lines_are_named_and_the_others_revoked() {
     let rejection =
         r#"{"type":"https://authmesh.dev/problems/bad-value","title":"Bad Request","detail":"it is odd","at":1}"#;

@@ -60,7 +60,7 @@ impl SignOutService {
         let start = Instant::now();
         loop {
             let step = bulk.next().await;
-            let has_progress = round_to_whole_entries(&requests, bulk.progress().committed as usize) > 0;
+            let has_progress = count_distributed(&requests, &bulk.progress()) > 0;
             match step {
                 Ok(Some(_)) if start.elapsed() < MAX_DURATION || !has_progress => {}
                 Ok(_) => break,
@@ -94,7 +94,9 @@ impl SignOutService {
 
         let entries = || results.chunk_by(|a: &SignOutResult, b| a.at == b.at);
         // Count entries instead of requests. `everywhere` counts those that every coherent node has applied.
+        let distributed = count_distributed(&requests, &progress);
         progress.committed = entries().count() as u64;
+        progress.pending = distributed.saturating_sub(progress.committed);
         progress.everywhere = entries()
             .filter(|entry| !entry.iter().any(SignOutResult::has_missing_nodes))
             .count() as u64;
@@ -151,6 +153,14 @@ impl SignOutService {
         }
         self.complete_all(requests, results, began).await
     }
+}
+
+/// The number of whole entries that are committed or pending.
+fn count_distributed(requests: &[SignOutRequest], progress: &BulkProgress) -> u64 {
+    let count = round_to_whole_entries(requests, (progress.committed + progress.pending) as usize);
+    requests[..count]
+        .chunk_by(|a, b| a.entry_index == b.entry_index)
+        .count() as u64
 }
 
 /// Rounds a number of requests down, so that the last entry is not cut in two.

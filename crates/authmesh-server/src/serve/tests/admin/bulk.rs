@@ -24,7 +24,7 @@ async fn bulk_revocations_report_how_many_are_committed() {
         (status, done.clone()),
         (
             200,
-            json!({ "committed": 300, "everywhere": 300, "missing": [], "doubtful": 0, "provider": false })
+            json!({ "committed": 300, "pending": 0, "everywhere": 300, "missing": [], "doubtful": 0, "provider": false })
         )
     );
     assert_eq!(setup.code(Some(&token), &[]).await, 401);
