@@ -25,6 +25,10 @@ pub enum Notice {
 }
 
 impl Notice {
+    /// The sender has left and given up its lease, so no receipt waits for it. This is no variant of its own, because
+    /// the previous release would count that as a message that it cannot decrypt.
+    pub const LEASE_ENDED: Self = Self::Applied(Vec::new());
+
     /// The IDs of the acknowledged revocations. `origin` is the ID of the recipient, which made them.
     pub fn applied(&self, origin: Origin) -> impl Iterator<Item = StatementId> + '_ {
         let applied = match self {

@@ -74,6 +74,31 @@ async fn after_shutdown_l1_serves_until_the_lease_expires() {
     assert!(matches!(blind, Err(VerifyError::Blind { .. })));
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_receipt_waits_only_for_a_stopped_node_that_keeps_its_lease() {
+    let (cluster, issuer, old) = one_node().await;
+    let token = accepted_token(&old, &issuer).await;
+    let new = node("new", &cluster, &issuer).await;
+    let missing = async |user| {
+        let revocation = new.revoke(Subject::new(issuer.url(), user));
+        let receipt = revocation.deadline(Duration::from_millis(100)).await.unwrap();
+        receipt
+            .missing
+            .into_iter()
+            .map(|member| member.node)
+            .collect::<Vec<_>>()
+    };
+    old.leave().await;
+    let blind = old.verifier().sensitive().verify(&token).await;
+    assert!(matches!(blind, Err(VerifyError::Blind { .. })));
+    assert!(missing("bob").await.is_empty());
+
+    let other = node("other", &cluster, &issuer).await;
+    assert!(missing("carol").await.is_empty());
+    other.shutdown().await;
+    assert_eq!(missing("dave").await, ["other"]);
+}
+
 /// Neither an unreachable Redis nor a loader that never ends can hold it up.
 #[tokio::test]
 async fn shutdown_does_not_wait_for_ever() {

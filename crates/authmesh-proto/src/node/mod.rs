@@ -50,6 +50,7 @@ use crate::commit::{self, CommitConfig, Commits, InvalidationTarget, Unpositione
 use crate::gossip::{self, Gossip, GossipConfig, InvalidationId, MemberInfo, Registered};
 use crate::ident::{ChannelId, Epoch, Origin, Position, StatementId};
 use crate::log_reader::{self, LogReader, LogReaderConfig, OpenedEntry};
+use crate::notice::Notice;
 use crate::outage::Outage;
 use crate::queue::take_first;
 use crate::revocations::bucket_of;
@@ -379,7 +380,14 @@ impl<S: SafetyRules> NodeMachine<S> {
         }
         self.drain_gossip(now, shared);
         self.run(now, shared);
-        self.announce_leave();
+        self.notify_members(&Notice::Left);
+    }
+
+    /// After [`NodeMachine::leave`], makes the node blind at once, so that no receipt waits for its lease to expire.
+    pub fn end_lease(&mut self, now: Now, shared: &impl SharedState) {
+        self.serving_state.coherent_until = self.serving_state.coherent_until.min(now.boot);
+        self.publish(now, shared);
+        self.notify_members(&Notice::LEASE_ENDED);
     }
 
     /// Invalidates all cached entries of a channel without a statement: at once on this node, and on the other nodes by

@@ -73,8 +73,8 @@ pub(super) struct Registration {
     own_record: Option<OwnRecord>,
     /// Whether the first attempt to register has ended, successfully or not.
     pub(super) has_tried: bool,
-    /// Members whose records have disappeared, and until when they may be coherent.
-    departed: BTreeMap<Origin, Moment>,
+    /// Members whose records have disappeared: until when they may be coherent, and their names.
+    departed: BTreeMap<Origin, (Moment, String)>,
     /// Members that have announced their shutdown but still have a record, and when their leases end.
     left: BTreeMap<Origin, Moment>,
     unreadable: BTreeMap<Origin, UnreadableRecord>,
@@ -176,6 +176,7 @@ impl Registration {
     /// A member that is only known by its record, without an address.
     pub(super) fn member_info(&self, origin: Origin) -> MemberInfo {
         let name = self.states.get(&origin).map(|state| state.name.clone());
+        let name = name.or_else(|| self.departed.get(&origin).map(|(_, name)| name.clone()));
         MemberInfo {
             origin,
             address: String::new(),
@@ -209,7 +210,9 @@ impl Registration {
         let are_all_listed = now.boot >= self.unlisted_until && !has_gossip;
         are_all_listed.then(|| {
             let others = self.members().chain(self.departed.keys().copied());
-            others.filter(|origin| *origin != me).collect()
+            others
+                .filter(|origin| *origin != me && !self.has_left(now, origin))
+                .collect()
         })
     }
 }
@@ -401,11 +404,12 @@ impl<S: SafetyRules> NodeMachine<S> {
         for origin in old_members.into_iter().filter(|origin| !origins.contains(origin)) {
             let until = registration.left.remove(&origin).unwrap_or(lease_end);
             if self.rules.on(SafetyRule::DoubtLostRegistry) {
-                registration.departed.insert(origin, until);
+                let name = registration.member_info(origin).name;
+                registration.departed.insert(origin, (until, name));
             }
         }
         registration.states.retain(|origin, _| origins.contains(origin));
-        registration.departed.retain(|_, until| *until > now.boot);
+        registration.departed.retain(|_, (until, _)| *until > now.boot);
         let unreadable = members.sealed.into_iter().map(|(origin, last_bytes)| {
             let changed_at = match registration.unreadable.get(&origin) {
                 Some(old) if old.last_bytes == last_bytes => old.changed_at,
@@ -435,17 +439,21 @@ impl<S: SafetyRules> NodeMachine<S> {
         self.registration.sealed(now.boot)
     }
 
-    /// Handles a member's notice that it is shutting down. It may stay coherent for one more lease.
-    pub(super) fn on_left(&mut self, now: Now, origin: Origin) {
-        if self.registration.members().any(|member| member == origin) {
-            let until = now.boot.plus(self.config.log_reader.lease);
-            self.registration.left.insert(origin, until);
+    /// Handles a member's notice that it is shutting down. It may stay coherent until `lease_end`.
+    pub(super) fn on_left(&mut self, origin: Origin, lease_end: Moment) {
+        let registration = &mut self.registration;
+        if let Some((until, _)) = registration.departed.get_mut(&origin) {
+            *until = lease_end.min(*until);
+        }
+        if registration.members().any(|member| member == origin) {
+            let until = registration.left.entry(origin).or_insert(lease_end);
+            *until = lease_end.min(*until);
         }
     }
 
-    pub(super) fn announce_leave(&mut self) {
+    pub(super) fn notify_members(&mut self, notice: &Notice) {
         let others = self.registration.members().filter(|origin| *origin != self.origin);
         self.actions
-            .extend(others.map(|origin| Action::Notify(origin, Notice::Left)));
+            .extend(others.map(|origin| Action::Notify(origin, notice.clone())));
     }
 }

@@ -379,7 +379,10 @@ impl<S: SafetyRules> NodeMachine<S> {
 
     pub(super) fn on_notice(&mut self, now: Now, from: Origin, notice: &Notice) {
         if *notice == Notice::Left {
-            return self.on_left(now, from);
+            return self.on_left(from, now.boot.plus(self.config.log_reader.lease));
+        }
+        if *notice == Notice::LEASE_ENDED {
+            return self.on_lease_ended(now, from);
         }
         let ids: Vec<StatementId> = notice.applied(self.origin).collect();
         if self.has_gossip_members() {
@@ -392,6 +395,18 @@ impl<S: SafetyRules> NodeMachine<S> {
                 tracked.progress.confirmed = true;
                 self.update_confirmations(now, id);
             }
+        }
+    }
+
+    fn on_lease_ended(&mut self, now: Now, member: Origin) {
+        self.on_left(member, now.boot);
+        let waiting = self.statements.tracked_statements.iter().filter_map(|(id, tracked)| {
+            let others = tracked.confirmers.as_ref()?.iter().filter(|origin| **origin != member);
+            Some((*id, others.copied().collect()))
+        });
+        let waiting: Vec<(StatementId, Arc<[Origin]>)> = waiting.collect();
+        for (id, confirmers) in waiting {
+            self.set_confirmers(now, &[id], confirmers);
         }
     }
 

@@ -387,6 +387,9 @@ impl Node {
 
     pub fn leave(&mut self, now: Now) {
         self.machine.leave(now, &self.shared);
+        if self.machine.gossip().is_none() {
+            self.machine.end_lease(now, &self.shared);
+        }
         self.drive(now);
     }
 

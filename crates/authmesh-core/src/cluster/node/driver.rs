@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use authmesh_proto::announced::PACKED_RESPONSES;
@@ -41,6 +42,7 @@ const MAX_SLEEP: Duration = Duration::from_millis(250);
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(2);
 const RECONNECT_DELAY: Duration = Duration::from_millis(250);
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(6);
+const LAST_LIST_TIMEOUT: Duration = Duration::from_millis(250);
 /// The name of the call that reads the heads of the logs once a second.
 const HEADS_CALL: &str = "heads";
 const DECRYPT_BATCH_SIZE: usize = 256;
@@ -339,7 +341,16 @@ impl Driver {
     /// Executes the remaining actions, then tells the other members that this node leaves.
     async fn leave(&mut self) {
         let node = Arc::clone(&self.node);
+        // Leaving gossip ends the lease anyway.
+        let ends_lease = node.ends_lease.load(Ordering::Acquire) && node.gossip().is_none();
+        if ends_lease {
+            // The node that replaces this one may have registered after the last read, and needs the notice too.
+            let _ = tokio::time::timeout(LAST_LIST_TIMEOUT, node.list_members()).await;
+        }
         node.machine().leave(node.now(), &*node);
+        if ends_lease {
+            node.machine().end_lease(node.now(), &*node);
+        }
         self.execute_actions();
         let forget = tokio::time::timeout(
             Duration::from_secs(1),

@@ -109,6 +109,8 @@ pub(crate) struct Node {
     pub(crate) write_queue: write_queue::WriteQueue,
     /// Whether the node's revocations are saved in a snapshot.
     pub(crate) on_disk: AtomicBool,
+    /// Whether the node gives up its lease when it shuts down.
+    pub(crate) ends_lease: AtomicBool,
     pub(crate) tasks: Tasks,
 }
 
@@ -213,6 +215,7 @@ impl Node {
             startup: startup::Startup::default(),
             write_queue: write_queue::WriteQueue::default(),
             on_disk: AtomicBool::new(false),
+            ends_lease: AtomicBool::new(false),
             tasks: Tasks {
                 tracker: TaskTracker::new(),
                 shutdown: CancellationToken::new(),

@@ -682,6 +682,7 @@ impl AuthMesh {
 
     /// Shuts the node down: commits pending revocations and invalidations (for at most 2 s), leaves the member list,
     /// and resolves when all tasks have ended. Remaining handles can verify tokens from L1 until the lease ends.
+    /// Without gossip, sign-outs on other nodes wait for that lease. [`AuthMesh::leave`] avoids that wait.
     ///
     /// Cancel safety: the shutdown continues.
     pub async fn shutdown(&self) {
@@ -698,6 +699,15 @@ impl AuthMesh {
         while !self.node().is_forgotten() {
             tokio::time::sleep(Duration::from_secs(1)).await;
         }
+    }
+
+    /// Like [`AuthMesh::shutdown`], but also gives up the lease, so that no sign-out on another node waits for this
+    /// one. Call it after the last request: remaining handles are blind at once.
+    ///
+    /// Cancel safety: the shutdown continues.
+    pub async fn leave(&self) {
+        self.node().ends_lease.store(true, std::sync::atomic::Ordering::Release);
+        self.shutdown().await;
     }
 
     pub(crate) fn node(&self) -> &Arc<Node> {

@@ -124,6 +124,6 @@ impl RunningNode {
         for listener in self.listeners {
             let _ = listener.await;
         }
-        self.mesh.shutdown().await;
+        self.mesh.leave().await;
     }
 }
