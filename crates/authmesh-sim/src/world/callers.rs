@@ -102,11 +102,14 @@ impl World {
 
     fn get(&mut self, run: RunId) {
         let key = self.rng.index(self.keys.len());
+        let is_bound = !self.is_split_by_removal();
         let now = self.local_time(run.0);
         let Some(node) = &mut self.hosts[run.0].node else {
             return;
         };
-        let oldest_allowed = self.checker.expectation(run.0, key, self.now, node.is_coherent(now));
+        let oldest_allowed = self
+            .checker
+            .expectation(run.0, key, self.now, is_bound && node.is_coherent(now));
         node.get(now, key, oldest_allowed);
         self.drain_outputs(run);
     }
@@ -153,6 +156,11 @@ impl World {
         let topics = [Topic::Node(run.0), Topic::Subject(token.subject)];
         self.trace.count(self.now, &topics, TRACE_VERIFY + result as u64);
         match result {
+            TokenResult::Accepted if self.is_split_by_removal() => {
+                let excuse = Some(Excuse::RemovalWithoutRedis);
+                let excuse = self.checker.check_accepted_blind(run.0, token, self.now, excuse);
+                self.excuse(excuse);
+            }
             TokenResult::Accepted => {
                 self.tally.accepted += 1;
                 self.tally.by_gossip += u64::from(has_gossip_lease);

@@ -543,8 +543,10 @@ impl World {
         self.departures.removed_at.entry(origin).or_insert(self.now);
         // The Redis shard that holds the list of members.
         let shard = self.shard_of[0];
-        if self.now >= self.shards[shard].down_until {
+        if self.now >= self.shards[shard].down_until && self.hosts[contact].links[shard].can_send() {
             self.shards[shard].remove_member(&origin);
+        } else if self.has_redis() {
+            self.departures.removed_without_redis.push(origin);
         }
         self.feed_gossip((contact, self.hosts[contact].run), Input::Forget(origin));
     }

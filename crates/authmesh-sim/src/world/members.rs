@@ -6,7 +6,7 @@ use authmesh_proto::ident::Origin;
 use authmesh_proto::node::WRITER_TIMEOUT;
 
 use super::World;
-use crate::checker::{Excuse, RunId};
+use crate::checker::{Excuse, LEASE, RunId};
 use crate::clock::{Nanos, SECOND};
 use crate::trace::Topic;
 
@@ -27,6 +27,8 @@ pub(super) struct Departures {
     witnesses: BTreeMap<Origin, Vec<RunId>>,
     /// When an operator first removed each run.
     pub(super) removed_at: BTreeMap<Origin, Nanos>,
+    /// The runs whose registrations an operator's order could not remove.
+    pub(super) removed_without_redis: Vec<Origin>,
     /// Whether Redis has lost data, and so perhaps its list of members. A 30-day simulation resets it in each window.
     pub(super) lost_data: bool,
 }
@@ -120,6 +122,14 @@ impl World {
     /// When an operator removed the node that runs on this host.
     pub(super) fn removed_at(&self, node: usize) -> Option<Nanos> {
         self.departures.removed_at.get(&self.hosts[node].last_origin?).copied()
+    }
+
+    /// Whether a member still runs that was removed without Redis. It and the other nodes may then miss each other's
+    /// statements, until they have read Redis again and their earlier leases have ended.
+    pub(super) fn is_split_by_removal(&self) -> bool {
+        let mut removed = self.departures.removed_without_redis.iter();
+        self.now < self.scenario.faults_end.saturating_add(2 * LEASE)
+            && removed.any(|run| !self.departures.ended.contains_key(run))
     }
 
     /// Checks that a node which considers itself removed from the cluster was really removed.

@@ -15,7 +15,7 @@ use crate::scenario::LinkFault;
 use crate::trace::Topic;
 
 impl Link {
-    const fn can_send(&self) -> bool {
+    pub(super) const fn can_send(&self) -> bool {
         !matches!(self.fault, Some(LinkFault::Cut | LinkFault::Out))
     }
 

@@ -146,6 +146,20 @@ fn wrong_clocks_are_corrected_or_excused() {
     assert_noticed(Defect::CutoffUncapped, 0, with_clock_error(-7200));
 }
 
+#[test]
+fn receipts_do_not_cover_a_running_member_that_is_removed_without_redis() {
+    let tally = assert_seeds_hold(0..1, |seed| {
+        let mut scenario = Scenario::trap(seed, Trap::RedisAlone);
+        scenario.faults.push((9 * SECOND, Fault::Forget(2)));
+        scenario.faults_end = 22 * SECOND;
+        scenario.write_rate = 300;
+        // Tokens stay in use for longer than a lease.
+        scenario.call_interval = 40 * MS;
+        scenario
+    });
+    assert!(tally.excuses.periods(Excuse::RemovalWithoutRedis) > 0, "{tally:?}");
+}
+
 /// Each of these traps catches its race in only some seeds.
 #[test]
 fn views_receipts_and_guarantees_recover_from_races() {

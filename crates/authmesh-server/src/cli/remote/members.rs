@@ -261,6 +261,10 @@ fn forget(args: &ForgetArgs, io: &mut Io<'_>) -> Result<Exit, Failure> {
     match response.status {
         200 => {
             writeln!(io.stdout, "removed: {}", member.label())?;
+            let body: Value = response.parse().unwrap_or_default();
+            if let Some(warning) = body["warning"].as_str() {
+                io.note(&format!("warning: {}", sanitize(warning)))?;
+            }
             Ok(Exit::Success)
         }
         404 | 409 => print_rejection(io, &response.problem(&[])),
@@ -283,7 +287,7 @@ fn prompts(member: &Member, is_redis_unavailable: bool) -> Vec<String> {
         prompts.push(format!(
             "The node cannot reach Redis, so {label} may still be running behind a network partition. In that case \
              both sides keep serving, and for up to an hour each side accepts tokens that the other side has \
-             revoked. Are you sure that the member's process has stopped?"
+             revoked, even after a complete receipt. Are you sure that the member's process has stopped?"
         ));
     }
     prompts

@@ -191,3 +191,12 @@ fn without_redis_a_second_prompt_names_the_risk() {
     forget(&[C]).at(&stub.url).run().assert_error(risk);
     forget(&[C, "--yes"]).at(&stub.url).run().assert_exit(Exit::Success);
 }
+
+#[test]
+fn the_warning_of_the_node_is_shown_without_a_prompt() {
+    let stub = node((C, 200, json!({ "warning": "Redis is unreachable" })));
+    let output = forget(&[C, "--yes"]).at(&stub.url).run();
+    output
+        .assert_exit(Exit::Success)
+        .assert_stderr_has("warning: Redis is unreachable");
+}

@@ -170,8 +170,8 @@ struct MemberId {
 }
 
 const PARTITION_WARNING: &str = "Redis is unreachable, so the member may still be running behind a network partition. If so, each \
-    side of the partition accepts tokens that the other side has revoked, for up to an hour. Make sure that the \
-    member's process has stopped";
+    side of the partition accepts tokens that the other side has revoked, for up to an hour, even after a complete \
+    receipt. Make sure that the member's process has stopped";
 
 /// Permanently forgets a member, unless it is live or the node itself.
 pub(super) async fn forget(
