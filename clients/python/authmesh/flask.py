@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+import inspect
 from collections.abc import Callable, Collection
 from functools import partial, wraps
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, NoReturn, cast
 
 from flask import Blueprint, Flask, abort, after_this_request, current_app, g, request
 
@@ -43,13 +44,13 @@ def protect(
     public = parse_public_paths(public_paths)
 
     @app.before_request
-    def authenticate() -> None:
+    def authenticate() -> Any:
         # Flask responds to such a request, as to a CORS preflight, without calling the view.
         is_automatic = request.method == "OPTIONS" and getattr(request.url_rule, "provide_automatic_options", False)
         if not is_automatic and request.path not in public:
-            _authenticate(guard)
-        else:
-            g.claims = request.environ.get(CLAIMS_KEY)
+            return _authenticate(guard)
+        g.claims = request.environ.get(CLAIMS_KEY)
+        return None
 
 
 def require_token(
@@ -61,7 +62,8 @@ def require_token(
     def decorate(view: _View) -> _View:
         @wraps(view)
         def protected(*args: Any, **kwargs: Any) -> Any:
-            _authenticate(guard)
+            if (preflight := _authenticate(guard)) is not None:
+                return preflight
             return current_app.ensure_sync(view)(*args, **kwargs)
 
         return protected
@@ -69,17 +71,40 @@ def require_token(
     return decorate
 
 
-def _authenticate(guard: Guard) -> None:
+def _authenticate(guard: Guard) -> Any:
+    """Returns `None` if the view may run, or the response to a CORS preflight. Aborts any other request."""
     environ = request.environ
     try:
         caller = guard.authenticate(environ)
     except Refused as error:
         after_this_request(partial(_finish, guard, None))
-        headers, body = render(error)
-        abort(error.status, error.reason.description, current_app.response_class(body, error.status, headers))
+        g.setdefault("claims")
+        return (_copy_cross_origin(_reject) if request.method == "OPTIONS" else _reject)(error)
     g.claims = environ[CLAIMS_KEY] = caller and caller.claims
     if caller or guard.cookie:
         after_this_request(partial(_finish, guard, caller))
+    return None
+
+
+def _reject(error: Refused) -> NoReturn:
+    headers, body = render(error)
+    abort(error.status, error.reason.description, current_app.response_class(body, error.status, headers))
+
+
+def _copy_cross_origin(function: _View) -> _View:
+    """Decorates a function with Flask-CORS's `cross_origin`, if and as the request's view is.
+
+    That decorator responds to preflights from inside the view. With a copy, no setting can make it run the view.
+    """
+    view = current_app.view_functions.get(request.endpoint or "")
+    while view is not None:
+        if inspect.isfunction(view) and view.__globals__.get("__name__") == "flask_cors.decorator":
+            options = inspect.getclosurevars(view).nonlocals.get("_options")
+            if options is not None:
+                # The decorator sets attributes on its argument.
+                return cast(_View, view.__globals__["cross_origin"](**options)(partial(function)))
+        view = getattr(view, "__wrapped__", None)
+    return function
 
 
 def _finish(guard: Guard, caller: Caller | None, response: Any) -> Any:

@@ -15,7 +15,7 @@ from django.urls import path
 from django.utils.decorators import method_decorator
 from django.views.decorators.cache import cache_page
 from flask import Flask, Response, g
-from flask_cors import CORS
+from flask_cors import CORS, cross_origin
 from support import recipe
 
 from authmesh import flask
@@ -68,6 +68,19 @@ class FlaskTest(FrameworkTestCase):
         self.assertEqual([response.status_code for response in responses], [200, 401, 200, 401])
         self.assertTrue(all("Access-Control-Allow-Origin" in response.headers for response in responses))
         self.assertEqual(responses[-1].headers["WWW-Authenticate"], "Bearer")
+
+    def test_cross_origin_responds_to_a_preflight_but_never_runs_the_view(self):
+        runs, allow = [], cross_origin(origins=ORIGIN["Origin"])
+        self.app.get("/", endpoint="a")(allow(lambda: runs.append(1)))
+        self.app.get("/open")(flask.require_token(self.mesh)(allow(lambda: runs.append(2))))
+        for route in ("/", "/open"):
+            for origin, allowed in [(ORIGIN["Origin"],) * 2, ("https://other.example.com", None)]:
+                response = self.client.options(route, headers={**PREFLIGHT, "Origin": origin})
+                self.assertEqual((response.status_code, response.access_control_allow_origin), (200, allowed))
+            self.assertEqual(self.client.get(route, headers=PREFLIGHT).status_code, 401)
+        self.app.config["CORS_AUTOMATIC_OPTIONS"] = False
+        statuses = [self.client.options(route, headers=PREFLIGHT).status_code for route in ("/", "/unknown")]
+        self.assertEqual((statuses, runs), ([401, 401], []))
 
     def test_a_public_path_has_no_claims(self):
         self.app.get("/open")(lambda: str(g.claims))
