@@ -72,5 +72,10 @@ def check_claims(claims: object) -> None:
         raise TypeError("the claims must be a mapping: the payload of the verified token")
 
 
+def check_flag(name: str, value: object) -> None:
+    if not isinstance(value, bool):
+        raise TypeError(f"{name} must be True or False")
+
+
 def is_bearer_token(token: str) -> bool:
     return 0 < len(token) <= _MAX_TOKEN_BYTES and token.isascii() and not token.encode().translate(None, _VISIBLE_ASCII)

@@ -11,7 +11,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from typing import Any
 
-from ._arguments import check_claims, parse_policy, parse_token, parse_when_blind
+from ._arguments import check_claims, check_flag, parse_policy, parse_token, parse_when_blind
 from ._calls.cache import hash_token
 from ._calls.caller import CallerSignOut
 from ._calls.client import Client
@@ -91,8 +91,7 @@ class Mesh(MeshProtocol):
             raise ValueError("client must be a name from server.followers")
         if not secret or not secret.strip():
             raise ValueError(f"secret is empty: `authmesh client-secret {client} --follower` prints it")
-        if not isinstance(start_blind, bool):
-            raise TypeError("start_blind must be True or False")
+        check_flag("start_blind", start_blind)
         if not isinstance(cache_size, int) or cache_size < 0:
             raise ValueError("cache_size must be a number of tokens")
         urls = [url] if url is None or isinstance(url, str) else url
@@ -203,27 +202,34 @@ class Mesh(MeshProtocol):
         self.check(text, claims, when_blind)
         return claims
 
-    def sign_out_user(self, claims: Claims, *, why: str | None = None) -> Receipt:
+    def sign_out_user(self, claims: Claims, *, why: str | None = None, tokens_only: bool = False) -> Receipt:
         """Signs the user of these verified claims out of all sessions. This process rejects their tokens at once.
 
         The user of an API key is its owner, and no key is revoked. `why` is the reason, for the audit trail.
+        With `tokens_only`, the provider is not called, so its session can still get new tokens.
 
         Raises:
             SignOutError: The revocation is not committed, or a step such as the call to the provider has failed.
         """
-        return self._client().sign_outs.submit(CallerSignOut.parse("user", claims, why)).result()
+        return self._client().sign_outs.submit(CallerSignOut.parse("user", claims, why, tokens_only)).result()
 
-    async def sign_out_user_async(self, claims: Claims, *, why: str | None = None) -> Receipt:
+    async def sign_out_user_async(
+        self, claims: Claims, *, why: str | None = None, tokens_only: bool = False
+    ) -> Receipt:
         """Like `sign_out_user`, without blocking the event loop. It continues if the caller is cancelled."""
-        return await asyncio.wrap_future(self._client().sign_outs.submit(CallerSignOut.parse("user", claims, why)))
+        request = CallerSignOut.parse("user", claims, why, tokens_only)
+        return await asyncio.wrap_future(self._client().sign_outs.submit(request))
 
-    def sign_out_session(self, claims: Claims, *, why: str | None = None) -> Receipt:
+    def sign_out_session(self, claims: Claims, *, why: str | None = None, tokens_only: bool = False) -> Receipt:
         """Like `sign_out_user`, for only the session of these claims. It fails if they have no session ID."""
-        return self._client().sign_outs.submit(CallerSignOut.parse("session", claims, why)).result()
+        return self._client().sign_outs.submit(CallerSignOut.parse("session", claims, why, tokens_only)).result()
 
-    async def sign_out_session_async(self, claims: Claims, *, why: str | None = None) -> Receipt:
+    async def sign_out_session_async(
+        self, claims: Claims, *, why: str | None = None, tokens_only: bool = False
+    ) -> Receipt:
         """Like `sign_out_session`, without blocking the event loop. It continues if the caller is cancelled."""
-        return await asyncio.wrap_future(self._client().sign_outs.submit(CallerSignOut.parse("session", claims, why)))
+        request = CallerSignOut.parse("session", claims, why, tokens_only)
+        return await asyncio.wrap_future(self._client().sign_outs.submit(request))
 
     def sign_out(
         self,
@@ -234,6 +240,7 @@ class Mesh(MeshProtocol):
         except_session: str | None = None,
         issuer: str | None = None,
         why: str | None = None,
+        tokens_only: bool = False,
     ) -> Receipt:
         """Revokes the tokens of a subject or a session, or one token. This process rejects them at once.
 
@@ -243,11 +250,12 @@ class Mesh(MeshProtocol):
             except_session: A session of the subject that stays valid.
             issuer: Required for a subject or a session if several providers accept this service's audience.
             why: The reason, for the audit trail.
+            tokens_only: Does not call the provider, so its session can still get new tokens.
 
         Raises:
             SignOutError: The revocation may not be durable. Repeating the call is safe.
         """
-        request = SignOutRequest.parse(subject, session, token, except_session, issuer, why)
+        request = SignOutRequest.parse(subject, session, token, except_session, issuer, why, tokens_only)
         return self._client().sign_outs.submit(request).result()
 
     async def sign_out_async(
@@ -259,9 +267,10 @@ class Mesh(MeshProtocol):
         except_session: str | None = None,
         issuer: str | None = None,
         why: str | None = None,
+        tokens_only: bool = False,
     ) -> Receipt:
         """Like `sign_out`, without blocking the event loop. The sign-out continues if the caller is cancelled."""
-        request = SignOutRequest.parse(subject, session, token, except_session, issuer, why)
+        request = SignOutRequest.parse(subject, session, token, except_session, issuer, why, tokens_only)
         return await asyncio.wrap_future(self._client().sign_outs.submit(request))
 
     def watch(self, token: str | bytes) -> Watch:

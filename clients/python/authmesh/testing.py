@@ -58,7 +58,7 @@ class FakeMesh(_Base):
     def __init__(self, when_blind: str = "serve") -> None:
         parse_when_blind(when_blind)
         #: Each successful sign-out, as arguments of `sign_out`.
-        self.sign_outs: list[dict[str, str]] = []
+        self.sign_outs: list[dict[str, Any]] = []
         self._when_blind = when_blind
         # One predicate for each revocation, which returns whether it covers a token.
         self._revocations: list[Callable[[str, Mapping[str, Any]], bool]] = []
@@ -148,17 +148,17 @@ class FakeMesh(_Base):
         self._counters.stale += not self.coherent
         return claims
 
-    def sign_out_user(self, claims: Claims, *, why: str | None = None) -> Receipt:
-        return self._sign_out_caller(CallerSignOut.parse("user", claims, why))
+    def sign_out_user(self, claims: Claims, *, why: str | None = None, tokens_only: bool = False) -> Receipt:
+        return self._sign_out_caller(CallerSignOut.parse("user", claims, why, tokens_only))
 
-    async def sign_out_user_async(self, claims: Claims, *, why: str | None = None) -> Receipt:
-        return self.sign_out_user(claims, why=why)
+    async def sign_out_user_async(self, claims: Claims, *, why: str | None = None, **options: bool) -> Receipt:
+        return self.sign_out_user(claims, why=why, **options)
 
-    def sign_out_session(self, claims: Claims, *, why: str | None = None) -> Receipt:
-        return self._sign_out_caller(CallerSignOut.parse("session", claims, why))
+    def sign_out_session(self, claims: Claims, *, why: str | None = None, tokens_only: bool = False) -> Receipt:
+        return self._sign_out_caller(CallerSignOut.parse("session", claims, why, tokens_only))
 
-    async def sign_out_session_async(self, claims: Claims, *, why: str | None = None) -> Receipt:
-        return self.sign_out_session(claims, why=why)
+    async def sign_out_session_async(self, claims: Claims, *, why: str | None = None, **options: bool) -> Receipt:
+        return self.sign_out_session(claims, why=why, **options)
 
     def sign_out(
         self,
@@ -169,8 +169,9 @@ class FakeMesh(_Base):
         except_session: str | None = None,
         issuer: str | None = None,
         why: str | None = None,
+        tokens_only: bool = False,
     ) -> Receipt:
-        request = SignOutRequest.parse(subject, session, token, except_session, issuer, why)
+        request = SignOutRequest.parse(subject, session, token, except_session, issuer, why, tokens_only)
         if self._closed_at is not None:
             raise SignOutError("the mesh is closed")
         if not self.coherent:

@@ -108,6 +108,20 @@ class CallerTest(NodeTestCase):
             node.sign_out.assert_called_with({"claims": ALICE, "why": "left"})
             self.assertEqual(outcome(mesh, f"user{index}"), "revoked")
 
+    def test_tokens_only_is_sent_only_if_it_is_set_and_is_never_dropped(self):
+        (node, mesh), fake, claims = self.scripted(), FakeMesh(), {"claims": {**ALICE, "sid": "a"}}
+        node.sign_out = lambda _: (200, {"receipt": node.receipt, "marks": [], "key": KEY})
+        calls = {"sign_out": {"subject": "alice"}, "sign_out_user": claims, "sign_out_session": claims}
+        for each, requests in [(mesh, node.requests), (fake, fake.sign_outs)]:
+            for name, target in calls.items():
+                getattr(each, name)(**target)
+                getattr(each, name)(**target, tokens_only=True)
+                asyncio.run(getattr(each, f"{name}_async")(**target, tokens_only=True))
+                self.assertRaises(TypeError, getattr(each, name), **target, tokens_only="no")
+            self.assertEqual([request.get("tokens_only") for request in requests], [None, True, True] * 3)
+        node.sign_out = lambda _: (400, {"error_description": "the body has a missing or unknown field"})
+        self.assertRaisesRegex(SignOutError, "upgrade the node", mesh.sign_out_user, ALICE, tokens_only=True)
+
     def test_an_error_without_a_receipt_says_whether_repeating_can_help(self):
         node, mesh = self.scripted()
         for status in (400, 401, 403, 404, 502, 503):
@@ -129,7 +143,7 @@ class CallerTest(NodeTestCase):
                 call(claims)
             else:
                 self.assertFalse(self.failure(call, claims).retryable)
-            self.assertEqual(node.requests[-1], vector["request"] or {"claims": claims, "why": None})
+            self.assertEqual(node.requests[-1], vector["request"] or {"claims": claims})
 
     def test_the_fake(self):
         mesh, key = FakeMesh(), {**ALICE, "iss": ALICE["iss"] + "/api-keys"}

@@ -7,7 +7,7 @@ import json
 from collections.abc import Iterable
 from typing import cast
 
-from .._arguments import parse_policy
+from .._arguments import check_flag, parse_policy
 from .._calls.watch import Watch
 from .._claims import Claims, is_frozen
 from .._errors import Reason, Refused
@@ -51,8 +51,7 @@ class Guard:
             raise TypeError("verify must be a function that returns the claims")
         if verify is not None and (self._fallback is not None or self._max_age is not None):
             raise TypeError("fallback and max_age apply only if a node verifies the tokens: omit verify")
-        if not isinstance(optional, bool):
-            raise TypeError("optional must be True or False")
+        check_flag("optional", optional)
         if optional and self.requirements:
             raise TypeError("an anonymous request has no scopes or claims: omit them, or omit optional")
         self._max_age_ms = parse_policy("serve", self._max_age).max_age_ms

@@ -5,7 +5,7 @@ import re
 from collections.abc import Collection, Mapping
 from typing import Optional, TypedDict, Union
 
-from .._arguments import parse_policy
+from .._arguments import check_flag, parse_policy
 from .._own_verify import AsyncVerify
 
 ClaimValues = Union[str, int, Collection[Union[str, int]]]
@@ -59,8 +59,7 @@ def check_options(options: Options) -> None:
     parse_policy("serve" if when_blind is None else when_blind, options.get("max_age"))
     if (fallback := options.get("fallback")) is not None and not callable(fallback):
         raise TypeError("fallback must be a function that returns the claims")
-    if not isinstance(options.get("websocket_subprotocol", False), bool):
-        raise TypeError("websocket_subprotocol must be True or False")
+    check_flag("websocket_subprotocol", options.get("websocket_subprotocol", False))
     if not _is_absent_or_matches(options.get("cookie"), _COOKIE_NAME):
         raise ValueError("cookie must be the name of a cookie")
     if not _is_absent_or_matches(options.get("resource_metadata"), _QUOTABLE_URL):

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import json
 from collections.abc import Mapping
-from typing import Literal, NamedTuple
+from typing import Any, Literal, NamedTuple
 
-from .._arguments import check_claims
+from .._arguments import check_claims, check_flag
 from .._claims import Claims
 from .._stream.names import to_id
 
@@ -17,19 +17,27 @@ class CallerSignOut(NamedTuple):
     kind: Literal["user", "session"]
     claims: Claims
     why: str | None
+    tokens_only: bool
 
     @classmethod
-    def parse(cls, kind: Literal["user", "session"], claims: Claims, why: str | None) -> CallerSignOut:
+    def parse(
+        cls, kind: Literal["user", "session"], claims: Claims, why: str | None, tokens_only: bool
+    ) -> CallerSignOut:
         check_claims(claims)
+        check_flag("tokens_only", tokens_only)
         if why is not None and not isinstance(why, str):
             raise TypeError("why must be a string")
-        return cls(kind, json.loads(json.dumps(claims, default=_to_json)), why)
+        return cls(kind, json.loads(json.dumps(claims, default=_to_json)), why, tokens_only)
+
+    @property
+    def options(self) -> dict[str, Any]:
+        return omit_defaults({"why": self.why, "tokens_only": self.tokens_only})
 
     @property
     def standard_id(self) -> str | None:
         return to_id(self.claims.get("sub" if self.kind == "user" else "sid"))
 
-    def to_target(self) -> dict[str, str] | None:
+    def to_target(self) -> dict[str, Any] | None:
         """The arguments of `sign_out` by the standard claims, for the fake and older nodes. `None` without an ID."""
         if not self.standard_id or (self.kind == "session" and is_api_key(self.claims)):
             return None
@@ -37,7 +45,12 @@ class CallerSignOut(NamedTuple):
         if isinstance(issuer := self.claims.get("iss"), str):
             # The sessions of an API key's owner are at the issuer without the suffix.
             target["issuer"] = issuer.removesuffix(_API_KEYS_SUFFIX)
-        return target if self.why is None else {**target, "why": self.why}
+        return {**target, **self.options}
+
+
+def omit_defaults(fields: Mapping[str, Any]) -> dict[str, Any]:
+    """An older node rejects a field that it does not know, whatever its value."""
+    return {name: value for name, value in fields.items() if value is not None and value is not False}
 
 
 def is_api_key(claims: Claims) -> bool:

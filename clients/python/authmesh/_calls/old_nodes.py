@@ -17,7 +17,7 @@ _PLAIN_ID = re.compile(r"[\w|@.:+/=-]+", re.ASCII)
 _UPGRADE = "upgrade the nodes, which cannot sign out exactly this caller"
 
 
-def to_equivalent_target(request: CallerSignOut, table: Table | None) -> dict[str, str] | Failure:
+def to_equivalent_target(request: CallerSignOut, table: Table | None) -> dict[str, Any] | Failure:
     """Fails unless a sign-out by ID does exactly what the request asks for."""
     if table is None:
         return Failure(Outcome.UNDECIDED, f"{_UPGRADE} before the revocations have loaded")

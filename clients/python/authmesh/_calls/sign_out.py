@@ -11,14 +11,14 @@ from dataclasses import dataclass, field, replace
 from datetime import datetime, timezone
 from typing import Any, NamedTuple
 
-from .._arguments import parse_token
+from .._arguments import check_flag, parse_token
 from .._errors import AuthmeshError
 from .._http import printable
 from .._stream.instant import Instant
 from .._stream.state import State
 from .._threads import PoolFull, ThreadPool
 from .call import Call, Failure
-from .caller import CallerSignOut
+from .caller import CallerSignOut, omit_defaults
 from .decision import Outcome
 from .nodes import Nodes
 from .old_nodes import infer_outcome, to_equivalent_target
@@ -95,6 +95,7 @@ class SignOutRequest(NamedTuple):
     except_session: str | None
     issuer: str | None
     why: str | None
+    tokens_only: bool
 
     @classmethod
     def parse(
@@ -105,10 +106,13 @@ class SignOutRequest(NamedTuple):
         except_session: str | None,
         issuer: str | None,
         why: str | None,
+        tokens_only: bool,
     ) -> SignOutRequest:
-        request = cls(subject, session, None if token is None else parse_token(token), except_session, issuer, why)
-        for name, value in request.to_json().items():
-            if not isinstance(value, str):
+        check_flag("tokens_only", tokens_only)
+        text = None if token is None else parse_token(token)
+        request = cls(subject, session, text, except_session, issuer, why, tokens_only)
+        for name, value in request._asdict().items():
+            if name != "tokens_only" and value is not None and not isinstance(value, str):
                 raise TypeError(f"{name} must be a string")
         if [subject, session, token].count(None) != 2:
             raise TypeError("sign_out needs exactly one of subject, session and token")
@@ -116,8 +120,8 @@ class SignOutRequest(NamedTuple):
             raise TypeError("except_session needs subject")
         return request
 
-    def to_json(self) -> dict[str, str]:
-        return {name: value for name, value in self._asdict().items() if value is not None}
+    def to_json(self) -> dict[str, Any]:
+        return omit_defaults(self._asdict())
 
 
 class SignOutSender:
@@ -144,7 +148,7 @@ class SignOutSender:
         return self._send_claims(request) if isinstance(request, CallerSignOut) else self._send_target(request)
 
     def _send_claims(self, request: CallerSignOut) -> Receipt:
-        result = self._post(f"/sign-out/{request.kind}", {"claims": request.claims, "why": request.why})
+        result = self._post(f"/sign-out/{request.kind}", {"claims": request.claims, **request.options})
         if isinstance(result, Failure) and result.outcome is Outcome.TOO_OLD:
             target = to_equivalent_target(request, self._state.table)
             result = target if isinstance(target, Failure) else self._post("/sign-out", target)
@@ -169,6 +173,8 @@ class SignOutSender:
         # Only the stream tells a frozen node from one that waits for the provider.
         while (result := call.attempt(call.has_better_node)) is None:
             pass
+        if isinstance(result, Failure) and "tokens_only" in body and "unknown field" in result.message:
+            return result._replace(message=f"{result.message}: upgrade the node, which is too old for tokens_only")
         return result
 
     def _require_receipt(self, result: Receipt | Failure) -> Receipt:
