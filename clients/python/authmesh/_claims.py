@@ -66,10 +66,10 @@ class NodeClaims(_FrozenDict):
     #: The node's named claims that a claim of the token hides. `None` if the node is too old to report them.
     named: Claims | None
     #: For an event stream, whose result may not be in the cache, and whose token may have expired.
-    terms: Terms
+    terms: Terms | None
 
 
-def to_node_claims(claims: dict[str, Any], named: Claims | None, terms: Terms) -> NodeClaims:
+def to_node_claims(claims: dict[str, Any], named: Claims | None, terms: Terms | None) -> NodeClaims:
     """Modifies `claims`, which is faster than `freeze`."""
     for name, value in claims.items():
         if type(value) in _CONTAINERS:
@@ -81,13 +81,13 @@ def to_node_claims(claims: dict[str, Any], named: Claims | None, terms: Terms) -
 
 
 def require_scopes(claims: Claims, required: Sequence[str]) -> None:
-    granted = _granted_scopes(claims)
+    granted = granted_scopes(claims)
     for scope in required:
         if scope not in granted:
             raise Refused(Reason.INSUFFICIENT_SCOPE, scope, scopes=required)
 
 
-def _granted_scopes(claims: Claims) -> Sequence[str]:
+def granted_scopes(claims: Claims) -> Sequence[str]:
     scopes = claims.get("scope")
     if isinstance(scopes, str):
         return scopes.split(" ")

@@ -16,14 +16,14 @@ from ._arguments import Policy, check_claims, parse_policy, parse_token, parse_w
 from ._calls.caller import CallerSignOut, is_api_key
 from ._calls.sign_out import Receipt, SignOutError, SignOutRequest
 from ._calls.watch import DEFAULT_LEEWAY, Watch
-from ._claims import Claims, freeze, reject_bound
+from ._claims import Claims, freeze, granted_scopes, reject_bound, to_node_claims
 from ._counters import Counters
 from ._errors import Reason, Refused
 from ._mesh import Mesh
 from ._own_verify import AsyncVerify, OwnVerify, Verify
 from ._protocol import MeshProtocol
 from ._status import Status
-from ._stream.names import claim_values, has_revocable_ids, to_id
+from ._stream.names import claim_values, has_revocable_ids, resolve_pointer, to_id
 from ._stream.reporter import Reporter
 
 __all__ = ["FakeMesh"]
@@ -53,10 +53,28 @@ class _Watched(NamedTuple):
 
 @Mesh.register
 class FakeMesh(_Base):
-    """A mesh that needs no node. `verify` accepts the tokens from `issue`, and `check` accepts any string."""
+    """A mesh that needs no node. `verify` accepts the tokens from `issue`, and `check` accepts any string.
 
-    def __init__(self, when_blind: str = "serve") -> None:
+    Args:
+        when_blind: As for `follow`.
+        named_claims: The issuer's named claims, as JSON pointers. For Keycloak: `{"roles": "/realm_access/roles"}`.
+        leeway: For how many seconds a token is accepted after its `exp` and before its `nbf`, as by a node.
+    """
+
+    def __init__(
+        self,
+        when_blind: str = "serve",
+        *,
+        named_claims: Mapping[str, str] | None = None,
+        leeway: float = DEFAULT_LEEWAY,
+    ) -> None:
         parse_when_blind(when_blind)
+        self._pointers = dict(named_claims or {})
+        if not all(isinstance(pointer, str) and pointer.startswith("/") for pointer in self._pointers.values()):
+            raise ValueError('named_claims must map names to JSON pointers, such as {"roles": "/realm_access/roles"}')
+        if not 0 <= leeway < math.inf:
+            raise ValueError("leeway must be a number of seconds, 0 or more")
+        self._leeway = leeway
         #: Each successful sign-out, as arguments of `sign_out`.
         self.sign_outs: list[dict[str, Any]] = []
         self._when_blind = when_blind
@@ -72,7 +90,7 @@ class FakeMesh(_Base):
     def issue(self, **claims: Any) -> str:
         """Returns a new token with these claims, for example `sub="alice", scope="refunds"`."""
         token = f"fake-{secrets.token_urlsafe()}"
-        self._issued[token] = freeze({"iat": int(time.time()), **claims})
+        self._issued[token] = _normalize(freeze({"iat": int(time.time()), **claims}), self._pointers)
         return token
 
     def revoke(self, **wanted: str | int) -> None:
@@ -177,7 +195,7 @@ class FakeMesh(_Base):
         if not self.coherent:
             raise SignOutError("the sign-out has failed: the outage is simulated", retryable=True)
         if token is None:
-            self._revoke_up_to_now(lambda claims: _is_target(claims, request))
+            self._revoke_up_to_now(lambda claims: self._is_target(claims, request))
         else:
             self.revoke_token(token)
         self.sign_outs.append(request.to_json())
@@ -196,7 +214,7 @@ class FakeMesh(_Base):
             watched.end_at(watch, self._closed_at, Reason.CLOSED)
         self._review_watches()
         if (expires_at := (watched.claims or {}).get("exp")) is not None:
-            watched.end_at(watch, expires_at + (DEFAULT_LEEWAY if is_own else 0), Reason.INVALID)
+            watched.end_at(watch, expires_at + (DEFAULT_LEEWAY if is_own else self._leeway), Reason.INVALID)
         return watch
 
     async def until_revoked(self, token: str | bytes) -> Reason:
@@ -261,9 +279,27 @@ class FakeMesh(_Base):
             raise
 
     def _sign_out_caller(self, request: CallerSignOut) -> Receipt:
-        if (target := request.to_target()) is None:
+        users, sessions = self._find_ids(request.claims)
+        claims = {**request.claims, "sub": next(iter(users), None), "sid": next(iter(sessions), None)}
+        if (target := request._replace(claims=claims).to_target()) is None:
             raise SignOutError(f"the sign-out has failed: the claims have no {request.kind} ID")
         return self.sign_out(**target)
+
+    def _find_ids(self, claims: Claims) -> tuple[list[str], list[str]]:
+        """The IDs of the user, and those of the session. One from a named claim comes first."""
+
+        def find(name: str, standard: str) -> list[str]:
+            ids = (to_id(resolve_pointer(claims, each)) for each in (self._pointers.get(name, standard), standard))
+            return [each for each in ids if each is not None]
+
+        return find("subject", "/sub"), find("session", "/sid")
+
+    def _is_target(self, claims: Claims, request: SignOutRequest) -> bool:
+        is_of_issuer = claims.get("iss", request.issuer) == request.issuer if request.issuer else not is_api_key(claims)
+        users, sessions = self._find_ids(claims)
+        if not is_of_issuer or request.except_session in sessions:
+            return False
+        return request.subject in users or request.session in sessions
 
     def _policy(self, when_blind: str | None, max_age: float | None) -> Policy:
         return parse_policy(self._when_blind if when_blind is None else when_blind, max_age)
@@ -276,8 +312,8 @@ class FakeMesh(_Base):
         if self._closed_at is not None:
             raise Refused(Reason.CLOSED)
         claims = self._issued.get(token)
-        is_valid = claims is not None and claims.get("exp", math.inf) > time.time()
-        if is_valid and token in self._cached and policy.max_age_ms is None:
+        time_left = (claims or {}).get("exp", math.inf) - time.time()
+        if time_left > 0 and token in self._cached and policy.max_age_ms is None:
             self._counters.hits += 1
             return claims
         self._counters.misses += 1
@@ -285,9 +321,11 @@ class FakeMesh(_Base):
             return None
         if claims is None:
             raise Refused(Reason.INVALID, "it is not from FakeMesh.issue")
-        if not is_valid:
+        if time_left + self._leeway <= 0:
             raise Refused(Reason.INVALID, "it has expired", code="expired")
-        reject_bound(self._issued[token])
+        if claims.get("nbf", 0) - self._leeway > time.time():
+            raise Refused(Reason.INVALID, "it is not valid yet", code="not_yet_valid")
+        reject_bound(claims)
         self._cached.add(token)
         return claims
 
@@ -308,12 +346,14 @@ def _has_claims(claims: Claims, wanted: Mapping[str, str | int]) -> bool:
     return all(set(claim_values(value)) & set(claim_values(claims.get(name))) for name, value in wanted.items())
 
 
-def _is_target(claims: Claims, request: SignOutRequest) -> bool:
-    is_of_issuer = claims.get("iss", request.issuer) == request.issuer if request.issuer else not is_api_key(claims)
-    session = to_id(claims.get("sid"))
-    if not is_of_issuer or (session is not None and session == request.except_session):
-        return False
-    return session == request.session if request.subject is None else to_id(claims.get("sub")) == request.subject
+def _normalize(payload: Claims, pointers: Mapping[str, str]) -> Claims:
+    """The claims as a node reports them. A named claim replaces none of the token's, but requirements prefer it."""
+    named = {name: resolve_pointer(payload, pointer) for name, pointer in pointers.items()}
+    layers = ({"client_id": payload.get("azp")}, named, payload)
+    claims = {name: value for layer in layers for name, value in layer.items() if value is not None and name != "scope"}
+    if scopes := [scope.replace(" ", "%20") for scope in granted_scopes(payload) if scope]:
+        claims["scope"] = " ".join(scopes)
+    return to_node_claims(claims, named, None)
 
 
 def _own_verify(fallback: AsyncVerify | None) -> OwnVerify:

@@ -472,7 +472,7 @@ class FakeTest(TestCase):
         mesh = FakeMesh()
         tokens = [mesh.issue(sub="alice", sid=session, exp=time.time() + 100) for session in "abc"]
         self.assertEqual((mesh.verify(tokens[0])["sub"], outcome(mesh, "unknown")), ("alice", "invalid"))
-        with later(100):
+        with later(130):
             self.assertEqual(outcome(mesh, tokens[0]), "invalid")
         self.assertTrue(asyncio.run(mesh.sign_out_async(session="a")).complete)
         self.assertEqual([outcome(mesh, token) for token in tokens], ["revoked", "accepted", "accepted"])
@@ -480,6 +480,30 @@ class FakeTest(TestCase):
         self.assertEqual([outcome(mesh, token) for token in tokens], ["revoked", "revoked", "accepted"])
         mesh.sign_out(token=tokens[2])
         self.assertEqual((outcome(mesh, tokens[2]), mesh.sign_outs[0]), ("revoked", {"session": "a"}))
+
+    def test_tokens_and_watches_have_the_leeway_of_a_node(self):
+        with mock.patch.object(time, "time", lambda: 1000), FakeMesh() as mesh:
+            tokens = [mesh.issue(exp=971), mesh.issue(exp=970), mesh.issue(nbf=1030), mesh.issue(nbf=1031)]
+            self.assertEqual([outcome(mesh, token) for token in tokens], ["accepted", "invalid"] * 2)
+            self.assertEqual([mesh.watch(mesh.issue(exp=exp)).reason for exp in (999, 970)], [None, "invalid"])
+            mesh.go_blind()
+            self.assertEqual(outcome(mesh, tokens[0]), "unavailable")
+        self.assertRaises(ValueError, FakeMesh, leeway=-1)
+
+    def test_named_claims_count_as_at_a_node(self):
+        mesh = FakeMesh(named_claims={"roles": "/realm_access/roles"})
+        tokens = [mesh.issue(realm_access={"roles": ["admin"]}, scp=["a", "b"]), mesh.issue(roles=["admin"])]
+        self.assertEqual([status_of(mesh, token, roles_any=["admin"]) for token in tokens], [200, 403])
+        self.assertEqual([mesh.verify(tokens[0])[name] for name in ("roles", "scope")], [["admin"], "a b"])
+        self.assertRaises(ValueError, FakeMesh, named_claims={"roles": "realm_access.roles"})
+
+    def test_a_sign_out_uses_the_named_subject_and_session(self):
+        mesh = FakeMesh(named_claims={"subject": "/uid", "session": "/login"})
+        tokens = [mesh.issue(sub=name, uid=7, login=name) for name in "abc"]
+        mesh.sign_out_session(mesh.verify(tokens[0]))
+        self.assertEqual(outcome(mesh, tokens[0]), "revoked")
+        mesh.sign_out_user(mesh.verify(tokens[1]))
+        self.assertEqual((outcome(mesh, tokens[2]), mesh.sign_outs), ("revoked", [{"session": "a"}, {"subject": "7"}]))
 
     def test_an_outage_serves_only_known_tokens(self):
         mesh = FakeMesh()
@@ -493,7 +517,7 @@ class FakeTest(TestCase):
         self.assertRaises(SignOutError, mesh.sign_out, subject="alice")
 
     def test_watches_end(self):
-        with FakeMesh() as mesh:
+        with FakeMesh(leeway=0) as mesh:
             tokens = [mesh.issue(sub="alice"), mesh.issue(exp=time.time() + 0.01), "unknown", mesh.issue()]
             watches = [mesh.watch(token) for token in tokens]
             mesh.revoke(sub="alice")

@@ -136,7 +136,7 @@ class GraceTest(NodeTestCase):
             brief = self.admit(mesh, token, stream_grace=0.01)
             if is_closing:
                 mesh.close()
-            with later(0 if is_closing else 1000):
+            with later(0 if is_closing else 1030):
                 next(answer)
                 self.assert_cut(feed)
                 self.assert_cut(brief)
