@@ -17,6 +17,7 @@ from ._calls.caller import CallerSignOut
 from ._calls.client import Client
 from ._calls.housekeeper import Housekeeper
 from ._calls.sign_out import Receipt, SignOutRequest
+from ._calls.usage import Usage
 from ._calls.verifier import NoResponse, Verifier
 from ._calls.watch import Watch
 from ._claims import Claims
@@ -335,12 +336,12 @@ class Mesh(MeshProtocol):
             hits=state.counters.hits,
             misses=state.counters.misses,
             stale=state.counters.stale,
-            cached=len(verifier.cache),
             rejections=state.counters.rejections.copy(),
             miss_time=state.counters.miss_time,
             blind_time=state.counters.blind_time(),
             setup_error=state.setup_error,
             ready=state.is_ready(),
+            **Usage.estimate(state, verifier.cache)._asdict(),
         )
 
     def close(self) -> None:

@@ -39,3 +39,7 @@ class Status:
     setup_error: str | None = None
     #: For readiness probes: the mesh is loaded, not closed, and has no `setup_error`. It stays true during an outage.
     ready: bool = False
+    #: The approximate memory of the cached tokens.
+    cache_bytes: int = 0
+    #: The approximate memory of the revocations.
+    revocation_bytes: int = 0

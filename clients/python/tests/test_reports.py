@@ -1,15 +1,20 @@
 """Tests the counters, the readiness and the reports of a process."""
 
 import importlib.metadata
+import json
 import os
 import subprocess
 import sys
+import tracemalloc
 from unittest import mock
 
-from scripted_node import DROP, NodeTestCase, ScriptedNode, later, outcome, rejection
+from scripted_node import DROP, NodeTestCase, ScriptedNode, later, mark, outcome, rejection
 from support import eventually, judge
 
 from authmesh import Refused, wsgi
+from authmesh._calls.cache import Entry, TokenCache, hash_token
+from authmesh._stream.instant import Instant
+from authmesh._stream.revocations import Revocations
 
 REFUSAL = (403, {"error_description": "no issuer accepts the audience"})
 PROBLEM = (200, {"problem": "no issuer accepts the audience"})
@@ -49,6 +54,42 @@ class ReportTest(NodeTestCase):
         mesh.close()
         last = second.reports[-1]
         self.assertEqual((last["closing"], last["process"], mesh.status().ready), (True, report["process"], False))
+
+    def test_the_reported_memory_rises_and_falls(self):
+        node, mesh = self.scripted()
+        empty = mesh.status()
+        mesh.verify("alice")
+        node.deliver(mesh, marks=[mark("bob", 100)])
+        report, full = next_report(node), mesh.status()
+        for name in ("cache_bytes", "revocation_bytes"):
+            self.assertTrue(report[name] == getattr(full, name) > getattr(empty, name), name)
+        node.deliver(mesh, past=100)
+        node.deliver_tags(mesh)
+        report = next_report(node)
+        self.assertEqual((report["cache_bytes"], report["revocation_bytes"]), (0, empty.revocation_bytes))
+
+    def test_the_estimated_memory_is_near_the_allocated_memory(self):
+        def fill_cache(claims):
+            request = {"token": "a" * 22, "claim_pointers": "abcde"}
+            cache, body = TokenCache(1000), json.dumps(node.accept(request, claims=claims)[1])
+            for number in range(1000):
+                cache.put(hash_token(str(number)), None, Entry(json.loads(body), Instant.now(), (), None))
+            return cache
+
+        def fill_revocations(count):
+            revocations = Revocations()
+            revocations.add([f"{number:022}", 1 << 31, 1 << 31] for number in range(count))
+            return revocations
+
+        node = ScriptedNode()
+        self.addCleanup(tracemalloc.stop)
+        large = {"access": {"roles": ["support"] * 30}, "picture": "a" * 2000}
+        for fill, argument in [(fill_cache, {"sub": "alice"}), (fill_cache, large), (fill_revocations, 10_000)]:
+            tracemalloc.start()
+            filled = fill(argument)
+            allocated, _ = tracemalloc.get_traced_memory()
+            tracemalloc.stop()
+            self.assertAlmostEqual(filled.estimate_bytes() / allocated, 1, delta=0.3)
 
     def test_a_fork_starts_from_zero(self):
         node, mesh = self.scripted()

@@ -20,6 +20,10 @@ MAX_OVERDUE_TIME = 300.0
 #: After this many tokens, a sweep pauses for the service's requests.
 _SWEEP_SLICE = 500
 _SWEEP_PAUSE_SECONDS = 0.001
+#: From about this many tokens, the memory of all is estimated.
+_MEMORY_SAMPLES = 16
+#: The memory of an entry without its claims and scope names, in 64-bit CPython.
+_ENTRY_BYTES = 800
 #: Copying it is faster than letting OpenSSL look up the algorithm again.
 SHA256 = hashlib.sha256()
 _NOTHING_HIDDEN: Claims = {}
@@ -138,6 +142,15 @@ class TokenCache:
     def __len__(self) -> int:
         return len(self.tokens)
 
+    def estimate_bytes(self) -> int:
+        """Measures a sample, so that neither a hit nor a miss has to keep count."""
+        # Unlike the iterator of `OrderedDict`, that of `dict` is not disturbed by a hit.
+        tokens: list[dict[int | None, Entry]] = list(dict.values(self.tokens))
+        sample = tokens[:: len(tokens) // _MEMORY_SAMPLES + 1]
+        entries = [entry for each in sample for entry in each.copy().values()]
+        total = sum(_ENTRY_BYTES + _measure(entry.claims, entry.names) for entry in entries)
+        return total * len(tokens) // max(len(sample), 1)
+
     def get(self, digest: bytes, max_age_ms: int | None) -> Entry | None:
         if (entries := self.tokens.get(digest)) is None:
             return None
@@ -173,3 +186,14 @@ class TokenCache:
 
     def clear(self) -> None:
         self.tokens.clear()
+
+
+def _measure(*roots: object) -> int:
+    """The bytes of JSON values, with everything in them."""
+    values = list(roots)
+    for value in values:
+        if isinstance(value, dict):
+            values += [*value, *value.values()]
+        elif isinstance(value, (list, tuple)):
+            values += value
+    return sum(map(sys.getsizeof, values))

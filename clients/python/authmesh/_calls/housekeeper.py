@@ -14,6 +14,7 @@ from .._threads import create_thread
 from .._transport import Endpoint
 from .client import Client
 from .reports import ReportSender
+from .usage import Usage
 
 # All times are in seconds.
 _INTERVAL = 10.0
@@ -73,7 +74,7 @@ class Housekeeper:
                 client.sweep()
             self._is_reporting = True
             if self._is_active() and not self._is_departing:
-                self._reports.send(len(client.verifier.cache) if client else 0)
+                self._reports.send(Usage.estimate(self._state, client.verifier.cache if client else None))
         except Exception as error:  # The next round may succeed.
             self._state.reporter.warn("housekeeping", f"cannot sweep the cache or send a report: {error!r}")
         finally:

@@ -13,6 +13,7 @@ from .._stream.state import State
 from .._transport import Endpoint
 from .decision import Outcome, decide
 from .nodes import Node, Nodes
+from .usage import Usage
 
 VERSION = "0.1.0"
 #: In seconds.
@@ -31,11 +32,11 @@ class ReportSender:
         #: The number of the stream during which a node has turned out to take no reports.
         self._old_stream: int | None = None
 
-    def send(self, cached: int) -> None:
+    def send(self, usage: Usage) -> None:
         state = self._state
         self._nodes.sweep()
         if self._old_stream != state.stream_count:
-            self._report(cached)
+            self._report(usage)
         # An unready service gets no requests that could clear the error.
         if self._old_stream == state.stream_count and state.setup_error and any(map(_verifies, self._nodes.order())):
             state.setup_error = None
@@ -44,16 +45,16 @@ class ReportSender:
         # Under gevent, a socket works only in the thread that has opened it.
         self._nodes.close()
         if self._old_stream != self._state.stream_count:
-            self._post(self._nodes.order()[0], cached=0, is_closing=True)
+            self._post(self._nodes.order()[0], Usage(), is_closing=True)
         self._nodes.close()
 
-    def _report(self, cached: int) -> None:
+    def _report(self, usage: Usage) -> None:
         state = self._state
         order = self._nodes.order()
         problems = []
         for node in order:
             stream = state.stream_count
-            response = self._post(node, cached)
+            response = self._post(node, usage)
             body = response.json() if response and response.status == 200 else None
             if body is None:
                 if node is order[0]:
@@ -73,7 +74,7 @@ class ReportSender:
             state.setup_error = "; ".join(problems)
             state.reporter.warn("report", f"cannot verify tokens: {state.setup_error}")
 
-    def _post(self, node: Node, cached: int, is_closing: bool = False) -> Response | None:
+    def _post(self, node: Node, usage: Usage, is_closing: bool = False) -> Response | None:
         self._sequence += 1
         counts = _to_counts(self._state.counters)
         report = {
@@ -83,7 +84,7 @@ class ReportSender:
             "version": VERSION,
             "counts": counts,
             "acknowledged": self._acknowledged,
-            "cached": cached,
+            **usage._asdict(),
             "coherent": self._state.blind_time() < 0,
             "ready": self._state.is_ready(),
             "closing": is_closing,

@@ -10,6 +10,10 @@ from typing import Any
 #: Sign-outs are kept in two sets of this size. When the newer one is full, it replaces the older one.
 _SIGN_OUTS_PER_SET = 5_000
 _BUCKETS = 4096
+# The memory of a bucket's pointer, of a string's header and of a typical line, in 64-bit CPython.
+_POINTER_BYTES = 8
+_STRING_BYTES = 50
+_LINE_BYTES = 46
 
 
 class Revocations:
@@ -54,6 +58,9 @@ class Revocations:
                         return True
         return False
 
+    def estimate_bytes(self) -> int:
+        return _BUCKETS * _POINTER_BYTES + min(self.size, _BUCKETS) * _STRING_BYTES + self.size * _LINE_BYTES
+
     def prune(self, past: int) -> None:
         """Deletes the revocations that expired up to this Unix time."""
         for index, bucket in enumerate(self._buckets):
@@ -89,3 +96,6 @@ class SignOuts:
 
     def covers(self, names: Collection[str], issued_at: int) -> bool:
         return bool(self._sets) and any(each.covers(names, issued_at, time.time()) for each in self._sets)
+
+    def estimate_bytes(self) -> int:
+        return sum(each.estimate_bytes() for each in self._sets)

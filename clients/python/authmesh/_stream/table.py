@@ -15,6 +15,8 @@ from .revocations import Revocations, SignOuts
 
 #: Accepted tokens are cached in two dicts of this size. When the newer one is full, it replaces the older one.
 _CACHE_SIZE = 5_000
+#: The memory of an accepted token with seven scope names, in 64-bit CPython.
+_CACHE_ENTRY_BYTES = 1400
 
 
 class _Rules(NamedTuple):
@@ -66,6 +68,12 @@ class Table:
     def pointers(self) -> frozenset[str]:
         """JSON pointers to the claims by which tokens have been revoked."""
         return self._rules.pointers
+
+    def estimate_bytes(self) -> int:
+        return self._revocations.estimate_bytes()
+
+    def estimate_cache_bytes(self) -> int:
+        return (len(self._newer_cache) + len(self._older_cache)) * _CACHE_ENTRY_BYTES
 
     def apply(self, message: Mapping[str, Any]) -> bool:
         """Applies a message of the stream (docs/reference/follower-api.md). Returns whether it can affect a token."""
