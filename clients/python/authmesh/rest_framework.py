@@ -56,8 +56,9 @@ class AuthmeshAuthentication(BaseAuthentication):
     def authenticate(self, request: Any) -> tuple[Any, Claims] | None:
         guard = load_setting().lenient_guard
         _add_vary(request, guard)
+        inner = unwrap(request)
         try:
-            caller = known_caller(unwrap(request)) or guard.authenticate(unwrap(request).META)
+            caller = known_caller(inner) or guard.authenticate(inner.META)
         except Refused as error:
             if error.reason is Reason.MISSING and request.path_info in load_setting().public_paths:
                 return None
@@ -109,7 +110,7 @@ def has_token(**options: Unpack[Options]) -> Any:
 def _add_vary(request: Any, guard: Guard) -> None:
     """The view merges this header with that of its response."""
     view = getattr(request, "parser_context", {}).get("view")
-    if (headers := getattr(view, "headers", None)) is not None:
+    if isinstance(headers := getattr(view, "headers", None), dict):
         headers["Vary"] = merge_vary(headers.get("Vary", ""), guard.vary)
 
 

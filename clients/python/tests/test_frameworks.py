@@ -281,6 +281,19 @@ class DjangoTest(FrameworkTestCase):
         with mock.patch("authmesh.rest_framework.AuthmeshAuthentication.get_user", side_effect=users):
             self.assertEqual(self.post("/refunds", *[self.bearer(roles="admin")] * 4), [200, 401, 401, 401])
 
+    def test_rest_framework_verifies_the_token_of_a_mock_request(self):
+        from rest_framework.exceptions import APIException
+
+        from authmesh.rest_framework import AuthmeshAuthentication
+
+        self.configure()
+        authenticate = AuthmeshAuthentication().authenticate
+        for kind in (mock.Mock, mock.MagicMock):
+            request = kind(method="GET", META={"HTTP_AUTHORIZATION": self.bearer()["Authorization"]})
+            self.assertEqual(authenticate(request)[1]["sub"], "alice")
+            self.assertIsNone(authenticate(kind(META={})))
+            self.assertRaises(APIException, authenticate, kind(META={"HTTP_AUTHORIZATION": "Bearer bad"}))
+
     def test_a_wrong_setting_is_an_error(self):
         for value in ({}, {"MESH": None}, {"MESH": self.mesh, "SCOPE": ["a"]}):
             with override_settings(AUTHMESH=value):

@@ -9,6 +9,7 @@ from typing import Any, cast
 from django.conf import settings
 from django.core.exceptions import ImproperlyConfigured
 from django.core.signals import setting_changed
+from django.http import HttpRequest
 from django.utils.module_loading import import_string
 
 from .guard import CLAIMS_KEY, Guard
@@ -79,12 +80,14 @@ def remember_caller(request: Any, caller: Caller | None) -> None:
 
 
 def known_caller(request: Any) -> Caller | None:
-    return getattr(request, "_authmesh_caller", None)
+    caller = getattr(request, "_authmesh_caller", None)
+    return caller if type(caller) is Caller else None
 
 
 def unwrap(request: Any) -> Any:
-    """Django's own request, which REST framework wraps."""
-    return getattr(request, "_request", request)
+    """Django's own request, which REST framework wraps. The type is checked because a mock has every attribute."""
+    inner = getattr(request, "_request", None)
+    return inner if inner is not None and isinstance(inner, HttpRequest) else request
 
 
 def _forget_setting(setting: str, **_: object) -> None:
