@@ -2,19 +2,21 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any
 
 from django.core.exceptions import ObjectDoesNotExist
 from rest_framework.authentication import BaseAuthentication, SessionAuthentication
 from rest_framework.exceptions import APIException
 from rest_framework.permissions import BasePermission
+from rest_framework.request import ForcedAuthentication
 
 from ._adapters.django_cache import bypass_outer_cache
 from ._adapters.django_setting import ViewOptions, known_caller, load_setting, remember_caller, unwrap
 from ._adapters.guard import Guard
 from ._adapters.options import Options
 from ._adapters.vary import merge_vary
-from ._claims import Claims
+from ._claims import Claims, freeze, is_frozen
 from ._errors import Reason, Refused
 
 if TYPE_CHECKING:
@@ -88,9 +90,9 @@ def has_token(**options: Unpack[Options]) -> Any:
 
     class HasToken(BasePermission):
         def has_permission(self, request: Any, view: Any) -> bool:
-            if not isinstance(request.successful_authenticator, AuthmeshAuthentication):
-                return False
             try:
+                if not isinstance(request.successful_authenticator, AuthmeshAuthentication):
+                    return _authorize_forced(request, rules)
                 if rules.authorize_known(request):
                     return True
                 _add_vary(request, rules.guard())
@@ -105,6 +107,18 @@ def has_token(**options: Unpack[Options]) -> Any:
                 return False
 
     return HasToken
+
+
+def _authorize_forced(request: Any, rules: ViewOptions) -> bool:
+    """Checks the claims that a test has passed as the `token` of `force_authenticate`."""
+    claims = request.auth
+    if not isinstance(request.successful_authenticator, ForcedAuthentication) or not isinstance(claims, Mapping):
+        return False
+    guard = rules.guard()
+    if guard.requirements:
+        # Unless they are frozen, the guard takes them for the result of a fallback.
+        guard.authorize(claims if is_frozen(claims) else freeze(dict(claims)), guard.requirements)
+    return True
 
 
 def _add_vary(request: Any, guard: Guard) -> None:

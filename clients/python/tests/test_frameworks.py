@@ -294,6 +294,18 @@ class DjangoTest(FrameworkTestCase):
             self.assertIsNone(authenticate(kind(META={})))
             self.assertRaises(APIException, authenticate, kind(META={"HTTP_AUTHORIZATION": "Bearer bad"}))
 
+    def test_has_token_checks_forced_claims_but_not_those_of_another_authenticator(self):
+        from rest_framework.test import APIClient
+
+        self.configure(has_middleware=False, SCOPES=["api"], FALLBACK=dict)
+        client, admin = APIClient(), {"sub": "alice", "scope": "api", "roles": ["admin"]}
+        for claims in (admin, {**admin, "roles": []}, {**admin, "scope": ""}, None):
+            client.force_authenticate(mock.Mock(), token=claims)
+            self.assertEqual(client.post("/refunds").status_code, 200 if claims is admin else 403, claims)
+        other = mock.Mock(authenticate=lambda _: (mock.Mock(), admin))
+        with mock.patch("rest_framework.views.APIView.get_authenticators", return_value=[other]):
+            self.assertEqual(self.post("/refunds", {}), [403])
+
     def test_a_wrong_setting_is_an_error(self):
         for value in ({}, {"MESH": None}, {"MESH": self.mesh, "SCOPE": ["a"]}):
             with override_settings(AUTHMESH=value):
