@@ -11,7 +11,9 @@ from collections.abc import Callable
 from functools import partial, wraps
 from typing import TYPE_CHECKING, Any
 
+import django
 from asgiref.sync import async_to_sync, iscoroutinefunction, markcoroutinefunction
+from django.core.exceptions import RequestAborted
 from django.http import HttpResponse, HttpResponseBase
 
 from ._adapters.connections import abort_daphne, abort_wsgi
@@ -30,6 +32,8 @@ if TYPE_CHECKING:
 __all__ = ["AuthmeshMiddleware", "require_token"]
 
 _View = Callable[..., Any]
+#: Django takes this for a client that has left. It cleans up, and does not complete the response.
+_ClientGone: type[BaseException] = RequestAborted if django.VERSION >= (6, 1) else asyncio.CancelledError
 
 
 class AuthmeshMiddleware:
@@ -148,5 +152,4 @@ def _abort(request: Any, is_in_thread: bool) -> BaseException:
         async_to_sync(abort_on_loop)()
     else:
         abort_daphne(request.scope)
-    # Django takes this for a client that has left. It cleans up, and does not complete the response.
-    return asyncio.CancelledError()
+    return _ClientGone()

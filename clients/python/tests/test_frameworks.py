@@ -8,7 +8,7 @@ from unittest import TestCase, mock
 import django
 from django import conf
 from django.core.cache import cache
-from django.core.exceptions import ImproperlyConfigured, ObjectDoesNotExist
+from django.core.exceptions import ImproperlyConfigured, ObjectDoesNotExist, RequestAborted
 from django.http import HttpResponse, StreamingHttpResponse
 from django.test import AsyncClient, Client, override_settings
 from django.urls import path
@@ -333,7 +333,7 @@ class DjangoTest(FrameworkTestCase):
             body = (await AsyncClient().get("/events", headers=self.bearer())).streaming_content
             first = await body.__anext__()
             await asyncio.wait([second := asyncio.ensure_future(body.__anext__())])
-            return [first, second.cancelled()]
+            return [first, second.cancelled() or isinstance(second.exception(), RequestAborted)]
 
         self.configure()
         DjangoTest.body = chunks()

@@ -79,8 +79,8 @@ class ServerTest(TestCase):
                 self.assertEqual(self.request(path, token, Connection="close").status, 401)
 
     def test_a_cut_response_is_incomplete_in_uvicorn(self):
-        # Django 4 and 6 let a cancellation reach the server, which logs it.
-        errors = "Traceback" if django.VERSION[0] == 5 else "Internal Server Error"
+        # Django 4 lets a cancellation reach the server, which logs it.
+        errors = "Traceback" if django.VERSION[0] >= 5 else "Internal Server Error"
         self.serve("uvicorn", "service_streams:app", errors=errors)
         for body, app in product(("busy", "idle"), ("plain", "wrapped", "django")):
             self.assert_cut(f"/{body}?{app}")
