@@ -18,9 +18,9 @@ from django.http import HttpResponse, HttpResponseBase
 
 from ._adapters.connections import abort_daphne, abort_wsgi
 from ._adapters.django_cache import bypass_outer_cache, check_middleware_order, forbid_caching, has_site_cache
-from ._adapters.django_setting import ViewOptions, load_setting, set_claims
+from ._adapters.django_setting import Setting, ViewOptions, load_setting, set_claims
 from ._adapters.event_streams import WatchedBody, is_event_stream, watch_async_body
-from ._adapters.guard import CLAIMS_KEY, Guard, render
+from ._adapters.guard import Guard, render
 from ._adapters.options import Options
 from ._adapters.tokens import Caller
 from ._adapters.vary import merge_vary
@@ -39,8 +39,8 @@ _ClientGone: type[BaseException] = RequestAborted if django.VERSION >= (6, 1) el
 class AuthmeshMiddleware:
     """Puts the claims of the request's token into `request.claims`, or responds with 401, 403 or 503.
 
-    A request with a valid token needs no CSRF token, unless a cookie holds the token. An event stream ends when its
-    token is revoked or expires (see `stream_grace`).
+    A request with a valid token needs no CSRF token, unless a cookie holds the token or `ENFORCE_CSRF` is set. An event
+    stream ends when its token is revoked or expires (see `stream_grace`).
     """
 
     sync_capable = async_capable = True
@@ -60,32 +60,28 @@ class AuthmeshMiddleware:
             request.claims = None
             return self._get_response(request)
         if self._is_async:
-            return self._call_async(request, setting.guard)
+            return self._call_async(request, setting)
+        guard = setting.guard
         try:
-            caller = setting.guard.authenticate(request.META)
+            caller = guard.authenticate(request.META)
         except Refused as error:
-            return _reject(error, setting.guard)
-        self._admit(request, caller, setting.guard)
-        return _finish(request, self._get_response(request), setting.guard, caller)
+            return _reject(error, guard)
+        setting.admit(request, caller)
+        # Django 4.2 joins the headers of `Vary` without a separator, so an anonymous request can have a caller's key.
+        if self._has_site_cache and caller and guard.is_optional:
+            forbid_caching(request)
+        return _finish(request, self._get_response(request), guard, caller)
 
-    async def _call_async(self, request: Any, guard: Guard) -> Any:
+    async def _call_async(self, request: Any, setting: Setting) -> Any:
+        guard = setting.guard
         try:
             caller = await guard.authenticate_async(request.META)
         except Refused as error:
             return _reject(error, guard)
-        self._admit(request, caller, guard)
-        return _finish(request, await self._get_response(request), guard, caller)
-
-    def _admit(self, request: Any, caller: Caller | None, guard: Guard) -> None:
-        # This is `remember_caller`, without the time for a call.
-        request._authmesh_caller = caller
-        request.claims = request.META[CLAIMS_KEY] = caller and caller.claims
-        # A browser adds cookies to a forged request, but no other header.
-        if caller and not caller.is_from_cookie:
-            request.csrf_processing_done = True
-        # Django 4.2 joins the headers of `Vary` without a separator, so an anonymous request can have a caller's key.
+        setting.admit(request, caller)
         if self._has_site_cache and caller and guard.is_optional:
             forbid_caching(request)
+        return _finish(request, await self._get_response(request), guard, caller)
 
 
 def require_token(**options: Unpack[Options]) -> Callable[[_View], _View]:

@@ -12,7 +12,7 @@ from rest_framework.permissions import BasePermission
 from rest_framework.request import ForcedAuthentication
 
 from ._adapters.django_cache import bypass_outer_cache
-from ._adapters.django_setting import ViewOptions, known_caller, load_setting, remember_caller, unwrap
+from ._adapters.django_setting import ViewOptions, known_caller, load_setting, unwrap
 from ._adapters.guard import Guard
 from ._adapters.options import Options
 from ._adapters.vary import merge_vary
@@ -56,18 +56,19 @@ class AuthmeshAuthentication(BaseAuthentication):
         return TokenUser(claims)
 
     def authenticate(self, request: Any) -> tuple[Any, Claims] | None:
-        guard = load_setting().lenient_guard
+        setting = load_setting()
+        guard = setting.lenient_guard
         _add_vary(request, guard)
         inner = unwrap(request)
         try:
             caller = known_caller(inner) or guard.authenticate(inner.META)
         except Refused as error:
-            if error.reason is Reason.MISSING and request.path_info in load_setting().public_paths:
+            if error.reason is Reason.MISSING and request.path_info in setting.public_paths:
                 return None
             raise _Rejection(error) from error
-        if caller and caller.is_from_cookie:
+        if caller and (caller.is_from_cookie or setting.enforces_csrf):
             SessionAuthentication().enforce_csrf(request)
-        remember_caller(request, caller)
+        setting.admit(request, caller)
         if caller is None:
             return None
         bypass_outer_cache(request)

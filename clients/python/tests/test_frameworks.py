@@ -202,6 +202,14 @@ class DjangoTest(FrameworkTestCase):
         for route, anonymous in [("/plain", 403), ("/user", 401)]:
             self.assertEqual(self.post(route, self.bearer(), cookie, with_csrf, {}), [200, 403, 200, anonymous])
 
+    def test_a_setting_keeps_the_csrf_check_for_a_token_in_the_header(self):
+        with_csrf = {**self.bearer(), "Cookie": f"csrftoken={'a' * 32}", "X-CSRFToken": "a" * 32}
+        for has_middleware, route in [(True, "/plain"), (True, "/user"), (False, "/user")]:
+            self.configure(has_middleware, ENFORCE_CSRF=True)
+            self.assertEqual(self.post(route, self.bearer(), with_csrf), [403, 200])
+            response = asyncio.run(AsyncClient(enforce_csrf_checks=True).post(route, headers=self.bearer()))
+            self.assertEqual(response.status_code, 403)
+
     def test_a_view_adds_to_the_requirements_of_the_setting(self):
         requests = [self.bearer(scope=scope) for scope in ("api orders", "api", "orders")]
         for has_middleware in (True, False):
@@ -266,6 +274,7 @@ class DjangoTest(FrameworkTestCase):
             with self.subTest(route=route), override_settings(MIDDLEWARE=[STORE, GUARD, FETCH]):
                 cache.clear()
                 self.assertEqual(Client().get(route, headers=self.bearer(roles="admin")).status_code, 200)
+                asyncio.run(AsyncClient().get(route, headers=self.bearer(roles="admin")))
                 self.assertEqual(len(cache._cache), 0)
 
     def test_every_response_varies_on_the_authorization(self):

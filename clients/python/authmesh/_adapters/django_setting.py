@@ -12,6 +12,7 @@ from django.core.signals import setting_changed
 from django.http import HttpRequest
 from django.utils.module_loading import import_string
 
+from .._arguments import check_flag
 from .guard import CLAIMS_KEY, Guard
 from .options import Options, check_options, parse_public_paths
 from .requirements import Requirements
@@ -27,10 +28,20 @@ class Setting:
             if isinstance(options.get(name), str):
                 options[name] = import_string(options[name])
         self.public_paths = parse_public_paths(options.pop("public_paths", ()))
+        self.enforces_csrf = options.pop("enforce_csrf", False)
+        check_flag("ENFORCE_CSRF", self.enforces_csrf)
         arguments = (options.pop("mesh"), options.pop("verify", None), options.pop("optional", False))
         self.guard = Guard(*arguments, cast(Options, options))
         #: REST framework leaves anonymous requests to its permissions, unless the setting requires scopes or claims.
         self.lenient_guard = self.guard.refine({}, optional=not self.guard.requirements)
+
+    def admit(self, request: Any, caller: Caller | None) -> None:
+        """Records the result of the guard, so that a request is verified and counted once."""
+        request._authmesh_caller = caller
+        request.claims = request.META[CLAIMS_KEY] = caller and caller.claims
+        # A browser adds cookies to a forged request, but no other header.
+        if caller and not caller.is_from_cookie and not self.enforces_csrf:
+            request.csrf_processing_done = True
 
 
 class ViewOptions:
@@ -70,12 +81,6 @@ def load_setting() -> Setting:
 
 
 def set_claims(request: Any, caller: Caller | None) -> None:
-    request.claims = request.META[CLAIMS_KEY] = caller and caller.claims
-
-
-def remember_caller(request: Any, caller: Caller | None) -> None:
-    """Records the result of the setting's guard, so that a request is verified and counted once."""
-    request._authmesh_caller = caller
     request.claims = request.META[CLAIMS_KEY] = caller and caller.claims
 
 
