@@ -1,7 +1,8 @@
 """Middleware and a view decorator for Django, under WSGI and ASGI.
 
-Both read the setting `AUTHMESH`. Its keys are the arguments of `authmesh.wsgi.AuthmeshMiddleware` in upper case. `MESH`
-is required. It, `VERIFY` and `FALLBACK` may be dotted paths.
+Both read the setting `AUTHMESH`. Its keys are `ENFORCE_CSRF`, and the arguments of `authmesh.follow` and of
+`authmesh.wsgi.AuthmeshMiddleware` in upper case. `MESH` takes precedence over the arguments of `follow`. It, `VERIFY`,
+`FALLBACK` and `SSL_CONTEXT` may be dotted paths.
 """
 
 from __future__ import annotations
@@ -25,15 +26,24 @@ from ._adapters.options import Options
 from ._adapters.tokens import Caller
 from ._adapters.vary import merge_vary
 from ._errors import Refused
+from ._protocol import MeshProtocol
 
 if TYPE_CHECKING:
     from typing_extensions import Unpack
 
-__all__ = ["AuthmeshMiddleware", "require_token"]
+__all__ = ["AuthmeshMiddleware", "get_mesh", "require_token"]
 
 _View = Callable[..., Any]
 #: Django takes this for a client that has left. It cleans up, and does not complete the response.
 _ClientGone: type[BaseException] = RequestAborted if django.VERSION >= (6, 1) else asyncio.CancelledError
+
+
+def get_mesh() -> MeshProtocol:
+    """Returns the mesh of the setting `AUTHMESH`, which starts when it is first needed.
+
+    Call this inside a view, and not at import, so that `override_settings` can replace the mesh.
+    """
+    return load_setting().mesh
 
 
 class AuthmeshMiddleware:

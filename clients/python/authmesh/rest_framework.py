@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any
 
@@ -21,6 +22,10 @@ from ._errors import Reason, Refused
 
 if TYPE_CHECKING:
     from typing_extensions import Unpack
+
+# Django imports the packages of `INSTALLED_APPS` before any model or view.
+if "drf_spectacular" in sys.modules:
+    from ._adapters import spectacular  # noqa: F401
 
 __all__ = ["AuthmeshAuthentication", "TokenUser", "has_token"]
 

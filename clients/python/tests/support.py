@@ -45,9 +45,9 @@ def revoke(subject):
     ).close()
 
 
-def recipe(marker):
+def recipe(marker, name="python.md"):
     """The code block of the manual that contains the marker."""
-    page = Path(os.environ["MANUAL"], "services/python.md").read_text()
+    page = Path(os.environ["MANUAL"], "services", name).read_text()
     (block,) = (block for block in re.findall(r"```py\n(.*?)```", page, re.DOTALL) if marker in block)
     return block
 

@@ -1,8 +1,10 @@
-"""Tests the adapters for Flask, Django and REST framework in their test clients, with the manual's Django code."""
+"""Tests the adapters for Flask, Django and REST framework in their test clients."""
 
 import asyncio
 import gc
+import threading
 import weakref
+from concurrent.futures import ThreadPoolExecutor
 from unittest import TestCase, mock
 
 import django
@@ -16,11 +18,11 @@ from django.utils.decorators import method_decorator
 from django.views.decorators.cache import cache_page
 from flask import Flask, Response, g
 from flask_cors import CORS, cross_origin
-from support import recipe
+from scripted_node import ScriptedNode, outcome
 
 from authmesh import flask
 from authmesh._adapters.django_setting import ViewOptions
-from authmesh.django import require_token
+from authmesh.django import get_mesh, require_token
 from authmesh.testing import FakeMesh
 
 ORIGIN = {"Origin": "https://app.example.com"}
@@ -128,18 +130,32 @@ class FlaskTest(FrameworkTestCase):
 class DjangoTest(FrameworkTestCase):
     @classmethod
     def setUpClass(cls):
-        documented, views = {}, {"__name__": "views"}
-        exec(recipe("MIDDLEWARE"), {}, documented)
-        apps = ["django.contrib.auth", "django.contrib.contenttypes"]
         conf.settings.configure(
-            ROOT_URLCONF=__name__, ALLOWED_HOSTS=["*"], SECRET_KEY="a", INSTALLED_APPS=apps, **documented
+            ROOT_URLCONF=__name__,
+            ALLOWED_HOSTS=["*"],
+            SECRET_KEY="a",
+            INSTALLED_APPS=["django.contrib.auth", "django.contrib.contenttypes"],
+            MIDDLEWARE=["corsheaders.middleware.CorsMiddleware", "django.middleware.csrf.CsrfViewMiddleware", GUARD],
+            AUTHMESH={"PUBLIC_PATHS": ["/healthz"]},
+            REST_FRAMEWORK={
+                "DEFAULT_AUTHENTICATION_CLASSES": ["authmesh.rest_framework.AuthmeshAuthentication"],
+                "DEFAULT_PERMISSION_CLASSES": ["rest_framework.permissions.IsAuthenticated"],
+            },
         )
         django.setup()
-        exec(recipe("APIView"), views)
         # REST framework reads the settings when it is imported.
         from rest_framework.permissions import IsAuthenticated
+        from rest_framework.response import Response as ApiResponse
+        from rest_framework.views import APIView
 
-        has_token, refunds = views["has_token"], views["Refunds"]
+        from authmesh.rest_framework import has_token
+
+        class Refunds(APIView):
+            permission_classes = (has_token(roles_any=["admin"]),)
+
+            def post(self, request):
+                return ApiResponse(request.auth["sub"])
+
         permissions = {
             "user": IsAuthenticated,
             "either": has_token(roles_any=["a"]) | has_token(roles_any=["b"]),
@@ -150,11 +166,11 @@ class DjangoTest(FrameworkTestCase):
         async def coroutine(request):
             return HttpResponse(request.claims["sub"])
 
-        class Reports(refunds):
-            get = refunds.post
+        class Reports(Refunds):
+            get = Refunds.post
 
-        class CachedReports(refunds):
-            get = method_decorator(cache_page(600))(refunds.post)
+        class CachedReports(Refunds):
+            get = method_decorator(cache_page(600))(Refunds.post)
 
         report = require_token(roles_any=["admin"])(lambda _: HttpResponse(headers={"Vary": "Accept"}))
         urlpatterns[:] = [
@@ -164,12 +180,12 @@ class DjangoTest(FrameworkTestCase):
             path("api-report", Reports.as_view()),
             path("cached-report", cache_page(600)(report)),
             path("cached-api-report", cache_page(600)(Reports.as_view())),
-            *(path(name, refunds.as_view(permission_classes=[each])) for name, each in permissions.items()),
+            *(path(name, Refunds.as_view(permission_classes=[each])) for name, each in permissions.items()),
             *(path(name, lambda request: HttpResponse(str(request.claims))) for name in ("plain", "healthz")),
-            path("orders", views["orders"]),
-            path("refunds", refunds.as_view()),
-            path("default", views["APIView"].as_view()),
-            path("anyone", views["APIView"].as_view(permission_classes=[])),
+            path("orders", require_token(scopes=["orders"])(lambda request: HttpResponse(request.claims["sub"]))),
+            path("refunds", Refunds.as_view()),
+            path("default", APIView.as_view()),
+            path("anyone", APIView.as_view(permission_classes=[])),
             path("async", coroutine),
             path("events", lambda _: StreamingHttpResponse(cls.body, content_type="text/event-stream")),
         ]
@@ -315,8 +331,30 @@ class DjangoTest(FrameworkTestCase):
         with mock.patch("rest_framework.views.APIView.get_authenticators", return_value=[other]):
             self.assertEqual(self.post("/refunds", {}), [403])
 
+    def test_the_setting_describes_one_mesh_and_an_override_replaces_it(self):
+        node = ScriptedNode()
+        with override_settings(AUTHMESH={"URL": node.url, "CLIENT": "a", "SECRET": "b", "CACHE_SIZE": 0}):
+            mesh = get_mesh()
+            self.assertEqual(self.post("/user", *[{"Authorization": "Bearer alice"}] * 2), [200, 200])
+            self.assertEqual((mesh.status().misses, mesh.status().cached), (2, 0))
+            with override_settings(AUTHMESH={**conf.settings.AUTHMESH, "MESH": self.mesh}):
+                self.assertEqual((get_mesh(), outcome(mesh, "alice")), (self.mesh, "closed"))
+            self.assertEqual((outcome(get_mesh(), "alice"), self.mesh.status().ready), ("accepted", True))
+
+    def test_threads_that_start_the_mesh_together_keep_only_one(self):
+        def follow(**_):
+            return meshes[barrier.wait(60)]
+
+        meshes, barrier = [FakeMesh(), FakeMesh()], threading.Barrier(2)
+        self.configure(MESH=None, URL="a", CLIENT="b", SECRET="c")
+        with mock.patch("authmesh._adapters.django_setting.follow", follow), ThreadPoolExecutor() as pool:
+            found = set(pool.map(lambda _: get_mesh(), meshes))
+        self.assertEqual([get_mesh()], [mesh for mesh in meshes if mesh.status().ready])
+        self.assertEqual(found, {get_mesh()})
+
     def test_a_wrong_setting_is_an_error(self):
-        for value in ({}, {"MESH": None}, {"MESH": self.mesh, "SCOPE": ["a"]}):
+        typos = [{"MESH": self.mesh, "SCOPE": ["a"]}, {"MESH": self.mesh, "ENFORCE_CSRF": "no"}]
+        for value in (None, {}, {"MESH": None}, {"URL": None, "CLIENT": "a", "SECRET": "b"}, *typos):
             with override_settings(AUTHMESH=value):
                 self.assertRaises(ImproperlyConfigured, Client().get, "/plain")
         self.assertRaises(TypeError, require_token, role="admin")

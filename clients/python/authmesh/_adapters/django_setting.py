@@ -1,4 +1,4 @@
-"""Builds the guards for Django and REST framework from the setting `AUTHMESH`."""
+"""Builds the mesh and the guards for Django and REST framework from the setting `AUTHMESH`."""
 
 from __future__ import annotations
 
@@ -13,25 +13,35 @@ from django.http import HttpRequest
 from django.utils.module_loading import import_string
 
 from .._arguments import check_flag
+from .._mesh import Mesh, follow
+from .._protocol import MeshProtocol
 from .guard import CLAIMS_KEY, Guard
 from .options import Options, check_options, parse_public_paths
 from .requirements import Requirements
 from .tokens import Caller
 
 _REQUIREMENTS = frozenset(("scopes", "roles_all", "roles_any", "claims", "claims_all"))
+_REQUIRED_ARGUMENTS = ("url", "client", "secret")
+_MESH_ARGUMENTS = (*_REQUIRED_ARGUMENTS, "start_blind", "ssl_context", "cache_size")
+
+#: The mesh that the setting describes, once it is needed. `setdefault` is atomic, and a fork could copy a held lock.
+_started: dict[str, Mesh] = {}
 
 
 class Setting:
     def __init__(self, values: Mapping[str, Any]) -> None:
         options = {name.lower(): value for name, value in values.items()}
-        for name in ("mesh", "verify", "fallback"):
+        for name in ("mesh", "verify", "fallback", "ssl_context"):
             if isinstance(options.get(name), str):
                 options[name] = import_string(options[name])
         self.public_paths = parse_public_paths(options.pop("public_paths", ()))
         self.enforces_csrf = options.pop("enforce_csrf", False)
         check_flag("ENFORCE_CSRF", self.enforces_csrf)
-        arguments = (options.pop("mesh"), options.pop("verify", None), options.pop("optional", False))
-        self.guard = Guard(*arguments, cast(Options, options))
+        arguments = {name: options.pop(name) for name in _MESH_ARGUMENTS if name in options}
+        mesh = options.pop("mesh", None)
+        self.mesh: MeshProtocol = _follow_once(arguments, options.get("when_blind")) if mesh is None else mesh
+        verify, optional = options.pop("verify", None), options.pop("optional", False)
+        self.guard = Guard(self.mesh, verify, optional, cast(Options, options))
         #: REST framework leaves anonymous requests to its permissions, unless the setting requires scopes or claims.
         self.lenient_guard = self.guard.refine({}, optional=not self.guard.requirements)
 
@@ -72,8 +82,8 @@ class ViewOptions:
 @cache
 def load_setting() -> Setting:
     values = getattr(settings, "AUTHMESH", None)
-    if not isinstance(values, Mapping) or "MESH" not in values:
-        raise ImproperlyConfigured('set AUTHMESH = {"MESH": "PATH"}, with the dotted path to the result of follow')
+    if not isinstance(values, Mapping):
+        raise ImproperlyConfigured("set AUTHMESH to a dict with the keys URL, CLIENT and SECRET")
     try:
         return Setting(values)
     except (TypeError, ValueError) as error:
@@ -95,9 +105,21 @@ def unwrap(request: Any) -> Any:
     return inner if inner is not None and isinstance(inner, HttpRequest) else request
 
 
+def _follow_once(arguments: Mapping[str, Any], when_blind: str | None) -> Mesh:
+    if missing := [name.upper() for name in _REQUIRED_ARGUMENTS if not arguments.get(name)]:
+        raise ValueError(f"set {', '.join(missing)}. In a test, set MESH to a FakeMesh instead")
+    if not _started:
+        mesh = follow(**arguments, when_blind=when_blind or "serve")
+        if _started.setdefault("mesh", mesh) is not mesh:
+            mesh.close()
+    return _started["mesh"]
+
+
 def _forget_setting(setting: str, **_: object) -> None:
     if setting == "AUTHMESH":
         load_setting.cache_clear()
+        if mesh := _started.pop("mesh", None):
+            mesh.close()
 
 
 setting_changed.connect(_forget_setting)
