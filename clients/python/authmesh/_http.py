@@ -6,7 +6,7 @@ import json
 import re
 import sys
 from functools import lru_cache
-from typing import Any
+from typing import Any, NamedTuple
 
 _MAX_HEAD_BYTES = 1 << 16
 _MAX_BODY_BYTES = 4 << 20
@@ -136,10 +136,17 @@ class Response:
         self._unparsed = unparsed
 
 
+class _Head(NamedTuple):
+    #: 0 for an interim response.
+    status: int
+    length: int | None = 0
+    is_chunked: bool = False
+    is_reusable: bool = False
+
+
 # Within one second, the heads of a node differ only in the length.
 @lru_cache(maxsize=32)
-def _parse_head(head: bytes) -> tuple[int, int | None, bool, bool]:
-    """The status (0 for an interim response), the length, whether there are chunks, and whether to keep alive."""
+def _parse_head(head: bytes) -> _Head:
     if not (line := _STATUS_LINE.match(head)):
         raise NotHttp("the response is not HTTP")
     status = int(line[2])
@@ -156,12 +163,12 @@ def _parse_head(head: bytes) -> tuple[int, int | None, bool, bool]:
         elif b"close" in value:
             is_reusable = False
     if status < 200:
-        return 0, 0, False, False
+        return _Head(status=0)
     if status in (204, 304):
-        return status, 0, False, is_reusable
+        return _Head(status, is_reusable=is_reusable)
     if is_chunked:
-        return status, 0, True, is_reusable and length is None
-    return status, length, False, is_reusable and length is not None
+        return _Head(status, is_chunked=True, is_reusable=is_reusable and length is None)
+    return _Head(status, length, is_reusable=is_reusable and length is not None)
 
 
 def printable(text: object) -> str:
