@@ -15,7 +15,7 @@ _MAX_DESCRIPTION_LENGTH = 500
 _STATUS_LINE = re.compile(rb"HTTP/1\.([01]) ([1-9][0-9][0-9])(?![^ \r])")
 _FRAMING_HEADER = re.compile(rb"\n(content-length|transfer-encoding|connection):[ \t]*([^\r]*)")
 #: The line break that ends a chunk counts as the start of the next one.
-_CHUNK_START = re.compile(rb"\r\n([0-9A-Fa-f]{1,15})[ \t]*(?:;[^\r]*)?\r\n")
+_CHUNK_START = re.compile(rb"\r\n([0-9A-Fa-f]{1,15})[ \t]*(?:;[^\r\n]*)?\r\n")
 _decode_json = json.JSONDecoder().raw_decode
 
 
