@@ -25,6 +25,7 @@ mod recheck;
 mod records;
 mod redis;
 mod redis_cluster;
+mod redis_doctor;
 mod reloading;
 mod replaced;
 mod revocation;

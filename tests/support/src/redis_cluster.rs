@@ -371,6 +371,16 @@ impl RedisCluster {
         .await;
     }
 
+    /// Makes these nodes announce another port, and waits until all nodes know it. [`primary_of`](Self::primary_of) and
+    /// [`replica_of`](Self::replica_of) cannot find them afterwards.
+    pub async fn announce_port(&self, nodes: &[usize], port: u16) {
+        for n in nodes {
+            self.cli_or_panic(*n, &["CONFIG", "SET", "cluster-announce-port", &port.to_string()])
+                .await;
+        }
+        self.healthy().await;
+    }
+
     /// Starts to migrate a hash slot from one node to another.
     pub async fn begin_move(&self, slot: u16, from: usize, to: usize) {
         let slot = slot.to_string();

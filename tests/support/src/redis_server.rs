@@ -10,6 +10,8 @@ use crate::ports::Port;
 use crate::process::{self, NotReady, Process, command, started};
 use crate::tools;
 
+/// The name under which Sentinels monitor their primary.
+pub const SENTINEL_PRIMARY: &str = "main";
 const READY_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A running `redis-server` on a loopback port, without persistence.
@@ -40,6 +42,18 @@ impl RedisServer {
             })
         })
         .await
+    }
+
+    /// Starts a Sentinel that monitors `primary` as [`SENTINEL_PRIMARY`].
+    pub async fn start_sentinel(primary: SocketAddr, quorum: usize, arguments: &[&str]) -> Self {
+        let monitor = format!(
+            "--sentinel monitor {SENTINEL_PRIMARY} {} {} {quorum}",
+            primary.ip(),
+            primary.port()
+        );
+        let mut all: Vec<&str> = monitor.split(' ').collect();
+        all.extend_from_slice(arguments);
+        Self::start(&all).await
     }
 
     /// The ID of the server's process.
@@ -91,6 +105,12 @@ impl RedisServer {
 
 async fn launch(port: &Port, folder: &TempDir, arguments: &[String]) -> Result<Process, NotReady> {
     let mut redis = command("redis-server");
+    if arguments.iter().any(|argument| argument == "--sentinel") {
+        // A Sentinel keeps its state in its configuration file.
+        let file = folder.path().join("sentinel.conf");
+        std::fs::write(&file, "").expect("could not create a file");
+        redis.arg(file);
+    }
     redis
         .args(["--bind", "127.0.0.1", "--port", &port.number().to_string()])
         .arg("--dir")

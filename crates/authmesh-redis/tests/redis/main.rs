@@ -20,6 +20,7 @@ mod receipts;
 mod refusals;
 mod replaced_upstreams;
 mod rotation;
+mod sentinel;
 mod server;
 mod several_primaries;
 mod survey;

@@ -2,11 +2,9 @@
 
 use std::net::SocketAddr;
 use std::path::Path;
-use std::time::Duration;
 
 use authmesh_test_support::certificates::{Authority, CertifiedKey};
 use authmesh_test_support::ports::Port;
-use authmesh_test_support::process::{Process, command};
 use authmesh_test_support::redis_server::RedisServer;
 use authmesh_test_support::relay::{Chunk, Relay};
 use authmesh_test_support::{eventually, repository};
@@ -71,17 +69,16 @@ pub(super) struct BrokenRedis {
     folder: TempDir,
     authority: Authority,
     other_servers: Vec<RedisServer>,
-    sentinel: Option<Process>,
     relay: Option<Relay>,
-    /// For TLS, the cluster bus and the Sentinel.
-    ports: [Port; 3],
+    /// For TLS and the cluster bus.
+    ports: [Port; 2],
 }
 
 impl BrokenRedis {
     pub(super) async fn start(faults: &[Fault]) -> Self {
         let folder = TempDir::new().unwrap();
         let authority = Authority::new();
-        let ports = [(); 3].map(|()| Port::reserve());
+        let ports = [(); 2].map(|()| Port::reserve());
         let mut arguments = Vec::new();
         for fault in faults {
             arguments.extend(server_arguments(fault, folder.path(), &authority, &ports));
@@ -94,7 +91,6 @@ impl BrokenRedis {
             folder,
             authority,
             other_servers: Vec::new(),
-            sentinel: None,
             relay: None,
             ports,
         };
@@ -182,21 +178,13 @@ impl BrokenRedis {
     }
 
     async fn start_sentinel(&mut self) {
-        let file = self.folder.path().join("sentinel.conf");
-        let address = self.ports[2].address();
-        let port = address.port();
-        let primary = self.server.address().port();
-        let config = format!("bind 127.0.0.1\nport {port}\nsentinel monitor main 127.0.0.1 {primary} 1\n");
-        std::fs::write(&file, config).unwrap();
-        let mut run = command("redis-server");
-        run.arg(&file).arg("--sentinel");
-        let sentinel = self.sentinel.insert(Process::spawn("sentinel", run));
-        sentinel.accepting(address, Duration::from_secs(60)).await.unwrap();
-        self.urls = vec![format!("redis://{address}")];
+        let sentinel = RedisServer::start_sentinel(self.server.address(), 1, &[]).await;
+        self.urls = vec![sentinel.url()];
+        self.other_servers.push(sentinel);
     }
 }
 
-fn server_arguments(fault: &Fault, folder: &Path, authority: &Authority, ports: &[Port; 3]) -> Vec<String> {
+fn server_arguments(fault: &Fault, folder: &Path, authority: &Authority, ports: &[Port; 2]) -> Vec<String> {
     let path = |path: &Path| path.to_str().unwrap().to_owned();
     let settings = match fault {
         Fault::Setting(name, value) => vec![(*name, (*value).to_owned())],

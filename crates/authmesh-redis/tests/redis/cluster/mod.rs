@@ -6,6 +6,7 @@ mod faults;
 mod hostile;
 mod nodes;
 mod notifications;
+mod renewal;
 mod tls;
 mod tracking;
 mod values;

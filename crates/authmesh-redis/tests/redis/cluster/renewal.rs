@@ -1,0 +1,156 @@
+//! Addresses that lead to other servers over time, and the renewals that notice it.
+
+use std::time::Duration;
+
+use authmesh_core::ports::{Log, PortError, Store};
+use authmesh_redis::RedisAdapter;
+use authmesh_test_support::ports::Port;
+use authmesh_test_support::redis_cluster::RedisCluster;
+use authmesh_test_support::relay::Relay;
+
+use super::{adapter, config, shared};
+use crate::fixture::{
+    LONG_TTL, SLOT, channel, commit_ok, entry, eventually, head, invalidation, subscribe, wait_until_notified,
+};
+use crate::proxy::Proxy;
+use crate::server::Server;
+use crate::tracking::count_calls;
+
+const MAX_AGE: Duration = Duration::from_secs(1);
+/// Keeps a busy machine from looking like a failed renewal.
+const LONG_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// A Redis Cluster of one server, and the port of its bus.
+async fn small_cluster() -> (Server, Port) {
+    let bus = Port::reserve();
+    let server = Server::with(&["--cluster-enabled", "yes", "--cluster-port", &bus.number().to_string()]).await;
+    server.cli(&["CLUSTER", "ADDSLOTSRANGE", "0", "16383"]);
+    eventually("the cluster serves", async || {
+        server.cli(&["CLUSTER", "INFO"]).contains("cluster_state:ok")
+    })
+    .await;
+    (server, bus)
+}
+
+async fn wait_until_refused(adapter: &RedisAdapter, reason: &str) {
+    eventually(
+        reason,
+        async || matches!(adapter.heads().await, Err(PortError::Refused(text)) if text.contains(reason)),
+    )
+    .await;
+}
+
+/// Each former Redis keeps working.
+#[tokio::test]
+async fn the_address_is_followed_between_clusters_and_a_single_server() {
+    let ((first, _first_bus), (second, _second_bus)) = tokio::join!(small_cluster(), small_cluster());
+    let single = Server::start().await;
+    let proxy = Proxy::to(&first).await;
+    let follower = adapter(proxy.config().reconnect_after(MAX_AGE)).await;
+    let mut notifications = subscribe(&follower).await;
+    for (n, server) in (1..).zip([&first, &second, &single, &first]) {
+        let direct = adapter(server.config()).await;
+        let there = commit_ok(&direct, invalidation(1)).await;
+        proxy.route_to(server);
+        eventually("the adapter has followed", async || {
+            let heads = follower.heads().await;
+            heads.is_ok_and(|heads| heads[channel().index()] == Some(there.head))
+        })
+        .await;
+        wait_until_notified(&direct, &mut notifications).await;
+        direct.increment(entry(n), 1, LONG_TTL).await.unwrap();
+        assert_eq!(follower.increment(entry(n), 1, LONG_TTL).await, Ok(2));
+    }
+}
+
+/// As in a process that was suspended.
+#[tokio::test]
+async fn the_first_read_after_a_pause_follows_the_address() {
+    let (old, _bus) = small_cluster().await;
+    let new = Server::start().await;
+    let there = commit_ok(&*adapter(new.config()).await, invalidation(1)).await;
+    let proxy = Proxy::to(&old).await;
+    let follower = adapter(proxy.config().reconnect_after(MAX_AGE).connect_timeout(LONG_TIMEOUT)).await;
+    proxy.route_to(&new);
+    tokio::time::sleep(MAX_AGE).await;
+    assert_eq!(head(&follower).await, Some(there.head));
+}
+
+#[tokio::test]
+async fn the_known_cluster_outlives_a_dead_address_but_not_a_rejection() {
+    let (old, _bus) = small_cluster().await;
+    let mut new = Server::with(&["--requirepass", "other"]).await;
+    let proxy = Proxy::to(&old).await;
+    let follower = adapter(proxy.config().reconnect_after(MAX_AGE)).await;
+    proxy.route_to(&new);
+    wait_until_refused(&follower, "redis.password").await;
+    new.kill();
+    eventually("the known cluster is used", async || follower.heads().await.is_ok()).await;
+}
+
+#[tokio::test]
+async fn a_cluster_that_begins_to_evict_is_rejected() {
+    let (server, _bus) = small_cluster().await;
+    let adapter = adapter(server.config().reconnect_after(MAX_AGE)).await;
+    server.cli(&["CONFIG", "SET", "maxmemory-policy", "allkeys-lru"]);
+    wait_until_refused(&adapter, "allkeys-lru").await;
+    server.cli(&["CONFIG", "SET", "maxmemory-policy", "noeviction"]);
+    eventually("the cluster is used again", async || adapter.heads().await.is_ok()).await;
+}
+
+/// A node is blind only if its reads of the heads fail.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn renewals_fail_no_request_and_keep_the_connections() {
+    let cluster = shared().await;
+    let config = config(&cluster)
+        .connect_timeout(LONG_TIMEOUT)
+        .response_timeout(LONG_TIMEOUT);
+    let adapter = adapter(config.reconnect_after(MAX_AGE)).await;
+    let primary = cluster.primary_of(SLOT).await;
+    let connections = async || count_calls(&cluster.cli(primary, &["INFO", "commandstats"]).await.unwrap(), "hello");
+    let values_connection = async || {
+        Store::read(&*adapter, entry(1)).await.unwrap();
+        let clients = cluster.cli(primary, &["CLIENT", "LIST"]).await.unwrap();
+        let newest = clients
+            .lines()
+            .rfind(|client| client.contains(" name=authmesh-values "));
+        newest.unwrap().split(' ').next().unwrap().to_owned()
+    };
+    let first_connection = values_connection().await;
+    let before = connections().await;
+    // Two of the connections are for commits and for tracking.
+    eventually("three renewals", async || {
+        let newest = commit_ok(&adapter, invalidation(1)).await;
+        assert_eq!(head(&adapter).await, Some(newest.head));
+        connections().await >= before + 5
+    })
+    .await;
+    assert_eq!(values_connection().await, first_connection);
+}
+
+/// The old server stays as a replica, and redirects to the address under which it was reached.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_server_that_is_replaced_under_its_name_is_left_at_once() {
+    // Not shared, because the announced ports change.
+    let cluster = RedisCluster::start().await;
+    let old = cluster.primary_of(SLOT).await;
+    let new = cluster.replica_of(old).await;
+    let name = Relay::to(cluster.address(old)).await;
+    cluster.announce_port(&[old, new], name.address().port()).await;
+    let adapter = adapter(config(&cluster)).await;
+    let mut notifications = subscribe(&adapter).await;
+    name.route_to(&[cluster.address(new)]);
+    cluster.failover(new, /* takeover */ true).await;
+    eventually("the old server is a replica", async || {
+        !cluster.primaries().await.contains(&old)
+    })
+    .await;
+    // Counts attempts instead of time. They end long before the routine renewal after 25 s.
+    let mut attempts = 0;
+    while adapter.heads().await.is_err() {
+        attempts += 1;
+        assert!(attempts < 100, "the adapter stays with the old server");
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
+    wait_until_notified(&adapter, &mut notifications).await;
+}
