@@ -19,12 +19,15 @@ use authmesh_test_support::mock_provider::{MockBehavior, MockProvider};
 use authmesh_test_support::netns::Namespaces;
 use authmesh_test_support::ports::Port;
 use authmesh_test_support::redis_cluster::{NODES as REDIS_NODES, RedisCluster};
+use authmesh_test_support::redis_server::SENTINEL_PRIMARY;
+use authmesh_test_support::relay::Relay;
 use authmesh_test_support::servers::NAME;
 use authmesh_test_support::tools;
 use tempfile::TempDir;
 
 use crate::database::Database;
 use crate::history::{EventKind, Recorder};
+use crate::sentinels::SentinelGroup;
 use crate::workers::Workers;
 
 /// How long the cluster may take to become healthy on a busy machine.
@@ -41,6 +44,19 @@ pub enum Network {
     Kernel,
     /// Loopback with a proxy between the nodes that can duplicate, reorder, capture and replay datagrams.
     Proxy,
+    /// Loopback, for scenarios that add relays or further servers.
+    Loopback,
+}
+
+/// What `redis.url` lists. All but the first need [`Network::Loopback`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RedisAccess {
+    /// The servers of the Redis Cluster.
+    Direct,
+    /// A relay to the Redis Cluster, which stands for a DNS name.
+    Relay,
+    /// The Sentinels of a [`SentinelGroup`].
+    Sentinel,
 }
 
 /// The processes and settings that a scenario needs.
@@ -56,6 +72,7 @@ pub struct ClusterSpec {
     pub disabled_defences: &'static str,
     /// Whether there is a Redis Cluster of three primaries and three replicas.
     pub redis: bool,
+    pub redis_access: RedisAccess,
     pub gossip: bool,
     pub network: Network,
     /// Whether nodes save their revocations to disk.
@@ -78,6 +95,7 @@ impl Default for ClusterSpec {
             starts_on_previous_release: false,
             disabled_defences: "",
             redis: true,
+            redis_access: RedisAccess::Direct,
             gossip: true,
             network: Network::Any,
             snapshot: false,
@@ -112,6 +130,9 @@ pub struct Deployment {
     pub fleet: Fleet,
     pub workers: Workers,
     pub redis: Option<RedisCluster>,
+    /// An address of Redis that can move to other servers.
+    pub redis_relay: Option<Relay>,
+    pub sentinels: Option<SentinelGroup>,
     /// The simulated identity providers.
     pub idps: Vec<Arc<MockProvider>>,
     /// The real identity provider, which gets no faults.
@@ -136,7 +157,7 @@ impl Deployment {
     /// Starts everything and waits until the cluster is healthy. Fails if this machine lacks what the spec needs.
     pub async fn start(spec: ClusterSpec, recorder: &Recorder, seed: u64) -> Result<Self, String> {
         let namespaces = match (spec.network, Namespaces::available()) {
-            (Network::Proxy, _) => None,
+            (Network::Proxy | Network::Loopback, _) => None,
             (Network::Kernel, Err(reason)) => return Err(reason),
             (Network::Any, Err(_)) => None,
             (_, Ok(())) => Some(Arc::new(Namespaces::create(spec.nodes + REDIS_NODES))),
@@ -179,7 +200,15 @@ impl Deployment {
                 }
             })
             .collect();
-        let urls = redis.as_ref().map(RedisCluster::urls);
+        let mut redis_relay: Option<Relay> = None;
+        let mut sentinels: Option<SentinelGroup> = None;
+        let urls = match (spec.redis_access, &redis) {
+            (RedisAccess::Sentinel, _) => Some(sentinels.insert(SentinelGroup::start().await).urls()),
+            (RedisAccess::Relay, Some(redis)) => {
+                Some(vec![redis_relay.insert(Relay::to(redis.address(0)).await).url("redis")])
+            }
+            (_, redis) => redis.as_ref().map(RedisCluster::urls),
+        };
         let mut issuers: Vec<String> = idps.iter().map(|idp| idp.issuer()).collect();
         issuers.extend(real_idp.iter().map(|idp| idp.issuer()));
         let ring = ring.to_string_lossy();
@@ -194,6 +223,8 @@ impl Deployment {
             fleet,
             workers: Workers::default(),
             redis,
+            redis_relay,
+            sentinels,
             idps,
             real_idp,
             database,
@@ -399,6 +430,9 @@ fn node_config(
     );
     if let Some(urls) = redis_urls {
         text += &format!("\n[redis]\nurl = {urls:?}\n");
+    }
+    if spec.redis_access == RedisAccess::Sentinel {
+        text += &format!("sentinel_primary = {SENTINEL_PRIMARY:?}\n");
     }
     if spec.gossip {
         let (bind, advertise) = gossip[node_site.index];

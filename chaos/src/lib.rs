@@ -10,6 +10,7 @@
 //! | [`scenarios`] | the faults |
 //! | [`runner`] | runs one scenario, and takes its measurements |
 //! | [`deployment`] | the processes and the network of one scenario |
+//! | [`sentinels`] | a primary with replicas and Sentinels, in place of the Redis Cluster |
 //! | [`workers`] | services that use the packages for Python, Node.js and Go |
 //! | [`load`], [`tokens`] | requests, revocations, users |
 //! | [`database`] | the records that services cache |
@@ -31,6 +32,7 @@ pub mod lossy_relay;
 pub mod report;
 pub mod runner;
 pub mod scenarios;
+pub mod sentinels;
 pub mod shift;
 pub mod tokens;
 pub mod workers;

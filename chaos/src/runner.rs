@@ -351,6 +351,11 @@ impl RunningScenario {
         self.tolerates_errors = true;
     }
 
+    /// Replaces [`MAX_STALENESS`], for a fault that has another documented bound.
+    pub fn set_max_staleness(&mut self, bound: Duration) {
+        self.bounds.max_staleness = bound;
+    }
+
     /// Declares that one server stays coherent. The workers' sensitive routes and sign-outs may then fail for
     /// [`MAX_FAILOVER`] after each fault begins, and at no other time.
     pub fn expect_failover(&mut self) {

@@ -3,6 +3,7 @@
 //! | module | faults |
 //! | --- | --- |
 //! | `redis` | Redis loses nodes, writes, or all data |
+//! | `topology` | Redis is replaced, moved, resharded or failed over, without gossip |
 //! | `notifications` | messages are lost, duplicated, too many, or too large |
 //! | `outage` | Redis is unavailable for a long time |
 //! | `gossip` | the network between the nodes loses packets or is partitioned |
@@ -25,6 +26,7 @@ mod outage;
 mod random;
 mod recheck;
 mod redis;
+mod topology;
 
 use crate::runner::Scenario;
 
@@ -48,6 +50,7 @@ pub(crate) use scenario;
 pub fn all() -> Vec<Scenario> {
     let mut all: Vec<Scenario> = [
         redis::scenarios(),
+        topology::scenarios(),
         notifications::scenarios(),
         outage::scenarios(),
         gossip::scenarios(),

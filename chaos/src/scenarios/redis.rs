@@ -9,7 +9,7 @@ use crate::deployment::{ClusterSpec, Network};
 use crate::runner::{RunningScenario, Scenario, evidence_if};
 
 /// On an idle machine, a failover takes at most 2.6 s.
-const FAILOVER_TIMEOUT: Duration = Duration::from_secs(30);
+pub(super) const FAILOVER_TIMEOUT: Duration = Duration::from_secs(30);
 
 pub(super) fn scenarios() -> Vec<Scenario> {
     let in_namespaces = || ClusterSpec::with_network(Network::Kernel);
@@ -125,7 +125,7 @@ async fn control(scenario: &mut RunningScenario) {
 
 /// Waits until another Redis node becomes the primary of a hash slot, and returns it. After a timeout, the scenario is
 /// not staged.
-async fn await_failover(scenario: &mut RunningScenario, slot: u16, old_primary: usize) -> Option<usize> {
+pub(super) async fn await_failover(scenario: &mut RunningScenario, slot: u16, old_primary: usize) -> Option<usize> {
     let began = Instant::now();
     while began.elapsed() < FAILOVER_TIMEOUT {
         let primary = scenario.deployment.redis().primary_of(slot).await;
@@ -307,7 +307,7 @@ pub(super) async fn flush_revocations(scenario: &mut RunningScenario) {
 
 /// Checks that Redis has all revocations again. Then restarts all nodes at once, so that they can only learn the
 /// revocations from Redis.
-async fn check_restored(scenario: &mut RunningScenario) {
+pub(super) async fn check_restored(scenario: &mut RunningScenario) {
     flush_revocations(scenario).await;
     let fault = scenario.begin_fault("all nodes are killed and restart with the data in Redis");
     for node in 0..scenario.deployment.spec.nodes {

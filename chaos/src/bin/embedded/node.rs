@@ -34,8 +34,13 @@ pub(crate) async fn start(settings: &Settings, clock: Arc<ShiftedClock>) -> Resu
     for issuer in &settings.issuers {
         builder = builder.oidc_through(&http, &issuer.url, parse_rules(issuer)?);
     }
-    if let Some((first_url, other_urls)) = settings.redis.as_ref().and_then(|redis| redis.url.split_first()) {
-        let config = RedisConfig::new(first_url)?.seeds(other_urls)?;
+    if let Some(redis) = &settings.redis
+        && let Some((first_url, other_urls)) = redis.url.split_first()
+    {
+        let mut config = RedisConfig::new(first_url)?.seeds(other_urls)?;
+        if let Some(name) = &redis.sentinel_primary {
+            config = config.sentinel_primary(name);
+        }
         builder = match &disabled {
             None => builder.redis_with(config),
             Some(disabled) => {

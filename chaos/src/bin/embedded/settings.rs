@@ -91,6 +91,7 @@ pub(crate) struct Cluster {
 #[serde(deny_unknown_fields)]
 pub(crate) struct Redis {
     pub(crate) url: Vec<String>,
+    pub(crate) sentinel_primary: Option<String>,
 }
 
 #[derive(Debug, Deserialize)]
