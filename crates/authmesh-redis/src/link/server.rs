@@ -500,7 +500,7 @@ impl RedisServer {
     /// Makes a new connection the shared one, which also replaces the other connections to this address.
     ///
     /// If it leads to the same process of a Redis Cluster, it only confirms the old connections. Subscribing again takes
-    /// two commands for each channel there, which would add a fifth to the load of an idle node.
+    /// two commands for each channel there, and another read of all heads.
     fn adopt(&self, connection: CommandConnection, facts: ServerFacts) -> SharedConnection {
         let mut state = self.0.state.lock();
         let confirmed = state.current.take().filter(|old| {
