@@ -3,7 +3,6 @@ package authmesh
 import (
 	"bufio"
 	"context"
-	"crypto/tls"
 	"io"
 	"net"
 	"net/http"
@@ -32,7 +31,7 @@ type responseWriter struct {
 type eventStream struct {
 	watch     context.Context
 	isAborted atomic.Bool
-	isReset   bool
+	isCut     bool
 	// release returns when no other goroutine uses the response any more.
 	release func()
 }
@@ -49,7 +48,8 @@ func (w *responseWriter) serve(r *http.Request, next http.Handler) {
 	w.restoreVary()
 	isAborted := w.stream != nil && w.stream.isAborted.Load()
 	// Without a server, as in a unit test, nothing would recover from the panic.
-	if isAborted && !w.resetIfUnchunked() && !w.failConnection() && w.ctx.Value(http.ServerContextKey) != nil {
+	if isAborted && !w.cut() && w.ctx.Value(http.ServerContextKey) != nil {
+		w.hijackIfUnchunked()
 		panic(http.ErrAbortHandler)
 	}
 }
@@ -175,32 +175,6 @@ func (w *responseWriter) startWatch() {
 	}
 }
 
-// failConnection also ends a write that waits for a slow client.
-func (w *responseWriter) failConnection() (hasFailed bool) {
-	return http.NewResponseController(w.ResponseWriter).SetWriteDeadline(time.Unix(1, 0)) == nil
-}
-
-// resetIfUnchunked is for HTTP/1.0, nginx's default, in which an orderly close marks the end of a complete body. It
-// must not run beside a write.
-func (w *responseWriter) resetIfUnchunked() (isReset bool) {
-	if w.stream.isReset || w.request.ProtoAtLeast(1, 1) {
-		return w.stream.isReset
-	}
-	connection, _, err := http.NewResponseController(w.ResponseWriter).Hijack()
-	if err != nil {
-		return false
-	}
-	if secured, ok := connection.(*tls.Conn); ok {
-		connection = secured.NetConn()
-	}
-	if tcp, ok := connection.(*net.TCPConn); ok {
-		tcp.SetLinger(0)
-	}
-	connection.Close()
-	w.stream.isReset = true
-	return true
-}
-
 func (w *responseWriter) beforeWrite() error {
 	if w.inspectHeader(); w.stream == nil || w.stream.watch.Err() == nil {
 		return nil
@@ -209,11 +183,7 @@ func (w *responseWriter) beforeWrite() error {
 		return nil
 	}
 	w.stream.isAborted.Store(true)
-	// The handler may ignore all errors, and the server closes an HTTP/1 connection only when it sees writes fail.
-	if !w.resetIfUnchunked() && w.failConnection() {
-		io.WriteString(w.ResponseWriter, ":")
-		http.NewResponseController(w.ResponseWriter).Flush()
-	}
+	w.cut()
 	return context.Cause(w.stream.watch)
 }
 

@@ -2,6 +2,7 @@ package authmesh
 
 import (
 	"context"
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"io"
@@ -99,28 +100,67 @@ func TestARevocationAbortsAnEventStream(t *testing.T) {
 	}
 }
 
-func TestAnEventStreamWithoutChunksIsReset(t *testing.T) {
-	for _, laterWrites := range []int{0, 2} {
-		node := newNode(t)
-		f := followNode(t, node)
-		server := httptest.NewServer(RequireToken(f.Mesh)(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-			w.Header().Set("Content-Type", eventStreamType)
-			w.(http.Flusher).Flush()
-			<-r.Context().Done()
-			for range laterWrites {
-				io.WriteString(w, "data: a\n\n")
-			}
-		})))
-		t.Cleanup(server.Close)
-		connection, err := net.Dial("tcp", server.Listener.Addr().String())
-		expectEqual(t, "error", err, nil)
-		t.Cleanup(func() { connection.Close() })
-		io.WriteString(connection, "GET / HTTP/1.0\r\nAuthorization: Bearer alice\r\n\r\n")
-		_, err = connection.Read(make([]byte, 1))
-		expectEqual(t, "error", err, nil)
-		f.deliver(node, revocationOf("alice"))
-		expectAbort(t, connection)
+type unwrappingWriter struct{ http.ResponseWriter }
+
+func (w unwrappingWriter) Unwrap() http.ResponseWriter { return w.ResponseWriter }
+
+func TestAnEventStreamWithoutChunksIsResetAndOuterMiddlewareCanFlush(t *testing.T) {
+	type opaqueWriter struct {
+		http.ResponseWriter
+		http.Flusher
+		http.Hijacker
 	}
+	for variant := range 8 {
+		isTLS, isOpaque, laterWrites := variant&1 != 0, variant&2 != 0, variant&4
+		t.Run(fmt.Sprint("TLS: ", isTLS, ", opaque: ", isOpaque, ", writes: ", laterWrites), func(t *testing.T) {
+			node := newNode(t)
+			f := followNode(t, node)
+			protected := RequireToken(f.Mesh)(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+				w.Header().Set("Content-Type", eventStreamType)
+				w.(http.Flusher).Flush()
+				<-r.Context().Done()
+				for range laterWrites {
+					io.WriteString(w, "data: a\n\n")
+				}
+			}))
+			panicked := make(chan error, 1)
+			server := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+				defer func() {
+					err, _ := recover().(error)
+					panicked <- err
+				}()
+				if isOpaque {
+					protected.ServeHTTP(opaqueWriter{w, w.(http.Flusher), w.(http.Hijacker)}, r)
+				} else {
+					protected.ServeHTTP(unwrappingWriter{w}, r)
+				}
+				w.(http.Flusher).Flush()
+			}))
+			connection := startAndDial(t, server, isTLS)
+			io.WriteString(connection, "GET / HTTP/1.0\r\nAuthorization: Bearer alice\r\n\r\n")
+			_, err := connection.Read(make([]byte, 1))
+			expectEqual(t, "error", err, nil)
+			f.deliver(node, revocationOf("alice"))
+			expectAbort(t, connection)
+			expectResult(t, panicked, map[bool]error{true: http.ErrAbortHandler}[isOpaque])
+		})
+	}
+}
+
+func startAndDial(t *testing.T, server *httptest.Server, isTLS bool) (connection net.Conn) {
+	t.Helper()
+	var err error
+	if address := server.Listener.Addr().String(); isTLS {
+		server.StartTLS()
+		connection, err = tls.Dial("tcp", address, server.Client().Transport.(*http.Transport).TLSClientConfig)
+	} else {
+		server.Start()
+		connection, err = net.Dial("tcp", address)
+	}
+	t.Cleanup(server.Close)
+	expectEqual(t, "error", err, nil)
+	t.Cleanup(func() { connection.Close() })
+	return connection
 }
 
 func TestNoEventIsWrittenAfterASignOut(t *testing.T) {
