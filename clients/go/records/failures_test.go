@@ -108,6 +108,34 @@ func TestARequestThatWasNotSentGoesToTheNextNode(t *testing.T) {
 	try(startingAt(t, b, unreachable).ConsumeLink(ctx, "x", link.Value)).ok(t)
 }
 
+// A manualDeadline expires when its context is cancelled.
+type manualDeadline struct{ context.Context }
+
+func (d manualDeadline) Err() error {
+	if d.Context.Err() == nil {
+		return nil
+	}
+	return context.DeadlineExceeded
+}
+
+func TestACancelledCallStaysAtItsNode(t *testing.T) {
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	healthy := serve(t, func(w http.ResponseWriter, r *http.Request) {
+		if ctx.Err() == nil {
+			cancel()
+			<-r.Context().Done()
+		}
+		io.WriteString(w, `{"tokens":[]}`)
+	})
+	other := serve(t, func(http.ResponseWriter, *http.Request) { t.Error("the client has changed its node") })
+	client := try(records.New(records.Config{Nodes: []string{healthy, other}, APIKey: "key", Timeout: time.Hour})).ok(t)
+	for _, ended := range []context.Context{ctx, manualDeadline{ctx}} {
+		try(client.List(ended, "alice", "")).fails(t, records.ErrUnavailable)
+		try(client.List(t.Context(), "alice", "")).ok(t)
+	}
+}
+
 func TestAHangingNodeFailsOnlyOneCall(t *testing.T) {
 	b := backend.New(t)
 	ctx, cancel := context.WithCancel(t.Context())
@@ -118,7 +146,7 @@ func TestAHangingNodeFailsOnlyOneCall(t *testing.T) {
 		<-r.Context().Done()
 	})
 	client := startingAt(t, b, hanging)
-	created := try(client.CreateAPIKey(ctx, records.APIKey{Owner: b.Alice}))
+	created := try(client.CreateAPIKey(manualDeadline{ctx}, records.APIKey{Owner: b.Alice}))
 	created.fails(t, context.Canceled)
 	created.fails(t, records.ErrOutcomeUnknown)
 	try(client.CreateAPIKey(t.Context(), records.APIKey{Owner: b.Alice})).ok(t)
