@@ -28,6 +28,8 @@ type request struct {
 	atMostOnce bool
 	// oldNodeProblem is the problem with which a node responds that is too old for the request.
 	oldNodeProblem string
+	// needsOnlyOwner ends the call at a node that confirms the owner, even without the record.
+	needsOnlyOwner bool
 	// offset is how many nodes after the preferred one the call starts.
 	offset int
 }
@@ -68,7 +70,7 @@ func call[T wire.Response](ctx context.Context, c *Client, r request) (T, error)
 		if r.oldNodeProblem != "" && isProblem(err, r.oldNodeProblem) {
 			err = fmt.Errorf("%w: the node is too old for this call: upgrade it", ErrUnavailable)
 		}
-		if !errors.Is(err, ErrUnavailable) {
+		if !errors.Is(err, ErrUnavailable) || r.needsOnlyOwner && confirmsOwner(err) {
 			return result, err
 		}
 		// Even if this call ends here, the next one avoids the node. An early cancellation says nothing about the node.

@@ -258,3 +258,16 @@ func TestNewNamesTheWrongSetting(t *testing.T) {
 		}
 	}
 }
+
+func TestWithoutTheDatabaseOnlyItsOwnerEndsAKey(t *testing.T) {
+	address := serve(t, func(w http.ResponseWriter, r *http.Request) {
+		w.WriteHeader(http.StatusServiceUnavailable)
+		fmt.Fprintf(w, `{"type":%q,"owner_matches":%t,"refused_already":%t}`,
+			wire.ProblemPrefix+"store", r.FormValue("owner") == "alice", r.Method == http.MethodDelete)
+	})
+	client := try(records.New(records.Config{Nodes: []string{address}, APIKey: "key"})).ok(t)
+	for _, owner := range []string{"bob", "alice"} {
+		ended := try(0, client.End(t.Context(), owner, "0197c5e1-2a00-8f3c-9d1e-52b0a4c6e7f8"))
+		equal(t, ended.problem(t, records.ErrUnavailable).RefusedAlready, owner == "alice")
+	}
+}

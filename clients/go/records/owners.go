@@ -17,10 +17,14 @@ var idPattern = regexp.MustCompile(`^[[:xdigit:]]{8}(-[[:xdigit:]]{4}){3}-[[:xdi
 
 // Get returns one of the owner's records, even if it has ended. Scope: tokens:read.
 func (c *Client) Get(ctx context.Context, owner, id string) (Record, error) {
+	return c.get(ctx, owner, id, request{})
+}
+
+func (c *Client) get(ctx context.Context, owner, id string, r request) (Record, error) {
 	if !idPattern.MatchString(id) {
 		return Record{}, ErrNotFound
 	}
-	r := request{method: http.MethodGet, path: tokensPath + "/" + id, query: ownerQuery(owner, "")}
+	r.method, r.path, r.query = http.MethodGet, tokensPath+"/"+id, ownerQuery(owner, "")
 	record, err := call[wire.Record](ctx, c, r)
 	// An older node ignores the owner.
 	if err == nil && record.Owner != owner {
@@ -64,9 +68,11 @@ func (c *Client) list(ctx context.Context, query url.Values) ([]Record, error) {
 
 // End revokes one of the owner's tokens. Revoking a session also revokes its access tokens. It is no error if the token
 // has already ended. Scopes: tokens:read and tokens:end.
+//
+// While the database is down, End fails, but still revokes an API key that is in use. See [Error.RefusedAlready].
 func (c *Client) End(ctx context.Context, owner, id string) error {
 	// An older node would revoke another owner's token.
-	if _, err := c.Get(ctx, owner, id); err != nil {
+	if _, err := c.get(ctx, owner, id, request{needsOnlyOwner: true}); err != nil && !confirmsOwner(err) {
 		return err
 	}
 	_, err := c.end(ctx, tokensPath+"/"+id, ownerQuery(owner, ""))

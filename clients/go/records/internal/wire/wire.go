@@ -159,6 +159,7 @@ type Problem struct {
 	Detail         string `json:"detail"`
 	Reason         string `json:"reason,omitzero"`
 	RefusedAlready bool   `json:"refused_already,omitzero"`
+	OwnerMatches   bool   `json:"owner_matches,omitzero"`
 	// RetryAfter is sent in a header.
 	RetryAfter int64 `json:"-"`
 }
