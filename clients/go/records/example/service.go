@@ -35,24 +35,31 @@ func newService(tokens *records.Client, mesh authmesh.Verifier, users *userStore
 	public("POST /sign-up", sendLink("confirm_email", false))
 	public("POST /forgot-password", sendLink("reset", true))
 
-	public("POST /confirm-email", func(ctx context.Context, in input) (any, error) {
-		link, err := tokens.ConsumeLink(ctx, "confirm_email", in.Token)
+	// setPassword checks the password first, so that a bad one does not use the link up.
+	setPassword := func(ctx context.Context, purpose string, in input) (owner string, err error) {
+		hash, err := users.hashNewPassword(in.Password)
 		if err != nil {
-			return nil, err
+			return "", err
 		}
-		return nil, users.setPassword(link.Owner, in.Password)
+		link, err := tokens.ConsumeLink(ctx, purpose, in.Token)
+		if err != nil {
+			return "", err
+		}
+		users.setPassword(link.Owner, hash)
+		return link.Owner, nil
+	}
+	public("POST /confirm-email", func(ctx context.Context, in input) (any, error) {
+		_, err := setPassword(ctx, "confirm_email", in)
+		return nil, err
 	})
 	public("POST /reset", func(ctx context.Context, in input) (any, error) {
-		link, err := tokens.ConsumeLink(ctx, "reset", in.Token)
+		// In this order, a thief can get neither a new session with the old password, nor a key with an old session.
+		owner, err := setPassword(ctx, "reset", in)
 		if err != nil {
 			return nil, err
 		}
-		// In this order, a thief can get neither a new session with the old password, nor a key with an old session.
-		if err := users.setPassword(link.Owner, in.Password); err != nil {
-			return nil, err
-		}
-		_, sessionsErr := tokens.EndAll(ctx, link.Owner, records.KindSession)
-		_, keysErr := tokens.EndAll(ctx, link.Owner, records.KindAPIKey)
+		_, sessionsErr := tokens.EndAll(ctx, owner, records.KindSession)
+		_, keysErr := tokens.EndAll(ctx, owner, records.KindAPIKey)
 		return nil, errors.Join(sessionsErr, keysErr)
 	})
 	public("POST /sign-in", func(ctx context.Context, in input) (any, error) {

@@ -191,3 +191,14 @@ func TestTheLimitOnLinksRevealsNoAccount(t *testing.T) {
 		}
 	}
 }
+
+func TestABadPasswordDoesNotUseTheLinkUp(t *testing.T) {
+	node := recordstest.NewNode()
+	defer node.Close()
+	s := newSite(t, node.Client, node.Mesh)
+	for _, pair := range [][2]string{{"POST /sign-up", "POST /confirm-email"}, {"POST /forgot-password", "POST /reset"}} {
+		s.expect(200, pair[0], "", input{Email: "alice"})
+		s.expect(400, pair[1], "", input{Token: s.inbox["alice"]})
+		s.expect(200, pair[1], "", input{Token: s.inbox["alice"], Password: "good"})
+	}
+}

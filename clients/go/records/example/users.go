@@ -31,14 +31,15 @@ func (u *userStore) load(email string) passwordHash {
 
 func (u *userStore) exists(email string) bool { return u.load(email) != passwordHash{} }
 
-func (u *userStore) setPassword(email, password string) error {
-	hash, err := u.hash(password, rand.Text())
-	if err != nil || password == "" {
-		return records.ErrInvalid
+// hashNewPassword is the place for your rules for passwords.
+func (u *userStore) hashNewPassword(password string) (passwordHash, error) {
+	if password == "" {
+		return passwordHash{}, records.ErrInvalid
 	}
-	u.passwords.Store(email, hash)
-	return nil
+	return u.hash(password, rand.Text())
 }
+
+func (u *userStore) setPassword(email string, hash passwordHash) { u.passwords.Store(email, hash) }
 
 // withPassword calls signIn if the password is right. It discards the result if a reset or a deletion came in between.
 func (u *userStore) withPassword(email, password string, signIn func() (any, error)) (any, error) {
