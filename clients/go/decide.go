@@ -75,6 +75,8 @@ func classify(kind callKind, r *response) outcome {
 		return outcomeAnswer
 	case status == http.StatusAccepted && kind == verifyCall && r.Pending:
 		return outcomePending
+	case r.rejectsTokensOnly:
+		return outcomeTooOld
 	case status == http.StatusBadRequest && r.ErrorDescription != "":
 		return outcomeInvalid
 	case status == http.StatusNotFound && r.ErrorDescription == "":

@@ -34,6 +34,8 @@ type response struct {
 	err    error
 	// plainText is the body, if that is a short explanation instead of JSON.
 	plainText string
+	// rejectsTokensOnly says that the node is too old for that option of a sign-out.
+	rejectsTokensOnly bool
 	responseBody
 }
 
@@ -124,6 +126,9 @@ func (r *response) failure(o outcome) error {
 	case outcomeRefused:
 		return setupError("%s: %s", r.node.host, r.explain())
 	case outcomeTooOld:
+		if r.rejectsTokensOnly {
+			return setupError("%s is too old for the option TokensOnly: upgrade the nodes", r.node.host)
+		}
 		err := setupError("%s has no %s: %s", r.node.host, r.path, r.explain())
 		return fmt.Errorf("%w: %w, and %s", err, errTooOld, addressHint)
 	}

@@ -30,6 +30,17 @@ type SignOutRequest struct {
 	Issuer string `json:"issuer,omitempty"`
 	// Why is the reason, for the audit trail.
 	Why string `json:"why,omitempty"`
+	// TokensOnly is like the field of [SignOutOptions].
+	TokensOnly bool `json:"tokens_only,omitempty"`
+}
+
+// SignOutOptions are the options for signing out a caller.
+type SignOutOptions struct {
+	// Why is the reason, for the audit trail.
+	Why string `json:"why,omitempty"`
+	// TokensOnly leaves the identity provider out, so the user's session there continues. Use it with a provider that
+	// cannot terminate a single session. Token records are still revoked.
+	TokensOnly bool `json:"tokens_only,omitempty"`
 }
 
 // Validate returns the error with which [Mesh.SignOut] would reject the request without calling a node.
@@ -115,7 +126,7 @@ func (m *Mesh) SignOut(ctx context.Context, request SignOutRequest) (Receipt, er
 	if err := request.Validate(); err != nil {
 		return Receipt{}, &SignOutError{Err: err}
 	}
-	receipt, err := m.sendSignOut(ctx, signOutPath, request)
+	receipt, err := m.sendSignOut(ctx, signOutPath, request, request.TokensOnly)
 	if shortfalls := receipt.shortfalls(); len(shortfalls) > 0 {
 		m.logger.log().Warn("authmesh: a sign-out is not complete", "effects", shortfalls)
 	}
@@ -128,27 +139,39 @@ func (m *Mesh) SignOut(ctx context.Context, request SignOutRequest) (Receipt, er
 // It returns a [*SignOutError] unless the revocation is committed and every configured step has succeeded, such as the
 // call to the identity provider. In all other respects, it is like [Mesh.SignOut].
 func (m *Mesh) SignOutUser(ctx context.Context, claims Claims, why string) (Receipt, error) {
-	return m.signOutCaller(ctx, identity.User, claims, why)
+	return m.signOutCaller(ctx, identity.User, claims, SignOutOptions{Why: why})
 }
 
 // SignOutSession is like [Mesh.SignOutUser], for only the session of these claims. It fails if they have no session ID.
 func (m *Mesh) SignOutSession(ctx context.Context, claims Claims, why string) (Receipt, error) {
-	return m.signOutCaller(ctx, identity.Session, claims, why)
+	return m.signOutCaller(ctx, identity.Session, claims, SignOutOptions{Why: why})
+}
+
+// SignOutUserWith is [Mesh.SignOutUser] with options.
+func (m *Mesh) SignOutUserWith(ctx context.Context, claims Claims, options SignOutOptions) (Receipt, error) {
+	return m.signOutCaller(ctx, identity.User, claims, options)
+}
+
+// SignOutSessionWith is [Mesh.SignOutSession] with options.
+func (m *Mesh) SignOutSessionWith(ctx context.Context, claims Claims, options SignOutOptions) (Receipt, error) {
+	return m.signOutCaller(ctx, identity.Session, claims, options)
 }
 
 type callerRequest struct {
 	Claims Claims `json:"claims"`
-	Why    string `json:"why,omitempty"`
+	SignOutOptions
 }
 
-func (m *Mesh) signOutCaller(ctx context.Context, kind identity.Kind, claims Claims, why string) (Receipt, error) {
-	receipt, err := m.sendSignOut(ctx, signOutPath+"/"+kind.Name, callerRequest{claims, why})
-	if errors.Is(err, errTooOld) {
+func (m *Mesh) signOutCaller(
+	ctx context.Context, kind identity.Kind, claims Claims, options SignOutOptions,
+) (Receipt, error) {
+	receipt, err := m.sendSignOut(ctx, signOutPath+"/"+kind.Name, callerRequest{claims, options}, options.TokensOnly)
+	if errors.Is(err, errTooOld) && !options.TokensOnly {
 		var request SignOutRequest
-		if request, err = equivalentRequest(m.state.view.Load(), kind, claims, why); err != nil {
+		if request, err = equivalentRequest(m.state.view.Load(), kind, claims, options.Why); err != nil {
 			return Receipt{}, errorWithoutReceipt(err)
 		}
-		receipt, err = m.sendSignOut(ctx, signOutPath, request)
+		receipt, err = m.sendSignOut(ctx, signOutPath, request, false)
 	}
 	if err == nil && !receipt.Succeeded {
 		cause := cmp.Or(receipt.Failure, strings.Join(receipt.shortfalls(), "; "), "see its receipt")
@@ -159,7 +182,7 @@ func (m *Mesh) signOutCaller(ctx context.Context, kind identity.Kind, claims Cla
 }
 
 // sendSignOut calls a node and applies the revocations. It fails unless they are committed.
-func (m *Mesh) sendSignOut(ctx context.Context, path string, request any) (Receipt, error) {
+func (m *Mesh) sendSignOut(ctx context.Context, path string, request any, isTokensOnly bool) (Receipt, error) {
 	if m.isClosed.Load() {
 		return Receipt{}, errorWithoutReceipt(errMeshClosed)
 	}
@@ -172,6 +195,8 @@ func (m *Mesh) sendSignOut(ctx context.Context, path string, request any) (Recei
 		defer cancel(nil)
 		go m.nodes.cancelForBetterNode(ctx, cancel, a, m.timing.shortCall)
 		r := m.signOuts.post(ctx, a.node, path, request, m.timing.signOut)
+		// An older node does not say which field is unknown.
+		r.rejectsTokensOnly = isTokensOnly && strings.Contains(r.ErrorDescription, "unknown field")
 		// The revocations hold even if the call goes on to another node.
 		if r.status == http.StatusOK && r.Key != "" {
 			m.state.applySignOut(r.Key, r.Marks)

@@ -166,3 +166,16 @@ func TestAnOldNodeGetsOnlyAnEquivalentRequest(t *testing.T) {
 		node.locked(func() { expectEqual(t, "request", node.lastSignOut, v.Request) })
 	}
 }
+
+func TestTokensOnlyNeedsANodeThatKnowsIt(t *testing.T) {
+	old, current := newNode(t), newNode(t)
+	old.setSignOut(respond(400, `{"error_description":"the body has a missing or unknown field"}`))
+	options := SignOutOptions{Why: "logout", TokensOnly: true}
+	_, err := followNode(t, old).SignOutUserWith(t.Context(), Claims{}, options)
+	expectFailure(t, err, false, false)
+	expectContains(t, err, "too old for the option TokensOnly")
+	_, err = startMesh(t, []string{old.URL, current.URL}).SignOutSessionWith(t.Context(), Claims{}, options)
+	expectEqual(t, "error", err, nil)
+	want := SignOutRequest{Why: "logout", TokensOnly: true}
+	current.locked(func() { expectEqual(t, "request", current.lastSignOut, want) })
+}

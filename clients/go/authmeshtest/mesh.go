@@ -156,22 +156,38 @@ func (m *Mesh) SignOut(_ context.Context, request authmesh.SignOutRequest) (auth
 
 // SignOutUser is like [authmesh.Mesh.SignOutUser]. It fails during a simulated outage.
 func (m *Mesh) SignOutUser(ctx context.Context, claims authmesh.Claims, why string) (authmesh.Receipt, error) {
-	return m.signOutCaller(ctx, identity.User, claims, why)
+	return m.signOutCaller(ctx, identity.User, claims, authmesh.SignOutOptions{Why: why})
 }
 
 // SignOutSession is like [authmesh.Mesh.SignOutSession]. It fails during a simulated outage.
 func (m *Mesh) SignOutSession(ctx context.Context, claims authmesh.Claims, why string) (authmesh.Receipt, error) {
-	return m.signOutCaller(ctx, identity.Session, claims, why)
+	return m.signOutCaller(ctx, identity.Session, claims, authmesh.SignOutOptions{Why: why})
+}
+
+// SignOutUserWith is [Mesh.SignOutUser] with options.
+func (m *Mesh) SignOutUserWith(
+	ctx context.Context, claims authmesh.Claims, options authmesh.SignOutOptions,
+) (authmesh.Receipt, error) {
+	return m.signOutCaller(ctx, identity.User, claims, options)
+}
+
+// SignOutSessionWith is [Mesh.SignOutSession] with options.
+func (m *Mesh) SignOutSessionWith(
+	ctx context.Context, claims authmesh.Claims, options authmesh.SignOutOptions,
+) (authmesh.Receipt, error) {
+	return m.signOutCaller(ctx, identity.Session, claims, options)
 }
 
 func (m *Mesh) signOutCaller(
-	ctx context.Context, kind identity.Kind, claims authmesh.Claims, why string,
+	ctx context.Context, kind identity.Kind, claims authmesh.Claims, options authmesh.SignOutOptions,
 ) (authmesh.Receipt, error) {
 	t, err := identity.TargetOf(kind, claims.Get)
 	if err != nil {
 		return authmesh.Receipt{}, &authmesh.SignOutError{Err: err}
 	}
-	return m.SignOut(ctx, authmesh.SignOutRequest{Subject: t.Subject, Session: t.Session, Issuer: t.Issuer, Why: why})
+	return m.SignOut(ctx, authmesh.SignOutRequest{
+		Subject: t.Subject, Session: t.Session, Issuer: t.Issuer, Why: options.Why, TokensOnly: options.TokensOnly,
+	})
 }
 
 // SignOuts returns each successful sign-out, as a request for [Mesh.SignOut].

@@ -20,6 +20,8 @@ var _ = []interface {
 	SignOut(context.Context, authmesh.SignOutRequest) (authmesh.Receipt, error)
 	SignOutUser(context.Context, authmesh.Claims, string) (authmesh.Receipt, error)
 	SignOutSession(context.Context, authmesh.Claims, string) (authmesh.Receipt, error)
+	SignOutUserWith(context.Context, authmesh.Claims, authmesh.SignOutOptions) (authmesh.Receipt, error)
+	SignOutSessionWith(context.Context, authmesh.Claims, authmesh.SignOutOptions) (authmesh.Receipt, error)
 	Status() authmesh.Status
 	Close() error
 }{(*authmesh.Mesh)(nil), (*authmeshtest.Mesh)(nil)}
