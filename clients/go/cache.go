@@ -49,6 +49,8 @@ type cache struct {
 	mu   sync.Mutex
 	ring []*verdict
 	hand int
+	// bytes is the sum of the verdicts' sizes.
+	bytes int
 }
 
 func newCache(capacity int) *cache {
@@ -79,6 +81,7 @@ func (c *cache) put(v *verdict) {
 	bucket := c.bucket(v.cacheKey.digest)
 	v.next.Store(bucket.Load())
 	bucket.Store(v)
+	c.bytes += v.size()
 	if replaced == nil {
 		v.slot = len(c.ring)
 		c.ring = append(c.ring, v)
@@ -124,6 +127,13 @@ func (c *cache) size() int {
 	return len(c.ring)
 }
 
+// memory is an estimate in bytes.
+func (c *cache) memory() int {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.bytes + pointerBytes*(len(c.buckets)+cap(c.ring))
+}
+
 func (c *cache) nextVictim() *verdict {
 	// Concurrent hits can mark verdicts as fast as the hand clears them, so the search ends after one turn.
 	for steps := 0; ; steps++ {
@@ -142,6 +152,7 @@ func (c *cache) unlink(v *verdict) {
 		link = &link.Load().next
 	}
 	link.Store(v.next.Load())
+	c.bytes -= v.size()
 }
 
 // verdictsOn yields the token's verdicts for every maximum age.

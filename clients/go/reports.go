@@ -17,16 +17,18 @@ const (
 )
 
 type report struct {
-	Process      string       `json:"process"`
-	Sequence     uint64       `json:"sequence"`
-	Package      string       `json:"package"`
-	Version      string       `json:"version"`
-	Counts       reportCounts `json:"counts"`
-	Acknowledged reportCounts `json:"acknowledged"`
-	Cached       int          `json:"cached"`
-	Coherent     bool         `json:"coherent"`
-	Ready        bool         `json:"ready"`
-	Closing      bool         `json:"closing"`
+	Process         string       `json:"process"`
+	Sequence        uint64       `json:"sequence"`
+	Package         string       `json:"package"`
+	Version         string       `json:"version"`
+	Counts          reportCounts `json:"counts"`
+	Acknowledged    reportCounts `json:"acknowledged"`
+	Cached          int          `json:"cached"`
+	CacheBytes      int          `json:"cache_bytes"`
+	RevocationBytes int          `json:"revocation_bytes"`
+	Coherent        bool         `json:"coherent"`
+	Ready           bool         `json:"ready"`
+	Closing         bool         `json:"closing"`
 }
 
 type reportCounts struct {
@@ -142,16 +144,18 @@ func (r *reporter) send(ctx context.Context, n *node, timeout time.Duration) *re
 	}
 	r.sequence++
 	reply := r.pool.post(ctx, n, reportPath, report{
-		Process:      r.process,
-		Sequence:     r.sequence,
-		Package:      "go",
-		Version:      version,
-		Counts:       counts,
-		Acknowledged: r.acknowledged,
-		Cached:       status.Cached,
-		Coherent:     status.Coherent,
-		Ready:        status.Ready,
-		Closing:      r.isClosing,
+		Process:         r.process,
+		Sequence:        r.sequence,
+		Package:         "go",
+		Version:         version,
+		Counts:          counts,
+		Acknowledged:    r.acknowledged,
+		Cached:          status.Cached,
+		CacheBytes:      status.CacheBytes,
+		RevocationBytes: status.RevocationBytes,
+		Coherent:        status.Coherent,
+		Ready:           status.Ready,
+		Closing:         r.isClosing,
 	}, timeout)
 	if reply.status == http.StatusOK {
 		r.acknowledged = counts

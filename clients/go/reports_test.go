@@ -54,7 +54,7 @@ func TestReportsAreCumulativeAndFollowTheStream(t *testing.T) {
 	before := first.nextReport(t)
 	expectEqual(t, "report", before, report{
 		Process: before.Process, Sequence: before.Sequence, Package: "go", Version: version,
-		Counts: want, Acknowledged: want, Cached: 1, Coherent: true, Ready: true,
+		Counts: want, Acknowledged: want, Cached: 1, CacheBytes: f.cache.memory(), Coherent: true, Ready: true,
 	})
 
 	second.setReport(respond(503, ""))

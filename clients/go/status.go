@@ -28,6 +28,11 @@ type Status struct {
 	Stale uint64 `json:"stale"`
 	// Cached is the number of cached tokens.
 	Cached int `json:"cached"`
+	// CacheBytes is the approximate memory of the cache. It leaves out the decoded copy of the claims, which a token gets
+	// when a route requires a claim or your code calls [Claims.Get].
+	CacheBytes int `json:"cache_bytes"`
+	// RevocationBytes is the approximate memory of the revocations.
+	RevocationBytes int `json:"revocation_bytes"`
 	// Ready is for a readiness probe: the mesh is loaded and open, and has no SetupError. It stays true in an outage.
 	Ready bool `json:"ready"`
 	// SetupError says why the nodes refuse this service's calls. It clears by itself once they are corrected.
@@ -51,10 +56,12 @@ func (m *Mesh) Status() Status {
 		Misses:      m.misses.total(),
 		Stale:       m.stale.total(),
 		Cached:      m.cache.size(),
+		CacheBytes:  m.cache.memory(),
 		Rejections:  newRejections(m.rejections.ByCode()),
 		MissTime:    time.Duration(m.missTime.Load()),
 		BlindTime:   view.totalBlindTime(now),
 	}
+	status.RevocationBytes = markBytes * status.Revocations
 	if text := m.setupError.Load(); text != nil {
 		status.SetupError = *text
 	}

@@ -16,7 +16,7 @@ func TestAVerdictIsCachedUntilItsDeadlineOnEitherClock(t *testing.T) {
 	f.expect("alice", nil)
 	f.advance(time.Minute - 1)
 	f.expect("alice", nil)
-	want := Status{Loaded: true, Coherent: true, Ready: true, Hits: 1, Misses: 1, Cached: 1}
+	want := Status{Loaded: true, Coherent: true, Ready: true, Hits: 1, Misses: 1, Cached: 1, CacheBytes: f.cache.memory()}
 	expectEqual(t, "status", f.Status(), want)
 	f.monotonic.Add(1)
 	f.expect("alice", nil)
