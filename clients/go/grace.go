@@ -9,6 +9,7 @@ import (
 	"slices"
 	"time"
 
+	"authmesh.invalid/authmesh/internal/identity"
 	"authmesh.invalid/authmesh/internal/ownwatch"
 )
 
@@ -54,7 +55,8 @@ func (w *watch) endAfterGrace(cause error) {
 func (w *watch) needsNode(view *view) bool {
 	v := w.verdict
 	mayCover := func(pointer string) bool {
-		return !slices.Contains(v.pointers, pointer) && resolvePointer(v.claims.orEmpty().values(), pointer) != nil
+		return !slices.Contains(v.pointers, pointer) &&
+			identity.ResolvePointer(v.claims.orEmpty().values(), pointer) != nil
 	}
 	hasLostTag := w.wasTagListed && len(view.tags.validFrom) > 0 && !view.tags.lists(v.tag)
 	isOtherCluster := view.table != nil && view.table.key != v.clusterKey

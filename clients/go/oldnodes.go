@@ -8,8 +8,6 @@ import (
 	"fmt"
 	"regexp"
 	"slices"
-	"strconv"
-	"strings"
 
 	"authmesh.invalid/authmesh/internal/identity"
 )
@@ -50,7 +48,7 @@ func equivalentRequest(w *view, kind identity.Kind, claims Claims, why string) (
 		return matches
 	})
 	isOtherID := func(c extraClaim) bool {
-		value := resolvePointer(claims.orEmpty().values(), c.pointer)
+		value := identity.ResolvePointer(claims.orEmpty().values(), c.pointer)
 		return c.kind == kind.Number && value != nil && value != id
 	}
 	if rule < 0 || slices.ContainsFunc(w.issuers[rule].extraClaims, isOtherID) || !plainID.MatchString(id) {
@@ -58,20 +56,6 @@ func equivalentRequest(w *view, kind identity.Kind, claims Claims, why string) (
 	}
 	target, err := identity.TargetOf(kind, claims.Get)
 	return SignOutRequest{Subject: target.Subject, Session: target.Session, Issuer: target.Issuer, Why: why}, err
-}
-
-// resolvePointer returns the value at a JSON pointer (RFC 6901), or nil.
-func resolvePointer(value any, pointer string) any {
-	for _, part := range strings.Split(pointer, "/")[1:] {
-		list, _ := value.([]any)
-		members, _ := value.(map[string]any)
-		if index, err := strconv.Atoi(part); err == nil && index >= 0 && index < len(list) {
-			value = list[index]
-		} else {
-			value = members[strings.NewReplacer("~1", "/", "~0", "~").Replace(part)]
-		}
-	}
-	return value
 }
 
 // inferOutcome sets Succeeded and Retryable unless the node has.

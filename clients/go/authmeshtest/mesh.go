@@ -20,15 +20,24 @@ import (
 
 var (
 	errClosed  = fmt.Errorf("%w: %w", authmesh.ErrUnavailable, authmesh.ErrClosed)
-	errExpired = &refusal.Error{Reason: authmesh.ErrInvalid, Code: "expired", Message: authmesh.ErrInvalid.Error()}
+	errExpired = invalid("expired")
 	errOutage  = fmt.Errorf("%w: the outage is simulated", authmesh.ErrUnavailable)
 )
 
+func invalid(code string) error {
+	return &refusal.Error{Reason: authmesh.ErrInvalid, Code: code, Message: authmesh.ErrInvalid.Error()}
+}
+
 // A Mesh accepts the tokens that it has issued, until they are revoked or expire. It is safe for concurrent use.
-// The zero value is ready to use.
+// The zero value is ready to use. Set the fields before the first call.
 type Mesh struct {
-	// WhenBlind is like the field of [authmesh.Config]. Set it before the first call.
+	// WhenBlind is like the field of [authmesh.Config].
 	WhenBlind authmesh.BlindPolicy
+	// NamedClaims maps the issuer's named claims to JSON pointers. For Keycloak, "roles" is "/realm_access/roles".
+	NamedClaims map[string]string
+	// Leeway is for how long a token is accepted after its "exp" and before its "nbf". Default: 30 s, as at a node.
+	// A negative value means none.
+	Leeway time.Duration
 
 	mu         sync.Mutex
 	tokens     map[string]*issuedToken
@@ -42,7 +51,8 @@ type Mesh struct {
 
 type issuedToken struct {
 	claims              authmesh.Claims
-	expiry              time.Time
+	named               map[string]any
+	validFrom, expiry   time.Time
 	isRevoked, isCached bool
 	watches             map[*watch]struct{}
 }
@@ -50,11 +60,7 @@ type issuedToken struct {
 // Issue returns a new token with the given claims, such as "sub", "sid" and "scope". The token expires only if it has
 // the claim "exp". Issue panics if the claims cannot be encoded as JSON.
 func (m *Mesh) Issue(claims map[string]any) string {
-	t := &issuedToken{claims: toClaims(claims), watches: map[*watch]struct{}{}}
-	if exp, ok := t.claims.Get("exp").(json.Number); ok {
-		seconds, _ := exp.Float64()
-		t.expiry = time.UnixMilli(int64(seconds * 1000))
-	}
+	t := m.newToken(claims)
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.tokens == nil {
@@ -101,6 +107,10 @@ func (m *Mesh) check(token string, p policy.Policy) (*issuedToken, error) {
 		return nil, authmesh.ErrInvalid
 	case !t.expiry.IsZero() && !time.Now().Before(t.expiry):
 		return nil, errExpired
+	case time.Now().Before(t.validFrom):
+		return nil, invalid("not_yet_valid")
+	case t.hasMalformedNamedID():
+		return nil, invalid("wrong_claim")
 	case t.isRevoked:
 		return nil, authmesh.ErrRevoked
 	case isBlind && !p.MaxBlind.Allows(time.Since(m.blindSince)):
@@ -119,10 +129,10 @@ func (m *Mesh) check(token string, p policy.Policy) (*issuedToken, error) {
 			return nil, fmt.Errorf("%w: %s", authmesh.ErrScope, scope)
 		}
 	}
-	return t, p.CheckClaims(t.claims.Get, authmesh.ErrScope)
+	return t, p.CheckClaims(t.claim, authmesh.ErrScope)
 }
 
-// SignOut is like [authmesh.Mesh.SignOut]. It finds a session in the claim "sid". It fails during a simulated outage.
+// SignOut is like [authmesh.Mesh.SignOut]. It fails during a simulated outage.
 func (m *Mesh) SignOut(_ context.Context, request authmesh.SignOutRequest) (authmesh.Receipt, error) {
 	if err := request.Validate(); err != nil {
 		return authmesh.Receipt{}, &authmesh.SignOutError{Err: err}
@@ -136,8 +146,12 @@ func (m *Mesh) SignOut(_ context.Context, request authmesh.SignOutRequest) (auth
 		return authmesh.Receipt{}, &authmesh.SignOutError{Err: errOutage, Retryable: true}
 	}
 	m.signOuts = append(m.signOuts, request)
-	m.revokeFunc(func(token string, claims authmesh.Claims) bool {
-		session := identity.ID(claims.Get("sid"))
+	if rest, isRefreshToken := strings.CutPrefix(request.Token, identity.FakeRefreshPrefix); isRefreshToken {
+		session, _, _ := strings.Cut(rest, ".")
+		request = authmesh.SignOutRequest{Session: session}
+	}
+	m.revokeFunc(func(token string, t *issuedToken) bool {
+		claims := t.claims
 		switch {
 		case request.Token != "":
 			return token == request.Token
@@ -146,9 +160,9 @@ func (m *Mesh) SignOut(_ context.Context, request authmesh.SignOutRequest) (auth
 		case request.Issuer == "" && strings.HasSuffix(claims.Issuer(), identity.APIKeysSuffix):
 			return false
 		case request.Session != "":
-			return session == request.Session
+			return t.hasID("sid", request.Session)
 		}
-		return identity.ID(claims.Get("sub")) == request.Subject && (session == "" || session != request.ExceptSession)
+		return t.hasID("sub", request.Subject) && !t.hasID("sid", request.ExceptSession)
 	})
 	raw := json.RawMessage(`{"state":"committed","succeeded":true,"retryable":false,"effects":[]}`)
 	return authmesh.Receipt{State: "committed", Succeeded: true, Complete: true, Raw: raw}, nil
@@ -181,7 +195,12 @@ func (m *Mesh) SignOutSessionWith(
 func (m *Mesh) signOutCaller(
 	ctx context.Context, kind identity.Kind, claims authmesh.Claims, options authmesh.SignOutOptions,
 ) (authmesh.Receipt, error) {
-	t, err := identity.TargetOf(kind, claims.Get)
+	t, err := identity.TargetOf(kind, func(claim string) any {
+		if name := idNames[claim]; m.NamedClaims[name] != "" && claims.Get(name) != nil {
+			return claims.Get(name)
+		}
+		return claims.Get(claim)
+	})
 	if err != nil {
 		return authmesh.Receipt{}, &authmesh.SignOutError{Err: err}
 	}
@@ -202,11 +221,11 @@ func (m *Mesh) Revoke(claim, value string) {
 	isValue := func(v any) bool { return v != nil && fmt.Sprint(v) == value }
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.revokeFunc(func(_ string, claims authmesh.Claims) bool {
-		if list, ok := claims.Get(claim).([]any); ok {
+	m.revokeFunc(func(_ string, t *issuedToken) bool {
+		if list, ok := t.claim(claim).([]any); ok {
 			return slices.ContainsFunc(list, isValue)
 		}
-		return isValue(claims.Get(claim))
+		return isValue(t.claim(claim)) || t.hasID(claim, value)
 	})
 }
 
@@ -214,13 +233,13 @@ func (m *Mesh) Revoke(claim, value string) {
 func (m *Mesh) RevokeToken(token string) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.revokeFunc(func(other string, _ authmesh.Claims) bool { return other == token })
+	m.revokeFunc(func(other string, _ *issuedToken) bool { return other == token })
 }
 
-func (m *Mesh) revokeFunc(covers func(token string, claims authmesh.Claims) bool) {
+func (m *Mesh) revokeFunc(covers func(token string, t *issuedToken) bool) {
 	m.counts.Revocations++
 	for token, t := range m.tokens {
-		if covers(token, t.claims) {
+		if covers(token, t) {
 			t.isRevoked = true
 			for w := range t.watches {
 				w.cancel(authmesh.ErrRevoked)

@@ -40,7 +40,7 @@ func TestVerifyAcceptsOnlyIssuedTokens(t *testing.T) {
 	expect(t, mesh, token, authmesh.ErrScope, authmesh.Scopes("refunds"))
 	expect(t, mesh, "", authmesh.ErrMissing)
 	expect(t, mesh, "forged", authmesh.ErrInvalid)
-	expect(t, mesh, mesh.Issue(map[string]any{"exp": time.Now().Unix() - 1}), authmesh.ErrInvalid)
+	expect(t, mesh, mesh.Issue(map[string]any{"exp": time.Now().Unix() - 30}), authmesh.ErrInvalid)
 	expect(t, mesh, token, nil, authmesh.ClaimAny("sub", "bob", "alice"))
 	expect(t, mesh, token, authmesh.ErrScope, authmesh.RolesAny("admin"))
 	want := authmesh.Status{Loaded: true, Coherent: true, Ready: true, Hits: 3, Misses: 3, Cached: 1}
@@ -94,7 +94,7 @@ func TestAnOutageFollowsThePolicy(t *testing.T) {
 }
 
 func TestWatchesEndWithExpiryAndClose(t *testing.T) {
-	mesh := new(authmeshtest.Mesh)
+	mesh := &authmeshtest.Mesh{Leeway: -1}
 	exp := float64(time.Now().UnixMilli()+20) / 1000
 	expiring, stop := mesh.Watch(t.Context(), mesh.Issue(map[string]any{"exp": exp}))
 	defer stop()

@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"authmesh.invalid/authmesh"
 	"authmesh.invalid/authmesh/records"
 	"authmesh.invalid/authmesh/records/internal/backend"
 )
@@ -158,6 +159,37 @@ func TestACodeAllowsFiveGuesses(t *testing.T) {
 	}
 	equal(t, guess(4).ok(t).Owner, b.Alice)
 	guess(5).refused(t, records.ReasonUnknown)
+}
+
+func TestOnlyTheLatestCodeIsValid(t *testing.T) {
+	b := backend.New(t)
+	ctx := t.Context()
+	request := records.Code{Owner: b.Alice, Purpose: "phone"}
+	try(b.CreateCode(ctx, request)).ok(t)
+	latest := try(b.CreateCode(ctx, request)).ok(t)
+	equal(t, try(b.List(ctx, b.Alice, "")).ok(t), []records.Record{latest.Record})
+	try(b.ConsumeCode(ctx, "phone", b.Alice, latest.Value)).ok(t)
+}
+
+func TestAnAccessTokenExpiresWithItsSessionAndHasALeeway(t *testing.T) {
+	b := backend.New(t)
+	session := try(b.CreateSession(t.Context(), records.Session{Owner: b.Alice, Lifetime: time.Second, Access: &orders}))
+	equal(t, session.ok(t).ExpiresIn, 1)
+	b.Pass(time.Second)
+	b.Accepts(session.value.AccessToken)
+}
+
+func TestSigningOutARefreshTokenEndsItsSession(t *testing.T) {
+	b := backend.New(t)
+	ctx := t.Context()
+	request := records.Session{Owner: b.Alice, Access: &orders}
+	session, other := try(b.CreateSession(ctx, request)).ok(t), try(b.CreateSession(ctx, request)).ok(t)
+	b.Eventually("the token is signed out", func() bool {
+		return errorOf(b.Mesh.SignOut(ctx, authmesh.SignOutRequest{Token: session.Value})) == nil
+	})
+	b.Rejects(session.AccessToken)
+	try(b.Refresh(ctx, session.Value, nil)).refused(t, records.ReasonEnded)
+	b.Accepts(other.AccessToken)
 }
 
 func TestAnOwnerGetsFiveLinksAnHour(t *testing.T) {

@@ -29,7 +29,7 @@ func TestTheFakesClock(t *testing.T) {
 	refresh(copied).refused(t, records.ReasonCopied)
 
 	try(node.Mesh.Verify(ctx, busy.AccessToken)).ok(t)
-	node.Advance(8 * time.Minute)
+	node.Advance(8*time.Minute + 30*time.Second)
 	try(node.Mesh.Verify(ctx, busy.AccessToken)).fails(t, authmesh.ErrRevoked)
 
 	for range 8 {

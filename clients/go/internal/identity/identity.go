@@ -4,6 +4,7 @@ package identity
 import (
 	"encoding/json"
 	"fmt"
+	"strconv"
 	"strings"
 )
 
@@ -15,6 +16,23 @@ func ID(claim any) string {
 	id, _ := claim.(string)
 	return id
 }
+
+// ResolvePointer returns the value at a JSON pointer (RFC 6901), or nil.
+func ResolvePointer(value any, pointer string) any {
+	for _, part := range strings.Split(pointer, "/")[1:] {
+		list, _ := value.([]any)
+		members, _ := value.(map[string]any)
+		if index, err := strconv.Atoi(part); err == nil && index >= 0 && index < len(list) {
+			value = list[index]
+		} else {
+			value = members[strings.NewReplacer("~1", "/", "~0", "~").Replace(part)]
+		}
+	}
+	return value
+}
+
+// FakeRefreshPrefix begins a refresh token of package recordstest. The session's ID and a dot follow.
+const FakeRefreshPrefix = "test-refresh-"
 
 // A Kind says what a sign-out of a caller covers.
 type Kind struct {

@@ -66,8 +66,6 @@ func (n *Node) guessCode(purpose, owner, typed string) (*row, *wire.Problem) {
 			if r.guesses <= maxGuesses && code == r.values[0] {
 				return r, nil
 			}
-			// Only the latest code counts.
-			break
 		}
 	}
 	return nil, refused(records.ReasonUnknown)

@@ -96,12 +96,12 @@ func (n *Node) Simulate(fault Fault) {
 }
 
 // Advance moves the node's clock forward by whole seconds. Tokens expire only in this way. [Node.Mesh] reports an
-// expired token as revoked.
+// expired token as revoked. Like a node, it accepts an access token for another 30 s.
 func (n *Node) Advance(d time.Duration) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.now += seconds(d)
-	n.revokeAccessTokens(func(t accessToken) bool { return t.expiresAt <= n.now })
+	n.revokeAccessTokens(func(t accessToken) bool { return t.expiresAt+leeway <= n.now })
 	for _, r := range n.rows {
 		if r.Kind == records.KindAPIKey && !r.IsLive(n.now) {
 			n.Mesh.RevokeToken(r.meshToken)

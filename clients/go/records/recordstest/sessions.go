@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"maps"
 
+	"authmesh.invalid/authmesh/internal/identity"
 	"authmesh.invalid/authmesh/records"
 	"authmesh.invalid/authmesh/records/internal/wire"
 )
@@ -11,6 +12,8 @@ import (
 const (
 	sessionIdleTimeout    = 30 * day
 	defaultAccessLifetime = 10 * minute
+	// leeway is how long an access token is accepted after it has expired.
+	leeway = 30
 	// reuseGrace is how long a refresh token works after its successor was first exchanged.
 	reuseGrace = 2 * minute
 )
@@ -22,11 +25,11 @@ type accessToken struct {
 
 func (n *Node) startSession(r *row) wire.Issued {
 	r.deadline = r.ExpiresAt
-	r.values = []string{newRefreshToken()}
+	r.values = []string{r.newRefreshToken()}
 	return n.renew(r)
 }
 
-func newRefreshToken() string { return "test-refresh-" + newID() }
+func (r *row) newRefreshToken() string { return identity.FakeRefreshPrefix + r.ID + "." + newID() }
 
 func (n *Node) findSession(token string) (*row, *wire.Problem) {
 	r, p := n.findLive(records.KindSession, records.KindSession, token)
@@ -52,7 +55,7 @@ func (n *Node) refresh(use wire.Use) any {
 	}
 	if r.indexOf(*use.Token) == len(r.values)-1 {
 		r.exchangedAt = append(r.exchangedAt, n.now)
-		r.values = append(r.values, newRefreshToken())
+		r.values = append(r.values, r.newRefreshToken())
 	}
 	if old := r.request.Access; old != nil && use.Access != nil {
 		use.Access.Lifetime = cmp.Or(use.Access.Lifetime, old.Lifetime)
@@ -73,7 +76,7 @@ func (n *Node) renew(r *row) wire.Issued {
 	claims["sid"] = r.ID
 	if access := r.request.Access; access != nil {
 		maps.Copy(claims, access.Claims)
-		issued.Signed = n.issueAccessToken(wire.Sign{Subject: r.request.Owner, Scopes: r.Scopes, Access: *access}, r.ID)
+		issued.Signed = n.issueAccessToken(wire.Sign{Subject: r.request.Owner, Scopes: r.Scopes, Access: *access}, r)
 	}
 	r.meshToken = n.Mesh.Issue(claims)
 	return issued
@@ -83,17 +86,19 @@ func (n *Node) sign(s wire.Sign) any {
 	if p := cmp.Or(checkScopes(s.Scopes), checkAccess(&s.Access)); p != nil {
 		return p
 	}
-	return n.issueAccessToken(s, "")
+	return n.issueAccessToken(s, nil)
 }
 
-func (n *Node) issueAccessToken(s wire.Sign, session string) wire.Signed {
+func (n *Node) issueAccessToken(s wire.Sign, session *row) wire.Signed {
 	claims := baseClaims(Issuer, string(s.Subject), newID(), s.Scopes)
 	claims["aud"] = s.Audience
-	if session != "" {
-		claims["sid"] = session
+	lifetime := cmp.Or(seconds(s.Lifetime), defaultAccessLifetime)
+	if session != nil {
+		claims["sid"] = session.ID
+		lifetime = min(lifetime, session.ExpiresAt-n.now)
 	}
 	maps.Copy(claims, s.Claims)
-	signed := wire.Signed{AccessToken: n.Mesh.Issue(claims), ExpiresIn: cmp.Or(seconds(s.Lifetime), defaultAccessLifetime)}
+	signed := wire.Signed{AccessToken: n.Mesh.Issue(claims), ExpiresIn: lifetime}
 	n.accessTokens = append(n.accessTokens, accessToken{signed.AccessToken, string(s.Subject), n.now + signed.ExpiresIn})
 	return signed
 }

@@ -55,6 +55,8 @@ func (n *Node) create(c wire.Create) any {
 		r.meshToken = n.Mesh.Issue(keyClaims(r))
 		r.values = []string{r.meshToken}
 	case records.KindCode:
+		earlier := n.findByOwner(r.Owner, records.KindCode)
+		n.end(slices.DeleteFunc(earlier, func(other *row) bool { return other == r || other.Kind != r.Kind })...)
 		r.values = []string{fmt.Sprintf("%06d", rand.N(1_000_000))}
 	default:
 		r.values = []string{"test-link-" + newID()}

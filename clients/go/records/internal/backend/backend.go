@@ -27,6 +27,7 @@ type Backend struct {
 	Config records.Config
 	Mesh   interface {
 		authmesh.Verifier
+		SignOut(context.Context, authmesh.SignOutRequest) (authmesh.Receipt, error)
 		SignOutUser(context.Context, authmesh.Claims, string) (authmesh.Receipt, error)
 	}
 	// Pass lets time pass at the nodes.
