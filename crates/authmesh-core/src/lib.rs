@@ -33,8 +33,8 @@
 //! Revoking a subject, a session, a client, a signing key or an issuer invalidates every matching token whose `iat` is
 //! at or before the revocation's cutoff time, `not_before`.
 //!
-//! - Both times are whole seconds in the **issuer's** time. That time is the latest of three values: this node's wall
-//!   clock, the highest `iat` accepted from the issuer, and the issuer's last `Date` header.
+//! - Both times are whole seconds in the **issuer's** time. The cutoff is the node's time for that issuer. A later
+//!   clock of Redis or of the issuer, or a later accepted `iat`, moves it by at most 5 minutes.
 //! - A token issued **in the same second** is revoked too. Issue a replacement in a later second than
 //!   [`Receipt::not_before`].
 //! - A matching token without `iat` is revoked.
@@ -67,7 +67,7 @@
 // The layers, from the top. A module imports only from the modules after it, which `cargo xtask lint` checks.
 //   mesh:    meter, builder, handle, observer, review, cleanup
 //   setup:   variables, redis_note, certificates, validity, reload, public_keys, file, host, values, units
-//   revoke:  logout, revoker, follow
+//   revoke:  sign_out, logout, revoker, follow
 //   verify:  verifier, possession, misses, verdict, recheck, introspection, issuer, offline, claims, policy
 //   cluster: snapshot, cache, capacity, node, l1
 //   base:    problems, reports, telemetry, keyring, text, error, thread, limits, random, budget, atomic_file
@@ -105,6 +105,7 @@ mod revoke {
     pub(crate) mod follow;
     pub(crate) mod logout;
     pub(crate) mod revoker;
+    pub mod sign_out;
 }
 
 /// Token verification. [`verifier`](verify::verifier) is the entry point.
@@ -179,7 +180,7 @@ pub use mesh::observer::{
     ComparisonCounts, ConsistencyReport, Findings, Inconsistency, InconsistencyDetail, ObserveError, ObserveOptions,
 };
 #[doc(hidden)]
-pub use revoke::follow::{CacheTerms, Follower, FollowerCall, FollowerRules, SignOutScopes};
+pub use revoke::follow::{CacheTerms, Follower, FollowerCall, FollowerRules};
 pub use revoke::logout::{LogoutError, LogoutRules};
 #[doc(hidden)]
 pub use revoke::revoker::API_KEYS_SUFFIX;
@@ -189,7 +190,11 @@ pub use revoke::revoker::{
     RevocationRequest, Session, SigningKey, Subject, Target, Token, WholeIssuer,
 };
 #[doc(hidden)]
-pub use verify::claims::CallerIds;
+pub use revoke::sign_out;
+pub use revoke::sign_out::{
+    Effect as SignOutEffect, EffectStatus, PendingSignOut, ProviderResponse, ProviderSessions, SignOutError,
+    SignOutProvider, SignOutReceipt,
+};
 pub use verify::claims::{NamedClaims, RevocationWarning, claim_has};
 pub use verify::introspection::{UpstreamRules, UpstreamStatus};
 pub use verify::issuer::{IssuerStatus, IssuerTemplate, SigningKeys};

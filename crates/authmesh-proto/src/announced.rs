@@ -8,12 +8,15 @@
 //! | --- | --- |
 //! | `0x8000` + 1 to 168 | the longest lifetime of tokens that the member accepts, in hours |
 //! | `0x9000` | the member can read introspection responses in the packed L2 encoding |
+//! | twice `0xa000` + 13 bits | the hash of an issuer at whose provider the member signs users out |
 //! | `0xc000` + 13 bits | wall-clock time in minutes, the lower bits |
 //! | `0xe000` + 13 bits | wall-clock time in minutes, the upper bits |
 
+use crate::ident::ScopeId;
 use crate::time::Unix;
 
 const LIFETIME_TAG: u16 = 0x8000;
+const PROVIDER_TAG: u16 = 0xa000;
 const CLOCK_LOW_TAG: u16 = 0xc000;
 const CLOCK_HIGH_TAG: u16 = 0xe000;
 /// Selects the three bits that tell the two parts of the clock from other numbers.
@@ -59,6 +62,19 @@ pub fn clock_in(kinds: &[u16]) -> Option<Unix> {
         Some(u64::from(*number) & CLOCK_MASK)
     };
     Some((part(CLOCK_HIGH_TAG)? << CLOCK_BITS | part(CLOCK_LOW_TAG)?) * 60)
+}
+
+/// Announces that a member signs users out at an issuer's provider. The two numbers must stay adjacent.
+#[must_use]
+pub fn provider(issuer: ScopeId) -> [u16; 2] {
+    let [a, b, c, d, ..] = issuer.0;
+    [[a, b], [c, d]].map(|bytes| PROVIDER_TAG | (u16::from_be_bytes(bytes) & !TAG_MASK))
+}
+
+/// The candidates for [`provider`] in a member's list.
+pub fn providers_in(kinds: &[u16]) -> impl Iterator<Item = [u16; 2]> {
+    let pairs = kinds.windows(2).map(|pair| [pair[0], pair[1]]);
+    pairs.filter(|pair| pair.iter().all(|number| number & TAG_MASK == PROVIDER_TAG))
 }
 
 #[cfg(test)]

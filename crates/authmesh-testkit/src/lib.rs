@@ -65,7 +65,7 @@ mod wait;
 pub use clock::TestClock;
 pub use faults::{Action, Call, Failure, Fault, FaultBuilder, Faults, Faulty, IncomingEvent, Op, Port, Reply};
 pub use issuer::{AUDIENCE, ISSUER, IssuerBuilder, JwksEndpoint, OpaqueTokens, TestIssuer, TokenBuilder};
-pub use mesh::{MeshBuilder, TestMesh, TestNode, fast_log_reader, key_ring};
+pub use mesh::{MeshBuilder, SignOutStep, TestMesh, TestNode, fast_log_reader, key_ring};
 pub use wait::{DEADLINE, eventually, with_deadline};
 
 /// The former names. Hidden, but stable.

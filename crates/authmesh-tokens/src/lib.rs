@@ -79,7 +79,7 @@ pub use store::{Connection, SqlStore};
 pub use store::{MemoryStore, NEVER, Row, Store, StoreError, Sweep, conformance};
 pub use table::{Audiences, Table, WithTokens};
 #[doc(hidden)]
-pub use tokens::{Consumption, ImportOutcome, ScanReport};
+pub use tokens::{Consumption, ImportOutcome, RemoteRecords, ScanReport};
 pub use tokens::{
     EarlierRevocation, ImportedKey, IssuedToken, RestoreOutcome, RevocationTarget, RevokeOutcome, RotationOutcome,
     Tokens, UnusedPage,

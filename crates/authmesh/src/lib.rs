@@ -111,17 +111,18 @@ pub use authmesh_core::*;
 pub use authmesh_core::{
     AgeLimit, AuthMesh, BatchError, BuildError, Builder, BulkProgress, BulkRevocation, Cache, CacheError, CacheMemory,
     CacheValue, Claim, ClaimNames, ClaimRule, ClaimsError, CleanupCounts, Client, Coherence, CommitState,
-    ComparisonCounts, Confirm, Confirmer, ConsistencyReport, Counts, Decision, EndReason, ExplainedBinding,
-    ExplainedIssuer, ExplainedKey, ExplainedProvider, ExplainedRecheck, ExplainedRevocation, ExplainedTime,
-    Explanation, Fault, Findings, GossipConfig, GossipHealth, GossipStats, Health, Inconsistency, InconsistencyDetail,
-    IssuerStatus, IssuerTemplate, JwtId, KeyPolicy, KeyRing, KeyRingError, Latency, LatencyHistogram, Level,
-    LogReaderConfig, LogoutError, LogoutRules, Member, Metric, MetricAttribute, MetricKind, MissCause, MissReport,
-    NamedClaims, Namespace, ObserveError, ObserveOptions, Outcome, ParseRevocationIdError, PendingRevocation, Policy,
-    Problem, Receipt, RecheckStatus, RedisHealth, RevocationBatch, RevocationId, RevocationInfo, RevocationPage,
-    RevocationQuery, RevocationRequest, RevocationWarning, RevokeError, Rules, Session, Severity, SigningKey,
-    SigningKeys, Stats, Status, Subject, Target, Token, UpstreamRules, UpstreamStatus, Validations, Verdict,
-    Verification, VerifiedBy, Verifier, VerifyError, WhenBlind, WholeIssuer, WriteError, WriteOptions, WriteOutcome,
-    claim_has, clock, jose, keyring, memory, metrics, offline, ports, possession,
+    ComparisonCounts, Confirm, Confirmer, ConsistencyReport, Counts, Decision, EffectStatus, EndReason,
+    ExplainedBinding, ExplainedIssuer, ExplainedKey, ExplainedProvider, ExplainedRecheck, ExplainedRevocation,
+    ExplainedTime, Explanation, Fault, Findings, GossipConfig, GossipHealth, GossipStats, Health, Inconsistency,
+    InconsistencyDetail, IssuerStatus, IssuerTemplate, JwtId, KeyPolicy, KeyRing, KeyRingError, Latency,
+    LatencyHistogram, Level, LogReaderConfig, LogoutError, LogoutRules, Member, Metric, MetricAttribute, MetricKind,
+    MissCause, MissReport, NamedClaims, Namespace, ObserveError, ObserveOptions, Outcome, ParseRevocationIdError,
+    PendingRevocation, PendingSignOut, Policy, Problem, ProviderResponse, ProviderSessions, Receipt, RecheckStatus,
+    RedisHealth, RevocationBatch, RevocationId, RevocationInfo, RevocationPage, RevocationQuery, RevocationRequest,
+    RevocationWarning, RevokeError, Rules, Session, Severity, SignOutEffect, SignOutError, SignOutProvider,
+    SignOutReceipt, SigningKey, SigningKeys, Stats, Status, Subject, Target, Token, UpstreamRules, UpstreamStatus,
+    Validations, Verdict, Verification, VerifiedBy, Verifier, VerifyError, WhenBlind, WholeIssuer, WriteError,
+    WriteOptions, WriteOutcome, claim_has, clock, jose, keyring, memory, metrics, offline, ports, possession,
 };
 
 // These are modules and not crate aliases. With aliases, the compiler would tell a user who forgets the prelude to
@@ -188,8 +189,8 @@ pub mod testkit {
     #[doc(inline)]
     pub use authmesh_testkit::{
         AUDIENCE, Action, Call, DEADLINE, Failure, Fault, FaultBuilder, Faults, Faulty, ISSUER, IncomingEvent,
-        IssuerBuilder, JwksEndpoint, MeshBuilder, Op, OpaqueTokens, Port, Reply, TestClock, TestIssuer, TestMesh,
-        TestNode, TokenBuilder, eventually, fast_log_reader, forge, key_ring, with_deadline,
+        IssuerBuilder, JwksEndpoint, MeshBuilder, Op, OpaqueTokens, Port, Reply, SignOutStep, TestClock, TestIssuer,
+        TestMesh, TestNode, TokenBuilder, eventually, fast_log_reader, forge, key_ring, with_deadline,
     };
 }
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use authmesh_core::{AuthMesh, Follower, FollowerCall, FollowerRules, KeyPolicy, Subject};
-use authmesh_testkit::TestIssuer;
+use authmesh_testkit::{TestClock, TestIssuer};
 use serde_json::{Value, json};
 
 use crate::support::{
@@ -226,9 +226,10 @@ async fn followers_keep_what_a_node_keeps_after_a_restart_with_a_fast_clock() {
 #[tokio::test(start_paused = true)]
 async fn a_result_expires_by_the_clock_of_its_issuer() {
     let (cluster, issuer) = paused_cluster();
-    let issuer_time = issuer.now() + 1800;
+    let issuer_time = issuer.now();
     issuer.jwks_endpoint().date(Some(issuer_time));
-    let mesh = node("a", &cluster, &issuer).await;
+    let slow_clock = Arc::new(TestClock::at(issuer_time - 1800));
+    let mesh = join(builder("a", &issuer).clock(slow_clock), &cluster).await;
     assert!(mesh.wait_for_keys(MINUTE).await);
     let token = issuer.token_with(json!({ "iat": issuer_time, "exp": issuer_time + 600 }));
     let terms = Service::at(&mesh).terms(&token).await;

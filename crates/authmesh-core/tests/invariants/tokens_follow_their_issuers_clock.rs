@@ -3,12 +3,15 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use authmesh_core::EffectStatus::{Failed, Warning};
 use authmesh_core::ports::{BoxFuture, FetchedJwks, KeyFetch, KeySource, UpstreamError};
-use authmesh_core::{AuthMesh, EndReason, RevocationRequest, Status, Subject, WhenBlind};
+use authmesh_core::{AuthMesh, EndReason, IssuerTemplate, RevocationRequest, Status, Subject, WhenBlind};
 use authmesh_testkit::TestClock;
 use serde_json::json;
 
-use crate::support::{START, TestIssuer, Testbed, accepted, is_revoked, moderate_polling, outcome, pass, ring};
+use crate::support::{
+    START, TestIssuer, Testbed, accepted, clock_effects, is_revoked, moderate_polling, outcome, pass, ring,
+};
 
 const SLOW: u64 = START - 1800;
 const SECOND: Duration = Duration::from_secs(1);
@@ -64,8 +67,7 @@ async fn assert_follows(mesh: &AuthMesh, issuer: &TestIssuer) {
 
     let unseen = issuer.token("bob");
     pass(SECOND).await;
-    let receipt = mesh.revoke(Subject::new(issuer.url(), "bob")).await.unwrap();
-    assert!(receipt.not_before.unwrap() + 1 >= mesh.latest_issuer_time(issuer.url()));
+    mesh.revoke(Subject::new(issuer.url(), "bob")).await.unwrap();
     assert!(is_revoked(mesh, &unseen).await);
     pass(2 * SECOND).await;
     accepted(mesh, issuer.token("bob")).await;
@@ -84,21 +86,24 @@ async fn a_node_and_its_redis_share_a_slow_clock() {
     let machine = clock(SLOW);
     let mesh = node(machine.clone(), Some(machine.clone()), &[&issuer], 0).await;
     assert_problem(&mesh, "about 30 min behind the clock of https://issuer.test");
-    let long_expired = issuer.token_with(json!({"iat": SLOW, "exp": SLOW + 600}));
-    accepted(&mesh, &long_expired).await;
-    accepted(&mesh, issuer.token("alice")).await;
-    assert_eq!(outcome(&mesh, &long_expired).await, "expired");
-    assert_follows(&mesh, &issuer).await;
+    assert_eq!(outcome(&mesh, &issuer.token("alice")).await, "clocks_disagree");
+    assert_eq!(clock_effects(&mesh, &issuer).await, [Failed, Warning]);
 
+    machine.jump_to(issuer.now());
+    assert_eq!(mesh.health().status, Status::Ok);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_follow_up_is_dated_by_its_issuers_clock() {
+    let issuer = TestIssuer::at(clock(START));
+    let slow_issuer = TestIssuer::named("https://a.test", clock(SLOW));
+    let mesh = node(clock(SLOW), Some(clock(START)), &[&issuer, &slow_issuer], 0).await;
     let order = RevocationRequest::from(Subject::new(issuer.url(), "carol")).repeat_after(5 * SECOND);
     mesh.revoke_all([order]).await.unwrap();
     pass(3 * SECOND).await;
     let refreshed = issuer.token("carol");
     pass(4 * SECOND).await;
     assert!(is_revoked(&mesh, &refreshed).await, "the follow-up is not late");
-
-    machine.jump_to(issuer.now());
-    assert_eq!(mesh.health().status, Status::Ok);
 }
 
 #[tokio::test(start_paused = true)]
@@ -153,10 +158,7 @@ async fn an_old_reading_causes_no_401_while_the_issuer_is_down() {
     all.jump_to(START - 7200);
     pass(2 * SECOND).await;
     accepted(&mesh, issuer.token("bob")).await;
-    // A token from before the jump seems to confirm the old reading.
-    accepted(&mesh, from_before).await;
-    assert_eq!(outcome(&mesh, &issuer.token("alice")).await, "clocks_disagree");
-    assert!(mesh.clock_lead(issuer.url()).is_some());
+    assert_eq!(outcome(&mesh, &from_before).await, "clocks_disagree");
     assert_problem(&mesh, "behind");
     issuer.recover();
     pass(31 * SECOND).await;
@@ -165,21 +167,16 @@ async fn an_old_reading_causes_no_401_while_the_issuer_is_down() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_issuer_alone_neither_turns_the_time_back_nor_moves_it_by_days() {
-    for wall in [START - 7200, START + 200_000] {
+async fn an_issuer_alone_does_not_move_the_time() {
+    for wall in [START - 7200, START + 7200] {
         let machine = clock(START);
         let issuer_clock = clock(wall);
         let issuer = TestIssuer::at(issuer_clock.clone());
         let mesh = node(machine.clone(), Some(machine.clone()), &[&issuer], 0).await;
         assert_eq!(outcome(&mesh, &issuer.token("alice")).await, "clocks_disagree");
         assert_problem(&mesh, "gives 503");
-        // The receipt of a sign-out reports either of these.
-        let receipt = mesh.revoke(Subject::new(issuer.url(), "bob")).await.unwrap();
-        let may_miss_tokens = receipt.not_before.unwrap() + 5 < mesh.latest_issuer_time(issuer.url());
-        assert_eq!(
-            (may_miss_tokens, mesh.clock_lead(issuer.url()).is_some()),
-            (wall > START, wall < START)
-        );
+        let expected = if wall > START { Failed } else { Warning };
+        assert_eq!(clock_effects(&mesh, &issuer).await[0], expected);
 
         issuer_clock.jump_to(machine.unix());
         pass(31 * SECOND).await;
@@ -208,33 +205,24 @@ async fn a_wrong_date_header_rejects_no_token_and_locks_no_one_out() {
         assert_ne!(outcome(&mesh, &forged).await, "verified");
         accepted(&mesh, token).await;
         let expired = issuer.token_with(json!({"iat": START - 900, "exp": START - 600}));
-        assert_eq!(outcome(&mesh, &expired).await, "expired");
+        assert_eq!(
+            outcome(&mesh, &expired).await,
+            if date > START { "expired" } else { "clocks_disagree" }
+        );
         let receipt = mesh.revoke(Subject::new(issuer.url(), "bob")).await.unwrap();
         assert!(receipt.not_before.unwrap() <= issuer.now() + 300, "{receipt:?}");
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_fast_redis_alone_adds_only_a_warning_to_a_sign_out() {
+async fn a_fast_redis_alone_locks_no_one_out_but_fails_a_sign_out() {
     let issuer = TestIssuer::at(clock(START));
     let mesh = node(clock(START), Some(clock(START + 1800)), &[&issuer], 0).await;
     assert_follows(&mesh, &issuer).await;
-    assert!(mesh.clock_lead(issuer.url()) > Some(1790));
-}
-
-/// The issuer's clock may have been corrected during the outage.
-#[tokio::test(start_paused = true)]
-async fn a_later_redis_clock_counts_for_sign_outs_while_the_issuer_is_down() {
-    let issuer = TestIssuer::at(clock(SLOW));
-    let mesh = node(clock(SLOW), Some(clock(START)), &[&issuer], 0).await;
-    assert_follows(&mesh, &issuer).await;
-    issuer.fail();
-    pass(65 * SECOND).await;
-    assert!(mesh.latest_issuer_time(issuer.url()) >= START);
-
-    issuer.recover();
-    pass(65 * SECOND).await;
-    assert!(mesh.latest_issuer_time(issuer.url()) <= issuer.now());
+    let requests = issuer.requests();
+    assert_eq!(clock_effects(&mesh, &issuer).await, [Failed]);
+    assert_eq!(issuer.requests(), requests, "a sign-out reads no clock again");
+    assert_problem(&mesh, "30 min behind the clock of the cluster");
 }
 
 #[tokio::test(start_paused = true)]
@@ -245,19 +233,61 @@ async fn a_slow_node_notices_that_its_slow_issuer_was_corrected() {
     issuer_clock.jump_to(issuer.now() + 1800);
     pass(31 * SECOND).await;
     assert_follows(&mesh, &issuer).await;
-    assert_eq!(mesh.clock_lead(issuer.url()), None);
+    assert_eq!(clock_effects(&mesh, &issuer).await, []);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_token_between_the_clocks_of_node_and_redis_shows_that_sign_outs_miss_tokens() {
-    let issuer = TestIssuer::at(clock(SLOW));
-    let mesh = node(clock(SLOW), Some(clock(START)), &[&issuer], 0).await;
-    for issued_at in [SLOW + 100, START + 3600] {
-        let token = issuer.token_with(json!({"iat": issued_at, "exp": issued_at + 600}));
-        mesh.verifier().verify(token).await.unwrap_err();
+async fn a_fast_replica_expires_no_token_and_leaves_no_trace_once_it_is_repaired() {
+    let replica = clock(START + 7200);
+    let issuer = TestIssuer::at(replica.clone());
+    let machine = clock(START);
+    let mesh = node(machine.clone(), Some(machine.clone()), &[&issuer], 0).await;
+    assert_eq!(outcome(&mesh, &issuer.token("carol")).await, "clocks_disagree");
+    accepted(&mesh, issuer.token_with(json!({"iat": START, "exp": START + 300}))).await;
+
+    replica.jump_to(machine.unix());
+    pass(31 * SECOND).await;
+    assert_follows(&mesh, &issuer).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_token_from_before_the_clocks_were_set_back_fails_sign_outs_until_its_time_is_near() {
+    let all = clock(START + 7200);
+    let issuer = TestIssuer::at(all.clone());
+    let mesh = node(all.clone(), None, &[&issuer], 0).await;
+    accepted(&mesh, issuer.token("carol")).await;
+    all.jump_to(START);
+    let receipt = mesh.revoke(Subject::new(issuer.url(), "alice")).await.unwrap();
+    assert!(receipt.not_before.unwrap() <= issuer.now() + 300, "{receipt:?}");
+    assert_eq!(clock_effects(&mesh, &issuer).await, [Failed, Warning]);
+    all.jump_to(START + 7000);
+    assert_eq!(clock_effects(&mesh, &issuer).await, [Warning]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_later_issuer_moves_the_cutoff_with_a_warning_even_behind_a_cache() {
+    for (lead, age) in [(10, 600), (120, 0)] {
+        let issuer = TestIssuer::at(clock(START + lead));
+        let mesh = node(clock(START), Some(clock(START)), &[&issuer], age).await;
+        let receipt = mesh.revoke(Subject::new(issuer.url(), "alice")).await.unwrap();
+        assert!(receipt.not_before.unwrap().abs_diff(issuer.now()) <= 1, "{lead}");
+        assert_eq!(clock_effects(&mesh, &issuer).await, [Warning], "{lead}");
     }
-    pass(40 * SECOND).await;
-    assert_eq!(mesh.latest_issuer_time(issuer.url()), SLOW + 100);
-    pass(60 * SECOND).await;
-    assert!(mesh.latest_issuer_time(issuer.url()) <= issuer.now());
+}
+
+#[tokio::test(start_paused = true)]
+async fn redis_and_an_issuer_of_a_template_overrule_a_slow_clock() {
+    let issuer = TestIssuer::named("https://login.test/acme", clock(START));
+    let source: Arc<dyn KeySource> = Arc::new(DatedSource(issuer.clone(), Duration::ZERO));
+    let mesh = AuthMesh::builder()
+        .key_ring(ring())
+        .clock(clock(SLOW))
+        .join(Arc::new(Testbed::at(clock(START)).cluster))
+        .issuer_template(
+            IssuerTemplate::new("https://login.test/{tenant}"),
+            move |_| Ok(Arc::clone(&source)),
+            TestIssuer::eager_keys(),
+            issuer.rules(),
+        );
+    accepted(&mesh.start().await.unwrap(), issuer.token("alice")).await;
 }

@@ -4,12 +4,15 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use authmesh_core::EffectStatus::{Failed, Warning};
 use authmesh_core::proto::time::Unix;
 use authmesh_core::{AuthMesh, Fault, Status, Subject};
 use authmesh_testkit::TestClock;
 use serde_json::json;
 
-use crate::support::{START, Site, Testbed, accepted, is_revoked, outcome, pass, refused, until, until_revoked};
+use crate::support::{
+    START, Site, Testbed, accepted, clock_effects, is_revoked, outcome, pass, refused, until, until_revoked,
+};
 
 const HOUR: i64 = 3600;
 const YEAR: i64 = 365 * 24 * HOUR;
@@ -63,7 +66,7 @@ async fn a_clock_that_jumps_locks_no_one_out_and_spares_no_token() {
         assert_eq!(outcome(&b.mesh, &cached).await, "hit", "{error}");
         let not_before = sign_out(&testbed, &b.mesh).await;
         assert!(not_before.abs_diff(testbed.issuer.now()) <= 1, "{error}");
-        assert_eq!(b.mesh.clock_lead(testbed.issuer.url()), None, "{error}");
+        assert_eq!(clock_effects(&b.mesh, &testbed.issuer).await, [], "{error}");
         until_revoked(&a.mesh, &old).await;
         pass(Duration::from_secs(2)).await;
         for site in [&a, &b] {
@@ -119,7 +122,7 @@ async fn the_members_take_the_place_of_redis() {
         set(clock, &testbed, YEAR);
         pass(Duration::from_secs(3)).await;
         assert_eq!(outcome(&site.mesh, &testbed.issuer.token("bob")).await, "verified");
-        assert_eq!(site.mesh.clock_lead(testbed.issuer.url()), None);
+        assert_eq!(clock_effects(&site.mesh, &testbed.issuer).await, []);
         set(clock, &testbed, 0);
         pass(Duration::from_secs(3)).await;
     }
@@ -154,8 +157,7 @@ async fn a_sign_out_waits_only_briefly_for_a_new_reading() {
     for receipt in b.mesh.revoke_all(orders).await.unwrap() {
         assert!((began..=began + 3).contains(&receipt.not_before.unwrap()));
     }
-    let lead = b.mesh.clock_lead(testbed.issuer.url()).unwrap();
-    assert!(lead.abs_diff(YEAR.unsigned_abs()) <= 1);
+    assert_eq!(clock_effects(&b.mesh, &testbed.issuer).await, [Warning]);
 }
 
 #[tokio::test(start_paused = true)]
@@ -183,7 +185,8 @@ async fn one_other_clock_makes_a_rejection_undecidable() {
                 .token_with(json!({"iat": issued_at, "exp": issued_at + 60}));
             assert_eq!(outcome(&b.mesh, &token).await, code, "invalid by both clocks");
         }
-        assert_eq!(b.mesh.clock_lead(testbed.issuer.url()).is_some(), error > 0);
+        let expected = if error > 0 { Warning } else { Failed };
+        assert_eq!(clock_effects(&b.mesh, &testbed.issuer).await[0], expected);
     }
 }
 

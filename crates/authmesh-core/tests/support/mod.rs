@@ -344,3 +344,15 @@ pub(crate) fn held_load(value: CacheValue<String>) -> (impl FnOnce() -> Loading 
     };
     (load, HeldLoad { started, release })
 }
+
+/// Signs a user out by ID, and returns what the receipt says about clocks.
+pub(crate) async fn clock_effects(mesh: &AuthMesh, issuer: &TestIssuer) -> Vec<authmesh_core::EffectStatus> {
+    use authmesh_core::sign_out::{SignOutRequest, Wait};
+    let request = SignOutRequest::new(authmesh_core::Subject::new(issuer.url(), "zoe").into());
+    let receipts = mesh.sign_outs().sign_out(vec![request], Wait::default()).await.unwrap();
+    let effects = receipts[0].list_effects().into_iter();
+    effects
+        .filter(|effect| effect.name == "clock")
+        .map(|effect| effect.status)
+        .collect()
+}

@@ -3,6 +3,7 @@
 mod access;
 mod api;
 mod list;
+mod provider;
 mod request;
 
 use std::collections::BTreeMap;
@@ -25,12 +26,13 @@ use request::{Request, fill_body};
 
 /// Limit on the rounds of listing and ending sessions. The user can get a new session between two rounds.
 const MAX_ROUNDS: usize = 4;
+const DEFAULT_PER_SECOND: u32 = 5;
 
 /// Calls a provider's API to end a user's sessions and refresh tokens. An authmesh revocation covers only access
 /// tokens, and a browser with a refresh token gets a new access token within seconds.
 ///
-/// Revoke the user, call the provider, and revoke again, because a token that was refreshed in between is newer than
-/// the first revocation. `authmesh serve` follows these steps.
+/// Pass it to [`Builder::sign_out`](authmesh_core::Builder::sign_out). A sign-out then revokes the user, calls the
+/// provider, and revokes again, because a token that was refreshed in between is newer than the first revocation.
 ///
 /// ```no_run
 /// # async fn doc() -> Result<(), Box<dyn std::error::Error>> {
@@ -60,6 +62,9 @@ pub struct SignOut {
     session_body: Option<Value>,
     /// The requests that list a user's sessions. Together, they return all sessions.
     lists: Vec<SessionList>,
+    /// Facts about the provider's API, such as how long it still issues tokens after a sign-out.
+    plan: SignOutPlan,
+    per_second: u32,
 }
 
 /// The result of signing out a user or a session.
@@ -86,6 +91,8 @@ impl SignOut {
             subject_body: None,
             session_body: None,
             lists: Vec::new(),
+            plan: SignOutPlan::default(),
+            per_second: DEFAULT_PER_SECOND,
         }
     }
 
@@ -99,7 +106,15 @@ impl SignOut {
         let lists = plan.lists.iter().map(|list| SessionList::parse(list, policy));
         self.lists = lists.collect::<Result<_, _>>().map_err(config_error)?;
         self.session_body = plan.session_body.as_deref().map(parse_body).transpose()?;
+        self.plan = plan.clone();
         self.subject(&plan.subject)?.session(&plan.session)
+    }
+
+    /// How many users a node may sign out at the provider per second. It does not limit direct calls of the `end_`
+    /// methods. Default: 5.
+    pub fn per_second(mut self, users: u32) -> Self {
+        self.per_second = users;
+        self
     }
 
     /// Sets the requests that end all sessions of a user, each as `METHOD URL`. `{subject}` stands for the user's ID.

@@ -4,8 +4,7 @@
 //! | --- | --- |
 //! | agrees with the machine's | the machine's |
 //! | differs, and the cluster's clock sides with it | the issuer's |
-//! | differs, and a signed `iat` confirms the later of the two | the later one |
-//! | differs, and nothing confirms either | the machine's; a token that is valid only by the issuer's is undecided |
+//! | differs, and stands alone | the machine's; a token that is valid only by the issuer's is undecided |
 //! | is unknown | the node's own |
 
 mod cutoff;
@@ -29,9 +28,6 @@ pub use readings::{Clocks, Disagreement, REREAD_PERIOD, Reading, TokenTime, Wall
 pub const MAX_SKEW_SECS: u64 = 30;
 /// The clocks of the cluster and of the issuer agree if they differ by at most this many seconds.
 const MAX_DISAGREEMENT_SECS: u64 = 2 * MAX_SKEW_SECS;
-/// How far an issuer alone may move the time forward. That accepts no expired token, but it moves the cutoff of
-/// revocations, which cannot be undone.
-pub const MAX_ISSUER_LEAD_SECS: u64 = 24 * 3600;
 /// Members round the time that they announce down to a minute.
 pub const MEMBERS_CLOCK_RESOLUTION_SECS: u64 = 60;
 
@@ -45,15 +41,6 @@ pub struct OtherClocks {
 }
 
 impl OtherClocks {
-    /// The later of `wall` and the issuer's clock, if the two disagree and a token's `iat` is closer to the later one.
-    /// A token never confirms the earlier clock, because the token may be old.
-    fn confirmed_by_token(&self, wall: Unix, issued_at: Unix) -> Option<Unix> {
-        let date = self.issuer.filter(|_| self.issuer_contradicts(wall))?;
-        let later = date.max(wall);
-        let is_closer = (date.midpoint(wall)..=later.saturating_add(MAX_SKEW_SECS)).contains(&issued_at);
-        (is_closer && later - wall <= MAX_ISSUER_LEAD_SECS).then_some(later)
-    }
-
     /// The time of both other clocks, if they contradict `wall` and agree with each other.
     #[must_use]
     pub fn overrule(&self, wall: Unix) -> Option<Unix> {
@@ -63,17 +50,10 @@ impl OtherClocks {
         (both_contradict && distance(cluster, issuer) <= MAX_DISAGREEMENT_SECS).then(|| issuer.max(*cluster.start()))
     }
 
-    /// The seconds by which the cluster's clock is ahead of `time`, if the two disagree and the issuer's is known.
-    #[must_use]
-    pub fn cluster_lead(&self, time: Unix) -> Option<u64> {
-        let lead = self.cluster.as_ref()?.start().saturating_sub(time);
-        (self.issuer.is_some() && lead > MAX_SKEW_SECS).then_some(lead)
-    }
-
-    /// Whether a token is from the future by `wall`, but not by the cluster's clock.
-    fn only_cluster_allows(&self, wall: Unix, issued_at: Unix) -> bool {
-        let excess = issued_at.saturating_sub(wall).saturating_sub(MAX_SKEW_SECS);
-        self.cluster_lead(wall).is_some_and(|lead| (1..=lead).contains(&excess))
+    fn cluster_lead(&self, wall: Unix) -> u64 {
+        self.cluster
+            .as_ref()
+            .map_or(0, |clock| clock.start().saturating_sub(wall))
     }
 
     fn cluster_contradicts(&self, wall: Unix) -> bool {

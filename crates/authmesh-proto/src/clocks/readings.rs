@@ -6,13 +6,11 @@ use alloc::vec::Vec;
 use core::ops::RangeInclusive;
 use core::time::Duration;
 
-use super::{KnownTimes, MAX_SKEW_SECS, MEMBERS_CLOCK_RESOLUTION_SECS, OtherClocks, agrees};
+use super::{KnownTimes, MAX_CUTOFF_MOVE_SECS, MAX_SKEW_SECS, MEMBERS_CLOCK_RESOLUTION_SECS, OtherClocks, agrees};
 use crate::time::{Moment, Now, Unix};
 
 /// How often an issuer's clock is read while it contradicts the machine's, or the cluster's clock is ahead of both.
 pub const REREAD_PERIOD: Duration = Duration::from_secs(30);
-/// Sign-outs within this time share one reading. A `Date` header is no more precise.
-const FRESH_PERIOD: Duration = Duration::from_secs(1);
 const NANOS_PER_SEC: u64 = 1_000_000_000;
 
 /// The wall clock's offset from the monotonic clock, as a range that allows for the wall clock's rounding to seconds.
@@ -114,39 +112,12 @@ enum Reread {
 #[derive(Debug, Default)]
 struct IssuerClock {
     reading: Option<Reading>,
-    /// The `iat` of a token that has settled a disagreement. It is signed, whereas `Date` may be a proxy's.
-    issued_at: Option<Reading>,
-    /// The latest signed `iat` that was in the future by the machine's clock, but not by the cluster's.
-    issued_ahead: Option<Unix>,
     is_trusted: bool,
     /// When the node last began to read this clock again, and the last result. `None` once another clock was set.
     reread: Option<(Now, Reread)>,
-    is_reread_requested: bool,
 }
 
 impl IssuerClock {
-    /// Returns whether the clock has kept running since the previous reading.
-    fn replace_reading(&mut self, reading: Option<Reading>) -> bool {
-        let previous = core::mem::replace(&mut self.reading, reading);
-        let continues = reading.zip(previous).is_some_and(|(new, old)| new.continues(&old));
-        self.issued_at.take_if(|_| !continues);
-        continues
-    }
-
-    /// The time for the issuer's tokens, if its clock contradicts the machine's and a third source has decided.
-    fn settled_time(&self, others: &OtherClocks, now: Now) -> Option<Unix> {
-        let by_token = || others.confirmed_by_token(now.wall, self.issued_at?.earliest(now.boot));
-        others.overrule(now.wall).or_else(by_token)
-    }
-
-    fn issued_ahead(&self, others: &OtherClocks, now: Now) -> Option<Unix> {
-        self.issued_ahead.filter(|at| others.only_cluster_allows(now.wall, *at))
-    }
-
-    fn is_followed(&self, others: &OtherClocks, now: Now) -> bool {
-        self.settled_time(others, now).is_some_and(|time| time != now.wall)
-    }
-
     fn reread(&self, now: Now) -> Option<Reread> {
         let (began, result) = self.reread?;
         (!has_jumped(began, now)).then_some(result)
@@ -228,36 +199,13 @@ impl Clocks {
     /// Records an issuer's time. It has no effect before [`Clocks::trust_issuer`].
     pub fn record_issuer(&mut self, issuer: &str, reading: Reading) {
         let clock = self.entry(issuer);
-        if !clock.replace_reading(Some(reading)) {
+        if !clock
+            .reading
+            .replace(reading)
+            .is_some_and(|previous| reading.continues(&previous))
+        {
             clock.reread = None;
         }
-    }
-
-    /// Records the `iat` of a token with a valid signature. Returns whether that has settled a disagreement.
-    pub fn record_token(&mut self, issuer: &str, issued_at: Unix, now: Now) -> bool {
-        let Some(clock) = self.issuers.get(issuer) else {
-            return false;
-        };
-        let others = self.with_cluster(clock.reading, now);
-        let is_settled = clock.is_trusted && clock.settled_time(&others, now).is_some();
-        if is_settled {
-            return false;
-        }
-        if others.only_cluster_allows(now.wall, issued_at)
-            && let Some(clock) = self.issuers.get_mut(issuer)
-        {
-            clock.issued_ahead = clock.issued_ahead(&others, now).max(Some(issued_at));
-        }
-        let settles = others.confirmed_by_token(now.wall, issued_at).is_some();
-        if settles {
-            self.trust_issuer(issuer);
-            self.entry(issuer).issued_at = Some(Reading {
-                time: Duration::from_secs(issued_at),
-                uncertainty: Duration::ZERO,
-                at: now,
-            });
-        }
-        settles
     }
 
     /// Lets an issuer's clock count. An issuer that only an unverified token has named may be an attacker's invention.
@@ -289,16 +237,17 @@ impl Clocks {
         self.members.or(self.redis)
     }
 
-    /// The last reading of an issuer's clock.
+    /// Whether an issuer's clock counts.
     #[must_use]
-    pub fn issuer(&self, issuer: &str) -> Option<Reading> {
-        self.issuers.get(issuer).filter(|clock| clock.is_trusted)?.reading
+    pub fn trusts(&self, issuer: &str) -> bool {
+        self.issuers.get(issuer).is_some_and(|clock| clock.is_trusted)
     }
 
     /// What the clocks of the cluster and of an issuer show.
     #[must_use]
     pub fn others(&self, issuer: &str, now: Now) -> OtherClocks {
-        self.with_cluster(self.issuer(issuer), now)
+        let clock = self.issuers.get(issuer).filter(|clock| clock.is_trusted);
+        self.with_cluster(clock.and_then(|clock| clock.reading), now)
     }
 
     fn with_cluster(&self, date: Option<Reading>, now: Now) -> OtherClocks {
@@ -324,7 +273,7 @@ impl Clocks {
             valid_at: WallOffset::at(now),
             overruling: known().find_map(|(_, clock, _)| clock.reading).filter(|_| all_overrule),
             is_machine_confirmed: known().any(|(.., others)| !others.issuer_contradicts(now.wall)),
-            uses_only_machine: known().all(|(_, clock, others)| !clock.is_followed(&others, now)),
+            uses_only_machine: known().all(|(.., others)| others.overrule(now.wall).is_none()),
         };
         *self.summary.insert(summary)
     }
@@ -345,7 +294,7 @@ impl Clocks {
         let others = self.others(issuer, now);
         let machine = now.wall..=now.wall;
         let (time, alternative) = match self.issuers.get(issuer).zip(others.issuer) {
-            Some((clock, date)) => match clock.settled_time(&others, now) {
+            Some((clock, date)) => match others.overrule(now.wall) {
                 Some(time) => (time, (clock.reread(now) != Some(Reread::Succeeded)).then_some(machine)),
                 None => (now.wall, Some(date..=date)),
             },
@@ -379,19 +328,6 @@ impl Clocks {
         }
     }
 
-    /// The latest time that an issuer may have, if its clock is known. The cluster's clock counts until the node has
-    /// read the issuer's again, and then only as far as a token confirms it.
-    pub fn latest_time(&mut self, issuer: &str, now: Now) -> Option<Unix> {
-        let others = self.others(issuer, now);
-        let clock = self.issuers.get(issuer)?;
-        let by_cluster = match clock.reread(now) {
-            Some(Reread::Succeeded) => clock.issued_ahead(&others, now),
-            _ => others.cluster.map(|cluster| *cluster.start()),
-        };
-        let latest = others.issuer?.max(by_cluster.unwrap_or(0));
-        Some(latest.max(self.token_time(issuer, now).now))
-    }
-
     /// The cluster's clock, if its reading is fresh and no issuer confirms the machine's clock.
     fn unopposed_cluster(&mut self, now: Now) -> Option<RangeInclusive<Unix>> {
         let counts = !self.is_cluster_outdated(now) && !self.summary(now).is_machine_confirmed;
@@ -405,11 +341,19 @@ impl Clocks {
             others.issuer.filter(|_| lasts).map(|time| Disagreement {
                 issuer: Some(issuer.into()),
                 time,
-                is_followed: clock.is_followed(&others, now),
+                is_followed: others.overrule(now.wall).is_some(),
             })
         });
         with_issuer.or_else(|| {
-            let cluster = self.unopposed_cluster(now).filter(|clock| !agrees(clock, now.wall))?;
+            let others = self.with_cluster(None, now);
+            let fails_sign_outs = others.cluster_lead(now.wall) > MAX_CUTOFF_MOVE_SECS && self.redis.is_some();
+            let far_ahead = others
+                .cluster
+                .filter(|_| fails_sign_outs && !self.is_cluster_outdated(now));
+            let cluster = self
+                .unopposed_cluster(now)
+                .or(far_ahead)
+                .filter(|clock| !agrees(clock, now.wall))?;
             Some(Disagreement {
                 issuer: None,
                 time: *cluster.start(),
@@ -442,30 +386,7 @@ impl Clocks {
         is_pending && time.alternative.is_some()
     }
 
-    /// Whether the issuer's clock is behind the cluster's, by a reading that was already old at `revoked_at`. The
-    /// issuer may have been corrected in between.
-    #[must_use]
-    pub fn may_have_caught_up(&self, issuer: &str, revoked_at: Moment, now: Now) -> bool {
-        let is_old = |reading: Reading| revoked_at.since(reading.at.boot) > FRESH_PERIOD;
-        let others = self.others(issuer, now);
-        let cluster_lead = others.issuer.and_then(|date| others.cluster_lead(date.max(now.wall)));
-        cluster_lead.is_some() && self.issuer(issuer).is_some_and(is_old)
-    }
-
-    /// Whether the last attempt to read the issuer's clock again has failed.
-    #[must_use]
-    pub fn has_reread_failed(&self, issuer: &str, now: Now) -> bool {
-        self.reread(issuer, now) == Some(Reread::Failed)
-    }
-
-    /// Makes an issuer's next reading due now.
-    pub fn request_reread(&mut self, issuer: &str) {
-        if let Some(clock) = self.issuers.get_mut(issuer) {
-            clock.is_reread_requested = true;
-        }
-    }
-
-    /// Up to `limit` issuers whose clocks the node must read now: first the requested ones, then the most overdue.
+    /// Up to `limit` issuers whose clocks the node must read now, the most overdue first.
     /// Report each result to [`Clocks::finish_reread`] or [`Clocks::fail_reread`].
     pub fn start_rereads(&mut self, now: Now, limit: usize) -> Vec<Box<str>> {
         let is_cluster_fresh = !self.is_cluster_outdated(now);
@@ -473,12 +394,13 @@ impl Clocks {
             let began = clock.reread.map(|(began, _)| began.boot);
             let result = clock.reread(now);
             // One reading settles a disagreement with the cluster, unless its clock is ahead. The issuer may then be
-            // corrected to that time, after which revocations would miss its tokens.
-            let is_settled = result == Some(Reread::Succeeded) && others.cluster_lead(now.wall).is_none();
+            // corrected to that time, and overrule this machine.
+            let may_catch_up = others.issuer.is_some() && others.cluster_lead(now.wall) > MAX_SKEW_SECS;
+            let is_settled = result == Some(Reread::Succeeded) && !may_catch_up;
             let needs_third_clock = is_cluster_fresh && others.cluster_contradicts(now.wall) && !is_settled;
             let is_due = result.is_none() || began.is_some_and(|began| now.boot.since(began) >= REREAD_PERIOD);
             let is_needed = (others.issuer_contradicts(now.wall) || needs_third_clock) && is_due;
-            (clock.is_reread_requested || is_needed).then_some((!clock.is_reread_requested, began, issuer))
+            is_needed.then_some((began, issuer))
         });
         let mut due: Vec<_> = due.collect();
         due.sort_unstable();
@@ -486,7 +408,6 @@ impl Clocks {
         for issuer in &issuers {
             let clock = self.entry(issuer);
             clock.reread = Some((now, clock.reread(now).unwrap_or(Reread::Running)));
-            clock.is_reread_requested = false;
         }
         issuers
     }
@@ -494,7 +415,7 @@ impl Clocks {
     /// Records the issuer's response. `reading` is `None` if the response had no `Date` header.
     pub fn finish_reread(&mut self, issuer: &str, reading: Option<Reading>) {
         let clock = self.entry(issuer);
-        clock.replace_reading(reading);
+        clock.reading = reading;
         clock.reread = clock.reread.map(|(began, _)| (began, Reread::Succeeded));
     }
 

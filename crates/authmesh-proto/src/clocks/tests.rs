@@ -45,26 +45,21 @@ fn clocks(redis_lead: Option<i64>, date: Option<Reading>) -> Clocks {
 #[test]
 fn each_row_of_the_rule_holds() {
     // All times are relative to the machine's clock.
-    for (issuer, redis, issued_at, time, alternative, is_problem) in [
-        (Some(30), None, 30, 0, None, false),
-        (Some(-30), Some(-60), 0, 0, None, false),
-        (Some(0), Some(900), 900, 0, None, false),
-        (Some(9 * DAY), Some(9 * DAY), 0, 9 * DAY, None, true),
-        (Some(-900), Some(-960), -900, -900, None, true),
-        (Some(31), Some(0), 31, 31, None, true),
-        (Some(900), Some(0), 450, 900, None, true),
-        (Some(DAY), None, DAY, DAY, None, true),
-        (Some(-900), None, -450, 0, None, true),
-        (Some(900), Some(0), 449, 0, Some(900), true),
-        (Some(900), Some(0), 931, 0, Some(900), true),
-        (Some(-900), Some(-961), -451, 0, Some(-900), true),
-        (Some(-31), None, -31, 0, Some(-31), true),
-        (Some(DAY + 1), Some(0), DAY + 1, 0, Some(DAY + 1), true),
-        (None, Some(900), 900, 0, Some(900), true),
-        (None, None, 900, 0, None, false),
+    for (issuer, redis, time, alternative, is_problem) in [
+        (Some(30), None, 0, None, false),
+        (Some(-30), Some(-60), 0, None, false),
+        (Some(0), Some(300), 0, None, false),
+        (Some(0), Some(301), 0, None, true),
+        (Some(9 * DAY), Some(9 * DAY), 9 * DAY, None, true),
+        (Some(-900), Some(-960), -900, None, true),
+        (Some(31), Some(0), 0, Some(31), true),
+        (Some(DAY), None, 0, Some(DAY), true),
+        (Some(-900), Some(-961), 0, Some(-900), true),
+        (Some(-31), None, 0, Some(-31), true),
+        (None, Some(900), 0, Some(900), true),
+        (None, None, 0, None, false),
     ] {
         let mut clocks = clocks(redis, issuer.map(|lead| reading(lead, 0)));
-        clocks.record_token("a", NOW.saturating_add_signed(issued_at), after(0));
         let found = clocks.token_time("a", after(0));
         let found_alternative = found.alternative.map(|clock| lead(*clock.start()));
         assert_eq!(
@@ -74,21 +69,10 @@ fn each_row_of_the_rule_holds() {
                 clocks.disagreement(after(0)).is_some()
             ),
             (time, alternative, is_problem),
-            "{issuer:?} {redis:?} {issued_at}"
+            "{issuer:?} {redis:?}"
         );
         assert_eq!(clocks.uses_only_machine(after(0)), time == 0);
     }
-}
-
-#[test]
-fn a_token_confirms_a_clock_until_that_clock_is_set() {
-    let mut clocks = clocks(None, Some(reading(900, 0)));
-    assert!(clocks.record_token("a", NOW + 900, after(0)));
-    assert!(!clocks.record_token("a", NOW + 900, after(0)));
-    clocks.finish_reread("a", Some(reading(901, 0)));
-    assert_eq!(clocks.token_time("a", after(5000)).now, NOW + 5901);
-    clocks.finish_reread("a", Some(reading(1000, 0)));
-    assert_eq!(clocks.token_time("a", after(5000)).now, NOW + 5000);
 }
 
 #[test]
@@ -135,10 +119,6 @@ fn issuers_take_turns_to_be_read_again() {
     assert_eq!(clocks.disagreement(after(0)), None);
     let turns = [0, 30, 31, 59, 60].map(|secs| clocks.start_rereads(after(secs), 2).concat());
     assert_eq!(turns, ["ab", "ca", "b", "", "ac"]);
-
-    clocks.request_reread("c");
-    let turns = [61; 3].map(|secs| clocks.start_rereads(after(secs), 1).concat());
-    assert_eq!(turns, ["c", "b", ""]);
 }
 
 #[test]

@@ -209,19 +209,22 @@ impl<S: SafetyRules> NodeMachine<S> {
         shared.other_clock(now).or_else(members_clock)
     }
 
+    /// What each other member [announces](announced), through Redis or by gossip.
+    pub fn announced_kinds(&self, now: Now) -> impl Iterator<Item = &[u16]> {
+        let by_gossip = self.gossip.iter().flat_map(|gossip| gossip.announced_kinds());
+        self.registration.announced_kinds(now, self.origin).chain(by_gossip)
+    }
+
     /// The longest lifetime of tokens that another member accepts, as far as this node knows.
     fn announced_hours(&self, now: Now) -> Option<u16> {
-        let by_gossip = self.gossip.iter().flat_map(|gossip| gossip.announced_kinds());
-        let kind_lists = self.registration.announced_kinds(now, self.origin).chain(by_gossip);
-        kind_lists
+        self.announced_kinds(now)
             .map(|kinds| announced::lifetime_in(kinds).unwrap_or(LONGEST_HOURS))
             .max()
     }
 
     fn has_older_member(&self, now: Now) -> bool {
-        let by_gossip = self.gossip.iter().flat_map(|gossip| gossip.announced_kinds());
-        let mut kind_lists = self.registration.announced_kinds(now, self.origin).chain(by_gossip);
-        kind_lists.any(|kinds| announced::lifetime_in(kinds).is_none())
+        self.announced_kinds(now)
+            .any(|kinds| announced::lifetime_in(kinds).is_none())
     }
 
     /// Announces this node's guarantee if it is due.

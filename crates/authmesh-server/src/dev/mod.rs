@@ -20,7 +20,7 @@ use crate::config::{Client, Operator, Role, Secret};
 use crate::random;
 use crate::serve::database::TempDatabase;
 use crate::serve::{
-    AdminAccess, ForwardSettings, Limits, Metrics, Node, Providers, RunningNode, ServeError, SignOutService, Sockets,
+    AdminAccess, ForwardSettings, Limits, Metrics, Node, RunningNode, ServeError, SignOutService, Sockets,
     WatchedFiles, bind,
 };
 use crate::signals::Signals;
@@ -106,7 +106,8 @@ pub(crate) async fn run(
                 Arc::new(key_source(&issuer_url)?),
                 Rules::for_audiences([AUDIENCE]).named_claim("tenant", "/tenant"),
             )
-            .meter(metrics.meter())
+.sign_out(&issuer_url, Arc::new(sign_out_client(&issuer_url)?))
+.meter(metrics.meter())
             // Logs up to 10 rejected requests per minute and reason.
             .log_refusals(10)
             .start()
@@ -129,7 +130,7 @@ pub(crate) async fn run(
             status_page_url = code.map(|code| format!("{admin_url}/#{code}"));
         }
         let node = Node {
-            sign_out: SignOutService::new(mesh, Some(tokens), providers(&issuer_url)?),
+            sign_out: SignOutService::new(mesh, Some(tokens)),
             metrics,
             files: WatchedFiles::default(),
         };
@@ -231,12 +232,12 @@ fn key_source(issuer: &str) -> Result<HttpKeySource, ServeError> {
 }
 
 /// Makes a sign-out also revoke the user's refresh tokens at the development issuer.
-fn providers(issuer: &str) -> Result<Providers, ServeError> {
+fn sign_out_client(issuer: &str) -> Result<SignOut, ServeError> {
     let client = SignOut::new(&http_client()?)
         .subject([format!("POST {issuer}/global-token-revocation")])
         .and_then(|client| client.body(r#"{"sub_id": {"format": "opaque", "id": "{subject}"}}"#))
         .map_err(ServeError::new)?;
-    Ok(Providers::for_issuer(issuer, client))
+    Ok(client.per_second(100))
 }
 
 fn random_key_ring() -> Result<KeyRing, ServeError> {

@@ -101,7 +101,7 @@ pub(crate) use node::bootstrap::Node;
 pub(crate) use node::database;
 pub(crate) use node::issuer::IssuerClients;
 pub(crate) use node::node_file::NodeFile;
-pub(crate) use node::sign_out::{Effect, EffectStatus, Providers, SignOutResult, SignOutService, join_names};
+pub(crate) use node::sign_out::SignOutService;
 pub(crate) use node::state_dir::{GENERATED_CREDENTIAL_FILE, GENERATED_CREDENTIAL_PATH, generated_ring_path};
 pub(crate) use observe::logging;
 pub(crate) use observe::telemetry::Metrics;

@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use authmesh_proto::clocks::{Clocks, MAX_ISSUER_LEAD_SECS, REREAD_PERIOD, Reading};
+use authmesh_proto::clocks::{Clocks, REREAD_PERIOD, Reading};
 use authmesh_proto::time::{Moment, Now, Unix};
 use authmesh_sim::clock::START_TIME;
 use authmesh_sim::rng::Rng;
@@ -26,7 +26,6 @@ const STOP_SECS: u64 = 20_000;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Defect {
     NoReread,
-    TokensIgnored,
     /// All issuers' tokens are judged by the node's own time.
     OneTimeForAll,
 }
@@ -179,23 +178,25 @@ impl World {
         let now = self.now();
         for (issuer, machine) in ISSUERS.into_iter().zip(self.issuers) {
             let real = self.time(machine);
-            if self.defect != Some(Defect::TokensIgnored) {
-                self.clocks.record_token(issuer, real, now);
-            }
             let mut time = self.clocks.token_time(issuer, now);
             if self.defect == Some(Defect::OneTimeForAll) {
                 time.now = self.clocks.node_time(now);
             }
-            let is_ahead = (now.wall..=now.wall + MAX_ISSUER_LEAD_SECS).contains(&real);
-            let expected = match is_ahead || self.has_redis_time(machine) {
-                true => (real, None),
-                false => (now.wall, Some(real..=real)),
+            let expected = if real == now.wall || self.has_redis_time(machine) {
+                (real, None)
+            } else {
+                (now.wall, Some(real..=real))
             };
+            let cutoff = self.clocks.known_times(issuer, now).cutoff();
+            if (cutoff.missed_secs.is_none() && cutoff.time < real) || cutoff.time.abs_diff(expected.0) > 300 {
+                return Err(format!("{issuer} has {real}, and is revoked by {cutoff:?} at {now:?}"));
+            }
             if (time.now, time.alternative.clone()) != expected {
                 return Err(format!("{issuer} has {real}, and is judged by {time:?} at {now:?}"));
             }
         }
-        let differs = self.issuers.iter().any(|machine| self.time(*machine) != now.wall);
+        let is_redis_far_ahead = self.redis.is_some_and(|redis| self.time(redis) > now.wall + 300);
+        let differs = is_redis_far_ahead || self.issuers.iter().any(|machine| self.time(*machine) != now.wall);
         match self.clocks.disagreement(now) {
             problem if problem.is_some() == differs => Ok(()),
             problem => Err(format!("the problem is {problem:?} with the errors {:?}", self.errors)),
@@ -236,7 +237,7 @@ fn tokens_are_judged_by_their_issuers_clock() {
 
 #[test]
 fn a_missing_rule_is_noticed() {
-    for defect in [Defect::NoReread, Defect::TokensIgnored, Defect::OneTimeForAll] {
+    for defect in [Defect::NoReread, Defect::OneTimeForAll] {
         assert!(
             (0..SEEDS).any(|seed| World::new(seed, Some(defect)).run().is_err()),
             "{defect:?}"

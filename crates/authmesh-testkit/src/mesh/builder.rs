@@ -9,7 +9,8 @@ use authmesh_core::proto::gossip::GossipConfig;
 use authmesh_core::proto::log_reader::LogReaderConfig;
 use authmesh_core::{AuthMesh, Builder, KeyRing};
 
-use super::{TestMesh, TestNode, as_dyn_clock, start_node};
+use super::sign_out::FailingSteps;
+use super::{TestMesh, TestNode, as_dyn_clock};
 use crate::clock::TestClock;
 use crate::faults::Faulty;
 use crate::issuer::TestIssuer;
@@ -54,8 +55,9 @@ pub struct MeshBuilder {
 pub(super) struct Settings {
     pub(super) issuer: TestIssuer,
     pub(super) clock: Arc<TestClock>,
+    pub(super) failing_steps: Arc<FailingSteps>,
     nodes: usize,
-    redis: bool,
+    pub(super) redis: bool,
     customize: Option<Customizer>,
 }
 
@@ -131,6 +133,7 @@ impl MeshBuilder {
         let settings = Settings {
             issuer,
             clock,
+            failing_steps: Arc::default(),
             nodes: self.nodes,
             redis: self.redis,
             customize: self.customize,
@@ -139,7 +142,7 @@ impl MeshBuilder {
         for index in 0..self.nodes {
             let gossip = self.gossip.then(|| Faulty::new(Arc::new(hub.node())));
             let mut node = TestNode::new(Faulty::new(Arc::new(cluster.clone())), gossip);
-            let sdk_handle = start_node(settings.node_builder(index, &node), index).await;
+            let sdk_handle = settings.start_node(index, &node).await;
             node.set_running(sdk_handle);
             nodes.push(node);
         }
@@ -155,11 +158,20 @@ impl MeshBuilder {
 }
 
 impl Settings {
-    pub(super) fn node_builder(&self, index: usize, node: &TestNode) -> Builder {
+    pub(super) async fn start_node(&self, index: usize, node: &TestNode) -> AuthMesh {
+        let mesh = self.node_builder(index, node).start().await;
+        let mesh = mesh.unwrap_or_else(|error| panic!("node {index} does not start: {error}"));
+        mesh.sign_outs()
+            .add_records(self.issuer.url(), Arc::clone(&self.failing_steps) as _);
+        mesh
+    }
+
+    fn node_builder(&self, index: usize, node: &TestNode) -> Builder {
         let mut builder = AuthMesh::builder()
             .name(format!("node-{index}"))
             .key_ring(key_ring())
             .clock(as_dyn_clock(&self.clock))
+            .sign_out(self.issuer.url(), Arc::clone(&self.failing_steps) as _)
             .log_reader(fast_log_reader());
         builder = self.issuer.add_to(builder);
         if self.redis {

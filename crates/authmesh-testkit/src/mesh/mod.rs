@@ -2,6 +2,7 @@
 
 mod builder;
 mod node;
+mod sign_out;
 
 use std::ops::Index;
 use std::sync::Arc;
@@ -16,6 +17,7 @@ use crate::wait::eventually;
 
 pub use builder::{MeshBuilder, fast_log_reader, key_ring};
 pub use node::TestNode;
+pub use sign_out::SignOutStep;
 
 use builder::Settings;
 
@@ -189,9 +191,33 @@ impl TestMesh {
         }
     }
 
-    /// Ends all partitions and cuts, but no other faults. The nodes need a moment to find each other again: call
-    /// [`TestMesh::wait_until_coherent`].
+    /// Makes a step of [`AuthMesh::sign_out_user`] and [`AuthMesh::sign_out_session`] fail, until [`TestMesh::heal`].
+    ///
+    /// # Panics
+    /// For [`SignOutStep::Commit`], if a node can commit on its own. Use several nodes, or Redis without gossip.
+    pub fn fail_sign_outs(&self, step: SignOutStep) {
+        self.settings.failing_steps.0.lock().push(step);
+        if step == SignOutStep::Commit {
+            let has_gossip = self.nodes.iter().any(|node| node.gossip().is_some());
+            let needs_others = if has_gossip {
+                self.nodes.len() > 1
+            } else {
+                self.settings.redis
+            };
+            assert!(
+                needs_others,
+                "this node commits on its own: use several nodes, or Redis without gossip"
+            );
+            for node in 0..self.nodes.len() {
+                self.partition(&[node], &Vec::from_iter(0..node));
+            }
+        }
+    }
+
+    /// Ends all partitions, cuts and failures of sign-outs, but no other faults. The nodes need a moment to find each
+    /// other again: call [`TestMesh::wait_until_coherent`].
     pub fn heal(&self) {
+        self.settings.failing_steps.0.lock().clear();
         for a in 0..self.nodes.len() {
             for b in 0..a {
                 self.cut_gossip(a, b, false);
@@ -230,8 +256,8 @@ impl TestMesh {
     /// If the node does not exist or does not start.
     pub async fn restart(&mut self, node: usize) {
         self.nodes[node].stop().await;
-        let builder = self.settings.node_builder(node, &self.nodes[node]);
-        self.nodes[node].set_running(start_node(builder, node).await);
+        let mesh = self.settings.start_node(node, &self.nodes[node]).await;
+        self.nodes[node].set_running(mesh);
     }
 
     /// Stops all nodes.
@@ -239,13 +265,6 @@ impl TestMesh {
         for node in &mut self.nodes {
             node.stop().await;
         }
-    }
-}
-
-async fn start_node(builder: authmesh_core::Builder, node: usize) -> AuthMesh {
-    match builder.start().await {
-        Ok(mesh) => mesh,
-        Err(error) => panic!("node {node} does not start: {error}"),
     }
 }
 

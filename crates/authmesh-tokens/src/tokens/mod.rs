@@ -11,6 +11,7 @@ mod restored;
 mod revoke;
 mod revoked;
 mod sessions;
+mod sign_out;
 mod unused;
 
 use std::fmt;
@@ -44,6 +45,7 @@ pub use links::Consumption;
 pub use restored::{EarlierRevocation, RestoreOutcome};
 pub use revoke::RevokeOutcome;
 pub use revoked::{RevocationTarget, ScanReport};
+pub use sign_out::RemoteRecords;
 pub use unused::UnusedPage;
 
 /// Revoking a session also revokes its access tokens that are issued up to this many seconds later.
@@ -146,6 +148,7 @@ impl Tokens {
             signing_key_revoked: Notify::new(),
         }));
         tokens.0.table.tokens_handle.set(&tokens);
+        tokens.join_sign_outs();
         tokens.start_background_tasks().await;
         Ok(tokens)
     }

@@ -160,6 +160,23 @@ problem_kinds! {
             instead of token by token.",
         recovery: "the number of revocations is no longer near its limit",
     }
+    SIGN_OUTS_FAILING {
+        name: "sign_outs_failing",
+        severity: Degraded,
+        log: (WARN, "authmesh::serve", issuer),
+        summary: "sign-outs fail at the provider, so revoked users can get new tokens",
+        remedy: "Check the provider, and the credentials and permissions in the issuer's `sign_out`. Then repeat the \
+            sign-outs that the audit trail lists as failed.",
+        recovery: "the provider accepts sign-outs again",
+    }
+    SIGN_OUT_DIFFERS {
+        name: "sign_out_differs",
+        severity: Warning,
+        log: (WARN, "authmesh::revoke", issuer),
+        summary: "other nodes sign users out at the provider, but sign-outs at this node leave refresh tokens working",
+        remedy: "Give the issuer the same `sign_out` on every node that signs users out.",
+        recovery: "the nodes no longer differ in whether they call the provider for a sign-out",
+    }
     CLOCK_WRONG {
         name: "clock_wrong",
         severity: Degraded,

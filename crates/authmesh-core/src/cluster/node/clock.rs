@@ -1,11 +1,12 @@
 //! The time that a node acts on, for itself and for each issuer. [`Clocks`] has the readings and the rule.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use authmesh_proto::clocks::{Clocks, MAX_SKEW_SECS, OtherClocks, Reading, TokenTime, WallOffset};
+use authmesh_proto::clocks::{
+    Clocks, KnownTimes, MAX_SKEW_SECS, OtherClocks, Reading, TOLERANCE_SECS, TokenTime, WallOffset,
+};
 use authmesh_proto::node::NodeMachine;
 use authmesh_proto::time::{Moment, Now, Unix};
 use parking_lot::Mutex;
@@ -22,8 +23,6 @@ const MEMBERS_READ_PERIOD: Duration = Duration::from_secs(1);
 const NEW_READING_TIMEOUT: Duration = Duration::from_secs(2);
 /// After that timeout, no revocation waits for this long.
 const NO_WAIT_PERIOD: Duration = Duration::from_secs(10);
-/// The smallest difference from Redis that is reported, in seconds. Smaller ones can come from rounding.
-const MIN_REPORTED_SKEW_SECS: u64 = 5;
 
 #[derive(Debug)]
 pub(crate) struct NodeClock {
@@ -35,7 +34,6 @@ pub(crate) struct NodeClock {
     issuers_offset: AtomicU64,
     readings: Mutex<Clocks>,
     readings_changed: Notify,
-    advances: AtomicU64,
     /// Wakes the task that reads the issuers' clocks again.
     pub(crate) reread_wanted: Notify,
     /// Until when revocations wait for a new reading.
@@ -51,7 +49,6 @@ impl NodeClock {
             issuers_offset: AtomicU64::new(WallOffset::NONE.0),
             readings: Mutex::default(),
             readings_changed: Notify::new(),
-            advances: AtomicU64::new(0),
             reread_wanted: Notify::new(),
             reading_deadline: Mutex::default(),
             next_members_read: Mutex::default(),
@@ -116,30 +113,9 @@ impl NodeClock {
     pub(crate) fn update(&self, change: impl FnOnce(&mut Clocks)) {
         let mut readings = self.readings.lock();
         change(&mut readings);
-        self.announce_change();
-    }
-
-    /// The caller must hold the lock of `readings`.
-    fn announce_change(&self) {
         self.node_offset.store(WallOffset::NONE.0, Ordering::Relaxed);
         self.issuers_offset.store(WallOffset::NONE.0, Ordering::Relaxed);
         self.readings_changed.notify_waiters();
-    }
-
-    /// Call this with the `iat` of each token whose signature is valid, before its times are checked.
-    pub(crate) fn record_token(&self, issuer: &str, issued_at: Unix) {
-        let mut readings = self.readings.lock();
-        let now = self.system.exactly();
-        if readings.record_token(issuer, issued_at, now) {
-            self.announce_change();
-            let has_advanced = readings.token_time(issuer, now).now > now.wall;
-            self.advances.fetch_add(has_advanced.into(), Ordering::Release);
-        }
-    }
-
-    /// How often a token has moved its issuer's time forward.
-    pub(crate) fn advances(&self) -> u64 {
-        self.advances.load(Ordering::Acquire)
     }
 
     pub(crate) fn start_rereads(&self, limit: usize) -> Vec<Box<str>> {
@@ -150,47 +126,16 @@ impl NodeClock {
         self.readings.lock().redis()
     }
 
-    pub(crate) fn issuer(&self, issuer: &str) -> Option<Reading> {
-        self.readings.lock().issuer(issuer)
+    pub(crate) fn trusts(&self, issuer: &str) -> bool {
+        self.readings.lock().trusts(issuer)
     }
 
     pub(crate) fn others(&self, issuer: &str) -> OtherClocks {
         self.readings.lock().others(issuer, self.system.exactly())
     }
 
-    pub(crate) fn latest_time(&self, issuer: &str) -> Option<Unix> {
-        self.readings.lock().latest_time(issuer, self.system.exactly())
-    }
-
-    /// See [`AuthMesh::confirm_issuer_times`](crate::AuthMesh::confirm_issuer_times).
-    pub(crate) async fn confirm_latest_times(&self, mut issuers: BTreeSet<&str>) {
-        let start = self.system.exactly();
-        issuers.retain(|issuer| self.readings.lock().may_have_caught_up(issuer, start.boot, start));
-        if issuers.is_empty() {
-            return;
-        }
-        self.update(|readings| issuers.iter().for_each(|issuer| readings.request_reread(issuer)));
-        self.reread_wanted.notify_one();
-        // During an outage, sign-outs do not wait. The requested reading then serves their retries.
-        let is_awaited = |issuer: &&str| {
-            let readings = self.readings.lock();
-            let now = self.system.exactly();
-            readings.may_have_caught_up(issuer, start.boot, now) && !readings.has_reread_failed(issuer, now)
-        };
-        let deadline = Instant::now() + NEW_READING_TIMEOUT;
-        loop {
-            let changed = self.readings_changed.notified();
-            issuers.retain(is_awaited);
-            if issuers.is_empty() || Instant::now() >= deadline {
-                break;
-            }
-            let _ = tokio::time::timeout_at(deadline, changed).await;
-        }
-        self.update(|readings| issuers.iter().for_each(|issuer| readings.fail_reread(issuer)));
-    }
-
-    fn token_time(&self, issuer: &str) -> TokenTime {
-        self.readings.lock().token_time(issuer, self.system.exactly())
+    pub(crate) fn known_times(&self, issuer: &str) -> KnownTimes {
+        self.readings.lock().known_times(issuer, self.system.exactly())
     }
 
     /// The time of Redis, if this machine's clock confirms it closely. With a wider tolerance, whoever controls Redis
@@ -198,20 +143,7 @@ impl NodeClock {
     pub(crate) fn confirmed_redis_time(&self) -> Option<Unix> {
         let redis = self.redis()?;
         let now = self.system.exactly();
-        (redis.machine_lead(now).unsigned_abs() < MIN_REPORTED_SKEW_SECS).then(|| redis.earliest(now.boot))
-    }
-
-    /// See [`AuthMesh::clock_lead`](crate::AuthMesh::clock_lead).
-    pub(crate) fn undecided_lead(&self, issuer: &str) -> Option<u64> {
-        let time = self.token_time(issuer);
-        let others = self.others(issuer);
-        if time.alternative.is_none() && others.issuer.is_some() {
-            return others.cluster_lead(time.now);
-        }
-        // Even an outdated reading of the cluster's clock is worth a warning, if there is no better one.
-        let alternative = time.alternative.or(others.cluster)?;
-        let latest = time.now.max(self.system.exactly().wall.min(*alternative.start()));
-        Some(latest - time.now.min(*alternative.end())).filter(|lead| *lead > MAX_SKEW_SECS)
+        (redis.machine_lead(now).unsigned_abs() < TOLERANCE_SECS).then(|| redis.earliest(now.boot))
     }
 
     /// Replaces a rejection with [`VerifyError::ClocksDisagree`] if it depends on which clock is right.
@@ -220,7 +152,7 @@ impl NodeClock {
         if !matches!(error, VerifyError::Expired { .. } | VerifyError::NotYetValid { .. }) {
             return error;
         }
-        let TokenTime { now, alternative } = self.token_time(issuer);
+        let TokenTime { now, alternative } = self.readings.lock().token_time(issuer, self.system.exactly());
         let is_disputed = alternative.is_some_and(|other| match &error {
             VerifyError::Expired { ago } => ago.as_secs() < now.saturating_sub(*other.start()),
             VerifyError::NotYetValid { ahead, .. } => {
@@ -252,7 +184,7 @@ impl NodeClock {
             review.raise(kinds::CLOCK_WRONG, None, &cause);
         }
         let lead = self.redis().map_or(0, |redis| redis.machine_lead(redis.at));
-        if lead.unsigned_abs() >= MIN_REPORTED_SKEW_SECS {
+        if lead.unsigned_abs() >= TOLERANCE_SECS {
             let cause = format!("this node is {} s {} Redis", lead.unsigned_abs(), direction(lead > 0));
             review.raise(kinds::CLOCK_SKEW, None, &cause);
         }

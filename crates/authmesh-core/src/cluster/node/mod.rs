@@ -74,6 +74,8 @@ const REQUEST_PATH_CALLS: [&str; 2] = ["read", "lease"];
 pub(crate) struct Node {
     pub(crate) name: String,
     pub(crate) address: String,
+    /// The providers at which this node signs users out, as it [announces](authmesh_proto::announced) them.
+    pub(crate) announced_providers: Vec<u16>,
     /// A random ID, which is new each time the node starts.
     pub(crate) origin: Origin,
     /// The tolerated difference between clocks.
@@ -165,6 +167,8 @@ pub(crate) struct NodeParts {
     /// Whether the deployment guarantees that no other node has this name.
     pub(crate) unique_names: bool,
     pub(crate) address: String,
+    /// The providers at which this node signs users out, as it [announces](authmesh_proto::announced) them.
+    pub(crate) announced_providers: Vec<u16>,
     pub(crate) ports: Ports,
     pub(crate) codec: Codec,
     pub(crate) log_reader: LogReaderConfig,
@@ -195,6 +199,7 @@ impl Node {
         Arc::new(Self {
             name: parts.name,
             address: parts.address,
+            announced_providers: parts.announced_providers,
             origin,
             max_skew: parts.max_skew,
             lease,
@@ -240,6 +245,10 @@ impl Node {
     /// The monotonic (boot-time) clock, which keeps counting while the host is suspended.
     pub(crate) fn monotonic_now(&self) -> Moment {
         self.ports.clock.system().boot()
+    }
+
+    pub(crate) fn loses_revocations_on_restart(&self) -> bool {
+        !self.ports.has_log && self.gossip().is_none() && !self.on_disk.load(Ordering::Relaxed)
     }
 
     pub(crate) fn random<const N: usize>(&self) -> [u8; N] {

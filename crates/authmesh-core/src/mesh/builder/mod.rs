@@ -24,6 +24,7 @@ use crate::mesh::handle::AuthMesh;
 use crate::mesh::observer::Observer;
 use crate::ports::{Bus, Clock, Entropy, Gossip, KeySource, KeyStore, Log, Members, Store, TokenSource, UpstreamError};
 use crate::revoke::logout::LogoutRules;
+use crate::revoke::sign_out::SignOutProvider;
 use crate::setup::redis_note::NoteSettings;
 use crate::setup::reload::WatchedFiles;
 use crate::verify::introspection::UpstreamRules;
@@ -65,6 +66,7 @@ pub struct Builder {
     upstreams: Vec<(String, Arc<dyn TokenSource>, UpstreamRules)>,
     rechecks: BTreeMap<String, (Arc<dyn TokenSource>, UpstreamRules)>,
     logouts: BTreeMap<String, LogoutRules>,
+    sign_outs: BTreeMap<String, Arc<dyn SignOutProvider>>,
     logout_keys: BTreeMap<String, (Arc<dyn KeySource>, KeyPolicy)>,
     policy: Policy,
     log_reader: LogReaderConfig,
@@ -128,6 +130,7 @@ impl Builder {
             upstreams: Vec::new(),
             rechecks: BTreeMap::new(),
             logouts: BTreeMap::new(),
+            sign_outs: BTreeMap::new(),
             logout_keys: BTreeMap::new(),
             policy: Policy::default(),
             log_reader: LogReaderConfig::default(),
@@ -349,6 +352,13 @@ impl Builder {
     /// rechecks. See `docs/sign-out/recheck.md`.
     pub fn recheck(mut self, issuer: impl Into<String>, source: Arc<dyn TokenSource>, rules: UpstreamRules) -> Self {
         self.rechecks.insert(issuer.into(), (source, rules));
+        self
+    }
+
+    /// Lets [`AuthMesh::sign_out_user`] and [`AuthMesh::sign_out_session`] also terminate the sessions and refresh
+    /// tokens at an issuer's provider. Default: they leave the provider's refresh tokens working.
+    pub fn sign_out(mut self, issuer: impl Into<String>, provider: Arc<dyn SignOutProvider>) -> Self {
+        self.sign_outs.insert(issuer.into(), provider);
         self
     }
 

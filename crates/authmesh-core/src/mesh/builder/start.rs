@@ -32,6 +32,7 @@ use crate::mesh::review::keep_reviewing_problems;
 use crate::ports::{BoxFuture, Gossip, GossipStream};
 use crate::revoke::follow::OnDemand;
 use crate::revoke::revoker::Revoker;
+use crate::revoke::sign_out::{CallLimits, ProviderComparison, SignOuts, announce_providers};
 use crate::setup::host;
 use crate::setup::redis_note::RedisNote;
 use crate::verify::claims::IdFormats;
@@ -116,6 +117,7 @@ impl Builder {
             name: self.name.unwrap_or_else(|| host::node_name(None)),
             unique_names: self.unique_names,
             address: self.address,
+            announced_providers: announce_providers(&codec.namer, self.sign_outs.keys()),
             ports: Ports::new(adapters, self.clock, self.entropy, has_redis),
             codec,
             log_reader: self.log_reader,
@@ -215,6 +217,10 @@ impl Builder {
         });
         // Checks the policy before any task runs.
         let verifier = Verifier::new(Arc::clone(&verifier_state), self.policy)?;
+        if let Some(issuer) = self.sign_outs.keys().find(|issuer| !verifier.accepts_issuer(issuer)) {
+            let problem = format!("{issuer} is not one of the mesh's issuers; add it with `issuer` too");
+            return Err(BuildError::new("sign_out", problem));
+        }
         let mut snapshot_state = SnapshotState::Absent;
         let mut snapshot_writer = None;
         if let Some(snapshot) = snapshot {
@@ -283,13 +289,17 @@ impl Builder {
         if let Some(register) = self.metrics {
             register(&verifier_state, &observer);
         }
-        let revoker = Revoker::new(verifier, max_token_lifetime, self.claim_revocations);
+        let revoker = Arc::new(Revoker::new(verifier, max_token_lifetime, self.claim_revocations));
+        let mut without_provider = verifier_state.issuer_urls();
+        without_provider.retain(|issuer| !self.sign_outs.contains_key(issuer));
+        let sign_outs = SignOuts::new(Arc::clone(&revoker), ProviderComparison::start(&node, without_provider));
         // A reminder is a stored plan to repeat a revocation at a later time.
         node.tasks
             .spawn(revoker.reminders.clone().keep_executing(Arc::clone(&node)));
         let mesh = AuthMesh(Arc::new(Inner {
             shared: verifier_state,
             revoker,
+            sign_outs: sign_outs.with_providers(self.sign_outs, CallLimits::default()),
             observer,
             logouts: self.logouts,
             started: now,
@@ -457,7 +467,7 @@ async fn open_gossip(
         // The wire versions and message kinds that this node understands.
         speaks: Speaks {
             versions: wire::VERSIONS.to_vec(),
-            kinds: statement::KINDS.to_vec(),
+            kinds: [&statement::KINDS[..], &node.announced_providers[..]].concat(),
         },
         ..config
     };

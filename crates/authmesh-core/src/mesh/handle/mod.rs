@@ -2,12 +2,11 @@
 
 mod files;
 mod keys;
+mod sign_out;
 mod status;
 
 use std::collections::BTreeMap;
-use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use authmesh_proto::crypto::{KeyRing, ScopeKind};
@@ -25,12 +24,13 @@ use crate::cluster::node::{COMMIT_WAIT, Member, Node};
 use crate::mesh::cleanup::{CleanupCounts, clean};
 use crate::mesh::observer::{ConsistencyReport, ObserveError, ObserveOptions, Observer};
 use crate::ports::PortError;
-use crate::revoke::follow::{ControlScopes, Fanout, Follower, OnDemand, SignOutScopes};
+use crate::revoke::follow::{ControlScopes, Fanout, Follower, OnDemand};
 use crate::revoke::logout::{LogoutError, LogoutRules};
 use crate::revoke::revoker::{
     BulkRevocation, PendingRevocation, Receipt, RevocationBatch, RevocationInfo, RevocationPage, RevocationQuery,
     RevocationRequest, Revoker, Target,
 };
+use crate::revoke::sign_out::SignOuts;
 use crate::setup::reload::WatchedFiles;
 use crate::verify::claims::RevocationWarning;
 use crate::verify::policy::{ClaimNames, Policy};
@@ -51,7 +51,8 @@ pub struct AuthMesh(pub(crate) Arc<Inner>);
 pub(crate) struct Inner {
     /// The state that all verifiers share: the node, the issuers and the caches.
     pub(crate) shared: Arc<VerifierState>,
-    pub(crate) revoker: Revoker,
+    pub(crate) revoker: Arc<Revoker>,
+    pub(crate) sign_outs: SignOuts,
     pub(crate) observer: Arc<Observer>,
     /// The issuers whose logout tokens are accepted.
     pub(crate) logouts: BTreeMap<String, LogoutRules>,
@@ -115,7 +116,8 @@ impl AuthMesh {
         Verifier::new(Arc::clone(&self.0.shared), policy)
     }
 
-    /// Revokes all tokens of a target, on this node immediately and on the others shortly after.
+    /// Revokes all tokens of a target, on this node immediately and on the others shortly after. To sign out the
+    /// caller of a request, use [`AuthMesh::sign_out_user`], which also calls the provider and checks the clocks.
     ///
     /// ```
     /// # use authmesh_core as authmesh;
@@ -194,8 +196,7 @@ impl AuthMesh {
     /// user may miss such tokens.
     #[must_use]
     pub fn has_tokens_without_user(&self, issuer: &str) -> bool {
-        let now = self.node().issuer_now(issuer).wall;
-        self.0.shared.id_formats.has_tokens_without_user(issuer, now)
+        self.0.revoker.has_tokens_without_user(issuer)
     }
 
     /// The issuers at which a subject is probably still signed in: this node has accepted a token of the subject from
@@ -220,30 +221,6 @@ impl AuthMesh {
     pub fn cluster_time(&self) -> Unix {
         let node = self.node();
         node.machine().latest_wall_time(node.now(), &**node)
-    }
-
-    /// Brings [`AuthMesh::latest_issuer_time`] up to date after a revocation. If the cluster's clock is ahead, this
-    /// waits up to 2 s for the issuers. For authmesh's own crates.
-    #[doc(hidden)]
-    pub async fn confirm_issuer_times(&self, issuers: BTreeSet<&str>) {
-        self.node().ports.clock.confirm_latest_times(issuers).await;
-    }
-
-    /// The latest time that the issuer may have. A revocation with an earlier cutoff may miss tokens. For authmesh's
-    /// own crates.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn latest_issuer_time(&self, issuer: &str) -> Unix {
-        let latest_time = self.node().ports.clock.latest_time(issuer);
-        latest_time.unwrap_or_else(|| self.cluster_time())
-    }
-
-    /// The seconds by which the time for this issuer's tokens may be off, if the node cannot settle which clock is
-    /// right. A revocation may then have the wrong cutoff time. For authmesh's own crates.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn clock_lead(&self, issuer: &str) -> Option<u64> {
-        self.node().ports.clock.undecided_lead(issuer)
     }
 
     /// A function that returns the seconds that this node currently adds to the machine's wall clock. It does not keep
@@ -375,23 +352,6 @@ impl AuthMesh {
             < table
                 .cap()
                 .saturating_mul(crate::base::limits::SERVICE_REVOCATIONS_PERCENT)
-    }
-
-    /// The key of the scope names, as on the stream. For authmesh's own crates.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn follower_key(&self) -> String {
-        crate::revoke::follow::encode_key(self.node())
-    }
-
-    /// Finds the scopes of an order, so that a follower can get its revocations ahead of the stream. Call this before
-    /// the order is executed, which can make a token unknown. For authmesh's own crates.
-    #[doc(hidden)]
-    pub async fn sign_out_scopes(&self, order: &RevocationRequest) -> Result<SignOutScopes, RevokeError> {
-        Ok(SignOutScopes {
-            scopes: self.0.revoker.scopes_of(order).await?,
-            node: Arc::clone(self.0.revoker.node()),
-        })
     }
 
     /// Counts the verdicts in this node's L1 that a revocation of the target would cover, ignoring exceptions. Other
@@ -586,9 +546,7 @@ impl AuthMesh {
     #[must_use]
     #[doc(alias = "forgets_at_restart")]
     pub fn loses_revocations_on_restart(&self) -> bool {
-        let node = self.node();
-        let has_redis = node.ports.has_log;
-        !has_redis && node.gossip().is_none() && !node.on_disk.load(Ordering::Relaxed)
+        self.node().loses_revocations_on_restart()
     }
 
     /// Whether all members of the cluster support this kind of statement. In a rolling upgrade, a new

@@ -28,7 +28,8 @@ use crate::jose::base64url;
 
 pub(crate) use self::controls::ControlScopes;
 pub(crate) use self::fanout::{Fanout, OnDemand};
-pub use self::replies::{CacheTerms, FollowerCall, SignOutScopes};
+pub(crate) use self::replies::SignOutScopes;
+pub use self::replies::{CacheTerms, FollowerCall};
 pub use self::stream::Follower;
 pub use self::tags::FollowerRules;
 

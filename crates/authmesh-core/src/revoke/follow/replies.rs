@@ -159,15 +159,14 @@ impl<'a> FollowerCall<'a> {
 
 /// The scopes under which a sign-out will be stored.
 #[derive(Debug)]
-pub struct SignOutScopes {
+pub(crate) struct SignOutScopes {
     pub(crate) node: Arc<Node>,
     pub(crate) scopes: Vec<ScopeId>,
 }
 
 impl SignOutScopes {
     /// The current revocations of these scopes, as on the stream.
-    #[must_use]
-    pub fn revocations(&self) -> Vec<Value> {
+    pub(crate) fn revocations(&self) -> Vec<Value> {
         let table = self.node.revocations();
         let revocations = self.scopes.iter().flat_map(|scope| table.of_scope(*scope));
         revocations

@@ -127,7 +127,6 @@ pub(super) struct TagUpdates {
     pub(super) rules: Option<Arc<FollowerRules>>,
     sent: Option<Arc<str>>,
     clears: u64,
-    clock_advances: u64,
     boot_time: Option<u64>,
 }
 
@@ -137,7 +136,6 @@ impl TagUpdates {
             rules: None,
             sent: None,
             clears: node.validity.clears(),
-            clock_advances: node.ports.clock.advances(),
             boot_time: None,
         }
     }
@@ -160,13 +158,12 @@ impl TagUpdates {
     /// clear, and an announcement can arrive before this node has cleared its own cache.
     fn must_flush(&mut self, node: &Node) -> bool {
         let previous_clears = std::mem::replace(&mut self.clears, node.validity.clears());
-        let previous_advances = std::mem::replace(&mut self.clock_advances, node.ports.clock.advances());
         let previous_boot_time = std::mem::replace(&mut self.boot_time, self.rules.as_deref().map(boot_time));
         let jump = self
             .boot_time
             .zip(previous_boot_time)
             .map_or(0, |(new, old)| new.saturating_sub(old));
-        self.clears != previous_clears || self.clock_advances != previous_advances || jump > MAX_CLOCK_JUMP_SECS
+        self.clears != previous_clears || jump > MAX_CLOCK_JUMP_SECS
     }
 }
 

@@ -178,7 +178,7 @@ impl Revoker {
         // As for access tokens, the key must be usable with this algorithm.
         key.identity(algorithm)
             .ok_or(VerifyError::from(JwsError::KeyMismatch))?;
-        let logout = check(issuer.time_for_signed(node, &payload).wall)?;
+        let logout = check(issuer.time_for_signed(node).wall)?;
         issuer.record_valid_token(node);
         Ok((issuer, logout))
     }

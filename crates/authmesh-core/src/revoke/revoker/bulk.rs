@@ -9,7 +9,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 use super::combined::NewClaims;
 use super::submission::{self, SubmittedOrder};
-use super::{Confirmer, Receipt, RevocationRequest, Revoker};
+use super::{Confirmer, DatedReceipt, Receipt, RevocationRequest, Revoker};
 use crate::base::error::{BatchError, RevokeError};
 use crate::cluster::node::{COMMIT_WAIT, CommitProgress};
 use crate::ports::BoxFuture;
@@ -120,7 +120,7 @@ pub struct BulkRevocation<'a, I> {
     /// The number of orders that every coherent node has applied.
     everywhere: u64,
     /// The receipts of the orders that have left `submitted`, if the caller wants them.
-    receipts: Option<Vec<Receipt>>,
+    receipts: Option<Vec<DatedReceipt>>,
 }
 
 impl<'a, I, T> BulkRevocation<'a, I>
@@ -217,7 +217,12 @@ where
 
     /// Like [`Self::finish`]. After [`Self::keep_receipts`], it also returns the receipts of the committed revocations,
     /// in order. Their `confirmed_by` is empty, so that their size does not depend on the size of the cluster.
-    pub async fn finish_with_receipts(mut self) -> (BulkProgress, Vec<Receipt>) {
+    pub async fn finish_with_receipts(self) -> (BulkProgress, Vec<Receipt>) {
+        let (progress, receipts) = self.finish_with_cutoffs().await;
+        (progress, receipts.into_iter().map(|dated| dated.receipt).collect())
+    }
+
+    pub(crate) async fn finish_with_cutoffs(mut self) -> (BulkProgress, Vec<DatedReceipt>) {
         self.collect_confirmations(0).await;
         (self.progress(), self.receipts.unwrap_or_default())
     }

@@ -27,10 +27,12 @@ impl Revoker {
     /// Allows an `iat` up to the second after the cutoff that a sign-out would get now, and makes the next sign-out
     /// cover it. A token with a later `iat` would escape the sign-outs of other nodes.
     pub(crate) fn reserve_issue_time(&self, issuer: &str, issued_at: Unix) -> bool {
-        let now = self.now(issuer);
-        let cutoff = self.issuer_time(issuer, now, now.wall.saturating_add(MAX_TIME_AHEAD.as_secs()));
-        match (self.shared.issuer(issuer), cutoff) {
-            (Some(issuer), Some(cutoff)) if issued_at <= cutoff.saturating_add(1) => {
+        let latest = self.known_times(issuer).map(|known| {
+            let max_cutoff = known.now.saturating_add(MAX_TIME_AHEAD.as_secs());
+            known.cutoff().time.saturating_add(1).min(max_cutoff)
+        });
+        match (self.shared.issuer(issuer), latest) {
+            (Some(issuer), Some(latest)) if issued_at <= latest => {
                 issuer.record_issued_at(issued_at);
                 true
             }

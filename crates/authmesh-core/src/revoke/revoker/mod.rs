@@ -25,9 +25,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
+use authmesh_proto::clocks::{Cutoff, KnownTimes, MAX_CUTOFF_MOVE_SECS};
 use authmesh_proto::crypto::ScopeKind;
 use authmesh_proto::statement;
-use authmesh_proto::time::{Now, Unix};
+use authmesh_proto::time::Unix;
 use parking_lot::Mutex;
 use serde::{Deserialize, Deserializer, Serialize};
 use tracing::Instrument as _;
@@ -57,7 +58,7 @@ pub use target::{Client, JwtId, Session, SigningKey, Subject, Target, Token, Who
 use unverified::UnverifiedRevocations;
 
 /// How far a revocation's cutoff may be in the future: as far as an accepted token's `iat`.
-pub(crate) const MAX_TIME_AHEAD: Duration = Duration::from_secs(300);
+pub(crate) const MAX_TIME_AHEAD: Duration = Duration::from_secs(MAX_CUTOFF_MOVE_SECS);
 
 /// Makes and lists the revocations of one node.
 #[derive(Debug)]
@@ -98,34 +99,25 @@ impl Revoker {
         &self.shared.node
     }
 
-    /// The current time for a revocation of an issuer's tokens. A slow clock would miss the newest tokens, and a fast
-    /// one would keep the user from signing in again.
-    fn now(&self, issuer: &str) -> Now {
+    /// What decides the cutoff of a revocation that is made now. `None` if the issuer is unknown.
+    fn known_times(&self, issuer: &str) -> Option<KnownTimes> {
         let shared = &self.shared;
-        let now = shared.node.issuer_now(issuer);
-        // Some providers of opaque tokens, such as a database, report the clock that dates their tokens.
-        let provider_time = shared.upstreams.get(issuer).and_then(|upstream| upstream.source_time());
-        Now {
-            wall: now.wall.max(provider_time.unwrap_or(0)),
-            ..now
+        let mut known = shared.node.ports.clock.known_times(issuer);
+        if let Some(upstream) = shared.upstreams.get(issuer) {
+            // Some providers of opaque tokens, such as a database, report the clock that dates their tokens.
+            known.now = known.now.max(upstream.source_time().unwrap_or(0));
+            known.accepted = Some(upstream.provider.highest_iat());
+        } else {
+            // An issuer that only matches a template (a URL pattern) is valid too: another node may have its tokens.
+            shared.find_issuer(issuer)?;
+            known.accepted = shared.issuer(issuer).map(|issuer| issuer.highest_iat());
         }
+        Some(known)
     }
 
-    /// An upper estimate of an issuer's time, so that a node with a slow clock does not miss the newest tokens. The
-    /// issuer's `Date` header and the Redis clock are capped at `max_time`. `None` if the issuer is unknown.
-    fn issuer_time(&self, issuer: &str, now: Now, max_time: Unix) -> Option<Unix> {
-        let shared = &self.shared;
-        // Redis counts only if it proves that `now` is behind, by a plausible time. Then err on the late side.
-        let redis = shared.node.ports.clock.redis().map(|redis| redis.range(now.boot));
-        let redis = redis.filter(|redis| now.wall < *redis.start() && *redis.start() <= max_time);
-        let redis_time = redis.map_or(now.wall, |redis| max_time.min(*redis.end()));
-        let estimate = match (shared.issuer(issuer), shared.upstreams.get(issuer)) {
-            (Some(issuer), _) => Some(issuer.time(&shared.node, now, max_time)),
-            (None, Some(upstream)) => Some(upstream.provider.time(now)),
-            // An issuer that only matches a template (a URL pattern) is valid too: another node may have its tokens.
-            (None, None) => shared.find_issuer(issuer).map(|_| now.wall),
-        };
-        estimate.map(|estimate| estimate.max(redis_time))
+    pub(crate) fn has_tokens_without_user(&self, issuer: &str) -> bool {
+        let now = self.node().issuer_now(issuer).wall;
+        self.shared.id_formats.has_tokens_without_user(issuer, now)
     }
 
     /// The issuers at which the subject is not revoked. For each issuer, this takes the subject's newest token that
@@ -181,6 +173,14 @@ pub struct Receipt {
     /// other members: in its first seconds, and after Redis was lost or replaced.
     #[serde(default)]
     pub missing: Vec<Confirmer>,
+}
+
+/// A receipt, and how certain its cutoff is.
+#[derive(Debug)]
+pub(crate) struct DatedReceipt {
+    pub(crate) receipt: Receipt,
+    /// `None` if the revocation has no cutoff, or no clock has decided it.
+    pub(crate) cutoff: Option<Cutoff>,
 }
 
 /// Parses `Receipt::scope`. That field's type is spelled `std::primitive::str`, because serde's derive would otherwise
@@ -301,7 +301,7 @@ impl<'a> PendingRevocation<'a> {
         let order = self.order.prepare(self.revoker, &mut NewClaims::default()).await?;
         let mut submitted = submission::submit(node, vec![order], |bodies| node.submit_all(bodies))?;
         let order = submitted.pop().ok_or(RevokeError::Busy)?;
-        Ok(order.into_receipt(node, self.wait.deadline()).await)
+        Ok(order.into_receipt(node, self.wait.deadline()).await.receipt)
     }
 }
 
@@ -364,12 +364,12 @@ impl<'a> RevocationBatch<'a> {
         self
     }
 
-    async fn execute(self) -> Result<Vec<Receipt>, BatchError> {
+    pub(crate) async fn execute(self) -> Result<Vec<DatedReceipt>, BatchError> {
         let span = span!("authmesh.revoke", authmesh.count = self.orders.len());
         self.execute_inner().instrument(span).await
     }
 
-    async fn execute_inner(self) -> Result<Vec<Receipt>, BatchError> {
+    async fn execute_inner(self) -> Result<Vec<DatedReceipt>, BatchError> {
         let batch_error = |error| BatchError { at: None, error };
         if self.orders.len() > limits::BATCH {
             return Err(batch_error(RevokeError::BadValue(
@@ -399,7 +399,7 @@ impl<'a> IntoFuture for RevocationBatch<'a> {
     type IntoFuture = BoxFuture<'a, Self::Output>;
 
     fn into_future(self) -> Self::IntoFuture {
-        Box::pin(self.execute())
+        Box::pin(async move { Ok(self.execute().await?.into_iter().map(|dated| dated.receipt).collect()) })
     }
 }
 
@@ -411,6 +411,8 @@ pub(crate) struct DraftReceipt {
     revocation: RevocationId,
     by: String,
     why: String,
+    client_address: Option<String>,
+    cutoff: Option<Cutoff>,
     scope: &'static str,
     not_before: Option<Unix>,
     /// See [`Receipt::collapsed`].
@@ -438,6 +440,8 @@ impl DraftReceipt {
             revocation: RevocationId::from_revocation(revocation),
             by: revocation.note.by.clone(),
             why: revocation.note.why.clone(),
+            client_address: None,
+            cutoff: None,
             scope: revocation.kind.as_str(),
             not_before: revocation.kind.compares_time().then_some(revocation.not_before),
             collapsed,
@@ -452,7 +456,7 @@ impl DraftReceipt {
             target: "authmesh::audit",
             scope = self.scope, whom = self.audit_id.as_deref().and_then(text), issuer = self.issuer.as_str(),
             by = text(&self.by), why = text(&self.why), mark = %self.revocation, collapsed = self.collapsed,
-            "revoked"
+            from = self.client_address.as_deref(), "revoked"
         );
     }
 
@@ -466,7 +470,7 @@ impl DraftReceipt {
                     receipt: self,
                     statements: vec![statement],
                 };
-                return order.into_receipt(node, deadline).await;
+                return order.into_receipt(node, deadline).await.receipt;
             }
             Deduplication::Pending(ids) => node.statements.uncommitted.wait_committed(&ids, deadline).await,
             Deduplication::Committed => true,
@@ -480,10 +484,16 @@ impl DraftReceipt {
             ..CommitProgress::default()
         };
         self.into_receipt(progress, Vec::new(), vec![confirm::this_node(node)])
+            .receipt
     }
 
-    fn into_receipt(self, progress: CommitProgress, confirmed_by: Vec<Confirmer>, missing: Vec<Confirmer>) -> Receipt {
-        Receipt {
+    fn into_receipt(
+        self,
+        progress: CommitProgress,
+        confirmed_by: Vec<Confirmer>,
+        missing: Vec<Confirmer>,
+    ) -> DatedReceipt {
+        let receipt = Receipt {
             state: match progress.committed {
                 true => CommitState::Committed,
                 false => CommitState::Unconfirmed,
@@ -495,6 +505,10 @@ impl DraftReceipt {
             expires: self.expires,
             confirmed_by,
             missing,
+        };
+        DatedReceipt {
+            receipt,
+            cutoff: self.cutoff,
         }
     }
 }

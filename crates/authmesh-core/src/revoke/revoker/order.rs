@@ -6,7 +6,7 @@ use std::time::Duration;
 use authmesh_proto::crypto::ScopeKind;
 use authmesh_proto::ident::ScopeId;
 use authmesh_proto::statement::{Condition, Extension, MAX_NOTE_BYTES, Note, Revocation, RevocationKey};
-use authmesh_proto::time::Unix;
+use authmesh_proto::time::{Now, Unix};
 
 use super::collapse::TOKEN_RECORDS_SCOPE;
 use super::combined::NewClaims;
@@ -21,14 +21,15 @@ use crate::base::error::RevokeError;
 #[doc(alias = "RevocationOrder")]
 pub struct RevocationRequest {
     pub(super) target: Target,
-    pub(super) by: Option<String>,
+    pub(crate) by: Option<String>,
+    pub(crate) client_address: Option<String>,
     pub(super) why: Option<String>,
     except_session: Option<String>,
     except_token: Option<Token>,
     spares_records: bool,
     not_before: Option<Unix>,
     /// The `iat` of a token that the default cutoff should cover.
-    known_issued_at: Unix,
+    pub(crate) known_issued_at: Option<Unix>,
     /// Zero if the revocation is not repeated.
     repeat_after: Duration,
 }
@@ -46,12 +47,13 @@ impl RevocationRequest {
         Self {
             target: target.into(),
             by: None,
+            client_address: None,
             why: None,
             except_session: None,
             except_token: None,
             spares_records: false,
             not_before: None,
-            known_issued_at: 0,
+            known_issued_at: None,
             repeat_after: Duration::ZERO,
         }
     }
@@ -99,7 +101,7 @@ impl RevocationRequest {
     #[doc(hidden)]
     #[must_use]
     pub const fn covering(mut self, issued_at: Unix) -> Self {
-        self.known_issued_at = issued_at;
+        self.known_issued_at = Some(issued_at);
         self
     }
 
@@ -195,27 +197,29 @@ impl RevocationRequest {
             return Err(RevokeError::ClaimRevocationsOff);
         }
         let node = revoker.node();
-        // Tokens issued in or before this second are revoked.
-        let now = revoker.now(&scope.issuer);
-        let max_cutoff = now.wall.saturating_add(MAX_TIME_AHEAD.as_secs());
-        let is_replaceable = self.not_before.is_none() && condition == Condition::None;
-        let not_before = match self.not_before {
-            Some(at) if at > max_cutoff => {
-                return Err(RevokeError::AbsurdTime {
-                    max_skew: MAX_TIME_AHEAD,
-                });
-            }
-            Some(at) => at,
-            None => {
-                let issuer_time = revoker.issuer_time(&scope.issuer, now, max_cutoff);
-                let verifier = revoker.verifier.load();
-                let rules = verifier.rules_by_issuer(&scope.issuer);
-                let max_issued_at = now.wall.saturating_add(rules.map_or(0, |rules| rules.leeway.as_secs()));
-                issuer_time
-                    .ok_or(RevokeError::UnknownIssuer)?
-                    .max(self.known_issued_at.min(max_issued_at))
-            }
+        let mut known = revoker.known_times(&scope.issuer).ok_or(RevokeError::UnknownIssuer)?;
+        let now = Now {
+            wall: known.now,
+            boot: node.monotonic_now(),
         };
+        // A token that another process has accepted counts only as far as this node would accept it.
+        let leeway = revoker
+            .verifier
+            .load()
+            .rules_by_issuer(&scope.issuer)
+            .map(|rules| rules.leeway);
+        let max_issued_at = now.wall.saturating_add(leeway.unwrap_or_default().as_secs());
+        known.caller = self.known_issued_at;
+        known.accepted = known.accepted.max(known.caller.min(Some(max_issued_at)));
+        let cutoff = known.cutoff();
+        // Tokens issued in or before this second are revoked.
+        let not_before = self.not_before.unwrap_or(cutoff.time);
+        if not_before > now.wall.saturating_add(MAX_TIME_AHEAD.as_secs()) {
+            return Err(RevokeError::AbsurdTime {
+                max_skew: MAX_TIME_AHEAD,
+            });
+        }
+        let is_replaceable = self.not_before.is_none() && condition == Condition::None;
         let expires = node.revocation_expires(now, not_before);
         // A repeated revocation takes no more room.
         if scope.is_unverified && node.revocations().of_scope(scope.id).next().is_none() {
@@ -245,7 +249,9 @@ impl RevocationRequest {
             revocation.kind = ScopeKind::Subject;
             revocation.not_before = not_before;
         }
-        let receipt = DraftReceipt::new(scope.issuer, scope.audit_id, &revocation, subject_revocation.is_some());
+        let mut receipt = DraftReceipt::new(scope.issuer, scope.audit_id, &revocation, subject_revocation.is_some());
+        receipt.cutoff = (self.not_before.is_none() && scope.kind.compares_time()).then_some(cutoff);
+        receipt.client_address.clone_from(&self.client_address);
         Ok((receipt, revocation))
     }
 }

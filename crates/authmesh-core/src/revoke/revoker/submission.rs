@@ -5,7 +5,7 @@ use authmesh_proto::statement::{Revocation, StatementBody};
 use tokio::time::Instant;
 use tracing::Instrument as _;
 
-use super::{Confirmer, DraftReceipt, Receipt, confirm};
+use super::{Confirmer, DatedReceipt, DraftReceipt, confirm};
 use crate::base::error::RevokeError;
 use crate::base::reports::Topic;
 use crate::base::telemetry::span;
@@ -63,7 +63,7 @@ pub(super) fn submit(
 
 impl SubmittedOrder {
     /// Waits until every coherent node has applied the order, or until `deadline`.
-    pub(super) async fn into_receipt(mut self, node: &Node, deadline: Instant) -> Receipt {
+    pub(super) async fn into_receipt(mut self, node: &Node, deadline: Instant) -> DatedReceipt {
         let confirm = span!("authmesh.confirm");
         let progress = self.wait(deadline, |progress| progress.committed && progress.everywhere);
         let progress = progress.instrument(confirm).await;

@@ -7,20 +7,13 @@ use super::named;
 use crate::verify::policy::Rules;
 
 /// The IDs by which a caller's tokens can be revoked.
-pub struct CallerIds {
+pub(crate) struct CallerIds {
     /// The user's second ID if there is one, and then the subject. The provider knows the user by the first entry.
-    pub user: Vec<String>,
+    pub(crate) user: Vec<String>,
     /// The ID of the session.
-    pub session: Option<String>,
+    pub(crate) session: Option<String>,
     /// When the caller's token was issued.
-    pub issued_at: Option<Unix>,
-}
-
-impl std::fmt::Debug for CallerIds {
-    // Omits the IDs, which must not be logged.
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("CallerIds").finish_non_exhaustive()
-    }
+    pub(crate) issued_at: Option<Unix>,
 }
 
 impl CallerIds {

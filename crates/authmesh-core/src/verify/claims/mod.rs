@@ -21,7 +21,7 @@ use crate::jose::json::{JsonError, parse_object};
 use crate::verify::policy::{AUDIENCE, ClaimNames, ClaimRule, Rules};
 
 pub use binding::Binding;
-pub use caller::CallerIds;
+pub(crate) use caller::CallerIds;
 pub(crate) use forms::IdFormats;
 pub use forms::RevocationWarning;
 pub(crate) use named::read_at;

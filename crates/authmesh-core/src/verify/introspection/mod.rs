@@ -24,7 +24,7 @@ use std::sync::{Arc, Weak};
 
 use authmesh_proto::ident::{EntryName, ScopeId};
 use authmesh_proto::statement::StatementBody;
-use authmesh_proto::time::{Now, Unix};
+use authmesh_proto::time::Unix;
 use parking_lot::Mutex;
 use serde::Serialize;
 
@@ -217,8 +217,7 @@ impl Provider {
         self.highest_iat.fetch_max(iat, Ordering::AcqRel);
     }
 
-    /// An upper estimate of the issuer's time: the later of the wall clock and the highest accepted `iat`.
-    pub(crate) fn time(&self, now: Now) -> Unix {
-        now.wall.max(self.highest_iat.load(Ordering::Acquire))
+    pub(crate) fn highest_iat(&self) -> Unix {
+        self.highest_iat.load(Ordering::Acquire)
     }
 }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use authmesh_proto::clocks::{Clocks, IssuerOffset, MAX_ISSUER_LEAD_SECS};
+use authmesh_proto::clocks::{Clocks, IssuerOffset};
 use authmesh_proto::ident::EntryName;
 use authmesh_proto::record::{Content, Stored};
 use authmesh_proto::time::{Now, Unix};
@@ -19,6 +19,8 @@ use crate::ports::KeyFetch;
 use crate::verify::claims;
 
 const OFFSET_NAMESPACE: &str = "authmesh/keys/clock";
+/// A token that is further in the future is no reason to fetch a new issuer's JWKS.
+const MAX_ISSUER_LEAD_SECS: u64 = 24 * 3600;
 const REREAD_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The time by which to check a token before its issuer's clock has been read. That clock may be ahead.
@@ -31,10 +33,10 @@ pub(crate) fn time_for_new_issuer(node: &Node, payload: &Map<String, Value>) -> 
 }
 
 impl Issuer {
-    /// The time by which to check a token whose signature is valid. Its `iat` may show which clock is right.
-    pub(crate) fn time_for_signed(&self, node: &Node, payload: &Map<String, Value>) -> Now {
-        if let Ok(Some(issued_at)) = claims::time(payload, "iat") {
-            node.ports.clock.record_token(&self.url, issued_at);
+    /// The time by which to check a token whose signature is valid. The signature shows that an issuer on trial exists.
+    pub(crate) fn time_for_signed(&self, node: &Node) -> Now {
+        if self.on_trial() && !node.ports.clock.trusts(&self.url) {
+            self.update_clock(node, |clocks| clocks.trust_issuer(&self.url));
         }
         node.issuer_now(&self.url)
     }
@@ -43,13 +45,8 @@ impl Issuer {
         self.highest_iat.fetch_max(iat, Ordering::AcqRel);
     }
 
-    /// An upper estimate of the issuer's time: the latest of the wall clock, the highest accepted `iat`, and the last
-    /// `Date` header plus the time since. A revocation covers the tokens issued up to that time, so `Date` is capped
-    /// at `max_time`: a wrong header must not revoke future tokens.
-    pub(crate) fn time(&self, node: &Node, now: Now, max_time: Unix) -> Unix {
-        let reading = node.ports.clock.issuer(&self.url);
-        let by_date = reading.map_or(0, |reading| reading.earliest(now.boot).min(max_time));
-        now.wall.max(self.highest_iat.load(Ordering::Acquire)).max(by_date)
+    pub(crate) fn highest_iat(&self) -> Unix {
+        self.highest_iat.load(Ordering::Acquire)
     }
 
     pub(super) fn record_date(&self, node: &Node, date: Unix, age: Duration) {

@@ -266,8 +266,10 @@ impl Rules {
         self
     }
 
-    /// Accepts tokens without `iat`. A revocation covers such tokens regardless of when they were issued. But a
-    /// token that is valid for longer than [`Rules::max_token_lifetime`] can outlive its revocation.
+    /// Accepts tokens without `iat`. A revocation covers such tokens regardless of when they were issued, so **a user
+    /// who signs out cannot sign in again until the revocation expires**.
+    ///
+    /// A token that is valid for longer than [`Rules::max_token_lifetime`] can outlive its revocation.
     /// Without `iat`, a node cannot tell how long a token is valid, so it cannot reject such a token.
     #[must_use]
     pub fn danger_without_issued_at(mut self) -> Self {

@@ -183,18 +183,6 @@ impl Verifier {
         self.rules_by_issuer(issuer).is_some()
     }
 
-    /// Reads a caller's IDs by the issuer's rules. `None` if the policy does not accept the issuer. For authmesh's own
-    /// crates.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn caller_ids(
-        &self,
-        issuer: &str,
-        claims: &serde_json::Map<String, serde_json::Value>,
-    ) -> Option<claims::CallerIds> {
-        Some(claims::CallerIds::read(self.rules_by_issuer(issuer)?, claims))
-    }
-
     /// Like [`Verifier::rules_for`], for an issuer that has not been looked up yet.
     pub(crate) fn rules_by_issuer(&self, issuer: &str) -> Option<&Rules> {
         let exact = self.policy().issuers.get(issuer);
@@ -659,7 +647,7 @@ impl Verifier {
 
         let key = check_signature(&keys, &jws, rules.algorithms)
             .inspect_err(|_| issuer.signature_failed(node.monotonic_now()))?;
-        let now = issuer.time_for_signed(node, &payload);
+        let now = issuer.time_for_signed(node);
         let claims = claims::check(rules, jws.header().typ(), now.wall, &payload)?;
         node.check_lifetime(claims.issued_at, claims.expires_at, now.wall)?;
         // Verdicts with the same key, algorithm and JWKS generation share one `signer`.

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use authmesh_core::sign_out::{IdCheck, ProviderId, RecordSelector, RecordSet, SessionOwner, SignOutRequest, Wait};
 use authmesh_core::text::{self, id, unquote};
 use authmesh_core::{
     API_KEYS_SUFFIX, AuthMesh, Claim, Client, Confirm, JwtId, RevocationRequest, Session, SigningKey, Subject, Target,
@@ -12,9 +13,8 @@ use serde::Deserialize;
 
 use crate::ids;
 use crate::serve::api::rest::problem::{self, Problem};
-use crate::serve::node::sign_out::{
-    IdCheck, ProviderId, RecordSelector, RecordSet, SessionOwner, SignOutRequest, SignOutService, Wait,
-};
+use crate::serve::node::sign_out::SignOutService;
+use crate::serve::observe::trail::current_client_address;
 
 pub(crate) const MAX_BATCH: usize = 1000;
 pub(crate) const MAX_DEADLINE: Duration = Duration::from_secs(60);
@@ -158,6 +158,8 @@ pub(crate) struct UserRequest {
     pub(crate) issuer: Option<String>,
     pub(crate) except_session: Option<String>,
     pub(crate) why: Option<String>,
+    #[serde(default)]
+    pub(crate) tokens_only: bool,
     /// The ID of an API key. Only the node sets it.
     #[serde(skip)]
     pub(crate) jti: Option<String>,
@@ -173,6 +175,7 @@ impl From<UserRequest> for RevokeRequest {
             except_session: request.except_session,
             why: request.why,
             jti: request.jti,
+            provider: request.tokens_only.then_some(false),
             // Users may choose their IDs, so another spelling can be another user.
             exact: true,
             ..Self::default()
@@ -352,7 +355,7 @@ impl RevokeRequest {
     }
 
     /// Returns whose sessions to terminate at the provider. There is no provider if authmesh itself is the issuer.
-    async fn session_owner(&self, node: &SignOutService, author: &str) -> Option<SessionOwner> {
+    async fn session_owner(&self, node: &SignOutService) -> Option<SessionOwner> {
         let ids = match (&self.subject, &self.session) {
             (Some(subject), _) => self.spellings(subject).into_iter().map(ProviderId::Subject).collect(),
             (None, session) => self
@@ -363,12 +366,11 @@ impl RevokeRequest {
         };
         let issuer = self
             .issuer(node)
-            .filter(|issuer| self.provider != Some(false) && !node.is_own_issuer(issuer))
+            .filter(|issuer| self.provider != Some(false) && !node.steps.is_own_issuer(issuer))
             .filter(|issuer| !issuer.ends_with(API_KEYS_SUFFIX))?;
         Some(SessionOwner {
             issuer: issuer.to_owned(),
             ids,
-            by: author.to_owned(),
             has_exception: self.except_session.is_some() || self.except_token.is_some(),
             kept_session: self.kept_session(node).await,
             has_condition: self.ids().count() + self.claims.len() > 1 || self.not_before.is_some(),
@@ -401,7 +403,7 @@ impl RevokeRequest {
             let sign_out = request.into_sign_out(node, author, count_cached).await?;
             sign_outs.push(SignOutRequest {
                 entry_index,
-                ..sign_out
+                ..sign_out.with_client_address(current_client_address())
             });
         }
         // The ID has to resemble those of only one issuer.
@@ -444,6 +446,7 @@ impl RevokeRequest {
         let token = parse_token("token", token)?;
         let actual = match node.resolve_token(&token).1.issuer {
             None => node
+                .steps
                 .verify_briefly(&token)
                 .await
                 .and_then(Result::ok)
@@ -484,8 +487,8 @@ impl RevokeRequest {
             .id_message(ids::find_warning)
             .or(self.revokes_all_api_keys(node).then(api_keys_warning));
         let mistake = self.id_message(ids::find_mistake).or_else(|| self.find_token_as_id());
-        let id_check = IdCheck::run(&node.mesh, &target, mistake, warning, count_cached).await;
-        let sessions = self.session_owner(node, author).await;
+        let id_check = IdCheck::run(&node.steps, &target, mistake, warning, count_cached).await;
+        let sessions = self.session_owner(node).await;
         let records = records.or_else(|| self.records(node));
         let issuer = self.issuer(node).filter(|_| self.token.is_none()).map(str::to_owned);
         let has_one_target = self.ids().count() + self.claims.len() == 1;
@@ -513,8 +516,6 @@ impl RevokeRequest {
             entry_index: None,
             issuer,
             subjects,
-            has_cutoff: self.not_before.is_some(),
-            issued_at: None,
             id_check,
             sessions,
             records,

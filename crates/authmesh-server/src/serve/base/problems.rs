@@ -95,15 +95,6 @@ authmesh_core::problem_kinds! {
         remedy: "Check the collector, `telemetry.endpoint`, and the credentials in `OTEL_EXPORTER_OTLP_HEADERS`.",
         recovery: "the collector accepts telemetry again",
     }
-    SIGN_OUTS_FAILING {
-        name: "sign_outs_failing",
-        severity: Degraded,
-        log: (WARN, "authmesh::serve", issuer),
-        summary: "sign-outs fail at the provider, so revoked users can get new tokens",
-        remedy: "Check the provider, and the credentials and permissions in the issuer's `sign_out`. Then repeat the \
-            sign-outs that the audit trail lists as failed.",
-        recovery: "the provider accepts sign-outs again",
-    }
     STATE_DIR_UNUSABLE {
         name: "state_dir_unusable",
         severity: Degraded,

@@ -7,7 +7,7 @@ use authmesh_core::setup::redis_note::{NoteSettings, user_state_dir};
 use authmesh_tokens::{Table, WithTokens as _};
 
 use super::issuer::IssuerClients;
-use super::sign_out::{Providers, SignOutService};
+use super::sign_out::SignOutService;
 use super::{mesh, token_table};
 use crate::config::Config;
 use crate::serve::base::reload::WatchedFiles;
@@ -27,8 +27,6 @@ pub(crate) struct NodeBuilder<'a> {
     metrics: &'a Metrics,
     files: &'a WatchedFiles,
     builder: Builder,
-    /// The providers' management APIs, for signing users out.
-    providers: Providers,
     /// The table of token records.
     table: Option<Table>,
 }
@@ -44,7 +42,6 @@ impl<'a> NodeBuilder<'a> {
     ) -> Result<Self, ServeError> {
         mesh::require_ring_for_secrets(config)?;
         let issuers = IssuerClients::for_node(config, files)?;
-        let providers = Providers::new(&issuers)?;
         let mut builder = mesh::builder(config, &issuers, address, metrics)?.watched_files(files.clone());
         // If there is evidence of revocations that the node cannot load yet, it stays unready until it has them.
         if let Some(cause) = snapshot_error {
@@ -59,6 +56,11 @@ impl<'a> NodeBuilder<'a> {
                 existing: config.cluster.existing,
             });
         }
+        for clients in &issuers {
+            if let Some(settings) = &clients.issuer.sign_out {
+                builder = builder.sign_out(&clients.issuer.url, clients.sign_out(settings)?);
+            }
+        }
         let mut table = None;
         if let Some(settings) = &config.tokens {
             let opened_table = token_table::open(settings).await?.meter(metrics.meter());
@@ -69,7 +71,6 @@ impl<'a> NodeBuilder<'a> {
             metrics,
             files,
             builder,
-            providers,
             table,
         })
     }
@@ -82,7 +83,7 @@ impl<'a> NodeBuilder<'a> {
             None => None,
         };
         Ok(Node {
-            sign_out: SignOutService::new(mesh, tokens, self.providers),
+            sign_out: SignOutService::new(mesh, tokens),
             metrics: self.metrics.clone(),
             files: self.files.clone(),
         })

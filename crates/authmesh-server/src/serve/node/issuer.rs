@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use authmesh_core::jose::{Algorithm, AlgorithmSet};
 use authmesh_core::ports::TokenSource;
-use authmesh_core::{Rules, UpstreamRules};
-use authmesh_oidc::presets::{Provider, SignOutPlan};
+use authmesh_core::{Rules, SignOutProvider, UpstreamRules};
+use authmesh_oidc::presets::Provider;
 use authmesh_oidc::{
     AssertionAudience, ClientAuth, CredentialError, HttpClient, HttpKeySource, Introspection, PrivateKeyJwt, SignOut,
     SignedResponses, SigningKey, UserInfo,
@@ -170,7 +170,7 @@ impl IssuerClients {
     }
 
     /// Creates the client that terminates users' sessions at the issuer.
-    pub(crate) fn sign_out(&self, settings: &IssuerSignOut) -> Result<(Arc<SignOut>, SignOutPlan), ServeError> {
+    pub(crate) fn sign_out(&self, settings: &IssuerSignOut) -> Result<Arc<dyn SignOutProvider>, ServeError> {
         let issuer = &self.issuer;
         let fail = |error: &dyn Display| issuer_error(issuer, &format!("sign_out: {error}"));
         let mut plan = preset(issuer)?.and_then(|preset| preset.sign_out).unwrap_or_default();
@@ -189,15 +189,18 @@ impl IssuerClients {
         let or_preset = |setting: &Option<String>, preset: Option<String>| setting.clone().or(preset);
         plan.token_url = or_preset(&settings.token_url, plan.token_url);
         plan.settles = settings.settles.unwrap_or(plan.settles);
-        let mut sign_out = SignOut::new(&self.http).plan(&plan).map_err(|error| fail(&error))?;
+        let mut sign_out = SignOut::new(&self.http)
+            .per_second(settings.per_second)
+            .plan(&plan)
+            .map_err(|error| fail(&error))?;
         if let Some(body) = &settings.body {
             sign_out = sign_out.body(body).map_err(|error| fail(&error))?;
         }
         if let Some(path) = &settings.token_file {
-            return Ok((Arc::new(sign_out.token_file(path, &settings.authorization)), plan));
+            return Ok(Arc::new(sign_out.token_file(path, &settings.authorization)));
         }
         let Some(id) = settings.client_id.clone() else {
-            return Ok((Arc::new(sign_out), plan));
+            return Ok(Arc::new(sign_out));
         };
         let client = ClientSettings {
             section: "sign_out",
@@ -224,7 +227,7 @@ impl IssuerClients {
         self.watch_credential(client, credential, secret_file, key_file, move |auth| {
             sign_out_handle.set_client_auth(auth)
         });
-        Ok((sign_out, plan))
+        Ok(sign_out)
     }
 
     /// Prefers the private key file to the secret.

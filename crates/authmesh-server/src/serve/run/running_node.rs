@@ -38,7 +38,6 @@ impl RunningNode {
         let stop = CancellationToken::new();
         files.report_to(&mesh);
         sockets.problems.report_to(&mesh);
-        sign_out.providers.report_to(&mesh, &stop);
         if let Some(certificate) = &sockets.certificate {
             certificate.watch(&files, &mesh);
         }

@@ -31,7 +31,7 @@ use tower::ServiceExt as _;
 use super::api::admin::page::history::History;
 use super::api::forward::ForwardState;
 use super::base::reload::WatchedFiles;
-use super::{AdminAccess, ForwardSettings, Limits, Metrics, Providers, SignOutService};
+use super::{AdminAccess, ForwardSettings, Limits, Metrics, SignOutService};
 use crate::config::{Config, Secret};
 use crate::dev::issuer::{DevAlg, DevClaims, DevIssuer};
 
@@ -144,7 +144,7 @@ pub(super) fn now() -> u64 {
 
 /// The sign-out service of a node without token records or providers.
 pub(super) fn service_for(mesh: &AuthMesh) -> SignOutService {
-    SignOutService::new(mesh.clone(), None, Providers::default())
+    SignOutService::new(mesh.clone(), None)
 }
 
 /// The admin API of a node, for tests of its clients.

@@ -14,7 +14,10 @@ use authmesh_core::ports::{
 };
 use authmesh_core::proto::keys::KeyPolicy;
 use authmesh_core::proto::time::{Moment, Now, Unix};
-use authmesh_core::{LogoutRules, PROBLEM_KINDS, ProblemKind, Rules, Severity, Status, Token, UpstreamRules};
+use authmesh_core::sign_out::CallLimits;
+use authmesh_core::{
+    LogoutRules, PROBLEM_KINDS, ProblemKind, Rules, Severity, SignOutProvider, Status, Token, UpstreamRules,
+};
 use authmesh_oidc::{HttpClient, SignOut};
 use authmesh_tokens::{MemoryStore, NewToken, Row, Store, StoreError, Sweep, Table, TokenId, Tokens, WithTokens as _};
 use parking_lot::Mutex;
@@ -62,6 +65,7 @@ struct Conditions {
     is_admin_port_taken: bool,
     is_state_dir_missing: bool,
     are_sign_outs_denied: bool,
+    does_only_member_call_provider: bool,
     do_logouts_lack_sub: bool,
     is_kid_reused: bool,
     is_snapshot_locked: bool,
@@ -126,6 +130,8 @@ const CASES: &[Case] = &[
     ("snapshot_failing", "No such file", Traffic::Revocations, |c| c.is_snapshot_folder_gone = true),
     ("snapshot_shared", "is locked", Traffic::NoneSinceStart, |c| c.is_snapshot_locked = true),
     ("revocations_near_limit", "limit of 10", Traffic::TokenRevocations, |c| c.is_flooded_with_revocations = true),
+    ("sign_outs_failing", "403", Traffic::SignOuts, |c| c.are_sign_outs_denied = true),
+    ("sign_out_differs", "no `sign_out`", Traffic::NoneUntilRestart, |c| c.does_only_member_call_provider = true),
     ("clock_wrong", "10 min ahead", Traffic::None, |c| c.clock_lead_seconds = 600),
     ("clock_skew", "ahead of Redis", Traffic::None, |c| c.clock_lead_seconds = 10),
     ("keys_missing", "no route", Traffic::NoneSinceStart, |c| c.is_jwks_down = true),
@@ -151,7 +157,6 @@ const CASES: &[Case] = &[
     ("log_lines_dropped", "no space", Traffic::Lines, |c| c.is_output_broken = true),
     ("telemetry_failing", "HTTP 401", Traffic::Spans, |c| c.is_collector_down = true),
     ("database_failing", "no route", Traffic::ApiKeys, |c| c.is_database_down = true),
-    ("sign_outs_failing", "403", Traffic::SignOuts, |c| c.are_sign_outs_denied = true),
     ("state_dir_unusable", "No such file", Traffic::NoneUntilRestart, |c| c.is_state_dir_missing = true),
     ("admin_api_disabled", "cannot listen", Traffic::NoneUntilRestart, |c| c.is_admin_port_taken = true),
     ("connections_refused", "open files", Traffic::Connections, |c| c.are_connections_too_many = true),
@@ -499,9 +504,15 @@ impl Fixture {
             .tokens(&table, "https://own.test", "dev-api")
             .meter(metrics.meter());
         let mesh = mesh.start().await.unwrap();
-        let member = builder("b", 1)
+        let mut member = builder("b", 1)
             .clock(Arc::new(Mock(Arc::default(), environment.started)))
-            .issuer("https://other.test", Arc::new(keys()), rules);
+            .issuer("https://other.test", Arc::new(keys()), rules.clone());
+        if environment.conditions.lock().does_only_member_call_provider {
+            let client = Arc::new(SignOut::new(&HttpClient::new().unwrap()));
+            member = member
+                .issuer(PARTNER, Arc::new(keys()), rules)
+                .sign_out(PARTNER, client);
+        }
         let member = member.start().await.unwrap();
         let tokens = table.tokens(&mesh).await.unwrap();
         let password_file = WatchedFile::new(
@@ -523,7 +534,7 @@ impl Fixture {
         std::fs::write(environment.path("authmesh.toml"), config).unwrap();
         let settings = ForwardSettings::for_dev(&mesh, &[]);
         let node = Node {
-            sign_out: SignOutService::new(mesh, Some(tokens.clone()), Providers::default()),
+            sign_out: SignOutService::new(mesh, Some(tokens.clone())),
             metrics: metrics.clone(),
             files: files.clone(),
         };
@@ -599,9 +610,11 @@ impl Fixture {
                 };
                 let request = format!("POST {}/{{subject}}", serve(Router::new().fallback(respond)).await);
                 let http = HttpClient::builder().danger_allow_http(true).build().unwrap();
-                let providers = Providers::for_issuer(PARTNER, SignOut::new(&http).subject([request]).unwrap());
-                providers.report_to(&mesh, &self.files.stop_token());
-                let service = SignOutService::new(mesh, None, providers);
+                let client: Arc<dyn SignOutProvider> = Arc::new(SignOut::new(&http).subject([request]).unwrap());
+                let mut service = service_for(&mesh);
+                service.steps = service
+                    .steps
+                    .with_providers([(PARTNER.to_owned(), client)].into(), CallLimits::default());
                 self.admin = admin_router(service, admin_access(CREDENTIAL), self.files.clone());
             }
             "state_dir_unusable" => {

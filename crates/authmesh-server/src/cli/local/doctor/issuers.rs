@@ -13,7 +13,7 @@ use tokio::task::JoinSet;
 use super::report::Findings;
 use crate::cli::common::text::count;
 use crate::config::{Config, Issuer, IssuerSignOut, IssuerUpstream, Validate};
-use crate::serve::{IssuerClients, Providers};
+use crate::serve::IssuerClients;
 
 const TOPIC: &str = "issuers";
 const OKTA_DOMAINS: [&str; 3] = [".okta.com", ".oktapreview.com", ".okta-emea.com"];
@@ -138,14 +138,14 @@ fn check_keycloak_client(issuer: &Issuer, upstream: &IssuerUpstream, report: &mu
 
 async fn check_sign_out(issuer: &Issuer, settings: &IssuerSignOut, allow_http: bool, report: &mut Findings) {
     let url = &issuer.url;
-    let (client, plan) = match IssuerClients::new(issuer, allow_http).and_then(|clients| clients.sign_out(settings)) {
+    let client = match IssuerClients::new(issuer, allow_http).and_then(|clients| clients.sign_out(settings)) {
         Ok(sign_out) => sign_out,
         Err(error) => {
             report.fail(error.to_string(), "");
             return;
         }
     };
-    match Providers::test(&client, &plan).await {
+    match client.test().await {
         Ok(()) => report.ok(format!(
             "issuer {url}: sign_out works: it ends users' sessions at the provider"
         )),

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use authmesh_core::Confirmer;
+use authmesh_core::sign_out::{Effect, EffectStatus, SignOutReceipt};
 use authmesh_core::text::id;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -19,7 +20,6 @@ use crate::cli::common::client::AdminClient;
 use crate::cli::common::input_file::InputFile;
 use crate::cli::common::io::{Exit, Failure, Io};
 use crate::cli::common::text::{HIDDEN, count, sanitize, thousands};
-use crate::serve::{Effect, EffectStatus, SignOutResult};
 
 const MAX_BATCH_ENTRIES: usize = 1000;
 /// Half of the node's limit for a request body.
@@ -63,7 +63,7 @@ struct RevokeProgress {
     #[serde(default)]
     provider: bool,
     #[serde(default)]
-    receipts: Vec<SignOutResult>,
+    receipts: Vec<SignOutReceipt>,
 }
 
 /// The response of `POST /v1/revocations/bulk?provider=true`.
@@ -76,7 +76,7 @@ struct ProviderProgress {
     /// The provider's last error.
     reason: Option<String>,
     #[serde(default)]
-    receipts: Vec<SignOutResult>,
+    receipts: Vec<SignOutReceipt>,
 }
 
 /// Why the ID at index `at` of the batch probably matches no token.
@@ -467,12 +467,13 @@ impl BulkRun<'_> {
     }
 
     /// Counts the selected effects in a batch's receipts.
-    fn count_effects(&mut self, batch: &[usize], receipts: &[SignOutResult], is_counted: impl Fn(&Effect) -> bool) {
+    fn count_effects(&mut self, batch: &[usize], receipts: &[SignOutReceipt], is_counted: impl Fn(&Effect) -> bool) {
         for receipt in receipts {
             let Some(index) = receipt.at.and_then(|at| batch.get(at)) else {
                 continue;
             };
             for effect in receipt.list_effects().into_iter().filter(&is_counted) {
+                self.journal.has_unsuccessful |= receipt.is_failure(&effect);
                 self.journal.count_effect(&self.list.entries, *index, effect);
             }
         }
@@ -517,7 +518,7 @@ impl BulkRun<'_> {
         };
         // The node revokes each ID again, to cover tokens that were refreshed before the provider responded. Those
         // revocations must be committed too.
-        if !receipts.iter().all(SignOutResult::is_committed) {
+        if !receipts.iter().all(SignOutReceipt::is_committed) {
             return Step::Retry("the cluster has not confirmed the revocations".to_owned(), None);
         }
         let reason = sanitize(&reason.unwrap_or_default());
@@ -540,14 +541,14 @@ impl BulkRun<'_> {
         Step::Progress(processed)
     }
 
-    fn record_provider_outcomes(&mut self, batch: &[usize], receipts: &[SignOutResult]) {
+    fn record_provider_outcomes(&mut self, batch: &[usize], receipts: &[SignOutReceipt]) {
         self.count_effects(batch, receipts, |effect| match effect.name {
             Effect::PROVIDER => effect.status == EffectStatus::Warning,
             _ => effect.status == EffectStatus::Failed,
         });
         // An entry has one receipt for each issuer.
         for entry in receipts.chunk_by(|a, b| a.at == b.at) {
-            let mut effects = entry.iter().flat_map(SignOutResult::list_effects);
+            let mut effects = entry.iter().flat_map(SignOutReceipt::list_effects);
             let failure =
                 effects.find(|effect| effect.name == Effect::PROVIDER && effect.status == EffectStatus::Failed);
             if let Some(index) = entry[0].at.and_then(|at| batch.get(at)) {

@@ -6,6 +6,7 @@ use std::fs::{self, File};
 use std::io::{self, ErrorKind, Write as _};
 use std::path::{Path, PathBuf};
 
+use authmesh_core::sign_out::{Effect, EffectStatus};
 use aws_lc_rs::digest::{Context, SHA256};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -14,7 +15,6 @@ use serde::{Deserialize, Serialize};
 use super::list::ListEntry;
 use crate::cli::common::io::{Failure, read_up_to};
 use crate::cli::common::text::{path_name, sanitize};
-use crate::serve::{Effect, EffectStatus};
 
 /// Size limit for reading the file, which contains only numbers, node names and the node's messages. The indexes of a
 /// million entries for which the provider failed take 7 MB.
@@ -59,6 +59,9 @@ pub(super) struct Journal {
     /// The warnings and failures in the receipts.
     #[serde(default)]
     pub(super) effects: Vec<EffectCount>,
+    /// Whether any of `effects` has kept a sign-out from succeeding.
+    #[serde(default)]
+    pub(super) has_unsuccessful: bool,
     /// The issuer that the node reported. A resumed run needs it to check that the earlier revocations still exist.
     #[serde(default)]
     pub(super) issuer: Option<String>,

@@ -13,6 +13,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use authmesh_core::API_KEYS_SUFFIX;
+use authmesh_core::sign_out::SignOutReceipt;
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
 use serde::Deserialize;
@@ -23,7 +24,6 @@ use crate::cli::common::client::{AdminClient, AdminResponse, ClientArgs};
 use crate::cli::common::io::{Exit, Failure, Io, MAX_INPUT_BYTES, extract_token, read_up_to};
 use crate::cli::common::target::{Target, TargetArgs, read_token_text};
 use crate::cli::common::text::{count, row, sanitize};
-use crate::serve::SignOutResult;
 
 const AFTER_HELP: &str = "\
 The command prints a receipt that says whether every node has applied the revocation. The admin
@@ -49,7 +49,8 @@ Exit codes:
   2  the sign-out is incomplete: the revocation is unconfirmed, the node's clock is behind, the provider
      failed, or token records were not revoked. Also a failed request to the node, or a usage error.
      It is safe to run the command again
-  3  with --strict: the ID was revoked, but it probably matches no token, or has tokens at another issuer
+  3  with --strict: the ID was revoked, but it probably matches no token, or has tokens at another issuer.
+     Also any other sign-out that has not succeeded, such as of a session that the provider cannot terminate
 
 Examples:
   authmesh revoke --subject alice --why \"password changed\"
@@ -82,8 +83,8 @@ pub(crate) struct RevokeArgs {
     /// Revoke access tokens only. Do not call the identity provider to terminate the user's sessions and refresh tokens
     #[arg(long)]
     tokens_only: bool,
-    /// Exit with code 3 if an ID does not resemble the IDs in the issuer's tokens, or also has tokens at another
-    /// issuer. The ID is still revoked
+    /// Exit with code 3 if a sign-out has not fully succeeded, or if an ID does not resemble the IDs in the issuer's
+    /// tokens or also has tokens at another issuer. The ID is still revoked
     #[arg(long, conflicts_with = "token")]
     strict: bool,
     /// Revoke every value in this file, or in standard input for `-`. The file is a list with one value per line, a
@@ -194,7 +195,7 @@ pub(crate) fn run(args: &RevokeArgs, io: &mut Io<'_>) -> Result<Exit, Failure> {
         200 => {
             let is_single = bodies.len() == 1 && !args.all_issuers;
             let receipts = match is_single {
-                true => vec![response.parse::<SignOutResult>()?],
+                true => vec![response.parse::<SignOutReceipt>()?],
                 false => response.parse::<Receipts>()?.receipts,
             };
             if args.json {
@@ -387,5 +388,5 @@ impl RevokeArgs {
 
 #[derive(Deserialize)]
 struct Receipts {
-    receipts: Vec<SignOutResult>,
+    receipts: Vec<SignOutReceipt>,
 }

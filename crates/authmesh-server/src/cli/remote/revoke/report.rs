@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use authmesh_core::sign_out::{Effect, EffectStatus, join_names};
 use serde_json::json;
 
 use super::bulk::{BulkRun, Interruption};
@@ -10,7 +11,6 @@ use super::list::RowNote;
 use super::receipt::MAX_EFFECT_CHARS;
 use crate::cli::common::io::{Exit, Failure, Io};
 use crate::cli::common::text::{count, row, sanitize, sanitize_up_to, thousands};
-use crate::serve::{Effect, EffectStatus, join_names};
 
 /// Later problems are grouped by their reason.
 const MAX_SINGLE_ROWS: usize = 100;
@@ -109,7 +109,7 @@ impl BulkRun<'_> {
             Exit::CheckFailed
         } else if is_incomplete {
             Exit::Error
-        } else if self.args.strict && may_be_ineffective {
+        } else if self.args.strict && (self.journal.has_unsuccessful || may_be_ineffective) {
             Exit::Warning
         } else {
             Exit::Success

@@ -595,3 +595,12 @@ fn the_progress_line_names_the_phase() {
     assert!(second.contains("\r1 of 2 processed by the provider, "), "{output:?}");
     assert!(!second.contains("revoked"), "{output:?}");
 }
+
+#[test]
+fn strict_passes_no_list_with_a_sign_out_that_has_not_succeeded() {
+    let response = r#"{"committed":1,"everywhere":1,"missing":[],"receipts":[
+        {"at":0,"state":"committed","scope":"subject","provider":{"state":"not asked"}}]}"#;
+    let node = TestNode::start(10, [(1, 200, response)]);
+    let output = node.revoke(&["-", "--yes", "--strict"]).stdin("ann\n").run();
+    output.assert_exit(Exit::Warning);
+}

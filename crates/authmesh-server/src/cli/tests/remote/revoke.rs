@@ -74,7 +74,7 @@ fn an_incomplete_sign_out_is_printed_and_exits_with_2() {
         (
             json!({ "clock_behind_seconds": 600 }),
             Exit::Error,
-            "the last 600 s are not revoked",
+            "the last 600 s may not be revoked",
         ),
         (
             json!({ "provider": { "state": "failed", "reason": "403" } }),
@@ -515,4 +515,26 @@ fn the_receipt_says_when_the_id_could_not_be_checked() {
     output.assert_exit(Exit::Success);
     let warning = "  warning  ID not checked: no tokens seen yet\n";
     output.assert_stdout_has(warning);
+}
+
+#[test]
+fn strict_passes_only_a_sign_out_that_has_succeeded() {
+    let provider = |state| json!({ "provider": { "state": state } });
+    for (changes, exit) in [
+        (provider("ended"), Exit::Success),
+        (provider("not configured"), Exit::Success),
+        (provider("not asked"), Exit::Warning),
+        (provider("not found"), Exit::Warning),
+        (provider("partly ended"), Exit::Warning),
+        (provider("pending"), Exit::Warning),
+        (provider("a state of a later release"), Exit::Error),
+        (
+            json!({ "records": "pending", "records_reason": "no route" }),
+            Exit::Warning,
+        ),
+    ] {
+        node(changes)
+            .run(&["revoke", "--subject", "ann", "--strict"])
+            .assert_exit(exit);
+    }
 }

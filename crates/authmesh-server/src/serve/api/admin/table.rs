@@ -5,6 +5,8 @@
 
 use std::sync::LazyLock;
 
+use authmesh_core::sign_out::PROVIDER_TIMEOUT;
+
 use super::auth::sessions;
 use super::revocations::{self, bulk, list};
 use super::{AdminState, cache, forward_auth, keys, members, observations, reports, verdicts, warm};
@@ -15,7 +17,6 @@ use crate::serve::api::rest::openapi::{self, ApiInfo};
 use crate::serve::api::rest::problem::*;
 use crate::serve::api::revocation_request::MAX_DEADLINE;
 use crate::serve::api::tokens;
-use crate::serve::node::sign_out::PROVIDER_TIMEOUT;
 
 const API_INFO: ApiInfo = ApiInfo {
     title: "authmesh admin API",

@@ -1,11 +1,11 @@
 //! Exports process-wide counters. In development mode, all nodes share them.
 
+use authmesh_core::sign_out;
 use opentelemetry::KeyValue;
 use opentelemetry::metrics::Meter;
 
 use crate::output;
 use crate::serve::listener::slots;
-use crate::serve::node::sign_out;
 use crate::serve::observe::telemetry::audit;
 use crate::serve::observe::telemetry::endpoints::with_metadata;
 

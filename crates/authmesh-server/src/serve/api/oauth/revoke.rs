@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use authmesh_core::sign_out::{SignOutReceipt, SignOutRequest, Wait};
 use authmesh_core::{Fault, RevocationRequest, RevokeError, VerifyError};
 use axum::extract::{Request, State};
 use axum::response::{IntoResponse as _, Response};
@@ -13,7 +14,6 @@ use super::clients::OAuthClient;
 use super::{OAuthState, table_full, timed_out, verify_unavailable};
 use crate::serve::base::peer::PeerAddr;
 use crate::serve::base::replies::{oauth_error, unavailable};
-use crate::serve::node::sign_out::{SignOutRequest, SignOutResult, Wait};
 use crate::serve::observe::trail::with_client_address;
 
 const PATH: &str = "/revoke";
@@ -58,10 +58,10 @@ pub(super) async fn handle(State(app): State<Arc<OAuthState>>, request: Request)
     let order = RevocationRequest::new(target).by(format!("client {}", request.client.name));
     let sign_out = SignOutRequest {
         records: app.node.tokens.is_some().then_some(records),
-        ..SignOutRequest::new(order.why("POST /revoke"))
+        ..SignOutRequest::new(order.why("POST /revoke")).with_client_address(client_address.clone())
     };
     let revocation = async {
-        let results = app.node.sign_out(vec![sign_out], Wait::default()).await;
+        let results = app.node.steps.sign_out(vec![sign_out], Wait::default()).await;
         results.map_err(|batch| batch.error)
     };
     match timeout(
@@ -70,7 +70,7 @@ pub(super) async fn handle(State(app): State<Arc<OAuthState>>, request: Request)
     )
     .await
     {
-        Ok(Ok(results)) if results.iter().all(SignOutResult::is_committed) => StatusCode::OK.into_response(),
+        Ok(Ok(results)) if results.iter().all(SignOutReceipt::is_committed) => StatusCode::OK.into_response(),
         Ok(Ok(_)) => unavailable(
             Duration::from_secs(1),
             "the revocation is in effect on this node, but the cluster has not confirmed it yet",

@@ -17,7 +17,7 @@ use tracing_subscriber::registry::LookupSpan;
 
 pub(crate) use self::event::{TrailEntry, entry_kind};
 pub(crate) use self::sinks::Sinks;
-pub(crate) use self::source::{with_client_address, with_client_address_sync};
+pub(crate) use self::source::{current_client_address, with_client_address, with_client_address_sync};
 
 const MAX_EVENTS: usize = 1000;
 

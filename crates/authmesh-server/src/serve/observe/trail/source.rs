@@ -19,6 +19,6 @@ pub(crate) fn with_client_address_sync<T>(address: Option<&str>, work: impl FnOn
     }
 }
 
-pub(super) fn current_client_address() -> Option<String> {
+pub(crate) fn current_client_address() -> Option<String> {
     CLIENT_ADDRESS.try_with(Clone::clone).ok()
 }

@@ -2,15 +2,14 @@
 
 use std::sync::Mutex;
 
-use authmesh_core::Rules;
 use authmesh_core::clock::ManualClock;
 use authmesh_core::proto::time::{Moment, Now};
-use authmesh_testkit::{TestClock, TestIssuer};
+use authmesh_core::sign_out::CallLimits;
+use authmesh_core::{ProviderSessions, Rules, SignOutProvider};
 use axum::extract::{Path, State};
 use axum::routing::{delete, get, post};
 
 use crate::serve::node::issuer::IssuerClients;
-use crate::serve::node::sign_out::{CallLimits, ProviderId};
 use crate::serve::tests::logs::{CapturedLog, LEAKED};
 use crate::serve::tests::*;
 
@@ -51,10 +50,7 @@ async fn with_provider() -> (TestServer, Router, MockSignOutProvider) {
 }
 
 async fn with_limits(limits: CallLimits) -> (TestServer, Router, MockSignOutProvider) {
-    add_provider(TestServer::new(&[]).await, limits).await
-}
-
-async fn add_provider(setup: TestServer, limits: CallLimits) -> (TestServer, Router, MockSignOutProvider) {
+    let setup = TestServer::new(&[]).await;
     let provider = MockSignOutProvider {
         issuer: setup.issuer.clone(),
         calls: Arc::default(),
@@ -84,10 +80,18 @@ fn admin_with_limits(setup: &TestServer, settings: &[(&str, &str)], limits: Call
         ("DANGER_ALLOW_HTTP", "true"),
     ];
     let config = config(&[&base[..], settings].concat());
-    let clients = IssuerClients::for_node(&config, &WatchedFiles::default()).unwrap();
-    let providers = Providers::with_limits(&clients, limits).unwrap();
-    let service = SignOutService::new(setup.mesh.clone(), None, providers);
+    let mut service = service_for(&setup.mesh);
+    service.steps = service
+        .steps
+        .with_providers([(ISSUER.to_owned(), provider_client(&config))].into(), limits);
     admin_router(service, admin_access(CREDENTIAL), WatchedFiles::default())
+}
+
+fn provider_client(config: &Config) -> Arc<dyn SignOutProvider> {
+    let clients = IssuerClients::for_node(config, &WatchedFiles::default()).unwrap();
+    clients[0]
+        .sign_out(config.issuers[0].sign_out.as_ref().unwrap())
+        .unwrap()
 }
 
 /// Revokes, and returns what the receipt says about the provider, as `STATE: REASON`.
@@ -203,17 +207,12 @@ async fn an_id_that_entra_cannot_know_is_no_deleted_user() {
         ("ISSUERS_0_SIGN_OUT_SUBJECT", &requests),
         ("DANGER_ALLOW_HTTP", "true"),
     ]);
-    let providers = Providers::new(&IssuerClients::for_node(&config, &WatchedFiles::default()).unwrap()).unwrap();
-    let deadline = tokio::time::Instant::now() + Duration::from_secs(60);
+    let provider = provider_client(&config);
     for (id, error) in [
-        (uuid, "Err(Unknown("),
-        ("AAAAAAAAAAAAAAAAAAAAAIkzqFVrSaSaFHy782bbtaQ", "Err(Other("),
+        (uuid, "Ok(NotFound("),
+        ("AAAAAAAAAAAAAAAAAAAAAIkzqFVrSaSaFHy782bbtaQ", "Ok(WrongId("),
     ] {
-        let id = ProviderId::Subject(id.to_owned());
-        let result = format!(
-            "{:?}",
-            providers.terminate(&config.issuers[0].url, &id, None, deadline).await
-        );
+        let result = format!("{:?}", provider.terminate(ProviderSessions::User(id)).await);
         assert!(result.starts_with(error) && result.contains("`oid`"), "{result}");
     }
 }
@@ -440,98 +439,6 @@ async fn a_node_whose_clock_is_far_off_says_so_in_its_receipts() {
     assert_receipts_report_clock(now() + 600, "clock_ahead_seconds", "warning").await;
 }
 
-#[tokio::test]
-async fn a_cutoff_from_before_the_clocks_were_set_back_has_a_warning() {
-    let clock = Arc::new(TestClock::at(now() + 1800));
-    let issuer = TestIssuer::at(clock.clone());
-    let builder = AuthMesh::builder().issuer(issuer.url(), issuer.source(), issuer.rules());
-    let mesh = builder.clock(clock.clone()).start().await.unwrap();
-    mesh.verifier().verify(issuer.token("alice")).await.unwrap();
-    clock.jump_to(now());
-    let admin = admin_api(mesh, CREDENTIAL);
-    let (_, receipt) = send(&admin, "POST", REVOCATIONS, json!({ "subject": "alice" }).to_string()).await;
-    assert!(receipt["clock_ahead_seconds"].as_u64() > Some(1500), "{receipt}");
-}
-
-/// A node and its issuer that are both 30 min behind Redis.
-async fn slow_node() -> (TestIssuer, AuthMesh) {
-    let clock = Arc::new(TestClock::at(now() - 1800));
-    let issuer = TestIssuer::named(ISSUER, clock.clone());
-    issuer.jwks_endpoint().date(Some(issuer.now()));
-    let builder = AuthMesh::builder().join(Arc::new(Cluster::new())).clock(clock);
-    let builder = builder.key_ring(KeyRing::new([1; 32], [[2; 32]]).unwrap());
-    let builder = builder.issuer(issuer.url(), issuer.source(), issuer.rules());
-    let mesh = builder.start().await.unwrap();
-    tokio::time::sleep(Duration::from_secs(5)).await;
-    (issuer, mesh)
-}
-
-/// Signs out alice, and returns whether the receipt says that her newest tokens may still be valid.
-async fn reports_slow_clock(mesh: &AuthMesh, path: &str) -> bool {
-    let admin = admin_api(mesh.clone(), CREDENTIAL);
-    let (_, response) = send(&admin, "POST", path, json!([{ "subject": "alice" }]).to_string()).await;
-    assert!(response["receipts"][0].is_object(), "{response}");
-    response["receipts"][0]["clock_behind_seconds"].is_u64()
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_sign_out_notices_that_a_slow_issuer_has_just_been_corrected() {
-    for path in [
-        REVOCATIONS,
-        "/v1/revocations/bulk",
-        "/v1/revocations/bulk?provider=true",
-    ] {
-        let (issuer, mesh) = slow_node().await;
-        issuer.jwks_endpoint().date(Some(now()));
-        let token = issuer.mint().subject("alice").issued_at(now() - 10).sign();
-        assert!(reports_slow_clock(&mesh, path).await, "{path}");
-        assert!(!reports_slow_clock(&mesh, path).await, "{path}");
-        let error = mesh.verifier().verify(token).await.unwrap_err();
-        assert!(matches!(error, authmesh_core::VerifyError::Revoked { .. }), "{error}");
-    }
-}
-
-#[tokio::test(start_paused = true)]
-async fn sign_outs_share_one_reading_of_the_issuers_clock_and_wait_briefly_for_it() {
-    let (issuer, mesh) = slow_node().await;
-    let requests = issuer.requests();
-    for _ in 0..3 {
-        assert!(!reports_slow_clock(&mesh, REVOCATIONS).await);
-    }
-    assert_eq!(issuer.requests(), requests + 1);
-
-    let _hang = issuer.hang();
-    tokio::time::sleep(Duration::from_secs(2)).await;
-    let sign_out = tokio::time::timeout(Duration::from_secs(3), reports_slow_clock(&mesh, REVOCATIONS));
-    assert!(sign_out.await.unwrap());
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_retried_sign_out_repeats_a_failed_reading_of_the_issuers_clock() {
-    let (issuer, mesh) = slow_node().await;
-    issuer.fail();
-    assert!(reports_slow_clock(&mesh, REVOCATIONS).await);
-    issuer.recover();
-    assert!(reports_slow_clock(&mesh, REVOCATIONS).await, "this one does not wait");
-    tokio::time::sleep(Duration::from_secs(2)).await;
-    assert!(!reports_slow_clock(&mesh, REVOCATIONS).await);
-}
-
-#[tokio::test(start_paused = true)]
-async fn sessions_are_terminated_before_a_sign_out_waits_for_the_issuers_clock() {
-    let (issuer, mesh) = slow_node().await;
-    tokio::time::resume();
-    let mut setup = TestServer::new(&[]).await;
-    setup.mesh = mesh;
-    let (_setup, admin, provider) = add_provider(setup, CallLimits::default()).await;
-    let _hang = issuer.hang();
-    let reading = issuer.wait_for_requests(issuer.requests() + 1);
-    tokio::select! {
-        () = reading => assert_eq!(provider.calls.lock().unwrap().len(), 1),
-        outcome = provider_outcome(&admin, json!({ "subject": "alice" })) => panic!("no reading: {outcome}"),
-    }
-}
-
 async fn assert_receipts_report_clock(wall: u64, field: &str, status: &str) {
     let clock = Arc::new(ManualClock::new(Now {
         boot: Moment::ORIGIN,
@@ -543,7 +450,11 @@ async fn assert_receipts_report_clock(wall: u64, field: &str, status: &str) {
     let builder = builder.key_ring(KeyRing::new([1; 32], [[2; 32]]).unwrap());
     let mesh = builder.issuer(ISSUER, keys, rules).start().await.unwrap();
     let admin = admin_api(mesh, CREDENTIAL);
-    for path in [REVOCATIONS, "/v1/revocations/bulk"] {
+    for path in [
+        REVOCATIONS,
+        "/v1/revocations/bulk",
+        "/v1/revocations/bulk?provider=true",
+    ] {
         let list = json!([{ "subject": "alice" }, { "subject": "bob", "not_before": wall }, { "jti": "j1" }]);
         let (_, response) = send(&admin, "POST", path, list.to_string()).await;
         let missed = |at: usize| response["receipts"][at][field].as_u64();

@@ -1,10 +1,13 @@
 //! Tests the calls of a follower at a node that has both a provider and token records.
 
 use authmesh_core::{Rules, UpstreamRules};
+use authmesh_oidc::{HttpClient, SignOut};
 use authmesh_testkit::TestIssuer;
 
 use super::*;
 use crate::config::Client;
+use crate::serve::base::peer::PeerAddr;
+use crate::serve::tests::logs::CapturedLog;
 
 const NAME: &str = "orders-api";
 
@@ -24,6 +27,16 @@ impl FollowerFixture {
         Self::with(|builder, provider| builder.upstream(provider.url(), provider.introspection(), rules)).await
     }
 
+    /// The provider can terminate all sessions of a user, but not a single one.
+    async fn with_sign_out() -> Self {
+        let url = serve(Router::new().fallback(StatusCode::NO_CONTENT)).await;
+        let http = HttpClient::builder().danger_allow_http(true).build().unwrap();
+        let client = SignOut::new(&http)
+            .subject([format!("POST {url}/{{subject}}")])
+            .unwrap();
+        Self::with(|builder, provider| provider.add_to(builder).sign_out(provider.url(), Arc::new(client))).await
+    }
+
     async fn with(add_provider: impl FnOnce(Builder, &TestIssuer) -> Builder) -> Self {
         let provider = TestIssuer::builder().audience(NAME).build();
         let apis = Fixture::with_builder(|builder| add_provider(builder, &provider)).await;
@@ -32,7 +45,7 @@ impl FollowerFixture {
             audience: NAME.to_owned(),
         };
         let settings = ForwardSettings::for_dev(&apis.mesh, &[client]).unwrap();
-        let service = SignOutService::new(apis.mesh.clone(), Some(apis.tokens.clone()), Providers::default());
+        let service = SignOutService::new(apis.mesh.clone(), Some(apis.tokens.clone()));
         let forward =
             crate::serve::api::forward::service(service, settings, Metrics::new().unwrap(), Limits::default());
         Self {
@@ -414,4 +427,49 @@ async fn a_claim_of_the_token_does_not_pass_for_a_named_claim() {
         let (_, body) = fixture.post("verify", request).await;
         assert_eq!((&body["active"], &body["named"]), (&json!(true), &named));
     }
+}
+
+#[tokio::test]
+async fn a_session_that_the_provider_cannot_terminate_needs_tokens_only() {
+    let node = FollowerFixture::with_sign_out().await;
+    let claims = json!({ "iss": node.provider.url(), "sid": "s1" });
+    for (path, mut body) in [
+        ("/session", json!({ "claims": claims })),
+        ("", json!({ "session": "s1" })),
+    ] {
+        let (_, response) = node.post(&format!("sign-out{path}"), body.clone()).await;
+        let failure = response["receipt"]["failure"].as_str().unwrap();
+        assert!(failure.contains("`tokens_only`"), "{failure}");
+        body["tokens_only"] = true.into();
+        assert_eq!(node.sign_out(path, body).await["receipt"].get("provider"), None);
+    }
+}
+
+#[tokio::test]
+async fn each_step_of_a_sign_out_is_audited_with_the_address_of_its_service() {
+    let (log, _guard) = CapturedLog::begin();
+    let mut node = FollowerFixture::with_sign_out().await;
+    node.forward = node
+        .forward
+        .layer(axum::Extension(PeerAddr("10.0.0.9:51234".parse().unwrap())));
+    node.sign_out_caller("/user", &node.token(json!({ "sub": "ann" })))
+        .await;
+    node.sign_out("", json!({ "subject": "ann", "issuer": node.provider.url() }))
+        .await;
+    // Each has a revocation, a call of the provider, and a second revocation.
+    assert_eq!(log.with("from=\"10.0.0.9:51234\"").len(), 6, "{}", log.text());
+}
+
+#[tokio::test]
+async fn the_sdk_signs_a_caller_out_of_the_token_records() {
+    let node = FollowerFixture::new().await;
+    let session = node.apis.session("ann").await;
+    let mesh = &node.apis.mesh;
+    let caller = mesh
+        .verifier()
+        .verify(session["access_token"].as_str().unwrap())
+        .await
+        .unwrap();
+    let receipt = json!(mesh.sign_out_user(&caller).await.unwrap());
+    assert_eq!((&receipt["records"], receipt.get("provider")), (&json!("ended"), None));
 }

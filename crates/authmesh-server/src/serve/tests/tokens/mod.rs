@@ -30,7 +30,7 @@ impl Fixture {
         let mesh = AuthMesh::builder().tokens(&table, ISSUER, "orders-api");
         let mesh = more(mesh).start().await.unwrap();
         let tokens = table.tokens(&mesh).await.unwrap();
-        let service = SignOutService::new(mesh.clone(), Some(tokens.clone()), Providers::default());
+        let service = SignOutService::new(mesh.clone(), Some(tokens.clone()));
         Self {
             services: for_services(mesh.clone(), tokens.clone(), Limits::default()),
             operators: admin_router(service, admin_access(CREDENTIAL), WatchedFiles::default()),

@@ -1,5 +1,6 @@
 //! `POST /v1/revocations/bulk`: revokes as much of a list as the node can commit within a few seconds.
 
+use authmesh_core::sign_out::{BulkResult, SessionsProgress};
 use axum::extract::State;
 use axum::{Extension, Json};
 use schemars::JsonSchema;
@@ -10,7 +11,6 @@ use crate::serve::api::admin::auth::access::AdminCaller;
 use crate::serve::api::rest::handler_types::{JsonBody, Params};
 use crate::serve::api::rest::problem::{self, Problem};
 use crate::serve::api::revocation_request::{MAX_BATCH, RevokeRequest};
-use crate::serve::node::sign_out::{BulkResult, SessionsProgress};
 
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
@@ -68,7 +68,7 @@ pub(crate) async fn revoke(
         requests.extend(sign_outs);
     }
     Ok(Json(match provider {
-        true => BulkResponse::Sessions(app.node.terminate_listed_sessions(requests).await),
-        false => BulkResponse::Revocations(app.node.sign_out_bulk(requests, rate).await?),
+        true => BulkResponse::Sessions(app.node.steps.terminate_listed_sessions(requests).await),
+        false => BulkResponse::Revocations(app.node.steps.sign_out_bulk(requests, rate).await?),
     }))
 }

@@ -3,6 +3,7 @@
 pub(super) mod bulk;
 pub(super) mod list;
 
+use authmesh_core::sign_out::{SignOutReceipt, Wait};
 use axum::extract::State;
 use axum::{Extension, Json};
 use schemars::JsonSchema;
@@ -13,7 +14,6 @@ use super::auth::access::AdminCaller;
 use crate::serve::api::rest::handler_types::{JsonBody, OneOrMany, Params};
 use crate::serve::api::rest::problem::{self, Problem};
 use crate::serve::api::revocation_request::{MAX_BATCH, RevokeRequest};
-use crate::serve::node::sign_out::{SignOutResult, Wait};
 
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
@@ -29,11 +29,11 @@ pub(crate) struct RevokeQuery {
 #[serde(untagged)]
 #[schemars(inline)]
 pub(crate) enum RevokeResponse {
-    One(Box<SignOutResult>),
+    One(Box<SignOutReceipt>),
     Many {
         /// One receipt for each revocation in the batch, in the order of the request. A revocation with
         /// `all_issuers` has one for each issuer.
-        receipts: Vec<SignOutResult>,
+        receipts: Vec<SignOutReceipt>,
     },
 }
 
@@ -53,7 +53,12 @@ pub(crate) async fn revoke(
             let requests = body
                 .into_sign_outs(&app.node, &author, batch_index, counts_evicted)
                 .await?;
-            let mut receipts = app.node.sign_out(requests, wait).await.map_err(|batch| batch.error)?;
+            let mut receipts = app
+                .node
+                .steps
+                .sign_out(requests, wait)
+                .await
+                .map_err(|batch| batch.error)?;
             if has_all_issuers {
                 return Ok(Json(RevokeResponse::Many { receipts }));
             }
@@ -80,7 +85,7 @@ pub(crate) async fn revoke(
                     return Err(batch_too_large());
                 }
             }
-            let receipts = app.node.sign_out(requests, wait).await?;
+            let receipts = app.node.steps.sign_out(requests, wait).await?;
             Ok(Json(RevokeResponse::Many { receipts }))
         }
     }

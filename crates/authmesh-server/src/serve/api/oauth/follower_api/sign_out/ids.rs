@@ -97,7 +97,12 @@ impl Planner {
         owner: &str,
         request: &UserRequest,
     ) -> Result<Vec<UserRequest>, SignOutError> {
-        let Some(tokens) = self.node.tokens.as_ref().filter(|_| self.node.is_own_issuer(issuer)) else {
+        let Some(tokens) = self
+            .node
+            .tokens
+            .as_ref()
+            .filter(|_| self.node.steps.is_own_issuer(issuer))
+        else {
             return Err(Unavailable(
                 "only a node with the token table can revoke API keys for a follower".into(),
             ));

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use authmesh_core::Verifier;
+use authmesh_core::sign_out::{PROVIDER_TIMEOUT, SignOutRequest};
 use axum::Json;
 use axum::extract::{Request, State};
 use axum::response::{IntoResponse, Response};
@@ -19,7 +20,7 @@ use crate::serve::api::rest::problem::Problem;
 use crate::serve::api::revocation_request::{RevokeRequest, UserRequest};
 use crate::serve::base::peer::PeerAddr;
 use crate::serve::base::replies::unavailable;
-use crate::serve::node::sign_out::{PROVIDER_TIMEOUT, SignOutRequest, SignOutService};
+use crate::serve::node::sign_out::SignOutService;
 use crate::serve::observe::trail::with_client_address;
 
 pub(crate) const PATH: &str = "/follow/sign-out";
@@ -64,7 +65,7 @@ async fn handle<T: DeserializeOwned, F: Future<Output = PlanResult>>(
     };
     let sign_out = with_client_address(client_address, async {
         let requests = plan(planner, request.body).await?;
-        Ok::<_, SignOutError>(Json(app.node.sign_out_user(requests).await?))
+        Ok::<_, SignOutError>(Json(app.node.steps.sign_out_for_follower(requests).await?))
     });
     match tokio::time::timeout(app.limits.request_timeout + PROVIDER_TIMEOUT, sign_out).await {
         Ok(result) => result.into_response(),

@@ -4,64 +4,74 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use authmesh_core::{BatchError, Receipt, RevocationRequest, without_tokens};
 use serde::Serialize;
 use tokio::time::Instant;
 
 use super::bulk::round_to_whole_entries;
-use super::providers::{CALL_TIMEOUT, ProviderError, ProviderId};
-use super::result::ProviderOutcome;
-use super::{SignOutRequest, SignOutResult, SignOutService, Wait};
+use super::providers::{CALL_TIMEOUT, ProviderId};
+use super::receipt::{ProviderOutcome, ProviderState};
+use super::{SignOutReceipt, SignOutRequest, SignOuts, Wait};
+use crate::base::error::BatchError;
+use crate::base::reports::without_tokens;
+use crate::revoke::revoker::{Receipt, RevocationRequest};
 
 /// The user or session to sign out at the identity provider.
 #[derive(Debug, Clone)]
-pub(crate) struct SessionOwner {
-    pub(crate) issuer: String,
+pub struct SessionOwner {
+    /// The issuer whose provider is called.
+    pub issuer: String,
     /// One for each spelling of the ID (as given, percent-decoded, trimmed). The last is the most likely.
-    pub(crate) ids: Vec<ProviderId>,
-    /// Who requested the sign-out, for the audit trail.
-    pub(crate) by: String,
+    pub ids: Vec<ProviderId>,
     /// The revocation spares one session.
-    pub(crate) has_exception: bool,
+    pub has_exception: bool,
     /// The ID of that session, if it is known.
-    pub(crate) kept_session: Option<String>,
+    pub kept_session: Option<String>,
     /// The revocation has a second condition, such as a client or a time.
-    pub(crate) has_condition: bool,
+    pub has_condition: bool,
 }
 
 impl SessionOwner {
     /// Writes a line of the audit trail. `error` is `None` if the provider has signed the user out.
-    pub(super) fn audit(&self, id: &ProviderId, result: &str, error: Option<&str>) {
+    pub(super) fn audit(&self, order: &RevocationRequest, id: &ProviderId, state: ProviderState, error: Option<&str>) {
+        let result = match state {
+            ProviderState::NotFound => "unknown",
+            state => state.as_str(),
+        };
         let (ProviderId::Subject(id) | ProviderId::Session(id)) = id;
         let message = error.map_or("signed out", |_| "could not sign out");
         // `without_tokens` redacts everything that looks like a token.
         let whom = without_tokens(id);
         let issuer = self.issuer.as_str();
-        let by = without_tokens(&self.by);
+        let by = without_tokens(order.by.as_deref().unwrap_or_default());
+        let from = order.client_address.as_deref();
         tracing::info!(
             target: "authmesh::audit",
-            whom = &*whom, issuer, by = &*by, result, error, "{message} at the provider"
+            whom = &*whom, issuer, by = &*by, result, error, from, "{message} at the provider"
         );
     }
 }
 
 /// What the provider did for one request.
 pub(super) struct Termination {
-    outcome: ProviderOutcome,
+    pub(super) outcome: ProviderOutcome,
     /// How long after its response the provider may still issue tokens. `None` if it has terminated nothing.
-    settle_time: Option<Duration>,
+    pub(super) settle_time: Option<Duration>,
 }
 
 impl Termination {
-    const fn without_call(outcome: ProviderOutcome) -> Self {
+    pub(super) const fn without_effect(outcome: ProviderOutcome) -> Self {
         Self {
             outcome,
             settle_time: None,
         }
     }
 
+    pub(super) fn failed(reason: impl Into<String>) -> Self {
+        Self::without_effect(ProviderOutcome::new(ProviderState::Failed, reason))
+    }
+
     pub(super) fn has_failed(&self) -> bool {
-        self.outcome.state == "failed"
+        self.outcome.state == ProviderState::Failed
     }
 
     pub(super) const fn has_terminated_sessions(&self) -> bool {
@@ -87,7 +97,7 @@ impl Termination {
 
 /// The response to a bulk request with `?provider=true`.
 #[derive(Debug, Default, Serialize)]
-pub(crate) struct SessionsProgress {
+pub struct SessionsProgress {
     /// Number of processed entries, from the start of the request's list of IDs to revoke.
     done: usize,
     /// Number of those entries whose user the provider did not find.
@@ -98,36 +108,38 @@ pub(crate) struct SessionsProgress {
     #[serde(skip_serializing_if = "Option::is_none")]
     reason: Option<String>,
     /// The receipts of the processed entries.
-    receipts: Vec<SignOutResult>,
+    receipts: Vec<SignOutReceipt>,
 }
 
-impl SignOutService {
+impl SignOuts {
     /// Checks that the provider can terminate exactly the sessions that the revocation covers.
     pub(super) fn check_provider(&self, owner: &SessionOwner) -> Result<(), ProviderOutcome> {
         if !self.providers.is_configured(&owner.issuer) {
-            return Err(ProviderOutcome::new("not configured", "refresh tokens still work"));
+            return Err(ProviderOutcome::new(
+                ProviderState::NotConfigured,
+                "refresh tokens still work",
+            ));
         }
         match self.providers.find_obstacle(owner) {
-            Some(reason) => Err(ProviderOutcome::new("not asked", reason)),
+            Some(reason) => Err(ProviderOutcome::new(ProviderState::NotAsked, reason)),
             None => Ok(()),
         }
     }
 
     /// Returns `None` if the provider cannot be called before `latest_start`. Each call gets its whole timeout.
-    pub(super) async fn terminate_sessions(&self, owner: &SessionOwner, latest_start: Instant) -> Option<Termination> {
+    pub(super) async fn terminate_sessions(
+        &self,
+        owner: &SessionOwner,
+        order: &RevocationRequest,
+        latest_start: Instant,
+    ) -> Option<Termination> {
         if let Err(outcome) = self.check_provider(owner) {
-            return Some(Termination::without_call(outcome));
+            return Some(Termination::without_effect(outcome));
         }
         if !self.providers.admit(&owner.issuer, latest_start).await {
             return None;
         }
-        let (outcome, settle_time) = match self.call_provider(owner).await {
-            Ok(settle_time) => (ProviderOutcome::terminated(), Some(settle_time)),
-            Err(ProviderError::Partial(reason)) => (ProviderOutcome::new("partly ended", reason), Some(Duration::ZERO)),
-            Err(ProviderError::Unknown(reason)) => (ProviderOutcome::new("not found", reason), None),
-            Err(ProviderError::Other(reason)) => (ProviderOutcome::new("failed", reason), None),
-        };
-        Some(Termination { outcome, settle_time })
+        Some(self.call_provider(owner, order).await)
     }
 
     /// Terminates the sessions of a batch, and then revokes again. The receipts of those second revocations replace the
@@ -136,7 +148,7 @@ impl SignOutService {
     pub(super) async fn terminate_all_sessions(
         &self,
         requests: &Arc<[SignOutRequest]>,
-        results: &mut [SignOutResult],
+        results: &mut [SignOutReceipt],
         wait: Wait,
     ) {
         let service = self.clone();
@@ -147,9 +159,9 @@ impl SignOutService {
             let mut orders = Vec::new();
             for request in task_requests.iter() {
                 if let Some(owner) = &request.sessions {
-                    let termination = match service.terminate_sessions(owner, latest_start).await {
+                    let termination = match service.terminate_sessions(owner, &request.order, latest_start).await {
                         Some(termination) => termination,
-                        None => Termination::without_call(service.terminate_later(owner, &request.order)),
+                        None => Termination::without_effect(service.terminate_later(owner, &request.order)),
                     };
                     orders.extend(
                         termination
@@ -159,9 +171,10 @@ impl SignOutService {
                     terminations.push(termination);
                 }
             }
-            let receipts = match orders.is_empty() {
-                true => Ok(Vec::new()),
-                false => wait.apply(service.mesh.revoke_all(orders)).await,
+            let receipts = if orders.is_empty() {
+                Ok(Vec::new())
+            } else {
+                service.revoke(orders, wait).await
             };
             (terminations, receipts)
         });
@@ -169,30 +182,30 @@ impl SignOutService {
             .iter()
             .zip(results)
             .filter(|(request, _)| request.sessions.is_some());
-        let results = with_sessions.map(|(_, result)| result);
         let Ok((terminations, receipts)) = task.await else {
-            results
-                .for_each(|result| result.provider = Some(ProviderOutcome::new("failed", "the node is shutting down")));
+            for (_, result) in with_sessions {
+                result.provider = Some(ProviderOutcome::new(ProviderState::Failed, "the node is shutting down"));
+            }
             return;
         };
         let mut receipts = receipts.map(Vec::into_iter);
-        for (result, termination) in results.zip(terminations) {
+        for ((request, result), termination) in with_sessions.zip(terminations) {
             result.provider = Some(match (termination.settle_time, &mut receipts) {
                 (None, _) => termination.outcome,
                 (Some(_), Ok(receipts)) => {
                     if let Some(receipt) = receipts.next() {
-                        result.receipt = receipt;
+                        *result = self.new_result(request, receipt);
                     }
                     termination.into_outcome(&result.receipt)
                 }
-                (Some(_), Err(error)) => ProviderOutcome::new("failed", describe_second_revocation(error)),
+                (Some(_), Err(error)) => ProviderOutcome::new(ProviderState::Failed, describe_second_revocation(error)),
             });
         }
     }
 
     /// Terminates the sessions for a list that is already revoked, for as many entries as time allows. It continues if
     /// the caller disconnects. One entry of the list has several requests if it applies to several issuers.
-    pub(crate) async fn terminate_listed_sessions(&self, requests: Vec<SignOutRequest>) -> SessionsProgress {
+    pub async fn terminate_listed_sessions(&self, requests: Vec<SignOutRequest>) -> SessionsProgress {
         let service = self.clone();
         let task = tokio::spawn(async move { service.terminate_until_deadline(&requests).await });
         task.await.unwrap_or_default()
@@ -209,18 +222,23 @@ impl SignOutService {
             };
             // The first entry is finished even if one of its issuers uses up the time. The list could not advance
             // otherwise.
-            let latest_start = match request.entry_index == requests[0].entry_index {
-                true => self.providers.latest_start(),
-                false => deadline,
+            let is_first = request.entry_index == requests[0].entry_index;
+            let latest_start = if is_first {
+                self.providers.latest_start()
+            } else {
+                deadline
             };
-            let Some(termination) = self.terminate_sessions(owner, latest_start).await else {
+            let Some(termination) = self.terminate_sessions(owner, &request.order, latest_start).await else {
                 if round_to_whole_entries(requests, terminations.len()) == 0 {
                     progress.reason = Some("the provider's rate limit is reached".to_owned());
                 }
                 break;
             };
             let ProviderOutcome { state, reason, .. } = &termination.outcome;
-            if matches!(state.as_str(), "failed" | "not found" | "partly ended") {
+            if matches!(
+                state,
+                ProviderState::Failed | ProviderState::NotFound | ProviderState::PartlyEnded
+            ) {
                 progress.reason.clone_from(reason);
             }
             terminations.push(Some(termination));
@@ -232,8 +250,8 @@ impl SignOutService {
                 Some(termination) => termination.second_order(&request.order),
                 None => request.order.clone(),
             });
-        let began = Instant::now();
-        let receipts = match self.mesh.revoke_all(orders.collect::<Vec<_>>()).await {
+        let orders: Vec<_> = orders.collect();
+        let receipts = match self.revoke(orders, Wait::default()).await {
             Ok(receipts) => receipts,
             // Reports no progress, so the client repeats the request, which is safe.
             Err(error) => {
@@ -250,7 +268,7 @@ impl SignOutService {
             for (request, (termination, receipt)) in entry.iter().zip(&mut processed) {
                 let mut result = self.new_result(request, receipt);
                 if let Some(termination) = termination {
-                    is_unknown_at_any_issuer |= termination.outcome.state == "not found";
+                    is_unknown_at_any_issuer |= termination.outcome.state == ProviderState::NotFound;
                     is_known_at_any_issuer |= termination.has_terminated_sessions();
                     has_failed |= termination.has_failed();
                     result.provider = Some(termination.into_outcome(&result.receipt));
@@ -261,34 +279,29 @@ impl SignOutService {
             progress.unknown += usize::from(is_unknown_at_any_issuer && !is_known_at_any_issuer && !has_failed);
             progress.failed += usize::from(has_failed);
         }
-        progress.receipts = self.complete_listed(requests, progress.receipts, began).await;
+        progress.receipts = self.complete_listed(requests, progress.receipts);
         progress
     }
 
-    /// Calls the provider for each spelling of the ID, and returns how long it may still issue tokens. The most likely
-    /// spelling decides the result. If the provider does not know that spelling, a success with another one decides.
-    async fn call_provider(&self, owner: &SessionOwner) -> Result<Duration, ProviderError> {
-        let issuer = owner.issuer.as_str();
+    /// Calls the provider for each spelling of the ID. The most likely spelling decides the result. If the provider
+    /// does not know that spelling, a success with another one decides.
+    async fn call_provider(&self, owner: &SessionOwner, order: &RevocationRequest) -> Termination {
         let deadline = Instant::now() + CALL_TIMEOUT;
-        let mut outcome = None;
+        let mut result: Option<Termination> = None;
         for id in owner.ids.iter().rev() {
-            let response = self
-                .providers
-                .terminate(issuer, id, owner.kept_session.as_deref(), deadline)
-                .await;
-            match &response {
-                Ok(_) => owner.audit(id, "ended", None),
-                Err(ProviderError::Unknown(reason)) => owner.audit(id, "unknown", Some(reason)),
-                Err(ProviderError::Partial(reason)) => owner.audit(id, "partly ended", Some(reason)),
-                Err(ProviderError::Other(reason)) => owner.audit(id, "failed", Some(reason)),
+            let sessions = id.sessions(owner.kept_session.as_deref());
+            let termination = self.providers.terminate(&owner.issuer, sessions, deadline).await;
+            let state = termination.outcome.state;
+            owner.audit(order, id, state, termination.outcome.reason.as_deref());
+            let previous = result.as_ref().map(|result| result.outcome.state);
+            if matches!(
+                (previous, state),
+                (None, _) | (Some(ProviderState::NotFound), ProviderState::Ended)
+            ) {
+                result = Some(termination);
             }
-            outcome = match outcome {
-                Some(Err(ProviderError::Unknown(_))) if response.is_ok() => Some(response),
-                None => Some(response),
-                previous_outcome => previous_outcome,
-            };
         }
-        outcome.unwrap_or_else(|| Err(ProviderError::Other("the revocation has no ID".into())))
+        result.unwrap_or_else(|| Termination::failed("the revocation has no ID"))
     }
 }
 

@@ -1,29 +1,38 @@
 //! Signs one user out with one receipt, although that may take revocations at two issuers, or of several IDs.
 
-use authmesh_core::proto::crypto::ScopeKind;
-use authmesh_core::{CommitState, Receipt, RevokeError, VerifyError};
+use std::sync::Arc;
+
+use authmesh_proto::crypto::ScopeKind;
 use serde::Serialize;
 use serde_json::Value;
 
-use super::{IdCheck, SignOutRequest, SignOutResult, SignOutService, Wait};
+use super::receipt::ProviderState;
+use super::{IdCheck, SignOutReceipt, SignOutRequest, SignOuts, Wait};
+use crate::base::error::{RevokeError, VerifyError};
+use crate::revoke::follow::{SignOutScopes, encode_key};
+use crate::revoke::revoker::{CommitState, DatedReceipt, Receipt};
+
+const TOKENS_ONLY_ADVICE: &str =
+    ". To revoke only the tokens, set the option `tokens_only` (`tokensOnly`, `TokensOnly`)";
 
 /// The response to a follower.
-#[derive(Serialize)]
-pub(crate) struct UserSignOut {
-    receipt: SignOutResult,
+#[derive(Debug, Serialize)]
+pub struct UserSignOut {
+    receipt: SignOutReceipt,
     /// The revocations that cover the user's tokens, as on the stream.
     marks: Vec<Value>,
     key: String,
 }
 
-impl SignOutService {
-    /// Only the first request may terminate sessions at the provider.
-    pub(crate) async fn sign_out_user(&self, mut requests: Vec<SignOutRequest>) -> Result<UserSignOut, RevokeError> {
-        let key = self.mesh.follower_key();
+impl SignOuts {
+    /// Signs one user out, and adds the revocations that the follower applies at once.
+    pub async fn sign_out_for_follower(&self, mut requests: Vec<SignOutRequest>) -> Result<UserSignOut, RevokeError> {
+        let node = self.revoker.node();
+        let key = encode_key(node);
         let mut scopes = Vec::new();
         for request in &mut requests {
             request.order = request.order.clone().even_if_inactive();
-            match self.mesh.sign_out_scopes(&request.order).await {
+            match self.revoker.scopes_of(&request.order).await {
                 Err(RevokeError::Token(VerifyError::Expired { .. })) => {
                     let receipt = self.result_for_expired_token(request);
                     return Ok(UserSignOut {
@@ -32,25 +41,38 @@ impl SignOutService {
                         key,
                     });
                 }
-                result => scopes.push(result?),
+                result => scopes.push(SignOutScopes {
+                    scopes: result?,
+                    node: Arc::clone(node),
+                }),
             }
         }
+        Ok(UserSignOut {
+            receipt: self.sign_out_one(requests).await?,
+            marks: scopes.iter().flat_map(SignOutScopes::revocations).collect(),
+            key,
+        })
+    }
+
+    /// Only the first request may terminate sessions at the provider.
+    pub(super) async fn sign_out_one(&self, mut requests: Vec<SignOutRequest>) -> Result<SignOutReceipt, RevokeError> {
         IdCheck::accept_any_match(requests.iter_mut().map(|request| &mut request.id_check).collect());
         let results = self
             .sign_out(requests, Wait::default())
             .await
             .map_err(|batch| batch.error)?;
-        let receipt = results.into_iter().reduce(merge);
-        Ok(UserSignOut {
-            receipt: receipt.ok_or(RevokeError::UnknownIssuer)?.conclude(),
-            marks: scopes.iter().flat_map(|scopes| scopes.revocations()).collect(),
-            key,
-        })
+        let mut result = results.into_iter().reduce(merge).ok_or(RevokeError::UnknownIssuer)?;
+        if let Some(outcome) = &mut result.provider
+            && matches!(outcome.state, ProviderState::NotAsked | ProviderState::PartlyEnded)
+        {
+            *outcome.reason.get_or_insert_default() += TOKENS_ONLY_ADVICE;
+        }
+        Ok(result.conclude())
     }
 
     /// Nothing is stored, because no node or service accepts the token any more.
-    fn result_for_expired_token(&self, request: &SignOutRequest) -> SignOutResult {
-        let now = self.mesh.cluster_time();
+    fn result_for_expired_token(&self, request: &SignOutRequest) -> SignOutReceipt {
+        let now = self.revoker.node().now().wall;
         let receipt = Receipt {
             state: CommitState::Committed,
             single_copy: false,
@@ -61,18 +83,19 @@ impl SignOutService {
             confirmed_by: Vec::new(),
             missing: Vec::new(),
         };
-        let mut result = self.new_result(request, receipt);
+        let mut result = self.new_result(request, DatedReceipt { receipt, cutoff: None });
         result.forgotten_at_restart = false;
         result.conclude()
     }
 }
 
 /// Keeps the worse outcome of each step.
-fn merge(mut first: SignOutResult, next: SignOutResult) -> SignOutResult {
+fn merge(mut first: SignOutReceipt, next: SignOutReceipt) -> SignOutReceipt {
     if !next.is_committed() {
         first.receipt.state = next.receipt.state;
     }
     first.tokens_without_user |= next.tokens_without_user;
+    first.tokens_without_iat |= next.tokens_without_iat;
     first.receipt.single_copy |= next.receipt.single_copy;
     if next.receipt.missing.len() > first.receipt.missing.len() {
         first.receipt.missing = next.receipt.missing;
@@ -85,7 +108,11 @@ fn merge(mut first: SignOutResult, next: SignOutResult) -> SignOutResult {
     }
     if first.issuer != next.issuer {
         first.issuers = first.issuer.iter().cloned().chain(next.issuer).collect();
-        if let Some(outcome) = first.provider.as_mut().filter(|outcome| outcome.state == "not found") {
+        if let Some(outcome) = first
+            .provider
+            .as_mut()
+            .filter(|outcome| outcome.state == ProviderState::NotFound)
+        {
             *outcome.reason.get_or_insert_default() += ". For a user of the token records, set `issuer`";
         }
     }

@@ -1,31 +1,30 @@
-//! The result of a sign-out. The CLI and the status page both show the result's [effects](SignOutResult::list_effects),
+//! The result of a sign-out. The CLI and the status page both show the result's [effects](SignOutReceipt::list_effects),
 //! so they always agree.
 
-use authmesh_core::proto::time::Unix;
-use authmesh_core::{CommitState, Confirmer, Receipt};
-use schemars::JsonSchema;
+use authmesh_proto::time::Unix;
 use serde::{Deserialize, Serialize};
 
 use super::id_check::IdCheck;
-use super::records::RecordsOutcome;
+use super::records::{RecordsOutcome, RecordsState};
 use super::success::Success;
+use crate::revoke::revoker::{CommitState, Confirmer, Receipt};
 
 const MAX_LISTED_NAMES: usize = 32;
 
 /// The result of a revocation, including whether every node has applied it.
-#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
-#[schemars(rename = "Receipt")]
-pub(crate) struct SignOutResult {
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema), schemars(rename = "Receipt"))]
+pub struct SignOutReceipt {
     #[serde(flatten, skip_deserializing)]
     pub(super) success: Success,
     #[serde(flatten)]
     pub(super) receipt: Receipt,
     /// The index of the revocation in the request's list. With `all_issuers`, several receipts have the same index.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) at: Option<usize>,
+    pub at: Option<usize>,
     /// The issuer whose tokens were revoked. Absent for a token that was given in full.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) issuer: Option<String>,
+    pub issuer: Option<String>,
     /// Both issuers, if a follower's sign-out has covered a provider and the sessions of the token records.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) issuers: Vec<String>,
@@ -33,12 +32,12 @@ pub(crate) struct SignOutResult {
     /// on disk.
     #[serde(default)]
     pub(super) forgotten_at_restart: bool,
-    /// Present if this node's clock is so far behind another clock that the revocation misses the newest tokens. It
-    /// misses the tokens of this many seconds.
+    /// Present if another clock, or a token's `iat`, is this many seconds past `not_before`. The sign-out has failed,
+    /// because it may miss the newest tokens.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) clock_behind_seconds: Option<u64>,
-    /// Present if this node's clock is this many seconds off the cluster's or the issuer's, and the node cannot
-    /// settle which is right. `not_before` may then be wrong by as much.
+    /// Present if another clock has moved `not_before` by this many seconds, or differs from it by as much. The
+    /// revocation may then cover tokens that are issued after it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) clock_ahead_seconds: Option<u64>,
     #[serde(flatten)]
@@ -56,19 +55,23 @@ pub(crate) struct SignOutResult {
     /// ID. The revocation may miss those tokens.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) tokens_without_user: bool,
+    /// Present if the issuer's tokens may lack `iat`. The revocation covers even new tokens without `iat`, until it
+    /// expires.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) tokens_without_iat: bool,
     /// The other fields in words, for people to read.
     #[serde(skip_deserializing)]
     pub(super) effects: Vec<Effect>,
 }
 
 /// The result of terminating the sessions and refresh tokens at the provider.
-#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
-#[schemars(inline)]
-pub(crate) struct ProviderOutcome {
-    #[schemars(extend("enum" = [
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema), schemars(inline))]
+pub(super) struct ProviderOutcome {
+    #[cfg_attr(feature = "schemars", schemars(with = "String", extend("enum" = [
         "ended", "partly ended", "not found", "failed", "pending", "not asked", "not configured"
-    ]))]
-    pub(super) state: String,
+    ])))]
+    pub(super) state: ProviderState,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) reason: Option<String>,
     /// The Unix time at which the cluster repeats the revocation. Present if the provider can still issue tokens for a
@@ -77,25 +80,62 @@ pub(crate) struct ProviderOutcome {
     pub(super) again_at: Option<Unix>,
 }
 
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(super) enum ProviderState {
+    Ended,
+    #[serde(rename = "partly ended")]
+    PartlyEnded,
+    #[serde(rename = "not found")]
+    NotFound,
+    Pending,
+    #[serde(rename = "not asked")]
+    NotAsked,
+    #[serde(rename = "not configured")]
+    NotConfigured,
+    /// Also stands for the states of later releases.
+    #[serde(other)]
+    Failed,
+}
+
+impl ProviderState {
+    pub(super) const fn as_str(self) -> &'static str {
+        match self {
+            Self::Ended => "ended",
+            Self::PartlyEnded => "partly ended",
+            Self::NotFound => "not found",
+            Self::Pending => "pending",
+            Self::NotAsked => "not asked",
+            Self::NotConfigured => "not configured",
+            Self::Failed => "failed",
+        }
+    }
+}
+
 /// One thing that a sign-out did or failed to do.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
-#[schemars(inline)]
-pub(crate) struct Effect {
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema), schemars(inline))]
+#[non_exhaustive]
+pub struct Effect {
     /// A short label, such as `state`, `records` or `provider`.
-    pub(crate) name: &'static str,
-    pub(crate) status: EffectStatus,
-    pub(crate) text: String,
+    pub name: &'static str,
+    /// Whether the caller has to act.
+    pub status: EffectStatus,
+    /// What happened. The wording can change.
+    pub text: String,
     /// A Unix time that completes the text.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) time: Option<Unix>,
+    pub time: Option<Unix>,
 }
 
 /// `done`: the effect is durable. `info`: a detail. `warning`: the result may not be what was meant. `failed`: the
 /// caller has to act.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 #[serde(rename_all = "lowercase")]
-#[schemars(inline)]
-pub(crate) enum EffectStatus {
+#[cfg_attr(feature = "schemars", schemars(inline))]
+#[allow(missing_docs, reason = "comments on the variants would change the JSON schema")]
+pub enum EffectStatus {
     Done,
     Info,
     Warning,
@@ -105,11 +145,14 @@ pub(crate) enum EffectStatus {
 use EffectStatus::{Done, Failed, Info, Warning};
 
 impl Effect {
-    // Values of `name`. `ID_WARNING` is for warnings about the revoked ID.
-    pub(crate) const ID_WARNING: &str = "warning";
-    pub(crate) const MISSING_NODES: &str = "missing";
-    pub(crate) const OTHER_ISSUERS: &str = "issuers";
-    pub(crate) const PROVIDER: &str = "provider";
+    /// The name of warnings about the revoked ID.
+    pub const ID_WARNING: &str = "warning";
+    /// The name of the list of nodes that have not confirmed the revocation.
+    pub const MISSING_NODES: &str = "missing";
+    /// The name of the warning that the user also has tokens from other issuers.
+    pub const OTHER_ISSUERS: &str = "issuers";
+    /// The name of the result at the provider.
+    pub const PROVIDER: &str = "provider";
     pub(super) const RECORDS: &str = "records";
 
     fn new(name: &'static str, status: EffectStatus, text: impl Into<String>) -> Self {
@@ -129,27 +172,35 @@ impl Effect {
     }
 }
 
-impl SignOutResult {
-    pub(crate) fn is_committed(&self) -> bool {
+impl SignOutReceipt {
+    /// The receipt of the revocation, which is the first step.
+    #[must_use]
+    pub const fn revocation(&self) -> &Receipt {
+        &self.receipt
+    }
+
+    /// Whether the revocation is committed. The other steps may still have failed.
+    pub fn is_committed(&self) -> bool {
         self.receipt.state == CommitState::Committed
     }
 
-    pub(crate) fn has_missing_nodes(&self) -> bool {
+    /// Whether any node has not confirmed the revocation in time.
+    pub fn has_missing_nodes(&self) -> bool {
         !self.receipt.missing.is_empty()
     }
 
     /// Whether the revoked ID probably matches no token, or the subject is still signed in at another issuer.
-    pub(crate) fn may_be_ineffective(&self) -> bool {
+    pub fn may_be_ineffective(&self) -> bool {
         self.id_check.likely == Some(false) || !self.other_issuers.is_empty()
     }
 
     /// The kind of target that was revoked, such as `subject`.
-    pub(crate) const fn scope(&self) -> &'static str {
+    pub const fn scope(&self) -> &'static str {
         self.receipt.scope
     }
 
-    /// Describes the result. The CLI calls this instead of reading `effects`, which older releases do not send.
-    pub(crate) fn list_effects(&self) -> Vec<Effect> {
+    /// Describes the result for people, with its warnings and failures.
+    pub fn list_effects(&self) -> Vec<Effect> {
         // The patterns in this file list every field, so that a new field does not compile until it is described.
         let Self {
             receipt,
@@ -165,6 +216,7 @@ impl SignOutResult {
             provider,
             other_issuers,
             tokens_without_user,
+            tokens_without_iat,
             effects: _,
         } = self;
         let Receipt {
@@ -197,14 +249,16 @@ impl SignOutResult {
         effects.extend(provider.as_ref().map(describe_provider));
         effects.extend(describe_other_issuers(other_issuers));
         effects.extend(tokens_without_user.then(describe_tokens_without_user));
+        let lockout = "new tokens without `iat` are rejected too, so a user with such tokens is locked out until";
+        effects.extend(tokens_without_iat.then(|| Effect::new("lockout", Warning, lockout).with_time(*expires)));
         effects
     }
 }
 
 fn describe_slow_clock(seconds: u64) -> Effect {
     let text = format!(
-        "this node's clock is behind the cluster's or the issuer's, so the tokens of the last {seconds} s are not \
-         revoked. Revoke them through another node, and correct the clock that is wrong"
+        "this node's clock is behind the cluster's, the issuer's or a token's, so the tokens of the last {seconds} s may \
+         not be revoked. Revoke them through another node, and correct the clock that is wrong"
     );
     Effect::new("clock", Failed, text)
 }
@@ -272,15 +326,16 @@ fn describe_records(outcome: &RecordsOutcome) -> Option<Effect> {
         records_reason,
         records_command,
     } = outcome;
-    let state = records.as_deref()?;
-    let (status, explanation) = match state {
-        "ended" => (Done, None),
-        "pending" => (
+    let (state, status, explanation) = match (*records)? {
+        RecordsState::Ended => ("ended", Done, None),
+        RecordsState::Pending => (
+            "pending",
             Warning,
             Some("a node with access to the database will revoke the token records shortly"),
         ),
-        // The state is "not ended". Older releases send no reason, so the consequence is described instead.
-        _ => (
+        // Older releases send no reason, so the consequence is described instead.
+        RecordsState::NotEnded => (
+            "not ended",
             Failed,
             records_reason
                 .is_none()
@@ -301,12 +356,12 @@ fn describe_provider(outcome: &ProviderOutcome) -> Effect {
         reason,
         again_at,
     } = outcome;
-    let status = match state.as_str() {
-        "ended" => Done,
-        "failed" => Failed,
+    let status = match state {
+        ProviderState::Ended => Done,
+        ProviderState::Failed => Failed,
         _ => Warning,
     };
-    let mut text = state.clone();
+    let mut text = state.as_str().to_owned();
     if let Some(reason) = reason {
         text += &format!(": {reason}");
     }
@@ -337,7 +392,7 @@ fn describe_other_issuers(issuers: &[String]) -> Option<Effect> {
 }
 
 /// Joins the first names of a list with commas, and counts the others.
-pub(crate) fn join_names<'a>(names: impl ExactSizeIterator<Item = &'a str>) -> String {
+pub fn join_names<'a>(names: impl ExactSizeIterator<Item = &'a str>) -> String {
     let hidden_count = names.len().saturating_sub(MAX_LISTED_NAMES);
     let names = names.take(MAX_LISTED_NAMES).collect::<Vec<_>>().join(", ");
     match hidden_count {
@@ -347,9 +402,9 @@ pub(crate) fn join_names<'a>(names: impl ExactSizeIterator<Item = &'a str>) -> S
 }
 
 impl ProviderOutcome {
-    pub(super) fn new(state: &str, reason: impl Into<String>) -> Self {
+    pub(super) fn new(state: ProviderState, reason: impl Into<String>) -> Self {
         Self {
-            state: state.to_owned(),
+            state,
             reason: Some(reason.into()),
             again_at: None,
         }
@@ -357,7 +412,7 @@ impl ProviderOutcome {
 
     pub(super) fn terminated() -> Self {
         Self {
-            state: "ended".to_owned(),
+            state: ProviderState::Ended,
             reason: None,
             again_at: None,
         }

@@ -4,14 +4,14 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
-use authmesh_core::{BatchError, BulkProgress};
-use schemars::JsonSchema;
 use serde::Serialize;
 use tokio::time::Instant;
 
-use super::records::{RECORDS_TIMEOUT, RecordsOutcome};
-use super::result::ProviderOutcome;
-use super::{SignOutRequest, SignOutResult, SignOutService, locate_error};
+use super::receipt::{ProviderOutcome, ProviderState};
+use super::records::{RECORDS_TIMEOUT, RecordsOutcome, RecordsState};
+use super::{SignOutReceipt, SignOutRequest, SignOuts, locate_error};
+use crate::base::error::BatchError;
+use crate::revoke::revoker::{BulkProgress, BulkRevocation};
 
 /// After this time, the node reports its progress, and the client sends the rest of the list again.
 const MAX_DURATION: Duration = Duration::from_secs(8);
@@ -19,9 +19,13 @@ const MAX_DURATION: Duration = Duration::from_secs(8);
 const MAX_MISSING_PER_RECEIPT: usize = 8;
 
 /// The progress of a bulk revocation.
-#[derive(Serialize, JsonSchema)]
-#[schemars(rename = "BulkProgress")]
-pub(crate) struct BulkResult {
+#[derive(Debug, Serialize)]
+#[cfg_attr(
+    feature = "schemars",
+    derive(schemars::JsonSchema),
+    schemars(rename = "BulkProgress")
+)]
+pub struct BulkResult {
     #[serde(flatten)]
     progress: BulkProgress,
     /// Number of committed revocations that probably match no token.
@@ -34,26 +38,26 @@ pub(crate) struct BulkResult {
     first_doubt: Option<FirstWarning>,
     /// The receipts of the committed revocations, in the order of the request. They omit the nodes in `confirmed_by`,
     /// and list at most 8 nodes in `missing`.
-    receipts: Vec<SignOutResult>,
+    receipts: Vec<SignOutReceipt>,
 }
 
-#[derive(Serialize, JsonSchema)]
-#[schemars(inline)]
+#[derive(Debug, Serialize)]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema), schemars(inline))]
 struct FirstWarning {
     at: usize,
     doubt: String,
 }
 
-impl SignOutService {
+impl SignOuts {
     /// Commits as many revocations as possible, in order, at no more than `rate` per second. The provider is called in
     /// a second pass, by [`Self::terminate_listed_sessions`].
-    pub(crate) async fn sign_out_bulk(
+    pub async fn sign_out_bulk(
         &self,
         requests: Vec<SignOutRequest>,
         rate: Option<u32>,
     ) -> Result<BulkResult, BatchError> {
         let revocations: Vec<_> = requests.iter().map(|request| request.order.clone()).collect();
-        let mut bulk = self.mesh.revoke_bulk(revocations).keep_receipts();
+        let mut bulk = BulkRevocation::new(&self.revoker, revocations.into_iter()).keep_receipts();
         if let Some(rate) = rate {
             bulk = bulk.rate(rate);
         }
@@ -69,7 +73,7 @@ impl SignOutService {
                 Err(error) => return Err(locate_error(&requests, error)),
             }
         }
-        let (mut progress, mut receipts) = bulk.finish_with_receipts().await;
+        let (mut progress, mut receipts) = bulk.finish_with_cutoffs().await;
         receipts.truncate(round_to_whole_entries(&requests, receipts.len()));
 
         let mut results = Vec::with_capacity(receipts.len());
@@ -85,20 +89,20 @@ impl SignOutService {
             result.provider = request.sessions.as_ref().map(|owner| {
                 self.check_provider(owner).err().unwrap_or_else(|| {
                     provider_can_terminate = true;
-                    ProviderOutcome::new("not asked", "send the list again with `?provider=true`")
+                    ProviderOutcome::new(ProviderState::NotAsked, "send the list again with `?provider=true`")
                 })
             });
             results.push(result);
         }
-        let results = self.complete_listed(&requests, results, start).await;
+        let results = self.complete_listed(&requests, results);
 
-        let entries = || results.chunk_by(|a: &SignOutResult, b| a.at == b.at);
+        let entries = || results.chunk_by(|a: &SignOutReceipt, b| a.at == b.at);
         // Count entries instead of requests. `everywhere` counts those that every coherent node has applied.
         let distributed = count_distributed(&requests, &progress);
         progress.committed = entries().count() as u64;
         progress.pending = distributed.saturating_sub(progress.committed);
         progress.everywhere = entries()
-            .filter(|entry| !entry.iter().any(SignOutResult::has_missing_nodes))
+            .filter(|entry| !entry.iter().any(SignOutReceipt::has_missing_nodes))
             .count() as u64;
         let mut warnings = entries().enumerate().filter_map(|(at, entry)| {
             let doubt = entry.iter().find_map(|result| result.id_check.mismatch())?.to_owned();
@@ -133,7 +137,7 @@ impl SignOutService {
             return outcome.clone();
         }
         let outcome = self.revoke_records(records, deadline).await;
-        if let (Some(issuer), None | Some("pending")) = (issuer, outcome.records.as_deref()) {
+        if let (Some(issuer), None | Some(RecordsState::Pending)) = (issuer, outcome.records) {
             by_issuer.insert(issuer, outcome.clone());
         }
         outcome
@@ -141,17 +145,16 @@ impl SignOutService {
 
     /// Like [`Self::complete_all`], but also shortens the receipts' lists of nodes, because a response has up to 1,000
     /// results.
-    pub(super) async fn complete_listed(
+    pub(super) fn complete_listed(
         &self,
         requests: &[SignOutRequest],
-        mut results: Vec<SignOutResult>,
-        began: Instant,
-    ) -> Vec<SignOutResult> {
+        mut results: Vec<SignOutReceipt>,
+    ) -> Vec<SignOutReceipt> {
         for result in &mut results {
             result.receipt.confirmed_by.clear();
             result.receipt.missing.truncate(MAX_MISSING_PER_RECEIPT);
         }
-        self.complete_all(requests, results, began).await
+        self.complete_all(requests, results)
     }
 }
 

@@ -1,11 +1,15 @@
 //! Checks whether a revoked ID is likely to match any token. Revoking a mistyped ID succeeds, but signs no one out.
 
-use authmesh_core::{AuthMesh, RevocationWarning, Target};
-use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
-pub(crate) struct IdCheck {
+use super::SignOuts;
+use crate::revoke::revoker::Target;
+use crate::verify::claims::RevocationWarning;
+
+/// Whether a revoked ID is likely to match any token.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
+pub struct IdCheck {
     /// Whether the revoked ID resembles the IDs in the tokens that this node has accepted from the issuer. Null if the
     /// node has not accepted any yet, or if `all_issuers` is set and the ID fits another issuer.
     pub(super) likely: Option<bool>,
@@ -25,21 +29,22 @@ impl IdCheck {
     /// Compares the target with the IDs that this node has seen in tokens. `mistake` is the caller's own reason why the
     /// ID is wrong, whatever the issuer. `warning` is only passed through. With `count_cached`, this also counts the
     /// matching tokens in L1 (`preview`), and ignores `mistake` if there are any.
-    pub(crate) async fn run(
-        mesh: &AuthMesh,
+    pub async fn run(
+        sign_outs: &SignOuts,
         target: &Target,
         mistake: Option<String>,
         warning: Option<String>,
         count_cached: bool,
     ) -> Self {
-        let verdicts = match count_cached {
-            true => mesh.preview(target.clone()).await.ok(),
-            false => None,
+        let verdicts = if count_cached {
+            sign_outs.revoker.preview(target.clone()).await.ok()
+        } else {
+            None
         };
-        // `mesh.revocation_warning` returns `Unlike` if the ID resembles no known ID, and another `RevocationWarning`
+        // `doubt` returns `Unlike` if the ID resembles no known ID, and another `RevocationWarning`
         // if the node cannot tell.
         let (likely, doubt) = match (
-            mesh.revocation_warning(target),
+            target.doubt(&sign_outs.revoker),
             mistake.filter(|_| verdicts.unwrap_or(0) == 0),
         ) {
             (Some(RevocationWarning::Unlike(reason)), _) | (_, Some(reason)) => (Some(false), Some(reason)),
@@ -55,7 +60,7 @@ impl IdCheck {
     }
 
     /// For the checks of one ID at several issuers. The ID is not expected to fit all of them, so one match is enough.
-    pub(crate) fn accept_any_match(mut checks: Vec<&mut Self>) {
+    pub fn accept_any_match(mut checks: Vec<&mut Self>) {
         if checks.iter().any(|check| check.likely == Some(true)) {
             for check in checks.iter_mut().filter(|check| check.likely != Some(true)) {
                 (check.likely, check.doubt) = (None, None);

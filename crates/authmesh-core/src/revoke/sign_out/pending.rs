@@ -1,42 +1,39 @@
 //! Finishes in the background the sign-outs at a provider for which a request had no time. They are kept only in this
 //! node's memory, so the audit trail records each one that the node gives up.
 
-use std::time::Duration;
-
-use authmesh_core::RevocationRequest;
 use tokio::time::timeout_at;
 
 use super::providers::{QueuePlace, count_abandoned_call};
-use super::result::ProviderOutcome;
+use super::receipt::{ProviderOutcome, ProviderState};
 use super::sessions::describe_second_revocation;
-use super::{SessionOwner, SignOutService};
-use crate::serve::base::task;
+use super::{SessionOwner, SignOuts, Wait};
+use crate::revoke::revoker::RevocationRequest;
 
 const EXPIRED: &str = "the pending sign-out expired before the provider could be called";
 const QUEUE_FULL: &str = "too many sign-outs are pending at this provider: use `authmesh revoke --from` for long lists";
 
-impl SignOutService {
+impl SignOuts {
     /// Returns the outcome for the receipt: `pending`, or `failed` if the queue is full.
     pub(super) fn terminate_later(&self, owner: &SessionOwner, order: &RevocationRequest) -> ProviderOutcome {
         let Some(place) = self.providers.enqueue(&owner.issuer) else {
-            report_abandoned(owner, QUEUE_FULL);
-            return ProviderOutcome::new("failed", QUEUE_FULL);
+            report_abandoned(owner, order, QUEUE_FULL);
+            return ProviderOutcome::new(ProviderState::Failed, QUEUE_FULL);
         };
         let service = self.clone();
         let owner = owner.clone();
         let order = order.clone();
-        task::spawn(async move {
+        tokio::spawn(async move {
             let result = tokio::select! {
                 biased;
-                () = service.mesh.shutdown_overdue(Duration::ZERO) => Err("the node is shutting down".to_owned()),
+                () = service.revoker.node().tasks.stopping.cancelled() => Err("the node is shutting down".to_owned()),
                 result = service.finish_pending(&owner, &order, &place) => result,
             };
             if let Err(reason) = result {
-                report_abandoned(&owner, &reason);
+                report_abandoned(&owner, &order, &reason);
             }
         });
         let reason = "this node will call the provider in the background, and record the result in its audit trail";
-        ProviderOutcome::new("pending", reason)
+        ProviderOutcome::new(ProviderState::Pending, reason)
     }
 
     /// A call that fails is no error here, because it has its own line in the audit trail.
@@ -47,23 +44,31 @@ impl SignOutService {
         place: &QueuePlace,
     ) -> Result<(), String> {
         let turn = timeout_at(place.expiry, place.turn.lock()).await.map_err(|_| EXPIRED)?;
-        let mut termination = self.terminate_sessions(owner, place.expiry).await.ok_or(EXPIRED)?;
+        let mut termination = self
+            .terminate_sessions(owner, order, place.expiry)
+            .await
+            .ok_or(EXPIRED)?;
         // No caller is left who could repeat it.
         if termination.has_failed() {
-            termination = self.terminate_sessions(owner, place.expiry).await.ok_or(EXPIRED)?;
+            termination = self
+                .terminate_sessions(owner, order, place.expiry)
+                .await
+                .ok_or(EXPIRED)?;
         }
         drop(turn);
         if termination.has_terminated_sessions() {
-            let receipts = self.mesh.revoke_all([termination.second_order(order)]).await;
+            let receipts = self
+                .revoke(vec![termination.second_order(order)], Wait::default())
+                .await;
             receipts.map_err(|error| describe_second_revocation(&error))?;
         }
         Ok(())
     }
 }
 
-fn report_abandoned(owner: &SessionOwner, reason: &str) {
+fn report_abandoned(owner: &SessionOwner, order: &RevocationRequest, reason: &str) {
     count_abandoned_call();
     if let Some(id) = owner.ids.last() {
-        owner.audit(id, "failed", Some(reason));
+        owner.audit(order, id, ProviderState::Failed, Some(reason));
     }
 }
