@@ -19,7 +19,7 @@ from django.http import HttpResponse, HttpResponseBase
 
 from ._adapters.connections import abort_daphne, abort_wsgi
 from ._adapters.django_cache import bypass_outer_cache, check_middleware_order, forbid_caching, has_site_cache
-from ._adapters.django_setting import Setting, ViewOptions, load_setting, set_claims
+from ._adapters.django_setting import Setting, ViewOptions, load_setting, set_claims, unwrap
 from ._adapters.event_streams import WatchedBody, is_event_stream, watch_async_body
 from ._adapters.guard import Guard, render
 from ._adapters.options import Options
@@ -106,7 +106,7 @@ def require_token(**options: Unpack[Options]) -> Callable[[_View], _View]:
             except Refused as error:
                 return _reject(error, guard)
             set_claims(request, caller)
-            bypass_outer_cache(request)
+            bypass_outer_cache(request, unwrap(request))
             return _finish(request, view(request, *args, **kwargs), guard, caller)
 
         async def protected_async(request: Any, *args: Any, **kwargs: Any) -> Any:
@@ -116,7 +116,7 @@ def require_token(**options: Unpack[Options]) -> Callable[[_View], _View]:
             except Refused as error:
                 return _reject(error, guard)
             set_claims(request, caller)
-            bypass_outer_cache(request)
+            bypass_outer_cache(request, unwrap(request))
             return _finish(request, await view(request, *args, **kwargs), guard, caller)
 
         return wraps(view)(protected_async if iscoroutinefunction(view) else protected)

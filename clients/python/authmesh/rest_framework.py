@@ -76,7 +76,7 @@ class AuthmeshAuthentication(BaseAuthentication):
         setting.admit(request, caller)
         if caller is None:
             return None
-        bypass_outer_cache(request)
+        bypass_outer_cache(request, inner)
         try:
             user = self.get_user(caller.claims)
         except ObjectDoesNotExist:

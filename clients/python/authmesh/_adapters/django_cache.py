@@ -16,9 +16,9 @@ from .django_setting import unwrap
 _WILL_CACHE = "_cache_update_cache"
 
 
-def bypass_outer_cache(request: Any) -> None:
+def bypass_outer_cache(request: Any, unwrapped: Any) -> None:
     """A cache that has seen the request before a check would serve the response without that check."""
-    if hasattr(unwrap(request), _WILL_CACHE) and request.method in ("GET", "HEAD"):
+    if hasattr(unwrapped, _WILL_CACHE) and request.method in ("GET", "HEAD"):
         forbid_caching(request)
 
 
