@@ -4,11 +4,11 @@ use authmesh_test_support::client::{Answer, http, send};
 use authmesh_test_support::fleet::Program;
 use authmesh_test_support::mock_provider::{self, MockProvider};
 use authmesh_test_support::packages::Service;
-use authmesh_test_support::servers::{Language, Servers};
 use authmesh_test_support::{forge, now, tools};
 use serde_json::{Value, json};
 
 use super::deployment::{Deployment, cache, sign_out};
+use super::library::{Library, is_sdk};
 use crate::followers::NAME;
 
 struct Scenario<'a> {
@@ -18,19 +18,18 @@ struct Scenario<'a> {
     service: Service,
 }
 
-pub(super) async fn run(language: Language) {
-    run_with(language, &Program::authmesh()).await;
+pub(super) async fn run(library: &Library) {
+    run_with(library, &Program::authmesh()).await;
 }
 
-pub(super) async fn with_the_previous_release(language: Language) {
+pub(super) async fn with_the_previous_release(library: &Library) {
     let Some(program) = Program::previous() else {
         tools::missing_input("AUTHMESH_PREVIOUS_BIN is not set");
     };
-    run_with(language, &program).await;
+    run_with(library, &program).await;
 }
 
-async fn run_with(language: Language, program: &Program) {
-    let servers = Servers::install(language);
+async fn run_with(library: &Library, program: &Program) {
     let admin_api = MockProvider::scripted(|request| match request.path.contains("/refused") {
         true => mock_provider::status("403 Forbidden", ""),
         false => mock_provider::json("{}"),
@@ -44,8 +43,10 @@ async fn run_with(language: Language, program: &Program) {
         "[issuers.sign_out]\ntoken_file = {file:?}\nsubject = [\"POST {url}/users/{{subject}}\"]\n\
          session = [\"POST {url}/sessions/{{session}}\"]\n"
     );
-    let deployment = Deployment::start_with(program, "5m", |node| node.issuer(&settings)).await;
-    for service in servers.start_each_api(&deployment.url(), &deployment.secret).await {
+    let mut deployment = Deployment::start_with(program, "5m", |node| node.issuer(&settings)).await;
+    let variables = [("ADMIN_API", url), ("ADMIN_TOKEN_FILE", file.display().to_string())];
+    deployment.member_variables.extend(variables);
+    for service in library.start_each_api(&deployment).await {
         let scenario = Scenario {
             deployment: &deployment,
             admin_api: &admin_api,
@@ -77,19 +78,20 @@ impl Scenario<'_> {
         self.service.get(Some(token)).await.json()
     }
 
-    async fn call(&self, kind: &str, claims: &Value) -> Answer {
+    /// The SDK takes the verified caller instead of claims, so the request has the token too.
+    async fn call(&self, kind: &str, token: &str, claims: &Value) -> Answer {
         let url = self.service.port.url(&format!("/sign-out/{kind}"));
-        send(http().post(url).json(claims)).await
+        send(http().post(url).bearer_auth(token).json(claims)).await
     }
 
     async fn succeeds(&self, kind: &str, token: &str) {
-        let answer = self.call(kind, &self.claims(token).await).await;
+        let answer = self.call(kind, token, &self.claims(token).await).await;
         assert_eq!(answer.expect(200, self.service.name).json()["succeeded"], true);
     }
 
     /// Returns the fields of the error. `succeeded` is from its receipt.
     async fn fails(&self, kind: &str, token: &str) -> Value {
-        let answer = self.call(kind, &self.claims(token).await).await;
+        let answer = self.call(kind, token, &self.claims(token).await).await;
         answer.expect(502, self.service.name).json()
     }
 
@@ -111,7 +113,7 @@ impl Scenario<'_> {
         // The caller's token may expire while the handler runs.
         let mut claims = self.claims(&phone).await;
         claims["exp"] = json!(now() - 10);
-        self.call("user", &claims).await.expect(200, "expired claims");
+        self.call("user", &phone, &claims).await.expect(200, "expired claims");
         self.assert_statuses(&[(&phone, 401), (&other, 200)], "a user").await;
         let calls = ["/sessions/laptop", "/users/pia"].map(|path| self.id(path));
         let paths = self.admin_api.paths();
@@ -173,13 +175,16 @@ impl Scenario<'_> {
         let token = self.deployment.cluster.idp.token(&number.to_string());
         let mut claims = forge::claims(&token);
         claims["sub"] = number.into();
-        self.call("user", &claims).await.expect(200, "an integer ID");
+        self.call("user", &token, &claims).await.expect(200, "an integer ID");
         self.assert_statuses(&[(&token, 401)], "an integer ID").await;
     }
 
     async fn an_expired_token_is_signed_out(&self) {
         let times = json!({ "iat": now() - 20, "exp": now() - 10 });
         let target = json!({ "token": self.deployment.cluster.idp.token_with(times) });
-        sign_out(&self.service, &target).await.expect(200, "an expired token");
+        let status = if is_sdk(&self.service) { 502 } else { 200 };
+        sign_out(&self.service, &target)
+            .await
+            .expect(status, "an expired token");
     }
 }

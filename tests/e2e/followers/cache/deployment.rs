@@ -29,6 +29,8 @@ pub(super) struct Deployment {
     /// Issues opaque tokens.
     pub(super) introspected: MockProvider,
     pub(super) secret: String,
+    /// The settings with which the Rust service accepts the same tokens as the node.
+    pub(super) member_variables: Vec<(&'static str, String)>,
     records_api: Port,
 }
 
@@ -71,6 +73,13 @@ impl Deployment {
         fleet.ready(READY_TIMEOUT).await;
         Self {
             secret: secret(fleet.node(0)),
+            member_variables: vec![
+                ("OPAQUE_ISSUER", introspected.issuer()),
+                ("LIFETIME", lifetime.to_owned()),
+                ("RECORDS_DATABASE", format!("sqlite://{path}/tokens.db")),
+                ("RECORDS_KEY_RING", tokens_ring.display().to_string()),
+                ("RECORDS_ISSUER", OWN_ISSUER.to_owned()),
+            ],
             fleet,
             cluster,
             introspected,

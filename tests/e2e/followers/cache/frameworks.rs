@@ -6,6 +6,7 @@ use authmesh_test_support::servers::{Language, ServerSet, Servers};
 use serde_json::{Value, json};
 
 use super::deployment::Deployment;
+use super::library::Library;
 use super::options::EventStream;
 use super::pair::Pair;
 use super::{outages, revocations};
@@ -18,7 +19,7 @@ const MCP_VERSION: &str = "2025-06-18";
 #[ignore = "`cargo xtask frameworks` runs it"]
 async fn frameworks_agree_with_the_node_about_every_revocation() {
     for language in LANGUAGES {
-        revocations::run(language, ServerSet::Frameworks).await;
+        revocations::run(&Library::package(language), ServerSet::Frameworks).await;
     }
 }
 
@@ -26,7 +27,7 @@ async fn frameworks_agree_with_the_node_about_every_revocation() {
 #[ignore = "`cargo xtask frameworks` runs it"]
 async fn frameworks_follow_the_provider_and_outlast_the_nodes() {
     for language in LANGUAGES {
-        outages::without_nodes(language, ServerSet::Frameworks).await;
+        outages::without_nodes(&Library::package(language), ServerSet::Frameworks).await;
     }
 }
 

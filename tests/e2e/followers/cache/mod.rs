@@ -1,10 +1,12 @@
-//! The behavior that all packages share. Each test runs against the same small service in every language.
+//! The behavior that all packages and the Rust SDK share. Each test runs against the same small service in every
+//! language.
 
 mod callers;
 mod deployment;
 mod failover;
 mod frameworks;
 mod issuers;
+mod library;
 mod metrics;
 mod options;
 mod outages;
@@ -16,46 +18,51 @@ mod tls;
 
 use authmesh_test_support::servers::{Language, ServerSet};
 
+use library::Library;
+
 macro_rules! behavior_tests {
-    ($($module:ident: $language:expr,)*) => {$(
+    ($($module:ident: $library:expr,)*) => {$(
         mod $module {
-            use super::{Language, ServerSet, callers, outages, revocations, tls};
+            use super::*;
 
             #[tokio::test(flavor = "multi_thread")]
             async fn agrees_with_the_node_about_every_revocation() {
-                revocations::run($language, ServerSet::Basic).await;
+                revocations::run(&$library, ServerSet::Basic).await;
             }
 
             #[tokio::test(flavor = "multi_thread")]
             async fn signs_callers_out() {
-                callers::run($language).await;
+                callers::run(&$library).await;
             }
 
             #[tokio::test(flavor = "multi_thread")]
             async fn follows_the_provider_and_outlasts_the_nodes() {
-                outages::without_nodes($language, ServerSet::Basic).await;
+                outages::without_nodes(&$library, ServerSet::Basic).await;
             }
 
             #[tokio::test(flavor = "multi_thread")]
             async fn eight_workers_cause_one_jwks_fetch() {
-                outages::without_the_provider($language).await;
-            }
-
-            #[tokio::test(flavor = "multi_thread")]
-            async fn follows_a_node_over_tls_until_it_is_removed() {
-                tls::run($language).await;
+                outages::without_the_provider(&$library).await;
             }
 
             #[tokio::test(flavor = "multi_thread")]
             async fn signs_callers_out_at_the_previous_release() {
-                callers::with_the_previous_release($language).await;
+                callers::with_the_previous_release(&$library).await;
             }
         }
     )*};
 }
 
 behavior_tests! {
-    python: Language::Python,
-    node: Language::Node,
-    go: Language::Go,
+    python: Library::package(Language::Python),
+    node: Library::package(Language::Node),
+    go: Library::package(Language::Go),
+    rust: Library::Sdk,
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn packages_follow_a_node_over_tls_until_they_are_removed() {
+    for language in [Language::Python, Language::Node, Language::Go] {
+        tls::run(language).await;
+    }
 }

@@ -12,6 +12,7 @@ use serde_json::json;
 use tokio::time::timeout;
 
 use super::deployment::{Deployment, READY_TIMEOUT};
+use super::library::is_sdk;
 
 pub(super) async fn run(deployment: &Deployment, services: &[Service]) {
     required_claims(deployment, services).await;
@@ -61,10 +62,12 @@ async fn optional_authentication(deployment: &Deployment, services: &[Service]) 
             let response = service.get_path("/optional", token).await;
             assert_eq!(response.expect(200, service.name).json(), json!({ "sub": subject }));
         }
-        for token in [&revoked, &with_broken_signature(&valid), "two words"] {
+        for token in [&revoked, &with_broken_signature(&valid)] {
             let why = format!("{}: {token:?}", service.name);
             service.get_path("/optional", Some(token)).await.expect(401, &why);
         }
+        let malformed = service.get_path("/optional", Some("two words")).await;
+        malformed.expect(if is_sdk(service) { 400 } else { 401 }, service.name);
     }
 }
 

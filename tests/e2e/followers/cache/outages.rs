@@ -2,18 +2,18 @@
 
 use authmesh_test_support::cluster::Cluster;
 use authmesh_test_support::fleet::Program;
-use authmesh_test_support::servers::{Language, ServerSet, Servers};
+use authmesh_test_support::servers::ServerSet;
 use authmesh_test_support::{eventually, now};
 use serde_json::json;
 
 use super::deployment::{Deployment, READY_TIMEOUT, Stream, cache, count, sign_out, status};
+use super::library::{Library, is_sdk};
 use crate::followers::secret;
 use crate::followers::setups::start_nodes;
 
-pub(super) async fn without_nodes(language: Language, set: ServerSet) {
-    let servers = Servers::install(language);
+pub(super) async fn without_nodes(library: &Library, set: ServerSet) {
     let mut deployment = Deployment::start("2s").await;
-    let services = servers.start_each(set, &deployment.url(), &deployment.secret).await;
+    let services = library.start_each(set, &deployment, &deployment.url()).await;
     let opaque = |name: &str| deployment.opaque_token(json!({ "sub": name, "jti": name }));
     let disabled = opaque("disabled");
     let overdue = opaque("overdue");
@@ -51,6 +51,8 @@ pub(super) async fn without_nodes(language: Language, set: ServerSet) {
         expiring.push(Stream::open(service, &brief).await);
     }
     deployment.fleet.kill(0);
+    // An embedded node depends on Redis, as a package does on its node.
+    deployment.cluster.redis.freeze();
     for service in &services {
         let name = service.name;
         eventually(&format!("{name} is blind"), async || {
@@ -65,7 +67,12 @@ pub(super) async fn without_nodes(language: Language, set: ServerSet) {
             service.get_path("/fresh", Some(token)).await.expect(503, name);
         }
         assert!(count(service, "stale").await >= stale + 2, "{name}");
-        assert!(service.get(Some(&unseen)).await.expect(503, name).has("retry-after"));
+        let response = service.get(Some(&unseen)).await;
+        if is_sdk(service) {
+            response.expect(200, name);
+        } else {
+            assert!(response.expect(503, name).has("retry-after"));
+        }
         assert_ne!(service.get(Some(&revoked)).await.status, 200, "{name}");
         sign_out(service, &json!({ "token": cached })).await.expect(502, name);
     }
@@ -74,6 +81,7 @@ pub(super) async fn without_nodes(language: Language, set: ServerSet) {
         assert_ne!(service.get(Some(&brief)).await.status, 200, "{}", service.name);
     }
 
+    deployment.cluster.redis.thaw();
     deployment.fleet.restart(0).await;
     deployment.fleet.ready(READY_TIMEOUT).await;
     for (service, stream) in services.iter().zip(&mut lasting) {
@@ -86,14 +94,13 @@ pub(super) async fn without_nodes(language: Language, set: ServerSet) {
     }
 }
 
-pub(super) async fn without_the_provider(language: Language) {
-    let servers = Servers::install(language);
+pub(super) async fn without_the_provider(library: &Library) {
     let cluster = Cluster::start().await;
     let idp = &cluster.idp;
     let fleet = start_nodes(&cluster, 1, &Program::authmesh()).await;
     let url = format!("http://{}", fleet.node(0).address());
     let secret = secret(fleet.node(0));
-    for worker in servers.start_workers(8, &url, &secret).await {
+    for worker in library.start_workers(8, &cluster, &url, &secret).await {
         worker
             .get(Some(&idp.token("alice")))
             .await
@@ -102,7 +109,7 @@ pub(super) async fn without_the_provider(language: Language) {
     assert_eq!(idp.jwks_requests(), 1);
 
     idp.down().await;
-    for worker in servers.start_workers(1, &url, &secret).await {
+    for worker in library.start_workers(1, &cluster, &url, &secret).await {
         worker
             .get(Some(&idp.token("bob")))
             .await

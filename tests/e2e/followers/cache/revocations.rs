@@ -5,10 +5,11 @@ use std::time::Duration;
 use authmesh_test_support::client::Method;
 use authmesh_test_support::now;
 use authmesh_test_support::packages::Service;
-use authmesh_test_support::servers::{Language, ServerSet, Servers};
+use authmesh_test_support::servers::ServerSet;
 use serde_json::{Value, json};
 
 use super::deployment::{API_KEYS_ISSUER, Deployment, Stream, cache, count, sign_out};
+use super::library::{Library, is_sdk};
 use super::options;
 use crate::followers::slow_link::SlowLink;
 
@@ -18,11 +19,10 @@ struct Scenario {
     link: SlowLink,
 }
 
-pub(super) async fn run(language: Language, set: ServerSet) {
-    let servers = Servers::install(language);
+pub(super) async fn run(library: &Library, set: ServerSet) {
     let deployment = Deployment::start("5m").await;
     let link = SlowLink::to(deployment.node().address()).await;
-    let services = servers.start_each(set, &link.url(), &deployment.secret).await;
+    let services = library.start_each(set, &deployment, &link.url()).await;
     let scenario = Scenario {
         deployment,
         services,
@@ -191,10 +191,12 @@ impl Scenario {
                         .contains("invalid_token")
                 );
             }
-            assert_eq!(count(service, "cached").await, 0, "{name}");
+            // The SDK caches the bound token, which it would accept with a proof.
+            assert_eq!(count(service, "cached").await, u64::from(is_sdk(service)), "{name}");
+            let realm = if is_sdk(service) { " realm=\"authmesh\"" } else { "" };
             assert_eq!(
                 service.get(None).await.expect(401, name).header("www-authenticate"),
-                "Bearer"
+                format!("Bearer{realm}")
             );
             // `username` is a named claim of the issuer.
             let claims = service.get(Some(&reader)).await.expect(200, name).json();
@@ -263,11 +265,13 @@ impl Scenario {
         }
         self.link.delay(Duration::from_secs(600));
         for (service, (subject, sessions, tokens)) in self.services.iter().zip(users) {
-            let refused = sign_out(service, &json!({ "subject": subject })).await;
-            assert!(
-                refused.expect(502, service.name).body.contains("several issuers"),
-                "{refused:?}"
-            );
+            if !is_sdk(service) {
+                let refused = sign_out(service, &json!({ "subject": subject })).await;
+                assert!(
+                    refused.expect(502, service.name).body.contains("several issuers"),
+                    "{refused:?}"
+                );
+            }
             let targets = [
                 json!({ "token": tokens[0], "why": "signed out" }),
                 json!({ "session": sessions[1], "issuer": issuer }),
