@@ -16,11 +16,14 @@ mod logout;
 mod many_issuers;
 #[path = "../../redis_tls.rs"]
 mod redis_tls;
+#[path = "../../service.rs"]
+mod service;
 #[path = "../../tonic.rs"]
 mod tonic_example;
 
 mod grpc;
 mod manual;
+mod production;
 mod redis;
 mod stop;
 mod stories;

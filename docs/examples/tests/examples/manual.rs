@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use authmesh::axum::{Auth, AuthRejection};
-use authmesh::oidc::{HttpClient, presets};
+use authmesh::oidc::{ClientAuth, HttpClient, presets};
 use authmesh::ports::{TokenSource as Source, UpstreamError, UpstreamFault};
 use authmesh::prelude::*;
 use authmesh::redis::RedisConfig;
@@ -86,6 +86,19 @@ async fn serve_until_stopped(mesh: AuthMesh, listener: TcpListener, app: Router)
         () = mesh.shutdown_overdue(Duration::from_secs(20)) => {} // a client that reads nothing cannot delay the end
     }
     mesh.shutdown().await; // leaves the cluster
+    Ok(())
+}
+
+fn own_key(builder: authmesh::Builder) -> authmesh::Builder {
+    let rules = Rules::for_audiences(["orders-api"]);
+    builder.public_key_file("https://orders.example.com", "/etc/orders/public.pem", rules)
+}
+
+fn rotated_secret(mesh: &AuthMesh, introspection: Arc<authmesh::oidc::Introspection>) -> Result<(), Error> {
+    mesh.watch_file("/run/secrets/client-secret", move |secret| {
+        introspection.set_client_auth(ClientAuth::client_secret_basic("orders", secret)?);
+        Ok(())
+    })?;
     Ok(())
 }
 
