@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use authmesh_core::BuildError;
 use authmesh_core::setup::file::{
-    check_certificate, check_password, check_private_key, read_certificate_chain, read_private_key,
+    check_certificate, check_password, check_private_key, check_readable, read_certificate_chain, read_private_key,
 };
 use authmesh_core::setup::values;
 use authmesh_core::setup::variables::Variables;
@@ -73,7 +73,7 @@ fn read_credentials(
 ) -> Result<Credentials, BuildError> {
     let password = env.password(password)?.map(Secret::new);
     let password_file = match &password {
-        Some(_) => env.file(file, |_| Ok(())).map(|_| None)?,
+        Some(_) => env.file(file, check_readable).map(|_| None)?,
         None => env.file(file, check_password)?,
     };
     Ok(Credentials {

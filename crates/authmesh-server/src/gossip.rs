@@ -6,13 +6,16 @@ use crate::config::Config;
 
 /// Creates the adapter, which binds its port only when the node starts. `None` if gossip is disabled.
 pub(crate) fn adapter(config: &Config) -> Result<Option<SwimGossip>, ConfigError> {
-    let settings = config.gossip.as_ref().map(|gossip| GossipConfig {
+    settings(config).map(SwimGossip::new).transpose()
+}
+
+pub(crate) fn settings(config: &Config) -> Option<GossipConfig> {
+    config.gossip.as_ref().map(|gossip| GossipConfig {
         bind: gossip.bind,
         advertise: gossip.advertise,
         seeds: gossip.seeds.clone(),
         probe_period: gossip.probe_period,
         probe_rtt: gossip.probe_rtt,
         suspicion: gossip.suspicion,
-    });
-    settings.map(SwimGossip::new).transpose()
+    })
 }

@@ -92,6 +92,12 @@ pub fn check_private_key(path: &Path) -> Result<(), String> {
     read_private_key(path).map(drop)
 }
 
+pub fn check_readable(path: &Path) -> Result<(), String> {
+    open_regular(path)
+        .map(drop)
+        .map_err(|error| format!("names a file that {error}"))
+}
+
 pub fn check_password(path: &Path) -> Result<(), String> {
     let text = read_text(path, MAX_PASSWORD_BYTES as u64)?;
     parse_password(&text)

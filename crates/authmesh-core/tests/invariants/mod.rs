@@ -21,6 +21,7 @@ mod follow_ups_survive_their_node;
 mod graceful_shutdown;
 mod kept_answers_are_revalidated;
 mod key_rotation;
+mod local_keys_stay_local;
 mod no_guess_blocks_a_sign_out;
 mod no_lost_statement_is_silent;
 mod no_stale_fill;

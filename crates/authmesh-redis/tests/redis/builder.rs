@@ -54,3 +54,28 @@ async fn two_nodes_of_one_cluster_meet_in_redis() {
         mesh.shutdown().await;
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn unusable_files_are_problems_of_an_embedded_node() {
+    let folder = tempfile::tempdir().unwrap();
+    let paths = ["redis", "sentinel"].map(|name| folder.path().join(name));
+    let write = |password: &str| paths.iter().for_each(|path| std::fs::write(path, password).unwrap());
+    write("s3cret");
+    let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let url = format!("redis://{}", silent.local_addr().unwrap());
+    let settings = RedisConfig::new(&url).unwrap().sentinel_primary("main");
+    let settings = settings.password_file(&paths[0]).sentinel_password_file(&paths[1]);
+    let mesh = builder(&TestIssuer::new()).redis_with(settings).start().await.unwrap();
+    for (password, expected) in [("", 2), ("another", 0)] {
+        write(password);
+        tokio::time::sleep(std::time::Duration::from_secs(6)).await;
+        let problems = mesh.health().problems;
+        assert_eq!(
+            problems
+                .iter()
+                .filter(|problem| problem.kind == "file_unusable")
+                .count(),
+            expected
+        );
+    }
+}

@@ -2,13 +2,14 @@
 
 use std::time::Duration;
 
-use authmesh_core::KeyRing;
+use authmesh_core::keyring::{Place, RingFile};
+use authmesh_core::{AuthMesh, KeyRing};
 use authmesh_test_support::eventually;
 use authmesh_test_support::postgres::Postgres;
 use authmesh_testkit::TestClock;
-use authmesh_tokens::{Claims, Error, NewToken, Refusal, SqlStore, Table};
+use authmesh_tokens::{Claims, Error, MemoryStore, NewToken, Refusal, SqlStore, Table, WithTokens as _};
 
-use crate::setup::{AUDIENCE, TokenCluster};
+use crate::setup::{AUDIENCE, ISSUER, TokenCluster};
 use crate::signing::{kid, sign};
 
 /// The ring of the table with these sealing keys. The first one is that of all tests.
@@ -121,4 +122,30 @@ async fn users_sign_in_although_no_signing_key_can_be_decrypted() {
     .await;
     assert_ne!(kid(&sign(&after.tokens[0])), kid(&signed));
     after.mesh.shutdown().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_file_of_the_ring_is_reloaded() {
+    let folder = tempfile::tempdir().unwrap();
+    let path = folder.path().join("ring");
+    let mut file = RingFile::generate().unwrap();
+    file.create(&path).unwrap();
+    let table = Table::new(MemoryStore::default()).ring_file(&path).unwrap();
+    let mesh = AuthMesh::builder()
+        .tokens(&table, ISSUER, AUDIENCE)
+        .start()
+        .await
+        .unwrap();
+    let tokens = table.tokens(&mesh).await.unwrap();
+    let session = tokens.create(NewToken::session("alice")).await.unwrap();
+
+    let old_key = file.ring().unwrap().key_ids().next().unwrap().to_string();
+    file.add(Place::First).unwrap();
+    file.remove(&old_key).unwrap();
+    file.replace(&path).unwrap();
+    tokio::time::sleep(Duration::from_secs(6)).await;
+    assert_eq!(
+        tokens.refresh(&session.value).await.unwrap_err(),
+        Error::Refused(Refusal::Unknown)
+    );
 }

@@ -9,7 +9,7 @@ use crate::base::keyring::RingFile;
 use crate::cluster::snapshot::Snapshot;
 use crate::setup::redis_note::{NoteSettings, user_state_dir};
 use crate::setup::variables::Variables;
-use crate::setup::{host, values};
+use crate::setup::{file, host, values};
 
 const KEY_RING_FILE: &str = "AUTHMESH_CLUSTER_KEY_RING_FILE";
 const REDIS_URL: &str = "AUTHMESH_REDIS_URL";
@@ -23,6 +23,8 @@ impl Variables {
         let mut builder = self.configure_cluster(builder)?;
         let existing = self.flag("AUTHMESH_CLUSTER_EXISTING")?;
         let ring_file = self.file(KEY_RING_FILE, |path| {
+            // This error omits the path, which may be the key ring itself by mistake.
+            file::check_readable(path)?;
             RingFile::read(path).map(drop).map_err(|error| error.to_string())
         })?;
         let urls = self.list(REDIS_URL)?;

@@ -4,6 +4,7 @@ mod abuse;
 mod aliases;
 mod defaults;
 mod described;
+mod embedded;
 mod environment;
 mod files;
 mod pasted;

@@ -198,10 +198,12 @@ async fn client_certificates_are_a_problem_until_they_are_renewed() {
     write(VALID);
     RingFile::generate().unwrap().create(ring.as_ref()).unwrap();
     // The SDK does the checks, so this node has no part of the server.
-    let redis = authmesh_redis::RedisConfig::new("rediss://127.0.0.1:1")
+    let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = silent.local_addr().unwrap();
+    let redis = authmesh_redis::RedisConfig::new(&format!("rediss://{address}"))
         .unwrap()
         .client_certificate(&pem, &pem);
-    let database = format!("postgres://127.0.0.1:1,127.0.0.1:2/auth?sslcert={pem}&sslkey={pem}");
+    let database = format!("postgres://{address},{address}/auth?sslcert={pem}&sslkey={pem}");
     let table = authmesh_tokens::Table::new(authmesh_tokens::SqlStore::new(&database).unwrap());
     let builder = AuthMesh::builder().key_ring_file(ring).redis_with(redis);
     let mesh = builder
