@@ -4,7 +4,7 @@
 
 use authmesh::axum::Auth;
 use authmesh::prelude::*;
-use authmesh::{AuthMesh, CommitState, Fault, LogoutRules, Receipt, Session, Subject};
+use authmesh::{AuthMesh, CommitState, Fault, LogoutRules, Receipt, Subject};
 use authmesh_examples::{Error, Login, listen, stop, try_this};
 use axum::extract::State;
 use axum::http::StatusCode;
@@ -28,18 +28,14 @@ fn status(receipt: &Receipt) -> StatusCode {
     }
 }
 
-/// Signs out this device: revokes the session of the token, with all its tokens.
-async fn sign_out(State(mesh): State<AuthMesh>, auth: Auth) -> Result<StatusCode, StatusCode> {
-    // If your issuer does not name sessions, revoke only the token (`authmesh::Token`).
-    let session = auth.session().ok_or(StatusCode::CONFLICT)?;
-    let receipt = mesh
-        .revoke(Session::exact(auth.issuer(), session))
-        .why("signed out")
-        .await;
-    receipt
-        .as_ref()
-        .map(status)
-        .map_err(|_| StatusCode::SERVICE_UNAVAILABLE)
+/// Signs out this device: the session of the token, with all its tokens.
+async fn sign_out(State(mesh): State<AuthMesh>, auth: Auth) -> StatusCode {
+    match mesh.sign_out_session(&auth).why("signed out").await {
+        Ok(_) => StatusCode::NO_CONTENT,
+        Err(error) if error.is_retryable() => StatusCode::SERVICE_UNAVAILABLE,
+        // If your issuer does not name sessions, revoke only the token (`authmesh::Token`).
+        Err(_) => StatusCode::CONFLICT,
+    }
 }
 
 /// "I lost my phone": revokes all sessions of the user except the current one.

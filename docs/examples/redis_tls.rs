@@ -10,10 +10,10 @@
 
 use std::path::PathBuf;
 
+use authmesh::AuthMesh;
 use authmesh::axum::Auth;
 use authmesh::prelude::*;
 use authmesh::redis::RedisConfig;
-use authmesh::{AuthMesh, CommitState, Subject};
 use authmesh_examples::{Error, Login, listen, stop, try_this};
 use axum::Router;
 use axum::extract::State;
@@ -81,10 +81,9 @@ async fn hello(auth: Auth) -> String {
 }
 
 async fn sign_out(State(mesh): State<AuthMesh>, auth: Auth) -> StatusCode {
-    let subject = Subject::exact(auth.issuer(), auth.subject().unwrap_or_default());
-    match mesh.revoke(subject).why("signed out").await {
-        Ok(receipt) if receipt.state == CommitState::Committed => StatusCode::NO_CONTENT,
-        _ => StatusCode::SERVICE_UNAVAILABLE,
+    match mesh.sign_out_user(&auth).why("signed out").await {
+        Ok(_) => StatusCode::NO_CONTENT,
+        Err(_) => StatusCode::SERVICE_UNAVAILABLE,
     }
 }
 

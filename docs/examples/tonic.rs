@@ -5,9 +5,9 @@
 
 use std::time::Duration;
 
+use authmesh::AuthMesh;
 use authmesh::prelude::*;
 use authmesh::tower::Rejection;
-use authmesh::{AuthMesh, Subject};
 use authmesh_examples::greeter::{Greeter, GreeterClient, GreeterServer, Messages};
 use authmesh_examples::{Error, Login, listen, stop};
 use tokio::net::TcpListener;
@@ -31,8 +31,7 @@ impl Greeter for Hello {
         let verification = request.extensions().auth().map_err(status)?;
         let caller = verification.verdict.subject().unwrap_or("anonymous");
         if request.get_ref() == "sign out" {
-            let subject = Subject::exact(verification.verdict.issuer(), caller);
-            let receipt = self.mesh.revoke(subject).why("signed out").await;
+            let receipt = self.mesh.sign_out_user(&verification.verdict).why("signed out").await;
             receipt.map_err(|error| Status::unavailable(error.to_string()))?;
         }
         Ok(Response::new(format!("hello, {caller}")))

@@ -18,7 +18,7 @@
 //! ```no_run
 //! use authmesh::axum::Auth;
 //! use authmesh::prelude::*;
-//! use authmesh::{AuthMesh, CommitState, Rules, Subject};
+//! use authmesh::{AuthMesh, Rules};
 //! use axum::extract::State;
 //! use axum::http::StatusCode;
 //! use axum::routing::{get, post};
@@ -32,10 +32,9 @@
 //!
 //! /// Every token of the caller is rejected from now on, by every instance.
 //! async fn sign_out(State(mesh): State<AuthMesh>, auth: Auth) -> StatusCode {
-//!     let caller = Subject::exact(auth.issuer(), auth.subject().unwrap_or_default());
-//!     match mesh.revoke(caller).why("signed out").await {
-//!         Ok(receipt) if receipt.state == CommitState::Committed => StatusCode::NO_CONTENT,
-//!         _ => StatusCode::SERVICE_UNAVAILABLE,
+//!     match mesh.sign_out_user(&auth).why("signed out").await {
+//!         Ok(_) => StatusCode::NO_CONTENT,
+//!         Err(_) => StatusCode::SERVICE_UNAVAILABLE,
 //!     }
 //! }
 //!
