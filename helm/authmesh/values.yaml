@@ -151,7 +151,7 @@ gossip:
   # HOST:PORT of additional nodes, such as another release of the same cluster.
   extraSeeds: []
 
-# An external Redis (7.0 or later) or Valkey (7.2 or later), either standalone or in cluster mode.
+# An external Redis (7.0 or later) or Valkey (7.2 or later), standalone, with Sentinel or in cluster mode.
 redis:
   # rediss://HOST:PORT, or a list of URLs.
   url: []
@@ -159,6 +159,13 @@ redis:
   # Secret with the password.
   existingSecret: ""
   existingSecretKey: password
+  sentinel:
+    # The primary's name, as in `sentinel monitor`. If it is set, url lists the Sentinels.
+    primary: ""
+    username: ""
+    # Secret with the password of the Sentinels.
+    existingSecret: ""
+    existingSecretKey: password
   tls:
     # Secret with ca.crt, if Redis uses a private CA.
     caSecret: ""

@@ -138,6 +138,10 @@ pub(crate) fn refused() -> Vec<(Value, &'static [&'static str])> {
             &["user name or password", "redis.existingSecret"],
         ),
         (
+            json!({"redis": {"sentinel": {"existingSecret": "a"}}}),
+            &["set redis.sentinel.primary"],
+        ),
+        (
             json!({"redis": {"url": [], "username": "jo"}}),
             &["redis.url is empty", "set redis.url"],
         ),

@@ -358,6 +358,8 @@ fn policies_restrict_the_gossip_and_admin_ports() {
     assert!(out.contains(&4318), "the port of the collector: {out:?}");
     let mtls = egress_ports(&shapes["redis-mtls"]);
     assert!(mtls.contains(&6380), "the port of Redis' URL: {mtls:?}");
+    let sentinel = egress_ports(&shapes["redis-client-secret"]);
+    assert!(sentinel.contains(&26379) && sentinel.contains(&6379), "{sentinel:?}");
     let hpa = policy(&shapes["deployment-hpa"], NAME);
     let askers: Vec<&Value> = list(&hpa["ingress"][0]["from"]).collect();
     assert_eq!(

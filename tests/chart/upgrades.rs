@@ -131,12 +131,14 @@ fn moves() -> Vec<(&'static str, Value, Vec<Value>, bool)> {
     let old = "url = [\"rediss://old.example.com:6379\"]";
     let waiting = "existing = true\nname = \"orders-authmesh\"";
     let prefix = json!({"config": {"redis": {"prefix": "other"}}});
+    let primary = json!({"redis": {"sentinel": {"primary": "other"}}});
     let off = json!({"config": {"cluster": {"existing": false}}});
     vec![
         ("a first installation", same.clone(), vec![], false),
         ("the same Redis", same.clone(), release(name, url, 3), false),
         ("another address", same.clone(), release(name, old, 3), true),
         ("another prefix", values(prefix), release(name, url, 3), true),
+        ("another primary", values(primary), release(name, url, 3), true),
         ("another name", same.clone(), release("name = \"former\"", url, 3), true),
         ("not all nodes have moved", same.clone(), release(waiting, url, 1), true),
         ("all nodes have moved", same.clone(), release(waiting, url, 3), false),

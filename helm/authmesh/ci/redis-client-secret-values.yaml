@@ -1,13 +1,14 @@
-# Redis with mutual TLS, using only existing Secrets.
+# Redis Sentinel with mutual TLS, using only existing Secrets.
 image: {repository: registry.example.com/authmesh}
 issuers:
   - url: https://login.example.com
     audience: orders-api
 redis:
-  url: [rediss://redis.example.com:6379]
+  url: [rediss://sentinel-1.example.com:26379, rediss://sentinel-2.example.com:26379]
   username: authmesh
   existingSecret: redis-password
   existingSecretKey: secret
+  sentinel: {primary: mymaster, username: authmesh, existingSecret: sentinel-password}
   tls:
     caSecret: redis-tls
     clientSecret: redis-tls

@@ -79,6 +79,12 @@ routes = []
 {{- else -}}
 {{- with .Values.redis.username -}}{{- $_ := set $redis "username" . -}}{{- end -}}
 {{- if .Values.redis.existingSecret -}}{{- $_ := set $redis "password_file" (printf "%s/redis-password" $secrets) -}}{{- end -}}
+{{- /* With --reuse-values, an upgrade from an earlier chart has no `redis.sentinel`. */ -}}
+{{- with .Values.redis.sentinel -}}
+{{- with .primary -}}{{- $_ := set $redis "sentinel_primary" . -}}{{- end -}}
+{{- with .username -}}{{- $_ := set $redis "sentinel_username" . -}}{{- end -}}
+{{- if .existingSecret -}}{{- $_ := set $redis "sentinel_password_file" (printf "%s/sentinel-password" $secrets) -}}{{- end -}}
+{{- end -}}
 {{- if .Values.redis.tls.caSecret -}}{{- $_ := set $redis "ca_file" (printf "%s/redis-ca.crt" $secrets) -}}{{- end -}}
 {{- if include "authmesh.redisClientSecret" . -}}
 {{- $redis = mergeOverwrite $redis (dict "client_cert_file" (printf "%s/redis-client.crt" $secrets) "client_key_file" (printf "%s/redis-client.key" $secrets)) -}}

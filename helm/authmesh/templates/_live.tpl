@@ -96,7 +96,7 @@ what it has.
 {{- $redis := regexFind "(?m)^\\[redis\\]\n([a-z_]+ = .*\n?)*" . -}}
 {{- $cluster := regexFind "(?m)^\\[cluster\\]\n([a-z_]+ = .*\n?)*" . -}}
 {{- with regexFind "(?m)^url = .*$" $redis -}}
-{{- list . (regexFind "(?m)^prefix = .*$" $redis) (regexFind "(?m)^name = .*$" $cluster) | join "\n" -}}
+{{- list . (regexFind "(?m)^sentinel_primary = .*$" $redis) (regexFind "(?m)^prefix = .*$" $redis) (regexFind "(?m)^name = .*$" $cluster) | join "\n" -}}
 {{- end -}}
 {{- end -}}
 

@@ -211,6 +211,13 @@ volumeMounts:
             - key: {{ .Values.redis.existingSecretKey }}
               path: redis-password
       {{- end }}
+      {{- if (.Values.redis.sentinel).existingSecret }}
+      - secret:
+          name: {{ .Values.redis.sentinel.existingSecret }}
+          items:
+            - key: {{ default "password" .Values.redis.sentinel.existingSecretKey }}
+              path: sentinel-password
+      {{- end }}
       {{- if .Values.redis.tls.caSecret }}
       - secret:
           name: {{ .Values.redis.tls.caSecret }}

@@ -26,6 +26,11 @@ is made from `authmesh config settings`.
 {{- with .Values.redis.username -}}
 {{- include "authmesh.checkValue" (dict "at" "redis.username" "rule" (get $rules "redis.username") "value" .) -}}
 {{- end -}}
+{{- range $key := list "primary" "username" -}}
+{{- with get (default dict $.Values.redis.sentinel) $key -}}
+{{- include "authmesh.checkValue" (dict "at" (print "redis.sentinel." $key) "rule" (get $rules (print "redis.sentinel_" $key)) "value" .) -}}
+{{- end -}}
+{{- end -}}
 {{- range $index, $seed := .Values.gossip.extraSeeds -}}
 {{- include "authmesh.checkValue" (dict "at" (printf "gossip.extraSeeds[%d]" $index) "rule" (get $rules "gossip.seeds") "value" $seed) -}}
 {{- end -}}

@@ -31,8 +31,12 @@
 {{- fail "redis.url contains a user name or password: use redis.username and redis.existingSecret instead" -}}
 {{- end -}}
 {{- end -}}
+{{- $sentinel := default dict $v.redis.sentinel -}}
+{{- if and $v.redis.url (not $sentinel.primary) (or $sentinel.username $sentinel.existingSecret) -}}
+{{- fail "redis.sentinel has credentials, but no primary: set redis.sentinel.primary, or remove the credentials" -}}
+{{- end -}}
 {{- if not $v.redis.url -}}
-{{- if or $v.redis.username $v.redis.existingSecret $v.redis.tls.caSecret $v.redis.tls.clientSecret $v.redis.tls.certManager.enabled -}}
+{{- if or $sentinel.primary $v.redis.username $v.redis.existingSecret $v.redis.tls.caSecret $v.redis.tls.clientSecret $v.redis.tls.certManager.enabled -}}
 {{- fail "redis.url is empty, but other redis values are set: set redis.url, or remove those values" -}}
 {{- end -}}
 {{- end -}}

@@ -29,6 +29,8 @@ most networks judge a connection by the port of the pod that it is sent on to: i
 {{- end }}
 {{- $redisPorts := list }}
 {{- if and .Values.redis.url $policy.redisPodPorts }}{{ $redisPorts = $policy.redisPodPorts }}{{ end }}
+{{- /* The URLs of Sentinels do not reveal the port of Redis. */}}
+{{- if (.Values.redis.sentinel).primary }}{{ $redisPorts = append $redisPorts 6379 }}{{ end }}
 {{- range include "authmesh.redisUrls" . | fromJsonArray }}
 {{- $redisPorts = append $redisPorts (int (default "6379" (regexFind ":[0-9]+/?0?$" . | trimPrefix ":" | trimSuffix "/0" | trimSuffix "/"))) }}
 {{- end }}

@@ -16,6 +16,7 @@ OWNED = {
     "cluster.name", "cluster.node", "cluster.unique_names", "cluster.key_ring_file", "server.listen", "admin.listen", "admin.token_file", "logout.listen",
     "cache_api.listen", "cache_api.token_file", "tls.cert_file", "tls.key_file",
     "redis.url", "redis.username", "redis.password_file", "redis.ca_file", "redis.client_cert_file", "redis.client_key_file",
+    "redis.sentinel_primary", "redis.sentinel_username", "redis.sentinel_password_file",
     "gossip.bind", "gossip.advertise", "gossip.seeds", "gossip.expect", "marks.snapshot",
 }
 
