@@ -108,7 +108,7 @@ class State {
    */
   apply(table, message) {
     // A node with a fast clock has revocations deleted too early, so the cached tokens must learn of theirs first.
-    if (message.past) for (const token of this.#owner.cachedTokens()) this.assess(token);
+    if (table.isPrunedBy(message.past)) for (const token of this.#owner.cachedTokens()) this.assess(token);
     table.apply(message);
     const { marks, claims, withdrawn, tags } = message;
     if (table === this.table && (marks || claims || withdrawn || tags)) this.#recordChange();

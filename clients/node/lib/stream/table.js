@@ -82,6 +82,11 @@ class Table {
     return this.#revocations.size;
   }
 
+  /** Whether a message with this `past` can delete revocations. Each new stream repeats the last one. */
+  isPrunedBy(past = 0) {
+    return past > this.#prunedUntil;
+  }
+
   /** @param {Message} message Its `marks` are revocations. */
   apply({ issuers, past, claims, marks, withdrawn, lifetimes, tags, cursor }) {
     if (marks || withdrawn || lifetimes) this.#version += 1;
@@ -95,7 +100,7 @@ class Table {
         return { pattern: new RegExp(`^(?:${pattern})$`), extraClaims, ignoresSlash };
       });
     }
-    if (past && past > this.#prunedUntil) this.#prune(past);
+    if (past && this.isPrunedBy(past)) this.#prune(past);
     if (claims) this.pointers = [...new Set([...this.pointers, ...claims])];
     for (const [name, notBefore, expires, condition] of marks ?? []) {
       const key = condition ? [name, condition].join('') : name;
