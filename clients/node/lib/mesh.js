@@ -257,6 +257,8 @@ class Mesh {
       ...this.#counters.snapshot(),
       blindTime: Math.floor(state.totalBlindTime()),
       cached: this.#store.size,
+      cacheBytes: this.#store.bytes + (state.table?.cacheBytes ?? 0),
+      revocationBytes: state.table?.revocationBytes ?? 0,
     };
   }
 

@@ -229,6 +229,8 @@ class FakeMesh {
       ...this.#counters.snapshot(),
       blindTime: this.#pastBlindTime + (this.#blindSince ? Date.now() - this.#blindSince.getTime() : 0),
       cached: this.#cached.size,
+      cacheBytes: 0,
+      revocationBytes: 0,
     };
   }
 

@@ -77,11 +77,11 @@ describe('the package', { concurrency: true }, () => {
     const [relay, [token, claims]] = [await startRelay(t, NODES[0]), await issue('node-outage')];
     const mesh = start(t, relay.url);
     assert.equal(await mesh.ready(PATIENT), true);
-    const { revocations, blindTime, ...status } = mesh.status();
-    const counters = { hits: 0, misses: 0, stale: 0, cached: 0, missTime: 0, rejections: {} };
+    const { revocations, revocationBytes, blindTime, ...status } = mesh.status();
+    const counters = { hits: 0, misses: 0, stale: 0, cached: 0, cacheBytes: 0, missTime: 0, rejections: {} };
     const health = { ready: true, setupError: null, loaded: true, coherent: true, cause: null, blindSince: null };
     assert.deepEqual(status, { ...health, ...counters });
-    assert.ok(revocations >= 2000);
+    assert.ok(revocations >= 2000 && revocationBytes > revocations);
 
     relay.target = null;
     relay.cut();

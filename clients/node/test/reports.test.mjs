@@ -40,7 +40,8 @@ it('reports cumulative counts, and which of them a node has acknowledged', async
   const { version } = createRequire(import.meta.url)('authmesh/package.json');
   const sender = { process: first.process, sequence: 3, package: 'node', version };
   const health = { cached: 1, coherent: false, ready: true, closing: false };
-  assert.deepEqual(third, { ...sender, ...health, counts, acknowledged: counts });
+  const memory = { cache_bytes: mesh.status().cacheBytes, revocation_bytes: 0 };
+  assert.deepEqual(third, { ...sender, ...health, ...memory, counts, acknowledged: counts });
   assert.deepEqual([second.acknowledged.hits, mesh.status().ready], [0, false]);
 });
 

@@ -176,6 +176,10 @@ export interface Status {
   readonly blindTime: number;
   /** The number of tokens in the cache. */
   readonly cached: number;
+  /** The approximate memory of the cached tokens. Only a service's own mock may lack it. */
+  readonly cacheBytes?: number;
+  /** The same for the revocations. */
+  readonly revocationBytes?: number;
 }
 
 /** A token cache with a copy of a cluster's revocations. The mesh is "blind" while it is not `coherent`. */

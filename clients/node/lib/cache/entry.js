@@ -8,6 +8,8 @@ const { Instant } = require('../stream/instant.js');
 
 /** For how many milliseconds after its deadline an entry may be served while no node responds. */
 const MAX_OVERDUE_TIME = 300_000;
+/** The memory of an entry beyond the length of its response. */
+const OVERHEAD_BYTES = 700;
 
 /** @type {WeakMap<Claims, Entry>} */
 const BY_CLAIMS = new WeakMap();
@@ -30,7 +32,7 @@ class Entry {
    * @param {readonly string[]} pointers The claim pointers of the request.
    * @param {number | undefined} maxAge The maximum age of the request.
    */
-  constructor({ body, sentAt }, pointers, maxAge) {
+  constructor({ body, text, sentAt }, pointers, maxAge) {
     const maxTtl = Math.min(body.expires_in_ms, maxAge ?? Infinity);
     /** @type {Claims} */
     this.claims = deepFreeze(body.claims);
@@ -46,6 +48,7 @@ class Entry {
     this.pointers = pointers;
     this.maxAge = maxAge;
     this.isStale = body.stale === true;
+    this.bytes = OVERHEAD_BYTES + text.length;
     this.#sent = sentAt;
     this.#ttl = Math.min(body.ttl_ms, maxTtl);
     this.#tagTtl = Math.min(body.tag_ttl_ms ?? 0, maxTtl);

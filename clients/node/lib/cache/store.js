@@ -12,6 +12,7 @@ const SWEEP_SLICE = 2000;
 class Store {
   /** @type {Map<string, Token>} By the token's digest, oldest first. */
   #tokens = new Map();
+  #bytes = 0;
   #capacity;
   /** @type {Iterator<[string, Token]> | undefined} Kept because a new iterator would pass all deleted slots again. */
   #oldest;
@@ -24,6 +25,11 @@ class Store {
 
   get size() {
     return this.#tokens.size;
+  }
+
+  /** The approximate memory of all entries. */
+  get bytes() {
+    return this.#bytes;
   }
 
   /**
@@ -56,15 +62,19 @@ class Store {
     const token = this.#tokens.get(digest);
     if (token) {
       const others = token.entries.filter(({ maxAge }) => maxAge !== entry.maxAge);
+      this.#bytes -= bytesOf(token);
       token.entries = [entry, ...others].slice(0, MAX_ENTRIES_PER_TOKEN);
+      this.#bytes += bytesOf(token);
     } else {
       if (this.#tokens.size >= this.#capacity) this.#evict();
       this.#tokens.set(digest, { entries: [entry], wasUsed: false });
+      this.#bytes += entry.bytes;
     }
   }
 
   /** @param {string} digest */
   delete(digest) {
+    this.#bytes -= bytesOf(this.#tokens.get(digest));
     this.#tokens.delete(digest);
   }
 
@@ -74,6 +84,7 @@ class Store {
 
   clear() {
     this.#tokens.clear();
+    this.#bytes = 0;
   }
 
   /** @param {(entry: Entry) => boolean} isDead */
@@ -84,7 +95,7 @@ class Store {
     this.#isSweeping = true;
     let left = this.#tokens.size;
     for (const [digest, { entries }] of this.#tokens) {
-      if (entries.every(isDead)) this.#tokens.delete(digest);
+      if (entries.every(isDead)) this.delete(digest);
       if (--left === 0) break;
       if (left % SWEEP_SLICE === 0) await new Promise((resolve) => setTimeout(resolve, 1).unref());
     }
@@ -96,12 +107,17 @@ class Store {
     // Every token is ahead of the iterator, including those that the loop moves to the end.
     for (;;) {
       const [digest, token] = this.#oldest.next().value;
+      if (!token.wasUsed) return this.delete(digest);
       this.#tokens.delete(digest);
-      if (!token.wasUsed) return;
       token.wasUsed = false;
       this.#tokens.set(digest, token);
     }
   }
+}
+
+/** @param {Token | undefined} token */
+function bytesOf(token) {
+  return token?.entries.reduce((sum, { bytes }) => sum + bytes, 0) ?? 0;
 }
 
 module.exports = { Store };

@@ -128,10 +128,12 @@ class ReportSender {
    * @param {boolean} closing
    */
   async #post(endpoint, closing) {
-    const { hits, misses, stale, missTime, blindTime, rejections, cached, coherent, ready } = this.#status();
+    const status = this.#status();
+    const { hits, misses, stale, missTime, blindTime, rejections, cached, coherent, ready } = status;
+    const memory = { cache_bytes: status.cacheBytes, revocation_bytes: status.revocationBytes };
     const counts = { hits, misses, stale, miss_ms: missTime, blind_ms: blindTime, rejections };
     const sender = { process: this.#process, sequence: ++this.#sequence, package: 'node', version: VERSION };
-    const report = { ...sender, counts, acknowledged: this.#acknowledged, cached, coherent, ready, closing };
+    const report = { ...sender, counts, acknowledged: this.#acknowledged, cached, ...memory, coherent, ready, closing };
     const response = await endpoint.post('report', JSON.stringify(report), TIMEOUT, true);
     if (response.status === 200 && response.body) this.#acknowledged = counts;
     return response;

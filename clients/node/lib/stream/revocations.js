@@ -3,6 +3,8 @@
 /** Stands for every Unix time from the year 2106 on, and for no limit. */
 const FOREVER = 2 ** 32 - 1;
 const MIN_CAPACITY = 64;
+/** A key, its slot in the map, and its times. */
+const BYTES_PER_REVOCATION = 90;
 
 /** Revocations by a string. Their times are in a typed array, because an object for each would double the memory. */
 class Revocations {
@@ -13,6 +15,10 @@ class Revocations {
 
   get size() {
     return this.#offsets.size;
+  }
+
+  get bytes() {
+    return this.size * BYTES_PER_REVOCATION;
   }
 
   /**

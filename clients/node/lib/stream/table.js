@@ -43,6 +43,7 @@ const { Tags } = require('./tags.js');
 
 /** Accepted tokens are cached in two maps of this size. When the newer one is full, it replaces the older one. */
 const CACHE_SIZE = 5000;
+const CACHE_ENTRY_BYTES = 500;
 
 /** The revocations of one cluster, by "scope name": the keyed hash of a revoked subject, session or other ID. */
 class Table {
@@ -80,6 +81,16 @@ class Table {
   /** The number of revocations. */
   get size() {
     return this.#revocations.size;
+  }
+
+  /** The approximate memory of the revocations. */
+  get revocationBytes() {
+    return this.#revocations.bytes;
+  }
+
+  /** The approximate memory of the tokens that the service has verified itself. */
+  get cacheBytes() {
+    return (this.#newerCache.size + this.#olderCache.size) * CACHE_ENTRY_BYTES;
   }
 
   /** Whether a message with this `past` can delete revocations. Each new stream repeats the last one. */
