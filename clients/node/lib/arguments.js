@@ -154,7 +154,7 @@ function parseWatchOptions(options) {
  * @returns {SignOut}
  */
 function parseSignOut(target) {
-  rejectUnknownOptions(target, SIGN_OUT_FIELDS);
+  rejectUnknownOptions(target, [...SIGN_OUT_FIELDS, 'tokensOnly']);
   const fields = SIGN_OUT_FIELDS.map((name) => [name, Reflect.get(target, name)]);
   const given = fields.filter(([, value]) => value !== undefined);
   for (const [name, value] of given) {
@@ -164,6 +164,7 @@ function parseSignOut(target) {
   if (targets.length !== 1 || !targets[0][1]) throw invalidArgument('pass exactly one of subject, session and token');
   if (target.exceptSession !== undefined && !target.subject) throw invalidArgument('exceptSession needs a subject');
   const parsed = Object.fromEntries(given);
+  if (parseFlag(target.tokensOnly, 'tokensOnly')) parsed.tokensOnly = true;
   return target.token ? { ...parsed, token: stripBearer(target.token) } : parsed;
 }
 
@@ -174,14 +175,14 @@ function parseSignOut(target) {
  * @returns {CallerSignOut}
  */
 function parseCallerSignOut(kind, claims, options) {
-  rejectUnknownOptions(options, ['why']);
+  rejectUnknownOptions(options, ['why', 'tokensOnly']);
   const { why } = options;
   if (why !== undefined && typeof why !== 'string') throw invalidArgument('why must be a string');
   if (!hasRevocableIds(parseClaims(claims))) {
     throw new SignOutError('an ID in the claims is neither a string nor a safe integer');
   }
   const json = JSON.stringify(claims, (_, value) => (typeof value === 'bigint' ? String(value) : value));
-  return { kind, claims: JSON.parse(json), why };
+  return { kind, claims: JSON.parse(json), why, tokensOnly: parseFlag(options.tokensOnly, 'tokensOnly') };
 }
 
 module.exports = {

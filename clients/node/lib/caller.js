@@ -6,7 +6,7 @@ const { SignOutError } = require('./errors.js');
 const { toId } = require('./stream/names.js');
 
 /** @import { Claims, SignOut } from '../types/index.js' */
-/** @typedef {{ kind: 'user' | 'session', claims: Claims, why?: string }} CallerSignOut */
+/** @typedef {{ kind: 'user' | 'session', claims: Claims, why?: string, tokensOnly: boolean }} CallerSignOut */
 
 const API_KEYS_SUFFIX = '/api-keys';
 

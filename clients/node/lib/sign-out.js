@@ -19,8 +19,8 @@ const TEMPORARY_FAILURES = ['no_response', 'undecided', 'provider_failed', 'busy
  * @param {Nodes} nodes
  * @param {Reporter} reporter
  */
-async function signOut({ exceptSession, ...target }, nodes, reporter) {
-  const receipt = toReceipt(await nodes.signOut('sign-out', { ...target, except_session: exceptSession }));
+async function signOut({ exceptSession, tokensOnly, ...target }, nodes, reporter) {
+  const receipt = toReceipt(await send(nodes, 'sign-out', { ...target, except_session: exceptSession }, tokensOnly));
   if (!receipt.complete) reporter.warn(`a sign-out is not complete: ${describeProblems(receipt.effects)}`);
   if (receipt.state !== 'committed') {
     throw new SignOutError(`the sign-out is ${receipt.state}, and could be lost: repeat it`, { receipt });
@@ -36,9 +36,10 @@ async function signOut({ exceptSession, ...target }, nodes, reporter) {
  * @param {Reporter} reporter
  */
 async function signOutCaller(request, nodes, state, reporter) {
-  let response = await nodes.signOut(`sign-out/${request.kind}`, { claims: request.claims, why: request.why });
+  const { kind, claims, why, tokensOnly } = request;
+  let response = await send(nodes, `sign-out/${kind}`, { claims, why }, tokensOnly);
   if ('failure' in response && response.failure === 'too_old') {
-    response = await nodes.signOut('sign-out', toEquivalentTarget(request, state.table));
+    response = await send(nodes, 'sign-out', toEquivalentTarget(request, state.table), tokensOnly);
   }
   const receipt = toReceipt(response);
   if (receipt.succeeded) return receipt;
@@ -46,6 +47,20 @@ async function signOutCaller(request, nodes, state, reporter) {
   const message = `the sign-out failed: ${printable(cause)}`;
   reporter.warn(message);
   throw new SignOutError(message, { receipt });
+}
+
+/**
+ * @param {Nodes} nodes
+ * @param {Parameters<Nodes['signOut']>[0]} action
+ * @param {object} body
+ * @param {boolean | undefined} tokensOnly Sent only if it is set, because an older node rejects the field.
+ */
+async function send(nodes, action, body, tokensOnly) {
+  const response = await nodes.signOut(action, tokensOnly ? { ...body, tokens_only: true } : body);
+  if (tokensOnly && 'failure' in response && response.cause.includes('unknown field')) {
+    throw new SignOutError('the sign-out failed: upgrade the node, which is too old for tokensOnly');
+  }
+  return response;
 }
 
 /**

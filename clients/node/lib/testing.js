@@ -118,7 +118,7 @@ class FakeMesh {
    * @param {SignOutOptions} [options]
    */
   async signOutUser(claims, options = {}) {
-    return this.signOut(toTarget(parseCallerSignOut('user', claims, options)));
+    return this.#signOutCaller(parseCallerSignOut('user', claims, options));
   }
 
   /**
@@ -126,7 +126,13 @@ class FakeMesh {
    * @param {SignOutOptions} [options]
    */
   async signOutSession(claims, options = {}) {
-    return this.signOut(toTarget(parseCallerSignOut('session', claims, options)));
+    return this.#signOutCaller(parseCallerSignOut('session', claims, options));
+  }
+
+  /** @param {import('./caller.js').CallerSignOut} request */
+  #signOutCaller(request) {
+    const target = toTarget(request);
+    return this.signOut(request.tokensOnly ? { ...target, tokensOnly: true } : target);
   }
 
   /** @param {SignOut} target */

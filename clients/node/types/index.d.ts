@@ -101,6 +101,8 @@ export interface WatchOptions {
 export interface SignOutOptions {
   /** The reason, for the audit trail. */
   why?: string;
+  /** Revokes the tokens and token records, and does not call the provider. Default: false. */
+  tokensOnly?: boolean;
 }
 
 /** Whom to sign out. It must have exactly one of `subject`, `session` and `token`. */
@@ -117,6 +119,8 @@ export interface SignOut {
   issuer?: string;
   /** The reason, for the audit trail. */
   why?: string;
+  /** Revokes the tokens and token records, and does not call the provider. Default: false. */
+  tokensOnly?: boolean;
 }
 
 /** One result of a sign-out, in words. */
