@@ -91,4 +91,4 @@ function requireClaims(requirements, claims, named) {
   }
 }
 
-module.exports = { parseRequirements, requireClaims };
+module.exports = { entriesOf, parseRequirements, requireClaims };

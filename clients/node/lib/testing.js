@@ -3,6 +3,7 @@
 const { INTERNALS } = require('./adapters/internals.js');
 const {
   parseCallerSignOut,
+  parseDuration,
   parseSignOut,
   parseToken,
   parseVerifyOptions,
@@ -12,16 +13,16 @@ const {
   stripBearer,
 } = require('./arguments.js');
 const { crypto } = require('./builtins.js');
-const { deepFreeze } = require('./cache/entry.js');
 const { isApiKey, toTarget } = require('./caller.js');
 const { rejectBound } = require('./claims.js');
 const { Refused, SignOutError, invalidArgument } = require('./errors.js');
+const { NamedClaims, checkTimes } = require('./fake-claims.js');
 const { createLocalVerifier } = require('./local.js');
 const { Counters } = require('./reports/counters.js');
 const { requireClaims } = require('./required-claims.js');
-const { requireScopes, scopeClaimOf } = require('./scopes.js');
+const { requireScopes } = require('./scopes.js');
 const { claimValues, hasRevocableIds, toId } = require('./stream/names.js');
-const { timeLeft } = require('./watch/expiry.js');
+const { LEEWAY, timeLeft } = require('./watch/expiry.js');
 const { Listeners } = require('./watch/listeners.js');
 const { OwnWatches } = require('./watch/own-watches.js');
 
@@ -50,10 +51,14 @@ class FakeMesh {
   /** @type {Date | null} */
   #blindSince = null;
   #maxBlindTime;
+  #names;
+  #leeway;
 
-  /** @param {{ whenBlind?: WhenBlind }} [options] */
+  /** @param {import('../types/testing.js').FakeOptions} [options] */
   constructor(options = {}) {
-    rejectUnknownOptions(options, ['whenBlind']);
+    rejectUnknownOptions(options, ['whenBlind', 'namedClaims', 'leeway']);
+    this.#names = new NamedClaims(options.namedClaims);
+    this.#leeway = parseDuration(options.leeway, 'leeway') ?? LEEWAY;
     this.#maxBlindTime = parseWhenBlind(options.whenBlind ?? 'serve');
   }
 
@@ -101,15 +106,16 @@ class FakeMesh {
       if (!fallback) throw new Refused('unavailable', { detail: OUTAGE });
       return createLocalVerifier(this.#check.bind(this), fallback, { whenBlind, scopes, isFallback: true })(token);
     }
-    const claims = this.#issued.get(token);
-    if (!claims) throw new Refused('invalid');
-    if (timeLeft(claims, 0) <= 0) throw new Refused('invalid', { reasonCode: 'expired' });
-    this.#check(token, claims, whenBlind);
+    const payload = this.#issued.get(token);
+    if (!payload) throw new Refused('invalid');
+    checkTimes(payload, this.#leeway);
+    this.#check(token, payload, whenBlind);
+    const claims = this.#names.normalize(payload);
     rejectBound(claims);
     this.#cached.add(token);
     if (!this.coherent) this.#counters.stale += 1;
-    requireScopes(scopeClaimOf(claims), scopes);
-    requireClaims(requirements, claims);
+    requireScopes(claims.scope, scopes);
+    requireClaims(requirements, claims, this.#names.read(payload));
     return claims;
   }
 
@@ -131,7 +137,7 @@ class FakeMesh {
 
   /** @param {import('./caller.js').CallerSignOut} request */
   #signOutCaller(request) {
-    const target = toTarget(request);
+    const target = toTarget({ ...request, claims: this.#names.withIds(request.claims) });
     return this.signOut(request.tokensOnly ? { ...target, tokensOnly: true } : target);
   }
 
@@ -144,10 +150,12 @@ class FakeMesh {
     this.signOuts.push(parsed);
     if (token) this.revokeToken(token);
     else {
-      this.#revokeUpToNow(({ sub, sid, iss = issuer }) => {
-        const isExempt =
-          (issuer ? iss !== issuer : isApiKey({ iss })) || (exceptSession && toId(sid) === exceptSession);
-        return !isExempt && (subject ? toId(sub) === subject : toId(sid) === session);
+      this.#revokeUpToNow((claims) => {
+        const { iss = issuer } = claims;
+        /** @type {(name: 'sub' | 'sid', id?: string) => boolean} A named ID does not hide the standard one. */
+        const has = (name, id) => [claims, this.#names.withIds(claims)].some((ids) => toId(ids[name]) === id);
+        const isExempt = (issuer ? iss !== issuer : isApiKey({ iss })) || (exceptSession && has('sid', exceptSession));
+        return !isExempt && (subject ? has('sub', subject) : has('sid', session));
       });
     }
     return {
@@ -177,7 +185,7 @@ class FakeMesh {
   #watch(token, signal, ownClaims, admission) {
     const issued = ownClaims ? undefined : this.#issued.get(token);
     const claims = ownClaims ?? issued ?? admission?.claims;
-    const expiry = Date.now() + (issued ? timeLeft(issued, 0) : timeLeft(claims ?? {}));
+    const expiry = Date.now() + (issued ? timeLeft(issued, this.#leeway) : timeLeft(claims ?? {}));
     /** @type {NodeJS.Timeout | undefined} */
     let timer;
     const listeners = new Listeners(() => {
@@ -249,7 +257,7 @@ class FakeMesh {
   issue(claims) {
     if (typeof claims !== 'object' || !claims) throw invalidArgument("issue needs claims, such as { sub: 'alice' }");
     const token = `fake-${crypto.randomUUID()}`;
-    this.#issued.set(token, deepFreeze(JSON.parse(JSON.stringify(claims))));
+    this.#issued.set(token, JSON.parse(JSON.stringify(claims)));
     return token;
   }
 
@@ -257,7 +265,10 @@ class FakeMesh {
   revoke(wanted) {
     const pairs = typeof wanted === 'object' ? Object.entries(wanted ?? {}) : [];
     if (pairs.length === 0) throw invalidArgument("revoke needs claims, such as { sub: 'alice' }");
-    this.#revokeUpToNow((claims) => pairs.every(([name, value]) => claimValues(claims[name]).includes(String(value))));
+    this.#revokeUpToNow((payload) => {
+      const claims = { ...this.#names.normalize(payload), ...payload, ...this.#names.read(payload) };
+      return pairs.every(([name, value]) => claimValues(claims[name]).includes(String(value)));
+    });
   }
 
   /** @param {string} token */

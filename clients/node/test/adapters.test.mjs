@@ -114,7 +114,7 @@ it('has a fake that simulates an outage', async () => {
 
 it('has a fake that ends watches', async (t) => {
   const [clock, mesh] = [stopClock(t), new FakeMesh()];
-  const claims = [{ sub: 'alice' }, { exp: Date.now() / 1000 + 60 }, {}];
+  const claims = [{ sub: 'alice' }, { exp: Date.now() / 1000 + 30 }, {}];
   const tokens = [...claims.map((one) => mesh.issue(one)), 'unknown'];
   const signals = tokens.map((token) => mesh.watch(token));
   mesh.revoke({ sub: 'alice' });

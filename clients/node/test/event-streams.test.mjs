@@ -101,7 +101,7 @@ for (const cause of ['expiry', 'close']) {
     it(`gives only a POST a grace period after ${cause}, in a ${kind} mesh`, async (t) => {
       const { clock, node, mesh: real } = await setUp(t);
       node.onCall = (call) => call.accept({ expires_in_ms: SECOND });
-      const mesh = kind === 'real' ? real : new FakeMesh();
+      const mesh = kind === 'real' ? real : new FakeMesh({ leeway: 0 });
       const token = mesh.issue?.({ exp: Date.now() / 1000 + 1 }) ?? 'alice';
       const streams = [await open(t, requireToken(mesh), token)];
       for (const options of [{ streamGrace: 0 }, { streamGrace: MINUTE }, {}]) {

@@ -11,9 +11,17 @@ import type {
   WhenBlind,
 } from './index.js';
 
+export interface FakeOptions {
+  whenBlind?: WhenBlind;
+  /** The issuer's named claims as JSON pointers, such as `{ roles: '/realm_access/roles' }` for Keycloak. */
+  namedClaims?: Readonly<Record<string, string>>;
+  /** The allowed clock skew for `exp`, `nbf` and `iat`, in milliseconds. Default: 30 s, as at a node. */
+  leeway?: number;
+}
+
 /** A mesh for unit tests. It needs no node. `verify` accepts the tokens of `issue`, and `check` any string. */
 export class FakeMesh implements Mesh {
-  constructor(options?: { whenBlind?: WhenBlind });
+  constructor(options?: FakeOptions);
   readonly coherent: boolean;
   /** Each successful sign-out, as an argument of `signOut`. */
   readonly signOuts: readonly SignOut[];
