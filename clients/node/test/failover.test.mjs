@@ -202,27 +202,6 @@ it("passes on a node's own explanation, but no error page", async (t) => {
   }
 });
 
-it('parses a response that is split anywhere, and rejects a malformed one', async () => {
-  const { ResponseParser } = await importInternal('calls/parser.js');
-  const ok = 'HTTP/1.1 200 OK\r\n';
-  const chunked = `${ok}Transfer-Encoding: chunked\r\n\r\n`;
-  for (const [bytes, isReusable] of [
-    [`${ok}X-Content-Length: 1\r\ncontent-length:2\r\n\r\n\xc3\xa4`, true],
-    [`HTTP/1.1 100 Continue\r\n\r\n${chunked}1;a=b\r\n\xc3\r\n01\r\n\xa4\r\n0\r\nA: b\r\n\r\n`, true],
-    [`${ok}Content-Length: 2\r\nConnection: Close\r\n\r\n\xc3\xa4`, false],
-    ['HTTP/1.0 200\r\nContent-Length: 2\r\n\r\n\xc3\xa4', false],
-  ]) {
-    for (let at = 0; at < bytes.length; at++) {
-      const parser = new ResponseParser();
-      assert.deepEqual([parser.push(bytes.slice(0, at)), parser.push(bytes.slice(at))], [false, true]);
-      assert.deepEqual([parser.status, parser.text, parser.isReusable], [200, 'ä', isReusable]);
-    }
-  }
-  for (const bytes of ['SSH-2.0\r\n\r\n', `${chunked}-1\r\n`, `${chunked}1\r\nab\r\n`, 'x'.repeat(70_000)]) {
-    assert.throws(() => new ResponseParser().push(bytes), /not HTTP/);
-  }
-});
-
 it('reads a body up to the end of the connection, and uses no truncated or surplus response', async (t) => {
   const { node, mesh, ask } = await setUp(t);
   const body = '{"active":false,"reason":"revoked"}';

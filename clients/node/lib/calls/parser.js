@@ -3,11 +3,12 @@
 const MAX_BODY_BYTES = 4 << 20;
 /** For the headers, and for each line between chunks. */
 const MAX_HEAD_BYTES = 64 << 10;
-const STATUS_LINE = /^HTTP\/1\.([01]) ([1-9]\d\d)\b/;
-const CONTENT_LENGTH = /\r\ncontent-length:[ \t]*(\d+)[ \t]*(?:\r|$)/i;
-const CHUNKED = /\r\ntransfer-encoding:[^\r]*chunked/i;
+const HEAD = /^HTTP\/1\.([01]) ([1-9]\d\d)(?: .*)?(?:\r\n[^\s:]+:.*)*$/;
+const FRAMING = /\n(?:content-length|transfer-encoding):.*/gi;
+const CONTENT_LENGTH = /^\ncontent-length:[ \t]*(\d+)[ \t]*$/i;
+const CHUNKED = /^\ntransfer-encoding:(?:.*,)?[ \t]*chunked[ \t]*$/i;
 const CLOSE = /\r\nconnection:[^\r]*close/i;
-const CHUNK_SIZE = /^[\da-f]+[ \t]*(?:;|$)/i;
+const CHUNK_SIZE = /^[\da-f]+[ \t]*(?:;.*)?$/i;
 const NOT_HTTP = 'the response is not HTTP';
 
 /** Parses one HTTP/1.1 response (RFC 9112). Its input is a string with one character for each byte. */
@@ -68,13 +69,18 @@ class ResponseParser {
 
   /** @param {string} head */
   #readHead(head) {
-    const statusLine = STATUS_LINE.exec(head);
+    const statusLine = HEAD.exec(head);
     if (!statusLine) throw new Error(NOT_HTTP);
     this.status = Number(statusLine[2]);
     if (this.status < 200) return;
-    this.#missing = Number(CONTENT_LENGTH.exec(head)?.[1] ?? Infinity);
+    // After a wrong guess at the length, the rest of this response could pass for the response to the next token.
+    const framing = head.match(FRAMING)?.join('') ?? '';
+    const length = CONTENT_LENGTH.exec(framing)?.[1];
+    const isChunked = !length && CHUNKED.test(framing);
+    if (framing && !length && !isChunked) throw new Error(NOT_HTTP);
+    this.#missing = Number(length ?? Infinity);
     if (this.status === 204 || this.status === 304) this.#phase = 'done';
-    else if (CHUNKED.test(head)) this.#phase = 'size';
+    else if (isChunked) this.#phase = 'size';
     else this.#phase = this.#missing === Infinity ? 'until close' : 'body';
     this.isReusable = statusLine[1] === '1' && !CLOSE.test(head) && !this.endsWithConnection;
   }
