@@ -244,3 +244,29 @@ it('never serves a revoked entry again, even if its revocation is deleted too ea
   await clock.advance(MINUTE);
   assert.deepEqual(await askAll(), Array(3).fill('revoked'));
 });
+
+it('scans the cache only when revocations can expire', async (t) => {
+  const { Store } = await import(new URL('cache/store.js', import.meta.resolve('authmesh')));
+  const { deliver } = await setUp(t);
+  const { mock } = t.mock.method(Store.prototype, 'entries');
+  for (const past of [5, 5, 4, 6]) await deliver({ past });
+  assert.equal(mock.callCount(), 2);
+});
+
+it('estimates its memory as entries and revocations come and go', async (t) => {
+  const { clock, node, mesh, deliver, ask } = await setUp(t, { cacheSize: 2 });
+  await ask('a');
+  const { cacheBytes } = mesh.status();
+  await clock.advance(MINUTE);
+  for (const token of 'abcd') await ask(token);
+  assert.equal(mesh.status().cacheBytes, 2 * cacheBytes);
+  node.onCall = (call) => call.accept({ claims: { large: 'x'.repeat(10_000) } });
+  await ask('d', { maxAge: MINUTE });
+  assert.ok(mesh.status().cacheBytes > 2 * cacheBytes + 10_000);
+  await deliver({});
+  assert.ok(mesh.status().revocationBytes > 0);
+  node.publish({ past: Date.now() / 1000 + 100_000 });
+  await until(() => mesh.status().revocationBytes === 0);
+  await clock.advance(60 * MINUTE);
+  assert.equal(mesh.status().cacheBytes, 0);
+});

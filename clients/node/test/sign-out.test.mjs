@@ -68,3 +68,22 @@ it('has a fake that signs out callers', async () => {
   mesh.close();
   await assert.rejects(mesh.signOutUser(ALICE), { retryable: false });
 });
+
+it('sends tokensOnly only if it is set, and never drops it for an old node', async (t) => {
+  const [{ node, mesh }, fake] = [await setUp(t), new FakeMesh()];
+  for (const signOut of [
+    (one, options) => one.signOutUser(ALICE, options),
+    (one, options) => one.signOutSession({ ...ALICE, sid: 'a' }, options),
+    (one, options) => one.signOut({ session: 'a', ...options }),
+  ]) {
+    node.onCall = (call) => call.signOut([]);
+    for (const tokensOnly of [true, false]) {
+      for (const one of [mesh, fake]) await signOut(one, { tokensOnly });
+      assert.equal(node.calls.at(-1).body.tokens_only, tokensOnly || undefined);
+      assert.equal(fake.signOuts.at(-1).tokensOnly, tokensOnly || undefined);
+    }
+    await assert.rejects(signOut(mesh, { tokensOnly: 'false' }), /true or false/);
+    node.onCall = (call) => call.respond(400, { error_description: 'the body has a missing or unknown field' });
+    await assert.rejects(signOut(mesh, { tokensOnly: true }), { message: /upgrade the node/, retryable: false });
+  }
+});
