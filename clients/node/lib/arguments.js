@@ -186,6 +186,7 @@ function parseCallerSignOut(kind, claims, options) {
 }
 
 module.exports = {
+  REQUIREMENTS,
   VERIFY_OPTIONS,
   parseAddress,
   parseBearer,

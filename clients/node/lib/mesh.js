@@ -39,6 +39,7 @@ const { Watcher } = require('./watch/watcher.js');
 /** @import { Internals } from './adapters/internals.js' */
 /** @import { Policy } from './arguments.js' */
 
+const MESH_OPTIONS = ['client', 'secret', 'whenBlind', 'startBlind', 'logger', 'tls', 'cacheSize'];
 /** The default timeout of `ready`, and the time before `startBlind` applies. All times are in milliseconds. */
 const START_TIMEOUT = 10_000;
 const POLL_INTERVAL = 5;
@@ -88,7 +89,7 @@ class Mesh {
    * @param {Options} options
    */
   constructor(addresses, options) {
-    rejectUnknownOptions(options, ['client', 'secret', 'whenBlind', 'startBlind', 'logger', 'tls', 'cacheSize']);
+    rejectUnknownOptions(options, MESH_OPTIONS);
     const { client, secret, whenBlind = 'serve', startBlind, logger = PROCESS_WARNINGS, tls } = options;
     const { cacheSize = DEFAULT_CACHE_SIZE } = options;
     const urls = [addresses].flat().map(parseAddress);
@@ -292,4 +293,4 @@ class Mesh {
   }
 }
 
-module.exports = { Mesh };
+module.exports = { MESH_OPTIONS, Mesh };

@@ -1,4 +1,48 @@
-import type { Claims, GuardOptions, Mesh } from './index.js';
+import type { Claims, GuardOptions, Mesh, Options } from './index.js';
+
+// biome-ignore lint/suspicious/noExplicitAny: only the service knows the types of its providers and messages.
+type Untyped = any;
+type Class<T> = new (...args: Untyped[]) => T;
+
+/** The start fails if `url`, `client` or `secret` is undefined, unless a test overrides `Mesh`. */
+export interface AuthmeshModuleOptions extends Omit<Options, 'client'> {
+  /** The address of a node or a load balancer. Several addresses are an array, or have commas between them. */
+  url: string | URL | readonly (string | URL)[] | undefined;
+  /** The name of this service in `server.followers`. */
+  client: string | undefined;
+  /** Defaults for every handler, such as `cookie`. */
+  guard?: Omit<GuardOptions, 'optional' | 'scopes' | 'rolesAll' | 'rolesAny' | 'claims' | 'claimsAll'>;
+  /** Finds the token in the `@Payload()` or the `@Ctx()` of a microservice's message. Without it, no message has one. */
+  messageToken?: (data: Untyped, context: Untyped) => string | undefined;
+}
+
+export interface AuthmeshOptionsFactory {
+  createAuthmeshOptions(): AuthmeshModuleOptions | Promise<AuthmeshModuleOptions>;
+}
+
+export interface AuthmeshModuleAsyncOptions {
+  imports?: Untyped[];
+  inject?: Untyped[];
+  useFactory?: (...args: Untyped[]) => AuthmeshModuleOptions | Promise<AuthmeshModuleOptions>;
+  useClass?: Class<AuthmeshOptionsFactory>;
+  useExisting?: Class<AuthmeshOptionsFactory>;
+}
+
+/** A global module. It requires a token wherever there is no `@Public()`, provides `Mesh`, and closes it at shutdown. */
+export class AuthmeshModule {
+  private constructor();
+  static forRoot(options: AuthmeshModuleOptions): { module: Class<unknown> };
+  static forRootAsync(options: AuthmeshModuleAsyncOptions): { module: Class<unknown> };
+}
+
+/** Admits everybody to a class or a method, and reads no token. A method's own decorator takes precedence. */
+export function Public(): ClassDecorator & MethodDecorator;
+
+/** Requires a token that meets the options. The requirements of a method add to those of its class. */
+export function RequireToken(options?: GuardOptions): ClassDecorator & MethodDecorator;
+
+/** Passes the caller's claims to a handler, or one of them. The value is undefined if no token was checked. */
+export function TokenClaims(name?: string, ...pipes: object[]): ParameterDecorator;
 
 /** The type for `@Req()` behind the guard. With `optional`, use `Partial<AuthenticatedRequest>`. */
 export interface AuthenticatedRequest {
@@ -16,7 +60,7 @@ export interface Guard {
 }
 
 /**
- * A guard for HTTP routes of NestJS, on Express and on Fastify. It sets `request.claims`, or throws NestJS's exception
- * for 401, 403 or 503, whose `cause` is the `Refused`.
+ * A guard for HTTP routes that needs no module, and ignores `@Public()`. It sets `request.claims`, or throws
+ * NestJS's exception for 401, 403 or 503, whose `cause` is the `Refused`.
  */
 export function requireToken(mesh: Mesh, options?: GuardOptions): Guard;

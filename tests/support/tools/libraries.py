@@ -20,8 +20,7 @@ TOOLS = ROOT / os.environ.get("CARGO_TARGET_DIR", "target") / "tools"
 HAS_PINNED_WHEELS = (3, 11) <= sys.version_info < (3, 15)
 
 
-def for_node() -> Path:
-    project = ROOT / "tests/e2e/fixtures/npm"
+def for_node(project: Path = ROOT / "tests/e2e/fixtures/npm") -> Path:
     command = ["npm", "ci", "--ignore-scripts", "--no-audit", "--no-fund"]
     return install("npm", [project / "package-lock.json", project / "package.json"], command) / "node_modules"
 

@@ -1,7 +1,7 @@
 """Runs the tests of the package for Node.js: `npm test -- [--OPTION=VALUE...] [FILE...]`.
 
 The options are those of `node --test`. The tests run in a temporary project that has a copy of the package, so they
-import it as a service does.
+import it as a service does. The tests in `test/nestjs` have libraries of their own, and run only if they are named.
 """
 
 import os
@@ -19,10 +19,12 @@ from libraries import ROOT
 PACKAGE = ROOT / "clients/node"
 
 
-def create_project(scratch: Path) -> Path:
+def create_project(scratch: Path, tests: Path) -> Path:
     project = scratch / "test"
-    (scratch / "node_modules").symlink_to(libraries.for_node())
+    has_libraries = (tests / "package-lock.json").exists()
+    (scratch / "node_modules").symlink_to(libraries.for_node(tests) if has_libraries else libraries.for_node())
     shutil.copytree(PACKAGE / "test", project)
+    shutil.copytree(tests, project, dirs_exist_ok=True)
     shutil.copytree(PACKAGE, project / "node_modules/authmesh", ignore=shutil.ignore_patterns("test", "node_modules"))
     shutil.copy(ROOT / "clients/vectors.json", project)
     (project / "package.json").write_text('{"private": true, "type": "module"}')
@@ -49,7 +51,7 @@ def main(arguments: list[str]) -> int:
         if os.environ.get("AUTHMESH_QUICK"):
             files = [file for file in files if not dev_cluster.is_needed_by(file)]
     with ExitStack() as stack:
-        project = create_project(Path(stack.enter_context(tempfile.TemporaryDirectory())))
+        project = create_project(Path(stack.enter_context(tempfile.TemporaryDirectory())), files[0].resolve().parent)
         os.environ["MANUAL"] = str(ROOT / "docs")
         if any(map(dev_cluster.is_needed_by, files)):
             os.environ.update(stack.enter_context(dev_cluster.start()))

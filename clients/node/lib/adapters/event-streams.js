@@ -2,7 +2,7 @@
 
 // Aborts a response of Server-Sent Events when the watch of its token ends.
 
-const { abortResponse, toPairs } = require('./responses.js');
+const { abortResponse, rawResponseOf, toPairs } = require('./responses.js');
 
 /** @import { RawResponse } from './responses.js' */
 /** @typedef {(cancellation: AbortSignal) => { signal?: AbortSignal, hasOwnWatch(): unknown }} StartWatch */
@@ -14,10 +14,11 @@ const FAREWELL_TIME = 2000;
 /**
  * Every response calls `writeHead`, at the latest with its first byte. The request's `Accept` would be no guide,
  * because the holder of a stolen token can omit it.
- * @param {RawResponse | undefined} response
+ * @param {unknown} reply The response of any framework.
  * @param {StartWatch} startWatch
  */
-function guardEventStream(response, startWatch) {
+function guardEventStream(reply, startWatch) {
+  const response = rawResponseOf(reply);
   if (!response) return;
   const { writeHead } = response;
   response.writeHead = function (/** @type {unknown[]} */ ...args) {

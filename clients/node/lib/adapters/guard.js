@@ -21,10 +21,12 @@ const { rawResponseOf, varyByToken } = require('./responses.js');
 const { TOKEN_OPTIONS, chooseToken, createTokenFinder } = require('./tokens.js');
 
 /** @import { Claims, GuardOptions, Mesh, RequestHeaders } from '../../types/index.js' */
+/** @import { StartWatch } from './event-streams.js' */
 /** @import { Internals } from './internals.js' */
-/** @typedef {{ status: number, headers: Record<string, string>, body: object, cause: Refused }} Rejection */
+/** @typedef {{ status: number, headers: Record<string, string>, body: Record<string, string>, cause: Refused }} Rejection */
 /** @typedef {{ headers: RequestHeaders, method?: string, claims?: Claims }} Request */
 /** @typedef {(error?: any) => void} Next */
+/** @typedef {(response: unknown, startWatch: StartWatch, token: string) => void} GuardStream */
 
 /**
  * @template Response
@@ -44,9 +46,10 @@ const DEFAULT_STREAM_GRACE = 300_000;
  * @param {SendRejection<Response>} sendRejection
  * @param {Mesh} mesh
  * @param {GuardOptions} options
+ * @param {GuardStream} guardStream
  * @returns {(request: Request, response: Response, next: Next) => void}
  */
-function createGuard(sendRejection, mesh, options = {}) {
+function createGuard(sendRejection, mesh, options = {}, guardStream = guardEventStream) {
   if (typeof mesh?.check !== 'function') {
     throw invalidArgument('the first argument must be the result of follow, as in requireToken(mesh)');
   }
@@ -68,14 +71,16 @@ function createGuard(sendRejection, mesh, options = {}) {
   /** @type {(request: Request, response: Response, token: string, claims: Claims) => void} */
   const admit = (request, response, token, claims) => {
     request.claims = claims;
-    guardEventStream(rawResponseOf(response), (cancellation) => {
+    /** @type {StartWatch} */
+    const startWatch = (cancellation) => {
       // The client of a GET reconnects. Any other request may not be safe to repeat.
       const grace = request.method === 'GET' || request.method === 'HEAD' ? 0 : streamGrace;
       return {
         signal: internals.watch(token, cancellation, hasOwnVerify ? claims : undefined, { claims, grace }),
         hasOwnWatch: () => internals.hasOwnWatch?.(token),
       };
-    });
+    };
+    guardStream(response, startWatch, token);
   };
   /** @type {(error: unknown, response: Response, next: Next) => void} */
   const reject = (error, response, next) => {
@@ -193,4 +198,4 @@ function toRejection(cause, metadataUrl) {
   return { status: cause.status, headers, body, cause };
 }
 
-module.exports = { createGuard };
+module.exports = { GUARD_OPTIONS, createGuard };

@@ -1,8 +1,10 @@
 //! Django, Flask, Channels, NestJS and MCP servers. They start slowly, so only `cargo xtask frameworks` runs this.
 
 use authmesh_test_support::client::{Method, RequestBuilder, http, send};
-use authmesh_test_support::packages::Service;
+use authmesh_test_support::packages::{Service, source};
+use authmesh_test_support::process::{command, run};
 use authmesh_test_support::servers::{Language, ServerSet, Servers};
+use authmesh_test_support::tools;
 use serde_json::{Value, json};
 
 use super::deployment::Deployment;
@@ -14,6 +16,16 @@ use super::{outages, revocations};
 const LANGUAGES: [Language; 2] = [Language::Python, Language::Node];
 const ORIGIN: &str = "https://app.example.com";
 const MCP_VERSION: &str = "2025-06-18";
+
+#[test]
+#[ignore = "`cargo xtask frameworks` runs it"]
+fn the_nestjs_module_guards_every_transport_and_follows_its_page() {
+    tools::require("npm");
+    let mut npm = command("npm");
+    npm.args(["test", "--", "test/nestjs/module.test.mjs", "test/nestjs/page.test.mjs"]);
+    npm.current_dir(source("node")).env_remove("NODES");
+    run(npm.env("AUTHMESH_BIN", tools::authmesh_binary()));
+}
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "`cargo xtask frameworks` runs it"]
