@@ -38,7 +38,8 @@ async fn sign_out(State(mesh): State<AuthMesh>, auth: Auth) -> StatusCode {
     }
 }
 
-/// "I lost my phone": revokes all sessions of the user except the current one.
+/// "I lost my phone": revokes all sessions of the user except the current one. Unlike a sign-out, `revoke` calls no
+/// provider and reports no wrong clock.
 async fn sign_out_others(State(mesh): State<AuthMesh>, auth: Auth) -> Result<StatusCode, StatusCode> {
     let subject = auth.subject().ok_or(StatusCode::CONFLICT)?;
     let mut revocation = mesh

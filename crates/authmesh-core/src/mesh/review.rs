@@ -3,7 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::base::problems::{Problem, Review};
+use authmesh_proto::clocks::MAX_CUTOFF_MOVE_SECS;
+use authmesh_proto::time::Unix;
+
+use crate::base::problems::{Problem, Review, kinds};
 use crate::cluster::node::Coherence;
 use crate::verify::verifier::VerifierState;
 
@@ -17,15 +20,35 @@ pub(crate) fn review_problems(shared: &VerifierState) -> (Vec<Problem>, Coherenc
         coherence = node.find_problems(review);
         for issuer in shared.all_issuers() {
             issuer.find_problems(review);
+            find_future_token(
+                review,
+                &issuer.url,
+                issuer.highest_iat(),
+                node.issuer_now(&issuer.url).wall,
+            );
         }
         for upstream in shared.upstreams.values() {
             upstream.find_problems(review);
+            let now = node
+                .issuer_now(upstream.issuer())
+                .wall
+                .max(upstream.source_time().unwrap_or(0));
+            find_future_token(review, upstream.issuer(), upstream.provider.highest_iat(), now);
         }
         for rechecker in shared.rechecks.values() {
             rechecker.find_problems(review);
         }
     };
     (node.problems.review(|| node.now(), find), coherence)
+}
+
+fn find_future_token(review: &mut Review<'_>, issuer: &str, highest_iat: Unix, now: Unix) {
+    if highest_iat.saturating_sub(now) > MAX_CUTOFF_MOVE_SECS {
+        let cause = "the clock was set back, so accepted tokens are dated over 5 min ahead. Sign-outs miss them, and \
+            report a failure until then. If the clock is right now, let the issuer remove their signing key or revoke \
+            them, and restart this node";
+        review.raise(kinds::CLOCK_WRONG, Some(issuer), cause);
+    }
 }
 
 /// Reviews the problems until shutdown, so that they are logged even if no one asks for the node's health.

@@ -392,3 +392,12 @@ async fn the_revocation_outlives_every_token_of_the_session() {
     let found = a.verifier().verify(&own).await.unwrap_err();
     assert_eq!(found, VerifyError::Revoked(ScopeKind::Session));
 }
+
+#[tokio::test]
+async fn a_node_that_is_minutes_behind_its_issuer_loses_no_logout() {
+    let (issuer, _, a) = one_node().await;
+    let issued_at = issuer.now() + 200;
+    let logout = logout_token(&issuer, json!({ "iat": issued_at, "exp": issued_at + 120 }));
+    assert_eq!(a.back_channel_logout(logout).await.unwrap().not_before, Some(issued_at));
+    assert!(is_revoked(&a, &issuer.token_with(json!({ "sid": "s1" }))).await);
+}

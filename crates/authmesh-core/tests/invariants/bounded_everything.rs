@@ -74,8 +74,8 @@ async fn concurrent_revocations_cannot_exceed_the_cap() {
     let other = mesh.clone();
     let bob = Subject::new(issuer.url(), "bob");
     let runtime = tokio::runtime::Handle::current();
-    // The node reads the clock twice to check it, then to date the revocation, and to apply it.
-    clock.arm(4, move || {
+    // The node reads the clock twice to check it, twice to date the revocation, and then to apply it.
+    clock.arm(5, move || {
         let (begun, begins) = std::sync::mpsc::channel();
         std::thread::spawn(move || {
             begun.send(()).unwrap();

@@ -260,8 +260,10 @@ async fn a_token_from_before_the_clocks_were_set_back_fails_sign_outs_until_its_
     let receipt = mesh.revoke(Subject::new(issuer.url(), "alice")).await.unwrap();
     assert!(receipt.not_before.unwrap() <= issuer.now() + 300, "{receipt:?}");
     assert_eq!(clock_effects(&mesh, &issuer).await, [Failed, Warning]);
+    assert_problem(&mesh, "set back");
     all.jump_to(START + 7000);
     assert_eq!(clock_effects(&mesh, &issuer).await, [Warning]);
+    assert_eq!(mesh.health().status, Status::Ok);
 }
 
 #[tokio::test(start_paused = true)]

@@ -170,7 +170,14 @@ async fn one_other_clock_makes_a_rejection_undecidable() {
         accepted(&b.mesh, &cached).await;
 
         set(&clock, &testbed, error);
-        until("the node has a problem", || b.mesh.health().status == Status::Degraded).await;
+        let is_listed = || {
+            b.mesh
+                .health()
+                .problems
+                .iter()
+                .any(|problem| problem.cause.contains("clock of the cluster"))
+        };
+        until("the node has read the clock of Redis again", is_listed).await;
         let rejection = refused(&b.mesh, testbed.issuer.token("alice")).await;
         assert_eq!(
             (rejection.code(), rejection.fault()),

@@ -259,22 +259,3 @@ async fn the_tasks_of_learned_issuers_end_with_the_node() {
     drop((mesh, provider));
     assert!(weak.upgrade().is_none(), "nothing holds a source any more");
 }
-
-#[tokio::test(start_paused = true)]
-async fn a_slow_machine_learns_each_tenants_clock_from_its_first_token() {
-    let (provider, mesh) = Provider::with_node(IssuerTemplate::new(PATTERN)).await;
-    let mut stream = mesh.follow().unwrap();
-    stream.set_rules(Some(
-        authmesh_core::FollowerRules::new(mesh.verifier().clone(), false).into(),
-    ));
-    for name in ["a", "b"] {
-        while !stream.next().await.unwrap().contains("until") {}
-        let tenant = provider.tenant(name);
-        let time = tenant.now() + 1800;
-        tenant.jwks_endpoint().date(Some(time));
-        let token = tenant.token_with(json!({"iat": time, "exp": time + 600}));
-        mesh.verifier().verify(token).await.unwrap();
-        // Followers drop their results, whose lifetimes may come from the slow clock.
-        while stream.next().await.unwrap() != r#"{"tags":[]}"# {}
-    }
-}

@@ -46,7 +46,7 @@ impl KnownTimes {
     pub fn cutoff(&self) -> Cutoff {
         let limit = self.now.saturating_add(MAX_CUTOFF_MOVE_SECS);
         let redis = self.redis.as_ref();
-        // Redis moves the cutoff only if it proves that `now` is behind, by a plausible time. Then err on the late side.
+        // Redis counts only if it proves that `now` is behind, by a plausible time. Then err on the late side.
         let later_redis = redis.filter(|redis| self.now < *redis.start() && *redis.start() <= limit);
         let by_issuer = self.issuer.max(self.accepted);
         let wanted = by_issuer.max(later_redis.map(|redis| *redis.end()));

@@ -186,8 +186,8 @@ fn times_are_checked_like_those_of_access_tokens() {
     assert!(checked(ago(29)).is_ok());
     assert_eq!(refused(ago(30)).code(), "expired");
     for name in ["iat", "nbf"] {
-        assert!(checked(json!({ name: NOW + 30 })).is_ok());
-        let ahead = refused(json!({ name: NOW + 31, "exp": NOW + 120 }));
+        assert!(checked(json!({ name: NOW + 300, "exp": NOW + 420 })).is_ok());
+        let ahead = refused(json!({ name: NOW + 301, "exp": NOW + 420 }));
         assert_eq!(ahead.code(), "not_yet_valid");
     }
     let day = 86_400;

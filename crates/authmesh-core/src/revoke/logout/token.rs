@@ -1,5 +1,6 @@
 //! The claims of a logout token (OpenID Connect Back-Channel Logout 1.0 sections 2.4 and 2.6).
 
+use authmesh_proto::clocks::MAX_CUTOFF_MOVE_SECS;
 use authmesh_proto::crypto::ScopeKind;
 use authmesh_proto::time::Unix;
 use serde_json::{Map, Value};
@@ -76,7 +77,7 @@ pub(super) fn check(
     })
 }
 
-/// Checks the times like those of an access token, and returns `iat`.
+/// Checks the times, and returns `iat`.
 fn check_times(
     logout_rules: &LogoutRules,
     access_rules: &Rules,
@@ -93,7 +94,8 @@ fn check_times(
     if now >= expires_at.saturating_add(leeway) {
         return Err(VerifyError::expired(now, expires_at));
     }
-    claims::check_not_before(now, leeway, claims::time(claims, "nbf")?, Some(issued_at))?;
+    // `iat` becomes the cutoff, so it may be as far ahead as any cutoff. A slow node would otherwise lose the logout.
+    claims::check_not_before(now, MAX_CUTOFF_MOVE_SECS, claims::time(claims, "nbf")?, Some(issued_at))?;
     // Revocations last at least until `iat` plus this limit. A logout token must not outlive its revocation.
     let limit = access_rules.max_token_lifetime;
     if expires_at.saturating_sub(issued_at) > limit.as_secs() {

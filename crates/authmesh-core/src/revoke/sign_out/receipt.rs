@@ -1,4 +1,4 @@
-//! The result of a sign-out. The CLI and the status page both show the result's [effects](SignOutReceipt::list_effects),
+//! The result of a sign-out. The CLI and the status page both show its [effects](SignOutReceipt::list_effects),
 //! so they always agree.
 
 use authmesh_proto::time::Unix;
@@ -257,8 +257,8 @@ impl SignOutReceipt {
 
 fn describe_slow_clock(seconds: u64) -> Effect {
     let text = format!(
-        "this node's clock is behind the cluster's, the issuer's or a token's, so the tokens of the last {seconds} s may \
-         not be revoked. Revoke them through another node, and correct the clock that is wrong"
+        "this node's clock is behind the cluster's, the issuer's or a token's, so the tokens of the last {seconds} s \
+         may not be revoked. Revoke them through another node, and correct the clock that is wrong"
     );
     Effect::new("clock", Failed, text)
 }

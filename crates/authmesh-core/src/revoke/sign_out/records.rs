@@ -112,7 +112,8 @@ pub(super) struct RecordsOutcome {
     /// node with access to the token table will revoke them shortly. `not ended`: some records stay valid, and
     /// `records_reason` says why.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[cfg_attr(feature = "schemars", schemars(with = "Option<String>", extend("enum" = ["ended", "pending", "not ended"])))]
+    #[cfg_attr(feature = "schemars", schemars(with = "Option<String>"))]
+    #[cfg_attr(feature = "schemars", schemars(extend("enum" = ["ended", "pending", "not ended"])))]
     pub(super) records: Option<RecordsState>,
     /// The command that revokes the token records. Present if no node will revoke them, and a command can.
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -144,8 +144,8 @@ settings! {
         /// Allows issuers without an audience. The node then accepts tokens that were issued for any other service.
         pub any_audience: bool = Fixed("false"), ValueKind::Bool;
         /// Accepts tokens without iat. The age of such a token is unknown, so a token that lives longer than
-        /// max_token_lifetime can outlive its revocation. A sign-out also covers new tokens without iat, so it locks their
-        /// user out for at least max_token_lifetime.
+        /// max_token_lifetime can outlive its revocation. A sign-out also covers new tokens without iat, so it locks
+        /// their user out for at least max_token_lifetime.
         pub without_issued_at: bool = Fixed("false"), ValueKind::Bool;
         /// Allows plain HTTP for requests to issuers. An attacker on the network can then forge tokens.
         pub allow_http: bool = Fixed("false"), ValueKind::Bool;
