@@ -21,7 +21,10 @@ use crate::store::Row;
 
 pub(super) const MAX_CUTOFF_WAIT: Duration = Duration::from_secs(2);
 /// How far an `iat` may be ahead: the leeway of the verifying node, less 5 s for that node's clock.
-const MAX_LEAD_SECS: Unix = 25;
+pub(super) const MAX_LEAD_SECS: Unix = 25;
+/// The same for a caller that has not waited. Each such token moves the issuer's next cutoff, so leads would add up.
+pub(super) const MAX_IMMEDIATE_LEAD_SECS: Unix = 1;
+const MAX_WAIT_FOR_SIGN: Duration = Duration::from_secs(5);
 /// The clock counts whole seconds, so it cannot tell when the next one begins.
 const CLOCK_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
@@ -31,11 +34,9 @@ fn still_revoked() -> Error {
 
 impl Tokens {
     /// The `iat` for these claims, without waiting.
-    pub(super) fn issue_time(&self, claims: &Claims) -> Result<Unix, Error> {
+    pub(super) fn issue_time(&self, claims: &Claims, max_lead: Unix) -> Result<Unix, Error> {
         // A session's token keeps the time of its refresh, or it would escape a revocation since then.
-        let (earliest, max_lead) = claims
-            .issued_at()
-            .map_or_else(|| (self.now(), MAX_LEAD_SECS), |at| (at, 0));
+        let (earliest, max_lead) = claims.issued_at().map_or_else(|| (self.now(), max_lead), |at| (at, 0));
         (earliest..=earliest + max_lead)
             .find(|at| !self.is_revoked_at(claims, *at))
             .filter(|at| *at == earliest || self.0.mesh.reserve_issue_time(self.issuer(), *at))
@@ -57,7 +58,7 @@ impl Tokens {
                     return Ok(now);
                 }
                 self.wait_while(deadline, |at| self.is_revoked_at(&claims, at)).await;
-                self.issue_time(&claims)
+                self.issue_time(&claims, MAX_LEAD_SECS)
             }
             // A key cannot be dated ahead, because its `iat` is the time of each lookup.
             API_KEY => {
@@ -66,6 +67,13 @@ impl Tokens {
             }
             _ => Ok(now),
         }
+    }
+
+    /// Waits on behalf of [`Tokens::sign`], which cannot.
+    pub(super) async fn wait_for_sign(&self, owner: &str) {
+        let claims = Claims::new(owner, "");
+        let is_revoked = |at| self.is_revoked_at(&claims, at);
+        self.wait_while(Instant::now() + MAX_WAIT_FOR_SIGN, is_revoked).await;
     }
 
     /// Returns the time once no revocation covers it, or `None` at the deadline.

@@ -11,7 +11,7 @@ use tokio::time::Instant;
 
 use super::Tokens;
 use super::background::KEY_RELOAD_INTERVAL;
-use super::issue_time::MAX_CUTOFF_WAIT;
+use super::issue_time::{MAX_CUTOFF_WAIT, MAX_IMMEDIATE_LEAD_SECS, MAX_LEAD_SECS};
 use crate::error::Error;
 use crate::signing::Claims;
 
@@ -38,8 +38,8 @@ pub struct RotationOutcome {
 impl Tokens {
     /// Signs an access token, without any I/O.
     ///
-    /// Right after a revocation of its user, a token without a session gets an `iat` just past that revocation. Some
-    /// JWT libraries reject such a token until that time has come, so prefer [`Tokens::wait_and_sign`] there.
+    /// Right after a revocation of its user, a token without a session is dated up to 1 s ahead. The call fails if
+    /// that is not enough, so prefer [`Tokens::wait_and_sign`] there.
     ///
     /// # Errors
     /// [`Error::Invalid`] if this process has no key ring, or a claim is reserved. [`Error::Unavailable`] before the
@@ -47,7 +47,7 @@ impl Tokens {
     /// the other nodes nor the database for 2 min. Also if a revocation would cover the token.
     /// [`Error::Refused`] if the claims are those of a record that has expired.
     pub fn sign(&self, claims: Claims) -> Result<String, Error> {
-        self.count_call("sign", "access-token", self.sign_inner(claims))
+        self.count_call("sign", "access-token", self.sign_inner(claims, MAX_IMMEDIATE_LEAD_SECS))
     }
 
     /// Like [`Tokens::sign`], but first waits for up to 2 s while a revocation covers the current second.
@@ -59,10 +59,10 @@ impl Tokens {
             let is_revoked = |at| self.is_revoked_at(&claims, at);
             self.wait_while(Instant::now() + MAX_CUTOFF_WAIT, is_revoked).await;
         }
-        self.sign(claims)
+        self.count_call("sign", "access-token", self.sign_inner(claims, MAX_LEAD_SECS))
     }
 
-    fn sign_inner(&self, claims: Claims) -> Result<String, Error> {
+    fn sign_inner(&self, claims: Claims, max_lead: Unix) -> Result<String, Error> {
         let signing = &self.0.signing;
         if self.stop_signing_if_withdrawn() {
             // Wakes the background task that reloads the keys.
@@ -73,7 +73,7 @@ impl Tokens {
                 "the signing key may have been withdrawn: this node can reach neither the other nodes nor the database";
             return Err(Error::unavailable(what));
         }
-        let issued_at = self.issue_time(&claims)?;
+        let issued_at = self.issue_time(&claims, max_lead)?;
         signing.sign(&claims.dated(issued_at))
     }
 

@@ -101,7 +101,9 @@ impl Tokens {
     /// # Errors
     /// [`Error::Refused`] gives the reason.
     pub async fn consume(&self, purpose: &str, value: &str) -> Result<Record, Error> {
-        Ok(self.consume_and_confirm(purpose, value).await?.record)
+        let record = self.consume_and_confirm(purpose, value).await?.record;
+        self.wait_for_sign(&record.owner).await;
+        Ok(record)
     }
 
     /// [`Tokens::consume`] for the server's token API.
@@ -150,7 +152,9 @@ impl Tokens {
     /// # Errors
     /// [`Refusal::Unknown`] if the code is wrong, used or expired, or there were too many guesses.
     pub async fn consume_code(&self, purpose: &str, owner: &str, code: &str) -> Result<Record, Error> {
-        Ok(self.consume_code_and_confirm(purpose, owner, code).await?.record)
+        let record = self.consume_code_and_confirm(purpose, owner, code).await?.record;
+        self.wait_for_sign(&record.owner).await;
+        Ok(record)
     }
 
     /// [`Tokens::consume_code`] for the server's token API.

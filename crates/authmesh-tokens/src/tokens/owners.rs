@@ -18,12 +18,21 @@ impl Tokens {
     /// Revokes an owner's tokens of one kind: `session`, `api-key`, `link`, `code`, or the purpose of links and codes,
     /// such as `reset`.
     ///
-    /// `session` also revokes all access tokens of the owner, including those without a session.
+    /// `session` also revokes all access tokens of the owner, including those without a session. The call then waits
+    /// for the next second, so that [`Tokens::sign`] works at once.
     ///
     /// # Errors
     /// As [`Tokens::revoke`].
     #[doc(alias = "end_all")]
     pub async fn revoke_all(&self, owner: &str, kind: &str) -> Result<RevokeOutcome, Error> {
+        let outcome = self.revoke_all_inner(owner, kind).await?;
+        if kind == SESSION {
+            self.wait_for_sign(owner).await;
+        }
+        Ok(outcome)
+    }
+
+    async fn revoke_all_inner(&self, owner: &str, kind: &str) -> Result<RevokeOutcome, Error> {
         let result = match kind {
             SESSION => self.with_access_tokens(owner, self.revoke_kind(owner, kind)).await,
             _ => self.revoke_kind(owner, kind).await,
@@ -173,7 +182,7 @@ impl Tokens {
                 self.with_access_tokens(owner, records).await
             }
             Some(API_KEY) => records.await,
-            Some(kind) => self.revoke_all(owner, kind).await,
+            Some(kind) => self.revoke_all_inner(owner, kind).await,
         }
     }
 

@@ -15,7 +15,7 @@ async fn revoking_an_owner_does_not_wait() {
     let setup = TokenCluster::in_memory(1).await;
     let started_at = Instant::now();
     for owner in ["ann", "ben", "cem"] {
-        setup.tokens[0].revoke_all(owner, "session").await.unwrap();
+        setup.tokens[0].end_for_service(owner, Some("session")).await.unwrap();
         setup.tokens[0].delete_owner(owner).await.unwrap();
     }
     assert!(started_at.elapsed() < Duration::from_secs(1));
@@ -44,7 +44,7 @@ async fn a_new_token_is_valid_until_the_next_reset_at_another_node() {
         let setup = behind_redis(lag).await;
         let (tokens, other) = (&setup.tokens[0], &setup.tokens[1]);
         let verifier = setup.node(0).verifier();
-        other.revoke_all("ann", "session").await.unwrap();
+        other.end_for_service("ann", Some("session")).await.unwrap();
         for has_session in [true, false] {
             let started_at = Instant::now();
             let mut claims = Claims::new("ann", AUDIENCE);
@@ -54,7 +54,7 @@ async fn a_new_token_is_valid_until_the_next_reset_at_another_node() {
             let token = tokens.wait_and_sign(claims).await.unwrap();
             assert!(started_at.elapsed() < Duration::from_millis(2100));
             verifier.verify(&token).await.unwrap();
-            other.revoke_all("ann", "session").await.unwrap();
+            other.end_for_service("ann", Some("session")).await.unwrap();
             assert_eq!(verifier.verify(&token).await.unwrap_err().code(), "revoked");
         }
         let session = tokens.create(NewToken::session("ann")).await.unwrap();
@@ -68,16 +68,34 @@ async fn a_new_token_is_valid_until_the_next_reset_at_another_node() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_token_that_is_signed_without_waiting_is_valid_until_the_next_revocation() {
+async fn a_token_that_is_signed_without_waiting_escapes_no_revocation() {
     let setup = TokenCluster::in_memory(1).await;
     let mesh = setup.node(0);
-    let mut signed = Vec::new();
-    for _ in 0..2 {
-        mesh.revoke(Subject::new(ISSUER, "ann")).await.unwrap();
-        signed.push(setup.tokens[0].sign(Claims::new("ann", AUDIENCE)).unwrap());
+    let sign = |owner: &str| setup.tokens[0].sign(Claims::new(owner, AUDIENCE));
+    mesh.revoke(Subject::new(ISSUER, "ann")).await.unwrap();
+    let signed = sign("ann").unwrap();
+    mesh.revoke(Subject::new(ISSUER, "ann")).await.unwrap();
+    assert_eq!(mesh.verifier().verify(signed).await.unwrap_err().code(), "revoked");
+    sign("ann").expect_err("leads do not add up");
+}
+
+#[tokio::test(start_paused = true)]
+async fn many_resets_move_no_token_ahead() {
+    let setup = TokenCluster::in_memory(1).await;
+    let tokens = &setup.tokens[0];
+    for n in 0..30 {
+        let owner = format!("user-{n}");
+        if n % 2 == 0 {
+            tokens.revoke_all(&owner, "session").await.unwrap();
+        } else {
+            let link = NewToken::link("reset", &owner).also_revokes("session");
+            let link = tokens.create(link).await.unwrap();
+            tokens.consume("reset", &link.value).await.unwrap();
+        }
+        let signed = tokens.sign(Claims::new(owner, AUDIENCE)).unwrap();
+        let verdict = setup.node(0).verifier().verify(signed).await.unwrap();
+        assert!(verdict.issued_at() <= Some(setup.mesh.clock().unix()));
     }
-    assert_eq!(mesh.verifier().verify(&signed[0]).await.unwrap_err().code(), "revoked");
-    mesh.verifier().verify(&signed[1]).await.unwrap();
 }
 
 #[tokio::test(start_paused = true)]
@@ -105,7 +123,7 @@ async fn no_token_is_issued_before_a_cutoff_that_no_clock_has_reached() {
 #[tokio::test(start_paused = true)]
 async fn no_token_is_dated_beyond_the_leeway() {
     let setup = behind_redis(40).await;
-    setup.tokens[0].revoke_all("ann", "session").await.unwrap();
+    setup.tokens[0].end_for_service("ann", Some("session")).await.unwrap();
     let error = setup.tokens[0].create(NewToken::session("ann")).await.unwrap_err();
     assert!(matches!(error, Error::Unavailable { .. }), "{error}");
 }

@@ -209,8 +209,8 @@ async fn many_revoked_access_tokens_leave_the_owners_sessions_alone() {
     let mesh = setup.node(0);
     let tokens = &setup.tokens[0];
     let session = tokens.create(NewToken::session("alice")).await.unwrap();
-    for n in 0..MANY {
-        let token = tokens.sign(Claims::new("alice", AUDIENCE)).unwrap();
+    let signed = [(); MANY].map(|()| tokens.sign(Claims::new("alice", AUDIENCE)).unwrap());
+    for (n, token) in signed.into_iter().enumerate() {
         let receipt = mesh.revoke(Token::new(token.as_str())).await.unwrap();
         assert_eq!(receipt.collapsed, n >= 64);
         mesh.verifier().verify(&token).await.unwrap_err();
