@@ -1,5 +1,6 @@
 //! Queries Redis servers for the slot map.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use authmesh_core::ports::PortError;
@@ -53,15 +54,21 @@ impl From<PortError> for QueryError {
     }
 }
 
-/// Starts the queries in order. Returns the first healthy report, or else any report.
-pub(super) async fn first_healthy<F>(queries: Vec<F>) -> Result<MapReport, QueryError>
+/// Starts the queries in order, and returns the first healthy report of the known cluster. Even an unhealthy one beats
+/// that of another cluster, which may have taken over the address of a retired server.
+pub(super) async fn best_report<F>(queries: Vec<F>, known_map: Option<Arc<SlotMap>>) -> Result<MapReport, QueryError>
 where
     F: Future<Output = Result<MapReport, QueryError>> + Send + 'static,
 {
     let mut waiting = queries.into_iter();
     let mut running = JoinSet::new();
     let mut errors = Vec::new();
-    let mut unhealthy = None;
+    let mut reports = Vec::new();
+    let is_foreign = |report: &MapReport| {
+        known_map
+            .as_ref()
+            .is_some_and(|known| known.servers.is_disjoint(&report.map.servers))
+    };
     loop {
         if let Some(query) = waiting.next() {
             running.spawn(query);
@@ -69,15 +76,19 @@ where
         let has_more = !waiting.as_slice().is_empty();
         tokio::select! {
             result = running.join_next() => match result {
-                Some(Ok(Ok(report))) if report.is_healthy => return Ok(report),
-                Some(Ok(Ok(report))) => unhealthy = Some(report),
+                Some(Ok(Ok(report))) if report.is_healthy && !is_foreign(&report) => return Ok(report),
+                Some(Ok(Ok(report))) => reports.push(report),
                 Some(Ok(Err(error))) => errors.push(error),
                 Some(Err(_)) => {}
-                None => return unhealthy.ok_or_else(|| QueryError::merge(errors)),
+                None => break,
             },
             () = tokio::time::sleep(STAGGER_DELAY), if has_more => {}
         }
     }
+    let best = reports
+        .into_iter()
+        .min_by_key(|report| (is_foreign(report), !report.is_healthy));
+    best.ok_or_else(|| QueryError::merge(errors))
 }
 
 /// Queries a configured address, which may lead to a single server or to a Redis Cluster.

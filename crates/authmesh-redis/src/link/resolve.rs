@@ -88,7 +88,7 @@ impl Link {
             .iter()
             .map(|seed| query::configured_server(self.server(seed)))
             .collect();
-        query::first_healthy(queries).await
+        query::best_report(queries, self.known_map()).await
     }
 
     fn record_resolution(&self, result: &Result<MapReport, QueryError>) {
