@@ -5,7 +5,7 @@
 //! `+switch-master`, because a replaced primary can accept writes for about 10 s before Sentinel demotes it.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use authmesh_core::ports::PortError;
 use parking_lot::Mutex;
@@ -25,6 +25,8 @@ use crate::reply::{bytes, fields, pairs};
 
 pub(crate) struct Sentinels {
     pub(crate) all: Vec<Arc<Sentinel>>,
+    /// The configuration epoch of the primary in use.
+    epoch: AtomicU64,
     /// Set by `+switch-master`, and cleared by the next query.
     has_announced_failover: Arc<AtomicBool>,
 }
@@ -71,6 +73,7 @@ impl Sentinels {
         let all = all.collect();
         Some(Self {
             all,
+            epoch: AtomicU64::new(0),
             has_announced_failover,
         })
     }
@@ -79,7 +82,8 @@ impl Sentinels {
         self.has_announced_failover.load(Ordering::Acquire)
     }
 
-    /// Without a majority, this uses the Sentinels that have replied.
+    /// Without a majority, this uses the Sentinels that have replied. Only a majority can lower the epoch, as
+    /// after the Sentinels were set up anew.
     pub(super) async fn query(&self) -> Result<MapReport, QueryError> {
         self.has_announced_failover.store(false, Ordering::Release);
         let mut queries = JoinSet::new();
@@ -99,8 +103,12 @@ impl Sentinels {
         }
         // The slower Sentinels still get their subscription.
         queries.detach_all();
+        if replies.len() <= self.all.len() / 2 {
+            replies.retain(|primary| primary.epoch >= self.epoch.load(Ordering::Relaxed));
+        }
         let primary = replies.into_iter().max_by_key(|primary| primary.epoch);
         let primary = primary.ok_or_else(|| QueryError::merge(errors))?;
+        self.epoch.store(primary.epoch, Ordering::Relaxed);
         Ok(MapReport {
             map: SlotMap::single(&primary.address),
             is_healthy: true,

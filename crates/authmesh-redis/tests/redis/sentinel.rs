@@ -81,10 +81,11 @@ async fn the_newest_epoch_wins_and_outlives_the_sentinels() {
 
     let adapter = new.adapter(config).await;
     assert_eq!(head(&adapter).await, Some(there.head));
-    outdated.kill();
-    current.kill();
-    tokio::time::sleep(max_age).await;
-    assert_eq!(head(&adapter).await, Some(there.head));
+    for sentinel in [&mut current, &mut outdated] {
+        sentinel.kill();
+        tokio::time::sleep(max_age).await;
+        assert_eq!(head(&adapter).await, Some(there.head));
+    }
 }
 
 #[tokio::test]
