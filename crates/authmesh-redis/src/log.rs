@@ -23,7 +23,7 @@ const VALUE_HEADER_BYTES: usize = 8 + 16;
 
 impl Log for RedisAdapter {
     fn has_replied(&self) -> bool {
-        self.link().known_map().is_some()
+        self.link().has_replied()
     }
 
     fn replication_warning(&self) -> Option<String> {

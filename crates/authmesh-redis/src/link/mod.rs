@@ -162,6 +162,12 @@ impl Link {
         self.0.map.borrow().clone()
     }
 
+    /// A server that was reset replies too, but has no map.
+    pub(crate) fn has_replied(&self) -> bool {
+        let mut seeds = self.config().seeds.iter();
+        self.known_map().is_some() || seeds.any(|seed| self.server(seed).is_connected())
+    }
+
     pub(crate) fn watch_map(&self) -> watch::Receiver<Option<Arc<SlotMap>>> {
         self.0.map.subscribe()
     }

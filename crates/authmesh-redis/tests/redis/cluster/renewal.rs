@@ -104,6 +104,16 @@ async fn the_known_cluster_is_kept_while_any_address_leads_to_it() {
 }
 
 #[tokio::test]
+async fn a_server_without_slots_rules_out_an_outage() {
+    let bus = Port::reserve();
+    let server = Server::with(&["--cluster-enabled", "yes", "--cluster-port", &bus.number().to_string()]).await;
+    let adapter = RedisAdapter::lazy(server.config().connect_timeout(LONG_TIMEOUT)).unwrap();
+    assert!(!adapter.has_replied());
+    adapter.heads().await.unwrap_err();
+    assert!(adapter.has_replied());
+}
+
+#[tokio::test]
 async fn a_cluster_that_begins_to_evict_is_rejected() {
     let (server, _bus) = small_cluster().await;
     let adapter = adapter(server.config().reconnect_after(MAX_AGE)).await;
