@@ -242,12 +242,13 @@ async fn tenants_on_trial_find_their_keys_within_one_budget() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn only_the_node_whose_call_has_failed_keeps_reporting_an_outage() {
+async fn a_new_key_passes_soon_after_an_outage() {
     let (cluster, issuer) = paused_cluster();
-    // One attempt, and a backoff that outlasts the second node's request.
+    // Each backoff lasts for at least 30 s.
     let policy = KeyPolicy {
         attempts: 1,
-        backoff_floor: 8 * SECOND,
+        backoff_floor: 240 * SECOND,
+        backoff_ceiling: 240 * SECOND,
         ..KeyPolicy::DEFAULT
     };
     let node = |name: &str| join(builder_with(&issuer, policy, issuer.rules()).name(name), &cluster);
@@ -258,14 +259,11 @@ async fn only_the_node_whose_call_has_failed_keeps_reporting_an_outage() {
     pass(PERIOD).await;
     issuer.rotate();
     issuer.fail();
+    refused(&meshes[0], issuer.token("ann")).await;
+    pass(PERIOD + SECOND).await;
+    issuer.recover();
     for mesh in &meshes {
-        refused(mesh, issuer.token("ann")).await;
-    }
-    for (wait, expected) in [(3 * SECOND, [true, true]), (40 * SECOND, [true, false])] {
-        pass(wait).await;
-        for (health, is_reported) in meshes.iter().map(AuthMesh::health).zip(expected) {
-            assert_eq!(!health.problems.is_empty(), is_reported, "{:?}", health.problems);
-            assert_eq!(health.issuers[0].last_error().is_some(), is_reported);
-        }
+        accepted_token(mesh, &issuer).await;
+        pass(SECOND).await;
     }
 }

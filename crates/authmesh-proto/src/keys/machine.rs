@@ -9,9 +9,6 @@ use super::policy::fraction;
 use super::{KeyPolicy, MAX_KID_BYTES, REPLACED_KID};
 use crate::time::{Moment, nanos};
 
-/// For how long after its backoff another node's failure still says something about the issuer.
-const FAILURE_LIFETIME: Duration = Duration::from_secs(10);
-
 /// Why a newer JWKS is needed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RefreshReason {
@@ -52,6 +49,8 @@ pub struct RefreshRequest {
     pub reason: RefreshReason,
     /// How many times the refresh may call the issuer.
     pub attempts: u32,
+    /// Whether the refresh ignores the backoff: for an operator, or for [a new key](KeyMachine::want_kid).
+    pub skips_backoff: bool,
 }
 
 /// What a caller without a key must do.
@@ -124,18 +123,18 @@ pub struct KeyMachine {
     trusted_until: Moment,
     /// When the periodic refresh is due.
     refresh_at: Moment,
-    /// When to check with the issuer that the JWKS is still current, because it is an old one from another node.
+    /// When to check with the issuer that the JWKS is still current: it is an old one from another node, or the last
+    /// refresh has failed.
     confirm_at: Option<Moment>,
-    /// When to check whether the issuer is back, because the next periodic refresh may be an hour away. Only a node
-    /// whose own call has failed probes, so that one failure does not set off the whole cluster.
-    probe_at: Option<Moment>,
     generation: u64,
     announced_generation: u64,
     consecutive_failures: u32,
-    /// How many of those failures were probes. They delay the next probe, but do not raise the backoff for callers.
-    failed_probes: u32,
     retry_at: Moment,
     failed_at: Option<Moment>,
+    /// This node's last call has failed without a `Retry-After`. Another node's fetch record does not show that.
+    may_skip_backoff: bool,
+    /// From when an unknown kid counts as the first after a pause.
+    pause_ends_at: Moment,
     /// The earliest time for the next attempt to get the announced generation.
     catch_up_at: Moment,
     min_interval_ends_at: Moment,
@@ -163,13 +162,13 @@ impl KeyMachine {
             trusted_until: Moment::ORIGIN,
             refresh_at: now,
             confirm_at: None,
-            probe_at: None,
             generation: 0,
             announced_generation: 0,
             consecutive_failures: 0,
-            failed_probes: 0,
             retry_at: now,
             failed_at: None,
+            may_skip_backoff: false,
+            pause_ends_at: now,
             catch_up_at: now,
             min_interval_ends_at: now,
             budget: Budget::new(policy.unknown_kid_burst, policy.reserve, policy.unknown_kid_period, now),
@@ -228,14 +227,6 @@ impl KeyMachine {
         self.consecutive_failures
     }
 
-    /// Whether the last failure, if any, is no longer worth reporting: it was another node's, which keeps probing, and
-    /// this node has not needed a newer JWKS for a while.
-    #[must_use]
-    pub fn has_failure_lapsed(&self, now: Moment) -> bool {
-        let is_idle = self.in_progress.is_none() && self.probe_at.is_none();
-        is_idle && (self.retry_at.plus(FAILURE_LIFETIME)..self.refresh_at.min(self.trusted_until)).contains(&now)
-    }
-
     /// Whether the circuit breaker is open: see [`KeyPolicy::open_after`].
     #[must_use]
     pub const fn is_breaker_open(&self) -> bool {
@@ -258,7 +249,7 @@ impl KeyMachine {
             true => Moment::NEVER,
             false => self.refresh_at,
         };
-        if let Some(at) = self.confirm_at.or(self.probe_at) {
+        if let Some(at) = self.confirm_at {
             due = due.min(at);
         }
         if self.announced_generation > self.generation {
@@ -292,7 +283,7 @@ impl KeyMachine {
         if now >= self.refresh_at && !self.is_on_demand() {
             return Some(self.begin(RefreshReason::Due));
         }
-        if self.confirm_at.or(self.probe_at).is_some_and(|at| now >= at) {
+        if self.confirm_at.is_some_and(|at| now >= at) {
             return Some(self.begin(RefreshReason::Confirm));
         }
         if now < self.replaced_key_check_at() {
@@ -356,6 +347,9 @@ impl KeyMachine {
     }
 
     /// Tells a caller what to do if its kid is missing from the trusted JWKS.
+    ///
+    /// Before the periodic refresh, the first such caller after a pause skips the backoff. Only background retries have
+    /// kept that up, and the issuer may be back with a new key. The budget still applies.
     pub fn want_kid(&mut self, now: Moment, kid: &str) -> CallerAction {
         if kid.len() > MAX_KID_BYTES || self.absent_kids.get(kid).is_some_and(|until| now < *until) {
             return CallerAction::Absent;
@@ -367,7 +361,10 @@ impl KeyMachine {
             self.wanted_kid = Some(kid.into());
             return self.wait_for_planned();
         }
-        let blocked_until = self.retry_at.max(self.budget_refills_at);
+        let skips_backoff = self.may_skip_backoff && (self.pause_ends_at..self.refresh_at).contains(&now);
+        self.pause_ends_at = now.plus(self.policy.unknown_kid_period);
+        let retry_at = if skips_backoff { now } else { self.retry_at };
+        let blocked_until = retry_at.max(self.budget_refills_at);
         if now < blocked_until {
             return retry_later(blocked_until.since(now));
         }
@@ -375,7 +372,13 @@ impl KeyMachine {
             return retry_later(wait);
         }
         self.wanted_kid = Some(kid.into());
-        self.begin_or_plan(now, now, RefreshReason::UnknownKid)
+        match self.begin_or_plan(now, now, RefreshReason::UnknownKid) {
+            CallerAction::Fetch(refresh) => CallerAction::Fetch(RefreshRequest {
+                skips_backoff,
+                ..refresh
+            }),
+            planned => planned,
+        }
     }
 
     /// Requests a refresh for an operator or the application. Only the minimum interval applies, even after a failure.
@@ -415,8 +418,6 @@ impl KeyMachine {
     /// Records the result of the refresh in progress. `jitter` is a random number.
     pub fn record_outcome(&mut self, now: Moment, end: RefreshOutcome, jitter: u32) {
         let refresh = self.in_progress.take();
-        let is_probe =
-            self.confirm_at.is_none() && refresh.is_some_and(|refresh| refresh.reason == RefreshReason::Confirm);
         match end {
             RefreshOutcome::Fetched {
                 requested_at,
@@ -462,13 +463,11 @@ impl KeyMachine {
                 // Otherwise the retries would use up the budget for unknown kids.
                 self.signature_failed_at = None;
                 self.failed_at = Some(now);
-                let wait = self
-                    .policy
-                    .backoff(self.consecutive_failures - self.failed_probes, jitter);
-                let probe_at = now.plus(self.policy.backoff(self.consecutive_failures, jitter));
-                self.record_failure(now, is_probe, Some(probe_at));
+                let wait = self.policy.backoff(self.consecutive_failures, jitter);
+                self.consecutive_failures = self.consecutive_failures.saturating_add(1);
                 let requested_wait = retry_after.unwrap_or_default().min(self.policy.backoff_ceiling);
                 self.retry_at = now.plus(wait.max(requested_wait));
+                self.may_skip_backoff = retry_after.is_none();
             }
             RefreshOutcome::Skipped { retry_after, by_budget } => {
                 self.refund(refresh);
@@ -479,10 +478,14 @@ impl KeyMachine {
                     self.budget_refills_at = until;
                 } else {
                     // Failures of other nodes count too. Otherwise each node would begin its own backoff.
-                    self.record_failure(now, is_probe, self.probe_at);
+                    self.consecutive_failures = self.consecutive_failures.saturating_add(1);
                     self.retry_at = until;
                 }
             }
+        }
+        if self.consecutive_failures > 0 && self.fetched_at.is_some() {
+            // A failure is a problem of the node until a refresh succeeds, and the next periodic one may be hours away.
+            self.confirm_at = Some(self.retry_at);
         }
         if self.announced_generation > self.generation {
             // The refresh did not bring the announced generation. The next attempt must wait.
@@ -505,13 +508,6 @@ impl KeyMachine {
         }
     }
 
-    fn record_failure(&mut self, now: Moment, is_probe: bool, probe_at: Option<Moment>) {
-        self.consecutive_failures = self.consecutive_failures.saturating_add(1);
-        self.failed_probes = self.failed_probes.saturating_add(u32::from(is_probe));
-        self.probe_at = self.fetched_at.and(probe_at);
-        self.confirm_at = self.confirm_at.and(Some(now));
-    }
-
     /// Returns to the budget what `refresh` took from it, if anything. For refreshes that did not call the issuer.
     fn refund(&mut self, refresh: Option<RefreshRequest>) {
         if refresh.is_some_and(|refresh| matches!(refresh.reason, RefreshReason::UnknownKid | RefreshReason::Newer(_)))
@@ -524,8 +520,7 @@ impl KeyMachine {
     /// clamped to zero if the monotonic clock started after the fetch.
     fn record_fetch(&mut self, now: Moment, age: Duration, max_age: Option<Duration>, generation: u64, jitter: u32) {
         self.consecutive_failures = 0;
-        self.failed_probes = 0;
-        self.probe_at = None;
+        self.may_skip_backoff = false;
         self.retry_at = now;
         self.fetched_at = Some(Moment::from_nanos(now.as_nanos().saturating_sub(nanos(age))));
         if self.signature_failed_at <= self.fetched_at {
@@ -566,6 +561,7 @@ impl KeyMachine {
             } else {
                 self.policy.attempts
             },
+            skips_backoff: reason == RefreshReason::Operator,
         };
         self.in_progress = Some(refresh);
         refresh

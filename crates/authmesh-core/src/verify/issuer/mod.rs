@@ -723,7 +723,6 @@ impl Issuer {
     pub(crate) fn status(&self, now: Moment) -> IssuerStatus {
         let machine = self.machine.lock();
         let keys = self.current.load_full();
-        let has_lapsed = machine.has_failure_lapsed(now);
         IssuerStatus {
             issuer: self.url.to_string(),
             keys: keys.as_ref().map_or(0, |keys| keys.jwks.len()),
@@ -741,13 +740,8 @@ impl Issuer {
             trusted: self.is_trusted(now),
             trusted_seconds: self.trusted_until().since(now).as_secs(),
             failures: machine.failures(),
-            circuit_open: machine.is_breaker_open() && !has_lapsed,
-            trouble: self
-                .last_error
-                .lock()
-                .as_ref()
-                .filter(|_| !has_lapsed)
-                .map(|error| error.what.clone()),
+            circuit_open: machine.is_breaker_open(),
+            trouble: self.last_error.lock().as_ref().map(|error| error.what.clone()),
             template: self.learned.as_ref().map(|learned| learned.template_name.to_string()),
             on_trial: self.on_trial(),
         }

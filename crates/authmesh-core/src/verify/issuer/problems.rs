@@ -24,8 +24,7 @@ impl Issuer {
             review.raise(kinds::KEY_REFUSED, subject, &cause);
         }
         let is_first_fetch = self.completed.borrow().number == 0;
-        let has_lapsed = self.machine.lock().has_failure_lapsed(now);
-        let error = self.last_error.lock().clone().filter(|_| !has_lapsed);
+        let error = self.last_error.lock().clone();
         match (
             self.is_trusted(now),
             error.map(|error| upstream::full_message(&error.what)),

@@ -291,10 +291,7 @@ impl KeyRefresh {
                 self.state = RefreshState::AcquiringLock;
                 self.actions.push_back(Action::AcquireLock(stale_bytes));
             }
-            // An operator's request ignores the backoff, because the issuer may be back.
-            FetchState::Recorded(_, Some(_backoff)) if self.request.reason == RefreshReason::Operator => {
-                self.search_or_fetch(now)
-            }
+            FetchState::Recorded(_, Some(_backoff)) if self.request.skips_backoff => self.search_or_fetch(now),
             FetchState::Recorded(_, Some(retry_after)) => {
                 let by_budget = false;
                 self.search_or(now, Fallback::Refuse { retry_after, by_budget });

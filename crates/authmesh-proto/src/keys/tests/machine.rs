@@ -304,37 +304,33 @@ fn a_failed_refresh_tells_callers_when_to_retry() {
 }
 
 #[test]
-fn probes_during_an_outage_back_off_but_do_not_delay_a_new_key() {
+fn only_the_first_unknown_kid_after_a_pause_skips_the_backoff() {
     let mut machine = with_jwks(at(0));
-    refresh(machine.want_kid(at(10), "retired"));
+    assert!(!refresh(machine.want_kid(at(10), "retired")).skips_backoff);
     failed(&mut machine, at(10), u32::MAX);
     for second in [11, 13, 17, 25, 41, 71] {
-        assert_eq!(machine.poll_timeout(), at(second));
-        assert_eq!(machine.tick(at(second)).unwrap().reason, RefreshReason::Confirm);
+        machine.tick(at(second)).unwrap();
         failed(&mut machine, at(second), u32::MAX);
     }
-    refresh(machine.want_kid(at(73), "new"));
-    fetched(&mut machine, at(73));
-    assert_eq!(machine.poll_timeout(), at(673));
-}
+    assert!(refresh(machine.want_kid(at(73), "new")).skips_backoff);
+    failed(&mut machine, at(73), u32::MAX);
+    for second in [74, 83, 92] {
+        let retry_after = secs(103 - second);
+        assert_eq!(
+            machine.want_kid(at(second), "new"),
+            CallerAction::RetryLater { retry_after }
+        );
+    }
 
-#[test]
-fn only_a_node_whose_own_call_has_failed_probes() {
-    let mut machine = with_jwks(at(0));
-    refresh(machine.want_kid(at(10), "new"));
-    failed(&mut machine, at(10), u32::MAX);
-    assert!(!machine.has_failure_lapsed(at(100)));
-    machine.tick(at(11)).unwrap();
-    skipped(&mut machine, at(11), secs(1), false);
-    assert_eq!(machine.poll_timeout(), at(12), "it may have found its own fetch record");
-
-    let mut machine = with_jwks(at(0));
-    refresh(machine.want_kid(at(11), "new"));
-    skipped(&mut machine, at(11), secs(1), false);
-    assert_eq!(machine.poll_timeout(), at(600));
+    machine.tick(at(103)).unwrap();
+    let retry_after = secs(20);
+    let outcome = RefreshOutcome::Failed {
+        retry_after: Some(retry_after),
+    };
+    machine.record_outcome(at(103), outcome, 0);
     assert_eq!(
-        [21, 22, 600].map(|second| machine.has_failure_lapsed(at(second))),
-        [false, true, false]
+        machine.want_kid(at(103), "new"),
+        CallerAction::RetryLater { retry_after }
     );
 }
 

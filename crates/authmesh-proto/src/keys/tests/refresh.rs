@@ -32,6 +32,7 @@ fn refresh_of(reason: RefreshReason, owners: usize, has_l2: bool) -> KeyRefresh 
         number: 1,
         reason,
         attempts: 3,
+        skips_backoff: reason == RefreshReason::Operator,
     };
     let config = RefreshConfig::for_policy(&KeyPolicy::DEFAULT);
     KeyRefresh::new(config, request, ME, owners, has_l2, at(0))
