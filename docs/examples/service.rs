@@ -1,6 +1,6 @@
 //! A service in production, as a member of a cluster. `docs/rust/production.md` explains it, and lists its variables.
 
-use std::{env::var, io, sync::Arc, time::Duration};
+use std::{env::var, io, net::TcpListener, sync::Arc, time::Duration};
 
 use actix_web::{App, HttpResponse, HttpServer, Responder, error::ErrorServiceUnavailable, web};
 use authmesh::actix::{Auth, Protection, RoutePolicy, Watch};
@@ -53,6 +53,7 @@ pub async fn main() -> Result<(), Box<dyn std::error::Error>> {
         let api = SignOut::new(&http).subject([request])?;
         builder = builder.sign_out(&issuer, Arc::new(api.discover_client_credentials(&issuer, client)?));
     }
+    let listener = TcpListener::bind(var("LISTEN").unwrap_or("0.0.0.0:8080".into()))?;
     let mesh = web::Data::new(builder.start().await?);
 
     let roles = RoutePolicy::authenticated().roles_at_claim("/roles");
@@ -76,8 +77,7 @@ pub async fn main() -> Result<(), Box<dyn std::error::Error>> {
         tokio::select! { _ = terminated.recv() => {}, _ = tokio::signal::ctrl_c() => {}, () = stopping.removed() => {} }
         stopping.begin_shutdown();
     });
-    let address = var("LISTEN").unwrap_or("0.0.0.0:8080".into());
-    server.bind(address)?.run().await?;
+    server.listen(listener)?.run().await?;
     mesh.leave().await;
     Ok(())
 }
