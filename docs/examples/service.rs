@@ -4,8 +4,7 @@ use std::{env::var, io, net::TcpListener, sync::Arc, time::Duration};
 
 use actix_web::{App, HttpResponse, HttpServer, Responder, error::ErrorServiceUnavailable, web};
 use authmesh::actix::{Auth, Protection, RoutePolicy, Watch};
-use authmesh::oidc::{ClientAuth, HttpClient, SignOut};
-use authmesh::{AuthMesh, Rules, prelude::*};
+use authmesh::{AuthMesh, Rules, oidc, prelude::*};
 use opentelemetry::metrics::MeterProvider as _;
 use opentelemetry_sdk::metrics::SdkMeterProvider;
 use prometheus::{TextEncoder, default_registry, gather};
@@ -17,10 +16,9 @@ struct Claims {
     email: String,
 }
 
-async fn logout(mesh: web::Data<AuthMesh>, auth: Auth) -> actix_web::Result<HttpResponse> {
-    let result = mesh.sign_out_user(&auth).await;
-    result.map_err(|_| ErrorServiceUnavailable("try again"))?;
-    Ok(HttpResponse::NoContent().finish())
+async fn logout(mesh: web::Data<AuthMesh>, auth: Auth) -> impl Responder {
+    let response = mesh.sign_out_user(&auth).await.map(|_| HttpResponse::NoContent());
+    response.map_err(|_| ErrorServiceUnavailable("try again"))
 }
 
 async fn events(watch: Watch) -> HttpResponse {
@@ -41,7 +39,7 @@ pub async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let meters = SdkMeterProvider::builder().with_reader(exporter.build()?).build();
 
     let allow_http = var("ALLOW_HTTP").is_ok_and(|value| value == "1");
-    let http = HttpClient::builder().danger_allow_http(allow_http).build()?;
+    let http = oidc::HttpClient::builder().danger_allow_http(allow_http).build()?;
     let (issuer, rules) = (required("ISSUER")?, Rules::for_audiences([required("AUDIENCE")?]));
     let builder = AuthMesh::builder().join_from_env()?.meter(meters.meter("authmesh"));
     let mut builder = match var("PUBLIC_KEY_FILE") {
@@ -49,8 +47,8 @@ pub async fn main() -> Result<(), Box<dyn std::error::Error>> {
         Err(_) => builder.oidc_through(&http, &issuer, rules),
     };
     if let Ok(request) = var("SIGN_OUT_REQUEST") {
-        let client = ClientAuth::client_secret_basic(&required("CLIENT_ID")?, &required("CLIENT_SECRET")?)?;
-        let api = SignOut::new(&http).subject([request])?;
+        let client = oidc::ClientAuth::client_secret_basic(&required("CLIENT_ID")?, &required("CLIENT_SECRET")?)?;
+        let api = oidc::SignOut::new(&http).subject([request])?;
         builder = builder.sign_out(&issuer, Arc::new(api.discover_client_credentials(&issuer, client)?));
     }
     let listener = TcpListener::bind(var("LISTEN").unwrap_or("0.0.0.0:8080".into()))?;
