@@ -167,3 +167,17 @@ fn a_member_gets_the_settings_and_files_for_joining() {
     let peers = json!([{"podSelector": {"matchLabels": pod["metadata"]["labels"]}}]);
     assert_eq!([&policy["ingress"][1]["from"], &policy["egress"][1]["to"]], [&peers; 2]);
 }
+
+#[test]
+fn the_procedure_for_a_lost_key_ring_restarts_every_node_and_no_other_pod() {
+    const LABEL: &str = "authmesh.dev/cluster";
+    assert!(repository::read("docs/run/procedures.md").contains(&format!("delete pod -l {LABEL}=authmesh`")));
+    let member = rendered().shapes["members"].member_patch.as_ref().unwrap();
+    assert_eq!(member["spec"]["template"]["metadata"]["labels"][LABEL], NAME);
+    for (shape_name, shape) in &rendered().shapes {
+        let (node, _) = shape.node();
+        for (owner, labels, pod) in shape.pods() {
+            assert_eq!(labels[LABEL].is_string(), pod == node, "{shape_name}: {owner}");
+        }
+    }
+}
