@@ -61,6 +61,10 @@ pub(crate) fn refused() -> Vec<(Value, &'static [&'static str])> {
                    "workload": {"extraEnv": [{"name": "AUTHMESH_REDIS_PREFIX", "value": "a"}]}}),
             &["AUTHMESH_REDIS_PREFIX", "services[0]"],
         ),
+        (
+            json!({"services": [{"name": "users", "member": true}], "redis": {"url": []}}),
+            &["gossip.expect is missing", "services[0]"],
+        ),
         (json!({"services": [{"name": "Orders"}]}), &["services", "name"]),
         (
             json!({"services": [{"name": "billing"}]}),

@@ -59,6 +59,9 @@
 {{- if not (or (include "authmesh.hasRedis" $) $.Values.gossip.enabled) -}}
 {{- fail (printf "%s is a member, but the release has neither Redis nor gossip, so no revocation would reach it: set redis.url or gossip.enabled=true, or remove the entry" $at) -}}
 {{- end -}}
+{{- if not (or (include "authmesh.hasRedis" $) $.Values.gossip.expect) -}}
+{{- fail (printf "gossip.expect is missing: %s is a member, and without Redis its pods could form a second cluster. Set gossip.expect to more than half of the largest number of nodes, including the members' pods, or set redis.url" $at) -}}
+{{- end -}}
 {{- range $.Values.workload.extraEnv -}}
 {{- if regexMatch "^AUTHMESH_(CLUSTER|REDIS|GOSSIP)_" .name -}}
 {{- fail (printf "workload.extraEnv sets %s, which the member %s would not get: use the chart's value for that setting instead" .name $at) -}}
