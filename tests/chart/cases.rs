@@ -65,6 +65,12 @@ pub(crate) fn refused() -> Vec<(Value, &'static [&'static str])> {
             json!({"services": [{"name": "users", "member": true}], "redis": {"url": []}}),
             &["gossip.expect is missing", "services[0]"],
         ),
+        (
+            json!({"services": [{"name": "users", "member": true}],
+                   "workload": {"extraEnv": [{"name": "AUTHMESH_CLUSTER_UNIQUE_NAMES",
+                                              "valueFrom": {"configMapKeyRef": {"name": "a", "key": "b"}}}]}}),
+            &["services[0]", "use value instead"],
+        ),
         (json!({"services": [{"name": "Orders"}]}), &["services", "name"]),
         (
             json!({"services": [{"name": "billing"}]}),

@@ -181,3 +181,16 @@ fn the_procedure_for_a_lost_key_ring_restarts_every_node_and_no_other_pod() {
         }
     }
 }
+
+#[test]
+fn a_member_gets_unique_names_and_the_expected_number_of_nodes() {
+    let values = json!({
+        "services": [{"name": "users", "member": true}],
+        "redis": {"url": []},
+        "gossip": {"expect": 4, "extraSeeds": ["b-gossip.auth.svc:7946"]},
+        "workload": {"extraEnv": [{"name": "AUTHMESH_CLUSTER_UNIQUE_NAMES", "value": "true"}]},
+    });
+    let members = render("members", values);
+    assert!(members.contains("AUTHMESH_CLUSTER_UNIQUE_NAMES: \"true\""), "{members}");
+    assert!(members.contains("AUTHMESH_GOSSIP_EXPECT: \"4\""), "{members}");
+}

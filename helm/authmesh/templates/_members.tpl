@@ -19,6 +19,9 @@
 {{- $_ := set $sections "revocations" $settings.marks -}}
 {{- $_ := set $sections "danger" (pick (default dict $settings.danger) "any_eviction_policy") -}}
 {{- if include "authmesh.hasUniqueNames" . -}}{{- $_ := set $sections.cluster "unique_names" true -}}{{- end -}}
+{{- range .Values.workload.extraEnv -}}
+{{- if eq .name "AUTHMESH_CLUSTER_UNIQUE_NAMES" -}}{{- $_ := set $sections.cluster "unique_names" .value -}}{{- end -}}
+{{- end -}}
 {{- $variables := dict -}}
 {{- range $section, $table := $sections -}}
 {{- range $key, $value := $table -}}
@@ -63,7 +66,11 @@
 {{- fail (printf "gossip.expect is missing: %s is a member, and without Redis its pods could form a second cluster. Set gossip.expect to more than half of the largest number of nodes, including the members' pods, or set redis.url" $at) -}}
 {{- end -}}
 {{- range $.Values.workload.extraEnv -}}
-{{- if regexMatch "^AUTHMESH_(CLUSTER|REDIS|GOSSIP)_" .name -}}
+{{- if eq .name "AUTHMESH_CLUSTER_UNIQUE_NAMES" -}}
+{{- if .valueFrom -}}
+{{- fail (printf "workload.extraEnv sets %s with valueFrom, which the member %s would not get: use value instead" .name $at) -}}
+{{- end -}}
+{{- else if regexMatch "^AUTHMESH_(CLUSTER|REDIS|GOSSIP)_" .name -}}
 {{- fail (printf "workload.extraEnv sets %s, which the member %s would not get: use the chart's value for that setting instead" .name $at) -}}
 {{- end -}}
 {{- end -}}
