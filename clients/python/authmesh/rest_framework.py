@@ -13,7 +13,7 @@ from rest_framework.permissions import BasePermission
 from rest_framework.request import ForcedAuthentication
 
 from ._adapters.django_cache import bypass_outer_cache
-from ._adapters.django_setting import ViewOptions, known_caller, load_setting, unwrap
+from ._adapters.django_setting import ViewOptions, known_caller, load_setting, set_claims, unwrap
 from ._adapters.guard import Guard
 from ._adapters.options import Options
 from ._adapters.vary import merge_vary
@@ -73,7 +73,8 @@ class AuthmeshAuthentication(BaseAuthentication):
             raise _Rejection(error) from error
         if caller and (caller.is_from_cookie or setting.enforces_csrf):
             SessionAuthentication().enforce_csrf(request)
-        setting.admit(request, caller)
+        request._authmesh_caller = caller
+        set_claims(request, caller)
         if caller is None:
             return None
         bypass_outer_cache(request, inner)

@@ -16,6 +16,7 @@ from django.test import AsyncClient, Client, override_settings
 from django.urls import path
 from django.utils.decorators import method_decorator
 from django.views.decorators.cache import cache_page
+from django.views.decorators.csrf import csrf_protect
 from flask import Flask, Response, g
 from flask_cors import CORS, cross_origin
 from scripted_node import ScriptedNode, outcome
@@ -169,6 +170,9 @@ class DjangoTest(FrameworkTestCase):
         class Reports(Refunds):
             get = Refunds.post
 
+        class CsrfRefunds(Refunds):
+            post = method_decorator(csrf_protect)(Refunds.post)
+
         class CachedReports(Refunds):
             get = method_decorator(cache_page(600))(Refunds.post)
 
@@ -184,6 +188,7 @@ class DjangoTest(FrameworkTestCase):
             *(path(name, lambda request: HttpResponse(str(request.claims))) for name in ("plain", "healthz")),
             path("orders", require_token(scopes=["orders"])(lambda request: HttpResponse(request.claims["sub"]))),
             path("refunds", Refunds.as_view()),
+            path("csrf-refunds", CsrfRefunds.as_view()),
             path("default", APIView.as_view()),
             path("anyone", APIView.as_view(permission_classes=[])),
             path("async", coroutine),
@@ -225,6 +230,12 @@ class DjangoTest(FrameworkTestCase):
             self.assertEqual(self.post(route, self.bearer(), with_csrf), [403, 200])
             response = asyncio.run(AsyncClient(enforce_csrf_checks=True).post(route, headers=self.bearer()))
             self.assertEqual(response.status_code, 403)
+
+    def test_rest_framework_leaves_csrf_protect_on(self):
+        self.configure(has_middleware=False)
+        admin = self.bearer(roles="admin")
+        with_csrf = {**admin, "Cookie": f"csrftoken={'a' * 32}", "X-CSRFToken": "a" * 32}
+        self.assertEqual(self.post("/csrf-refunds", admin, with_csrf), [403, 200])
 
     def test_a_view_adds_to_the_requirements_of_the_setting(self):
         requests = [self.bearer(scope=scope) for scope in ("api orders", "api", "orders")]

@@ -46,7 +46,7 @@ class Setting:
         self.lenient_guard = self.guard.refine({}, optional=not self.guard.requirements)
 
     def admit(self, request: Any, caller: Caller | None) -> None:
-        """Records the result of the guard, so that a request is verified and counted once."""
+        """Records the result of the middleware, so that a request is verified and counted once."""
         request._authmesh_caller = caller
         request.claims = request.META[CLAIMS_KEY] = caller and caller.claims
         # A browser adds cookies to a forged request, but no other header.
