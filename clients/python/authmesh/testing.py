@@ -323,7 +323,7 @@ class FakeMesh(_Base):
             raise Refused(Reason.INVALID, "it is not from FakeMesh.issue")
         if time_left + self._leeway <= 0:
             raise Refused(Reason.INVALID, "it has expired", code="expired")
-        if claims.get("nbf", 0) - self._leeway > time.time():
+        if max(claims.get("nbf", 0), claims.get("iat", 0)) - self._leeway > time.time():
             raise Refused(Reason.INVALID, "it is not valid yet", code="not_yet_valid")
         reject_bound(claims)
         self._cached.add(token)
@@ -349,7 +349,7 @@ def _has_claims(claims: Claims, wanted: Mapping[str, str | int]) -> bool:
 def _normalize(payload: Claims, pointers: Mapping[str, str]) -> Claims:
     """The claims as a node reports them. A named claim replaces none of the token's, but requirements prefer it."""
     named = {name: resolve_pointer(payload, pointer) for name, pointer in pointers.items()}
-    layers = ({"client_id": payload.get("azp")}, named, payload)
+    layers = ({"sub": named.get("subject"), "client_id": named.get("client") or payload.get("azp")}, named, payload)
     claims = {name: value for layer in layers for name, value in layer.items() if value is not None and name != "scope"}
     if scopes := [scope.replace(" ", "%20") for scope in granted_scopes(payload) if scope]:
         claims["scope"] = " ".join(scopes)

@@ -484,7 +484,8 @@ class FakeTest(TestCase):
     def test_tokens_and_watches_have_the_leeway_of_a_node(self):
         with mock.patch.object(time, "time", lambda: 1000), FakeMesh() as mesh:
             tokens = [mesh.issue(exp=971), mesh.issue(exp=970), mesh.issue(nbf=1030), mesh.issue(nbf=1031)]
-            self.assertEqual([outcome(mesh, token) for token in tokens], ["accepted", "invalid"] * 2)
+            tokens += [mesh.issue(iat=1030), mesh.issue(iat=1031)]
+            self.assertEqual([outcome(mesh, token) for token in tokens], ["accepted", "invalid"] * 3)
             self.assertEqual([mesh.watch(mesh.issue(exp=exp)).reason for exp in (999, 970)], [None, "invalid"])
             mesh.go_blind()
             self.assertEqual(outcome(mesh, tokens[0]), "unavailable")
@@ -496,6 +497,11 @@ class FakeTest(TestCase):
         self.assertEqual([status_of(mesh, token, roles_any=["admin"]) for token in tokens], [200, 403])
         self.assertEqual([mesh.verify(tokens[0])[name] for name in ("roles", "scope")], [["admin"], "a b"])
         self.assertRaises(ValueError, FakeMesh, named_claims={"roles": "realm_access.roles"})
+
+    def test_a_named_subject_and_client_fill_the_standard_claims(self):
+        mesh = FakeMesh(named_claims={"subject": "/uid", "client": "/cid"})
+        claims = mesh.verify(mesh.issue(uid="alice", cid="shop", azp="other"))
+        self.assertEqual((claims["sub"], claims["client_id"]), ("alice", "shop"))
 
     def test_a_sign_out_uses_the_named_subject_and_session(self):
         mesh = FakeMesh(named_claims={"subject": "/uid", "session": "/login"})
