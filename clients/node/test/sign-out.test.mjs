@@ -85,5 +85,8 @@ it('sends tokensOnly only if it is set, and never drops it for an old node', asy
     await assert.rejects(signOut(mesh, { tokensOnly: 'false' }), /true or false/);
     node.onCall = (call) => call.respond(400, { error_description: 'the body has a missing or unknown field' });
     await assert.rejects(signOut(mesh, { tokensOnly: true }), { message: /upgrade the node/, retryable: false });
+    const oldThenNew = [node.onCall, (call) => call.signOut([])];
+    node.onCall = (call) => oldThenNew.shift()(call);
+    await signOut(mesh, { tokensOnly: true });
   }
 });

@@ -121,6 +121,9 @@ class CallerTest(NodeTestCase):
             self.assertEqual([request.get("tokens_only") for request in requests], [None, True, True] * 3)
         node.sign_out = lambda _: (400, {"error_description": "the body has a missing or unknown field"})
         self.assertRaisesRegex(SignOutError, "upgrade the node", mesh.sign_out_user, ALICE, tokens_only=True)
+        old_then_new = [node.sign_out({}), (200, {"receipt": node.receipt, "marks": [], "key": KEY})]
+        node.sign_out = mock.Mock(side_effect=old_then_new)
+        self.assertTrue(mesh.sign_out_user(ALICE, tokens_only=True).succeeded)
 
     def test_an_error_without_a_receipt_says_whether_repeating_can_help(self):
         node, mesh = self.scripted()

@@ -55,6 +55,8 @@ function classify(call, response) {
     case 202:
       return call === 'verify' && body?.pending === true ? 'pending' : 'no_response';
     case 400:
+      // During an upgrade, another node may know the field.
+      if (call === 'sign_out' && isDescribed && body.error_description.includes('unknown field')) return 'refused';
       return isDescribed ? 'invalid' : 'refused';
     case 401:
     case 403:

@@ -57,8 +57,9 @@ def _classify(call: CallKind, status: int, body: Mapping[str, Any]) -> Outcome:
         return Outcome.ANSWER if receipt.get("state") == "committed" else Outcome.BLIND
     if status == 202 and call == "verify" and body.get("pending") is True:
         return Outcome.PENDING
-    if status == 400 and body.get("error_description"):
-        return Outcome.INVALID
+    if status == 400 and (description := body.get("error_description")):
+        # During an upgrade, another node may know the field.
+        return Outcome.REFUSED if call == "sign_out" and "unknown field" in str(description) else Outcome.INVALID
     if status == 404 and not body.get("error_description"):
         return Outcome.TOO_OLD
     if status in (400, 401, 403, 404):
