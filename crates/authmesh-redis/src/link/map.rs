@@ -71,6 +71,15 @@ impl SlotMap {
         self.primaries.get(slot.index())?.as_ref()
     }
 
+    /// Whether both maps describe one Redis. A replica does not show that, because its removal causes no redirection.
+    pub(super) fn has_primary_of(&self, earlier: &Self) -> bool {
+        earlier
+            .primaries
+            .iter()
+            .flatten()
+            .any(|primary| self.servers.contains(primary))
+    }
+
     /// A copy of the map in which `address` serves `slot`.
     pub(crate) fn with_primary(&self, slot: SlotId, address: &Address) -> Self {
         let mut map = self.clone();

@@ -24,6 +24,8 @@ pub(super) struct MapReport {
     pub(super) is_healthy: bool,
     /// When the queried address was last seen to lead to the server that replied.
     pub(super) confirmed_at: Instant,
+    /// The map is of another Redis, but an address that has not replied may still lead to the known one.
+    pub(super) is_uncertain_move: bool,
 }
 
 pub(super) struct QueryError {
@@ -67,7 +69,7 @@ where
     let is_foreign = |report: &MapReport| {
         known_map
             .as_ref()
-            .is_some_and(|known| known.servers.is_disjoint(&report.map.servers))
+            .is_some_and(|known| !report.map.has_primary_of(known))
     };
     loop {
         if let Some(query) = waiting.next() {
@@ -88,7 +90,11 @@ where
     let best = reports
         .into_iter()
         .min_by_key(|report| (is_foreign(report), !report.is_healthy));
-    best.ok_or_else(|| QueryError::merge(errors))
+    let Some(mut best) = best else {
+        return Err(QueryError::merge(errors));
+    };
+    best.is_uncertain_move = is_foreign(&best) && !errors.is_empty();
+    Ok(best)
 }
 
 /// Queries a configured address, which may lead to a single server or to a Redis Cluster.
@@ -99,6 +105,7 @@ pub(super) async fn configured_server(server: RedisServer) -> Result<MapReport, 
             map: SlotMap::single(server.address()),
             is_healthy: true,
             confirmed_at: shared.confirmed_at,
+            is_uncertain_move: false,
         });
     }
     cluster_server(&server, &shared).await
@@ -151,5 +158,6 @@ async fn read_slots(server: &RedisServer, confirmed_at: Instant) -> Result<MapRe
         map,
         is_healthy,
         confirmed_at,
+        is_uncertain_move: false,
     })
 }

@@ -88,7 +88,14 @@ impl Link {
             .iter()
             .map(|seed| query::configured_server(self.server(seed)))
             .collect();
-        query::best_report(queries, self.known_map()).await
+        let report = query::best_report(queries, self.known_map()).await?;
+        if !report.is_uncertain_move {
+            return Ok(report);
+        }
+        let queries: Vec<_> = self.candidates().into_iter().map(query::known_server).collect();
+        let known = query::best_report(queries, self.known_map()).await;
+        let confirmed_at = report.confirmed_at;
+        Ok(known.map_or(report, |known| MapReport { confirmed_at, ..known }))
     }
 
     fn record_resolution(&self, result: &Result<MapReport, QueryError>) {

@@ -80,7 +80,7 @@ impl Link {
     async fn find_map(&self) -> Result<Arc<SlotMap>, PortError> {
         let resolutions = self.0.schedule.lock().resolutions;
         let queries = self.candidates().into_iter().map(query::known_server);
-        let report = match query::best_report(queries.collect(), self.known_map()).await {
+        let report = match query::best_report(queries.collect(), None).await {
             Ok(report @ MapReport { is_healthy: true, .. }) => report,
             Ok(unhealthy) => self.resolve().await.unwrap_or(unhealthy),
             Err(_) => self.resolve().await?,
@@ -106,7 +106,7 @@ impl Link {
     }
 
     /// The known servers of a Redis Cluster, the connected ones first.
-    fn candidates(&self) -> Vec<RedisServer> {
+    pub(super) fn candidates(&self) -> Vec<RedisServer> {
         let Some(map) = self.known_map().filter(|map| !map.is_single) else {
             return Vec::new();
         };

@@ -113,6 +113,7 @@ impl Sentinels {
             map: SlotMap::single(&primary.address),
             is_healthy: true,
             confirmed_at: primary.confirmed_at,
+            is_uncertain_move: false,
         })
     }
 }

@@ -89,18 +89,23 @@ async fn the_known_cluster_outlives_a_dead_address_but_not_a_rejection() {
 }
 
 #[tokio::test]
-async fn the_known_cluster_is_kept_while_any_address_leads_to_it() {
+async fn the_known_cluster_is_kept_while_any_address_may_lead_to_it() {
     let ((own, _own_bus), (foreign, _foreign_bus)) = tokio::join!(small_cluster(), small_cluster());
-    let retired = Proxy::to(&own).await;
-    let config = retired.config().seeds([own.url()]).unwrap();
-    let follower = adapter(config.reconnect_after(MAX_AGE).connect_timeout(LONG_TIMEOUT)).await;
-    let newest = commit_ok(&follower, invalidation(1)).await;
-    retired.route_to(&foreign);
-    eventually("the other cluster was queried twice", async || {
-        assert_eq!(head(&follower).await, Some(newest.head));
-        count_calls(&foreign.cli(&["INFO", "commandstats"]), "cluster|slots") >= 2
-    })
-    .await;
+    let closed = Port::reserve();
+    let queries = || count_calls(&foreign.cli(&["INFO", "commandstats"]), "cluster|slots");
+    for other_url in [own.url(), format!("redis://{}", closed.address())] {
+        let retired = Proxy::to(&own).await;
+        let config = retired.config().seeds([other_url]).unwrap();
+        let follower = adapter(config.reconnect_after(MAX_AGE).connect_timeout(LONG_TIMEOUT)).await;
+        let newest = commit_ok(&follower, invalidation(1)).await;
+        let before = queries();
+        retired.route_to(&foreign);
+        eventually("the other cluster was queried twice", async || {
+            assert_eq!(head(&follower).await, Some(newest.head));
+            queries() >= before + 2
+        })
+        .await;
+    }
 }
 
 #[tokio::test]
