@@ -47,14 +47,23 @@ function varyByToken(response) {
  * @param {unknown} earlier The value of `Vary` that `headers` may override.
  */
 function withVary(headers, earlier) {
+  // Fastify passes an object with every response, and rebuilding it would be a measurable part of a hit.
+  if (!Array.isArray(headers) && !Object.keys(headers).some(isVary)) {
+    return Object.assign({}, headers, { Vary: extendVary(earlier) });
+  }
   const [pairs, values] = [/** @type {unknown[][]} */ ([]), /** @type {unknown[]} */ ([])];
   for (const [name, value] of toPairs(headers)) {
-    if (name.toLowerCase() === 'vary') values.push(value);
+    if (isVary(name)) values.push(value);
     else pairs.push([name, value]);
   }
   pairs.push(['Vary', extendVary(values.length > 0 ? values : earlier)]);
   if (!Array.isArray(headers)) return Object.fromEntries(pairs);
   return Array.isArray(headers[0]) ? pairs : pairs.flat();
+}
+
+/** @param {string} name */
+function isVary(name) {
+  return name.length === 4 && name.toLowerCase() === 'vary';
 }
 
 /** @param {unknown} value A string, or a list of them. */

@@ -95,13 +95,15 @@ function fromProtocols(header) {
  * @param {string} name
  */
 function fromCookies(header, name) {
-  return header.split(';').flatMap((pair) => {
-    const [key, ...rest] = pair.split('=');
-    if (key.trim() !== name) return [];
-    const value = rest.join('=').trim();
+  const tokens = [];
+  for (const pair of header.split(';')) {
+    const equals = pair.indexOf('=');
+    if (equals < 0 || pair.slice(0, equals).trim() !== name) continue;
+    const value = pair.slice(equals + 1).trim();
     const token = /^"(.*)"$/.exec(value)?.[1] ?? value;
-    return TOKEN.test(token) ? [token] : [];
-  });
+    if (TOKEN.test(token)) tokens.push(token);
+  }
+  return tokens;
 }
 
 module.exports = { TOKEN_OPTIONS, chooseToken, createTokenFinder, findToken };
