@@ -162,10 +162,10 @@ impl Link {
         self.0.map.borrow().clone()
     }
 
-    /// A server that was reset replies too, but has no map.
+    /// A server that was reset, or that pauses writes, replies without yielding a map.
     pub(crate) fn has_replied(&self) -> bool {
         let mut seeds = self.config().seeds.iter();
-        self.known_map().is_some() || seeds.any(|seed| self.server(seed).is_connected())
+        self.known_map().is_some() || seeds.any(|seed| self.server(seed).has_replied())
     }
 
     pub(crate) fn watch_map(&self) -> watch::Receiver<Option<Arc<SlotMap>>> {

@@ -47,6 +47,8 @@ struct ServerState {
     state: Mutex<ConnectionState>,
     /// A new connection is being opened while the old one still works.
     is_renewing: AtomicBool,
+    /// The server has completed a handshake at least once, even if the checks after it failed.
+    has_replied: AtomicBool,
     /// Counts replacements of the shared connection, to notify the pub/sub subscriptions.
     reconnections: Arc<watch::Sender<u64>>,
     /// Locked while connecting, so that only one attempt runs at a time.
@@ -152,6 +154,7 @@ impl RedisServer {
             config,
             state: Mutex::default(),
             is_renewing: AtomicBool::new(false),
+            has_replied: AtomicBool::new(false),
             reconnections,
             attempts: tokio::sync::Mutex::new(ConnectBackoff {
                 backoff: INITIAL_BACKOFF,
@@ -200,6 +203,10 @@ impl RedisServer {
     /// Whether there is a shared connection. It may have broken unnoticed.
     pub(super) fn is_connected(&self) -> bool {
         self.current_connection().is_some()
+    }
+
+    pub(super) fn has_replied(&self) -> bool {
+        self.0.has_replied.load(Ordering::Acquire)
     }
 
     /// Each renewal of the connection reads the server's settings again.
@@ -552,6 +559,7 @@ impl RedisServer {
     /// Opens a connection, and checks that the server meets the requirements.
     async fn establish(&self) -> Result<(CommandConnection, ServerFacts), PortError> {
         let mut connection = self.open_with_invalidations(|_| {}).await?;
+        self.0.has_replied.store(true, Ordering::Release);
         // Check every new connection: the address may now lead to another server, or to a reconfigured one.
         // To test that `EVAL` and `EVALSHA` are allowed, run the primary probe's script on any key of this node.
         let keys = Keys::new(&self.config().prefix, &self.config().cluster);

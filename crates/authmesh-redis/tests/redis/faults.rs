@@ -77,6 +77,20 @@ async fn a_node_can_start_while_the_server_is_unavailable() {
     }
 }
 
+/// Redis pauses writes during a planned failover, and that includes the checks of a new connection.
+#[tokio::test]
+async fn a_server_that_pauses_writes_rules_out_an_outage() {
+    let server = Server::start().await;
+    server.cli(&["CLIENT", "PAUSE", "600000", "WRITE"]);
+    let adapter = RedisAdapter::lazy(server.config()).unwrap();
+    assert!(!adapter.has_replied());
+    eventually("the handshake counts as a reply", async || {
+        adapter.heads().await.unwrap_err();
+        adapter.has_replied()
+    })
+    .await;
+}
+
 #[tokio::test]
 async fn the_bus_notices_a_frozen_server_and_recovers() {
     let (server, adapter) = Server::connected().await;
