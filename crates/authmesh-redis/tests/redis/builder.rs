@@ -1,8 +1,11 @@
 //! The builder's `redis` methods.
 
+use std::sync::Arc;
+
+use authmesh_core::proto::outage::SILENCE;
 use authmesh_core::{AuthMesh, Builder};
 use authmesh_redis::{RedisConfig, WithRedis as _};
-use authmesh_testkit::{TestIssuer, key_ring};
+use authmesh_testkit::{TestClock, TestIssuer, key_ring};
 
 use crate::fixture::eventually;
 use crate::server::Server;
@@ -53,6 +56,19 @@ async fn two_nodes_of_one_cluster_meet_in_redis() {
     for mesh in [a, b] {
         mesh.shutdown().await;
     }
+}
+
+/// As in a Redis Cluster that is down, every call of the node fails. Only the adapter knows of the reply.
+#[tokio::test]
+async fn a_new_node_assumes_no_outage_once_redis_has_replied() {
+    let mut server = Server::start().await;
+    let adapter = server.adapter(server.config()).await;
+    server.kill();
+    tokio::time::pause();
+    let node = builder(&TestIssuer::new()).clock(Arc::new(TestClock::new()));
+    let mesh = node.join(adapter).start().await.unwrap();
+    tokio::time::sleep(3 * SILENCE).await;
+    assert!(!mesh.is_ready());
 }
 
 #[tokio::test(start_paused = true)]
