@@ -49,7 +49,8 @@ pub struct RefreshRequest {
     pub reason: RefreshReason,
     /// How many times the refresh may call the issuer.
     pub attempts: u32,
-    /// Whether the refresh ignores the backoff: for an operator, or for [a new key](KeyMachine::want_kid).
+    /// Whether the refresh ignores the backoff: for an operator, for [a new key](KeyMachine::want_kid), or for
+    /// [an announcement](KeyMachine::record_announcement).
     pub skips_backoff: bool,
 }
 
@@ -128,6 +129,8 @@ pub struct KeyMachine {
     confirm_at: Option<Moment>,
     generation: u64,
     announced_generation: u64,
+    /// The next refresh for the announced generation is the first, and skips the backoff.
+    is_announcement_new: bool,
     consecutive_failures: u32,
     retry_at: Moment,
     failed_at: Option<Moment>,
@@ -164,6 +167,7 @@ impl KeyMachine {
             confirm_at: None,
             generation: 0,
             announced_generation: 0,
+            is_announcement_new: false,
             consecutive_failures: 0,
             retry_at: now,
             failed_at: None,
@@ -273,7 +277,12 @@ impl KeyMachine {
         }
         if self.announced_generation > self.generation && now >= self.catch_up_at {
             match self.budget.take(now, Spender::Cluster) {
-                Ok(()) => return Some(self.begin(RefreshReason::Newer(self.announced_generation))),
+                Ok(()) => {
+                    return Some(RefreshRequest {
+                        skips_backoff: core::mem::take(&mut self.is_announcement_new),
+                        ..self.begin(RefreshReason::Newer(self.announced_generation))
+                    });
+                }
                 Err(wait) => self.catch_up_at = now.plus(wait),
             }
         }
@@ -408,10 +417,17 @@ impl KeyMachine {
     }
 
     /// Records a generation that the cluster has announced.
+    ///
+    /// A new one shows that another node has reached the issuer, so the backoff ends. The failed fetch's record may
+    /// still be in L2, and the new JWKS not yet. A node without a JWKS cannot tell how old the announcement is.
     pub fn record_announcement(&mut self, now: Moment, generation: u64) {
         if generation > self.announced_generation {
             self.announced_generation = generation;
             self.catch_up_at = now;
+            if self.fetched_at.is_some() {
+                self.retry_at = self.retry_at.min(now);
+                self.is_announcement_new = true;
+            }
         }
     }
 

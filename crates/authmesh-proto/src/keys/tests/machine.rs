@@ -470,6 +470,20 @@ fn an_announced_generation_is_fetched_at_once() {
     );
 }
 
+#[test]
+fn only_the_first_refresh_for_an_announced_generation_skips_the_backoff() {
+    let mut machine = with_jwks(at(0));
+    refresh(machine.want_kid(at(10), "retired"));
+    skipped(&mut machine, at(10), secs(30), false);
+    machine.record_announcement(at(11), 2);
+    assert_eq!(machine.poll_timeout(), at(11));
+    assert!(machine.tick(at(11)).unwrap().skips_backoff);
+    skipped(&mut machine, at(11), secs(29), false);
+    machine.record_announcement(at(12), 2);
+    assert_eq!(machine.poll_timeout(), at(40));
+    assert!(!machine.tick(at(40)).unwrap().skips_backoff);
+}
+
 /// The current JWKS of the issuer gets a greater generation than any announced one. If it does not, the announcement
 /// has expired, as it does in an outage of days.
 #[test]
