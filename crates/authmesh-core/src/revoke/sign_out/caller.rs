@@ -12,7 +12,7 @@ use crate::verify::claims::CallerIds;
 use crate::verify::verdict::Verdict;
 use crate::verify::verifier::Verifier;
 
-const NO_USER: &str = "the claims name no user (`sub`): sign out the token instead";
+const NO_USER: &str = "the claims name no user (`sub`, or the claim named `subject`): sign out the token instead";
 const NO_SESSION: &str = "the claims name no session (`sid`): sign out the user or the token instead";
 
 /// How much of a caller to sign out.

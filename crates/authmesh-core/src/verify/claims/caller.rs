@@ -26,7 +26,8 @@ impl CallerIds {
         };
         let named_id = |name| rules.claims.pointer(name).and_then(id_at);
         let second_id = rules.also_subject.as_deref().and_then(id_at);
-        let subject = named_id("subject").or_else(|| id_at("/sub"));
+        let sub = id_at("/sub").filter(|_| rules.claims.is_sub_a_user());
+        let subject = named_id("subject").or(sub);
         let mut user: Vec<String> = second_id.into_iter().chain(subject).collect();
         user.dedup();
         Self {
