@@ -31,6 +31,8 @@ type Mesh struct {
 	reporter *reporter
 	follower *follower
 
+	refreshes *refreshQueue
+
 	hits, misses, stale *counter
 	// These are pointers, so that misses and rejections do not write to a cache line that hits read.
 	missTime   *atomic.Int64
@@ -70,6 +72,7 @@ func follow(config Config, timing timing) (*Mesh, error) {
 		watches:    newWatchSet(),
 		nodes:      nodes,
 		signOuts:   newPool(nodes),
+		refreshes:  &refreshQueue{queue: newQueue(nodes)},
 		hits:       newCounter(),
 		misses:     newCounter(),
 		stale:      newCounter(),
@@ -149,6 +152,7 @@ func (m *Mesh) Close() error {
 	m.state.endLease()
 	m.calls.closeConnections()
 	m.signOuts.close()
+	m.refreshes.queue.close()
 	return nil
 }
 

@@ -112,6 +112,7 @@ func newNode(t testing.TB, setUp ...func(*scriptedNode)) *scriptedNode {
 	mux.HandleFunc("GET /follow", n.stream)
 	mux.HandleFunc("POST /follow/verify", n.verify)
 	mux.HandleFunc("POST /follow/verify/slow", n.verify)
+	mux.HandleFunc("POST /follow/verify/refresh", n.verify)
 	mux.HandleFunc("POST /follow/sign-out", n.signOut)
 	mux.HandleFunc("POST /follow/sign-out/{kind}", n.signOut)
 	n.Server = httptest.NewUnstartedServer(mux)

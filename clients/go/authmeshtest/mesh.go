@@ -38,6 +38,9 @@ type Mesh struct {
 	// Leeway is for how long a token is accepted after its "exp" and before its "nbf". Default: 30 s, as at a node.
 	// A negative value means none.
 	Leeway time.Duration
+	// OwnTokens makes the fake accept the JWTs that your application signs, without checking their signatures. Like a
+	// node, it then returns from a user's sign-out only in the next second.
+	OwnTokens *OwnTokens
 
 	mu         sync.Mutex
 	tokens     map[string]*issuedToken
@@ -47,6 +50,8 @@ type Mesh struct {
 	closedAt   time.Time
 	counts     authmesh.Status
 	rejections refusal.Counts
+
+	revocations []revocation
 }
 
 type issuedToken struct {
@@ -63,12 +68,16 @@ func (m *Mesh) Issue(claims map[string]any) string {
 	t := m.newToken(claims)
 	m.mu.Lock()
 	defer m.mu.Unlock()
+	token := fmt.Sprintf("test-token-%d", len(m.tokens)+1)
+	m.add(token, t)
+	return token
+}
+
+func (m *Mesh) add(token string, t *issuedToken) {
 	if m.tokens == nil {
 		m.tokens = map[string]*issuedToken{}
 	}
-	token := fmt.Sprintf("test-token-%d", len(m.tokens)+1)
 	m.tokens[token] = t
-	return token
 }
 
 // Verify is like [authmesh.Mesh.Verify]. It ignores [authmesh.MaxAge] unless an outage is simulated.
@@ -91,7 +100,8 @@ func (m *Mesh) verify(token string, options []authmesh.Option) (*issuedToken, er
 }
 
 func (m *Mesh) check(token string, p policy.Policy) (*issuedToken, error) {
-	t, isBlind := m.tokens[token], !m.blindSince.IsZero()
+	t, err := m.find(token)
+	isBlind := !m.blindSince.IsZero()
 	switch {
 	case token == "":
 		return nil, authmesh.ErrMissing
@@ -102,17 +112,12 @@ func (m *Mesh) check(token string, p policy.Policy) (*issuedToken, error) {
 	default:
 		m.counts.Misses++
 	}
+	if err == nil {
+		err = t.validate()
+	}
 	switch {
-	case t == nil, !isAcceptable(t.claims):
-		return nil, authmesh.ErrInvalid
-	case !t.expiry.IsZero() && !time.Now().Before(t.expiry):
-		return nil, errExpired
-	case time.Now().Before(t.validFrom):
-		return nil, invalid("not_yet_valid")
-	case t.hasMalformedNamedID():
-		return nil, invalid("wrong_claim")
-	case t.isRevoked:
-		return nil, authmesh.ErrRevoked
+	case err != nil:
+		return nil, err
 	case isBlind && !p.MaxBlind.Allows(time.Since(m.blindSince)):
 		return nil, authmesh.ErrBlind
 	case isBlind && !p.MaxAge.Allows(time.Since(m.blindSince)):
@@ -132,8 +137,32 @@ func (m *Mesh) check(token string, p policy.Policy) (*issuedToken, error) {
 	return t, p.CheckClaims(t.claim, authmesh.ErrScope)
 }
 
+func (t *issuedToken) validate() error {
+	switch {
+	case !isAcceptable(t.claims):
+		return authmesh.ErrInvalid
+	case !t.expiry.IsZero() && !time.Now().Before(t.expiry):
+		return errExpired
+	case time.Now().Before(t.validFrom):
+		return invalid("not_yet_valid")
+	case t.hasMalformedNamedID():
+		return invalid("wrong_claim")
+	case t.isRevoked:
+		return authmesh.ErrRevoked
+	}
+	return nil
+}
+
 // SignOut is like [authmesh.Mesh.SignOut]. It fails during a simulated outage.
-func (m *Mesh) SignOut(_ context.Context, request authmesh.SignOutRequest) (authmesh.Receipt, error) {
+func (m *Mesh) SignOut(ctx context.Context, request authmesh.SignOutRequest) (authmesh.Receipt, error) {
+	receipt, err := m.signOut(request)
+	if err == nil && m.OwnTokens != nil && request.Subject != "" {
+		awaitNextSecond(ctx)
+	}
+	return receipt, err
+}
+
+func (m *Mesh) signOut(request authmesh.SignOutRequest) (authmesh.Receipt, error) {
 	if err := request.Validate(); err != nil {
 		return authmesh.Receipt{}, &authmesh.SignOutError{Err: err}
 	}
@@ -150,7 +179,7 @@ func (m *Mesh) SignOut(_ context.Context, request authmesh.SignOutRequest) (auth
 		session, _, _ := strings.Cut(rest, ".")
 		request = authmesh.SignOutRequest{Session: session}
 	}
-	m.revokeFunc(func(token string, t *issuedToken) bool {
+	m.revokeFunc(request.Token != "", func(token string, t *issuedToken) bool {
 		claims := t.claims
 		switch {
 		case request.Token != "":
@@ -221,7 +250,7 @@ func (m *Mesh) Revoke(claim, value string) {
 	isValue := func(v any) bool { return v != nil && fmt.Sprint(v) == value }
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.revokeFunc(func(_ string, t *issuedToken) bool {
+	m.revokeFunc(false, func(_ string, t *issuedToken) bool {
 		if list, ok := t.claim(claim).([]any); ok {
 			return slices.ContainsFunc(list, isValue)
 		}
@@ -233,11 +262,12 @@ func (m *Mesh) Revoke(claim, value string) {
 func (m *Mesh) RevokeToken(token string) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.revokeFunc(func(other string, _ *issuedToken) bool { return other == token })
+	m.revokeFunc(true, func(other string, _ *issuedToken) bool { return other == token })
 }
 
-func (m *Mesh) revokeFunc(covers func(token string, t *issuedToken) bool) {
+func (m *Mesh) revokeFunc(isOfOneToken bool, covers func(token string, t *issuedToken) bool) {
 	m.counts.Revocations++
+	m.revocations = append(m.revocations, revocation{covers, time.Now().Unix(), isOfOneToken})
 	for token, t := range m.tokens {
 		if covers(token, t) {
 			t.isRevoked = true

@@ -23,7 +23,7 @@ func (m *Mesh) Watch(
 	w := &watch{ctx: ctx, cancel: cancel, grace: ownwatch.StreamOf(ctx).Grace}
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	t := m.tokens[token]
+	t, _ := m.find(token)
 	// With a grace, the middleware has admitted the request, and it does not matter if the token has expired since.
 	if w.grace == 0 || t == nil || t.isRevoked {
 		if _, err := m.verify(token, options); err != nil {

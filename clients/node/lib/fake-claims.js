@@ -6,7 +6,7 @@ const { deepFreeze } = require('./cache/entry.js');
 const { Refused, invalidArgument } = require('./errors.js');
 const { entriesOf } = require('./required-claims.js');
 const { scopeClaimOf } = require('./scopes.js');
-const { resolvePointer } = require('./stream/names.js');
+const { Kind, readOwnId, resolvePointer } = require('./stream/names.js');
 const { timeLeft } = require('./watch/expiry.js');
 
 /** @import { Claims } from '../types/index.js' */
@@ -44,8 +44,10 @@ class NamedClaims {
    * @returns {Claims}
    */
   withIds(claims) {
-    const { subject, session } = this.read(claims);
-    return { ...claims, sub: subject ?? claims.sub, sid: session ?? claims.sid };
+    const { subject = '/sub', session = '/sid' } = Object.fromEntries(this.#pointers);
+    /** @type {any[]} */
+    const [sub, sid] = [readOwnId(claims, Kind.SUBJECT, subject), readOwnId(claims, Kind.SESSION, session)];
+    return { ...claims, sub: sub ?? claims.sub, sid: sid ?? claims.sid };
   }
 
   /**

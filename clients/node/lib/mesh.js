@@ -23,12 +23,13 @@ const { Router } = require('./calls/router.js');
 const { isClaims } = require('./claims.js');
 const { Refused, SetupError, invalidArgument } = require('./errors.js');
 const { createLocalVerifier } = require('./local.js');
+const { RefreshVerifier } = require('./refresh.js');
 const { Counters } = require('./reports/counters.js');
 const { ReportSender } = require('./reports/sender.js');
 const { signOut, signOutCaller } = require('./sign-out.js');
 const { Follower } = require('./stream/follower.js');
 const { Instant } = require('./stream/instant.js');
-const { hasRevocableIds } = require('./stream/names.js');
+const { findProblem, hasRevocableIds } = require('./stream/names.js');
 const { Reporter } = require('./stream/reporter.js');
 const { State } = require('./stream/state.js');
 const { OwnWatches } = require('./watch/own-watches.js');
@@ -78,6 +79,7 @@ class Mesh {
   #nodes;
   #store;
   #verifier;
+  #refreshTokens;
   /** @type {Watcher} */
   #watcher;
   #sweepTimer;
@@ -117,6 +119,7 @@ class Mesh {
     this.#store = new Store(cacheSize);
     const loader = new Loader(this.#nodes, this.#store, state, this.#reporter);
     this.#verifier = new Verifier(this.#store, loader, state, this.#counters, this.#reporter);
+    this.#refreshTokens = new RefreshVerifier(router, state, this.#reporter);
     this.#watcher = new Watcher(this.#store, loader, state, () => this.#followWhileNeeded());
     this.#reports = new ReportSender(router, this.#nodes, () => this.status());
     this.#sweepTimer = setInterval(
@@ -180,6 +183,15 @@ class Mesh {
     }
   }
 
+  /** @param {unknown} token */
+  async verifyRefreshToken(token) {
+    try {
+      return await this.#refreshTokens.verify(token);
+    } catch (error) {
+      throw this.#counters.count(error);
+    }
+  }
+
   /**
    * @param {object} claims
    * @param {SignOutOptions} [options]
@@ -230,7 +242,11 @@ class Mesh {
     if (state.isClosed) throw new Refused('closed');
     const reason = state.table?.judge(jwt, payload);
     if (reason === 'issuer') throw new Refused(reason, { detail: this.#reporter.reportIssuer(payload.iss) });
-    if (reason === 'invalid') throw new Refused(reason, { detail: NOT_REVOCABLE });
+    if (reason === 'invalid') {
+      const problem = findProblem(state.table?.ruleFor(payload.iss), payload);
+      if (problem) this.#reporter.warnRarely(problem, `a token was rejected: ${problem}`);
+      throw new Refused(reason, { detail: problem ?? NOT_REVOCABLE });
+    }
     if (reason) throw new Refused(reason);
     if (state.isSignedOutEarly(jwt, payload)) throw new Refused('revoked');
     const blindTime = state.blindTime();

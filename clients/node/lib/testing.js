@@ -12,12 +12,14 @@ const {
   rejectUnknownOptions,
   stripBearer,
 } = require('./arguments.js');
-const { crypto } = require('./builtins.js');
+const { crypto, sleep } = require('./builtins.js');
 const { isApiKey, toTarget } = require('./caller.js');
 const { rejectBound } = require('./claims.js');
 const { Refused, SignOutError, invalidArgument } = require('./errors.js');
 const { NamedClaims, checkTimes } = require('./fake-claims.js');
+const { OwnIssuer } = require('./fake-own-tokens.js');
 const { createLocalVerifier } = require('./local.js');
+const { parseRefreshToken } = require('./refresh.js');
 const { Counters } = require('./reports/counters.js');
 const { requireClaims } = require('./required-claims.js');
 const { requireScopes } = require('./scopes.js');
@@ -53,11 +55,13 @@ class FakeMesh {
   #maxBlindTime;
   #names;
   #leeway;
+  #ownIssuer;
 
   /** @param {import('../types/testing.js').FakeOptions} [options] */
   constructor(options = {}) {
-    rejectUnknownOptions(options, ['whenBlind', 'namedClaims', 'leeway']);
+    rejectUnknownOptions(options, ['whenBlind', 'namedClaims', 'leeway', 'ownTokens']);
     this.#names = new NamedClaims(options.namedClaims);
+    this.#ownIssuer = options.ownTokens && new OwnIssuer(options.ownTokens, options.namedClaims);
     this.#leeway = parseDuration(options.leeway, 'leeway') ?? LEEWAY;
     this.#maxBlindTime = parseWhenBlind(options.whenBlind ?? 'serve');
   }
@@ -106,16 +110,54 @@ class FakeMesh {
       if (!fallback) throw new Refused('unavailable', { detail: OUTAGE });
       return createLocalVerifier(this.#check.bind(this), fallback, { whenBlind, scopes, isFallback: true })(token);
     }
-    const payload = this.#issued.get(token);
+    const payload = this.#find(token);
     if (!payload) throw new Refused('invalid');
-    checkTimes(payload, this.#leeway);
-    this.#check(token, payload, whenBlind);
-    const claims = this.#names.normalize(payload);
-    rejectBound(claims);
+    const claims = this.#accept(token, payload, whenBlind);
     this.#cached.add(token);
     if (!this.coherent) this.#counters.stale += 1;
     requireScopes(claims.scope, scopes);
     requireClaims(requirements, claims, this.#names.read(payload));
+    return claims;
+  }
+
+  /** @param {unknown} value */
+  async verifyRefreshToken(value) {
+    try {
+      const token = parseRefreshToken(value);
+      if (this.#isClosed) throw new Refused('closed');
+      if (!this.coherent) throw new Refused('unavailable', { detail: OUTAGE });
+      const payload = this.#ownIssuer?.read(token, 'refresh');
+      if (payload) return this.#accept(token, payload);
+      throw new Refused('invalid', { detail: 'the fake takes refresh tokens only as JWTs, and with ownTokens' });
+    } catch (error) {
+      throw this.#counters.count(error);
+    }
+  }
+
+  /** @param {string} token */
+  #find(token) {
+    return this.#issued.get(token) ?? this.#ownIssuer?.read(token, 'access');
+  }
+
+  /** @param {string} token */
+  #findIfValid(token) {
+    try {
+      return this.#find(token);
+    } catch {
+      return undefined;
+    }
+  }
+
+  /**
+   * @param {string} token
+   * @param {Claims} payload
+   * @param {WhenBlind} [whenBlind]
+   */
+  #accept(token, payload, whenBlind) {
+    checkTimes(payload, this.#leeway);
+    this.#check(token, payload, whenBlind);
+    const claims = this.#names.normalize(payload);
+    rejectBound(claims);
     return claims;
   }
 
@@ -158,6 +200,8 @@ class FakeMesh {
         return !isExempt && (subject ? has('sub', subject) : has('sid', session));
       });
     }
+    // A token from the rest of this second would be revoked too. One sleep also ends if the clock is frozen.
+    if (this.#ownIssuer && subject) await sleep(1010 - (Date.now() % 1000));
     return {
       state: /** @type {const} */ ('committed'),
       succeeded: true,
@@ -183,7 +227,7 @@ class FakeMesh {
    * @param {Admission} [admission]
    */
   #watch(token, signal, ownClaims, admission) {
-    const issued = ownClaims ? undefined : this.#issued.get(token);
+    const issued = ownClaims ? undefined : this.#findIfValid(token);
     const claims = ownClaims ?? issued ?? admission?.claims;
     const expiry = Date.now() + (issued ? timeLeft(issued, this.#leeway) : timeLeft(claims ?? {}));
     /** @type {NodeJS.Timeout | undefined} */
@@ -226,8 +270,10 @@ class FakeMesh {
     const maxBlindTime = whenBlind === undefined ? this.#maxBlindTime : parseWhenBlind(whenBlind);
     const jwt = parseToken(token, claims);
     if (this.#isClosed) throw new Refused('closed');
-    if (!hasRevocableIds(/** @type {Claims} */ (claims))) throw new Refused('invalid');
-    if (this.#isRevoked(jwt, /** @type {Claims} */ (claims))) throw new Refused('revoked');
+    let payload = /** @type {Claims} */ (claims);
+    if (this.#ownIssuer && !this.#issued.has(jwt)) payload = this.#ownIssuer.match(payload);
+    if (!hasRevocableIds(payload)) throw new Refused('invalid');
+    if (this.#isRevoked(jwt, payload)) throw new Refused('revoked');
     if (this.#blindSince && Date.now() - this.#blindSince.getTime() >= maxBlindTime) throw new Refused('blind');
   }
 

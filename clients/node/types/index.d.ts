@@ -202,6 +202,12 @@ export class Mesh {
    */
   verify(token: string | null | undefined, options?: VerifyOptions): Promise<Readonly<Claims>>;
   /**
+   * Resolves to the claims of a refresh token that this service has signed, if it meets the issuer's `refresh_rules`.
+   * Call it before you issue a new access token. Every call goes to a node, and `whenBlind` does not apply.
+   * Rejects with `Refused` if the token is invalid, revoked or an access token, or if no coherent node responds.
+   */
+  verifyRefreshToken(token: string | null | undefined): Promise<Readonly<Claims>>;
+  /**
    * Signs the user of these verified claims out of all sessions. For an API key, that is its owner, and no key is revoked.
    * Rejects with `SignOutError` unless the revocation is committed, and every configured step has succeeded.
    */

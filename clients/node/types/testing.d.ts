@@ -11,12 +11,30 @@ import type {
   WhenBlind,
 } from './index.js';
 
+/** The settings of an issuer with `[issuers.own]`. Name its `subject` and `session` in the fake's `namedClaims`. */
+export interface OwnTokens {
+  /** The issuer's `url`. */
+  issuer: string;
+  /** Without it, the fake ignores `aud`. */
+  audience?: string;
+  claimRules?: readonly string[];
+  /** Without them, no token is a refresh token. */
+  refreshRules?: readonly string[];
+  /** A JSON pointer to the time of issue, for tokens without `iat`. */
+  issuedAtClaim?: string;
+}
+
 export interface FakeOptions {
   whenBlind?: WhenBlind;
   /** The issuer's named claims as JSON pointers, such as `{ roles: '/realm_access/roles' }` for Keycloak. */
   namedClaims?: Readonly<Record<string, string>>;
   /** The allowed clock skew for `exp`, `nbf` and `iat`, in milliseconds. Default: 30 s, as at a node. */
   leeway?: number;
+  /**
+   * Makes the fake accept the JWTs that your application signs, **without checking their signatures**. Like a node, it
+   * then returns from a user's sign-out only in the next second.
+   */
+  ownTokens?: OwnTokens;
 }
 
 /** A mesh for unit tests. It needs no node. `verify` accepts the tokens of `issue`, and `check` any string. */
@@ -27,6 +45,7 @@ export class FakeMesh implements Mesh {
   readonly signOuts: readonly SignOut[];
   ready(options?: ReadyOptions): Promise<boolean>;
   verify(token: string | null | undefined, options?: VerifyOptions): Promise<Readonly<Claims>>;
+  verifyRefreshToken(token: string | null | undefined): Promise<Readonly<Claims>>;
   signOutUser(claims: object, options?: SignOutOptions): Promise<Receipt>;
   signOutSession(claims: object, options?: SignOutOptions): Promise<Receipt>;
   signOut(target: SignOut): Promise<Receipt>;

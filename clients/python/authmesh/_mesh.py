@@ -203,6 +203,28 @@ class Mesh(MeshProtocol):
         self.check(text, claims, when_blind)
         return claims
 
+    def verify_refresh_token(self, token: str | bytes | None) -> Claims:
+        """Returns the claims of a refresh token that this service has signed, if it meets the issuer's `refresh_rules`.
+
+        Call it before you issue a new access token. Every call goes to a node, and `when_blind` does not apply.
+
+        Raises:
+            Refused: The token is invalid, revoked or an access token, or no coherent node responds.
+        """
+        try:
+            return self._client().refresh_tokens.verify(token)
+        except Refused as error:
+            self._count_rejection(error)
+            raise
+
+    async def verify_refresh_token_async(self, token: str | bytes | None) -> Claims:
+        """Like `verify_refresh_token`, without blocking the event loop."""
+        try:
+            return await self._client().refresh_tokens.verify_async(token)
+        except Refused as error:
+            self._count_rejection(error)
+            raise
+
     def sign_out_user(self, claims: Claims, *, why: str | None = None, tokens_only: bool = False) -> Receipt:
         """Signs the user of these verified claims out of all sessions. This process rejects their tokens at once.
 
@@ -311,6 +333,9 @@ class Mesh(MeshProtocol):
         reason = table.judge(jwt, claims) if table else None
         if reason is Reason.ISSUER:
             raise Refused(reason, state.reporter.report_issuer(claims.get("iss")))
+        if reason and table and (rule := table.find_issuer(claims)) and (problem := rule.find_problem(claims)):
+            state.reporter.warn(problem, f"a token was rejected: {problem}")
+            raise Refused(Reason.INVALID, problem)
         if reason:
             raise Refused(reason, _NOT_REVOCABLE if reason is Reason.INVALID else "")
         if blind_time < 0:

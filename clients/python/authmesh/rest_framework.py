@@ -27,7 +27,7 @@ if TYPE_CHECKING:
 if "drf_spectacular" in sys.modules:
     from ._adapters import spectacular  # noqa: F401
 
-__all__ = ["AuthmeshAuthentication", "TokenUser", "has_token"]
+__all__ = ["AuthmeshAuthentication", "TokenUser", "has_token", "verify_refresh_token"]
 
 
 class TokenUser:
@@ -114,6 +114,14 @@ def has_token(**options: Unpack[Options]) -> Any:
                 return False
 
     return HasToken
+
+
+def verify_refresh_token(token: str | None) -> Claims:
+    """Like `Mesh.verify_refresh_token`, but it raises the `APIException` for 401 or 503."""
+    try:
+        return load_setting().mesh.verify_refresh_token(token)
+    except Refused as error:
+        raise _Rejection(error) from error
 
 
 def _authorize_forced(request: Any, rules: ViewOptions) -> bool:

@@ -8,25 +8,27 @@ import secrets
 import threading
 import time
 from collections.abc import Callable, Iterator, Mapping
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from datetime import datetime, timezone
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from ._arguments import Policy, check_claims, parse_policy, parse_token, parse_when_blind
 from ._calls.caller import CallerSignOut, is_api_key
+from ._calls.refresh import parse_refresh_token
 from ._calls.sign_out import Receipt, SignOutError, SignOutRequest
 from ._calls.watch import DEFAULT_LEEWAY, Watch
-from ._claims import Claims, freeze, granted_scopes, reject_bound, to_node_claims
+from ._claims import Claims, freeze, granted_scopes, reject_bound, to_node_claims, unverified_claims
 from ._counters import Counters
 from ._errors import Reason, Refused
+from ._fake_own_tokens import OwnIssuer, OwnTokens
 from ._mesh import Mesh
 from ._own_verify import AsyncVerify, OwnVerify, Verify
 from ._protocol import MeshProtocol
 from ._status import Status
 from ._stream.names import claim_values, has_revocable_ids, resolve_pointer, to_id
-from ._stream.reporter import Reporter
+from ._stream.reporter import NO_ISSUER, Reporter
 
-__all__ = ["FakeMesh"]
+__all__ = ["FakeMesh", "OwnTokens"]
 
 # The fake inherits nothing from `Mesh`. It still passes for one, both with type checkers and with `isinstance`.
 if TYPE_CHECKING:
@@ -59,6 +61,8 @@ class FakeMesh(_Base):
         when_blind: As for `follow`.
         named_claims: The issuer's named claims, as JSON pointers. For Keycloak: `{"roles": "/realm_access/roles"}`.
         leeway: For how many seconds a token is accepted after its `exp` and before its `nbf`, as by a node.
+        own_tokens: Makes the fake accept the JWTs that your application signs, **without checking their signatures**.
+            Like a node, it then returns from a user's sign-out only in the next second.
     """
 
     def __init__(
@@ -67,6 +71,7 @@ class FakeMesh(_Base):
         *,
         named_claims: Mapping[str, str] | None = None,
         leeway: float = DEFAULT_LEEWAY,
+        own_tokens: OwnTokens | None = None,
     ) -> None:
         parse_when_blind(when_blind)
         self._pointers = dict(named_claims or {})
@@ -75,6 +80,7 @@ class FakeMesh(_Base):
         if not 0 <= leeway < math.inf:
             raise ValueError("leeway must be a number of seconds, 0 or more")
         self._leeway = leeway
+        self._own_issuer = None if own_tokens is None else OwnIssuer(own_tokens, self._pointers)
         #: Each successful sign-out, as arguments of `sign_out`.
         self.sign_outs: list[dict[str, Any]] = []
         self._when_blind = when_blind
@@ -166,11 +172,27 @@ class FakeMesh(_Base):
         self._counters.stale += not self.coherent
         return claims
 
+    def verify_refresh_token(self, token: str | bytes | None) -> Claims:
+        with self._counting_rejections():
+            text = parse_refresh_token(token)
+            if self._closed_at is not None:
+                raise Refused(Reason.CLOSED)
+            if not self.coherent:
+                raise Refused(Reason.UNAVAILABLE, "the outage is simulated")
+            if (claims := self._read_own(text, is_refresh=True)) is None:
+                raise Refused(Reason.INVALID, "the fake takes refresh tokens only as JWTs, and with own_tokens")
+            self._validate(claims)
+            self._check(text, claims, math.inf)
+        return claims
+
+    async def verify_refresh_token_async(self, token: str | bytes | None) -> Claims:
+        return self.verify_refresh_token(token)
+
     def sign_out_user(self, claims: Claims, *, why: str | None = None, tokens_only: bool = False) -> Receipt:
         return self._sign_out_caller(CallerSignOut.parse("user", claims, why, tokens_only))
 
     async def sign_out_user_async(self, claims: Claims, *, why: str | None = None, **options: bool) -> Receipt:
-        return self.sign_out_user(claims, why=why, **options)
+        return await self._run_async(lambda: self.sign_out_user(claims, why=why, **options))
 
     def sign_out_session(self, claims: Claims, *, why: str | None = None, tokens_only: bool = False) -> Receipt:
         return self._sign_out_caller(CallerSignOut.parse("session", claims, why, tokens_only))
@@ -199,17 +221,27 @@ class FakeMesh(_Base):
         else:
             self.revoke_token(token)
         self.sign_outs.append(request.to_json())
+        if self._own_issuer and subject is not None:
+            # A token from the rest of this second would be revoked too. One sleep also ends if the clock is frozen.
+            time.sleep(1.01 - time.time() % 1)
         return Receipt("committed")
 
     async def sign_out_async(self, **arguments: Any) -> Receipt:
-        return self.sign_out(**arguments)
+        return await self._run_async(lambda: self.sign_out(**arguments))
+
+    async def _run_async(self, sign_out: Callable[[], Receipt]) -> Receipt:
+        return await asyncio.to_thread(sign_out) if self._own_issuer else sign_out()
 
     watch = Mesh.watch
 
     def _watch_response(self, token: str | bytes, claims: Claims, is_own: bool, grace: float) -> Watch:
         text = parse_token(token)
         watch = Watch(self._forget_watch, text)
-        watched = self._watches[watch] = _Watched(text, claims if is_own else self._issued.get(text), grace, [])
+        known = claims if is_own else None
+        if not is_own:
+            with suppress(Refused):
+                known = self._find(text)
+        watched = self._watches[watch] = _Watched(text, known, grace, [])
         if self._closed_at is not None:
             watched.end_at(watch, self._closed_at, Reason.CLOSED)
         self._review_watches()
@@ -230,6 +262,13 @@ class FakeMesh(_Base):
     def _check(self, jwt: str, claims: Claims, max_blind_time: float) -> None:
         if self._closed_at is not None:
             raise Refused(Reason.CLOSED)
+        if (own := self._own_issuer) and jwt not in self._issued:
+            if not isinstance(claims.get("iss"), str):
+                raise Refused(Reason.ISSUER, NO_ISSUER)
+            if claims["iss"] == own.url:
+                if problem := own.rule.find_problem(claims):
+                    raise Refused(Reason.INVALID, problem)
+                claims = {**claims, "sub": resolve_pointer(claims, own.rule.user_pointer)}
         if not has_revocable_ids(claims):
             raise Refused(Reason.INVALID)
         if self._is_revoked(jwt, claims):
@@ -308,10 +347,10 @@ class FakeMesh(_Base):
         return any(covers(token, claims) for covers in self._revocations)
 
     def _look_up(self, token: str, policy: Policy) -> Claims | None:
-        """The claims of a token from `issue`, or `None` if the outage hides them."""
+        """The claims of a token from `issue` or the application, or `None` if the outage hides them."""
         if self._closed_at is not None:
             raise Refused(Reason.CLOSED)
-        claims = self._issued.get(token)
+        claims = self._find(token) if token in self._cached else None
         time_left = (claims or {}).get("exp", math.inf) - time.time()
         if time_left > 0 and token in self._cached and policy.max_age_ms is None:
             self._counters.hits += 1
@@ -319,15 +358,28 @@ class FakeMesh(_Base):
         self._counters.misses += 1
         if not self.coherent:
             return None
-        if claims is None:
+        if (claims := self._find(token)) is None:
             raise Refused(Reason.INVALID, "it is not from FakeMesh.issue")
-        if time_left + self._leeway <= 0:
+        self._validate(claims)
+        self._cached.add(token)
+        return claims
+
+    def _find(self, token: str) -> Claims | None:
+        return self._issued[token] if token in self._issued else self._read_own(token, is_refresh=False)
+
+    def _read_own(self, token: str, is_refresh: bool) -> Claims | None:
+        if self._own_issuer is None or (payload := unverified_claims(token)) is None:
+            return None
+        claims = self._own_issuer.complete(payload)
+        self._own_issuer.check_kind(payload, is_refresh)
+        return _normalize(claims, self._pointers)
+
+    def _validate(self, claims: Claims) -> None:
+        if claims.get("exp", math.inf) + self._leeway <= time.time():
             raise Refused(Reason.INVALID, "it has expired", code="expired")
         if max(claims.get("nbf", 0), claims.get("iat", 0)) - self._leeway > time.time():
             raise Refused(Reason.INVALID, "it is not valid yet", code="not_yet_valid")
         reject_bound(claims)
-        self._cached.add(token)
-        return claims
 
     def _review_watches(self) -> None:
         for watch, (token, claims, _, _) in self._watches.copy().items():

@@ -113,11 +113,22 @@ class Loader {
    * @param {{ reason: string, description?: string }} body
    * @returns {Rejection}
    */
-  #toRejection({ reason, description }) {
-    const detail = printable(String(description ?? reason));
-    if (SETUP_MISTAKES.has(reason)) this.#reporter.warnRarely(reason, `a token was rejected (${reason}): ${detail}`);
-    return { reason: REASONS.get(reason) ?? 'invalid', reasonCode: printable(reason), detail };
+  #toRejection(body) {
+    const [{ reason }, rejection] = [body, toRejection(body)];
+    if (SETUP_MISTAKES.has(reason)) {
+      this.#reporter.warnRarely(reason, `a token was rejected (${reason}): ${rejection.detail}`);
+    }
+    return rejection;
   }
+}
+
+/**
+ * @param {{ reason: string, description?: string }} body
+ * @returns {Rejection}
+ */
+function toRejection({ reason, description }) {
+  const detail = printable(String(description ?? reason));
+  return { reason: REASONS.get(reason) ?? 'invalid', reasonCode: printable(reason), detail };
 }
 
 /**
@@ -129,4 +140,4 @@ function toJsonString(token) {
   return token.includes('"') || token.includes('\\') ? JSON.stringify(token) : `"${token}"`;
 }
 
-module.exports = { Loader };
+module.exports = { Loader, MAX_CALLS, toJsonString, toRejection };

@@ -12,6 +12,7 @@ const { createHash, createHmac } = require('../builtins.js').crypto;
  * @property {RegExp} pattern Matches the whole `iss`.
  * @property {[kind: number, pointer: string][]} extraClaims Other claims that hold a session, subject or client ID.
  * @property {boolean} ignoresSlash Whether revocations may spell the issuer with or without a trailing slash.
+ * @property {boolean} isOwn Whether an application signs these tokens itself. A named subject then replaces `sub`.
  */
 
 const Kind = { TOKEN: 1, JWT_ID: 2, SESSION: 3, SUBJECT: 4, CLIENT: 5, KEY: 6, ISSUER: 7, CLAIM: 10 };
@@ -27,16 +28,18 @@ const NAME_BYTES = 16;
  */
 function scopeNames(key, rule, pointers, token, claims) {
   const header = parseJwtPart(token, 0);
-  if (!header) return undefined;
+  if (!header || findProblem(rule, claims)) return undefined;
   const signedPart = token.slice(0, token.lastIndexOf('.'));
   /** @type {[number, string | Buffer][]} */
   const scopes = [
     [Kind.TOKEN, createHash('sha256').update(signedPart).digest()],
     [Kind.ISSUER, ''],
   ];
-  const ids = standardIds(claims);
+  const ids = standardIds(rule.isOwn ? { ...claims, sub: userIdOf(rule, claims) } : claims);
   ids.push([Kind.KEY, header.kid]);
-  for (const [kind, pointer] of rule.extraClaims) ids.push([kind, resolvePointer(claims, pointer)]);
+  for (const [kind, pointer] of rule.extraClaims) {
+    ids.push([kind, rule.isOwn ? readOwnId(claims, kind, pointer) : resolvePointer(claims, pointer)]);
+  }
   for (const [kind, value] of ids) {
     if (!isIdOrMissing(value)) return undefined;
     const id = toId(value);
@@ -56,6 +59,44 @@ function scopeNames(key, rule, pointers, token, claims) {
     }
   }
   return [...names];
+}
+
+/**
+ * Why a sign-out could miss an application's own token with these claims.
+ * @param {IssuerRule | undefined} rule
+ * @param {Claims} claims
+ */
+function findProblem(rule, claims) {
+  if (!rule?.isOwn) return undefined;
+  if (!userIdOf(rule, claims)) {
+    return `the claims need the user's ID at ${userPointerOf(rule)}, as a string or a safe integer`;
+  }
+  return Number.isFinite(claims.iat) ? undefined : 'the claims need iat, the Unix time at which the token was issued';
+}
+
+/** @param {IssuerRule} rule */
+function userPointerOf({ extraClaims }) {
+  return extraClaims.find(([kind]) => kind === Kind.SUBJECT)?.[1] ?? '/sub';
+}
+
+/**
+ * @param {IssuerRule} rule
+ * @param {Claims} claims
+ */
+function userIdOf(rule, claims) {
+  return toId(readOwnId(claims, Kind.SUBJECT, userPointerOf(rule)));
+}
+
+/**
+ * Parsing rounds a long integer, but a node repeats such an ID in its standard claim, as a string.
+ * @param {Claims} claims
+ * @param {number} kind
+ * @param {string} pointer
+ */
+function readOwnId(claims, kind, pointer) {
+  const [value, standardId] = [resolvePointer(claims, pointer), kind === Kind.SESSION ? claims.sid : claims.sub];
+  const isRounded = Number.isInteger(value) && !Number.isSafeInteger(value);
+  return isRounded && typeof standardId === 'string' && Number(standardId) === value ? standardId : value;
 }
 
 /**
@@ -159,4 +200,15 @@ function frame(...parts) {
   return Buffer.concat(buffers);
 }
 
-module.exports = { Kind, claimValues, hasRevocableIds, parseJwtPart, resolvePointer, scopeNames, toId };
+module.exports = {
+  Kind,
+  claimValues,
+  findProblem,
+  hasRevocableIds,
+  parseJwtPart,
+  readOwnId,
+  resolvePointer,
+  scopeNames,
+  toId,
+  userIdOf,
+};

@@ -13,6 +13,7 @@ const NEW_CAUSE_INTERVAL = 5000;
 /** The first load is not worth a warning unless it fails or takes this long. */
 const STARTUP_GRACE = 10_000;
 const MAX_REPORTED_ISSUERS = 16;
+const NO_ISSUER = "the claims have no iss: if your own tokens omit it, add their issuer's url to the verified claims";
 const MAX_ISSUER_LENGTH = 200;
 const MAX_TOPICS = 64;
 
@@ -64,7 +65,11 @@ class Reporter {
    * @param {unknown} issuer
    */
   reportIssuer(issuer) {
-    const name = typeof issuer === 'string' ? JSON.stringify(issuer.slice(0, MAX_ISSUER_LENGTH)) : '(no iss claim)';
+    if (typeof issuer !== 'string') {
+      this.warnRarely(NO_ISSUER, `a token was rejected: ${NO_ISSUER}`);
+      return NO_ISSUER;
+    }
+    const name = JSON.stringify(issuer.slice(0, MAX_ISSUER_LENGTH));
     if (this.#reportedIssuers.size < MAX_REPORTED_ISSUERS && !this.#reportedIssuers.has(name)) {
       this.#reportedIssuers.add(name);
       this.#log('warn', `tokens of the issuer ${name} are rejected, because it is not in the nodes' [[issuers]]`);
@@ -117,4 +122,4 @@ class Reporter {
   }
 }
 
-module.exports = { Reporter };
+module.exports = { NO_ISSUER, Reporter };

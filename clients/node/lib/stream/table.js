@@ -12,7 +12,7 @@ const { Tags } = require('./tags.js');
  * A message of the stream. docs/reference/follower-api.md describes the fields.
  * @typedef {object} Message
  * @property {string} [key]
- * @property {[pattern: string, extraClaims: [number, string][], ignoresSlash?: boolean][]} [issuers]
+ * @property {[pattern: string, extraClaims: [number, string][], ignoresSlash?: boolean, isOwn?: boolean][]} [issuers]
  * @property {number} [past]
  * @property {Mark[]} [marks]
  * @property {string[]} [claims]
@@ -107,8 +107,8 @@ class Table {
       this.#olderCache.clear();
     }
     if (issuers) {
-      this.#issuers = issuers.map(([pattern, extraClaims, ignoresSlash = false]) => {
-        return { pattern: new RegExp(`^(?:${pattern})$`), extraClaims, ignoresSlash };
+      this.#issuers = issuers.map(([pattern, extraClaims, ignoresSlash = false, isOwn = false]) => {
+        return { pattern: new RegExp(`^(?:${pattern})$`), extraClaims, ignoresSlash, isOwn };
       });
     }
     if (past && this.isPrunedBy(past)) this.#prune(past);

@@ -14,6 +14,7 @@ from .._transport import Endpoint
 from .cache import TokenCache
 from .loop_calls import LoopCalls
 from .nodes import Nodes
+from .refresh import RefreshVerifier
 from .sign_out import SignOutSender
 from .verifier import Verifier
 from .verify_calls import VerifyCalls
@@ -41,6 +42,7 @@ class Client:
         self._loop_calls = LoopCalls(self._calls, self._nodes, state)
         self._fallbacks = ThreadPool("authmesh-fallback", _MAX_FALLBACK_THREADS, _MAX_WAITING_FALLBACKS)
         self.verifier = Verifier(self._calls, self._loop_calls, state, self._cache, is_stream_starved)
+        self.refresh_tokens = RefreshVerifier(self._nodes, state)
         self.sign_outs = SignOutSender(self._nodes, state)
         self.watcher = Watcher(self._calls, state, self._cache, set_following)
 
@@ -61,6 +63,6 @@ class Client:
 
     def close(self) -> None:
         self.watcher.close()
-        for part in (self._calls, self._fallbacks, self.sign_outs, self._nodes, self._loop_calls):
+        for part in (self._calls, self._fallbacks, self.refresh_tokens, self.sign_outs, self._nodes, self._loop_calls):
             part.close()
         self._cache.clear()

@@ -30,14 +30,14 @@ _REASONS = {
 }
 
 
-class _Route(NamedTuple):
+class Route(NamedTuple):
     path: bytes
     timeout_field: bytes
 
 
-_FAST = _Route(b"/verify", b',"timeout_ms":50')
-_SLOW = _Route(b"/verify/slow", b',"timeout_ms":10000')
-_SLOW_AT_OLD_NODE = _Route(b"/verify", b"")
+_FAST = Route(b"/verify", b',"timeout_ms":50')
+_SLOW = Route(b"/verify/slow", b',"timeout_ms":10000')
+_SLOW_AT_OLD_NODE = Route(b"/verify", b"")
 
 
 class Rejection(NamedTuple):

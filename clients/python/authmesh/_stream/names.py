@@ -7,6 +7,7 @@ import enum
 import hashlib
 import hmac
 import json
+import math
 import re
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, NamedTuple
@@ -36,6 +37,23 @@ class IssuerRule(NamedTuple):
     extra_claims: Sequence[tuple[int, str]]
     #: Whether revocations may spell the issuer with or without a trailing slash.
     ignores_slash: bool = False
+    #: Whether an application signs these tokens itself. A named subject then replaces `sub`.
+    is_own: bool = False
+
+    @property
+    def user_pointer(self) -> str:
+        return next((pointer for kind, pointer in self.extra_claims if kind == Kind.SUBJECT), "/sub")
+
+    def find_problem(self, claims: Mapping[str, Any]) -> str | None:
+        """Why a sign-out could miss an application's own token with these claims."""
+        if not self.is_own:
+            return None
+        if not to_id(resolve_pointer(claims, self.user_pointer)):
+            return f"the claims need the user's ID at {self.user_pointer}, as a string or an integer"
+        issued_at = claims.get("iat")
+        if isinstance(issued_at, bool) or not isinstance(issued_at, (int, float)) or not abs(issued_at) < math.inf:
+            return "the claims need iat, the Unix time at which the token was issued"
+        return None
 
 
 def scope_names(
@@ -50,10 +68,10 @@ def scope_names(
         header = json.loads(decode_base64url(signed_part.partition(".")[0]))
     except (ValueError, RecursionError):
         return None
-    if not isinstance(header, dict):
+    if not isinstance(header, dict) or rule.find_problem(claims):
         return None
     ids: list[tuple[int, object]] = [
-        *_standard_ids(claims),
+        *_standard_ids({**claims, "sub": resolve_pointer(claims, rule.user_pointer)} if rule.is_own else claims),
         (Kind.KEY, header.get("kid")),
         *((kind, resolve_pointer(claims, pointer)) for kind, pointer in rule.extra_claims),
     ]

@@ -12,6 +12,7 @@ _REMINDER_INTERVAL = 60.0
 #: The pause before a warning with a different cause.
 _NEW_CAUSE_INTERVAL = 5.0
 _MAX_REPORTED_ISSUERS = 16
+NO_ISSUER = "the claims have no iss: if your own tokens omit it, add their issuer's url to the verified claims"
 _MAX_ISSUER_LENGTH = 200
 _MAX_TOPICS = 64
 
@@ -56,7 +57,10 @@ class Reporter:
 
     def report_issuer(self, issuer: object) -> str:
         """Logs an unknown issuer once, and returns its name for an error message."""
-        name = json.dumps(issuer[:_MAX_ISSUER_LENGTH]) if isinstance(issuer, str) else "(no iss claim)"
+        if not isinstance(issuer, str):
+            self.warn(NO_ISSUER, f"a token was rejected: {NO_ISSUER}")
+            return NO_ISSUER
+        name = json.dumps(issuer[:_MAX_ISSUER_LENGTH])
         if len(self._reported_issuers) < _MAX_REPORTED_ISSUERS and name not in self._reported_issuers:
             self._reported_issuers.add(name)
             _logger.warning("tokens of the issuer %s are rejected, because it is not in the nodes' [[issuers]]", name)
