@@ -124,7 +124,7 @@ async fn the_examples_for_go_run_as_printed() {
         go(&words.skip(1).collect::<Vec<_>>());
     }
     let minimal = build("minimal");
-    let [routes, unit_test] = examples("go").try_into().unwrap();
+    let [routes, _own_tokens, unit_test] = examples("go").try_into().unwrap();
     fs::write(project.join("main.go"), routes).unwrap();
     fs::write(project.join("main_test.go"), unit_test).unwrap();
     let routes = build("routes");
@@ -135,6 +135,14 @@ async fn the_examples_for_go_run_as_printed() {
     let minimal = start(&mut cluster, "README", |_| command(minimal)).await;
     assert_signs_out(&cluster, &minimal).await;
     start(&mut cluster, "routes", |_| command(routes)).await;
+}
+
+#[test]
+fn a_go_service_signs_out_its_own_tokens() {
+    run(tools::go()
+        .args(["test", "-count=1"])
+        .env("AUTHMESH_BIN", tools::authmesh_binary())
+        .current_dir(root().join("tests/e2e/fixtures/golang-jwt")));
 }
 
 #[test]

@@ -69,7 +69,12 @@ fn the_go_modules_are_formatted_and_free_of_lint() {
     go(&["vet", middleware], ".");
 
     let search_path = format!("{}:{}", go_bin.display(), std::env::var("PATH").unwrap());
-    for module in ["clients/go", "docs/examples/go-grpc", "tests/benches/packages/go"] {
+    for module in [
+        "clients/go",
+        "docs/examples/go-grpc",
+        "tests/benches/packages/go",
+        "tests/e2e/fixtures/golang-jwt",
+    ] {
         let folder = root().join(module);
         gofmt(&folder);
         go(&["vet", "./..."], module);

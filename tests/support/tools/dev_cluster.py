@@ -21,7 +21,7 @@ ROOT = Path(__file__).resolve().parents[3]
 
 def is_needed_by(test_file: Path) -> bool:
     """Whether a file of the tests for Python or Node.js uses the nodes. The other files are the quick tests."""
-    return re.search(r"\bNODES\b", test_file.read_text(encoding="utf-8")) is not None
+    return re.search(r"\bNODES\b|own_tokens\.py", test_file.read_text(encoding="utf-8")) is not None
 
 
 def find_server() -> str:
@@ -71,7 +71,8 @@ def start() -> Iterator[dict[str, str]]:
                     raise RuntimeError(f"{command[0]} did not start:\n{log.read()}")
                 variables = parse_variables(greeting)
                 add_revocations(variables["ADMIN"], variables["ADMIN_TOKEN"])
-                yield variables
+                # Some tests start a node of their own.
+                yield {**variables, "AUTHMESH_BIN": command[0]}
             finally:
                 server.terminate()
 

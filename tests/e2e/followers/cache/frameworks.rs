@@ -23,6 +23,7 @@ fn the_nestjs_module_guards_every_transport_and_follows_its_page() {
     tools::require("npm");
     let mut npm = command("npm");
     npm.args(["test", "--", "test/nestjs/module.test.mjs", "test/nestjs/page.test.mjs"]);
+    npm.arg("test/nestjs/own-tokens.test.mjs");
     npm.current_dir(source("node")).env_remove("NODES");
     run(npm.env("AUTHMESH_BIN", tools::authmesh_binary()));
 }

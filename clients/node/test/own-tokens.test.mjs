@@ -1,0 +1,120 @@
+// Tests tokens that an application signs itself: at the fake, at a node, and in a service with jsonwebtoken.
+
+import assert from 'node:assert/strict';
+import { execFile, spawn } from 'node:child_process';
+import { once } from 'node:events';
+import { readFileSync } from 'node:fs';
+import { createInterface } from 'node:readline';
+import { it } from 'node:test';
+import { promisify } from 'node:util';
+
+import { FakeMesh } from 'authmesh/testing';
+import jwt from 'jsonwebtoken';
+
+import { judge, start } from './support.mjs';
+
+const SCRIPT = `${process.env.MANUAL}/../tests/support/tools/own_tokens.py`;
+const FIXTURE = JSON.parse(readFileSync(`${process.env.MANUAL}/../tests/e2e/fixtures/own-tokens.json`));
+
+function createFake() {
+  const { named_claims, claim_rules, refresh_rules, issued_at_claim } = FIXTURE.issuers.cases;
+  const rules = { claimRules: claim_rules, refreshRules: refresh_rules, issuedAtClaim: issued_at_claim };
+  return new FakeMesh({ namedClaims: named_claims, ownTokens: { issuer: 'orders', audience: 'orders-api', ...rules } });
+}
+
+async function followNode(t) {
+  const script = spawn('python3', [SCRIPT, 'node', 'cases'], { stdio: ['pipe', 'pipe', 'inherit'] });
+  t.after(() => script.stdin.end());
+  const variables = JSON.parse((await once(createInterface(script.stdout), 'line'))[0]);
+  const mesh = start(t, variables.AUTHMESH_URL, { client: 'orders-api', secret: variables.AUTHMESH_SECRET });
+  assert.ok(await mesh.ready({ timeout: 60_000 }));
+  return createApplication(mesh, variables.JWT_SECRET);
+}
+
+function createApplication(mesh, secret = 'the fake does not check signatures') {
+  const sign = (changes) => {
+    const entries = Object.entries({ iat: 0, exp: 600, user_id: 7, token_type: 'access', ...changes });
+    const claims = Object.fromEntries(entries.filter(([, value]) => value !== null));
+    for (const name of ['iat', 'exp', 'created']) if (name in claims) claims[name] += Math.floor(Date.now() / 1000);
+    // A user ID with the suffix `n` becomes a long integer.
+    return jwt.sign(JSON.stringify(claims).replace(/"(\d+)n"/, '$1'), secret);
+  };
+  const signIn = (user_id, id) =>
+    ['access', 'refresh'].map((type) => sign({ user_id, login: { id }, token_type: type }));
+  const codeOf = async (call, token, expectedClaims) => {
+    const claims = await mesh[call](token).catch((error) => error);
+    if (claims instanceof Error) return claims.reasonCode;
+    assert.deepEqual(claims, { ...claims, ...expectedClaims });
+    mesh.check(token, claims);
+    return '';
+  };
+  /** The code of each rejection, or an empty string. */
+  const codes = async ([access, refresh], expectedClaims) => [
+    await codeOf('verify', access, expectedClaims),
+    await codeOf('verifyRefreshToken', refresh, expectedClaims),
+  ];
+  return { mesh, sign, signIn, codes };
+}
+
+for (const [name, setUp] of Object.entries({ fake: () => createApplication(createFake()), node: followNode })) {
+  it(`the ${name} takes an application's own tokens`, async (t) => {
+    const { mesh, sign, signIn, codes } = await setUp(t);
+
+    await t.test('the shared cases', async () => {
+      for (const { changes, claims, access, refresh } of FIXTURE.cases) {
+        const token = sign(changes);
+        assert.deepEqual([changes, ...(await codes([token, token], claims))], [changes, access, refresh]);
+      }
+    });
+
+    await t.test('both tokens expire', async () => {
+      const tokens = ['access', 'refresh'].map((type) => sign({ iat: -200, exp: -100, token_type: type }));
+      assert.deepEqual(await codes(tokens), ['expired', 'expired']);
+    });
+
+    await t.test('sign-outs cover both tokens, and spare the next sign-in', async () => {
+      const [phone, laptop, unseen] = [1, 2, 3].map((session) => signIn('9007199254740993n', session));
+      const bystander = signIn('9007199254740992n', 4);
+      await mesh.signOutSession(await mesh.verify(phone[0]));
+      assert.deepEqual([...(await codes(phone)), ...(await codes(laptop))], ['revoked', 'revoked', '', '']);
+      const claims = await mesh.verifyRefreshToken(laptop[1]);
+      await mesh.signOut({ token: laptop[1] });
+      assert.deepEqual(await codes(laptop), ['', 'revoked']);
+      await mesh.signOutUser(claims);
+      assert.deepEqual(await codes(signIn('9007199254740993n', 5)), ['', '']);
+      assert.deepEqual([...(await codes(unseen)), ...(await codes(bystander))], ['revoked', 'revoked', '', '']);
+    });
+
+    await t.test('check needs claims that a sign-out cannot miss', async () => {
+      const token = sign({ user_id: 43, sub: 'the same for all' });
+      const claims = { ...jwt.decode(token), iss: 'orders' };
+      const reasons = ['iss', 'user_id', 'iat'].map((name) => judge(mesh, token, { ...claims, [name]: undefined }));
+      assert.deepEqual([...reasons, judge(mesh, token, claims)], ['issuer', 'invalid', 'invalid', 'accepted']);
+      await mesh.signOutUser(claims);
+      assert.equal(judge(mesh, token, claims), 'revoked');
+    });
+  });
+}
+
+it('the fake takes own tokens only if it is told to', async () => {
+  const { signIn, codes } = createApplication(new FakeMesh());
+  assert.deepEqual(await codes(signIn(41, 1)), ['invalid', 'invalid']);
+  const mesh = createFake();
+  assert.equal((await mesh.verify(mesh.issue({ sub: 'ann' }))).sub, 'ann');
+  for (const ownTokens of ['orders', {}, { issuer: 'a', claimRules: '/b' }, { issuer: 'a', claimRules: ['b=c'] }]) {
+    assert.throws(() => new FakeMesh({ ownTokens }), { code: 'ERR_AUTHMESH_ARGUMENT' });
+  }
+});
+
+it("the fake's watches and outages apply to own tokens", async () => {
+  const { mesh, signIn, codes } = createApplication(createFake());
+  const [tokens, signal] = [signIn(41, 1), mesh.watch(signIn(42, 2)[0])];
+  assert.deepEqual([...(await codes(tokens)), signal.aborted], ['', '', false]);
+  mesh.revoke({ sub: '42' });
+  mesh.goBlind();
+  assert.deepEqual([...(await codes(tokens)), signal.reason.reason], ['', 'unavailable', 'revoked']);
+});
+
+it('a sign-out holds on two instances of a service with jsonwebtoken', async () => {
+  await promisify(execFile)('python3', [SCRIPT, 'service', 'sub', process.execPath, 'service-jsonwebtoken.mjs']);
+});
