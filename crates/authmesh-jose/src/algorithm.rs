@@ -5,10 +5,13 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-/// A signature algorithm (RFC 7518 section 3.1, RFC 8037 section 3.1). All are asymmetric.
+/// A signature algorithm (RFC 7518 section 3.1, RFC 8037 section 3.1).
 ///
-/// Names are exact and case-sensitive (RFC 7515 section 4.1.1). `none` is not supported. Neither are HMACs such as
-/// `HS256`, with which every verifier could also sign, nor `ES512` and `ES256K`, which `jsonwebtoken` lacks.
+/// Names are exact and case-sensitive (RFC 7515 section 4.1.1). `none` is not supported. Neither are `ES512` and
+/// `ES256K`, which `jsonwebtoken` lacks.
+///
+/// With an HMAC, every verifier could also sign. So [`Algorithm::ALL`] omits those, and [`FromStr`] rejects their
+/// names. Only [`CompactJws::parse_with_hmac`](crate::CompactJws::parse_with_hmac) reads them from a token.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[non_exhaustive]
 pub enum Algorithm {
@@ -30,10 +33,19 @@ pub enum Algorithm {
     ES384,
     /// EdDSA on Ed25519, which RFC 9864 calls `Ed25519`. Both names are accepted. Ed448 is not supported.
     EdDSA,
+    /// HMAC with SHA-256.
+    HS256,
+    /// HMAC with SHA-384.
+    HS384,
+    /// HMAC with SHA-512.
+    HS512,
 }
 
 impl Algorithm {
-    /// Every algorithm of this crate, in the order of [`Ord`].
+    /// The algorithms for a shared secret.
+    pub const HMAC: [Self; 3] = [Self::HS256, Self::HS384, Self::HS512];
+
+    /// Every asymmetric algorithm of this crate, in the order of [`Ord`].
     pub const ALL: [Self; 9] = [
         Self::RS256,
         Self::RS384,
@@ -59,13 +71,24 @@ impl Algorithm {
             Self::ES256 => "ES256",
             Self::ES384 => "ES384",
             Self::EdDSA => "EdDSA",
+            Self::HS256 => "HS256",
+            Self::HS384 => "HS384",
+            Self::HS512 => "HS512",
         }
+    }
+
+    /// The HMAC with this name.
+    #[must_use]
+    pub fn hmac_named(name: &str) -> Option<Self> {
+        Self::HMAC.into_iter().find(|algorithm| algorithm.name() == name)
     }
 
     /// The length of a signature in bytes. `None` for RSA, whose signatures are as long as the key's modulus.
     pub(crate) const fn signature_bytes(self) -> Option<usize> {
         match self {
-            Self::ES256 | Self::EdDSA => Some(64),
+            Self::HS256 => Some(32),
+            Self::HS384 => Some(48),
+            Self::ES256 | Self::EdDSA | Self::HS512 => Some(64),
             Self::ES384 => Some(96),
             Self::RS256 | Self::RS384 | Self::RS512 | Self::PS256 | Self::PS384 | Self::PS512 => None,
         }
@@ -130,8 +153,11 @@ impl AlgorithmSet {
     /// The set without any algorithm.
     pub const EMPTY: Self = Self(0);
 
-    /// All of [`Algorithm`]: every asymmetric algorithm of this crate.
+    /// Every asymmetric algorithm of this crate.
     pub const ALL: Self = Self::of(&Algorithm::ALL);
+
+    /// The algorithms for a shared secret.
+    pub const HMAC: Self = Self::of(&Algorithm::HMAC);
 
     /// The set of the given algorithms.
     #[must_use]
@@ -169,10 +195,11 @@ impl AlgorithmSet {
         self.0.count_ones() as usize
     }
 
-    /// The algorithms in the set, in the order of [`Algorithm::ALL`].
+    /// The algorithms in the set, in the order of [`Ord`].
     pub fn iter(self) -> impl Iterator<Item = Algorithm> {
         Algorithm::ALL
             .into_iter()
+            .chain(Algorithm::HMAC)
             .filter(move |algorithm| self.contains(*algorithm))
     }
 }

@@ -26,6 +26,16 @@ pub struct Header {
 
 impl Header {
     pub(crate) fn parse(document: &[u8]) -> Result<Self, JwsError> {
+        Self::parse_with(document, |name| name.parse().ok())
+    }
+
+    pub(crate) fn parse_with_hmac(document: &[u8]) -> Result<Self, JwsError> {
+        Self::parse_with(document, |name| {
+            name.parse().ok().or_else(|| Algorithm::hmac_named(name))
+        })
+    }
+
+    fn parse_with(document: &[u8], find_algorithm: fn(&str) -> Option<Algorithm>) -> Result<Self, JwsError> {
         if document.len() > MAX_HEADER_BYTES {
             return Err(JwsError::Malformed("the header is longer than 16 KiB"));
         }
@@ -62,10 +72,9 @@ impl Header {
             }
             Some(_) => return Err(JwsError::Malformed("b64 in the header is not a boolean")),
         }
-        let algorithm = string("alg", "alg in the header is not a string")?
-            .ok_or(JwsError::Malformed("the header has no alg"))?
-            .parse()
-            .map_err(|_| JwsError::Unsupported("alg is none, symmetric, or not supported"))?;
+        let name = string("alg", "alg in the header is not a string")?;
+        let algorithm = find_algorithm(name.ok_or(JwsError::Malformed("the header has no alg"))?)
+            .ok_or(JwsError::Unsupported("alg is none, symmetric, or not supported"))?;
         // An empty kid counts as absent, here and in a JWK.
         let kid = string("kid", "kid in the header is not a string")?.filter(|kid| !kid.is_empty());
         if kid.is_some_and(|kid| kid.len() > MAX_KID_BYTES) {

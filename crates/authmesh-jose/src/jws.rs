@@ -30,7 +30,18 @@ impl<'a> CompactJws<'a> {
     /// [`JwsError::Unsupported`] for `none`, HMAC, an unknown `alg`, any `crit`, and `b64` that is `false`;
     /// [`JwsError::Malformed`] for everything else that is not such a token.
     pub fn parse<T: AsRef<[u8]> + ?Sized>(token: &'a T) -> Result<Self, JwsError> {
-        let token = token.as_ref();
+        Self::parse_with(token.as_ref(), Header::parse)
+    }
+
+    /// Like [`CompactJws::parse`], for a verifier that has a shared secret: it also accepts an HMAC as `alg`.
+    ///
+    /// # Errors
+    /// As [`CompactJws::parse`].
+    pub fn parse_with_hmac<T: AsRef<[u8]> + ?Sized>(token: &'a T) -> Result<Self, JwsError> {
+        Self::parse_with(token.as_ref(), Header::parse_with_hmac)
+    }
+
+    fn parse_with(token: &'a [u8], parse_header: fn(&[u8]) -> Result<Header, JwsError>) -> Result<Self, JwsError> {
         if token.len() > Self::MAX_BYTES {
             return Err(JwsError::Malformed("the token is longer than 256 KiB"));
         }
@@ -39,7 +50,7 @@ impl<'a> CompactJws<'a> {
         let header = decode(&token[..dot1], "the header is not base64url without padding")?;
         Ok(Self {
             signing_input: &token[..dot2],
-            header: Header::parse(&header)?,
+            header: parse_header(&header)?,
             payload: decode(&token[dot1 + 1..dot2], "the payload is not base64url without padding")?,
             signature: decode(&token[dot2 + 1..], "the signature is not base64url without padding")?,
         })

@@ -1,4 +1,4 @@
-//! A public key that verifies signatures, and the identity by which a cached result refers to that key.
+//! A key that verifies signatures, and the identity by which a cached result refers to that key.
 
 use std::cmp::Ordering;
 use std::fmt;
@@ -23,6 +23,8 @@ pub enum KeyType {
     P384,
     /// Edwards curve Ed25519.
     Ed25519,
+    /// A shared secret. It never comes from a JWK.
+    Secret,
 }
 
 impl KeyType {
@@ -35,6 +37,7 @@ impl KeyType {
             Self::P256 => AlgorithmSet::of(&[ES256]),
             Self::P384 => AlgorithmSet::of(&[ES384]),
             Self::Ed25519 => AlgorithmSet::of(&[EdDSA]),
+            Self::Secret => AlgorithmSet::HMAC,
         }
     }
 }
@@ -135,7 +138,7 @@ impl fmt::Debug for KeyIdentity {
     }
 }
 
-/// A public key from a JWK (RFC 7517), checked and decoded once.
+/// A public key from a JWK (RFC 7517), checked and decoded once, or a shared secret.
 ///
 /// Two keys are equal if they are the same key with the same `kid`, `alg`, `use` and `key_ops`. `Debug` shows no key
 /// material.
@@ -154,6 +157,22 @@ pub struct VerificationKey {
 }
 
 impl VerificationKey {
+    /// A key for HMACs, whose [thumbprint](Self::thumbprint) is `id`. The thumbprint is public, so `id` must be a keyed
+    /// digest: the plain hash of a long secret signs the same tokens as the secret itself (RFC 2104 section 2).
+    #[must_use]
+    pub fn from_secret(secret: &[u8], id: [u8; 32]) -> Self {
+        Self {
+            kid: None,
+            key_type: KeyType::Secret,
+            alg: None,
+            use_sig: false,
+            key_ops: None,
+            thumbprint: id,
+            public_json: r#"{"kty":"oct"}"#.into(),
+            material: DecodingKey::from_secret(secret),
+        }
+    }
+
     /// The key ID (`kid`), if the JWK has one.
     #[must_use]
     pub fn kid(&self) -> Option<&Arc<str>> {

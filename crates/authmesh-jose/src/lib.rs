@@ -7,7 +7,8 @@
 //! - JSON with a repeated member, at any depth ([`json`], RFC 7515 section 4, RFC 7519 section 4);
 //! - base64url with padding, white space, other characters, or unused bits that are not zero (RFC 7515 section 2);
 //! - every `crit`, and `b64` unless it is `true` (RFC 7515 section 4.1.11, RFC 7797);
-//! - `none`, every HMAC, and every algorithm outside [`Algorithm`] (RFC 8725 sections 3.1 and 3.2);
+//! - `none`, and every algorithm outside [`Algorithm`] (RFC 8725 sections 3.1 and 3.2);
+//! - every HMAC, except in [`CompactJws::parse_with_hmac`];
 //! - a key whose `kty`, `crv`, `use`, `key_ops` and `alg` do not agree with each other and with the header (RFC 7517).
 //!
 //! Key sets are read leniently: a JWK may have padding, plain base64, leading zeros in numbers, or empty members.

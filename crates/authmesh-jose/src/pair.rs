@@ -44,6 +44,8 @@ enum SigningScheme {
     Ed,
     Ec(&'static EcdsaSigningAlgorithm),
     Rsa(&'static dyn RsaEncoding),
+    /// No key pair signs with an HMAC.
+    Hmac,
 }
 
 const fn signing_scheme(algorithm: Algorithm) -> SigningScheme {
@@ -57,6 +59,7 @@ const fn signing_scheme(algorithm: Algorithm) -> SigningScheme {
         Algorithm::PS256 => SigningScheme::Rsa(&RSA_PSS_SHA256),
         Algorithm::PS384 => SigningScheme::Rsa(&RSA_PSS_SHA384),
         Algorithm::PS512 => SigningScheme::Rsa(&RSA_PSS_SHA512),
+        Algorithm::HS256 | Algorithm::HS384 | Algorithm::HS512 => SigningScheme::Hmac,
     }
 }
 
@@ -70,6 +73,7 @@ impl KeyPair {
             SigningScheme::Ed => Ed25519KeyPair::generate().map(Key::Ed),
             SigningScheme::Ec(curve) => EcdsaKeyPair::generate(curve).map(Key::Ec),
             SigningScheme::Rsa(_) => RsaKeyPair::generate(KeySize::Rsa2048).map(Key::Rsa),
+            SigningScheme::Hmac => return Err(RefusedKey(algorithm)),
         };
         let key = Arc::new(key.map_err(|_| RefusedKey(algorithm))?);
         Ok(Self { algorithm, key })
@@ -84,6 +88,7 @@ impl KeyPair {
             SigningScheme::Ed => Ed25519KeyPair::from_pkcs8(der).map(Key::Ed),
             SigningScheme::Ec(curve) => EcdsaKeyPair::from_pkcs8(curve, der).map(Key::Ec),
             SigningScheme::Rsa(_) => RsaKeyPair::from_pkcs8(der).map(Key::Rsa),
+            SigningScheme::Hmac => return Err(RefusedKey(algorithm)),
         };
         let key = Arc::new(key.map_err(|_| RefusedKey(algorithm))?);
         Ok(Self { algorithm, key })

@@ -109,6 +109,19 @@ impl KeySet {
         if usable.is_empty() {
             return Err(KeySetError::NoUsableKey { skipped });
         }
+        Ok(Self::from_usable(usable, skipped))
+    }
+
+    /// A set of configured keys, which are tried whatever a token's `kid`. It may be empty.
+    #[must_use]
+    pub fn ignoring_kids(keys: impl IntoIterator<Item = VerificationKey>) -> Self {
+        let keys = keys
+            .into_iter()
+            .map(|key| Arc::new(VerificationKey { kid: None, ..key }));
+        Self::from_usable(keys.collect(), Vec::new()).with_unnamed_fallback()
+    }
+
+    fn from_usable(mut usable: Vec<Arc<VerificationKey>>, skipped: Vec<SkippedKey>) -> Self {
         usable.sort_by(|a, b| a.total_cmp(b));
         let mut keys: Vec<Arc<VerificationKey>> = Vec::with_capacity(usable.len());
         for key in usable {
@@ -117,11 +130,11 @@ impl KeySet {
                 keys.push(key);
             }
         }
-        Ok(Self {
+        Self {
             keys,
             skipped,
             has_unnamed_fallback: false,
-        })
+        }
     }
 
     /// Lets the keys without a `kid` verify tokens whose `kid` no key has. Use it only for configured keys. At a
@@ -215,11 +228,16 @@ impl KeySet {
         (Self { keys, ..self }, conflicting)
     }
 
-    /// The number of usable keys, at least one.
+    /// The number of usable keys.
     #[must_use]
-    #[expect(clippy::len_without_is_empty, reason = "every set has a usable key")]
     pub fn len(&self) -> usize {
         self.keys.len()
+    }
+
+    /// Whether there is no usable key. A parsed set always has one.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.keys.is_empty()
     }
 
     /// The usable keys, sorted by `kid`.

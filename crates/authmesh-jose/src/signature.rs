@@ -3,6 +3,7 @@
 //! The features of `jsonwebtoken` select one backend for the whole program, and it panics if two are selected. This
 //! module implements its verifier trait instead, so that each program keeps its own choice.
 
+use aws_lc_rs::hmac;
 use aws_lc_rs::signature::{
     ECDSA_P256_SHA256_FIXED, ECDSA_P384_SHA384_FIXED, ED25519, RSA_PKCS1_2048_8192_SHA256, RSA_PKCS1_2048_8192_SHA384,
     RSA_PKCS1_2048_8192_SHA512, RSA_PSS_2048_8192_SHA256, RSA_PSS_2048_8192_SHA384, RSA_PSS_2048_8192_SHA512,
@@ -10,7 +11,7 @@ use aws_lc_rs::signature::{
 };
 use jsonwebtoken::crypto::JwtVerifier;
 use jsonwebtoken::signature::{Error, Verifier};
-use jsonwebtoken::{DecodingKey, DecodingKeyKind};
+use jsonwebtoken::{AlgorithmFamily, DecodingKey, DecodingKeyKind};
 
 use super::Algorithm;
 
@@ -23,6 +24,7 @@ pub(crate) struct AwsLcVerifier<'a> {
 enum Scheme {
     Rsa(&'static RsaParameters),
     Curve(&'static dyn VerificationAlgorithm),
+    Hmac(hmac::Algorithm),
 }
 
 impl Scheme {
@@ -37,6 +39,9 @@ impl Scheme {
             Algorithm::ES256 => Self::Curve(&ECDSA_P256_SHA256_FIXED),
             Algorithm::ES384 => Self::Curve(&ECDSA_P384_SHA384_FIXED),
             Algorithm::EdDSA => Self::Curve(&ED25519),
+            Algorithm::HS256 => Self::Hmac(hmac::HMAC_SHA256),
+            Algorithm::HS384 => Self::Hmac(hmac::HMAC_SHA384),
+            Algorithm::HS512 => Self::Hmac(hmac::HMAC_SHA512),
         }
     }
 }
@@ -49,6 +54,13 @@ impl Verifier<Vec<u8>> for AwsLcVerifier<'_> {
             }
             (DecodingKeyKind::SecretOrDer(point), Scheme::Curve(algorithm)) => {
                 UnparsedPublicKey::new(algorithm, point).verify(message, signature)
+            }
+            // The point of a public key is stored like a secret, so the family must match too.
+            (DecodingKeyKind::SecretOrDer(secret), Scheme::Hmac(algorithm))
+                if self.key.family() == AlgorithmFamily::Hmac =>
+            {
+                // Compares in constant time.
+                hmac::verify(&hmac::Key::new(algorithm, secret), message, signature)
             }
             _ => return Err(Error::new()),
         };
@@ -68,6 +80,9 @@ impl JwtVerifier for AwsLcVerifier<'_> {
             Algorithm::ES256 => jsonwebtoken::Algorithm::ES256,
             Algorithm::ES384 => jsonwebtoken::Algorithm::ES384,
             Algorithm::EdDSA => jsonwebtoken::Algorithm::EdDSA,
+            Algorithm::HS256 => jsonwebtoken::Algorithm::HS256,
+            Algorithm::HS384 => jsonwebtoken::Algorithm::HS384,
+            Algorithm::HS512 => jsonwebtoken::Algorithm::HS512,
         }
     }
 }

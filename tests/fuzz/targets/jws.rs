@@ -1,4 +1,5 @@
-//! A token has only one spelling, jsonwebtoken reads the same header, and only the signed bytes verify.
+//! A token has only one spelling, jsonwebtoken reads the same header, and only the signed bytes verify. An HMAC
+//! verifies only with a secret, and only where the parser was told to read it.
 //!
 //! The input is read as a token. Its records are also used as a header and a payload, which get a valid signature.
 #![cfg_attr(fuzzing, no_main)]
@@ -9,12 +10,16 @@ use authmesh_fuzz::records;
 use authmesh_fuzz::seeds::literals;
 use authmesh_jose::base64url::encode;
 use authmesh_jose::pair::KeyPair;
-use authmesh_jose::{Algorithm, AlgorithmSet, CompactJws, KeySet, KeySetLimits, embedded_key, verify_jws};
+use authmesh_jose::{
+    Algorithm, AlgorithmSet, CompactJws, KeySet, KeySetLimits, VerificationKey, embedded_key, verify_jws,
+};
+use jsonwebtoken::EncodingKey;
 use serde_json::{Value, json};
 
 authmesh_fuzz::target!(check, seeds);
 
 const KID: &str = "k";
+const SECRET: &[u8] = b"0123456789abcdef0123456789abcdef";
 static PAIR: LazyLock<KeyPair> = LazyLock::new(|| KeyPair::generate(Algorithm::EdDSA).unwrap());
 static KEYS: LazyLock<KeySet> = LazyLock::new(|| parse_key(&PAIR.jwk(KID)));
 
@@ -27,6 +32,8 @@ fn seeds() -> Vec<Vec<u8>> {
     seeds.extend(literals(include_str!("../../../crates/authmesh-jose/src/jws.rs")));
     for header in [
         json!({"alg": "EdDSA", "kid": KID}),
+        json!({"alg": "HS256", "kid": KID}),
+        json!({"alg": "HS512"}),
         json!({"alg": "EdDSA", "jwk": PAIR.jwk(KID)}),
     ] {
         seeds.push(header.to_string().into());
@@ -40,6 +47,7 @@ fn check(input: &[u8]) {
     let records = records(input);
     let payload = records.get(1).copied().unwrap_or_default();
     let signing_input = format!("{}.{}", encode(records[0]), encode(payload));
+    check_hmac(&signing_input);
     let Some(header) = parse(format!("{signing_input}.").as_bytes()) else {
         return;
     };
@@ -60,6 +68,29 @@ fn check(input: &[u8]) {
     for end in token.match_indices('.').map(|(at, _)| at).chain([token.len()]) {
         let (before, after) = token.as_bytes().split_at(end);
         parse(&[before, &[stray_byte], after].concat());
+    }
+}
+
+fn check_hmac(signing_input: &str) {
+    let unsigned = format!("{signing_input}.");
+    let algorithm = CompactJws::parse_with_hmac(&unsigned).map(|jws| jws.header().algorithm());
+    let is_hmac = algorithm.is_ok_and(|algorithm| AlgorithmSet::HMAC.contains(algorithm));
+    assert_eq!(CompactJws::parse(&unsigned).is_ok(), algorithm.is_ok() && !is_hmac);
+    let Ok(algorithm) = algorithm else { return };
+    let any_algorithm = AlgorithmSet::ALL.iter().chain(Algorithm::HMAC).collect();
+    let verifies = |key: &VerificationKey, secret: &[u8], hmac: Algorithm| {
+        let secret = EncodingKey::from_secret(secret);
+        let signature = jsonwebtoken::crypto::sign(signing_input.as_bytes(), &secret, hmac.name().parse().unwrap());
+        let token = format!("{unsigned}{}", signature.unwrap());
+        key.verify(&CompactJws::parse_with_hmac(&token).unwrap(), any_algorithm)
+            .is_ok()
+    };
+    let key = VerificationKey::from_secret(SECRET, [0; 32]);
+    let public_bytes = authmesh_jose::base64url::decode(PAIR.jwk(KID)["x"].as_str().unwrap().as_bytes()).unwrap();
+    for hmac in Algorithm::HMAC {
+        assert_eq!(verifies(&key, SECRET, hmac), hmac == algorithm);
+        assert!(!verifies(&key, &SECRET[1..], hmac));
+        assert!(!verifies(KEYS.iter().next().unwrap(), &public_bytes, hmac));
     }
 }
 
