@@ -66,7 +66,7 @@
 
 // The layers, from the top. A module imports only from the modules after it, which `cargo xtask lint` checks.
 //   mesh:    meter, builder, handle, observer, review, cleanup
-//   setup:   variables, redis_note, certificates, validity, reload, public_keys, file, host, values, units
+//   setup:   variables, redis_note, certificates, validity, key_files, reload, secrets, public_keys, file, host, values, units
 //   revoke:  sign_out, logout, revoker, follow
 //   verify:  verifier, possession, misses, verdict, recheck, introspection, issuer, offline, claims, policy
 //   cluster: snapshot, cache, capacity, node, l1
@@ -90,9 +90,11 @@ pub mod setup {
     pub mod certificates;
     pub mod file;
     pub mod host;
-    pub mod public_keys;
+    pub mod key_files;
+    mod public_keys;
     pub mod redis_note;
     pub mod reload;
+    pub mod secrets;
     pub mod units;
     #[cfg(feature = "certificates")]
     pub mod validity;
@@ -173,7 +175,7 @@ pub use base::text::{self, claim_text};
 pub use cluster::cache::{Cache, CacheValue, Namespace, WriteOptions, WriteOutcome};
 pub use cluster::capacity::CacheMemory;
 pub use cluster::node::{Coherence, GossipHealth, GossipStats, Member, WhenBlind};
-pub use mesh::builder::Builder;
+pub use mesh::builder::{Builder, OwnTokens};
 pub use mesh::cleanup::CleanupCounts;
 pub use mesh::handle::{AuthMesh, Health, RedisHealth, Stats, Status, Validations};
 pub use mesh::observer::{
@@ -195,6 +197,7 @@ pub use revoke::sign_out::{
     Effect as SignOutEffect, EffectStatus, PendingSignOut, ProviderResponse, ProviderSessions, SignOutError,
     SignOutProvider, SignOutReceipt,
 };
+pub use setup::secrets::SecretEncoding;
 pub use verify::claims::{NamedClaims, RevocationWarning, claim_has};
 pub use verify::introspection::{UpstreamRules, UpstreamStatus};
 pub use verify::issuer::{IssuerStatus, IssuerTemplate, SigningKeys};

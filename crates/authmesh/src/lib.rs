@@ -115,13 +115,14 @@ pub use authmesh_core::{
     ExplainedTime, Explanation, Fault, Findings, GossipConfig, GossipHealth, GossipStats, Health, Inconsistency,
     InconsistencyDetail, IssuerStatus, IssuerTemplate, JwtId, KeyPolicy, KeyRing, KeyRingError, Latency,
     LatencyHistogram, Level, LogReaderConfig, LogoutError, LogoutRules, Member, Metric, MetricAttribute, MetricKind,
-    MissCause, MissReport, NamedClaims, Namespace, ObserveError, ObserveOptions, Outcome, ParseRevocationIdError,
-    PendingRevocation, PendingSignOut, Policy, Problem, ProviderResponse, ProviderSessions, Receipt, RecheckStatus,
-    RedisHealth, RevocationBatch, RevocationId, RevocationInfo, RevocationPage, RevocationQuery, RevocationRequest,
-    RevocationWarning, RevokeError, Rules, Session, Severity, SignOutEffect, SignOutError, SignOutProvider,
-    SignOutReceipt, SigningKey, SigningKeys, Stats, Status, Subject, Target, Token, UpstreamRules, UpstreamStatus,
-    Validations, Verdict, Verification, VerifiedBy, Verifier, VerifyError, WhenBlind, WholeIssuer, WriteError,
-    WriteOptions, WriteOutcome, claim_has, clock, jose, keyring, memory, metrics, offline, ports, possession,
+    MissCause, MissReport, NamedClaims, Namespace, ObserveError, ObserveOptions, Outcome, OwnTokens,
+    ParseRevocationIdError, PendingRevocation, PendingSignOut, Policy, Problem, ProviderResponse, ProviderSessions,
+    Receipt, RecheckStatus, RedisHealth, RevocationBatch, RevocationId, RevocationInfo, RevocationPage,
+    RevocationQuery, RevocationRequest, RevocationWarning, RevokeError, Rules, SecretEncoding, Session, Severity,
+    SignOutEffect, SignOutError, SignOutProvider, SignOutReceipt, SigningKey, SigningKeys, Stats, Status, Subject,
+    Target, Token, UpstreamRules, UpstreamStatus, Validations, Verdict, Verification, VerifiedBy, Verifier,
+    VerifyError, WhenBlind, WholeIssuer, WriteError, WriteOptions, WriteOutcome, claim_has, clock, jose, keyring,
+    memory, metrics, offline, ports, possession,
 };
 
 // These are modules and not crate aliases. With aliases, the compiler would tell a user who forgets the prelude to

@@ -71,7 +71,7 @@ pub fn open_regular(path: &Path) -> Result<File, ReadError> {
 /// Generous, because even the bundle of all public CAs has only 250 KB.
 const MAX_PEM_BYTES: u64 = 4 << 20;
 
-pub(super) fn read_pem(path: &Path, extract_blocks: fn(&[u8]) -> Result<String, String>) -> Result<String, String> {
+fn read_pem(path: &Path, extract_blocks: fn(&[u8]) -> Result<String, String>) -> Result<String, String> {
     let bytes = read_regular(path, MAX_PEM_BYTES).map_err(|error| format!("names a file that {error}"))?;
     extract_blocks(&bytes).map_err(|error| format!("names a file that {error}"))
 }

@@ -1,33 +1,35 @@
-//! Reads public keys from a PEM file.
-
-use std::path::Path;
+//! Reads public keys from a PEM file or a JWKS. Errors continue a sentence that begins with the file.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use serde_json::{Value, json};
 
-use super::file::read_pem;
 use crate::base::text;
-use crate::jose::{KeySet, KeySetLimits, MAX_UNNAMED_CANDIDATES, jwk_from_der};
+use crate::jose::{KeySet, KeySetLimits, SkipReason, VerificationKey, jwk_from_der};
 
-/// Returns a JWKS document. Every block must be a usable key, so that a rotation cannot lose one unnoticed. The error
-/// continues a sentence that begins with the name of the setting.
-pub fn read_public_keys(path: &Path) -> Result<String, String> {
-    read_pem(path, |bytes| {
-        let pem = text::public_keys(bytes)?;
-        let blocks: Vec<&str> = pem.split("-----BEGIN ").skip(1).collect();
-        if blocks.len() > MAX_UNNAMED_CANDIDATES {
-            return Err(format!(
-                "has more than {MAX_UNNAMED_CANDIDATES} keys: remove those that no longer sign"
-            ));
-        }
-        let keys: Vec<Value> = blocks.into_iter().map(parse_block).collect::<Result<_, _>>()?;
-        Ok(json!({ "keys": keys }).to_string())
-    })
+/// Every signing key must be usable, so that a rotation cannot lose one unnoticed.
+pub(super) fn parse_public_keys(bytes: &[u8]) -> Result<Vec<VerificationKey>, String> {
+    if let Ok(json) = text::decode(bytes)
+        && json.trim_start().starts_with(['{', '['])
+    {
+        return parse_jwks(&json);
+    }
+    let pem = text::public_keys(bytes)?;
+    let keys: Result<Vec<_>, _> = pem.split("-----BEGIN ").skip(1).map(parse_block).collect();
+    Ok(keys?.concat())
+}
+
+fn parse_jwks(json: &str) -> Result<Vec<VerificationKey>, String> {
+    let unusable = |error: &dyn std::fmt::Display| format!("has a key that cannot be used: {error}");
+    let jwks = KeySet::parse(json.as_bytes(), &KeySetLimits::default()).map_err(|error| unusable(&error))?;
+    let is_for_signatures = |reason| !matches!(reason, SkipReason::UseNotSig | SkipReason::KeyOpsWithoutVerify);
+    match jwks.skipped().iter().find(|key| is_for_signatures(key.reason)) {
+        Some(key) => Err(unusable(key)),
+        None => Ok(jwks.iter().map(|key| (**key).clone()).collect()),
+    }
 }
 
 /// `block` begins with its label.
-fn parse_block(block: &str) -> Result<Value, String> {
+fn parse_block(block: &str) -> Result<Vec<VerificationKey>, String> {
     let mut parts = block.split("-----");
     let (Some("PUBLIC KEY" | "RSA PUBLIC KEY"), Some(body)) = (parts.next(), parts.next()) else {
         return Err("also has a block that is not a public key, such as a private key: remove it".to_owned());
@@ -35,7 +37,5 @@ fn parse_block(block: &str) -> Result<Value, String> {
     let der = STANDARD.decode(body.replace('\n', "")).ok();
     let jwk = der.as_deref().and_then(jwk_from_der);
     let jwk = jwk.ok_or("has a key that is damaged, or is not for RSA, P-256, P-384 or Ed25519")?;
-    KeySet::parse(jwk.to_string().as_bytes(), &KeySetLimits::default())
-        .map_err(|error| format!("has a key that cannot be used: {error}"))?;
-    Ok(jwk)
+    parse_jwks(&jwk.to_string())
 }

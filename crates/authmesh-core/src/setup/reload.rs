@@ -53,8 +53,8 @@ type OnChange<T> = Box<dyn Fn(&T, bool) -> Result<(), String> + Send>;
 pub struct WatchedFile<T> {
     setting: String,
     path: PathBuf,
-    /// Another file that `read` reads, such as the key of a certificate.
-    companion: Option<PathBuf>,
+    /// The other files that `read` reads, such as the key of a certificate.
+    companions: Vec<PathBuf>,
     /// Names the content in log messages, such as "key ring".
     label: &'static str,
     read: BoxedReadFn<T>,
@@ -81,7 +81,7 @@ impl<T> WatchedFile<T> {
         Self {
             setting: setting.into(),
             path: path.into(),
-            companion: None,
+            companions: Vec::new(),
             label,
             read: Box::new(read),
             content,
@@ -90,7 +90,7 @@ impl<T> WatchedFile<T> {
 
     /// Also reloads the file when the file at `path` changes.
     pub fn with_companion(mut self, path: PathBuf) -> Self {
-        self.companion = Some(path);
+        self.companions.push(path);
         self
     }
 }
@@ -242,12 +242,12 @@ impl<T: FileContent> Watcher<T> {
         let WatchedFile {
             setting,
             path,
-            companion,
+            companions,
             label,
             ..
         } = &self.file;
-        let companion = companion.as_deref().map(file_content);
-        let content_hash = file_content(path).map(|bytes| self.hasher.hash_one((bytes, companion)));
+        let companions: Vec<_> = companions.iter().map(|path| file_content(path)).collect();
+        let content_hash = file_content(path).map(|bytes| self.hasher.hash_one((bytes, companions)));
         if content_hash.is_some() && content_hash == self.content_hash && !is_sighup {
             return;
         }

@@ -29,7 +29,7 @@ mZdRmh9uY3Omg9YpnzOfAytmcd6Q4xUVy/C0x4+XBD7qDQH/g/UKSv3n1kVhA5G0
 MaSpROgdg764KsOnVQIDAQAB
 -----END PUBLIC KEY-----";
 
-async fn wait_for_reload() {
+pub(crate) async fn wait_for_reload() {
     tokio::time::sleep(Duration::from_secs(6)).await;
 }
 
@@ -115,7 +115,7 @@ async fn a_pem_file_decides_which_keys_are_trusted() {
     accepted(&mesh, &keys[0].1).await;
     for (pem, expected) in [
         (pems.concat(), [true; 4]),
-        (String::new(), [true; 4]),
+        ("damaged".to_owned(), [true; 4]),
         (pems[1].replace('\n', "\r\n"), [false, true, false, false]),
         (pem_and_token(&issuer, ed25519()).0, [false; 4]),
     ] {
@@ -124,7 +124,7 @@ async fn a_pem_file_decides_which_keys_are_trusted() {
         for ((_, token), expected) in keys.iter().zip(expected) {
             assert_eq!(mesh.verifier().verify(token).await.is_ok(), expected, "{pem}");
         }
-        assert_eq!(has_unusable_file(&mesh), pem.is_empty());
+        assert_eq!(has_unusable_file(&mesh), pem == "damaged");
     }
 }
 

@@ -14,7 +14,7 @@ use authmesh::testkit::{Op, Port, TestMesh};
 use authmesh::tokens::{NewToken, Table};
 use authmesh::tower::{Rejection, RequestHead, RoutePolicy, TokenSource};
 use authmesh::{
-    AuthMesh, Cache, CacheValue, Fault, GossipConfig, IssuerTemplate, KeyPolicy, Namespace, Rules, Subject,
+    AuthMesh, Cache, CacheValue, Fault, GossipConfig, IssuerTemplate, KeyPolicy, Namespace, OwnTokens, Rules, Subject,
     UpstreamRules,
 };
 use authmesh_examples::Error;
@@ -87,6 +87,17 @@ async fn serve_until_stopped(mesh: AuthMesh, listener: TcpListener, app: Router)
     }
     mesh.shutdown().await; // leaves the cluster
     Ok(())
+}
+
+fn own_tokens(builder: authmesh::Builder) -> authmesh::Builder {
+    let tokens = OwnTokens::secret_files(["jwt-secret"])
+        .omits_issuer()
+        .omits_audience()
+        .refresh_rule("/token_type=refresh");
+    let rules = Rules::for_audiences(["orders-api"])
+        .named_claim("subject", "/user_id")
+        .claim_rule("/token_type=access");
+    builder.own_tokens("orders", tokens, rules)
 }
 
 fn own_key(builder: authmesh::Builder) -> authmesh::Builder {

@@ -65,7 +65,7 @@ pub enum VerifyError {
     #[error("the token's type is not accepted here")]
     WrongType,
     /// A required claim is missing.
-    #[error("the claim {0} is missing")]
+    #[error("the claim {name} is missing{}", missing_claim_suffix(.0), name = .0)]
     MissingClaim(String),
     /// A claim has the wrong JSON type or an impossible value.
     #[error("the claim {0} has an invalid value (RFC 7519)")]
@@ -134,6 +134,13 @@ pub enum VerifyError {
     /// cluster, and no other clock shows which is right.
     #[error("the node cannot tell whether the token is valid now, because its clock and another clock disagree")]
     ClocksDisagree,
+}
+
+fn missing_claim_suffix(name: &str) -> &'static str {
+    match name {
+        "iat" => ": let the issuer add it, because a sign-out depends on it",
+        _ => "",
+    }
 }
 
 fn blind_suffix(blind_for: &Option<Duration>) -> String {

@@ -1,51 +1,74 @@
-//! Issuers whose keys are in a file.
+//! Issuers whose keys are in the node's own configuration.
 
 use std::path::PathBuf;
 use std::sync::Arc;
 
 use super::Builder;
 use crate::base::error::BuildError;
-use crate::memory::FixedKeys;
 use crate::mesh::handle::AuthMesh;
-use crate::setup::public_keys::read_public_keys;
+use crate::setup::key_files::KeyFiles;
 use crate::setup::reload::{WatchedFile, WatchedFiles};
+use crate::setup::secrets::secret_warning;
+use crate::verify::issuer::{LocalKey, NoJwks};
 use crate::verify::policy::Rules;
 
 impl Builder {
-    /// Adds an issuer whose public key is in a PEM file: RSA, P-256, P-384 or Ed25519. For a rotation, the file may
-    /// have up to four keys. They are tried whatever the token's `kid`, and are not shared with other nodes.
+    /// Adds an issuer whose public key is in a file, as PEM or JWKS: RSA, P-256, P-384 or Ed25519. For a rotation, the
+    /// file may have up to four keys. They are tried whatever the token's `kid`, and are not shared with other nodes.
     ///
-    /// The node checks the file for changes every 5 s. Once a key is removed, its tokens are rejected. While the file
-    /// is unusable, the node keeps its keys and reports the problem `file_unusable`. [`Builder::start`] fails if the
-    /// file is unusable then.
+    /// The node checks the file for changes every 5 s. Once a key is removed, its tokens are rejected. A missing or
+    /// empty file has no keys. While the file is unusable in another way, the node keeps its keys and reports the
+    /// problem `file_unusable`. [`Builder::start`] fails unless the file has a usable key.
     pub fn public_key_file(self, issuer: impl Into<String>, path: impl Into<PathBuf>, rules: Rules) -> Self {
-        let issuer: String = issuer.into();
-        let path: PathBuf = path.into();
-        self.at_start(move |builder| {
-            let jwks = read_public_keys(&path)
-                .map_err(|error| BuildError::new("public_key_file", format!("{} {error}", path.display())))?;
-            let keys = Arc::new(FixedKeys::new(jwks.as_str()));
-            let file = WatchedFile::new(
-                format!("public_key_file of {issuer}"),
-                path,
-                "public key",
-                jwks,
-                read_public_keys,
-            );
-            let builder = builder.issuer(&issuer, Arc::clone(&keys) as _, rules);
-            Ok(builder.after_start(move |mesh| watch(mesh, issuer, file, keys)))
-        })
+        let issuer = issuer.into();
+        let files = KeyFiles {
+            paths: vec![path.into()],
+            secret_encoding: None,
+        };
+        self.at_start(move |builder| builder.with_key_files("public_key_file", issuer, files, rules))
+    }
+
+    pub(super) fn with_key_files(
+        self,
+        setting: &'static str,
+        issuer: String,
+        files: KeyFiles,
+        rules: Rules,
+    ) -> Result<Self, BuildError> {
+        let (keys, _) = files
+            .read_at_start()
+            .map_err(|error| BuildError::new(setting, format!("{issuer}: the setting {error}")))?;
+        let builder = self.with_local_keys(&issuer, keys.clone(), rules);
+        let file = files.into_watched(format!("{setting} of {issuer}"), keys);
+        Ok(builder.after_start(move |mesh| watch(mesh, &issuer, file)))
+    }
+
+    pub(super) fn with_local_keys(mut self, issuer: &str, keys: Vec<LocalKey>, rules: Rules) -> Self {
+        warn_of_secrets(issuer, &keys);
+        self.local_keys.insert(issuer.to_owned(), keys);
+        self.issuer(issuer, Arc::new(NoJwks), rules)
     }
 }
 
-fn watch(mesh: &AuthMesh, issuer: String, file: WatchedFile<String>, keys: Arc<FixedKeys>) {
-    let files = WatchedFiles::of(mesh);
-    let mesh = mesh.clone();
-    files.watch(file, move |jwks| {
-        keys.set(jwks.as_str());
-        let mesh = mesh.clone();
-        let issuer = issuer.clone();
-        tokio::spawn(async move { mesh.refresh_keys(&issuer).await });
+fn watch(mesh: &AuthMesh, issuer: &str, file: Option<WatchedFile<Vec<LocalKey>>>) {
+    let (Some(issuer), Some(file)) = (mesh.0.shared.issuer(issuer), file) else {
+        return;
+    };
+    WatchedFiles::of(mesh).watch(file, move |keys| {
+        warn_of_secrets(&issuer.url, keys);
+        if let Some(node) = issuer.node() {
+            issuer.set_local_keys(&node, keys);
+        }
         Ok(())
     });
+}
+
+fn warn_of_secrets(issuer: &str, keys: &[LocalKey]) {
+    for key in keys {
+        if let LocalKey::Secret(secret) = key
+            && let Some(warning) = secret_warning(secret)
+        {
+            tracing::warn!(target: "authmesh::issuer", issuer, "the issuer {warning}");
+        }
+    }
 }

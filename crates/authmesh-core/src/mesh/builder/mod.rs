@@ -1,6 +1,7 @@
 //! [`Builder`]: collects the settings of a node, and starts it. A private field is explained at its setter.
 
 mod local_keys;
+mod own_tokens;
 mod start;
 mod variables;
 
@@ -28,9 +29,11 @@ use crate::revoke::sign_out::SignOutProvider;
 use crate::setup::redis_note::NoteSettings;
 use crate::setup::reload::WatchedFiles;
 use crate::verify::introspection::UpstreamRules;
-use crate::verify::issuer::{Factory, IssuerTemplate};
+use crate::verify::issuer::{Factory, IssuerTemplate, LocalKey};
 use crate::verify::policy::{Policy, ProofMemory, Rules};
 use crate::verify::verifier::VerifierState;
+
+pub use own_tokens::OwnTokens;
 
 type StartStep = Box<dyn FnOnce(Builder) -> Result<Builder, BuildError> + Send>;
 
@@ -62,6 +65,8 @@ pub struct Builder {
     clock: Arc<dyn Clock>,
     entropy: Arc<dyn Entropy>,
     issuers: Vec<(String, Arc<dyn KeySource>, KeyPolicy, Rules)>,
+    /// The keys of those `issuers` that have no JWKS.
+    local_keys: BTreeMap<String, Vec<LocalKey>>,
     templates: Vec<(IssuerTemplate, Factory, KeyPolicy, Rules)>,
     upstreams: Vec<(String, Arc<dyn TokenSource>, UpstreamRules)>,
     rechecks: BTreeMap<String, (Arc<dyn TokenSource>, UpstreamRules)>,
@@ -126,6 +131,7 @@ impl Builder {
             clock: Arc::new(SystemClock),
             entropy: Arc::new(SystemEntropy),
             issuers: Vec::new(),
+            local_keys: BTreeMap::new(),
             templates: Vec::new(),
             upstreams: Vec::new(),
             rechecks: BTreeMap::new(),

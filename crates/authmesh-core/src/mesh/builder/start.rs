@@ -150,7 +150,11 @@ impl Builder {
         };
         let mut issuers = BTreeMap::new();
         for (url, source, key_policy, rules) in self.issuers {
-            let issuer = Arc::new(new_issuer(&url, source, key_policy)?.with_claims(&rules.claims));
+            let issuer = new_issuer(&url, source, key_policy)?.with_claims(&rules.claims);
+            let issuer = Arc::new(match self.local_keys.get(&url) {
+                Some(keys) => issuer.with_local_keys(&node, keys),
+                None => issuer,
+            });
             registry.add(&issuer);
             if issuers.insert(Arc::clone(&issuer.url), issuer).is_some() {
                 return Err(BuildError::new("issuers", format!("{url} is configured twice")));
@@ -192,6 +196,10 @@ impl Builder {
                 let problem = format!("{issuer} is not an issuer with keys; add it with `issuer` too");
                 return Err(BuildError::new("recheck", problem));
             };
+            if token_rules.own.is_some() {
+                let problem = format!("{issuer} signs its own tokens, so no provider can confirm them");
+                return Err(BuildError::new("recheck", problem));
+            }
             rules.check(&issuer)?;
             rules.tokens = token_rules.clone();
             let rechecker = Rechecker::new(&issuer, Arc::clone(&source), rules, &node, &caches, all_verdicts);
@@ -251,6 +259,9 @@ impl Builder {
         let issuer_count = issuers.len() + logout_issuers.len();
         for issuer in issuers.values().chain(logout_issuers.values()) {
             issuer.register_clock(&node);
+            if issuer.has_local_keys {
+                continue;
+            }
             let delay = first_fetch_delay(issuer_count, u32::from_ne_bytes(node.random()));
             node.tasks
                 .spawn(Issuer::keep_fresh(Arc::downgrade(issuer), Arc::clone(&node), delay));

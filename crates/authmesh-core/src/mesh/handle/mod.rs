@@ -81,7 +81,7 @@ impl AuthMesh {
         let mut policy = self.verifier().policy().clone();
         for (issuer, audiences) in issuers {
             if let Some(rules) = policy.issuers.get_mut(issuer).filter(|rules| rules.audiences.is_some()) {
-                rules.set_audiences(audiences.to_vec());
+                rules.set_issuer_audiences(audiences);
             }
         }
         let verifier = Verifier::new(Arc::clone(&self.0.shared), policy)?;
@@ -103,15 +103,15 @@ impl AuthMesh {
             );
             return Err(BuildError::new("max_token_lifetime", problem));
         }
-        // A revocation by the user's second ID must apply under every policy.
         for (issuer, configured) in &self.verifier().policy().issuers {
-            if let Some(rules) = policy
-                .issuers
-                .get_mut(issuer)
-                .filter(|rules| rules.also_subject.is_none())
-            {
+            let Some(rules) = policy.issuers.get_mut(issuer) else {
+                continue;
+            };
+            // A revocation by the user's second ID must apply under every policy.
+            if rules.also_subject.is_none() {
                 rules.also_subject.clone_from(&configured.also_subject);
             }
+            rules.inherit_own(configured);
         }
         Verifier::new(Arc::clone(&self.0.shared), policy)
     }
@@ -475,14 +475,15 @@ impl AuthMesh {
         Ok(cache)
     }
 
-    /// Fetches an issuer's JWKS now. `None`: there is no such issuer.
+    /// Fetches an issuer's JWKS now. `None`: there is no such issuer, or its keys do not come from a JWKS.
     ///
     /// # Errors
     /// [`VerifyError::CouldNotAsk`] if no valid JWKS was received. The previous JWKS stays in use.
     pub async fn refresh_keys(&self, issuer: &str) -> Option<Result<(), VerifyError>> {
         let shared = &self.0.shared;
         let logout_only = shared.logout_issuers.get(issuer).cloned();
-        let issuer = logout_only.or_else(|| shared.issuer(issuer))?;
+        let issuer = logout_only.or_else(|| shared.issuer(issuer));
+        let issuer = issuer.filter(|issuer| !issuer.has_local_keys)?;
         Some(issuer.refresh(&shared.node).await)
     }
 

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use authmesh_proto::crypto::ScopeKind;
 use authmesh_proto::ident::ScopeId;
+use authmesh_proto::revocations::RevocationTable;
 use authmesh_proto::statement::StatementBody;
 use authmesh_proto::time::Unix;
 
@@ -41,25 +42,27 @@ impl ControlScopes {
 
     pub(super) fn read(&self, node: &Node) -> CacheControls {
         let now = node.now().wall;
+        let table = node.revocations();
         // Nodes remove expired entries at different times, but must agree on the tags.
-        let clear = node
-            .revocations()
-            .of_scope(self.clear)
-            .find(|entry| now < entry.expires);
+        let clear = table.of_scope(self.clear).find(|entry| now < entry.expires);
+        let limit = self.find_age_limit(&table, now);
         CacheControls {
             last_clear: clear.map_or(0, |entry| entry.not_before),
-            max_age: self
-                .age_limit(node)
-                .map(|limit| Duration::from_secs(limit.max_age_seconds)),
+            max_age: limit.map(|limit| Duration::from_secs(limit.max_age_seconds)),
         }
     }
 
     pub(crate) fn age_limit(&self, node: &Node) -> Option<AgeLimit> {
-        let entry = node.revocations().of_scope(self.limit).next()?;
+        let now = node.now().wall;
+        self.find_age_limit(&node.revocations(), now)
+    }
+
+    fn find_age_limit(&self, table: &RevocationTable, now: Unix) -> Option<AgeLimit> {
+        let entry = table.of_scope(self.limit).next()?;
         let (max_age, ends_at) = entry.note.why.split_once(' ')?;
         let limit = AgeLimit {
             max_age_seconds: max_age.parse().ok()?,
-            ends_in_seconds: ends_at.parse::<Unix>().ok()?.saturating_sub(node.now().wall),
+            ends_in_seconds: ends_at.parse::<Unix>().ok()?.saturating_sub(now),
         };
         (limit.ends_in_seconds > 0).then_some(limit)
     }

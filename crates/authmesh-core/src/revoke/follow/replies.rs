@@ -153,7 +153,7 @@ impl<'a> FollowerCall<'a> {
             .jwks
             .iter()
             .find(|key| key.identity(signer.key.alg).as_ref() == Some(&signer.key))?;
-        Some(self.rules.tag(self.controls, Some((&issuer.url, key))))
+        Some(self.rules.tag_for_key(self.controls, &issuer.url, key))
     }
 }
 

@@ -247,9 +247,10 @@ impl Follower {
                 .chain(second_user_id)
                 .map(|(kind, pointer)| json!([kind as u8, pointer]))
                 .collect();
-            match ignores_trailing_slash {
-                false => json!([regex, pointers]),
-                true => json!([regex, pointers, true]),
+            match (ignores_trailing_slash, rules.own.is_some()) {
+                (_, true) => json!([regex, pointers, false, true]),
+                (true, false) => json!([regex, pointers, true]),
+                (false, false) => json!([regex, pointers]),
             }
         };
         let configured = issuers.iter().filter(|(issuer, _)| shared.is_configured(issuer));

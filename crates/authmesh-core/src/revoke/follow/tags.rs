@@ -16,6 +16,8 @@ use crate::jose::{VerificationKey, base64url};
 use crate::verify::verifier::Verifier;
 
 const MAX_TAGS: usize = 1024;
+/// Most services get tokens from one or two keys. Searching many more would cost as much as computing the tag.
+const MAX_RECENT_TAGS: usize = 16;
 /// The streams of a service share one list for this long.
 const LIST_LIFETIME: Duration = Duration::from_millis(100);
 /// For how long a new node lists no tags while it lacks a JWKS. A list without those keys would empty the caches.
@@ -33,6 +35,7 @@ pub struct FollowerRules {
     pub(super) control_scopes: ControlScopes,
     fingerprint: Digest,
     last_list: Mutex<Option<(Instant, CacheControls, Arc<str>)>>,
+    recent_tags: Mutex<Vec<(CacheControls, Arc<VerificationKey>, String)>>,
 }
 
 impl FollowerRules {
@@ -54,6 +57,7 @@ impl FollowerRules {
             fingerprint: shared.node.codec.namer.digest(&parts),
             control_scopes: ControlScopes::new(&shared.node),
             last_list: Mutex::default(),
+            recent_tags: Mutex::default(),
             limits_age,
             verifier,
         }
@@ -77,6 +81,21 @@ impl FollowerRules {
             parts.extend(key.algorithms().iter().map(|algorithm| algorithm.name().as_bytes()));
         }
         base64url::encode(self.verifier.shared.node.codec.namer.digest(&parts).as_bytes())
+    }
+
+    /// Like [`FollowerRules::tag`], without hashing again for each result. `key` belongs to no other issuer.
+    pub(super) fn tag_for_key(&self, controls: CacheControls, issuer: &str, key: &Arc<VerificationKey>) -> String {
+        let mut recent = self.recent_tags.lock();
+        let mut tags = recent.iter();
+        if let Some((.., tag)) = tags.find(|(known, known_key, _)| *known == controls && Arc::ptr_eq(known_key, key)) {
+            return tag.clone();
+        }
+        if recent.len() == MAX_RECENT_TAGS {
+            recent.remove(0);
+        }
+        let tag = self.tag(controls, Some((issuer, key)));
+        recent.push((controls, Arc::clone(key), tag.clone()));
+        tag
     }
 
     /// The message that lists the current tags.

@@ -1,7 +1,7 @@
 //! The targets of revocations. Each resolves to a [`Scope`].
 
+use std::borrow::Cow;
 use std::collections::BTreeSet;
-use std::sync::Arc;
 use std::time::Duration;
 
 use authmesh_proto::crypto::ScopeKind;
@@ -16,7 +16,6 @@ use crate::base::limits;
 use crate::base::text::{id, unquote};
 use crate::jose::{self, CompactJws, base64url};
 use crate::verify::claims::{self, RevocationWarning};
-use crate::verify::issuer::Issuer;
 use crate::verify::verifier::ProviderQuery;
 
 /// How long the revocation of a token waits for the token's provider.
@@ -274,12 +273,13 @@ impl Token {
             _ => verification.await,
         };
         if matches!(answer, Err(VerifyError::BadSignature | VerifyError::Unsupported(_)))
-            && let Some(issuer) = self.unverified_issuer(revoker)
+            && let Some(issuer) = verifier.unverified_issuer(&self.value)
+            && let Some(issuer) = verifier.shared.issuer(&issuer)
             && issuer.await_replaced_key(verifier.shared.now()).await
         {
             answer = verifier.answer_without_proof(&self.value).await;
         }
-        let verdict = match answer {
+        let verdict = match verifier.or_as_refresh_token(&self.value, answer).await {
             Ok(answer) => Some(answer.verdict),
             Err(VerifyError::Revoked(_) | VerifyError::Blind { .. }) => None,
             // A signed token that is inactive at the provider may become active again, so it is worth revoking.
@@ -293,22 +293,23 @@ impl Token {
                 // Taken from the provider's response. An inactive token has no subject.
                 verdict.as_ref().and_then(|verdict| {
                     let named = verdict.named_claims();
-                    claims::user(named.names(), named.all(), verdict.subject()).map(str::to_owned)
+                    claims::user(named.names(), named.all(), verdict.subject()).map(Cow::into_owned)
                 }),
                 verdict.as_ref().and_then(|verdict| verdict.issued_at()),
             ),
             None => {
-                let jws = CompactJws::parse(&self.value).map_err(VerifyError::from)?;
-                let claims = jose::json::parse_object(jws.payload())
-                    .map_err(|_| VerifyError::Malformed("its payload is not a JSON object"))?;
-                let issuer = claims::issuer(&claims)?;
+                let jws = verifier.parse_jws(&self.value).map_err(VerifyError::from)?;
+                let payload = claims::parse(&jws)?;
+                let issuer = verifier.issuer_of(&payload)?;
                 let rules = verifier.rules_by_issuer(issuer).ok_or(VerifyError::WrongIssuer)?;
-                let sub = claims::text(&claims, "sub")?;
+                let completed = claims::complete(rules, &payload)?;
+                let claims = completed.as_ref().unwrap_or(&payload);
+                let sub = claims::text(claims, "sub")?;
                 (
                     issuer.to_owned(),
                     jws.signing_input_sha256().to_vec(),
-                    claims::user(&rules.claims, &claims, sub.as_deref()).map(str::to_owned),
-                    claims::time(&claims, "iat")?,
+                    claims::user(&rules.claims, claims, sub.as_deref()).map(Cow::into_owned),
+                    claims::time(claims, "iat")?,
                 )
             }
         };
@@ -331,11 +332,6 @@ impl Token {
             token_subject,
             is_unverified: false,
         })
-    }
-
-    fn unverified_issuer(&self, revoker: &Revoker) -> Option<Arc<Issuer>> {
-        let claims = claims::parse(&CompactJws::parse(&self.value).ok()?).ok()?;
-        revoker.shared.issuer(claims::issuer(&claims).ok()?)
     }
 
     /// The token's `sid`, if that session is a token record. Such IDs are UUIDs of version 8, so a node without the

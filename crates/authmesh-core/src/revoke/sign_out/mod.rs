@@ -7,6 +7,7 @@ mod bulk;
 mod caller;
 mod id_check;
 mod members;
+mod next_sign_in;
 mod one_user;
 mod pending;
 mod port;
@@ -25,10 +26,12 @@ use parking_lot::Mutex;
 use tokio::time::{Instant, timeout};
 
 use self::providers::Providers;
+use self::receipt::ProviderState;
 use self::records::{RECORDS_TIMEOUT, RecordsOutcome};
 use self::success::Success;
 use crate::base::error::{BatchError, VerifyError};
 use crate::revoke::revoker::{Confirm, DatedReceipt, RevocationBatch, RevocationRequest, Revoker};
+use crate::verify::policy::Rules;
 use crate::verify::verdict::Verdict;
 
 pub use self::bulk::BulkResult;
@@ -265,6 +268,7 @@ impl SignOuts {
             other_issuers: Vec::new(),
             tokens_without_user: false,
             tokens_without_iat: false,
+            sign_in_blocked_until: None,
             effects: Vec::new(),
         }
     }
@@ -302,6 +306,12 @@ impl SignOuts {
             && result.receipt.not_before.is_some()
             && result.scope() != ScopeKind::Session.as_str()
             && request.order.known_issued_at.is_none();
+        // The revocation itself covers the refresh tokens, so there is no provider to warn of.
+        if rules.is_some_and(Rules::has_refresh_rules) {
+            result
+                .provider
+                .take_if(|outcome| outcome.state == ProviderState::NotConfigured);
+        }
         result.conclude()
     }
 }

@@ -57,10 +57,13 @@ impl SignOuts {
     /// Only the first request may terminate sessions at the provider.
     pub(super) async fn sign_out_one(&self, mut requests: Vec<SignOutRequest>) -> Result<SignOutReceipt, RevokeError> {
         IdCheck::accept_any_match(requests.iter_mut().map(|request| &mut request.id_check).collect());
-        let results = self
+        let mut results = self
             .sign_out(requests, Wait::default())
             .await
             .map_err(|batch| batch.error)?;
+        for result in &mut results {
+            self.await_next_sign_in(result).await;
+        }
         let mut result = results.into_iter().reduce(merge).ok_or(RevokeError::UnknownIssuer)?;
         if let Some(outcome) = &mut result.provider
             && matches!(outcome.state, ProviderState::NotAsked | ProviderState::PartlyEnded)
@@ -96,6 +99,7 @@ fn merge(mut first: SignOutReceipt, next: SignOutReceipt) -> SignOutReceipt {
     }
     first.tokens_without_user |= next.tokens_without_user;
     first.tokens_without_iat |= next.tokens_without_iat;
+    first.sign_in_blocked_until = first.sign_in_blocked_until.max(next.sign_in_blocked_until);
     first.receipt.single_copy |= next.receipt.single_copy;
     if next.receipt.missing.len() > first.receipt.missing.len() {
         first.receipt.missing = next.receipt.missing;

@@ -59,6 +59,10 @@ pub struct SignOutReceipt {
     /// expires.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) tokens_without_iat: bool,
+    /// Present if a service has signed out a user of its own tokens, and the revocation still covers new tokens. This
+    /// is the Unix time from which the user can sign in again.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) sign_in_blocked_until: Option<Unix>,
     /// The other fields in words, for people to read.
     #[serde(skip_deserializing)]
     pub(super) effects: Vec<Effect>,
@@ -217,6 +221,7 @@ impl SignOutReceipt {
             other_issuers,
             tokens_without_user,
             tokens_without_iat,
+            sign_in_blocked_until,
             effects: _,
         } = self;
         let Receipt {
@@ -251,6 +256,8 @@ impl SignOutReceipt {
         effects.extend(tokens_without_user.then(describe_tokens_without_user));
         let lockout = "new tokens without `iat` are rejected too, so a user with such tokens is locked out until";
         effects.extend(tokens_without_iat.then(|| Effect::new("lockout", Warning, lockout).with_time(*expires)));
+        let blocked = "another clock is ahead of this node's, so the user may be unable to sign in again until";
+        effects.extend(sign_in_blocked_until.map(|time| Effect::new("sign-in", Warning, blocked).with_time(time)));
         effects
     }
 }

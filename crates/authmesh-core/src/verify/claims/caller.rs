@@ -3,7 +3,7 @@
 use authmesh_proto::time::Unix;
 use serde_json::{Map, Value};
 
-use super::named;
+use super::{id_text, named};
 use crate::verify::policy::Rules;
 
 /// The IDs by which a caller's tokens can be revoked.
@@ -19,20 +19,23 @@ pub(crate) struct CallerIds {
 impl CallerIds {
     pub(crate) fn read(rules: &Rules, claims: &Map<String, Value>) -> Self {
         // A service that verifies tokens itself also accepts integers, and checks them in their decimal form.
-        let id_at = |pointer: &str| match named::at(claims, pointer)? {
-            Value::String(id) if !id.is_empty() => Some(id.clone()),
-            Value::Number(id) if !id.is_f64() => Some(id.to_string()),
-            _ => None,
+        let id_at =
+            |pointer: &str| Some(id_text(named::at(claims, pointer)?)?.into_owned()).filter(|id| !id.is_empty());
+        let named_id = |name, standard_pointer| {
+            let named = named::at(claims, rules.claims.pointer(name)?)?;
+            // JavaScript rounds large integers. The node has put the exact digits into the standard claim.
+            let is_same_number = |id: &String| named.is_number() && id.parse::<f64>().ok() == named.as_f64();
+            let exact = id_at(standard_pointer).filter(|id| rules.own.is_some() && is_same_number(id));
+            exact.or_else(|| id_at(rules.claims.pointer(name)?))
         };
-        let named_id = |name| rules.claims.pointer(name).and_then(id_at);
         let second_id = rules.also_subject.as_deref().and_then(id_at);
         let sub = id_at("/sub").filter(|_| rules.claims.is_sub_a_user());
-        let subject = named_id("subject").or(sub);
+        let subject = named_id("subject", "/sub").or(sub);
         let mut user: Vec<String> = second_id.into_iter().chain(subject).collect();
         user.dedup();
         Self {
             user,
-            session: named_id("session").or_else(|| id_at("/sid")),
+            session: named_id("session", "/sid").or_else(|| id_at("/sid")),
             issued_at: super::time(claims, "iat").ok().flatten(),
         }
     }

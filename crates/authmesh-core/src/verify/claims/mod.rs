@@ -2,13 +2,16 @@
 
 mod binding;
 mod caller;
+mod completion;
 mod forms;
+mod kind;
 mod named;
 mod rule;
 mod subjects;
 #[cfg(test)]
 mod tests;
 
+use std::borrow::Cow;
 use std::time::Duration;
 
 use authmesh_proto::crypto::ScopeKind;
@@ -18,12 +21,15 @@ use serde_json::{Map, Value};
 use crate::base::error::VerifyError;
 use crate::jose::CompactJws;
 use crate::jose::json::{JsonError, parse_object};
-use crate::verify::policy::{AUDIENCE, ClaimNames, ClaimRule, Rules};
+use crate::verify::policy::{AUDIENCE, ClaimNames, Rules};
 
 pub use binding::Binding;
 pub(crate) use caller::CallerIds;
+pub(crate) use completion::complete;
+use completion::id_text;
 pub(crate) use forms::IdFormats;
 pub use forms::RevocationWarning;
+pub(crate) use kind::TokenKind;
 pub(crate) use named::read_at;
 pub use named::{NamedClaims, claim_has};
 
@@ -53,6 +59,20 @@ pub(crate) struct Claims {
     pub(crate) valid_until: Unix,
     /// The key or certificate in `cnf`. Its proof of possession is not checked here, but on every request.
     pub(crate) binding: Option<Binding>,
+    /// All claims, if they differ from the token's own. See [`complete`].
+    pub(crate) completed: Option<Map<String, Value>>,
+}
+
+impl Claims {
+    /// All claims as JSON. `payload` has the token's own.
+    pub(crate) fn json<'a>(&self, payload: &'a [u8]) -> Cow<'a, [u8]> {
+        // A map of JSON values always serializes.
+        let completed = self
+            .completed
+            .as_ref()
+            .and_then(|claims| serde_json::to_vec(claims).ok());
+        completed.map_or(payload.into(), Cow::Owned)
+    }
 }
 
 /// Returns a claim unless it is `null`, which some issuers write for absent claims. A value of a wrong type does not
@@ -88,13 +108,26 @@ pub(crate) fn unverified_expiry(token: &[u8]) -> Option<Unix> {
     time(&parse(&CompactJws::parse(token).ok()?).ok()?, "exp").ok()?
 }
 
-/// Checks the claims of a token whose signature is valid.
+/// Checks the claims of an access token whose signature is valid.
 pub(crate) fn check(
     rules: &Rules,
     typ: Option<&str>,
     now: Unix,
     claims: &Map<String, Value>,
 ) -> Result<Claims, VerifyError> {
+    check_as(TokenKind::Access, rules, typ, now, claims)
+}
+
+/// An operator's rules for claims see the `original` claims, and all other checks see the completed ones.
+pub(crate) fn check_as(
+    kind: TokenKind,
+    rules: &Rules,
+    typ: Option<&str>,
+    now: Unix,
+    original: &Map<String, Value>,
+) -> Result<Claims, VerifyError> {
+    let completed = complete(rules, original)?;
+    let claims = completed.as_ref().unwrap_or(original);
     let is_type_accepted = match typ {
         Some(typ) if rules.types.is_empty() => ["JWT", "at+jwt"].iter().any(|accepted| same_type(typ, accepted)),
         Some(typ) => rules.types.iter().any(|accepted| same_type(typ, accepted)),
@@ -152,21 +185,21 @@ pub(crate) fn check(
     {
         return Err(VerifyError::WrongAudience);
     }
-    if let Some(missing) = rules.required_claims.iter().find(|name| claim(claims, name).is_none()) {
+    if let Some(missing) = rules
+        .required_claims
+        .iter()
+        .find(|name| claim(original, name).is_none())
+    {
         return Err(VerifyError::MissingClaim(missing.clone()));
     }
     for (name, accepted) in &rules.exact_claims {
-        match claim(claims, name) {
+        match claim(original, name) {
             Some(Value::String(value)) if accepted.contains(value) => {}
             Some(_) => return Err(VerifyError::WrongClaim(name.clone())),
             None => return Err(VerifyError::MissingClaim(name.clone())),
         }
     }
-    for rule in &rules.claim_rules {
-        // A node has checked the syntax at its start, but an offline check has not.
-        let rule = ClaimRule::parse(rule).map_err(|_| VerifyError::Unsupported("a claim rule is invalid"))?;
-        rule.check(claims)?;
-    }
+    kind.check(rules, original)?;
     let client = match text(claims, "client_id")? {
         None => text(claims, "azp")?,
         client => client,
@@ -195,6 +228,7 @@ pub(crate) fn check(
         valid_from: not_before.unwrap_or(0).saturating_sub(leeway),
         valid_until: until,
         binding,
+        completed,
     })
 }
 
@@ -209,24 +243,27 @@ fn named_or_standard(
     other_ids: &mut Vec<(ScopeKind, Box<str>)>,
 ) -> Result<Option<Box<str>>, VerifyError> {
     let pointer = rules.claims.pointer(name);
-    match pointer.and_then(|pointer| named::at(claims, pointer)) {
-        None => Ok(standard),
-        Some(Value::String(value)) => {
-            let overridden = standard.filter(|standard| **standard != **value);
-            other_ids.extend(overridden.map(|id| (kind, id)));
-            Ok(Some(value.as_str().into()))
-        }
-        Some(_) => Err(VerifyError::WrongClaim(name.to_owned())),
-    }
+    let Some(value) = pointer.and_then(|pointer| named::at(claims, pointer)) else {
+        return Ok(standard);
+    };
+    let id = id_text(value).filter(|_| value.is_string() || rules.own.is_some());
+    let id = id.ok_or_else(|| VerifyError::WrongClaim(name.to_owned()))?;
+    let overridden = standard.filter(|standard| **standard != *id);
+    other_ids.extend(overridden.map(|id| (kind, id)));
+    Ok(Some(id.into()))
 }
 
 /// The ID of the token's user. `sub` is the standard claim, or what the provider has reported in its place.
-pub(crate) fn user<'a>(names: &ClaimNames, claims: &'a Map<String, Value>, sub: Option<&'a str>) -> Option<&'a str> {
+pub(crate) fn user<'a>(
+    names: &ClaimNames,
+    claims: &'a Map<String, Value>,
+    sub: Option<&'a str>,
+) -> Option<Cow<'a, str>> {
     let named_id = names
         .pointer("subject")
-        .and_then(|pointer| named::at(claims, pointer)?.as_str());
+        .and_then(|pointer| id_text(named::at(claims, pointer)?));
     named_id
-        .or(sub.filter(|_| names.is_sub_a_user()))
+        .or(sub.filter(|_| names.is_sub_a_user()).map(Cow::Borrowed))
         .filter(|id| !id.is_empty())
 }
 

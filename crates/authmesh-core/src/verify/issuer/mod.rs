@@ -5,6 +5,7 @@
 //! an entry of the revocation table, in the field `not_before`.
 
 mod clock;
+mod local;
 mod pattern;
 mod problems;
 mod refresh;
@@ -30,11 +31,15 @@ use tokio::sync::{Notify, Semaphore, watch};
 use crate::base::error::VerifyError;
 use crate::base::problems::kinds;
 use crate::cluster::node::Node;
-use crate::jose::{Algorithm, KeyIdentity, KeySet, KeySetError, KeySetLimits, SkipReason, SkippedKey, VerificationKey};
+use crate::jose::{
+    Algorithm, KeyIdentity, KeySet, KeySetError, KeySetLimits, KeyType, SkipReason, SkippedKey, VerificationKey,
+};
 use crate::ports::{KeySource, KeyStore, PortError, UpstreamError, UpstreamFault};
 use crate::verify::policy::ClaimNames;
 
 pub(crate) use clock::time_for_new_issuer;
+pub use local::LocalKey;
+pub(crate) use local::NoJwks;
 pub(crate) use pattern::escape_regex;
 use refresh::{IssuerNames, Refresh};
 pub(crate) use registry::Registry;
@@ -85,6 +90,8 @@ pub(crate) struct Issuer {
     node: Weak<Node>,
     /// Whether the JWKS verifies only logout tokens, and no access tokens.
     is_for_logout_only: bool,
+    /// Whether the keys are installed directly, so that there are no refreshes.
+    pub(crate) has_local_keys: bool,
     /// `None` for a configured issuer.
     learned: Option<LearnedState>,
     /// Whether the node has removed this learned issuer.
@@ -122,6 +129,7 @@ impl Issuer {
             is_provisional: AtomicBool::new(false),
             node: Arc::downgrade(node),
             is_for_logout_only: false,
+            has_local_keys: false,
             learned: None,
             is_retired: AtomicBool::new(false),
             request_slots: Arc::new(Semaphore::new(refresh::MAX_REQUESTS_PER_ISSUER)),
@@ -200,6 +208,9 @@ impl Issuer {
         let Some(keys) = self.trusted_keys(now) else {
             return self.await_keys(node).await;
         };
+        if self.has_local_keys {
+            return Ok(keys);
+        }
         let due_refresh = self.machine.lock().record_use(now);
         if let Some(refresh) = due_refresh {
             self.spawn_refresh(node, refresh, MAY_QUERY_OWNERS);
@@ -289,6 +300,12 @@ impl Issuer {
         may_query_owners: bool,
         want: impl FnOnce(&mut KeyMachine, Moment) -> CallerAction,
     ) -> Result<CompletedRefresh, VerifyError> {
+        if self.has_local_keys {
+            return Ok(CompletedRefresh {
+                number: 0,
+                proves_absence: true,
+            });
+        }
         let mut completed = self.completed.subscribe();
         let (need, timeout) = {
             let mut machine = self.machine.lock();
@@ -346,7 +363,7 @@ impl Issuer {
     /// not wait for it: anyone can forge a signature.
     pub(crate) fn signature_failed(&self, now: Moment) {
         // One forged token for an invented issuer must not cost the template's budget two fetches.
-        if self.on_trial() && self.machine.lock().is_recent(now) {
+        if self.has_local_keys || self.on_trial() && self.machine.lock().is_recent(now) {
             return;
         }
         let Ok(charge) = self.charge_trial_budget(now) else {
@@ -374,7 +391,7 @@ impl Issuer {
             let machine = self.machine.lock();
             machine.current_refresh().is_some() || machine.poll_timeout() <= now
         };
-        if is_refreshing {
+        if is_refreshing && !self.has_local_keys {
             let _ = tokio::time::timeout(REPLACED_KEY_TIMEOUT, completed.changed()).await;
         }
         self.jwks_version() != jwks_version
@@ -686,8 +703,9 @@ pub struct IssuerStatus {
     pub generation: u64,
     /// Seconds since a node of the cluster fetched the JWKS from the issuer.
     pub age_seconds: Option<u64>,
-    /// Where this node got the JWKS: `issuer`, `l2` or `member`. `None` if the node has no JWKS.
-    #[cfg_attr(feature = "schemars", schemars(extend("enum" = ["issuer", "l2", "member", null])))]
+    /// Where this node got the JWKS: `issuer`, `l2` or `member`. It is `local` for keys from the node's own
+    /// configuration, which have no age and do not expire. `None` if the node has no JWKS.
+    #[cfg_attr(feature = "schemars", schemars(extend("enum" = ["issuer", "l2", "member", "local", null])))]
     pub source: Option<&'static str>,
     /// Whether the node currently trusts the JWKS.
     pub trusted: bool,
@@ -733,6 +751,7 @@ impl Issuer {
             generation: keys.as_ref().map_or(0, |keys| keys.generation()),
             age_seconds: machine.fetched_at().map(|at| now.since(at).as_secs()),
             source: keys.as_ref().map(|keys| match keys.source {
+                _ if self.has_local_keys => "local",
                 Source::Issuer => "issuer",
                 Source::L2 => "l2",
                 Source::Member => "member",
@@ -753,9 +772,10 @@ impl Issuer {
 pub struct SigningKeys(pub(crate) Arc<Keys>);
 
 impl SigningKeys {
-    /// The keys, ordered by `kid`.
+    /// The public keys, ordered by `kid`. An issuer with a secret has none.
     pub fn iter(&self) -> impl ExactSizeIterator<Item = &VerificationKey> {
-        self.0.jwks.iter().map(|key| &**key)
+        let public_keys = self.0.jwks.iter().filter(|key| key.key_type() != KeyType::Secret);
+        public_keys.map(|key| &**key).collect::<Vec<_>>().into_iter()
     }
 
     /// The key with this `kid`.

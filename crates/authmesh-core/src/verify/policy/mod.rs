@@ -2,11 +2,13 @@
 
 mod claim_rule;
 mod names;
+mod own;
 mod proofs;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use serde_json::json;
 use sha2::{Digest as _, Sha256};
 
 use crate::base::error::BuildError;
@@ -18,6 +20,7 @@ use crate::jose::AlgorithmSet;
 pub use claim_rule::ClaimRule;
 pub(crate) use claim_rule::Condition;
 pub use names::ClaimNames;
+pub(crate) use own::OwnRules;
 pub use proofs::{DpopRules, ProofMemory};
 
 pub(crate) const AUDIENCE: &str = "aud";
@@ -66,7 +69,7 @@ impl Eq for TokenMatcher {}
 pub struct Rules {
     /// The accepted audiences. `None`: all, see [`Rules::danger_any_audience`].
     pub(crate) audiences: Option<Vec<String>>,
-    /// The accepted `alg`s. Default: all nine that are supported.
+    /// The accepted `alg`s. Default: all nine asymmetric ones, or the three HMACs if the issuer has a secret.
     pub algorithms: AlgorithmSet,
     /// The accepted `typ`s, compared by RFC 7515 section 4.1.9. Empty accepts `JWT`, `at+jwt` (RFC 9068) and tokens
     /// without `typ`. Logout tokens (`logout+jwt`) and other security events (with an object `events`, RFC 8417) are
@@ -104,6 +107,10 @@ pub struct Rules {
     pub(crate) without_issued_at: bool,
     /// Whether tokens without an audience are accepted.
     pub(crate) without_audience: bool,
+    /// A JSON pointer to the time of issue of tokens without `iat`.
+    pub(crate) issued_at_claim: Option<String>,
+    /// `Some` if the application signs the tokens itself.
+    pub(crate) own: Option<OwnRules>,
 }
 
 impl Rules {
@@ -139,6 +146,8 @@ impl Rules {
             bound_as_bearer: false,
             without_issued_at: false,
             without_audience: false,
+            issued_at_claim: None,
+            own: None,
         }
     }
 
@@ -244,6 +253,14 @@ impl Rules {
         self
     }
 
+    /// A JSON pointer to the claim that stands for `iat` in tokens without one, such as `/nbf`. Its value must be the
+    /// time of issue, in seconds since the Unix epoch. A later time would let a token escape a sign-out. Default: none.
+    #[must_use]
+    pub fn issued_at_claim(mut self, pointer: impl Into<String>) -> Self {
+        self.issued_at_claim = Some(pointer.into());
+        self
+    }
+
     /// The named claims.
     #[must_use]
     pub const fn claim_names(&self) -> &ClaimNames {
@@ -328,7 +345,7 @@ impl Rules {
         rules
     }
 
-    pub(crate) fn set_audiences(&mut self, audiences: Vec<String>) {
+    fn set_audiences(&mut self, audiences: Vec<String>) {
         self.resources = self.resources.is_some().then(|| urls_among(&audiences));
         self.audiences = Some(audiences);
     }
@@ -357,6 +374,9 @@ pub(crate) struct CompiledPolicy {
     default_opaque_issuer: Option<String>,
     /// The prefixes of opaque tokens, and their issuers.
     opaque_prefixes: Vec<(String, String)>,
+    /// The issuer of JWTs without `iss`.
+    pub(crate) implied_issuer: Option<String>,
+    pub(crate) has_secret: bool,
 }
 
 impl CompiledPolicy {
@@ -367,8 +387,11 @@ impl CompiledPolicy {
         let default_opaque_issuer = catch_all.map(|(issuer, _)| issuer.clone());
         let issuers = policy.issuers.iter();
         let prefixes = issuers.filter_map(|(issuer, rules)| Some((rules.opaque_prefix.clone()?, issuer.clone())));
+        let without_iss = policy.issuers.iter().find(|(_, rules)| rules.omits_issuer());
         Ok(Self {
             opaque_prefixes: prefixes.collect(),
+            implied_issuer: without_iss.map(|(issuer, _)| issuer.clone()),
+            has_secret: policy.issuers.values().any(Rules::has_secret),
             policy,
             fingerprint,
             default_opaque_issuer,
@@ -407,6 +430,11 @@ fn check(policy: &Policy) -> Result<(), BuildError> {
             "both {first} and {second} have opaque tokens, which do not identify their issuer: use two policies"
         );
         return Err(BuildError::new("opaque", problem));
+    }
+    let mut without_iss = policy.issuers.iter().filter(|(_, rules)| rules.omits_issuer());
+    if let (Some((first, _)), Some((second, _))) = (without_iss.next(), without_iss.next()) {
+        let problem = format!("a token without iss could belong to {first} or {second}: let one of them add iss");
+        return Err(BuildError::new("omits_issuer", problem));
     }
     let issuers = policy.issuers.iter();
     let mut prefixes: Vec<_> = issuers
@@ -452,6 +480,15 @@ fn check(policy: &Policy) -> Result<(), BuildError> {
         if rules.also_subject.as_deref().is_some_and(|path| !is_pointer(path)) {
             return reject("also_subject", "must be a JSON pointer, such as \"/oid\"");
         }
+        if let Some(pointer) = &rules.issued_at_claim
+            && (!is_pointer(pointer) || pointer == "/exp")
+        {
+            return reject(
+                "issued_at_claim",
+                "must be a JSON pointer to the time of issue, such as \"/nbf\"",
+            );
+        }
+        rules.check_own(issuer)?;
         if rules.leeway > Duration::from_secs(300) {
             return reject("leeway", "must be at most 5 minutes: correct the clocks instead");
         }
@@ -519,6 +556,14 @@ fn fingerprint(policy: &Policy) -> [u8; 32] {
             hash("resource");
             hash(resource);
         }
+        if let Some(pointer) = &rules.issued_at_claim {
+            hash("issued at");
+            hash(pointer);
+        }
+        if let Some(own) = &rules.own {
+            let implied_audiences = own.implied_audiences.as_ref().map(BTreeSet::from_iter);
+            hash(&json!(["own", own.implied_issuer, implied_audiences, own.refresh_rules]).to_string());
+        }
     }
     hasher.finalize().into()
 }
@@ -558,6 +603,7 @@ mod tests {
             plain().require_bound(),
             plain().danger_bound_as_bearer(),
             plain().opaque_prefix("acme_"),
+            plain().issued_at_claim("/nbf"),
         ];
         let prints: BTreeSet<_> = all
             .iter()
@@ -575,6 +621,8 @@ mod tests {
             plain().opaque_prefix(""),
             plain().audience_claim(""),
             plain().claim_rule("a=b"),
+            plain().issued_at_claim("nbf"),
+            plain().issued_at_claim("/exp"),
             plain().claim_equals("", "x"),
             plain().claim_one_of("a", [] as [&str; 0]),
         ] {

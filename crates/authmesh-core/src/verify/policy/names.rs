@@ -76,9 +76,11 @@ impl ClaimNames {
     }
 
     /// Whether `sub` identifies the user of a token that lacks the claim named `subject`. That is so at Frontegg. But
-    /// an operator names another claim because `sub` does not, and it may then be the same in all tokens.
+    /// an operator names another claim because `sub` does not, and it may then be the same in all tokens. A claim
+    /// within `sub` is missing only once its value has replaced `sub`.
     pub(crate) fn is_sub_a_user(&self) -> bool {
-        self.0.get("subject").is_none_or(|claim| claim.is_from_preset)
+        let named = self.0.get("subject");
+        named.is_none_or(|claim| claim.is_from_preset || claim.pointer.starts_with("/sub/"))
     }
 
     pub(super) fn insert(&mut self, name: String, pointer: String, is_from_preset: bool) {

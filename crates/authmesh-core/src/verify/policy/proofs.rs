@@ -41,6 +41,12 @@ impl DpopRules {
         if self.algorithms.is_empty() {
             return Err(BuildError::new("dpop.algorithms", "is empty: list at least one"));
         }
+        if self.algorithms.intersects(AlgorithmSet::HMAC) {
+            return Err(BuildError::new(
+                "dpop.algorithms",
+                "must be asymmetric (RFC 9449 section 4.2)",
+            ));
+        }
         if self.window < Duration::from_secs(1) || self.window > Duration::from_secs(300) {
             return Err(BuildError::new("dpop.window", "must be 1 second to 5 minutes"));
         }

@@ -7,8 +7,6 @@ use tokio::time::{sleep, timeout};
 
 use super::{Verifier, VerifierState};
 use crate::base::error::VerifyError;
-use crate::jose::CompactJws;
-use crate::verify::claims;
 
 const REREAD_INTERVAL: Duration = Duration::from_secs(1);
 /// If the machine's clock is wrong, all issuers contradict it, and they may be tenants of one provider.
@@ -42,11 +40,8 @@ impl Verifier {
         if !matches!(error, VerifyError::Expired { .. } | VerifyError::NotYetValid { .. }) {
             return error;
         }
-        let payload = CompactJws::parse(token).ok().and_then(|jws| claims::parse(&jws).ok());
-        let issuer = match &payload {
-            Some(payload) => claims::issuer(payload).ok(),
-            None => self.policy.opaque_issuer(token),
-        };
+        let named_issuer = self.unverified_issuer(token);
+        let issuer = named_issuer.as_deref().or_else(|| self.policy.opaque_issuer(token));
         self.shared
             .node
             .ports

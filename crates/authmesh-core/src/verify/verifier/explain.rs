@@ -6,11 +6,11 @@ use authmesh_proto::revocations::RevocationMatch;
 use authmesh_proto::time::Unix;
 use serde::Serialize;
 
-use super::hints::find_hint;
+use super::hints::{WRONG_SECRET_HINT, find_hint};
 use super::{ExplainedRecheck, ProviderQuery, Verifier, check_signature, token_scopes};
 use crate::base::error::{Fault, VerifyError};
 use crate::cluster::node::Revocable;
-use crate::jose::{self, CompactJws, base64url};
+use crate::jose::{self, AlgorithmSet, base64url};
 use crate::verify::claims;
 use crate::verify::verdict::{Outcome, Verdict};
 
@@ -328,7 +328,7 @@ impl Verifier {
     }
 
     fn explain_jwt(&self, token: &[u8], is_revoked: bool, explanation: &mut Explanation) {
-        let Ok(jws) = CompactJws::parse(token) else { return };
+        let Ok(jws) = self.parse_jws(token) else { return };
         let mut key = ExplainedKey {
             kid: jws.header().kid().map(ToString::to_string),
             alg: jws.header().algorithm().name(),
@@ -339,18 +339,20 @@ impl Verifier {
             return;
         };
         let hint = explanation.code.and_then(|code| find_hint(code, &payload));
-        explanation.hint = hint.map(str::to_owned);
+        let is_wrong_secret = explanation.code == Some(VerifyError::BadSignature.code())
+            && AlgorithmSet::HMAC.contains(jws.header().algorithm());
+        explanation.hint = hint.or(is_wrong_secret.then_some(WRONG_SECRET_HINT)).map(str::to_owned);
         let now = self
             .shared
             .node
-            .issuer_now(claims::issuer(&payload).unwrap_or_default());
+            .issuer_now(self.issuer_of(&payload).unwrap_or_default());
         let seconds = |name: &str| payload.get(name)?.as_f64().map(|at| at as Unix);
         explanation.time = Some(ExplainedTime {
             issued_at: seconds("iat"),
             expires_at: seconds("exp"),
             now: now.wall,
         });
-        if let Ok(url) = claims::issuer(&payload)
+        if let Ok(url) = self.issuer_of(&payload)
             && let Some(configured_issuer) = self.shared.find_issuer(url)
             && let Some(rules) = self.rules_for(url, &configured_issuer)
         {
@@ -375,7 +377,7 @@ impl Verifier {
                     let revocation = self.shared.node.find_revocation(&Revocable {
                         scopes: &scopes,
                         issuer: url,
-                        claims: jws.payload(),
+                        claims: &valid_claims.json(jws.payload()),
                     });
                     explanation.revoked = revocation.map(ExplainedRevocation::from);
                 }

@@ -4,8 +4,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::{VerdictSource, Verifier};
-use crate::jose::CompactJws;
-use crate::verify::claims;
 use crate::verify::verdict::{Basis, Verification};
 
 impl Verifier {
@@ -61,8 +59,7 @@ impl Verifier {
         if let Some(query) = self.provider_query(token).ok()? {
             return Some(query.upstream.issuer().to_owned());
         }
-        let payload = claims::parse(&CompactJws::parse(token).ok()?).ok()?;
-        let issuer = claims::issuer(&payload).ok()?;
-        Some(self.shared.find_issuer(issuer)?.name(issuer).to_owned())
+        let issuer = self.unverified_issuer(token)?;
+        Some(self.shared.find_issuer(&issuer)?.name(&issuer).to_owned())
     }
 }

@@ -15,6 +15,9 @@ const OKTA_HINT: &str = "the token is from Okta's org authorization server, whic
     access tokens, so a new one will not help. Use a custom authorization server (an issuer with /oauth2/), or \
     introspection";
 
+pub(super) const WRONG_SECRET_HINT: &str = "if your application has signed this token, its secret differs from the \
+    node's. Check whether the application decodes the secret as base64, and whether its copy ends with a line break";
+
 /// A hint for a rejection, if the token is meant for its provider's own API. `code` is the error code, with `_` or `-`.
 pub(super) fn find_hint(code: &str, payload: &Map<String, Value>) -> Option<&'static str> {
     if !matches!(

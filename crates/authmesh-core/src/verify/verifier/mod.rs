@@ -10,6 +10,7 @@
 
 mod age_limit;
 mod clocks;
+mod decode;
 mod entry;
 mod explain;
 mod followers;
@@ -17,6 +18,7 @@ mod hints;
 mod provider;
 mod recall;
 mod recheck;
+mod refresh_tokens;
 mod refusals;
 mod shared;
 mod spelling;
@@ -41,7 +43,7 @@ use crate::base::thread::{HIT_TIMING_INTERVAL, count_hit, should_time_next_hit};
 use crate::cluster::l1::{Digester, Row as _, RowKey, RowState};
 use crate::cluster::node::{Coherence, Node, Revocable, WhenBlind};
 use crate::jose::{AlgorithmSet, CompactJws, JwsError, VerificationKey};
-use crate::verify::claims::{self, Claims};
+use crate::verify::claims::{self, Claims, TokenKind};
 use crate::verify::issuer::{Issuer, Keys, time_for_new_issuer};
 use crate::verify::policy::{CompiledPolicy, Policy, Rules};
 use crate::verify::possession::{Presentation, Scheme, next_nonce};
@@ -68,6 +70,7 @@ pub use watch::TokenWatch;
 /// | [`verify`](Self::verify) | verify a bearer token and read its claims |
 /// | [`verify_detailed`](Self::verify_detailed) | also learn which cache had the result, and its age |
 /// | [`verify_with_proof`](Self::verify_with_proof) | accept tokens that are bound by DPoP or mutual TLS |
+/// | [`verify_refresh_token`](Self::verify_refresh_token) | verify a refresh token that your application has signed |
 /// | [`try_hit`](Self::try_hit) | look in L1 from synchronous code |
 #[derive(Debug, Clone)]
 pub struct Verifier {
@@ -611,10 +614,14 @@ impl Verifier {
         if let Some(query) = self.provider_query(token)? {
             return self.verify_by_provider(query).await;
         }
-        let jws = CompactJws::parse(token)?;
+        self.verify_jwt(token, TokenKind::Access).await
+    }
+
+    async fn verify_jwt(&self, token: &[u8], kind: TokenKind) -> Result<Verification, VerifyError> {
+        let jws = self.parse_jws(token)?;
         let payload = claims::parse(&jws)?;
-        // Keys are only ever fetched from the issuer in `iss`.
-        let issuer_url = claims::issuer(&payload)?;
+        // Keys are only ever fetched from the token's own issuer.
+        let issuer_url = self.issuer_of(&payload)?;
         let matched = self.shared.find_issuer(issuer_url);
         let matched = matched.ok_or_else(|| self.reject_issuer(issuer_url, &jws, &payload))?;
         let rules = self.rules_for(issuer_url, &matched).ok_or(VerifyError::WrongIssuer)?;
@@ -648,7 +655,8 @@ impl Verifier {
         let key = check_signature(&keys, &jws, rules.algorithms)
             .inspect_err(|_| issuer.signature_failed(node.monotonic_now()))?;
         let now = issuer.time_for_signed(node);
-        let claims = claims::check(rules, jws.header().typ(), now.wall, &payload)?;
+        let claims = claims::check_as(kind, rules, jws.header().typ(), now.wall, &payload)?;
+        let json = claims.json(jws.payload());
         node.check_lifetime(claims.issued_at, claims.expires_at, now.wall)?;
         // Verdicts with the same key, algorithm and JWKS generation share one `signer`.
         let signer = keys
@@ -660,7 +668,7 @@ impl Verifier {
         self.check_revocations(&Revocable {
             scopes: &scopes,
             issuer: &issuer.url,
-            claims: jws.payload(),
+            claims: &json,
         })?;
 
         if let Some(iat) = claims.issued_at {
@@ -675,7 +683,7 @@ impl Verifier {
             issuer: Arc::clone(issuer),
             signer,
         };
-        let verdict = Arc::new(Verdict::new(basis, &claims, scopes, jws.payload())?);
+        let verdict = Arc::new(Verdict::new(basis, &claims, scopes, &json)?);
         let (source, outcome) = match rechecker {
             // Boxed, so that the future stays small for all other issuers.
             Some(rechecker) => Box::pin(self.recheck(token, &verdict, issuer, rechecker)).await?,
@@ -692,7 +700,7 @@ impl Verifier {
             valid_from: claims.valid_from,
             valid_until: claims.valid_until,
         };
-        if self.shared.keeps_verdicts() {
+        if self.shared.keeps_verdicts() && kind == TokenKind::Access {
             // If the verdict was invalidated meanwhile, its stamps are outdated, and no hit will use it.
             self.shared.verdicts.insert(Arc::new(entry));
         }

@@ -10,9 +10,7 @@ use serde::Serialize;
 
 use super::{Explanation, VerdictEntry, VerdictSource, Verifier};
 use crate::base::error::VerifyError;
-use crate::jose::CompactJws;
 use crate::ports::BoxFuture;
-use crate::verify::claims;
 use crate::verify::introspection::{Freshness, ProviderError};
 use crate::verify::issuer::Issuer;
 use crate::verify::recheck::{Confirmation, Rechecker, Schedule, SignedToken, is_unsupported};
@@ -69,8 +67,7 @@ impl Verifier {
         if self.shared.rechecks.is_empty() {
             return None;
         }
-        let payload = claims::parse(&CompactJws::parse(token).ok()?).ok()?;
-        self.shared.rechecks.get(claims::issuer(&payload).ok()?)
+        self.shared.rechecks.get(&*self.unverified_issuer(token)?)
     }
 
     /// Completes an L1 hit whose recheck may be due or overdue. `None`: the request has to wait for the provider.

@@ -43,7 +43,7 @@ struct UnverifiedClaims {
 
 impl UnverifiedClaims {
     fn parse(token: &[u8], reason: &str) -> Self {
-        let Ok(jws) = CompactJws::parse(token) else {
+        let Ok(jws) = CompactJws::parse_with_hmac(token) else {
             return Self::default();
         };
         let claims = jose::json::parse_object(jws.payload()).unwrap_or_default();

@@ -1,0 +1,41 @@
+//! Delays the end of a user's sign-out until the application can sign a valid token again.
+//!
+//! A cutoff covers its whole second. After a password change, the next sign-in usually falls into that second.
+
+use std::time::Duration;
+
+use authmesh_proto::crypto::ScopeKind;
+use tokio::time::{sleep, timeout};
+
+use super::{SignOutReceipt, SignOuts};
+
+const MAX_WAIT: Duration = Duration::from_secs(2);
+/// The wait also lasts this much beyond the cutoff's second, because the application's clock may lag a little.
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+
+impl SignOuts {
+    /// Waits only for a user of an application's own tokens. If the wait is too short, the receipt gets a warning.
+    pub(super) async fn await_next_sign_in(&self, result: &mut SignOutReceipt) {
+        let (Some(issuer), Some(cutoff)) = (&result.issuer, result.receipt.not_before) else {
+            return;
+        };
+        let verifier = self.revoker.verifier.load_full();
+        let is_own = verifier
+            .rules_by_issuer(issuer)
+            .is_some_and(|rules| rules.own.is_some());
+        if !is_own || result.scope() != ScopeKind::Subject.as_str() {
+            return;
+        }
+        let now = || self.revoker.node().issuer_now(issuer).wall;
+        if cutoff.saturating_sub(now()) < MAX_WAIT.as_secs() {
+            let wait = async {
+                while now() <= cutoff {
+                    sleep(POLL_INTERVAL).await;
+                }
+                sleep(POLL_INTERVAL).await;
+            };
+            let _ = timeout(MAX_WAIT, wait).await;
+        }
+        result.sign_in_blocked_until = (now() <= cutoff).then_some(cutoff + 1);
+    }
+}

@@ -1,0 +1,81 @@
+//! Gives a token the standard claims that its issuer omits or keeps elsewhere. Later steps see an ordinary token.
+
+use std::borrow::Cow;
+
+use serde_json::{Map, Value};
+
+use super::{claim, named};
+use crate::base::error::VerifyError;
+use crate::verify::policy::{AUDIENCE, OwnRules, Rules};
+
+/// Returns `None` if the claims need no change.
+pub(crate) fn complete(
+    rules: &Rules,
+    original: &Map<String, Value>,
+) -> Result<Option<Map<String, Value>>, VerifyError> {
+    let pointer = rules
+        .issued_at_claim
+        .as_deref()
+        .filter(|_| claim(original, "iat").is_none());
+    let issued_at = pointer.and_then(|pointer| named::at(original, pointer));
+    if issued_at.is_none() && rules.own.is_none() {
+        return Ok(None);
+    }
+    let mut claims = original.clone();
+    claims.extend(issued_at.map(|time| ("iat".to_owned(), time.clone())));
+    if let Some(own) = &rules.own {
+        add_omitted(own, &mut claims)?;
+        add_ids(rules, original, &mut claims)?;
+    }
+    Ok(Some(claims))
+}
+
+/// A token that has such a claim is of another kind, or for another service.
+fn add_omitted(own: &OwnRules, claims: &mut Map<String, Value>) -> Result<(), VerifyError> {
+    if let Some(issuer) = &own.implied_issuer {
+        if claim(claims, "iss").is_some() {
+            return Err(VerifyError::WrongIssuer);
+        }
+        claims.insert("iss".to_owned(), issuer.as_str().into());
+    }
+    if let Some(audiences) = &own.implied_audiences {
+        if claim(claims, AUDIENCE).is_some() {
+            return Err(VerifyError::WrongAudience);
+        }
+        if !audiences.is_empty() {
+            claims.insert(AUDIENCE.to_owned(), audiences.as_slice().into());
+        }
+    }
+    Ok(())
+}
+
+/// Writes each ID as a string into its standard claim. The user's ID is required.
+fn add_ids(rules: &Rules, original: &Map<String, Value>, claims: &mut Map<String, Value>) -> Result<(), VerifyError> {
+    let name = |pointer: &str| pointer.trim_start_matches('/').to_owned();
+    let read = |pointer: &str| {
+        let to_id = |value| id_text(value).ok_or_else(|| VerifyError::WrongClaim(name(pointer)));
+        named::at(original, pointer).map(to_id).transpose()
+    };
+    let user_pointer = rules.claims.pointer("subject").unwrap_or("/sub");
+    let user = read(user_pointer)?.filter(|id| !id.is_empty());
+    let user = user.ok_or_else(|| VerifyError::MissingClaim(name(user_pointer)))?;
+    let session = read(rules.claims.pointer("session").unwrap_or("/sid"))?;
+    for (name, id) in [
+        ("sub", Some(user)),
+        ("sid", session),
+        ("client_id", read("/client_id")?),
+        ("jti", read("/jti")?),
+    ] {
+        claims.extend(id.map(|id| (name.to_owned(), id.into())));
+    }
+    Ok(())
+}
+
+/// A string, or an integer in decimal. A fraction has several spellings, of which a revocation would match only one.
+pub(super) fn id_text(value: &Value) -> Option<Cow<'_, str>> {
+    match value {
+        Value::String(id) => Some(id.into()),
+        Value::Number(id) if !id.is_f64() => Some(id.to_string().into()),
+        _ => None,
+    }
+}

@@ -1,0 +1,86 @@
+//! Keys from a node's own configuration. They are trusted until they are replaced, and nothing refreshes them.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use authmesh_proto::keys::{JwksRecord, Source};
+use sha2::{Digest as _, Sha256};
+
+use super::{Issuer, ParsedJwks};
+use crate::cluster::node::Node;
+use crate::jose::{KeySet, VerificationKey};
+use crate::ports::{BoxFuture, FetchedJwks, KeyFetch, KeySource, UpstreamError, UpstreamFault};
+
+/// A configured key.
+#[derive(Clone, PartialEq, Eq)]
+pub enum LocalKey {
+    /// For an HMAC.
+    Secret(Vec<u8>),
+    /// For a signature by the matching private key.
+    Public(VerificationKey),
+}
+
+impl std::fmt::Debug for LocalKey {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("LocalKey(..)")
+    }
+}
+
+/// The key source of an issuer with local keys.
+#[derive(Debug)]
+pub(crate) struct NoJwks;
+
+impl KeySource for NoJwks {
+    fn fetch(&self, _: KeyFetch) -> BoxFuture<'_, Result<FetchedJwks, UpstreamError>> {
+        Box::pin(std::future::ready(Err(no_key_error())))
+    }
+
+    fn is_local(&self) -> bool {
+        true
+    }
+}
+
+fn no_key_error() -> UpstreamError {
+    UpstreamError::new(
+        UpstreamFault::Configuration,
+        "all key files of the issuer are missing or empty",
+    )
+}
+
+impl Issuer {
+    pub(crate) fn with_local_keys(mut self, node: &Node, keys: &[LocalKey]) -> Self {
+        self.has_local_keys = true;
+        self.set_local_keys(node, keys);
+        self
+    }
+
+    /// Without any key, tokens get 503 instead of 401, because a lost volume is no verdict about them.
+    pub(crate) fn set_local_keys(&self, node: &Node, keys: &[LocalKey]) {
+        let to_key = |key: &LocalKey| match key {
+            LocalKey::Public(key) => key.clone(),
+            // The digest is keyed by the key ring, so all nodes agree on it, and it reveals nothing about the secret.
+            LocalKey::Secret(secret) => {
+                let digest = node.codec.namer.digest(&[b"signing secret", secret]);
+                VerificationKey::from_secret(secret, Sha256::digest(digest.as_bytes()).into())
+            }
+        };
+        let parsed = ParsedJwks {
+            jwks: Arc::new(KeySet::ignoring_kids(keys.iter().map(to_key))),
+            shared: Arc::new(JwksRecord {
+                generation: self.jwks_version() + 1,
+                requested_at: 0,
+                max_age: None,
+                etag: None,
+                by: node.origin,
+                document: Vec::new(),
+            }),
+            reused_kids: Arc::default(),
+        };
+        self.install(node, &parsed, Source::Issuer);
+        *self.last_error.lock() = keys.is_empty().then(no_key_error);
+        let trusted_until = if keys.is_empty() { 0 } else { u64::MAX };
+        self.trusted_until.store(trusted_until, Ordering::SeqCst);
+        // Wakes the streams, which end if their key is gone.
+        self.completed.send_modify(|completed| completed.number += 1);
+    }
+}
