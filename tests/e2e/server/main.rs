@@ -20,6 +20,7 @@ mod measured;
 mod moved_redis;
 mod open_files;
 mod outages;
+mod own_tokens;
 mod receipts;
 mod recheck;
 mod records;

@@ -15,7 +15,7 @@
 // The layers, from the top, each with its modules. A module imports only from those after it. `cargo xtask lint` reads this list.
 //   output:   print, describe, shape
 //   load:     draft, build, resolve, order, file, env
-//   checks:   all, empty_vars, cache_api, certificates, claims, clients, routes, gossip, tokens, tls, redis, issuers, common
+//   checks:   all, empty_vars, cache_api, certificates, claims, clients, routes, gossip, tokens, tls, redis, issuers, own_tokens, common
 //   settings: typed, operators, preset, catalog, table, fields
 //   engine:   declare, value_map, inputs, alias, schema, kind, value
 //   base:     secret, rules, source, problem, suggest
@@ -48,6 +48,7 @@ mod checks {
     pub(crate) mod empty_vars;
     pub(crate) mod gossip;
     pub(crate) mod issuers;
+    pub(crate) mod own_tokens;
     pub(crate) mod redis;
     pub(crate) mod routes;
     pub(crate) mod tls;
@@ -113,7 +114,8 @@ pub(crate) use settings::operators::read_operators;
 pub use settings::operators::{Operator, Role};
 pub use settings::table::{
     Admin, Audit, Cache, CacheApi, Cluster, Danger, Gossip, Headers, Issuer, IssuerHttp, IssuerKeys, IssuerLogout,
-    IssuerSignOut, IssuerUpstream, Log, Logout, Possession, Redis, Revocations, Route, Server, Telemetry, Tls, Tokens,
+    IssuerOwn, IssuerSignOut, IssuerUpstream, Log, Logout, Possession, Redis, Revocations, Route, Server, Telemetry,
+    Tls, Tokens,
 };
 pub use settings::typed::Config;
 pub(crate) use settings::typed::local_url;

@@ -238,7 +238,7 @@ pub(crate) struct IssuerHealth {
     /// The version number of the JWKS.
     generation: Option<u64>,
     age_seconds: Option<u64>,
-    /// Source of the JWKS: issuer, l2 or member.
+    /// Source of the JWKS: issuer, l2, member or local.
     source: Option<String>,
     #[serde(default)]
     trusted: bool,
@@ -500,7 +500,8 @@ fn issuers_table(issuers: &[IssuerHealth]) -> TextTable<10> {
         "failures",
     ]);
     for issuer in issuers {
-        let trusted_seconds = issuer.trusted_seconds.filter(|_| issuer.trusted);
+        let keys_expire = issuer.source.as_deref() != Some("local");
+        let trusted_seconds = issuer.trusted_seconds.filter(|_| issuer.trusted && keys_expire);
         table.row([
             issuer.issuer.clone(),
             yes_or_no(issuer.trusted),

@@ -12,6 +12,7 @@ mod local {
     mod explain;
     mod keyring;
     mod manual;
+    mod proposal;
     mod verify;
 }
 

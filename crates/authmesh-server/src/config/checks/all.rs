@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use super::common::check_port;
-use super::{cache_api, certificates, claims, clients, gossip, issuers, redis, routes, tls, tokens};
+use super::{cache_api, certificates, claims, clients, gossip, issuers, own_tokens, redis, routes, tls, tokens};
 use crate::config::base::problem::Diagnostics;
 use crate::config::base::rules::identity;
 use crate::config::base::secret::Secret;
@@ -192,6 +192,7 @@ fn check_issuers(settings: &ValueMap, problems: &mut Diagnostics, warnings: &mut
         check_at_least(settings, problems, &total, &connect);
     }
     issuers::check_opaque(settings, problems);
+    own_tokens::check(settings, problems, warnings);
 }
 
 /// Requires the duration in the setting `greater` to be at least that in `lesser`.

@@ -9,6 +9,7 @@ use authmesh_core::{KeyPolicy, UpstreamRules};
 use authmesh_oidc::SigningKey;
 use authmesh_oidc::presets::Provider;
 
+use super::own_tokens;
 use crate::config::base::problem::Diagnostics;
 use crate::config::base::secret::Secret;
 use crate::config::base::source;
@@ -69,7 +70,9 @@ pub(crate) fn check_called_urls(
 ) {
     let path = |key: &str| format!("issuers[{index}].{key}");
     let discovered = discovered_settings(&path, settings).join(" and ");
-    let is_called = !discovered.is_empty() || settings.is_set(&path("preset.name"));
+    // The keys of an application's own tokens are never discovered.
+    let is_discovered = !discovered.is_empty() && !own_tokens::is_enabled(settings, index);
+    let is_called = is_discovered || settings.is_set(&path("preset.name"));
     let keys = ["jwks_url", "upstream.endpoint", "preset.admin"];
     // With a preset, the user has written the scheme in one of its parameters.
     let is_plain_http = |key: &str| settings.text(&path(key)).is_some_and(|url| url.starts_with("http://"));

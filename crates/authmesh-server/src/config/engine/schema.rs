@@ -121,3 +121,7 @@ pub(crate) fn variable(path: &str) -> String {
 pub(crate) fn numbered(path: &str, index: usize) -> String {
     path.replacen("[]", &format!("[{index}]"), 1)
 }
+
+pub(crate) fn is_list_of_files(setting: &str) -> bool {
+    setting.ends_with("_files")
+}

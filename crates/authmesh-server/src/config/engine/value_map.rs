@@ -107,6 +107,13 @@ impl ValueMap {
         }
     }
 
+    /// Whether a setting has the path of a file, or a list of paths. The files may be unusable.
+    pub(crate) fn names_files(&self, path: &str) -> bool {
+        self.file(path).is_some()
+            || self.unreadable_files.contains_key(path)
+            || schema::is_list_of_files(path) && !self.list(path).is_empty()
+    }
+
     /// The address of a listener. `None` if it is disabled.
     pub(crate) fn address(&self, path: &str) -> Option<SocketAddr> {
         match self.value(path)? {

@@ -5,14 +5,14 @@ use std::path::PathBuf;
 
 use crate::config::base::problem::ConfigProblem;
 use crate::config::base::secret::Secret;
-use crate::config::checks::{cache_api, issuers};
+use crate::config::checks::{cache_api, issuers, own_tokens};
 use crate::config::engine::declare::FromSettings;
 use crate::config::engine::value::Value;
 use crate::config::engine::value_map::ValueMap;
 use crate::config::settings::fields::{IssuerPreset, Validate};
 use crate::config::settings::operators::Operator;
 use crate::config::settings::preset;
-use crate::config::settings::table::{Admin, CacheApi, IssuerSignOut, IssuerUpstream};
+use crate::config::settings::table::{Admin, CacheApi, IssuerOwn, IssuerSignOut, IssuerUpstream};
 use crate::config::settings::typed::Config;
 
 pub(crate) fn config(
@@ -86,6 +86,15 @@ pub(super) fn repeated<T: FromSettings>(settings: &ValueMap, section: &str) -> R
 impl FromSettings for Option<IssuerPreset> {
     fn from_settings(settings: &ValueMap, index: usize) -> Result<Self, ConfigProblem> {
         Ok(preset::from_settings(index, settings))
+    }
+}
+
+impl FromSettings for Option<IssuerOwn> {
+    fn from_settings(settings: &ValueMap, index: usize) -> Result<Self, ConfigProblem> {
+        let is_enabled = own_tokens::is_enabled(settings, index);
+        is_enabled
+            .then(|| IssuerOwn::from_settings(settings, index))
+            .transpose()
     }
 }
 

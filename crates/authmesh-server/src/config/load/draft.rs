@@ -142,12 +142,11 @@ impl DraftConfig {
     /// may be truncated.
     pub(crate) fn into_reloadable(self, unrelated: impl Fn(&str) -> bool) -> Result<Reloadable, Problems> {
         let values = &self.values;
-        let names_file = |path: &str| values.file(path).is_some() || values.unreadable_files.contains_key(path);
         let is_tolerated = |problem: &ConfigProblem| {
             // The problem of a list's item ends with its index.
             let list = problem.setting.strip_suffix(']').and_then(|path| path.rsplit_once('['));
             let path = list.map_or(&*problem.setting, |(path, _)| path);
-            names_file(path) || values.is_set(path) && unrelated(path) && path != "cluster.when_blind"
+            values.names_files(path) || values.is_set(path) && unrelated(path) && path != "cluster.when_blind"
         };
         self.fail_if(|problems| problems.iter().len() >= Problems::MAX || !problems.iter().all(is_tolerated))?;
         let build = || {
@@ -168,7 +167,7 @@ impl DraftConfig {
                     .problems
                     .iter()
                     .flatten()
-                    .all(|problem| names_file(&problem.setting)),
+                    .all(|problem| values.names_files(&problem.setting)),
             })
         };
         build().map_err(Problems::one)

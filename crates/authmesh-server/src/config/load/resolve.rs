@@ -2,15 +2,18 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::path::Path;
 use std::sync::Arc;
 
 use super::env::Environment;
 use super::order;
 use crate::config::base::problem::{Diagnostics, Location};
+use crate::config::base::rules;
 use crate::config::base::source::{self, ConfigFile};
+use crate::config::checks::own_tokens;
 use crate::config::engine::inputs::Inputs;
 use crate::config::engine::kind::{InputValue, ValueKind};
-use crate::config::engine::schema::{DefaultContext, Fallback, Setting};
+use crate::config::engine::schema::{self, DefaultContext, Fallback, Setting};
 use crate::config::engine::value::Value;
 use crate::config::engine::value_map::{ValueEntry, ValueMap};
 use crate::config::settings::catalog::{self, REPEATED_SECTIONS, SETTINGS};
@@ -153,7 +156,7 @@ impl Resolver<'_> {
             None
         } else if let Some(input) = input {
             let written_path = self.inputs.written_path(&path);
-            let value = setting.kind.check(written_path, input, self.problems);
+            let value = self.kind_of(setting, index).check(written_path, input, self.problems);
             value.and_then(|value| self.resolve_file(written_path, setting.kind, value, &location))
         } else if let Some(text) = &preset_value {
             let input = setting.kind.read(text, location.clone());
@@ -177,6 +180,21 @@ impl Resolver<'_> {
             },
         };
         self.resolved.entries.insert(path, entry);
+    }
+
+    /// An application may put any string into `iss`, and the node never calls it.
+    fn kind_of(&self, setting: &Setting, index: usize) -> ValueKind {
+        let has = |key: &&str| {
+            let input = self.inputs.values.get(&format!("issuers[{index}].{key}"));
+            input.is_some_and(|input| !input.is_empty())
+        };
+        match setting.path {
+            "issuers[].url" if own_tokens::ENABLING_KEYS.iter().any(has) => ValueKind::Text {
+                description: "a name",
+                rule: rules::line,
+            },
+            _ => setting.kind,
+        }
     }
 
     fn default_value(&mut self, setting: &'static Setting, index: usize, path: &str) -> Option<Value> {
@@ -204,12 +222,18 @@ impl Resolver<'_> {
 
     /// Resolves the path of a file and checks that an input file can be read. Returns other values unchanged.
     fn resolve_file(&mut self, setting: &str, kind: ValueKind, value: Value, location: &Location) -> Option<Value> {
-        let Value::File(path) = value else {
-            return Some(value);
+        let folder = match (location, self.file) {
+            (Location::File { .. }, Some(file)) => &*file.folder,
+            _ => Path::new(""),
         };
-        let path = match (location, self.file) {
-            (Location::File { .. }, Some(file)) => file.folder.join(path),
-            _ => path,
+        let path = match value {
+            Value::File(path) => folder.join(path),
+            // Such files may be missing.
+            Value::List(paths) if schema::is_list_of_files(setting) => {
+                let resolve = |path: &String| folder.join(path).display().to_string();
+                return Some(Value::List(paths.iter().map(resolve).collect()));
+            }
+            _ => return Some(value),
         };
         if matches!(kind, ValueKind::OutputFile) {
             // The node creates other files in the parent directory, which a bare file name lacks.

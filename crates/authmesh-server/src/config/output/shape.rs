@@ -90,7 +90,9 @@ pub(crate) fn for_setting(setting: &str) -> Option<StringConstraints> {
         "tokens.database" => (2048, database()),
         "tokens.prefix" => (20, vec![must_not_match("[^a-z0-9]", "A")]),
         // No operating system allows longer paths.
-        "revocations.snapshot" | "audit.file" => (4096, vec![must_not_match("^~", "~/a"), must_not_match("/$", "a/")]),
+        "revocations.snapshot" | "audit.file" | "issuers[].own.secret_files" | "issuers[].own.public_key_files" => {
+            (4096, vec![must_not_match("^~", "~/a"), must_not_match("/$", "a/")])
+        }
         "issuers[].url" => (2048, issuer()),
         "tokens.issuer" => (2048, issuer_url()),
         "routes[].resource" => (2048, appended(url(), must_not_match(r"\?", "https://a?x"))),
@@ -102,10 +104,13 @@ pub(crate) fn for_setting(setting: &str) -> Option<StringConstraints> {
                 "GET https://a",
             )],
         ),
-        "issuers[].algorithms" | "issuers[].logout.algorithms" => (16, algorithm()),
+        "issuers[].algorithms" => (16, algorithm_or_hmac()),
+        "issuers[].logout.algorithms" => (16, algorithm()),
+        "issuers[].own.omits" => (16, vec![must_match("^(?:iss|aud)$", "iat")]),
+        "issuers[].issued_at_claim" => (256, time_pointer()),
         "issuers[].typ" => (127, vec![must_match(format!("^[{TCHAR}]+(?:/[{TCHAR}]+)?$"), "a b")]),
         "issuers[].required_claims" => (256, claim_text()),
-        "issuers[].claim_rules" | "issuers[].skip_preset_rules" => (1024, claim_rule()),
+        "issuers[].claim_rules" | "issuers[].skip_preset_rules" | "issuers[].own.refresh_rules" => (1024, claim_rule()),
         // `NAME=POINTER`, with a JSON pointer.
         "issuers[].claims" => (
             257,
@@ -276,6 +281,18 @@ fn algorithm() -> Vec<PatternCheck> {
         must_not_match("(?i)^HS(?:256|384|512)$", "HS256"),
         must_match(format!("^(?:{})$", ALGORITHMS.join("|")), "ES512"),
     ]
+}
+
+fn algorithm_or_hmac() -> Vec<PatternCheck> {
+    vec![
+        must_not_match("(?i)^none$", "none"),
+        must_match(format!("^(?:{}|HS256|HS384|HS512)$", ALGORITHMS.join("|")), "ES512"),
+    ]
+}
+
+fn time_pointer() -> Vec<PatternCheck> {
+    let checks = appended(printable(), must_not_match("^/exp$", "/exp"));
+    appended(checks, must_match("^/(?:[^~]|~[01])*$", "nbf"))
 }
 
 fn host() -> Vec<PatternCheck> {

@@ -6,8 +6,8 @@ use authmesh_core::{KeyPolicy, UpstreamRules};
 
 use super::table::{
     Admin, Audit, Cache, CacheApi, Cluster, Danger, Gossip, Headers, Issuer, IssuerHttp, IssuerKeys, IssuerLogout,
-    IssuerSignOut, IssuerUpstream, Log, Logout, PRESET, Possession, Redis, Revocations, Route, Server, Telemetry, Tls,
-    Tokens,
+    IssuerOwn, IssuerSignOut, IssuerUpstream, Log, Logout, PRESET, Possession, Redis, Revocations, Route, Server,
+    Telemetry, Tls, Tokens,
 };
 use crate::config::engine::alias;
 use crate::config::engine::declare::HasSection;
@@ -46,6 +46,7 @@ pub(crate) static SECTIONS: &[Section] = &[
     Tokens::SECTION,
     Issuer::SECTION,
     PRESET, // `[issuers.preset]`
+    IssuerOwn::SECTION,
     IssuerHttp::SECTION,
     IssuerLogout::SECTION,
     IssuerSignOut::SECTION,

@@ -162,6 +162,23 @@ choice! {
 }
 
 choice! {
+    /// How the secret of an application's own tokens is written.
+    SecretEncoding {
+        Text = "text",
+        Base64 = "base64",
+    }
+}
+
+impl From<SecretEncoding> for authmesh_core::SecretEncoding {
+    fn from(encoding: SecretEncoding) -> Self {
+        match encoding {
+            SecretEncoding::Text => Self::Text,
+            SecretEncoding::Base64 => Self::Base64,
+        }
+    }
+}
+
+choice! {
     /// How a client secret is sent (RFC 6749 section 2.3.1).
     AuthMethod {
         /// In the `Authorization` header.

@@ -163,7 +163,8 @@ fn default_file_contains_the_defaults() {
 
 #[test]
 fn all_lines_of_the_default_file_can_be_enabled() {
-    // Leave out presets, which replace the URL and allow the parameters of only one provider.
+    // Leave out presets, which replace the URL and allow the parameters of only one provider. Also leave out the
+    // section own, which contradicts a provider's settings.
     let filled = filled_default_file();
     let (head, rest) = filled.split_once("[issuers.preset]\n").unwrap();
     let (presets, rest) = rest
@@ -178,7 +179,7 @@ fn all_lines_of_the_default_file_can_be_enabled() {
         })
         .collect();
     let shown = SETTINGS.iter().filter(|setting| !setting.kind.is_secret());
-    for setting in shown.filter(|setting| setting.section() != "issuers[].preset") {
+    for setting in shown.filter(|setting| !["issuers[].preset", "issuers[].own"].contains(&setting.section())) {
         let line = format!("\n{} = ", setting.key());
         assert!(text.contains(&line), "{} is missing", setting.path);
     }

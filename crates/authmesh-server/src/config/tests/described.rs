@@ -230,6 +230,7 @@ fn length_limits_match_those_of_a_node() {
     for constraints in all_constraints()
         .iter()
         .filter(|constraints| !matches!(constraints.setting.path, "revocations.snapshot" | "audit.file"))
+        .filter(|constraints| !constraints.setting.path.ends_with("_files"))
     {
         let length = usize::try_from(constraints.max_bytes).unwrap() + 1;
         let verdict = (constraints.rule)(&"a".repeat(length));

@@ -44,6 +44,7 @@ fn non_default_value(setting: &Setting, file: &str) -> (String, String) {
         ValueKind::Text { .. } => quoted(match setting.path {
             path if path.ends_with("url") || path.ends_with("endpoint") => "https://other.example.com",
             "routes[].resource" | "tokens.issuer" => "https://other.example.com",
+            "issuers[].issued_at_claim" => "/nbf",
             "tokens.database" => "sqlite:///other.db",
             "issuers[].sign_out.body" => "{}",
             "routes[].path" => "/other",
@@ -75,6 +76,7 @@ fn variables_of_all_settings_override_the_file() {
     // Presets and files with secrets have their own tests.
     let own = |path: &str| {
         path.starts_with("issuers[].preset.")
+            || path.starts_with("issuers[].own.")
             || path == "issuers[].skip_preset_rules"
             || path == "issuers[].upstream.client_secret_file"
             || path == "issuers[].sign_out.private_key_file"

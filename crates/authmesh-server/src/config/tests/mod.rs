@@ -15,6 +15,7 @@ mod sections {
     mod gossip;
     mod issuers;
     mod logout;
+    mod own_tokens;
     mod redis;
     mod routes;
     mod tls;

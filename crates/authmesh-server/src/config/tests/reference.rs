@@ -168,7 +168,8 @@ fn configurations_in_the_manual_are_valid() {
             let problems = problems.to_string();
             let mut real = problems
                 .lines()
-                .filter(|line| !line.ends_with("names a file that does not exist."));
+                .filter(|line| !line.ends_with("names a file that does not exist."))
+                .filter(|line| !line.contains("names only files that do not exist"));
             assert_eq!(real.next(), None, "{}:\n{block}\n{problems}", page.name);
             checked += 1;
         }
@@ -177,7 +178,7 @@ fn configurations_in_the_manual_are_valid() {
 }
 
 /// Subsections of `issuers[]` that the manual names without that prefix.
-const ISSUER_SUBSECTIONS: [&str; 4] = ["keys", "upstream", "preset", "http"];
+const ISSUER_SUBSECTIONS: [&str; 5] = ["keys", "upstream", "preset", "http", "own"];
 
 #[test]
 fn settings_in_the_manual_exist() {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use authmesh_core::jose::{Algorithm, AlgorithmSet};
 use authmesh_core::ports::TokenSource;
-use authmesh_core::{Rules, SignOutProvider, UpstreamRules};
+use authmesh_core::{OwnTokens, Rules, SignOutProvider, UpstreamRules};
 use authmesh_oidc::presets::Provider;
 use authmesh_oidc::{
     AssertionAudience, ClientAuth, CredentialError, HttpClient, HttpKeySource, Introspection, PrivateKeyJwt, SignOut,
@@ -14,8 +14,8 @@ use authmesh_oidc::{
 };
 
 use crate::config::{
-    AuthMethod, Config, Danger, Issuer, IssuerSignOut, IssuerUpstream, Secret, Validate, read_certificates, read_key,
-    read_secret,
+    AuthMethod, Config, Danger, Issuer, IssuerOwn, IssuerSignOut, IssuerUpstream, Secret, Validate, read_certificates,
+    read_key, read_secret,
 };
 use crate::serve::ServeError;
 use crate::serve::base::reload::{FileContent, ReadFn, WatchedFile, WatchedFiles};
@@ -116,6 +116,27 @@ impl IssuerClients {
             (None, None) => HttpKeySource::discover(&issuer.url, http),
         }
         .map_err(|error| issuer_error(issuer, &error))
+    }
+
+    pub(crate) fn own_tokens(&self, own: &IssuerOwn) -> Result<OwnTokens, ServeError> {
+        let mut tokens = match &own.secret {
+            Some(secret) => OwnTokens::secret(secret.expose()),
+            None if !own.secret_files.is_empty() => OwnTokens::secret_files(&own.secret_files),
+            None if !own.public_key_files.is_empty() => OwnTokens::public_key_files(&own.public_key_files),
+            None => OwnTokens::jwks(Arc::new(self.key_source()?), self.issuer.keys.policy()),
+        };
+        let omits = |claim: &str| own.omits.iter().any(|name| name == claim);
+        if omits("iss") {
+            tokens = tokens.omits_issuer();
+        }
+        if omits("aud") {
+            tokens = tokens.omits_audience();
+        }
+        if own.signs_only_access_tokens == Some(true) {
+            tokens = tokens.signs_only_access_tokens();
+        }
+        let tokens = tokens.secret_encoding(own.secret_encoding.into());
+        Ok(own.refresh_rules.iter().fold(tokens, OwnTokens::refresh_rule))
     }
 
     /// Creates the introspection or userinfo client.
@@ -348,6 +369,7 @@ pub(crate) fn rules(issuer: &Issuer, danger: &Danger) -> Result<Rules, ServeErro
     for (name, location) in &issuer.claims {
         rules = rules.named_claim(name, location);
     }
+    rules = issuer.issued_at_claim.iter().fold(rules, Rules::issued_at_claim);
     if issuer.require_bound {
         rules = rules.require_bound();
     }
@@ -363,10 +385,9 @@ fn preset(issuer: &Issuer) -> Result<Option<Provider>, ServeError> {
 }
 
 pub(crate) fn algorithms(issuer: &Issuer, names: &[String]) -> Result<AlgorithmSet, ServeError> {
-    let algorithms: Result<Vec<Algorithm>, _> = names.iter().map(|name| name.parse()).collect();
-    let algorithms =
-        algorithms.map_err(|_| issuer_error(issuer, &"one of the configured algorithms is not supported"))?;
-    Ok(AlgorithmSet::of(&algorithms))
+    let parse = |name: &String| name.parse().ok().or_else(|| Algorithm::hmac_named(name));
+    let algorithms: Option<AlgorithmSet> = names.iter().map(parse).collect();
+    algorithms.ok_or_else(|| issuer_error(issuer, &"one of the configured algorithms is not supported"))
 }
 
 fn issuer_error(issuer: &Issuer, error: &dyn Display) -> ServeError {

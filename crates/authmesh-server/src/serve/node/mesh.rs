@@ -80,6 +80,14 @@ pub(crate) fn builder(
     for clients in issuers {
         builder = accept_logouts(builder, clients)?;
         let issuer = &clients.issuer;
+        if let Some(own) = &issuer.own {
+            builder = builder.own_tokens(
+                &issuer.url,
+                clients.own_tokens(own)?,
+                issuer::rules(issuer, &config.danger)?,
+            );
+            continue;
+        }
         if let Some(upstream) = &issuer.upstream {
             let source = clients.token_source(upstream)?;
             // The upstream validates tokens, or only rechecks JWTs.

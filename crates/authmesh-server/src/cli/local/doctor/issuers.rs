@@ -12,7 +12,7 @@ use tokio::task::JoinSet;
 
 use super::report::Findings;
 use crate::cli::common::text::count;
-use crate::config::{Config, Issuer, IssuerSignOut, IssuerUpstream, Validate};
+use crate::config::{Config, Issuer, IssuerOwn, IssuerSignOut, IssuerUpstream, Validate};
 use crate::serve::IssuerClients;
 
 const TOPIC: &str = "issuers";
@@ -34,7 +34,10 @@ pub(super) async fn check(config: &Config, report: &mut Findings) {
                     check_upstream(&issuer, upstream, allow_http, &mut report).await;
                     check_keycloak_client(&issuer, upstream, &mut report);
                 }
-                if issuer.validate == Validate::Signature || !issuer.logout.client_ids.is_empty() {
+                // Loading the configuration has read such keys.
+                if issuer.own.as_ref().is_some_and(IssuerOwn::has_local_keys) {
+                    report.ok(format!("issuer {}: its local keys are usable", issuer.url));
+                } else if issuer.validate == Validate::Signature || !issuer.logout.client_ids.is_empty() {
                     check_keys(&issuer, allow_http, &mut report).await;
                 }
                 check_okta_server(&issuer, &mut report);

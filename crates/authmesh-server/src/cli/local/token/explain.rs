@@ -8,6 +8,7 @@ use clap::Args;
 use serde::Deserialize;
 use serde_json::Value;
 
+use super::proposal::Proposal;
 use super::rules::RuleArgs;
 use super::{describe_binding, jwks, key_name, offline, print_rejection};
 use crate::cli::common::args::FromStdin;
@@ -21,6 +22,9 @@ keys and all revocations. The admin credential comes from AUTHMESH_ADMIN_TOKEN o
 
 With --jwks, the command works offline. It applies the rules given by --issuer, --audience and the
 related options, and cannot check revocations.
+
+If no issuer accepts a token that an application seems to have signed itself, the command proposes
+a section for the configuration. It does that even if no node is running yet.
 
 Exit codes:
   0  the token is accepted
@@ -73,15 +77,36 @@ pub(super) fn run(args: &TokenExplainArgs, io: &mut Io<'_>) -> Result<Exit, Fail
             }
         };
     }
-    let admin = AdminClient::new(&args.client, io)?;
-    let token = match io.read_token()? {
-        Ok(token) => token,
-        Err(rejection) => {
+    // A proposal needs no node, so this error waits until there is a token.
+    let admin = AdminClient::new(&args.client, io);
+    let token = match io.read_token() {
+        Ok(Ok(token)) => token,
+        Ok(Err(rejection)) => {
+            admin?;
             print_rejection(io.stdout, &rejection)?;
             return Ok(Exit::CheckFailed);
         }
+        Err(failure) => return admin.and(Err(failure)),
     };
     let token = token.as_text();
+    let explanation = admin.and_then(|admin| request_explanation(&admin, args, token));
+    let exit = match &explanation {
+        Ok(explanation) => explanation.print(UnverifiedClaims::parse(token).as_ref(), io)?,
+        Err(_) => Exit::Error,
+    };
+    let issuer = explanation
+        .as_ref()
+        .ok()
+        .and_then(|explanation| explanation.issuer.as_ref());
+    if !issuer.is_some_and(|issuer| issuer.known)
+        && let Some(proposal) = Proposal::for_token(token)
+    {
+        proposal.print(io.stdout)?;
+    }
+    explanation.map(|_| exit)
+}
+
+fn request_explanation(admin: &AdminClient, args: &TokenExplainArgs, token: &str) -> Result<Explanation, Failure> {
     let method = args.method.as_deref().map(str::to_ascii_uppercase);
     let mut request = serde_json::json!({ "token": token });
     // Omit the fields that are not set, because older nodes reject them even if they are null.
@@ -92,10 +117,7 @@ pub(super) fn run(args: &TokenExplainArgs, io: &mut Io<'_>) -> Result<Exit, Fail
     }
     let response = admin.post("v1/explain", &request)?;
     // `check_status` hides the token if an error message echoes it.
-    response
-        .check_status(&[token])?
-        .parse::<Explanation>()?
-        .print(UnverifiedClaims::parse(token).as_ref(), io)
+    response.check_status(&[token])?.parse()
 }
 
 /// Claims that are read from the token itself and may be forged. The node's response does not include claims.
@@ -106,7 +128,7 @@ struct UnverifiedClaims {
 
 impl UnverifiedClaims {
     fn parse(token: &str) -> Option<Self> {
-        let jws = CompactJws::parse(token.as_bytes()).ok()?;
+        let jws = CompactJws::parse_with_hmac(token.as_bytes()).ok()?;
         let claims = json::parse_object(jws.payload()).ok()?;
         let audiences: Vec<&str> = match claims.get("aud") {
             Some(Value::Array(values)) => values.iter().filter_map(Value::as_str).collect(),
@@ -258,7 +280,8 @@ impl Explanation {
             row(io.stdout, "accepts", &sanitize(&self.accepted_audiences.join(", ")))?;
         }
         if let Some(key) = &self.key {
-            let has_jwks = |issuer: &IssuerDetails| issuer.known && issuer.keys_age_seconds.is_some();
+            let has_jwks =
+                |issuer: &IssuerDetails| issuer.known && (issuer.keys_age_seconds.is_some() || issuer.has_local_keys());
             let description = key.describe(self.issuer.as_ref().is_some_and(has_jwks));
             row(io.stdout, "key", &description)?;
         }
@@ -302,6 +325,10 @@ impl Explanation {
 }
 
 impl IssuerDetails {
+    fn has_local_keys(&self) -> bool {
+        self.keys_age_seconds.is_none() && self.generation.is_some_and(|generation| generation > 0)
+    }
+
     fn describe(&self, validates_remotely: bool) -> String {
         let url = sanitize(&self.url);
         if !self.known {
@@ -309,6 +336,7 @@ impl IssuerDetails {
         }
         let keys = match (self.keys_age_seconds, validates_remotely) {
             (Some(age), _) => format!("keys fetched {} ago", format_duration(age)),
+            (None, _) if self.has_local_keys() => "local keys".to_owned(),
             (None, true) => "the provider validates its tokens".to_owned(),
             (None, false) => "keys never fetched".to_owned(),
         };

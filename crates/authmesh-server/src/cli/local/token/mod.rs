@@ -3,6 +3,7 @@
 mod explain;
 mod jwks;
 mod offline;
+mod proposal;
 mod rules;
 mod verify;
 

@@ -8,6 +8,7 @@ pub(crate) mod conditions;
 pub(crate) mod identity;
 pub(crate) mod telemetry;
 
+use authmesh_core::jose::Algorithm;
 use authmesh_core::setup::units;
 pub(crate) use authmesh_core::setup::values::{check_length, cluster_name, node_name};
 use authmesh_core::{CacheMemory, ClaimNames, ClaimRule};
@@ -190,6 +191,32 @@ pub(crate) fn scope(text: &str) -> ValidationResult {
          section 3.3)"
             .into(),
     )
+}
+
+/// Whether the issuer has a secret for an HMAC is checked later.
+pub(crate) fn algorithm_or_hmac(text: &str) -> ValidationResult {
+    match Algorithm::hmac_named(&text.to_ascii_uppercase()) {
+        Some(hmac) if hmac.name() == text => Ok(()),
+        Some(hmac) => Err(format!("is spelled in the wrong case: write \"{hmac}\"")),
+        None => algorithm(text),
+    }
+}
+
+pub(crate) fn omitted_claim(text: &str) -> ValidationResult {
+    match text {
+        "iss" | "aud" => Ok(()),
+        _ => Err("is not \"iss\" or \"aud\". For tokens without \"iat\", set issued_at_claim, or add \"iat\"".into()),
+    }
+}
+
+pub(crate) fn time_pointer(text: &str) -> ValidationResult {
+    check_length(text, 256)?;
+    printable(text)?;
+    match text {
+        "/exp" => Err("cannot stand for the time of issue: a longer lifetime would revive revoked tokens".into()),
+        _ if authmesh_core::text::is_pointer(text) => Ok(()),
+        _ => Err("is not a JSON pointer: write it as in \"/nbf\"".into()),
+    }
 }
 
 pub(crate) fn algorithm(text: &str) -> ValidationResult {

@@ -6,7 +6,7 @@ use authmesh_core::{KeyPolicy, Rules, UpstreamRules};
 
 use super::*;
 use crate::config::engine::value::ToVariable;
-use crate::config::settings::fields::{AuthMethod, IssuerPreset, LogoutCovers, Recheck, Validate};
+use crate::config::settings::fields::{AuthMethod, IssuerPreset, LogoutCovers, Recheck, SecretEncoding, Validate};
 
 // `rules::audience` also checks client IDs and scopes, which have the same syntax.
 
@@ -29,6 +29,8 @@ const CLAIM_RULES: ValueKind = ValueKind::List {
     rule: rules::claim_rule,
     allow_spaces: true,
 };
+/// The resolver recognizes a list of files by the ending `_files` of its setting.
+const KEY_FILES: ValueKind = list("paths of files", 0, 4, rules::output_file);
 
 settings! {
     /// The issuers whose tokens are accepted. Add one section per issuer. In environment variables, issuers are
@@ -36,7 +38,7 @@ settings! {
     pub struct Issuer in "issuers[]" {
         /// The issuer's URL, exactly as it appears in the "iss" claim of its tokens, including any trailing slash. If
         /// jwks_url and the other endpoints in use are set, the node never calls this URL. It may then be an http URL,
-        /// or a name such as a URN.
+        /// or a name such as a URN. With the section own, it may be any string.
         pub url: String = Required {
             why: "set the issuer exactly as in \"iss\" of its tokens, such as \"https://login.example.com\", or a preset.",
             unless: None,
@@ -62,9 +64,10 @@ settings! {
         /// (/.well-known/openid-configuration).
         pub jwks_url: Option<String> = Unset { example: "https://login.example.com/keys" },
             text("a URL", rules::jwks_url);
-        /// Accepted signature algorithms. Unsigned (none) and symmetric (HS*) tokens are never accepted.
+        /// Accepted signature algorithms. Unsigned (none) tokens are never accepted. HS256, HS384 and HS512 require a
+        /// secret in the section own, and are then the default.
         pub algorithms: Vec<String> = Fixed("RS256,RS384,RS512,PS256,PS384,PS512,ES256,ES384,EdDSA"),
-            list("algorithm names", 1, 10, rules::algorithm);
+            list("algorithm names", 1, 10, rules::algorithm_or_hmac);
         /// Accepted values of the "typ" header. An empty list accepts "JWT", "at+jwt" and tokens without the header.
         /// List only "at+jwt" to accept access tokens (RFC 9068) and reject ID tokens.
         pub typ: Vec<String> = Fixed(""), list("media types", 0, 16, rules::typ);
@@ -73,6 +76,9 @@ settings! {
         /// Maximum lifetime of a token, from iat to exp. Tokens with a longer lifetime are rejected, because a
         /// revocation must outlive every token that it revokes.
         pub max_token_lifetime: Duration = Fixed("24h"), seconds(60, 168 * HOUR);
+        /// JSON pointer to the claim that stands for "iat" in tokens without one. Its value must be the time of issue,
+        /// in seconds since the Unix epoch. A later time would let a token escape a sign-out.
+        pub issued_at_claim: Option<String> = Unset { example: "/nbf" }, text("a JSON pointer", rules::time_pointer);
         /// Claims that every token must have, in addition to those that authmesh and the preset require.
         pub required_claims: Vec<String> = Fixed(""), list("claim names", 0, 64, rules::claim_name);
         /// Rules that every token must meet, in addition to those of the preset. A rule is "/claim" (present),
@@ -90,6 +96,8 @@ settings! {
         pub require_bound: bool = Fixed("false"), ValueKind::Bool;
         /// The preset for the issuer's provider, if any.
         pub preset: Option<IssuerPreset>;
+        /// `None` unless the application signs the tokens itself.
+        pub own: Option<IssuerOwn>;
         /// HTTP client settings for requests to the provider.
         pub http: IssuerHttp;
         /// Rules for the issuer's logout tokens.
@@ -139,6 +147,41 @@ const fn parameter(path: &'static str, example: &'static str) -> Option<Setting>
         fallback: Unset { example },
         doc: "A parameter of the preset. Each preset accepts only its own parameters.",
     })
+}
+
+settings! {
+    /// For tokens that your application signs itself. The key comes from secret_files, secret, public_key_files or the
+    /// issuer's jwks_url. Every token needs a user ID and a time of issue, and IDs may be integers.
+    pub struct IssuerOwn in "issuers[].own" {
+        /// Files with the secrets for HS256, HS384 or HS512, one in each. One final line break is not part of a secret.
+        /// The files are reloaded when they change. A missing or empty file has no secret.
+        pub secret_files: Vec<String> = Fixed(""), KEY_FILES;
+        /// The secret itself, without surrounding white space and quotation marks. It takes precedence over
+        /// secret_files.
+        pub secret: Option<Secret> = Unset { example: "" }, ValueKind::Password;
+        /// With "text", the application signs with the secret as it is written. With "base64", it decodes the secret
+        /// first.
+        pub secret_encoding: SecretEncoding = Fixed("text"), ValueKind::OneOf(SecretEncoding::KEYWORDS);
+        /// Files with up to four public keys in all, as PEM or JWKS. They are reloaded like secret_files.
+        pub public_key_files: Vec<String> = Fixed(""), KEY_FILES;
+        /// The claims that the tokens lack: "iss", "aud" or both. The node fills them in from url and audience, and
+        /// rejects a token that has one. Only one issuer can omit "iss".
+        pub omits: Vec<String> = Fixed(""), list("claim names", 0, 2, rules::omitted_claim);
+        /// Whether the key signs no refresh, password reset or other tokens. Unless this is true, the issuer needs
+        /// claim_rules that only access tokens meet. Set it to false if no other setting of this section applies.
+        pub signs_only_access_tokens: Option<bool> = Unset { example: "true" }, ValueKind::Bool;
+        /// Rules that every refresh token must meet. They replace claim_rules when a service verifies a refresh token.
+        /// A token that meets them is never accepted as an access token.
+        pub refresh_rules: Vec<String> = Fixed(""), CLAIM_RULES;
+    }
+}
+
+impl IssuerOwn {
+    /// Whether the keys are in the configuration, so that there is no JWKS to fetch.
+    #[must_use]
+    pub fn has_local_keys(&self) -> bool {
+        self.secret.is_some() || !self.secret_files.is_empty() || !self.public_key_files.is_empty()
+    }
 }
 
 settings! {

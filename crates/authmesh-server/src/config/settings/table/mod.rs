@@ -25,7 +25,7 @@ use crate::config::engine::schema::{Section, Setting};
 use crate::config::engine::value_map::ValueMap;
 
 pub(crate) use issuers::PRESET;
-pub use issuers::{Issuer, IssuerHttp, IssuerKeys, IssuerLogout, IssuerSignOut, IssuerUpstream};
+pub use issuers::{Issuer, IssuerHttp, IssuerKeys, IssuerLogout, IssuerOwn, IssuerSignOut, IssuerUpstream};
 pub use node::{Admin, Cache, CacheApi, Cluster, Gossip, Headers, Logout, Possession, Redis, Revocations, Server, Tls};
 pub use rest::{Audit, Danger, Log, Route, Telemetry};
 pub use tokens::Tokens;

@@ -287,7 +287,7 @@ fn a_recheck_needs_signatures_and_the_credentials_of_its_endpoint() {
 #[test]
 fn issuer_secrets_are_not_read_from_the_file() {
     let secrets: Vec<_> = settings_in(Some("issuers"))
-        .filter(|setting| setting.key().contains("secret") && !setting.key().ends_with("_file"))
+        .filter(|setting| setting.key().ends_with("secret"))
         .collect();
     assert!(!secrets.is_empty());
     assert!(secrets.iter().all(|setting| setting.kind.is_secret()));

@@ -102,7 +102,7 @@ pub(super) async fn refresh(
     for (issuer, result) in results.await {
         match result {
             None if is_single_issuer => return Err(Problem::from(RevokeError::UnknownIssuer)),
-            // The node has no JWKS for this issuer, because it checks the issuer's tokens by introspection.
+            // The node has no JWKS for this issuer, because it has local keys or checks tokens by introspection.
             None => {}
             Some(result) => issuers.push(IssuerRefreshResult {
                 issuer,

@@ -61,6 +61,11 @@ pub(crate) fn router(app: Arc<OAuthState>) -> Router {
         ("/revoke", EndpointLabel::Revoke, revoke),
         (follow::PATH, EndpointLabel::Follow, get(follow::handle)),
         (follower_api::verify::PATH, EndpointLabel::FollowVerify, verify.clone()),
+        (
+            follower_api::verify::REFRESH_PATH,
+            EndpointLabel::FollowVerify,
+            verify.clone(),
+        ),
         (follower_api::verify::SLOW_PATH, EndpointLabel::FollowVerify, verify),
         sign_out_route(sign_out::PATH, post(sign_out::by_id)),
         sign_out_route(sign_out::USER_PATH, post(sign_out::user)),

@@ -1,4 +1,4 @@
-//! `POST /follow/verify`: verifies a token for a follower, and tells it how to cache the result.
+//! `POST /follow/verify` and the paths below it: verifies a token for a follower, and tells it how to cache the result.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,19 +9,21 @@ use axum::body::Body;
 use axum::extract::{Request, State};
 use axum::response::{IntoResponse as _, Response};
 use http::header::CONTENT_TYPE;
-use http::{HeaderValue, StatusCode};
+use http::{HeaderMap, HeaderValue, Method, StatusCode};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
-use tracing::Span;
+use tracing::{Instrument as _, Span};
 
 use super::bad_request;
-use crate::serve::api::oauth::{OAuthState, claims, log_rejection, timed_out, verify_unavailable};
+use crate::serve::api::oauth::{OAuthState, VerifyResult, claims, log_rejection, timed_out, verify_unavailable};
 use crate::serve::base::replies::with_retry_after;
 use crate::serve::observe::telemetry::requests;
 
 pub(crate) const PATH: &str = "/follow/verify";
 /// For calls that wait for a provider. A proxy can give this path a longer timeout.
 pub(crate) const SLOW_PATH: &str = "/follow/verify/slow";
+/// A path instead of a field, because an older node would ignore the field and accept an access token.
+pub(crate) const REFRESH_PATH: &str = "/follow/verify/refresh";
 const MAX_CLAIM_POINTERS: usize = 1024;
 const TYPICAL_RESPONSE_BYTES: usize = 1024;
 
@@ -48,6 +50,7 @@ struct ActiveResponse {
 
 pub(in crate::serve::api::oauth) async fn handle(State(app): State<Arc<OAuthState>>, request: Request) -> Response {
     let is_slow = request.uri().path() == SLOW_PATH;
+    let is_refresh = request.uri().path() == REFRESH_PATH;
     let request = match app.read_follower_request::<VerifyRequest>(PATH, request).await {
         Ok(request) => request,
         Err(response) => return response,
@@ -57,15 +60,26 @@ pub(in crate::serve::api::oauth) async fn handle(State(app): State<Arc<OAuthStat
         return bad_request("`claim_pointers` has more than 1,024 entries");
     }
     let token = body.token.as_bytes();
-    let max_age = body.max_age_ms.map(Duration::from_millis);
-    let max_blind = body.max_blind_ms.map(Duration::from_millis);
-    let call = FollowerCall::new(&request.rules, token, max_age, max_blind);
-    let may_defer = body.timeout_ms.is_some() && !is_slow;
+    // A refresh token is never cached, and never accepted by a blind node.
+    let to_limit = |millis: Option<u64>| is_refresh.then_some(0).or(millis).map(Duration::from_millis);
+    let call = FollowerCall::new(
+        &request.rules,
+        token,
+        to_limit(body.max_age_ms),
+        to_limit(body.max_blind_ms),
+    );
+    let timeout_ms = body.timeout_ms.filter(|_| !is_refresh);
+    let may_defer = timeout_ms.is_some() && !is_slow;
     if may_defer && call.always_waits() {
         return pending_response(&call);
     }
-    let timeout = body.timeout_ms.map_or(Duration::MAX, Duration::from_millis);
-    let verification = app.verify_traced(call.verifier(), token, PATH, &request.headers);
+    let timeout = timeout_ms.map_or(Duration::MAX, Duration::from_millis);
+    let verification = async {
+        match is_refresh {
+            true => Box::pin(verify_refresh_token(&app, &call, token, &request.headers)).await,
+            false => app.verify_traced(call.verifier(), token, PATH, &request.headers).await,
+        }
+    };
     let (result, span) = tokio::time::timeout(timeout, verification)
         .await
         .unwrap_or_else(|_| (Err(timed_out()), Span::none()));
@@ -86,6 +100,18 @@ pub(in crate::serve::api::oauth) async fn handle(State(app): State<Arc<OAuthStat
     };
     requests::record_status(&span, response.status());
     response
+}
+
+async fn verify_refresh_token(
+    app: &OAuthState,
+    call: &FollowerCall<'_>,
+    token: &[u8],
+    headers: &HeaderMap,
+) -> (VerifyResult, Span) {
+    let span = requests::span(&Method::POST, REFRESH_PATH, headers);
+    let verification = call.verifier().verify_refresh_token_detailed(token);
+    let result = tokio::time::timeout(app.limits.request_timeout, verification.instrument(span.clone())).await;
+    (result.map_err(|_| timed_out()), span)
 }
 
 impl VerifyRequest {

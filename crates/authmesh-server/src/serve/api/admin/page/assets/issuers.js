@@ -4,9 +4,10 @@ import { duration, filterForm, h, number, numberCell, sentence, table } from "./
 import { TONES } from "./problems.js";
 
 /** The cells about an issuer's JWKS: the number of keys, the last fetch, and how long the keys remain trusted. */
-function keyCells({ keys, age_seconds: age, trusted, trusted_seconds: trustedSeconds }) {
+function keyCells({ keys, source, age_seconds: age, trusted, trusted_seconds: trustedSeconds }) {
   if (keys == null) return [numberCell("–"), "–", "–"];
   const cell = (text) => h("td", { class: "time" }, text);
+  if (source === "local") return [numberCell(number(keys)), cell("local keys"), cell(trusted ? "no limit" : "–")];
   return [
     numberCell(number(keys)),
     cell(age == null ? "never" : `${duration(age)} ago`),
@@ -44,7 +45,7 @@ export default function issuers({ container, may, attempt, read }) {
         ? h("div", { class: "lines" }, problems.map(describeProblem))
         : h("span", { class: "dim" }, "none"),
       ...keyCells(entry),
-      keys != null && may("admin") && button,
+      keys != null && entry.source !== "local" && may("admin") && button,
     ];
   };
 

@@ -52,8 +52,12 @@ impl Planner {
         if let Some(issuer) = self.node.resolve_token(&token).1.issuer {
             return self.choose_issuers(Some(&issuer)).map(drop);
         }
-        match timeout(VERIFY_TIMEOUT, self.verifier.verify(&token)).await {
-            Ok(Ok(verdict)) if is_service_key(&verdict) => Err(SERVICE_KEY),
+        let verification = async {
+            let answer = self.verifier.verify_detailed(&token).await;
+            self.verifier.or_as_refresh_token(token.as_bytes(), answer).await
+        };
+        match timeout(VERIFY_TIMEOUT, verification).await {
+            Ok(Ok(answer)) if is_service_key(&answer.verdict) => Err(SERVICE_KEY),
             // These errors do not mean that the token is for another service, and neither does an outage.
             Ok(Err(
                 VerifyError::Revoked(_) | VerifyError::Expired { .. } | VerifyError::Inactive | VerifyError::Bound,

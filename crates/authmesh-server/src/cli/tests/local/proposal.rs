@@ -1,0 +1,67 @@
+//! Tests of the configuration that `authmesh token explain` proposes for an application's own token.
+
+use serde_json::{Value, json};
+
+use crate::cli::common::io::Exit;
+use crate::cli::tests::forge::{claims, file, sign_bytes, token};
+use crate::cli::tests::stub::Stub;
+use crate::cli::tests::{CommandOutput, NOW, authmesh};
+use crate::config::{Config, Issuer, Problems};
+
+fn hs256(claims: &Value) -> String {
+    sign_bytes(&json!({"alg": "HS256", "typ": "JWT"}), claims.to_string().as_bytes())
+}
+
+fn explain(token: String, issuer: Value) -> CommandOutput {
+    let response = json!({"decision": "refused", "code": "unsupported", "issuer": issuer});
+    let stub = Stub::start(&[("/v1/explain", 200, response.to_string())]);
+    authmesh(&["token", "explain"]).stdin(token).at(&stub.url).run()
+}
+
+fn load_proposal(output: &CommandOutput) -> Result<Issuer, Problems> {
+    let start = output.stdout.find("[[issuers]]").unwrap();
+    let end = output.stdout.rfind("\nThe application").unwrap();
+    let (folder, path) = file("authmesh.toml", &output.stdout[start..end]);
+    std::fs::write(folder.path().join("jwt-secret"), [b'x'; 32]).unwrap();
+    let mut loaded = Config::load(Some(path.as_ref()), std::iter::empty())?;
+    Ok(loaded.config.issuers.remove(0))
+}
+
+#[test]
+fn the_proposal_loads_and_describes_the_token() {
+    let claims = json!({"token_type": "access", "user_id": 41, "sessionId": 7, "aud": "a\"b", "iat": NOW,
+        "exp": NOW + 30 * 86_400});
+    let output = explain(hs256(&claims), Value::Null);
+    output
+        .assert_exit(Exit::CheckFailed)
+        .assert_stdout_has("lower the lifetime");
+    let issuer = load_proposal(&output).unwrap();
+    assert_eq!(
+        json!(issuer.claims),
+        json!([["subject", "/user_id"], ["session", "/sessionId"]])
+    );
+    assert_eq!(
+        [issuer.claim_rules, issuer.audience, issuer.own.unwrap().omits],
+        [["/token_type=access"], ["a\"b"], ["iss"]]
+    );
+    assert_eq!(issuer.max_token_lifetime.as_secs(), 7 * 86_400);
+}
+
+#[test]
+fn the_proposal_needs_no_node_and_does_not_guess_what_else_the_key_signs() {
+    for kind in [Value::Null, json!("refresh")] {
+        let token = hs256(&json!({"sub": "ann", "type": kind, "exp": NOW}));
+        let output = authmesh(&["token", "explain"]).stdin(token).run();
+        output.assert_exit(Exit::Error).assert_stdout_has("add `iat`");
+        let problems = load_proposal(&output).unwrap_err().to_string();
+        assert!(problems.contains("claim_rules is missing"), "{problems}");
+    }
+}
+
+#[test]
+fn tokens_of_providers_and_of_known_issuers_get_no_proposal() {
+    for (token, is_known) in [(token(&claims()), false), (hs256(&claims()), true)] {
+        let output = explain(token, json!({"url": "a", "known": is_known}));
+        assert!(!output.stdout.contains("[[issuers]]"), "{}", output.stdout);
+    }
+}
