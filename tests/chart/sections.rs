@@ -86,6 +86,9 @@ impl Case {
                     "audience": "orders-api",
                 });
             }
+            if path == "issuers.own.signs_only_access_tokens" {
+                at["jwks_url"] = json!("https://login.example.com/keys");
+            }
             if path == "issuers.preset.name" {
                 at.as_object_mut().unwrap().remove("url");
             }

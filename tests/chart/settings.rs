@@ -143,6 +143,25 @@ pub(crate) fn cases() -> Vec<(Value, bool)> {
     let mut mounted = introspection;
     mounted["secretFiles"] = json!([{"name": "idp", "secretName": "idp"}]);
     add(true, mounted);
+    for (more, good) in [
+        (json!({"url": "any name", "algorithms": "HS512"}), true),
+        (
+            json!({"claim_rules": [], "own": {"signs_only_access_tokens": true}}),
+            true,
+        ),
+        (json!({"claim_rules": []}), false),
+        (json!({"algorithms": "RS256"}), false),
+        (json!({"recheck": "userinfo"}), false),
+        (json!({"jwks_url": "https://login.example.com/keys"}), false),
+        (json!({"own": {"secret_files": []}}), false),
+        (json!({"own": {"secret_files": ["/run/secrets/other/secret"]}}), false),
+    ] {
+        let own = json!({"secret_files": ["/run/secrets/idp/secret"], "omits": ["iss", "aud"]});
+        let mut values = issuer(json!({"claim_rules": ["/type=access"], "own": own}));
+        merge(&mut values["issuers"][0], more);
+        values["secretFiles"] = json!([{"name": "idp", "secretName": "idp"}]);
+        add(good, values);
+    }
     for (preset, good) in [
         (json!({"name": "auth0", "tenant": "acme.eu.auth0.com"}), true),
         (json!({"name": "auth0", "tenant": "https://acme.eu.auth0.com"}), false),

@@ -21,6 +21,10 @@ issuers:
       opaque: true
   - preset: {name: auth0, tenant: acme.eu.auth0.com}
     audience: orders-api
+  - url: "https://app.example.com|login"
+    audience: orders-api
+    claim_rules: [/token_type=access]
+    own: {secret_files: [/run/secrets/partners/secret, /run/secrets/partners/next], omits: [aud]}
 routes:
   - {path: /health, access: public}
   - {path: /admin, scopes: [admin], sensitive: true, methods: [POST, DELETE]}

@@ -120,6 +120,7 @@ The value of a setting as text, or else its default. Takes (dict "rules" RULES "
 {{- $url = $made -}}
 {{- end -}}
 {{- $discovered := include "authmesh.discovered" $issuer -}}
+{{- if include "authmesh.signsOwnTokens" (dict "values" $values "index" $index) -}}{{- $discovered = "" -}}{{- end -}}
 {{- if and $url $discovered (not $issuer.preset) (not (hasPrefix "https://" $url)) (not (and (hasPrefix "http://" $url) $values.config.danger.allow_http)) -}}
 {{- fail (printf "%s.url is plain HTTP or no URL, so discovery cannot use it: use https://, or set %s, or for tests set config.danger.allow_http=true" $at $discovered) -}}
 {{- end -}}

@@ -16,6 +16,8 @@ is made from `authmesh config settings`.
 {{- end -}}
 {{- range $group := list "issuers" "routes" -}}
 {{- range $index, $table := index $.Values $group -}}
+{{- /* An application may put any string into `iss`. */ -}}
+{{- if and (eq $group "issuers") (include "authmesh.signsOwnTokens" (dict "values" $.Values "index" $index)) -}}{{- $table = omit $table "url" -}}{{- end -}}
 {{- include "authmesh.checkTable" (dict "at" (printf "%s[%d]" $group $index) "path" (printf "%s[]" $group) "table" $table "rules" $rules "folders" $folders) -}}
 {{- end -}}
 {{- end -}}
@@ -40,6 +42,7 @@ is made from `authmesh config settings`.
 {{- include "authmesh.checkTokens" .Values -}}
 {{- include "authmesh.checkAudit" .Values -}}
 {{- include "authmesh.checkIssuers" (dict "program" $program "values" .Values) -}}
+{{- include "authmesh.checkOwnTokens" .Values -}}
 {{- include "authmesh.checkRoutes" .Values -}}
 {{- include "authmesh.checkServices" (dict "root" . "rules" $rules) -}}
 {{- end -}}
@@ -51,6 +54,11 @@ is made from `authmesh config settings`.
 {{- $at := printf "%s.%s" $all.at $key -}}
 {{- $path := printf "%s.%s" $all.path $key -}}
 {{- $rule := get $all.rules $path -}}
+{{- if and $value (hasSuffix "_files" $key) -}}
+{{- range include "authmesh.words" $value | fromJsonArray -}}
+{{- include "authmesh.checkValue" (dict "at" $at "rule" (dict "type" "file") "value" . "folders" $all.folders) -}}
+{{- end -}}
+{{- end -}}
 {{- if kindIs "map" $value -}}
 {{- include "authmesh.checkTable" (dict "at" $at "path" $path "table" $value "rules" $all.rules "folders" $all.folders) -}}
 {{- else if kindIs "slice" $value -}}

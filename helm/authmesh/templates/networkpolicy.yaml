@@ -5,10 +5,11 @@ The ports of issuers, of a collector and of Redis, as their URLs name them. Behi
 most networks judge a connection by the port of the pod that it is sent on to: issuerPodPorts and redisPodPorts open those.
 */}}
 {{- $urls := list (dig "endpoint" "" .Values.config.telemetry) }}
-{{- range .Values.issuers }}
+{{- range $index, $_ := .Values.issuers }}
 {{- $urls = concat $urls (list (default "" .jwks_url) (dig "upstream" "endpoint" "" .)) }}
 {{- /* Any other url is only a name. */}}
-{{- if or (hasPrefix "https://" (default "" .url)) (include "authmesh.discovered" .) }}{{ $urls = append $urls (default "" .url) }}{{ end }}
+{{- $isOwn := include "authmesh.signsOwnTokens" (dict "values" $.Values "index" $index) }}
+{{- if and (not $isOwn) (or (hasPrefix "https://" (default "" .url)) (include "authmesh.discovered" .)) }}{{ $urls = append $urls (default "" .url) }}{{ end }}
 {{- if .preset }}{{ $urls = append $urls "https://preset" }}{{ end }}
 {{- /* A server of your own may have a port. */}}
 {{- range .preset }}
