@@ -30,6 +30,38 @@ pip() { "$PYTHON" -m pip "$1" --quiet --no-build-isolation --no-index --target "
 uvicorn() { "$PYTHON" -m uvicorn "$@"; }"#;
 
 #[tokio::test]
+async fn an_application_signs_out_its_own_tokens() {
+    let page = "docs/sign-out/own-tokens.md";
+    let text = |part| block(page, part).text;
+    let sign = r#"import jwt, time; print(jwt.encode({"user_id": 41, "iat": int(time.time())}, "x" * 32))"#;
+    let wait = "for port in 8001 8002; do curl -so /dev/null --retry 60 --retry-connrefused --retry-delay 1 \
+                http://127.0.0.1:$port; done";
+    let printed = Reader::new("an_application_signs_out_its_own_tokens")
+        .run(BESIDE_THE_CLONE)
+        .run(PYTHON)
+        .run("export JWT_SECRET=0123456789abcdef0123456789abcdef")
+        .run(&format!("\"$PYTHON\" -c '{sign}' > token.txt"))
+        .run(&format!("{} || true", text("token explain").trim_end()))
+        .run(&format!("cat > authmesh.toml <<'TOML'\n{}TOML", text("[issuers.own]")))
+        .run(&format!(
+            "server authmesh 8400 <<'COMMANDS'\n{}COMMANDS",
+            text("authmesh serve")
+        ))
+        .run(&format!("cat > main.py <<'CODE'\n{}CODE", text("FastAPI()")))
+        .run("pip install ../authmesh/clients/python")
+        .run(&format!("{{\n{}}} > uvicorn.log 2>&1", text("client-secret")))
+        .run(wait)
+        .run(&text("/sign-in)"))
+        .printed()
+        .await;
+    let rejected = "401 Unauthorized";
+    assert_order(
+        &printed,
+        &["subject=/user_id", "orders of 41", "204 No Content", rejected, rejected],
+    );
+}
+
+#[tokio::test]
 async fn fastapi_signs_a_user_out_without_a_proxy() {
     let node = "docs/run/one-node.md";
     let service = block("README.md", "FastAPI()").text;
