@@ -1,11 +1,13 @@
 //! The files with an issuer's local keys. A file that is missing or empty has no key, so deleting it removes its key.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
+
+use parking_lot::Mutex;
 
 use super::file::{MAX_REFERENCED_FILE_BYTES, ReadError, read_regular};
 use super::public_keys::parse_public_keys;
-use super::reload::WatchedFile;
+use super::reload::{WatchedFile, WatchedFiles};
 use super::secrets::{SecretEncoding, parse_secret_file, secret_warning};
 use crate::jose::MAX_UNNAMED_CANDIDATES;
 pub use crate::verify::issuer::LocalKey;
@@ -24,69 +26,114 @@ pub struct KeyFiles {
     pub secret_encoding: Option<SecretEncoding>,
 }
 
+/// The content of one usable file.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct KeyFile {
+    pub keys: Vec<LocalKey>,
+    pub warning: Option<String>,
+}
+
+pub(crate) fn keys_of(files: &[KeyFile]) -> Vec<LocalKey> {
+    files.iter().flat_map(|file| file.keys.iter().cloned()).collect()
+}
+
 impl KeyFiles {
-    /// Returns the keys, of which there is at least one, and the warnings.
-    pub fn read_at_start(&self) -> Result<(Vec<LocalKey>, Vec<String>), String> {
-        let (keys, warnings) = self.read()?;
-        if keys.is_empty() {
-            return Err("names only files that do not exist or are empty".to_owned());
+    /// Fails unless all files are usable, and one has a key.
+    pub fn read_at_start(&self) -> Result<Vec<KeyFile>, String> {
+        let files = self.read().into_iter().collect::<Result<Vec<_>, _>>()?;
+        match keys_of(&files).len() {
+            0 => Err("names only files that do not exist or are empty".to_owned()),
+            1..=MAX_UNNAMED_CANDIDATES => Ok(files),
+            _ => Err(too_many_keys()),
         }
-        Ok((keys, warnings))
     }
 
-    /// One watcher reads all files, so that a key which moves from one file to another is never missing.
-    pub(crate) fn into_watched(self, setting: String, keys: Vec<LocalKey>) -> Option<WatchedFile<Vec<LocalKey>>> {
-        let (first, others) = self.paths.split_first()?;
-        let (first, others) = (first.clone(), others.to_vec());
-        let file = WatchedFile::new(setting, first, "list of keys", keys, move |_| self.read_when_quiet());
-        Some(others.into_iter().fold(file, WatchedFile::with_companion))
+    /// Calls `apply` when the keys change. One watcher reads all files, so that a key which moves from one file to
+    /// another is never missing.
+    pub(crate) fn watch(
+        self,
+        watcher: &WatchedFiles,
+        setting: String,
+        in_use: Vec<KeyFile>,
+        apply: impl Fn(&[LocalKey]) + Send + 'static,
+    ) {
+        let mut paths = self.paths.clone().into_iter();
+        let Some(first) = paths.next() else { return };
+        let content = in_use.iter().cloned().map(Ok).collect();
+        let file = WatchedFile::new(setting, first, "list of keys", content, move |_| self.read_when_quiet());
+        let in_use = Mutex::new(in_use);
+        watcher.watch(paths.fold(file, WatchedFile::with_companion), move |reads| {
+            let mut in_use = in_use.lock();
+            let previous_keys = keys_of(&in_use);
+            let result = update(&mut in_use, reads);
+            let keys = keys_of(&in_use);
+            if keys != previous_keys {
+                apply(&keys);
+            }
+            result
+        });
     }
 
-    fn read_when_quiet(&self) -> Result<Vec<LocalKey>, String> {
+    fn read_when_quiet(&self) -> Result<Vec<Result<KeyFile, String>>, String> {
         let mut previous = self.read();
         for _ in 0..MAX_QUIET_WAITS {
             std::thread::sleep(QUIET_TIME);
             let current = self.read();
             if current == previous {
-                return current.map(|(keys, _)| keys);
+                return Ok(current);
             }
             previous = current;
         }
         Err("names files that keep changing".to_owned())
     }
 
-    fn read(&self) -> Result<(Vec<LocalKey>, Vec<String>), String> {
-        let mut keys = Vec::new();
-        let mut warnings = Vec::new();
-        for (index, path) in self.paths.iter().enumerate() {
-            let describe = |fault: &str| match self.paths.len() {
+    fn read(&self) -> Vec<Result<KeyFile, String>> {
+        let read = |(index, path): (usize, &PathBuf)| {
+            let describe = |fault: String| match self.paths.len() {
                 1 => format!("names a file that {fault}"),
                 count => format!("names a file (number {} of {count}) that {fault}", index + 1),
             };
-            let bytes = match read_regular(path, MAX_REFERENCED_FILE_BYTES) {
-                Err(ReadError::NotFound) => {
-                    warnings.push(describe("does not exist, and so adds no key"));
-                    continue;
-                }
-                result => result.map_err(|error| describe(&error.to_string()))?,
-            };
-            if bytes.trim_ascii().is_empty() {
-                continue;
-            }
-            if let Some(encoding) = self.secret_encoding {
-                let secret = parse_secret_file(&bytes, encoding).map_err(|error| describe(&error))?;
-                warnings.extend(secret_warning(&secret).map(describe));
-                keys.push(LocalKey::Secret(secret));
-            } else {
-                let public_keys = parse_public_keys(&bytes).map_err(|error| describe(&error))?;
-                keys.extend(public_keys.into_iter().map(LocalKey::Public));
-            }
-        }
-        if keys.len() > MAX_UNNAMED_CANDIDATES {
-            return Err(format!(
-                "has more than {MAX_UNNAMED_CANDIDATES} keys: remove those that no longer sign"
-            ));
-        }
-        Ok((keys, warnings))
+            let mut file = self.read_one(path).map_err(describe)?;
+            file.warning = file.warning.map(describe);
+            Ok(file)
+        };
+        self.paths.iter().enumerate().map(read).collect()
     }
+
+    fn read_one(&self, path: &Path) -> Result<KeyFile, String> {
+        let mut file = KeyFile::default();
+        match (read_regular(path, MAX_REFERENCED_FILE_BYTES), self.secret_encoding) {
+            (Err(ReadError::NotFound), _) => file.warning = Some("does not exist, and so adds no key".to_owned()),
+            (Err(error), _) => return Err(error.to_string()),
+            (Ok(bytes), _) if bytes.trim_ascii().is_empty() => {}
+            (Ok(bytes), Some(encoding)) => {
+                let secret = parse_secret_file(&bytes, encoding)?;
+                file.warning = secret_warning(&secret).map(str::to_owned);
+                file.keys.push(LocalKey::Secret(secret));
+            }
+            (Ok(bytes), None) => file.keys = parse_public_keys(&bytes)?.into_iter().map(LocalKey::Public).collect(),
+        }
+        Ok(file)
+    }
+}
+
+/// An unusable file keeps its own keys, but never a key that was removed from another file: that may have been stolen.
+fn update(in_use: &mut [KeyFile], reads: &[Result<KeyFile, String>]) -> Result<(), String> {
+    let trusted = keys_of(in_use);
+    for (file, read) in in_use.iter_mut().zip(reads) {
+        if let Ok(read) = read {
+            file.clone_from(read);
+        }
+    }
+    if keys_of(in_use).len() > MAX_UNNAMED_CANDIDATES {
+        for file in in_use {
+            file.keys.retain(|key| trusted.contains(key));
+        }
+        return Err(too_many_keys());
+    }
+    reads.iter().find_map(|read| read.clone().err()).map_or(Ok(()), Err)
+}
+
+fn too_many_keys() -> String {
+    format!("has more than {MAX_UNNAMED_CANDIDATES} keys: remove those that no longer sign")
 }

@@ -82,9 +82,11 @@ pub fn secret_warning(secret: &[u8]) -> Option<&'static str> {
     )
 }
 
-/// Random bytes may begin like UTF-16, but then they do not decode to ASCII.
+/// Random bytes may begin like UTF-16, but then they hardly decode to ASCII.
 fn is_utf16_or_has_byte_order_mark(bytes: &[u8]) -> bool {
-    text::decode(bytes).is_ok_and(|text| text.is_ascii() && text.len() != bytes.len())
+    let is_mostly_ascii = |text: &str| 2 * text.chars().filter(char::is_ascii).count() >= text.chars().count();
+    bytes.starts_with("\u{feff}".as_bytes())
+        || text::decode(bytes).is_ok_and(|text| text.as_bytes() != bytes && is_mostly_ascii(&text))
 }
 
 fn decode_base64(bytes: &[u8]) -> Option<Vec<u8>> {
@@ -142,7 +144,7 @@ mod tests {
 
     #[test]
     fn the_error_names_the_cause() {
-        let utf16: Vec<u8> = format!("\u{feff}{SECRET}\r\n")
+        let utf16: Vec<u8> = format!("\u{feff}{SECRET}\u{e9}\r\n")
             .encode_utf16()
             .flat_map(u16::to_le_bytes)
             .collect();
@@ -150,7 +152,7 @@ mod tests {
         let pem = format!("-----BEGIN PUBLIC KEY-----\n{ed25519}\n-----END PUBLIC KEY-----\n");
         for (bytes, encoding, cause) in [
             (&utf16[..], Text, "UTF-16"),
-            (format!("\u{feff}{SECRET}").as_bytes(), Text, "byte-order mark"),
+            ("\u{feff}секретный пароль".as_bytes(), Text, "byte-order mark"),
             (b"${THE_SECRET_OF_THE_JWTS}", Text, "placeholder"),
             (pem.as_bytes(), Text, "instead of a secret"),
             (BASE64.encode(&pem).as_bytes(), Base64, "instead of a secret"),

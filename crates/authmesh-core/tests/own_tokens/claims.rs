@@ -139,6 +139,10 @@ async fn ambiguous_settings_fail_the_start() {
             "refresh_rule",
         ),
         (
+            builder().own_tokens(NAME, secret(), rules().named_claim("tenant", "/sub/org")),
+            "named_claim",
+        ),
+        (
             second_without_iss.own_tokens(NAME, secret().omits_issuer(), rules()),
             "omits_issuer",
         ),

@@ -8,7 +8,7 @@ use authmesh_core::jose::pair::KeyPair;
 use authmesh_core::jose::{Algorithm, AlgorithmSet};
 use authmesh_core::{EndReason, OwnTokens};
 use authmesh_testkit::TestClock;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::{NAME, SECRET, builder, claims_with, own_tokens, rules, sign, start, start_default, token, token_by};
 use crate::files::wait_for_reload;
@@ -85,6 +85,7 @@ async fn the_files_decide_which_secrets_are_trusted() {
         ([Some(NEW_SECRET), Some(SECRET)], ["hit", "verified"], None),
         ([Some(SECRET), Some(NEW_SECRET)], ["hit", "hit"], None),
         ([Some("short"), Some(NEW_SECRET)], ["hit", "hit"], Some("file_unusable")),
+        ([None, Some("short")], ["bad_signature", "hit"], Some("file_unusable")),
         ([None, Some(NEW_SECRET)], ["bad_signature", "hit"], None),
         ([None, Some("\n")], ["could_not_ask"; 2], Some("keys_missing")),
         ([Some(NEW_SECRET), None], ["bad_signature", "verified"], None),
@@ -107,6 +108,27 @@ async fn the_files_decide_which_secrets_are_trusted() {
     }
     let reason = with_deadline("the stream's end", stream).await.unwrap();
     assert_eq!(reason, EndReason::KeyGone);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_file_with_too_many_keys_adds_none_but_still_removes_one() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let pairs = [(); 7].map(|()| KeyPair::generate(Algorithm::ES256).unwrap());
+    let keys: Vec<_> = pairs
+        .iter()
+        .zip('a'..)
+        .map(|(pair, kid)| pair.jwk(&kid.to_string()))
+        .collect();
+    let write = |keys: &[Value]| fs::write(file.path(), json!({"keys": keys}).to_string()).unwrap();
+    write(&keys[..2]);
+    let mesh = start(own_tokens(OwnTokens::public_key_files([file.path()])), rules()).await;
+    write(&keys[1..]);
+    wait_for_reload().await;
+    let claims = claims_with(json!({})).to_string();
+    for (pair, expected) in pairs.iter().zip(["bad_signature", "verified", "bad_signature"]) {
+        let token = pair.access_token("any", claims.as_bytes()).unwrap();
+        assert_eq!(outcome(&mesh, &token).await, expected);
+    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -1,14 +1,15 @@
 //! A sign-out reaches exactly its user, also through a refresh, and lets the user sign in again.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use authmesh_core::sign_out::{CallerScope, CallerSignOut};
-use authmesh_core::{EffectStatus, OwnTokens, Rules, SignOutReceipt, Subject, Token};
-use authmesh_testkit::TestMesh;
+use authmesh_core::{Claim, EffectStatus, OwnTokens, Rules, SignOutReceipt, Subject, Token};
+use authmesh_testkit::{TestClock, TestMesh};
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
-use super::{NAME, SECRET, own_tokens, refresh, refresh_token, rules, start, start_default, token};
+use super::{NAME, SECRET, builder, own_tokens, refresh, refresh_token, rules, start, start_default, token};
 use crate::support::{START, accepted, eventually, is_revoked, outcome};
 
 fn warnings(receipt: &SignOutReceipt) -> Vec<&'static str> {
@@ -91,6 +92,19 @@ async fn the_wait_for_the_next_sign_in_is_bounded() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_node_that_is_ahead_of_redis_warns_that_the_next_sign_in_may_fail() {
+    let customize = |_, builder: authmesh_core::Builder| {
+        let builder = builder.clock(Arc::new(TestClock::at(START + 20)));
+        builder.own_tokens(NAME, own_tokens(OwnTokens::secret(SECRET)), rules())
+    };
+    let cluster = TestMesh::builder().nodes(1).clock(Arc::new(TestClock::at(START)));
+    let cluster = cluster.gossip(false).customize(customize).start().await;
+    let mesh = cluster.node(0).mesh();
+    let caller = accepted(mesh, token(json!({}))).await;
+    assert_eq!(warnings(&mesh.sign_out_user(&caller).await.unwrap()), ["sign-in"]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_services_claims_identify_exactly_their_user() {
     let mesh = start_default().await;
     let options = CallerSignOut {
@@ -114,12 +128,12 @@ async fn a_services_claims_identify_exactly_their_user() {
 #[tokio::test(start_paused = true)]
 async fn a_user_within_sub_is_signed_out() {
     let rules = Rules::for_audiences(["orders-api"]).named_claim("subject", "/sub/id");
-    let mesh = start(
-        own_tokens(OwnTokens::secret(SECRET)),
-        rules.claim_rule("/token_type=access"),
-    )
-    .await;
-    let token = token(json!({"sub": {"id": 41}}));
+    let tokens = own_tokens(OwnTokens::secret(SECRET));
+    let builder = builder().own_tokens(NAME, tokens, rules.claim_rule("/token_type=access"));
+    let mesh = builder.claim_revocations(true).start().await.unwrap();
+    let token = token(json!({"sub": {"id": 41, "org": "acme"}}));
+    let error = mesh.revoke(Claim::new(NAME, "/sub/org", "acme")).await.unwrap_err();
+    assert!(error.to_string().contains("within sub"), "{error}");
     let receipt = mesh.sign_out_user(&*accepted(&mesh, &token).await).await.unwrap();
     assert_eq!(warnings(&receipt), [""; 0]);
     assert!(is_revoked(&mesh, &token).await);

@@ -5,9 +5,8 @@ use std::sync::Arc;
 
 use super::Builder;
 use crate::base::error::BuildError;
-use crate::mesh::handle::AuthMesh;
-use crate::setup::key_files::KeyFiles;
-use crate::setup::reload::{WatchedFile, WatchedFiles};
+use crate::setup::key_files::{KeyFiles, keys_of};
+use crate::setup::reload::WatchedFiles;
 use crate::setup::secrets::secret_warning;
 use crate::verify::issuer::{LocalKey, NoJwks};
 use crate::verify::policy::Rules;
@@ -35,12 +34,22 @@ impl Builder {
         files: KeyFiles,
         rules: Rules,
     ) -> Result<Self, BuildError> {
-        let (keys, _) = files
+        let in_use = files
             .read_at_start()
             .map_err(|error| BuildError::new(setting, format!("{issuer}: the setting {error}")))?;
-        let builder = self.with_local_keys(&issuer, keys.clone(), rules);
-        let file = files.into_watched(format!("{setting} of {issuer}"), keys);
-        Ok(builder.after_start(move |mesh| watch(mesh, &issuer, file)))
+        let builder = self.with_local_keys(&issuer, keys_of(&in_use), rules);
+        Ok(builder.after_start(move |mesh| {
+            let setting = format!("{setting} of {issuer}");
+            let Some(issuer) = mesh.0.shared.issuer(&issuer) else {
+                return;
+            };
+            files.watch(WatchedFiles::of(mesh), setting, in_use, move |keys| {
+                warn_of_secrets(&issuer.url, keys);
+                if let Some(node) = issuer.node() {
+                    issuer.set_local_keys(&node, keys);
+                }
+            });
+        }))
     }
 
     pub(super) fn with_local_keys(mut self, issuer: &str, keys: Vec<LocalKey>, rules: Rules) -> Self {
@@ -48,19 +57,6 @@ impl Builder {
         self.local_keys.insert(issuer.to_owned(), keys);
         self.issuer(issuer, Arc::new(NoJwks), rules)
     }
-}
-
-fn watch(mesh: &AuthMesh, issuer: &str, file: Option<WatchedFile<Vec<LocalKey>>>) {
-    let (Some(issuer), Some(file)) = (mesh.0.shared.issuer(issuer), file) else {
-        return;
-    };
-    WatchedFiles::of(mesh).watch(file, move |keys| {
-        warn_of_secrets(&issuer.url, keys);
-        if let Some(node) = issuer.node() {
-            issuer.set_local_keys(&node, keys);
-        }
-        Ok(())
-    });
 }
 
 fn warn_of_secrets(issuer: &str, keys: &[LocalKey]) {

@@ -44,6 +44,13 @@ impl Claim {
             return Err(RevokeError::BadValue("the value of a claim must have 1 to 1,024 bytes"));
         }
         let pointer = self.pointer(revoker)?;
+        let verifier = revoker.verifier.load();
+        let rules = verifier.rules_by_issuer(&self.issuer);
+        if rules.is_some_and(|rules| rules.is_lost_in_completion(pointer)) {
+            return Err(RevokeError::BadValue(
+                "no claim within sub or sid can be revoked for this issuer: revoke the subject or the session",
+            ));
+        }
         let hash_input = claim_value(pointer, &self.value);
         let audit_id = Some(format!("{}={}", self.claim, self.value));
         let scope = Scope::new(revoker, ScopeKind::Claim, self.issuer.clone(), &hash_input, audit_id)?;

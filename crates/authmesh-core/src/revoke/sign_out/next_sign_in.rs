@@ -4,6 +4,7 @@
 
 use std::time::Duration;
 
+use authmesh_proto::clocks::TOLERANCE_SECS;
 use authmesh_proto::crypto::ScopeKind;
 use tokio::time::{sleep, timeout};
 
@@ -36,6 +37,10 @@ impl SignOuts {
             };
             let _ = timeout(MAX_WAIT, wait).await;
         }
-        result.sign_in_blocked_until = (now() <= cutoff).then_some(cutoff + 1);
+        // If the cluster's clock is behind this node's, the application's may be too.
+        let known = self.revoker.node().ports.clock.known_times(issuer);
+        let cluster_time = known.redis.map(|redis| *redis.end()).or(known.members);
+        let is_cluster_behind = cluster_time.is_some_and(|time| time.saturating_add(TOLERANCE_SECS) < cutoff);
+        result.sign_in_blocked_until = (now() <= cutoff || is_cluster_behind).then_some(cutoff + 1);
     }
 }

@@ -256,7 +256,7 @@ impl SignOutReceipt {
         effects.extend(tokens_without_user.then(describe_tokens_without_user));
         let lockout = "new tokens without `iat` are rejected too, so a user with such tokens is locked out until";
         effects.extend(tokens_without_iat.then(|| Effect::new("lockout", Warning, lockout).with_time(*expires)));
-        let blocked = "another clock is ahead of this node's, so the user may be unable to sign in again until";
+        let blocked = "the clocks disagree, so the user may be unable to sign in again until";
         effects.extend(sign_in_blocked_until.map(|time| Effect::new("sign-in", Warning, blocked).with_time(time)));
         effects
     }

@@ -345,7 +345,7 @@ impl Rules {
         rules
     }
 
-    fn set_audiences(&mut self, audiences: Vec<String>) {
+    pub(crate) fn set_audiences(&mut self, audiences: Vec<String>) {
         self.resources = self.resources.is_some().then(|| urls_among(&audiences));
         self.audiences = Some(audiences);
     }

@@ -31,6 +31,11 @@ impl Rules {
         self.own.as_ref().is_some_and(|own| !own.refresh_rules.is_empty())
     }
 
+    /// Whether the value at this pointer is gone once the IDs of the user and the session have become strings.
+    pub(crate) fn is_lost_in_completion(&self, pointer: &str) -> bool {
+        self.own.is_some() && (pointer.starts_with("/sub/") || pointer.starts_with("/sid/"))
+    }
+
     /// Makes these the rules for an application's own tokens.
     pub(crate) fn set_own(&mut self, own: OwnRules) {
         // That is the default, which nobody can mean for a secret.
@@ -83,6 +88,16 @@ impl Rules {
         }
         if own.implied_audiences.is_some() && self.audience_claim != AUDIENCE {
             return reject("omits_audience", "contradicts `audience_claim`");
+        }
+        let mut names = self
+            .claims
+            .iter()
+            .filter(|(name, _)| !["subject", "session"].contains(name));
+        if let Some((name, _)) = names.find(|(_, pointer)| self.is_lost_in_completion(pointer)) {
+            return reject(
+                "named_claim",
+                &format!("{name:?} is within sub or sid, which become IDs: let the application give it its own claim"),
+            );
         }
         for rule in &own.refresh_rules {
             if let Err(problem) = ClaimRule::parse(rule) {

@@ -148,7 +148,8 @@ fn check_keys(issuer: Issuer<'_>, own: &IssuerOwn, problems: &mut Diagnostics, w
             paths: paths.iter().map(Into::into).collect(),
             secret_encoding: encoding.map(Into::into),
         };
-        files.read_at_start().map(|(_, warnings)| warnings)
+        let files = files.read_at_start();
+        files.map(|files| files.into_iter().filter_map(|file| file.warning).collect::<Vec<_>>())
     };
     let (key, result) = if let Some(secret) = &own.secret {
         if !own.secret_files.is_empty() {

@@ -12,13 +12,15 @@ use serde_json::{Value, json};
 use crate::cli::common::text::sanitize;
 
 /// In the order of preference. An application that has `user_id` may have the same `sub` in all tokens.
-const USER_POINTERS: [&str; 9] = [
+const USER_POINTERS: [&str; 11] = [
     "/user_id",
     "/userId",
     "/sub",
     "/uid",
     "/id",
     "/user/id",
+    "/nameid",
+    "/http:~1~1schemas.xmlsoap.org~1ws~12005~105~1identity~1claims~1nameidentifier",
     "/email",
     "/username",
     "/name",
@@ -91,6 +93,7 @@ impl Proposal {
         let [issued_at, not_before, expires_at] = ["iat", "nbf", "exp"].map(|name| claims[name].as_f64());
         match (issued_at, not_before) {
             (Some(_), _) => {}
+            _ if !claims["iat"].is_null() => self.changes.push("write `iat` as a number of seconds since 1970"),
             (None, Some(_)) => {
                 let line = setting("issued_at_claim", &json!("/nbf"));
                 self.issuer.push(line + "  # only if nbf is the time of issue");
@@ -134,7 +137,8 @@ impl Proposal {
             .chain(session.map(|pointer| format!("session={pointer}")))
             .collect();
         if !names.is_empty() {
-            self.issuer.push(setting("claims", &json!(names)));
+            let line = setting("claims", &json!(names));
+            self.issuer.push(line + "  # check that these are unique");
         }
     }
 
@@ -145,6 +149,10 @@ impl Proposal {
         let is_access = |(pointer, kind): &(&str, &str)| {
             kind.to_ascii_lowercase().starts_with("access") && ClaimRule::parse(&format!("{pointer}={kind}")).is_ok()
         };
+        if kind.is_some_and(|(_, kind)| kind.to_ascii_lowercase().starts_with("refresh")) {
+            self.changes
+                .push("give you an access token for this command, because this one is a refresh token");
+        }
         if let Some((pointer, kind)) = kind.filter(is_access) {
             self.issuer
                 .push(setting("claim_rules", &json!([format!("{pointer}={kind}")])));

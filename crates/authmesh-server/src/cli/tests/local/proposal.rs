@@ -59,6 +59,17 @@ fn the_proposal_needs_no_node_and_does_not_guess_what_else_the_key_signs() {
 }
 
 #[test]
+fn the_proposal_notices_what_would_go_wrong() {
+    for (claims, advice) in [
+        (json!({"nameid": "7", "name": "Ann"}), "subject=/nameid"),
+        (json!({"iat": NOW.to_string(), "nbf": NOW}), "write `iat` as a number"),
+        (json!({"type": "refresh"}), "is a refresh token"),
+    ] {
+        explain(hs256(&claims), Value::Null).assert_stdout_has(advice);
+    }
+}
+
+#[test]
 fn tokens_of_providers_and_of_known_issuers_get_no_proposal() {
     for (token, is_known) in [(token(&claims()), false), (hs256(&claims()), true)] {
         let output = explain(token, json!({"url": "a", "known": is_known}));
