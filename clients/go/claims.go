@@ -84,8 +84,10 @@ func (c *Claims) UnmarshalJSON(data []byte) error {
 // receivedClaims are a field of a response, whose syntax [json.Unmarshal] has already checked.
 type receivedClaims Claims
 
-func (c *receivedClaims) UnmarshalJSON(data []byte) error {
-	set := &claimSet{text: string(data)}
+func (c *receivedClaims) UnmarshalJSON(data []byte) error { return c.parse(string(data)) }
+
+func (c *receivedClaims) parse(text string) error {
+	set := &claimSet{text: text}
 	if set.text == "null" {
 		return nil
 	}

@@ -7,7 +7,9 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"strconv"
 	"strings"
+	"unicode/utf8"
 )
 
 const (
@@ -72,6 +74,10 @@ type responseBody struct {
 // parse keeps no reference to body.
 func (r *response) parse(status int, body []byte) {
 	r.status = status
+	if r.parseAcceptance(body) {
+		return
+	}
+	r.responseBody = responseBody{}
 	if json.Unmarshal(body, &r.responseBody) == nil {
 		return
 	}
@@ -80,6 +86,72 @@ func (r *response) parse(status int, body []byte) {
 	if len(body) <= maxPlainTextBytes && !bytes.ContainsAny(body, "<{") {
 		r.plainText = string(bytes.TrimSpace(body))
 	}
+}
+
+// parseAcceptance is a faster [json.Unmarshal] for the usual response to a valid token. It returns false for any member
+// or value that it does not expect, and b is then incomplete.
+func (b *responseBody) parseAcceptance(body []byte) bool {
+	if !bytes.HasPrefix(body, []byte(`{"active":true,`)) || !json.Valid(body) {
+		return false
+	}
+	// A verdict must not keep the whole text alive, so it gets copies.
+	for name, value := range members(string(body)) {
+		var ok bool
+		switch name {
+		case "active":
+			b.Active = new(bool)
+			*b.Active, ok = parseBool(value)
+		case "claims":
+			ok = b.Claims.parse(strings.Clone(value)) == nil
+		case "named":
+			ok = b.Named.parse(strings.Clone(value)) == nil
+		case "names":
+			b.Names, ok = parsePlainStrings(strings.Clone(value))
+		case "iat":
+			b.IssuedAt = new(float64)
+			*b.IssuedAt, ok = parseNumber(value)
+		case "key":
+			b.Key, ok = strings.Clone(unquote(value)), value[0] == '"'
+		case "ttl_ms":
+			b.TTL, ok = parseNumber(value)
+		case "tag":
+			b.Tag, ok = strings.Clone(unquote(value)), value[0] == '"'
+		case "tag_ttl_ms":
+			b.TagTTL, ok = parseNumber(value)
+		case "expires_in_ms":
+			b.ExpiresIn = new(float64)
+			*b.ExpiresIn, ok = parseNumber(value)
+		case "leeway_ms":
+			b.Leeway, ok = parseNumber(value)
+		case "stale":
+			b.Stale, ok = parseBool(value)
+		case "blind":
+			b.Blind = new(bool)
+			*b.Blind, ok = parseBool(value)
+		}
+		if !ok {
+			return false
+		}
+	}
+	return true
+}
+
+func parseBool(value string) (b, ok bool) {
+	return value == "true", value == "true" || value == "false"
+}
+
+func parseNumber(value string) (float64, bool) {
+	number, err := strconv.ParseFloat(value, 64)
+	return number, err == nil
+}
+
+// parsePlainStrings accepts valid JSON of the form ["a","b"], without escapes.
+func parsePlainStrings(value string) ([]string, bool) {
+	inner, hasStart := strings.CutPrefix(value, `["`)
+	inner, hasEnd := strings.CutSuffix(inner, `"]`)
+	list := strings.Split(inner, `","`)
+	hasOnlyStrings := hasStart && hasEnd && strings.Count(value, `"`) == 2*len(list)
+	return list, hasOnlyStrings && !strings.Contains(value, `\`) && utf8.ValidString(value)
 }
 
 // discardIfIncomplete tells the answer of a node from that of another program.
