@@ -2,6 +2,7 @@
 
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
+use std::time::Instant;
 
 /// The number of concurrent requests.
 const CONNECTIONS: usize = 8;
@@ -41,6 +42,37 @@ impl Connection {
         self.0.read_exact(&mut body).unwrap();
         (status, body)
     }
+
+    fn expect_success(&mut self) {
+        let (status, body) = self.receive();
+        assert_eq!(status, 200, "{}", String::from_utf8_lossy(&body));
+    }
+}
+
+/// Like [`send_all`], but returns the latency of each request in microseconds. Each connection has its own thread, so
+/// that a slow response does not delay the reading of others.
+pub(crate) fn latencies(address: SocketAddr, requests: &[String]) -> Vec<f64> {
+    let time = |connection: &mut Connection, request: &str| {
+        let began = Instant::now();
+        connection.send(request);
+        connection.expect_success();
+        began.elapsed().as_secs_f64() * 1e6
+    };
+    let mut connections: Vec<_> = (0..CONNECTIONS).map(|_| Connection::open(address)).collect();
+    // The first request of a connection also waits until the service has accepted it.
+    for connection in &mut connections {
+        time(connection, &request("none", ""));
+    }
+    std::thread::scope(|scope| {
+        let mut threads = Vec::new();
+        for (connection, share) in connections
+            .iter_mut()
+            .zip(requests.chunks(requests.len().div_ceil(CONNECTIONS)))
+        {
+            threads.push(scope.spawn(move || share.iter().map(|one| time(connection, one)).collect::<Vec<_>>()));
+        }
+        threads.into_iter().flat_map(|thread| thread.join().unwrap()).collect()
+    })
 }
 
 /// Sends the requests on keep-alive connections. Each must succeed.
@@ -49,8 +81,7 @@ pub(crate) fn send_all(address: SocketAddr, requests: &[String]) {
     for index in 0..requests.len() + CONNECTIONS {
         let connection = &mut connections[index % CONNECTIONS];
         if index >= CONNECTIONS {
-            let (status, body) = connection.receive();
-            assert_eq!(status, 200, "{}", String::from_utf8_lossy(&body));
+            connection.expect_success();
         }
         if let Some(request) = requests.get(index) {
             connection.send(request);

@@ -1,7 +1,14 @@
 //! The cost of a request in services that use the packages, beside other ways to check a token.
 //!
-//! Parts: `FastAPI`, `Express` and `Go`. Each is one process that contains all variants. The variants take turns in
-//! short rounds, and a ratio is the median of the rounds' ratios. CPU time includes the node and Redis.
+//! Each service is one process that contains all variants. The variants take turns in short rounds, and a ratio is the
+//! median of the rounds' ratios. CPU time includes the node and Redis. Latency has rounds of its own, in which 8
+//! connections keep the service busy.
+//!
+//! `--part` takes a list of services, groups or both, such as `HS256,Go/RS256`:
+//!
+//! - The services are `FastAPI`, `Express` and `Go`.
+//! - The groups are `RS256` (a provider's tokens), `HS256` (an application's own tokens) and `state` (memory, and the
+//!   time that a revocation takes).
 //!
 //! On a miss, the node has the token in its own cache, as it does for all but the first worker that sees a token.
 //! `AUTHMESH_BIN` selects the server.
@@ -9,6 +16,7 @@
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
 mod load;
+mod own;
 
 use std::path::Path;
 use std::process::{Command, ExitCode};
@@ -17,7 +25,7 @@ use std::time::{Duration, Instant};
 use authmesh_test_support::authmesh::{Authmesh, NodeSite};
 use authmesh_test_support::bench::cpu::CpuTimes;
 use authmesh_test_support::bench::issuer::{ISSUER, Issuer};
-use authmesh_test_support::bench::{self, Figure, Options, median};
+use authmesh_test_support::bench::{self, Figure, Options, median, quantile};
 use authmesh_test_support::fleet::{Fleet, Program, key_ring};
 use authmesh_test_support::mock_provider::MockProvider;
 use authmesh_test_support::packages::{Packages, Service};
@@ -27,7 +35,7 @@ use authmesh_test_support::repository::root;
 use authmesh_test_support::{eventually, tools};
 use serde_json::{Value, json};
 
-use self::load::{Connection, request, send_all};
+use self::load::{Connection, latencies, request, send_all};
 
 const BUSY_TOKENS: usize = 2_000;
 /// In the variant `mix`, one of this many requests is a miss.
@@ -37,6 +45,8 @@ const MESHES: usize = 3;
 const CACHE_SIZE: usize = 10_000;
 const WORKERS: usize = 8;
 const MAX_HIT_RATIO: f64 = 1.1;
+/// The goal for 90 % hits, as a multiple of the denylist.
+const MAX_DENYLIST_RATIO: f64 = 1.0;
 const MAX_REVOCATION_BYTES: f64 = 120.0;
 
 /// A way to check a token: its name in the service, its description, and the variant that it is compared with.
@@ -55,6 +65,50 @@ const DEPENDENCY_VARIANTS: [Variant; 2] = [
     ("empty-dependency", "empty dependency", "none"),
     ("dependency", "authmesh as a dependency, hit", "empty-dependency"),
 ];
+const HS256_VARIANTS: [Variant; 6] = [
+    ("none", "no auth", "none"),
+    ("hit", "authmesh, hit", "none"),
+    ("hs256", "JWT library alone", "none"),
+    ("denylist", "JWT library and denylist", "none"),
+    ("miss", "authmesh, miss", "none"),
+    ("mix", "authmesh, 90 % hits", "none"),
+];
+
+/// A further ratio: a variant, its reference, the reference's short name, and the goal.
+type Comparison = (&'static str, &'static str, &'static str, Option<f64>);
+
+const HS256_COMPARISONS: [Comparison; 5] = [
+    ("hit", "hs256", "library", None),
+    ("mix", "hs256", "library", None),
+    ("miss", "hs256", "library", None),
+    ("mix", "denylist", "denylist", Some(MAX_DENYLIST_RATIO)),
+    ("miss", "denylist", "denylist", None),
+];
+
+/// Figures that are measured with a node and a service of their own.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Group {
+    Rs256,
+    Hs256,
+    State,
+}
+
+/// The groups that `--part` selects for a service.
+fn wanted_groups(service: &str, options: &Options) -> Vec<Group> {
+    let groups = [
+        ("RS256", Group::Rs256),
+        ("HS256", Group::Hs256),
+        ("state", Group::State),
+    ];
+    let wanted = groups.into_iter().filter(|(group, _)| {
+        let selects = |part: &str| part.split('/').all(|word| word == service || word == *group);
+        options
+            .part
+            .as_deref()
+            .is_none_or(|parts| parts.split(',').any(selects))
+    });
+    wanted.map(|(_, group)| group).collect()
+}
 
 fn main() -> ExitCode {
     bench::run("packages", |options| {
@@ -71,7 +125,7 @@ async fn measure(options: &Options) -> Vec<Figure> {
         std::fs::copy(sources.join(file), packages.app().join(file)).unwrap();
     }
     let mut figures = Vec::new();
-    if options.wants("FastAPI") {
+    for group in wanted_groups("FastAPI", options) {
         let uvicorn = [
             "-m",
             "uvicorn",
@@ -82,35 +136,35 @@ async fn measure(options: &Options) -> Vec<Figure> {
         ];
         let start = |port: &str| packages.python(&[&uvicorn[..], &["--port", port, "with_fastapi:app"]].concat());
         let variants = [&COMMON_VARIANTS[..], &[REDIS_VARIANT], &DEPENDENCY_VARIANTS].concat();
-        figures.extend(measure_service("FastAPI", &variants, 400, 1.0, start, options).await);
+        figures.extend(measure_service("FastAPI", group, &variants, 400, 1.0, start, options).await);
     }
-    if options.wants("Express") {
+    for group in wanted_groups("Express", options) {
         let start = |_: &str| {
             let mut node = packages.run("with-express.mjs");
             node.env("NODE_OPTIONS", "--expose-gc").env("NODE_ENV", "production");
             node
         };
         let variants = [&COMMON_VARIANTS[..], &[REDIS_VARIANT]].concat();
-        figures.extend(measure_service("Express", &variants, 600, 1.2, start, options).await);
+        figures.extend(measure_service("Express", group, &variants, 600, 1.2, start, options).await);
     }
-    if options.wants("Go") {
+    for group in wanted_groups("Go", options) {
         let program = folder.path().join("service");
         run(tools::go()
             .env_remove("GOFLAGS")
             .args(["build", "-o"])
             .arg(&program)
             .current_dir(sources.join("go")));
-        figures.extend(measure_service("Go", &COMMON_VARIANTS, 2000, 2.0, |_| command(&program), options).await);
+        figures.extend(measure_service("Go", group, &COMMON_VARIANTS, 2000, 1.2, |_| command(&program), options).await);
     }
     figures
 }
 
-async fn start_node(idp: &MockProvider, folder: &Path) -> Fleet {
+async fn start_node(issuer_settings: &str, folder: &Path) -> Fleet {
     let ring = key_ring(folder);
     let config = |site: &NodeSite| {
         let config = site.base_config(ISSUER, "warn");
         let config = config.replace("explain = true", "followers = [\"orders-api\"]");
-        let config = config.replace("leeway = \"0s\"", &format!("jwks_url = {:?}", idp.jwks_url()));
+        let config = config.replace("leeway = \"0s\"", issuer_settings);
         format!("{config}\n[cluster]\nkey_ring_file = {ring:?}\n")
     };
     let mut fleet = Fleet::start_programs(1, |_| Program::authmesh(), config).await;
@@ -118,10 +172,11 @@ async fn start_node(idp: &MockProvider, folder: &Path) -> Fleet {
     fleet
 }
 
-/// `max_miss_ratio` is the goal for a miss, as a multiple of the JWT library.
+/// `max_miss_ratio` is the goal for a miss with RS256, as a multiple of the JWT library.
 async fn measure_service(
     name: &'static str,
-    variants: &[Variant],
+    group: Group,
+    rs256_variants: &[Variant],
     requests_per_round: usize,
     max_miss_ratio: f64,
     start: impl Fn(&str) -> Command,
@@ -132,7 +187,11 @@ async fn measure_service(
     let redis = RedisServer::start(&[]).await;
     idp.publish_instead(issuer.jwks().to_string().as_bytes());
     let folder = tempfile::tempdir().unwrap();
-    let fleet = start_node(&idp, folder.path()).await;
+    let issuer_settings = match group {
+        Group::Hs256 => own::settings(folder.path()),
+        Group::Rs256 | Group::State => format!("jwks_url = {:?}", idp.jwks_url()),
+    };
+    let fleet = start_node(&issuer_settings, folder.path()).await;
     let node = fleet.node(0);
     let (_, secret, _) = node.command(&["client-secret", "orders-api", "--follower"]);
     let start_worker = async || {
@@ -142,6 +201,7 @@ async fn measure_service(
             service.env("AUTHMESH_SECRET", secret.trim()).env("ISSUER", ISSUER);
             service
                 .env("JWK", issuer.rsa_jwk().to_string())
+                .env("JWT_SECRET", own::SECRET)
                 .env("REDIS_URL", redis.url());
             service
         });
@@ -149,44 +209,76 @@ async fn measure_service(
     };
 
     let service = start_worker().await;
-    let load = Load {
+    let load = |label: String, token: &dyn Fn(usize) -> String| Load {
+        label,
         service: &service,
         node,
         processes: [service.process.id(), node.id(), redis.id()],
-        tokens: (0..BUSY_TOKENS).map(|user| issuer.rs256(user)).collect(),
+        tokens: (0..BUSY_TOKENS).map(token).collect(),
         requests_per_round,
-        max_miss_ratio,
+        rounds: if options.quick { 3 } else { 41 },
     };
-    let mut figures = load.cpu_time(variants, if options.quick { 3 } else { 41 }).await;
-    figures.push(token_memory(&service, &issuer));
-
-    let mut workers = Vec::new();
-    for _ in 0..WORKERS {
-        workers.push(start_worker().await);
+    match group {
+        Group::Rs256 => {
+            let comparisons = [
+                ("miss", "library", "library", Some(max_miss_ratio)),
+                ("mix", "library", "library", None),
+            ];
+            let load = load(name.to_owned(), &|user| issuer.rs256(user));
+            load.measure(rs256_variants, &comparisons).await
+        }
+        Group::Hs256 => {
+            let users = [BUSY_TOKENS, BUSY_TOKENS + 1];
+            let accepted = || users.map(|user| get(&service, "denylist", &own::token(user)).0 == 200);
+            assert_eq!(accepted(), [true; 2]);
+            own::deny(&redis, users[0], users[1]);
+            assert_eq!(accepted(), [false; 2], "the denylist covers a token and a user");
+            let load = load(format!("{name}, HS256"), &own::token);
+            load.measure(&HS256_VARIANTS, &HS256_COMPARISONS).await
+        }
+        Group::State => {
+            let (revocations, table_size) = if options.quick { (3, 5_000) } else { (21, 100_000) };
+            // The first misses set up connections and optimized code, which must not count as memory for tokens.
+            let load = load(name.to_owned(), &|user| issuer.ed25519(user));
+            (0..3).for_each(|round| _ = load.round("miss", round));
+            let mut figures = vec![token_memory(&service, &issuer)];
+            let mut workers = Vec::new();
+            for _ in 0..WORKERS {
+                workers.push(start_worker().await);
+            }
+            figures.push(revocation_time(&workers, node, &issuer, revocations).await);
+            drop(workers);
+            figures.push(revocation_memory(&service, node, &issuer, table_size).await);
+            figures
+        }
     }
-    figures.push(revocation_time(&workers, node, &issuer, if options.quick { 3 } else { 21 }).await);
-    drop(workers);
-    figures.push(revocation_memory(&service, node, &issuer, if options.quick { 5_000 } else { 100_000 }).await);
-    figures
 }
 
 struct Load<'a> {
+    /// The start of each figure's name.
+    label: String,
     service: &'a Service,
     node: &'a Authmesh,
     processes: [u32; 3],
     tokens: Vec<String>,
     requests_per_round: usize,
-    max_miss_ratio: f64,
+    rounds: usize,
 }
 
 impl Load<'_> {
-    async fn cpu_time(&self, variants: &[Variant], rounds: usize) -> Vec<Figure> {
+    async fn measure(&self, variants: &[Variant], comparisons: &[Comparison]) -> Vec<Figure> {
         // The warm-up fills the caches, and lets Node.js optimize the code.
         for round in 0..BUSY_TOKENS.div_ceil(self.requests_per_round) + 3 {
             variants.iter().for_each(|(variant, ..)| _ = self.round(variant, round));
         }
-        let calls_before = self.calls_to_the_node().await;
-        let mut times = vec![Vec::new(); variants.len()];
+        let mut figures = self.cpu_time(variants, comparisons).await;
+        figures.extend(self.latency(variants));
+        figures
+    }
+
+    /// Returns the results of each variant's rounds.
+    fn take_turns<T>(variants: &[Variant], rounds: usize, run: impl Fn(&str, usize) -> T) -> Vec<Vec<T>> {
+        let mut results: Vec<Vec<T>> = variants.iter().map(|_| Vec::new()).collect();
         for round in 0..rounds {
             // A variant pays for the garbage of the one before it, so the order changes.
             let mut order: Vec<usize> = (0..variants.len()).collect();
@@ -195,10 +287,28 @@ impl Load<'_> {
                 order.reverse();
             }
             for index in order {
-                times[index].push(self.round(variants[index].0, round));
+                results[index].push(run(variants[index].0, round));
             }
         }
-        let misses = rounds * (self.requests_per_round + self.requests_per_round / REQUESTS_PER_MISS);
+        results
+    }
+
+    fn latency(&self, variants: &[Variant]) -> Vec<Figure> {
+        let times = Self::take_turns(variants, self.rounds.div_ceil(2), |variant, round| {
+            latencies(self.service.port.address(), &self.requests(variant, round))
+        });
+        let figures = variants.iter().zip(times).map(|((_, description, _), times)| {
+            let name = format!("{}: {description}, p99 latency", self.label);
+            let times = times.concat();
+            Figure::new(name, quantile(&times, 0.99), "µs").beside("median", median(&times))
+        });
+        figures.collect()
+    }
+
+    async fn cpu_time(&self, variants: &[Variant], comparisons: &[Comparison]) -> Vec<Figure> {
+        let calls_before = self.calls_to_the_node().await;
+        let times = Self::take_turns(variants, self.rounds, |variant, round| self.round(variant, round));
+        let misses = self.rounds * (self.requests_per_round + self.requests_per_round / REQUESTS_PER_MISS);
         let calls = (self.calls_to_the_node().await - calls_before) / misses as f64;
         assert!(
             (0.95..1.2).contains(&calls),
@@ -210,7 +320,7 @@ impl Load<'_> {
             let [own, reference] = [variant, reference].map(index_of);
             let ratios = times[own].iter().zip(&times[reference]).map(|(own, other)| own / other);
             let ratio = median(&ratios.collect::<Vec<_>>());
-            let name = format!("{}: {}{suffix}", self.service.name, variants[own].1);
+            let name = format!("{}: {}{suffix}", self.label, variants[own].1);
             let figure = Figure::new(name, median(&times[own]), "µs of CPU");
             figure.share_of(variants[reference].1, median(&times[reference]), ratio)
         };
@@ -218,12 +328,18 @@ impl Load<'_> {
             "hit" | "dependency" => compare(variant, reference, "").at_most_times(MAX_HIT_RATIO),
             _ => compare(variant, reference, ""),
         });
-        let [miss, mix] = ["miss", "mix"].map(|variant| compare(variant, "library", ", against the library"));
-        figures.chain([miss.at_most_times(self.max_miss_ratio), mix]).collect()
+        let further = comparisons.iter().map(|(variant, reference, short_name, goal)| {
+            let figure = compare(variant, reference, &format!(", against the {short_name}"));
+            match goal {
+                Some(goal) => figure.at_most_times(*goal),
+                None => figure,
+            }
+        });
+        figures.chain(further).collect()
     }
 
-    /// The CPU time of one request, in microseconds. Each round continues with the next tokens.
-    fn round(&self, variant: &str, round: usize) -> f64 {
+    /// Each round continues with the next tokens.
+    fn requests(&self, variant: &str, round: usize) -> Vec<String> {
         let first = round * self.requests_per_round;
         let requests = (first..first + self.requests_per_round).map(|number| {
             let variant = match variant {
@@ -233,7 +349,12 @@ impl Load<'_> {
             };
             request(variant, &self.tokens[number % BUSY_TOKENS])
         });
-        let requests: Vec<String> = requests.collect();
+        requests.collect()
+    }
+
+    /// The CPU time of one request, in microseconds.
+    fn round(&self, variant: &str, round: usize) -> f64 {
+        let requests = self.requests(variant, round);
         let before = self.processes.map(CpuTimes::read);
         send_all(self.service.port.address(), &requests);
         let times = self

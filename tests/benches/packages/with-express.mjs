@@ -1,17 +1,20 @@
 // One Express service with several ways to check a token. The Host header selects one.
 
-import { createHash } from 'node:crypto';
+import { createHash, createSecretKey } from 'node:crypto';
 import { createServer } from 'node:http';
 import { createClient } from '@redis/client';
 import { follow } from 'authmesh';
 import { requireToken } from 'authmesh/express';
 import express from 'express';
 import { importJWK, jwtVerify } from 'jose';
+import jsonwebtoken from 'jsonwebtoken';
 
 const TTL_SECONDS = 3600;
 
-const { AUTHMESH_URL, AUTHMESH_SECRET, ISSUER, JWK, PORT, REDIS_URL } = process.env;
+const { AUTHMESH_URL, AUTHMESH_SECRET, ISSUER, JWK, JWT_SECRET, PORT, REDIS_URL } = process.env;
 const key = await importJWK(JSON.parse(JWK), 'RS256');
+// jsonwebtoken is many times slower with a string, which it tries to parse as a public key on each call.
+const secret = createSecretKey(JWT_SECRET, 'utf8');
 const localCache = new Map();
 const sharedCache = await createClient({ url: REDIS_URL }).connect();
 
@@ -44,6 +47,25 @@ async function withRedis(request, _, next) {
   next();
 }
 
+function verifyHs256(request) {
+  const claims = jsonwebtoken.verify(tokenOf(request), secret, { algorithms: ['HS256'] });
+  if (claims.token_type !== 'access') throw new Error('not an access token');
+  return claims;
+}
+
+function withHs256(request, _, next) {
+  request.claims = verifyHs256(request);
+  next();
+}
+
+async function withDenylist(request, _, next) {
+  const claims = verifyHs256(request);
+  const [isDenied, cutoff] = await sharedCache.mGet([`denied:token:${claims.jti}`, `denied:user:${claims.sub}`]);
+  if (isDenied || (cutoff && claims.iat <= Number(cutoff))) throw new Error('revoked');
+  request.claims = claims;
+  next();
+}
+
 const newApp = (...middleware) => express().get('/orders', ...middleware, (_, reply) => reply.json({ orders: [] }));
 
 const unusedMesh = newMesh();
@@ -52,6 +74,8 @@ const variants = {
   library: newApp(withLibrary),
   local: newApp(withLocalCache),
   redis: newApp(withRedis),
+  hs256: newApp(withHs256),
+  denylist: newApp(withDenylist),
   hit: newApp(requireToken(newMesh())),
   miss: newApp(requireToken(newMesh(1))),
   fill: newApp(requireToken(unusedMesh)),

@@ -7,6 +7,7 @@ import os
 import time
 import tracemalloc
 from collections.abc import Awaitable, Callable
+from typing import Any
 
 import jwt
 import redis.asyncio
@@ -20,6 +21,7 @@ from authmesh.fastapi import require_token
 TTL_SECONDS = 3600
 
 key = jwt.PyJWK.from_json(os.environ["JWK"])
+secret = os.environ["JWT_SECRET"].encode()
 local_cache: dict[bytes, tuple[object, float]] = {}
 shared_cache = redis.asyncio.Redis.from_url(os.environ["REDIS_URL"])
 
@@ -45,6 +47,21 @@ async def verify_with_redis(token: bytes) -> object:
         return json.loads(cached)
     claims = await verify(token)
     await shared_cache.set(name, json.dumps(claims), ex=TTL_SECONDS)
+    return claims
+
+
+async def verify_hs256(token: bytes) -> dict[str, Any]:
+    claims = jwt.decode(token, secret, ["HS256"])
+    if claims["token_type"] != "access":
+        raise jwt.InvalidTokenError("not an access token")
+    return claims
+
+
+async def verify_with_denylist(token: bytes) -> object:
+    claims = await verify_hs256(token)
+    is_denied, cutoff = await shared_cache.mget(f"denied:token:{claims['jti']}", f"denied:user:{claims['sub']}")
+    if is_denied or (cutoff and claims["iat"] <= int(cutoff)):
+        raise jwt.InvalidTokenError("revoked")
     return claims
 
 
@@ -89,6 +106,8 @@ VARIANTS: dict[bytes, ASGIApp] = {
     b"library": protect(verify),
     b"local": protect(verify_with_local_cache),
     b"redis": protect(verify_with_redis),
+    b"hs256": protect(verify_hs256),
+    b"denylist": protect(verify_with_denylist),
     b"hit": AuthmeshMiddleware(new_app(), mesh),
     b"miss": AuthmeshMiddleware(new_app(), new_mesh(cache_size=1)),
     b"empty-dependency": new_app(empty_dependency),

@@ -4,6 +4,15 @@ go 1.24
 
 require authmesh.invalid/authmesh v0.0.0
 
-require github.com/golang-jwt/jwt/v5 v5.4.0
+require (
+	github.com/golang-jwt/jwt/v5 v5.4.0
+	github.com/redis/go-redis/v9 v9.22.0
+)
+
+require (
+	github.com/cespare/xxhash/v2 v2.3.0 // indirect
+	go.uber.org/atomic v1.11.0 // indirect
+	golang.org/x/sys v0.30.0 // indirect
+)
 
 replace authmesh.invalid/authmesh => ../../../../clients/go

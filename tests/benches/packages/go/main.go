@@ -6,17 +6,20 @@ import (
 	"crypto/rsa"
 	"encoding/base64"
 	"encoding/json"
+	"errors"
 	"log"
 	"math/big"
 	"net/http"
 	"os"
 	"runtime"
+	"strconv"
 	"strings"
 	"sync"
 	"time"
 
 	"authmesh.invalid/authmesh"
 	"github.com/golang-jwt/jwt/v5"
+	"github.com/redis/go-redis/v9"
 )
 
 const ttl = time.Hour
@@ -28,10 +31,19 @@ type cacheEntry struct {
 	deadline time.Time
 }
 
+type ownClaims struct {
+	jwt.RegisteredClaims
+	TokenType string `json:"token_type"`
+}
+
 var (
 	key        = readKey()
 	parser     = jwt.NewParser(jwt.WithIssuer(os.Getenv("ISSUER")), jwt.WithAudience("orders-api"))
 	localCache sync.Map
+
+	secret      = []byte(os.Getenv("JWT_SECRET"))
+	hs256Parser = jwt.NewParser(jwt.WithValidMethods([]string{"HS256"}))
+	denylist    = redis.NewClient(must(redis.ParseURL(os.Getenv("REDIS_URL"))))
 )
 
 func main() {
@@ -41,12 +53,14 @@ func main() {
 	})
 	unusedMesh := newMesh(0)
 	variants := map[string]http.Handler{
-		"none":    orders,
-		"library": protect(orders, verify),
-		"local":   protect(orders, verifyWithLocalCache),
-		"hit":     authmesh.RequireToken(newMesh(0))(orders),
-		"miss":    authmesh.RequireToken(newMesh(1))(orders),
-		"fill":    authmesh.RequireToken(unusedMesh)(orders),
+		"none":     orders,
+		"library":  protect(orders, verify),
+		"local":    protect(orders, verifyWithLocalCache),
+		"hs256":    protect(orders, verifyHS256),
+		"denylist": protect(orders, verifyWithDenylist),
+		"hit":      authmesh.RequireToken(newMesh(0))(orders),
+		"miss":     authmesh.RequireToken(newMesh(1))(orders),
+		"fill":     authmesh.RequireToken(unusedMesh)(orders),
 		"heap": http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 			var stats runtime.MemStats
 			runtime.GC()
@@ -97,7 +111,36 @@ func verifyWithLocalCache(token string) (jwt.Claims, error) {
 	return claims, err
 }
 
-func protect(next http.Handler, check func(string) (jwt.Claims, error)) http.Handler {
+func verifyHS256(token string) (*ownClaims, error) {
+	claims := new(ownClaims)
+	_, err := hs256Parser.ParseWithClaims(token, claims, func(*jwt.Token) (any, error) { return secret, nil })
+	if err != nil {
+		return nil, err
+	}
+	if claims.TokenType != "access" {
+		return nil, errors.New("not an access token")
+	}
+	return claims, nil
+}
+
+func verifyWithDenylist(token string) (*ownClaims, error) {
+	claims, err := verifyHS256(token)
+	if err != nil {
+		return nil, err
+	}
+	names := []string{"denied:token:" + claims.ID, "denied:user:" + claims.Subject}
+	entries, err := denylist.MGet(context.Background(), names...).Result()
+	if err != nil {
+		return nil, err
+	}
+	cutoff, hasCutoff := entries[1].(string)
+	if entries[0] != nil || (hasCutoff && claims.IssuedAt.Unix() <= must(strconv.ParseInt(cutoff, 10, 64))) {
+		return nil, errors.New("revoked")
+	}
+	return claims, nil
+}
+
+func protect[C jwt.Claims](next http.Handler, check func(string) (C, error)) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		claims, err := check(strings.TrimPrefix(r.Header.Get("Authorization"), "Bearer "))
 		if err != nil {
