@@ -193,7 +193,10 @@ impl World {
     }
 
     pub(super) fn on_gossip_event(&mut self, run: RunId, event: &GossipEvent) {
-        self.tally.lost_statements += u64::from(matches!(event, GossipEvent::LostStatement(_)));
+        if matches!(event, GossipEvent::LostStatement(_)) {
+            self.tally.lost_statements += 1;
+            self.departures.statement_lost_at = Some(self.now);
+        }
         if matches!(event, GossipEvent::SelfJoined) && self.hosts[run.0].run == run.1 {
             self.hosts[run.0].joined = Some(self.now);
         }

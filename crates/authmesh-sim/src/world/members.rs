@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use authmesh_proto::ident::Origin;
+use authmesh_proto::log_reader::LogReaderConfig;
 use authmesh_proto::node::WRITER_TIMEOUT;
 
 use super::World;
@@ -31,6 +32,8 @@ pub(super) struct Departures {
     pub(super) removed_without_redis: Vec<Origin>,
     /// Whether Redis has lost data, and so perhaps its list of members. A 30-day simulation resets it in each window.
     pub(super) lost_data: bool,
+    /// When a node last gave up on a statement that no member had.
+    pub(super) statement_lost_at: Option<Nanos>,
 }
 
 impl Departures {
@@ -115,6 +118,16 @@ impl World {
         if (0..self.hosts.len()).any(|node| self.awaits_dead_writer(node)) {
             self.excuse(Excuse::DeadWriter);
             self.scenario.end += WRITER_TIMEOUT.as_secs() * SECOND;
+            self.run_until(self.scenario.end);
+        }
+    }
+
+    /// Extends a short simulation until the epoch that makes up for a lost statement may start. A node gives up on a
+    /// dead member's statements only after it has dropped that member, which can be shortly before the end.
+    pub(super) fn outwait_lost_statements(&mut self) {
+        let wait = LogReaderConfig::default().mint_period.as_secs() * SECOND + LEASE;
+        if let Some(lost_at) = self.departures.statement_lost_at {
+            self.scenario.end = self.scenario.end.max(lost_at + wait);
             self.run_until(self.scenario.end);
         }
     }

@@ -366,6 +366,7 @@ impl World {
             None => {
                 self.run_until(self.scenario.end);
                 self.outwait_dead_writers();
+                self.outwait_lost_statements();
                 if self.checker.violation.is_none() {
                     self.check_end();
                 }

@@ -256,6 +256,13 @@ fn nodes_that_start_in_a_partial_outage_wait_for_a_complete_load() {
     }
 }
 
+/// The second loss in a channel must wait for the shortest time between two epochs.
+#[test]
+fn statements_that_are_given_up_late_get_their_epoch() {
+    let tally = assert_seeds_hold(3_242_521_483..3_242_521_484, Scenario::mixed);
+    assert!(tally.lost_statements > 0, "{tally:?}");
+}
+
 #[test]
 fn demoted_primaries_are_noticed_on_open_connections() {
     let tally = assert_seeds_hold(0..SEEDS / 2, Scenario::demoted);
