@@ -90,6 +90,20 @@ async fn revocations_apply_to_all_processes() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn no_receipt_waits_for_a_node_that_has_stopped() {
+    let cluster = Cluster::start().await;
+    let a = cluster.node("a").start().await;
+    let mut b = cluster.node("b").start().await;
+    eventually("the other node confirms a revocation", async || {
+        let receipt = revoke_subject(&a, "alice").await;
+        receipt["confirmed_by"][0]["node"] == "b" && receipt["missing"] == json!([])
+    })
+    .await;
+    b.stop().await;
+    assert_eq!(revoke_subject(&a, "bob").await["missing"], json!([]));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn nodes_recover_after_redis_was_suspended() {
     let cluster = Cluster::with_real_provider().await;
     let a = node(&cluster, "a").start().await;

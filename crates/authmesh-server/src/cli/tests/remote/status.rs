@@ -68,6 +68,19 @@ fn status_is_shown_without_the_list_of_members() {
 }
 
 #[test]
+fn a_cache_limit_is_cancelled_at_the_node_that_set_it() {
+    let mut stats = stats();
+    for (field, advice) in [
+        ("follower_age_limit", "on` at the node that set the limit to cancel"),
+        ("verdict_age_limit", "on` to cancel"),
+    ] {
+        stats[field] = json!({ "max_age_seconds": 0, "ends_in_seconds": 60 });
+        let stub = node((200, &stats), (200, &health()), (200, &members()));
+        stub.run(&["status"]).assert_stdout_has(advice);
+    }
+}
+
+#[test]
 fn the_node_of_the_same_environment_is_found() {
     let stub = node((200, &stats()), (200, &health()), (200, &members()));
     let listen = stub.url.trim_start_matches("http://");

@@ -292,6 +292,7 @@ async fn a_receipt_warns_of_tokens_without_a_user() {
         (plain.clone().named_claim("subject", "/uid"), Some("app"), true),
         (plain.named_by_preset("subject", "/uid"), Some("ben"), false),
     ] {
+        let (log, _guard) = CapturedLog::begin();
         let node =
             FollowerFixture::with(|builder, provider| builder.issuer(provider.url(), provider.source(), rules)).await;
         let first = node.token(json!({ "sub": "ann", "uid": "ann" }));
@@ -303,6 +304,7 @@ async fn a_receipt_warns_of_tokens_without_a_user() {
         let receipt = node.sign_out("/user", json!({ "claims": claims })).await["receipt"].take();
         assert_eq!(receipt["tokens_without_user"] == true, warns, "{receipt}");
         assert_eq!(receipt["effects"].to_string().contains("lack `sub`"), warns);
+        assert_eq!(log.with("accepted a token without").len(), usize::from(warns));
     }
 }
 
