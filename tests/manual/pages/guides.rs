@@ -11,15 +11,18 @@ const BESIDE_THE_CLONE: &str = r#"ln -s "$REPOSITORY" ../authmesh"#;
 #[tokio::test]
 async fn one_node_signs_a_user_out() {
     let verify = "status -H \"Authorization: Bearer $alice\" http://127.0.0.1:8400/verify";
+    let diagnose = block("docs/run/troubleshooting.md", "authmesh status").text;
+    let before = format!("{verify}\necho \"$alice\" > token.txt\n{diagnose}");
     let printed = Reader::new("one_node_signs_a_user_out")
         .run("provider\nalice=$(token)")
-        .follow_with("docs/run/one-node.md", &[("authmesh revoke", verify)])
+        .follow_with("docs/run/one-node.md", &[("authmesh revoke", before.as_str())])
         .run(verify)
         .run("ls state")
         .printed()
         .await;
     let files = ["admin-token", "key-ring.toml", "marks"];
-    assert_order(&printed, &["200\n", "committed", "\n401\n"]);
+    let steps = ["200\n", "coherent, ready", "accepted", "committed", "\n401\n"];
+    assert_order(&printed, &steps);
     assert_order(&printed, &files);
 }
 
