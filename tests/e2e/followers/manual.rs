@@ -21,6 +21,7 @@ async fn start(cluster: &mut DevCluster, name: &'static str, run: impl FnOnce(&s
         let mut run = run(port);
         run.envs(variables)
             .env("ISSUER", &cluster.printed().issuer)
+            .env("JWKS_URL", format!("{}/jwks", cluster.printed().issuer))
             .env("AUDIENCE", "dev-api");
         run
     });
