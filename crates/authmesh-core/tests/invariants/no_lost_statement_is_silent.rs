@@ -2,11 +2,12 @@
 //! all detected and repaired, for key invalidations as well as revocations.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use authmesh_core::memory::Cluster;
 use authmesh_core::proto::ident::ChannelId;
-use authmesh_core::{AuthMesh, CommitState, Subject};
-use authmesh_testkit::{Faults, Op};
+use authmesh_core::{AuthMesh, CommitState, Confirm, Subject};
+use authmesh_testkit::{Faults, Op, fast_log_reader};
 use serde_json::json;
 
 use crate::support::{
@@ -227,14 +228,38 @@ async fn a_node_recovers_from_a_trimmed_or_emptied_log() {
     }
 }
 
+/// Without the list of members, a receipt waits for one lease. A failover in that time may have lost the commit.
+#[tokio::test(start_paused = true)]
+async fn time_alone_does_not_complete_a_receipt() {
+    for loses_redis in [false, true] {
+        let issuer = TestIssuer::new();
+        let wire = faulty_wire(&Cluster::new());
+        let a = node_through("a", &wire, &issuer).await;
+        let _members = wire.faults().on(Op::List).hang();
+        let revocation = a.revoke(Subject::new(issuer.url(), "alice")).confirm(Confirm::AllLive);
+        let fault = async {
+            tokio::time::sleep(Duration::from_millis(100)).await;
+            if loses_redis {
+                wire.faults().cut();
+            }
+        };
+        let (receipt, ()) = tokio::join!(revocation.into_future(), fault);
+        let receipt = receipt.unwrap();
+        assert_eq!(receipt.state, CommitState::Committed);
+        assert_eq!(receipt.missing.is_empty(), !loses_redis, "{receipt:?}");
+    }
+}
+
 /// A statement is committed while its channel is being reloaded: the log reader continues after it and never reads it.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_statement_skipped_by_a_reload_is_still_confirmed() {
     let cluster = Cluster::new();
     let issuer = TestIssuer::new();
     let wire = faulty_wire(&cluster);
     let a = Arc::new(node_through("a", &wire, &issuer).await);
     load(&a, "key", "old").await;
+    // The node has started the first epochs, and may start no others before this.
+    tokio::time::sleep(fast_log_reader().mint_period).await;
     let commits = wire.faults().on(Op::Commit).hang();
     let revoking = Arc::clone(&a);
     let removing = cache(&a);

@@ -72,6 +72,8 @@ pub(super) enum LoadPurpose {
     },
     /// The log was trimmed past the watermark, or the table may still lack revocations (`reload_at`).
     Reload,
+    /// The log lost writes again, before this node may start another epoch.
+    WriteBack,
     /// This node is about to start an epoch, because the log lost writes (`has_loss`) or the channel is dirty.
     BeforeNewEpoch {
         /// The epoch that needs a successor; `None`: there was no log.
@@ -131,6 +133,12 @@ impl ChannelState {
     pub(super) fn next_epoch_start(&self, config: &LogReaderConfig) -> Moment {
         self.last_epoch_start
             .map_or(Moment::ORIGIN, |at| at.plus(config.mint_period))
+    }
+
+    /// Reads the log again when this node may start an epoch, or earlier to see whether another node has started one.
+    pub(super) fn await_next_epoch(&mut self, now: Moment, config: &LogReaderConfig) {
+        let due = self.next_epoch_start(config).min(now.plus(config.watermark_period));
+        self.phase = Phase::Suspect { due };
     }
 
     pub(super) fn wants_new_epoch(&self, now: Moment, config: &LogReaderConfig) -> bool {

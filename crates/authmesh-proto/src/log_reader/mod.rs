@@ -145,6 +145,14 @@ impl LogReader {
         self.actions.push_back(Action::InvalidateLocally(id));
     }
 
+    /// Reads a channel's log for a new proof. Unlike a read of all heads, that works while another shard is down.
+    pub(crate) fn request_proof(&mut self, now: Moment, id: ChannelId) {
+        let channel = &mut self.channels[id.index()];
+        if channel.phase == Phase::Current {
+            channel.suspect(now);
+        }
+    }
+
     /// Whether a head that was read proves that nothing is missing: it is the watermark, or was the watermark until a
     /// notification overtook the read. `sent_at` is the instant before the read.
     #[must_use]
@@ -169,6 +177,11 @@ impl LogReader {
     #[must_use]
     pub fn proven(&self) -> Option<Moment> {
         self.channels.iter().map(|channel| channel.proven_at).min().flatten()
+    }
+
+    /// The send time of the last read that proved one channel current.
+    pub(crate) fn proven_at(&self, channel: ChannelId) -> Option<Moment> {
+        self.channels[channel.index()].proven_at
     }
 
     /// Whether the revocations of every channel were loaded at least once.
@@ -406,6 +419,10 @@ impl LogReader {
         };
         channel.has_read_table = true;
         match (purpose, head) {
+            (LoadPurpose::WriteBack, _) => {
+                channel.await_next_epoch(now, &self.config);
+                self.actions.push_back(channel.recommit(id));
+            }
             (LoadPurpose::BeforeNewEpoch { .. }, _) | (_, None) => {
                 channel.phase = Phase::Recommitting {
                     expected: head.map(|head| head.incarnation),
@@ -418,7 +435,7 @@ impl LogReader {
                 // Invalidates the channel again, because values may have been cached while the table was loading.
                 self.actions.push_back(purpose.invalidation(id));
                 match purpose {
-                    LoadPurpose::Join => {}
+                    LoadPurpose::Join | LoadPurpose::WriteBack => {}
                     LoadPurpose::Reload => self.actions.push_back(Action::Report(Event::Reloaded(id))),
                     LoadPurpose::Adopt { .. } | LoadPurpose::BeforeNewEpoch { .. } => {
                         self.actions.push_back(Action::Report(Event::Adopted(id)))
@@ -480,19 +497,21 @@ impl LogReader {
         if self.may_start_epoch(now, id) {
             self.actions.push_back(Action::Report(Event::LostWrites(id)));
             self.load(id, LoadPurpose::BeforeNewEpoch { epoch, has_loss: true });
+        } else if self.channels[id.index()].recommits == 0 {
+            // Only the epoch can wait. A node that never saw the lost revocations stays coherent without them.
+            let load = self.channels[id.index()].load(id, LoadPurpose::WriteBack);
+            self.actions.push_back(load);
         }
     }
 
     /// Whether this node may start an epoch now. If not, this schedules another read: another node may start one first.
     fn may_start_epoch(&mut self, now: Moment, id: ChannelId) -> bool {
         let channel = &mut self.channels[id.index()];
-        let next = channel.next_epoch_start(&self.config);
-        if now < next {
-            channel.phase = Phase::Suspect {
-                due: next.min(now.plus(self.config.watermark_period)),
-            };
+        let may_start = now >= channel.next_epoch_start(&self.config);
+        if !may_start {
+            channel.await_next_epoch(now, &self.config);
         }
-        now >= next
+        may_start
     }
 
     fn load(&mut self, id: ChannelId, purpose: LoadPurpose) {

@@ -32,6 +32,7 @@ mod calls;
 mod expiry;
 mod io;
 mod l2;
+mod lease_waits;
 mod registration;
 mod rules;
 mod shared;
@@ -64,6 +65,7 @@ pub use io::{
     Writer,
 };
 pub use l2::{L2Read, L2Validity, validate_l2};
+use lease_waits::LeaseWaits;
 use registration::Registration;
 pub use registration::STALE_AFTER;
 pub use rules::{AllSafetyRules, SafetyRule, SafetyRules};
@@ -140,6 +142,7 @@ pub struct NodeMachine<S = AllSafetyRules> {
     /// Invalidations whose statements have no position yet, so an L2 read cannot tell whether a value predates them.
     unpositioned: Unpositioned,
     statements: Statements,
+    lease_waits: LeaseWaits,
     tables: Tables,
     registration: Registration,
     /// When this node may next try to remove its own earlier runs from the cluster.
@@ -187,6 +190,7 @@ impl<S: SafetyRules> NodeMachine<S> {
             gossip: None,
             unpositioned: Unpositioned::default(),
             statements: Statements::new(),
+            lease_waits: LeaseWaits::default(),
             // Each node starts its audits at a different channel.
             tables: Tables::new(usize::from(origin.as_bytes()[0])),
             registration: Registration::new(),
@@ -314,7 +318,7 @@ impl<S: SafetyRules> NodeMachine<S> {
             .min(gossip)
             .min(self.next_expiry_sweep)
             .min(self.next_audit)
-            .min(self.statements.poll_timeout())
+            .min(self.lease_waits.poll_timeout())
             .min(self.deferred_timeout())
     }
 
@@ -421,8 +425,7 @@ impl<S: SafetyRules> NodeMachine<S> {
         self.drain_work(now, shared);
         // Logged statements count as committed once all members know this node.
         self.update_unvouched(now);
-        // One lease after its commit, a revocation counts as applied by every coherent node.
-        self.update_after_lease(now);
+        self.update_lease_waits(now);
         self.resolve_deferred_invalidations(now, shared);
         self.read_members(now);
         self.update_wait(now, shared);

@@ -44,6 +44,7 @@ impl<S: SafetyRules> NodeMachine<S> {
             gossip,
             unpositioned,
             statements: _,
+            lease_waits: _,
             tables: _,
             registration: _,
             next_run_removal: _,

@@ -1,6 +1,6 @@
 //! Submits this node's statements, and tracks their commits and which members have confirmed them.
 
-use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -55,8 +55,6 @@ pub(super) struct Statements {
     /// Statements that are in the log, but do not count as committed until this node is registered in Redis and known
     /// to every member.
     unvouched: BTreeSet<StatementId>,
-    /// For each committed statement, the time by which every coherent node has it.
-    deadlines: VecDeque<(Moment, StatementId)>,
 }
 
 impl Statements {
@@ -66,7 +64,6 @@ impl Statements {
             tracked_statements: BTreeMap::new(),
             unlogged_count: 0,
             unvouched: BTreeSet::new(),
-            deadlines: VecDeque::new(),
         }
     }
 
@@ -86,18 +83,6 @@ impl Statements {
 
     pub(super) fn get_mut(&mut self, id: &StatementId) -> Option<&mut TrackedStatement> {
         self.tracked_statements.get_mut(id)
-    }
-
-    pub(super) fn pop_expired(&mut self, now: Moment) -> Option<StatementId> {
-        let (due, id) = *self.deadlines.front()?;
-        (due <= now).then(|| {
-            self.deadlines.pop_front();
-            id
-        })
-    }
-
-    pub(super) fn poll_timeout(&self) -> Moment {
-        self.deadlines.front().map_or(Moment::NEVER, |(due, _)| *due)
     }
 }
 
@@ -412,8 +397,7 @@ impl<S: SafetyRules> NodeMachine<S> {
 
     /// Starts waiting for the confirmations of a committed revocation, whose caller waits until it is on every node.
     pub(super) fn await_members(&mut self, now: Now, id: StatementId) {
-        let due = now.boot.after_lease(self.config.log_reader.lease);
-        self.statements.deadlines.push_back((due, id));
+        self.start_lease_wait(now, id);
         // Both rules are always on in production. Only the simulation turns one off, to test its own checks.
         if !self.rules.on(SafetyRule::AwaitMembers) {
             self.set_confirmers(now, &[id], Arc::default());
@@ -448,13 +432,6 @@ impl<S: SafetyRules> NodeMachine<S> {
             .as_ref()
             .is_some_and(|members| !members.iter().any(is_missing));
         self.on_confirmed(now, id, is_everywhere);
-    }
-
-    /// One lease after a commit, every coherent node has read it.
-    pub(super) fn update_after_lease(&mut self, now: Now) {
-        while let Some(id) = self.statements.pop_expired(now.boot) {
-            self.on_confirmed(now, id, true);
-        }
     }
 
     /// Which members have applied a revocation of this node that a caller waits for. An empty `missing` list means

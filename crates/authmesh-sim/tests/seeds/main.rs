@@ -103,6 +103,12 @@ fn nodes_get_time_to_heal_after_a_late_fault() {
     }
 }
 
+/// Two failovers lose writes within 10 s. The second loses a revocation that another node has not seen.
+#[test]
+fn a_lost_revocation_gets_no_complete_receipt() {
+    assert_holds(&simulate(&Scenario::mixed(3_242_537_833), EnabledRules::default()));
+}
+
 /// Each seed runs into a documented hole that few seeds reach: a node joins just as an operator removes a member
 /// (4831), half of the cluster dies before Redis is emptied (3163), and all nodes that have a revocation stop (4603).
 #[test]

@@ -362,9 +362,17 @@ fn revocations_are_committed_before_a_new_epoch() {
     log_reader.handle(ms(103), Input::Recommitted(C, true));
     assert_eq!(drain(&mut log_reader), [Action::StartEpoch(C, Some(Epoch([1; 16])))]);
     log_reader.handle(ms(104), Input::EpochStarted(C, true));
-    let again = read_slice(&mut log_reader, ms(200), behind);
-    assert!(!again.contains(&Action::Load(C)), "at most one new epoch in 10 s");
+
+    // A further loss is written back at once, but its epoch waits for 10 s.
+    assert_eq!(read_slice(&mut log_reader, ms(200), behind.clone()), [Action::Load(C)]);
+    log_reader.handle(ms(201), Input::Loaded(C, ms(200), Some(Some(head(1, 3)))));
+    assert_eq!(drain(&mut log_reader), [Action::Recommit(C)]);
+    let during_recommit = read_slice(&mut log_reader, ms(1_201), behind.clone());
+    assert_eq!(during_recommit, []);
+    log_reader.handle(ms(1_202), Input::Recommitted(C, true));
+    assert_eq!(drain(&mut log_reader), []);
     assert!(log_reader.settled(C).is_none());
+    assert!(read_slice(&mut log_reader, ms(10_103), behind).contains(&Action::Report(Event::LostWrites(C))));
 }
 
 /// After FLUSHALL no node may take "no log" for the state that it had applied.
