@@ -166,7 +166,7 @@ async fn not_before_is_in_the_time_of_the_issuer() {
     eventually("the other node has the revocation", || is_revoked(&dated, &alice)).await;
 
     let receipt = dated.revoke(Subject::new(issuer.url(), "bob")).await.unwrap();
-    assert_eq!(receipt.not_before, Some(START + 70));
+    assert_eq!(receipt.not_before, Some(START + 71), "`Date` is rounded down");
     assert!(is_revoked(&dated, &bob).await);
     eventually("the other node has the revocation", || is_revoked(&accepted, &bob)).await;
 }
@@ -204,7 +204,7 @@ async fn two_clocks_correct_a_third_for_a_revocation() {
         let token = long_lived(&issuer);
         b.verifier().verify(&token).await.unwrap();
         let receipt = a.revoke(Subject::new(issuer.url(), "alice")).await.unwrap();
-        assert_eq!(receipt.not_before, Some(START), "{by} s behind");
+        assert_eq!(receipt.not_before, Some(START + 1), "{by} s behind");
         eventually("b has the revocation", || is_revoked(&b, &token)).await;
     }
 }

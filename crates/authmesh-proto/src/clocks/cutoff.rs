@@ -15,6 +15,8 @@ pub const TOLERANCE_SECS: u64 = 5;
 pub struct KnownTimes {
     /// The time by which the node judges the issuer's tokens.
     pub now: Unix,
+    /// Whether `now` comes from other clocks, and so is only a lower bound.
+    pub is_corrected: bool,
     /// A clock that contradicts `now`, and may be the right one.
     pub alternative: Option<RangeInclusive<Unix>>,
     /// The clock of Redis.
@@ -46,15 +48,18 @@ impl KnownTimes {
     pub fn cutoff(&self) -> Cutoff {
         let limit = self.now.saturating_add(MAX_CUTOFF_MOVE_SECS);
         let redis = self.redis.as_ref();
-        // Redis counts only if it proves that `now` is behind, by a plausible time. Then err on the late side.
-        let later_redis = redis.filter(|redis| self.now < *redis.start() && *redis.start() <= limit);
-        let by_issuer = self.issuer.max(self.accepted);
-        let wanted = by_issuer.max(later_redis.map(|redis| *redis.end()));
+        // Once the machine's clock is known to be wrong, err on the late side: `Date` is rounded down to a second.
+        // Redis counts only if its time is plausible.
+        let counts = |earliest: Unix| self.is_corrected || self.now < earliest;
+        let later_redis = redis.filter(|redis| counts(*redis.start()) && *redis.start() <= limit);
+        let later_issuer = self.issuer.filter(|date| counts(*date));
+        let by_clocks = later_issuer.map(|date| date.saturating_add(1));
+        let wanted = by_clocks.max(later_redis.map(|redis| *redis.end())).max(self.accepted);
         let time = wanted.unwrap_or(0).clamp(self.now, limit);
 
         let by_members = self.members.filter(|at| at.saturating_sub(time) > TOLERANCE_SECS);
         let by_cluster = redis.map(|redis| *redis.start()).max(by_members);
-        let latest = by_issuer.max(by_cluster).max(self.caller);
+        let latest = self.issuer.max(self.accepted).max(by_cluster).max(self.caller);
         let missed_secs = latest.filter(|latest| *latest > time).map(|latest| latest - time);
         let dispute = self.alternative.as_ref().filter(|_| missed_secs.is_none());
         let skew = dispute.map_or(0, |clock| distance(clock, time)).max(time - self.now);

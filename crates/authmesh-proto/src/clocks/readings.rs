@@ -316,6 +316,7 @@ impl Clocks {
         let cluster = cluster.filter(|_| issuer.is_none());
         KnownTimes {
             now: time.now,
+            is_corrected: time.now != now.wall,
             redis: self.redis.map(|redis| redis.range(now.boot)),
             issuer,
             members: cluster

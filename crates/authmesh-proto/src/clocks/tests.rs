@@ -157,15 +157,15 @@ fn a_cutoff_moves_by_at_most_five_minutes_and_says_what_it_misses() {
         ([300, 0, 0, 0], (300, None, Some(300))),
         ([301, 0, 0, 0], (0, Some(301), None)),
         ([-900, 0, 0, 0], (0, None, None)),
-        ([0, 120, 0, 0], (120, None, Some(120))),
+        ([0, 120, 0, 0], (121, None, Some(121))),
         ([0, 301, 0, 0], (300, Some(1), Some(300))),
         ([0, -900, 0, 0], (0, None, Some(900))),
         ([0, 0, 20, 20], (20, None, Some(20))),
         ([0, 0, 7200, 0], (300, Some(6900), Some(300))),
         ([0, 0, 0, 1], (0, Some(1), None)),
         // The machine's clock is overruled.
-        ([900, 900, 0, 0], (900, None, None)),
-        ([-900, -900, -900, -900], (-900, None, None)),
+        ([900, 900, 0, 0], (901, None, None)),
+        ([-900, -900, -900, -900], (-899, None, None)),
     ] {
         let [redis, issuer, accepted, caller] = times;
         let mut known = clocks(Some(redis), Some(reading(issuer, 0))).known_times("a", after(0));
@@ -186,7 +186,7 @@ fn a_cutoff_follows_the_issuer_whether_a_cache_keeps_the_date_or_writes_its_own(
         let cutoff = clocks(Some(0), Some(reading(date, 600)))
             .known_times("a", after(0))
             .cutoff();
-        assert_eq!((lead(cutoff.time), cutoff.missed_secs), (10, None), "{date}");
+        assert_eq!((lead(cutoff.time), cutoff.missed_secs), (11, None), "{date}");
     }
 }
 

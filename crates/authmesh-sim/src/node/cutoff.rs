@@ -29,9 +29,9 @@ impl Node {
         } else if let Some(time) = self.machine.gossip().and_then(|gossip| gossip.members_clock(now.boot)) {
             clocks.record_members(time, now);
         }
-        if self.knows_issuer_time() {
+        if let Some(date) = self.issuer_date(true_time) {
             let date = Reading {
-                time: Duration::from_secs(true_time),
+                time: Duration::from_secs(date),
                 uncertainty: Duration::ZERO,
                 at: now,
             };
@@ -45,6 +45,12 @@ impl Node {
     /// the node's random ID decides whether it knows the issuer's clock.
     fn knows_issuer_time(&self) -> bool {
         self.machine.origin().as_bytes()[1].is_multiple_of(2)
+    }
+
+    /// `Date` is rounded down, so a reading that the node has advanced since can be a second behind.
+    fn issuer_date(&self, true_time: Unix) -> Option<Unix> {
+        let lag = self.machine.origin().as_bytes()[2] % 2;
+        self.knows_issuer_time().then(|| true_time - Unix::from(lag))
     }
 
     /// The cutoff of a revocation that is made when the machine's clock shows `now`.
@@ -65,10 +71,11 @@ impl Node {
     /// For the checker: how much of the true time this node has evidence of, if its machine's clock shows `now`.
     #[must_use]
     pub fn evident_time(&self, now: Now, true_time: Unix) -> Unix {
-        if self.shared.redis_clock.get().is_some() || self.knows_issuer_time() {
+        if self.shared.redis_clock.get().is_some() || self.issuer_date(true_time) > Some(now.wall) {
             return true_time;
         }
         let members = self.machine.gossip().and_then(|gossip| gossip.members_clock(now.boot));
+        let members = members.filter(|_| !self.knows_issuer_time());
         let by_members = members.unwrap_or(0).saturating_sub(TOLERANCE_SECS);
         now.wall.max(self.highest_iat).max(by_members).min(true_time)
     }
