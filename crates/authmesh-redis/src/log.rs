@@ -26,6 +26,10 @@ impl Log for RedisAdapter {
         self.link().has_replied()
     }
 
+    fn renewal_warning(&self) -> Option<String> {
+        self.link().renewal_warning()
+    }
+
     fn replication_warning(&self) -> Option<String> {
         self.link().replication_warning()
     }

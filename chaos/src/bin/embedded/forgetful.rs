@@ -27,6 +27,10 @@ impl<L: Log> Log for ForgetfulLog<L> {
         self.0.has_replied()
     }
 
+    fn renewal_warning(&self) -> Option<String> {
+        self.0.renewal_warning()
+    }
+
     fn replication_warning(&self) -> Option<String> {
         self.0.replication_warning()
     }

@@ -102,6 +102,12 @@ pub trait Log: fmt::Debug + Send + Sync {
         nonce: Nonce,
     ) -> BoxFuture<'_, Result<bool, PortError>>;
 
+    /// Why no new connection to the store can be opened while the open ones work, for the node's list of problems. It
+    /// must not block. Default: `None`.
+    fn renewal_warning(&self) -> Option<String> {
+        None
+    }
+
     /// Why a failover of the store is known to be unsafe now, for the node's list of problems. It must not block.
     /// Default: `None`.
     fn replication_warning(&self) -> Option<String> {

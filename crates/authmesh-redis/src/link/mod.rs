@@ -158,6 +158,11 @@ impl Link {
         servers.iter().find_map(RedisServer::replication_warning)
     }
 
+    pub(crate) fn renewal_warning(&self) -> Option<String> {
+        let servers: Vec<RedisServer> = self.0.servers.lock().values().cloned().collect();
+        servers.iter().find_map(RedisServer::renewal_warning)
+    }
+
     pub(crate) fn known_map(&self) -> Option<Arc<SlotMap>> {
         self.0.map.borrow().clone()
     }

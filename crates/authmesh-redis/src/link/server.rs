@@ -77,6 +77,16 @@ pub(super) struct OpenConnection {
     confirmed_at: Instant,
     /// The connection is due for renewal regardless of its age.
     renews_early: bool,
+    /// Why the last renewal has failed.
+    renewal_error: Option<PortError>,
+}
+
+impl OpenConnection {
+    /// A server of a Redis Cluster reports itself when it is replaced. So it stays in use while its address is merely
+    /// unreachable, as when DNS fails.
+    const fn outlives_max_age(&self) -> bool {
+        self.facts.is_cluster && matches!(self.renewal_error, Some(PortError::Unavailable(_)))
+    }
 }
 
 #[derive(Clone)]
@@ -219,6 +229,21 @@ impl RedisServer {
             )),
             false => self.commits().wait_warning(),
         }
+    }
+
+    /// Why no new connection can be opened, although the shared one still works.
+    pub(super) fn renewal_warning(&self) -> Option<String> {
+        self.current_connection()?;
+        Some(
+            self.0
+                .state
+                .lock()
+                .current
+                .as_ref()?
+                .renewal_error
+                .as_ref()?
+                .to_string(),
+        )
     }
 
     /// The number of the shared connection. Connections opened under a lower number may lead to another server.
@@ -454,7 +479,7 @@ impl RedisServer {
             number: state.number,
             confirmed_at: current.confirmed_at,
             is_renewal_due: current.renews_early || age + self.config().renewal_margin() >= max_age,
-            is_expired: age >= max_age,
+            is_expired: age >= max_age && !current.outlives_max_age(),
         })
     }
 
@@ -497,7 +522,7 @@ impl RedisServer {
                 if attempts.last_failure.is_some() {
                     attempts.backoff = (attempts.backoff * 2).min(MAX_BACKOFF);
                 }
-                let kept = self.keep_or_discard().await;
+                let kept = self.keep_or_discard(&error).await;
                 attempts.last_failure = Some((Instant::now(), error.clone()));
                 kept.ok_or(error)
             }
@@ -531,6 +556,7 @@ impl RedisServer {
             facts,
             confirmed_at: shared.confirmed_at,
             renews_early: false,
+            renewal_error: None,
         });
         drop(state);
         if is_replacement {
@@ -541,7 +567,8 @@ impl RedisServer {
     }
 
     /// Decides on the old connection after a failed renewal. Returns it if the address still leads to its server.
-    async fn keep_or_discard(&self) -> Option<SharedConnection> {
+    async fn keep_or_discard(&self, error: &PortError) -> Option<SharedConnection> {
+        self.0.state.lock().current.as_mut()?.renewal_error = Some(error.clone());
         let old = self.open_connection()?;
         let checked_at = Instant::now();
         let has_conflict = *self.address_sample().lock() == AddressSample::SeveralPrimaries;

@@ -108,18 +108,19 @@ async fn the_bus_notices_a_frozen_server_and_recovers() {
 async fn the_bus_survives_a_dead_server_and_a_killed_connection() {
     let (mut server, adapter) = Server::connected().await;
     let mut notifications = subscribe(&adapter).await;
-    server.kill();
-    wait_until_broken(&mut notifications).await;
-    server.restart().await;
-    wait_until_broken(&mut notifications).await;
-    wait_until_notified(&adapter, &mut notifications).await;
-
+    // This comes first, because a restart also renews the connection that it kills.
     eventually("the bus has one connection of its own", async || {
         server.cli(&["CLIENT", "LIST", "TYPE", "pubsub"]).lines().count() == 1
     })
     .await;
     assert_eq!(server.cli(&["CLIENT", "KILL", "TYPE", "pubsub"]), "1");
     wait_until_broken(&mut notifications).await;
+    wait_until_broken(&mut notifications).await;
+    wait_until_notified(&adapter, &mut notifications).await;
+
+    server.kill();
+    wait_until_broken(&mut notifications).await;
+    server.restart().await;
     wait_until_broken(&mut notifications).await;
     wait_until_notified(&adapter, &mut notifications).await;
 

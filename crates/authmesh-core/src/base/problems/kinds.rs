@@ -116,6 +116,15 @@ problem_kinds! {
             lists the missing permissions.",
         recovery: "Redis pub/sub no longer fails",
     }
+    REDIS_CONNECTIONS_FAILING {
+        name: "redis_connections_failing",
+        severity: Warning,
+        delay_seconds: 5,
+        log: (WARN, "authmesh::reports::redis"),
+        summary: "this node cannot open new connections to Redis, so it loses Redis when an open one ends",
+        remedy: "Check the password, the DNS name and the limit `maxclients` of Redis. Until then, do not restart nodes.",
+        recovery: "new connections to Redis no longer fail",
+    }
     REPLICATION_UNSAFE {
         name: "replication_unsafe",
         severity: Warning,

@@ -25,6 +25,9 @@ impl Node {
         } else if let Some(error) = self.ports.bus.current_error() {
             review.raise(kinds::PUBSUB_FAILING, None, &error);
         }
+        if let Some(warning) = self.ports.log.renewal_warning() {
+            review.raise(kinds::REDIS_CONNECTIONS_FAILING, None, &warning);
+        }
         if let Some(warning) = self.ports.log.replication_warning() {
             review.raise(kinds::REPLICATION_UNSAFE, None, &warning);
         }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use authmesh_core::ports::{Log, PortError, Store};
-use authmesh_redis::RedisAdapter;
+use authmesh_redis::{RedisAdapter, Secret};
 use authmesh_test_support::ports::Port;
 use authmesh_test_support::redis_cluster::RedisCluster;
 use authmesh_test_support::relay::Relay;
@@ -86,6 +86,55 @@ async fn the_known_cluster_outlives_a_dead_address_but_not_a_rejection() {
     wait_until_refused(&follower, "redis.password").await;
     new.kill();
     eventually("the known cluster is used", async || follower.heads().await.is_ok()).await;
+}
+
+/// Commits and reads for two maximum ages, and returns the warning about renewals.
+async fn outlast_renewals(adapter: &RedisAdapter) -> String {
+    for n in 0..2 {
+        tokio::time::sleep(MAX_AGE).await;
+        let newest = commit_ok(adapter, invalidation(n)).await;
+        assert_eq!(head(adapter).await, Some(newest.head));
+    }
+    adapter.renewal_warning().unwrap()
+}
+
+#[tokio::test]
+async fn an_outdated_password_keeps_the_open_connections() {
+    let (cluster, _bus) = small_cluster().await;
+    for server in [cluster, Server::start().await] {
+        let set_user = |password| {
+            server.cli(&[
+                "ACL",
+                "SETUSER",
+                "node",
+                "on",
+                "allcommands",
+                "~*",
+                "&*",
+                "resetpass",
+                password,
+            ])
+        };
+        assert_eq!(set_user(">old"), "OK");
+        let config = server.config().username("node").password(Secret::new("old"));
+        let adapter = adapter(config.reconnect_after(MAX_AGE)).await;
+        set_user(">new");
+        assert!(outlast_renewals(&adapter).await.contains("redis.password"));
+        set_user(">old");
+        eventually("a renewal succeeds", async || {
+            adapter.heads().await.unwrap();
+            adapter.renewal_warning().is_none()
+        })
+        .await;
+    }
+}
+
+#[tokio::test]
+async fn a_cluster_that_new_connections_cannot_reach_stays_in_use() {
+    let (server, _bus) = small_cluster().await;
+    let adapter = adapter(server.config().reconnect_after(MAX_AGE)).await;
+    assert_eq!(server.cli(&["CONFIG", "SET", "bind", "127.0.0.2"]), "OK");
+    assert!(outlast_renewals(&adapter).await.contains("cannot be reached"));
 }
 
 #[tokio::test]

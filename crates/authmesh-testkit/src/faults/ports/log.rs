@@ -21,6 +21,10 @@ impl<T: Log + ?Sized> Log for Faulty<T> {
         self.inner.has_replied()
     }
 
+    fn renewal_warning(&self) -> Option<String> {
+        self.inner.renewal_warning()
+    }
+
     fn replication_warning(&self) -> Option<String> {
         self.inner.replication_warning()
     }
