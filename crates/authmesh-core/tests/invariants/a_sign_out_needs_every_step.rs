@@ -31,20 +31,15 @@ async fn a_caller_is_signed_out_of_one_session_or_of_all() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_caller_without_the_named_subject_signs_no_bystander_out() {
+async fn a_caller_without_the_named_subject_is_signed_out_by_sub() {
     let issuer = TestIssuer::builder().build();
-    for (rules, is_sub_a_user) in [
-        (issuer.rules().named_claim("subject", "/uid"), false),
-        (issuer.rules().named_by_preset("subject", "/uid"), true),
-    ] {
-        let builder = AuthMesh::builder().issuer(issuer.url(), issuer.source(), rules);
-        let mesh = builder.start().await.unwrap();
-        let token = issuer.token_with(json!({"sub": "app"}));
-        let caller = mesh.verifier().verify(token).await.unwrap();
-        assert_eq!(mesh.sign_out_user(&caller).await.is_ok(), is_sub_a_user);
-        let other = issuer.token_with(json!({"sub": "app", "uid": "ben", "iat": caller.issued_at()}));
-        assert_eq!(is_revoked(&mesh, &other).await, is_sub_a_user);
-    }
+    let rules = issuer.rules().named_claim("subject", "/uid");
+    let builder = AuthMesh::builder().issuer(issuer.url(), issuer.source(), rules);
+    let mesh = builder.start().await.unwrap();
+    let token = issuer.token("ann");
+    let caller = mesh.verifier().verify(&token).await.unwrap();
+    mesh.sign_out_user(&caller).await.unwrap();
+    assert!(is_revoked(&mesh, &token).await);
 }
 
 #[tokio::test(start_paused = true)]

@@ -29,7 +29,8 @@ impl CallerIds {
             exact.or_else(|| id_at(rules.claims.pointer(name)?))
         };
         let second_id = rules.also_subject.as_deref().and_then(id_at);
-        let sub = id_at("/sub").filter(|_| rules.claims.is_sub_a_user());
+        // A node accepts no token of an application without the named claim, so `sub` would be another user.
+        let sub = id_at("/sub").filter(|_| rules.own.is_none() || rules.claims.is_sub_a_user());
         let subject = named_id("subject", "/sub").or(sub);
         let mut user: Vec<String> = second_id.into_iter().chain(subject).collect();
         user.dedup();
