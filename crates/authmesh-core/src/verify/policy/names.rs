@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use super::own::is_within_id;
 use crate::base::error::BuildError;
 use crate::base::text::is_pointer;
 
@@ -47,6 +48,13 @@ impl ClaimNames {
         text.starts_with(|first: char| first.is_ascii_lowercase())
             && text.len() <= Self::MAX_NAME_BYTES
             && text.bytes().all(is_allowed)
+    }
+
+    /// Whether an application's own token loses this claim, because its `sub` and `sid` are replaced by IDs.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_hidden_by_ids(name: &str, pointer: &str) -> bool {
+        is_within_id(pointer) && !["subject", "session"].contains(&name)
     }
 
     /// The JSON pointer of a named claim.

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::{AUDIENCE, ClaimRule, Rules};
+use super::{AUDIENCE, ClaimNames, ClaimRule, Rules};
 use crate::base::error::BuildError;
 use crate::jose::AlgorithmSet;
 
@@ -16,6 +16,10 @@ pub(crate) struct OwnRules {
     pub(crate) implied_audiences: Option<Vec<String>>,
     pub(crate) signs_only_access_tokens: bool,
     pub(crate) refresh_rules: BTreeSet<String>,
+}
+
+pub(super) fn is_within_id(pointer: &str) -> bool {
+    pointer.starts_with("/sub/") || pointer.starts_with("/sid/")
 }
 
 impl Rules {
@@ -33,7 +37,7 @@ impl Rules {
 
     /// Whether the value at this pointer is gone once the IDs of the user and the session have become strings.
     pub(crate) fn is_lost_in_completion(&self, pointer: &str) -> bool {
-        self.own.is_some() && (pointer.starts_with("/sub/") || pointer.starts_with("/sid/"))
+        self.own.is_some() && is_within_id(pointer)
     }
 
     /// Makes these the rules for an application's own tokens.
@@ -89,11 +93,8 @@ impl Rules {
         if own.implied_audiences.is_some() && self.audience_claim != AUDIENCE {
             return reject("omits_audience", "contradicts `audience_claim`");
         }
-        let mut names = self
-            .claims
-            .iter()
-            .filter(|(name, _)| !["subject", "session"].contains(name));
-        if let Some((name, _)) = names.find(|(_, pointer)| self.is_lost_in_completion(pointer)) {
+        let mut names = self.claims.iter();
+        if let Some((name, _)) = names.find(|(name, pointer)| ClaimNames::is_hidden_by_ids(name, pointer)) {
             return reject(
                 "named_claim",
                 &format!("{name:?} is within sub or sid, which become IDs: let the application give it its own claim"),

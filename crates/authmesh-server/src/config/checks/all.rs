@@ -214,7 +214,9 @@ fn check_at_least(settings: &ValueMap, problems: &mut Diagnostics, greater: &str
 
 fn warn_about_dangers(settings: &ValueMap, warnings: &mut Diagnostics) {
     if settings.flag("danger.without_issued_at") {
-        let message = "is on: tokens without iat are accepted, and such a token can outlive its revocation.";
+        let message = "is on: tokens without iat are accepted, and such a token can outlive its revocation. A sign-out \
+                       also rejects its user's new tokens without iat. If another claim has the time of issue, set \
+                       issued_at_claim instead.";
         warnings.report(settings, "danger.without_issued_at", message);
     }
     for index in 0..settings.count("issuers") {

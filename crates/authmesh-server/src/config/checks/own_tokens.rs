@@ -1,5 +1,6 @@
 //! Checks the section `[issuers.own]`, and reads the keys that it names.
 
+use authmesh_core::ClaimNames;
 use authmesh_core::jose::{Algorithm, AlgorithmSet};
 use authmesh_core::setup::key_files::KeyFiles;
 use authmesh_core::setup::secrets::{parse_secret, secret_warning};
@@ -65,6 +66,7 @@ pub(crate) fn check(settings: &ValueMap, problems: &mut Diagnostics, warnings: &
             continue;
         };
         check_conflicts(issuer, own_key, problems);
+        check_named_claims(issuer, problems);
         if let Ok(own) = IssuerOwn::from_settings(settings, index) {
             check_keys(issuer, &own, problems, warnings);
         }
@@ -139,6 +141,16 @@ fn check_conflicts(issuer: Issuer<'_>, own_key: &str, problems: &mut Diagnostics
             issuer.path("claim_rules"),
             message,
         );
+    }
+}
+
+fn check_named_claims(issuer: Issuer<'_>, problems: &mut Diagnostics) {
+    let entries = issuer.settings.list(&issuer.path("claims"));
+    let mut claims = entries.iter().filter_map(|entry| ClaimNames::parse(entry).ok());
+    if let Some((name, _)) = claims.find(|(name, pointer)| ClaimNames::is_hidden_by_ids(name, pointer)) {
+        let message =
+            format!("has {name:?} within sub or sid, which become IDs: let the application give it its own claim.");
+        issuer.report(problems, "claims", message);
     }
 }
 

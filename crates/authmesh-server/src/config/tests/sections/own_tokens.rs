@@ -60,6 +60,11 @@ fn unsafe_combinations_are_rejected() {
             "omits = [\"iss\"]\n".to_owned(),
             "the issuer has no key",
         ),
+        (
+            rules_and("claims = [\"subject=/sub/id\", \"tenant=/sub/org\"]"),
+            KEY.to_owned(),
+            "claims has \"tenant\" within sub",
+        ),
         (RULES.to_owned(), key_and("omits = [\"iat\"]"), "set issued_at_claim"),
         (
             RULES.to_owned(),
