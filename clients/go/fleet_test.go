@@ -11,10 +11,7 @@ import (
 	"time"
 )
 
-const (
-	fleetSize     = 8
-	tokenLifetime = time.Hour
-)
+const fleetSize = 8
 
 type arrival struct {
 	at   time.Duration
@@ -48,8 +45,9 @@ func sparse(random *rand.Rand) (arrivals []arrival) {
 	return arrivals
 }
 
-// replay sends each request to a random worker, in virtual time, and returns the share of hits.
-func replay(t *testing.T, random *rand.Rand, arrivals []arrival) float64 {
+// replay sends each request to a random worker, in virtual time, and returns the share of hits. A verdict ends for all
+// workers at once, when its lifetime has passed.
+func replay(t *testing.T, random *rand.Rand, arrivals []arrival, lifetime time.Duration) float64 {
 	var shared clock
 	node := newNode(t, withTags("a"))
 	node.setVerify(func(w http.ResponseWriter, r *http.Request, reply object) {
@@ -66,7 +64,7 @@ func replay(t *testing.T, random *rand.Rand, arrivals []arrival) float64 {
 	for i, a := range arrivals {
 		shared.advance(a.at - shared.now().monotonic)
 		if a.at >= expiries[a.user] {
-			expiries[a.user] = a.at + tokenLifetime
+			expiries[a.user] = a.at + lifetime
 		}
 		worker := workers[random.IntN(fleetSize)]
 		if i%10 == 0 {
@@ -78,14 +76,26 @@ func replay(t *testing.T, random *rand.Rand, arrivals []arrival) float64 {
 	return 1 - float64(len(node.calls()))/float64(len(arrivals))
 }
 
-func TestEightWorkersHaveNinetyPercentHits(t *testing.T) {
+func TestTheHitRateOfEightWorkersDependsOnTheLifetime(t *testing.T) {
 	t.Parallel()
-	for name, traffic := range map[string]func(*rand.Rand) []arrival{"pages": pages, "sparse": sparse} {
+	for _, c := range []struct {
+		name     string
+		traffic  func(*rand.Rand) []arrival
+		lifetime time.Duration
+		minShare float64
+	}{
+		{"pages", pages, time.Hour, 0.9},
+		{"pages", pages, 5 * time.Minute, 0.8},
+		{"pages", pages, 30 * time.Second, 0.4},
+		{"sparse", sparse, time.Hour, 0.9},
+		{"sparse", sparse, 5 * time.Minute, 0.35},
+		{"sparse", sparse, 30 * time.Second, 0.05},
+	} {
 		random := rand.New(rand.NewPCG(1, 0))
-		arrivals := traffic(random)
-		share := replay(t, random, arrivals)
-		t.Logf("%s: %.1f %% of %d requests are hits", name, 100*share, len(arrivals))
-		if share < 0.9 {
+		arrivals := c.traffic(random)
+		share := replay(t, random, arrivals, c.lifetime)
+		t.Logf("%s, %v: %.1f %% of %d requests are hits", c.name, c.lifetime, 100*share, len(arrivals))
+		if share < c.minShare {
 			t.Fail()
 		}
 	}
