@@ -72,14 +72,12 @@ impl Refusal {
 pub enum PartialEffect {
     /// Nothing, except perhaps a row whose token value was never returned.
     Nothing,
-    /// Hidden, but stable.
-    #[doc(hidden)]
+    /// The tokens were revoked in the cluster, so every node rejects them for a day. The table may not be updated yet.
     Marked,
 }
 
 impl PartialEffect {
-    /// The tokens were revoked in the cluster, so every node rejects them for a day. The table may not be updated yet.
-    #[doc(alias = "Marked")]
+    /// Another name for [`Self::Marked`].
     pub const REVOKED_IN_CLUSTER: Self = Self::Marked;
 
     const fn message_suffix(self) -> &'static str {

@@ -91,8 +91,7 @@ pub enum UpstreamFault {
     Unreachable,
     /// Connecting, or the whole call, timed out.
     Timeout,
-    /// Hidden, but stable.
-    #[doc(hidden)]
+    /// The response is invalid: a wrong status, content type, size or issuer, or a redirect.
     Answer,
     /// The local configuration is wrong: a URL that policy forbids, or credentials that the upstream rejects. Retrying
     /// does not help.
@@ -103,8 +102,7 @@ pub enum UpstreamFault {
 }
 
 impl UpstreamFault {
-    /// The response is invalid: a wrong status, content type, size or issuer, or a redirect.
-    #[doc(alias = "Answer")]
+    /// Another name for [`Self::Answer`].
     pub const INVALID_RESPONSE: Self = Self::Answer;
 
     /// A stable label for metrics and traces.

@@ -61,7 +61,6 @@ pub type Place = (Epoch, u64);
 
 /// The result of an attempt to take the lock in L2.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[expect(clippy::manual_non_exhaustive, reason = "the hidden variant is `NO_LOG`")]
 pub enum LeaseOutcome {
     /// This node has the lock. The value must be stored with this epoch and L2 generation (see [`Place`]).
     Taken(Epoch, u64),
@@ -69,16 +68,14 @@ pub enum LeaseOutcome {
     Held(Nonce),
     /// L2 has a current value: read again.
     Present,
-    /// Hidden, but stable.
-    #[doc(hidden)]
+    /// The channel has no log yet, and so no [`Place`] with which a value could be stored.
     Unborn,
     /// The key's source is being written, so no value may be kept.
     OnHold,
 }
 
 impl LeaseOutcome {
-    /// The channel has no log yet, and so no [`Place`] with which a value could be stored.
-    #[doc(alias = "Unborn")]
+    /// Another name for [`Self::Unborn`].
     pub const NO_LOG: Self = Self::Unborn;
 }
 
@@ -89,21 +86,17 @@ pub enum HoldOutcome {
     Taken,
     /// This writer's hold had not expired, and is extended.
     Renewed,
-    /// Hidden, but stable.
-    #[doc(hidden)]
+    /// The channel has no log yet.
     Unborn,
-    /// Hidden, but stable.
-    #[doc(hidden)]
+    /// The maximum number of writers already have a hold on the key.
     Crowded,
 }
 
 impl HoldOutcome {
-    /// The channel has no log yet.
-    #[doc(alias = "Unborn")]
+    /// Another name for [`Self::Unborn`].
     pub const NO_LOG: Self = Self::Unborn;
 
-    /// The maximum number of writers already have a hold on the key.
-    #[doc(alias = "Crowded")]
+    /// Another name for [`Self::Crowded`].
     pub const TOO_MANY_WRITERS: Self = Self::Crowded;
 }
 

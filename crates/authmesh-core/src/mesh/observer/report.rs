@@ -14,30 +14,22 @@ use serde::Serialize;
 #[cfg_attr(feature = "schemars", derive(schemars::JsonSchema), schemars(inline))]
 pub enum Inconsistency {
     /// L1 would serve a verdict although this node has a revocation of the token. This must never happen.
-    ///
-    /// Hidden, but stable.
-    #[doc(hidden)]
     Marks,
     /// L1 and L2 have different valid values for the same key.
     Level2,
     /// Redis lacks a revocation that this node has, or has a revocation that this node lacks.
     Table,
     /// A coherent member lacks a revocation that this node has, or has a revocation that this node lacks.
-    ///
-    /// Hidden, but stable.
-    #[doc(hidden)]
     PeerMarks,
     /// A coherent member's L1 has a different value for the same key.
     PeerValue,
 }
 
 impl Inconsistency {
-    /// L1 would serve a verdict although this node has a revocation of the token. This must never happen.
-    #[doc(alias = "Marks")]
+    /// Another name for [`Self::Marks`].
     pub const REVOKED_VERDICT: Self = Self::Marks;
 
-    /// A coherent member lacks a revocation that this node has, or has a revocation that this node lacks.
-    #[doc(alias = "PeerMarks")]
+    /// Another name for [`Self::PeerMarks`].
     pub const PEER_REVOCATIONS: Self = Self::PeerMarks;
 
     /// All kinds.
