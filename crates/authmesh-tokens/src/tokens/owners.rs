@@ -263,6 +263,9 @@ impl Tokens {
         let batch = self.0.mesh.revoke_all([order.sparing_records().covering(self.now())]);
         let receipts = batch.why("the sessions were ended").deadline(CONFIRM_TIMEOUT).await;
         let receipts = receipts.map_err(|batch| batch.error)?;
+        if self.0.mesh.sign_outs().has_member_that_ignores_cutoffs() {
+            self.wait_for_sign(owner).await;
+        }
         Ok(receipts.iter().all(|receipt| receipt.state == CommitState::Committed))
     }
 }

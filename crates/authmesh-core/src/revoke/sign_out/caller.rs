@@ -65,7 +65,7 @@ impl SignOuts {
             kept_session: None,
             has_condition: false,
         };
-        let mut sessions = (!options.tokens_only && !self.is_own_issuer(issuer)).then_some(owner);
+        let mut sessions = (!options.tokens_only && !self.is_records_issuer(issuer)).then_some(owner);
         let mut requests = Vec::new();
         for id in ids {
             let (mut order, subjects, selector): (RevocationRequest, _, _) = match id {

@@ -246,7 +246,7 @@ impl SignOuts {
     }
 
     /// Whether this is one of the two issuers of this node's token records: that of signed tokens, or that of API keys.
-    pub fn is_own_issuer(&self, issuer: &str) -> bool {
+    pub fn is_records_issuer(&self, issuer: &str) -> bool {
         self.records.lock().values().any(|records| records.is_issuer(issuer))
     }
 

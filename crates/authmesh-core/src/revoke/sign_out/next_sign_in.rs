@@ -4,6 +4,7 @@
 
 use std::time::Duration;
 
+use authmesh_proto::announced::ISSUES_AFTER_CUTOFF;
 use authmesh_proto::clocks::TOLERANCE_SECS;
 use authmesh_proto::crypto::ScopeKind;
 use tokio::time::{sleep, timeout};
@@ -15,7 +16,19 @@ const MAX_WAIT: Duration = Duration::from_secs(2);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 impl SignOuts {
-    /// Waits only for a user of an application's own tokens. If the wait is too short, the receipt gets a warning.
+    /// Whether a member of an older release could issue a token from the token records that is already revoked.
+    #[must_use]
+    pub fn has_member_that_ignores_cutoffs(&self) -> bool {
+        let node = self.revoker.node();
+        let now = node.now();
+        let machine = node.machine();
+        machine
+            .announced_kinds(now)
+            .any(|kinds| !kinds.contains(&ISSUES_AFTER_CUTOFF))
+    }
+
+    /// Waits only if the user's next token may come from an issuer that does not wait itself. If the wait is too short,
+    /// the receipt gets a warning.
     pub(super) async fn await_next_sign_in(&self, result: &mut SignOutReceipt) {
         let (Some(issuer), Some(cutoff)) = (&result.issuer, result.receipt.not_before) else {
             return;
@@ -24,7 +37,8 @@ impl SignOuts {
         let is_own = verifier
             .rules_by_issuer(issuer)
             .is_some_and(|rules| rules.own.is_some());
-        if !is_own || result.scope() != ScopeKind::Subject.as_str() {
+        let needs_wait = is_own || self.is_records_issuer(issuer) && self.has_member_that_ignores_cutoffs();
+        if !needs_wait || result.scope() != ScopeKind::Subject.as_str() {
             return;
         }
         let now = || self.revoker.node().issuer_now(issuer).wall;
