@@ -70,7 +70,7 @@
 //   revoke:  sign_out, logout, revoker, follow
 //   verify:  verifier, possession, misses, verdict, recheck, introspection, issuer, offline, claims, policy
 //   cluster: snapshot, cache, capacity, node, l1
-//   base:    problems, reports, telemetry, keyring, text, error, thread, limits, random, budget, atomic_file
+//   base:    problems, reports, telemetry, keyring, text, error, thread, limits, random, atomic_file
 
 /// The builder and handle of a node, with its metrics and consistency checks.
 mod mesh {
@@ -136,7 +136,6 @@ mod cluster {
 /// Errors, telemetry and utilities that all other layers use.
 mod base {
     pub(crate) mod atomic_file;
-    pub(crate) mod budget;
     pub(crate) mod error;
     pub mod keyring;
     pub(crate) mod limits;

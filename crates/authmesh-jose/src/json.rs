@@ -118,23 +118,31 @@ pub fn parse_object(document: &[u8]) -> Result<Map<String, Value>, JsonError> {
     }
 }
 
-/// Deserializes untrusted text that need not be strict JSON. Returns `None` if it is not a `T`, or has a reserved name.
+/// Why [`deserialize`] has failed.
 #[doc(hidden)]
-#[must_use]
-pub fn deserialize<T: DeserializeOwned>(document: &[u8]) -> Option<T> {
-    reject_reserved_names(document).ok()?;
-    serde_json::from_slice(document).ok()
+#[derive(Debug, thiserror::Error)]
+pub enum DeserializeError {
+    /// See [`JsonError::ReservedName`].
+    #[error("{}", JsonError::ReservedName)]
+    ReservedName,
+    /// The message of this error can quote the document.
+    #[error(transparent)]
+    Invalid(serde_json::Error),
 }
 
-/// Call this before serde_json parses untrusted text into a [`Value`].
-///
-/// With its feature `raw_value`, serde_json parses the string in a member with a reserved name as another document. That
-/// document escapes the check for duplicates and every limit on depth, so it can overflow the stack.
+/// Deserializes untrusted text that need not be strict JSON. Use it instead of the functions of serde_json.
 ///
 /// # Errors
-/// [`JsonError::ReservedName`].
+/// The text has a reserved name, or is not a `T`.
 #[doc(hidden)]
-pub fn reject_reserved_names(document: &[u8]) -> Result<(), JsonError> {
+pub fn deserialize<T: DeserializeOwned>(document: &[u8]) -> Result<T, DeserializeError> {
+    reject_reserved_names(document).map_err(|_| DeserializeError::ReservedName)?;
+    serde_json::from_slice(document).map_err(DeserializeError::Invalid)
+}
+
+/// With its feature `raw_value`, serde_json parses the string in a member with a reserved name as another document. That
+/// document escapes the check for duplicates and every limit on depth, so it can overflow the stack.
+fn reject_reserved_names(document: &[u8]) -> Result<(), JsonError> {
     let may_have_dollar = |text: &[u8]| text.contains(&b'$') || text.contains(&b'\\');
     if !may_have_dollar(document) {
         return Ok(());

@@ -66,4 +66,5 @@ pub mod snapshot;
 mod state_hash;
 pub mod statement;
 pub mod time;
+pub mod token_bucket;
 pub mod wire;

@@ -1,19 +1,5 @@
-//! The `authmesh` binary: forward auth, the admin API, development mode, and the operator's commands.
+//! The `authmesh` binary.
 #![forbid(unsafe_code)]
-
-mod cli;
-pub mod config;
-pub mod dev;
-mod files;
-mod gossip;
-mod ids;
-#[cfg(test)]
-mod manual;
-mod output;
-mod random;
-mod redis;
-mod serve;
-mod signals;
 
 use std::process::ExitCode;
 
@@ -22,11 +8,5 @@ use std::process::ExitCode;
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
-    match signals::Signals::install() {
-        Ok(signals) => cli::main(&signals),
-        Err(error) => {
-            eprintln!("authmesh: could not install signal handlers: {error}");
-            ExitCode::from(2)
-        }
-    }
+    authmesh_server::main()
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use authmesh_core::jose::json::reject_reserved_names;
+use authmesh_core::jose::json::deserialize;
 use authmesh_proto::time::Unix;
 use serde_json::Value as Json;
 
@@ -158,7 +158,8 @@ impl NewToken {
             return reject(format!("a label may have at most {MAX_LABEL_BYTES} bytes"));
         }
         let data = serde_json::to_string(&self.row_data).map_err(|error| Error::Invalid(error.to_string()))?;
-        reject_reserved_names(data.as_bytes()).map_err(|error| Error::Invalid(error.to_string()))?;
+        // Every later read parses the stored text.
+        deserialize::<serde::de::IgnoredAny>(data.as_bytes()).map_err(|error| Error::Invalid(error.to_string()))?;
         // This limit covers only the caller's data. The scopes and the label were checked above.
         if self.row_data.data.to_string().len() > MAX_DATA_BYTES {
             return reject(format!(

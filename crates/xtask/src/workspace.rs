@@ -94,7 +94,9 @@ impl Workspace {
             .packages
             .iter()
             .filter(|package| package.is_published() && package.targets.iter().any(is_library));
-        public.map(|package| package.name.as_str()).collect()
+        let names = public.map(|package| package.name.as_str());
+        // The server's library serves only its binary and the fuzz targets.
+        names.filter(|name| *name != "authmesh-server").collect()
     }
 
     pub(crate) fn unpublished_packages(&self) -> impl Iterator<Item = &str> {

@@ -1,24 +1,10 @@
 //! `authmesh revoke --from` neither invents an ID nor drops one silently, and reads IDs back from every format.
 #![cfg_attr(fuzzing, no_main)]
 
-#[expect(dead_code)]
-#[path = "../../../crates/authmesh-server/src/cli"]
-mod cli {
-    pub(crate) mod common {
-        pub(crate) mod text;
-    }
-}
-#[path = "../../../crates/authmesh-server/src/ids.rs"]
-mod ids;
-#[path = "../../../crates/authmesh-server/src/cli/remote/revoke/json.rs"]
-mod json;
-#[path = "../../../crates/authmesh-server/src/cli/remote/revoke/list.rs"]
-mod list;
-
 use authmesh_core::text::{decode, unquote};
 use authmesh_fuzz::seeds::literals;
 use authmesh_fuzz::to_utf16;
-use list::List;
+use authmesh_server::parsers::{List, is_json, read_list};
 use serde_json::json;
 
 authmesh_fuzz::target!(check, seeds);
@@ -44,21 +30,18 @@ fn check(input: &[u8]) {
         return;
     };
     let column = COLUMNS[usize::from(*selector) % COLUMNS.len()];
-    let Ok(list) = list::read(file, column, true) else {
+    let Ok(list) = read_list(file, column, true) else {
         return;
     };
-    let checked = list::read(file, column, false).unwrap();
+    let checked = read_list(file, column, false).unwrap();
     for entry in &list.entries {
         assert!(checked.entries.contains(entry) || checked.skipped.iter().any(|note| note.line == entry.line));
     }
     let text = decode(file).unwrap();
     if !text.contains('\0') {
-        assert_eq!(
-            list::read(&to_utf16(&text), column, true).unwrap().entries,
-            list.entries
-        );
+        assert_eq!(read_list(&to_utf16(&text), column, true).unwrap().entries, list.entries);
     }
-    if !json::is_json(&text) && !text.contains('"') {
+    if !is_json(&text) && !text.contains('"') {
         check_lines(&text, column.is_some(), &list);
     }
     check_round_trips(values(&list));
@@ -89,7 +72,7 @@ fn check_lines(text: &str, has_header: bool, list: &List) {
 
 fn check_round_trips(mut ids: Vec<&str>) {
     let expect = |file: String, column, ids: &[&str]| {
-        let list = list::read(file.as_bytes(), column, true).unwrap();
+        let list = read_list(file.as_bytes(), column, true).unwrap();
         assert_eq!(values(&list), ids, "{file:?}");
         assert_eq!(list.skipped, []);
     };

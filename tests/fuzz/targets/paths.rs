@@ -1,13 +1,11 @@
 //! Route matching and DPoP read paths and URIs as the crates url and percent-encoding do.
 #![cfg_attr(fuzzing, no_main)]
 
-#[path = "../../../crates/authmesh-server/src/serve/routing/interpretations/mod.rs"]
-mod interpretations;
-
 use std::cell::RefCell;
 
 use authmesh_core::possession::RequestUri;
 use authmesh_fuzz::seeds::literals;
+use authmesh_server::parsers::path_interpretations;
 use percent_encoding::percent_decode_str;
 use url::{Position, Url};
 
@@ -41,7 +39,7 @@ fn has_drive_letter(url: &Url) -> bool {
 /// If a path is accepted, the routes were matched against what a service reads, also behind a proxy that decodes it.
 fn check_route_path(path: &str) {
     let matched = RefCell::new(Vec::new());
-    if interpretations::results(path, |path| matched.borrow_mut().push(path.to_vec())).is_err() {
+    if path_interpretations(path, |path| matched.borrow_mut().push(path.to_vec())).is_err() {
         return;
     }
     let base = Url::parse("http://service").unwrap();

@@ -4,10 +4,10 @@ use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
 use core::time::Duration;
 
-use super::budget::{Budget, Spender};
 use super::policy::fraction;
 use super::{KeyPolicy, MAX_KID_BYTES, REPLACED_KID};
 use crate::time::{Moment, nanos};
+use crate::token_bucket::TokenBucket;
 
 /// Why a newer JWKS is needed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -142,7 +142,9 @@ pub struct KeyMachine {
     catch_up_at: Moment,
     min_interval_ends_at: Moment,
     /// This node's budget. Unknown kids cannot use the part that is reserved for announcements.
-    budget: Budget,
+    /// Requests must leave its reserve to the announcements of other nodes, so that forged JWTs cannot keep this node
+    /// from following a real key rotation.
+    budget: TokenBucket,
     /// Until when this node's budget, or a second one that all nodes share, is known to be spent.
     budget_refills_at: Moment,
     wanted_kid: Option<Box<str>>,
@@ -175,7 +177,7 @@ impl KeyMachine {
             pause_ends_at: now,
             catch_up_at: now,
             min_interval_ends_at: now,
-            budget: Budget::new(policy.unknown_kid_burst, policy.reserve, policy.unknown_kid_period, now),
+            budget: TokenBucket::new(policy.unknown_kid_burst, policy.unknown_kid_period),
             budget_refills_at: now,
             wanted_kid: None,
             signature_failed_at: None,
@@ -276,7 +278,7 @@ impl KeyMachine {
             return None;
         }
         if self.announced_generation > self.generation && now >= self.catch_up_at {
-            match self.budget.take(now, Spender::Cluster) {
+            match self.budget.take(now) {
                 Ok(()) => {
                     return Some(RefreshRequest {
                         skips_backoff: core::mem::take(&mut self.is_announcement_new),
@@ -298,7 +300,7 @@ impl KeyMachine {
         if now < self.replaced_key_check_at() {
             return None;
         }
-        if let Err(wait) = self.budget.take(now, Spender::Request) {
+        if let Err(wait) = self.budget.take_leaving(self.policy.reserve, now) {
             self.budget_refills_at = now.plus(wait);
             return None;
         }
@@ -377,7 +379,7 @@ impl KeyMachine {
         if now < blocked_until {
             return retry_later(blocked_until.since(now));
         }
-        if let Err(wait) = self.budget.take(now, Spender::Request) {
+        if let Err(wait) = self.budget.take_leaving(self.policy.reserve, now) {
             return retry_later(wait);
         }
         self.wanted_kid = Some(kid.into());
@@ -473,7 +475,7 @@ impl KeyMachine {
                 if let Some(refresh) = refresh.filter(|refresh| refresh.reason == RefreshReason::UnknownKid) {
                     // Each attempt costs one unit of the budget. `want_kid` has already paid for the first.
                     for _ in 1..refresh.attempts {
-                        let _ = self.budget.take(now, Spender::Request);
+                        let _ = self.budget.take_leaving(self.policy.reserve, now);
                     }
                 }
                 // Otherwise the retries would use up the budget for unknown kids.

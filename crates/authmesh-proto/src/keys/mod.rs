@@ -22,7 +22,6 @@
 //! - The *fetch record* in L2 tells the other nodes how the last fetch ended.
 //! - Without L2, an issuer's *owners* fetch for the cluster. They are chosen by hashing.
 
-mod budget;
 mod generation;
 mod machine;
 mod messages;

@@ -54,6 +54,9 @@ mod serve;
 #[cfg(test)]
 pub(crate) mod tests;
 
+pub use remote::revoke::json::is_json;
+pub use remote::revoke::list::{List, read as read_list};
+
 use std::process::ExitCode;
 
 use clap::{ColorChoice, Parser, Subcommand};

@@ -105,6 +105,7 @@ pub(crate) use node::sign_out::SignOutService;
 pub(crate) use node::state_dir::{GENERATED_CREDENTIAL_FILE, GENERATED_CREDENTIAL_PATH, generated_ring_path};
 pub(crate) use observe::logging;
 pub(crate) use observe::telemetry::Metrics;
+pub use routing::interpretations::results as path_interpretations;
 pub(crate) use run::running_node::RunningNode;
 pub(crate) use run::server::{ConfigSource, StopReason, run};
 pub(crate) use run::sockets::{Sockets, bind};

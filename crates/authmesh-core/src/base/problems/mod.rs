@@ -11,10 +11,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use authmesh_proto::time::{Moment, Now, Unix};
+use authmesh_proto::token_bucket::TokenBucket;
 use parking_lot::Mutex;
 use serde::Serialize;
-
-use crate::base::budget::Budget;
 
 pub use kinds::{PROBLEM_KINDS, ProblemKind, ProblemLine};
 
@@ -89,7 +88,7 @@ struct KindState {
     kind: &'static ProblemKind,
     entries: Vec<Entry>,
     /// Limits the lines about problems that keep coming and going.
-    log_budget: Budget,
+    log_budget: TokenBucket,
     /// The number of problems that ended before the budget allowed a line.
     left_out: u64,
 }
@@ -206,7 +205,7 @@ impl KindState {
         Self {
             kind,
             entries: Vec::new(),
-            log_budget: Budget::new(MAX_PER_KIND, NEW_PROBLEM_LOG_INTERVAL, Moment::ORIGIN),
+            log_budget: TokenBucket::new(MAX_PER_KIND, NEW_PROBLEM_LOG_INTERVAL),
             left_out: 0,
         }
     }
@@ -263,7 +262,7 @@ impl KindState {
         for entry in self.entries.iter_mut().filter(|entry| !entry.is_expected) {
             let age = now.since(entry.since.boot);
             let is_due = match &entry.logged {
-                None => age >= self.kind.delay && self.log_budget.charge(now).is_ok(),
+                None => age >= self.kind.delay && self.log_budget.take(now).is_ok(),
                 Some((logged_at, logged_cause)) => {
                     let has_new_cause = entry.cause != *logged_cause && now.since(entry.cause_since) >= MIN_CAUSE_AGE;
                     let interval = match has_new_cause {

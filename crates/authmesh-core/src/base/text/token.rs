@@ -215,7 +215,7 @@ fn begins_as_jwt(text: &str) -> bool {
 fn find_candidates(text: &str) -> Result<Vec<Candidate>, String> {
     // A list of tokens can be long, so only text that looks like JSON is parsed.
     if text.trim_start().starts_with(['{', '[', '"'])
-        && let Some(json) = json::deserialize(text.as_bytes())
+        && let Ok(json) = json::deserialize(text.as_bytes())
     {
         return read_json(json);
     }

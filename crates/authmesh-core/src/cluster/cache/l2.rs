@@ -41,7 +41,7 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
             // `read_record` never returns `Insufficient`.
             L2Lookup::Nothing | L2Lookup::Insufficient(..) => return L2Lookup::Nothing,
         };
-        let Some(value) = json::deserialize::<V>(&record.value) else {
+        let Ok(value) = json::deserialize::<V>(&record.value) else {
             tracing::warn!(target: "authmesh::cache::l2", namespace = %shared.namespace.name, "a value in L2 does not match its type; loading it again");
             return L2Lookup::Void(stored_bytes);
         };
@@ -83,7 +83,7 @@ impl CacheState {
         let Some(StoreRead {
             head: Some(head),
             value: Some(value),
-        }) = node.call_l2("read", node.ports.store.read(*name)).await
+        }) = node.call_l2_if_responsive("read", node.ports.store.read(*name)).await
         else {
             return L2Lookup::Nothing;
         };

@@ -67,15 +67,13 @@ use wakes::Wakes;
 pub(crate) use write_queue::belongs_in_snapshot;
 
 const L2_TIMEOUT: Duration = Duration::from_millis(250);
-/// The L2 calls that requests wait for. They are skipped while L2 is unresponsive.
-const REQUEST_PATH_CALLS: [&str; 2] = ["read", "lease"];
 
 #[derive(Debug)]
 pub(crate) struct Node {
     pub(crate) name: String,
     pub(crate) address: String,
-    /// The providers at which this node signs users out, as it [announces](authmesh_proto::announced) them.
-    pub(crate) announced_providers: Vec<u16>,
+    /// What this node [announces](authmesh_proto::announced) both by gossip and in its registration.
+    pub(crate) announcements: Vec<u16>,
     /// A random ID, which is new each time the node starts.
     pub(crate) origin: Origin,
     /// The tolerated difference between clocks.
@@ -167,8 +165,8 @@ pub(crate) struct NodeParts {
     /// Whether the deployment guarantees that no other node has this name.
     pub(crate) unique_names: bool,
     pub(crate) address: String,
-    /// The providers at which this node signs users out, as it [announces](authmesh_proto::announced) them.
-    pub(crate) announced_providers: Vec<u16>,
+    /// What this node [announces](authmesh_proto::announced) both by gossip and in its registration.
+    pub(crate) announcements: Vec<u16>,
     pub(crate) ports: Ports,
     pub(crate) codec: Codec,
     pub(crate) log_reader: LogReaderConfig,
@@ -199,7 +197,7 @@ impl Node {
         Arc::new(Self {
             name: parts.name,
             address: parts.address,
-            announced_providers: parts.announced_providers,
+            announcements: parts.announcements,
             origin,
             max_skew: parts.max_skew,
             lease,
@@ -387,18 +385,11 @@ impl Node {
     }
 
     /// Calls L2 with [`L2_TIMEOUT`]. Returns `None` on failure, which counts as a miss.
-    ///
-    /// If L2 hangs, only the first requests wait for it. Later requests skip L2 until a read of the revocation log,
-    /// which is in the same Redis, succeeds.
     pub(crate) async fn call_l2<T>(
         &self,
         operation: &'static str,
         call: BoxFuture<'_, Result<T, PortError>>,
     ) -> Option<T> {
-        if self.ports.l2_timed_out_at.load(Ordering::Relaxed) != 0 && REQUEST_PATH_CALLS.contains(&operation) {
-            self.counters.cache_l2_failures.add();
-            return None;
-        }
         // Without a shared revocation log, L2 is in this process, so the call needs no client span.
         let span = match self.ports.has_log {
             true => span!("authmesh.l2", otel.kind = "client", authmesh.operation = operation, error.type = Empty),
@@ -419,6 +410,22 @@ impl Node {
         value
     }
 
+    /// Like [`Self::call_l2`], for a call that a request waits for.
+    ///
+    /// If L2 hangs, only the first requests wait for it. Later requests skip L2 until a read of the revocation log,
+    /// which is in the same Redis, succeeds.
+    pub(crate) async fn call_l2_if_responsive<T>(
+        &self,
+        operation: &'static str,
+        call: BoxFuture<'_, Result<T, PortError>>,
+    ) -> Option<T> {
+        if self.ports.l2_timed_out_at.load(Ordering::Relaxed) != 0 {
+            self.counters.cache_l2_failures.add();
+            return None;
+        }
+        self.call_l2(operation, call).await
+    }
+
     /// Tries to take the single-flight lock on an L2 entry. The lock may replace the outdated value `stale`. Returns
     /// `None` if L2 failed.
     pub(crate) async fn acquire_lock(
@@ -429,7 +436,7 @@ impl Node {
         ttl: Duration,
     ) -> Option<LeaseOutcome> {
         let call = self.ports.store.lease(name, nonce, stale, ttl);
-        self.call_l2("lease", call).await
+        self.call_l2_if_responsive("lease", call).await
     }
 
     /// Extends a single-flight lock. Returns `false` if this node has lost the lock, or L2 failed.

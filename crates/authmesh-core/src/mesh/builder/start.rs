@@ -5,11 +5,11 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use authmesh_proto::announced::ISSUES_AFTER_CUTOFF;
 use authmesh_proto::crypto::{KeyRing, ScopeKind, Sealer};
 use authmesh_proto::gossip::{GossipConfig, MemberInfo, Speaks};
 use authmesh_proto::hot::MAX_HOT;
 use authmesh_proto::keys::KeyPolicy;
-use authmesh_proto::time::Moment;
 use authmesh_proto::{statement, wire};
 
 use super::Builder;
@@ -113,11 +113,12 @@ impl Builder {
         let caches = Caches::new(&entry_pool, self.entries_to_warm, &codec.namer, &*self.entropy);
         let caches = Arc::new(caches);
         let registry = Arc::new(Registry::default());
+        let providers = announce_providers(&codec.namer, self.sign_outs.keys());
         let node = Node::new(NodeParts {
             name: self.name.unwrap_or_else(|| host::node_name(None)),
             unique_names: self.unique_names,
             address: self.address,
-            announced_providers: announce_providers(&codec.namer, self.sign_outs.keys()),
+            announcements: [&providers[..], &[ISSUES_AFTER_CUTOFF]].concat(),
             ports: Ports::new(adapters, self.clock, self.entropy, has_redis),
             codec,
             log_reader: self.log_reader,
@@ -167,7 +168,7 @@ impl Builder {
             registry.add(&issuer);
             logout_issuers.insert(Arc::clone(&issuer.url), issuer);
         }
-        let templates = build_templates(self.templates, &mut self.policy, now, &registry)?;
+        let templates = build_templates(self.templates, &mut self.policy, &registry)?;
         // Every verdict has this cache tag, so invalidating the tag clears all verdicts.
         let all_verdicts = node.codec.namer.scope(ScopeKind::Tag, VERDICT_NAMESPACE, b"");
         node.validity.track_clears(all_verdicts);
@@ -439,12 +440,11 @@ fn first_fetch_delay(issuer_count: usize, random: u32) -> Duration {
 fn build_templates(
     configs: Vec<(IssuerTemplate, Factory, KeyPolicy, Rules)>,
     policy: &mut Policy,
-    now: Moment,
     registry: &Arc<Registry>,
 ) -> Result<Vec<Arc<Template>>, BuildError> {
     let mut templates: Vec<Arc<Template>> = Vec::new();
     for (template, factory, key_policy, rules) in configs {
-        let template = Template::new(&template, factory, key_policy, &rules.claims, now, registry)?;
+        let template = Template::new(&template, factory, key_policy, &rules.claims, registry)?;
         if let Some(other) = templates.iter().find(|other| other.overlaps(&template)) {
             let first = other.name();
             let second = template.name();
@@ -478,7 +478,7 @@ async fn open_gossip(
         // The wire versions and message kinds that this node understands.
         speaks: Speaks {
             versions: wire::VERSIONS.to_vec(),
-            kinds: [&statement::KINDS[..], &node.announced_providers[..]].concat(),
+            kinds: [&statement::KINDS[..], &node.announcements[..]].concat(),
         },
         ..config
     };

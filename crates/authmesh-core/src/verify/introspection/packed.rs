@@ -145,8 +145,11 @@ mod tests {
         }
 
         #[test]
-        fn other_text_is_refused_or_read(text: String) {
-            unpack(&text);
+        fn whatever_is_read_can_be_packed_again(text in "[!#-Z]{5}[ -\u{7f}\u{e9}]{0,12}|.*") {
+            if let Some((called_at, claims)) = unpack(&text) {
+                let packed = pack(called_at, &claims).unwrap();
+                prop_assert_eq!(unpack(&packed), Some((called_at, claims)));
+            }
         }
     }
 

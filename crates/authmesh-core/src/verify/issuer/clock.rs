@@ -96,7 +96,7 @@ impl Issuer {
         let name = self.offset_name(node);
         let store = &node.ports.store;
         let codec = &node.codec;
-        let previous = node.call_l2("read", store.read(name)).await?;
+        let previous = node.call_l2_if_responsive("read", store.read(name)).await?;
         let ttl = self.machine.lock().policy().max_trust_age;
         let place = previous.head?.place();
         let expires = redis_time.saturating_add(ttl.as_secs());
@@ -108,7 +108,7 @@ impl Issuer {
     /// Learns the issuer's clock from the offset that another node has stored.
     pub(super) async fn load_clock(&self, node: &Node) -> Option<()> {
         let name = self.offset_name(node);
-        let read = node.call_l2("read", node.ports.store.read(name)).await?;
+        let read = node.call_l2_if_responsive("read", node.ports.store.read(name)).await?;
         let stored = Stored::decode(&read.value?).ok()?;
         let Content::Record { expires, sealed } = stored.content else {
             return None;

@@ -13,12 +13,12 @@ use std::time::Duration;
 
 use authmesh_proto::keys::KeyPolicy;
 use authmesh_proto::time::Moment;
+use authmesh_proto::token_bucket::TokenBucket;
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
 use super::pattern::Pattern;
 use super::{Issuer, Keys, Registry};
-use crate::base::budget::Budget;
 use crate::base::error::{BuildError, VerifyError};
 use crate::base::limits;
 use crate::cluster::node::Node;
@@ -148,7 +148,7 @@ struct TemplateState {
     /// The issuers whose first fetch has failed recently.
     failures: HashMap<Box<str>, FetchFailure>,
     /// The rate limit for the fetches of all issuers on trial.
-    budget: Budget,
+    budget: TokenBucket,
     /// The node's list of all issuers, to which learned ones are added.
     registry: Arc<Registry>,
 }
@@ -192,7 +192,6 @@ impl Template {
         factory: Factory,
         key_policy: KeyPolicy,
         claims: &ClaimNames,
-        now: Moment,
         registry: &Arc<Registry>,
     ) -> Result<Arc<Self>, BuildError> {
         let pattern = template.compile()?;
@@ -211,7 +210,7 @@ impl Template {
             state: Mutex::new(TemplateState {
                 issuers: HashMap::new(),
                 failures: HashMap::new(),
-                budget: Budget::new(template.burst, template.period, now),
+                budget: TokenBucket::new(template.burst, template.period),
                 registry: Arc::clone(registry),
             }),
         }))
@@ -269,7 +268,7 @@ impl Template {
                     retry_after: failure.retry_at.since(now).max(Duration::from_secs(1)),
                 });
             }
-            if let Err(retry_after) = state.budget.charge(now) {
+            if let Err(retry_after) = state.budget.take(now) {
                 node.counters.issuers_refused.add();
                 return Err(VerifyError::CouldNotAsk {
                     what: "the rate limit for new issuers is reached".to_owned(),
@@ -512,7 +511,7 @@ impl Issuer {
         let Some(template) = learned.template.upgrade() else {
             return Ok(None);
         };
-        template.state.lock().budget.charge(now)?;
+        template.state.lock().budget.take(now)?;
         Ok(Some(BudgetCharge { learned, template }))
     }
 }

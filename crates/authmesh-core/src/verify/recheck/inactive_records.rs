@@ -281,7 +281,7 @@ impl InactiveRecords {
         let name = self.node.codec.namer.entry(namespace, digest);
         let delete = false;
         self.node
-            .call_l2("read", self.node.ports.store.counter(name, delete))
+            .call_l2_if_responsive("read", self.node.ports.store.counter(name, delete))
             .await
     }
 

@@ -1,6 +1,5 @@
 //! Tests of each part alone. `authmesh-sim` runs the parts together, on simulated nodes.
 
-mod budget;
 mod generation;
 mod machine;
 mod policy;

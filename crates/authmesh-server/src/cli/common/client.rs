@@ -5,6 +5,7 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use authmesh_core::jose::json::{DeserializeError, deserialize};
 use authmesh_core::text;
 use clap::Args;
 use reqwest::header::{AUTHORIZATION, CONTENT_TYPE, HeaderValue, RETRY_AFTER};
@@ -260,14 +261,16 @@ struct ProblemDetails {
 
 impl AdminResponse {
     pub(crate) fn parse<T: DeserializeOwned>(&self) -> Result<T, Failure> {
-        // The parser's message would quote the response, so only the position is shown.
-        serde_json::from_slice(&self.body).map_err(|error| {
+        deserialize(&self.body).map_err(|error| {
+            let cause = match error {
+                DeserializeError::ReservedName => error.to_string(),
+                // The parser's message would quote the response.
+                DeserializeError::Invalid(error) => format!("line {}, column {}", error.line(), error.column()),
+            };
             Failure::new(format!(
-                "unexpected response from {} (line {}, column {}). Check that the URL points to a node's admin API \
-                 and that the node and the CLI have the same version",
-                self.base_url,
-                error.line(),
-                error.column()
+                "unexpected response from {} ({cause}). Check that the URL points to a node's admin API and that the \
+                 node and the CLI have the same version",
+                self.base_url
             ))
         })
     }
@@ -316,7 +319,7 @@ impl AdminResponse {
     }
 
     fn problem_details(&self) -> Option<ProblemDetails> {
-        let problem: ProblemDetails = serde_json::from_slice(&self.body).ok()?;
+        let problem: ProblemDetails = deserialize(&self.body).ok()?;
         (!problem.title.is_empty() || !problem.detail.is_empty()).then_some(problem)
     }
 }

@@ -4,6 +4,7 @@
 
 use std::path::Path;
 
+use authmesh_core::jose::json::deserialize;
 use authmesh_core::text::{self, unquote};
 use authmesh_core::{KeyPolicy, UpstreamRules};
 use authmesh_oidc::SigningKey;
@@ -247,7 +248,7 @@ fn check_sign_out(
         report_at(warnings, "client_id", "subject", message);
     }
     if let Some(body) = settings.text(&sign_out_path("body"))
-        && serde_json::from_str::<serde_json::Value>(body).is_err()
+        && deserialize::<serde_json::Value>(body.as_bytes()).is_err()
     {
         report_at(problems, "body", "body", "is not JSON.");
     }

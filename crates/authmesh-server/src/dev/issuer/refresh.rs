@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 
+use authmesh_core::jose::json::deserialize;
 use axum::extract::State;
 use axum::response::{IntoResponse, Response};
 use http::StatusCode;
@@ -52,7 +53,7 @@ struct SubjectId {
 }
 
 pub(super) async fn revoke(State(issuer): State<DevIssuer>, body: String) -> Response {
-    let Ok(GlobalRevocationRequest { sub_id }) = serde_json::from_str(&body) else {
+    let Ok(GlobalRevocationRequest { sub_id }) = deserialize(body.as_bytes()) else {
         let message = "send {\"sub_id\": {\"format\": \"opaque\", \"id\": \"alice\"}}\n";
         return (StatusCode::BAD_REQUEST, message).into_response();
     };

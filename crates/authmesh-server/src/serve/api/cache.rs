@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use authmesh_core::jose::json::reject_reserved_names;
+use authmesh_core::jose::json::{DeserializeError, deserialize};
 use authmesh_core::{AuthMesh, Cache, CacheError, CacheValue, Namespace, RedisHealth};
 use axum::body::Body;
 use axum::extract::rejection::{PathRejection, QueryRejection};
@@ -209,12 +209,12 @@ async fn write(
             "the value is incomplete or larger than 256 KiB",
         )
     })?;
-    reject_reserved_names(&body).map_err(|error| Problem::new(problem::BODY, error.to_string()))?;
-    let value: Box<RawValue> = serde_json::from_slice(&body).map_err(|_| {
-        Problem::new(
+    let value: Box<RawValue> = deserialize(&body).map_err(|error| match error {
+        DeserializeError::ReservedName => Problem::new(problem::BODY, error.to_string()),
+        DeserializeError::Invalid(_) => Problem::new(
             problem::BODY,
             "the value is not valid JSON. To store a string, enclose it in double quotes",
-        )
+        ),
     })?;
     let entry = CacheValue::new(value).lifetime(options.ttl.unwrap_or(DEFAULT_TTL));
     let entry = options.tags.into_iter().fold(entry, CacheValue::tag);

@@ -366,7 +366,7 @@ impl RevokeRequest {
         };
         let issuer = self
             .issuer(node)
-            .filter(|issuer| self.provider != Some(false) && !node.steps.is_own_issuer(issuer))
+            .filter(|issuer| self.provider != Some(false) && !node.steps.is_records_issuer(issuer))
             .filter(|issuer| !issuer.ends_with(API_KEYS_SUFFIX))?;
         Some(SessionOwner {
             issuer: issuer.to_owned(),
@@ -444,14 +444,14 @@ impl RevokeRequest {
             return Ok(());
         };
         let token = parse_token("token", token)?;
-        let actual = match node.resolve_token(&token).1.issuer {
+        let actual = match node.issuer_of_refresh_token(&token) {
             None => node
                 .steps
                 .verify_briefly(&token)
                 .await
                 .and_then(Result::ok)
                 .map(|verdict| verdict.issuer().to_owned()),
-            issuer => issuer,
+            Some(issuer) => Some(issuer.to_owned()),
         };
         // The issuer of the token records also stands for their API keys.
         let is_named = |issuer: &str| issuer.trim_end_matches('/') == named.trim_end_matches('/');

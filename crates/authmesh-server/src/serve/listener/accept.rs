@@ -17,7 +17,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use super::certificate::ServerCertificate;
-use super::header_limit::{HeaderLimit, MAX_HEADERS};
+use super::header_limit::{ExplainingStream, HeaderLimit, MAX_HEADERS};
 use super::idle::{Activity, CloseMode, TrackedStream};
 use super::service::{FastPath, ListenerService};
 use super::slots::{self, ConnectionPermits};
@@ -145,7 +145,7 @@ pub(crate) async fn serve<F: FastPath>(
                     () = async { stop.cancelled().await; activity.wait_for_shutdown().await } => return,
                 },
             };
-            let stream = TrackedStream::new(transport, Arc::clone(&activity)).with_header_limit(header_limit);
+            let stream = ExplainingStream::new(TrackedStream::new(transport, Arc::clone(&activity)), header_limit);
             let mut connection = pin!(builder.serve_connection(TokioIo::new(stream), handler));
             let mut is_closing = false;
             loop {

@@ -1,15 +1,16 @@
 //! Explains the rejection of an HTTP/1 request whose headers are too large.
 //!
-//! hyper rejects such a request before any service sees it, with an empty 431 that cannot be configured. The wrapper
-//! around the TCP stream replaces that response when hyper writes it, so the headers need not be measured twice.
+//! hyper rejects such a request before any service sees it, with an empty 431 that cannot be configured. An
+//! [`ExplainingStream`] replaces that response when hyper writes it, so the headers need not be measured twice.
 
-use std::io;
+use std::io::{self, IoSlice};
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
 use authmesh_core::{AuthMesh, Refusal};
 use authmesh_tower::rejection::Rejection;
-use tokio::io::AsyncWrite;
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use crate::serve::Limits;
 
@@ -53,32 +54,72 @@ impl HeaderLimit {
             path: None,
         });
     }
+}
 
-    /// Whether `bytes` are hyper's empty 431.
-    #[inline]
-    pub(super) fn is_empty_response(bytes: &[u8]) -> bool {
-        bytes.starts_with(STATUS_LINE.as_bytes()) && bytes.ends_with(b"\r\n\r\n")
+/// Writes the response of a [`HeaderLimit`] in place of hyper's empty 431.
+pub(super) struct ExplainingStream<S> {
+    stream: S,
+    limit: Arc<HeaderLimit>,
+    /// How many bytes of the response are written. `None` until it begins.
+    written: Option<usize>,
+}
+
+impl<S: AsyncWrite + Unpin> ExplainingStream<S> {
+    pub(super) const fn new(stream: S, limit: Arc<HeaderLimit>) -> Self {
+        Self {
+            stream,
+            limit,
+            written: None,
+        }
     }
 
-    /// Logs the rejection and writes its response. `written` is `None` before the first call for a connection, and then
-    /// counts the bytes of the response that were written.
     #[cold]
-    pub(super) fn poll_respond(
-        &self,
-        mut stream: Pin<&mut impl AsyncWrite>,
-        cx: &mut Context<'_>,
-        written: &mut Option<usize>,
-    ) -> Poll<io::Result<()>> {
-        let written = written.get_or_insert_with(|| {
-            self.log();
+    fn poll_explain(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        let written = self.written.get_or_insert_with(|| {
+            self.limit.log();
             0
         });
-        while let Some(rest @ [_, ..]) = self.response.as_bytes().get(*written..) {
-            match ready!(stream.as_mut().poll_write(cx, rest))? {
+        while let Some(rest @ [_, ..]) = self.limit.response.as_bytes().get(*written..) {
+            match ready!(Pin::new(&mut self.stream).poll_write(cx, rest))? {
                 0 => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
                 count => *written += count,
             }
         }
         Poll::Ready(Ok(()))
+    }
+}
+
+impl<S: AsyncRead + Unpin> AsyncRead for ExplainingStream<S> {
+    fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_read(cx, buffer)
+    }
+}
+
+impl<S: AsyncWrite + Unpin> AsyncWrite for ExplainingStream<S> {
+    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        if bytes.starts_with(STATUS_LINE.as_bytes()) && bytes.ends_with(b"\r\n\r\n") {
+            return self.poll_explain(cx).map_ok(|()| bytes.len());
+        }
+        Pin::new(&mut self.stream).poll_write(cx, bytes)
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_flush(cx)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_shutdown(cx)
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        parts: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.stream).poll_write_vectored(cx, parts)
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        self.stream.is_write_vectored()
     }
 }

@@ -15,7 +15,6 @@ use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Instant, sleep, sleep_until};
 
-use super::header_limit::HeaderLimit;
 use super::slots::ConnectionPermits;
 use super::transport::Transport;
 
@@ -134,10 +133,6 @@ pub(crate) struct TrackedStream {
     stream: Transport,
     activity: Arc<Activity>,
     awaits_first_bytes: bool,
-    /// Writes a 431 response with a body, in place of the empty one that hyper sends if the headers are too large.
-    header_limit: Option<Arc<HeaderLimit>>,
-    /// How many bytes of that response are written. `None` until it begins.
-    replacement_written: Option<usize>,
 }
 
 impl TrackedStream {
@@ -146,14 +141,7 @@ impl TrackedStream {
             stream,
             activity,
             awaits_first_bytes: true,
-            header_limit: None,
-            replacement_written: None,
         }
-    }
-
-    pub(super) fn with_header_limit(mut self, limit: Arc<HeaderLimit>) -> Self {
-        self.header_limit = Some(limit);
-        self
     }
 
     fn record_write(&self) {
@@ -181,15 +169,7 @@ impl AsyncRead for TrackedStream {
 impl AsyncWrite for TrackedStream {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         self.record_write();
-        let this = &mut *self;
-        let stream = Pin::new(&mut this.stream);
-        if HeaderLimit::is_empty_response(bytes)
-            && let Some(limit) = &this.header_limit
-        {
-            let result = limit.poll_respond(stream, cx, &mut this.replacement_written);
-            return result.map_ok(|()| bytes.len());
-        }
-        stream.poll_write(cx, bytes)
+        Pin::new(&mut self.stream).poll_write(cx, bytes)
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {

@@ -6,6 +6,7 @@ use std::net::SocketAddr;
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
+use authmesh_core::jose::json::deserialize;
 use serde::{Deserialize, Serialize};
 
 use crate::config::{Config, local_url};
@@ -61,6 +62,6 @@ impl NodeFile {
     }
 
     pub(crate) fn read(state_dir: &Path) -> io::Result<Self> {
-        Ok(serde_json::from_slice(&fs::read(state_dir.join(FILE_NAME))?)?)
+        deserialize(&fs::read(state_dir.join(FILE_NAME))?).map_err(io::Error::other)
     }
 }

@@ -27,10 +27,7 @@ impl SignOutService {
     /// Returns what to revoke for a token that is given by its value. A refresh token from the token records stands
     /// for its whole session.
     pub(crate) fn resolve_token(&self, value: &str) -> (Target, RecordSet) {
-        let session = self
-            .tokens
-            .as_ref()
-            .and_then(|tokens| Some((tokens.issuer(), tokens.session_of(value)?.to_string())));
+        let session = self.session_of(value);
         let issuer = session.as_ref().map(|(issuer, _)| (*issuer).to_owned());
         let (target, selector) = match session {
             Some((issuer, id)) => (Session::new(issuer, &id).into(), RecordSelector::Session(id)),
@@ -38,6 +35,16 @@ impl SignOutService {
         };
         let selectors = vec![selector];
         (target, RecordSet { issuer, selectors })
+    }
+
+    /// The issuer of the token records, if `value` is one of their refresh tokens.
+    pub(crate) fn issuer_of_refresh_token(&self, value: &str) -> Option<&str> {
+        self.session_of(value).map(|(issuer, _)| issuer)
+    }
+
+    fn session_of(&self, refresh_token: &str) -> Option<(&str, String)> {
+        let tokens = self.tokens.as_ref()?;
+        Some((tokens.issuer(), tokens.session_of(refresh_token)?.to_string()))
     }
 
     /// The issuer for requests that specify none, or `None` if there are several.
@@ -49,7 +56,7 @@ impl SignOutService {
     /// endpoints, so their issuer is the default only if there is no other.
     pub(crate) fn default_among(&self, is_candidate: impl Fn(&str) -> bool) -> Option<&str> {
         let issuers = self.mesh.issuers();
-        let mut providers = issuers.filter(|issuer| is_candidate(issuer) && !self.steps.is_own_issuer(issuer));
+        let mut providers = issuers.filter(|issuer| is_candidate(issuer) && !self.steps.is_records_issuer(issuer));
         match (providers.next(), providers.next()) {
             (None, _) => self.tokens.as_ref().map(Tokens::issuer).filter(|own| is_candidate(own)),
             (only, None) => only,

@@ -19,6 +19,13 @@ use super::{interpretations, method_overrides};
 use crate::config::{Access, Issuer, Route, covers, is_every_method};
 use crate::serve::ServeError;
 
+/// Who has described a request. Only a proxy's omissions are a problem of the node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Sender {
+    Proxy,
+    Operator,
+}
+
 #[derive(Debug)]
 pub(crate) struct RouteRule {
     normalized_host: Option<String>,
@@ -135,7 +142,7 @@ impl Routes {
         &self,
         original: &OriginalRequest<'_>,
         headers: &HeaderMap,
-        is_from_proxy: bool,
+        sender: Sender,
     ) -> Result<Vec<&RouteRule>, &'static str> {
         let override_methods = match original.method() {
             Some(method) if self.differ_by_method => method_overrides::methods(headers, method)?,
@@ -156,7 +163,7 @@ impl Routes {
         };
         // It is a problem only if the proxy's configuration causes the ambiguity, and not the client's request.
         if indexes.len() > 1
-            && is_from_proxy
+            && sender == Sender::Proxy
             && !self.has_missed_headers.load(Ordering::Relaxed)
             && !original.has_method_and_host()
             && (self.differ_by_method || self.differ_by_host())

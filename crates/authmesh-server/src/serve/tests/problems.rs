@@ -38,6 +38,7 @@ use crate::serve::base::reload::WatchedFile;
 use crate::serve::node::state_dir;
 use crate::serve::observe::telemetry::Exporters;
 use crate::serve::routing::original::OriginalRequest;
+use crate::serve::routing::routes::Sender;
 use crate::serve::run::config_reload::ConfigReloader;
 use crate::serve::{Node, RunningNode, ServerCertificate, Sockets, api};
 
@@ -69,6 +70,7 @@ struct Conditions {
     do_logouts_lack_sub: bool,
     is_kid_reused: bool,
     is_snapshot_locked: bool,
+    is_password_outdated: bool,
     is_wait_denied: bool,
     is_pubsub_denied: bool,
     is_refused_service_running: bool,
@@ -125,6 +127,7 @@ const CASES: &[Case] = &[
     ("redis_unavailable", "unavailable", Traffic::None, |c| c.is_redis_down = true),
     ("commits_failing", "NOPERM", Traffic::Revocations, |c| c.are_commits_refused = true),
     ("pubsub_failing", "NOPERM", Traffic::None, |c| c.is_pubsub_denied = true),
+    ("redis_connections_failing", "WRONGPASS", Traffic::None, |c| c.is_password_outdated = true),
     ("replication_unsafe", "rejects WAIT", Traffic::None, |c| c.is_wait_denied = true),
     ("gossip_unreachable", "UDP", Traffic::None, |c| c.is_gossip_cut = true),
     ("snapshot_failing", "No such file", Traffic::Revocations, |c| c.is_snapshot_folder_gone = true),
@@ -245,6 +248,10 @@ impl Bus for Mock<Arc<Cluster>> {
 }
 
 impl Log for Mock<Arc<Cluster>> {
+    fn renewal_warning(&self) -> Option<String> {
+        self.0.lock().is_password_outdated.then(|| "WRONGPASS".to_owned())
+    }
+
     fn replication_warning(&self) -> Option<String> {
         self.0.lock().is_wait_denied.then(|| "Redis rejects WAIT".to_owned())
     }
@@ -705,7 +712,7 @@ impl Fixture {
                 let headers = http::HeaderMap::new();
                 let routes = self.node.forward_state.as_ref().unwrap().settings.routes.load();
                 routes
-                    .rules_for(&OriginalRequest::parse(&headers).unwrap(), &headers, true)
+                    .rules_for(&OriginalRequest::parse(&headers).unwrap(), &headers, Sender::Proxy)
                     .unwrap();
             }
             Traffic::FollowerCalls if self.conditions.lock().is_refused_service_running => {

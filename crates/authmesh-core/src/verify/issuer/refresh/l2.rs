@@ -75,10 +75,13 @@ impl Issuer {
     /// `has_key` checks whether a JWKS has the key that callers need.
     pub(super) async fn read_l2(&self, node: &Node, has_key: &(dyn Fn(&KeySet) -> bool + Send + Sync)) -> L2State {
         let fetch_record = node
-            .call_l2("read", node.ports.store.read(self.names.fetch_record))
+            .call_l2_if_responsive("read", node.ports.store.read(self.names.fetch_record))
             .await;
         let jwks = match fetch_record {
-            Some(_) => node.call_l2("read", node.ports.store.read(self.names.jwks)).await,
+            Some(_) => {
+                node.call_l2_if_responsive("read", node.ports.store.read(self.names.jwks))
+                    .await
+            }
             None => None,
         };
         let fetch_record = fetch_record.map_or(FetchState::Unknown, |read| self.decode_fetch_record(node, read));

@@ -6,6 +6,7 @@ use std::fs::{self, File};
 use std::io::{self, ErrorKind, Write as _};
 use std::path::{Path, PathBuf};
 
+use authmesh_core::jose::json::deserialize;
 use authmesh_core::sign_out::{Effect, EffectStatus};
 use aws_lc_rs::digest::{Context, SHA256};
 use base64::Engine as _;
@@ -195,7 +196,7 @@ impl Journal {
                 return Err(Failure::new(format!("cannot read the progress file {name}: {error}")));
             }
         };
-        let mut saved_journal: Self = serde_json::from_slice(&bytes).map_err(|_| {
+        let mut saved_journal: Self = deserialize(&bytes).map_err(|_| {
             Failure::new(format!(
                 "{name} is not a progress file. Choose another file with --progress"
             ))

@@ -1,4 +1,8 @@
 //! Parses lists of IDs in JSON: an array, JSON Lines, or the pages of a provider's API.
+#![allow(
+    clippy::disallowed_methods,
+    reason = "nothing here is parsed into a `Value`, so no name is reserved"
+)]
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -46,7 +50,7 @@ fn strip_decoration(text: &str) -> (usize, &str) {
     (count, rest.trim_end().strip_suffix("```").unwrap_or(rest))
 }
 
-pub(super) fn is_json(text: &str) -> bool {
+pub fn is_json(text: &str) -> bool {
     let text = strip_decoration(text).1.trim();
     let starts_with = |bracket: char, is_next: fn(char) -> bool| {
         text.strip_prefix(bracket)

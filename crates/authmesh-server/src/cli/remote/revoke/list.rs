@@ -43,34 +43,34 @@ const COMMON_HEADERS: [&str; 13] = [
 ];
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct ListEntry {
-    pub(super) value: String,
+pub struct ListEntry {
+    pub value: String,
     /// The line in the file, from 1.
-    pub(super) line: usize,
+    pub line: usize,
 }
 
 /// Why a row is skipped or looks wrong. The reason never contains the value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct RowNote {
-    pub(super) line: usize,
-    pub(super) reason: &'static str,
+pub struct RowNote {
+    pub line: usize,
+    pub reason: &'static str,
 }
 
 #[derive(Debug, Default)]
-pub(super) struct List {
+pub struct List {
     /// The values to revoke, each once.
-    pub(super) entries: Vec<ListEntry>,
+    pub entries: Vec<ListEntry>,
     /// Rows without a value that can be revoked.
-    pub(super) skipped: Vec<RowNote>,
+    pub skipped: Vec<RowNote>,
     /// Rows of a column that a spreadsheet has rounded. They are also in `entries`, because some IDs may be intact.
-    pub(super) rounded: Vec<RowNote>,
+    pub rounded: Vec<RowNote>,
     /// Other entries that look like mistakes, and titles that were ignored.
-    pub(super) warnings: Vec<RowNote>,
+    pub warnings: Vec<RowNote>,
 }
 
 /// Parses a file: JSON, a table with a header (if `column` is set), or a list with one value per line.
 /// `exact` disables the checks for damaged IDs. A row without a usable ID is skipped, and is not an error.
-pub(super) fn read(bytes: &[u8], column: Option<&str>, exact: bool) -> Result<List, String> {
+pub fn read(bytes: &[u8], column: Option<&str>, exact: bool) -> Result<List, String> {
     let text = text::decode(bytes).map_err(|error| {
         format!(
             "line {} {error}: save the file as UTF-8, which spreadsheets call \"CSV UTF-8\"",

@@ -2,8 +2,8 @@
 
 mod bulk;
 mod journal;
-mod json;
-mod list;
+pub(crate) mod json;
+pub(crate) mod list;
 mod meter;
 mod receipt;
 mod report;

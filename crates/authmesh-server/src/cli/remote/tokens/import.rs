@@ -4,7 +4,7 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use authmesh_core::jose::json::reject_reserved_names;
+use authmesh_core::jose::json::{DeserializeError, deserialize};
 use authmesh_core::text;
 use clap::Args;
 use clap::builder::{PathBufValueParser, TypedValueParser as _};
@@ -73,9 +73,10 @@ impl fmt::Display for Entry<'_> {
 
 impl Entry<'_> {
     fn parse(&self) -> Result<Value, Failure> {
-        reject_reserved_names(self.json.as_bytes())
-            .map_err(|error| Failure::new(format!("{self}: {error}; nothing was imported")))?;
-        serde_json::from_str(self.json).map_err(|_| self.not_an_object())
+        deserialize(self.json.as_bytes()).map_err(|error| match error {
+            DeserializeError::ReservedName => Failure::new(format!("{self}: {error}; nothing was imported")),
+            DeserializeError::Invalid(_) => self.not_an_object(),
+        })
     }
 
     fn not_an_object(&self) -> Failure {

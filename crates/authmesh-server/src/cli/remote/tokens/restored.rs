@@ -122,7 +122,7 @@ fn read_key_revocations(path: &Path, io: &mut Io<'_>) -> Result<Vec<Value>, Fail
         if limited_source.read_until(b'\n', &mut line).map_err(to_failure)? == 0 {
             break;
         }
-        let Some(event) = deserialize::<Value>(&line) else {
+        let Ok(event) = deserialize::<Value>(&line) else {
             continue;
         };
         has_json_object |= event.is_object();

@@ -15,7 +15,7 @@ use super::settings::ForwardSettings;
 use crate::serve::observe::rejection_log;
 use crate::serve::observe::telemetry::requests;
 use crate::serve::routing::original::OriginalRequest;
-use crate::serve::routing::routes::{RouteRule, Routes};
+use crate::serve::routing::routes::{RouteRule, Routes, Sender};
 
 /// Envoy-based gateways that do not send the certificate attribute forward the client's certificate in this header.
 const FORWARDED_CERTIFICATE: &str = "x-forwarded-client-cert";
@@ -86,7 +86,7 @@ struct AuthRequest<'a> {
 impl<'a> AuthRequest<'a> {
     fn parse(settings: &'a ForwardSettings, routes: &'a Routes, head: &'a RequestHead<'a>) -> Result<Self, Rejection> {
         let original = OriginalRequest::parse(head.headers).map_err(|error| Rejection::bad_request(error.0))?;
-        let rules = routes.rules_for(&original, head.headers, true);
+        let rules = routes.rules_for(&original, head.headers, Sender::Proxy);
         Ok(Self {
             rules: rules.map_err(Rejection::bad_request)?,
             settings,

@@ -7,6 +7,7 @@ use http::{HeaderMap, HeaderValue};
 
 use super::ForwardState;
 use crate::serve::routing::original::OriginalRequest;
+use crate::serve::routing::routes::Sender;
 
 /// A client's request, as an operator describes it.
 #[derive(Debug, Clone, Copy)]
@@ -24,7 +25,7 @@ impl ForwardState {
         let mut last_acceptance = None;
         // The request may match several routes. The token must then satisfy the rule of each, which its `guard` checks.
         let routes = self.settings.routes.load_full();
-        for rule in routes.rules_for(&original, &headers, false)? {
+        for rule in routes.rules_for(&original, &headers, Sender::Operator)? {
             let verifier = rule.guard.policy_verifier();
             let (mut explanation, verdict) = verifier.explain_with_verdict(token.as_bytes()).await;
             if let Some(Err(rejection)) = verdict.map(|verdict| self.check_rule(&rule.guard, &verdict)) {

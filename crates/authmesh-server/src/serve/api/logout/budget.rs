@@ -3,6 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use authmesh_core::proto::time::Moment;
+use authmesh_core::proto::token_bucket::TokenBucket;
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
@@ -22,14 +24,17 @@ pub(crate) struct Budget {
 #[derive(Debug)]
 pub(super) struct Limiter {
     concurrent: Arc<Semaphore>,
-    bucket: Mutex<Bucket>,
+    bucket: Mutex<TokenBucket>,
+    started_at: Instant,
 }
 
 impl Limiter {
     pub(super) fn new(budget: Budget) -> Self {
+        let period = Duration::from_secs(1) / budget.per_second.max(1);
         Self {
             concurrent: Arc::new(Semaphore::new(budget.concurrent)),
-            bucket: Mutex::new(Bucket::new(budget.per_second, budget.burst, Instant::now())),
+            bucket: Mutex::new(TokenBucket::new(budget.burst.max(1), period)),
+            started_at: Instant::now(),
         }
     }
 
@@ -38,39 +43,8 @@ impl Limiter {
         // Requests beyond the concurrency limit do not count towards the rate.
         let permit = Arc::clone(&self.concurrent).try_acquire_owned().ok()?;
         let mut bucket = self.bucket.lock();
-        bucket.take(Instant::now()).then_some(permit)
-    }
-}
-
-/// A token bucket. It counts in time instead of tokens, which avoids fractions and drift.
-#[derive(Debug)]
-struct Bucket {
-    /// The time that one request uses up.
-    cost: Duration,
-    capacity: Duration,
-    available: Duration,
-    updated_at: Instant,
-}
-
-impl Bucket {
-    fn new(per_second: u32, burst: u32, now: Instant) -> Self {
-        let cost = Duration::from_secs(1) / per_second.max(1);
-        let capacity = cost.saturating_mul(burst.max(1));
-        Self {
-            cost,
-            capacity,
-            available: capacity,
-            updated_at: now,
-        }
-    }
-
-    fn take(&mut self, now: Instant) -> bool {
-        let elapsed = now.saturating_duration_since(self.updated_at);
-        self.updated_at = now;
-        self.available = self.available.saturating_add(elapsed).min(self.capacity);
-        let remainder = self.available.checked_sub(self.cost);
-        self.available = remainder.unwrap_or(self.available);
-        remainder.is_some()
+        let now = Moment::ORIGIN.plus(self.started_at.elapsed());
+        bucket.take(now).is_ok().then_some(permit)
     }
 }
 
@@ -78,17 +52,18 @@ impl Bucket {
 mod tests {
     use super::*;
 
-    #[test]
-    fn bucket_allows_the_burst_and_then_the_rate() {
-        let start = Instant::now();
-        let mut bucket = Bucket::new(10, 3, start);
-        let at = |millis| start + Duration::from_millis(millis);
-        assert_eq!([0; 4].map(|_| bucket.take(at(0))), [true, true, true, false]);
-        assert!(!bucket.take(at(99)) && bucket.take(at(100)) && !bucket.take(at(100)));
-        // A long quiet period does not increase the burst.
-        assert_eq!([0; 4].map(|_| bucket.take(at(60_000))), [true, true, true, false]);
-        // The clock stands still or goes back.
-        assert!(!bucket.take(at(59_000)));
+    #[tokio::test(start_paused = true)]
+    async fn the_burst_is_followed_by_the_rate() {
+        let limiter = Limiter::new(Budget {
+            connections: 1,
+            concurrent: 10,
+            per_second: 10,
+            burst: 3,
+        });
+        let admitted = || (0..10).filter(|_| limiter.acquire().is_some()).count();
+        assert_eq!(admitted(), 3);
+        tokio::time::advance(Duration::from_millis(200)).await;
+        assert_eq!(admitted(), 2);
     }
 
     #[tokio::test]

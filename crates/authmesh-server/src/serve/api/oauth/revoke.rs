@@ -28,9 +28,8 @@ pub(super) async fn handle(State(app): State<Arc<OAuthState>>, request: Request)
         return table_full();
     }
     let (target, records) = app.node.resolve_token(&request.token);
-    // `records` names an issuer only for a refresh token from the token records, and such a token has no audience to
-    // check.
-    let is_own_refresh_token = records.issuer.is_some();
+    let is_own_refresh_token = app.node.issuer_of_refresh_token(&request.token).is_some();
+    // A refresh token has no audience to check.
     if !is_own_refresh_token {
         let check = app.is_for_other_service(&request.client, &request.token);
         match timeout(app.limits.request_timeout, check).await {

@@ -3,7 +3,7 @@
 use std::fmt::Display;
 use std::str::FromStr;
 
-use authmesh_core::jose::json::reject_reserved_names;
+use authmesh_core::jose::json::{DeserializeError, deserialize};
 use authmesh_core::text;
 use axum::body::{Body, Bytes};
 use axum::extract::{FromRequest, FromRequestParts, Path, Query, Request, State};
@@ -99,12 +99,12 @@ async fn read_body(body: Body) -> Result<Bytes, Problem> {
 
 fn parse<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Problem> {
     let text = text::decode(bytes).map_err(|error| Problem::new(problem::BODY, format!("the body {error}")))?;
-    reject_reserved_names(text.as_bytes()).map_err(|error| Problem::new(problem::BODY, error.to_string()))?;
-    serde_json::from_str(&text).map_err(|error| {
-        // Show serde's message only for unknown fields. Its other messages quote values, which may be secret.
-        let detail = match error.classify() {
-            serde_json::error::Category::Data if error.to_string().starts_with("unknown field") => error.to_string(),
-            _ => format!(
+    deserialize(text.as_bytes()).map_err(|error| {
+        let detail = match error {
+            DeserializeError::ReservedName => error.to_string(),
+            // Show serde's message only for unknown fields. Its other messages quote values, which may be secret.
+            DeserializeError::Invalid(error) if error.to_string().starts_with("unknown field") => error.to_string(),
+            DeserializeError::Invalid(error) => format!(
                 "the body is not valid JSON for this endpoint (line {}, column {})",
                 error.line(),
                 error.column()
@@ -127,8 +127,8 @@ impl<'de, T: DeserializeOwned> Deserialize<'de> for OneOrMany<T> {
         // A derived untagged enum would not report which field is unknown.
         let json = Box::<RawValue>::deserialize(deserializer)?;
         let result = match json.get().starts_with('[') {
-            true => serde_json::from_str(json.get()).map(Self::Many),
-            false => serde_json::from_str(json.get()).map(Self::One),
+            true => deserialize(json.get().as_bytes()).map(Self::Many),
+            false => deserialize(json.get().as_bytes()).map(Self::One),
         };
         result.map_err(D::Error::custom)
     }

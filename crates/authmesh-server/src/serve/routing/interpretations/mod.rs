@@ -32,7 +32,7 @@ const TOO_MANY: &str = "the path has too many possible interpretations. Remove d
 ///
 /// Fails if the results differ for another reason, or if there are too many interpretations. The error message may
 /// appear in responses.
-pub(crate) fn results<T: PartialEq>(path: &str, evaluate: impl Fn(&[u8]) -> T) -> Result<Vec<T>, &'static str> {
+pub fn results<T: PartialEq>(path: &str, evaluate: impl Fn(&[u8]) -> T) -> Result<Vec<T>, &'static str> {
     let path = path.as_bytes();
     if is_plain(path) {
         return Ok(vec![evaluate(path)]);

@@ -8,13 +8,12 @@ pub(super) mod verify;
 use std::sync::Arc;
 
 use authmesh_core::FollowerRules;
-use authmesh_core::jose::json::reject_reserved_names;
+use authmesh_core::jose::json::{DeserializeError, deserialize};
 use axum::body::Bytes;
 use axum::extract::{DefaultBodyLimit, FromRequest as _, Request};
 use axum::response::Response;
 use http::{HeaderMap, StatusCode};
 use serde::de::DeserializeOwned;
-use serde_json::error::Category;
 
 use super::clients::Follower;
 use super::{OAuthState, timed_out};
@@ -69,11 +68,12 @@ impl OAuthState {
             StatusCode::PAYLOAD_TOO_LARGE => bad_request("the body is larger than 1 MiB"),
             _ => bad_request("the body could not be read"),
         })?;
-        reject_reserved_names(&body).map_err(|error| bad_request(&error.to_string()))?;
-        // The message of serde_json can contain a value, such as a token.
-        serde_json::from_slice(&body).map_err(|error| match error.classify() {
-            Category::Data => bad_request("the body has a missing or unknown field, or a field of the wrong type"),
-            _ => bad_request("the body is not valid JSON"),
+        deserialize(&body).map_err(|error| match error {
+            DeserializeError::ReservedName => bad_request(&error.to_string()),
+            DeserializeError::Invalid(error) if error.is_data() => {
+                bad_request("the body has a missing or unknown field, or a field of the wrong type")
+            }
+            DeserializeError::Invalid(_) => bad_request("the body is not valid JSON"),
         })
     }
 }

@@ -48,9 +48,9 @@ impl Planner {
     /// Fails if the token is not one of the follower's tokens.
     async fn check_own_token(&self, token: &str) -> Result<(), SignOutError> {
         let token = parse_token("token", token)?;
-        // Only a refresh token from the token records has an issuer here. It has no audience.
-        if let Some(issuer) = self.node.resolve_token(&token).1.issuer {
-            return self.choose_issuers(Some(&issuer)).map(drop);
+        // A refresh token has no audience.
+        if let Some(issuer) = self.node.issuer_of_refresh_token(&token) {
+            return self.choose_issuers(Some(issuer)).map(drop);
         }
         let verification = async {
             let answer = self.verifier.verify_detailed(&token).await;
@@ -105,7 +105,7 @@ impl Planner {
             .node
             .tokens
             .as_ref()
-            .filter(|_| self.node.steps.is_own_issuer(issuer))
+            .filter(|_| self.node.steps.is_records_issuer(issuer))
         else {
             return Err(Unavailable(
                 "only a node with the token table can revoke API keys for a follower".into(),
