@@ -380,7 +380,7 @@ impl Commits {
         let statements = in_range.filter_map(|entry| match entry.payload {
             OpenedPayload::Statement(statement) => Some((statement, true)),
             OpenedPayload::LogOnly(statement) => Some((statement, false)),
-            OpenedPayload::Nothing | OpenedPayload::Refused(_) => None,
+            OpenedPayload::NewEpoch | OpenedPayload::Nothing | OpenedPayload::Refused(_) => None,
         });
         let matches = statements.filter(|(statement, _)| self.pending.contains_key(&statement.id));
         (matches.collect(), next)

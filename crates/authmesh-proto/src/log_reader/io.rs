@@ -59,7 +59,9 @@ pub enum OpenedPayload {
     Statement(Statement),
     /// A statement that was logged without updating the table, because Redis Cluster was migrating the hash slot.
     LogOnly(Statement),
-    /// Nothing to apply: the entry starts an epoch, or is a log-only entry without a statement.
+    /// The entry starts an epoch.
+    NewEpoch,
+    /// A log-only entry without a statement.
     Nothing,
     /// The entry could not be decrypted or parsed. The node's lease is then not renewed.
     Refused(Refused),
@@ -90,12 +92,19 @@ pub struct Slice {
 const RESTORED_LOG_AGE_MS: u64 = 60_000;
 
 impl Slice {
+    /// Whether an epoch has started since the watermark.
+    pub(super) fn starts_epoch(&self) -> bool {
+        self.entries
+            .iter()
+            .any(|entry| entry.payload == OpenedPayload::NewEpoch)
+    }
+
     /// Whether this log, whose epoch differs from the one that the node follows, was restored from a backup and may
     /// come with outdated L2 values. That is the case if the last entry before this slice is far older than the
     /// watermark, and no epoch or L2 generation has begun since, which would already have invalidated those values.
     pub(super) fn is_from_restored_log(&self, watermark: &Position) -> bool {
         let starts_generation =
-            |entry: &OpenedEntry| matches!(entry.payload, OpenedPayload::Nothing | OpenedPayload::LogOnly(_));
+            |entry: &OpenedEntry| !matches!(entry.payload, OpenedPayload::Statement(_) | OpenedPayload::Refused(_));
         let head_place = self.head.map(|head| head.place());
         let (last_old_position, is_same_generation) = match self.entries.first() {
             Some(first) => (first.head.previous, Some(first.head.place()) == head_place),

@@ -19,7 +19,7 @@
 //! | another epoch | **adopts** it: invalidates the channel, loads the revocations, and commits those that the table lacks. It starts no epoch. If the watermark is gone from the log, entries were lost. The invalidation then spares cached introspection responses |
 //! | the same epoch, trimmed past the watermark | **reloads**: invalidates the channel, loads, and goes on from the head. It starts no epoch |
 //! | the same epoch without the watermark | the log lost writes. The log reader loads, commits the missing revocations, **starts an epoch**, and adopts it |
-//! | an epoch that this node followed earlier, or a lower L2 generation although the log was not recreated | the log lost the start of an epoch. The log reader handles this as lost writes |
+//! | an epoch that this node followed earlier, or a lower L2 generation although the log was not recreated and no epoch has started since | the log lost the start of an epoch. The log reader handles this as lost writes |
 //! | another epoch, older than the watermark by more than a minute | an old log was restored. The log reader handles this as lost writes |
 //! | an entry that cannot be decrypted | renews no lease, since the entry's content is unknown. The log reader needs a complete revocation table, and a **new epoch** that invalidates whatever the entry may have invalidated |
 //! | a statement of an unknown kind | renews no lease: only a newer version knows what the statement invalidates |
@@ -318,9 +318,10 @@ impl LogReader {
         if head.incarnation != watermark.incarnation {
             // If the log is back in an earlier epoch, the start of the later epoch is among the lost writes. Each new
             // epoch increments the L2 generation, so a lower L2 generation also shows a loss, unless the log was
-            // recreated and counts from 0 again.
+            // recreated and counts from 0 again. A later epoch has repaired the loss, even if lost log-only entries had
+            // raised the L2 generation further.
             let begins_by_watermark = slice.first.is_some_and(|first| first.id <= watermark.position.id);
-            let is_rolled_back = head.generation < watermark.generation && begins_by_watermark;
+            let is_rolled_back = head.generation < watermark.generation && begins_by_watermark && !slice.starts_epoch();
             if is_rolled_back || channel.has_followed(head.incarnation) {
                 self.on_lost_writes(now, id, Some(head.incarnation));
             } else {
@@ -550,7 +551,7 @@ impl LogReader {
                 self.push_apply(statement, &entry.head);
             }
             OpenedPayload::Statement(statement) => self.push_apply(statement, &entry.head),
-            OpenedPayload::Nothing => {}
+            OpenedPayload::NewEpoch | OpenedPayload::Nothing => {}
         }
         self.channels[id.index()].advance(now, entry.head);
         true

@@ -237,7 +237,7 @@ impl World<'_> {
             channel: channel(c),
             head: entry.head,
             payload: match entry.payload {
-                Payload::Epoch(_) => OpenedPayload::Nothing,
+                Payload::Epoch(_) => OpenedPayload::NewEpoch,
                 Payload::Statement(s) => OpenedPayload::Statement(self.statement(s)),
                 Payload::Restatement(s) => OpenedPayload::Statement(self.restatement(s)),
             },

@@ -209,7 +209,7 @@ impl Node {
                 true => OpenedPayload::Statement(statement.clone()),
                 false => OpenedPayload::LogOnly(statement.clone()),
             },
-            Payload::NewEpoch => OpenedPayload::Nothing,
+            Payload::NewEpoch => OpenedPayload::NewEpoch,
         };
         let mut head = entry.head;
         if self.rules.has_defect(Defect::GapsApplied)

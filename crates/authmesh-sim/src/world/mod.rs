@@ -548,7 +548,7 @@ impl World {
         if matches!(event, LogReaderEvent::LostWrites(_)) {
             self.tally.losses_found += 1;
         }
-        let topics = [Topic::Node(node), Topic::Channel(channel)];
+        let topics = [Topic::Node(node), Topic::Channel(channel), Topic::Repair(channel)];
         self.trace
             .record(self.now, &topics, 3, || format!("node {node} reports {event:?}"));
     }

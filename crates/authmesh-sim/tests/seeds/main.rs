@@ -109,14 +109,20 @@ fn a_lost_revocation_gets_no_complete_receipt() {
     assert_holds(&simulate(&Scenario::mixed(3_242_537_833), EnabledRules::default()));
 }
 
+/// A failover loses three log-only entries, so the next epoch has a lower L2 generation than the nodes have seen.
+#[test]
+fn one_epoch_repairs_the_loss_of_log_only_entries() {
+    assert_holds(&simulate(&Scenario::mixed(3_052_700_609), EnabledRules::default()));
+}
+
 /// Each seed runs into a documented hole that few seeds reach: a node joins just as an operator removes a member
-/// (4831), half of the cluster dies before Redis is emptied (3163), and all nodes that have a revocation stop (4603).
+/// (4831), half of the cluster dies before Redis is emptied (3163), and a confirmed statement is lost (1397).
 #[test]
 fn rare_holes_are_excused() {
     for (seed, excuse) in [
         (4831, Excuse::JoinDuringRemoval),
         (3163, Excuse::SilentMajority),
-        (4603, Excuse::LostCommit),
+        (1397, Excuse::LostCommit),
     ] {
         let outcome = simulate(&Scenario::mixed(seed), EnabledRules::default());
         assert_holds(&outcome);

@@ -85,7 +85,7 @@ impl Codec {
             Payload::Bare(sealed) if sealed.is_empty() => Ok(OpenedPayload::Nothing),
             Payload::Bare(sealed) => decrypt(sealed).map(OpenedPayload::LogOnly),
             // The first entry after a restart of the log.
-            Payload::Mint => Ok(OpenedPayload::Nothing),
+            Payload::Mint => Ok(OpenedPayload::NewEpoch),
         };
         let payload = payload.unwrap_or_else(OpenedPayload::Refused);
         OpenedEntry {
