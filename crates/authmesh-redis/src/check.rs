@@ -42,15 +42,9 @@ pub(crate) fn replication_id(info: &str) -> Option<ReplicationId> {
     field(info, "master_replid")?.as_bytes().try_into().ok()
 }
 
-/// How many connections and logins the server has rejected, from the reply to `INFO`.
+/// How many connections the server has rejected, from the reply to `INFO stats`.
 pub(crate) fn rejected_connections(info: &str) -> Option<u64> {
-    let at_limit: u64 = field(info, "rejected_connections")?.parse().ok()?;
-    // An error has a line such as `errorstat_WRONGPASS:count=2` only once it has occurred.
-    let count = |error| field(info, error)?.strip_prefix("count=")?.parse::<u64>().ok();
-    let logins = ["errorstat_WRONGPASS", "errorstat_NOAUTH"]
-        .into_iter()
-        .filter_map(count);
-    Some(logins.fold(at_limit, u64::saturating_add))
+    field(info, "rejected_connections")?.parse().ok()
 }
 
 /// The connection's ID, from the reply to `CLIENT INFO`. `None` unless `CLIENT TRACKING` is on, which is the flag `t`.

@@ -153,11 +153,10 @@ impl RedisServer {
         Ok(())
     }
 
-    /// Whether the server of `connection` is the one that rejects new connections to the address, as at `maxclients`
-    /// or with an outdated password. That shows that the address has not moved. The error of a rejected connection
-    /// would not show who sent it.
+    /// Whether the server of `connection` is the one that rejects new connections to the address, as at `maxclients`.
+    /// That shows that the address has not moved. The error of a rejected connection would not show who sent it.
     pub(super) async fn rejects_connections_to_address(&self, connection: &Connection) -> bool {
-        let count_rejections = async || check::rejected_connections(&self.read_info(connection, "default").await.ok()?);
+        let count_rejections = async || check::rejected_connections(&self.read_info(connection, "stats").await.ok()?);
         let Some(before) = count_rejections().await else {
             return false;
         };

@@ -5,6 +5,7 @@
 //! Redis Cluster or a primary can outlive the servers through which it was found.
 
 use authmesh_core::ports::PortError;
+use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use super::query::{self, MapReport, QueryError};
@@ -88,7 +89,13 @@ impl Link {
             .iter()
             .map(|seed| query::configured_server(self.server(seed)))
             .collect();
-        let report = query::best_report(queries, self.known_map()).await?;
+        let report = match query::best_report(queries, self.known_map()).await {
+            Ok(report) => report,
+            Err(mut failure) => {
+                failure.is_rejection = failure.is_rejection && !self.are_credentials_outdated().await;
+                return Err(failure);
+            }
+        };
         if !report.is_uncertain_move {
             return Ok(report);
         }
@@ -96,6 +103,18 @@ impl Link {
         let known = query::best_report(queries, self.known_map()).await;
         let confirmed_at = report.confirmed_at;
         Ok(known.map_or(report, |known| MapReport { confirmed_at, ..known }))
+    }
+
+    /// Whether the known Redis Cluster rejects new connections at its own addresses too. A rejection at the configured
+    /// addresses is then no sign that they have moved.
+    async fn are_credentials_outdated(&self) -> bool {
+        let servers = self.candidates().into_iter();
+        let attempts = JoinSet::from_iter(servers.map(|server| async move { server.open_unchecked().await.map(drop) }));
+        let results = attempts.join_all().await;
+        results
+            .iter()
+            .any(|result| matches!(result, Err(PortError::Refused(_))))
+            && !results.contains(&Ok(()))
     }
 
     fn record_resolution(&self, result: &Result<MapReport, QueryError>) {

@@ -79,14 +79,9 @@ pub(super) struct OpenConnection {
     renews_early: bool,
     /// Why the last renewal has failed.
     renewal_error: Option<PortError>,
-}
-
-impl OpenConnection {
-    /// A server of a Redis Cluster reports itself when it is replaced. So it stays in use while its address is merely
-    /// unreachable, as when DNS fails.
-    const fn outlives_max_age(&self) -> bool {
-        self.facts.is_cluster && matches!(self.renewal_error, Some(PortError::Unavailable(_)))
-    }
+    /// A server of a Redis Cluster reports itself when it is replaced. So its connection stays in use while no new one
+    /// can be opened, as with failing DNS or an outdated password.
+    outlives_max_age: bool,
 }
 
 #[derive(Clone)]
@@ -479,7 +474,7 @@ impl RedisServer {
             number: state.number,
             confirmed_at: current.confirmed_at,
             is_renewal_due: current.renews_early || age + self.config().renewal_margin() >= max_age,
-            is_expired: age >= max_age && !current.outlives_max_age(),
+            is_expired: age >= max_age && !current.outlives_max_age,
         })
     }
 
@@ -509,7 +504,11 @@ impl RedisServer {
         {
             return Err(error.clone());
         }
-        match self.establish().await {
+        let (has_opened, result) = match self.open_with_invalidations(|_| {}).await {
+            Ok(connection) => (true, self.check_server(connection).await),
+            Err(error) => (false, Err(error)),
+        };
+        match result {
             Ok((connection, facts)) => {
                 attempts.backoff = INITIAL_BACKOFF;
                 attempts.last_failure = None;
@@ -522,7 +521,12 @@ impl RedisServer {
                 if attempts.last_failure.is_some() {
                     attempts.backoff = (attempts.backoff * 2).min(MAX_BACKOFF);
                 }
-                let kept = self.keep_or_discard(&error).await;
+                if let Some(old) = &mut self.0.state.lock().current {
+                    let is_unsuitable = has_opened && matches!(error, PortError::Refused(_));
+                    old.outlives_max_age = old.facts.is_cluster && !is_unsuitable;
+                    old.renewal_error = Some(error.clone());
+                }
+                let kept = self.keep_or_discard().await;
                 attempts.last_failure = Some((Instant::now(), error.clone()));
                 kept.ok_or(error)
             }
@@ -557,6 +561,7 @@ impl RedisServer {
             confirmed_at: shared.confirmed_at,
             renews_early: false,
             renewal_error: None,
+            outlives_max_age: false,
         });
         drop(state);
         if is_replacement {
@@ -567,8 +572,7 @@ impl RedisServer {
     }
 
     /// Decides on the old connection after a failed renewal. Returns it if the address still leads to its server.
-    async fn keep_or_discard(&self, error: &PortError) -> Option<SharedConnection> {
-        self.0.state.lock().current.as_mut()?.renewal_error = Some(error.clone());
+    async fn keep_or_discard(&self) -> Option<SharedConnection> {
         let old = self.open_connection()?;
         let checked_at = Instant::now();
         let has_conflict = *self.address_sample().lock() == AddressSample::SeveralPrimaries;
@@ -583,9 +587,11 @@ impl RedisServer {
         None
     }
 
-    /// Opens a connection, and checks that the server meets the requirements.
-    async fn establish(&self) -> Result<(CommandConnection, ServerFacts), PortError> {
-        let mut connection = self.open_with_invalidations(|_| {}).await?;
+    /// Checks that the server of a new connection meets the requirements.
+    async fn check_server(
+        &self,
+        mut connection: CommandConnection,
+    ) -> Result<(CommandConnection, ServerFacts), PortError> {
         self.0.has_replied.store(true, Ordering::Release);
         // Check every new connection: the address may now lead to another server, or to a reconfigured one.
         // To test that `EVAL` and `EVALSHA` are allowed, run the primary probe's script on any key of this node.

@@ -99,34 +99,33 @@ async fn outlast_renewals(adapter: &RedisAdapter) -> String {
 }
 
 #[tokio::test]
-async fn an_outdated_password_keeps_the_open_connections() {
-    let (cluster, _bus) = small_cluster().await;
-    for server in [cluster, Server::start().await] {
-        let set_user = |password| {
-            server.cli(&[
-                "ACL",
-                "SETUSER",
-                "node",
-                "on",
-                "allcommands",
-                "~*",
-                "&*",
-                "resetpass",
-                password,
-            ])
-        };
-        assert_eq!(set_user(">old"), "OK");
-        let config = server.config().username("node").password(Secret::new("old"));
-        let adapter = adapter(config.reconnect_after(MAX_AGE)).await;
-        set_user(">new");
-        assert!(outlast_renewals(&adapter).await.contains("redis.password"));
-        set_user(">old");
-        eventually("a renewal succeeds", async || {
-            adapter.heads().await.unwrap();
-            adapter.renewal_warning().is_none()
-        })
-        .await;
-    }
+async fn a_cluster_outlives_an_outdated_password() {
+    let (server, _bus) = small_cluster().await;
+    let set_password = |password| {
+        let user = [
+            "ACL",
+            "SETUSER",
+            "node",
+            "on",
+            "allcommands",
+            "~*",
+            "&*",
+            "resetpass",
+            password,
+        ];
+        assert_eq!(server.cli(&user), "OK");
+    };
+    set_password(">old");
+    let config = server.config().username("node").password(Secret::new("old"));
+    let adapter = adapter(config.reconnect_after(MAX_AGE)).await;
+    set_password(">new");
+    assert!(outlast_renewals(&adapter).await.contains("redis.password"));
+    set_password(">old");
+    eventually("a renewal succeeds", async || {
+        adapter.heads().await.unwrap();
+        adapter.renewal_warning().is_none()
+    })
+    .await;
 }
 
 #[tokio::test]
