@@ -75,26 +75,15 @@ func (c Claims) MarshalJSON() ([]byte, error) {
 
 // UnmarshalJSON implements [json.Unmarshaler]. It does not affect copies of c.
 func (c *Claims) UnmarshalJSON(data []byte) error {
-	if !json.Valid(data) {
-		return errNotAnObject
-	}
-	return (*receivedClaims)(c).UnmarshalJSON(data)
+	return c.parse(string(data))
 }
 
-// receivedClaims are a field of a response, whose syntax [json.Unmarshal] has already checked.
-type receivedClaims Claims
-
-func (c *receivedClaims) UnmarshalJSON(data []byte) error { return c.parse(string(data)) }
-
-func (c *receivedClaims) parse(text string) error {
+func (c *Claims) parse(text string) error {
 	set := &claimSet{text: text}
 	if set.text == "null" {
 		return nil
 	}
-	if strings.TrimSpace(set.text)[0] != '{' {
-		return errNotAnObject
-	}
-	for name, value := range members(set.text) {
+	isObject := visitMembers(text, func(name, value string) bool {
 		switch name {
 		case "sub":
 			set.subject = unquote(value)
@@ -103,6 +92,10 @@ func (c *receivedClaims) parse(text string) error {
 		case "scope":
 			set.scope = unquote(value)
 		}
+		return true
+	})
+	if !isObject {
+		return errNotAnObject
 	}
 	c.set = set
 	return nil

@@ -3,8 +3,6 @@ package authmesh
 import (
 	"fmt"
 	"time"
-
-	"authmesh.invalid/authmesh/internal/policy"
 )
 
 const (
@@ -130,20 +128,4 @@ func (m *Mesh) rejection(r *response) error {
 		return withCode(reason, r.Reason)
 	}
 	return withCode(fmt.Errorf("%w: %s", reason, description), r.Reason)
-}
-
-type verifyRequest struct {
-	Token    string   `json:"token"`
-	Pointers []string `json:"claim_pointers,omitempty"`
-	MaxAge   *int64   `json:"max_age_ms,omitempty"`
-	MaxBlind *int64   `json:"max_blind_ms,omitempty"`
-	Timeout  int64    `json:"timeout_ms,omitempty"`
-}
-
-func toMilliseconds(limit policy.Limit) *int64 {
-	if !limit.IsSet {
-		return nil
-	}
-	ms := limit.Max.Milliseconds()
-	return &ms
 }

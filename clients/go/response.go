@@ -43,21 +43,21 @@ type response struct {
 
 // A responseBody has the fields of all endpoints.
 type responseBody struct {
-	Active      *bool          `json:"active"`
-	Claims      receivedClaims `json:"claims"`
-	Named       receivedClaims `json:"named"`
-	Names       []string       `json:"names"`
-	IssuedAt    *float64       `json:"iat"`
-	Key         string         `json:"key"`
-	TTL         float64        `json:"ttl_ms"`
-	Tag         string         `json:"tag"`
-	TagTTL      float64        `json:"tag_ttl_ms"`
-	ExpiresIn   *float64       `json:"expires_in_ms"`
-	Leeway      float64        `json:"leeway_ms"`
-	Stale       bool           `json:"stale"`
-	Blind       *bool          `json:"blind"`
-	Reason      string         `json:"reason"`
-	Description string         `json:"description"`
+	Active      *bool    `json:"active"`
+	Claims      Claims   `json:"claims"`
+	Named       Claims   `json:"named"`
+	Names       []string `json:"names"`
+	IssuedAt    *float64 `json:"iat"`
+	Key         string   `json:"key"`
+	TTL         float64  `json:"ttl_ms"`
+	Tag         string   `json:"tag"`
+	TagTTL      float64  `json:"tag_ttl_ms"`
+	ExpiresIn   *float64 `json:"expires_in_ms"`
+	Leeway      float64  `json:"leeway_ms"`
+	Stale       bool     `json:"stale"`
+	Blind       *bool    `json:"blind"`
+	Reason      string   `json:"reason"`
+	Description string   `json:"description"`
 
 	Pending  bool   `json:"pending"`
 	WaitsFor string `json:"waits_for"`
@@ -91,12 +91,11 @@ func (r *response) parse(status int, body []byte) {
 // parseAcceptance is a faster [json.Unmarshal] for the usual response to a valid token. It returns false for any member
 // or value that it does not expect, and b is then incomplete.
 func (b *responseBody) parseAcceptance(body []byte) bool {
-	if !bytes.HasPrefix(body, []byte(`{"active":true,`)) || !json.Valid(body) {
+	if !bytes.HasPrefix(body, []byte(`{"active":true,`)) {
 		return false
 	}
 	// A verdict must not keep the whole text alive, so it gets copies.
-	for name, value := range members(string(body)) {
-		var ok bool
+	return visitMembers(string(body), func(name, value string) (ok bool) {
 		switch name {
 		case "active":
 			b.Active = new(bool)
@@ -129,11 +128,8 @@ func (b *responseBody) parseAcceptance(body []byte) bool {
 			b.Blind = new(bool)
 			*b.Blind, ok = parseBool(value)
 		}
-		if !ok {
-			return false
-		}
-	}
-	return true
+		return ok
+	})
 }
 
 func parseBool(value string) (b, ok bool) {

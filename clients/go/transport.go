@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"context"
 	"crypto/tls"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -145,14 +144,11 @@ func (p *pool) post(ctx context.Context, n *node, path string, body any, timeout
 }
 
 func (r *response) fetch(ctx context.Context, body any) error {
-	var encoded bytes.Buffer
-	encoder := json.NewEncoder(&encoded)
-	// Escaping could make a token six times as long, and so exceed the node's limit.
-	encoder.SetEscapeHTML(false)
-	if err := encoder.Encode(body); err != nil {
+	encoded, err := encodeRequest(body)
+	if err != nil {
 		return err
 	}
-	request, err := http.NewRequestWithContext(ctx, http.MethodPost, r.node.baseURL+r.path, &encoded)
+	request, err := http.NewRequestWithContext(ctx, http.MethodPost, r.node.baseURL+r.path, bytes.NewReader(encoded))
 	if err != nil {
 		return err
 	}

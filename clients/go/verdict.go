@@ -60,8 +60,8 @@ func (r *response) verdict(key cacheKey, pointers []string) *verdict {
 	}
 	v := &verdict{
 		cacheKey:     key,
-		claims:       Claims(r.Claims),
-		named:        Claims(r.Named),
+		claims:       r.Claims,
+		named:        r.Named,
 		names:        r.Names,
 		clusterKey:   r.Key,
 		pointers:     pointers,
