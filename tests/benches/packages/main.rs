@@ -61,6 +61,7 @@ const COMMON_VARIANTS: [Variant; 6] = [
     ("mix", "authmesh, 90 % hits", "none"),
 ];
 const REDIS_VARIANT: Variant = ("redis", "hand-written cache in Redis", "none");
+const CALL_VARIANT: Variant = ("call", "bare call to the node", "library");
 const DEPENDENCY_VARIANTS: [Variant; 2] = [
     ("empty-dependency", "empty dependency", "none"),
     ("dependency", "authmesh as a dependency, hit", "empty-dependency"),
@@ -154,7 +155,8 @@ async fn measure(options: &Options) -> Vec<Figure> {
             .args(["build", "-o"])
             .arg(&program)
             .current_dir(sources.join("go")));
-        figures.extend(measure_service("Go", group, &COMMON_VARIANTS, 2000, 1.2, |_| command(&program), options).await);
+        let variants = [&COMMON_VARIANTS[..], &[CALL_VARIANT]].concat();
+        figures.extend(measure_service("Go", group, &variants, 2000, 1.2, |_| command(&program), options).await);
     }
     figures
 }
@@ -308,7 +310,12 @@ impl Load<'_> {
     async fn cpu_time(&self, variants: &[Variant], comparisons: &[Comparison]) -> Vec<Figure> {
         let calls_before = self.calls_to_the_node().await;
         let times = Self::take_turns(variants, self.rounds, |variant, round| self.round(variant, round));
-        let misses = self.rounds * (self.requests_per_round + self.requests_per_round / REQUESTS_PER_MISS);
+        let misses_per_round = variants.iter().map(|(variant, ..)| match *variant {
+            "miss" | "call" => self.requests_per_round,
+            "mix" => self.requests_per_round / REQUESTS_PER_MISS,
+            _ => 0,
+        });
+        let misses = self.rounds * misses_per_round.sum::<usize>();
         let calls = (self.calls_to_the_node().await - calls_before) / misses as f64;
         assert!(
             (0.95..1.2).contains(&calls),

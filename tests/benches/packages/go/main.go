@@ -7,6 +7,7 @@ import (
 	"encoding/base64"
 	"encoding/json"
 	"errors"
+	"io"
 	"log"
 	"math/big"
 	"net/http"
@@ -44,6 +45,13 @@ var (
 	secret      = []byte(os.Getenv("JWT_SECRET"))
 	hs256Parser = jwt.NewParser(jwt.WithValidMethods([]string{"HS256"}))
 	denylist    = redis.NewClient(must(redis.ParseURL(os.Getenv("REDIS_URL"))))
+
+	nodeTransport = &http.Transport{MaxIdleConnsPerHost: 32, DisableCompression: true}
+	nodeURL       = os.Getenv("AUTHMESH_URL") + "/follow/verify"
+	nodeHeader    = http.Header{
+		"Authorization": {"Basic " + base64.StdEncoding.EncodeToString([]byte("orders-api:"+os.Getenv("AUTHMESH_SECRET")))},
+		"Content-Type":  {"application/json"},
+	}
 )
 
 func main() {
@@ -58,6 +66,7 @@ func main() {
 		"local":    protect(orders, verifyWithLocalCache),
 		"hs256":    protect(orders, verifyHS256),
 		"denylist": protect(orders, verifyWithDenylist),
+		"call":     protect(orders, callNode),
 		"hit":      authmesh.RequireToken(newMesh(0))(orders),
 		"miss":     authmesh.RequireToken(newMesh(1))(orders),
 		"fill":     authmesh.RequireToken(unusedMesh)(orders),
@@ -138,6 +147,22 @@ func verifyWithDenylist(token string) (*ownClaims, error) {
 		return nil, errors.New("revoked")
 	}
 	return claims, nil
+}
+
+// callNode is the least that a miss can cost with net/http: it has no timeout and no cache, and ignores the verdict.
+func callNode(token string) (jwt.Claims, error) {
+	request := must(http.NewRequest(http.MethodPost, nodeURL, strings.NewReader(`{"token":"`+token+`"}`)))
+	request.Header = nodeHeader
+	response, err := nodeTransport.RoundTrip(request)
+	if err != nil {
+		return nil, err
+	}
+	defer response.Body.Close()
+	if response.StatusCode != http.StatusOK {
+		return nil, errors.New(response.Status)
+	}
+	_, err = io.Copy(io.Discard, response.Body)
+	return nil, err
 }
 
 func protect[C jwt.Claims](next http.Handler, check func(string) (C, error)) http.Handler {
