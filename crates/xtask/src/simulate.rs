@@ -1,5 +1,7 @@
 //! Runs simulated clusters in virtual time.
 
+use std::hash::{BuildHasher as _, RandomState};
+
 use clap::Args;
 
 use crate::shell;
@@ -88,10 +90,14 @@ pub(crate) fn run(workspace: &Workspace, options: &SimulateOptions) -> Result<Ex
     }
 }
 
+/// Starts at a random seed, so that each run tries new clusters.
 pub(crate) fn run_seeds(workspace: &Workspace, seeds: u64, scenario: Scenario) -> Result<Exit> {
+    // 32 bits leave room to count upwards.
+    let from = RandomState::new().hash_one(()) >> 32;
+    println!("    to repeat it: --seeds {seeds} --from {from}");
     let options = SimulateOptions {
         seeds,
-        from: 0,
+        from,
         nodes: None,
         threads: suite::cpu_count() as u64,
         keep_going: true,
