@@ -1,6 +1,6 @@
 //! Fast-forwarding by hours and days, and the checks of what must have expired afterwards.
 
-use authmesh_proto::ident::{ChannelId, StatementId};
+use authmesh_proto::ident::{ChannelId, ScopeId, StatementId};
 use authmesh_proto::statement::StatementBody;
 use authmesh_proto::time::Unix;
 
@@ -81,17 +81,27 @@ impl World {
         }
     }
 
+    /// Whether a slow clock keeps a node from removing a revocation that has expired. A clock that is days behind even
+    /// creates such revocations.
+    pub(super) fn delays_expiry(&self, node: usize) -> bool {
+        let has_expired = |(expires, _)| expires <= self.wall_time();
+        self.expiry_lag(node) > 0 && self.first_to_expire(node).is_some_and(has_expired)
+    }
+
+    fn first_to_expire(&self, node: usize) -> Option<(Unix, ScopeId)> {
+        let table = self.hosts[node].node.as_ref()?.revocations();
+        let revocations = ChannelId::all().flat_map(|channel| table.of_channel(channel));
+        revocations
+            .map(|revocation| (revocation.expires, revocation.key.scope))
+            .min()
+    }
+
     /// Checks that every node has removed the revocations that expired hours ago.
     pub(super) fn check_expired(&mut self) {
         for n in 0..self.hosts.len() {
-            let Some(node) = &self.hosts[n].node else { continue };
-            let table = node.revocations();
-            let revocations = ChannelId::all().flat_map(|channel| table.of_channel(channel));
-            let oldest = revocations
-                .map(|revocation| (revocation.expires, revocation.key.scope))
-                .min();
-            drop(table);
-            let Some((expires, scope)) = oldest else { continue };
+            let Some((expires, scope)) = self.first_to_expire(n) else {
+                continue;
+            };
             let expired_secs = self.wall_time().saturating_sub(expires);
             if expired_secs > MAX_RETENTION_SECS + self.expiry_lag(n) {
                 let message = format!("node {n} holds the revocation of {scope:?}, which expired {expired_secs} s ago");

@@ -238,10 +238,8 @@ impl World {
             Some((n, ChannelId::all().map(|id| table.root(id)).collect()))
         });
         let mut tables: Vec<(usize, Vec<Digest>)> = tables.collect();
-        // A slow clock delays expiry. That matters only if the simulation has skipped time, so that something expired.
-        let has_slow_clock = |world: &Self, node: usize| world.skipped_secs > 0 && world.expiry_lag(node) > 0;
-        tables.sort_by_key(|(node, _)| has_slow_clock(self, *node));
-        // The reference is a node with a correct clock, if there is one.
+        tables.sort_by_key(|(node, _)| self.delays_expiry(*node));
+        // The reference is a node that removes revocations in time, if there is one.
         let Some(((first, expected), others)) = tables.split_first() else {
             return;
         };
@@ -249,7 +247,7 @@ impl World {
             let Some(id) = ChannelId::all().find(|id| roots[id.index()] != expected[id.index()]) else {
                 continue;
             };
-            if has_slow_clock(self, *node) {
+            if self.delays_expiry(*node) {
                 self.excuse(Excuse::ExpiryWithWrongClock);
             } else if self.scenario.older_nodes > 0 {
                 // Older releases give revocations of one ID different lifetimes, and a late joiner misses some.

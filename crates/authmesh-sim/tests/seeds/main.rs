@@ -116,13 +116,15 @@ fn one_epoch_repairs_the_loss_of_log_only_entries() {
 }
 
 /// Each seed runs into a documented hole that few seeds reach: a node joins just as an operator removes a member
-/// (4831), half of the cluster dies before Redis is emptied (3163), and a confirmed statement is lost (1397).
+/// (4831), half of the cluster dies before Redis is emptied (3163), a confirmed statement is lost (1397), and a
+/// clock that is two days behind creates a revocation that has already expired (4031300231).
 #[test]
 fn rare_holes_are_excused() {
     for (seed, excuse) in [
         (4831, Excuse::JoinDuringRemoval),
         (3163, Excuse::SilentMajority),
         (1397, Excuse::LostCommit),
+        (4_031_300_231, Excuse::ExpiryWithWrongClock),
     ] {
         let outcome = simulate(&Scenario::mixed(seed), EnabledRules::default());
         assert_holds(&outcome);
