@@ -25,8 +25,16 @@ pub(super) struct CounterSet {
     pub(super) upto: u64,
     /// Later counters that were applied out of order.
     pub(super) ahead: BTreeSet<u64>,
-    /// Since when the statement after `upto` has been missing. `None`: there is no gap.
-    pub(super) gap_since: Option<Moment>,
+    /// `None`: there is no gap.
+    pub(super) wait: Option<Wait>,
+}
+
+/// The wait for all statements that were known to be missing at one instant. Later gaps get the next wait.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Wait {
+    pub(super) since: Moment,
+    /// The highest counter that had been applied then.
+    pub(super) highest: u64,
 }
 
 impl CounterSet {
@@ -34,24 +42,20 @@ impl CounterSet {
         counter <= self.upto || self.ahead.contains(&counter)
     }
 
-    fn close_gaps(&mut self) {
+    fn close_gaps(&mut self, now: Moment) {
         while let Some(next) = self.upto.checked_add(1)
             && self.ahead.remove(&next)
         {
             self.upto = next;
         }
         self.ahead = self.ahead.split_off(&self.upto.saturating_add(1));
-        if self.ahead.is_empty() {
-            self.gap_since = None;
-        }
+        let next_wait = self.ahead.last().map(|&highest| Wait { since: now, highest });
+        self.wait = self.wait.filter(|wait| wait.highest > self.upto).or(next_wait);
     }
 
     fn insert(&mut self, now: Moment, counter: u64) {
         self.ahead.insert(counter);
-        self.close_gaps();
-        if !self.ahead.is_empty() && self.gap_since.is_none() {
-            self.gap_since = Some(now);
-        }
+        self.close_gaps(now);
     }
 
     fn count(&self) -> u64 {
@@ -248,7 +252,7 @@ impl RecentStatements {
                 let set = entry.sets.entry(channel).or_default();
                 let mut is_missing = set.upto < *upto;
                 set.upto = set.upto.max(*upto);
-                set.close_gaps();
+                set.close_gaps(now);
                 for counter in ahead.iter().take(MAX_AHEAD) {
                     if !set.contains(*counter) {
                         is_missing = true;
@@ -281,12 +285,12 @@ impl RecentStatements {
         self.discard_changes();
     }
 
-    /// The first missing statement of each gap that was noticed at or before `cutoff`, and when it was noticed.
+    /// The first missing statement of each wait that began at or before `cutoff`, and when the wait began.
     pub(super) fn gaps(&self, cutoff: Moment) -> Vec<(StatementId, Moment)> {
         let mut gaps = Vec::new();
         for (origin, entry) in &self.origins {
             for (channel, set) in &entry.sets {
-                if let Some(since) = set.gap_since.filter(|since| *since <= cutoff) {
+                if let Some(Wait { since, .. }) = set.wait.filter(|wait| wait.since <= cutoff) {
                     let id = StatementId {
                         origin: *origin,
                         channel: *channel,
@@ -299,18 +303,17 @@ impl RecentStatements {
         gaps
     }
 
-    /// Stops waiting for a missing statement: counts the whole gap as applied.
+    /// Ends the wait for a missing statement, and counts all statements of that wait as applied.
     pub(super) fn give_up(&mut self, now: Moment, id: &StatementId) {
         let set = self
             .origins
             .get_mut(&id.origin)
             .and_then(|entry| entry.sets.get_mut(&id.channel));
         if let Some(set) = set
-            && let Some(next) = set.ahead.first().copied()
+            && let Some(wait) = set.wait
         {
-            set.upto = set.upto.max(next);
-            set.gap_since = Some(now);
-            set.close_gaps();
+            set.upto = wait.highest;
+            set.close_gaps(now);
         }
     }
 
@@ -387,6 +390,31 @@ mod tests {
             },
             body: StatementBody::KeyInvalidation(entry),
         }
+    }
+
+    #[test]
+    fn any_number_of_gaps_takes_two_waits() {
+        let mut recent = RecentStatements::new(LIFE, 1000, 10, true);
+        for counter in (2..=1000).step_by(2) {
+            recent.offer(at(1), &invalidation(counter), true);
+        }
+        assert_eq!(recent.gaps(at(4)), [(invalidation(1).id, at(1))]);
+        recent.give_up(at(4), &invalidation(1).id);
+        assert_eq!(recent.gaps(at(7)), [(invalidation(3).id, at(4))]);
+        recent.offer(at(6), &invalidation(1002), true);
+        recent.give_up(at(7), &invalidation(3).id);
+        assert_eq!(recent.gaps(at(7)), [(invalidation(1001).id, at(7))]);
+        assert_eq!(recent.offer(at(8), &invalidation(1001), true), OfferOutcome::New);
+        assert_eq!(recent.gaps(at(8)), []);
+    }
+
+    #[test]
+    fn a_new_gap_does_not_inherit_the_wait_of_a_closed_one() {
+        let mut recent = RecentStatements::new(LIFE, 100, 10, true);
+        recent.offer(at(1), &invalidation(2), true);
+        recent.offer(at(3), &invalidation(4), true);
+        recent.offer(at(3), &invalidation(1), true);
+        assert_eq!(recent.gaps(at(4)), [(invalidation(3).id, at(3))]);
     }
 
     #[test]

@@ -231,7 +231,7 @@ impl RecentStatements {
 
     fn has_gaps(&self) -> bool {
         let mut sets = self.origins.values().flat_map(|entry| entry.sets.values());
-        sets.any(|set| set.gap_since.is_some())
+        sets.any(|set| set.wait.is_some())
     }
 
     fn hash_state(&self, now: Moment, hasher: &mut impl Hasher) {
@@ -258,8 +258,8 @@ impl RecentStatements {
         for (origin, entry) in origins {
             (origin, self.if_trimming(now.since(entry.updated_at)), entry.sets.len()).hash(hasher);
             for (channel, set) in &entry.sets {
-                let gap = set.gap_since.map(|since| now.since(since));
-                (channel, set.upto, &set.ahead, gap).hash(hasher);
+                let wait = set.wait.map(|wait| (now.since(wait.since), wait.highest));
+                (channel, set.upto, &set.ahead, wait).hash(hasher);
             }
         }
         (store.len(), origins.len()).hash(hasher);

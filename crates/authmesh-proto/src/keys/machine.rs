@@ -141,9 +141,8 @@ pub struct KeyMachine {
     /// The earliest time for the next attempt to get the announced generation.
     catch_up_at: Moment,
     min_interval_ends_at: Moment,
-    /// This node's budget. Unknown kids cannot use the part that is reserved for announcements.
-    /// Requests must leave its reserve to the announcements of other nodes, so that forged JWTs cannot keep this node
-    /// from following a real key rotation.
+    /// This node's budget. Unknown kids must leave its reserve to the announcements of other nodes, so that forged JWTs
+    /// cannot keep this node from following a real key rotation.
     budget: TokenBucket,
     /// Until when this node's budget, or a second one that all nodes share, is known to be spent.
     budget_refills_at: Moment,

@@ -115,6 +115,12 @@ fn one_epoch_repairs_the_loss_of_log_only_entries() {
     assert_holds(&simulate(&Scenario::mixed(3_052_700_609), EnabledRules::default()));
 }
 
+/// A node leaves in the middle of a burst, and the other one has dozens of gaps in its statements.
+#[test]
+fn many_lost_statements_do_not_keep_a_channel_dirty() {
+    assert_holds(&simulate(&Scenario::mixed(3_164_039_060), EnabledRules::default()));
+}
+
 /// Each seed runs into a documented hole that few seeds reach: a node joins just as an operator removes a member
 /// (4831), half of the cluster dies before Redis is emptied (3163), a confirmed statement is lost (1397), and a
 /// clock that is two days behind creates a revocation that has already expired (4031300231).
