@@ -60,6 +60,9 @@ pub enum Excuse {
     RemovedNode,
     /// An operator removed a running member at a node without Redis, so the member stayed coherent through Redis.
     RemovalWithoutRedis,
+    /// Nodes that reached no running member formed a second cluster, because Redis had lost the members' registrations,
+    /// or because `gossip.expect` was not more than half of the nodes.
+    SecondCluster,
     /// A starting node waited for a node that had stopped while it was writing revocations back.
     DeadWriter,
     /// An issuer failed, so a node returned 503, kept a withdrawn key, or retried.
@@ -94,7 +97,7 @@ pub enum Period {
 /// for a clock that is ahead have high limits. The other limits are at most about twice what the worst simulation
 /// needs, among 10,000 short simulations, 200 simulations of each special scenario and 1,000 months of each kind. An
 /// excuse that those simulations rarely or never need has a limit of up to 5.
-const LIMITS: [(Excuse, [u64; 3]); 29] = [
+const LIMITS: [(Excuse, [u64; 3]); 30] = [
     (Excuse::BlindNode, [8, 2, 0]),
     (Excuse::StartInOutage, [5, 60, 0]),
     (Excuse::LostCommit, [25, 35, 0]),
@@ -117,6 +120,7 @@ const LIMITS: [(Excuse, [u64; 3]); 29] = [
     (Excuse::TooFewNodes, [1, 0, 0]),
     (Excuse::RemovedNode, [1, 0, 0]),
     (Excuse::RemovalWithoutRedis, [25, 0, 0]),
+    (Excuse::SecondCluster, [25, 0, 0]),
     (Excuse::DeadWriter, [1, 0, 0]),
     (Excuse::IssuerOutage, [0, 0, 500]),
     (Excuse::LaggingIssuer, [0, 0, 2]),

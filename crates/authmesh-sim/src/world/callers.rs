@@ -102,7 +102,7 @@ impl World {
 
     fn get(&mut self, run: RunId) {
         let key = self.rng.index(self.keys.len());
-        let is_bound = !self.is_split_by_removal();
+        let is_bound = self.excuse_for_split().is_none();
         let now = self.local_time(run.0);
         let Some(node) = &mut self.hosts[run.0].node else {
             return;
@@ -156,8 +156,8 @@ impl World {
         let topics = [Topic::Node(run.0), Topic::Subject(token.subject)];
         self.trace.count(self.now, &topics, TRACE_VERIFY + result as u64);
         match result {
-            TokenResult::Accepted if self.is_split_by_removal() => {
-                let excuse = Some(Excuse::RemovalWithoutRedis);
+            TokenResult::Accepted if self.excuse_for_split().is_some() => {
+                let excuse = self.excuse_for_split();
                 let excuse = self.checker.check_accepted_blind(run.0, token, self.now, excuse);
                 self.excuse(excuse);
             }

@@ -198,7 +198,7 @@ impl World {
             self.departures.statement_lost_at = Some(self.now);
         }
         if matches!(event, GossipEvent::SelfJoined) && self.hosts[run.0].run == run.1 {
-            self.hosts[run.0].joined = Some(self.now);
+            self.record_join(run.0);
         }
         self.trace.record(
             self.now,

@@ -9,6 +9,7 @@ use authmesh_proto::node::WRITER_TIMEOUT;
 use super::World;
 use crate::checker::{Excuse, LEASE, RunId};
 use crate::clock::{Nanos, SECOND};
+use crate::scenario::GossipScenario;
 use crate::trace::Topic;
 
 #[derive(Debug)]
@@ -32,6 +33,8 @@ pub(super) struct Departures {
     pub(super) removed_without_redis: Vec<Origin>,
     /// Whether Redis has lost data, and so perhaps its list of members. A 30-day simulation resets it in each window.
     pub(super) lost_data: bool,
+    /// Whether a node has joined without knowing any of the running members, for a documented reason.
+    has_second_cluster: bool,
     /// When a node last gave up on a statement that no member had.
     pub(super) statement_lost_at: Option<Nanos>,
 }
@@ -137,12 +140,42 @@ impl World {
         self.departures.removed_at.get(&self.hosts[node].last_origin?).copied()
     }
 
-    /// Whether a member still runs that was removed without Redis. It and the other nodes may then miss each other's
-    /// statements, until they have read Redis again and their earlier leases have ended.
-    pub(super) fn is_split_by_removal(&self) -> bool {
+    pub(super) fn record_join(&mut self, node: usize) {
+        self.departures.has_second_cluster |= self.may_form_second_cluster() && self.overlooks_all_members(node);
+        self.hosts[node].joined = Some(self.now);
+    }
+
+    /// Whether a starting node can lack every sign of a running cluster. In a 30-day simulation, nodes have disks.
+    fn may_form_second_cluster(&self) -> bool {
+        let lacks_signs = |gossip: &GossipScenario| match gossip.has_log {
+            true => self.departures.lost_data,
+            false => 2 * gossip.expect <= self.hosts.len(),
+        };
+        let gossip = self.scenario.gossip.as_ref().filter(|gossip| !gossip.seeds);
+        self.scenario.month.is_none() && gossip.is_some_and(lacks_signs)
+    }
+
+    /// Whether nodes that have joined earlier still run, and none of them is in this node's view.
+    fn overlooks_all_members(&self, node: usize) -> bool {
+        let joined = self.hosts.iter().filter(|host| host.joined.is_some());
+        let running = joined.filter_map(|host| host.node.as_ref().filter(|node| !node.is_forgotten()));
+        let members: Vec<Origin> = running.map(|member| member.machine.origin()).collect();
+        let gossip = self.hosts[node].node.iter().filter_map(|node| node.machine.gossip());
+        let mut view = gossip.flat_map(|gossip| gossip.members());
+        !members.is_empty() && !view.any(|(member, ..)| members.contains(&member.origin))
+    }
+
+    /// Why coherent nodes may miss each other's statements: they form two clusters, or a member still runs that was
+    /// removed without Redis. That lasts until they have met or read Redis again, and their earlier leases have ended.
+    pub(super) fn excuse_for_split(&self) -> Option<Excuse> {
         let mut removed = self.departures.removed_without_redis.iter();
-        self.now < self.scenario.faults_end.saturating_add(2 * LEASE)
-            && removed.any(|run| !self.departures.ended.contains_key(run))
+        if self.now >= self.scenario.faults_end.saturating_add(2 * LEASE) {
+            None
+        } else if removed.any(|run| !self.departures.ended.contains_key(run)) {
+            Some(Excuse::RemovalWithoutRedis)
+        } else {
+            self.departures.has_second_cluster.then_some(Excuse::SecondCluster)
+        }
     }
 
     /// Checks that a node which considers itself removed from the cluster was really removed.

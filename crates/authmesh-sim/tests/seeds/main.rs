@@ -122,8 +122,9 @@ fn many_lost_statements_do_not_keep_a_channel_dirty() {
 }
 
 /// Each seed runs into a documented hole that few seeds reach: a node joins just as an operator removes a member
-/// (4831), half of the cluster dies before Redis is emptied (3163), a confirmed statement is lost (1397), and a
-/// clock that is two days behind creates a revocation that has already expired (4031300231).
+/// (4831), half of the cluster dies before Redis is emptied (3163), a confirmed statement is lost (1397), a
+/// clock that is two days behind creates a revocation that has already expired (4031300231), two of four nodes restart
+/// in a partition (1674500938), and a node restarts at an emptied Redis while the other one is suspended (1674501237).
 #[test]
 fn rare_holes_are_excused() {
     for (seed, excuse) in [
@@ -131,6 +132,8 @@ fn rare_holes_are_excused() {
         (3163, Excuse::SilentMajority),
         (1397, Excuse::LostCommit),
         (4_031_300_231, Excuse::ExpiryWithWrongClock),
+        (1_674_500_938, Excuse::SecondCluster),
+        (1_674_501_237, Excuse::SecondCluster),
     ] {
         let outcome = simulate(&Scenario::mixed(seed), EnabledRules::default());
         assert_holds(&outcome);
