@@ -16,9 +16,10 @@ pub enum Excuse {
     BlindNode,
     /// A node that started during an outage accepted a revoked token before it had loaded the revocations.
     StartInOutage,
-    /// A coherent node missed a confirmed revocation or invalidation, because Redis lost it or failed over, or because
-    /// all nodes that had it died.
+    /// A coherent node missed a confirmed revocation or invalidation, because Redis lost it or failed over.
     LostCommit,
+    /// A coherent node missed a confirmed revocation or invalidation that is in no log and on no running node.
+    NoCopyLeft,
     /// A revocation's cutoff is too early, as its node's clock was behind.
     ClockBehind,
     /// A revocation covers tokens that were issued after it, because the clock of its node was ahead.
@@ -94,13 +95,15 @@ pub enum Period {
 ///
 /// Whether nodes still wait for a member is checked only at the end of a short simulation, so those excuses have the
 /// limit 1. Scenarios set a clock up to 11.6 days ahead, which affects tokens for that long plus a week, so the excuses
-/// for a clock that is ahead have high limits. The other limits are at most about twice what the worst simulation
-/// needs, among 10,000 short simulations, 200 simulations of each special scenario and 1,000 months of each kind. An
-/// excuse that those simulations rarely or never need has a limit of up to 5.
-const LIMITS: [(Excuse, [u64; 3]); 30] = [
+/// for a clock that is ahead have high limits. So has a statement without a copy, which never returns. The other
+/// limits are at most about twice what the worst simulation needs, among 10,000 short simulations, 200 simulations of
+/// each special scenario and 1,000 months of each kind. An excuse that those simulations rarely or never need has a
+/// limit of up to 5.
+const LIMITS: [(Excuse, [u64; 3]); 31] = [
     (Excuse::BlindNode, [8, 2, 0]),
     (Excuse::StartInOutage, [5, 60, 0]),
     (Excuse::LostCommit, [25, 35, 0]),
+    (Excuse::NoCopyLeft, [65, 35, 0]),
     (Excuse::ClockBehind, [30, 12, 0]),
     (Excuse::ClockAhead, [65, 190, 0]),
     (Excuse::LimitAfterClockAhead, [0, 190, 0]),

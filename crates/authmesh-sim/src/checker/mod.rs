@@ -44,6 +44,8 @@ pub struct Expectation {
     pub binding: u64,
     /// Like `binding`, but includes the confirmed invalidations that were lost afterwards.
     pub confirmed: u64,
+    /// Like `confirmed`, but without the invalidations of which no copy is left.
+    pub recoverable: u64,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -95,9 +97,14 @@ impl Copies {
         self.confirmed_at.is_some_and(|at| at + LEASE <= now)
     }
 
-    /// Stops requiring a statement that is in no log and on no running node, because no node can notice that loss.
+    /// Whether the statement is in no log and on no running node.
+    fn is_empty(&self) -> bool {
+        self.holders.is_empty() && self.entries.is_empty()
+    }
+
+    /// Stops requiring a statement without a copy, because no node can notice that loss.
     fn unbind_if_lost(&mut self) {
-        if self.holders.is_empty() && self.entries.is_empty() {
+        if self.is_empty() {
             (self.all_confirmed_at, self.required_since) = (None, None);
         }
     }
@@ -426,6 +433,7 @@ impl Checker {
             applied: self.applied_states[node].versions[key],
             binding: newest_version(&is_binding),
             confirmed: newest_version(&|copies| copies.is_confirmed_a_lease_ago(now)),
+            recoverable: newest_version(&|copies| copies.is_confirmed_a_lease_ago(now) && !copies.is_empty()),
         }
     }
 
@@ -462,7 +470,10 @@ impl Checker {
             );
             self.fail("4: no lost statement is silent", now, vec![Topic::Key(key)], message);
         }
-        (version < expected.confirmed).then_some(Excuse::LostCommit)
+        match version < expected.recoverable {
+            true => Some(Excuse::LostCommit),
+            false => (version < expected.confirmed).then_some(Excuse::NoCopyLeft),
+        }
     }
 
     /// Checks a token that a blind node accepted. With an `excuse`, the node is allowed to have missed a revocation.
@@ -523,8 +534,11 @@ impl Checker {
             let receipt_at = copies.receipt_at.filter(|at| *at < now);
             receipt_at.or(copies.confirmed_at.filter(|_| copies.is_confirmed_a_lease_ago(now)))
         };
-        self.find_covering_revocation(token, promised_since)
-            .map(|_| Excuse::LostCommit)
+        self.find_covering_revocation(token, promised_since)?;
+        match self.find_covering_revocation(token, |copies| promised_since(copies).filter(|_| !copies.is_empty())) {
+            Some(_) => Some(Excuse::LostCommit),
+            None => Some(Excuse::NoCopyLeft),
+        }
     }
 
     /// Checks a new cutoff against the time by which its node judges tokens.

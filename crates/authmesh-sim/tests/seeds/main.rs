@@ -121,18 +121,22 @@ fn many_lost_statements_do_not_keep_a_channel_dirty() {
     assert_holds(&simulate(&Scenario::mixed(3_164_039_060), EnabledRules::default()));
 }
 
-/// Each seed runs into a documented hole that few seeds reach: a node joins just as an operator removes a member
-/// (4831), half of the cluster dies before Redis is emptied (3163), a confirmed statement is lost (1397), a
-/// clock that is two days behind creates a revocation that has already expired (4031300231), two of four nodes restart
-/// in a partition (1674500938), and a node restarts at an emptied Redis while the other one is suspended (1674501237).
+/// Each seed runs into a documented hole that few seeds reach.
 #[test]
 fn rare_holes_are_excused() {
     for (seed, excuse) in [
+        // A node joins just as an operator removes a member.
         (4831, Excuse::JoinDuringRemoval),
+        // Half of the cluster dies before Redis is emptied.
         (3163, Excuse::SilentMajority),
-        (1397, Excuse::LostCommit),
+        // All nodes that have a revocation, or an invalidation, stop before it is written to Redis.
+        (1397, Excuse::NoCopyLeft),
+        (3_958_834_304, Excuse::NoCopyLeft),
+        // A clock that is two days behind creates a revocation that has already expired.
         (4_031_300_231, Excuse::ExpiryWithWrongClock),
+        // Two of four nodes restart in a partition.
         (1_674_500_938, Excuse::SecondCluster),
+        // A node restarts at an emptied Redis while the other one is suspended.
         (1_674_501_237, Excuse::SecondCluster),
     ] {
         let outcome = simulate(&Scenario::mixed(seed), EnabledRules::default());
