@@ -16,8 +16,8 @@ const (
 // visitMembers passes the name and the JSON text of each member of an object to visit, until that returns false. It
 // reports whether the whole text is a valid object, and was visited.
 //
-// It takes a fraction of the time of [json.Valid] alone. Decoding into a struct would not do either, because that takes
-// "SCOPE" for "scope".
+// It saves a separate pass with [json.Valid]. Decoding into a struct would not do, because that takes "SCOPE" for
+// "scope".
 func visitMembers(object string, visit func(name, value string) bool) bool {
 	start := skipSpace(object, 0)
 	if byteAt(object, start) != '{' {

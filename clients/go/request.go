@@ -27,7 +27,7 @@ func toMilliseconds(limit policy.Limit) *int64 {
 }
 
 func encodeRequest(request any) ([]byte, error) {
-	// The encoder's reflection would add a fortieth to the CPU time of a miss.
+	// The encoder's reflection would add about 2 % to the CPU time of a miss.
 	if r, ok := request.(*verifyRequest); ok && r.isUsual() {
 		body := make([]byte, 0, len(r.Token)+len(`{"token":"","timeout_ms":10000}`))
 		body = append(append(body, `{"token":"`...), r.Token...)
