@@ -148,7 +148,8 @@ pub(super) async fn is_not_ready(node: &Authmesh, good: &str, revoked: &str) {
 pub(super) async fn recovered(nodes: &[&Authmesh], good: &str, revoked: &[&str]) {
     for node in nodes {
         until(node, "/refund", good, 200, 401).await;
-        assert_eq!(node.get("/readyz").await.status, 200);
+        // A starting node serves requests before it reports that it is ready.
+        eventually("the node is ready", async || node.get("/readyz").await.status == 200).await;
         for token in revoked {
             until(node, "/", token, 401, 503).await;
             node.verify_path("/refund", token)
