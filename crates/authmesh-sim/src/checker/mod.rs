@@ -46,6 +46,8 @@ pub struct Expectation {
     pub confirmed: u64,
     /// Like `confirmed`, but without the invalidations of which no copy is left.
     pub recoverable: u64,
+    /// Why the node could miss the invalidations of other coherent nodes at that time.
+    pub split: Option<Excuse>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -413,7 +415,14 @@ impl Checker {
 
     /// The oldest versions of a key that a node may return now.
     #[must_use]
-    pub fn expectation(&self, node: usize, key: usize, now: Nanos, is_coherent: bool) -> Expectation {
+    pub fn expectation(
+        &self,
+        node: usize,
+        key: usize,
+        now: Nanos,
+        is_coherent: bool,
+        split: Option<Excuse>,
+    ) -> Expectation {
         // Versions only increase, so the newest matching invalidation decides. A blind node gets 0, which allows all.
         let newest_version = |is_match: &dyn Fn(&Copies) -> bool| {
             let mut invalidations = self.invalidations_by_key[key].iter().rev().take_while(|_| is_coherent);
@@ -434,6 +443,7 @@ impl Checker {
             binding: newest_version(&is_binding),
             confirmed: newest_version(&|copies| copies.is_confirmed_a_lease_ago(now)),
             recoverable: newest_version(&|copies| copies.is_confirmed_a_lease_ago(now) && !copies.is_empty()),
+            split,
         }
     }
 
@@ -461,6 +471,8 @@ impl Checker {
                 vec![Topic::Node(node), Topic::Key(key)],
                 message,
             );
+        } else if let Some(split) = expected.split {
+            return (version < expected.binding.max(expected.confirmed)).then_some(split);
         } else if version < expected.binding {
             let message = format!(
                 "node {node} was coherent and answered key {key} from {from} with version {version}, but when the caller came \

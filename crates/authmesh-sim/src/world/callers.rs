@@ -48,6 +48,7 @@ impl World {
         self.after(pause, Event::Request);
         // Records for which token lifetimes the cluster currently keeps its revocations long enough.
         self.track_guarantees();
+        self.track_second_cluster();
         let node = match self.month.is_active {
             true => self.pick_running(),
             false => self.rng.index(self.hosts.len()),
@@ -102,14 +103,14 @@ impl World {
 
     fn get(&mut self, run: RunId) {
         let key = self.rng.index(self.keys.len());
-        let is_bound = self.excuse_for_split().is_none();
+        let split = self.excuse_for_split();
         let now = self.local_time(run.0);
         let Some(node) = &mut self.hosts[run.0].node else {
             return;
         };
         let oldest_allowed = self
             .checker
-            .expectation(run.0, key, self.now, is_bound && node.is_coherent(now));
+            .expectation(run.0, key, self.now, node.is_coherent(now), split);
         node.get(now, key, oldest_allowed);
         self.drain_outputs(run);
     }
@@ -155,10 +156,10 @@ impl World {
         let has_gossip_lease = node.has_gossip_lease_only(now);
         let topics = [Topic::Node(run.0), Topic::Subject(token.subject)];
         self.trace.count(self.now, &topics, TRACE_VERIFY + result as u64);
+        let split = self.excuse_for_split();
         match result {
-            TokenResult::Accepted if self.excuse_for_split().is_some() => {
-                let excuse = self.excuse_for_split();
-                let excuse = self.checker.check_accepted_blind(run.0, token, self.now, excuse);
+            TokenResult::Accepted if split.is_some() => {
+                let excuse = self.checker.check_accepted_blind(run.0, token, self.now, split);
                 self.excuse(excuse);
             }
             TokenResult::Accepted => {

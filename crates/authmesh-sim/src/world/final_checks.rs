@@ -8,9 +8,10 @@ use authmesh_proto::ident::{ChannelId, Digest, Origin};
 use authmesh_proto::statement::RevocationKey;
 
 use super::World;
+use super::members::is_member;
 use crate::checker::Excuse;
 use crate::clock::SECOND;
-use crate::node::{L2Lookup, Node};
+use crate::node::L2Lookup;
 use crate::trace::Topic;
 
 impl World {
@@ -269,9 +270,4 @@ impl World {
             }
         }
     }
-}
-
-/// Whether the node is still a member: no operator has removed it, and no newer run has replaced it.
-fn is_member(node: &Node) -> bool {
-    !node.is_forgotten()
 }

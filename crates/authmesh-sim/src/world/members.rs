@@ -9,6 +9,7 @@ use authmesh_proto::node::WRITER_TIMEOUT;
 use super::World;
 use crate::checker::{Excuse, LEASE, RunId};
 use crate::clock::{Nanos, SECOND};
+use crate::node::Node;
 use crate::scenario::GossipScenario;
 use crate::trace::Topic;
 
@@ -22,6 +23,16 @@ struct EndedRun {
     has_left: bool,
 }
 
+/// Whether a node has joined without knowing any of the running members, for a documented reason.
+#[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
+enum SecondCluster {
+    #[default]
+    Absent,
+    Separate,
+    /// Since this time, all members know each other.
+    MergedAt(Nanos),
+}
+
 #[derive(Debug, Default)]
 pub(super) struct Departures {
     ended: BTreeMap<Origin, EndedRun>,
@@ -33,8 +44,7 @@ pub(super) struct Departures {
     pub(super) removed_without_redis: Vec<Origin>,
     /// Whether Redis has lost data, and so perhaps its list of members. A 30-day simulation resets it in each window.
     pub(super) lost_data: bool,
-    /// Whether a node has joined without knowing any of the running members, for a documented reason.
-    has_second_cluster: bool,
+    second_cluster: SecondCluster,
     /// When a node last gave up on a statement that no member had.
     pub(super) statement_lost_at: Option<Nanos>,
 }
@@ -61,7 +71,7 @@ impl World {
 
     /// Whether a run is still running, and was not forgotten.
     pub(super) fn is_alive(&self, (node, run): RunId) -> bool {
-        self.hosts[node].run == run && self.hosts[node].node.as_ref().is_some_and(|node| !node.is_forgotten())
+        self.hosts[node].run == run && self.hosts[node].node.as_ref().is_some_and(is_member)
     }
 
     /// Whether a node with the same unique name has taken the place of this host's node.
@@ -141,8 +151,22 @@ impl World {
     }
 
     pub(super) fn record_join(&mut self, node: usize) {
-        self.departures.has_second_cluster |= self.may_form_second_cluster() && self.overlooks_all_members(node);
+        if self.may_form_second_cluster() && self.overlooks_all_members(node) {
+            self.departures.second_cluster = SecondCluster::Separate;
+        }
         self.hosts[node].joined = Some(self.now);
+    }
+
+    pub(super) fn track_second_cluster(&mut self) {
+        let knows_all = |node| self.joined_members().all(|member| knows(node, member));
+        if self.departures.second_cluster == SecondCluster::Separate && self.joined_members().all(knows_all) {
+            self.departures.second_cluster = SecondCluster::MergedAt(self.now);
+        }
+    }
+
+    fn joined_members(&self) -> impl Iterator<Item = &Node> {
+        let joined = self.hosts.iter().filter(|host| host.joined.is_some());
+        joined.filter_map(|host| host.node.as_ref().filter(|node| is_member(node)))
     }
 
     /// Whether a starting node can lack every sign of a running cluster. In a 30-day simulation, nodes have disks.
@@ -157,24 +181,25 @@ impl World {
 
     /// Whether nodes that have joined earlier still run, and none of them is in this node's view.
     fn overlooks_all_members(&self, node: usize) -> bool {
-        let joined = self.hosts.iter().filter(|host| host.joined.is_some());
-        let running = joined.filter_map(|host| host.node.as_ref().filter(|node| !node.is_forgotten()));
-        let members: Vec<Origin> = running.map(|member| member.machine.origin()).collect();
-        let gossip = self.hosts[node].node.iter().filter_map(|node| node.machine.gossip());
-        let mut view = gossip.flat_map(|gossip| gossip.members());
-        !members.is_empty() && !view.any(|(member, ..)| members.contains(&member.origin))
+        let is_overlooked = |member| self.hosts[node].node.iter().all(|node| !knows(node, member));
+        self.joined_members().next().is_some() && self.joined_members().all(is_overlooked)
     }
 
     /// Why coherent nodes may miss each other's statements: they form two clusters, or a member still runs that was
-    /// removed without Redis. That lasts until they have met or read Redis again, and their earlier leases have ended.
+    /// removed without Redis. That lasts until they have met or the faults are over, and their earlier leases have ended.
     pub(super) fn excuse_for_split(&self) -> Option<Excuse> {
+        let has_settled = |since: Nanos| self.now >= since.saturating_add(2 * LEASE);
         let mut removed = self.departures.removed_without_redis.iter();
-        if self.now >= self.scenario.faults_end.saturating_add(2 * LEASE) {
-            None
-        } else if removed.any(|run| !self.departures.ended.contains_key(run)) {
-            Some(Excuse::RemovalWithoutRedis)
-        } else {
-            self.departures.has_second_cluster.then_some(Excuse::SecondCluster)
+        if has_settled(self.scenario.faults_end) {
+            return None;
+        }
+        if removed.any(|run| !self.departures.ended.contains_key(run)) {
+            return Some(Excuse::RemovalWithoutRedis);
+        }
+        match self.departures.second_cluster {
+            SecondCluster::Absent => None,
+            SecondCluster::MergedAt(at) if has_settled(at) => None,
+            SecondCluster::Separate | SecondCluster::MergedAt(_) => Some(Excuse::SecondCluster),
         }
     }
 
@@ -188,4 +213,16 @@ impl World {
             self.fail("availability: members stay members", topics, message);
         }
     }
+}
+
+/// Whether the node is still a member: no operator has removed it, and no newer run has replaced it.
+pub(super) fn is_member(node: &Node) -> bool {
+    !node.is_forgotten()
+}
+
+/// Whether `other` is in the view of `node`, or is that node itself.
+fn knows(node: &Node, other: &Node) -> bool {
+    let origin = other.machine.origin();
+    let mut view = node.machine.gossip().into_iter().flat_map(|gossip| gossip.members());
+    node.machine.origin() == origin || view.any(|(member, ..)| member.origin == origin)
 }
