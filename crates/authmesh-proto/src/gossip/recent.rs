@@ -67,6 +67,8 @@ impl CounterSet {
 pub(super) struct OriginCounters {
     pub(super) sets: BTreeMap<ChannelId, CounterSet>,
     pub(super) updated_at: Moment,
+    /// Whether the counters include statements that this node never received.
+    pub(super) has_skipped: bool,
 }
 
 /// The result of [`RecentStatements::offer`].
@@ -137,6 +139,11 @@ impl RecentStatements {
         let entry = self.origins.get(&id.origin);
         let set = entry.and_then(|entry| entry.sets.get(&id.channel));
         set.is_some_and(|set| set.contains(id.counter))
+    }
+
+    /// Whether a statement that counts as applied may be a revocation that only a full sync can supply.
+    pub(super) fn may_hide_revocations(&self) -> bool {
+        !self.has_log && self.origins.values().any(|entry| entry.has_skipped)
     }
 
     /// Counts a statement as applied, and keeps it so that other members can fetch it.
@@ -260,6 +267,7 @@ impl RecentStatements {
                     }
                 }
                 if is_missing {
+                    entry.has_skipped = true;
                     stale_channels.insert(channel);
                 }
             }
@@ -305,13 +313,11 @@ impl RecentStatements {
 
     /// Ends the wait for a missing statement, and counts all statements of that wait as applied.
     pub(super) fn give_up(&mut self, now: Moment, id: &StatementId) {
-        let set = self
-            .origins
-            .get_mut(&id.origin)
-            .and_then(|entry| entry.sets.get_mut(&id.channel));
-        if let Some(set) = set
+        if let Some(entry) = self.origins.get_mut(&id.origin)
+            && let Some(set) = entry.sets.get_mut(&id.channel)
             && let Some(wait) = set.wait
         {
+            entry.has_skipped = true;
             set.upto = wait.highest;
             set.close_gaps(now);
         }
@@ -415,6 +421,18 @@ mod tests {
         recent.offer(at(3), &invalidation(4), true);
         recent.offer(at(3), &invalidation(1), true);
         assert_eq!(recent.gaps(at(4)), [(invalidation(3).id, at(3))]);
+    }
+
+    #[test]
+    fn skipped_statements_are_forgotten_with_their_counters() {
+        let mut recent = RecentStatements::new(LIFE, 100, 10, false);
+        recent.offer(at(1), &invalidation(2), false);
+        assert!(!recent.may_hide_revocations());
+        recent.give_up(at(4), &invalidation(1).id);
+        recent.trim(at(3600), |_| false);
+        assert!(recent.may_hide_revocations());
+        recent.trim(at(3602), |_| false);
+        assert!(!recent.may_hide_revocations());
     }
 
     #[test]

@@ -256,7 +256,8 @@ impl RecentStatements {
             id.hash(hasher);
         }
         for (origin, entry) in origins {
-            (origin, self.if_trimming(now.since(entry.updated_at)), entry.sets.len()).hash(hasher);
+            let age = self.if_trimming(now.since(entry.updated_at));
+            (origin, age, entry.has_skipped, entry.sets.len()).hash(hasher);
             for (channel, set) in &entry.sets {
                 let wait = set.wait.map(|wait| (now.since(wait.since), wait.highest));
                 (channel, set.upto, &set.ahead, wait).hash(hasher);

@@ -121,6 +121,12 @@ fn many_lost_statements_do_not_keep_a_channel_dirty() {
     assert_holds(&simulate(&Scenario::mixed(3_164_039_060), EnabledRules::default()));
 }
 
+/// A node of a second cluster gives up on a revocation just before it meets the members that have it.
+#[test]
+fn two_clusters_that_meet_share_all_revocations() {
+    assert_holds(&simulate(&Scenario::mixed(122_387), EnabledRules::default()));
+}
+
 /// Each seed runs into a documented hole that few seeds reach.
 #[test]
 fn rare_holes_are_excused() {
@@ -129,6 +135,8 @@ fn rare_holes_are_excused() {
         (4831, Excuse::JoinDuringRemoval),
         // Half of the cluster dies before Redis is emptied.
         (3163, Excuse::SilentMajority),
+        // Redis loses a confirmed statement, and a node misses it until it is written back.
+        (57_200, Excuse::LostCommit),
         // All nodes that have a revocation, or an invalidation, stop before it is written to Redis.
         (1397, Excuse::NoCopyLeft),
         (3_958_834_304, Excuse::NoCopyLeft),

@@ -5,6 +5,8 @@ use net::{Net, config, expecting, member_info, other_run};
 
 use super::message::{Poll, Request, Response};
 use super::*;
+use crate::ident::EntryName;
+use crate::statement::StatementBody;
 
 mod bootstrap;
 mod gone;
@@ -240,7 +242,7 @@ fn a_lost_statement_invalidates_its_channel() {
     let origin = member_info(3).origin;
     let second = Statement {
         id: StatementId { counter: 2, ..lost },
-        body: crate::statement::StatementBody::KeyInvalidation(crate::ident::EntryName([50; 32])),
+        body: StatementBody::KeyInvalidation(EntryName([50; 32])),
     };
     net.nodes.remove(&3);
     net.input(1, broadcast_of(&second));
@@ -254,6 +256,35 @@ fn a_lost_statement_invalidates_its_channel() {
         assert!(net.node(number).invalidated.contains(&lost.channel));
     }
     assert!(net.coherent(1) && net.coherent(2));
+}
+
+/// Node 1 is one cluster. In a second one, node 2 gives up on a revocation of node 1, and node 3 adopts its counters.
+#[test]
+fn a_lost_revocation_is_fetched_from_a_new_member() {
+    for (survivor, stopped) in [(2, 3), (3, 2)] {
+        let mut net = Net::after_secs(1, 3);
+        let lost = net.revoke(1, "bob");
+        let mut bodies = (0..=u8::MAX).map(|byte| StatementBody::KeyInvalidation(EntryName([byte; 32])));
+        let body = bodies.find(|body| body.slot().channel == lost.channel).unwrap();
+        let id = net.state(1, body.clone());
+        net.secs(1);
+        let first_cluster = core::mem::take(&mut net.nodes);
+
+        net.start(2, config());
+        net.input(2, broadcast_of(&Statement { id, body }));
+        net.secs(8);
+        assert!(net.node(2).events.contains(&Event::LostStatement(lost)));
+        net.start(3, config());
+        net.secs(3);
+        net.nodes.remove(&stopped);
+        net.input(survivor, Input::Gone(member_info(stopped).origin));
+        assert!(net.node(survivor).gossip.has_applied(&lost) && !net.has(survivor, "bob"));
+
+        net.nodes.extend(first_cluster);
+        net.input(survivor, Input::Up(member_info(1)));
+        net.secs(3);
+        assert!(net.coherent(survivor) && net.has(survivor, "bob"), "node {survivor}");
+    }
 }
 
 #[test]
@@ -367,7 +398,7 @@ fn an_implausible_expiry_is_rejected() {
     };
     let statement = Statement {
         id,
-        body: crate::statement::StatementBody::Revocation(revocation),
+        body: StatementBody::Revocation(revocation),
     };
     net.input(1, broadcast_of(&statement));
     assert!(!net.has(1, "alice"));
@@ -383,7 +414,7 @@ fn a_clock_that_is_ahead_makes_no_member_blind() {
         revocation.not_before += ahead;
         revocation.expires += ahead;
         revocation.note.at = revocation.not_before;
-        net.state(1, crate::statement::StatementBody::Revocation(revocation));
+        net.state(1, StatementBody::Revocation(revocation));
         for _ in 0..10 {
             net.secs(1);
             for node in 1..=3 {
@@ -403,7 +434,7 @@ fn a_cutoff_that_is_ahead_of_all_clocks_makes_no_member_blind() {
         let mut revocation = net.revocation("alice");
         revocation.not_before += behind;
         revocation.expires += behind;
-        net.state(1, crate::statement::StatementBody::Revocation(revocation));
+        net.state(1, StatementBody::Revocation(revocation));
         net.secs(10);
         for node in 1..=3 {
             assert!(net.coherent(node) && net.has(node, "alice"), "node {node}");
