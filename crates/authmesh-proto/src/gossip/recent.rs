@@ -141,9 +141,9 @@ impl RecentStatements {
         set.is_some_and(|set| set.contains(id.counter))
     }
 
-    /// Whether a statement that counts as applied may be a revocation that only a full sync can supply.
-    pub(super) fn may_hide_revocations(&self) -> bool {
-        !self.has_log && self.origins.values().any(|entry| entry.has_skipped)
+    /// Whether a statement counts as applied that this node never received. It may be a revocation.
+    pub(super) fn has_skipped(&self) -> bool {
+        self.origins.values().any(|entry| entry.has_skipped)
     }
 
     /// Counts a statement as applied, and keeps it so that other members can fetch it.
@@ -425,14 +425,14 @@ mod tests {
 
     #[test]
     fn skipped_statements_are_forgotten_with_their_counters() {
-        let mut recent = RecentStatements::new(LIFE, 100, 10, false);
-        recent.offer(at(1), &invalidation(2), false);
-        assert!(!recent.may_hide_revocations());
+        let mut recent = RecentStatements::new(LIFE, 100, 10, true);
+        recent.offer(at(1), &invalidation(2), true);
+        assert!(!recent.has_skipped());
         recent.give_up(at(4), &invalidation(1).id);
         recent.trim(at(3600), |_| false);
-        assert!(recent.may_hide_revocations());
+        assert!(recent.has_skipped());
         recent.trim(at(3602), |_| false);
-        assert!(!recent.may_hide_revocations());
+        assert!(!recent.has_skipped());
     }
 
     #[test]

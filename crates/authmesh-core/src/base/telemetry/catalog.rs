@@ -345,7 +345,7 @@ const METRICS: &[Metric] = &[
     metric(Counter, "authmesh.statements", "{statement}")
         .attributes(&[enumerated("direction", &["made", "applied", "heard", "lost"])])
         .meaning("Revocations and cache invalidations. `made`: created on this node. `applied`: read from the revocation \
-             log. `heard`: received by gossip first. `lost`: waits for missing ones that no node could supply")
+             log. `heard`: received by gossip first. `lost`: how often this node gave up on missing ones")
         .alarm("`lost` is above 0: a node crashed before other nodes received its last revocation or invalidation"),
     metric(Histogram, "authmesh.commit.duration", "s")
         .attributes(&[enumerated("kind", &["mark", "drop"])])
