@@ -68,8 +68,9 @@ describe('the package', { concurrency: true }, () => {
     assert.equal(judge(strict, token, claims), 'blind');
     assert.equal(await strict.ready(), false);
     for (const [mesh, message] of wrong) {
+      // On a busy machine, an attempt can time out, which counts as an outage until the next one.
+      await eventually(() => judge(mesh, token, claims) === 'blind');
       await assert.rejects(mesh.ready(), (error) => error instanceof SetupError && message.test(error.message));
-      assert.equal(judge(mesh, token, claims), 'blind');
     }
   });
 
@@ -85,6 +86,8 @@ describe('the package', { concurrency: true }, () => {
 
     relay.target = null;
     relay.cut();
+    // The log can already have such a warning, from a slow start.
+    await eventually(() => !mesh.status().coherent);
     await eventually(() => mesh.lines.some((line) => line.includes(`may be missing: ${new URL(relay.url).host}`)));
     assert.ok(mesh.status().ready && mesh.status().cause && mesh.status().blindSince <= new Date());
     assert.deepEqual(

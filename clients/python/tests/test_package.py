@@ -57,7 +57,8 @@ class StartTest(TestCase):
                 self.assertFalse(asyncio.run(strict.ready_async()))
         for message, mesh in wrong.items():
             with mesh, self.assertRaisesRegex(SetupError, message):
-                self.assertEqual(judge(mesh, *token), "blind")
+                # On a busy machine, an attempt can time out, which counts as an outage until the next one.
+                eventually(lambda mesh=mesh: judge(mesh, *token) == "blind")
                 mesh.ready()
 
 
@@ -89,6 +90,8 @@ class StreamTest(TestCase):
 
             relay.target = None
             relay.cut()
+            # The log can already have such a warning, from a slow start.
+            eventually(lambda: not mesh.status().coherent)
             eventually(lambda: any("may be missing: 127.0.0.1" in line for line in log.output))
             status = mesh.status()
             self.assertTrue(status.loaded and status.cause and status.blind_since <= datetime.now(timezone.utc))
