@@ -22,7 +22,7 @@ use authmesh_core::ports::{ActiveToken, BoxFuture, Clock, TokenSource, TokenStat
 use authmesh_core::proto::time::{Moment, Now};
 use authmesh_core::{AuthMesh, KeyRing, Level, UpstreamRules};
 use authmesh_test_support::bench::{self, Figure};
-use authmesh_test_support::rng::Rng;
+use authmesh_test_support::rng::{Rng, Zipf};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
@@ -207,23 +207,4 @@ async fn session(
 /// Returns an exponentially distributed time with this mean in seconds.
 fn exponential(rng: &mut Rng, mean: f64) -> Duration {
     Duration::from_secs_f64(-mean * (1.0 - rng.sample()).ln())
-}
-
-/// Selects users by Zipf's law: the n-th user comes 1/n as often as the first.
-struct Zipf(Vec<f64>);
-
-impl Zipf {
-    fn over(users: usize) -> Self {
-        let mut sum = 0.0;
-        let sums = (1..=users).map(|rank| {
-            sum += 1.0 / rank as f64;
-            sum
-        });
-        Self(sums.collect())
-    }
-
-    fn pick(&self, rng: &mut Rng) -> usize {
-        let place = rng.sample() * self.0.last().expect("there are users");
-        self.0.partition_point(|sum| *sum <= place).min(self.0.len() - 1)
-    }
 }

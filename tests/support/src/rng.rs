@@ -48,3 +48,25 @@ impl Rng {
         &items[self.below(items.len())]
     }
 }
+
+/// Selects items by Zipf's law: the n-th item comes 1/n as often as the first.
+#[derive(Clone, Debug)]
+pub struct Zipf(Vec<f64>);
+
+impl Zipf {
+    /// A distribution over `0..count`. `count` must not be 0.
+    pub fn over(count: usize) -> Self {
+        let mut sum = 0.0;
+        let sums = (1..=count).map(|rank| {
+            sum += 1.0 / rank as f64;
+            sum
+        });
+        Self(sums.collect())
+    }
+
+    /// Returns a random item.
+    pub fn pick(&self, rng: &mut Rng) -> usize {
+        let place = rng.sample() * self.0.last().expect("there are items");
+        self.0.partition_point(|sum| *sum <= place).min(self.0.len() - 1)
+    }
+}

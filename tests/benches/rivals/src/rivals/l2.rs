@@ -27,11 +27,16 @@ fn key(n: usize) -> String {
     format!("session-{n:08}")
 }
 
-async fn node(server: &RedisServer) -> AuthMesh {
+/// Starts a coherent node whose L1 has room for all keys of a run.
+pub(crate) async fn start_node(server: &RedisServer) -> AuthMesh {
     let adapter = RedisAdapter::connect(RedisConfig::new(&server.url()).expect("a URL")).await;
     let builder = builder(NO_KEYS).key_ring(KeyRing::new([1; 32], [[2; 32]]).expect("a key ring"));
     let builder = builder.join(Arc::new(adapter.expect("the server is up")));
-    let mesh = builder.start().await.expect("the settings are valid");
+    let mesh = builder
+        .entry_bytes(1 << 30)
+        .start()
+        .await
+        .expect("the settings are valid");
     let begin = Instant::now();
     while !mesh.health().coherent {
         assert!(
@@ -58,30 +63,19 @@ pub(crate) fn measure(run_size: &RunSize) -> Vec<Figure> {
     let runtime = runtime(2);
     let times = runtime.block_on(async {
         let server = RedisServer::start(&[]).await;
-        let filler = node(&server).await;
-        let reader = node(&server).await;
+        let filler = start_node(&server).await;
+        let reader = start_node(&server).await;
         let [fill, read] = [&filler, &reader].map(|mesh| mesh.cache::<Value>(Namespace::new("sessions")).unwrap());
         let mut plain = redis::Client::open(server.url())
             .unwrap()
             .get_multiplexed_async_connection()
             .await
             .unwrap();
-        // On a busy machine, fills can lose their lock, so repeat them for missing values.
-        let mut names: Vec<String> = Vec::new();
-        for _ in 0..5 {
-            for n in 0..run_size.reads {
-                fill.insert_if_absent(key(n), value(n))
-                    .await
-                    .expect("the value can be stored");
-            }
-            names = redis::cmd("KEYS").arg("*:e:*").query_async(&mut plain).await.unwrap();
-            // Redis also contains the key set of the issuer.
-            if names.len() > run_size.reads {
-                break;
-            }
+        for n in 0..run_size.reads {
+            assert!(fill.insert_if_absent(key(n), value(n)).await.unwrap());
         }
-        assert!(names.len() > run_size.reads, "only {} values are in Redis", names.len());
-        names.truncate(run_size.reads);
+        let names: Vec<String> = redis::cmd("KEYS").arg("*:e:*").query_async(&mut plain).await.unwrap();
+        assert_eq!(names.len(), run_size.reads, "every value must be in Redis");
         filler.shutdown().await;
         let tracked = redis::Client::open(format!("{}?protocol=resp3", server.url())).unwrap();
         let cached = redis::AsyncConnectionConfig::new().set_cache_config(CacheConfig::new());
