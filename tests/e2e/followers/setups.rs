@@ -22,6 +22,7 @@ pub(super) const COMMIT_WITHOUT_CACHE: &str = "6f96507733e11e50279fb3cb8772d95fb
 const COMMIT_WITHOUT_CALLERS: &str = "3c2828bcbe358be064e77be7fc64d7901735ce1b";
 /// The first release whose packages read tags and send reports.
 pub(super) const COMMIT_WITH_TAGS: &str = "a8975bd415889e5955cc10a866e45dca99da599e";
+const COMMIT_WITH_OWN_TOKENS: &str = "e94d03e8eb269b6a94562b53d618d2243bc185ef";
 const READY_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub(super) async fn start_nodes(cluster: &Cluster<impl Provider>, count: usize, program: &Program) -> Fleet {
@@ -72,6 +73,7 @@ async fn old_packages_follow_a_new_node() {
         COMMIT_WITHOUT_CACHE,
         COMMIT_WITHOUT_CALLERS,
         COMMIT_WITH_TAGS,
+        COMMIT_WITH_OWN_TOKENS,
     ];
     assert_compatible(&commits.map(install_from).each_ref(), &Program::authmesh()).await;
 }
