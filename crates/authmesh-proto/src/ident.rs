@@ -12,7 +12,7 @@ use bincode::{Decode, Encode};
 
 /// How many channels a cluster has. Part of the wire format.
 pub const CHANNELS: usize = 64;
-/// How many stripes a channel has. Each stripe has its own [invalidation version](crate::freshness).
+/// How many stripes a channel has. Stripes shard the [invalidation history](crate::freshness).
 pub const STRIPES: usize = 64;
 
 /// One of the 64 fixed shards of cache entries and statements. A channel's Redis keys share one hash slot.
@@ -139,7 +139,7 @@ impl Digest {
 }
 
 /// The channel and stripe of a cache entry or a scope: the upper six bits of the first and of the second byte of its
-/// name. A slot selects an invalidation version, and is unrelated to the hash slots of Redis Cluster.
+/// name. A slot is a part of the invalidation history, and is unrelated to the hash slots of Redis Cluster.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct Slot {
     /// The channel.
@@ -149,21 +149,14 @@ pub struct Slot {
 }
 
 impl Slot {
-    const fn from_prefix(first: u8, second: u8) -> Self {
+    pub(crate) const fn from_prefix(first: u8, second: u8) -> Self {
         Self {
             channel: ChannelId(first >> 2),
             stripe: second >> 2,
         }
     }
 
-    pub(crate) const fn from_index(index: usize) -> Self {
-        Self {
-            channel: ChannelId((index / STRIPES % CHANNELS) as u8),
-            stripe: (index % STRIPES) as u8,
-        }
-    }
-
-    /// The index into the array of invalidation versions.
+    /// Its index among all 4,096 slots.
     #[must_use]
     pub const fn index(self) -> usize {
         self.channel.index() * STRIPES + self.stripe as usize

@@ -1,13 +1,15 @@
 //! Tests the orders that freshness relies on, under random interleavings: code that applies a statement changes the map
 //! **first** and then the counter; code that reads loads the revocation counter **first** and then checks the map; a
-//! fill captures the invalidation versions **first** and then reads its source. The controls swap one of these orders,
+//! fill captures the invalidation version **first** and then reads its source. The controls swap one of these orders,
 //! and the model must find a stale response.
-use std::sync::Arc;
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use authmesh_proto::crypto::{KeyRing, Namer, ScopeKind};
-use authmesh_proto::freshness::{InvalidationVersions, RevocationCounter, Stamp};
-use authmesh_proto::ident::EntryName;
+use authmesh_proto::freshness::{
+    Dependency, InvalidationHistory, RevocationCounter, SlotHistory, SlotLock, Stamp, Version,
+};
+use authmesh_proto::ident::{ChannelId, EntryName};
 use authmesh_proto::revocations::{RevocationTable, TokenScopes};
 use authmesh_proto::statement::{Note, Revocation, RevocationKey};
 use authmesh_proto::time::{Moment, Now};
@@ -19,6 +21,17 @@ const NOW: Now = Now {
     boot: Moment::from_nanos(1_000_000_000),
     wall: 1_000_000,
 };
+
+type History = InvalidationHistory<SlotMutex>;
+
+#[derive(Default)]
+struct SlotMutex(Mutex<SlotHistory>);
+
+impl SlotLock for SlotMutex {
+    fn with<T>(&self, access: impl FnOnce(&mut SlotHistory) -> T) -> T {
+        access(&mut self.0.lock().unwrap())
+    }
+}
 
 #[derive(Clone, Copy, PartialEq, Debug)]
 enum Orders {
@@ -37,15 +50,14 @@ struct NodeState {
     namer: Namer,
     revocation_counter: RevocationCounter,
     revocations: RevocationTable,
-    versions: InvalidationVersions,
+    history: History,
     /// The version of the source that fills read.
     source: u64,
     /// For the cached token: the revocation counter when its revocations were last checked.
     checked: AtomicU64,
     scopes: TokenScopes,
     /// The cached record: the source version that its fill read, and the stamp that it captured.
-    record: Option<(u64, Stamp)>,
-    name: EntryName,
+    record: Option<(u64, Version)>,
     /// What is fully applied: up to which issue time tokens are revoked, and the oldest version that may be served.
     revoked_up_to: u64,
     least_version: u64,
@@ -63,12 +75,11 @@ impl NodeState {
             orders,
             revocation_counter: RevocationCounter::new(),
             revocations: RevocationTable::new(10),
-            versions: InvalidationVersions::new(),
+            history: History::default(),
             source: 1,
             checked: AtomicU64::new(0),
             scopes,
             record: None,
-            name: namer.entry("ns", b"key"),
             namer,
             revoked_up_to: 0,
             least_version: 1,
@@ -103,7 +114,7 @@ enum Thread {
     Invalidator { step: u8 },
     /// Fills the record repeatedly.
     Filler {
-        stamp: Option<Stamp>,
+        stamp: Option<Version>,
         version: u64,
         step: u8,
     },
@@ -111,7 +122,7 @@ enum Thread {
     Getter {
         least: u64,
         step: u8,
-        found: Option<(u64, Stamp)>,
+        found: Option<(u64, Version)>,
     },
 }
 
@@ -176,7 +187,7 @@ impl Thread {
                     0 => setup.source += 1,
                     1 => {
                         let written = setup.source;
-                        setup.versions.bump(setup.name.slot());
+                        setup.history.invalidate(name(0));
                         // Every later response must have what was written before this increment.
                         setup.least_version = written;
                     }
@@ -185,9 +196,8 @@ impl Thread {
                 *step += 1;
             }
             Self::Filler { stamp, version, step } => {
-                let slot = setup.name.slot();
                 match (*step, reversed(Orders::FillReversed)) {
-                    (0, false) | (1, true) => *stamp = Some(setup.versions.capture(slot)),
+                    (0, false) | (1, true) => *stamp = Some(setup.history.version()),
                     (1, false) | (0, true) => *version = setup.source,
                     _ => setup.record = stamp.map(|stamp| (*version, stamp)),
                 }
@@ -198,7 +208,7 @@ impl Thread {
                     *least = setup.least_version;
                     *found = setup.record;
                 } else if let Some((version, stamp)) = found
-                    && setup.versions.is_current(stamp)
+                    && !setup.history.has_changed(name(0), *stamp)
                     && *version < *least
                 {
                     return Err(StaleResponse(format!(
@@ -282,75 +292,99 @@ fn a_reversed_order_serves_a_stale_response() {
     }
 }
 
-#[test]
-fn real_threads_never_see_a_stale_value_as_current() {
-    // The same with real atomics: what was read before an increment that a reader has seen is never current again.
-    let versions = Arc::new(InvalidationVersions::new());
-    let source = Arc::new(AtomicU64::new(0));
-    let done = Arc::new(AtomicU64::new(0));
-    let slot = EntryName([7; 32]).slot();
-    const ROUNDS: u64 = 20_000;
-    let writer = std::thread::spawn({
-        let versions = Arc::clone(&versions);
-        let source = Arc::clone(&source);
-        let done = Arc::clone(&done);
-        move || {
-            for version in 1..=ROUNDS {
-                source.store(version, Ordering::Release);
-                versions.bump(slot);
-                done.store(version, Ordering::Release);
-            }
-        }
-    });
-    let mut least = 0;
-    while least < ROUNDS {
-        let stamp = versions.capture(slot);
-        let version = source.load(Ordering::Acquire);
-        least = done.load(Ordering::Acquire);
-        if versions.is_current(&stamp) {
-            assert!(
-                version >= least,
-                "version {version} counts as current although version {least} has replaced it"
-            );
-        }
-    }
-    writer.join().unwrap();
+/// Names 0 to 3 share a slot, 4 to 7 share another slot of that channel, and 8 to 15 are in the next channel.
+fn name(number: u8) -> Dependency {
+    let mut name = [number; 32];
+    name[0] = (number / 8) << 2;
+    name[1] = (number / 4) << 2;
+    Dependency::from(&EntryName(name))
 }
 
-/// The cheap snapshot may fail to give a stamp, but must never give one from after an increment.
+/// Each thread writes a source and invalidates its name, and caches the source of the other thread.
 #[test]
-fn a_snapshot_gives_no_stamp_of_a_changed_channel() {
-    let versions = InvalidationVersions::new();
-    let [mut one, mut same_channel, mut other] = [[0; 32]; 3];
-    (one[1], same_channel[1], other[0]) = (0x00, 0xf0, 0xf0);
-    let [one, same_channel, other] = [one, same_channel, other].map(|name| EntryName(name).slot());
-    assert!(one.channel == same_channel.channel && one != same_channel && other.channel != one.channel);
+fn real_threads_never_see_a_stale_value_as_current() {
+    const ROUNDS: u64 = 200_000;
+    let history = History::default();
+    let names = [name(0), name(4)];
+    let sources = [AtomicU64::new(0), AtomicU64::new(0)];
+    let invalidated = [AtomicU64::new(0), AtomicU64::new(0)];
+    let bystander = Stamp::from(history.version());
 
-    versions.bump(one);
-    let snapshot = versions.snapshot();
-    let stamp = versions
-        .capture_since(&snapshot, one)
-        .expect("nothing has changed since");
-    assert_eq!(stamp, versions.capture(one));
+    let run = |own: usize, other: usize| {
+        let fill = || (Stamp::from(history.version()), sources[other].load(Ordering::Acquire));
+        let (mut stamp, mut cached) = fill();
+        for round in 1..=ROUNDS {
+            sources[own].store(round, Ordering::Release);
+            history.invalidate(names[own]);
+            invalidated[own].store(round, Ordering::Release);
 
-    versions.bump(other);
-    assert_eq!(
-        versions.capture_since(&snapshot, one),
-        Some(stamp),
-        "changes in other channels do not matter"
-    );
-    assert_eq!(versions.capture_since(&snapshot, other), None);
+            for _ in 0..4 {
+                let least = invalidated[other].load(Ordering::Acquire);
+                if !history.is_current(&stamp, || [names[other]]) {
+                    (stamp, cached) = fill();
+                }
+                assert!(
+                    cached >= least,
+                    "{cached} counts as current, but {least} has replaced it"
+                );
+            }
+            assert!(history.is_current(&bystander, || [name(1), name(5)]));
+        }
+    };
+    std::thread::scope(|scope| {
+        scope.spawn(|| run(0, 1));
+        run(1, 0);
+    });
+}
 
-    versions.bump(same_channel);
-    assert_eq!(
-        versions.capture_since(&snapshot, one),
-        None,
-        "the snapshot does not show which slot of the channel changed"
-    );
-    assert!(versions.is_current(&stamp));
+#[test]
+fn a_full_slot_loses_only_entries_whose_stamps_were_not_renewed() {
+    let history = History::new(2);
+    let [invalidated, idle, renewed, elsewhere] = [history.version(); 4].map(Stamp::from);
 
-    let snapshot = versions.snapshot();
-    versions.bump_channel(one.channel);
-    assert_eq!(versions.capture_since(&snapshot, one), None);
-    assert!(!versions.is_current(&stamp));
+    history.invalidate(name(0));
+    assert!(history.is_current(&renewed, || [name(3)]));
+    history.invalidate(name(1));
+    history.invalidate(name(2));
+
+    assert!(!history.is_current(&invalidated, || [name(0)]));
+    assert!(!history.is_current(&idle, || [name(3)]));
+    assert!(history.is_current(&renewed, || [name(3)]));
+    assert!(history.is_current(&elsewhere, || [name(4)]));
+}
+
+proptest! {
+    /// Entry `n` has the key `n`, and the tag `15 - n`.
+    #[test]
+    fn the_history_misses_nothing_and_is_exact_while_it_has_room(
+        names_per_slot in 1..=4usize,
+        steps in vec((0..20u8, 0..16u8), 0..200),
+    ) {
+        let history = History::new(names_per_slot);
+        let mut stamps = [history.version(); 16].map(Stamp::from);
+        let mut is_valid = [true; 16];
+
+        for (kind, number) in steps {
+            let entry = usize::from(number);
+            match kind {
+                0 => {
+                    history.invalidate_channel(ChannelId::new(number / 8).unwrap());
+                    is_valid.fill(false);
+                }
+                1..6 => {
+                    history.invalidate(name(number));
+                    is_valid[entry] = false;
+                    is_valid[15 - entry] = false;
+                }
+                6..12 => {
+                    stamps[entry] = history.version().into();
+                    is_valid[entry] = true;
+                }
+                _ if history.is_current(&stamps[entry], || [name(number), name(15 - number)]) => {
+                    prop_assert!(is_valid[entry]);
+                }
+                _ => prop_assert!(!is_valid[entry] || names_per_slot < 4),
+            }
+        }
+    }
 }

@@ -41,7 +41,7 @@ pub(crate) fn session_scope(subject: usize, number: usize) -> ScopeId {
     namer().scope(ScopeKind::Session, ISSUER, format!("u{subject}/{number}").as_bytes())
 }
 
-/// The hash of a cache key. Keys 0 and 1, 2 and 3, and so on share a slot, so invalidating one evicts both from L1.
+/// The hash of a cache key. Keys 0 and 1, 2 and 3, and so on share a slot, so they compete for room in its history.
 #[must_use]
 pub(crate) fn key(number: usize, channel: ChannelId) -> EntryName {
     let mut name = [0xee; 32];

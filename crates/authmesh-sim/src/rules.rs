@@ -21,6 +21,8 @@ pub enum Defect {
     ClockStopsInSuspend,
     /// L1 entries are served without checking whether they were invalidated.
     StampsIgnored,
+    /// An L1 entry is stamped when it is stored, so it survives an invalidation during its load.
+    StampedAfterLoad,
     /// Cached verdicts are served without checking the revocation counter.
     CounterIgnored,
     /// L2 is read although an invalidation of the key has no position yet.
@@ -157,7 +159,7 @@ impl Defect {
     pub const RARELY_SEEN: [Self; 2] = [Self::TagsUnsettled, Self::LeaseFromAnswer];
 
     /// Defects that show up under random faults in a cluster without gossip.
-    pub const FOR_LOG: [Self; 18] = [
+    pub const FOR_LOG: [Self; 19] = [
         Self::GapsApplied,
         Self::NoBump,
         Self::NoRecommit,
@@ -166,6 +168,7 @@ impl Defect {
         Self::HeadsNeverCompared,
         Self::ClockStopsInSuspend,
         Self::StampsIgnored,
+        Self::StampedAfterLoad,
         Self::CounterIgnored,
         Self::EarlyDropsReadable,
         Self::L2WithoutHead,

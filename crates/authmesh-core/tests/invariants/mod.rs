@@ -9,6 +9,7 @@ mod a_cluster_is_bootstrapped_once;
 mod a_logout_is_idempotent;
 mod a_sign_out_needs_every_step;
 mod a_write_leaves_nothing_old;
+mod an_invalidation_evicts_what_it_names;
 mod an_outage_is_never_a_verdict;
 mod bounded_blindness;
 mod bounded_everything;

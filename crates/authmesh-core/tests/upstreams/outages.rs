@@ -8,7 +8,7 @@ use authmesh_core::{Decision, Fault, Level, Outcome, Status, Subject, Token, Ver
 use serde_json::json;
 use tokio::time::Instant;
 
-use crate::support::{START, TestIssuer, answer, outcome, outcome_of, pass, refused};
+use crate::support::{START, TestIssuer, answer, cache, outcome, outcome_of, pass, refused};
 use crate::upstreams::provider::{
     ISSUER, LIFETIME, Provider, Response, SECOND, UpstreamSetup, active, jws_only_rules, rules, rules_with,
     spawn_outcome,
@@ -310,4 +310,24 @@ async fn a_kept_stale_answer_does_not_satisfy_a_verifier_that_serves_none() {
             .recall("good", &kept)
             .is_none()
     );
+}
+
+#[tokio::test(start_paused = true)]
+async fn writes_of_other_data_do_not_end_stale_serve() {
+    let (setup, mesh) = UpstreamSetup::with_node().await;
+    let tokens: Vec<String> = (0..100).map(|n| format!("token-{n}")).collect();
+    for token in &tokens {
+        setup.provider.set_active(token, json!({}));
+        assert_eq!(outcome(&mesh, token).await, "verified");
+    }
+    setup.provider.go_down();
+    pass(LIFETIME + 10 * SECOND).await;
+
+    for n in 0..300 {
+        assert!(cache(&mesh).remove(n.to_string()).await.unwrap());
+    }
+
+    for token in &tokens {
+        assert_eq!(outcome(&mesh, token).await, "stale");
+    }
 }

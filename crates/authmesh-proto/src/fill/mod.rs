@@ -129,14 +129,14 @@ pub enum Input {
     LockAttempted(Option<LeaseOutcome>),
     /// The response to [`Action::WaitForLock`]: the lock has ended, or L2 did not respond.
     LockEnded,
-    /// The loader has ended. `true`: it returned a value.
+    /// The loader has ended. `true`: it returned a value that may be cached.
     Loaded(bool),
 }
 
 /// Actions of a fill.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Action {
-    /// Capture the epoch and the [invalidation versions](crate::freshness). Then read L2, and respond with
+    /// Capture the epoch and the [invalidation version](crate::freshness). Then read L2, and respond with
     /// [`Input::L2Read`].
     ReadL2,
     /// Take the lock; respond with [`Input::LockAttempted`]. `Some`: the outdated value that the lock may overwrite.
@@ -147,7 +147,7 @@ pub enum Action {
     Load,
     /// Renew the lock.
     RenewLock,
-    /// Store the value in L1 with the invalidation versions of the last [`Action::ReadL2`], and return it to the
+    /// Store the value in L1 with the invalidation version of the last [`Action::ReadL2`], and return it to the
     /// callers.
     StoreInL1,
     /// Return the value to the callers without caching it: the key is on hold.

@@ -21,7 +21,7 @@ pub trait SharedState {
     fn read<T>(&self, read: impl FnOnce(&RevocationTable) -> T) -> T;
     /// Changes the revocations under their write lock.
     fn change<T>(&self, change: impl FnOnce(&mut RevocationTable) -> T) -> T;
-    /// Invalidates L1 entries, by incrementing the counters that lookups check.
+    /// Invalidates L1 entries, by adding to the history that lookups check.
     fn invalidate(&self, invalidation: Invalidation);
     /// Reports new revocations in these scopes, so that cached verdicts are checked against the table again.
     fn revoked(&self, scopes: &[ScopeId]);

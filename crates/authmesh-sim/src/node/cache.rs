@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use authmesh_proto::fill::{self, Action, Fill, FillConfig, Input};
-use authmesh_proto::freshness::{CapturedVersions, Stamp};
+use authmesh_proto::freshness::{Dependency, Stamp, Version};
 use authmesh_proto::ident::{ChannelId, Epoch, Nonce, Position};
 use authmesh_proto::log::Head;
 use authmesh_proto::node::{self, L2Read, L2Validity};
@@ -18,10 +18,10 @@ use crate::checker::Expectation;
 use crate::redis::{Answer, Op};
 use crate::rules::Defect;
 
-#[derive(Debug, Clone)]
+#[derive(Debug)]
 pub(super) struct CachedEntry {
     version: u64,
-    stamps: Vec<Stamp>,
+    stamp: Stamp,
     expires: Moment,
 }
 
@@ -29,11 +29,11 @@ pub(super) struct CachedEntry {
 pub(super) struct Flight {
     id: u64,
     key: usize,
-    /// Callers may join the fill while these stamps are current.
-    start_stamps: [Stamp; 2],
+    /// Callers may join the fill unless its key or namespace was invalidated after this.
+    began_at: Version,
     pub(super) fill: Fill,
-    /// The node's invalidation counters, and its position in each log, from before the last L2 read.
-    counters: CapturedVersions,
+    /// The node's invalidation version, and its position in each log, from before the last L2 read.
+    captured: Version,
     log_positions: Vec<Option<(Epoch, Position)>>,
     /// For each caller: the oldest versions that the checker allows, and whether it joined a running fill.
     waiters: Vec<(Expectation, bool)>,
@@ -74,11 +74,11 @@ impl Node {
         self.join_or_start(now, key, expected);
     }
 
-    /// The version in L1, if its stamps are current.
+    /// The version in L1, if its stamp is current.
     #[must_use]
     pub fn l1_version(&self, now: Now, key: usize) -> Option<u64> {
         let entry = self.l1.get(&key)?;
-        let is_fresh = self.rules.has_defect(Defect::StampsIgnored) || self.shared.versions.all_current(&entry.stamps);
+        let is_fresh = self.rules.has_defect(Defect::StampsIgnored) || self.is_current(key, &entry.stamp);
         (now.boot < entry.expires && is_fresh).then_some(entry.version)
     }
 
@@ -86,8 +86,10 @@ impl Node {
     fn join_or_start(&mut self, now: Now, key: usize, expected: Expectation) {
         let name = self.keys[key].name;
         let namespace_tag = self.keys[key].tags[0];
-        let start_stamps = [name.slot(), namespace_tag.slot()].map(|slot| self.shared.versions.capture(slot));
-        let can_join = |flight: &&mut Flight| flight.key == key && flight.start_stamps == start_stamps;
+        let history = &self.shared.history;
+        let dependencies = [Dependency::from(&name), Dependency::from(&namespace_tag)];
+        let can_join =
+            |flight: &&mut Flight| flight.key == key && history.is_current(&flight.began_at.into(), || dependencies);
         if let Some(flight) = self.flights.iter_mut().find(can_join) {
             flight.waiters.push((expected, true));
             return;
@@ -96,9 +98,9 @@ impl Node {
         let flight = Flight {
             id: self.next_flight,
             key,
-            start_stamps,
+            began_at: history.version(),
             fill: Fill::new(FillConfig::default(), Nonce(self.shared.rng.borrow_mut().bytes())),
-            counters: self.shared.versions.capture_all(),
+            captured: history.version(),
             log_positions: Vec::new(),
             waiters: vec![(expected, false)],
             version: None,
@@ -135,7 +137,7 @@ impl Node {
                 // Reads L2. The read is skipped and counts as a miss if the node is blind, or if `begin_read` knows of
                 // an invalidation of the key that is not in the log yet.
                 Action::ReadL2 => {
-                    flight.counters = self.shared.versions.capture_all();
+                    flight.captured = self.shared.history.version();
                     flight.log_positions = ChannelId::all().map(|id| self.machine.applied(id)).collect();
                     let is_coherent = self.is_coherent(now);
                     let read = self.machine.begin_read(now, name).filter(|_| is_coherent);
@@ -180,7 +182,8 @@ impl Node {
                 Action::ReturnUncached => {}
                 Action::StoreInL1 => {
                     if let Some(version) = flight.version {
-                        result = Some((self.store_in_l1(now, &flight, version), "source"));
+                        self.store_in_l1(now, &flight, version);
+                        result = Some(version);
                     }
                 }
                 Action::StoreInL2(epoch_and_generation) => {
@@ -198,35 +201,45 @@ impl Node {
             }
         }
         match result {
-            Some((entry, from)) => self.finish(flight, &entry, from),
+            Some(version) => self.finish(flight, version, "source"),
             None if flight.fill.is_over() => {}
             None => self.flights.push(flight),
         }
     }
 
-    fn stamps(&self, key: usize, counters: &CapturedVersions) -> Vec<Stamp> {
+    fn is_current(&self, key: usize, stamp: &Stamp) -> bool {
         let key = &self.keys[key];
-        let slots = std::iter::once(key.name.slot()).chain(key.tags.iter().map(|tag| tag.slot()));
-        slots.map(|slot| counters.stamp(slot)).collect()
+        let tags = key.tags.iter().map(Dependency::from);
+        self.shared
+            .history
+            .is_current(stamp, || tags.chain([Dependency::from(&key.name)]))
     }
 
-    fn store_in_l1(&mut self, now: Now, flight: &Flight, version: u64) -> CachedEntry {
-        let entry = CachedEntry {
-            version,
-            stamps: self.stamps(flight.key, &flight.counters),
-            expires: now.boot.plus(self.value_ttl),
-        };
-        self.l1.insert(flight.key, entry.clone());
-        entry
+    fn store_in_l1(&mut self, now: Now, flight: &Flight, version: u64) {
+        let stamp = Stamp::from(if self.rules.has_defect(Defect::StampedAfterLoad) {
+            self.shared.history.version()
+        } else {
+            flight.captured
+        });
+        if self.is_current(flight.key, &stamp) {
+            let expires = now.boot.plus(self.value_ttl);
+            self.l1.insert(
+                flight.key,
+                CachedEntry {
+                    version,
+                    stamp,
+                    expires,
+                },
+            );
+        }
     }
 
     /// Responds to the callers of a fill. If the entry was invalidated meanwhile, callers that joined later retry,
     /// because they may have arrived after the invalidation. `from` names the value's source in the trace.
-    fn finish(&mut self, flight: Flight, entry: &CachedEntry, from: &'static str) {
-        let is_current = self.shared.versions.all_current(&entry.stamps);
+    fn finish(&mut self, flight: Flight, version: u64, from: &'static str) {
+        let is_current = self.is_current(flight.key, &flight.captured.into());
         for (expected, has_joined) in flight.waiters {
             let key = flight.key;
-            let version = entry.version;
             self.outputs.push(match has_joined && !is_current {
                 true => Output::Retry { key, expected },
                 false => Output::LookupDone {
@@ -300,8 +313,8 @@ impl Node {
         let lookup = match lookup {
             L2Lookup::Valid(version) => {
                 flight.version = Some(version);
-                let entry = self.store_in_l1(now, &flight, version);
-                return self.finish(flight, &entry, "L2");
+                self.store_in_l1(now, &flight, version);
+                return self.finish(flight, version, "L2");
             }
             L2Lookup::Invalid(bytes) => fill::L2Lookup::Outdated(bytes),
             L2Lookup::Miss => fill::L2Lookup::Miss,

@@ -4,7 +4,7 @@ use std::cell::{Cell, RefCell};
 
 use authmesh_proto::clocks::Reading;
 use authmesh_proto::crypto::Namer;
-use authmesh_proto::freshness::{InvalidationVersions, RevocationCounter};
+use authmesh_proto::freshness::{InvalidationHistory, RevocationCounter, SlotHistory};
 use authmesh_proto::ident::ScopeId;
 use authmesh_proto::node::{Invalidation, ServingState, SharedState, StatementSource};
 use authmesh_proto::revocations::RevocationTable;
@@ -15,8 +15,11 @@ use super::Output;
 use crate::names;
 use crate::rng::Rng;
 
+/// Two keys share each slot, so the history often has to forget one.
+const NAMES_PER_SLOT: usize = 1;
+
 pub(super) struct NodeState {
-    pub(super) versions: InvalidationVersions,
+    pub(super) history: InvalidationHistory<RefCell<SlotHistory>>,
     pub(super) revocation_counter: RevocationCounter,
     pub(super) revocations: RefCell<RevocationTable>,
     pub(super) serving_state: Cell<ServingState>,
@@ -32,7 +35,7 @@ pub(super) struct NodeState {
 impl NodeState {
     pub(super) fn new(rng: Rng, ignores_channel_invalidations: bool, max_revocations: usize) -> Self {
         Self {
-            versions: InvalidationVersions::new(),
+            history: InvalidationHistory::new(NAMES_PER_SLOT),
             revocation_counter: RevocationCounter::new(),
             revocations: RefCell::new(RevocationTable::new(max_revocations)),
             serving_state: Cell::default(),
@@ -56,11 +59,17 @@ impl SharedState for NodeState {
 
     fn invalidate(&self, invalidation: Invalidation) {
         match invalidation {
-            Invalidation::Entry(name) => self.versions.bump(name.slot()),
+            Invalidation::Entry(name) => {
+                self.history.invalidate((&name).into());
+            }
             // The simulation treats an invalidation that may have been missed like a real one.
-            Invalidation::Tag(tag) | Invalidation::LostTag(tag) => self.versions.bump(tag.slot()),
+            Invalidation::Tag(tag) | Invalidation::LostTag(tag) => {
+                self.history.invalidate((&tag).into());
+            }
             Invalidation::Channel(_) | Invalidation::LostChannel(_) if self.ignores_channel_invalidations => {}
-            Invalidation::Channel(channel) | Invalidation::LostChannel(channel) => self.versions.bump_channel(channel),
+            Invalidation::Channel(channel) | Invalidation::LostChannel(channel) => {
+                self.history.invalidate_channel(channel)
+            }
         }
     }
 

@@ -273,6 +273,8 @@ counters! {
     cache_load_failures: "authmesh.cache.reads", "outcome" = "load_failed";
     /// Calls to L2 that failed.
     cache_l2_failures: "authmesh.cache.reads", "outcome" = "l2_failed";
+    /// Values that were not cached, because they have too many tags.
+    cache_uncacheable: "authmesh.cache.uncacheable";
     /// Rounds of consistency checks by the observer.
     observations: "authmesh.observer.rounds";
     /// Differences that the observer found and that disappeared within the time limit.

@@ -4,10 +4,9 @@ use std::any::Any;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, OnceLock};
 
-use authmesh_proto::freshness::Stamp;
+use authmesh_proto::freshness::{Dependency, Stamp};
 use authmesh_proto::ident::{Digest, EntryName, ScopeId};
 use authmesh_proto::time::{Moment, Unix};
-use smallvec::SmallVec;
 
 use crate::base::thread;
 use crate::cluster::l1::{ARC_BYTES, Row, RowKey, RowState, allocated};
@@ -15,9 +14,6 @@ use crate::cluster::node::Validity;
 
 /// An entry counts this many hits exactly, and estimates the later ones.
 const EXACT_HITS: u32 = 16;
-
-/// The invalidation versions of an entry's name, namespace and tags, from before its source was read.
-pub(crate) type Stamps = SmallVec<[Stamp; 2]>;
 
 /// A hit reads the fields from `state` to `summary.holds_provider_responses`. `repr(C)` keeps them together on
 /// few CPU cache lines.
@@ -28,7 +24,7 @@ pub(crate) struct Entry {
     /// A hash of the entry's key that is faster to compute than `name`. Set at the first lookup by key.
     pub(crate) alias: OnceLock<RowKey>,
     pub(crate) value: Arc<dyn Any + Send + Sync>,
-    pub(crate) stamps: Stamps,
+    pub(crate) stamp: Stamp,
     /// When the entry expires.
     pub(crate) until: Moment,
     /// The approximate number of hits. Joining nodes ask for the hottest entries.
@@ -36,6 +32,8 @@ pub(crate) struct Entry {
     pub(crate) summary: EntrySummary,
     /// The keyed hash of the namespace and key, which is the same on all nodes.
     pub(crate) name: EntryName,
+    /// The value's own tags, without that of its namespace.
+    pub(crate) tags: Box<[Dependency]>,
     /// The size of the value in JSON.
     pub(crate) bytes: usize,
 }
@@ -46,11 +44,7 @@ impl Row for Entry {
     }
 
     fn bytes(&self) -> usize {
-        let heap_stamp_bytes = match self.stamps.spilled() {
-            true => allocated(size_of_val(&*self.stamps)),
-            false => 0,
-        };
-        allocated(ARC_BYTES + size_of::<Self>()) + heap_stamp_bytes + allocated(self.bytes)
+        allocated(ARC_BYTES + size_of::<Self>()) + allocated(size_of_val(&*self.tags)) + allocated(self.bytes)
     }
 
     fn alias(&self) -> Option<&RowKey> {
@@ -66,9 +60,16 @@ impl Entry {
     /// Whether the entry, its namespace and its tags have not been invalidated since the fill.
     #[inline]
     pub(crate) fn is_current(&self, validity: &Validity) -> bool {
-        validity
-            .versions_for(self.summary.holds_provider_responses)
-            .all_current(&self.stamps)
+        let history = validity
+            .invalidations
+            .history_for(self.summary.holds_provider_responses);
+        history.is_current(&self.stamp, || {
+            let key_and_namespace = [
+                Dependency::from(&self.name),
+                Dependency::from(&self.summary.namespace_tag),
+            ];
+            key_and_namespace.into_iter().chain(self.tags.iter().copied())
+        })
     }
 
     /// Counts a hit. To avoid contention, a hot entry adds `step` for one in `step` hits on average (R. Morris,
@@ -98,7 +99,7 @@ impl std::fmt::Debug for Entry {
 #[repr(C)]
 pub(crate) struct EntrySummary {
     /// Whether the value is refreshed before it expires, so that nodes may hold different valid values. Only the
-    /// provider's responses are. They have their own invalidation versions, which this flag also selects.
+    /// provider's responses are. They have their own invalidation history, which this flag also selects.
     pub(crate) holds_provider_responses: bool,
     /// The keyed digest of the encoded value.
     pub(crate) digest: Digest,

@@ -1,7 +1,7 @@
 //! Single-flight fills: many callers wait for one load, which runs in its own task.
 //!
-//! A caller only joins a flight with the same invalidation versions. So a caller that arrives after an invalidation
-//! never gets a value that was loaded before the invalidation.
+//! A caller does not join a flight whose key or namespace was invalidated since it began. So a caller that arrives
+//! after an invalidation never gets a value that was loaded before the invalidation.
 
 use std::any::Any;
 use std::collections::HashMap;
@@ -10,8 +10,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use authmesh_proto::fill::{self, Action, Fill, FillConfig, Input};
-use authmesh_proto::freshness::Stamp;
-use authmesh_proto::ident::{EntryName, Nonce, ScopeId};
+use authmesh_proto::freshness::{Dependency, Version};
+use authmesh_proto::ident::{EntryName, Nonce};
 use authmesh_proto::time::Moment;
 use parking_lot::Mutex;
 use serde::Serialize;
@@ -31,19 +31,35 @@ pub(super) const FILL_CONFIG: FillConfig = FillConfig::DEFAULT;
 /// How long a load may continue after the node has begun to shut down.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// An entry name with the invalidation versions of the entry and its namespace.
-type FlightKey = (EntryName, [Stamp; 2]);
 /// The value, or the type-erased error of the caller that started the flight. `None`: the flight has no result (yet).
 type FlightResult = Option<Result<Arc<Entry>, Arc<dyn Any + Send + Sync>>>;
 
-pub(super) type Flights = Mutex<HashMap<FlightKey, watch::Receiver<FlightResult>>>;
+/// The newest flight of each key.
+pub(super) type Flights = Mutex<HashMap<EntryName, Flight>>;
+
+#[derive(Debug)]
+pub(super) struct Flight {
+    began_at: Version,
+    result: watch::Receiver<FlightResult>,
+}
 
 /// Removes the flight from the table of flights, however its task ends.
-struct FlightGuard(Arc<Caches>, FlightKey);
+struct FlightGuard {
+    caches: Arc<Caches>,
+    name: EntryName,
+    began_at: Version,
+}
 
 impl Drop for FlightGuard {
     fn drop(&mut self) {
-        self.0.flights.lock().remove(&self.1);
+        let mut flights = self.caches.flights.lock();
+        // After an invalidation, a newer flight may have replaced this one.
+        if flights
+            .get(&self.name)
+            .is_some_and(|flight| flight.began_at == self.began_at)
+        {
+            flights.remove(&self.name);
+        }
     }
 }
 
@@ -77,7 +93,7 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
         }
     }
 
-    /// Joins the flight of a key at the current invalidation versions, or starts a flight with `loader`. Returns the
+    /// Joins the flight of a key unless it was invalidated, or starts a flight with `loader`. Returns the
     /// result, and whether an existing flight was joined. Joining leaves `loader` unused.
     async fn join_or_start<T: Loader<V, E>, E: Clone + Send + Sync + 'static>(
         &self,
@@ -85,23 +101,34 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
         loader: &mut Option<T>,
     ) -> (FlightResult, bool) {
         let shared = &self.shared;
-        let key = (
-            name,
-            [name.slot(), ScopeId::slot(&shared.namespace_tag)].map(|slot| shared.versions().capture(slot)),
-        );
+        let history = shared.history();
+        let dependencies = [Dependency::from(&name), Dependency::from(&shared.namespace_tag)];
         let (mut receiver, has_joined) = {
             let mut flights = shared.caches.flights.lock();
-            match flights.get(&key) {
-                Some(flight) => (flight.clone(), true),
-                None => {
+            match flights.get(&name) {
+                Some(flight) if history.is_current(&flight.began_at.into(), || dependencies) => {
+                    (flight.result.clone(), true)
+                }
+                _ => {
                     let Some(loader) = loader.take() else {
                         return (None, false);
                     };
                     let (sender, receiver) = watch::channel(None);
-                    flights.insert(key, receiver.clone());
+                    let began_at = history.version();
+                    flights.insert(
+                        name,
+                        Flight {
+                            began_at,
+                            result: receiver.clone(),
+                        },
+                    );
                     // A runtime that is shutting down drops the task inside `spawn`, and `FlightGuard` takes this lock.
                     drop(flights);
-                    let guard = FlightGuard(Arc::clone(&shared.caches), key);
+                    let guard = FlightGuard {
+                        caches: Arc::clone(&shared.caches),
+                        name,
+                        began_at,
+                    };
                     let cache = self.clone();
                     let shutdown = shared.node.tasks.shutdown.clone();
                     let span = span!("authmesh.fill", authmesh.namespace = %shared.namespace.name);
@@ -143,7 +170,7 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
         let nonce = fill.nonce();
         let began = Instant::now();
         let now = || Moment::ORIGIN.plus(began.elapsed());
-        // The invalidation versions and the applied log positions, as of just before the last read of L2.
+        // The invalidation version and the applied log positions, as of just before the last read of L2.
         let mut captured = shared.capture();
         let filter = loader.value_filter();
         let mut loader = Some(loader);
@@ -161,7 +188,7 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
                     captured = shared.capture();
                     displaced = None;
                     let is_acceptable = |value: &V| passes_filter(&filter, Some(value));
-                    let lookup = match self.read_l2(&name, |slot| captured.stamp(slot), is_acceptable).await {
+                    let lookup = match self.read_l2(&name, captured.version, is_acceptable).await {
                         L2Lookup::Valid(entry) => return Ok(entry),
                         L2Lookup::Void(bytes) => fill::L2Lookup::Outdated(bytes),
                         L2Lookup::Insufficient(bytes, ttl) => {
@@ -203,8 +230,13 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
                     .await;
                     let prepared = outcome.map_err(CacheError::Load);
                     let prepared = prepared.and_then(|load| shared.prepare(load).map_err(CacheError::<E>::Encode));
-                    let input = Input::Loaded(prepared.is_ok());
+                    let input = Input::Loaded(prepared.as_ref().is_ok_and(|prepared| prepared.is_cacheable()));
                     match prepared {
+                        Ok(prepared) if !prepared.is_cacheable() => {
+                            shared.node.counters.cache_loads.add();
+                            shared.node.counters.cache_uncacheable.add();
+                            result = Some(Ok(shared.entry(&name, captured.version, &prepared)));
+                        }
                         Ok(prepared) => {
                             shared.node.counters.cache_loads.add();
                             loaded = Some(prepared);
@@ -219,14 +251,14 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
                 Action::StoreInL1 => {
                     result = loaded
                         .as_ref()
-                        .map(|prepared| Ok(shared.keep_in_l1(&name, |slot| captured.stamp(slot), prepared)));
+                        .map(|prepared| Ok(shared.keep_in_l1(&name, captured.version, prepared)));
                     continue;
                 }
                 // A write to the data source is in progress, so the callers get the value, but it is not cached.
                 Action::ReturnUncached => {
                     result = loaded
                         .as_ref()
-                        .map(|prepared| Ok(shared.entry(&name, |slot| captured.stamp(slot), prepared).0));
+                        .map(|prepared| Ok(shared.entry(&name, captured.version, prepared)));
                     continue;
                 }
                 Action::StoreInL2(place) => {

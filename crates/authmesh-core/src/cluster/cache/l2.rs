@@ -7,8 +7,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use authmesh_proto::crypto::OpenError;
-use authmesh_proto::freshness::Stamp;
-use authmesh_proto::ident::{EntryName, Epoch, Nonce, ScopeId, Slot};
+use authmesh_proto::freshness::Version;
+use authmesh_proto::ident::{EntryName, Epoch, Nonce, ScopeId};
 use authmesh_proto::node::{self, L2Validity};
 use authmesh_proto::record::{Record, RecordError, TagPosition};
 use serde::Serialize;
@@ -22,12 +22,12 @@ use crate::jose::json;
 use crate::ports::{LeaseOutcome, PortError, StoreRead};
 
 impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
-    /// Returns the value in L2 if it is valid and `is_sufficient`, and also stores it in L1. `stamp` returns the
-    /// invalidation counters of a `Slot` (the hash bucket of a key or tag), as they were before this call.
+    /// Returns the value in L2 if it is valid and `is_sufficient`, and also stores it in L1. `version` must be from
+    /// before this call.
     pub(super) async fn read_l2(
         &self,
         name: &EntryName,
-        stamp: impl Fn(Slot) -> Option<Stamp>,
+        version: Version,
         is_sufficient: impl Fn(&V) -> bool,
     ) -> L2Lookup<Arc<Entry>> {
         let shared = &self.shared;
@@ -56,7 +56,7 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
             filled_at: record.filled_at,
         };
         shared.node.counters.cache_l2.add();
-        L2Lookup::Valid(shared.keep_in_l1(name, stamp, &prepared))
+        L2Lookup::Valid(shared.keep_in_l1(name, version, &prepared))
     }
 }
 
@@ -169,6 +169,13 @@ impl CacheState {
                 limits::ENTRY_VALUE
             )));
         }
+        if !value.is_cacheable() {
+            return Err(PortError::Refused(format!(
+                "a value may have at most {} tags",
+                limits::ENTRY_TAGS
+            )));
+        }
+
         let applied = |tag: ScopeId| self.node.machine().applied(tag.slot().channel);
         let Some(head) = store.read(*name).await?.head else {
             return Err(PortError::Unavailable("the channel has no log yet".into()));

@@ -15,6 +15,7 @@ mod warm;
 mod write;
 
 use std::any::{Any, TypeId};
+use std::collections::BTreeSet;
 use std::fmt;
 use std::future::Future;
 use std::marker::PhantomData;
@@ -23,8 +24,8 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use authmesh_proto::crypto::ScopeKind;
-use authmesh_proto::freshness::{CapturedVersions, InvalidationVersions, Stamp};
-use authmesh_proto::ident::{EntryName, Epoch, Nonce, Position, ScopeId, Slot};
+use authmesh_proto::freshness::{Dependency, Version};
+use authmesh_proto::ident::{EntryName, Epoch, Nonce, Position, ScopeId};
 use authmesh_proto::statement::{Note, Revocation, RevocationKey, StatementBody, to_full_hour};
 use authmesh_proto::time::{Moment, Unix};
 use serde::Serialize;
@@ -33,12 +34,11 @@ use serde::de::DeserializeOwned;
 use crate::base::error::{BuildError, CacheError, RevokeError};
 use crate::base::limits;
 use crate::cluster::l1::{KeyDigester, RowState};
-use crate::cluster::node::{Coherence, Node, WhenBlind};
+use crate::cluster::node::{Coherence, History, Node, WhenBlind};
 use crate::ports::LeaseOutcome;
 
 pub(crate) use caches::Caches;
 pub(crate) use entry::Entry;
-use entry::Stamps;
 use loader::ClosureLoader;
 pub(crate) use loader::{Loader, ValueFilter};
 pub(crate) use summary::summarize_l2;
@@ -140,7 +140,7 @@ impl<V> CacheValue<V> {
         self
     }
 
-    /// Adds a tag, for [`Cache::invalidate_tag`]. An entry has at most 16; more are ignored.
+    /// Adds a tag, for [`Cache::invalidate_tag`]. A value with more than 16 different tags is not cached.
     #[must_use]
     pub fn tag(mut self, tag: impl Into<String>) -> Self {
         self.tags.push(tag.into());
@@ -205,6 +205,13 @@ struct PreparedValue {
     lifetime: Duration,
     /// When the value was loaded or inserted, by the wall clock.
     filled_at: Unix,
+}
+
+impl PreparedValue {
+    /// A value must not be cached without some of its tags, because it would survive their invalidation.
+    const fn is_cacheable(&self) -> bool {
+        self.tags.len() <= 1 + limits::ENTRY_TAGS
+    }
 }
 
 impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
@@ -292,13 +299,8 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
     }
 
     async fn find_in_l2(&self, name: &EntryName) -> Option<Arc<V>> {
-        let versions = self.shared.versions();
-        // The value's tags are not known before the read, so the versions of all slots are remembered.
-        let versions_at_start = versions.snapshot();
-        match self
-            .read_l2(name, |slot| versions.capture_since(&versions_at_start, slot), |_| true)
-            .await
-        {
+        let version = self.shared.history().version();
+        match self.read_l2(name, version, |_| true).await {
             // An entry that was invalidated meanwhile is not cached, but this caller arrived earlier and may use it.
             l2::L2Lookup::Valid(entry) => Arc::clone(&entry.value).downcast().ok(),
             _ => None,
@@ -326,7 +328,8 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
     }
 
     /// Replaces the value under a key on every node: invalidates the old one, then shares the new one. The new value is
-    /// not kept while the key's source is being written ([`Cache::write`]), or if another insert came first.
+    /// not kept while the key's source is being written ([`Cache::write`]), if another insert came first, or if it has
+    /// [too many tags](CacheValue::tag).
     ///
     /// # Errors
     /// When the value cannot be encoded, or the old one cannot be invalidated. Nothing has changed then.
@@ -339,6 +342,11 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
             .submit_and_wait(StatementBody::KeyInvalidation(name))
             .await;
         invalidation.map_err(CacheError::Statement)?;
+        if !prepared.is_cacheable() {
+            self.shared.node.counters.cache_uncacheable.add();
+            return Ok(());
+        }
+
         let captured = self.shared.capture();
         let nonce = Nonce(self.shared.node.random());
         let applied_epoch = captured.applied[name.slot().channel.index()].map(|(epoch, _)| epoch);
@@ -357,7 +365,7 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
             // L2 failed: only L1 gets the value.
             _ => {}
         }
-        self.shared.keep_in_l1(&name, |slot| captured.stamp(slot), &prepared);
+        self.shared.keep_in_l1(&name, captured.version, &prepared);
         Ok(())
     }
 
@@ -403,7 +411,7 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
     /// succeeds; while the key's source is being written ([`Cache::write`]), none does.
     ///
     /// # Errors
-    /// When the value cannot be encoded, or Redis is unavailable.
+    /// When the value cannot be encoded, is too large or has too many tags, or when Redis is unavailable.
     pub async fn insert_if_absent(
         &self,
         key: impl AsRef<[u8]>,
@@ -469,13 +477,16 @@ impl CacheState {
             .scope(ScopeKind::Tag, &self.namespace.name, value.as_bytes())
     }
 
-    fn versions(&self) -> &InvalidationVersions {
-        self.node.validity.versions_for(self.namespace.holds_provider_responses)
+    fn history(&self) -> &History {
+        self.node
+            .validity
+            .invalidations
+            .history_for(self.namespace.holds_provider_responses)
     }
 
     fn capture(&self) -> FillCapture {
         FillCapture {
-            versions: self.versions().capture_all(),
+            version: self.history().version(),
             applied: self.node.applied_positions(),
         }
     }
@@ -532,43 +543,30 @@ impl CacheState {
         self.caches.entries.invalidate(entry.state.key());
     }
 
-    /// `stamp` returns the versions captured before the source was read. An entry with a missing stamp is not cached.
-    fn keep_in_l1(
-        &self,
-        name: &EntryName,
-        stamp: impl Fn(Slot) -> Option<Stamp>,
-        prepared: &PreparedValue,
-    ) -> Arc<Entry> {
-        let (entry, has_all_stamps) = self.entry(name, stamp, prepared);
-        if has_all_stamps {
+    /// `version` is from before the source was read. A value that was invalidated since then replaces no newer one.
+    fn keep_in_l1(&self, name: &EntryName, version: Version, prepared: &PreparedValue) -> Arc<Entry> {
+        let entry = self.entry(name, version, prepared);
+        if entry.is_current(&self.node.validity) {
             self.caches.entries.insert(Arc::clone(&entry));
         }
         entry
     }
 
-    /// Builds an entry, and returns whether it has all its stamps. A stamp is missing if it may have become outdated.
-    fn entry(
-        &self,
-        name: &EntryName,
-        stamp: impl Fn(Slot) -> Option<Stamp>,
-        prepared: &PreparedValue,
-    ) -> (Arc<Entry>, bool) {
-        let slots = std::iter::once(name.slot()).chain(prepared.tags.iter().map(ScopeId::slot));
-        let stamps: Option<Stamps> = slots.map(stamp).collect();
-        let has_all_stamps = stamps.is_some();
-        let entry = Arc::new(Entry {
+    fn entry(&self, name: &EntryName, version: Version, prepared: &PreparedValue) -> Arc<Entry> {
+        let own_tags = prepared.tags.iter().filter(|tag| **tag != self.namespace_tag);
+        Arc::new(Entry {
             state: RowState::new(name.into()),
             name: *name,
             alias: OnceLock::new(),
             value: Arc::clone(&prepared.value),
-            stamps: stamps.unwrap_or_default(),
+            stamp: version.into(),
+            tags: own_tags.map(Dependency::from).collect(),
             until: self.node.monotonic_now().plus(prepared.lifetime),
             bytes: prepared.encoded.len(),
             // What the consistency check between nodes compares.
             summary: self.summarize(name, prepared),
             hits: AtomicU32::new(0),
-        });
-        (entry, has_all_stamps)
+        })
     }
 
     fn prepare<V: Serialize + Send + Sync + 'static>(&self, load: CacheValue<V>) -> Result<PreparedValue, String> {
@@ -577,7 +575,7 @@ impl CacheState {
             .lifetime
             .unwrap_or(self.namespace.lifetime)
             .min(self.namespace.lifetime);
-        let tags = load.tags.iter().take(limits::ENTRY_TAGS).map(|tag| self.tag(tag));
+        let tags: BTreeSet<ScopeId> = load.tags.iter().map(|tag| self.tag(tag)).collect();
         Ok(PreparedValue {
             tags: std::iter::once(self.namespace_tag).chain(tags).collect(),
             value: Arc::new(load.value),
@@ -591,15 +589,9 @@ impl CacheState {
 /// The invalidation state from before a value was loaded.
 #[derive(Debug)]
 struct FillCapture {
-    versions: CapturedVersions,
+    version: Version,
     /// The last applied position in each channel of the revocation log.
     applied: Vec<Option<(Epoch, Position)>>,
-}
-
-impl FillCapture {
-    fn stamp(&self, slot: Slot) -> Option<Stamp> {
-        Some(self.versions.stamp(slot))
-    }
 }
 
 /// Builds the message that makes all nodes invalidate the entries with a tag.

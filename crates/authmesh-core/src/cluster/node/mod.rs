@@ -8,6 +8,7 @@ mod codec;
 mod driver;
 mod feed;
 mod gossip;
+mod invalidations;
 mod members;
 mod ports;
 mod problems;
@@ -27,7 +28,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use authmesh_proto::crypto::Namer;
-use authmesh_proto::freshness::{InvalidationVersions, RevocationCounter};
+use authmesh_proto::freshness::RevocationCounter;
 use authmesh_proto::ident::{ChannelId, EntryName, Epoch, Nonce, Origin, Position, ScopeId};
 use authmesh_proto::lifetimes;
 use authmesh_proto::log_reader::LogReaderConfig;
@@ -56,6 +57,8 @@ pub(crate) use codec::Codec;
 pub(crate) use driver::{Driver, compare_table, keep_reporting};
 pub use gossip::{GossipHealth, GossipStats};
 pub(crate) use gossip::{gossip_node, to_gossip_peer};
+pub(crate) use invalidations::History;
+use invalidations::Invalidations;
 pub use members::Member;
 use ports::split_result;
 pub(crate) use ports::{Adapters, Ports};
@@ -473,15 +476,7 @@ impl Node {
 /// The state that the machine shares with the threads that serve requests. Every request reads the lease.
 #[derive(Debug)]
 pub(crate) struct Validity {
-    /// Invalidation versions for verdicts and provider responses. They do not rise when Redis loses statements.
-    pub(crate) versions: InvalidationVersions,
-    /// Invalidation versions for all other L1 entries. They also rise when Redis loses statements.
-    data_versions: InvalidationVersions,
-    /// When the node last noticed that Redis had lost statements, in nanoseconds of the monotonic clock. 0: never.
-    lost_at: AtomicU64,
-    /// The invalidation tag that all verdicts have. `clears` counts its invalidations.
-    all_verdicts: OnceLock<ScopeId>,
-    clears: AtomicU64,
+    pub(crate) invalidations: Invalidations,
     pub(crate) revocation_counter: RevocationCounter,
     revocations: RwLock<RevocationTable>,
     /// The end of the lease, in nanoseconds of the monotonic clock. 0: there never was one.
@@ -500,11 +495,7 @@ pub(crate) struct Validity {
 impl Validity {
     fn new(is_alone: bool, max_revocations: usize, now: Moment) -> Self {
         Self {
-            versions: InvalidationVersions::new(),
-            data_versions: InvalidationVersions::new(),
-            lost_at: AtomicU64::new(0),
-            all_verdicts: OnceLock::new(),
-            clears: AtomicU64::new(0),
+            invalidations: Invalidations::default(),
             revocation_counter: RevocationCounter::new(),
             revocations: RwLock::new(RevocationTable::new(max_revocations)),
             coherent_until: AtomicU64::new(if is_alone { u64::MAX } else { 0 }),
@@ -516,33 +507,8 @@ impl Validity {
         }
     }
 
-    pub(crate) const fn versions_for(&self, is_provider_response: bool) -> &InvalidationVersions {
-        match is_provider_response {
-            true => &self.versions,
-            false => &self.data_versions,
-        }
-    }
-
-    /// Sets the tag whose invalidations [`Validity::clears`] counts.
-    pub(crate) fn track_clears(&self, all_verdicts: ScopeId) {
-        let _ = self.all_verdicts.set(all_verdicts);
-    }
-
-    /// How often all verdicts were cleared.
-    pub(crate) fn clears(&self) -> u64 {
-        self.clears.load(Ordering::Acquire)
-    }
-
     pub(crate) fn coherent_until(&self) -> Moment {
         Moment::from_nanos(self.coherent_until.load(Ordering::Acquire))
-    }
-
-    /// How long ago the node last noticed that Redis had lost statements. Older provider responses may be invalid.
-    pub(crate) fn since_loss(&self, now: Moment) -> Duration {
-        match self.lost_at.load(Ordering::Acquire) {
-            0 => Duration::MAX,
-            at => now.since(Moment::from_nanos(at)),
-        }
     }
 
     /// Whether a blind node may serve at all. Each route limits for how long.
@@ -674,37 +640,10 @@ impl SharedState for Node {
     }
 
     fn invalidate(&self, invalidation: Invalidation) {
-        let validity = &self.validity;
-        match invalidation {
-            Invalidation::Entry(name) => {
-                validity.versions.bump(name.slot());
-                validity.data_versions.bump(name.slot());
-                self.extensions
-                    .iter()
-                    .for_each(|extension| extension.on_key_invalidated(&name));
-            }
-            Invalidation::Tag(tag) => {
-                validity.versions.bump(tag.slot());
-                validity.data_versions.bump(tag.slot());
-                if validity.all_verdicts.get() == Some(&tag) {
-                    validity.clears.fetch_add(1, Ordering::AcqRel);
-                }
-            }
-            Invalidation::Channel(channel) => {
-                validity.versions.bump_channel(channel);
-                validity.data_versions.bump_channel(channel);
-            }
-            Invalidation::LostTag(tag) => {
-                validity
-                    .lost_at
-                    .store(self.monotonic_now().as_nanos(), Ordering::Release);
-                validity.data_versions.bump(tag.slot());
-            }
-            Invalidation::LostChannel(channel) => {
-                validity
-                    .lost_at
-                    .store(self.monotonic_now().as_nanos(), Ordering::Release);
-                validity.data_versions.bump_channel(channel);
+        self.validity.invalidations.apply(invalidation, self.monotonic_now());
+        if let Invalidation::Entry(name) = invalidation {
+            for extension in &self.extensions {
+                extension.on_key_invalidated(&name);
             }
         }
     }

@@ -171,7 +171,7 @@ impl Builder {
         let templates = build_templates(self.templates, &mut self.policy, &registry)?;
         // Every verdict has this cache tag, so invalidating the tag clears all verdicts.
         let all_verdicts = node.codec.namer.scope(ScopeKind::Tag, VERDICT_NAMESPACE, b"");
-        node.validity.track_clears(all_verdicts);
+        node.validity.invalidations.track_clears(all_verdicts);
         let mut upstreams = BTreeMap::new();
         let mut providers = Vec::new();
         for (issuer, source, rules) in self.upstreams {

@@ -21,13 +21,14 @@ pub(super) struct MissedRevocation {
 
 /// Returns the verdicts of `sample` that L1 would serve despite a revocation. `checked` counts the comparisons.
 pub(super) fn compare(
-    node: &Node,
+    shared: &VerifierState,
     sample: &[Arc<VerdictEntry>],
     checked: &mut ComparisonCounts,
 ) -> Vec<MissedRevocation> {
+    let node = &shared.node;
     let mut mismatches = Vec::new();
     for entry in sample {
-        if !is_served_unchecked(node, entry) {
+        if !is_served_unchecked(shared, entry) {
             continue;
         }
         checked.verdicts += 1;
@@ -43,11 +44,12 @@ pub(super) fn compare(
 
 /// Whether a hit would serve the verdict without reading the revocation table: the token is within its lifetime, the
 /// entry was not invalidated, its JWKS or provider response is current, and no revocation was applied since its check.
-fn is_served_unchecked(node: &Node, entry: &VerdictEntry) -> bool {
+fn is_served_unchecked(shared: &VerifierState, entry: &VerdictEntry) -> bool {
+    let node = &shared.node;
     let now = node.issuer_now(entry.verdict.issuer());
     let jwks_change_count = entry.jwks_version.load(Ordering::Acquire);
     (entry.valid_from..entry.verdict.valid_until).contains(&now.wall)
-        && node.validity.versions.all_current(&entry.stamps)
+        && entry.is_current(shared)
         && entry.source.is_valid(jwks_change_count, now.boot)
         && entry.revocation_counter.load(Ordering::Acquire) == node.validity.revocation_counter.load()
 }
@@ -57,7 +59,7 @@ impl MissedRevocation {
         let node = &shared.node;
         let current = shared.verdicts.get(self.entry.state().key());
         current.is_some_and(|current| Arc::ptr_eq(&current, &self.entry))
-            && is_served_unchecked(node, &self.entry)
+            && is_served_unchecked(shared, &self.entry)
             && node.find_revocation(&self.entry.verdict.revocable()).is_some()
     }
 

@@ -93,7 +93,7 @@ impl Observer {
         let mut checked = ComparisonCounts::default();
         let mut failure_count = 0;
         let mut mismatches = Mismatches {
-            in_l1: revocations::compare(node, &sample.verdicts, &mut checked),
+            in_l1: revocations::compare(shared, &sample.verdicts, &mut checked),
             ..Mismatches::default()
         };
         if coherent {

@@ -154,7 +154,7 @@ impl TagUpdates {
         Self {
             rules: None,
             sent: None,
-            clears: node.validity.clears(),
+            clears: node.validity.invalidations.clears(),
             boot_time: None,
         }
     }
@@ -176,7 +176,7 @@ impl TagUpdates {
     /// Whether all results are outdated, although their tags may be the same: a node of an older release announces no
     /// clear, and an announcement can arrive before this node has cleared its own cache.
     fn must_flush(&mut self, node: &Node) -> bool {
-        let previous_clears = std::mem::replace(&mut self.clears, node.validity.clears());
+        let previous_clears = std::mem::replace(&mut self.clears, node.validity.invalidations.clears());
         let previous_boot_time = std::mem::replace(&mut self.boot_time, self.rules.as_deref().map(boot_time));
         let jump = self
             .boot_time

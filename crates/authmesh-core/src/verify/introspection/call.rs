@@ -276,8 +276,8 @@ impl ProviderRequest {
         if was_active && !self.upstream.is_for_rechecks {
             self.upstream.invalidate_everywhere(&self.node, self.name);
         }
-        // The negative cache stores the key's version, so that a later invalidation expires this entry.
-        let version = self.node.validity.versions.capture(self.name.slot());
+        // The negative cache stores the current version, so that a later invalidation expires this entry.
+        let version = self.node.validity.invalidations.tokens.version();
         self.upstream
             .inactive
             .add(self.name, self.node.monotonic_now(), version);

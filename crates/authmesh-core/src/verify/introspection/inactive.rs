@@ -2,19 +2,20 @@
 
 use std::time::Duration;
 
-use authmesh_proto::freshness::{InvalidationVersions, Stamp};
+use authmesh_proto::freshness::Version;
 use authmesh_proto::ident::EntryName;
 use authmesh_proto::time::Moment;
 use mini_moka::sync::Cache;
 
 use super::rules::UpstreamRules;
 use crate::cluster::l1::FirstWordHasher;
+use crate::cluster::node::History;
 
 pub(crate) struct InactiveTokens {
     lifetime: Duration,
-    /// By the token's keyed hash: when the provider was called, and the token's invalidation version at that time. An
-    /// invalidation increments that version, and the entry is ignored from then on.
-    tokens: Cache<EntryName, (Moment, Stamp), FirstWordHasher>,
+    /// By the token's keyed hash: when the provider was called, and the invalidation version at that time. A later
+    /// invalidation of the token ends the entry.
+    tokens: Cache<EntryName, (Moment, Version), FirstWordHasher>,
 }
 
 impl InactiveTokens {
@@ -29,16 +30,12 @@ impl InactiveTokens {
     }
 
     /// Whether the provider reported the token as inactive within `max_age`.
-    pub(crate) fn contains(
-        &self,
-        name: &EntryName,
-        now: Moment,
-        max_age: Duration,
-        versions: &InvalidationVersions,
-    ) -> bool {
+    pub(crate) fn contains(&self, name: &EntryName, now: Moment, max_age: Duration, history: &History) -> bool {
         let max_age = self.lifetime.min(max_age);
         let entry = self.tokens.get(name);
-        entry.is_some_and(|(called_at, stamp)| now.since(called_at) < max_age && versions.is_current(&stamp))
+        entry.is_some_and(|(called_at, version)| {
+            now.since(called_at) < max_age && !history.has_changed(name.into(), version)
+        })
     }
 
     /// When the provider last reported the token as inactive, if this cache still has that response.
@@ -46,9 +43,9 @@ impl InactiveTokens {
         self.tokens.get(name).map(|(called_at, _)| called_at)
     }
 
-    pub(crate) fn add(&self, name: EntryName, called_at: Moment, stamp: Stamp) {
+    pub(crate) fn add(&self, name: EntryName, called_at: Moment, version: Version) {
         if !self.lifetime.is_zero() {
-            self.tokens.insert(name, (called_at, stamp));
+            self.tokens.insert(name, (called_at, version));
         }
     }
 
@@ -76,15 +73,15 @@ mod tests {
     #[test]
     fn names_can_be_inserted_again_into_a_full_store() {
         const NAMES: [u8; 9] = [4, 7, 3, 4, 6, 4, 6, 1, 9];
-        let versions = InvalidationVersions::new();
+        let history = History::default();
         let now = Moment::ORIGIN;
         let mut rules = UpstreamRules::for_audiences(["api"]);
         rules.inactive_cap = 3;
         let inactive = InactiveTokens::new(&rules);
-        let contains = |n: u8| inactive.contains(&EntryName([n; 32]), now, Duration::MAX, &versions);
+        let contains = |n: u8| inactive.contains(&EntryName([n; 32]), now, Duration::MAX, &history);
         for n in NAMES.repeat(50) {
             let name = EntryName([n; 32]);
-            inactive.add(name, now, versions.capture(name.slot()));
+            inactive.add(name, now, history.version());
             assert!(!contains(n + 1) || NAMES.contains(&(n + 1)));
         }
         inactive.tokens.sync();
@@ -93,7 +90,7 @@ mod tests {
 
         let name = EntryName([kept[0]; 32]);
         let later = now.plus(Duration::from_secs(1));
-        inactive.add(name, later, versions.capture(name.slot()));
+        inactive.add(name, later, history.version());
         assert_eq!(inactive.called_at(&name), Some(later));
     }
 }

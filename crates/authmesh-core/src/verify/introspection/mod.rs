@@ -200,9 +200,8 @@ impl Upstream {
     pub(crate) fn invalidate_everywhere(&self, node: &Node, name: EntryName) {
         self.responses.forget(&name);
         if node.submit(StatementBody::KeyInvalidation(name)).is_err() {
-            // The invalidation cannot be sent to the other nodes. Incrementing the entry's invalidation counter makes
-            // it take effect on this one.
-            node.validity.versions.bump(name.slot());
+            // The invalidation cannot be sent to the other nodes, but must take effect on this one.
+            node.validity.invalidations.invalidate_entry(&name);
         }
     }
 }

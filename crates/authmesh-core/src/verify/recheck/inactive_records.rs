@@ -332,9 +332,7 @@ impl InactiveRecords {
         let previous = local.insert(digest, record, self.issuer_time());
         let is_new = is_inactive(Some(record)) && !is_inactive(previous);
         if is_new {
-            // Increments the invalidation version of the provider's response. That invalidates the token's verdicts on
-            // this node, under every policy.
-            self.node.validity.versions.bump(record.response.slot());
+            self.node.validity.invalidations.invalidate_entry(&record.response);
         }
         is_new
     }

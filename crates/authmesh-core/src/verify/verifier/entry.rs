@@ -3,9 +3,10 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use authmesh_proto::freshness::Stamp;
+use authmesh_proto::freshness::{Dependency, Stamp};
 use authmesh_proto::time::{Moment, Unix};
 
+use super::VerifierState;
 use super::recheck::RecheckState;
 use crate::cluster::l1::{ARC_BYTES, Row, RowState, allocated};
 use crate::verify::introspection::ResponseTimes;
@@ -19,9 +20,9 @@ pub(crate) struct VerdictEntry {
     pub(crate) state: RowState,
     pub(crate) verdict: Arc<Verdict>,
     pub(crate) source: VerdictSource,
-    /// The values that two invalidation counters had before the verification: the counter for this entry, and one that
-    /// all verdicts share. An invalidation increments a counter, which makes the entry unusable.
-    pub(crate) stamps: [Stamp; 2],
+    /// The name by which an invalidation evicts the token's verdicts.
+    pub(crate) name: Dependency,
+    pub(crate) stamp: Stamp,
     /// The node's count of applied revocations when this verdict was last checked against them.
     pub(crate) revocation_counter: AtomicU64,
     /// The issuer's JWKS version when the signing key was last found in the JWKS.
@@ -31,6 +32,15 @@ pub(crate) struct VerdictEntry {
     /// Both bounds include the leeway. They are copied here, so that a hit reads less memory.
     pub(crate) valid_from: Unix,
     pub(crate) valid_until: Unix,
+}
+
+impl VerdictEntry {
+    /// Whether neither this verdict nor all verdicts were invalidated since the verification began.
+    #[inline]
+    pub(crate) fn is_current(&self, shared: &VerifierState) -> bool {
+        let history = &shared.node.validity.invalidations.tokens;
+        history.is_current(&self.stamp, || [self.name, Dependency::from(&shared.all_verdicts)])
+    }
 }
 
 /// What a verdict depends on.

@@ -29,8 +29,6 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use authmesh_proto::crypto::ScopeKind;
-use authmesh_proto::freshness::Stamp;
-use authmesh_proto::ident::{EntryName, Slot};
 use authmesh_proto::revocations::TokenScopes;
 use authmesh_proto::statement::StatementBody;
 use authmesh_proto::time::{Moment, Now};
@@ -429,7 +427,7 @@ impl Verifier {
                 }
             };
         }
-        let is_current = node.validity.versions.all_current(&entry.stamps)
+        let is_current = entry.is_current(&self.shared)
             && match &entry.source {
                 VerdictSource::Keys(issuer) => issuer.is_trusted(now.boot) && self.has_key(issuer, entry),
                 VerdictSource::Rechecked(state) => {
@@ -442,7 +440,9 @@ impl Verifier {
                     has_key
                 }
                 // Redis has lost writes since this response was cached. One of them may have invalidated the response.
-                VerdictSource::Provider(_) if self.sensitive && age >= node.validity.since_loss(now.boot) => {
+                VerdictSource::Provider(_)
+                    if self.sensitive && age >= node.validity.invalidations.since_loss(now.boot) =>
+                {
                     return Ok(None);
                 }
                 VerdictSource::Provider(state) if state.is_fresh(now.boot) => {
@@ -649,7 +649,7 @@ impl Verifier {
             None => node.codec.namer.entry(VERDICT_NAMESPACE, token),
         };
         // Captured before the checks, so that a hit notices any invalidation or revocation that arrives during them.
-        let stamps = self.capture_stamps(&name);
+        let version = node.validity.invalidations.tokens.version();
         let revocation_counter = node.validity.revocation_counter.load();
 
         let key = check_signature(&keys, &jws, rules.algorithms)
@@ -693,7 +693,8 @@ impl Verifier {
             state: RowState::new(self.digest(token)),
             verdict: Arc::clone(&verdict),
             source,
-            stamps,
+            name: (&name).into(),
+            stamp: version.into(),
             revocation_counter: AtomicU64::new(revocation_counter),
             jwks_version: AtomicU64::new(keys.jwks_version),
             verified_at: now.boot,
@@ -701,16 +702,10 @@ impl Verifier {
             valid_until: claims.valid_until,
         };
         if self.shared.keeps_verdicts() && kind == TokenKind::Access {
-            // If the verdict was invalidated meanwhile, its stamps are outdated, and no hit will use it.
+            // If the verdict was invalidated meanwhile, its stamp is outdated, and no hit will use it.
             self.shared.verdicts.insert(Arc::new(entry));
         }
         self.make_answer(verdict, outcome, Level::Source, Duration::ZERO)
-    }
-
-    /// Copies two invalidation counters: the one for the verdict with this name, and the one for all verdicts.
-    fn capture_stamps(&self, name: &EntryName) -> [Stamp; 2] {
-        let versions = &self.shared.node.validity.versions;
-        [name.slot(), self.shared.all_verdicts.slot()].map(|slot: Slot| versions.capture(slot))
     }
 
     /// Builds the result, or fails if the node is blind for longer than allowed.

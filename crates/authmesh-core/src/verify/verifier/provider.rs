@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use authmesh_proto::freshness::Stamp;
+use authmesh_proto::freshness::Version;
 use authmesh_proto::ident::EntryName;
 use authmesh_proto::revocations::{RevocationMatch, TokenScopes};
 use authmesh_proto::time::{Now, Unix};
@@ -53,8 +53,7 @@ impl ProviderQuery<'_> {
 struct PreReadState {
     /// The cache key of the provider's response.
     name: EntryName,
-    /// The versions of `name` and of the whole verdict cache. An invalidation increments a version.
-    stamps: [Stamp; 2],
+    version: Version,
     /// Increases with each revocation that this node applies.
     revocation_counter: u64,
 }
@@ -121,7 +120,13 @@ impl Verifier {
             Some(_) => upstream.rules.soft_timeout,
             None => upstream.rules.hard_timeout,
         };
-        let since_redis_loss = || self.shared.node.validity.since_loss(self.shared.node.monotonic_now());
+        let since_redis_loss = || {
+            self.shared
+                .node
+                .validity
+                .invalidations
+                .since_loss(self.shared.node.monotonic_now())
+        };
         let max_age = self.max_age_now();
         // Revocations may be missing if Redis lost writes, so a sensitive route needs a response newer than the loss.
         let freshness = Freshness::YoungerThan(match self.sensitive {
@@ -208,7 +213,7 @@ impl Verifier {
         let name = query.upstream.entry_name(query.token.as_bytes());
         PreReadState {
             name,
-            stamps: self.capture_stamps(&name),
+            version: node.validity.invalidations.tokens.version(),
             revocation_counter: node.validity.revocation_counter.load(),
         }
     }
@@ -245,8 +250,8 @@ impl Verifier {
         }
         let now = node.issuer_now(upstream.issuer());
         let negative_cache = &upstream.inactive;
-        let versions = &node.validity.versions;
-        if negative_cache.contains(&name, now.boot, max_age, versions) {
+        let history = &node.validity.invalidations.tokens;
+        if negative_cache.contains(&name, now.boot, max_age, history) {
             return Err(ProviderError::Inactive);
         }
         let response = upstream.responses.cached(&name);
@@ -305,7 +310,8 @@ impl Verifier {
                     times,
                     refreshing: AtomicBool::new(false),
                 })),
-                stamps: pre_read.stamps,
+                name: (&pre_read.name).into(),
+                stamp: pre_read.version.into(),
                 revocation_counter: AtomicU64::new(pre_read.revocation_counter),
                 // The JWKS version is unused, because no signature was verified.
                 jwks_version: AtomicU64::new(0),
@@ -313,7 +319,7 @@ impl Verifier {
                 valid_from: claims.valid_from,
                 valid_until: claims.valid_until,
             };
-            // If the verdict was invalidated meanwhile, the versions in `stamps` are outdated, so no hit will use it.
+            // If the verdict was invalidated meanwhile, its stamp is outdated, so no hit will use it.
             self.shared.verdicts.insert(Arc::new(entry));
         }
         let outcome = match level {
@@ -340,7 +346,7 @@ impl Verifier {
         let now = node.issuer_now(entry.verdict.issuer());
         if !self.may_serve_stale(entry)
             || !(entry.valid_from..entry.verdict.valid_until).contains(&now.wall)
-            || !node.validity.versions.all_current(&entry.stamps)
+            || !entry.is_current(&self.shared)
         {
             return Err(error.into());
         }

@@ -173,7 +173,7 @@ impl Verifier {
         let node = &self.shared.node;
         if let Some(entry) = self.shared.verdicts.get(&self.digest(token))
             && let VerdictSource::Rechecked(state) = &entry.source
-            && node.validity.versions.all_current(&entry.stamps)
+            && entry.is_current(&self.shared)
         {
             return Arc::clone(state);
         }

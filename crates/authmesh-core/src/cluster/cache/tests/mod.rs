@@ -1,5 +1,6 @@
 //! The operations of the cache, on nodes that share an in-memory cluster. `tests/invariants` has its guarantees.
 
+mod renewal;
 mod times;
 
 use std::collections::HashMap;
