@@ -2,6 +2,8 @@
 
 use redis::Cmd;
 
+const KEY_COUNT_DIGITS: usize = 3;
+
 /// A script and its hash. A server that has run the script accepts the hash instead of the code.
 pub(crate) struct Script {
     code: String,
@@ -66,8 +68,15 @@ impl Call<'_> {
     }
 
     fn command(&self, name: &str, script: &str) -> Cmd {
-        let mut command = redis::cmd(name);
-        command.arg(script).arg(self.keys.len()).arg(&self.keys);
+        let lengths = self
+            .keys
+            .iter()
+            .map(String::len)
+            .chain(self.arguments.iter().map(Vec::len));
+        let lengths = lengths.chain([name.len(), script.len(), KEY_COUNT_DIGITS]);
+        let mut command = Cmd::with_capacity(lengths.clone().count(), lengths.sum());
+
+        command.arg(name).arg(script).arg(self.keys.len()).arg(&self.keys);
         for argument in &self.arguments {
             command.arg(&argument[..]);
         }

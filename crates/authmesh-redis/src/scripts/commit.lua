@@ -28,7 +28,6 @@ else
 end
 local millis, sequence = next_id(log, head)
 if not millis then return redis.error_reply(BAD_ID) end
-local limit = expired_before(hour)
 
 local function add(nonce, statement, new_root)
   local bytes = encode_entry(channel, 1, place, millis, sequence, nonce, head, new_root, statement)
@@ -46,6 +45,8 @@ end
 
 -- By bucket: its digest and earliest hour, or false if it has none yet.
 local summaries = {}
+-- Only revocations need it, and it costs a call.
+local limit
 
 local function merge(key, nonce, statement, field, value)
   if summaries[key] == nil then
@@ -67,6 +68,7 @@ local function merge(key, nonce, statement, field, value)
     new_root, digest = xor(new_root, change), xor(digest, change)
   end
   local expired = {}
+  limit = limit or expired_before(hour)
   if bytes_less(earliest, limit) then
     if is_newer then redis.call('HSET', key, field, value) end
     earliest = nil
