@@ -34,6 +34,7 @@ pub(crate) struct Scripts {
     pub(crate) hold: Script,
     pub(crate) unhold: Script,
     pub(crate) insert: Script,
+    pub(crate) replace: Script,
     pub(crate) increment: Script,
     pub(crate) counter: Script,
     // Registrations and statistics.
@@ -62,6 +63,7 @@ impl Scripts {
             hold: script(&[WRITES, LIB, HOLDERS, include_str!("scripts/hold.lua")]),
             unhold: script(&[WRITES, LIB, HOLDERS, include_str!("scripts/unhold.lua")]),
             insert: script(&[WRITES, LIB, include_str!("scripts/insert.lua")]),
+            replace: script(&[WRITES, LIB, include_str!("scripts/replace.lua")]),
             increment: script(&[WRITES, include_str!("scripts/increment.lua")]),
             // `ALLOW_OOM`, because this script can delete the counter, which frees memory.
             counter: script(&[ALLOW_OOM, include_str!("scripts/counter.lua")]),

@@ -147,6 +147,24 @@ impl Store for RedisAdapter {
         })
     }
 
+    fn replace(
+        &self,
+        name: EntryName,
+        old_record: Vec<u8>,
+        value: Vec<u8>,
+        ttl: Duration,
+    ) -> BoxFuture<'_, Result<bool, PortError>> {
+        Box::pin(async move {
+            check_length(&value)?;
+            let replace = self
+                .entry_call(&self.scripts().replace, &name)
+                .number(millis(ttl))
+                .arg(old_record)
+                .arg(value);
+            self.invoke_bool(&name, &replace).await
+        })
+    }
+
     fn increment(&self, name: EntryName, amount: i64, ttl: Duration) -> BoxFuture<'_, Result<i64, PortError>> {
         Box::pin(async move {
             let increment = self.scripts().increment.call().key(self.keys().counter(&name));

@@ -5,7 +5,7 @@
 use authmesh_core::ports::{LeaseOutcome, PortError};
 use authmesh_proto::ident::EntryName;
 
-use super::fixture::{LONG_TTL, SHORT_TTL, channel, entry_name, invalidation_commit, record};
+use super::fixture::{LONG_TTL, SHORT_TTL, channel, entry_name, invalidation_commit, nonce, record};
 use super::{ClusterFactory, Peer, TestEnv, checks, holds, locks, waiting};
 
 /// Runs all checks of the port.
@@ -22,6 +22,7 @@ pub async fn suite(factory: &dyn ClusterFactory) {
         only_one_of_concurrent_insertions_succeeds,
         insertions_can_replace_a_value_found_invalid,
         insertions_need_a_log,
+        a_refresh_replaces_only_the_record_that_it_has_read,
         counters_increase_and_decrease,
         counters_saturate,
         concurrent_increments_are_all_counted,
@@ -82,6 +83,40 @@ async fn values_are_returned_unchanged_with_the_head(env: TestEnv) {
         "reads return the current head, not that of the value"
     );
     assert!(read.value.is_some());
+}
+
+async fn a_refresh_replaces_only_the_record_that_it_has_read(env: TestEnv) {
+    let (c, head, name) = env.channel_with_log(43).await;
+    let new = record(&head, "new");
+    let replace = async |old: &[u8], ttl| {
+        let replaced = env.b.store.replace(name, old.to_vec(), new.clone(), ttl).await;
+        replaced.expect("the store answers")
+    };
+
+    let old = env.a.fill(name, "old").await;
+    assert!(!replace(&record(&head, "other"), LONG_TTL).await);
+    assert!(replace(&old, LONG_TTL).await);
+    assert_eq!(env.a.value(name).await.as_ref(), Some(&new));
+    assert!(replace(&new, SHORT_TTL).await);
+    env.until("the end of a value", async || env.a.value(name).await.is_none())
+        .await;
+
+    let old = env.a.fill(name, "old").await;
+    env.a.commit(invalidation_commit(name)).await;
+    assert!(!replace(&old, LONG_TTL).await, "the key was invalidated");
+    assert_eq!(env.a.value(name).await, None);
+
+    let old = env.a.fill(name, "old").await;
+    env.a.start_epoch(c).await;
+    assert!(!replace(&old, LONG_TTL).await, "the record is outdated");
+
+    env.a
+        .store
+        .hold(name, nonce(), LONG_TTL)
+        .await
+        .expect("the store answers");
+    let hold = env.a.value(name).await.expect("the hold is stored");
+    assert!(!replace(&hold, LONG_TTL).await, "a hold is no record");
 }
 
 async fn values_expire(env: TestEnv) {

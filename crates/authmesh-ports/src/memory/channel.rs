@@ -398,4 +398,21 @@ impl Channel {
         }
         Some(may_insert)
     }
+
+    pub(super) fn replace(
+        &mut self,
+        name: EntryName,
+        old_record: &[u8],
+        value: Vec<u8>,
+        now: Moment,
+        ttl: Duration,
+    ) -> bool {
+        let content = self.current_value(&name, now).map(|stored| stored.content);
+        let is_unchanged = matches!(content, Some(Content::Record { .. }))
+            && self.value(&name, now).is_some_and(|stored| stored == old_record);
+        if is_unchanged {
+            self.values.insert(name, (value, now.plus(ttl)));
+        }
+        is_unchanged
+    }
 }

@@ -568,6 +568,20 @@ impl Store for Cluster {
         ready(stored)
     }
 
+    fn replace(
+        &self,
+        name: EntryName,
+        old_record: Vec<u8>,
+        value: Vec<u8>,
+        ttl: Duration,
+    ) -> BoxFuture<'_, Result<bool, PortError>> {
+        let now = self.now();
+        ready(
+            self.available()
+                .map(|mut state| state.channel_mut(&name).replace(name, &old_record, value, now, ttl)),
+        )
+    }
+
     fn increment(&self, name: EntryName, by: i64, ttl: Duration) -> BoxFuture<'_, Result<i64, PortError>> {
         let now = self.now();
         ready(self.available().map(|mut state| {

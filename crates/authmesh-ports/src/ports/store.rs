@@ -102,6 +102,31 @@ pub trait Store: fmt::Debug + Send + Sync {
         ttl: Duration,
     ) -> BoxFuture<'_, Result<bool, PortError>>;
 
+    /// Stores a value for `ttl` if the name has exactly `old_record`, and that record is not outdated. Returns whether
+    /// the value was stored. An absent name must stay absent, because its key may have been invalidated.
+    ///
+    /// The default only deletes the old record, so the next fill loads and stores the value once more.
+    ///
+    /// # Errors
+    /// [`PortError`], whose variant says whether the value may have been stored.
+    fn replace(
+        &self,
+        name: EntryName,
+        old_record: Vec<u8>,
+        value: Vec<u8>,
+        ttl: Duration,
+    ) -> BoxFuture<'_, Result<bool, PortError>> {
+        let _ = (value, ttl);
+        Box::pin(async move {
+            // Nothing is stored under this lock, so its nonce need not be unique.
+            let nonce = Nonce([0; 16]);
+            self.lease(name, nonce, Some(old_record), Duration::from_secs(1))
+                .await?;
+            self.release(name, nonce).await?;
+            Ok(false)
+        })
+    }
+
     /// Adds to an unencrypted counter, saturating on overflow, and returns the sum. `ttl` counts from the counter's
     /// first increment. Counters are stored apart from values: the same name may have both.
     ///

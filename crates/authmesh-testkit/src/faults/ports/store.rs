@@ -98,6 +98,24 @@ impl<T: Store + ?Sized> Store for Faulty<T> {
         Box::pin(self.faults.request(call, forward))
     }
 
+    /// Faults are matched against this call as against storing a value, with a nonce of zeros.
+    fn replace(
+        &self,
+        name: EntryName,
+        old_record: Vec<u8>,
+        value: Vec<u8>,
+        ttl: Duration,
+    ) -> BoxFuture<'_, Result<bool, PortError>> {
+        let call = Call::StoreValue {
+            name,
+            nonce: Nonce([0; 16]),
+            value: value.clone(),
+            ttl,
+        };
+        let forward = move || self.inner.replace(name, old_record.clone(), value.clone(), ttl);
+        Box::pin(self.faults.request(call, forward))
+    }
+
     fn increment(&self, name: EntryName, by: i64, ttl: Duration) -> BoxFuture<'_, Result<i64, PortError>> {
         let call = Call::Increment { name, by, ttl };
         let forward = move || self.inner.increment(name, by, ttl);
