@@ -168,10 +168,12 @@ pub use base::problems::{PROBLEM_KINDS, ProblemKind, ProblemLine};
 pub use base::problems::{Problem, Severity};
 #[doc(hidden)]
 pub use base::reports::{Outage, Topic, without_tokens};
-pub use base::telemetry::{Counts, Latency, LatencyHistogram, Metric, MetricAttribute, MetricKind, metrics};
+pub use base::telemetry::{
+    Counts, Latency, LatencyHistogram, Metric, MetricAttribute, MetricKind, NamespaceStats, metrics,
+};
 #[doc(hidden)]
 pub use base::text::{self, claim_text};
-pub use cluster::cache::{Cache, CacheValue, Namespace, WriteOptions, WriteOutcome};
+pub use cluster::cache::{Cache, CacheRead, CacheValue, Namespace, WriteOptions, WriteOutcome};
 pub use cluster::capacity::CacheMemory;
 pub use cluster::node::{Coherence, GossipHealth, GossipStats, Member, WhenBlind};
 pub use mesh::builder::{Builder, OwnTokens};

@@ -7,6 +7,7 @@ mod followers;
 mod invariants;
 mod issuers;
 mod observer;
+mod own_data;
 mod own_tokens;
 mod rechecks;
 mod support;

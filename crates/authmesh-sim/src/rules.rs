@@ -23,6 +23,10 @@ pub enum Defect {
     StampsIgnored,
     /// An L1 entry is stamped when it is stored, so it survives an invalidation during its load.
     StampedAfterLoad,
+    /// A stale value is checked for invalidations only before its reader waits for the source.
+    StaleCheckedEarly,
+    /// A refresh stores its value in L2 although an invalidation has deleted the old record.
+    RefreshOverInvalidation,
     /// Cached verdicts are served without checking the revocation counter.
     CounterIgnored,
     /// L2 is read although an invalidation of the key has no position yet.
@@ -181,6 +185,9 @@ impl Defect {
         Self::CutoffUncapped,
     ];
 
+    /// Defects in stale-serve and refreshes.
+    pub const FOR_STALE_VALUES: [Self; 2] = [Self::StaleCheckedEarly, Self::RefreshOverInvalidation];
+
     /// Defects for revocations by a claim, or with a condition such as "only this client".
     pub const FOR_CLAIMS: [Self; 2] = [Self::ConditionsIgnored, Self::ClaimsUnread];
 
@@ -205,6 +212,7 @@ impl Defect {
     pub fn all() -> impl Iterator<Item = Self> {
         let log = Self::FOR_LOG.into_iter().chain(Self::FOR_DEMOTION);
         log.chain(Self::FOR_CLAIMS)
+            .chain(Self::FOR_STALE_VALUES)
             .chain(Self::FOR_GOSSIP)
             .chain(Self::FOR_RECEIPTS)
             .chain(Self::FOR_REPLACEMENT)

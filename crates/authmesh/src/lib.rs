@@ -109,13 +109,13 @@ pub use authmesh_core::*;
 #[doc(inline)]
 pub use authmesh_core::{
     AgeLimit, AuthMesh, BatchError, BuildError, Builder, BulkProgress, BulkRevocation, Cache, CacheError, CacheMemory,
-    CacheValue, Claim, ClaimNames, ClaimRule, ClaimsError, CleanupCounts, Client, Coherence, CommitState,
+    CacheRead, CacheValue, Claim, ClaimNames, ClaimRule, ClaimsError, CleanupCounts, Client, Coherence, CommitState,
     ComparisonCounts, Confirm, Confirmer, ConsistencyReport, Counts, Decision, EffectStatus, EndReason,
     ExplainedBinding, ExplainedIssuer, ExplainedKey, ExplainedProvider, ExplainedRecheck, ExplainedRevocation,
     ExplainedTime, Explanation, Fault, Findings, GossipConfig, GossipHealth, GossipStats, Health, Inconsistency,
     InconsistencyDetail, IssuerStatus, IssuerTemplate, JwtId, KeyPolicy, KeyRing, KeyRingError, Latency,
     LatencyHistogram, Level, LogReaderConfig, LogoutError, LogoutRules, Member, Metric, MetricAttribute, MetricKind,
-    MissCause, MissReport, NamedClaims, Namespace, ObserveError, ObserveOptions, Outcome, OwnTokens,
+    MissCause, MissReport, NamedClaims, Namespace, NamespaceStats, ObserveError, ObserveOptions, Outcome, OwnTokens,
     ParseRevocationIdError, PendingRevocation, PendingSignOut, Policy, Problem, ProviderResponse, ProviderSessions,
     Receipt, RecheckStatus, RedisHealth, RevocationBatch, RevocationId, RevocationInfo, RevocationPage,
     RevocationQuery, RevocationRequest, RevocationWarning, RevokeError, Rules, SecretEncoding, Session, Severity,

@@ -35,6 +35,8 @@ pub(crate) const ENTRY_LIFETIME: Duration = Duration::from_secs(86_400);
 pub(crate) const ENTRY_VALUE: usize = 256 * 1024;
 /// The maximum number of tags of an entry.
 pub(crate) const ENTRY_TAGS: usize = 16;
+/// The namespaces that have their own label in metrics.
+pub(crate) const COUNTED_NAMESPACES: usize = 32;
 /// The maximum number of keys in one call of `Cache::write`.
 pub(crate) const MAX_KEYS_PER_WRITE: usize = 64;
 /// How long `Cache::write` keeps its cache keys from being cached, by default. The first time applies if the writing
@@ -110,6 +112,7 @@ mod tests {
             ("size of an introspection or userinfo response", kib(PROVIDER_RESPONSE)),
             ("lifetime of an entry", format!("{} h", ENTRY_LIFETIME.as_secs() / 3600)),
             ("size of an entry", kib(ENTRY_VALUE)),
+            ("namespaces with their own counters", thousands(COUNTED_NAMESPACES)),
             ("tags on an entry", thousands(ENTRY_TAGS)),
             ("keys in one `write`", thousands(MAX_KEYS_PER_WRITE)),
             ("time that a `write` blocks caching of its keys if its node dies", held),

@@ -50,7 +50,7 @@ pub(crate) async fn clean(shared: &Arc<VerifierState>, is_cleared: bool) -> Clea
         // Verdicts expire by the wall clock, but these entries by the monotonic clock.
         let entries = shared.caches.entries.remove_if(|entry| {
             let is_current = entry.is_current(&shared.node.validity);
-            entry.until <= now.boot || !(is_current || entry.summary.holds_provider_responses)
+            !entry.is_usable(now.boot) || !(is_current || entry.summary.holds_provider_responses)
         });
         CleanupCounts { verdicts, entries }
     });

@@ -38,6 +38,12 @@ pub(crate) fn review_problems(shared: &VerifierState) -> (Vec<Problem>, Coherenc
         for rechecker in shared.rechecks.values() {
             rechecker.find_problems(review);
         }
+        for namespace in node.counters.namespaces.stats(review.now.boot) {
+            if namespace.failing {
+                let cause = "all recent loads have returned an error or timed out";
+                review.raise(kinds::CACHE_SOURCE_FAILING, Some(&namespace.name), cause);
+            }
+        }
     };
     (node.problems.review(|| node.now(), find), coherence)
 }

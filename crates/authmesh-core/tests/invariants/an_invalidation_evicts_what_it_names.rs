@@ -104,5 +104,5 @@ async fn a_value_with_too_many_tags_is_not_cached() {
     assert_eq!(users.get("bob").await, None);
     let error = users.insert_if_absent("bob", tagged("new", 0..17)).await.unwrap_err();
     assert!(format!("{error:?}").contains("at most 16 tags"), "{error:?}");
-    assert_eq!(a.stats().counts.cache_uncacheable, 2);
+    assert_eq!(a.stats().namespaces[0].uncacheable, 3);
 }

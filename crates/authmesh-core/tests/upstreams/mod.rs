@@ -11,3 +11,4 @@ mod refresh;
 mod responses;
 mod routes;
 mod settings;
+mod stale_records;

@@ -10,10 +10,13 @@
 //!                                     -> (not available) load -> keep in L1
 //!                                     -> (the key is on hold) load -> return the value uncached
 //!         -> (the key is on hold) load -> return the value uncached
+//!         -> (an aging record) take the refresh lock -> read L2 again -> load -> keep in L1, replace that very record
 //! ```
 //!
-//! Every wait is bounded: a fill waits for at most [`FillConfig::max_waits`] holders, for each at most
-//! [`FillConfig::wait`]. It never fails because of L2: without L2 it loads the key itself.
+//! A *refresh* locks a sibling name, so the old record stays readable while the source hangs or the node crashes.
+//!
+//! Unless its callers have an old value to use, a fill waits for at most [`FillConfig::max_waits`] holders, for each
+//! at most [`FillConfig::wait`]. It never fails because of L2: without L2 it loads the key itself.
 //!
 //! A writer puts a *hold* on a key while it changes the key's source, such as a database row. A fill then loads and
 //! returns the value but does not cache it, because the loader may have read the source before or after the write.
@@ -22,22 +25,34 @@ use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use crate::ident::{Epoch, Nonce};
+use crate::ident::{EntryName, Epoch, Nonce};
 use crate::time::Moment;
 
+mod stale;
 mod state_hash;
 #[cfg(test)]
 mod tests;
+
+pub use stale::{HedgeSchedule, Lifespan, RETRY_INTERVAL, RefreshSchedule, STALE_TAG, STALE_WAIT};
+
+/// The name that a refresh of this entry locks. It is in the entry's channel. Part of the format of L2.
+#[must_use]
+pub const fn refresh_lock_name(mut name: EntryName) -> EntryName {
+    name.0[31] ^= 0xff;
+    name
+}
 
 /// The timeouts of a [`Fill`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct FillConfig {
     /// How long a fill lock lasts. It is renewed three times in that time while the loader runs. Default: 1 s.
     pub lock_ttl: Duration,
-    /// How long a fill waits for one holder of the lock. Default: 2 s.
+    /// How long a fill without a `load_timeout` waits for one holder of the lock. Default: 2 s.
     pub wait: Duration,
     /// How many successive lock holders a fill waits for before it loads without a lock. Default: 3.
     pub max_waits: usize,
+    /// The limit for the loader, and for all waits for locks together. Default: none.
+    pub load_timeout: Option<Duration>,
 }
 
 impl FillConfig {
@@ -46,6 +61,7 @@ impl FillConfig {
         lock_ttl: Duration::from_secs(1),
         wait: Duration::from_secs(2),
         max_waits: 3,
+        load_timeout: None,
     };
 }
 
@@ -105,6 +121,13 @@ impl HoldOutcome {
 pub enum L2Lookup {
     /// A valid value: a cache hit. The fill ends.
     Hit,
+    /// A record that was not invalidated, but is due for a refresh or too old for the caller.
+    Aging {
+        /// The record as it is stored.
+        bytes: Vec<u8>,
+        /// Whether the callers get this value while the refresh is slow or fails.
+        is_served: bool,
+    },
     /// The bytes of an outdated value. A fill may replace it, because every up-to-date node rejects it too.
     Outdated(Vec<u8>),
     /// No value, or a value whose validity this node cannot determine.
@@ -127,9 +150,9 @@ pub enum Input {
     },
     /// The response to [`Action::AcquireLock`]. `None`: L2 did not respond.
     LockAttempted(Option<LeaseOutcome>),
-    /// The response to [`Action::WaitForLock`]: the lock has ended, or L2 did not respond.
+    /// The response to [`Action::WaitForLock`] or [`Action::Pause`]: the lock may have ended.
     LockEnded,
-    /// The loader has ended. `true`: it returned a value that may be cached.
+    /// The loader has ended. `true`: it returned a value.
     Loaded(bool),
 }
 
@@ -139,12 +162,17 @@ pub enum Action {
     /// Capture the epoch and the [invalidation version](crate::freshness). Then read L2, and respond with
     /// [`Input::L2Read`].
     ReadL2,
-    /// Take the lock; respond with [`Input::LockAttempted`]. `Some`: the outdated value that the lock may overwrite.
+    /// Take the lock on [`Fill::lock_name`]; respond with [`Input::LockAttempted`].
+    /// `Some`: the outdated value that the lock may overwrite.
     AcquireLock(Option<Vec<u8>>),
     /// Wait until this lock has ended; respond with [`Input::LockEnded`]. An [`Action::ReadL2`] cancels the wait.
     WaitForLock(Nonce),
+    /// Wait until [`Fill::poll_timeout`], without watching the lock.
+    Pause,
     /// Run the loader; respond with [`Input::Loaded`].
     Load,
+    /// Drop the loader, which has exceeded this timeout; respond with [`Input::Loaded`].
+    CancelLoad(Duration),
     /// Renew the lock.
     RenewLock,
     /// Store the value in L1 with the invalidation version of the last [`Action::ReadL2`], and return it to the
@@ -154,8 +182,12 @@ pub enum Action {
     ReturnUncached,
     /// In L2, replace the lock with the value, bound to this epoch and L2 generation.
     StoreInL2(Place),
-    /// Release the lock.
+    /// In L2, replace exactly this record with the value. Then release the refresh lock.
+    ReplaceInL2(Place, Vec<u8>),
+    /// Release the lock on the entry's name.
     ReleaseLock,
+    /// Release the lock on [`refresh_lock_name`].
+    ReleaseRefreshLock,
 }
 
 /// One fill.
@@ -169,6 +201,11 @@ pub struct Fill {
     /// The epoch and L2 generation of the fill lock, if this node has taken one.
     lock_place: Option<Place>,
     on_hold: bool,
+    /// The aging record that the last read found, and whether the callers may use it.
+    refreshed: Option<Vec<u8>>,
+    has_fallback: bool,
+    first_wait_at: Option<Moment>,
+    load_deadline: Moment,
     /// The nonces of the locks that this fill has waited for. After [`LeaseOutcome::Present`], the fill adds its own
     /// nonce, so that the repeated read counts as a wait and happens only once.
     waited_for: Vec<Nonce>,
@@ -195,6 +232,10 @@ impl Fill {
             captured_epoch: None,
             lock_place: None,
             on_hold: false,
+            refreshed: None,
+            has_fallback: false,
+            first_wait_at: None,
+            load_deadline: Moment::NEVER,
             waited_for: Vec::new(),
             actions: VecDeque::from([Action::ReadL2]),
         }
@@ -206,6 +247,22 @@ impl Fill {
         self.nonce
     }
 
+    /// The name under which L2 has the lock that this fill takes, renews or waits for.
+    #[must_use]
+    pub const fn lock_name(&self, entry: EntryName) -> EntryName {
+        if self.refreshed.is_some() {
+            refresh_lock_name(entry)
+        } else {
+            entry
+        }
+    }
+
+    /// Whether the key's source is being written, so that no stale value may be served.
+    #[must_use]
+    pub const fn is_on_hold(&self) -> bool {
+        self.on_hold
+    }
+
     /// Whether the fill has ended and has no action left.
     #[must_use]
     pub fn is_over(&self) -> bool {
@@ -214,10 +271,11 @@ impl Fill {
 
     /// When to call [`Fill::tick`] next.
     #[must_use]
-    pub const fn poll_timeout(&self) -> Moment {
+    pub fn poll_timeout(&self) -> Moment {
         match self.state {
             FillState::Waiting { until } => until,
-            FillState::Loading { renew_at } if self.lock_place.is_some() => renew_at,
+            FillState::Loading { renew_at } if self.lock_place.is_some() => renew_at.min(self.load_deadline),
+            FillState::Loading { .. } => self.load_deadline,
             _ => Moment::NEVER,
         }
     }
@@ -231,6 +289,9 @@ impl Fill {
     pub fn tick(&mut self, now: Moment) {
         match self.state {
             FillState::Waiting { until } if now >= until => self.read_l2(),
+            FillState::Loading { .. } if now >= self.load_deadline => {
+                self.actions.extend(self.config.load_timeout.map(Action::CancelLoad));
+            }
             FillState::Loading { renew_at } if self.lock_place.is_some() && now >= renew_at => {
                 self.state = FillState::Loading {
                     renew_at: now.plus(self.config.lock_ttl / 3),
@@ -253,24 +314,7 @@ impl Fill {
                 },
             ) => {
                 self.captured_epoch = captured;
-                let stale_bytes = match lookup {
-                    L2Lookup::Hit => {
-                        self.state = FillState::Over;
-                        return;
-                    }
-                    L2Lookup::Outdated(bytes) => Some(bytes),
-                    L2Lookup::Miss => None,
-                    L2Lookup::OnHold => {
-                        self.on_hold = true;
-                        return self.load(now);
-                    }
-                };
-                if coherent && self.waited_for.len() < self.config.max_waits {
-                    self.state = FillState::Locking;
-                    self.actions.push_back(Action::AcquireLock(stale_bytes));
-                } else {
-                    self.load(now);
-                }
+                self.on_read(now, lookup, coherent);
             }
             (FillState::Locking, Input::LockAttempted(outcome)) => self.on_lock(now, outcome),
             (FillState::Waiting { .. }, Input::LockEnded) => self.read_l2(),
@@ -288,22 +332,81 @@ impl Fill {
         self.state = FillState::Loading {
             renew_at: now.plus(self.config.lock_ttl / 3),
         };
+        self.load_deadline = self
+            .config
+            .load_timeout
+            .map_or(Moment::NEVER, |timeout| now.plus(timeout));
         self.actions.push_back(Action::Load);
+    }
+
+    fn on_read(&mut self, now: Moment, lookup: L2Lookup, is_coherent: bool) {
+        // Only a refresh reads L2 while it has a lock.
+        if !matches!(lookup, L2Lookup::Aging { .. }) && self.lock_place.take().is_some() {
+            self.actions.push_back(Action::ReleaseRefreshLock);
+        }
+
+        self.refreshed = None;
+        self.has_fallback = false;
+        let mut outdated = None;
+        match lookup {
+            L2Lookup::Hit => {
+                self.state = FillState::Over;
+                return;
+            }
+            L2Lookup::Aging { bytes, is_served } => {
+                self.refreshed = Some(bytes);
+                self.has_fallback = is_served;
+            }
+            L2Lookup::Outdated(bytes) => outdated = Some(bytes),
+            L2Lookup::Miss => {}
+            L2Lookup::OnHold => self.on_hold = true,
+        }
+
+        let needs_lock = is_coherent && !self.on_hold && self.lock_place.is_none();
+        if needs_lock && self.waited_for.len() < self.config.max_waits {
+            self.state = FillState::Locking;
+            self.actions.push_back(Action::AcquireLock(outdated));
+        } else {
+            self.load(now);
+        }
+    }
+
+    fn wait(&mut self, now: Moment, duration: Duration, action: Action) {
+        self.first_wait_at.get_or_insert(now);
+        self.state = FillState::Waiting {
+            until: now.plus(duration),
+        };
+        self.actions.push_back(action);
+    }
+
+    /// How long the fill may wait for one more holder of the lock.
+    fn wait_limit(&self, now: Moment) -> Duration {
+        let waited = now.since(self.first_wait_at.unwrap_or(now));
+        self.config
+            .load_timeout
+            .map_or(self.config.wait, |timeout| timeout.saturating_sub(waited))
     }
 
     fn on_lock(&mut self, now: Moment, outcome: Option<LeaseOutcome>) {
         match outcome {
             Some(LeaseOutcome::Taken(epoch, l2_generation)) => {
                 self.lock_place = Some((epoch, l2_generation));
-                self.load(now);
+                if self.refreshed.is_some() {
+                    // The last holder may have replaced the record since this fill read it.
+                    self.read_l2();
+                } else {
+                    self.load(now);
+                }
             }
+            // The callers have a value, so the fill awaits its turn. It watches the lock only while they may wait.
+            Some(LeaseOutcome::Held(holder)) if self.has_fallback => match self.first_wait_at {
+                None => self.wait(now, STALE_WAIT, Action::WaitForLock(holder)),
+                Some(_) => self.wait(now, RETRY_INTERVAL, Action::Pause),
+            },
             // Waits only once per nonce, because a holder that still has the lock after a full wait may have died.
             Some(LeaseOutcome::Held(holder)) if !self.waited_for.contains(&holder) => {
                 self.waited_for.push(holder);
-                self.state = FillState::Waiting {
-                    until: now.plus(self.config.wait),
-                };
-                self.actions.push_back(Action::WaitForLock(holder));
+                self.wait(now, self.wait_limit(now), Action::WaitForLock(holder));
             }
             Some(LeaseOutcome::OnHold) => {
                 self.on_hold = true;
@@ -328,14 +431,18 @@ impl Fill {
             };
             self.actions.push_back(action);
         }
-        if let Some(lock_place) = self.lock_place {
-            // If the epoch has changed since the read, an invalidation may have been lost, so the value is not stored.
-            let is_same_epoch = self.captured_epoch == Some(lock_place.0);
-            self.actions.push_back(if has_value && is_same_epoch {
-                Action::StoreInL2(lock_place)
-            } else {
-                Action::ReleaseLock
-            });
-        }
+
+        let Some(place) = self.lock_place else { return };
+        // If the epoch has changed since the read, an invalidation may have been lost, so the value is not stored.
+        let may_store = has_value && self.captured_epoch == Some(place.0);
+        let action = match self.refreshed.take() {
+            None if may_store => Action::StoreInL2(place),
+            None => Action::ReleaseLock,
+            Some(old_record) if may_store => Action::ReplaceInL2(place, old_record),
+            // The lock is left to expire, so the cluster tries a failing source about once a second.
+            Some(_) if self.has_fallback => return,
+            Some(_) => Action::ReleaseRefreshLock,
+        };
+        self.actions.push_back(action);
     }
 }

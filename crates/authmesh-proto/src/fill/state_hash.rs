@@ -12,16 +12,23 @@ impl Fill {
     pub fn hash_state(&self, now: Moment, hasher: &mut impl Hasher) {
         // The pattern is exhaustive, so that a new field causes a compile error here.
         let Self {
-            config: _,
+            config,
             nonce,
             state,
             captured_epoch,
             lock_place,
             on_hold,
+            refreshed,
+            has_fallback,
+            first_wait_at,
+            load_deadline,
             waited_for,
             actions,
         } = self;
-        (nonce, on_hold, actions.len()).hash(hasher);
+        (nonce, on_hold, refreshed, has_fallback, actions.len()).hash(hasher);
+        if config.load_timeout.is_some() || *has_fallback {
+            (first_wait_at.map(|at| now.since(at)), ms_until(now, *load_deadline)).hash(hasher);
+        }
         // `captured_epoch` is only compared with the lock's epoch, so it is enough to hash whether they are equal.
         // The state `Locking` still waits for its lock, so its arm below hashes `captured_epoch` itself.
         let lock = lock_place.map(|place| (place, *captured_epoch == Some(place.0)));

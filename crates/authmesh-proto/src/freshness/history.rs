@@ -109,14 +109,13 @@ impl<L: SlotLock> InvalidationHistory<L> {
         // Loaded before the slots, so that the renewed stamp covers no invalidation that the check has missed.
         let latest = self.latest.load(Ordering::Acquire);
         let stamped = stamp.0.load(Ordering::Relaxed);
-        if stamped == latest {
-            return true;
-        }
+        stamped == latest || self.renew(stamp, Version(stamped), latest, dependencies())
+    }
 
-        if dependencies()
-            .into_iter()
-            .any(|name| self.has_changed(name, Version(stamped)))
-        {
+    /// Not inlined, so that a hit stays short.
+    #[inline(never)]
+    fn renew(&self, stamp: &Stamp, since: Version, latest: u64, names: impl IntoIterator<Item = Dependency>) -> bool {
+        if names.into_iter().any(|name| self.has_changed(name, since)) {
             return false;
         }
         // If this overwrites a newer stamp, the next check only repeats some work.

@@ -26,7 +26,9 @@ pub struct L2Read {
 pub enum L2Validity {
     /// The record is valid, and expires at this Unix time.
     Valid(Record, Unix),
-    /// The value has expired or was invalidated, so a fill may replace it.
+    /// The record is valid except for its age. It expired at this Unix time.
+    Expired(Record, Unix),
+    /// The value was invalidated, so a fill may replace it.
     Outdated,
     /// A writer is changing the key's data in the database, so nothing may be cached.
     OnHold,
@@ -131,10 +133,11 @@ pub fn validate_l2<S: SafetyRules, M: Deref<Target = NodeMachine<S>>>(
         Ok(record) => record,
         Err(validity) => return validity,
     };
-    let is_usable = expires > now.wall && record.tags.iter().any(|tag| tag.tag == namespace_tag);
+    let is_in_namespace = record.tags.iter().any(|tag| tag.tag == namespace_tag);
     match machine().are_tags_valid(&record.tags, shared) {
         None => L2Validity::Miss,
-        Some(tags_valid) if tags_valid && is_usable => L2Validity::Valid(record, expires),
+        Some(true) if is_in_namespace && expires > now.wall => L2Validity::Valid(record, expires),
+        Some(true) if is_in_namespace => L2Validity::Expired(record, expires),
         Some(_) => L2Validity::Outdated,
     }
 }

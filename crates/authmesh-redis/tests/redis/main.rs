@@ -13,6 +13,7 @@ mod fixture;
 mod hostile;
 mod max_clients;
 mod model;
+mod namespaces;
 mod nodes;
 mod problems;
 mod proxy;

@@ -1,12 +1,12 @@
-//! A model of the SDK's cache: L1, single-flight fills, and the validation of L2 records.
+//! A model of the SDK's cache: L1, single-flight fills, stale-serve, and the validation of L2 records.
 //!
 //! Each simulated value is just its own version number, and a key is an index into `Node::keys`.
 
 use std::time::Duration;
 
-use authmesh_proto::fill::{self, Action, Fill, FillConfig, Input};
+use authmesh_proto::fill::{self, Action, Fill, FillConfig, Input, Lifespan, RefreshSchedule, refresh_lock_name};
 use authmesh_proto::freshness::{Dependency, Stamp, Version};
-use authmesh_proto::ident::{ChannelId, Epoch, Nonce, Position};
+use authmesh_proto::ident::{ChannelId, EntryName, Epoch, Nonce, Position};
 use authmesh_proto::log::Head;
 use authmesh_proto::node::{self, L2Read, L2Validity};
 use authmesh_proto::record::{Content, Record, Stored, TagPosition};
@@ -23,6 +23,8 @@ pub(super) struct CachedEntry {
     version: u64,
     stamp: Stamp,
     expires: Moment,
+    /// Only with stale-serve.
+    schedule: Option<RefreshSchedule>,
 }
 
 /// A single-flight fill that callers wait for.
@@ -31,7 +33,7 @@ pub(super) struct Flight {
     key: usize,
     /// Callers may join the fill unless its key or namespace was invalidated after this.
     began_at: Version,
-    pub(super) fill: Fill,
+    fill: Fill,
     /// The node's invalidation version, and its position in each log, from before the last L2 read.
     captured: Version,
     log_positions: Vec<Option<(Epoch, Position)>>,
@@ -39,12 +41,20 @@ pub(super) struct Flight {
     waiters: Vec<(Expectation, bool)>,
     /// The loaded value.
     version: Option<u64>,
+    /// When the callers get the stale value instead.
+    fall_back_at: Moment,
+}
+
+impl Flight {
+    pub(super) fn wake_at(&self) -> Moment {
+        self.fill.poll_timeout().min(self.fall_back_at)
+    }
 }
 
 #[derive(Debug)]
 pub enum L2Lookup {
     /// A valid value, which is just its version number.
-    Valid(u64),
+    Valid(u64, Lifespan),
     /// An invalid record, for example one from before an invalidation. A fill may overwrite it.
     Invalid(Vec<u8>),
     /// No record, or a record that this node cannot validate.
@@ -58,7 +68,12 @@ fn nanos(duration: Duration) -> u64 {
 impl Node {
     /// Handles a lookup of a key. `expected` is only passed through to the checker, which verifies the result.
     pub fn get(&mut self, now: Now, key: usize, expected: Expectation) {
-        if let Some(version) = self.l1_version(now, key) {
+        if let Some(schedule) = self.fallback_schedule(now, key) {
+            let is_refresh_due = schedule.claim_refresh(now.boot);
+            if !is_refresh_due && schedule.wait(now.boot).is_zero() {
+                return self.serve_fallback(now, key, expected);
+            }
+        } else if let Some(version) = self.l1_version(now, key) {
             if self.is_coherent(now) {
                 self.outputs.push(Output::LookupDone {
                     key,
@@ -72,6 +87,48 @@ impl Node {
             self.l1.remove(&key);
         }
         self.join_or_start(now, key, expected);
+        self.limit_wait(now, key);
+    }
+
+    /// The schedule of the L1 entry, if callers may get that entry while it is refreshed.
+    fn fallback_schedule(&mut self, now: Now, key: usize) -> Option<&mut RefreshSchedule> {
+        let entry = self.l1.get(&key)?;
+        if !entry.schedule.as_ref()?.is_usable(now.boot)
+            || !self.is_coherent(now)
+            || !self.is_current(key, &entry.stamp)
+        {
+            return None;
+        }
+        self.l1.get_mut(&key)?.schedule.as_mut()
+    }
+
+    fn limit_wait(&mut self, now: Now, key: usize) {
+        let Some(schedule) = self.fallback_schedule(now, key) else {
+            return;
+        };
+        let deadline = now.boot.plus(schedule.wait(now.boot));
+        for flight in self.flights.iter_mut().filter(|flight| flight.key == key) {
+            flight.fall_back_at = deadline;
+        }
+    }
+
+    /// Gives the callers of a slow or failed fill the old value, if it is still valid.
+    fn fall_back(&mut self, now: Now, flight: &mut Flight) {
+        flight.fall_back_at = Moment::NEVER;
+        if self.fallback_schedule(now, flight.key).is_some() || self.rules.has_defect(Defect::StaleCheckedEarly) {
+            for (expected, _) in flight.waiters.drain(..) {
+                self.serve_fallback(now, flight.key, expected);
+            }
+        }
+    }
+
+    fn serve_fallback(&mut self, now: Now, key: usize, expected: Expectation) {
+        self.outputs.extend(self.l1.get(&key).map(|entry| Output::LookupDone {
+            key,
+            version: entry.version,
+            expected,
+            from: if now.boot < entry.expires { "memory" } else { "stale" },
+        }));
     }
 
     /// The version in L1, if its stamp is current.
@@ -104,15 +161,19 @@ impl Node {
             log_positions: Vec::new(),
             waiters: vec![(expected, false)],
             version: None,
+            fall_back_at: Moment::NEVER,
         };
         self.advance(now, flight, None);
     }
 
     pub(super) fn tick_flights(&mut self, now: Now) {
-        let is_due = |flight: &&Flight| now.boot >= flight.fill.poll_timeout();
+        let is_due = |flight: &&Flight| now.boot >= flight.wake_at();
         let due: Vec<u64> = self.flights.iter().filter(is_due).map(|flight| flight.id).collect();
         for id in due {
-            if let Some(flight) = self.take_flight(id) {
+            if let Some(mut flight) = self.take_flight(id) {
+                if now.boot >= flight.fall_back_at {
+                    self.fall_back(now, &mut flight);
+                }
                 self.advance(now, flight, None);
             }
         }
@@ -131,8 +192,10 @@ impl Node {
         }
         let name = self.keys[flight.key].name;
         let nonce = flight.fill.nonce();
+        let lifespan = Lifespan::new(self.value_ttl, self.stale_for);
         let mut result = None;
         while let Some(action) = flight.fill.poll() {
+            let lock_name = flight.fill.lock_name(name);
             match action {
                 // Reads L2. The read is skipped and counts as a miss if the node is blind, or if `begin_read` knows of
                 // an invalidation of the key that is not in the log yet.
@@ -157,7 +220,7 @@ impl Node {
                 Action::AcquireLock(outdated) => {
                     let ttl = nanos(FillConfig::default().lock_ttl);
                     let op = Op::Lock {
-                        name,
+                        name: lock_name,
                         nonce,
                         outdated,
                         ttl,
@@ -166,7 +229,7 @@ impl Node {
                 }
                 Action::WaitForLock(holder) => self.outputs.push(Output::AwaitLockEnd {
                     flight: flight.id,
-                    name,
+                    name: lock_name,
                     nonce: holder,
                 }),
                 Action::Load => self.outputs.push(Output::Load {
@@ -175,20 +238,30 @@ impl Node {
                 }),
                 Action::RenewLock => {
                     let ttl = nanos(FillConfig::default().lock_ttl);
-                    self.start_call(Job::IgnoreResponse, Op::Renew { name, nonce, ttl }, L2_TIMEOUT);
+                    self.start_call(
+                        Job::IgnoreResponse,
+                        Op::Renew {
+                            name: lock_name,
+                            nonce,
+                            ttl,
+                        },
+                        L2_TIMEOUT,
+                    );
                 }
                 // Would return the value without caching it, because the key is on hold. No simulated writer takes a
                 // hold.
                 Action::ReturnUncached => {}
+                // A tick ends a pause, and no simulated load has a timeout.
+                Action::Pause | Action::CancelLoad(_) => {}
                 Action::StoreInL1 => {
                     if let Some(version) = flight.version {
-                        self.store_in_l1(now, &flight, version);
+                        self.store_in_l1(now, &flight, version, lifespan);
                         result = Some(version);
                     }
                 }
                 Action::StoreInL2(epoch_and_generation) => {
                     let value = self.encode_record(now, &flight, epoch_and_generation);
-                    let ttl = nanos(self.value_ttl);
+                    let ttl = nanos(lifespan.usable_for);
                     let op = Op::Store {
                         name,
                         nonce,
@@ -197,14 +270,34 @@ impl Node {
                     };
                     self.start_call(Job::IgnoreResponse, op, L2_TIMEOUT);
                 }
-                Action::ReleaseLock => self.start_call(Job::IgnoreResponse, Op::Release { name, nonce }, L2_TIMEOUT),
+                Action::ReplaceInL2(place, old_record) => {
+                    let value = self.encode_record(now, &flight, place);
+                    let ttl = nanos(lifespan.usable_for);
+                    self.start_call(
+                        Job::IgnoreResponse,
+                        Op::Replace {
+                            name,
+                            old_record,
+                            value,
+                            ttl,
+                        },
+                        L2_TIMEOUT,
+                    );
+                    self.release_lock(refresh_lock_name(name), nonce);
+                }
+                Action::ReleaseRefreshLock => self.release_lock(refresh_lock_name(name), nonce),
+                Action::ReleaseLock => self.release_lock(name, nonce),
             }
         }
         match result {
-            Some(version) => self.finish(flight, version, "source"),
+            Some(version) => self.finish(&mut flight, version, "source"),
             None if flight.fill.is_over() => {}
             None => self.flights.push(flight),
         }
+    }
+
+    fn release_lock(&mut self, name: EntryName, nonce: Nonce) {
+        self.start_call(Job::IgnoreResponse, Op::Release { name, nonce }, L2_TIMEOUT);
     }
 
     fn is_current(&self, key: usize, stamp: &Stamp) -> bool {
@@ -215,30 +308,28 @@ impl Node {
             .is_current(stamp, || tags.chain([Dependency::from(&key.name)]))
     }
 
-    fn store_in_l1(&mut self, now: Now, flight: &Flight, version: u64) {
+    fn store_in_l1(&mut self, now: Now, flight: &Flight, version: u64, lifespan: Lifespan) {
         let stamp = Stamp::from(if self.rules.has_defect(Defect::StampedAfterLoad) {
             self.shared.history.version()
         } else {
             flight.captured
         });
         if self.is_current(flight.key, &stamp) {
-            let expires = now.boot.plus(self.value_ttl);
-            self.l1.insert(
-                flight.key,
-                CachedEntry {
-                    version,
-                    stamp,
-                    expires,
-                },
-            );
+            let entry = CachedEntry {
+                version,
+                stamp,
+                expires: now.boot.plus(lifespan.fresh_for),
+                schedule: (!self.stale_for.is_zero()).then(|| RefreshSchedule::new(now.boot, lifespan)),
+            };
+            self.l1.insert(flight.key, entry);
         }
     }
 
     /// Responds to the callers of a fill. If the entry was invalidated meanwhile, callers that joined later retry,
     /// because they may have arrived after the invalidation. `from` names the value's source in the trace.
-    fn finish(&mut self, flight: Flight, version: u64, from: &'static str) {
+    fn finish(&mut self, flight: &mut Flight, version: u64, from: &'static str) {
         let is_current = self.is_current(flight.key, &flight.captured.into());
-        for (expected, has_joined) in flight.waiters {
+        for (expected, has_joined) in flight.waiters.drain(..) {
             let key = flight.key;
             self.outputs.push(match has_joined && !is_current {
                 true => Output::Retry { key, expected },
@@ -295,10 +386,18 @@ impl Node {
         let read = L2Read { name, sent_at };
         let judgement = node::validate_l2(|| &self.machine, now, &read, (&head, &value), tag, open, &self.shared);
         match judgement {
-            L2Validity::Valid(record, _) => match <[u8; 8]>::try_from(&record.value[..]) {
-                Ok(version) => L2Lookup::Valid(u64::from_be_bytes(version)),
-                Err(_) => L2Lookup::Invalid(value),
-            },
+            L2Validity::Valid(record, expires) | L2Validity::Expired(record, expires) => {
+                let mut lifespan = Lifespan::of_record(&record, expires, now.wall, self.value_ttl, self.stale_for);
+                if self.stale_for.is_zero() {
+                    lifespan.refresh_in = lifespan.fresh_for;
+                }
+                match <[u8; 8]>::try_from(&record.value[..]) {
+                    Ok(version) if !lifespan.usable_for.is_zero() => {
+                        L2Lookup::Valid(u64::from_be_bytes(version), lifespan)
+                    }
+                    _ => L2Lookup::Invalid(value),
+                }
+            }
             L2Validity::Outdated => L2Lookup::Invalid(value),
             L2Validity::OnHold | L2Validity::Malformed(_) | L2Validity::Miss => L2Lookup::Miss,
         }
@@ -306,19 +405,30 @@ impl Node {
 
     pub(super) fn on_l2_read(&mut self, now: Now, id: u64, read: L2Read, response: Option<Answer>) {
         let Some(mut flight) = self.take_flight(id) else { return };
-        let lookup = match response {
-            Some(Answer::Looked(head, value)) => self.validate_record(now, flight.key, head, value, read.sent_at),
-            _ => L2Lookup::Miss,
+        let (head, stored) = match response {
+            Some(Answer::Looked(head, stored)) => (head, stored),
+            _ => (None, None),
         };
-        let lookup = match lookup {
-            L2Lookup::Valid(version) => {
-                flight.version = Some(version);
-                self.store_in_l1(now, &flight, version);
-                return self.finish(flight, version, "L2");
+        let key = flight.key;
+        let lookup = match self.validate_record(now, key, head, stored.clone(), read.sent_at) {
+            L2Lookup::Valid(version, lifespan) if !lifespan.refresh_in.is_zero() => {
+                self.store_in_l1(now, &flight, version, lifespan);
+                self.finish(&mut flight, version, "L2");
+                fill::L2Lookup::Hit
+            }
+            L2Lookup::Valid(version, lifespan) => {
+                if self.fallback_schedule(now, key).is_none() {
+                    self.store_in_l1(now, &flight, version, lifespan);
+                }
+                fill::L2Lookup::Aging {
+                    bytes: stored.unwrap_or_default(),
+                    is_served: true,
+                }
             }
             L2Lookup::Invalid(bytes) => fill::L2Lookup::Outdated(bytes),
             L2Lookup::Miss => fill::L2Lookup::Miss,
         };
+
         let position = flight.log_positions[self.keys[flight.key].name.slot().channel.index()];
         let input = Input::L2Read {
             lookup,
@@ -326,6 +436,7 @@ impl Node {
             coherent: self.is_coherent(now),
         };
         self.advance(now, flight, Some(input));
+        self.limit_wait(now, key);
     }
 
     pub(super) fn on_lock(&mut self, now: Now, id: u64, response: Option<Answer>) {
@@ -348,6 +459,12 @@ impl Node {
     pub fn on_loaded(&mut self, now: Now, flight: u64, version: Option<u64>) {
         if let Some(mut flight) = self.take_flight(flight) {
             flight.version = version;
+            if version.is_none()
+                && let Some(schedule) = self.fallback_schedule(now, flight.key)
+            {
+                schedule.on_failure(now.boot);
+                self.fall_back(now, &mut flight);
+            }
             self.advance(now, flight, Some(Input::Loaded(version.is_some())));
         }
     }

@@ -68,6 +68,8 @@ pub struct GossipSetup {
 pub struct Bounds {
     /// The TTL of a cached value, in L1 and L2.
     pub value_ttl: Duration,
+    /// How long an expired value is served. Zero also turns refreshes off.
+    pub stale_for: Duration,
     /// The maximum number of revocations.
     pub max_revocations: usize,
     /// How many departed members the node remembers. `None` selects the default.
@@ -78,6 +80,7 @@ impl Default for Bounds {
     fn default() -> Self {
         Self {
             value_ttl: Duration::from_secs(120),
+            stale_for: Duration::ZERO,
             // More than any short simulation creates.
             max_revocations: 100_000,
             max_gone_runs: None,
@@ -219,6 +222,7 @@ pub struct Node {
     /// Whether the node checked its clock against those of the members, because it had not read Redis's clock yet.
     has_used_members_clocks: bool,
     value_ttl: Duration,
+    stale_for: Duration,
     rules: EnabledRules,
     outputs: Vec<Output>,
 }
@@ -299,6 +303,7 @@ impl Node {
             highest_iat: 0,
             has_used_members_clocks: false,
             value_ttl: bounds.value_ttl,
+            stale_for: bounds.stale_for,
             rules,
             outputs: Vec::new(),
         }
@@ -333,7 +338,7 @@ impl Node {
     /// When to call [`Node::tick`] next.
     #[must_use]
     pub fn wake_at(&self) -> Moment {
-        let flights = self.flights.iter().map(|flight| flight.fill.poll_timeout());
+        let flights = self.flights.iter().map(Flight::wake_at);
         let machine = self.machine.poll_timeout().min(self.machine.poll_elapsed());
         let sealing = self.sealing.poll_timeout();
         flights.min().unwrap_or(Moment::NEVER).min(machine).min(sealing)

@@ -317,6 +317,19 @@ impl State {
                 };
                 Ok((Answer::Done, effects))
             }
+            Op::Replace {
+                name,
+                old_record,
+                value,
+                ttl,
+            } => {
+                let is_allowed = match self.value(name, script.elapsed) {
+                    Some(stored) => stored == old_record && self.current_value(name, script.elapsed).is_some(),
+                    None => script.replaces_absent_values,
+                };
+                let put = is_allowed.then(|| Effect::Put(*name, value.clone(), script.elapsed + ttl));
+                Ok((Answer::Done, Vec::from_iter(put)))
+            }
             Op::Release { name, nonce } => {
                 let is_holder = self.holds(name, *nonce, script.elapsed);
                 Ok((Answer::Done, Vec::from_iter(is_holder.then_some(Effect::Delete(*name)))))
@@ -507,6 +520,8 @@ pub struct ScriptContext {
     pub is_migrating: bool,
     /// Whether a commit during a slot migration appends a log-only entry. Otherwise the commit is rejected.
     pub appends_log_only: bool,
+    /// For the injected defect `RefreshOverInvalidation`.
+    pub replaces_absent_values: bool,
     /// For the injected defect `NoCompareAndSet`: values are stored without checking their lock.
     pub skips_lock_check: bool,
 }

@@ -82,6 +82,13 @@ pub enum Op {
         value: Vec<u8>,
         ttl: Nanos,
     },
+    /// Replace exactly this record.
+    Replace {
+        name: EntryName,
+        old_record: Vec<u8>,
+        value: Vec<u8>,
+        ttl: Nanos,
+    },
     /// Write a member's record.
     Register(Origin, MemberRecord),
     /// Read all members' records.
@@ -116,6 +123,7 @@ impl Op {
             | Self::Lock { name, .. }
             | Self::Renew { name, .. }
             | Self::Store { name, .. }
+            | Self::Replace { name, .. }
             | Self::Release { name, .. } => Some(name.slot().channel),
         }
     }

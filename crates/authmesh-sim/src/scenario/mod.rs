@@ -8,6 +8,7 @@ mod month;
 mod receipts;
 mod replaced;
 mod shards;
+mod stale;
 mod traps;
 
 pub use gossip::{Direction, GossipScenario, Transports};
@@ -156,6 +157,8 @@ pub struct Scenario {
     pub drift: u64,
     /// The longest time that loading a value from its source takes.
     pub max_load_time: Nanos,
+    /// How many of 1,000 loads fail.
+    pub load_failure_rate: u64,
     /// Each fault with its start time.
     pub faults: Vec<(Nanos, Fault)>,
     /// When the faults end and all links work.
@@ -210,6 +213,7 @@ impl Scenario {
             appends_log_only: seed % 2 == 1,
             checks_log_only: false,
             deposed_writes: false,
+            load_failure_rate: 20,
             call_interval: *pick(&mut rng, &[4 * MS, 10 * MS, 25 * MS]),
             drift: *pick(&mut rng, &[0, 50, MAX_DRIFT]),
             max_load_time: *pick(&mut rng, &[5 * MS, 60 * MS, 1800 * MS]),

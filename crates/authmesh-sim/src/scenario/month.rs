@@ -163,6 +163,7 @@ impl Scenario {
         scenario.log_cap = *pick(rng, &[64, 4096]);
         scenario.bounds = Bounds {
             value_ttl: Duration::from_secs(DAY),
+            stale_for: Duration::ZERO,
             max_revocations: MAX_REVOCATIONS,
             max_gone_runs: Some(MAX_DEPARTED_NODES),
         };

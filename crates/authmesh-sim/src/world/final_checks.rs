@@ -81,8 +81,8 @@ impl World {
                 let l1_hit = node.l1_version(now, key).map(|version| (version, "memory"));
                 // Validates the L2 value as the node would in a lookup.
                 let l2_hit = match node.validate_record(now, key, head, value, now.boot) {
-                    L2Lookup::Valid(version) if self.has_redis() => Some((version, "L2")),
-                    L2Lookup::Valid(_) | L2Lookup::Invalid(_) | L2Lookup::Miss => None,
+                    L2Lookup::Valid(version, _) if self.has_redis() => Some((version, "L2")),
+                    L2Lookup::Valid(..) | L2Lookup::Invalid(_) | L2Lookup::Miss => None,
                 };
                 let stale = l1_hit
                     .into_iter()

@@ -57,6 +57,8 @@ pub struct Tally {
     /// Lookups served from L1.
     pub hits: u64,
     pub from_l2: u64,
+    /// Reads that got an expired value.
+    pub stale: u64,
     /// Lookups served from the source.
     pub loads: u64,
     pub accepted: u64,
@@ -101,6 +103,7 @@ impl Tally {
     pub fn add(&mut self, other: &Self) {
         self.hits += other.hits;
         self.from_l2 += other.from_l2;
+        self.stale += other.stale;
         self.loads += other.loads;
         self.accepted += other.accepted;
         self.revoked += other.revoked;
@@ -476,8 +479,8 @@ impl World {
         match output {
             Output::Send { job, op, timeout } => self.send(run, job, op, timeout),
             Output::Load { flight, key } => {
-                // Read now and delivered late, so the value is as old as possible. 2 % of the loads fail.
-                let version = (!self.rng.per_mille(20)).then_some(self.source[key]);
+                // Read now and delivered late, so the value is as old as possible.
+                let version = (!self.rng.per_mille(self.scenario.load_failure_rate)).then_some(self.source[key]);
                 let load_time = self.rng.between(MS / 10, self.scenario.max_load_time);
                 self.after(load_time, Event::Deliver(run, Delivery::Loaded { flight, version }));
             }
@@ -519,7 +522,7 @@ impl World {
         }
     }
 
-    fn on_lookup_done(&mut self, node: usize, key: usize, version: u64, expected: Expectation, from: &'static str) {
+    fn on_lookup_done(&mut self, node: usize, key: usize, version: u64, mut expected: Expectation, from: &'static str) {
         let topics = [Topic::Node(node), Topic::Key(key)];
         match from {
             // L1 hits get no line of text, because a violation describes the wrong response itself.
@@ -531,6 +534,13 @@ impl World {
         match from {
             "memory" => self.tally.hits += 1,
             "L2" => self.tally.from_l2 += 1,
+            "stale" => {
+                self.tally.stale += 1;
+                // An invalidation during the wait counts too.
+                let is_coherent = false;
+                let latest = self.checker.expectation(node, key, self.now, is_coherent, None);
+                expected.applied = latest.applied;
+            }
             _ => self.tally.loads += 1,
         }
         let excuse = self.checker.check_read(node, key, version, expected, from, self.now);

@@ -80,6 +80,7 @@ impl World {
             wall: wall_time,
             is_migrating: false,
             appends_log_only: true,
+            replaces_absent_values: false,
             skips_lock_check: false,
         };
         let channels: Vec<ChannelId> = ChannelId::all().collect();
@@ -216,6 +217,7 @@ impl World {
             wall: self.wall_time(),
             is_migrating: self.moving[channel.index()],
             appends_log_only: self.scenario.appends_log_only,
+            replaces_absent_values: self.has_defect(Defect::RefreshOverInvalidation),
             skips_lock_check: self.has_defect(Defect::NoCompareAndSet),
         };
         let (response, entries) = self.shards[shard].run(op, channel, at_deposed, script)?;

@@ -7,6 +7,7 @@
 mod clocks;
 mod issuers;
 mod months;
+mod stale;
 
 use authmesh_sim::checker::Excuse;
 use authmesh_sim::clock::{MS, SECOND};

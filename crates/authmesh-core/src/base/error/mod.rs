@@ -364,6 +364,9 @@ pub enum CacheError<E> {
     /// The invalidation was rejected: too many statements are uncommitted, or the node is shutting down.
     #[error("the cached values were not invalidated: {0}")]
     Statement(RevokeError),
+    /// The loader was dropped after this [`load_timeout`](crate::Namespace::load_timeout). Nothing was cached.
+    #[error("the loader did not finish within {0:?}")]
+    Timeout(Duration),
 }
 
 /// Why [`Cache::write`](crate::Cache::write) has no result. That call changes the database behind cached values.

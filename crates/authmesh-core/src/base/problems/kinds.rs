@@ -350,6 +350,14 @@ problem_kinds! {
         remedy: "Replace the certificate, its intermediate certificates and its key. The node needs no restart.",
         recovery: "this node has a valid TLS certificate again",
     }
+    CACHE_SOURCE_FAILING {
+        name: "cache_source_failing",
+        severity: Warning,
+        log: (WARN, "authmesh::cache", namespace),
+        summary: "the loads of a cache namespace keep failing, so its reads get stale values or errors",
+        remedy: "Check the source that the loader reads. Cached values are served for the namespace's `stale_for`.",
+        recovery: "the loads of the cache namespace no longer fail",
+    }
     DATABASE_FAILING {
         name: "database_failing",
         severity: Degraded,

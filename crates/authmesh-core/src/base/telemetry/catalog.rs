@@ -283,9 +283,13 @@ const METRICS: &[Metric] = &[
         .attributes(&[enumerated("outcome", &["hit", "l2", "loaded", "load_failed", "l2_failed"])])
         .meaning("Cache reads of your own data. `l2_failed`: failed Redis calls")
         .alarm("`load_failed` or `l2_failed` grows"),
-    metric(Counter, "authmesh.cache.uncacheable", "{value}")
-        .meaning("Values of your own data that were not cached, because they have too many tags")
-        .alarm("it grows"),
+    metric(Counter, "authmesh.cache.events", "{event}")
+        .attributes(&[
+            described("cache", &[], "a namespace, or `(other)` beyond the limit"),
+            enumerated("event", &["hit", "l2", "loaded", "load_failed", "timed_out", "stale", "uncacheable"]),
+        ])
+        .meaning("Reads and loads of your own data, by namespace. `uncacheable`: a value had too many tags, or was too large for L2")
+        .alarm("`load_failed`, `timed_out`, `stale` or `uncacheable` grows"),
     metric(Counter, "authmesh.keys.fetches", "{fetch}")
         .attributes(&[enumerated("result", &["ok", "failed", "shared", "refused"])])
         .meaning("JWKS fetches. `shared`: another node had already fetched the JWKS. `refused`: the cluster's rate limit \

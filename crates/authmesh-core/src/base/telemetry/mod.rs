@@ -5,6 +5,7 @@
 
 mod catalog;
 mod latency;
+mod namespaces;
 mod spans;
 mod timings;
 
@@ -15,6 +16,8 @@ use crate::base::thread;
 pub use catalog::{Metric, MetricAttribute, MetricKind, metrics};
 pub(crate) use latency::Latencies;
 pub use latency::{Latency, LatencyHistogram};
+pub(crate) use namespaces::NamespaceCounters;
+pub use namespaces::NamespaceStats;
 pub(crate) use spans::{Empty, span};
 pub(crate) use timings::{Attribute, Timer, Timing, Timings, attr_value};
 
@@ -39,9 +42,9 @@ impl Counter {
 
 /// A counter for cache hits. Each thread adds to its own shard, to avoid contention.
 #[derive(Debug)]
-pub(crate) struct HotCounter(Box<[CounterShard; SHARDS]>);
+pub(crate) struct HotCounter(Box<[CounterShard; 2 * SHARDS]>);
 
-/// If there are more threads, some use the same shard.
+/// This many threads own a shard. All later threads share as many shards again.
 const SHARDS: usize = 16;
 
 /// Aligned to avoid false sharing.
@@ -52,7 +55,14 @@ struct CounterShard(AtomicU64);
 impl HotCounter {
     #[inline]
     pub(crate) fn add(&self) {
-        self.0[thread::number() % SHARDS].0.fetch_add(1, Ordering::Relaxed);
+        let thread = thread::number();
+        if thread < SHARDS {
+            // No other thread writes this shard, so it needs no locked instruction.
+            let count = &self.0[thread].0;
+            count.store(count.load(Ordering::Relaxed) + 1, Ordering::Relaxed);
+        } else {
+            self.0[SHARDS + thread % SHARDS].0.fetch_add(1, Ordering::Relaxed);
+        }
     }
 
     pub(crate) fn get(&self) -> u64 {
@@ -84,6 +94,8 @@ macro_rules! counters {
         pub(crate) struct Counters {
             $(pub(crate) $field: counter!($($kind)?),)*
             pub(crate) follower_hits: Counter,
+            /// Counts the hits, L2 reads and loads of the generic cache.
+            pub(crate) namespaces: namespaces::Namespaces,
         }
 
         /// A node's counters since it started.
@@ -98,7 +110,8 @@ macro_rules! counters {
 
         impl Counters {
             pub(crate) fn read(&self) -> Counts {
-                Counts { $($field: self.$field.get(),)* follower_hits: self.follower_hits.get() }
+                let counts = Counts { $($field: self.$field.get(),)* follower_hits: self.follower_hits.get() };
+                self.namespaces.add_totals(counts)
             }
         }
 
@@ -264,7 +277,7 @@ counters! {
     #[doc(hidden)]
     soiled: "authmesh.channel.events", "event" = "soiled";
     /// Generic cache reads served from L1.
-    cache_hits (hot): "authmesh.cache.reads", "outcome" = "hit";
+    cache_hits: "authmesh.cache.reads", "outcome" = "hit";
     /// Generic cache reads served from L2.
     cache_l2: "authmesh.cache.reads", "outcome" = "l2";
     /// Generic cache reads that ran their loader.
@@ -273,8 +286,6 @@ counters! {
     cache_load_failures: "authmesh.cache.reads", "outcome" = "load_failed";
     /// Calls to L2 that failed.
     cache_l2_failures: "authmesh.cache.reads", "outcome" = "l2_failed";
-    /// Values that were not cached, because they have too many tags.
-    cache_uncacheable: "authmesh.cache.uncacheable";
     /// Rounds of consistency checks by the observer.
     observations: "authmesh.observer.rounds";
     /// Differences that the observer found and that disappeared within the time limit.
@@ -411,6 +422,7 @@ mod tests {
                     "authmesh.requests",
                     "authmesh.connections.refused",
                     "authmesh.lines.dropped",
+                    "authmesh.cache.events",
                     "authmesh.rollout",
                     "authmesh.sign_outs",
                 ]
@@ -439,5 +451,17 @@ mod tests {
             assert_eq!(namespace, None, "{name} is a name and a namespace");
             assert!(!metric.meaning.ends_with('.') && !metric.unit.is_empty(), "{name}");
         }
+    }
+
+    #[test]
+    fn a_hot_counter_loses_nothing_with_more_threads_than_shards() {
+        const THREADS: usize = 4 * SHARDS;
+        let counter = HotCounter::default();
+        std::thread::scope(|scope| {
+            for _ in 0..THREADS {
+                scope.spawn(|| (0..50_000).for_each(|_| counter.add()));
+            }
+        });
+        assert_eq!(counter.get(), THREADS as u64 * 50_000);
     }
 }

@@ -9,7 +9,7 @@ use authmesh_proto::hot::HotEntriesRequest;
 use authmesh_proto::ident::EntryName;
 use parking_lot::Mutex;
 
-use super::fill::Flights;
+use super::flight::Flights;
 use super::summary::ValueDigester;
 use super::warm::{self, WarmupState};
 use super::{Entry, Namespace};

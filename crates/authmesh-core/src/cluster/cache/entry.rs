@@ -3,10 +3,13 @@
 use std::any::Any;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
+use authmesh_proto::fill::{Lifespan, RefreshSchedule};
 use authmesh_proto::freshness::{Dependency, Stamp};
 use authmesh_proto::ident::{Digest, EntryName, ScopeId};
 use authmesh_proto::time::{Moment, Unix};
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::base::thread;
 use crate::cluster::l1::{ARC_BYTES, Row, RowKey, RowState, allocated};
@@ -27,6 +30,8 @@ pub(crate) struct Entry {
     pub(crate) stamp: Stamp,
     /// When the entry expires.
     pub(crate) until: Moment,
+    /// Only in a namespace with `stale_for`.
+    pub(super) aging: Option<Box<Aging>>,
     /// The approximate number of hits. Joining nodes ask for the hottest entries.
     pub(crate) hits: AtomicU32,
     pub(crate) summary: EntrySummary,
@@ -38,15 +43,37 @@ pub(crate) struct Entry {
     pub(crate) bytes: usize,
 }
 
+pub(super) struct Aging {
+    refresh_at: Moment,
+    schedule: Mutex<RefreshSchedule>,
+}
+
+impl Aging {
+    pub(super) fn new(now: Moment, lifespan: Lifespan) -> Self {
+        Self {
+            refresh_at: now.plus(lifespan.refresh_in),
+            schedule: Mutex::new(RefreshSchedule::new(now, lifespan)),
+        }
+    }
+}
+
 impl Row for Entry {
     fn state(&self) -> &RowState {
         &self.state
     }
 
     fn bytes(&self) -> usize {
-        allocated(ARC_BYTES + size_of::<Self>()) + allocated(size_of_val(&*self.tags)) + allocated(self.bytes)
+        let aging = self.aging.as_deref().map_or(0, size_of_val);
+        let blocks = [
+            ARC_BYTES + size_of::<Self>(),
+            size_of_val(&*self.tags),
+            aging,
+            self.bytes,
+        ];
+        blocks.into_iter().map(allocated).sum()
     }
 
+    #[inline]
     fn alias(&self) -> Option<&RowKey> {
         self.alias.get()
     }
@@ -57,6 +84,32 @@ impl Row for Entry {
 }
 
 impl Entry {
+    #[inline]
+    pub(super) fn value<V: Send + Sync + 'static>(&self) -> Option<Arc<V>> {
+        Arc::clone(&self.value).downcast().ok()
+    }
+
+    /// Whether the entry is due for a refresh, so that other nodes may already have a newer value.
+    #[inline]
+    pub(crate) fn is_aging(&self, now: Moment) -> bool {
+        self.aging.as_ref().is_some_and(|aging| now >= aging.refresh_at)
+    }
+
+    /// Whether the entry is young enough to be served, fresh or stale.
+    pub(crate) fn is_usable(&self, now: Moment) -> bool {
+        now < self.until || self.schedule().is_some_and(|schedule| schedule.is_usable(now))
+    }
+
+    pub(super) fn schedule(&self) -> Option<MutexGuard<'_, RefreshSchedule>> {
+        Some(self.aging.as_ref()?.schedule.lock())
+    }
+
+    /// How long a reader waits for a refresh before it gets this entry.
+    pub(super) fn refresh_wait(&self, now: Moment) -> Duration {
+        self.schedule()
+            .map_or(Duration::ZERO, |mut schedule| schedule.wait(now))
+    }
+
     /// Whether the entry, its namespace and its tags have not been invalidated since the fill.
     #[inline]
     pub(crate) fn is_current(&self, validity: &Validity) -> bool {

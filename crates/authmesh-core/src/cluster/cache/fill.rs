@@ -1,328 +1,272 @@
-//! Single-flight fills: many callers wait for one load, which runs in its own task.
-//!
-//! A caller does not join a flight whose key or namespace was invalidated since it began. So a caller that arrives
-//! after an invalidation never gets a value that was loaded before the invalidation.
+//! Executes the actions of the [`Fill`] state machine, which decides when to read L2, lock, wait, load and store.
 
-use std::any::Any;
-use std::collections::HashMap;
-use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
-use authmesh_proto::fill::{self, Action, Fill, FillConfig, Input};
-use authmesh_proto::freshness::{Dependency, Version};
+use authmesh_proto::fill::{self, Action, Fill, FillConfig, Input, refresh_lock_name};
 use authmesh_proto::ident::{EntryName, Nonce};
 use authmesh_proto::time::Moment;
-use parking_lot::Mutex;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use tokio::sync::watch;
 use tokio::time::Instant;
-use tracing::Instrument as _;
 
+use super::flight::{FlightHandle, Progress};
 use super::l2::L2Lookup;
-use super::{Cache, Caches, Entry, Loader, ValueFilter};
+use super::{Cache, CacheState, CacheValue, Entry, FillCapture, Loader, PreparedValue, ValueFilter};
 use crate::base::error::CacheError;
-use crate::base::telemetry::span;
 
 /// The lifetime of the loading node's lock on an L2 entry, and how long to wait for another node's lock.
 pub(super) const FILL_CONFIG: FillConfig = FillConfig::DEFAULT;
 
-/// How long a load may continue after the node has begun to shut down.
-const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
-
-/// The value, or the type-erased error of the caller that started the flight. `None`: the flight has no result (yet).
-type FlightResult = Option<Result<Arc<Entry>, Arc<dyn Any + Send + Sync>>>;
-
-/// The newest flight of each key.
-pub(super) type Flights = Mutex<HashMap<EntryName, Flight>>;
-
-#[derive(Debug)]
-pub(super) struct Flight {
-    began_at: Version,
-    result: watch::Receiver<FlightResult>,
-}
-
-/// Removes the flight from the table of flights, however its task ends.
-struct FlightGuard {
-    caches: Arc<Caches>,
-    name: EntryName,
-    began_at: Version,
-}
-
-impl Drop for FlightGuard {
-    fn drop(&mut self) {
-        let mut flights = self.caches.flights.lock();
-        // After an invalidation, a newer flight may have replaced this one.
-        if flights
-            .get(&self.name)
-            .is_some_and(|flight| flight.began_at == self.began_at)
-        {
-            flights.remove(&self.name);
-        }
-    }
-}
-
 impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
-    /// Loads a value after an L1 miss. The loader decides which cached values are acceptable, and when it may run.
-    pub(crate) async fn load_with<T: Loader<V, E>, E: Clone + Send + Sync + 'static>(
+    pub(super) async fn fill<T: Loader<V, E>, E: Send>(
         &self,
         name: EntryName,
+        config: FillConfig,
         loader: T,
-    ) -> Result<Arc<V>, CacheError<E>> {
-        let filter = loader.value_filter();
-        let is_acceptable = |entry: &Entry| passes_filter(&filter, entry.value.downcast_ref());
-        let mut loader = Some(loader);
-        let result = match self.join_or_start(name, &mut loader).await {
-            // This caller joined another flight. It retries if its filter rejects the value, or if a tag of
-            // the value was invalidated, perhaps before this caller arrived.
-            (Some(Ok(entry)), true) if !entry.is_current(&self.shared.node.validity) || !is_acceptable(&entry) => {
-                self.join_or_start(name, &mut loader).await.0
-            }
-            (result, _) => result,
+        flight: &FlightHandle,
+    ) -> Result<Arc<Entry>, CacheError<E>> {
+        let mut run = FillRun {
+            shared: &self.shared,
+            flight,
+            name,
+            machine: Fill::new(config, Nonce(self.shared.node.random())),
+            began: Instant::now(),
+            captured: FillCapture::default(),
+            old: self.shared.fallback(&name),
         };
-        match result {
-            // The loader is unused, so both attempts joined other callers' flights. Give up if the value is rejected.
-            Some(Ok(entry)) if loader.is_some() && !is_acceptable(&entry) => Err(CacheError::NoAnswer),
-            Some(Ok(entry)) => Arc::clone(&entry.value).downcast().map_err(|_| CacheError::NoAnswer),
-            Some(Err(error)) => Err(error
-                .downcast_ref::<CacheError<E>>()
-                .cloned()
-                .unwrap_or(CacheError::NoAnswer)),
-            None => Err(CacheError::NoAnswer),
+        let result = run.execute(loader).await;
+
+        if let Some(mut schedule) = run.old.as_ref().and_then(|old| old.schedule()) {
+            match result {
+                Ok(_) => schedule.forbid_stale(),
+                Err(_) => schedule.on_failure(self.shared.node.monotonic_now()),
+            }
         }
+        result
+    }
+}
+
+struct FillRun<'a> {
+    shared: &'a Arc<CacheState>,
+    flight: &'a FlightHandle,
+    name: EntryName,
+    machine: Fill,
+    began: Instant,
+    /// As of just before the last read of L2.
+    captured: FillCapture,
+    /// The entry that this fill refreshes.
+    old: Option<Arc<Entry>>,
+}
+
+impl FillRun<'_> {
+    fn now(&self) -> Moment {
+        Moment::ORIGIN.plus(self.began.elapsed())
     }
 
-    /// Joins the flight of a key unless it was invalidated, or starts a flight with `loader`. Returns the
-    /// result, and whether an existing flight was joined. Joining leaves `loader` unused.
-    async fn join_or_start<T: Loader<V, E>, E: Clone + Send + Sync + 'static>(
-        &self,
-        name: EntryName,
-        loader: &mut Option<T>,
-    ) -> (FlightResult, bool) {
-        let shared = &self.shared;
-        let history = shared.history();
-        let dependencies = [Dependency::from(&name), Dependency::from(&shared.namespace_tag)];
-        let (mut receiver, has_joined) = {
-            let mut flights = shared.caches.flights.lock();
-            match flights.get(&name) {
-                Some(flight) if history.is_current(&flight.began_at.into(), || dependencies) => {
-                    (flight.result.clone(), true)
-                }
-                _ => {
-                    let Some(loader) = loader.take() else {
-                        return (None, false);
-                    };
-                    let (sender, receiver) = watch::channel(None);
-                    let began_at = history.version();
-                    flights.insert(
-                        name,
-                        Flight {
-                            began_at,
-                            result: receiver.clone(),
-                        },
-                    );
-                    // A runtime that is shutting down drops the task inside `spawn`, and `FlightGuard` takes this lock.
-                    drop(flights);
-                    let guard = FlightGuard {
-                        caches: Arc::clone(&shared.caches),
-                        name,
-                        began_at,
-                    };
-                    let cache = self.clone();
-                    let shutdown = shared.node.tasks.shutdown.clone();
-                    let span = span!("authmesh.fill", authmesh.namespace = %shared.namespace.name);
-                    let flight = async move {
-                        let result = tokio::select! {
-                            result = cache.fill(name, loader) => Some(result),
-                            // A load that hangs must not block the shutdown.
-                            () = async { shutdown.cancelled().await; tokio::time::sleep(DRAIN_TIMEOUT).await } => None,
-                        };
-                        drop(guard);
-                        if result.is_some() {
-                            // Every caller may have gone.
-                            let _ = sender.send(result);
-                        }
-                    };
-                    shared.node.tasks.spawn(flight.instrument(span));
-                    (receiver, false)
-                }
-            }
-        };
-        // `Err`: the loader panicked, or the runtime is shutting down.
-        let result = receiver.wait_for(Option::is_some).await;
-        (result.ok().and_then(|result| result.clone()), has_joined)
+    fn time_to_next_tick(&self) -> Duration {
+        self.machine.poll_timeout().since(self.now())
     }
 
-    /// Executes the actions of the [`Fill`] state machine, which decides when to read L2, lock, wait, load and store.
-    async fn fill<T: Loader<V, E>, E: Clone + Send + Sync + 'static>(
-        &self,
-        name: EntryName,
-        loader: T,
-    ) -> Result<Arc<Entry>, Arc<dyn Any + Send + Sync>> {
-        let shared = &self.shared;
-        let wait_timeout = loader.wait_timeout();
-        let config = FillConfig {
-            wait: wait_timeout,
-            ..FILL_CONFIG
-        };
-        let mut fill = Fill::new(config, Nonce(shared.node.random()));
-        let nonce = fill.nonce();
-        let began = Instant::now();
-        let now = || Moment::ORIGIN.plus(began.elapsed());
-        // The invalidation version and the applied log positions, as of just before the last read of L2.
-        let mut captured = shared.capture();
+    async fn execute<V, T, E>(&mut self, mut loader: T) -> Result<Arc<Entry>, CacheError<E>>
+    where
+        V: Serialize + DeserializeOwned + Send + Sync + 'static,
+        T: Loader<V, E>,
+    {
         let filter = loader.value_filter();
-        let mut loader = Some(loader);
         let mut permit = None;
-        // A valid L2 value that this caller's filter rejects, and its expiry. The lock overwrites the value, so it is
-        // put back if nothing is stored.
-        let mut displaced = None;
-        let mut loaded = None;
-        let mut result = None;
-        // Set if the value goes to L2.
-        let mut store_place = None;
-        while let Some(action) = fill.poll() {
-            let input = match action {
-                Action::ReadL2 => {
-                    captured = shared.capture();
-                    displaced = None;
-                    let is_acceptable = |value: &V| passes_filter(&filter, Some(value));
-                    let lookup = match self.read_l2(&name, captured.version, is_acceptable).await {
-                        L2Lookup::Valid(entry) => return Ok(entry),
-                        L2Lookup::Void(bytes) => fill::L2Lookup::Outdated(bytes),
-                        L2Lookup::Insufficient(bytes, ttl) => {
-                            displaced = Some((bytes.clone(), Instant::now() + ttl));
-                            fill::L2Lookup::Outdated(bytes)
-                        }
-                        L2Lookup::Nothing => fill::L2Lookup::Miss,
-                        L2Lookup::OnHold => fill::L2Lookup::OnHold,
-                    };
-                    let applied = captured.applied[name.slot().channel.index()];
-                    Input::L2Read {
-                        lookup,
-                        captured: applied.map(|(epoch, _)| epoch),
-                        coherent: shared.node.coherence().is_coherent(),
-                    }
-                }
-                Action::AcquireLock(stale) => {
+        let mut l2_hit = None;
+        while let Some(action) = self.machine.poll() {
+            let lock_name = self.machine.lock_name(self.name);
+            match action {
+                Action::ReadL2 => l2_hit = self.read_l2(filter.as_ref()).await,
+                Action::AcquireLock(outdated) => {
                     // Get the loader's concurrency permit first, so that the lock is not held during that wait.
-                    if let (None, Some(loader)) = (&permit, &mut loader) {
-                        permit = Some(loader.admit().await.map_err(admission_error::<E>)?);
+                    if permit.is_none() {
+                        permit = Some(loader.admit().await.map_err(CacheError::Load)?);
                     }
-                    Input::LockAttempted(shared.acquire_lock(&name, nonce, stale).await)
+                    let outcome = self
+                        .shared
+                        .acquire_lock(&lock_name, self.machine.nonce(), outdated)
+                        .await;
+                    self.handle(Input::LockAttempted(outcome));
                 }
                 Action::WaitForLock(holder) => {
-                    let lock_end = shared.node.ports.store.gone(name, holder);
-                    let _ = tokio::time::timeout(wait_timeout, lock_end).await;
-                    Input::LockEnded
+                    let lock_end = self.shared.node.ports.store.gone(lock_name, holder);
+                    let _ = tokio::time::timeout(self.time_to_next_tick(), lock_end).await;
+                    self.handle(Input::LockEnded);
+                }
+                Action::Pause => {
+                    tokio::time::sleep(self.time_to_next_tick()).await;
+                    self.handle(Input::LockEnded);
                 }
                 Action::Load => {
-                    let Some(mut loader) = loader.take() else { break };
-                    let permit = match permit.take() {
+                    let permit = match permit {
                         Some(permit) => permit,
-                        None => loader.admit().await.map_err(admission_error::<E>)?,
+                        None => loader.admit().await.map_err(CacheError::Load)?,
                     };
-                    let outcome = load_and_renew(&mut fill, now, loader.load(permit), || {
-                        // If the lock is lost, the value will not be stored.
-                        shared.node.renew_lock(name, nonce, FILL_CONFIG.lock_ttl)
-                    })
-                    .await;
-                    let prepared = outcome.map_err(CacheError::Load);
-                    let prepared = prepared.and_then(|load| shared.prepare(load).map_err(CacheError::<E>::Encode));
-                    let input = Input::Loaded(prepared.as_ref().is_ok_and(|prepared| prepared.is_cacheable()));
-                    match prepared {
-                        Ok(prepared) if !prepared.is_cacheable() => {
-                            shared.node.counters.cache_loads.add();
-                            shared.node.counters.cache_uncacheable.add();
-                            result = Some(Ok(shared.entry(&name, captured.version, &prepared)));
-                        }
-                        Ok(prepared) => {
-                            shared.node.counters.cache_loads.add();
-                            loaded = Some(prepared);
-                        }
-                        Err(error) => {
-                            shared.node.counters.cache_load_failures.add();
-                            result = Some(Err(Arc::new(error) as Arc<dyn Any + Send + Sync>));
-                        }
-                    }
-                    input
+                    let loaded = self.load(loader.load(permit)).await;
+                    return self.finish(loaded);
                 }
-                Action::StoreInL1 => {
-                    result = loaded
-                        .as_ref()
-                        .map(|prepared| Ok(shared.keep_in_l1(&name, captured.version, prepared)));
-                    continue;
-                }
-                // A write to the data source is in progress, so the callers get the value, but it is not cached.
-                Action::ReturnUncached => {
-                    result = loaded
-                        .as_ref()
-                        .map(|prepared| Ok(shared.entry(&name, captured.version, prepared)));
-                    continue;
-                }
-                Action::StoreInL2(place) => {
-                    store_place = Some(place);
-                    continue;
-                }
-                Action::ReleaseLock => {
-                    let writer = Arc::clone(shared);
-                    let old_value = displaced
-                        .take()
-                        .map(|(bytes, until): (_, Instant)| (bytes, until.saturating_duration_since(Instant::now())));
-                    shared.node.tasks.spawn(async move {
-                        match old_value.filter(|(_, ttl)| *ttl >= Duration::from_secs(1)) {
-                            // The displaced value is still valid, as long as the lock is ours.
-                            Some((bytes, ttl)) => writer.replace_lock(&name, nonce, bytes, ttl).await,
-                            None => writer.node.release_lock(name, nonce).await,
-                        }
-                    });
-                    continue;
-                }
-                // `load_and_renew` handles the renewals.
-                Action::RenewLock => continue,
-            };
-            fill.handle(now(), input);
-        }
-        if let (Some(place), Some(prepared)) = (store_place, loaded) {
-            // Callers do not wait for the write.
-            let writer = Arc::clone(shared);
-            shared.node.tasks.spawn(async move {
-                writer.store(&name, nonce, place, &captured, &prepared).await;
-            });
-        }
-        result.unwrap_or_else(|| Err(Arc::new(CacheError::<E>::NoAnswer)))
-    }
-}
-
-fn passes_filter<V>(filter: &Option<ValueFilter<V>>, value: Option<&V>) -> bool {
-    filter
-        .as_ref()
-        .is_none_or(|filter| value.is_some_and(|value| filter(value)))
-}
-
-fn admission_error<E: Send + Sync + 'static>(error: E) -> Arc<dyn Any + Send + Sync> {
-    Arc::new(CacheError::Load(error))
-}
-
-/// Runs `loader`, and calls `renew` whenever the fill wants to extend its lock.
-async fn load_and_renew<T, F: Future>(
-    fill: &mut Fill,
-    now: impl Fn() -> Moment,
-    loader: impl Future<Output = T>,
-    renew: impl Fn() -> F,
-) -> T {
-    let mut loader = std::pin::pin!(loader);
-    loop {
-        let delay = fill.poll_timeout().since(now()).min(FILL_CONFIG.lock_ttl);
-        tokio::select! {
-            loaded = &mut loader => return loaded,
-            () = tokio::time::sleep(delay) => {
-                fill.tick(now());
-                while let Some(Action::RenewLock) = fill.poll() {
-                    renew().await;
-                }
+                action => self.release(&action),
             }
         }
+        l2_hit.ok_or(CacheError::NoAnswer)
+    }
+
+    fn handle(&mut self, input: Input) {
+        self.machine.handle(self.now(), input);
+        if self.machine.is_on_hold()
+            && let Some(mut schedule) = self.old.as_ref().and_then(|old| old.schedule())
+        {
+            schedule.forbid_stale();
+        }
+    }
+
+    /// Tells the machine what L2 has. Returns the entry if that ends the fill.
+    async fn read_l2<V>(&mut self, filter: Option<&ValueFilter<V>>) -> Option<Arc<Entry>>
+    where
+        V: DeserializeOwned + Send + Sync + 'static,
+    {
+        let shared = self.shared;
+        self.captured = shared.capture();
+        let mut hit = None;
+        let lookup = match shared.read_l2::<V>(&self.name).await {
+            L2Lookup::Valid(value, _) if self.is_sufficient(&value, filter) => {
+                shared.counters.l2.add();
+                hit = Some(shared.keep_in_l1(&self.name, self.captured.version, &value));
+                fill::L2Lookup::Hit
+            }
+            L2Lookup::Valid(value, bytes) => {
+                self.offer_as_fallback(&value);
+                let is_served = shared.namespace.serves_stale();
+                fill::L2Lookup::Aging { bytes, is_served }
+            }
+            L2Lookup::Void(bytes) => fill::L2Lookup::Outdated(bytes),
+            L2Lookup::Nothing => fill::L2Lookup::Miss,
+            L2Lookup::OnHold => fill::L2Lookup::OnHold,
+        };
+
+        let applied = self.captured.applied[self.name.slot().channel.index()];
+        self.handle(Input::L2Read {
+            lookup,
+            captured: applied.map(|(epoch, _)| epoch),
+            coherent: shared.node.coherence().is_coherent(),
+        });
+        hit
+    }
+
+    fn is_sufficient<V: 'static>(&self, value: &PreparedValue, filter: Option<&ValueFilter<V>>) -> bool {
+        if self.shared.namespace.serves_stale() {
+            // The times of a record are whole seconds, so the copy of an aging entry can look younger than the entry.
+            let is_same = self.old.as_ref().is_some_and(|old| {
+                old.summary.filled_at == value.filled_at && old.is_aging(self.shared.node.monotonic_now())
+            });
+            return !is_same && !value.lifespan.refresh_in.is_zero();
+        }
+        let passes_filter = filter.is_none_or(|filter| value.value.downcast_ref().is_some_and(|value| filter(value)));
+        passes_filter && value.is_fresh()
+    }
+
+    /// Lets readers use an aging value from L2, unless L1 has one that is as new.
+    fn offer_as_fallback(&mut self, value: &PreparedValue) {
+        if self.shared.namespace.stale_for.is_none() {
+            return;
+        }
+        let in_l1 = self.shared.usable_entry(&self.name);
+        let entry = in_l1
+            .filter(|entry| entry.summary.filled_at >= value.filled_at)
+            .unwrap_or_else(|| self.shared.keep_in_l1(&self.name, self.captured.version, value));
+        self.flight.report(Progress::Refreshing(Arc::clone(&entry)));
+        self.old = Some(entry);
+    }
+
+    /// Runs the loader, and renews the lock meanwhile.
+    async fn load<V, E>(
+        &mut self,
+        loading: impl Future<Output = Result<CacheValue<V>, E>>,
+    ) -> Result<PreparedValue, CacheError<E>>
+    where
+        V: Serialize + Send + Sync + 'static,
+    {
+        let mut loading = std::pin::pin!(loading);
+        loop {
+            let delay = self.time_to_next_tick().min(FILL_CONFIG.lock_ttl);
+            if let Ok(loaded) = tokio::time::timeout(delay, &mut loading).await {
+                return self
+                    .shared
+                    .prepare(loaded.map_err(CacheError::Load)?)
+                    .map_err(CacheError::Encode);
+            }
+
+            self.machine.tick(self.now());
+            match self.machine.poll() {
+                Some(Action::CancelLoad(timeout)) => return Err(CacheError::Timeout(timeout)),
+                Some(Action::RenewLock) => {
+                    // If the lock is lost, another node may load the key too.
+                    let lock_name = self.machine.lock_name(self.name);
+                    self.shared
+                        .node
+                        .renew_lock(lock_name, self.machine.nonce(), FILL_CONFIG.lock_ttl)
+                        .await;
+                }
+                _ => {}
+            }
+        }
+    }
+
+    /// Stores the loader's result. Callers do not wait for L2.
+    fn finish<E>(&mut self, loaded: Result<PreparedValue, CacheError<E>>) -> Result<Arc<Entry>, CacheError<E>> {
+        let shared = self.shared;
+        shared
+            .counters
+            .count_load(shared.node.monotonic_now(), loaded.as_ref().err());
+        self.handle(Input::Loaded(loaded.is_ok()));
+
+        let mut is_kept = false;
+        let mut l2_write = None;
+        while let Some(action) = self.machine.poll() {
+            match action {
+                Action::StoreInL1 => is_kept = true,
+                Action::StoreInL2(place) => l2_write = Some((place, None)),
+                Action::ReplaceInL2(place, old_record) => l2_write = Some((place, Some(old_record))),
+                action => self.release(&action),
+            }
+        }
+
+        let value = loaded?;
+        let entry = if is_kept {
+            shared.keep_in_l1(&self.name, self.captured.version, &value)
+        } else {
+            shared.entry(&self.name, self.captured.version, &value)
+        };
+        if let Some((place, old_record)) = l2_write {
+            let writer = Arc::clone(shared);
+            let captured = std::mem::take(&mut self.captured);
+            let name = self.name;
+            let nonce = self.machine.nonce();
+            shared.node.tasks.spawn(async move {
+                match old_record {
+                    Some(old_record) => writer.replace(&name, nonce, place, &captured, &value, old_record).await,
+                    None => writer.store(&name, nonce, place, &captured, &value).await,
+                }
+            });
+        }
+        Ok(entry)
+    }
+
+    /// Executes the action in the background if it releases a lock.
+    fn release(&self, action: &Action) {
+        let lock_name = match action {
+            Action::ReleaseLock => self.name,
+            Action::ReleaseRefreshLock => refresh_lock_name(self.name),
+            _ => return,
+        };
+        let node = Arc::clone(&self.shared.node);
+        let nonce = self.machine.nonce();
+        self.shared
+            .node
+            .tasks
+            .spawn(async move { node.release_lock(lock_name, nonce).await });
     }
 }

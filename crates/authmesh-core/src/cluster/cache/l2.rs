@@ -7,65 +7,25 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use authmesh_proto::crypto::OpenError;
-use authmesh_proto::freshness::Version;
+use authmesh_proto::fill::{Lifespan, Place, STALE_TAG, refresh_lock_name};
 use authmesh_proto::ident::{EntryName, Epoch, Nonce, ScopeId};
 use authmesh_proto::node::{self, L2Validity};
 use authmesh_proto::record::{Record, RecordError, TagPosition};
-use serde::Serialize;
+use authmesh_proto::time::Unix;
 use serde::de::DeserializeOwned;
 
 use super::fill::FILL_CONFIG;
-use super::{Cache, CacheState, Entry, FillCapture, PreparedValue};
+use super::{CacheState, FillCapture, PreparedValue};
 use crate::base::limits;
 use crate::base::reports::label_for_record_error;
 use crate::jose::json;
 use crate::ports::{LeaseOutcome, PortError, StoreRead};
 
-impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
-    /// Returns the value in L2 if it is valid and `is_sufficient`, and also stores it in L1. `version` must be from
-    /// before this call.
-    pub(super) async fn read_l2(
-        &self,
-        name: &EntryName,
-        version: Version,
-        is_sufficient: impl Fn(&V) -> bool,
-    ) -> L2Lookup<Arc<Entry>> {
-        let shared = &self.shared;
-        if !shared.namespace.l2 || !shared.node.coherence().is_coherent() {
-            return L2Lookup::Nothing;
-        }
-        let (record, lifetime, stored_bytes) = match shared.read_record(name).await {
-            L2Lookup::Valid(record) => record,
-            L2Lookup::Void(bytes) => return L2Lookup::Void(bytes),
-            L2Lookup::OnHold => return L2Lookup::OnHold,
-            // `read_record` never returns `Insufficient`.
-            L2Lookup::Nothing | L2Lookup::Insufficient(..) => return L2Lookup::Nothing,
-        };
-        let Ok(value) = json::deserialize::<V>(&record.value) else {
-            tracing::warn!(target: "authmesh::cache::l2", namespace = %shared.namespace.name, "a value in L2 does not match its type; loading it again");
-            return L2Lookup::Void(stored_bytes);
-        };
-        if !is_sufficient(&value) {
-            return L2Lookup::Insufficient(stored_bytes, lifetime);
-        }
-        let prepared = PreparedValue {
-            value: Arc::new(value),
-            encoded: record.value,
-            tags: record.tags.iter().map(|tag| tag.tag).collect(),
-            lifetime,
-            filled_at: record.filled_at,
-        };
-        shared.node.counters.cache_l2.add();
-        L2Lookup::Valid(shared.keep_in_l1(name, version, &prepared))
-    }
-}
-
 pub(super) enum L2Lookup<T> {
-    Valid(T),
+    /// A value that is fresh or may be served stale, and its stored bytes.
+    Valid(T, Vec<u8>),
     /// The bytes of an invalid value, which a fill may replace.
     Void(Vec<u8>),
-    /// The bytes and remaining lifetime of a valid value that the caller's `is_sufficient` rejects.
-    Insufficient(Vec<u8>, Duration),
     /// There is no value, or this node cannot tell whether the value is valid.
     Nothing,
     /// The application is changing the data behind the key (`Cache::write`), so no value may be cached.
@@ -73,10 +33,42 @@ pub(super) enum L2Lookup<T> {
 }
 
 impl CacheState {
-    /// Reads a record, with its remaining lifetime and stored bytes. It is valid if the node has applied the whole
-    /// revocation log, and the record has the log's current place, can be decrypted, has not expired, and has no
-    /// invalidated tag.
-    pub(super) async fn read_record(&self, name: &EntryName) -> L2Lookup<(Record, Duration, Vec<u8>)> {
+    pub(super) async fn read_l2<V>(&self, name: &EntryName) -> L2Lookup<PreparedValue>
+    where
+        V: DeserializeOwned + Send + Sync + 'static,
+    {
+        if !self.namespace.l2 || !self.node.coherence().is_coherent() {
+            return L2Lookup::Nothing;
+        }
+        let ((record, lifespan), bytes) = match self.read_record(name).await {
+            L2Lookup::Valid(record, bytes) => (record, bytes),
+            L2Lookup::Void(bytes) => return L2Lookup::Void(bytes),
+            L2Lookup::OnHold => return L2Lookup::OnHold,
+            L2Lookup::Nothing => return L2Lookup::Nothing,
+        };
+
+        let Ok(value) = json::deserialize::<V>(&record.value) else {
+            tracing::warn!(target: "authmesh::cache::l2", namespace = %self.namespace.name, "a value in L2 does not match its type; loading it again");
+            return L2Lookup::Void(bytes);
+        };
+        let prepared = PreparedValue {
+            value: Arc::new(value),
+            encoded: record.value,
+            tags: record
+                .tags
+                .iter()
+                .map(|tag| tag.tag)
+                .filter(|tag| *tag != STALE_TAG)
+                .collect(),
+            lifespan,
+            filled_at: record.filled_at,
+        };
+        L2Lookup::Valid(prepared, bytes)
+    }
+
+    /// Reads a record. It is valid if the node has applied the whole revocation log, and the record has the log's
+    /// current place, can be decrypted, is not too old, and has no invalidated tag.
+    pub(super) async fn read_record(&self, name: &EntryName) -> L2Lookup<(Record, Lifespan)> {
         let node = &*self.node;
         let read = node.machine().begin_read(node.now(), *name);
         let Some(read) = read else { return L2Lookup::Nothing };
@@ -108,9 +100,13 @@ impl CacheState {
         let machine = || node.machine();
         // The node's state machine applies the rules above.
         match node::validate_l2(machine, now, &read, (&head, &value), self.namespace_tag, open, node) {
-            L2Validity::Valid(record, expires) => {
-                let ttl = Duration::from_secs(expires.saturating_sub(now.wall));
-                L2Lookup::Valid((record, ttl.min(self.namespace.lifetime), value))
+            L2Validity::Valid(record, expires) | L2Validity::Expired(record, expires) => {
+                let lifespan = self.lifespan_of(&record, expires, now.wall);
+                if lifespan.usable_for.is_zero() {
+                    L2Lookup::Void(value)
+                } else {
+                    L2Lookup::Valid((record, lifespan), value)
+                }
             }
             L2Validity::Outdated => L2Lookup::Void(value),
             L2Validity::OnHold => L2Lookup::OnHold,
@@ -121,6 +117,14 @@ impl CacheState {
             }
             L2Validity::Miss => L2Lookup::Nothing,
         }
+    }
+
+    fn lifespan_of(&self, record: &Record, expires: Unix, now: Unix) -> Lifespan {
+        let namespace = &self.namespace;
+        // A provider's response needs no tag, because its content says for how long it may be stale.
+        let may_be_stale = namespace.holds_provider_responses || record.tags.iter().any(|tag| tag.tag == STALE_TAG);
+        let stale_for = namespace.stale_for.filter(|_| may_be_stale).unwrap_or(Duration::ZERO);
+        Lifespan::of_record(record, expires, now, namespace.lifetime, stale_for)
     }
 
     /// Tries to take the single-flight lock, which L2 stores in place of the value. `nonce` identifies its holder. The
@@ -142,23 +146,47 @@ impl CacheState {
         &self,
         name: &EntryName,
         nonce: Nonce,
-        place: (Epoch, u64),
+        place: Place,
         captured: &FillCapture,
         value: &PreparedValue,
     ) {
-        // Lifetimes of records are whole seconds.
-        if value.encoded.len() <= limits::ENTRY_VALUE && value.lifetime >= Duration::from_secs(1) {
+        if value.fits_l2() {
             let sealed = self.seal(name, place, |tag| captured.applied[tag.slot().channel.index()], value);
-            self.replace_lock(name, nonce, sealed, value.lifetime).await;
+            let call = self
+                .node
+                .ports
+                .store
+                .store(*name, nonce, sealed, value.lifespan.usable_for);
+            self.node.call_l2("store", call).await;
         } else {
             self.node.release_lock(*name, nonce).await;
         }
     }
 
-    /// Replaces our lock with these bytes, if it is still ours.
-    pub(super) async fn replace_lock(&self, name: &EntryName, nonce: Nonce, bytes: Vec<u8>, ttl: Duration) {
-        let call = self.node.ports.store.store(*name, nonce, bytes, ttl);
-        self.node.call_l2("store", call).await;
+    /// Stores a refreshed value, if L2 still has `old_record`, and releases the refresh lock.
+    pub(super) async fn replace(
+        &self,
+        name: &EntryName,
+        nonce: Nonce,
+        place: Place,
+        captured: &FillCapture,
+        value: &PreparedValue,
+        old_record: Vec<u8>,
+    ) {
+        if value.fits_l2() {
+            let sealed = self.seal(name, place, |tag| captured.applied[tag.slot().channel.index()], value);
+            let call = self
+                .node
+                .ports
+                .store
+                .replace(*name, old_record, sealed, value.lifespan.usable_for);
+            self.node.call_l2("store", call).await;
+        } else {
+            // Deletes the old record, which must not be served stale now that the source has a newer value.
+            self.acquire_lock(name, nonce, Some(old_record)).await;
+            self.node.release_lock(*name, nonce).await;
+        }
+        self.node.release_lock(refresh_lock_name(*name), nonce).await;
     }
 
     pub(super) async fn store_if_absent(&self, name: &EntryName, value: &PreparedValue) -> Result<bool, PortError> {
@@ -181,12 +209,31 @@ impl CacheState {
             return Err(PortError::Unavailable("the channel has no log yet".into()));
         };
         let stale = match self.read_record(name).await {
-            L2Lookup::Valid(_) | L2Lookup::Insufficient(..) | L2Lookup::OnHold => return Ok(false),
+            L2Lookup::Valid((_, lifespan), bytes) if lifespan.fresh_for.is_zero() => Some(bytes),
+            L2Lookup::Valid(..) | L2Lookup::OnHold => return Ok(false),
             L2Lookup::Void(bytes) => Some(bytes),
             L2Lookup::Nothing => None,
         };
         let sealed = self.seal(name, head.place(), applied, value);
-        store.insert_if_absent(*name, sealed, stale, value.lifetime).await
+        store
+            .insert_if_absent(*name, sealed, stale, value.lifespan.usable_for)
+            .await
+    }
+
+    /// Replaces a value without an invalidation. Only for a key that has one writer, and that no node keeps in L1.
+    pub(super) async fn overwrite(&self, name: &EntryName, value: &PreparedValue) -> Result<bool, PortError> {
+        let store = &self.node.ports.store;
+        let old = store.read(*name).await?;
+        let Some(head) = old.head else { return Ok(false) };
+        let sealed = self.seal(
+            name,
+            head.place(),
+            |tag| self.node.machine().applied(tag.slot().channel),
+            value,
+        );
+        store
+            .insert_if_absent(*name, sealed, old.value, value.lifespan.usable_for)
+            .await
     }
 
     /// Encrypts a value as a record. `applied` returns how far this node had applied the log of a tag's channel. The
@@ -194,22 +241,25 @@ impl CacheState {
     fn seal(
         &self,
         name: &EntryName,
-        place: (Epoch, u64),
+        place: Place,
         applied: impl Fn(ScopeId) -> Option<(Epoch, authmesh_proto::ident::Position)>,
         prepared: &PreparedValue,
     ) -> Vec<u8> {
-        let now = self.node.now().wall;
-        let tags = prepared.tags.iter().map(|tag| TagPosition {
-            tag: *tag,
-            applied: applied(*tag),
+        let Lifespan {
+            fresh_for, usable_for, ..
+        } = prepared.lifespan;
+        let stale_tag = (self.namespace.serves_stale() && usable_for > fresh_for).then_some(STALE_TAG);
+        let tags = prepared.tags.iter().copied().chain(stale_tag).map(|tag| TagPosition {
+            tag,
+            applied: applied(tag),
         });
         let record = Record {
-            filled_at: now,
+            filled_at: prepared.filled_at,
             tags: tags.collect(),
             value: prepared.encoded.clone(),
         };
         // Rounded down, so that it never lives too long.
-        let expires = now.saturating_add(prepared.lifetime.as_secs());
+        let expires = prepared.filled_at.saturating_add(fresh_for.as_secs());
         record
             .seal(&self.node.codec.sealer(), name, place, expires, self.node.codec.nonce())
             .encode()

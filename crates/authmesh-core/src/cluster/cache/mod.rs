@@ -6,8 +6,12 @@
 mod caches;
 mod entry;
 mod fill;
+mod flight;
 mod l2;
 mod loader;
+mod namespace;
+mod read;
+mod statistics;
 mod summary;
 #[cfg(test)]
 mod tests;
@@ -17,13 +21,13 @@ mod write;
 use std::any::{Any, TypeId};
 use std::collections::BTreeSet;
 use std::fmt;
-use std::future::Future;
 use std::marker::PhantomData;
 use std::sync::atomic::AtomicU32;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use authmesh_proto::crypto::ScopeKind;
+use authmesh_proto::fill::Lifespan;
 use authmesh_proto::freshness::{Dependency, Version};
 use authmesh_proto::ident::{EntryName, Epoch, Nonce, Position, ScopeId};
 use authmesh_proto::statement::{Note, Revocation, RevocationKey, StatementBody, to_full_hour};
@@ -33,85 +37,20 @@ use serde::de::DeserializeOwned;
 
 use crate::base::error::{BuildError, CacheError, RevokeError};
 use crate::base::limits;
+use crate::base::telemetry::NamespaceCounters;
 use crate::cluster::l1::{KeyDigester, RowState};
 use crate::cluster::node::{Coherence, History, Node, WhenBlind};
 use crate::ports::LeaseOutcome;
 
 pub(crate) use caches::Caches;
+use entry::Aging;
 pub(crate) use entry::Entry;
-use loader::ClosureLoader;
 pub(crate) use loader::{Loader, ValueFilter};
+pub use namespace::Namespace;
+pub use read::CacheRead;
+pub(crate) use statistics::{cluster_namespaces, keep_publishing_namespaces};
 pub(crate) use summary::summarize_l2;
 pub use write::{WriteOptions, WriteOutcome};
-
-/// After the node has been blind for this long, L1 is bypassed and the loader runs.
-const DEFAULT_MAX_BLIND_TIME: Duration = Duration::from_secs(300);
-const MAX_NAME_BYTES: usize = 128;
-/// The prefixes of authmesh's own namespaces. A caller who could declare them could read and replace provider responses
-/// and token records.
-const RESERVED_PREFIXES: [&str; 2] = ["authmesh/", "authmesh-tokens/"];
-
-/// A part of the cache that can be cleared as a whole.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Namespace {
-    name: String,
-    lifetime: Duration,
-    l2: bool,
-    when_blind: WhenBlind,
-    holds_provider_responses: bool,
-}
-
-impl Namespace {
-    /// A namespace with this name of 1 to 128 bytes.
-    #[must_use]
-    pub fn new(name: impl Into<String>) -> Self {
-        Self {
-            name: name.into(),
-            lifetime: Duration::from_secs(300),
-            l2: true,
-            when_blind: WhenBlind::Serve {
-                at_most: DEFAULT_MAX_BLIND_TIME,
-            },
-            holds_provider_responses: false,
-        }
-    }
-
-    /// The reserved prefix that the name starts with, if any.
-    pub(crate) fn reserved(&self) -> Option<&'static str> {
-        RESERVED_PREFIXES
-            .into_iter()
-            .find(|prefix| self.name.starts_with(prefix))
-    }
-
-    /// Declares that the values are provider responses, which are refreshed before they expire. Nodes may then hold
-    /// different valid values, so the background check that compares the caches of nodes skips them. Unlike other
-    /// values, they stay in L1 if Redis loses writes.
-    pub(crate) fn holds_provider_responses(mut self) -> Self {
-        self.holds_provider_responses = true;
-        self
-    }
-
-    /// How long an entry lives. At most 24 h. Default: 5 min.
-    #[must_use]
-    pub fn lifetime(mut self, lifetime: Duration) -> Self {
-        self.lifetime = lifetime;
-        self
-    }
-
-    /// Whether nodes share entries through Redis. Default: yes.
-    #[must_use]
-    pub fn l2(mut self, l2: bool) -> Self {
-        self.l2 = l2;
-        self
-    }
-
-    /// Whether to serve from L1 while the node is blind. Otherwise the loader runs. Default: for at most 5 min.
-    #[must_use]
-    pub fn when_blind(mut self, rule: WhenBlind) -> Self {
-        self.when_blind = rule;
-        self
-    }
-}
 
 /// A value for the cache, with its lifetime and tags.
 #[derive(Debug, Clone)]
@@ -119,6 +58,8 @@ impl Namespace {
 pub struct CacheValue<V> {
     value: V,
     lifetime: Option<Duration>,
+    /// Applies only with `lifetime`.
+    stale_for: Duration,
     tags: Vec<String>,
 }
 
@@ -129,14 +70,21 @@ impl<V> CacheValue<V> {
         Self {
             value,
             lifetime: None,
+            stale_for: Duration::ZERO,
             tags: Vec::new(),
         }
     }
 
-    /// A shorter lifetime than that of the namespace.
+    /// A shorter lifetime than that of the namespace. It is a hard end: the value is never served stale.
     #[must_use]
     pub fn lifetime(mut self, lifetime: Duration) -> Self {
         self.lifetime = Some(lifetime);
+        self
+    }
+
+    /// Keeps a provider's response for this long after its own lifetime.
+    pub(crate) fn stale_for(mut self, stale_for: Duration) -> Self {
+        self.stale_for = stale_for;
         self
     }
 
@@ -173,6 +121,7 @@ pub(crate) struct CacheState {
     namespace_tag: ScopeId,
     /// Hashes a key for L1, several times as fast as computing its entry name.
     digester: KeyDigester,
+    counters: Arc<NamespaceCounters>,
 }
 
 impl<V> Clone for Cache<V> {
@@ -202,12 +151,21 @@ struct PreparedValue {
     encoded: Vec<u8>,
     /// The namespace's tag, followed by the value's own.
     tags: Vec<ScopeId>,
-    lifetime: Duration,
+    lifespan: Lifespan,
     /// When the value was loaded or inserted, by the wall clock.
     filled_at: Unix,
 }
 
 impl PreparedValue {
+    const fn is_fresh(&self) -> bool {
+        !self.lifespan.fresh_for.is_zero()
+    }
+
+    /// Lifetimes of records are whole seconds.
+    const fn fits_l2(&self) -> bool {
+        self.is_cacheable() && self.encoded.len() <= limits::ENTRY_VALUE && self.lifespan.fresh_for.as_secs() >= 1
+    }
+
     /// A value must not be cached without some of its tags, because it would survive their invalidation.
     const fn is_cacheable(&self) -> bool {
         self.tags.len() <= 1 + limits::ENTRY_TAGS
@@ -216,12 +174,8 @@ impl PreparedValue {
 
 impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
     pub(crate) fn new(node: &Arc<Node>, caches: &Arc<Caches>, namespace: Namespace) -> Result<Self, BuildError> {
-        if namespace.name.is_empty() || namespace.name.len() > MAX_NAME_BYTES {
-            return Err(BuildError::new("namespace", "its name must have 1 to 128 bytes"));
-        }
-        if namespace.lifetime.is_zero() || namespace.lifetime > limits::ENTRY_LIFETIME {
-            return Err(BuildError::new("lifetime", "must be more than zero and at most 24 h"));
-        }
+        namespace.check()?;
+
         let mut declared = caches.declared.lock();
         let declaration = declared
             .entry(namespace.name.clone())
@@ -251,7 +205,22 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
 
     /// The value in L1, if it may be served now.
     pub(crate) fn cached(&self, name: &EntryName) -> Option<Arc<V>> {
-        self.shared.read_l1_by_name(name, None)?.downcast().ok()
+        let shared = &self.shared;
+        let now = shared.node.monotonic_now();
+        shared
+            .caches
+            .entries
+            .hit(&name.into(), |entry| shared.serve(entry, now, |entry, _| entry.value()))
+    }
+
+    /// The value in L1, even if it is stale.
+    pub(crate) fn cached_or_stale(&self, name: &EntryName) -> Option<Arc<V>> {
+        self.shared.usable_entry(name)?.value()
+    }
+
+    /// Whether L2 has a value, even a stale one.
+    pub(crate) async fn is_in_l2(&self, name: &EntryName) -> bool {
+        matches!(self.shared.read_l2::<V>(name).await, l2::L2Lookup::Valid(..))
     }
 
     /// Whether L1 has an entry of this name, valid or not.
@@ -266,7 +235,7 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
 
     /// Gets a value from L1 or L2. Returns `None` if neither has it, or if it may not be served now.
     pub async fn get(&self, key: impl AsRef<[u8]>) -> Option<Arc<V>> {
-        match self.lookup_l1(key.as_ref()) {
+        match self.shared.lookup_l1(key.as_ref(), |entry, _| entry.value()) {
             Ok(value) => Some(value),
             // Boxed, so that the future stays small for hits.
             Err(name) => Box::pin(self.find_in_l2(&name)).await,
@@ -275,19 +244,7 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
 
     /// Gets a value from L1 only, without waiting. Returns `None` if it is absent or may not be served now.
     pub fn try_hit(&self, key: impl AsRef<[u8]>) -> Option<Arc<V>> {
-        self.lookup_l1(key.as_ref()).ok()
-    }
-
-    /// Returns the value in L1, or else the entry name to look up in L2.
-    fn lookup_l1(&self, key: &[u8]) -> Result<Arc<V>, EntryName> {
-        if let Some(value) = self.shared.read_l1_by_key(key)
-            && let Ok(value) = value.downcast()
-        {
-            return Ok(value);
-        }
-        let name = self.shared.name(key);
-        let value = self.shared.read_l1_by_name(&name, Some(key));
-        value.and_then(|value| value.downcast().ok()).ok_or(name)
+        self.shared.lookup_l1(key.as_ref(), |entry, _| entry.value()).ok()
     }
 
     /// As [`Cache::get`], by the entry's name.
@@ -300,30 +257,13 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
 
     async fn find_in_l2(&self, name: &EntryName) -> Option<Arc<V>> {
         let version = self.shared.history().version();
-        match self.read_l2(name, version, |_| true).await {
+        match self.shared.read_l2::<V>(name).await {
             // An entry that was invalidated meanwhile is not cached, but this caller arrived earlier and may use it.
-            l2::L2Lookup::Valid(entry) => Arc::clone(&entry.value).downcast().ok(),
+            l2::L2Lookup::Valid(value, _) if value.is_fresh() => {
+                self.shared.counters.l2.add();
+                self.shared.keep_in_l1(name, version, &value).value()
+            }
             _ => None,
-        }
-    }
-
-    /// Gets a value, and runs `load` on a miss. `load` runs once for all callers in the process and, with Redis, on
-    /// only one node of the cluster (single-flight).
-    ///
-    /// Cancel safety: the load runs in its own task and continues for other callers.
-    ///
-    /// # Errors
-    /// Every waiting caller gets the loader's error. A Redis failure is not an error.
-    pub async fn get_or_load<L, F, E, R>(&self, key: impl AsRef<[u8]>, load: L) -> Result<Arc<V>, CacheError<E>>
-    where
-        L: FnOnce() -> F + Send + 'static,
-        F: Future<Output = Result<R, E>> + Send,
-        R: Into<CacheValue<V>> + Send,
-        E: Clone + Send + Sync + 'static,
-    {
-        match self.lookup_l1(key.as_ref()) {
-            Ok(value) => Ok(value),
-            Err(name) => Box::pin(self.load_with(name, ClosureLoader(load))).await,
         }
     }
 
@@ -342,10 +282,6 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
             .submit_and_wait(StatementBody::KeyInvalidation(name))
             .await;
         invalidation.map_err(CacheError::Statement)?;
-        if !prepared.is_cacheable() {
-            self.shared.node.counters.cache_uncacheable.add();
-            return Ok(());
-        }
 
         let captured = self.shared.capture();
         let nonce = Nonce(self.shared.node.random());
@@ -419,7 +355,12 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
     ) -> Result<bool, CacheError<()>> {
         let name = self.shared.name(key.as_ref());
         let prepared = self.shared.prepare(value.into()).map_err(CacheError::Encode)?;
-        Ok(self.shared.store_if_absent(&name, &prepared).await?)
+        let is_stored = self.shared.store_if_absent(&name, &prepared).await?;
+        if is_stored && self.shared.namespace.serves_stale() {
+            // Otherwise this node would serve its stale value until the next refresh.
+            self.forget(&name);
+        }
+        Ok(is_stored)
     }
 
     /// Adds to a counter in Redis, and returns its new value. Counters have their own keys, apart from values.
@@ -455,7 +396,12 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
 
 impl CacheState {
     fn new(node: &Arc<Node>, caches: &Arc<Caches>, namespace: Namespace, namespace_tag: ScopeId) -> Self {
+        let namespaces = &node.counters.namespaces;
         Self {
+            counters: match namespace.reserved() {
+                Some(_) => Arc::clone(&namespaces.internal),
+                None => namespaces.counters_for(&namespace.name),
+            },
             digester: caches.digester.for_namespace(namespace.name.as_bytes()),
             node: Arc::clone(node),
             caches: Arc::clone(caches),
@@ -501,58 +447,68 @@ impl CacheState {
         }
     }
 
-    /// The fast path, which computes no entry name. Finds only entries that [`Self::read_l1_by_name`] gave the fast
-    /// hash of `key` as an alias.
-    fn read_l1_by_key(&self, key: &[u8]) -> Option<AnyValue> {
-        let now = self.node.monotonic_now();
-        let digest = self.digester.digest(key);
-        self.caches.entries.hit(&digest, |entry| self.serve(entry, now))
-    }
-
-    /// Returns the value in L1, if it may be served now. With `key`, adds the key's hash as an alias of the entry.
-    fn read_l1_by_name(&self, name: &EntryName, key: Option<&[u8]>) -> Option<AnyValue> {
+    /// Returns what `take` makes of the fresh entry in L1, or else the entry name to look up in L2.
+    #[inline]
+    fn lookup_l1<T>(&self, key: &[u8], take: impl Fn(&Arc<Entry>, Moment) -> Option<T> + Copy) -> Result<T, EntryName> {
         let now = self.node.monotonic_now();
         let entries = &self.caches.entries;
-        entries.hit(&name.into(), |entry| {
-            let value = self.serve(entry, now)?;
-            if let Some(key) = key {
-                entries.add_alias(entry, self.digester.digest(key));
-            }
-            Some(value)
-        })
+        let digest = self.digester.digest(key);
+        if let Some(hit) = entries.hit(&digest, |entry| self.serve(entry, now, take)) {
+            return Ok(hit);
+        }
+
+        // An entry gets the fast hash of its key as an alias at its first hit.
+        let name = self.name(key);
+        let hit = entries.hit(&(&name).into(), |entry| {
+            let hit = self.serve(entry, now, take)?;
+            entries.add_alias(entry, digest);
+            Some(hit)
+        });
+        hit.ok_or(name)
     }
 
-    /// Returns the value and counts the hit, unless the entry is expired or invalidated, or the node is blind too long.
+    /// Counts a hit, unless the entry is expired or invalidated, the node is blind too long, or `take` declines.
     #[inline(always)]
-    fn serve(&self, entry: &Entry, now: Moment) -> Option<AnyValue> {
+    fn serve<T>(&self, entry: &Arc<Entry>, now: Moment, take: impl Fn(&Arc<Entry>, Moment) -> Option<T>) -> Option<T> {
         if now >= entry.until || !entry.is_current(&self.node.validity) {
-            self.evict_invalid(entry);
+            self.evict_unless_stale(entry, now);
             return None;
         }
         if !self.may_serve(now) {
             return None;
         }
-        self.node.counters.cache_hits.add();
+
+        let hit = take(entry, now)?;
+        self.counters.hits.add();
         entry.count_hit();
-        Some(Arc::clone(&entry.value))
+        Some(hit)
     }
 
     #[cold]
-    fn evict_invalid(&self, entry: &Entry) {
-        self.node.counters.voided.add();
-        self.caches.entries.invalidate(entry.state.key());
+    fn evict_unless_stale(&self, entry: &Entry, now: Moment) {
+        if !entry.is_usable(now) || !entry.is_current(&self.node.validity) {
+            self.node.counters.voided.add();
+            self.caches.entries.invalidate(entry.state.key());
+        }
+    }
+
+    /// The entry in L1, fresh or stale, unless it was invalidated.
+    fn usable_entry(&self, name: &EntryName) -> Option<Arc<Entry>> {
+        let entry = self.caches.entries.get(&name.into())?;
+        (entry.is_usable(self.node.monotonic_now()) && entry.is_current(&self.node.validity)).then_some(entry)
     }
 
     /// `version` is from before the source was read. A value that was invalidated since then replaces no newer one.
     fn keep_in_l1(&self, name: &EntryName, version: Version, prepared: &PreparedValue) -> Arc<Entry> {
         let entry = self.entry(name, version, prepared);
-        if entry.is_current(&self.node.validity) {
+        if prepared.is_cacheable() && entry.is_current(&self.node.validity) {
             self.caches.entries.insert(Arc::clone(&entry));
         }
         entry
     }
 
     fn entry(&self, name: &EntryName, version: Version, prepared: &PreparedValue) -> Arc<Entry> {
+        let now = self.node.monotonic_now();
         let own_tags = prepared.tags.iter().filter(|tag| **tag != self.namespace_tag);
         Arc::new(Entry {
             state: RowState::new(name.into()),
@@ -561,7 +517,11 @@ impl CacheState {
             value: Arc::clone(&prepared.value),
             stamp: version.into(),
             tags: own_tags.map(Dependency::from).collect(),
-            until: self.node.monotonic_now().plus(prepared.lifetime),
+            until: now.plus(prepared.lifespan.fresh_for),
+            aging: self
+                .namespace
+                .stale_for
+                .map(|_| Box::new(Aging::new(now, prepared.lifespan))),
             bytes: prepared.encoded.len(),
             // What the consistency check between nodes compares.
             summary: self.summarize(name, prepared),
@@ -571,23 +531,28 @@ impl CacheState {
 
     fn prepare<V: Serialize + Send + Sync + 'static>(&self, load: CacheValue<V>) -> Result<PreparedValue, String> {
         let encoded = serde_json::to_vec(&load.value).map_err(|error| error.to_string())?;
-        let lifetime = load
-            .lifetime
-            .unwrap_or(self.namespace.lifetime)
-            .min(self.namespace.lifetime);
+        let stale_for = self.namespace.stale_for.unwrap_or_default();
+        let lifespan = match load.lifetime {
+            Some(lifetime) => Lifespan::new(lifetime.min(self.namespace.lifetime), load.stale_for.min(stale_for)),
+            None => Lifespan::new(self.namespace.lifetime, stale_for),
+        };
         let tags: BTreeSet<ScopeId> = load.tags.iter().map(|tag| self.tag(tag)).collect();
+        if tags.len() > limits::ENTRY_TAGS || (self.namespace.l2 && encoded.len() > limits::ENTRY_VALUE) {
+            self.counters.uncacheable.add();
+        }
+
         Ok(PreparedValue {
             tags: std::iter::once(self.namespace_tag).chain(tags).collect(),
             value: Arc::new(load.value),
             encoded,
-            lifetime,
+            lifespan,
             filled_at: self.node.now().wall,
         })
     }
 }
 
 /// The invalidation state from before a value was loaded.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct FillCapture {
     version: Version,
     /// The last applied position in each channel of the revocation log.

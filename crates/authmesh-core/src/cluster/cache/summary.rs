@@ -35,10 +35,10 @@ pub(crate) async fn summarize_l2(
 ) -> Option<ValueSummary> {
     // A placeholder is enough, because `name` is a hash that includes the real namespace. With the longest allowed
     // lifetime, the read rejects no value as too old.
-    let namespace = Namespace::new("").lifetime(limits::ENTRY_LIFETIME);
+    let namespace = Namespace::new("authmesh/observer").lifetime(limits::ENTRY_LIFETIME);
     let reader = CacheState::new(node, caches, namespace, namespace_tag);
     match reader.read_record(name).await {
-        L2Lookup::Valid((record, ..)) => Some(ValueSummary {
+        L2Lookup::Valid((record, _), _) => Some(ValueSummary {
             digest: caches.values.digest(name, &record.value),
             filled_at: record.filled_at,
         }),

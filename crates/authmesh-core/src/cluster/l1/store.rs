@@ -40,6 +40,7 @@ pub(crate) trait Row: Send + Sync + 'static {
         false
     }
 
+    #[inline]
     fn has_key_or_alias(&self, key: &RowKey) -> bool {
         self.state().key == *key || self.alias() == Some(key)
     }
@@ -98,6 +99,7 @@ impl RowState {
         self.handles.fetch_sub(1, Ordering::AcqRel) & !GONE == 1
     }
 
+    #[inline]
     pub(super) fn is_gone(&self) -> bool {
         self.handles.load(Ordering::Acquire) & GONE != 0
     }

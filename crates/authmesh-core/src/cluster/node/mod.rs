@@ -244,6 +244,7 @@ impl Node {
     }
 
     /// The monotonic (boot-time) clock, which keeps counting while the host is suspended.
+    #[inline]
     pub(crate) fn monotonic_now(&self) -> Moment {
         self.ports.clock.system().boot()
     }
@@ -562,6 +563,7 @@ impl Default for WhenBlind {
 }
 
 impl Node {
+    #[inline]
     pub(crate) fn coherence_at(&self, now: Moment) -> Coherence {
         let validity = &self.validity;
         let lease_end = validity.coherent_until.load(Ordering::Acquire);

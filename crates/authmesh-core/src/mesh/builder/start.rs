@@ -16,7 +16,7 @@ use super::Builder;
 use crate::base::error::BuildError;
 use crate::base::keyring;
 use crate::base::telemetry::Latencies;
-use crate::cluster::cache::Caches;
+use crate::cluster::cache::{Caches, keep_publishing_namespaces};
 use crate::cluster::capacity::{CacheMemory, resize_to_container};
 use crate::cluster::l1::{Pool, Store};
 use crate::cluster::node::{
@@ -285,6 +285,12 @@ impl Builder {
             node.tasks.spawn(resize_to_container(pool, Arc::clone(&node)));
         }
         node.tasks.spawn(keep_publishing_stats(Arc::clone(&node)));
+        if node.uses_redis() {
+            node.tasks.spawn(keep_publishing_namespaces(
+                Arc::clone(&node),
+                Arc::clone(&verifier_state.caches),
+            ));
+        }
         // Copies each JWKS to a store that other programs read.
         if let Some(store) = self.key_store {
             for issuer in issuers.values() {

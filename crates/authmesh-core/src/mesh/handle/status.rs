@@ -9,7 +9,8 @@ use serde::Serialize;
 
 use super::AuthMesh;
 use crate::base::problems::{Problem, ProblemKind, Severity, kinds};
-use crate::base::telemetry::{Counts, Latency};
+use crate::base::telemetry::{Counts, Latency, NamespaceStats};
+use crate::cluster::cache::cluster_namespaces;
 use crate::cluster::node::{Coherence, GossipHealth, GossipStats};
 use crate::mesh::review::review_problems;
 use crate::revoke::follow::ControlScopes;
@@ -47,6 +48,8 @@ pub struct Stats {
     pub entries: u64,
     /// Approximate size of the generic cache entries in L1, in bytes. Each value counts with its size as JSON.
     pub entry_bytes: u64,
+    /// The counters of the generic cache, by namespace.
+    pub namespaces: Vec<NamespaceStats>,
     /// The current memory limit for verdicts, in bytes. If both caches share one limit, it also covers the generic
     /// cache.
     ///
@@ -245,6 +248,7 @@ impl AuthMesh {
             verdict_bytes: shared.verdicts.weighted_size(),
             entries: shared.caches.entries.entry_count(),
             entry_bytes: shared.caches.entries.weighted_size(),
+            namespaces: node.counters.namespaces.stats(shared.now()),
             verdict_bytes_limit: shared.verdicts.limit(),
             memory_bytes_limit: shared.verdicts.limit_with(&shared.caches.entries),
             verdict_age_limit: self.verdict_age_limit(),
@@ -257,6 +261,12 @@ impl AuthMesh {
             clock_ahead_seconds: node.clock_ahead(),
             gossip: node.gossip_stats(),
         }
+    }
+
+    /// The counters of the generic cache, summed over all members that share theirs. For authmesh's own crates.
+    #[doc(hidden)]
+    pub async fn cluster_namespaces(&self) -> Vec<NamespaceStats> {
+        cluster_namespaces(self.node(), &self.0.shared.caches).await
     }
 
     /// The health of the node.

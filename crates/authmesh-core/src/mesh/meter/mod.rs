@@ -66,6 +66,7 @@ fn register(meter: &Meter, shared: &Arc<VerifierState>, observer: &Arc<Observer>
     register_rechecks(meter, shared);
     gossip::register(meter, node);
     register_counters(meter, node);
+    register_namespaces(meter, node);
     type ReadGauge = Box<dyn Fn(&Node) -> u64 + Send + Sync>;
     let consistency_checker = Arc::downgrade(observer);
     let gauges: [(&'static str, ReadGauge); 5] = [
@@ -161,6 +162,35 @@ fn register_counters(meter: &Meter, node: &Arc<Node>) {
             })
             .build();
     }
+}
+
+/// The label is `cache`, because Prometheus on Kubernetes has a `namespace` of its own.
+fn register_namespaces(meter: &Meter, node: &Arc<Node>) {
+    let node = Arc::downgrade(node);
+    with_description(meter.u64_observable_counter("authmesh.cache.events"))
+        .with_callback(move |observer| {
+            let Some(node) = node.upgrade() else { return };
+            for namespace in node.counters.namespaces.stats(node.monotonic_now()) {
+                let events = [
+                    ("hit", namespace.hits),
+                    ("l2", namespace.l2),
+                    ("loaded", namespace.loads),
+                    ("load_failed", namespace.failures),
+                    ("timed_out", namespace.timeouts),
+                    ("stale", namespace.stale),
+                    ("uncacheable", namespace.uncacheable),
+                ];
+                for (event, count) in events {
+                    let labels = [
+                        KeyValue::new("node", node.name.clone()),
+                        KeyValue::new("cache", namespace.name.clone()),
+                        KeyValue::new("event", event),
+                    ];
+                    observer.observe(count, &labels);
+                }
+            }
+        })
+        .build();
 }
 
 /// Reports 0 for kinds without a problem, so that an alert's series exists before it is needed.

@@ -31,9 +31,11 @@ enum Comparison {
     Different(ValueSummary),
 }
 
-/// Whether an entry has neither expired nor been invalidated.
+/// Whether an entry has neither expired nor been invalidated. An entry that is due for a refresh does not count,
+/// because another node may have refreshed it.
 pub(super) fn is_served(node: &Node, entry: &Entry) -> bool {
-    node.monotonic_now() < entry.until && entry.is_current(&node.validity)
+    let now = node.monotonic_now();
+    now < entry.until && !entry.is_aging(now) && entry.is_current(&node.validity)
 }
 
 /// Whether L1 still has this very entry, and would serve it.

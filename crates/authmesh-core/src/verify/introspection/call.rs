@@ -256,7 +256,7 @@ impl ProviderRequest {
         let response = self.upstream.call_provider(&self.node, &self.token, permit).await;
         if let Err(ProviderError::Inactive) = response {
             // This request has bypassed L2, where another node may have stored the token as active.
-            let was_active = self.was_active() || self.upstream.responses.find(&self.name).await.is_some();
+            let was_active = self.was_active() || self.upstream.responses.is_in_l2(&self.name).await;
             self.cache_as_inactive(was_active);
         }
         response.map(|response| {
@@ -327,6 +327,7 @@ impl Loader<ProviderResponse, ProviderError> for ProviderRequest {
         let response = response?;
         self.upstream.inactive.remove(&self.name);
         let lifetime = response.lifetime(&self.upstream.rules);
-        Ok(CacheValue::new(response).lifetime(lifetime))
+        let stale_for = response.max_stale_age(&self.upstream.rules).saturating_sub(lifetime);
+        Ok(CacheValue::new(response).lifetime(lifetime).stale_for(stale_for))
     }
 }

@@ -28,6 +28,7 @@ use authmesh_proto::time::Unix;
 use parking_lot::Mutex;
 use serde::Serialize;
 
+use crate::base::limits;
 use crate::cluster::cache::{Cache, Caches, Namespace};
 use crate::cluster::node::{Node, WhenBlind};
 use crate::ports::TokenSource;
@@ -136,7 +137,7 @@ impl Upstream {
         caches: &Arc<Caches>,
         namespace_tag: ScopeId,
     ) -> Self {
-        let namespace = Namespace::new(RESPONSE_NAMESPACE)
+        let mut namespace = Namespace::new(RESPONSE_NAMESPACE)
             .lifetime(rules.lifetime)
             .l2(rules.l2)
             // Whether a blind node may serve is decided by the verifier's `when_blind` rule, not by this cache.
@@ -144,6 +145,12 @@ impl Upstream {
             // Responses are refreshed before they expire, so nodes may hold different valid ones. This tells the
             // consistency check not to compare them.
             .holds_provider_responses();
+        if !rules.stale_for.is_zero() {
+            // A stale record must not outlast the invalidation of its tag.
+            let limit = limits::ENTRY_LIFETIME.saturating_sub(rules.lifetime);
+            namespace = namespace.stale_for(rules.stale_for.min(limit));
+        }
+
         let identity = source.identity();
         let mut prefix = (identity.len() as u64).to_be_bytes().to_vec();
         prefix.extend_from_slice(identity.as_bytes());

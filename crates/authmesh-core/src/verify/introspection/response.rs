@@ -193,19 +193,32 @@ impl ProviderResponse {
         limit.min(self.expires_after())
     }
 
+    /// The age up to which the response may be served stale.
+    pub(crate) fn max_stale_age(&self, rules: &UpstreamRules) -> Duration {
+        match self.lifetime(rules) {
+            // The provider forbids caching, which also rules out stale-serve.
+            Duration::ZERO => Duration::ZERO,
+            lifetime => lifetime.saturating_add(rules.stale_for).min(self.expires_after()),
+        }
+    }
+
+    /// The response's age, if it has expired and may be served stale. Both clocks count, because the monotonic clock of
+    /// a new machine cannot express a time before its start.
+    pub(crate) fn stale_age(&self, rules: &UpstreamRules, now: Now) -> Option<Duration> {
+        let by_wall_clock = Duration::from_secs(now.wall.saturating_sub(self.asked_at));
+        let age = now.boot.since(self.called_at(now)).max(by_wall_clock);
+        let is_stale = (self.lifetime(rules)..self.max_stale_age(rules)).contains(&age);
+        (is_stale && self.fits_wall_clock(rules, now)).then_some(age)
+    }
+
     pub(crate) fn times(&self, rules: &UpstreamRules, now: Now) -> ResponseTimes {
         let called_at = self.called_at(now);
         let lifetime = self.lifetime(rules);
-        // A lifetime of zero means that the provider forbids caching, which also rules out stale-serve.
-        let stale_limit = match lifetime.is_zero() {
-            true => Duration::ZERO,
-            false => lifetime.saturating_add(rules.stale_for).min(self.expires_after()),
-        };
         ResponseTimes {
             called_at,
             fresh_until: called_at.plus(lifetime),
             refresh_at: called_at.plus(lifetime - lifetime / 10),
-            stale_until: called_at.plus(stale_limit),
+            stale_until: called_at.plus(self.max_stale_age(rules)),
         }
     }
 

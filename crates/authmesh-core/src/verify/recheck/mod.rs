@@ -114,6 +114,8 @@ impl Rechecker {
     ) -> Self {
         // Cache "inactive" no longer than "active", so that a reactivation takes effect as fast as a deactivation.
         rules.inactive_lifetime = rules.inactive_lifetime.min(rules.lifetime);
+        // While the provider fails, the signature decides, so no response is kept for stale-serve.
+        rules.stale_for = Duration::ZERO;
         let accepts_bound_tokens = provider.accepts_bound_tokens();
         let inactive_records = Arc::new(InactiveRecords::new(node, issuer, &rules));
         let source = Arc::new(RecheckSource::new(provider, Arc::clone(&inactive_records)));

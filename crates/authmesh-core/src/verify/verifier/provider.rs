@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Duration;
 
 use authmesh_proto::freshness::Version;
 use authmesh_proto::ident::EntryName;
@@ -115,11 +116,6 @@ impl Verifier {
         let pre_read = self.capture_state(&query);
         let digest = self.digest(query.token.as_bytes());
         let cached = self.shared.verdicts.get(&digest);
-        let stale = cached.as_ref().filter(|entry| self.may_serve_stale(entry));
-        let timeout = match stale {
-            Some(_) => upstream.rules.soft_timeout,
-            None => upstream.rules.hard_timeout,
-        };
         let since_redis_loss = || {
             self.shared
                 .node
@@ -133,8 +129,20 @@ impl Verifier {
             true => max_age.min(since_redis_loss()),
             false => max_age,
         });
+
+        let hard_timeout = upstream.rules.hard_timeout;
         let response = self.provider_response(&query, &pre_read, freshness, cached.is_some());
-        let response = tokio::time::timeout(timeout, response).await;
+        let mut response = std::pin::pin!(tokio::time::timeout(hard_timeout, response));
+        let response = match tokio::time::timeout(upstream.rules.soft_timeout, &mut response).await {
+            Ok(response) => response,
+            Err(_) => {
+                if let Some(stale) = self.serve_stale(&query, &pre_read.name, cached.as_deref()) {
+                    return stale;
+                }
+                response.await
+            }
+        };
+
         let error = match response {
             Ok(Ok((response, level))) => return self.make_verdict(&query, &pre_read, &response, level),
             Ok(Err(ProviderError::Inactive)) => {
@@ -142,12 +150,10 @@ impl Verifier {
                 return Err(VerifyError::Inactive);
             }
             Ok(Err(error)) => error,
-            Err(_) => ProviderError::could_not_ask(format!("no response within {timeout:?}")),
+            Err(_) => ProviderError::could_not_ask(format!("no response within {hard_timeout:?}")),
         };
-        match stale {
-            Some(entry) => self.serve_stale(entry, error),
-            None => Err(error.into()),
-        }
+        self.serve_stale(&query, &pre_read.name, cached.as_deref())
+            .unwrap_or_else(|| Err(error.into()))
     }
 
     /// Refreshes the response about a token in a background task.
@@ -266,17 +272,15 @@ impl Verifier {
         }
     }
 
-    /// Applies the policy and the revocations to a response, and caches the verdict.
-    fn make_verdict(
+    /// Applies the policy and the revocations to a response.
+    fn judge_response(
         &self,
         query: &ProviderQuery<'_>,
-        pre_read: &PreReadState,
         response: &ProviderResponse,
-        level: Level,
-    ) -> Result<Verification, VerifyError> {
+        now: Now,
+    ) -> Result<(Arc<Verdict>, Claims), VerifyError> {
         let node = &self.shared.node;
         let upstream = query.upstream;
-        let now = node.issuer_now(upstream.issuer());
         let AcceptedClaims { claims, json } = check_response(node, query, response, now)?;
         let scopes = provider_scopes(node, upstream.issuer(), &query.token_hash(), &claims);
         self.check_revocations(&Revocable {
@@ -300,6 +304,21 @@ impl Verifier {
             .record(upstream.issuer(), &claims, claim_aliases, &all_claims);
         let basis = Basis::Provider(Arc::clone(&upstream.provider));
         let verdict = Arc::new(Verdict::new(basis, &claims, scopes, &json)?);
+        Ok((verdict, claims))
+    }
+
+    /// Judges a fresh response, and caches the verdict.
+    fn make_verdict(
+        &self,
+        query: &ProviderQuery<'_>,
+        pre_read: &PreReadState,
+        response: &ProviderResponse,
+        level: Level,
+    ) -> Result<Verification, VerifyError> {
+        let upstream = query.upstream;
+        let now = self.shared.node.issuer_now(upstream.issuer());
+        let (verdict, claims) = self.judge_response(query, response, now)?;
+
         let times = response.times(&upstream.rules, now);
         // Skip L1 if the response may be served neither fresh nor stale: it has expired, or forbids caching.
         if now.boot < times.stale_until.max(times.fresh_until) && self.shared.keeps_verdicts() {
@@ -330,29 +349,51 @@ impl Verifier {
         self.make_answer(verdict, outcome, level, now.boot.since(times.called_at))
     }
 
-    /// A stale verdict may be served within its time limit, unless the route demands a fresh check.
-    fn may_serve_stale(&self, entry: &VerdictEntry) -> bool {
-        let now = self.shared.node.monotonic_now();
-        let has_age_limit = self.max_age < self.policy.policy.max_verdict_age;
-        self.when_blind != WhenBlind::Deny
-            && !self.sensitive
-            && (!has_age_limit || now.since(entry.verified_at) < self.max_age)
-            && matches!(&entry.source, VerdictSource::Provider(state) if state.may_serve_stale(now))
+    /// Whether the route accepts a stale verdict of this age.
+    fn accepts_stale(&self, age: Duration) -> bool {
+        let max_age = self.max_age_now();
+        let has_age_limit = max_age < self.policy.policy.max_verdict_age;
+        self.when_blind != WhenBlind::Deny && !self.sensitive && (!has_age_limit || age < max_age)
     }
 
-    /// Serves a stale verdict if it passes every check except that of its age.
-    fn serve_stale(&self, entry: &VerdictEntry, error: ProviderError) -> Result<Verification, VerifyError> {
-        let node = &self.shared.node;
-        let now = node.issuer_now(entry.verdict.issuer());
-        if !self.may_serve_stale(entry)
-            || !(entry.valid_from..entry.verdict.valid_until).contains(&now.wall)
-            || !entry.is_current(&self.shared)
-        {
-            return Err(error.into());
-        }
-        self.check_revocations(&entry.verdict.revocable())?;
-        let age = now.boot.since(entry.verified_at);
-        self.make_answer(Arc::clone(&entry.verdict), Outcome::Stale, Level::L1, age)
+    /// Serves this node's stale verdict, or else judges the stale response that a fill has found in L2. Either must pass
+    /// every check except that of its age. `None`: there is nothing to serve.
+    fn serve_stale(
+        &self,
+        query: &ProviderQuery<'_>,
+        name: &EntryName,
+        cached: Option<&VerdictEntry>,
+    ) -> Option<Result<Verification, VerifyError>> {
+        let upstream = query.upstream;
+        let now = self.shared.node.issuer_now(upstream.issuer());
+        let (verdict, age) = match cached.filter(|entry| self.may_serve_stale(entry, now)) {
+            Some(entry) => {
+                let verdict = self
+                    .check_revocations(&entry.verdict.revocable())
+                    .map(|()| Arc::clone(&entry.verdict));
+                (verdict, now.boot.since(entry.verified_at))
+            }
+            None => {
+                let response = upstream.responses.cached_or_stale(name)?;
+                let age = response
+                    .stale_age(&upstream.rules, now)
+                    .filter(|age| self.accepts_stale(*age))?;
+                match self.judge_response(query, &response, now) {
+                    Ok((verdict, _)) => (Ok(verdict), age),
+                    Err(error @ VerifyError::Revoked(_)) => (Err(error), age),
+                    // A fresh response might pass, and an outage never causes a 401.
+                    Err(_) => return None,
+                }
+            }
+        };
+        Some(verdict.and_then(|verdict| self.make_answer(verdict, Outcome::Stale, Level::L1, age)))
+    }
+
+    fn may_serve_stale(&self, entry: &VerdictEntry, now: Now) -> bool {
+        matches!(&entry.source, VerdictSource::Provider(state) if state.may_serve_stale(now.boot))
+            && self.accepts_stale(now.boot.since(entry.verified_at))
+            && (entry.valid_from..entry.verdict.valid_until).contains(&now.wall)
+            && entry.is_current(&self.shared)
     }
 }
 

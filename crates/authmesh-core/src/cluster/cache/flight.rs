@@ -1,0 +1,219 @@
+//! Single-flight on one node: many callers wait for one fill, which runs in its own task.
+//!
+//! A caller does not join a flight whose key or namespace was invalidated since it began. So a caller that arrives
+//! after an invalidation never gets a value that was loaded before the invalidation.
+
+use std::any::Any;
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use authmesh_proto::fill::{FillConfig, HedgeSchedule};
+use authmesh_proto::freshness::{Dependency, Version};
+use authmesh_proto::ident::EntryName;
+use parking_lot::Mutex;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use tokio::sync::{oneshot, watch};
+use tracing::Instrument as _;
+
+use super::{Cache, CacheState, Entry, Loader};
+use crate::base::error::CacheError;
+use crate::base::telemetry::span;
+
+/// How long a load may continue after the node has begun to shut down.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The newest flight of each key.
+pub(super) type Flights = Mutex<HashMap<EntryName, Flight>>;
+
+#[derive(Debug)]
+pub(super) struct Flight {
+    began_at: Version,
+    hedges: HedgeSchedule,
+    progress: watch::Sender<Progress>,
+}
+
+/// A [`CacheError`]. The callers of one flight may have different types of errors.
+type AnyError = Arc<dyn Any + Send + Sync>;
+
+#[derive(Debug, Clone)]
+pub(super) enum Progress {
+    Started,
+    /// The fill is replacing this value, which callers may use meanwhile.
+    Refreshing(Arc<Entry>),
+    Loaded(Arc<Entry>),
+    Failed(AnyError),
+    /// The loader panicked, or the node or the runtime is shutting down.
+    Aborted,
+}
+
+impl Progress {
+    const fn has_ended(&self) -> bool {
+        !matches!(self, Self::Started | Self::Refreshing(_))
+    }
+}
+
+/// A caller's view of a flight.
+pub(super) struct Waiter {
+    progress: watch::Receiver<Progress>,
+    /// The error of the load that this caller has added. It fails no other caller.
+    hedge_error: Option<oneshot::Receiver<AnyError>>,
+}
+
+impl Waiter {
+    /// Waits for the value that the flight refreshes. `None`: the flight has ended.
+    pub(super) async fn refreshed_entry(&mut self) -> Option<Arc<Entry>> {
+        let progress = self
+            .progress
+            .wait_for(|progress| !matches!(progress, Progress::Started))
+            .await;
+        match &*progress.ok()? {
+            Progress::Refreshing(entry) => Some(Arc::clone(entry)),
+            _ => None,
+        }
+    }
+
+    pub(super) async fn result<E: Clone + 'static>(&mut self) -> Result<Arc<Entry>, CacheError<E>> {
+        let hedge_error = self.hedge_error.take();
+        let end = tokio::select! {
+            end = self.progress.wait_for(Progress::has_ended) => end.map_or(Progress::Aborted, |end| end.clone()),
+            Some(error) = async { hedge_error?.await.ok() } => Progress::Failed(error),
+        };
+        match end {
+            Progress::Loaded(entry) => Ok(entry),
+            Progress::Failed(error) => Err(error.downcast_ref().cloned().unwrap_or(CacheError::NoAnswer)),
+            _ => Err(CacheError::NoAnswer),
+        }
+    }
+}
+
+/// A fill's view of its flight. It ends the flight however the first fill's task ends.
+pub(super) struct FlightHandle {
+    shared: Arc<CacheState>,
+    name: EntryName,
+    progress: watch::Sender<Progress>,
+    is_hedge: bool,
+}
+
+impl FlightHandle {
+    /// Informs the callers, unless the flight has ended.
+    pub(super) fn report(&self, next: Progress) {
+        if self.progress.borrow().has_ended() {
+            return;
+        }
+        if next.has_ended() {
+            let mut flights = self.shared.caches.flights.lock();
+            // After an invalidation, a newer flight may have replaced this one.
+            if flights
+                .get(&self.name)
+                .is_some_and(|flight| flight.progress.same_channel(&self.progress))
+            {
+                flights.remove(&self.name);
+            }
+        }
+        self.progress.send_replace(next);
+    }
+
+    /// Resolves when another fill has ended the flight, or when this fill would block the shutdown.
+    async fn abandoned(&self) {
+        let mut progress = self.progress.subscribe();
+        let drained = async {
+            self.shared.node.tasks.shutdown.cancelled().await;
+            tokio::time::sleep(DRAIN_TIMEOUT).await;
+        };
+        tokio::select! {
+            _ = progress.wait_for(Progress::has_ended) => {}
+            () = drained => {}
+        }
+    }
+}
+
+impl Drop for FlightHandle {
+    fn drop(&mut self) {
+        if !self.is_hedge {
+            self.report(Progress::Aborted);
+        }
+    }
+}
+
+impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
+    /// Joins the flight of a key, or starts one. Returns the loader if it was not needed.
+    pub(super) fn join_or_start<T: Loader<V, E>, E: Clone + Send + Sync + 'static>(
+        &self,
+        name: EntryName,
+        loader: T,
+    ) -> (Waiter, Option<T>) {
+        let (progress, role) = self.shared.enter_flight(name);
+        let mut waiter = Waiter {
+            progress: progress.subscribe(),
+            hedge_error: None,
+        };
+        let mut config = self.shared.namespace.fill_config(loader.wait_timeout());
+        let mut error_sender = None;
+        match role {
+            Role::Wait => return (waiter, Some(loader)),
+            Role::Load => {}
+            Role::Hedge => {
+                // The lock probably belongs to the load that hangs.
+                config = FillConfig { max_waits: 0, ..config };
+                let (sender, receiver) = oneshot::channel();
+                error_sender = Some(sender);
+                waiter.hedge_error = Some(receiver);
+            }
+        }
+
+        let flight = FlightHandle {
+            shared: Arc::clone(&self.shared),
+            name,
+            progress,
+            is_hedge: error_sender.is_some(),
+        };
+        let cache = self.clone();
+        let task = async move {
+            let result = tokio::select! {
+                result = cache.fill(name, config, loader, &flight) => result,
+                () = flight.abandoned() => return,
+            };
+            match (result, error_sender) {
+                (Ok(entry), _) => flight.report(Progress::Loaded(entry)),
+                (Err(error), None) => flight.report(Progress::Failed(Arc::new(error))),
+                (Err(error), Some(caller)) => drop(caller.send(Arc::new(error))),
+            }
+        };
+        let span = span!("authmesh.fill", authmesh.namespace = %self.shared.namespace.name);
+        self.shared.node.tasks.spawn(task.instrument(span));
+        (waiter, None)
+    }
+}
+
+/// What a caller does in a flight.
+enum Role {
+    Load,
+    Wait,
+    /// Adds a load, because the first one may hang.
+    Hedge,
+}
+
+impl CacheState {
+    fn enter_flight(&self, name: EntryName) -> (watch::Sender<Progress>, Role) {
+        let now = self.node.monotonic_now();
+        let dependencies = [Dependency::from(&name), Dependency::from(&self.namespace_tag)];
+        let mut flights = self.caches.flights.lock();
+        if let Some(flight) = flights.get_mut(&name)
+            && self.history().is_current(&flight.began_at.into(), || dependencies)
+        {
+            let is_hedge = self.namespace.has_unbounded_loads() && flight.hedges.claim(now);
+            return (flight.progress.clone(), if is_hedge { Role::Hedge } else { Role::Wait });
+        }
+
+        let progress = watch::Sender::new(Progress::Started);
+        let flight = Flight {
+            began_at: self.history().version(),
+            hedges: HedgeSchedule::new(now),
+            progress: progress.clone(),
+        };
+        flights.insert(name, flight);
+        (progress, Role::Load)
+    }
+}

@@ -1,0 +1,67 @@
+//! What operators see of each namespace.
+
+use serde_json::json;
+
+use super::*;
+
+fn failing_namespaces(mesh: &AuthMesh) -> Vec<String> {
+    let problems = mesh.health().problems.into_iter();
+    problems
+        .filter(|problem| problem.kind == "cache_source_failing")
+        .filter_map(|problem| problem.subject)
+        .collect()
+}
+
+#[tokio::test(start_paused = true)]
+async fn each_event_is_counted() {
+    let setup = Setup::new();
+    let node = setup.warm_node().await;
+    node.text().await;
+    pass(LIFETIME).await;
+    for delay in [Duration::ZERO, FOREVER] {
+        setup.respond(delay, Err(DOWN));
+        node.text().await;
+        pass(11 * SECOND).await;
+    }
+    node.cache.insert("large", "x".repeat(300_000)).await.unwrap();
+
+    let expected = json!([{
+        "name": SPACE, "hits": 1, "l2": 0, "loads": 1, "failures": 1, "timeouts": 1, "stale": 2, "uncacheable": 1,
+        "failing": false,
+    }]);
+    assert_eq!(json!(node.mesh.stats().namespaces), expected);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_failing_source_is_a_problem_until_it_recovers_or_is_not_used() {
+    let setup = Setup::new();
+    let node = setup.node(plain()).await;
+    setup.respond(3 * SECOND, Err(DOWN));
+    let fail_three_times = async || {
+        for _ in 0..3 {
+            assert!(failing_namespaces(&node.mesh).is_empty());
+            node.text().await;
+        }
+        assert_eq!(failing_namespaces(&node.mesh), [SPACE]);
+    };
+    fail_three_times().await;
+    pass(60 * SECOND).await;
+    fail_three_times().await;
+
+    setup.respond(Duration::ZERO, Ok(value("new")));
+    node.text().await;
+    assert!(failing_namespaces(&node.mesh).is_empty());
+}
+
+#[tokio::test(start_paused = true)]
+async fn namespaces_beyond_the_limit_share_their_counters() {
+    let mesh = Setup::new().warm_node().await.mesh;
+    for n in 1..40 {
+        let cache = mesh.cache::<u8>(Namespace::new(format!("tenant-{n}"))).unwrap();
+        cache.get_or_load(KEY, || async { Ok::<u8, ()>(1) }).await.unwrap();
+    }
+
+    let stats = mesh.stats();
+    assert_eq!((stats.namespaces.len(), stats.counts.cache_loads), (33, 40));
+    assert_eq!((&*stats.namespaces[0].name, stats.namespaces[0].loads), ("(other)", 8));
+}

@@ -1,0 +1,70 @@
+//! A node that starts during an outage serves the provider's expired responses from L2.
+
+use std::time::Duration;
+
+use authmesh_core::{AuthMesh, Subject};
+use serde_json::json;
+use tokio::time::Instant;
+
+use crate::support::{START, outcome, outcome_of, pass};
+use crate::upstreams::provider::{ISSUER, LIFETIME, Response, SECOND, UpstreamSetup};
+
+/// A cluster whose responses about `good` and `short` have expired.
+async fn expired() -> (UpstreamSetup, AuthMesh) {
+    let setup = UpstreamSetup::with_rare_polling();
+    setup.provider.set_active("short", json!({ "exp": START + 320 }));
+    let mesh = setup.node("a").await;
+    for token in ["good", "short"] {
+        assert_eq!(outcome(&mesh, token).await, "verified");
+    }
+    pass(LIFETIME + 10 * SECOND).await;
+    (setup, mesh)
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_new_node_keeps_the_rules_for_routes_and_times() {
+    let (setup, a) = expired().await;
+    setup.provider.go_down();
+    assert_eq!(outcome(&a, "good").await, "stale");
+
+    let b = setup.node("b").await;
+    assert_eq!(outcome(&b, "good").await, "stale");
+    assert_eq!(outcome(&b, "short").await, "stale");
+    assert_eq!(outcome_of(&b.verifier().sensitive(), "good").await, "could_not_ask");
+
+    pass(10 * SECOND).await;
+    assert_eq!(outcome(&b, "short").await, "could_not_ask");
+    pass(280 * SECOND).await;
+    assert_eq!(outcome(&b, "good").await, "could_not_ask");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_hanging_call_hides_no_record_and_no_revocation() {
+    let (setup, a) = expired().await;
+    setup.provider.block();
+    assert_eq!(outcome(&a, "good").await, "stale");
+
+    let b = setup.node("b").await;
+    let began = Instant::now();
+    assert_eq!(outcome(&b, "good").await, "stale");
+    assert_eq!(began.elapsed(), Duration::from_millis(250));
+
+    let _receipt = a.revoke(Subject::new(ISSUER, "alice")).await.unwrap();
+    assert_eq!(outcome(&b, "good").await, "revoked");
+}
+
+#[tokio::test(start_paused = true)]
+async fn inactive_ends_the_stale_record() {
+    for max_age in [LIFETIME, Duration::ZERO] {
+        let (setup, a) = expired().await;
+        setup.provider.set_all_responses(Response::Inactive);
+        let b = setup.node("b").await;
+        assert_eq!(outcome_of(&b.verifier().max_age(max_age), "good").await, "inactive");
+
+        setup.provider.go_down();
+        pass(SECOND).await;
+        for mesh in [a, setup.node("c").await] {
+            assert_eq!(outcome(&mesh, "good").await, "could_not_ask");
+        }
+    }
+}
