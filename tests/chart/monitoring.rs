@@ -5,6 +5,7 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
+use authmesh_test_support::client::{http, send};
 use authmesh_test_support::cluster::Cluster;
 use authmesh_test_support::idp::Idp;
 use authmesh_test_support::ports::Port;
@@ -192,8 +193,20 @@ async fn alerts_and_dashboard_use_exported_metrics() {
         provider.issuer(),
         cluster.write("secret", "alice-test-secret").display(),
     );
+    let cache_api = Port::reserve();
+    let credential = "the-credential-of-the-cache-api";
+    let more = format!(
+        "{more}\n[cache_api]\nlisten = \"{}\"\ntoken_file = \"{}\"\n",
+        cache_api.address(),
+        cluster.write("cache-token", credential).display(),
+    );
     let node = cluster.node("a").server("followers = [\"orders-api\"]\n");
     let node = node.sections(&more).start().await;
+
+    let read = http().get(format!("http://{}/v1/cache/profiles/alice", cache_api.address()));
+    send(read.bearer_auth(credential))
+        .await
+        .expect(404, "a namespace has metrics from its first use");
     let token = cluster.token("alice").await;
     node.verify(&token).await.expect(200, "a good token");
     let metrics = node.get("/metrics").await.expect(200, "metrics").body.clone();

@@ -1,6 +1,6 @@
 //! Read-only reports about a node: counters, health, and the recent events of its audit trail.
 
-use authmesh_core::{Health, MissReport, Stats};
+use authmesh_core::{Health, MissReport, NamespaceStats, Stats};
 use axum::Json;
 use axum::extract::State;
 use schemars::JsonSchema;
@@ -14,6 +14,18 @@ use crate::serve::observe::trail::{self, NumberedEntry};
 
 pub(super) async fn stats(State(app): State<AdminState>) -> Json<Stats> {
     Json(app.node.mesh.stats())
+}
+
+#[derive(Serialize, JsonSchema)]
+#[schemars(inline)]
+pub(super) struct Namespaces {
+    /// The namespaces, ordered by name.
+    namespaces: Vec<NamespaceStats>,
+}
+
+pub(super) async fn namespaces(State(app): State<AdminState>) -> Json<Namespaces> {
+    let namespaces = app.node.mesh.cluster_namespaces().await;
+    Json(Namespaces { namespaces })
 }
 
 pub(super) async fn misses(State(app): State<AdminState>) -> Json<MissReport> {

@@ -61,6 +61,10 @@ pub(super) fn endpoints() -> Vec<Endpoint<AdminState>> {
         /// recommendations.
         GET "/v1/misses" as misses, Read, reports::misses;
 
+        /// Returns the counters of your own cached data by namespace, summed over the running nodes. Nodes share them
+        /// through Redis every 10 s. Without Redis, only this node counts.
+        GET "/v1/namespaces", Read, reports::namespaces;
+
         /// Returns this node's counters and cache sizes for the last hour, sampled every 10 s.
         GET "/v1/history", Read, reports::history;
 

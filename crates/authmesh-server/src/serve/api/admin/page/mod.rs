@@ -31,6 +31,7 @@ files! {
     "dom.js": "text/javascript; charset=utf-8",
     "overview.js": "text/javascript; charset=utf-8",
     "misses.js": "text/javascript; charset=utf-8",
+    "namespaces.js": "text/javascript; charset=utf-8",
     "nodes.js": "text/javascript; charset=utf-8",
     "issuers.js": "text/javascript; charset=utf-8",
     "problems.js": "text/javascript; charset=utf-8",

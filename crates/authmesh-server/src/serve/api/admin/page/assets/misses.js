@@ -1,6 +1,7 @@
 // The view of the clients, issuers and user agents that cause cache misses.
 import { api, repeat } from "./api.js";
 import { bytes, confirm, duration, h, note, number, numberCell, share, table } from "./dom.js";
+import { renderNamespaces } from "./namespaces.js";
 
 const INTRODUCTION =
   "This node verifies a token when it first sees it (a cache miss), and then serves it from the L1 (in-process) " +
@@ -77,8 +78,8 @@ export default function misses({ container, heading, may, attempt, read }) {
   container.append(h("p", { class: "dim lead" }, INTRODUCTION), clearStatus, list);
   return repeat(5, () =>
     read(async () => {
-      const [report, stats] = await Promise.all([api("misses"), api("stats")]);
-      list.replaceChildren(...renderReport(report, stats.verdict_age_limit));
+      const [report, stats, namespaces] = await Promise.all([api("misses"), api("stats"), api("namespaces")]);
+      list.replaceChildren(...renderReport(report, stats.verdict_age_limit), ...renderNamespaces(namespaces));
     }),
   );
 }
