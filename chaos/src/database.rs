@@ -10,6 +10,7 @@ use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use axum::routing::get;
 use tokio::net::TcpListener;
+use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use crate::history::RecordId;
@@ -20,13 +21,26 @@ pub const RECORDS: RecordId = 16;
 /// cached.
 const RESPONSE_DELAY: Duration = Duration::from_millis(10);
 
+/// The lifetime of the records and responses that are served stale.
+pub const STALE_LIFETIME: Duration = Duration::from_secs(3);
+
+#[derive(Debug, Clone, Copy)]
+pub enum Availability {
+    Up,
+    Failing,
+    Hanging,
+}
+
 type Versions = Arc<[AtomicU64]>;
 
 /// A running database: `GET /RECORD` returns the version of a record, `POST /RECORD` increments it. Stops when dropped.
+///
+/// `GET /replica/RECORD` also returns the version, but can be made to fail.
 #[derive(Debug)]
 pub struct Database {
     pub address: SocketAddr,
     versions: Versions,
+    replica: watch::Sender<Availability>,
     /// Aborts the server's task when dropped.
     _server: JoinSet<()>,
 }
@@ -37,7 +51,12 @@ impl Database {
         let listener = TcpListener::bind((ip, 0)).await.expect("a free port");
         let address = listener.local_addr().expect("address of a bound socket");
         let versions: Versions = (0..RECORDS).map(|_| AtomicU64::new(0)).collect();
+        let (replica, availability) = watch::channel(Availability::Up);
         let records = Router::new()
+            .route(
+                "/replica/{record}",
+                get(move |versions, record| read_replica(*availability.borrow(), versions, record)),
+            )
             .route("/{record}", get(read).post(change))
             .with_state(Arc::clone(&versions));
         let mut server = JoinSet::new();
@@ -47,8 +66,13 @@ impl Database {
         Self {
             address,
             versions,
+            replica,
             _server: server,
         }
+    }
+
+    pub fn set_replica(&self, availability: Availability) {
+        self.replica.send_replace(availability);
     }
 
     /// Increments a version without invalidating any cache. `None` if there is no such record.
@@ -64,6 +88,18 @@ fn increment(versions: &Versions, record: RecordId) -> Option<u64> {
 async fn read(State(versions): State<Versions>, Path(record): Path<RecordId>) -> Result<String, StatusCode> {
     let version = versions.get(record).map(|version| version.load(Ordering::SeqCst));
     respond_after_delay(version).await
+}
+
+async fn read_replica(
+    availability: Availability,
+    versions: State<Versions>,
+    record: Path<RecordId>,
+) -> Result<String, StatusCode> {
+    match availability {
+        Availability::Up => read(versions, record).await,
+        Availability::Failing => Err(StatusCode::SERVICE_UNAVAILABLE),
+        Availability::Hanging => std::future::pending().await,
+    }
 }
 
 async fn change(State(versions): State<Versions>, Path(record): Path<RecordId>) -> Result<String, StatusCode> {

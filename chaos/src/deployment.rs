@@ -25,7 +25,7 @@ use authmesh_test_support::servers::NAME;
 use authmesh_test_support::tools;
 use tempfile::TempDir;
 
-use crate::database::Database;
+use crate::database::{Database, STALE_LIFETIME};
 use crate::history::{EventKind, Recorder};
 use crate::sentinels::SentinelGroup;
 use crate::workers::Workers;
@@ -81,6 +81,8 @@ pub struct ClusterSpec {
     pub issuers: usize,
     /// Whether a real provider, the npm package `oidc-provider`, is an additional issuer.
     pub real_issuer: bool,
+    /// Whether a simulated provider of opaque tokens is an additional issuer. Embedded nodes do not support it.
+    pub opaque_issuer: bool,
     /// The clock skew that nodes tolerate for `exp` and `nbf`, in seconds.
     pub leeway: u64,
     /// Additional lines of TOML for the first `[[issuers]]` section of each node's configuration.
@@ -101,6 +103,7 @@ impl Default for ClusterSpec {
             snapshot: false,
             issuers: 2,
             real_issuer: false,
+            opaque_issuer: false,
             leeway: 0,
             issuer_settings: String::new(),
         }
@@ -137,6 +140,7 @@ pub struct Deployment {
     pub idps: Vec<Arc<MockProvider>>,
     /// The real identity provider, which gets no faults.
     pub real_idp: Option<Arc<Idp>>,
+    pub opaque_idp: Option<Arc<MockProvider>>,
     /// The database whose records the embedded nodes cache.
     pub database: Database,
     pub spec: ClusterSpec,
@@ -180,6 +184,11 @@ impl Deployment {
         } else {
             None
         };
+        let opaque_idp = if spec.opaque_issuer {
+            Some(Arc::new(MockProvider::start_at(Port::reserve_on(host)).await))
+        } else {
+            None
+        };
         let database = Database::start(host.into()).await;
         let proxy = (spec.network == Network::Proxy).then(|| GossipProxy::new(seed));
         let proxy_addresses: Vec<ProxiedNode> = proxy
@@ -212,7 +221,11 @@ impl Deployment {
         let mut issuers: Vec<String> = idps.iter().map(|idp| idp.issuer()).collect();
         issuers.extend(real_idp.iter().map(|idp| idp.issuer()));
         let ring = ring.to_string_lossy();
-        let config = |node_site: &NodeSite| node_config(&spec, node_site, &issuers, urls.as_deref(), &gossip, &ring);
+        let config = |node_site: &NodeSite| {
+            let mut config = node_config(&spec, node_site, &issuers, urls.as_deref(), &gossip, &ring);
+            config.extend(opaque_idp.iter().map(|idp| opaque_issuer_config(idp, node_site)));
+            config
+        };
         let placement = match &namespaces {
             Some(namespaces) => Placement::Namespaces(Arc::clone(namespaces), spec.nodes),
             None => Placement::Loopback(spec.nodes),
@@ -227,6 +240,7 @@ impl Deployment {
             sentinels,
             idps,
             real_idp,
+            opaque_idp,
             database,
             down: vec![None; spec.nodes],
             spec,
@@ -401,6 +415,17 @@ fn node_program(spec: &ClusterSpec, index: usize, database: &Database) -> Progra
     ];
     let environment = environment.map(|(name, value)| (name.to_owned(), value)).into();
     Program { path, environment }
+}
+
+fn opaque_issuer_config(idp: &MockProvider, node_site: &NodeSite) -> String {
+    // The mock accepts any secret.
+    let secret_file = node_site.folder().join("admin-token");
+    format!(
+        "\n[[issuers]]\nurl = {:?}\naudience = \"orders-api\"\nvalidate = \"introspection\"\n\
+         [issuers.upstream]\nclient_id = \"orders-api\"\nclient_secret_file = {secret_file:?}\nlifetime = \"{}s\"\n",
+        idp.issuer(),
+        STALE_LIFETIME.as_secs()
+    )
 }
 
 /// The configuration of a node. `node_site` has the node's index, addresses and folder.

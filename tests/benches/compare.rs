@@ -1,9 +1,10 @@
 //! Compares authmesh with similar crates, with a program in `tests/benches/rivals`.
 //!
 //! ```text
-//! cargo bench -p authmesh-benches --bench rivals -- [--json FILE] [--quick] [--part hits|generic|redis|mixed|web|nginx|envoy]
+//! cargo bench -p authmesh-benches --bench rivals -- [--json FILE] [--quick] [--part PART]
 //! ```
 //!
+//! The parts are `hits`, `generic`, `redis`, `mixed`, `refresh`, `web`, `nginx` and `envoy`.
 //! The parts `nginx` and `envoy` need the server. `AUTHMESH_BIN` names it; without it, the benchmark builds one.
 
 use std::process::ExitCode;

@@ -9,6 +9,7 @@
 //! | `gossip` | the network between the nodes loses packets or is partitioned |
 //! | `issuer` | the identity provider fails or rotates its keys |
 //! | `recheck` | a user is disabled at the provider |
+//! | `stale` | a source of cached values fails during a rolling update |
 //! | `hostile` | attacks |
 //! | `clocks` | clocks show the wrong time |
 //! | `nodes` | authmesh nodes are starved of CPU time, restarted, or replaced |
@@ -26,6 +27,7 @@ mod outage;
 mod random;
 mod recheck;
 mod redis;
+mod stale;
 mod topology;
 
 use crate::runner::Scenario;
@@ -56,6 +58,7 @@ pub fn all() -> Vec<Scenario> {
         gossip::scenarios(),
         issuer::scenarios(),
         recheck::scenarios(),
+        stale::scenarios(),
         clocks::scenarios(),
         hostile::scenarios(),
         nodes::scenarios(),

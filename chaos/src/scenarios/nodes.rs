@@ -127,7 +127,7 @@ fn per_second(count: u64, since: Instant) -> f64 {
     (count as f64 / since.elapsed().as_secs_f64()).round()
 }
 
-async fn replace(scenario: &mut RunningScenario, node: usize) {
+pub(super) async fn replace(scenario: &mut RunningScenario, node: usize) {
     scenario.deployment.leave(node).await;
     scenario.wait(Duration::from_secs(1)).await;
     scenario.deployment.restart(node).await;

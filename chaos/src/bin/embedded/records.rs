@@ -1,7 +1,9 @@
 //! Routes that read and change the records of the mock database through the SDK's cache.
 
 use std::error::Error;
+use std::time::Duration;
 
+use authmesh_chaos::database::STALE_LIFETIME;
 use authmesh_core::{AuthMesh, Cache, Namespace, WhenBlind, WriteOutcome};
 use authmesh_test_support::client::{Client, Method, http, try_send};
 use axum::extract::{Path, State};
@@ -20,7 +22,8 @@ struct Records {
     http: Client,
 }
 
-/// `GET /records/RECORD` returns the version of a record, `POST` increments it.
+/// `GET /records/RECORD` returns the version of a record, `POST` increments it. `GET /stale/RECORD` reads the
+/// replica with stale-serve, and `DELETE` invalidates that copy.
 pub(crate) fn router(mesh: &AuthMesh) -> Result<Router, Box<dyn Error>> {
     // A blind node may serve outdated records, and the suite's checker could not tell that from a bug. `Deny` makes a
     // blind node bypass its cache.
@@ -30,7 +33,18 @@ pub(crate) fn router(mesh: &AuthMesh) -> Result<Router, Box<dyn Error>> {
         database_address: std::env::var(DATABASE_VAR).map_err(|error| format!("{DATABASE_VAR}: {error}"))?,
         http: http(),
     };
+
+    let namespace = Namespace::new("replica")
+        .lifetime(STALE_LIFETIME)
+        .stale_for(Duration::from_secs(600));
+    let replica = Records {
+        versions: mesh.cache(namespace)?,
+        database_address: format!("{}/replica", records.database_address),
+        http: http(),
+    };
+
     Ok(Router::new()
+        .route("/stale/{record}", get(read).delete(invalidate).with_state(replica))
         .route("/records/{record}", get(read).post(change))
         .with_state(records))
 }
@@ -63,6 +77,13 @@ async fn change(State(records): State<Records>, Path(record): Path<String>) -> R
             ..
         }) => Ok(Json(json!({ "version": version, "committed": committed }))),
         _ => Err(StatusCode::SERVICE_UNAVAILABLE),
+    }
+}
+
+async fn invalidate(State(records): State<Records>, Path(record): Path<String>) -> StatusCode {
+    match records.versions.remove(record).await {
+        Ok(true) => StatusCode::OK,
+        _ => StatusCode::SERVICE_UNAVAILABLE,
     }
 }
 

@@ -74,7 +74,13 @@ pub(crate) fn measure(run_size: &RunSize) -> Vec<Figure> {
         for n in 0..run_size.reads {
             assert!(fill.insert_if_absent(key(n), value(n)).await.unwrap());
         }
-        let names: Vec<String> = redis::cmd("KEYS").arg("*:e:*").query_async(&mut plain).await.unwrap();
+        let entries: Vec<String> = redis::cmd("KEYS").arg("*:e:*").query_async(&mut plain).await.unwrap();
+        let mut names = Vec::new();
+        for name in entries {
+            // The nodes also store their statistics, which are shorter.
+            let bytes: usize = redis::cmd("STRLEN").arg(&name).query_async(&mut plain).await.unwrap();
+            names.extend((bytes > 800).then_some(name));
+        }
         assert_eq!(names.len(), run_size.reads, "every value must be in Redis");
         filler.shutdown().await;
         let tracked = redis::Client::open(format!("{}?protocol=resp3", server.url())).unwrap();
