@@ -14,6 +14,8 @@ mod custom_data;
 mod logout;
 #[path = "../../many_issuers.rs"]
 mod many_issuers;
+#[path = "../../postgres_cache.rs"]
+mod postgres_cache;
 #[path = "../../redis_tls.rs"]
 mod redis_tls;
 #[path = "../../service.rs"]
@@ -23,6 +25,7 @@ mod tonic_example;
 
 mod grpc;
 mod manual;
+mod postgres;
 mod production;
 mod redis;
 mod stop;

@@ -1,0 +1,34 @@
+//! The example that caches rows of a real PostgreSQL.
+
+use std::time::Duration;
+
+use authmesh::testkit::{TestIssuer, eventually};
+use authmesh_examples::Login;
+use authmesh_test_support::postgres::Postgres;
+use axum::http::Method;
+
+use crate::{Example, postgres_cache};
+
+#[tokio::test]
+async fn a_name_outlasts_an_outage_but_not_its_row() {
+    let mut database = Postgres::start().await;
+    let login = Login::Embedded(TestIssuer::new());
+    let [alice, bob] = ["alice", "bob"].map(|user| login.token(user, "profile", "s1"));
+    let app =
+        Example::start(|listener| postgres_cache::run(login, listener, database.url(), Duration::from_secs(1))).await;
+    let read = || async { app.get("/name", &alice).await.expect(200, "it is cached").json() };
+    assert!(read().await["name"].is_null());
+    app.ask(Method::PUT, "/name", &alice, "Alice L.")
+        .await
+        .expect(204, "the database is up");
+    assert_eq!(read().await["name"], "Alice L.");
+
+    database.stop().await;
+    eventually("the name is stale", || async { read().await["stale"] == true }).await;
+    assert_eq!(read().await["name"], "Alice L.");
+    app.get("/name", &bob).await.expect(503, "it is not cached");
+
+    database.restart().await;
+    database.sql("postgres", "DELETE FROM example_names");
+    eventually("the name is gone", || async { read().await["name"].is_null() }).await;
+}
