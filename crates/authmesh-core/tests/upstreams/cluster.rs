@@ -207,9 +207,9 @@ async fn a_failed_call_for_a_younger_response_leaves_l2_as_it_was() {
     pass(SECOND).await;
     let shared = answer(&c, "good").await;
     assert_eq!((shared.outcome, shared.age), (Outcome::L2, 61 * SECOND));
-    // It does not last longer than before.
+    // It is not fresh for longer than before.
     pass(LIFETIME - 61 * SECOND).await;
-    assert_eq!(outcome(&setup.node("d").await, "good").await, "could_not_ask");
+    assert_eq!(outcome(&setup.node("d").await, "good").await, "stale");
 }
 
 /// Discovery answers to both, so the setting is changed without a thought.
