@@ -57,3 +57,17 @@ async fn the_error_of_an_added_load_does_not_fail_a_slow_one() {
     node.expect(DOWN, Duration::ZERO).await;
     assert_eq!(first.await.unwrap(), "slow");
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_caller_that_adds_a_load_gets_no_value_from_before_an_invalidation() {
+    let setup = Setup::new();
+    let node = setup.node(plain()).await;
+    setup.respond(12 * SECOND, Ok(value("old")));
+    let first = node.spawn_read();
+    pass(11 * SECOND).await;
+
+    assert!(node.cache.invalidate_tag(TAG).await.unwrap());
+    setup.respond(5 * SECOND, Ok(value("new")));
+    node.expect("new", 5 * SECOND).await;
+    assert_eq!(first.await.unwrap(), "old");
+}

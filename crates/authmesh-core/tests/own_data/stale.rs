@@ -223,3 +223,16 @@ async fn impossible_times_are_refused() {
         assert!(error.contains(setting), "{error}");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn an_old_failure_does_not_hide_a_healthy_source() {
+    let setup = Setup::new();
+    let node = setup.warm_node().await;
+    pass(LIFETIME).await;
+    setup.respond(AT_ONCE, Err(DOWN));
+    node.expect("stale old", AT_ONCE).await;
+
+    pass(12 * SECOND).await;
+    setup.respond(100 * MS, Ok(value("new")));
+    node.expect("new", 100 * MS).await;
+}

@@ -68,3 +68,18 @@ async fn inactive_ends_the_stale_record() {
         }
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_token_that_was_inactive_while_l2_was_down_does_not_come_back() {
+    let (setup, _a) = expired().await;
+    let b = setup.node("b").await;
+    setup.provider.set_all_responses(Response::Inactive);
+    setup.cluster.set_available(false);
+    assert_eq!(outcome(&b, "good").await, "inactive");
+
+    setup.cluster.set_available(true);
+    setup.provider.go_down();
+    pass(120 * SECOND).await;
+    assert_eq!(outcome(&b, "good").await, "could_not_ask");
+    assert_eq!(outcome(&setup.node("c").await, "good").await, "could_not_ask");
+}

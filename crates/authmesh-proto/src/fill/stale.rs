@@ -1,4 +1,4 @@
-//! When an aging value is refreshed, when it is served stale, and when a hung load gets company.
+//! When an aging value is refreshed, when it is served stale, and when a caller adds a load.
 
 use core::time::Duration;
 
@@ -10,13 +10,15 @@ use crate::time::{Moment, Unix};
 pub const STALE_WAIT: Duration = Duration::from_millis(250);
 /// The time between two attempts to refresh a value.
 pub const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+/// After this long without a try, the source may have recovered, so readers wait for it again.
+const FAILURE_MEMORY: Duration = Duration::from_secs(10);
 /// How long a load without a timeout runs alone.
 const FIRST_HEDGE_DELAY: Duration = Duration::from_secs(10);
 
 /// A record with this tag may be served stale. No invalidation names it. Part of the format of L2.
 pub const STALE_TAG: ScopeId = ScopeId(*b"authmesh/stale/1");
 
-/// The ages of a value, each counted from now.
+/// The deadlines of a value, each counted from now.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Lifespan {
     /// When the last tenth of its lifetime begins.
@@ -95,6 +97,10 @@ impl RefreshSchedule {
     pub fn wait(&mut self, now: Moment) -> Duration {
         if now < self.fresh_until {
             return Duration::ZERO;
+        }
+        if now.since(self.next_try_at) > FAILURE_MEMORY {
+            self.next_try_at = now;
+            self.wait_until = None;
         }
         self.wait_until.get_or_insert(now.plus(STALE_WAIT)).since(now)
     }

@@ -8,13 +8,13 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use authmesh_proto::fill::{FillConfig, HedgeSchedule};
+use authmesh_proto::fill::HedgeSchedule;
 use authmesh_proto::freshness::{Dependency, Version};
 use authmesh_proto::ident::EntryName;
 use parking_lot::Mutex;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use tokio::sync::{oneshot, watch};
+use tokio::sync::watch;
 use tracing::Instrument as _;
 
 use super::{Cache, CacheState, Entry, Loader};
@@ -57,8 +57,6 @@ impl Progress {
 /// A caller's view of a flight.
 pub(super) struct Waiter {
     progress: watch::Receiver<Progress>,
-    /// The error of the load that this caller has added. It fails no other caller.
-    hedge_error: Option<oneshot::Receiver<AnyError>>,
 }
 
 impl Waiter {
@@ -75,12 +73,8 @@ impl Waiter {
     }
 
     pub(super) async fn result<E: Clone + 'static>(&mut self) -> Result<Arc<Entry>, CacheError<E>> {
-        let hedge_error = self.hedge_error.take();
-        let end = tokio::select! {
-            end = self.progress.wait_for(Progress::has_ended) => end.map_or(Progress::Aborted, |end| end.clone()),
-            Some(error) = async { hedge_error?.await.ok() } => Progress::Failed(error),
-        };
-        match end {
+        let end = self.progress.wait_for(Progress::has_ended).await;
+        match end.map_or(Progress::Aborted, |end| end.clone()) {
             Progress::Loaded(entry) => Ok(entry),
             Progress::Failed(error) => Err(error.downcast_ref().cloned().unwrap_or(CacheError::NoAnswer)),
             _ => Err(CacheError::NoAnswer),
@@ -93,7 +87,8 @@ pub(super) struct FlightHandle {
     shared: Arc<CacheState>,
     name: EntryName,
     progress: watch::Sender<Progress>,
-    is_hedge: bool,
+    /// For the caller that has added this fill. Its error fails no other caller.
+    hedge: Option<watch::Sender<Progress>>,
 }
 
 impl FlightHandle {
@@ -115,23 +110,35 @@ impl FlightHandle {
         self.progress.send_replace(next);
     }
 
-    /// Resolves when another fill has ended the flight, or when this fill would block the shutdown.
-    async fn abandoned(&self) {
-        let mut progress = self.progress.subscribe();
-        let drained = async {
-            self.shared.node.tasks.shutdown.cancelled().await;
-            tokio::time::sleep(DRAIN_TIMEOUT).await;
+    /// Resolves when another fill of the flight has a value for this fill's caller.
+    async fn overtaken(&self) -> Option<Arc<Entry>> {
+        let mut waiter = Waiter {
+            progress: self.progress.subscribe(),
         };
-        tokio::select! {
-            _ = progress.wait_for(Progress::has_ended) => {}
-            () = drained => {}
+        let entry = waiter.result::<()>().await.ok()?;
+        // The caller of a hedge may have arrived after an invalidation of the value's tags.
+        (self.hedge.is_none() || entry.is_current(&self.shared.node.validity)).then_some(entry)
+    }
+
+    /// A load that hangs must not block the shutdown.
+    async fn drained(&self) {
+        self.shared.node.tasks.shutdown.cancelled().await;
+        tokio::time::sleep(DRAIN_TIMEOUT).await;
+    }
+
+    fn finish(self, end: Progress) {
+        if self.hedge.is_none() || matches!(end, Progress::Loaded(_)) {
+            self.report(end.clone());
+        }
+        if let Some(hedge) = &self.hedge {
+            hedge.send_replace(end);
         }
     }
 }
 
 impl Drop for FlightHandle {
     fn drop(&mut self) {
-        if !self.is_hedge {
+        if self.hedge.is_none() {
             self.report(Progress::Aborted);
         }
     }
@@ -145,41 +152,37 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
         loader: T,
     ) -> (Waiter, Option<T>) {
         let (progress, role) = self.shared.enter_flight(name);
-        let mut waiter = Waiter {
-            progress: progress.subscribe(),
-            hedge_error: None,
+        let hedge = (role == Role::Hedge).then(|| watch::Sender::new(Progress::Started));
+        let waiter = Waiter {
+            progress: hedge.as_ref().unwrap_or(&progress).subscribe(),
         };
+        if role == Role::Wait {
+            return (waiter, Some(loader));
+        }
+
         let mut config = self.shared.namespace.fill_config(loader.wait_timeout());
-        let mut error_sender = None;
-        match role {
-            Role::Wait => return (waiter, Some(loader)),
-            Role::Load => {}
-            Role::Hedge => {
-                // The lock probably belongs to the load that hangs.
-                config = FillConfig { max_waits: 0, ..config };
-                let (sender, receiver) = oneshot::channel();
-                error_sender = Some(sender);
-                waiter.hedge_error = Some(receiver);
-            }
+        if role == Role::Hedge {
+            // The lock probably belongs to the load that hangs.
+            config.max_waits = 0;
         }
 
         let flight = FlightHandle {
             shared: Arc::clone(&self.shared),
             name,
             progress,
-            is_hedge: error_sender.is_some(),
+            hedge,
         };
         let cache = self.clone();
         let task = async move {
-            let result = tokio::select! {
-                result = cache.fill(name, config, loader, &flight) => result,
-                () = flight.abandoned() => return,
+            let end = tokio::select! {
+                result = cache.fill(name, config, loader, &flight) => match result {
+                    Ok(entry) => Progress::Loaded(entry),
+                    Err(error) => Progress::Failed(Arc::new(error)),
+                },
+                Some(entry) = flight.overtaken() => Progress::Loaded(entry),
+                () = flight.drained() => Progress::Aborted,
             };
-            match (result, error_sender) {
-                (Ok(entry), _) => flight.report(Progress::Loaded(entry)),
-                (Err(error), None) => flight.report(Progress::Failed(Arc::new(error))),
-                (Err(error), Some(caller)) => drop(caller.send(Arc::new(error))),
-            }
+            flight.finish(end);
         };
         let span = span!("authmesh.fill", authmesh.namespace = %self.shared.namespace.name);
         self.shared.node.tasks.spawn(task.instrument(span));
@@ -188,6 +191,7 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
 }
 
 /// What a caller does in a flight.
+#[derive(PartialEq)]
 enum Role {
     Load,
     Wait,

@@ -26,12 +26,18 @@ pub struct CacheRead<V> {
 
 struct Served {
     entry: Arc<Entry>,
+    /// Whether this is the old value of a refresh, which was checked after the caller had arrived.
+    is_fallback: bool,
     is_stale: bool,
 }
 
 impl Served {
     const fn fresh(entry: Arc<Entry>) -> Self {
-        Self { entry, is_stale: false }
+        Self {
+            entry,
+            is_fallback: false,
+            is_stale: false,
+        }
     }
 
     fn value<V: Send + Sync + 'static, E>(&self) -> Result<Arc<V>, CacheError<E>> {
@@ -139,7 +145,7 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
         // A caller that joined a flight tries again if its filter rejects the value, or if a tag of the value was
         // invalidated, perhaps before this caller arrived.
         let Some(loader) = unused_loader else { return Ok(served) };
-        if served.entry.is_current(&shared.node.validity) && is_acceptable(&served.entry) {
+        if served.is_fallback || (served.entry.is_current(&shared.node.validity) && is_acceptable(&served.entry)) {
             return Ok(served);
         }
         let (waiter, unused_loader) = self.join_or_start(name, loader);
@@ -210,6 +216,10 @@ impl CacheState {
             self.counters.hits.add();
         }
         entry.count_hit();
-        Served { entry, is_stale }
+        Served {
+            entry,
+            is_fallback: true,
+            is_stale,
+        }
     }
 }

@@ -21,10 +21,11 @@ mod rules;
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use authmesh_proto::ident::{EntryName, ScopeId};
 use authmesh_proto::statement::StatementBody;
-use authmesh_proto::time::Unix;
+use authmesh_proto::time::{Now, Unix};
 use parking_lot::Mutex;
 use serde::Serialize;
 
@@ -201,6 +202,25 @@ impl Upstream {
             all_inactive: diagnosis.is_some(),
             trouble: last_error.or(diagnosis),
         }
+    }
+
+    /// The expired response in L1 with its age, if it may be served stale.
+    pub(crate) fn stale_response(
+        &self,
+        node: &Node,
+        name: &EntryName,
+        now: Now,
+    ) -> Option<(Arc<ProviderResponse>, Duration)> {
+        let response = self.responses.cached_or_stale(name)?;
+        let age = response.stale_age(&self.rules, now)?;
+
+        // If this node could not read L2 when the provider said "inactive", it did not know of a record to invalidate.
+        let inactive_for = self.inactive.called_at(name).map(|at| now.boot.since(at));
+        if inactive_for.is_some_and(|time| time.as_secs() <= age.as_secs()) {
+            self.invalidate_everywhere(node, *name);
+            return None;
+        }
+        Some((response, age))
     }
 
     /// Invalidates an inactive token on all nodes.

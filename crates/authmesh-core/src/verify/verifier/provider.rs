@@ -374,10 +374,8 @@ impl Verifier {
                 (verdict, now.boot.since(entry.verified_at))
             }
             None => {
-                let response = upstream.responses.cached_or_stale(name)?;
-                let age = response
-                    .stale_age(&upstream.rules, now)
-                    .filter(|age| self.accepts_stale(*age))?;
+                let stale = upstream.stale_response(&self.shared.node, name, now);
+                let (response, age) = stale.filter(|(_, age)| self.accepts_stale(*age))?;
                 match self.judge_response(query, &response, now) {
                     Ok((verdict, _)) => (Ok(verdict), age),
                     Err(error @ VerifyError::Revoked(_)) => (Err(error), age),
