@@ -128,6 +128,8 @@ async fn without_redis_nodes_wait_until_a_dead_one_is_forgotten() {
     assert_eq!(receipt["state"], "unconfirmed", "{receipt}");
     assert!(names(&receipt["missing"]).contains(&"c"), "{receipt}");
 
+    assert_has(&expect_exit(&a, 1, &["status"]), &["members forget"]);
+
     // Live members cannot be forgotten by mistake.
     let output = expect_exit(&a, 1, &["members", "forget", "b", "--yes"]);
     assert_has(&output, &["b (", "is live"]);

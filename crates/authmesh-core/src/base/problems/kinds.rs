@@ -85,7 +85,8 @@ problem_kinds! {
         log: (WARN, "authmesh::reports::coherence"),
         summary: "this node is blind: it cannot prove that it has every revocation",
         remedy: "Restore the node's connection to Redis or to the other nodes. Until then, sensitive routes return \
-            503.",
+            503. If the node still waits for a member whose process has stopped for good, run `authmesh members forget \
+            NAME`.",
         recovery: "this node is coherent again: it has every revocation",
     }
     REDIS_UNAVAILABLE {
