@@ -68,7 +68,7 @@ ports:
     containerPort: {{ .Values.gossip.port }}
   {{- end }}
 # /livez checks only the process. A Redis or provider outage must not restart nodes, because they serve from L1 during it.
-# /readyz succeeds as soon as the node serves ordinary requests, and keeps succeeding during an outage.
+# /readyz succeeds as soon as the node can take traffic, and keeps succeeding during an outage.
 startupProbe:
   httpGet:
     path: /livez

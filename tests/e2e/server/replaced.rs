@@ -1,4 +1,4 @@
-//! Tests pods that crash and return at another address, here with other ports. Their names stay.
+//! Tests pods that crash and return at another address, here with other ports.
 
 use std::time::{Duration, Instant};
 
@@ -8,10 +8,11 @@ use authmesh_test_support::redis_server::RedisServer;
 use serde_json::{Value, json};
 
 use super::gossip::GossipNodes;
-use super::steps::coherent;
+use super::steps::{assert_has, coherent, log_line, revoke_subject};
 
 /// Time for the nodes to replace the former process. With Redis, they would drop it by themselves after 38 s.
 const REPLACEMENT_TIMEOUT: Duration = Duration::from_secs(30);
+const RECOVERY_TIMEOUT: Duration = Duration::from_secs(60);
 
 async fn members(node: &Authmesh) -> Vec<(String, bool)> {
     let list = node.admin_json("/v1/members").await;
@@ -91,4 +92,40 @@ async fn pods_return_at_another_address_without_redis() {
 #[tokio::test(flavor = "multi_thread")]
 async fn pods_return_at_another_address_with_redis() {
     a_pod_returns(Some(RedisServer::start(&[]).await)).await;
+}
+
+/// As in a Deployment, the new pod has another name. It outlives the last node that knew the crashed one.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_new_pod_recovers_from_a_crash_before_its_start() {
+    let setup = GossipNodes::new(Some(RedisServer::start(&[]).await)).await;
+    let carol = setup.cluster.token("carol").await;
+    let mut survivor = setup.node_with("survivor", 0, "").await;
+    log_line(&mut survivor, "starts a new cluster").await;
+    let mut crashed = setup.node_with("crashed", 1, "").await;
+    coherent(&[&survivor, &crashed], &carol).await;
+
+    crashed.process().kill();
+    let killed = Instant::now();
+    let mut new = setup.node_with("new", 2, "").await;
+    eventually("the new pod waits only for the crashed one", async || {
+        let health = new.admin_json("/v1/health").await;
+        health["gossip"]["waits_for"] == json!(["crashed"]) && new.verify(&carol).await.status == 200
+    })
+    .await;
+    new.get("/readyz").await.expect(503, "the survivor can sign users out");
+
+    survivor.stop().await;
+    eventually("the only pod takes the traffic", async || {
+        new.get("/readyz").await.status == 200
+    })
+    .await;
+    loop {
+        let receipt = revoke_subject(&new, "alice").await;
+        assert!(killed.elapsed() < RECOVERY_TIMEOUT, "{receipt}");
+        if receipt["state"] == "committed" && receipt["missing"] == json!([]) {
+            break;
+        }
+    }
+    coherent(&[&new], &carol).await;
+    assert_has(&log_line(&mut new, "never confirmed this node").await, &["WARN"]);
 }

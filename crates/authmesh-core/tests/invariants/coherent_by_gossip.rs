@@ -148,7 +148,7 @@ async fn a_joiner_holds_no_lease_before_every_member_knows_it() {
         let health = joiner.mesh.health();
         let gossip = health.gossip.unwrap();
         assert!(!health.coherent && !gossip.joined);
-        assert!(health.ready, "its revocations are loaded");
+        assert!(!health.ready, "`a` can take the traffic");
         assert_eq!(gossip.waits_for, ["b"]);
     }
     assert!(joiner.sees("b").await.unwrap().waited_for);

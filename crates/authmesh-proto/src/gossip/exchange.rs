@@ -285,6 +285,7 @@ impl Gossip {
                     self.remove_if_earlier_run(member_info);
                     self.view.learn_from_view(now.boot, member_info, cap);
                 }
+                self.view.await_members_known_to(&from);
                 let sender = self.view.get(&from);
                 if sender.is_some_and(|member| member.joined && member.coherent) {
                     self.view.drop_unlisted(now.boot, &members, &self.config);
@@ -448,6 +449,7 @@ impl Gossip {
             }
             return;
         }
+        self.view.await_members_known_to(&from);
         let Some(member) = self.view.get_mut(&from) else { return };
         if applied_count < evidence.created_count {
             // The member's changes do not go back to its first statement, so some statements are missing here.

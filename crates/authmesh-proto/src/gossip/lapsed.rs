@@ -4,6 +4,9 @@
 //! dropped from the view. The same can happen to this node, which then waits until every member has confirmed that its
 //! own view has this node.
 //!
+//! A *stranger* is a member that has never confirmed this node. It is dropped like any other member, although it may
+//! belong to a group that lives on by gossip alone. Such a group cannot be told from nodes that have crashed.
+//!
 //! Two partitioned groups of nodes may drop each other: the first while it reaches Redis, and the second when it gets
 //! Redis back. Both would then be coherent, because gossip alone renews the first group's leases for up to
 //! `redis_limit` (1 h). To rule that out, a node that returns to Redis would have to wait that long before it drops a
@@ -15,65 +18,139 @@
 //!   other group is a single member, because a lone node has no lease while Redis is unreachable.
 
 use alloc::collections::BTreeSet;
+use alloc::string::String;
 use alloc::vec::Vec;
 use core::time::Duration;
 
+use super::Gossip;
 use super::gone::MAX_GONE;
 use super::io::GossipConfig;
 use super::view::{Member, View};
 use crate::ident::Origin;
 use crate::time::Moment;
 
+/// What a node remembers of a member that it has dropped.
+#[derive(Debug, Clone)]
+pub(super) struct DroppedMember {
+    pub(super) at: Moment,
+    pub(super) name: String,
+    pub(super) was_stranger: bool,
+    /// Whether this node saw the registration lapse. Otherwise it followed the view of a coherent member.
+    pub(super) has_lapsed: bool,
+}
+
+impl Member {
+    const fn is_stranger(&self) -> bool {
+        !self.knows_me && !self.knew_me
+    }
+
+    /// Whether the member confirmed this node only before this node last registered.
+    const fn has_fallen_silent(&self) -> bool {
+        self.knew_me && !self.knows_me
+    }
+}
+
+impl Gossip {
+    /// The name of a member that was dropped because its registration lapsed, if it had never confirmed this node. If
+    /// that member still runs, it may be coherent without this node's revocations.
+    #[must_use]
+    pub fn dropped_stranger(&self, origin: &Origin) -> Option<&str> {
+        let member = self.view.dropped.get(origin)?;
+        (member.was_stranger && member.has_lapsed).then_some(&member.name)
+    }
+
+    /// Whether a member has just become due to be dropped. That takes one read of the registrations to remove the
+    /// member's, and another to see that it is gone. Later attempts are left to the periodic reads.
+    pub(crate) fn is_drop_due(&self, now: Moment) -> bool {
+        let mut deadlines = self.view.drop_deadlines(now, &self.config);
+        deadlines.any(|(_, deadline)| deadline < now && now <= deadline.plus(self.config.lease))
+    }
+
+    /// Behaves like an older release, which keeps a stranger for `redis_limit`. Call it before the first input.
+    #[doc(hidden)]
+    pub const fn keep_strangers(&mut self) {
+        self.view.keeps_strangers = true;
+    }
+}
+
 impl View {
-    /// Drops unregistered members once their leases must have ended. A member that knows this node cannot renew a lease
-    /// by gossip without this node's responses, so waiting `gone_after` is enough. A member that does not know this
-    /// node can renew its lease for up to `redis_limit`.
+    /// Drops the unreachable members that are overdue, and are not among the `registered` ones.
     pub(super) fn drop_lapsed(&mut self, now: Moment, registered: &BTreeSet<Origin>, config: &GossipConfig) {
-        let short_wait = config.gone_after;
-        let long_wait = config.redis_limit.max(config.gone_after);
-        let outnumbers = self.outnumbers_silent(now, config);
-        let is_overdue = |member: &Member, limit: Duration, since: Moment| {
-            !member.is_up && now.since(since.max(member.last_active)) > limit.saturating_add(config.lease)
-        };
+        // This node may itself have been dropped. Only its next registration shows which members still know it.
+        if self.registered_at.is_none() {
+            return;
+        }
+
         // A member whose registration is still in Redis assumes that no node has dropped it, so it must not be dropped.
-        let unlisted = self.members.iter().filter(|(origin, _)| !registered.contains(origin));
-        let lapsed = unlisted.filter(|(_, member)| {
-            let returned_at = self.reregistered_at.unwrap_or_default();
-            let limit = if self.joined && member.knows_me {
-                short_wait
-            } else {
-                long_wait
-            };
-            // Counts `limit` from the member's last activity alone.
-            is_overdue(member, limit, Moment::ORIGIN) || outnumbers && is_overdue(member, short_wait, returned_at)
-        });
-        let lapsed: Vec<Origin> = lapsed.map(|(origin, _)| *origin).collect();
+        let lapsed: Vec<Origin> = self
+            .drop_deadlines(now, config)
+            .filter(|(origin, deadline)| now > *deadline && !registered.contains(origin))
+            .map(|(origin, _)| origin)
+            .collect();
         for origin in lapsed {
-            self.drop_member(now, origin);
+            self.drop_member(now, origin, /* has_lapsed */ true);
             // The member may have registered again just before its registration was removed, and so hold a lease.
             self.removed.record_lapsed_lease(now.after_lease(config.lease));
         }
     }
 
-    /// Removes a member from the view, but not permanently: it may return.
-    pub(super) fn drop_member(&mut self, now: Moment, origin: Origin) {
-        self.remove_from_view(origin);
-        // Bounds the map. The evicted entry is arbitrary, since origins are random.
-        if self.dropped.len() >= MAX_GONE {
-            self.dropped.pop_first();
-        }
-        self.dropped.insert(origin, now);
+    /// The members that SWIM does not reach, each with the time after which it may be dropped.
+    fn drop_deadlines(&self, now: Moment, config: &GossipConfig) -> impl Iterator<Item = (Origin, Moment)> {
+        let may_be_outnumbered = self.has_lost_registration && !self.outnumbers_silent(now, config);
+        let registered_since = self.reregistered_at.unwrap_or_default();
+
+        let unreachable = self.members.iter().filter(|(_, member)| !member.is_up);
+        unreachable.map(move |(origin, member)| {
+            let longest_wait = member.last_active.plus(config.redis_limit.max(config.gone_after));
+            let wait_until = if member.knows_me {
+                // The member cannot renew a lease by gossip without this node's responses.
+                member.last_active.plus(config.gone_after)
+            } else if may_be_outnumbered && member.has_fallen_silent() || self.keeps_strangers && member.is_stranger() {
+                longest_wait
+            } else {
+                // Until this node registered, Redis may have had a registration on which the member still relies.
+                let silent_since = member.last_active.max(registered_since);
+                silent_since.plus(config.gone_after).min(longest_wait)
+            };
+            (*origin, wait_until.plus(config.lease))
+        })
     }
 
-    /// Whether this node's group is the larger one, so that the silent members lose their leases once their own
-    /// registrations lapse. A member is silent if it has not confirmed this node since this node's registration lapsed.
+    /// Removes a member from the view, but not permanently: it may return.
+    pub(super) fn drop_member(&mut self, now: Moment, origin: Origin, has_lapsed: bool) {
+        let Some(member) = self.members.get(&origin) else {
+            return;
+        };
+        let dropped = DroppedMember {
+            at: now,
+            name: member.name.clone(),
+            was_stranger: member.is_stranger(),
+            has_lapsed,
+        };
+        self.remove_from_view(origin);
+
+        // The oldest entry goes, because members may still list a recent one, and would bring it back.
+        if self.dropped.len() >= MAX_GONE
+            && let Some((&oldest, _)) = self.dropped.iter().min_by_key(|(_, member)| member.at)
+        {
+            self.dropped.remove(&oldest);
+        }
+        self.dropped.insert(origin, dropped);
+    }
+
+    /// Whether this node's group is the larger one, so that the members that have fallen silent lose their leases once
+    /// their own registrations lapse.
     fn outnumbers_silent(&self, now: Moment, config: &GossipConfig) -> bool {
         // The other group counts its drops only for `redis_limit`. After that, it may not know that it is smaller.
         let is_recent = self.known_at.is_some_and(|at| now.since(at) <= config.redis_limit);
-        let silent_count = self.members.values().filter(|member| !member.knows_me).count();
+        let silent_count = self
+            .members
+            .values()
+            .filter(|member| member.has_fallen_silent())
+            .count();
         let confirming = self.members.values().filter(|member| member.knows_me && member.joined);
         // `confirming` excludes this node, so `<=` means that this node's group is strictly larger.
-        self.joined && is_recent && (silent_count == 1 || silent_count <= confirming.count())
+        is_recent && (silent_count == 1 || silent_count <= confirming.count())
     }
 
     /// For how long after its last Redis proof this node may renew its lease by gossip alone.
@@ -81,7 +158,7 @@ impl View {
         let recent_drops = self
             .dropped
             .values()
-            .filter(|at| proof_at.since(**at) <= config.redis_limit);
+            .filter(|member| !member.was_stranger && proof_at.since(member.at) <= config.redis_limit);
         // `members` excludes this node, so `>` means that the group has dropped at least as many as it keeps.
         match recent_drops.count() > self.members.len() {
             // This node's lease must end before the larger group drops it, which is `gone_after` plus a lease after it
@@ -98,10 +175,13 @@ impl View {
     pub(super) fn on_registered(&mut self, now: Moment, sent_at: Moment) {
         // Members drop a node only after its registration is gone, so a mere renewal needs no confirmations.
         if self.registered_at.is_none() {
+            self.has_lost_registration = self.joined && self.reregistered_at.is_some();
             // Any member may have dropped this node, so each of them must confirm again that it knows it.
             self.reregistered_at = Some(now);
             self.is_known_to_all = false;
             for member in self.members.values_mut() {
+                member.knew_me |= member.knows_me;
+                member.is_latecomer = false;
                 // A member without a gossip address cannot confirm, so it is not awaited.
                 member.knows_me = member.address.is_empty();
             }

@@ -29,6 +29,7 @@ mod clocks;
 mod exchange;
 mod gone;
 mod io;
+mod join;
 mod lapsed;
 pub mod message;
 mod recent;
@@ -260,7 +261,7 @@ impl Gossip {
         self.view.newest_proof
     }
 
-    /// The members that have not confirmed yet that they know this node. It joins once all of them have.
+    /// The members that have not confirmed yet that they know this node.
     pub fn waits_for(&self) -> impl Iterator<Item = MemberInfo> + '_ {
         let unaware = self.view.iter().filter(|(_, member)| !member.knows_me);
         unaware.filter_map(|(origin, _)| self.view.member_info(origin))

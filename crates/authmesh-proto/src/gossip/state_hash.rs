@@ -132,6 +132,7 @@ impl View {
             members_digest: _,
             gone,
             dropped,
+            keeps_strangers: _,
             removed,
             changes,
             forgotten,
@@ -145,6 +146,7 @@ impl View {
             own_proof,
             registered_at,
             reregistered_at,
+            has_lost_registration,
             known_at,
             registrations_read_at,
             seeds,
@@ -163,6 +165,8 @@ impl View {
                 last_active,
                 was_renewed,
                 knows_me,
+                knew_me,
+                is_latecomer,
                 evidence,
                 synced_version,
                 synced,
@@ -177,6 +181,7 @@ impl View {
                 next_poll,
             } = member;
             (origin, address, name, is_up, was_renewed, knows_me, lists_gone_run).hash(hasher);
+            (!knows_me).then_some((knew_me, is_latecomer)).hash(hasher);
             if config.gone_after != Duration::MAX {
                 let max_idle = config.gone_after.max(config.redis_limit).saturating_add(lease);
                 age(now, Some(*last_active), max_idle).hash(hasher);
@@ -203,12 +208,17 @@ impl View {
         removed.hash_state(now).hash(hasher);
         (&gone.origins, changes.len(), forgotten, joined, is_known_to_all, loaded).hash(hasher);
         let redis_limit = zero_if_unlimited(config.redis_limit);
-        for (origin, at) in dropped {
-            (origin, age(now, Some(*at), redis_limit.saturating_mul(2))).hash(hasher);
+        for (origin, member) in dropped {
+            (
+                origin,
+                member.was_stranger,
+                age(now, Some(member.at), redis_limit.saturating_mul(2)),
+            )
+                .hash(hasher);
         }
         let max_idle = config.gone_after.saturating_add(lease);
         age(now, *reregistered_at, zero_if_unlimited(max_idle)).hash(hasher);
-        age(now, *known_at, redis_limit).hash(hasher);
+        (has_lost_registration, age(now, *known_at, redis_limit)).hash(hasher);
         let join_seeds = seeds.as_ref().filter(|_| !has_joined);
         join_seeds.map(|seeds| (seeds.resolved, &seeds.addresses)).hash(hasher);
         (newest_proof.is_some(), age(now, *newest_proof, redis_limit.max(lease))).hash(hasher);

@@ -1,7 +1,7 @@
 //! The *view*: the members that this node knows, what each of them is known to have applied, and the lease that
 //! follows.
 //!
-//! - A node has *joined* once every member has confirmed that its own view has the node.
+//! - A node has *joined* once the members have confirmed that their own views have the node.
 //! - A run is *gone* once it has left or was removed, and cannot return. A node is *forgotten* if its own run is gone.
 //!
 //! Evidence is transitive. If this node has applied everything that P had, and P everything that M had, then this node
@@ -21,6 +21,7 @@ use core::time::Duration;
 use super::bootstrap::Seeds;
 use super::gone::{GoneRuns, ViewDigests, member_digest};
 use super::io::GossipConfig;
+use super::lapsed::DroppedMember;
 use super::message::MemberInfo;
 use super::removed::RemovedMembers;
 use crate::ident::Origin;
@@ -46,6 +47,10 @@ pub(super) struct Member {
     pub(super) was_renewed: bool,
     /// Whether the member has confirmed this node, since this node's registration last lapsed.
     pub(super) knows_me: bool,
+    /// Whether the member had confirmed this node before that.
+    pub(super) knew_me: bool,
+    /// Whether the member appeared so late that this node may join without its confirmation.
+    pub(super) is_latecomer: bool,
     /// This node has applied everything that the member had applied at this instant.
     pub(super) evidence: Option<Moment>,
     /// This node has applied all of the member's changes up to this version.
@@ -88,8 +93,10 @@ pub(super) struct View {
     pub(super) members_digest: u64,
     /// The runs that have left or were removed for good.
     pub(super) gone: GoneRuns,
-    /// Members that were dropped because their registration lapsed, and when. They return when they send something.
-    pub(super) dropped: BTreeMap<Origin, Moment>,
+    /// Members that were dropped because their registration lapsed. They return when they send something.
+    pub(super) dropped: BTreeMap<Origin, DroppedMember>,
+    /// Whether members that never confirmed this node are kept for `redis_limit`, as in older releases.
+    pub(super) keeps_strangers: bool,
     /// Removed members that may still hold a lease.
     pub(super) removed: RemovedMembers,
     /// The additions and removals of members that are not yet reported to the operator.
@@ -115,6 +122,8 @@ pub(super) struct View {
     pub(super) registered_at: Option<Moment>,
     /// When this node learned that its lapsed registration had been written again.
     pub(super) reregistered_at: Option<Moment>,
+    /// Whether this node's registration has gone missing since the node joined.
+    pub(super) has_lost_registration: bool,
     /// When all members were last known to have this node in their views.
     pub(super) known_at: Option<Moment>,
     /// The instant before the newest read of all registrations.
@@ -132,6 +141,7 @@ impl View {
             members_digest: 0,
             gone: GoneRuns::default(),
             dropped: BTreeMap::new(),
+            keeps_strangers: false,
             removed: RemovedMembers::default(),
             changes: Vec::new(),
             forgotten: false,
@@ -144,6 +154,7 @@ impl View {
             own_proof: None,
             registered_at: None,
             reregistered_at: None,
+            has_lost_registration: false,
             known_at: None,
             registrations_read_at: None,
             seeds: None,
@@ -237,6 +248,7 @@ impl View {
             address: member_info.address.clone(),
             name: member_info.name.clone(),
             predates_join: !self.joined,
+            is_latecomer: self.are_new_members_late(),
             heard_at: now,
             last_active: now,
             announced_at: now,
@@ -333,7 +345,7 @@ impl View {
         });
         let unreachable: Vec<Origin> = unreachable.map(|(origin, _)| *origin).collect();
         for origin in unreachable {
-            self.drop_member(now, origin);
+            self.drop_member(now, origin, /* has_lapsed */ false);
         }
     }
 
@@ -417,37 +429,6 @@ impl View {
         ages.filter(|(_, age)| **age != u8::MAX)
             .map(|(origin, age)| (origin, Duration::from_nanos(AGE_STEP_NANOS * u64::from(*age))))
             .collect()
-    }
-
-    /// Joins the cluster if all members have this node in their views. Returns whether this call made the node join.
-    pub(super) fn try_join(&mut self, now: Moment, config: &GossipConfig) -> bool {
-        if self.forgotten || self.joined && (self.is_known_to_all || !config.has_log) {
-            return false;
-        }
-        if !self.members.values().all(|member| member.knows_me) {
-            return false;
-        }
-        // If two nodes join at once, the one that reads the registrations last sees the other.
-        let knows_all_members = self.is_registered(now, config)
-            && self.registrations_read_at.is_some()
-            && self.registrations_read_at >= self.reregistered_at;
-        self.is_known_to_all |= knows_all_members;
-        self.update_known_at();
-        if self.joined {
-            return false;
-        }
-        let has_joined_member = self.members.values().any(|member| member.joined);
-        self.joined = match config.has_log {
-            true => (knows_all_members || has_joined_member) && self.loaded,
-            // The node joins an existing cluster, or bootstraps one if enough nodes have met.
-            false => has_joined_member && self.loaded || self.may_bootstrap(now, config),
-        };
-        self.loaded |= self.joined;
-        if self.joined {
-            self.awaits_cluster = false;
-            self.known_at = Some(now);
-        }
-        self.joined
     }
 
     /// Whether the node has a lease. `redis_end`: when the lease from this node's own Redis proofs ends.

@@ -478,7 +478,7 @@ impl<S: SafetyRules> NodeMachine<S> {
                 log_reader::Action::Report(event) => self.on_log_reader_event(event),
             }
         }
-        self.forward_proof();
+        self.forward_proof(now);
     }
 
     /// Reports an event. If the log reader has adopted an epoch or reloaded a channel, it has invalidated the channel's
@@ -555,7 +555,7 @@ impl<S: SafetyRules> NodeMachine<S> {
     }
 
     /// Forwards the log reader's proof to gossip, after all inputs that the proof relies on.
-    fn forward_proof(&mut self) {
+    fn forward_proof(&mut self, now: Now) {
         if !self.config.shares_log || self.gossip.is_none() {
             return;
         }
@@ -573,6 +573,10 @@ impl<S: SafetyRules> NodeMachine<S> {
             self.forwarded_proof_time = proven;
             self.work
                 .extend(proven.map(|at| Work::Gossip(gossip::Input::Proven(at))));
+            // A drop needs a fresh proof, and the periodic reads alone would delay it by up to two periods.
+            if self.gossip.as_ref().is_some_and(|gossip| gossip.is_drop_due(now.boot)) {
+                self.request_members(None);
+            }
         }
     }
 

@@ -163,7 +163,7 @@ impl<S: SafetyRules> NodeMachine<S> {
             || !self.rules.on(SafetyRule::AwaitWriters)
         {
             self.writer_check = WriterCheck::Passed;
-            return self.forward_proof();
+            return self.forward_proof(now);
         }
         if matches!(self.writer_check, WriterCheck::Loading) && self.log_reader.loaded() && !self.wait.is_pending() {
             self.writer_check = WriterCheck::Polling {

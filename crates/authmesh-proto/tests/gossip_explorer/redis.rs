@@ -6,6 +6,8 @@ use authmesh_proto::gossip::{Input, Registered};
 use authmesh_proto::ident::Origin;
 use authmesh_proto::statement::Statement;
 
+use crate::gossip_explorer::scenarios::Control;
+use crate::gossip_explorer::tamper;
 use crate::gossip_explorer::world::{NodeIndex, Record, STATEMENTS, Seen, StatementIndex, World, body, moment, ticks};
 
 impl World {
@@ -36,6 +38,7 @@ impl World {
     fn read_registrations(&mut self, at: NodeIndex) -> Vec<Origin> {
         let tick = self.tick;
         let records = self.records.clone();
+        let control = self.control;
         let Some(node) = self.node_mut(at) else {
             return Vec::new();
         };
@@ -72,6 +75,9 @@ impl World {
             .filter(has_lapsed)
             .map(|member| member.info.origin)
             .collect();
+        if control == Some(Control::SilentNotAwaited) {
+            tamper::skip_silent_members(&node.machine, &mut list);
+        }
         self.input(at, Input::Registered(moment(self.tick), list));
         lapsed
     }

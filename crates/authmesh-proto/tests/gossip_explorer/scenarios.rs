@@ -25,6 +25,8 @@ pub(crate) enum Control {
     DropAtOnce,
     /// A logged statement is confirmed although members may consider its origin gone.
     CommittedUnvouched,
+    /// A joining node stops awaiting silent members once a coherent member has confirmed it.
+    SilentNotAwaited,
 }
 
 /// Whether SWIM declares a member down if no link reaches it in a round.
@@ -196,7 +198,9 @@ const THREE: Scenario = Scenario {
 
 const LINK_01: u16 = 1;
 const LINK_02: u16 = 2;
+const LINK_03: u16 = 4;
 const LINK_12: u16 = 8;
+const LINK_13: u16 = 16;
 const LINK_23: u16 = 32;
 
 const CUTS: Scenario = Scenario {
@@ -324,6 +328,59 @@ const LAPSE_AND_JOIN: Scenario = Scenario {
     ..THREE
 };
 
+/// Node 3 joins, and reaches only node 2, which may leave before nodes 0 and 1 have learned of node 3.
+const CONFIRMER_LEAVES: Scenario = Scenario {
+    name: "three and one that comes and reaches only one, which leaves",
+    joiners: 1,
+    redis_always: (0b1100, 0b1100),
+    links_always: LINK_01 | LINK_23,
+    links: &[LINK_02 | LINK_12],
+    ticks: 7,
+    mode: FORWARDS,
+    statements: &[0b1000],
+    commits: 0b1000,
+    may_end: 0b0100,
+    budget: Budget {
+        join: 1,
+        leave: 1,
+        ..NO_CHANGES
+    },
+    ..THREE
+};
+
+/// Node 2 joins with Redis, and node 3 without. They never reach each other, and either may come first.
+const LATECOMER: Scenario = Scenario {
+    name: "two, one that comes with Redis and one without",
+    members: 2,
+    joiners: 2,
+    redis_always: (0b0100, 0b0100),
+    links_always: LINK_01,
+    links: &[LINK_02 | LINK_12, LINK_03 | LINK_13],
+    ticks: 5,
+    mode: FORWARDS,
+    statements: &[0b1000],
+    commits: 0,
+    budget: Budget { join: 2, ..NO_CHANGES },
+    ..THREE
+};
+
+/// Nodes 1 and 2 join while node 0 is cut off, and drop it although it has never confirmed them.
+const STRANGER: Scenario = Scenario {
+    name: "one that lapses, and two that come and drop it",
+    members: 1,
+    joiners: 2,
+    redis_always: (0b110, 0b110),
+    redis_units: &[],
+    links: &[LINK_12],
+    links_always: 0,
+    apart: 0,
+    ticks: 9,
+    statements: &[0b010],
+    commits: 0b010,
+    budget: Budget { join: 2, ..NO_CHANGES },
+    ..LAPSE
+};
+
 /// The ordinary run.
 pub(crate) const SCENARIOS: &[Scenario] = &[
     CUTS,
@@ -344,6 +401,9 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     },
     UNWRITTEN,
     LAPSE_AND_JOIN,
+    CONFIRMER_LEAVES,
+    LATECOMER,
+    STRANGER,
     Scenario {
         name: "two, one lapses and is dropped",
         members: 2,
@@ -448,4 +508,5 @@ pub(crate) const CONTROLS: &[(Control, Scenario)] = &[
     (Control::Unvouched, LAPSE),
     (Control::DropAtOnce, UNWRITTEN),
     (Control::CommittedUnvouched, LAPSE_AND_COMMIT),
+    (Control::SilentNotAwaited, CONFIRMER_LEAVES),
 ];

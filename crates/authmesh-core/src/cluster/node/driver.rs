@@ -467,8 +467,7 @@ async fn execute_call(node: &Node, call: Call) -> Option<CallResult> {
 
 /// If Redis is empty, a node cannot know whether the cluster is new or used another Redis until now.
 fn warn_of_new_cluster(node: &Node) {
-    let has_no_cluster_data =
-        !node.was_coherent() && node.uses_redis() && node.gossip().is_none() && node.revocations().is_empty();
+    let has_no_cluster_data = !node.was_coherent() && node.uses_redis() && node.revocations().is_empty();
     if has_no_cluster_data {
         tracing::warn!(
             target: "authmesh::node",
@@ -788,6 +787,21 @@ fn statement_label(name: &StatementId) -> String {
     format!("{}/{}/{}", hex::encode(name.origin.0), name.channel, name.counter)
 }
 
+fn warn_of_dropped_stranger(node: &Node, origin: &Origin) {
+    let name = node
+        .machine()
+        .gossip()
+        .and_then(|gossip| gossip.dropped_stranger(origin).map(str::to_owned));
+    if let Some(name) = name {
+        tracing::warn!(
+            target: TARGET,
+            %name,
+            "removed a member that never confirmed this node and no longer registers in Redis. It has probably \
+             crashed. If it still runs, stop it or restore its connections, because it may accept revoked tokens"
+        );
+    }
+}
+
 fn report_gossip(node: &Node, event: &gossip::Event) {
     let counters = &node.counters;
     match event {
@@ -796,6 +810,7 @@ fn report_gossip(node: &Node, event: &gossip::Event) {
         }
         gossip::Event::Left(origin) => {
             tracing::info!(target: TARGET, origin = hex::encode(origin.0), "a member was removed from this node's member list");
+            warn_of_dropped_stranger(node, origin);
         }
         gossip::Event::SelfJoined => {
             tracing::info!(target: TARGET, "every member has added this node to its member list; this node can now become coherent")

@@ -506,7 +506,7 @@ impl AuthMesh {
     }
 
     /// Waits up to `at_most` until the node has loaded the revocations and is coherent, and returns whether it is.
-    /// A node rejects all requests until it is ready ([`AuthMesh::is_ready`]).
+    /// A node may reject all requests until it is ready ([`AuthMesh::is_ready`]).
     pub async fn wait_for_revocations(&self, at_most: Duration) -> bool {
         let wait = async {
             let mut poll_interval = tokio::time::interval(Duration::from_millis(5));
@@ -532,6 +532,7 @@ impl AuthMesh {
     }
 
     /// Whether the node can take traffic: it has been coherent, or the default policy lets it serve while it is blind.
+    /// A node that is still joining its cluster leaves the traffic to coherent members, for at most 60 s.
     ///
     /// A node that was coherent once stays ready, even if [`Policy::when_blind`] rejects requests: an outage must not
     /// remove all nodes from the load balancer. A node that was removed from the cluster ([`AuthMesh::forget_member`])
@@ -539,7 +540,10 @@ impl AuthMesh {
     #[must_use]
     pub fn is_ready(&self) -> bool {
         let node = self.node();
-        !node.is_forgotten() && (node.was_coherent() || self.verifier().check_coherence(node.now()).is_ok())
+        if node.is_forgotten() {
+            return false;
+        }
+        node.was_coherent() || self.verifier().check_coherence(node.now()).is_ok() && !node.delays_readiness()
     }
 
     /// Whether a restart of this node loses its revocations: it has no Redis, no gossip and no

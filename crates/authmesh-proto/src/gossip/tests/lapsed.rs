@@ -198,3 +198,19 @@ fn nodes_that_have_dropped_most_members_need_redis() {
     net.secs(10);
     assert!(left.iter().all(|number| !net.coherent(*number)));
 }
+
+/// The two silent members may have dropped the node, and live on by gossip.
+#[test]
+fn a_node_that_has_lost_its_registration_waits_an_hour_for_a_larger_group() {
+    let (mut net, left) = after_outage(3, 2);
+    net.secs(10);
+    net.input(1, Input::Unregistered);
+    // A read that shows the loss arrives before the node has registered again.
+    net.input(1, Input::Proven(net.now.boot));
+    net.input(1, Input::Registered(net.now.boot, Vec::new()));
+
+    net.redis(&left, 3500);
+    assert!(!net.coherent(1));
+    net.redis(&left, 100);
+    assert!(net.coherent(1));
+}

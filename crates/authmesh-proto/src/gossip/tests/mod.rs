@@ -9,6 +9,7 @@ use crate::ident::EntryName;
 use crate::statement::StatementBody;
 
 mod bootstrap;
+mod crashes;
 mod gone;
 mod histories;
 mod lapsed;

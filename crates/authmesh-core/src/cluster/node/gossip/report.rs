@@ -112,6 +112,14 @@ impl Node {
         })
     }
 
+    /// See [`Gossip::delays_readiness`].
+    pub(crate) fn delays_readiness(&self) -> bool {
+        let now = self.monotonic_now();
+        self.machine()
+            .gossip()
+            .is_some_and(|gossip| gossip.delays_readiness(now))
+    }
+
     pub(crate) fn gossip_stats(&self) -> Option<GossipStats> {
         let counts = self.gossip()?.counts();
         let machine = self.machine();

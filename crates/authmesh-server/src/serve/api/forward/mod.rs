@@ -130,7 +130,7 @@ impl FastPath for ForwardState {
     }
 }
 
-/// Ready once the revocations are loaded. Liveness does not depend on Redis or issuers.
+/// Ready once the node can take traffic. Liveness does not depend on Redis or issuers.
 async fn ready(State(app): State<Arc<ForwardState>>) -> (StatusCode, String) {
     if app.mesh.is_ready() {
         return (StatusCode::OK, "ready\n".to_owned());
@@ -145,7 +145,7 @@ async fn ready(State(app): State<Arc<ForwardState>>) -> (StatusCode, String) {
             missing_nodes.join(", ")
         ),
     };
-    let text = format!("the revocations are not loaded yet{cause}\n");
+    let text = format!("the node has not joined its cluster, or the revocations are not loaded yet{cause}\n");
     (StatusCode::SERVICE_UNAVAILABLE, text)
 }
 
