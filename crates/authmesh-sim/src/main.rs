@@ -28,6 +28,7 @@ Usage: authmesh-sim [OPTIONS]
   --demotions         demote primaries while connections to them stay open
   --receipts          revoke while some nodes learn of it late, or lose their registration
   --replacements      start a node again at another address while its former start lives on, cut off
+  --deployments       rolling updates, crash loops, rollbacks and scaling, with new names and addresses
   --aged              let two days pass in each run, with the transports that --transports names
   --limits            raise the longest lifetime of tokens, with the transports that --transports names
   --month             a month of deployments, crashes, faults of Redis and of operators, in which nodes sleep most of the time
@@ -89,6 +90,7 @@ struct Options {
     demotions: bool,
     receipts: bool,
     replacements: bool,
+    deployments: bool,
     passes_two_days: bool,
     raises_token_lifetime: bool,
     month: bool,
@@ -132,6 +134,7 @@ fn parse_options(mut arguments: impl Iterator<Item = String>) -> Result<Option<O
             "--demotions" => options.demotions = true,
             "--receipts" => options.receipts = true,
             "--replacements" => options.replacements = true,
+            "--deployments" => options.deployments = true,
             "--aged" => options.passes_two_days = true,
             "--limits" => options.raises_token_lifetime = true,
             "--month" => options.month = true,
@@ -159,6 +162,7 @@ fn parse_options(mut arguments: impl Iterator<Item = String>) -> Result<Option<O
         options.demotions,
         options.receipts,
         options.replacements,
+        options.deployments,
         options.month,
         options.day,
         options.issuers,
@@ -170,7 +174,7 @@ fn parse_options(mut arguments: impl Iterator<Item = String>) -> Result<Option<O
     ];
     if mode_flags.into_iter().filter(|is_given| *is_given).count() > 1 {
         return Err(
-            "--nodes, --transports, --demotions, --receipts, --replacements, --aged, --limits, --month, --day, --issuers and --trap choose the scenario: give only one of them"
+            "--nodes, --transports, --demotions, --receipts, --replacements, --deployments, --aged, --limits, --month, --day, --issuers and --trap choose the scenario: give only one of them"
                 .into(),
         );
     }
@@ -195,12 +199,13 @@ fn simulate_cluster(seed: u64, options: &Options) -> Outcome {
         None if options.demotions => Scenario::demoted(seed),
         None if options.receipts => Scenario::receipts(seed),
         None if options.replacements => Scenario::replaced(seed),
+        None if options.deployments => Scenario::deployments(seed),
         None if options.raises_token_lifetime => Scenario::limits(seed, options.transports.unwrap_or(Transports::Both)),
         None if options.passes_two_days => Scenario::aged(seed, options.transports.unwrap_or(Transports::Both)),
         None => match (options.trap, options.transports) {
             (Some(trap), _) => Scenario::trap(seed, trap),
             (None, Some(transports)) => Scenario::with_transports(seed, transports),
-            (None, None) => Scenario::mixed(seed),
+            (None, None) => Scenario::random(seed),
         },
     };
     scenario.deposed_writes = options.deposed_writes;

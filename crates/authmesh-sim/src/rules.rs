@@ -122,6 +122,10 @@ pub enum Defect {
     LaterClockIgnored,
     /// A cutoff moves to the latest known time, however far that is.
     CutoffUncapped,
+    /// A node waits an hour for a crashed member that has never confirmed it.
+    StrangersKept,
+    /// A joining node is ready as soon as it has loaded the revocations.
+    ReadyBeforeJoin,
 }
 
 impl Defect {
@@ -157,6 +161,9 @@ impl Defect {
 
     /// Defects that leave nodes blind after an outage.
     pub const FOR_OUTAGES: [Self; 1] = [Self::LapsedAsksAll];
+
+    /// Defects that make sign-outs fail after a crash.
+    pub const FOR_DEPLOYMENTS: [Self; 2] = [Self::StrangersKept, Self::ReadyBeforeJoin];
 
     /// Defects that need more random seeds than a test can run. For the first, two primaries must alternate while a tag
     /// invalidation is lost. The second needs a late response just before a cut, and has a test of its own.
@@ -217,6 +224,7 @@ impl Defect {
             .chain(Self::FOR_RECEIPTS)
             .chain(Self::FOR_REPLACEMENT)
             .chain(Self::FOR_OUTAGES)
+            .chain(Self::FOR_DEPLOYMENTS)
             .chain(Self::FOR_AGE)
             .chain(Self::FOR_STARTS)
             .chain(Self::FOR_NEWCOMERS)

@@ -53,9 +53,9 @@ pub enum Excuse {
     /// A node joined just as an operator removed a running member, and reported a revocation as applied on all nodes,
     /// although that member lacked it.
     JoinDuringRemoval,
-    /// A node waited for a member that had died before the node joined.
-    DeathBeforeJoin,
-    /// Without Redis, fewer nodes were running than the setting `gossip.expect` requires to form a new cluster.
+    /// A new node took two or more running nodes for crashed, because they reached neither Redis nor that node.
+    CutOffGroup,
+    /// Without Redis, fewer nodes were running than `gossip.expect` and the seeds require to form a new cluster.
     TooFewNodes,
     /// A running node stayed blind, because it was removed by an operator or by a new node with the same name.
     RemovedNode,
@@ -119,7 +119,7 @@ const LIMITS: [(Excuse, [u64; 3]); 31] = [
     (Excuse::UnheardLeave, [1, 2, 0]),
     (Excuse::CrashWithoutRedis, [1, 2, 0]),
     (Excuse::JoinDuringRemoval, [4, 0, 0]),
-    (Excuse::DeathBeforeJoin, [1, 0, 0]),
+    (Excuse::CutOffGroup, [25, 0, 0]),
     (Excuse::TooFewNodes, [1, 0, 0]),
     (Excuse::RemovedNode, [1, 0, 0]),
     (Excuse::RemovalWithoutRedis, [25, 0, 0]),

@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use authmesh_proto::crypto::ScopeKind;
-use authmesh_proto::ident::{ChannelId, Nonce, ScopeId, StatementId};
+use authmesh_proto::ident::{ChannelId, Nonce, Origin, ScopeId, StatementId};
 use authmesh_proto::statement::{Condition, Revocation, RevocationKey, StatementBody};
 use authmesh_proto::time::Unix;
 
@@ -46,8 +46,9 @@ pub struct Expectation {
     pub confirmed: u64,
     /// Like `confirmed`, but without the invalidations of which no copy is left.
     pub recoverable: u64,
-    /// Why the node could miss the invalidations of other coherent nodes at that time.
-    pub split: Option<Excuse>,
+    /// The oldest valid version according to the other side of a split, and the excuse for missing it. `binding`,
+    /// `confirmed` and `recoverable` leave that side out.
+    pub split: Option<(u64, Excuse)>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -67,6 +68,8 @@ struct Copies {
     entries: BTreeMap<Nonce, (ChannelId, Nanos)>,
     /// The runs that have applied the statement.
     holders: BTreeSet<RunId>,
+    /// The runs that have reported it as confirmed. Several nodes can make the same revocation.
+    senders: BTreeSet<Origin>,
     /// When its sender first learned that Redis or every member has it. Without gossip: when it first reached the log.
     confirmed_at: Option<Nanos>,
     /// When its receipt became complete, which means that every member had confirmed it.
@@ -97,6 +100,11 @@ impl Copies {
     /// Whether the statement was confirmed at least a lease ago, even if it was lost afterwards.
     fn is_confirmed_a_lease_ago(&self, now: Nanos) -> bool {
         self.confirmed_at.is_some_and(|at| at + LEASE <= now)
+    }
+
+    /// The excuse for missing the statement, if `split` has one for its sender.
+    fn excuse(&self, split: impl Fn(Origin) -> Option<Excuse>) -> Option<Excuse> {
+        self.senders.iter().copied().find_map(split)
     }
 
     /// Whether the statement is in no log and on no running node.
@@ -291,6 +299,7 @@ impl Checker {
             None => self.invalidations.get_mut(&id).map(|record| &mut record.copies),
         };
         let Some(copies) = copies else { return };
+        copies.senders.insert(id.origin);
         copies.confirmed_at.get_or_insert(now);
         if everywhere {
             copies.receipt_at.get_or_insert(now);
@@ -413,7 +422,7 @@ impl Checker {
         }
     }
 
-    /// The oldest versions of a key that a node may return now.
+    /// The oldest versions of a key that a node may return now. `split` says why it may miss a sender's statements.
     #[must_use]
     pub fn expectation(
         &self,
@@ -421,17 +430,19 @@ impl Checker {
         key: usize,
         now: Nanos,
         is_coherent: bool,
-        split: Option<Excuse>,
+        split: impl Fn(Origin) -> Option<Excuse> + Copy,
     ) -> Expectation {
         // Versions only increase, so the newest matching invalidation decides. A blind node gets 0, which allows all.
+        let invalidations = self.invalidations_by_key[key]
+            .iter()
+            .rev()
+            .take_while(|_| is_coherent)
+            .filter_map(|(id, version)| Some((&self.invalidations.get(id)?.copies, *version)));
         let newest_version = |is_match: &dyn Fn(&Copies) -> bool| {
-            let mut invalidations = self.invalidations_by_key[key].iter().rev().take_while(|_| is_coherent);
-            let newest = invalidations.find(|(statement_id, _)| {
-                self.invalidations
-                    .get(statement_id)
-                    .is_some_and(|record| is_match(&record.copies))
-            });
-            newest.map_or(0, |(_, version)| *version)
+            invalidations
+                .clone()
+                .find(|(copies, _)| is_match(copies) && copies.excuse(split).is_none())
+                .map_or(0, |(_, version)| version)
         };
         let is_binding = |copies: &Copies| {
             let since = copies.binding_since(self.needs_receipt);
@@ -443,7 +454,10 @@ impl Checker {
             binding: newest_version(&is_binding),
             confirmed: newest_version(&|copies| copies.is_confirmed_a_lease_ago(now)),
             recoverable: newest_version(&|copies| copies.is_confirmed_a_lease_ago(now) && !copies.is_empty()),
-            split,
+            split: invalidations
+                .clone()
+                .find(|(copies, _)| copies.is_confirmed_a_lease_ago(now))
+                .and_then(|(copies, version)| Some((version, copies.excuse(split)?))),
         }
     }
 
@@ -471,8 +485,6 @@ impl Checker {
                 vec![Topic::Node(node), Topic::Key(key)],
                 message,
             );
-        } else if let Some(split) = expected.split {
-            return (version < expected.binding.max(expected.confirmed)).then_some(split);
         } else if version < expected.binding {
             let message = format!(
                 "node {node} was coherent and answered key {key} from {from} with version {version}, but when the caller came \
@@ -481,6 +493,9 @@ impl Checker {
                 expected.binding
             );
             self.fail("4: no lost statement is silent", now, vec![Topic::Key(key)], message);
+        }
+        if let Some((_, excuse)) = expected.split.filter(|(oldest_valid, _)| version < *oldest_valid) {
+            return Some(excuse);
         }
         match version < expected.recoverable {
             true => Some(Excuse::LostCommit),
@@ -499,15 +514,16 @@ impl Checker {
     ) -> Option<Excuse> {
         self.check_none_applied(node, token, now);
         match excuse {
-            Some(_) => excuse.filter(|_| self.find_binding_revocation(token, now).is_some()),
+            Some(_) => excuse.filter(|_| self.find_binding_revocation(token, now, |_| None).is_some()),
             None => {
-                self.check_none_binding(node, token, now);
+                self.check_none_binding(node, token, now, |_| None);
                 None
             }
         }
     }
 
     /// Checks a token that a coherent node accepted. `removed_at`: when an operator removed the node from the cluster.
+    /// `split` says why the node may miss a sender's revocations.
     #[must_use]
     pub fn check_accepted(
         &mut self,
@@ -515,13 +531,18 @@ impl Checker {
         token: &Token,
         now: Nanos,
         removed_at: Option<Nanos>,
+        split: impl Fn(Origin) -> Option<Excuse> + Copy,
     ) -> Option<Excuse> {
         if self.covering_revocations(token).next().is_none() {
             return self.check_cutoffs(node, token, now);
         }
         self.check_none_applied(node, token, now);
-        self.check_none_binding(node, token, now);
-        let required_since = |copies: &Copies| copies.required_since.filter(|since| *since < now);
+        self.check_none_binding(node, token, now, split);
+        let required_since = |copies: &Copies| {
+            copies
+                .required_since
+                .filter(|since| *since < now && copies.excuse(split).is_none())
+        };
         // A sender that joined after the node's removal never knew the node, so its receipt does not cover the node.
         let knew_node = |copies: &Copies| removed_at.is_none_or(|at| copies.sender_joined_at < at);
         let receipt =
@@ -541,12 +562,15 @@ impl Checker {
         } else if self.find_covering_revocation(token, required_since).is_some() {
             return Some(Excuse::JoinDuringRemoval);
         }
-        // The checks above skip a revocation that Redis has lost and not yet got back. Report that case as excused.
+        // The checks above skip a revocation from across a split, and one that Redis has lost and not yet got back.
         let promised_since = |copies: &Copies| {
             let receipt_at = copies.receipt_at.filter(|at| *at < now);
             receipt_at.or(copies.confirmed_at.filter(|_| copies.is_confirmed_a_lease_ago(now)))
         };
-        self.find_covering_revocation(token, promised_since)?;
+        let (key, not_before, _) = self.find_covering_revocation(token, promised_since)?;
+        if let Some(excuse) = self.revocations[&(key, not_before)].copies.excuse(split) {
+            return Some(excuse);
+        }
         match self.find_covering_revocation(token, |copies| promised_since(copies).filter(|_| !copies.is_empty())) {
             Some(_) => Some(Excuse::LostCommit),
             None => Some(Excuse::NoCopyLeft),
@@ -653,18 +677,30 @@ impl Checker {
         candidates.find_map(|((key, not_before), record)| Some((*key, *not_before, since(&record.copies)?)))
     }
 
-    /// Finds a revocation that covers the token, and has been binding for longer than a lease.
-    fn find_binding_revocation(&self, token: &Token, now: Nanos) -> Option<(RevocationKey, Unix, Nanos)> {
+    /// Finds a revocation that covers the token, has been binding for longer than a lease, and is not from across
+    /// a `split`.
+    fn find_binding_revocation(
+        &self,
+        token: &Token,
+        now: Nanos,
+        split: impl Fn(Origin) -> Option<Excuse> + Copy,
+    ) -> Option<(RevocationKey, Unix, Nanos)> {
         self.find_covering_revocation(token, |copies| {
             copies
                 .binding_since(self.needs_receipt)
-                .filter(|since| since + LEASE <= now)
+                .filter(|since| since + LEASE <= now && copies.excuse(split).is_none())
         })
     }
 
     /// Reports a violation if the token's revocation has been binding for longer than a lease.
-    fn check_none_binding(&mut self, node: usize, token: &Token, now: Nanos) {
-        let Some((key, not_before, since)) = self.find_binding_revocation(token, now) else {
+    fn check_none_binding(
+        &mut self,
+        node: usize,
+        token: &Token,
+        now: Nanos,
+        split: impl Fn(Origin) -> Option<Excuse> + Copy,
+    ) {
+        let Some((key, not_before, since)) = self.find_binding_revocation(token, now, split) else {
             return;
         };
         let message = format!(

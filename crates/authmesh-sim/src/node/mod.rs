@@ -278,6 +278,9 @@ impl Node {
             if is_older || rules.has_defect(Defect::EndedCompared) {
                 gossip.compare_gone_runs();
             }
+            if rules.has_defect(Defect::StrangersKept) {
+                gossip.keep_strangers();
+            }
         }
         Self {
             machine,
@@ -326,6 +329,24 @@ impl Node {
     #[must_use]
     pub fn is_coherent(&self, now: Now) -> bool {
         now.boot < self.coherent_until
+    }
+
+    /// Whether it passes a readiness probe, with the default policy for blind nodes.
+    #[must_use]
+    pub fn is_ready(&self, now: Now) -> bool {
+        let state = self.machine.serving_state();
+        let is_delayed = self
+            .machine
+            .gossip()
+            .is_some_and(|gossip| gossip.delays_readiness(now.boot))
+            && !self.rules.has_defect(Defect::ReadyBeforeJoin);
+        !state.forgotten && (self.was_coherent || (state.loaded || state.cut_off) && !is_delayed)
+    }
+
+    /// How many revocations of this node have no complete receipt yet.
+    #[must_use]
+    pub fn incomplete_receipts(&self) -> usize {
+        self.revoking.len()
     }
 
     /// Whether it is coherent only by gossip.

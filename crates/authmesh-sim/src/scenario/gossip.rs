@@ -47,6 +47,10 @@ pub struct GossipScenario {
     pub expect: usize,
     /// Whether the nodes are configured with the addresses of all nodes as gossip seeds.
     pub seeds: bool,
+    /// Whether SWIM connects two nodes of which neither has learned of the other, from Redis or from a member.
+    pub finds_unknown_nodes: bool,
+    /// Whether a ready node must be able to sign users out while a coherent node survives. That needs a sound network.
+    pub checks_readiness: bool,
     /// A node and its replacement, which has the same name but another address. All other names are then unique.
     pub replaced: Option<(usize, usize)>,
     /// How many of 1,000 datagrams are lost.
@@ -79,6 +83,8 @@ impl GossipScenario {
             has_log: true,
             expect: nodes,
             seeds: false,
+            finds_unknown_nodes: true,
+            checks_readiness: false,
             replaced: None,
             loss: 0,
             duplicates: 20,
@@ -123,7 +129,17 @@ impl GossipScenario {
 }
 
 impl Scenario {
-    /// The scenario for a random seed, which also chooses the transports. A few seeds choose a special scenario:
+    /// The scenario for a random seed.
+    #[must_use]
+    pub fn random(seed: u64) -> Self {
+        if Rng::new(seed ^ 0x0090_d5ed).per_mille(200) {
+            Self::deployments(seed)
+        } else {
+            Self::mixed(seed)
+        }
+    }
+
+    /// A scenario without Deployments, in which the seed chooses the transports. A few seeds choose a special one:
     /// revocations that arrive late (`receipts`), a replaced node that keeps running, planned Redis failovers
     /// (`demoted`), or a partial outage of Redis.
     #[must_use]
@@ -161,7 +177,9 @@ impl Scenario {
         let mut gossip = GossipScenario {
             has_log,
             expect: if rng.per_mille(500) { nodes } else { 2.min(nodes) },
-            seeds: false,
+            seeds: seed % 4 == 3,
+            finds_unknown_nodes: true,
+            checks_readiness: false,
             replaced: None,
             loss: *pick(&mut rng, &[0, 0, 10, 50, 150, 300]),
             duplicates: *pick(&mut rng, &[0, 20, 100]),

@@ -2,6 +2,7 @@
 
 mod aged;
 mod demotions;
+mod deployments;
 mod gossip;
 mod limits;
 mod month;
@@ -11,6 +12,7 @@ mod shards;
 mod stale;
 mod traps;
 
+pub use deployments::Deployment;
 pub use gossip::{Direction, GossipScenario, Transports};
 pub use month::{ClusterEvent, Evidence, Month, RedisRecovery, Rotation, Window};
 pub use traps::Trap;
@@ -25,6 +27,8 @@ const FAULTS_END: Nanos = 20 * SECOND;
 /// The deadline for all repairs after the last fault. A node may have to wait 10 s before it starts another epoch. It
 /// then reads the logs, loads a table, and commits with the longest back-off.
 pub const HEALED_WITHIN: Nanos = 18 * SECOND;
+/// How long a sign-out may take in a cluster that has recovered: a lease, and the calls to Redis before and after it.
+pub const SIGNED_OUT_WITHIN: Nanos = 5 * SECOND;
 
 /// A fault. Tuple fields are the indexes of the nodes, channels and shards that its description names, in that order,
 /// and then the duration.
@@ -105,10 +109,12 @@ pub enum Fault {
     NoRegistration(usize, Nanos),
     /// A node shuts down gracefully.
     Leave(usize),
-    /// A node dies and does not restart.
+    /// A node dies, and does not restart unless it belongs to a Deployment.
     Die(usize),
     /// An operator removes a node from the cluster (`authmesh members forget`), whether or not it is still running.
     Forget(usize),
+    /// Creates or changes the Deployment with this index. In such a scenario, only Deployments start nodes.
+    Apply(usize, Deployment),
 }
 
 /// A fault of the link between a node and a shard.

@@ -50,10 +50,12 @@ pub enum Trap {
     LostGuarantee,
     /// An isolated node misses a key invalidation. Its sender dies, and Redis loses it before the node reconnects.
     LostInvalidation,
+    /// Two nodes are cut off from Redis and from a new node for so long that the new node takes them for crashed.
+    CutOffGroup,
 }
 
 impl Trap {
-    pub const ALL: [Self; 15] = [
+    pub const ALL: [Self; 16] = [
         Self::RedisAlone,
         Self::BlindMajority,
         Self::UnknownJoiner,
@@ -69,6 +71,7 @@ impl Trap {
         Self::RestartInOutage,
         Self::LostGuarantee,
         Self::LostInvalidation,
+        Self::CutOffGroup,
     ];
 }
 
@@ -111,6 +114,13 @@ impl Scenario {
                 scenario.cut_from_redis(at, &[0, 1, 2]);
                 scenario.faults.push((at, split(&[3])));
                 scenario.faults.push((at + SECOND, Fault::Join(3)));
+            }
+            Trap::CutOffGroup => {
+                gossip.redis_limit = Duration::from_secs(3600);
+                scenario.cut_from_redis(at, &[0, 1]);
+                scenario.faults.push((at, split(&[2])));
+                scenario.faults.push((at + SECOND, Fault::Join(2)));
+                scenario.faults_end = at + DROPPED_WITHIN + 10 * SECOND;
             }
             Trap::Unregistered => {
                 scenario.faults.push((at, split(&[2])));

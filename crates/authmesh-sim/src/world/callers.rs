@@ -48,7 +48,7 @@ impl World {
         self.after(pause, Event::Request);
         // Records for which token lifetimes the cluster currently keeps its revocations long enough.
         self.track_guarantees();
-        self.track_second_cluster();
+        self.track_splits();
         let node = match self.month.is_active {
             true => self.pick_running(),
             false => self.rng.index(self.hosts.len()),
@@ -103,11 +103,12 @@ impl World {
 
     fn get(&mut self, run: RunId) {
         let key = self.rng.index(self.keys.len());
-        let split = self.excuse_for_split();
         let now = self.local_time(run.0);
         let Some(node) = &mut self.hosts[run.0].node else {
             return;
         };
+        let origin = node.machine.origin();
+        let split = |sender| self.splits.between(origin, sender, self.now);
         let oldest_allowed = self
             .checker
             .expectation(run.0, key, self.now, node.is_coherent(now), split);
@@ -153,21 +154,18 @@ impl World {
         };
         let (token, bearer) = &self.tokens[index];
         let result = node.verify(now, index, token, bearer);
+        let origin = node.machine.origin();
         let has_gossip_lease = node.has_gossip_lease_only(now);
         let topics = [Topic::Node(run.0), Topic::Subject(token.subject)];
         self.trace.count(self.now, &topics, TRACE_VERIFY + result as u64);
-        let split = self.excuse_for_split();
         match result {
-            TokenResult::Accepted if split.is_some() => {
-                let excuse = self.checker.check_accepted_blind(run.0, token, self.now, split);
-                self.excuse(excuse);
-            }
             TokenResult::Accepted => {
                 self.tally.accepted += 1;
                 self.tally.by_gossip += u64::from(has_gossip_lease);
                 // When an operator removed this node from the cluster, if ever.
                 let removed_at = self.removed_at(run.0);
-                let excuse = self.checker.check_accepted(run.0, token, self.now, removed_at);
+                let split = |sender| self.splits.between(origin, sender, self.now);
+                let excuse = self.checker.check_accepted(run.0, token, self.now, removed_at, split);
                 self.excuse(excuse);
             }
             TokenResult::Revoked => {
@@ -305,7 +303,7 @@ impl World {
         self.drain_outputs(run);
     }
 
-    fn revoke(&mut self, run: RunId) {
+    pub(super) fn revoke(&mut self, run: RunId) {
         let subject = self.rng.index(self.scenario.subjects);
         let session = self.rng.below(SESSIONS_PER_SUBJECT) as usize;
         // 0 revokes the subject, 1 the subject except the session, and 2 only the session.

@@ -56,6 +56,10 @@ pub(super) enum Event {
     Gossip(RunId, GossipStep),
     /// All nodes probe each other.
     SwimRound,
+    /// The controller of Deployments starts and stops pods.
+    Reconcile,
+    /// This run of a broken release crashes.
+    Crash(RunId),
 }
 
 /// A call on its way to Redis.
@@ -142,6 +146,8 @@ impl World {
             Event::Request => self.run_workload(),
             Event::Gossip(run, step) => self.on_gossip_step(run, step),
             Event::SwimRound => self.run_swim_round(),
+            Event::Reconcile => self.reconcile(),
+            Event::Crash(run) => self.crash_pod(run),
         }
     }
 

@@ -141,6 +141,7 @@ impl World {
             Fault::Die(node) => self.stop_node(node),
             // An operator removes the node from the cluster.
             Fault::Forget(node) => self.forget(node),
+            Fault::Apply(index, deployment) => self.apply_deployment(index, deployment),
             Fault::Down(shard, duration) => {
                 let end = self.fault_end(duration);
                 self.shards[shard].down_until = self.shards[shard].down_until.max(end);

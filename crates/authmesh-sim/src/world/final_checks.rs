@@ -9,10 +9,14 @@ use authmesh_proto::statement::RevocationKey;
 
 use super::World;
 use super::members::is_member;
-use crate::checker::Excuse;
+use crate::checker::{Excuse, RunId};
 use crate::clock::SECOND;
-use crate::node::L2Lookup;
+use crate::node::{L2Lookup, Node};
+use crate::scenario::SIGNED_OUT_WITHIN;
 use crate::trace::Topic;
+
+/// At how many nodes a user signs out. Every node confirms each sign-out, which is slow in a large cluster.
+const MAX_SIGN_OUTS: usize = 24;
 
 impl World {
     pub(super) fn check_end(&mut self) {
@@ -26,6 +30,30 @@ impl World {
             self.check_gossip();
         } else {
             self.check_epoch_starts();
+        }
+        if self.has_redis() && !self.departures.lost_data {
+            self.check_sign_outs();
+        }
+    }
+
+    /// Checks that a sign-out at each member gets a complete receipt. Nothing excuses a failure.
+    fn check_sign_outs(&mut self) {
+        let runs: Vec<RunId> = (0..self.hosts.len())
+            .map(|n| (n, self.hosts[n].run))
+            .filter(|run| self.is_alive(*run))
+            .take(MAX_SIGN_OUTS)
+            .collect();
+        for run in &runs {
+            self.revoke(*run);
+        }
+        self.run_until(self.now + SIGNED_OUT_WITHIN);
+
+        for (n, _) in runs {
+            let count = self.hosts[n].node.as_ref().map_or(0, Node::incomplete_receipts);
+            if count > 0 {
+                let message = format!("after all repairs node {n} has {count} sign-outs without a complete receipt");
+                self.fail("liveness: sign-outs are complete", vec![Topic::Gossip], message);
+            }
         }
     }
 
@@ -157,7 +185,8 @@ impl World {
         member_excuse.or_else(|| self.cannot_bootstrap().then_some(Excuse::TooFewNodes))
     }
 
-    /// Whether there is neither Redis nor a running cluster, and fewer nodes run than a new cluster needs (`expect`).
+    /// Whether there is neither Redis nor a running cluster, and fewer nodes run than a new cluster needs: `expect`, and
+    /// more than half of the seeds.
     fn cannot_bootstrap(&self) -> bool {
         let members = || {
             self.hosts
@@ -165,7 +194,9 @@ impl World {
                 .filter(|host| host.node.as_ref().is_some_and(is_member))
         };
         let gossip = self.scenario.gossip.as_ref().filter(|_| !self.has_redis());
-        gossip.is_some_and(|gossip| members().count() < gossip.expect && members().all(|host| host.joined.is_none()))
+        let count = members().count();
+        gossip.is_some_and(|gossip| count < gossip.expect || gossip.seeds && 2 * count <= self.hosts.len())
+            && members().all(|host| host.joined.is_none())
     }
 
     pub(super) fn has_redis(&self) -> bool {

@@ -8,8 +8,9 @@ use authmesh_proto::gossip::{Event as GossipEvent, Input, MemberInfo, Seeds};
 use authmesh_proto::ident::{Origin, StatementId};
 use authmesh_proto::node::{self, Message};
 
+use super::members::knows;
 use super::{Event, World};
-use crate::checker::RunId;
+use crate::checker::{Excuse, RunId};
 use crate::clock::{MS, Nanos, SECOND};
 use crate::node::{GossipSetup, Node};
 use crate::redis::Op;
@@ -410,7 +411,10 @@ impl World {
     fn probe(&mut self, prober: usize, target: usize, indirect: bool, probe_errors: u64, max_failed_probes: u32) {
         let has_link = |world: &Self, a: usize, b: usize| world.can_reach(a, b) && world.can_reach(b, a);
         let is_up = self.hosts[target].suspended_until <= self.now && !self.hosts[target].is_leaving;
-        let member = self.hosts[target].node.as_ref().filter(|_| is_up);
+        let member = self.hosts[target]
+            .node
+            .as_ref()
+            .filter(|_| is_up && self.can_find(prober, target));
         let member = member.map(|node| self.member_at(target, node.machine.origin()));
         let reached_member = member.filter(|_| {
             has_link(self, prober, target)
@@ -457,6 +461,13 @@ impl World {
             }
             (None, None) => {}
         }
+    }
+
+    /// Whether SWIM has an address by which two nodes can meet.
+    fn can_find(&self, one: usize, other: usize) -> bool {
+        let nodes = self.hosts[one].node.as_ref().zip(self.hosts[other].node.as_ref());
+        self.gossip().is_some_and(|gossip| gossip.finds_unknown_nodes)
+            || nodes.is_some_and(|(one, other)| knows(one, other) || knows(other, one))
     }
 
     pub(super) fn reset_swim(&mut self, node: usize) {
@@ -517,8 +528,10 @@ impl World {
             // Removes the node's registration from Redis. Nothing waits for the response, so the job number is 0.
             self.send(run, 0, Op::Forget(origin), SECOND);
         }
+        // A lost leave message is a fault.
+        let delivery_rate = if since <= self.scenario.faults_end { 800 } else { 1000 };
         for other in (0..self.hosts.len()).filter(|other| *other != run.0) {
-            if self.hosts[other].node.is_some() && self.can_reach(run.0, other) && self.rng.per_mille(800) {
+            if self.hosts[other].node.is_some() && self.can_reach(run.0, other) && self.rng.per_mille(delivery_rate) {
                 let to = (other, self.hosts[other].run);
                 let delay = self.draw_latency();
                 self.gossip_after(delay, to, GossipStep::Gone(origin));
@@ -549,7 +562,7 @@ impl World {
         if self.now >= self.shards[shard].down_until && self.hosts[contact].links[shard].can_send() {
             self.shards[shard].remove_member(&origin);
         } else if self.has_redis() {
-            self.departures.removed_without_redis.push(origin);
+            self.begin_split(Excuse::RemovalWithoutRedis, [origin].into());
         }
         self.feed_gossip((contact, self.hosts[contact].run), Input::Forget(origin));
     }

@@ -10,27 +10,15 @@ use super::World;
 use crate::checker::{Excuse, LEASE, RunId};
 use crate::clock::{Nanos, SECOND};
 use crate::node::Node;
-use crate::scenario::GossipScenario;
 use crate::trace::Topic;
 
 #[derive(Debug)]
 struct EndedRun {
-    at: Nanos,
     host: usize,
     /// How often the host had been replaced. Each replacement has a new address.
     replacements: u32,
     /// Whether the run left gracefully. Otherwise it crashed.
     has_left: bool,
-}
-
-/// Whether a node has joined without knowing any of the running members, for a documented reason.
-#[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
-enum SecondCluster {
-    #[default]
-    Absent,
-    Separate,
-    /// Since this time, all members know each other.
-    MergedAt(Nanos),
 }
 
 #[derive(Debug, Default)]
@@ -40,11 +28,8 @@ pub(super) struct Departures {
     witnesses: BTreeMap<Origin, Vec<RunId>>,
     /// When an operator first removed each run.
     pub(super) removed_at: BTreeMap<Origin, Nanos>,
-    /// The runs whose registrations an operator's order could not remove.
-    pub(super) removed_without_redis: Vec<Origin>,
     /// Whether Redis has lost data, and so perhaps its list of members. A 30-day simulation resets it in each window.
     pub(super) lost_data: bool,
-    second_cluster: SecondCluster,
     /// When a node last gave up on a statement that no member had.
     pub(super) statement_lost_at: Option<Nanos>,
 }
@@ -61,7 +46,6 @@ impl World {
         let host = &self.hosts[node];
         let Some(instance) = &host.node else { return };
         let run = EndedRun {
-            at: self.now,
             host: node,
             replacements: host.replacements,
             has_left: host.is_leaving,
@@ -98,14 +82,13 @@ impl World {
             });
         }
         let gossip = self.hosts[node].node.as_ref()?.machine.gossip()?;
-        // In the cases below, a node waits for a dead member for `redis_limit`. A short wait is over before the
+        // In the case below, a node waits for a dead member for `redis_limit`. A short wait is over before the
         // simulation ends, so it excuses nothing.
         if self.scenario.gossip.as_ref()?.redis_limit.as_secs() < 60 {
             return None;
         }
-        if self.hosts[node].joined.is_none_or(|joined_at| ended.at <= joined_at) {
-            return Some(Excuse::DeathBeforeJoin);
-        }
+        // Only a node that has joined can have been dropped by the silent members.
+        self.hosts[node].joined?;
         let dead_members = gossip
             .members()
             .filter(|(info, ..)| self.departures.ended.contains_key(&info.origin));
@@ -150,59 +133,6 @@ impl World {
         self.departures.removed_at.get(&self.hosts[node].last_origin?).copied()
     }
 
-    pub(super) fn record_join(&mut self, node: usize) {
-        if self.may_form_second_cluster() && self.overlooks_all_members(node) {
-            self.departures.second_cluster = SecondCluster::Separate;
-        }
-        self.hosts[node].joined = Some(self.now);
-    }
-
-    pub(super) fn track_second_cluster(&mut self) {
-        let knows_all = |node| self.joined_members().all(|member| knows(node, member));
-        if self.departures.second_cluster == SecondCluster::Separate && self.joined_members().all(knows_all) {
-            self.departures.second_cluster = SecondCluster::MergedAt(self.now);
-        }
-    }
-
-    fn joined_members(&self) -> impl Iterator<Item = &Node> {
-        let joined = self.hosts.iter().filter(|host| host.joined.is_some());
-        joined.filter_map(|host| host.node.as_ref().filter(|node| is_member(node)))
-    }
-
-    /// Whether a starting node can lack every sign of a running cluster. In a 30-day simulation, nodes have disks.
-    fn may_form_second_cluster(&self) -> bool {
-        let lacks_signs = |gossip: &GossipScenario| match gossip.has_log {
-            true => self.departures.lost_data,
-            false => 2 * gossip.expect <= self.hosts.len(),
-        };
-        let gossip = self.scenario.gossip.as_ref().filter(|gossip| !gossip.seeds);
-        self.scenario.month.is_none() && gossip.is_some_and(lacks_signs)
-    }
-
-    /// Whether nodes that have joined earlier still run, and none of them is in this node's view.
-    fn overlooks_all_members(&self, node: usize) -> bool {
-        let is_overlooked = |member| self.hosts[node].node.iter().all(|node| !knows(node, member));
-        self.joined_members().next().is_some() && self.joined_members().all(is_overlooked)
-    }
-
-    /// Why coherent nodes may miss each other's statements: they form two clusters, or a member still runs that was
-    /// removed without Redis. That lasts until they have met or the faults are over, and their earlier leases have ended.
-    pub(super) fn excuse_for_split(&self) -> Option<Excuse> {
-        let has_settled = |since: Nanos| self.now >= since.saturating_add(2 * LEASE);
-        let mut removed = self.departures.removed_without_redis.iter();
-        if has_settled(self.scenario.faults_end) {
-            return None;
-        }
-        if removed.any(|run| !self.departures.ended.contains_key(run)) {
-            return Some(Excuse::RemovalWithoutRedis);
-        }
-        match self.departures.second_cluster {
-            SecondCluster::Absent => None,
-            SecondCluster::MergedAt(at) if has_settled(at) => None,
-            SecondCluster::Separate | SecondCluster::MergedAt(_) => Some(Excuse::SecondCluster),
-        }
-    }
-
     /// Checks that a node which considers itself removed from the cluster was really removed.
     pub(super) fn check_removed(&mut self, node: usize) {
         if self.removed_at(node).is_some() || self.has_successor(node) {
@@ -221,7 +151,7 @@ pub(super) fn is_member(node: &Node) -> bool {
 }
 
 /// Whether `other` is in the view of `node`, or is that node itself.
-fn knows(node: &Node, other: &Node) -> bool {
+pub(super) fn knows(node: &Node, other: &Node) -> bool {
     let origin = other.machine.origin();
     let mut view = node.machine.gossip().into_iter().flat_map(|gossip| gossip.members());
     node.machine.origin() == origin || view.any(|(member, ..)| member.origin == origin)

@@ -4,6 +4,7 @@
 
 mod callers;
 mod clocks;
+mod deployments;
 mod events;
 mod expiry;
 mod faults;
@@ -13,6 +14,7 @@ mod limits;
 mod members;
 mod month;
 mod net;
+mod splits;
 mod starts;
 
 use std::collections::BTreeMap;
@@ -232,6 +234,8 @@ pub(crate) struct World {
     network: gossip::Network,
     /// The runs that have ended.
     departures: members::Departures,
+    splits: splits::Splits,
+    controller: deployments::Controller,
     /// Since when the cluster has accepted tokens of each lifetime, in hours.
     lifetimes: BTreeMap<u16, limits::LifetimeHistory>,
     /// When `lifetimes` was last updated.
@@ -311,6 +315,8 @@ impl World {
             epoch_starts: vec![(0, 1); CHANNELS],
             network: gossip::Network::default(),
             departures: members::Departures::default(),
+            splits: splits::Splits::default(),
+            controller: deployments::Controller::default(),
             lifetimes: BTreeMap::new(),
             guarantees_tracked_at: 0,
             skipped_secs: 0,
@@ -338,11 +344,16 @@ impl World {
                 _ => None,
             })
             .collect();
-        let initial_nodes = self
+        let has_deployments = self
             .scenario
-            .month
-            .as_ref()
-            .map_or(self.hosts.len(), |month| month.replicas);
+            .faults
+            .iter()
+            .any(|(_, fault)| matches!(fault, Fault::Apply(..)));
+        let initial_nodes = match &self.scenario.month {
+            Some(month) => month.replicas,
+            None if has_deployments => 0,
+            None => self.hosts.len(),
+        };
         for node in (0..initial_nodes).filter(|node| !late_joiners.contains(node)) {
             let at = self.rng.below(SECOND);
             self.schedule(at, Event::StartNode(node));

@@ -5,6 +5,7 @@
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
 mod clocks;
+mod crashes;
 mod issuers;
 mod months;
 mod stale;
@@ -134,8 +135,6 @@ fn rare_holes_are_excused() {
     for (seed, excuse) in [
         // A node joins just as an operator removes a member.
         (4831, Excuse::JoinDuringRemoval),
-        // Half of the cluster dies before Redis is emptied.
-        (3163, Excuse::SilentMajority),
         // Redis loses a confirmed statement, and a node misses it until it is written back.
         (57_200, Excuse::LostCommit),
         // All nodes that have a revocation, or an invalidation, stop before it is written to Redis.

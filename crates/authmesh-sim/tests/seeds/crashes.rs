@@ -1,0 +1,112 @@
+//! A cluster recovers from crashes by itself, and only a split excuses a missed revocation.
+
+use authmesh_sim::checker::Excuse;
+use authmesh_sim::clock::{MS, SECOND};
+use authmesh_sim::rules::{Defect, EnabledRules};
+use authmesh_sim::scenario::{Fault, LinkFault, Scenario, Trap};
+use authmesh_sim::simulate;
+
+use crate::{SEEDS, assert_seeds_hold};
+
+#[test]
+fn deployments_recover_within_a_minute() {
+    let tally = assert_seeds_hold(0..SEEDS, Scenario::deployments);
+    assert!(tally.blind > SEEDS && tally.confirmed_by_all > SEEDS, "{tally:?}");
+}
+
+#[test]
+fn the_checker_notices_deployments_that_do_not_recover() {
+    for (control, invariant) in [
+        (Defect::StrangersKept, "liveness: nodes become coherent again"),
+        (Defect::ReadyBeforeJoin, "availability: ready nodes sign users out"),
+    ] {
+        let rules = EnabledRules { defect: Some(control) };
+        let mut violations = (0..50).filter_map(|seed| simulate(&Scenario::deployments(seed), rules).violation);
+        assert!(
+            violations.any(|violation| violation.invariant == invariant),
+            "{control:?}"
+        );
+    }
+}
+
+#[test]
+fn a_group_that_is_cut_off_looks_crashed() {
+    let tally = assert_seeds_hold(0..2, |seed| Scenario::trap(seed, Trap::CutOffGroup));
+    assert!(tally.excuses.periods(Excuse::CutOffGroup) > 0, "{tally:?}");
+}
+
+#[test]
+fn nodes_wait_for_half_of_the_cluster_after_redis_was_emptied() {
+    let tally = assert_seeds_hold(0..1, |seed| Scenario {
+        faults: vec![
+            (8 * SECOND, Fault::Die(2)),
+            (8 * SECOND, Fault::Die(3)),
+            (10 * SECOND, Fault::FlushAll),
+        ],
+        ..Scenario::trap(seed, Trap::CrashedInOutage)
+    });
+    assert!(tally.excuses.periods(Excuse::SilentMajority) > 0, "{tally:?}");
+}
+
+/// The log is short, and a slot has just migrated during a failover. The faults are listed, so that they survive a
+/// change of the generator.
+#[test]
+fn a_node_starts_after_a_migration_during_a_failover() {
+    assert_seeds_hold(999_019_051..999_019_052, |seed| Scenario {
+        nodes: 4,
+        shards: 2,
+        log_cap: 4,
+        appends_log_only: true,
+        faults: vec![
+            (3866 * MS, take_over(0, 407)),
+            (3914 * MS, Fault::Suspend(1, 6760 * MS)),
+            (4166 * MS, Fault::SlowThenCut(0, 0, 1476 * MS, 2795 * MS)),
+            (5268 * MS, Fault::Down(1, 3878 * MS)),
+            (5489 * MS, Fault::Link(0, 1, LinkFault::Cut, 1016 * MS)),
+            (8492 * MS, fail_over(0, 0, 342)),
+            (16_152 * MS, take_over(0, 1812)),
+            (16_710 * MS, Fault::Move(3, 1, 1551 * MS)),
+            (18_525 * MS, Fault::Join(3)),
+        ],
+        ..Scenario::from_seed(seed)
+    });
+}
+
+/// A node crashes while Redis loses data again and again.
+#[test]
+fn a_node_restarts_between_losses_of_data() {
+    let tally = assert_seeds_hold(999_020_949..999_020_950, |seed| Scenario {
+        nodes: 5,
+        shards: 2,
+        log_cap: 4096,
+        faults: vec![
+            (6835 * MS, Fault::Burst(1)),
+            (6944 * MS, fail_over(1, 8, 788)),
+            (10_477 * MS, Fault::Crash(4, 2378 * MS)),
+            (11_271 * MS, fail_over(0, 8, 433)),
+            (13_758 * MS, Fault::Flush(1)),
+            (15_351 * MS, Fault::Move(6, 0, 204 * MS)),
+            (15_538 * MS, take_over(40, 1347)),
+            (15_630 * MS, Fault::Link(2, 0, LinkFault::Slow, 5038 * MS)),
+        ],
+        ..Scenario::from_seed(seed)
+    });
+    assert!(tally.losses_found > 0, "{tally:?}");
+}
+
+const fn fail_over(shard: usize, lose: usize, down_ms: u64) -> Fault {
+    Fault::FailOver {
+        shard,
+        lose,
+        down: down_ms * MS,
+    }
+}
+
+const fn take_over(lose: usize, linger_ms: u64) -> Fault {
+    Fault::TakeOver {
+        shard: 0,
+        lose,
+        linger: linger_ms * MS,
+        writes: false,
+    }
+}
