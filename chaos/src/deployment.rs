@@ -151,6 +151,8 @@ pub struct Deployment {
     gossip_proxy: Option<GossipProxy>,
     /// Each node's addresses in the gossip proxy. Empty without [`Network::Proxy`].
     pub proxy_addresses: Vec<ProxiedNode>,
+    /// The gossip address that each node advertises.
+    gossip_addresses: Vec<SocketAddr>,
     _reserved_ports: Vec<Port>,
     folder: TempDir,
     /// Keeps other test clusters from running at the same time.
@@ -248,6 +250,7 @@ impl Deployment {
             namespaces,
             gossip_proxy: proxy,
             proxy_addresses,
+            gossip_addresses: gossip.iter().map(|(_, advertised)| *advertised).collect(),
             _reserved_ports: ports,
             folder,
             _cluster_lock: cluster_lock,
@@ -347,6 +350,33 @@ impl Deployment {
         }
         self.fleet.restart(node).await;
         self.record_up(node);
+    }
+
+    /// Gives a stopped node a new name and gossip address, as a new pod has. Its seeds are the current addresses of all
+    /// nodes, or none. Needs [`Network::Kernel`], in which all ports are free.
+    pub fn renew_identity(&mut self, node: usize, has_seeds: bool) {
+        let port = self.gossip_addresses[node].port() + 1;
+        self.gossip_addresses[node].set_port(port);
+        let address = self.gossip_addresses[node];
+        let seeds: Vec<String> = self
+            .gossip_addresses
+            .iter()
+            .filter(|_| has_seeds)
+            .map(ToString::to_string)
+            .collect();
+
+        let file = self.fleet.node(node).config_file();
+        let config = std::fs::read_to_string(&file).expect("the node's configuration");
+        let lines: Vec<String> = config
+            .lines()
+            .map(|line| match line.split_once(" = ") {
+                Some(("node", _)) => format!("node = \"n{node}-{port}\""),
+                Some((key @ ("bind" | "advertise"), _)) => format!("{key} = \"{address}\""),
+                Some(("seeds", _)) => format!("seeds = {seeds:?}"),
+                _ => line.to_owned(),
+            })
+            .collect();
+        std::fs::write(file, lines.join("\n")).expect("the node's configuration");
     }
 
     fn record_up(&mut self, node: usize) {

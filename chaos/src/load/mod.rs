@@ -77,6 +77,18 @@ impl NodeClient {
         self.revoke_all(REQUEST_TIMEOUT, &[body]).await[0]
     }
 
+    /// Whether a revocation is committed, and its receipt lists no node as missing.
+    pub async fn revokes_everywhere(&self, body: &Value) -> bool {
+        let request = self.admin_request(Method::POST, "/v1/revocations");
+        let response = try_send(request.timeout(REQUEST_TIMEOUT).json(body)).await.ok();
+        response
+            .filter(|response| response.status == 200)
+            .is_some_and(|response| {
+                let receipt = response.json();
+                receipt["state"] == "committed" && receipt["missing"] == json!([])
+            })
+    }
+
     /// Sends several revocations in one request, which takes effect completely or not at all.
     async fn revoke_all(&self, timeout: Duration, bodies: &[&Value]) -> Vec<ReceiptState> {
         let request = self.admin_request(Method::POST, "/v1/revocations");

@@ -27,6 +27,7 @@ mod outage;
 mod random;
 mod recheck;
 mod redis;
+mod rollouts;
 mod stale;
 mod topology;
 

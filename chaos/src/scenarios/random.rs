@@ -4,10 +4,17 @@ use std::time::{Duration, Instant};
 
 use authmesh_test_support::mock_provider::MockBehavior;
 use authmesh_test_support::redis_cluster::NODES as REDIS_NODES;
+use serde_json::json;
 
+use super::rollouts::Rollout;
 use super::scenario;
 use crate::deployment::{ClusterSpec, Network};
 use crate::runner::{LEASE, MAX_STALENESS, RunningScenario, Scenario};
+
+/// This long after the last fault, every node must be coherent and complete its sign-outs.
+const MAX_RECOVERY: Duration = Duration::from_secs(60);
+/// A rollout takes about as long as this many combinations of faults.
+const COMBINATIONS_PER_ROLLOUT: usize = 6;
 
 pub(super) fn scenarios() -> Vec<Scenario> {
     let spec = || ClusterSpec {
@@ -20,7 +27,7 @@ pub(super) fn scenarios() -> Vec<Scenario> {
         "32",
         "random",
         "random combinations of all faults",
-        "all invariants",
+        "all invariants, and recovery within a minute",
         spec,
         random
     )]
@@ -77,33 +84,71 @@ async fn random(scenario: &mut RunningScenario) {
     scenario.tolerate_errors();
     let began = Instant::now();
     let time = Duration::from_secs_f64(scenario.minutes * 60.0);
+    // Six rollouts in a row cover each kind with and without gossip seeds.
+    let mut turn = scenario.rng.below(2 * Rollout::ALL.len());
     while began.elapsed() < time {
-        let fault_count = 1 + scenario.rng.below(3);
-        let mut faults = Vec::new();
-        for _ in 0..fault_count {
-            let choice = *scenario.rng.choose(&ALL_FAULTS);
-            faults.push((
-                scenario.begin_fault(&format!("{choice:?}")),
-                inject(scenario, choice).await,
-            ));
-            let pause = 200 + scenario.rng.below(3_000);
-            scenario
-                .wait(Duration::from_millis(pause.try_into().unwrap_or(0)))
-                .await;
-        }
-        // Sometimes the faults last so long that an isolated node must have become blind.
-        if scenario.rng.sample() < 0.3 {
-            scenario.wait(MAX_STALENESS + LEASE).await;
-        }
-        // Ends all faults.
-        scenario.deployment.heal().await;
-        for (fault, description) in faults {
-            scenario.end_fault(fault, description);
-        }
-        if scenario.rng.sample() < 0.5 {
-            scenario.deployment.until_healthy().await;
+        let rollout = Rollout::ALL[turn % Rollout::ALL.len()];
+        let has_seeds = turn.is_multiple_of(2);
+        turn += 1;
+
+        let fault = scenario.begin_fault(&format!("{rollout:?}"));
+        let last_start = rollout.run(scenario, has_seeds).await;
+        let seeds = if has_seeds { "with" } else { "without" };
+        scenario.end_fault(fault, format!("all nodes were replaced, {seeds} gossip seeds"));
+        check_recovery(scenario, last_start).await;
+
+        for remaining in (0..COMBINATIONS_PER_ROLLOUT).rev() {
+            let ended_at = combine_faults(scenario).await;
+            if remaining == 0 || scenario.rng.sample() < 0.5 {
+                check_recovery(scenario, ended_at).await;
+            }
         }
     }
+}
+
+/// Injects up to three faults, and ends them. Returns when they ended.
+async fn combine_faults(scenario: &mut RunningScenario) -> Instant {
+    let fault_count = 1 + scenario.rng.below(3);
+    let mut faults = Vec::new();
+    for _ in 0..fault_count {
+        let choice = *scenario.rng.choose(&ALL_FAULTS);
+        faults.push((
+            scenario.begin_fault(&format!("{choice:?}")),
+            inject(scenario, choice).await,
+        ));
+        let pause = 200 + scenario.rng.below(3_000);
+        scenario
+            .wait(Duration::from_millis(pause.try_into().unwrap_or(0)))
+            .await;
+    }
+    // Sometimes the faults last so long that an isolated node must have become blind.
+    if scenario.rng.sample() < 0.3 {
+        scenario.wait(MAX_STALENESS + LEASE).await;
+    }
+
+    scenario.deployment.heal().await;
+    for (fault, description) in faults {
+        scenario.end_fault(fault, description);
+    }
+    Instant::now()
+}
+
+/// Waits until every node is coherent and completes a sign-out, and checks how long that took after the last fault.
+async fn check_recovery(scenario: &mut RunningScenario, last_fault: Instant) {
+    scenario.deployment.until_healthy().await;
+    let sign_out = json!({ "issuer": scenario.deployment.idps[0].issuer(), "subject": "user-without-tokens" });
+    for node in scenario.deployment.fleet.running() {
+        let client = scenario.load.client(node);
+        let goal = format!("node {node} completes a sign-out");
+        scenario
+            .until(&goal, MAX_RECOVERY, async || client.revokes_everywhere(&sign_out).await)
+            .await;
+    }
+
+    let elapsed = last_fault.elapsed();
+    scenario.check(elapsed <= MAX_RECOVERY, "recovery", || {
+        format!("the cluster recovered {} s after the last fault", elapsed.as_secs())
+    });
 }
 
 /// Injects a fault and describes it.

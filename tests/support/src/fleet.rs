@@ -180,12 +180,17 @@ impl Fleet {
     /// Replaces the process of a node, with the same addresses and configuration, and waits until it listens. A running
     /// process is killed first.
     pub async fn restart(&mut self, index: usize) {
+        self.relaunch(index);
+        let started = self.node_mut(index).answering("/livez", START_TIMEOUT).await;
+        started.unwrap_or_else(|error| panic!("{error}"));
+    }
+
+    /// Like [`Fleet::restart`], without waiting for the new process.
+    pub fn relaunch(&mut self, index: usize) {
         let run = self.node_command(index);
         let (node, state) = &mut self.nodes[index];
         node.relaunch(&node_name(index), run);
         *state = NodeState::Running;
-        let started = node.answering("/livez", START_TIMEOUT).await;
-        started.unwrap_or_else(|error| panic!("{error}"));
     }
 
     /// Polls a path of the admin API on all running nodes, until all responses satisfy `condition`. Returns the elapsed
