@@ -19,7 +19,7 @@ from harness.namespace import REPOSITORY, Namespace
 from harness.release import Release
 from rig.images import AUTHMESH_REPOSITORY
 from scenarios import SCENARIOS, Scenario
-from scenarios.members import embedded_member
+from scenarios.members import crashing_member, embedded_member
 
 
 def parse_arguments() -> argparse.Namespace:
@@ -42,7 +42,7 @@ def parse_arguments() -> argparse.Namespace:
         parser.error("--jobs must be at least 1")
     options.scenarios = [each for each in SCENARIOS if any(name in each.__name__ for name in options.names or [""])]
     binaries = {"AUTHMESH_BIN": "the authmesh binary"}
-    if embedded_member in options.scenarios:
+    if {embedded_member, crashing_member} & set(options.scenarios):
         binaries["AUTHMESH_EXAMPLE_BIN"] = "the binary of docs/examples/service.rs"
     for variable, description in binaries.items():
         # The rig has another working directory.

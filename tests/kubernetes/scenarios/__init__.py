@@ -23,6 +23,7 @@ SCENARIOS: list[Scenario] = [
     members.embedded_member,
     install.pending_pods,
     install.helm_test_waits,
+    members.crashing_member,
     tls.tls_and_renewal,
     gitops.two_gitops_syncs,
     services.services_with_gitops,

@@ -1,5 +1,6 @@
 """The Rust service of docs/examples/service.rs as an embedded member."""
 
+import json
 import secrets
 import time
 
@@ -12,6 +13,9 @@ from scenarios.rollback import rotate_key_ring
 from scenarios.services import SIGN_OUT_SECONDS
 
 PORT = 8080
+RECOVERY_SECONDS = 60
+# A release that dies after it has registered, and never becomes ready because it listens on another port.
+CRASHING_COMMAND = ["sh", "-c", f"LISTEN=127.0.0.1:{PORT + 1} service & sleep 3; kill -KILL $!; exit 1"]
 
 
 def deploy_member(release: Release, issuer: Issuer) -> None:
@@ -84,3 +88,62 @@ def embedded_member(release: Release) -> None:
     wait_for("Redis has stopped", lambda: not namespace.find_all("pods", "app=redis"))
     check_sign_outs(release, issuer, has_redis=False)
     assert release.node_processes() == processes
+
+
+def find_crash_loop(release: Release) -> str | None:
+    """Returns the name of the member's pod once its process has crashed twice."""
+    for pod in release.namespace.find_all("pods", "app=users"):
+        statuses = pod["status"].get("containerStatuses", [])
+        if any(status["restartCount"] > 0 and "running" not in status["state"] for status in statuses):
+            return str(pod["metadata"]["name"])
+    return None
+
+
+def has_recovered(release: Release) -> bool:
+    """Whether every server is coherent, and a sign-out at each one is confirmed by all members."""
+    try:
+        for pod in ("authmesh-0", "authmesh-1"):
+            release.authmesh(pod, "status")
+            output = release.authmesh(pod, "revoke", "--subject", secrets.token_hex(4), "--why", "test", "--json")
+            if json.loads(output)["receipts"][0]["missing"]:
+                return False
+    except CommandError:
+        return False
+    return True
+
+
+def crashing_member(release: Release) -> None:
+    """A Rust service gets a release that crashes, and is rolled back while the servers restart."""
+    namespace = release.namespace
+    start_client(namespace)
+    issuer = Issuer(release)
+    release.start_redis()
+    release.values["services"] = [{"name": "users", "member": True}]
+    release.install("workload.replicas=2")
+    deploy_member(release, issuer)
+    revoked_token = issuer.token("earlier")
+    release.authmesh("authmesh-0", "revoke", "--subject", "earlier", "--why", "test")
+
+    # With `Recreate`, no process of the working release survives.
+    patch = [
+        {"op": "replace", "path": "/spec/strategy", "value": {"type": "Recreate"}},
+        {"op": "replace", "path": "/spec/template/spec/containers/0/command", "value": CRASHING_COMMAND},
+    ]
+    namespace.kubectl("patch", "deployment/users", "--type=json", f"--patch={json.dumps(patch)}")
+    crashed = wait_for("the release has crashed twice", lambda: find_crash_loop(release))
+    assert crashed in release.authmesh("authmesh-0", "members", "list")
+
+    namespace.kubectl("rollout", "undo", "deployment/users")
+    namespace.kubectl("delete", "pods", "authmesh-0", "authmesh-1")
+    deadline = time.monotonic() + RECOVERY_SECONDS
+    while not has_recovered(release):
+        assert time.monotonic() < deadline, "the servers have not recovered"
+        time.sleep(1)
+    namespace.wait_for_rollout("deployment/users")
+    member = f"http://{find_member(release)['status']['podIP']}:{PORT}"
+    while request(namespace, f"{member}/logout", issuer.token(secrets.token_hex(4)), "--request", "POST") != 204:
+        assert time.monotonic() < deadline, "the member has not recovered"
+    assert time.monotonic() < deadline, "the cluster has recovered too late"
+
+    assert request(namespace, f"{member}/me", revoked_token) == 401
+    check_sign_outs(release, issuer)
