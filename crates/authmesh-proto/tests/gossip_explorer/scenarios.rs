@@ -335,9 +335,9 @@ const CONFIRMER_LEAVES: Scenario = Scenario {
     redis_always: (0b1100, 0b1100),
     links_always: LINK_01 | LINK_23,
     links: &[LINK_02 | LINK_12],
-    ticks: 7,
+    ticks: 6,
     mode: FORWARDS,
-    statements: &[0b1000],
+    statements: &[0b1001],
     commits: 0b1000,
     may_end: 0b0100,
     budget: Budget {

@@ -137,9 +137,8 @@ fn rare_holes_are_excused() {
         (4831, Excuse::JoinDuringRemoval),
         // Redis loses a confirmed statement, and a node misses it until it is written back.
         (57_200, Excuse::LostCommit),
-        // All nodes that have a revocation, or an invalidation, stop before it is written to Redis.
+        // All nodes that have a revocation stop before it is written to Redis.
         (1397, Excuse::NoCopyLeft),
-        (3_958_834_304, Excuse::NoCopyLeft),
         // A clock that is two days behind creates a revocation that has already expired.
         (4_031_300_231, Excuse::ExpiryWithWrongClock),
         // Two of four nodes restart in a partition.
