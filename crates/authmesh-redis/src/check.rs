@@ -1,5 +1,10 @@
 //! Checks that a server meets the requirements of authmesh, from its reply to `INFO`.
 
+use crate::address::Address;
+
+/// A replica acknowledges every second. After a partition, its primary still lists it for a minute.
+const MAX_REPLICA_LAG_SECONDS: u64 = 10;
+
 /// The random ID that a Redis process chooses when it starts, in hexadecimal.
 pub(crate) type RunId = [u8; 40];
 /// The ID of a server's history of writes (`master_replid`), in hexadecimal. It changes in a failover.
@@ -26,6 +31,39 @@ pub(crate) fn replicas(info: &str) -> u32 {
     field(info, "connected_slaves")
         .and_then(|count| count.parse().ok())
         .unwrap_or(0)
+}
+
+/// A replica as its primary lists it: `ip=10.0.0.2,port=6379,state=online,offset=1,lag=0`.
+pub(crate) struct ListedReplica<'a>(&'a str);
+
+impl ListedReplica<'_> {
+    fn field(&self, name: &str) -> Option<&str> {
+        self.0
+            .split(',')
+            .find_map(|field| field.strip_prefix(name)?.strip_prefix('='))
+    }
+
+    pub(crate) fn address(&self) -> Option<Address> {
+        Some(Address::new(self.field("ip")?, self.field("port")?.parse().ok()?))
+    }
+
+    pub(crate) fn is_online(&self) -> bool {
+        self.field("state") == Some("online")
+    }
+
+    /// Whether it is online, and has recently acknowledged the primary's writes.
+    pub(crate) fn is_live(&self) -> bool {
+        let lag = self.field("lag").and_then(|lag| lag.parse::<u64>().ok());
+        self.is_online() && lag.is_none_or(|lag| lag <= MAX_REPLICA_LAG_SECONDS)
+    }
+}
+
+/// From the lines `slave0:...`, `slave1:...` and so on in the reply to `INFO replication`.
+pub(crate) fn listed_replicas(info: &str) -> impl Iterator<Item = ListedReplica<'_>> {
+    info.lines().filter_map(|line| {
+        let (index, fields) = line.strip_prefix("slave")?.split_once(':')?;
+        index.parse::<u32>().is_ok().then_some(ListedReplica(fields))
+    })
 }
 
 pub(crate) fn is_primary(info: &str) -> bool {
@@ -170,12 +208,19 @@ pub(crate) fn no_slots_error(peer: &str) -> String {
 #[cfg(test)]
 mod tests {
 
-    use super::{ServerFacts, tracking_client_id, verify};
+    use super::{ServerFacts, listed_replicas, tracking_client_id, verify};
 
     fn info(version: &str, role: &str, policy: &str, cluster: &str) -> String {
         format!(
             "# Server\r\nredis_version:{version}\r\nrole:{role}\r\nmaxmemory_policy:{policy}\r\ncluster_enabled:{cluster}\r\nconnected_slaves:2\r\n"
         )
+    }
+
+    #[test]
+    fn a_replica_that_is_silent_or_still_loading_is_not_live() {
+        let info = "slave0:state=online,lag=10\r\nslave1:state=online,lag=11\r\nslave2:state=wait_bgsave,lag=0\r\n";
+        let live = Vec::from_iter(listed_replicas(info).map(|replica| replica.is_live()));
+        assert_eq!(live, [true, false, false]);
     }
 
     #[test]

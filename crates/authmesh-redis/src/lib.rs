@@ -58,6 +58,9 @@
 //! writes or redirects to its own address. `authmesh-heads` and the connections to a Redis Cluster are replaced only if
 //! the address leads to another process. At `maxclients`, the open connections stay in use.
 //!
+//! The adapter uses the Redis that most servers at the configured addresses name. To find those servers, it briefly
+//! opens about 32 connections to each address, 8 at a time, at the start and before it changes to another Redis.
+//!
 //! Before it first uses a Redis process at a configured address, the adapter briefly opens 8 more connections, 4 at a
 //! time. It rejects an address that leads to several unrelated primaries, until 32 connections in a row lead to one.
 //!

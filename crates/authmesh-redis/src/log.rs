@@ -30,6 +30,14 @@ impl Log for RedisAdapter {
         self.link().renewal_warning()
     }
 
+    fn address_warning(&self) -> Option<String> {
+        self.link().address_warning()
+    }
+
+    fn isolation_warning(&self) -> Option<String> {
+        self.link().isolation_warning()
+    }
+
     fn replication_warning(&self) -> Option<String> {
         self.link().replication_warning()
     }

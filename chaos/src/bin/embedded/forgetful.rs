@@ -31,6 +31,14 @@ impl<L: Log> Log for ForgetfulLog<L> {
         self.0.renewal_warning()
     }
 
+    fn address_warning(&self) -> Option<String> {
+        self.0.address_warning()
+    }
+
+    fn isolation_warning(&self) -> Option<String> {
+        self.0.isolation_warning()
+    }
+
     fn replication_warning(&self) -> Option<String> {
         self.0.replication_warning()
     }

@@ -108,6 +108,18 @@ pub trait Log: fmt::Debug + Send + Sync {
         None
     }
 
+    /// Why the configured addresses do not confirm the store that is in use, for the node's list of problems. It must
+    /// not block. Default: `None`.
+    fn address_warning(&self) -> Option<String> {
+        None
+    }
+
+    /// Why the store's primary may have been replaced although it accepts writes, for the node's list of problems. It
+    /// must not block. Default: `None`.
+    fn isolation_warning(&self) -> Option<String> {
+        None
+    }
+
     /// Why a failover of the store is known to be unsafe now, for the node's list of problems. It must not block.
     /// Default: `None`.
     fn replication_warning(&self) -> Option<String> {

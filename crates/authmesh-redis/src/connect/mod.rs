@@ -1,5 +1,6 @@
 //! Opens connections with the configured credentials and certificates.
 
+mod endpoint;
 mod names;
 mod rejection;
 mod resp3;
@@ -30,6 +31,7 @@ use crate::address::Address;
 use crate::config::RedisConfig;
 use crate::error;
 use crate::reply::{bytes, pairs};
+pub(crate) use endpoint::Endpoint;
 pub(crate) use names::CertificateName;
 
 /// How much of a password or certificate file is read.
@@ -48,19 +50,16 @@ pub(crate) async fn open(
     name: &CertificateName,
     settings: &AsyncConnectionConfig,
 ) -> Result<Connection, PortError> {
-    let timeout = config.connect_timeout;
-    let probe = async {
-        tokio::time::sleep(MAX_PROBE_DELAY.min(timeout / 2)).await;
-        scheme::mismatch(address, config.tls).await
-    };
-    let attempt = async {
-        tokio::select! {
-            result = connect(config, address, name, settings) => result,
-            Some(mismatch) = probe => Err(mismatch),
-        }
-    };
-    let attempt = tokio::time::timeout(timeout, attempt).await;
-    attempt.unwrap_or_else(|_| Err(timeout_error(config, address)))
+    Connector::load(config)?
+        .open(config, &Endpoint::direct(address), name, settings)
+        .await
+}
+
+/// The settings of a connection with the configured timeouts.
+pub(crate) fn timeouts(config: &RedisConfig) -> AsyncConnectionConfig {
+    AsyncConnectionConfig::new()
+        .set_connection_timeout(Some(config.connect_timeout))
+        .set_response_timeout(Some(config.response_timeout))
 }
 
 /// Reads a setting of the server. `None`: the server has no such setting. Most managed services reject `CONFIG`.
@@ -74,7 +73,7 @@ pub(crate) async fn read_setting(connection: &mut Connection, name: &str) -> Red
     Ok(value.and_then(|value| String::from_utf8(value).ok()))
 }
 
-fn timeout_error(config: &RedisConfig, address: &Address) -> PortError {
+fn timeout_error(config: &RedisConfig, endpoint: &Endpoint) -> PortError {
     // A server without TLS may treat a TLS handshake as an incomplete command, and so never respond.
     let advice = match config.tls {
         true => "check redis.url; if the port does not use TLS, write redis:// there",
@@ -82,22 +81,22 @@ fn timeout_error(config: &RedisConfig, address: &Address) -> PortError {
     };
     let timeout = config.connect_timeout;
     PortError::Unavailable(format!(
-        "Redis at {address} cannot be reached: no connection within {timeout:?}; {advice}"
+        "Redis at {endpoint} cannot be reached: no connection within {timeout:?}; {advice}"
     ))
 }
 
 /// Tries the names that the server's certificate may contain, one after the other.
 async fn connect(
     config: &RedisConfig,
-    address: &Address,
+    connector: &Connector,
+    endpoint: &Endpoint,
     name: &CertificateName,
     settings: &AsyncConnectionConfig,
 ) -> Result<Connection, PortError> {
-    let peer = format!("Redis at {address}");
-    let connector = config.connector_cache.reload(config)?;
+    let peer = format!("Redis at {endpoint}");
     let mut name_error = None;
-    for host in name.candidates(config, address) {
-        match connector.connect(address, &host, settings).await {
+    for host in name.candidates(config, &endpoint.address) {
+        match connector.connect(&endpoint.target, &host, settings).await {
             Ok(connection) => {
                 name.set_verified(host);
                 return Ok(connection);
@@ -105,8 +104,8 @@ async fn connect(
             Err(error) if error::is_for_another_name(&error) => {
                 name_error.get_or_insert(error);
             }
-            Err(error) if error.is_timeout() => return Err(timeout_error(config, address)),
-            Err(error) => return Err(diagnose(&connector, address, &host, &peer, &error).await),
+            Err(error) if error.is_timeout() => return Err(timeout_error(config, endpoint)),
+            Err(error) => return Err(diagnose(connector, &endpoint.target, &host, &peer, &error).await),
         }
     }
     Err(match name_error {
@@ -135,13 +134,42 @@ async fn diagnose(connector: &Connector, address: &Address, host: &str, peer: &s
 
 /// Connection settings, with the password and certificates read from their files.
 #[derive(Clone)]
-struct Connector {
+pub(crate) struct Connector {
     redis: RedisConnectionInfo,
     tcp: TcpSettings,
     tls: Option<Arc<ClientConfig>>,
 }
 
 impl Connector {
+    /// Reads the files again.
+    pub(crate) fn load(config: &RedisConfig) -> Result<Self, PortError> {
+        config.connector_cache.reload(config)
+    }
+
+    /// Like [`open`], for a chosen DNS record.
+    pub(crate) async fn open(
+        &self,
+        config: &RedisConfig,
+        endpoint: &Endpoint,
+        name: &CertificateName,
+        settings: &AsyncConnectionConfig,
+    ) -> Result<Connection, PortError> {
+        let timeout = config.connect_timeout;
+        let probe = async {
+            tokio::time::sleep(MAX_PROBE_DELAY.min(timeout / 2)).await;
+            scheme::mismatch(&endpoint.target, config.tls).await
+        };
+        let attempt = async {
+            tokio::select! {
+                result = connect(config, self, endpoint, name, settings) => result,
+                Some(mismatch) = probe => Err(mismatch),
+            }
+        };
+        // Boxed, because it would enlarge the future of every request.
+        let attempt = tokio::time::timeout(timeout, Box::pin(attempt)).await;
+        attempt.unwrap_or_else(|_| Err(timeout_error(config, endpoint)))
+    }
+
     fn new(config: &RedisConfig) -> Result<Self, PortError> {
         let mut redis = RedisConnectionInfo::default()
             .set_protocol(ProtocolVersion::RESP3)

@@ -15,7 +15,7 @@ use tokio::net::{TcpStream, lookup_host};
 use tokio::task::JoinSet;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
-use tokio_rustls::rustls::client::WantsClientCert;
+use tokio_rustls::rustls::client::{Resumption, WantsClientCert};
 use tokio_rustls::rustls::crypto::aws_lc_rs;
 use tokio_rustls::rustls::pki_types::pem::PemObject as _;
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
@@ -48,16 +48,18 @@ pub(super) fn settings(config: &RedisConfig) -> Result<Arc<ClientConfig>, PortEr
         }
     }
     let builder = builder_with_roots(roots).ok_or_else(unusable)?;
-    let Some((certificate, key)) = &config.client_certificate else {
-        return Ok(Arc::new(builder.with_no_client_auth()));
+    let mut settings = match &config.client_certificate {
+        Some((certificate, key)) => {
+            let chain = certificates(&read_pem("client_certificate", certificate, text::certificates)?)?;
+            let key = PrivateKeyDer::from_pem_slice(&read_pem("client_certificate", key, text::private_key)?)
+                .map_err(|_| unusable())?;
+            builder.with_client_auth_cert(chain, key).map_err(|_| unusable())?
+        }
+        None => builder.with_no_client_auth(),
     };
-    let chain = certificates(&read_pem("client_certificate", certificate, text::certificates)?)?;
-    let key = PrivateKeyDer::from_pem_slice(&read_pem("client_certificate", key, text::private_key)?)
-        .map_err(|_| unusable())?;
-    builder
-        .with_client_auth_cert(chain, key)
-        .map(Arc::new)
-        .map_err(|_| unusable())
+    // The connections of a sample share these settings. A load balancer may send a resumed session to the same server.
+    settings.resumption = Resumption::disabled();
+    Ok(Arc::new(settings))
 }
 
 fn builder_with_roots(roots: RootCertStore) -> Option<ConfigBuilder<ClientConfig, WantsClientCert>> {

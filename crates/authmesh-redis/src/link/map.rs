@@ -1,6 +1,7 @@
 //! The slot map: which server serves which slot.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
 
 use authmesh_proto::ident::CHANNELS;
 use redis::Value;
@@ -13,7 +14,7 @@ use crate::reply::{array, bytes, number, pairs};
 pub(super) const MAX_SERVERS: usize = 1024;
 
 /// The slot map that one server reported. It may be out of date; servers then redirect.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) struct SlotMap {
     /// Redis is one server, not a Redis Cluster.
     pub(crate) is_single: bool,
@@ -24,6 +25,20 @@ pub(crate) struct SlotMap {
     pub(crate) servers: BTreeSet<Address>,
     /// Host names that the cluster announces in addition to the addresses.
     pub(crate) names: BTreeMap<Address, String>,
+    /// The primaries of all hash slots, in the order of their first slot.
+    pub(crate) all_primaries: Vec<Address>,
+    /// How many hash slots of a Redis Cluster have a primary.
+    pub(crate) covered_slots: u32,
+    /// The node IDs in a Redis Cluster. Unlike an address, an ID does not pass to a new server.
+    server_ids: BTreeSet<Vec<u8>>,
+    primary_ids: BTreeSet<Vec<u8>>,
+}
+
+/// One server in the reply to `CLUSTER SLOTS`.
+struct AnnouncedServer {
+    address: Address,
+    id: Vec<u8>,
+    host_name: Option<String>,
 }
 
 impl SlotMap {
@@ -32,7 +47,8 @@ impl SlotMap {
             is_single: true,
             primaries: vec![Some(address.clone()); CHANNELS + 1],
             servers: BTreeSet::from([address.clone()]),
-            names: BTreeMap::new(),
+            all_primaries: vec![address.clone()],
+            ..Self::default()
         }
     }
 
@@ -40,44 +56,66 @@ impl SlotMap {
     /// omits. Returns `None` if the reply is malformed, or no slot is served.
     pub(crate) fn parse(source: &Address, slots: Value) -> Option<Self> {
         let mut map = Self {
-            is_single: false,
             primaries: vec![None; CHANNELS + 1],
-            servers: BTreeSet::new(),
-            names: BTreeMap::new(),
+            ..Self::default()
         };
-        for range in array(slots)? {
-            let mut parts = array(range)?.into_iter();
+        let mut ranges = array(slots)?.into_iter().map(array).collect::<Option<Vec<_>>>()?;
+        ranges.sort_by_key(|range| range.first().and_then(number));
+
+        for range in ranges {
+            let mut parts = range.into_iter();
             let first = number(&parts.next()?)?;
             let last = number(&parts.next()?)?;
-            let mut primary = None;
-            for server in parts {
-                let (address, name) = parse_server(source, server)?;
-                if map.servers.len() < MAX_SERVERS {
-                    map.servers.insert(address.clone());
-                    map.names.extend(name.map(|name| (address.clone(), name)));
-                }
-                primary.get_or_insert(address);
-            }
-            for (slot, owner) in SlotId::all().zip(&mut map.primaries) {
-                if (first..=last).contains(&i64::from(slot.number())) {
-                    owner.clone_from(&primary);
-                }
+            let Some(primary) = parts.next() else {
+                continue;
+            };
+            map.add_range(first, last, parse_server(source, primary)?)?;
+            for replica in parts {
+                map.add_server(parse_server(source, replica)?);
             }
         }
-        map.primaries.iter().any(Option::is_some).then_some(map)
+        (map.covered_slots > 0).then_some(map)
+    }
+
+    /// `None` if the range is malformed.
+    fn add_range(&mut self, first: i64, last: i64, primary: AnnouncedServer) -> Option<()> {
+        let length = u32::try_from(last.checked_sub(first)?.checked_add(1)?).ok()?;
+        self.covered_slots = self.covered_slots.saturating_add(length);
+        for (slot, owner) in SlotId::all().zip(&mut self.primaries) {
+            if (first..=last).contains(&i64::from(slot.number())) {
+                *owner = Some(primary.address.clone());
+            }
+        }
+
+        if self.all_primaries.len() < MAX_SERVERS && !self.all_primaries.contains(&primary.address) {
+            self.all_primaries.push(primary.address.clone());
+            self.primary_ids.insert(primary.id.clone());
+        }
+        self.add_server(primary);
+        Some(())
+    }
+
+    fn add_server(&mut self, server: AnnouncedServer) {
+        if self.servers.len().max(self.server_ids.len()) < MAX_SERVERS {
+            self.servers.insert(server.address.clone());
+            self.server_ids.insert(server.id);
+            self.names.extend(server.host_name.map(|name| (server.address, name)));
+        }
     }
 
     pub(crate) fn primary(&self, slot: SlotId) -> Option<&Address> {
         self.primaries.get(slot.index())?.as_ref()
     }
 
-    /// Whether both maps describe one Redis. A replica does not show that, because its removal causes no redirection.
-    pub(super) fn has_primary_of(&self, earlier: &Self) -> bool {
-        earlier
-            .primaries
-            .iter()
-            .flatten()
-            .any(|primary| self.servers.contains(primary))
+    /// Whether both maps describe one Redis: it still has one of its primaries, or replicas have replaced them all.
+    /// One shared replica does not show that, because it can leave for another cluster without any redirection.
+    pub(super) fn continues(&self, earlier: &Self) -> bool {
+        if self.is_single || earlier.is_single {
+            return self == earlier;
+        }
+        self.servers == earlier.servers
+            || !earlier.primary_ids.is_disjoint(&self.server_ids)
+            || self.primary_ids.is_subset(&earlier.server_ids)
     }
 
     /// A copy of the map in which `address` serves `slot`.
@@ -91,16 +129,34 @@ impl SlotMap {
     }
 }
 
+/// Names the Redis by its first primary.
+impl fmt::Display for SlotMap {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.all_primaries.first() {
+            Some(primary) if self.is_single => write!(f, "the primary {primary}"),
+            Some(primary) => write!(f, "the Redis Cluster of {primary}"),
+            None => f.write_str("no primary"),
+        }
+    }
+}
+
 /// Parses one server of the reply: host (empty or `?` means the host of `source`), port, ID, and metadata that may
 /// include a host name.
-pub(crate) fn parse_server(source: &Address, server: Value) -> Option<(Address, Option<String>)> {
+fn parse_server(source: &Address, server: Value) -> Option<AnnouncedServer> {
     let mut parts = array(server)?.into_iter();
     let host = match parts.next()? {
         Value::Nil => String::new(),
         host => String::from_utf8(bytes(host)?).ok()?,
     };
     let port = u16::try_from(number(&parts.next()?)?).ok()?;
-    let metadata = parts.nth(1).and_then(pairs).unwrap_or_default();
+    let address = resolve_host(source, &host, port);
+    // A proxy may omit the ID.
+    let id = parts
+        .next()
+        .and_then(bytes)
+        .unwrap_or_else(|| address.to_string().into());
+
+    let metadata = parts.next().and_then(pairs).unwrap_or_default();
     let mut metadata = metadata.into_iter().map(|part| String::from_utf8(bytes(part)?).ok());
     let mut name = None;
     while let (Some(key), Some(value)) = (metadata.next(), metadata.next()) {
@@ -108,7 +164,11 @@ pub(crate) fn parse_server(source: &Address, server: Value) -> Option<(Address, 
             name = value.filter(|name| !name.is_empty());
         }
     }
-    Some((resolve_host(source, &host, port), name))
+    Some(AnnouncedServer {
+        address,
+        id,
+        host_name: name,
+    })
 }
 
 /// Parses the target of a redirection, `HOST:PORT`. An empty host means the host of `source`.
@@ -188,6 +248,18 @@ mod tests {
     }
 
     #[test]
+    fn each_primary_is_listed_once_and_in_order() {
+        let slots = Value::Array(vec![
+            range(100, 199, vec![server(text("b"), 2), server(text("r"), 9)]),
+            range(0, 99, vec![server(text(""), 1)]),
+            range(200, 200, vec![server(text("seed"), 1)]),
+        ]);
+        let map = SlotMap::parse(&Address::new("seed", 1), slots).unwrap();
+        assert_eq!(map.all_primaries, [Address::new("seed", 1), Address::new("b", 2)]);
+        assert_eq!(map.covered_slots, 201);
+    }
+
+    #[test]
     fn an_unserved_slot_has_no_primary() {
         let map = SlotMap::parse(
             &Address::new("a", 1),
@@ -204,6 +276,7 @@ mod tests {
             Value::Nil,
             Value::Array(vec![]),
             Value::Array(vec![Value::Int(1)]),
+            Value::Array(vec![range(5, i64::MIN, vec![server(text("a"), 1)])]),
             Value::Array(vec![range(0, 16383, vec![Value::Nil])]),
             Value::Array(vec![range(0, 16383, vec![server(text("a"), 70_000)])]),
         ] {

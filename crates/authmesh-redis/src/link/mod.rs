@@ -6,14 +6,18 @@
 //! commit and its `WAIT` on one connection, and a read of all logs must fail as a whole within the timeout.
 
 mod call;
+pub(crate) mod choice;
 mod commits;
 mod heads;
 mod identity;
+mod isolation;
 pub(crate) mod map;
+pub(crate) mod poll;
 mod probe;
 mod query;
 mod resolve;
 mod search;
+mod seeds;
 mod sentinel;
 mod server;
 mod slot;
@@ -21,7 +25,7 @@ mod tracking;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use authmesh_core::ports::{BoxFuture, PortError};
 use parking_lot::Mutex;
@@ -33,7 +37,7 @@ use crate::config::RedisConfig;
 use crate::error::{CallError, ConnectError, Failure};
 use crate::reply::unreadable;
 use map::{MAX_SERVERS, SlotMap};
-use resolve::{LastResolution, Schedule};
+use resolve::{Attempts, Schedule};
 use search::LastSearch;
 
 pub(crate) use call::{Call, Script};
@@ -65,7 +69,9 @@ struct LinkState {
     search_offset: AtomicUsize,
     /// Also locked while `map` is replaced.
     schedule: Mutex<Schedule>,
-    last_resolution: tokio::sync::Mutex<LastResolution>,
+    attempts: tokio::sync::Mutex<Attempts>,
+    /// A server at a configured address has replied, or has rejected the node.
+    has_replied: AtomicBool,
     sentinels: Option<Sentinels>,
 }
 
@@ -140,7 +146,8 @@ impl Link {
             is_searching: AtomicBool::new(false),
             search_offset: AtomicUsize::new(0),
             schedule: Mutex::default(),
-            last_resolution: tokio::sync::Mutex::default(),
+            attempts: tokio::sync::Mutex::default(),
+            has_replied: AtomicBool::new(false),
             sentinels: Sentinels::new(config),
         })))
     }
@@ -160,7 +167,21 @@ impl Link {
 
     pub(crate) fn renewal_warning(&self) -> Option<String> {
         let servers: Vec<RedisServer> = self.0.servers.lock().values().cloned().collect();
-        servers.iter().find_map(RedisServer::renewal_warning)
+        servers
+            .iter()
+            .find_map(RedisServer::renewal_warning)
+            .or_else(|| self.0.sentinels.as_ref()?.renewal_warning())
+    }
+
+    pub(crate) fn isolation_warning(&self) -> Option<String> {
+        let map = self.known_map()?;
+        // The primary of a Redis Cluster stops accepting writes by itself when it is cut off.
+        let primary = map.servers.first().filter(|_| map.is_single)?;
+        self.server(primary).isolation_warning()
+    }
+
+    pub(crate) fn address_warning(&self) -> Option<String> {
+        self.0.schedule.lock().warning.clone()
     }
 
     pub(crate) fn known_map(&self) -> Option<Arc<SlotMap>> {
@@ -170,7 +191,7 @@ impl Link {
     /// A server that was reset, or that pauses writes, replies without yielding a map.
     pub(crate) fn has_replied(&self) -> bool {
         let mut seeds = self.config().seeds.iter();
-        self.known_map().is_some() || seeds.any(|seed| self.server(seed).has_replied())
+        self.0.has_replied.load(Ordering::Acquire) || seeds.any(|seed| self.server(seed).has_replied())
     }
 
     pub(crate) fn watch_map(&self) -> watch::Receiver<Option<Arc<SlotMap>>> {
@@ -200,7 +221,7 @@ impl Link {
     /// Replaces the known map, and forgets servers that it does not contain.
     fn set_map(&self, map: SlotMap) -> Arc<SlotMap> {
         let mut servers = self.0.servers.lock();
-        servers.retain(|address, _| map.servers.contains(address) || self.0.config.seeds.contains(address));
+        servers.retain(|address, _| map.servers.contains(address));
         drop(servers);
         for (address, host_name) in &map.names {
             // The server's TLS certificate may be for the host name that the cluster announces.

@@ -23,6 +23,7 @@ pub(super) enum ProbeOutcome {
     /// The server is a primary that accepts commits.
     Passed {
         replicas: u32,
+        has_live_replica: bool,
         replication_id: Option<ReplicationId>,
     },
     /// Another server serves the slot of the probe. That says nothing about the other slots.
@@ -86,6 +87,7 @@ pub(super) fn evaluate(
     match role.map(redis::from_redis_value::<String>) {
         Ok(Ok(info)) if check::is_primary(&info) => ProbeOutcome::Passed {
             replicas: check::replicas(&info),
+            has_live_replica: check::listed_replicas(&info).any(|replica| replica.is_live()),
             replication_id: check::replication_id(&info),
         },
         Ok(Ok(_)) => ProbeOutcome::Refused {

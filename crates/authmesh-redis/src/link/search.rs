@@ -30,7 +30,7 @@ pub(super) struct LastSearch {
 impl Link {
     /// The known map, or the result of a search if there is none.
     pub(crate) async fn map(&self) -> Result<Arc<SlotMap>, PortError> {
-        self.follow_addresses().await?;
+        self.follow_addresses().await;
         if let Some(map) = self.known_map() {
             return Ok(map);
         }
@@ -79,16 +79,35 @@ impl Link {
 
     async fn find_map(&self) -> Result<Arc<SlotMap>, PortError> {
         let resolutions = self.0.schedule.lock().resolutions;
-        let queries = self.candidates().into_iter().map(query::known_server);
-        let report = match query::best_report(queries.collect(), None).await {
-            Ok(report @ MapReport { is_healthy: true, .. }) => report,
-            Ok(unhealthy) => self.resolve().await.unwrap_or(unhealthy),
-            Err(_) => self.resolve().await?,
+        let report = match self.query_known_servers().await {
+            Some(report) if report.is_healthy => report,
+            Some(unhealthy) => self.resolve().await.unwrap_or(unhealthy),
+            None => self.resolve().await?,
         };
         // A late reply from a former cluster must not replace the map that the addresses have led to since.
         let schedule = self.0.schedule.lock();
         let resolved_map = self.known_map().filter(|_| schedule.resolutions != resolutions);
         Ok(resolved_map.unwrap_or_else(|| self.set_map(report.map)))
+    }
+
+    /// The first healthy report of the known Redis Cluster, or else an unhealthy one. This ignores the report of another
+    /// cluster, which may have taken over the address of a retired server.
+    pub(super) async fn query_known_servers(&self) -> Option<MapReport> {
+        let known_map = self.known_map()?;
+        let mut queries = Vec::new();
+        for server in self.candidates() {
+            let known_map = Arc::clone(&known_map);
+            queries.push(async move {
+                query::known_server(server)
+                    .await
+                    .filter(|report| report.map.continues(&known_map))
+            });
+        }
+        let reports = query::staggered(queries, |report| {
+            report.as_ref().is_some_and(|report| report.is_healthy)
+        })
+        .await;
+        reports.into_iter().flatten().min_by_key(|report| !report.is_healthy)
     }
 
     /// Records that the server at `from` has redirected a request to `to`, unless it belongs to a former cluster.
@@ -106,7 +125,7 @@ impl Link {
     }
 
     /// The known servers of a Redis Cluster, the connected ones first.
-    pub(super) fn candidates(&self) -> Vec<RedisServer> {
+    fn candidates(&self) -> Vec<RedisServer> {
         let Some(map) = self.known_map().filter(|map| !map.is_single) else {
             return Vec::new();
         };

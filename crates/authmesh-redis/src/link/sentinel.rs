@@ -1,53 +1,55 @@
-//! Finds the primary through Redis Sentinel.
+//! Queries Redis Sentinels for the primary.
 //!
-//! A Sentinel that was cut off still names the former primary. So the adapter waits for a majority of the Sentinels, and
-//! believes the one with the highest configuration epoch, which rises with each failover. It also subscribes to
-//! `+switch-master`, because a replaced primary can accept writes for about 10 s before Sentinel demotes it.
+//! The adapter keeps one connection to each configured address. It subscribes to `+switch-master` there, because a
+//! replaced primary can accept writes for about 10 s before Sentinel demotes it.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::time::Duration;
 
 use authmesh_core::ports::PortError;
 use parking_lot::Mutex;
-use redis::{AsyncConnectionConfig, PushInfo, PushKind, Value};
-use tokio::task::JoinSet;
+use redis::{PushInfo, PushKind, Value};
 use tokio::time::Instant;
 
 use super::identity::setup_error;
 use super::map::SlotMap;
-use super::query::{MapReport, QueryError};
+use super::poll::{OpenPoll, Poll};
+use super::query::{self, MapReport, QueryError};
 use super::server::CommandConnection;
 use crate::address::Address;
 use crate::config::RedisConfig;
-use crate::connect::{self, CertificateName};
+use crate::connect::{self, CertificateName, Connection, Connector, Endpoint};
 use crate::error;
 use crate::reply::{bytes, fields, pairs};
 
 pub(crate) struct Sentinels {
-    pub(crate) all: Vec<Arc<Sentinel>>,
-    /// The configuration epoch of the primary in use.
-    epoch: AtomicU64,
-    /// Set by `+switch-master`, and cleared by the next query.
+    /// Has the Sentinels' credentials in place of those for Redis.
+    pub(crate) config: Arc<RedisConfig>,
+    all: Vec<Arc<Sentinel>>,
+    /// Set by `+switch-master`, and cleared by the next check.
     has_announced_failover: Arc<AtomicBool>,
 }
 
-pub(crate) struct Sentinel {
-    pub(crate) address: Address,
+/// One configured address, which may lead to several Sentinels.
+struct Sentinel {
+    address: Address,
     primary_name: String,
-    /// Has the Sentinels' credentials in place of those for Redis.
     config: Arc<RedisConfig>,
     certificate_name: CertificateName,
-    /// The connection, and when it was opened.
-    connection: Mutex<Option<(CommandConnection, Instant)>>,
+    subscription: Mutex<Option<Subscription>>,
+    /// Counts the attempts to connect, so that the DNS records take turns.
+    attempts: AtomicUsize,
     has_announced_failover: Arc<AtomicBool>,
 }
 
-/// The primary according to one Sentinel.
-pub(crate) struct Primary {
-    pub(crate) address: Address,
-    pub(crate) epoch: u64,
-    /// See [`MapReport::confirmed_at`].
-    confirmed_at: Instant,
+#[derive(Clone)]
+struct Subscription {
+    connection: CommandConnection,
+    endpoint: Endpoint,
+    opened_at: Instant,
+    /// Why the last attempt to replace the connection has failed.
+    renewal_error: Option<PortError>,
 }
 
 impl Sentinels {
@@ -66,14 +68,14 @@ impl Sentinels {
                 primary_name: primary_name.clone(),
                 config: Arc::clone(&config),
                 certificate_name: CertificateName::default(),
-                connection: Mutex::default(),
+                subscription: Mutex::default(),
+                attempts: AtomicUsize::new(0),
                 has_announced_failover: Arc::clone(&has_announced_failover),
             })
         });
-        let all = all.collect();
         Some(Self {
-            all,
-            epoch: AtomicU64::new(0),
+            all: all.collect(),
+            config,
             has_announced_failover,
         })
     }
@@ -82,107 +84,106 @@ impl Sentinels {
         self.has_announced_failover.load(Ordering::Acquire)
     }
 
-    /// Without a majority, this uses the Sentinels that have replied. Only a majority can lower the epoch, as
-    /// after the Sentinels were set up anew.
-    pub(super) async fn query(&self) -> Result<MapReport, QueryError> {
+    /// Why a Sentinel accepts no new connection, although the open one still works.
+    pub(super) fn renewal_warning(&self) -> Option<String> {
+        self.all
+            .iter()
+            .find_map(|sentinel| sentinel.open_subscription()?.renewal_error)
+            .map(|error| error.to_string())
+    }
+
+    /// The routine check, which queries one Sentinel at each address.
+    pub(super) async fn check(&self) -> Poll {
         self.has_announced_failover.store(false, Ordering::Release);
-        let mut queries = JoinSet::new();
+        let poll = OpenPoll::default();
         for sentinel in &self.all {
-            let sentinel = Arc::clone(sentinel);
-            queries.spawn(async move { sentinel.query().await });
+            poll.spawn_query(&sentinel.address, Arc::clone(sentinel).query());
         }
-        let mut replies: Vec<Primary> = Vec::new();
-        let mut errors = Vec::new();
-        while replies.len() <= self.all.len() / 2
-            && let Some(Ok(result)) = queries.join_next().await
-        {
-            match result {
-                Ok(primary) => replies.push(primary),
-                Err(error) => errors.push(QueryError::from(error)),
+        poll.close(Duration::ZERO).await
+    }
+
+    /// A Sentinel that names another primary than `map` would not announce its failover. This closes the connections to
+    /// such Sentinels if `sample` has found a better one at their address. Returns whether it has closed any.
+    pub(super) fn leave_strays(&self, check: &Poll, sample: &Poll, map: &SlotMap) -> bool {
+        let mut has_closed = false;
+        for sentinel in &self.all {
+            if check.reports_from(&sentinel.address).any(|report| report.map != *map)
+                && sample.reports_from(&sentinel.address).any(|report| report.map == *map)
+            {
+                *sentinel.subscription.lock() = None;
+                has_closed = true;
             }
         }
-        // The slower Sentinels still get their subscription.
-        queries.detach_all();
-        if replies.len() <= self.all.len() / 2 {
-            replies.retain(|primary| primary.epoch >= self.epoch.load(Ordering::Relaxed));
-        }
-        let primary = replies.into_iter().max_by_key(|primary| primary.epoch);
-        let primary = primary.ok_or_else(|| QueryError::merge(errors))?;
-        self.epoch.store(primary.epoch, Ordering::Relaxed);
-        Ok(MapReport {
-            map: SlotMap::single(&primary.address),
-            is_healthy: true,
-            confirmed_at: primary.confirmed_at,
-            is_uncertain_move: false,
-        })
+        has_closed
     }
 }
 
 impl Sentinel {
-    pub(crate) async fn query(&self) -> Result<Primary, PortError> {
-        // Errors are worded for Redis and its settings.
-        let reword = |text: String| {
-            text.replace("Redis at ", "Sentinel at ")
-                .replace("redis.username", "redis.sentinel_username")
-                .replace("redis.password", "redis.sentinel_password")
+    async fn query(self: Arc<Self>) -> Result<MapReport, QueryError> {
+        let Subscription {
+            mut connection,
+            endpoint,
+            opened_at,
+            ..
+        } = self.renewed_subscription().await?;
+        let result = read_report(&mut connection.redis, &endpoint, &self.primary_name, opened_at).await;
+        if result.is_err() {
+            // The next connection may reach another Sentinel.
+            *self.subscription.lock() = None;
+        }
+        result.map_err(|error| QueryError::after_handshake(endpoint, reword(error)))
+    }
+
+    fn open_subscription(&self) -> Option<Subscription> {
+        self.subscription
+            .lock()
+            .clone()
+            .filter(|open| !open.connection.is_closed())
+    }
+
+    /// Reuses a connection for half of the maximum age, so that each routine check opens a new one. If that fails, as
+    /// at `maxclients`, the old one still reports failovers.
+    async fn renewed_subscription(self: &Arc<Self>) -> Result<Subscription, QueryError> {
+        if let Some(open) = self.open_subscription()
+            && open.opened_at.elapsed() < self.config.reconnect_after / 2
+        {
+            return Ok(open);
+        }
+
+        let subscription = match (self.subscribe_at_any_record().await, self.open_subscription()) {
+            (Ok(new), _) => new,
+            (Err(failure), Some(old)) => Subscription {
+                renewal_error: Some(failure.error),
+                ..old
+            },
+            (Err(failure), None) => return Err(failure),
         };
-        self.read_primary().await.map_err(|error| match error {
-            PortError::Refused(text) => PortError::Refused(reword(text)),
-            PortError::Unavailable(text) => PortError::Unavailable(reword(text)),
-            other => other,
+        *self.subscription.lock() = Some(subscription.clone());
+        Ok(subscription)
+    }
+
+    async fn subscribe_at_any_record(self: &Arc<Self>) -> Result<Subscription, QueryError> {
+        let turn = self.attempts.fetch_add(1, Ordering::Relaxed);
+        let mut attempts = Vec::new();
+        for endpoint in Endpoint::lookup_in_turn(&self.address, self.config.connect_timeout, turn).await {
+            let sentinel = Arc::clone(self);
+            attempts.push(async move {
+                let result = sentinel.subscribe(&endpoint).await;
+                result.map_err(|error| QueryError::new(endpoint, reword(error)))
+            });
+        }
+
+        let results = query::staggered(attempts, Result::is_ok).await;
+        let best = results
+            .into_iter()
+            .min_by_key(|result| result.as_ref().err().map(|error| !error.is_refusal()));
+        best.unwrap_or_else(|| {
+            let error = PortError::Unavailable("the process is shutting down".into());
+            Err(QueryError::new(Endpoint::direct(&self.address), error))
         })
     }
 
-    fn peer(&self) -> String {
-        format!("Sentinel at {}", self.address)
-    }
-
-    async fn read_primary(&self) -> Result<Primary, PortError> {
-        let (mut connection, opened_at) = self.connection().await?;
-        let name = &self.primary_name;
-        let mut pipeline = redis::pipe();
-        // During a failover, `MASTER` reports the new epoch with the old address. The second command has the new one.
-        pipeline.cmd("SENTINEL").arg("MASTER").arg(name);
-        pipeline.cmd("SENTINEL").arg("GET-MASTER-ADDR-BY-NAME").arg(name);
-        let replies: Result<Vec<Value>, _> = pipeline.ignore_errors().query_async(&mut connection.redis).await;
-        let replies = replies.map_err(|error| {
-            connection.closed.store(true, Ordering::Release);
-            setup_error(error::from_no_reply(&self.peer(), &error))
-        })?;
-        let problem = match &replies[..] {
-            [_, Value::Nil] => format!(
-                "monitors no primary named \"{name}\": set redis.sentinel_primary to a name from SENTINEL MASTERS"
-            ),
-            [Value::ServerError(error), _] | [_, Value::ServerError(error)] => {
-                let details = error.details().unwrap_or_default();
-                if !details.starts_with("unknown command") {
-                    return Err(error::refusal(&self.peer(), error.code(), details));
-                }
-                "is an ordinary Redis: list the Sentinels in redis.url, or remove redis.sentinel_primary".to_owned()
-            }
-            _ => match parse_primary(replies, opened_at) {
-                Some(primary) => return Ok(primary),
-                None => "sent an unreadable reply: check that no proxy in between alters the traffic".to_owned(),
-            },
-        };
-        Err(PortError::Refused(format!("{} {problem}", self.peer())))
-    }
-
-    /// Reuses a connection for half of the maximum age, so that each routine query opens new ones to all Sentinels.
-    async fn connection(&self) -> Result<(CommandConnection, Instant), PortError> {
-        let cached = self.connection.lock().clone();
-        if let Some((connection, opened_at)) = cached
-            && !connection.is_closed()
-            && opened_at.elapsed() < self.config.reconnect_after / 2
-        {
-            return Ok((connection, opened_at));
-        }
-        let opened = (self.connect().await?, Instant::now());
-        *self.connection.lock() = Some(opened.clone());
-        Ok(opened)
-    }
-
-    async fn connect(&self) -> Result<CommandConnection, PortError> {
+    async fn subscribe(&self, endpoint: &Endpoint) -> Result<Subscription, PortError> {
         let closed = Arc::new(AtomicBool::new(false));
         let on_push = {
             let closed = Arc::clone(&closed);
@@ -200,32 +201,110 @@ impl Sentinel {
                 Ok::<(), ()>(())
             }
         };
-        let settings = AsyncConnectionConfig::new()
-            .set_connection_timeout(Some(self.config.connect_timeout))
-            .set_response_timeout(Some(self.config.response_timeout))
-            .set_push_sender(on_push);
-        let mut redis = connect::open(&self.config, &self.address, &self.certificate_name, &settings).await?;
+        let settings = connect::timeouts(&self.config).set_push_sender(on_push);
+        let mut redis = Connector::load(&self.config)?
+            .open(&self.config, endpoint, &self.certificate_name, &settings)
+            .await?;
+
         // If the user may not subscribe, the node learns of a failover when the former primary rejects a request.
         let mut subscribe = redis::pipe();
         subscribe.cmd("SUBSCRIBE").arg("+switch-master").ignore_errors();
         let reply: Result<Vec<Value>, _> = subscribe.query_async(&mut redis).await;
-        reply.map_err(|error| setup_error(error::from_no_reply(&self.peer(), &error)))?;
-        Ok(CommandConnection { redis, closed })
+        reply.map_err(|error| setup_error(error::from_no_reply(&format!("Sentinel at {endpoint}"), &error)))?;
+        Ok(Subscription {
+            connection: CommandConnection { redis, closed },
+            endpoint: endpoint.clone(),
+            opened_at: Instant::now(),
+            renewal_error: None,
+        })
     }
 }
 
-fn parse_primary(replies: Vec<Value>, confirmed_at: Instant) -> Option<Primary> {
-    let text = |value: Value| String::from_utf8(bytes(value)?).ok();
-    let [state, address] = <[Value; 2]>::try_from(replies).ok()?;
+/// Queries a Sentinel on a new connection, and closes that.
+pub(super) async fn query_once(
+    config: &RedisConfig,
+    connector: &Connector,
+    source: &Endpoint,
+    primary_name: &str,
+) -> Result<MapReport, QueryError> {
+    let mut redis = connector
+        .open(config, source, &CertificateName::default(), &connect::timeouts(config))
+        .await
+        .map_err(|error| QueryError::new(source.clone(), reword(error)))?;
+    read_report(&mut redis, source, primary_name, Instant::now())
+        .await
+        .map_err(|error| QueryError::after_handshake(source.clone(), reword(error)))
+}
+
+/// Errors are worded for Redis and its settings.
+fn reword(mut error: PortError) -> PortError {
+    if let PortError::Refused(text) | PortError::Unavailable(text) = &mut error {
+        *text = text
+            .replace("Redis at ", "Sentinel at ")
+            .replace("redis.username", "redis.sentinel_username")
+            .replace("redis.password", "redis.sentinel_password");
+    }
+    error
+}
+
+async fn read_report(
+    redis: &mut Connection,
+    source: &Endpoint,
+    name: &str,
+    confirmed_at: Instant,
+) -> Result<MapReport, PortError> {
+    let peer = format!("Sentinel at {source}");
+    let mut pipeline = redis::pipe();
+    // During a failover, `MASTER` reports the new epoch with the old address. The second command has the new one.
+    pipeline.cmd("SENTINEL").arg("MASTER").arg(name);
+    pipeline.cmd("SENTINEL").arg("GET-MASTER-ADDR-BY-NAME").arg(name);
+    pipeline.cmd("SENTINEL").arg("MYID");
+    let replies: Result<Vec<Value>, _> = pipeline.ignore_errors().query_async(redis).await;
+    let replies = replies.map_err(|error| setup_error(error::from_no_reply(&peer, &error)))?;
+
+    let problem = match &replies[..] {
+        [_, Value::Nil, _] => {
+            format!("monitors no primary named \"{name}\": set redis.sentinel_primary to a name from SENTINEL MASTERS")
+        }
+        [Value::ServerError(error), _, _] | [_, Value::ServerError(error), _] => {
+            let details = error.details().unwrap_or_default();
+            if !details.starts_with("unknown command") {
+                return Err(error::refusal(&peer, error.code(), details));
+            }
+            "is an ordinary Redis: list the Sentinels in redis.url, or remove redis.sentinel_primary".to_owned()
+        }
+        _ => match parse_report(source, replies, confirmed_at) {
+            Some(report) => return Ok(report),
+            None => "sent an unreadable reply: check that no proxy in between alters the traffic".to_owned(),
+        },
+    };
+    Err(PortError::Refused(format!("{peer} {problem}")))
+}
+
+fn parse_report(source: &Endpoint, replies: Vec<Value>, confirmed_at: Instant) -> Option<MapReport> {
+    let [state, address, id] = <[Value; 3]>::try_from(replies).ok()?;
     let state: Vec<Option<String>> = pairs(state)?.into_iter().map(text).collect();
-    let epoch = state.chunks(2).find_map(|pair| match pair {
-        [Some(field), Some(value)] if field == "config-epoch" => value.parse::<u64>().ok(),
-        _ => None,
-    })?;
     let [host, port] = fields(address)?;
-    Some(Primary {
-        address: Address::new(text(host)?, text(port)?.parse().ok()?),
-        epoch,
-        confirmed_at,
+    let primary = Address::new(text(host)?, text(port)?.parse().ok()?);
+    let other_sentinels = field(&state, "num-other-sentinels").and_then(|count| count.parse::<u16>().ok());
+
+    Some(MapReport {
+        // The user may lack the permission for `SENTINEL MYID`.
+        server_id: bytes(id).and_then(|id| id.try_into().ok()),
+        epoch: field(&state, "config-epoch")?.parse().ok()?,
+        known_sentinels: usize::from(other_sentinels.unwrap_or(0)) + 1,
+        ..MapReport::new(source.clone(), SlotMap::single(&primary), confirmed_at)
+    })
+}
+
+fn text(value: Value) -> Option<String> {
+    String::from_utf8(bytes(value)?).ok()
+}
+
+/// `state` has alternating names and values.
+fn field<'a>(state: &'a [Option<String>], name: &str) -> Option<&'a str> {
+    state.chunks(2).find_map(|pair| match pair {
+        [Some(field), value] if field == name => value.as_deref(),
+        _ => None,
     })
 }

@@ -15,6 +15,7 @@ use super::call::Call;
 use super::commits::CommitPool;
 use super::detached;
 use super::identity::{AddressSample, setup_error};
+use super::isolation::Isolation;
 use super::probe::{self, ProbeOutcome};
 use super::tracking::TrackingState;
 use crate::address::Address;
@@ -54,6 +55,7 @@ struct ServerState {
     /// Locked while connecting, so that only one attempt runs at a time.
     attempts: tokio::sync::Mutex<ConnectBackoff>,
     address_sample: Mutex<AddressSample>,
+    isolation: Mutex<Isolation>,
     /// The connections for writes to the revocation log.
     commits: CommitPool,
     /// The client-side cache (`CLIENT TRACKING`) of the last entry in each channel of the revocation log.
@@ -150,6 +152,25 @@ pub(crate) fn pipeline<'a>(commands: impl IntoIterator<Item = &'a Cmd>, is_impor
     pipeline
 }
 
+/// Sends a pipeline to the server at `address`. Fails only if the replies did not arrive.
+pub(super) async fn exchange(
+    address: &Address,
+    connection: &mut connect::Connection,
+    pipeline: &mut Pipeline,
+) -> Result<Replies, Failure> {
+    let replies: Result<Vec<Value>, _> = pipeline.ignore_errors().query_async(connection).await;
+    match replies {
+        Ok(replies) => Ok(replies
+            .into_iter()
+            .map(|reply| match reply {
+                Value::ServerError(error) => Err(error::from_reply(address, &error)),
+                reply => Ok(reply),
+            })
+            .collect()),
+        Err(error) => Err(error::from_no_reply(&format!("Redis at {address}"), &error)),
+    }
+}
+
 impl RedisServer {
     pub(super) fn new(address: Address, config: Arc<RedisConfig>, reconnections: Arc<watch::Sender<u64>>) -> Self {
         Self(Arc::new(ServerState {
@@ -167,6 +188,7 @@ impl RedisServer {
                 last_logged: None,
             }),
             address_sample: Mutex::default(),
+            isolation: Mutex::default(),
             commits: CommitPool::default(),
             tracking: Mutex::default(),
             values_connection: tokio::sync::Mutex::default(),
@@ -223,6 +245,29 @@ impl RedisServer {
                 self.peer()
             )),
             false => self.commits().wait_warning(),
+        }
+    }
+
+    pub(super) fn isolation_warning(&self) -> Option<String> {
+        let is_isolated = self.0.isolation.lock().is_isolated(Instant::now());
+        is_isolated.then(|| format!("{} has lost all its replicas, and still accepts writes", self.peer()))
+    }
+
+    /// Records what a probe has shown of the replicas of the server of `shared`.
+    pub(super) fn record_probe(&self, shared: &SharedConnection, probe: &ProbeOutcome) {
+        match *probe {
+            ProbeOutcome::Passed {
+                replicas,
+                has_live_replica,
+                ..
+            } => {
+                // A commit waits for a replica only if there is one.
+                self.commits().set_replicas(replicas);
+                let mut isolation = self.0.isolation.lock();
+                isolation.record_writable(shared.facts.run_id, has_live_replica, Instant::now());
+            }
+            ProbeOutcome::Refused { .. } => self.0.isolation.lock().record_refusal(),
+            ProbeOutcome::Moved(_) => {}
         }
     }
 
@@ -285,16 +330,11 @@ impl RedisServer {
         };
         let probe = probe::evaluate(self.peer(), shared.facts.is_cluster, script_reply, role_reply);
         match &probe {
-            ProbeOutcome::Passed {
-                replicas,
-                replication_id,
-            } => {
-                self.check_same_process(&shared, *replication_id).await?;
-                self.commits().set_replicas(*replicas);
-            }
+            ProbeOutcome::Passed { replication_id, .. } => self.check_same_process(&shared, *replication_id).await?,
             ProbeOutcome::Refused { demoted: true, .. } => self.discard(&shared),
             ProbeOutcome::Refused { .. } | ProbeOutcome::Moved(_) => {}
         }
+        self.record_probe(&shared, &probe);
         Ok((probe, command_replies))
     }
 
@@ -377,17 +417,7 @@ impl RedisServer {
         connection: &mut connect::Connection,
         pipeline: &mut Pipeline,
     ) -> Result<Replies, Failure> {
-        let replies: Result<Vec<Value>, _> = pipeline.ignore_errors().query_async(connection).await;
-        match replies {
-            Ok(replies) => Ok(replies
-                .into_iter()
-                .map(|reply| match reply {
-                    Value::ServerError(error) => Err(error::from_reply(self.address(), &error)),
-                    reply => Ok(reply),
-                })
-                .collect()),
-            Err(error) => Err(error::from_no_reply(self.peer(), &error)),
-        }
+        exchange(self.address(), connection, pipeline).await
     }
 
     /// Replaces the shared connection if it broke, or if the address may now lead to a new primary.
@@ -705,10 +735,7 @@ impl RedisServer {
     }
 
     fn settings(&self) -> AsyncConnectionConfig {
-        AsyncConnectionConfig::new()
-            .set_connection_timeout(Some(self.config().connect_timeout))
-            .set_response_timeout(Some(self.config().response_timeout))
-            .set_concurrency_limit(MAX_CONCURRENT_REQUESTS)
+        connect::timeouts(self.config()).set_concurrency_limit(MAX_CONCURRENT_REQUESTS)
     }
 
     async fn open(&self, settings: AsyncConnectionConfig) -> Result<connect::Connection, PortError> {

@@ -275,13 +275,11 @@ impl RedisServer {
             self.stop_tracking(&tracker);
             return Ok(Vec::new());
         }
-        let ProbeOutcome::Passed { replicas, .. } =
-            probe::evaluate(self.peer(), shared.facts.is_cluster, probe_reply, Ok(info))
-        else {
+        let probe = probe::evaluate(self.peer(), shared.facts.is_cluster, probe_reply, Ok(info));
+        if !matches!(probe, ProbeOutcome::Passed { .. }) {
             return Ok(Vec::new());
-        };
-        // A commit waits for a replica only if there is one, so pass on the number that the probe has reported.
-        self.commits().set_replicas(replicas);
+        }
+        self.record_probe(&shared, &probe);
 
         let mut heads = Vec::with_capacity(channels.len());
         for group in groups {

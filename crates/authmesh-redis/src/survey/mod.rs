@@ -7,21 +7,18 @@
 mod permissions;
 mod server;
 mod smoke_test;
+mod topology;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use authmesh_core::ports::{BoxFuture, PortError};
-use redis::{AsyncConnectionConfig, Value};
 
 use crate::address::Address;
-use crate::check;
 use crate::config::RedisConfig;
 use crate::connect::{self, CertificateName};
 use crate::error::{self, ConnectError};
 use crate::keys::Keys;
-use crate::link::{Sentinels, map};
-use crate::reply::{array, number};
 
 /// The former names. Hidden, but stable.
 #[doc(hidden)]
@@ -29,7 +26,6 @@ pub use self::{FailedServer as Silent, MissingPermission as Missing, TestMethod 
 
 /// The number of slots in a Redis Cluster.
 pub const SLOTS: u32 = 16_384;
-const MAX_PRIMARIES: usize = 128;
 // What nodes lose if a part of Redis does not work.
 const WITHOUT_PUB_SUB: &str = "pub/sub does not work, so revocations take up to a second longer to reach other nodes";
 const WITHOUT_L2: &str = "the L2 cache does not work fully, so nodes may not share cached data, locks and counters";
@@ -50,11 +46,16 @@ pub struct Survey {
     #[doc(hidden)]
     pub topology: Option<String>,
     /// The addresses of the Sentinels that name the current primary. The others are among the failed servers.
+    /// An address is listed once for each such Sentinel that it leads to.
     pub sentinels: Vec<String>,
+    /// How many Sentinels monitor the primary, according to those that name it. 0 without Sentinel.
+    pub known_sentinels: usize,
+    /// The replicas that answered, and that Sentinel or the Redis Cluster can promote.
+    pub replicas: Vec<Server>,
 }
 
 impl Survey {
-    /// The configured addresses and primaries that did not respond or are unusable, with the reason.
+    /// The configured addresses, primaries and replicas that did not respond or are unusable, with the reason.
     #[must_use]
     #[doc(alias = "silent")]
     pub fn failed_servers(&self) -> &[FailedServer] {
@@ -198,7 +199,7 @@ impl MissingPermission {
     }
 }
 
-/// Connects to each configured address, and surveys the single server or all primaries of the Redis Cluster. The
+/// Connects to each configured address, and surveys the Redis that a starting node would choose. The
 /// configured timeouts apply to each step.
 ///
 /// Cancel safety: dropping the future may leave a few small scratch keys behind. The next survey deletes them.
@@ -223,97 +224,13 @@ async fn survey_all_seeds(config: &RedisConfig) -> Result<Survey, ConnectError> 
         slots: None,
         topology: None,
         sentinels: Vec::new(),
+        known_sentinels: 0,
+        replicas: Vec::new(),
     };
-    match Sentinels::new(config) {
-        Some(sentinels) => inspect_sentinels(config, &keys, &sentinels, &mut report).await,
-        None => inspect_seeds(config, &keys, &mut report).await,
-    }
+    topology::inspect(config, &keys, &mut report).await;
     // Makes the same calls as a node, on scratch keys, and records the failures in each `Server`.
     smoke_test::run(config, &keys, &mut report.servers).await?;
     Ok(report)
-}
-
-async fn inspect_sentinels(config: &RedisConfig, keys: &Keys, sentinels: &Sentinels, report: &mut Survey) {
-    let mut replies = Vec::new();
-    for sentinel in &sentinels.all {
-        match sentinel.query().await {
-            Ok(primary) => replies.push((&sentinel.address, primary)),
-            Err(error) => report.silent.push(FailedServer::new(&sentinel.address, error)),
-        }
-    }
-    let Some((_, newest)) = replies.iter().max_by_key(|(_, primary)| primary.epoch) else {
-        return;
-    };
-    for (sentinel, primary) in &replies {
-        if primary.address == newest.address {
-            report.sentinels.push(sentinel.to_string());
-        } else {
-            let why = format!(
-                "Sentinel at {sentinel} names {} as the primary, but another names {}: check that they reach each other",
-                primary.address, newest.address
-            );
-            report.silent.push(FailedServer::new(sentinel, PortError::Refused(why)));
-        }
-    }
-    inspect_primaries(config, keys, vec![(newest.address.clone(), None)], report).await;
-}
-
-async fn inspect_seeds(config: &RedisConfig, keys: &Keys, report: &mut Survey) {
-    // The address whose topology covers the most slots.
-    let mut best: Option<(SurveyClient, Topology)> = None;
-    // Try every address, because nodes may need any of them while the others are unavailable.
-    for seed in &config.seeds {
-        let result = async {
-            let mut client = SurveyClient::connect(config, seed, None).await?;
-            client.topology().await.map(|topology| (client, topology))
-        };
-        match (result.await, &best) {
-            (Ok((_, topology)), Some((_, best))) if topology.covered_slots() <= best.covered_slots() => {}
-            (Ok(better), _) => best = Some(better),
-            (Err(silent), _) => report.silent.push(silent),
-        }
-    }
-    match best {
-        None => {}
-        Some((_, Topology::Cluster(slots))) => {
-            report.slots = Some(slots.covered);
-            inspect_primaries(config, keys, slots.primaries, report).await;
-        }
-        Some((mut client, topology)) => {
-            if let Topology::Unreadable(why) = topology {
-                report.topology = Some(why);
-            }
-            match server::inspect(&mut client, keys).await {
-                Ok(server) => report.servers.push(server),
-                Err(silent) => report.silent.push(silent),
-            }
-        }
-    }
-}
-
-async fn inspect_primaries(
-    config: &RedisConfig,
-    keys: &Keys,
-    primaries: Vec<(Address, Option<String>)>,
-    report: &mut Survey,
-) {
-    for (primary, name) in primaries.into_iter().take(MAX_PRIMARIES) {
-        let result = match SurveyClient::connect(config, &primary, name.as_deref()).await {
-            Ok(mut client) => server::inspect(&mut client, keys).await,
-            Err(silent) => Err(silent),
-        };
-        match result {
-            Ok(server) => report.servers.push(server),
-            Err(silent) => {
-                // It may be a configured address that is already listed.
-                report.silent.retain(|entry| entry.address != silent.address);
-                report.silent.push(FailedServer {
-                    primary: true,
-                    ..silent
-                });
-            }
-        }
-    }
 }
 
 struct SurveyClient {
@@ -322,39 +239,13 @@ struct SurveyClient {
     connection: connect::Connection,
 }
 
-/// What a configured address leads to.
-enum Topology {
-    Single,
-    Cluster(Slots),
-    /// A Redis Cluster whose slots could not be read, with the error.
-    Unreadable(String),
-}
-
-impl Topology {
-    fn covered_slots(&self) -> u32 {
-        match self {
-            Self::Cluster(slots) => slots.covered,
-            Self::Single | Self::Unreadable(_) => 0,
-        }
-    }
-}
-
-struct Slots {
-    /// Each primary, with its host name if the cluster announces one in addition to the address.
-    primaries: Vec<(Address, Option<String>)>,
-    /// How many slots have a primary.
-    covered: u32,
-}
-
 impl SurveyClient {
     async fn connect(
         config: &RedisConfig,
         address: &Address,
         announced_host: Option<&str>,
     ) -> Result<Self, FailedServer> {
-        let settings = AsyncConnectionConfig::new()
-            .set_connection_timeout(Some(config.connect_timeout))
-            .set_response_timeout(Some(config.response_timeout));
+        let settings = connect::timeouts(config);
         let certificate_name = CertificateName::default();
         if let Some(announced_host) = announced_host {
             certificate_name.set_announced(announced_host);
@@ -380,87 +271,5 @@ impl SurveyClient {
     /// Describes a server that did not reply to a request.
     fn to_silent(&self, error: &redis::RedisError) -> FailedServer {
         FailedServer::new(&self.address, error::from_no_reply(&self.peer(), error).error)
-    }
-
-    /// Finds out what a configured address leads to. Rejects the same addresses as a node does.
-    async fn topology(&mut self) -> Result<Topology, FailedServer> {
-        if !check::is_cluster(&server::read_info(self).await?) {
-            return match self.config.seeds.len() {
-                1 => Ok(Topology::Single),
-                _ => Err(self.to_unusable(check::single_server_error(&self.peer()))),
-            };
-        }
-        match self.slots().await {
-            Ok(slots) if slots.covered == 0 => Err(self.to_unusable(check::no_slots_error(&self.peer()))),
-            Ok(slots) => Ok(Topology::Cluster(slots)),
-            Err(why) => Ok(Topology::Unreadable(why)),
-        }
-    }
-
-    /// Reads the primaries, each once, in the order of their first slot.
-    async fn slots(&mut self) -> Result<Slots, String> {
-        let reply = redis::cmd("CLUSTER")
-            .arg("SLOTS")
-            .query_async::<Value>(&mut self.connection)
-            .await
-            .map_err(|error| self.to_silent(&error).why)?;
-        parse_slots(reply, &self.address)
-            .ok_or_else(|| format!("Redis at {} sent an unreadable reply to CLUSTER SLOTS", self.address))
-    }
-}
-
-fn parse_slots(reply: Value, source: &Address) -> Option<Slots> {
-    let mut ranges: Vec<(i64, (Address, Option<String>))> = Vec::new();
-    let mut covered = 0_u32;
-    for range in array(reply)? {
-        let mut parts = array(range)?.into_iter();
-        let (from, to) = (number(&parts.next()?)?, number(&parts.next()?)?);
-        covered = covered.saturating_add(u32::try_from(to.checked_sub(from)?.checked_add(1)?).ok()?);
-        ranges.push((from, map::parse_server(source, parts.next()?)?));
-    }
-    ranges.sort();
-    let mut primaries = Vec::new();
-    for (_, primary) in ranges {
-        if !primaries.contains(&primary) {
-            primaries.push(primary);
-        }
-    }
-    Some(Slots { primaries, covered })
-}
-
-#[cfg(test)]
-mod tests {
-
-    use super::*;
-
-    fn node(host: &str, port: i64) -> Value {
-        let text = |text: &str| Value::BulkString(text.as_bytes().to_vec());
-        Value::Array(vec![text(host), Value::Int(port), text("id"), Value::Array(vec![])])
-    }
-
-    fn range(from: i64, to: i64, nodes: Vec<Value>) -> Value {
-        Value::Array([vec![Value::Int(from), Value::Int(to)], nodes].concat())
-    }
-
-    #[test]
-    fn each_primary_is_listed_once_and_in_order() {
-        let source = Address::new("seed", 1);
-        let reply = Value::Array(vec![
-            range(100, 199, vec![node("b", 2), node("r", 9)]),
-            range(0, 99, vec![node("", 1)]),
-            range(200, 200, vec![node("seed", 1)]),
-        ]);
-        let slots = parse_slots(reply, &source).unwrap();
-        let plain = |host: &str, port| (Address::new(host, port), None);
-        assert_eq!(slots.primaries, [plain("seed", 1), plain("b", 2)]);
-        assert_eq!(slots.covered, 201);
-        for bad in [
-            Value::Nil,
-            Value::Array(vec![Value::Int(1)]),
-            Value::Array(vec![range(5, i64::MIN, vec![node("a", 1)])]),
-            Value::Array(vec![range(0, 1, vec![node("a", 70_000)])]),
-        ] {
-            assert!(parse_slots(bad, &source).is_none());
-        }
     }
 }

@@ -33,9 +33,9 @@ pub(super) async fn read_info(client: &mut SurveyClient) -> Result<String, Faile
     }
 }
 
-pub(super) async fn inspect(client: &mut SurveyClient, keys: &Keys) -> Result<Server, FailedServer> {
-    let info = read_info(client).await?;
-    let info = Info(&info);
+/// `info` is the server's reply to `INFO`.
+pub(super) async fn inspect(client: &mut SurveyClient, keys: &Keys, info: &str) -> Result<Server, FailedServer> {
+    let info = Info(info);
     let mut settings = read_settings(client).await;
     if let Some(policy) = info.field("maxmemory_policy") {
         settings
@@ -107,15 +107,9 @@ impl<'a> Info<'a> {
         self.field(name).and_then(|number| number.parse().ok()).unwrap_or(0)
     }
 
-    /// The number of online replicas, each of which has a line `slave0:ip=...,port=...,state=online,...`
+    /// The number of online replicas.
     fn replicas(&self) -> u32 {
-        let online = self.0.lines().filter(|line| {
-            line.strip_prefix("slave")
-                .and_then(|rest| rest.split_once(':'))
-                .is_some_and(|(index, fields)| {
-                    index.bytes().all(|b| b.is_ascii_digit()) && fields.split(',').any(|field| field == "state=online")
-                })
-        });
+        let online = check::listed_replicas(self.0).filter(check::ListedReplica::is_online);
         u32::try_from(online.count()).unwrap_or(u32::MAX)
     }
 }

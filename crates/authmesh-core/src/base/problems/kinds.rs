@@ -126,6 +126,25 @@ problem_kinds! {
         remedy: "Check the password, the DNS name and the limit `maxclients` of Redis. Until then, do not restart nodes.",
         recovery: "new connections to Redis no longer fail",
     }
+    REDIS_UNCONFIRMED {
+        name: "redis_unconfirmed",
+        severity: Warning,
+        delay_seconds: 5,
+        log: (WARN, "authmesh::reports::redis"),
+        summary: "the servers at `redis.url` do not confirm this node's Redis, so new nodes may use another or none",
+        remedy: "Run `authmesh doctor`, and repair the servers or Sentinels that fail or disagree. If Redis has moved, \
+            stop the old one. Until then, do not restart nodes.",
+        recovery: "the servers at `redis.url` confirm this node's Redis again",
+    }
+    REDIS_PRIMARY_ISOLATED {
+        name: "redis_primary_isolated",
+        severity: Degraded,
+        log: (WARN, "authmesh::reports::redis"),
+        summary: "the Redis primary has lost all its replicas, so this node misses revocations if one has replaced it",
+        remedy: "If a replica has taken over, stop the old primary. Otherwise, restore a replica. If you have removed \
+            the replicas on purpose, the problem ends after an hour.",
+        recovery: "the Redis primary no longer counts as isolated",
+    }
     REPLICATION_UNSAFE {
         name: "replication_unsafe",
         severity: Warning,

@@ -28,6 +28,12 @@ impl Node {
         if let Some(warning) = self.ports.log.renewal_warning() {
             review.raise(kinds::REDIS_CONNECTIONS_FAILING, None, &warning);
         }
+        if let Some(warning) = self.ports.log.address_warning() {
+            review.raise(kinds::REDIS_UNCONFIRMED, None, &warning);
+        }
+        if let Some(warning) = self.ports.log.isolation_warning() {
+            review.raise(kinds::REDIS_PRIMARY_ISOLATED, None, &warning);
+        }
         if let Some(warning) = self.ports.log.replication_warning() {
             review.raise(kinds::REPLICATION_UNSAFE, None, &warning);
         }

@@ -71,6 +71,8 @@ struct Conditions {
     is_kid_reused: bool,
     is_snapshot_locked: bool,
     is_password_outdated: bool,
+    are_sentinels_down: bool,
+    are_replicas_lost: bool,
     is_wait_denied: bool,
     is_pubsub_denied: bool,
     is_refused_service_running: bool,
@@ -128,6 +130,8 @@ const CASES: &[Case] = &[
     ("commits_failing", "NOPERM", Traffic::Revocations, |c| c.are_commits_refused = true),
     ("pubsub_failing", "NOPERM", Traffic::None, |c| c.is_pubsub_denied = true),
     ("redis_connections_failing", "WRONGPASS", Traffic::None, |c| c.is_password_outdated = true),
+    ("redis_unconfirmed", "no Sentinel", Traffic::None, |c| c.are_sentinels_down = true),
+    ("redis_primary_isolated", "its replicas", Traffic::None, |c| c.are_replicas_lost = true),
     ("replication_unsafe", "rejects WAIT", Traffic::None, |c| c.is_wait_denied = true),
     ("gossip_unreachable", "UDP", Traffic::None, |c| c.is_gossip_cut = true),
     ("snapshot_failing", "No such file", Traffic::Revocations, |c| c.is_snapshot_folder_gone = true),
@@ -250,6 +254,20 @@ impl Bus for Mock<Arc<Cluster>> {
 impl Log for Mock<Arc<Cluster>> {
     fn renewal_warning(&self) -> Option<String> {
         self.0.lock().is_password_outdated.then(|| "WRONGPASS".to_owned())
+    }
+
+    fn address_warning(&self) -> Option<String> {
+        self.0
+            .lock()
+            .are_sentinels_down
+            .then(|| "no Sentinel replies".to_owned())
+    }
+
+    fn isolation_warning(&self) -> Option<String> {
+        self.0
+            .lock()
+            .are_replicas_lost
+            .then(|| "Redis has lost all its replicas".to_owned())
     }
 
     fn replication_warning(&self) -> Option<String> {

@@ -25,6 +25,14 @@ impl<T: Log + ?Sized> Log for Faulty<T> {
         self.inner.renewal_warning()
     }
 
+    fn address_warning(&self) -> Option<String> {
+        self.inner.address_warning()
+    }
+
+    fn isolation_warning(&self) -> Option<String> {
+        self.inner.isolation_warning()
+    }
+
     fn replication_warning(&self) -> Option<String> {
         self.inner.replication_warning()
     }

@@ -19,6 +19,7 @@ const TOPIC: &str = "redis";
 /// A longer `cluster-node-timeout` gets a warning, because nodes without gossip are blind during a Redis failover.
 const SLOW_NODE_TIMEOUT_MILLIS: u64 = 5_000;
 const MEMORY_WARNING_PERCENT: u64 = 90;
+const UPGRADE_ADVICE: &str = "Upgrade: authmesh needs Redis 7.0, Valkey 7.2 or newer.";
 
 pub(super) async fn check(config: &Config, ring: Option<&KeyRing>, now: Unix, report: &mut Findings) {
     report.topic = TOPIC;
@@ -119,6 +120,17 @@ fn report_survey(survey: &Survey, config: &Config, report: &mut Findings) {
         let sentinels = count(survey.sentinels.len() as u64, "Sentinel names", "Sentinels name");
         report.ok(format!("{sentinels} {} as the primary", first.address));
     }
+    if survey.sentinels.len() < survey.known_sentinels {
+        report.warn(
+            format!(
+                "redis.url leads to only {} of the primary's {} Sentinels, so a stray Sentinel is harder to outvote",
+                survey.sentinels.len(),
+                survey.known_sentinels
+            ),
+            "List every Sentinel in redis.url. If one address leads to several, grant their user +sentinel|myid. If \
+             some are gone for good, run SENTINEL RESET on the others, one at a time.",
+        );
+    }
     if let Some(reason) = &survey.topology {
         report.fail(format!("cannot read the topology of the Redis Cluster: {reason}"), "");
     }
@@ -130,7 +142,8 @@ fn report_survey(survey: &Survey, config: &Config, report: &mut Findings) {
     }
     let server_findings = survey.servers.iter().map(|server| {
         let mut findings = Findings::new(TOPIC);
-        check_requirements(server, config.danger.any_eviction_policy, &mut findings);
+        check_role(server, &mut findings);
+        check_memory(server, config.danger.any_eviction_policy, &mut findings);
         check_durability(server, config, &mut findings);
         check_permissions(server, &mut findings);
         check_cluster_name(server, &config.cluster.name, &mut findings);
@@ -142,6 +155,27 @@ fn report_survey(survey: &Survey, config: &Config, report: &mut Findings) {
         (server.address.clone(), findings)
     });
     report.append_servers(server_findings.collect());
+
+    for replica in &survey.replicas {
+        check_replica(replica, config, report);
+    }
+}
+
+/// Redis replicates neither users nor settings. A fault is only a warning, because nodes work until the next failover.
+fn check_replica(replica: &Server, config: &Config, report: &mut Findings) {
+    let mut findings = Findings::new(TOPIC);
+    if !is_supported_version(replica) {
+        findings.fail(
+            format!("{} {} is too old", replica.product, replica.version),
+            UPGRADE_ADVICE,
+        );
+    }
+    check_memory(replica, config.danger.any_eviction_policy, &mut findings);
+    check_permissions(replica, &mut findings);
+    if !replica.cluster {
+        check_isolated_writes(replica, &mut findings);
+    }
+    report.append_as_warnings(&format!("replica {}", replica.address), findings);
 }
 
 fn report_summary(survey: &Survey, first: &Server, report: &mut Findings) {
@@ -159,7 +193,7 @@ fn report_summary(survey: &Survey, first: &Server, report: &mut Findings) {
     if survey.servers.iter().all(is_supported_version) {
         report.ok(summary);
     } else {
-        report.fail(summary, "Upgrade: authmesh needs Redis 7.0, Valkey 7.2 or newer.");
+        report.fail(summary, UPGRADE_ADVICE);
     }
 }
 
@@ -170,8 +204,7 @@ fn is_supported_version(server: &Server) -> bool {
     version >= minimum
 }
 
-/// Checks the conditions under which a node rejects a Redis server.
-fn check_requirements(server: &Server, allow_any_eviction: bool, report: &mut Findings) {
+fn check_role(server: &Server, report: &mut Findings) {
     if !server.primary {
         report.fail(
             "the server is a replica and accepts no writes",
@@ -181,6 +214,9 @@ fn check_requirements(server: &Server, allow_any_eviction: bool, report: &mut Fi
     if server.loading {
         report.unknown("the server is still loading its data", "Try again later.");
     }
+}
+
+fn check_memory(server: &Server, allow_any_eviction: bool, report: &mut Findings) {
     let advice = "Set it to volatile-lru or noeviction.";
     match server.settings.get("maxmemory-policy") {
         Some(policy) if policy == "noeviction" || policy.starts_with("volatile-") => {
@@ -258,15 +294,25 @@ fn check_durability(server: &Server, config: &Config, report: &mut Findings) {
             "no replica: receipts report single_copy, and nodes without gossip cannot share revocations while \
                  Redis is down",
         );
-    } else if setting("min-replicas-to-write") == Some("0") {
+    } else {
+        check_isolated_writes(server, report);
+    }
+    if setting("maxmemory-policy").is_none() || setting("min-replicas-to-write").is_none() {
+        report.info("the Redis user may not run CONFIG GET, so some settings were not checked");
+    }
+}
+
+fn check_isolated_writes(server: &Server, report: &mut Findings) {
+    if server
+        .settings
+        .get("min-replicas-to-write")
+        .is_some_and(|count| count == "0")
+    {
         report.warn(
             "min-replicas-to-write 0: after a failover, the old primary may keep accepting writes, and nodes \
              connected to it cannot detect the failover",
             "Set it to 1, with min-replicas-max-lag 10 or less.",
         );
-    }
-    if setting("maxmemory-policy").is_none() || setting("min-replicas-to-write").is_none() {
-        report.info("the Redis user may not run CONFIG GET, so some settings were not checked");
     }
 }
 

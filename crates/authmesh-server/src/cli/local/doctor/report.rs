@@ -110,6 +110,17 @@ impl Findings {
         }
     }
 
+    /// Adds the failures and warnings of the server `name`, all as warnings.
+    pub(super) fn append_as_warnings(&mut self, name: &str, server: Self) {
+        for mut finding in server.findings {
+            if matches!(finding.level, Level::Fail | Level::Warn) {
+                finding.level = Level::Warn;
+                finding.message = format!("{}: {}", sanitize(name), finding.message);
+                self.findings.push(finding);
+            }
+        }
+    }
+
     fn has(&self, level: Level) -> bool {
         self.findings.iter().any(|finding| finding.level == level)
     }
