@@ -57,6 +57,14 @@ pub enum RedisAccess {
     Relay,
     /// The Sentinels of a [`SentinelGroup`].
     Sentinel,
+    /// One address for those Sentinels.
+    SentinelService,
+}
+
+impl RedisAccess {
+    pub fn uses_sentinel(self) -> bool {
+        matches!(self, Self::Sentinel | Self::SentinelService)
+    }
 }
 
 /// The processes and settings that a scenario needs.
@@ -215,6 +223,9 @@ impl Deployment {
         let mut sentinels: Option<SentinelGroup> = None;
         let urls = match (spec.redis_access, &redis) {
             (RedisAccess::Sentinel, _) => Some(sentinels.insert(SentinelGroup::start().await).urls()),
+            (RedisAccess::SentinelService, _) => Some(vec![
+                sentinels.insert(SentinelGroup::start().await).service.url("redis"),
+            ]),
             (RedisAccess::Relay, Some(redis)) => {
                 Some(vec![redis_relay.insert(Relay::to(redis.address(0)).await).url("redis")])
             }
@@ -486,7 +497,7 @@ fn node_config(
     if let Some(urls) = redis_urls {
         text += &format!("\n[redis]\nurl = {urls:?}\n");
     }
-    if spec.redis_access == RedisAccess::Sentinel {
+    if spec.redis_access.uses_sentinel() {
         text += &format!("sentinel_primary = {SENTINEL_PRIMARY:?}\n");
     }
     if spec.gossip {

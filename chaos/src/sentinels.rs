@@ -2,11 +2,14 @@
 
 use authmesh_test_support::eventually;
 use authmesh_test_support::redis_server::{RedisServer, SENTINEL_PRIMARY};
+use authmesh_test_support::relay::Relay;
 
 #[derive(Debug)]
 pub struct SentinelGroup {
     pub servers: Vec<RedisServer>,
     pub sentinels: Vec<RedisServer>,
+    /// One address for all Sentinels, like a Kubernetes Service.
+    pub service: Relay,
 }
 
 impl SentinelGroup {
@@ -38,7 +41,26 @@ impl SentinelGroup {
             })
             .await;
         }
-        Self { servers, sentinels }
+
+        let service = Relay::to(sentinels[0].address()).await;
+        service.route_to(&Vec::from_iter(sentinels.iter().map(RedisServer::address)));
+        Self {
+            servers,
+            sentinels,
+            service,
+        }
+    }
+
+    /// Replaces the first Sentinel with one that monitors a new, empty primary, as when a pod restarts and finds no
+    /// others. It gets the next connection to the Service. Returns the index of that primary.
+    pub async fn add_stray(&mut self) -> usize {
+        let primary = RedisServer::start(&[]).await;
+        let stray = RedisServer::start_sentinel(primary.address(), 2, &[]).await;
+        self.service
+            .route_to(&[&stray, &self.sentinels[1], &self.sentinels[2]].map(RedisServer::address));
+        self.sentinels[0] = stray;
+        self.servers.push(primary);
+        self.servers.len() - 1
     }
 
     pub fn urls(&self) -> Vec<String> {

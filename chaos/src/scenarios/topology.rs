@@ -14,6 +14,7 @@ use super::scenario;
 use crate::deployment::{ClusterSpec, Network, RedisAccess};
 use crate::history::{Decision, ReceiptState, TokenId};
 use crate::runner::{LEASE, RunningScenario, Scenario, evidence_if};
+use crate::sentinels::SentinelGroup;
 
 /// A node connects to each address again within this time.
 const MAX_CONNECTION_AGE: Duration = Duration::from_secs(30);
@@ -30,7 +31,7 @@ const SLOT: u16 = 115;
 fn spec(redis_access: RedisAccess) -> ClusterSpec {
     ClusterSpec {
         gossip: false,
-        redis: redis_access != RedisAccess::Sentinel,
+        redis: !redis_access.uses_sentinel(),
         redis_access,
         ..ClusterSpec::with_network(Network::Loopback)
     }
@@ -77,6 +78,14 @@ pub(super) fn scenarios() -> Vec<Scenario> {
             "nodes find the new primary",
             || spec(RedisAccess::Sentinel),
             sentinel_failover
+        ),
+        scenario!(
+            "43",
+            "stray-sentinel",
+            "a primary is killed while a Sentinel returns with a primary of its own",
+            "nodes follow the other two Sentinels",
+            || spec(RedisAccess::SentinelService),
+            stray_sentinel
         ),
     ]
 }
@@ -237,23 +246,52 @@ async fn start_with_stuck_slot(scenario: &mut RunningScenario) {
     scenario.end_fault(fault, evidence_if(stuck.len() > 1, evidence));
 }
 
-async fn sentinel_failover(scenario: &mut RunningScenario) {
-    let fault = scenario.begin_fault("the first Sentinel and the primary are killed");
-    let group = scenario.deployment.sentinels.as_mut().unwrap();
+/// Kills the primary, and returns the evidence of a failover. If none happens, this restarts the primary.
+async fn kill_primary(group: &mut SentinelGroup) -> Option<String> {
     let old = group.primary();
-    group.sentinels[0].kill();
     group.servers[old].kill();
     let began = Instant::now();
     while group.primary() == old && began.elapsed() < FAILOVER_TIMEOUT {
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
+
     let new = group.primary();
     if new == old {
         group.servers[old].restart().await;
-        return scenario.end_fault(fault, "");
+        return None;
     }
-    let evidence = format!("server {new} took over after {} ms", began.elapsed().as_millis());
+    Some(format!(
+        "server {new} took over after {} ms",
+        began.elapsed().as_millis()
+    ))
+}
+
+async fn sentinel_failover(scenario: &mut RunningScenario) {
+    let fault = scenario.begin_fault("the first Sentinel and the primary are killed");
+    let group = scenario.deployment.sentinels.as_mut().unwrap();
+    group.sentinels[0].kill();
+    let Some(evidence) = kill_primary(group).await else {
+        return scenario.end_fault(fault, "");
+    };
     check_recovery(scenario).await;
     scenario.end_fault(fault, evidence);
     check_restored(scenario).await;
+}
+
+async fn stray_sentinel(scenario: &mut RunningScenario) {
+    let fault = scenario.begin_fault("a stray Sentinel replaces the first one, and the primary is killed");
+    let group = scenario.deployment.sentinels.as_mut().unwrap();
+    let stray = group.add_stray().await;
+    let Some(evidence) = kill_primary(group).await else {
+        return scenario.end_fault(fault, "");
+    };
+    check_recovery(scenario).await;
+    // Every node now connects to the Service again.
+    scenario.wait(MAX_CONNECTION_AGE).await;
+    scenario.end_fault(fault, evidence);
+    check_restored(scenario).await;
+
+    let group = scenario.deployment.sentinels.as_ref().unwrap();
+    let keys = group.servers[stray].cli(&["DBSIZE"]).parse().unwrap();
+    scenario.record_count("keys that nodes wrote to the stray primary", keys, 0);
 }

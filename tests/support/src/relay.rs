@@ -107,8 +107,8 @@ impl Relay {
         format!("{scheme}://{}", self.address)
     }
 
-    /// Sends new connections to these servers in turn, and skips a server that refuses one. Open connections stay, as
-    /// with a Kubernetes Service.
+    /// Sends new connections to these servers in turn, from the first, and skips a server that refuses one. Open
+    /// connections stay, as with a Kubernetes Service.
     pub fn route_to(&self, servers: &[SocketAddr]) {
         self.state.lock().servers = servers.to_vec();
     }
@@ -145,7 +145,7 @@ async fn accept(listener: TcpListener, state: Arc<Mutex<RelayState>>, new_filter
 }
 
 async fn serve(number: usize, mut client: TcpStream, state: Arc<Mutex<RelayState>>, filter: Filter) -> io::Result<()> {
-    let mut upstream = connect(number, &state).await?;
+    let mut upstream = connect(&state).await?;
     let (sender, mut commands) = mpsc::unbounded_channel();
     state.lock().connections.retain(|_, other| !other.is_closed());
     state.lock().connections.insert(upstream.local_addr()?, sender);
@@ -168,16 +168,16 @@ async fn serve(number: usize, mut client: TcpStream, state: Arc<Mutex<RelayState
     }
 }
 
-async fn connect(number: usize, state: &Mutex<RelayState>) -> io::Result<TcpStream> {
-    let (mut servers, delay) = {
-        let state = state.lock();
-        (state.servers.clone(), state.connect_delay)
+async fn connect(state: &Mutex<RelayState>) -> io::Result<TcpStream> {
+    let (servers, delay) = {
+        let mut state = state.lock();
+        let servers = state.servers.clone();
+        state.servers.rotate_left(1);
+        (servers, state.connect_delay)
     };
     if !delay.is_zero() {
         sleep(delay).await;
     }
-    let first = number % servers.len();
-    servers.rotate_left(first);
     TcpStream::connect(servers.as_slice()).await
 }
 
