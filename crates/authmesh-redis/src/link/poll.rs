@@ -22,6 +22,8 @@ const SAMPLE_CONNECTIONS: usize = 32;
 const CONCURRENT_CONNECTIONS: usize = 8;
 /// A sample opens no connection after this time, so that it delays a failover only briefly.
 pub(super) const SAMPLE_TIME: Duration = Duration::from_millis(500);
+/// The other Sentinels usually learn of a failover within this time.
+const FAILOVER_SPREAD_TIME: Duration = Duration::from_millis(200);
 
 #[derive(Clone, Default)]
 pub(crate) struct Poll {
@@ -131,6 +133,23 @@ impl OpenPoll {
             queries.await;
             poll.0.send_if_modified(|poll| poll.pending.remove(&address));
         });
+    }
+
+    /// Like [`Self::close`] without patience, but also ends soon after a reply with a higher epoch than `epoch`. While a
+    /// failover spreads, the Sentinels disagree, and waiting for a hung one would only delay the sample.
+    pub(super) async fn close_at_failover(self, epoch: u64) -> Poll {
+        let mut poll = self.0.subscribe();
+        let failover = async move {
+            let _ = poll
+                .wait_for(|poll| poll.reports.iter().any(|report| report.epoch > epoch))
+                .await;
+            tokio::time::sleep(FAILOVER_SPREAD_TIME).await;
+            poll.borrow().clone()
+        };
+        tokio::select! {
+            poll = self.close(Duration::ZERO) => poll,
+            poll = failover => poll,
+        }
     }
 
     /// Waits for all queries. After `patience`, it waits only while the rest could change the winner.

@@ -117,7 +117,7 @@ impl Link {
         let known_map = self.known_map();
         let known_map = known_map.as_deref();
         let check = match &self.0.sentinels {
-            Some(sentinels) => sentinels.check().await,
+            Some(sentinels) => sentinels.check(attempts.epoch).await,
             None => self.check_seeds(known_map, attempts.count).await,
         };
         attempts.count = attempts.count.wrapping_add(1);

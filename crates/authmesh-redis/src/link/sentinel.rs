@@ -5,7 +5,6 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::time::Duration;
 
 use authmesh_core::ports::PortError;
 use parking_lot::Mutex;
@@ -92,14 +91,14 @@ impl Sentinels {
             .map(|error| error.to_string())
     }
 
-    /// The routine check, which queries one Sentinel at each address.
-    pub(super) async fn check(&self) -> Poll {
+    /// The routine check, which queries one Sentinel at each address. `epoch` is that of the known primary.
+    pub(super) async fn check(&self, epoch: u64) -> Poll {
         self.has_announced_failover.store(false, Ordering::Release);
         let poll = OpenPoll::default();
         for sentinel in &self.all {
             poll.spawn_query(&sentinel.address, Arc::clone(sentinel).query());
         }
-        poll.close(Duration::ZERO).await
+        poll.close_at_failover(epoch).await
     }
 
     /// A Sentinel that names another primary than `map` would not announce its failover. This closes the connections to
