@@ -27,6 +27,7 @@ mod records;
 mod redis;
 mod redis_cluster;
 mod redis_doctor;
+mod redis_records;
 mod reloading;
 mod replaced;
 mod revocation;

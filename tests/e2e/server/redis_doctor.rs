@@ -13,7 +13,7 @@ fn doctor(node: &Authmesh) -> String {
 async fn a_node_and_doctor_find_the_primary_through_sentinel() {
     let cluster = Cluster::start().await;
     let sentinel = RedisServer::start_sentinel(cluster.redis.address(), 1, &[]).await;
-    // The permissions that the manual lists.
+    // The permissions that the manual lists, without the optional `+sentinel|myid`.
     let user =
         "ACL SETUSER node on >s3cret &+switch-master +subscribe +sentinel|master +sentinel|get-master-addr-by-name";
     assert_eq!(sentinel.cli(&Vec::from_iter(user.split(' '))), "OK");
@@ -35,6 +35,50 @@ async fn a_node_and_doctor_find_the_primary_through_sentinel() {
         "{output}"
     );
     assert!(sentinel.cli(&["CLIENT", "LIST"]).contains(" sub=1 "));
+}
+
+fn assert_warns(node: &Authmesh, parts: &[&str]) {
+    let output = doctor(node);
+    let mut warnings = output.lines().filter(|line| line.starts_with("warn"));
+    assert!(
+        warnings.any(|line| parts.iter().all(|part| line.contains(part))),
+        "{parts:?}\n{output}"
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn unusable_replicas_and_unlisted_sentinels_get_warnings() {
+    let cluster = Cluster::start().await;
+    let primary = cluster.redis.address();
+    let replica = RedisServer::start(&["--replicaof", "127.0.0.1", &primary.port().to_string()]).await;
+    let listed = RedisServer::start_sentinel(primary, 2, &[]).await;
+    let _unlisted = RedisServer::start_sentinel(primary, 2, &[]).await;
+    let user = ["ACL", "SETUSER", "node", "on", ">s3cret", "~*", "&*", "+@all"];
+    cluster.redis.cli(&user);
+    let password = cluster.write("password", "s3cret");
+    let settings =
+        format!("sentinel_primary = {SENTINEL_PRIMARY:?}\nusername = \"node\"\npassword_file = {password:?}\n");
+    let node = cluster
+        .node("a")
+        .redis(&[listed.url()])
+        .sections(&settings)
+        .start()
+        .await;
+    eventually("all servers know each other", async || {
+        listed.cli(&["INFO"]).contains("sentinels=2") && cluster.redis.cli(&["INFO"]).contains("slave0:")
+    })
+    .await;
+
+    let address = replica.address().to_string();
+    assert_warns(&node, &[&address, "does not accept the user name or password"]);
+    assert_warns(&node, &["only 1 of the primary's 2 Sentinels"]);
+
+    replica.cli(&[&user[..], &["-xadd"]].concat());
+    assert_warns(&node, &[&address, "lacks permissions: xadd"]);
+
+    replica.cli(&user);
+    replica.cli(&["CONFIG", "SET", "min-replicas-to-write", "1"]);
+    assert!(!doctor(&node).contains(&address));
 }
 
 #[tokio::test(flavor = "multi_thread")]

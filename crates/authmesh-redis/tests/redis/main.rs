@@ -24,5 +24,6 @@ mod rotation;
 mod sentinel;
 mod server;
 mod several_primaries;
+mod stray_sentinels;
 mod survey;
 mod tracking;

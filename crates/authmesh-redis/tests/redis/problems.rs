@@ -61,3 +61,28 @@ async fn unsafe_replication_is_reported_until_it_is_fixed() {
     tokio::time::advance(Duration::from_secs(600)).await;
     assert_eq!(adapter.replication_warning(), None);
 }
+
+#[tokio::test]
+async fn a_primary_that_has_lost_its_replicas_is_reported_until_one_returns() {
+    let (primary, replica) = pair().await;
+    let wait_for = async |state| eventually(state, async || primary.cli(&["INFO"]).contains(state)).await;
+    let adapter = primary.adapter(primary.config()).await;
+    wait_for("state=online").await;
+    adapter.heads().await.unwrap();
+
+    replica.cli(&["REPLICAOF", "NO", "ONE"]);
+    wait_for("connected_slaves:0").await;
+    adapter.heads().await.unwrap();
+    assert_eq!(adapter.isolation_warning(), None);
+    tokio::time::pause();
+    tokio::time::advance(Duration::from_secs(20)).await;
+    tokio::time::resume();
+    eventually("a probe passes", async || adapter.heads().await.is_ok()).await;
+    assert!(adapter.isolation_warning().is_some());
+
+    replica.follow(&primary);
+    eventually("the warning ends", async || {
+        adapter.heads().await.is_ok() && adapter.isolation_warning().is_none()
+    })
+    .await;
+}

@@ -10,10 +10,12 @@ use authmesh_test_support::ports::Port;
 use authmesh_test_support::redis_server::{RedisServer, SENTINEL_PRIMARY};
 
 use crate::demoted::pair;
-use crate::fixture::{channel, commit_ok, eventually, head, invalidation, subscribe, wait_until_notified};
+use crate::fixture::{channel, commit_ok, eventually, head, invalidation, patient, subscribe, wait_until_notified};
 use crate::server::Server;
 
-fn config(sentinels: &[&RedisServer]) -> RedisConfig {
+pub(crate) const MAX_AGE: Duration = Duration::from_secs(1);
+
+pub(crate) fn config(sentinels: &[&RedisServer]) -> RedisConfig {
     let config = RedisConfig::new(&sentinels[0].url()).unwrap();
     let config = config.seeds(sentinels.iter().map(|sentinel| sentinel.url())).unwrap();
     config.sentinel_primary(SENTINEL_PRIMARY)
@@ -71,8 +73,7 @@ async fn the_newest_epoch_wins_and_outlives_the_sentinels() {
     let mut outdated = RedisServer::start_sentinel(old.address(), 1, &[]).await;
     let epoch = ["--sentinel", "config-epoch", SENTINEL_PRIMARY, "1"];
     let mut current = RedisServer::start_sentinel(new.address(), 1, &epoch).await;
-    let max_age = Duration::from_secs(1);
-    let config = config(&[&dead, &outdated, &current]).reconnect_after(max_age);
+    let config = config(&[&dead, &outdated, &current]).reconnect_after(MAX_AGE);
 
     let report = survey(&config).await.unwrap();
     assert_eq!(report.sentinels, [current.address().to_string()]);
@@ -83,7 +84,7 @@ async fn the_newest_epoch_wins_and_outlives_the_sentinels() {
     assert_eq!(head(&adapter).await, Some(there.head));
     for sentinel in [&mut current, &mut outdated] {
         sentinel.kill();
-        tokio::time::sleep(max_age).await;
+        tokio::time::sleep(MAX_AGE).await;
         assert_eq!(head(&adapter).await, Some(there.head));
     }
 }
@@ -134,4 +135,67 @@ async fn wrong_settings_are_named() {
     )
     .await;
     assert_refused(config(&[&*primary]), "list the Sentinels in redis.url").await;
+}
+
+#[tokio::test]
+async fn full_sentinels_still_lead_to_the_primary() {
+    let (old, new) = tokio::join!(Server::start(), Server::start());
+    let there = commit_ok(&*new.adapter(new.config()).await, invalidation(1)).await;
+    let sentinel = RedisServer::start_sentinel(old.address(), 1, &["--maxclients", "20"]).await;
+    let client = redis::Client::open(sentinel.url()).unwrap();
+    let mut admin = client.get_multiplexed_async_connection().await.unwrap();
+    let adapter = old
+        .adapter(patient(config(&[&sentinel])).reconnect_after(MAX_AGE))
+        .await;
+
+    let mut leaked = Vec::new();
+    eventually("the Sentinel is full", async || {
+        while let Ok(connection) = client.get_multiplexed_async_connection().await {
+            if redis::cmd("PING").exec_async(&mut connection.clone()).await.is_err() {
+                break;
+            }
+            leaked.push(connection);
+        }
+        assert_eq!(head(&adapter).await, None);
+        adapter
+            .renewal_warning()
+            .is_some_and(|text| text.contains("maxclients"))
+    })
+    .await;
+    tokio::time::sleep(MAX_AGE).await;
+    assert_eq!(head(&adapter).await, None);
+
+    let mut switch = redis::pipe();
+    let port = new.address().port().to_string();
+    switch.cmd("SENTINEL").arg(&["REMOVE", SENTINEL_PRIMARY]);
+    switch
+        .cmd("SENTINEL")
+        .arg(&["MONITOR", SENTINEL_PRIMARY, "127.0.0.1", &port, "1"]);
+    switch.exec_async(&mut admin).await.unwrap();
+    eventually("the adapter follows", async || head(&adapter).await == Some(there.head)).await;
+}
+
+#[tokio::test]
+async fn dead_sentinels_are_reported_until_one_returns() {
+    let primary = Server::start().await;
+    let mut sentinel = RedisServer::start_sentinel(primary.address(), 1, &[]).await;
+    let adapter = primary
+        .adapter(patient(config(&[&sentinel])).reconnect_after(MAX_AGE))
+        .await;
+
+    sentinel.kill();
+    eventually("the adapter warns", async || {
+        adapter.heads().await.unwrap();
+        adapter
+            .address_warning()
+            .is_some_and(|text| text.contains("Sentinel at"))
+    })
+    .await;
+
+    sentinel.restart().await;
+    eventually("the warning ends", async || {
+        adapter.heads().await.unwrap();
+        adapter.address_warning().is_none()
+    })
+    .await;
 }

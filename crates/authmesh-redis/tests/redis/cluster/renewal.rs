@@ -3,22 +3,21 @@
 use std::time::Duration;
 
 use authmesh_core::ports::{Log, PortError, Store};
-use authmesh_redis::{RedisAdapter, Secret};
+use authmesh_redis::survey::survey;
+use authmesh_redis::{RedisAdapter, RedisConfig, Secret};
 use authmesh_test_support::ports::Port;
 use authmesh_test_support::redis_cluster::RedisCluster;
 use authmesh_test_support::relay::Relay;
 
 use super::{adapter, config, shared};
 use crate::fixture::{
-    LONG_TTL, SLOT, channel, commit_ok, entry, eventually, head, invalidation, subscribe, wait_until_notified,
+    LONG_TTL, SLOT, channel, commit_ok, entry, eventually, head, invalidation, patient, subscribe, wait_until_notified,
 };
 use crate::proxy::Proxy;
-use crate::server::Server;
+use crate::server::{Server, new_cluster};
 use crate::tracking::count_calls;
 
 const MAX_AGE: Duration = Duration::from_secs(1);
-/// Keeps a busy machine from looking like a failed renewal.
-const LONG_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A Redis Cluster of one server, and the port of its bus.
 async fn small_cluster() -> (Server, Port) {
@@ -70,22 +69,76 @@ async fn the_first_read_after_a_pause_follows_the_address() {
     let new = Server::start().await;
     let there = commit_ok(&*adapter(new.config()).await, invalidation(1)).await;
     let proxy = Proxy::to(&old).await;
-    let follower = adapter(proxy.config().reconnect_after(MAX_AGE).connect_timeout(LONG_TIMEOUT)).await;
+    let follower = adapter(patient(proxy.config()).reconnect_after(MAX_AGE)).await;
     proxy.route_to(&new);
     tokio::time::sleep(MAX_AGE).await;
     assert_eq!(head(&follower).await, Some(there.head));
 }
 
 #[tokio::test]
-async fn the_known_cluster_outlives_a_dead_address_but_not_a_rejection() {
+async fn an_address_that_rejects_the_node_only_warns_while_the_known_cluster_runs() {
     let (old, _bus) = small_cluster().await;
-    let mut new = Server::with(&["--requirepass", "other"]).await;
-    let proxy = Proxy::to(&old).await;
-    let follower = adapter(proxy.config().reconnect_after(MAX_AGE)).await;
-    proxy.route_to(&new);
-    wait_until_refused(&follower, "redis.password").await;
-    new.kill();
-    eventually("the known cluster is used", async || follower.heads().await.is_ok()).await;
+    for (setting, reason) in [("requirepass", "redis.password"), ("maxclients", "maxclients")] {
+        let new = Server::start().await;
+        let mut admin = new.raw().await;
+        let mut set = redis::cmd("CONFIG");
+        set.arg(&["SET", setting, "1"]).exec_async(&mut admin).await.unwrap();
+        let proxy = Proxy::to(&old).await;
+        let follower = adapter(patient(proxy.config()).reconnect_after(MAX_AGE)).await;
+
+        proxy.route_to(&new);
+        for _ in 0..2 {
+            tokio::time::sleep(MAX_AGE).await;
+            follower.heads().await.unwrap();
+        }
+        let warning = follower.address_warning().unwrap();
+        assert!(warning.contains(reason), "{warning}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn one_stale_record_moves_no_node() {
+    let (own, (foreign, _bus)) = tokio::join!(shared(), small_cluster());
+    let name = Relay::to(own.address(0)).await;
+    let config = RedisConfig::new(&name.url("redis")).unwrap().cluster(new_cluster());
+    let config = patient(config).reconnect_after(MAX_AGE);
+    let running = adapter(config.clone()).await;
+    let newest = commit_ok(&running, invalidation(1)).await;
+
+    let stale_first = [foreign.address(), own.address(0), own.address(1)];
+    name.route_to(&stale_first);
+    tokio::time::sleep(MAX_AGE).await;
+    assert_eq!(head(&running).await, Some(newest.head));
+
+    name.route_to(&stale_first);
+    assert_eq!(head(&*adapter(config.clone()).await).await, Some(newest.head));
+
+    name.route_to(&stale_first);
+    let report = survey(&config).await.unwrap();
+    assert_eq!(
+        (report.servers.len(), report.failed_servers().len()),
+        (3, 1),
+        "{report:?}"
+    );
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn one_stale_address_holds_no_node_back() {
+    let (new, (old, _bus)) = tokio::join!(shared(), small_cluster());
+    let names = [Relay::to(old.address()).await, Relay::to(old.address()).await];
+    let cluster_name = new_cluster();
+    let there = commit_ok(&*adapter(config(&new).cluster(&cluster_name)).await, invalidation(1)).await;
+    let config = old.config().seeds(names.iter().map(|name| name.url("redis"))).unwrap();
+    let follower = adapter(config.cluster(cluster_name).reconnect_after(MAX_AGE)).await;
+
+    for (n, name) in names.iter().enumerate() {
+        name.route_to(&[new.address(n)]);
+    }
+    eventually("the adapter has followed", async || {
+        let heads = follower.heads().await;
+        heads.is_ok_and(|heads| heads[channel().index()] == Some(there.head))
+    })
+    .await;
 }
 
 /// Commits and reads for two maximum ages, and returns the warning about renewals.
@@ -140,17 +193,17 @@ async fn a_cluster_that_new_connections_cannot_reach_stays_in_use() {
 async fn the_known_cluster_is_kept_while_any_address_may_lead_to_it() {
     let ((own, _own_bus), (foreign, _foreign_bus)) = tokio::join!(small_cluster(), small_cluster());
     let closed = Port::reserve();
-    let queries = || count_calls(&foreign.cli(&["INFO", "commandstats"]), "cluster|slots");
-    for other_url in [own.url(), format!("redis://{}", closed.address())] {
+    let second = Proxy::to(&own).await;
+    for other_url in [second.url(), format!("redis://{}", closed.address())] {
         let retired = Proxy::to(&own).await;
         let config = retired.config().seeds([other_url]).unwrap();
-        let follower = adapter(config.reconnect_after(MAX_AGE).connect_timeout(LONG_TIMEOUT)).await;
+        let follower = adapter(patient(config).reconnect_after(MAX_AGE)).await;
         let newest = commit_ok(&follower, invalidation(1)).await;
-        let before = queries();
         retired.route_to(&foreign);
-        eventually("the other cluster was queried twice", async || {
+        eventually("the other cluster is reported", async || {
+            let warning = follower.address_warning();
             assert_eq!(head(&follower).await, Some(newest.head));
-            queries() >= before + 2
+            warning.is_some_and(|text| text.contains(&foreign.address().to_string()))
         })
         .await;
     }
@@ -160,7 +213,7 @@ async fn the_known_cluster_is_kept_while_any_address_may_lead_to_it() {
 async fn a_server_without_slots_rules_out_an_outage() {
     let bus = Port::reserve();
     let server = Server::with(&["--cluster-enabled", "yes", "--cluster-port", &bus.number().to_string()]).await;
-    let adapter = RedisAdapter::lazy(server.config().connect_timeout(LONG_TIMEOUT)).unwrap();
+    let adapter = RedisAdapter::lazy(patient(server.config())).unwrap();
     assert!(!adapter.has_replied());
     adapter.heads().await.unwrap_err();
     assert!(adapter.has_replied());
@@ -180,9 +233,7 @@ async fn a_cluster_that_begins_to_evict_is_rejected() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn renewals_fail_no_request_and_keep_the_connections() {
     let cluster = shared().await;
-    let config = config(&cluster)
-        .connect_timeout(LONG_TIMEOUT)
-        .response_timeout(LONG_TIMEOUT);
+    let config = patient(config(&cluster));
     let adapter = adapter(config.reconnect_after(MAX_AGE)).await;
     let primary = cluster.primary_of(SLOT).await;
     let connections = async || count_calls(&cluster.cli(primary, &["INFO", "commandstats"]).await.unwrap(), "hello");
