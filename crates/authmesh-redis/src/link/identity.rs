@@ -62,6 +62,10 @@ pub(super) fn setup_error(failure: Failure) -> PortError {
 }
 
 impl RedisServer {
+    pub(super) fn leads_to_several_primaries(&self) -> bool {
+        *self.address_sample().lock() == AddressSample::SeveralPrimaries
+    }
+
     /// Fails if the address leads to several unrelated primaries. `connection` is about to become the shared
     /// connection, and leads to the process `run_id`.
     pub(super) async fn sample_address(&self, connection: &Connection, run_id: RunId) -> Result<(), PortError> {

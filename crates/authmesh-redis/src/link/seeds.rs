@@ -31,9 +31,10 @@ impl Link {
             return poll;
         }
 
-        // The shared connection may always reach the same hung record.
+        // The shared connection may always reach the same hung record, or fail because one record is stale.
         if let (None, [seed]) = (known_map, &seeds[..])
-            && Endpoint::lookup(seed, self.config().connect_timeout).await.len() > 1
+            && (self.server(seed).leads_to_several_primaries()
+                || Endpoint::lookup(seed, self.config().connect_timeout).await.len() > 1)
         {
             others.push(seed);
         }

@@ -605,7 +605,7 @@ impl RedisServer {
     async fn keep_or_discard(&self) -> Option<SharedConnection> {
         let old = self.open_connection()?;
         let checked_at = Instant::now();
-        let has_conflict = *self.address_sample().lock() == AddressSample::SeveralPrimaries;
+        let has_conflict = self.leads_to_several_primaries();
         if !has_conflict && self.rejects_connections_to_address(&old.connection.redis).await {
             self.update_shared(&old, |open| open.confirmed_at = checked_at);
             return self.current_connection();

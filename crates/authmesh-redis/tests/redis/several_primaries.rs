@@ -52,9 +52,10 @@ async fn a_short_run_of_connections_to_one_primary_does_not_end_the_rejection() 
     targets[1] = &b;
     proxy.balance_over(&targets);
     let adapter = RedisAdapter::lazy(proxy.config()).unwrap();
+    // Up to three connections to `b` belong to the choice of a Redis.
     eventually("the adapter has connected three times", async || {
         assert!(adapter.heads().await.is_err());
-        count_calls(&b.cli(&["INFO", "commandstats"]), "hello") >= 3
+        count_calls(&b.cli(&["INFO", "commandstats"]), "hello") >= 6
     })
     .await;
 }

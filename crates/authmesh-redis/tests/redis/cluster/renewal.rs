@@ -105,7 +105,8 @@ async fn one_stale_record_moves_no_node() {
     let running = adapter(config.clone()).await;
     let newest = commit_ok(&running, invalidation(1)).await;
 
-    let stale_first = [foreign.address(), own.address(0), own.address(1)];
+    let mut stale_first = vec![foreign.address()];
+    stale_first.extend(own.primaries().await.into_iter().map(|n| own.address(n)));
     name.route_to(&stale_first);
     tokio::time::sleep(MAX_AGE).await;
     assert_eq!(head(&running).await, Some(newest.head));
