@@ -81,7 +81,8 @@ func (c *cache) put(v *verdict) {
 	bucket := c.bucket(v.cacheKey.digest)
 	v.next.Store(bucket.Load())
 	bucket.Store(v)
-	c.bytes += v.size()
+	v.owner.Store(c)
+	c.count(v, v.size())
 	if replaced == nil {
 		v.slot = len(c.ring)
 		c.ring = append(c.ring, v)
@@ -134,6 +135,20 @@ func (c *cache) memory() int {
 	return c.bytes + pointerBytes*(len(c.buckets)+cap(c.ring))
 }
 
+// recount updates the size of a verdict, unless it has left the cache meanwhile.
+func (c *cache) recount(v *verdict) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if v.owner.Load() == c {
+		c.count(v, v.size())
+	}
+}
+
+func (c *cache) count(v *verdict, bytes int) {
+	c.bytes += bytes - v.countedBytes
+	v.countedBytes = bytes
+}
+
 func (c *cache) nextVictim() *verdict {
 	// Concurrent hits can mark verdicts as fast as the hand clears them, so the search ends after one turn.
 	for steps := 0; ; steps++ {
@@ -152,7 +167,8 @@ func (c *cache) unlink(v *verdict) {
 		link = &link.Load().next
 	}
 	link.Store(v.next.Load())
-	c.bytes -= v.size()
+	v.owner.Store(nil)
+	c.count(v, 0)
 }
 
 // verdictsOn yields the token's verdicts for every maximum age.

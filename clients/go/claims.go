@@ -5,6 +5,7 @@ import (
 	"errors"
 	"strings"
 	"sync"
+	"sync/atomic"
 )
 
 // Claims are the claims of a verified token. They are immutable, because concurrent requests share them.
@@ -22,6 +23,7 @@ type claimSet struct {
 	subject, issuer, scope string
 	text                   string
 	decodeOnce             sync.Once
+	decodedBytes           atomic.Int32
 	decoded                map[string]any
 	// origin is the verdict that has these claims, if any.
 	origin *verdict
@@ -29,8 +31,20 @@ type claimSet struct {
 
 // values decodes the claims on first use. Most services never need that, and the garbage collector would scan them.
 func (s *claimSet) values() map[string]any {
-	s.decodeOnce.Do(func() { s.decoded = decodeObject(s.text) })
+	s.decodeOnce.Do(s.decode)
 	return s.decoded
+}
+
+func (s *claimSet) decode() {
+	s.decoded = decodeObject(s.text)
+	if s.origin == nil {
+		return
+	}
+
+	s.decodedBytes.Store(int32(decodedSize(s.decoded)))
+	if owner := s.origin.owner.Load(); owner != nil {
+		owner.recount(s.origin)
+	}
 }
 
 // Subject returns the claim "sub", or "" if the token has none.

@@ -15,8 +15,10 @@ func TestTheReportedMemoryIsCloseToTheHeap(t *testing.T) {
 		}
 	}
 	name := strings.Repeat("n", 22)
-	body := fmt.Appendf(nil, `{"key":%[1]q,"names":[%[1]q,%[1]q,%[1]q,%[1]q,%[1]q],"claims":{"sub":%q}}`,
-		name, strings.Repeat("s", 500))
+	claims := `{"sub":"ann","exp":1800000000,"roles":["admin"],"realm_access":{"roles":["staff","buyer"]},
+		"resource_access":{"shop":{"roles":["read","write"]}},"name":"` + strings.Repeat("s", 100) + `"}`
+	body := fmt.Appendf(nil, `{"key":%[1]q,"names":[%[1]q,%[1]q,%[1]q,%[1]q,%[1]q],"claims":%s,"named":{"org":7}}`,
+		name, claims)
 	before := heapBytes()
 	c := newCache(capacity)
 	for i := range capacity + 100 {
@@ -25,7 +27,15 @@ func TestTheReportedMemoryIsCloseToTheHeap(t *testing.T) {
 		c.put(r.verdict(cacheKey{digest: hashToken(fmt.Sprint(i))}, nil))
 	}
 	expectClose("cache", c.memory(), heapBytes()-before)
+
+	undecoded := c.ring[0]
+	for _, v := range c.ring[1:] {
+		v.claim("roles")
+	}
+	expectClose("cache with decoded claims", c.memory(), heapBytes()-before)
+
 	c.sweep(func(*verdict) bool { return true })
+	undecoded.claim("roles")
 	expectEqual(t, "bytes after all tokens have expired", c.bytes, 0)
 
 	before = heapBytes()

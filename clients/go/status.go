@@ -28,8 +28,7 @@ type Status struct {
 	Stale uint64 `json:"stale"`
 	// Cached is the number of cached tokens.
 	Cached int `json:"cached"`
-	// CacheBytes is the approximate memory of the cache. It leaves out the decoded copy of the claims, which a token gets
-	// when a route requires a claim or your code calls [Claims.Get].
+	// CacheBytes is the approximate memory of the cache.
 	CacheBytes int `json:"cache_bytes"`
 	// RevocationBytes is the approximate memory of the revocations.
 	RevocationBytes int `json:"revocation_bytes"`

@@ -23,6 +23,10 @@ type verdict struct {
 	next atomic.Pointer[verdict]
 	// slot is the position in the cache's ring. The cache's lock guards it.
 	slot int
+	// countedBytes is the verdict's share of the cache's bytes. The cache's lock guards it.
+	countedBytes int
+	// owner is set while the verdict is cached.
+	owner atomic.Pointer[cache]
 
 	// named has those of the node's named claims that a claim of the token hides.
 	named Claims
@@ -76,8 +80,10 @@ func (r *response) verdict(key cacheKey, pointers []string) *verdict {
 		// A node omits "named" if nothing is hidden, but every node that knows that field sends "blind".
 		lacksNamed: r.Named.set == nil && r.Blind == nil,
 	}
-	if v.claims.set != nil {
-		v.claims.set.origin = v
+	for _, set := range []*claimSet{v.claims.set, v.named.set} {
+		if set != nil {
+			set.origin = v
+		}
 	}
 	return v
 }
