@@ -27,12 +27,23 @@ const USER_POINTERS: [&str; 11] = [
 ];
 const SESSION_POINTERS: [&str; 3] = ["/sid", "/session_id", "/sessionId"];
 const KIND_POINTERS: [&str; 5] = ["/token_type", "/type", "/typ", "/token_use", "/purpose"];
+/// The names in the guide, so that its commands work with the proposal.
+const ISSUER_NAME: &str = "orders";
+const SERVICE_NAME: &str = "orders-api";
 const HOUR: f64 = 3600.0;
 const DEFAULT_LIFETIME_HOURS: f64 = 24.0;
 const MAX_LIFETIME_HOURS: f64 = 168.0;
 
+const REFRESH_TOKEN_REQUEST: &str = "\
+If it has refresh tokens that are JWTs, run this command with one of them too. They usually last
+longer, and max_token_lifetime must cover both kinds.";
+
 #[derive(Debug, Default)]
 pub(super) struct Proposal {
+    /// A refresh token only adds to the proposal for an access token.
+    is_for_refresh_token: bool,
+    /// The lines of `[server]`.
+    server: Vec<String>,
     /// The lines of `[[issuers]]`.
     issuer: Vec<String>,
     /// The lines of `[issuers.own]`.
@@ -51,7 +62,18 @@ impl Proposal {
         if !has_secret && jws.header().kid().is_some() && claims["iss"].as_str().is_some_and(is_url) {
             return None;
         }
+
         let mut proposal = Self::default();
+        if let Some((pointer, kind)) = find_kind(&claims, "refresh") {
+            proposal.is_for_refresh_token = true;
+            proposal.add_times(&claims);
+            proposal
+                .own
+                .push(setting("refresh_rules", &json!([format!("{pointer}={kind}")])));
+            return Some(proposal);
+        }
+
+        proposal.add_service(&claims);
         proposal.own.push(match has_secret {
             true => setting("secret_files", &json!(["jwt-secret"])),
             false => setting("public_key_files", &json!(["jwt-public-key.pem"])),
@@ -64,9 +86,20 @@ impl Proposal {
         Some(proposal)
     }
 
+    fn add_service(&mut self, claims: &Value) {
+        let follower = match claims["aud"].as_str().or(claims["aud"][0].as_str()) {
+            None | Some(SERVICE_NAME) => SERVICE_NAME.to_owned(),
+            Some(audience) => format!("{SERVICE_NAME}={audience}"),
+        };
+        self.server = vec![
+            setting("followers", &json!([follower])) + "  # your service",
+            setting("followers_may_sign_out", &json!([SERVICE_NAME])),
+        ];
+    }
+
     fn add_names(&mut self, claims: &Value) {
         let mut omits = Vec::new();
-        for (key, claim, placeholder) in [("url", "iss", "my-app"), ("audience", "aud", "my-api")] {
+        for (key, claim, placeholder) in [("url", "iss", ISSUER_NAME), ("audience", "aud", SERVICE_NAME)] {
             if claims[claim].is_null() {
                 omits.push(claim);
                 self.issuer.push(setting(key, &json!(placeholder)) + "  # any name");
@@ -143,17 +176,7 @@ impl Proposal {
     }
 
     fn add_kind(&mut self, claims: &Value) {
-        let kind = KIND_POINTERS
-            .iter()
-            .find_map(|pointer| Some((*pointer, claims.pointer(pointer)?.as_str()?)));
-        let is_access = |(pointer, kind): &(&str, &str)| {
-            kind.to_ascii_lowercase().starts_with("access") && ClaimRule::parse(&format!("{pointer}={kind}")).is_ok()
-        };
-        if kind.is_some_and(|(_, kind)| kind.to_ascii_lowercase().starts_with("refresh")) {
-            self.changes
-                .push("give you an access token for this command, because this one is a refresh token");
-        }
-        if let Some((pointer, kind)) = kind.filter(is_access) {
+        if let Some((pointer, kind)) = find_kind(claims, "access") {
             self.issuer
                 .push(setting("claim_rules", &json!([format!("{pointer}={kind}")])));
             let refresh_rules = setting("refresh_rules", &json!([format!("{pointer}=refresh")]));
@@ -170,19 +193,45 @@ impl Proposal {
     }
 
     pub(super) fn print(&self, out: &mut dyn Write) -> io::Result<()> {
-        writeln!(
-            out,
-            "\nIf this is an access token of your own application, add this to the configuration:"
-        )?;
-        for (title, lines) in [("[[issuers]]", &self.issuer), ("[issuers.own]", &self.own)] {
+        let introduction = if self.is_for_refresh_token {
+            "This is a refresh token. Merge these settings into the proposal for an access token:"
+        } else {
+            "If this is an access token of your own application, add this to the configuration:"
+        };
+        writeln!(out, "\n{introduction}")?;
+
+        let sections = [
+            ("[server]", &self.server),
+            ("[[issuers]]", &self.issuer),
+            ("[issuers.own]", &self.own),
+        ];
+        for (title, lines) in sections.iter().filter(|(_, lines)| !lines.is_empty()) {
             writeln!(out, "\n{title}\n{}", lines.join("\n"))?;
         }
+
+        self.print_changes(out)?;
+        if !self.is_for_refresh_token {
+            writeln!(out, "\n{REFRESH_TOKEN_REQUEST}")?;
+        }
+        Ok(())
+    }
+
+    fn print_changes(&self, out: &mut dyn Write) -> io::Result<()> {
         if self.changes.is_empty() {
             return writeln!(out, "\nThe application can keep this token as it is.");
         }
         writeln!(out, "\nThe application must:")?;
         self.changes.iter().try_for_each(|change| writeln!(out, "  - {change}"))
     }
+}
+
+/// The pointer and the value of the claim that names the token's kind, if that value starts with `prefix`.
+fn find_kind<'a>(claims: &'a Value, prefix: &str) -> Option<(&'static str, &'a str)> {
+    let (pointer, kind) = KIND_POINTERS
+        .iter()
+        .find_map(|pointer| Some((*pointer, claims.pointer(pointer)?.as_str()?)))?;
+    let fits_a_rule = ClaimRule::parse(&format!("{pointer}={kind}")).is_ok();
+    (fits_a_rule && kind.to_ascii_lowercase().starts_with(prefix)).then_some((pointer, kind))
 }
 
 /// A string or a list of strings in JSON is also TOML.

@@ -6,7 +6,7 @@ use crate::cli::common::io::Exit;
 use crate::cli::tests::forge::{claims, file, sign_bytes, token};
 use crate::cli::tests::stub::Stub;
 use crate::cli::tests::{CommandOutput, NOW, authmesh};
-use crate::config::{Config, Issuer, Problems};
+use crate::config::{Config, Problems};
 
 fn hs256(claims: &Value) -> String {
     sign_bytes(&json!({"alg": "HS256", "typ": "JWT"}), claims.to_string().as_bytes())
@@ -18,13 +18,12 @@ fn explain(token: String, issuer: Value) -> CommandOutput {
     authmesh(&["token", "explain"]).stdin(token).at(&stub.url).run()
 }
 
-fn load_proposal(output: &CommandOutput) -> Result<Issuer, Problems> {
-    let start = output.stdout.find("[[issuers]]").unwrap();
+fn load_proposal(output: &CommandOutput) -> Result<Config, Problems> {
+    let start = output.stdout.find("[server]").unwrap();
     let end = output.stdout.rfind("\nThe application").unwrap();
     let (folder, path) = file("authmesh.toml", &output.stdout[start..end]);
     std::fs::write(folder.path().join("jwt-secret"), [b'x'; 32]).unwrap();
-    let mut loaded = Config::load(Some(path.as_ref()), std::iter::empty())?;
-    Ok(loaded.config.issuers.remove(0))
+    Ok(Config::load(Some(path.as_ref()), std::iter::empty())?.config)
 }
 
 #[test]
@@ -35,7 +34,7 @@ fn the_proposal_loads_and_describes_the_token() {
     output
         .assert_exit(Exit::CheckFailed)
         .assert_stdout_has("lower the lifetime");
-    let issuer = load_proposal(&output).unwrap();
+    let issuer = load_proposal(&output).unwrap().issuers.remove(0);
     assert_eq!(
         json!(issuer.claims),
         json!([["subject", "/user_id"], ["session", "/sessionId"]])
@@ -48,8 +47,39 @@ fn the_proposal_loads_and_describes_the_token() {
 }
 
 #[test]
+fn the_proposal_lets_the_service_follow_and_sign_out() {
+    for (audience, follower) in [
+        (Value::Null, "orders-api"),
+        (json!("https://shop.example"), "orders-api=https://shop.example"),
+        (json!(["shop", "blog"]), "orders-api=shop"),
+    ] {
+        let output = explain(hs256(&json!({"type": "access", "aud": audience})), Value::Null);
+        output.assert_stdout_has(&format!("followers = [\"{follower}\"]"));
+        assert_eq!(
+            load_proposal(&output).unwrap().server.followers_may_sign_out,
+            ["orders-api"]
+        );
+    }
+}
+
+#[test]
+fn the_proposal_asks_for_a_refresh_token_and_checks_its_lifetime() {
+    let propose = |kind: &str, days: u64| {
+        let claims = json!({"sub": "ann", "type": kind, "iat": NOW, "exp": NOW + days * 86_400});
+        explain(hs256(&claims), Value::Null)
+    };
+
+    propose("access", 1).assert_stdout_has("run this command with one of them too");
+    propose("refresh", 30).assert_stdout_has("lower the lifetime");
+    propose("refresh_token", 3)
+        .assert_stdout_has("\nmax_token_lifetime = \"72h\"")
+        .assert_stdout_has("\nrefresh_rules = [\"/type=refresh_token\"]")
+        .assert_stdout_has("can keep this token");
+}
+
+#[test]
 fn the_proposal_needs_no_node_and_does_not_guess_what_else_the_key_signs() {
-    for kind in [Value::Null, json!("refresh")] {
+    for kind in [Value::Null, json!("reset")] {
         let token = hs256(&json!({"sub": "ann", "type": kind, "exp": NOW}));
         let output = authmesh(&["token", "explain"]).stdin(token).run();
         output.assert_exit(Exit::Error).assert_stdout_has("add `iat`");
