@@ -4,6 +4,7 @@ const { rejectMisuse } = require('./adapters/misuse.js');
 const { invalidArgument } = require('./errors.js');
 const { createCheck, runChecks } = require('./nest/checks.js');
 const { Public, RequireToken, TokenClaims } = require('./nest/decorators.js');
+const { AuthmeshGuard } = require('./nest/guard.js');
 const { AuthmeshModule } = require('./nest/module.js');
 
 /** @type {typeof import('../types/nestjs.js').requireToken} */
@@ -27,4 +28,4 @@ const requireToken = rejectMisuse((mesh, options) => {
   return rejectMisuse(TokenGuard);
 });
 
-module.exports = { AuthmeshModule, Public, RequireToken, TokenClaims, requireToken };
+module.exports = { AuthmeshGuard, AuthmeshModule, Public, RequireToken, TokenClaims, requireToken };

@@ -36,6 +36,6 @@ export function protectSocketIo(mesh: Mesh, io: SocketIo) {
     const closed = new AbortController();
     socket.on('disconnect', () => closed.abort());
     const signal = mesh.watch(socket.handshake.auth.token, { signal: closed.signal });
-    signal.addEventListener('abort', () => socket.disconnect(true));
+    signal.addEventListener('abort', () => socket.conn.close(true));
   });
 }

@@ -64,7 +64,7 @@ function protect(gateway, server) {
     }
     return new Refused('unavailable');
   };
-  if (!isPublic && (server?.server ?? server)?._opts?.connectionStateRecovery) {
+  if (!isPublic && recoversState(server)) {
     throw invalidArgument(`${name}: turn off connectionStateRecovery, which sends missed events before any check`);
   }
   if (server?.handleUpgrade) protectWs(server, judge);
@@ -117,8 +117,24 @@ function protectSocketIo(namespace, judge) {
   });
   // A socket that a later middleware rejects emits no event, so its watch must not start before this.
   namespace.on('connection', (/** @type {any} */ socket) => {
-    if (socket.connected) recall(socket).response?.open(socket, 'disconnect', () => socket.disconnect(true));
+    if (socket.connected) recall(socket).response?.open(socket, 'disconnect', () => closeSocketIo(socket));
   });
+}
+
+/**
+ * A client reconnects with its newest token after a closed transport, but not after `disconnect`.
+ * @param {any} socket
+ */
+function closeSocketIo(socket) {
+  // A recovery would restore the rooms that the token has opened.
+  if (recoversState(socket.nsp)) socket.disconnect(true);
+  // Without `true`, the socket would wait for the client's next poll.
+  else socket.conn.close(true);
+}
+
+/** @param {any} server A server or a namespace. */
+function recoversState(server) {
+  return Boolean((server?.server ?? server)?._opts?.connectionStateRecovery);
 }
 
 module.exports = { interceptServer, openGateway };

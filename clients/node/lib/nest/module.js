@@ -43,7 +43,7 @@ class AuthmeshModule {
         { provide: Mesh, inject: [MODULE_OPTIONS], useFactory: createMesh },
         { provide: Startup, inject: [Guard, DiscoveryService], useFactory: createStartup },
       ],
-      exports: [Mesh, MODULE_OPTIONS],
+      exports: [Guard, Mesh, MODULE_OPTIONS],
     };
   }
 }

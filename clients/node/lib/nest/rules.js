@@ -28,16 +28,32 @@ function addRule(target, rule) {
 
 /**
  * The rules of a method, its class and the base classes, in this order, up to the first `@Public`.
+ * That of a base class counts only for the handlers that this class has, so that a subclass opens nothing by accident.
  * @param {Function} type
  * @param {Function} [handler]
  * @returns {GuardOptions[] | undefined} Empty for a public handler, and `undefined` if there is no decorator.
  */
 function rulesOf(type, handler) {
-  const targets = handler ? [handler] : [];
-  for (let base = type; base; base = Object.getPrototypeOf(base)) targets.push(base);
-  const rules = targets.flatMap((target) => metadata.getOwnMetadata(RULES, target) ?? []);
+  const rules = [...((handler && metadata.getOwnMetadata(RULES, handler)) ?? [])];
+  for (let base = type; base; base = Object.getPrototypeOf(base)) {
+    const own = metadata.getOwnMetadata(RULES, base) ?? [];
+    if (base === type || !own.includes('public') || (handler && hasMethod(base, handler))) rules.push(...own);
+  }
+
   if (rules.includes('public')) return rules.slice(0, rules.indexOf('public'));
   return rules.length > 0 ? rules : undefined;
+}
+
+/**
+ * Compares the functions, because a decorator can replace a method with one of another name.
+ * @param {Function} type
+ * @param {Function} method
+ */
+function hasMethod(type, method) {
+  for (let owner = type.prototype; owner; owner = Object.getPrototypeOf(owner)) {
+    if (Object.values(Object.getOwnPropertyDescriptors(owner)).some(({ value }) => value === method)) return true;
+  }
+  return false;
 }
 
 /**

@@ -36,6 +36,16 @@ export class Routes {
 @Public()
 export class PublicRoutes extends Routes {}
 
+@Controller('staff')
+export class StaffRoutes extends PublicRoutes {
+  @Get('added')
+  added() {}
+  @Get('overridden')
+  level() {
+    return { level: 0 };
+  }
+}
+
 @Controller('admin')
 @Admin()
 export class AdminRoutes extends PublicRoutes {}
@@ -125,6 +135,12 @@ export class TeamGateway extends PrivateGateway {}
 export class ScopedGateway extends PrivateGateway {
   handleConnection() {}
 }
+
+export class DerivedGateway extends PublicGateway {}
+
+@Public()
+@WebSocketGateway({ path: '/public', connectionStateRecovery: {} })
+export class PublicRecoveringGateway extends UnmarkedGateway {}
 
 export class HookGateway extends PublicGateway {
   @Admin()

@@ -57,7 +57,7 @@ async function query(url, text, token) {
 
 for (const Adapter of [ExpressAdapter, FastifyAdapter]) {
   it(`combines the rules of methods, classes and base classes with ${Adapter.name}`, async (t) => {
-    const controllers = [handlers.Routes, handlers.PublicRoutes, handlers.AdminRoutes];
+    const controllers = [handlers.Routes, handlers.PublicRoutes, handlers.StaffRoutes, handlers.AdminRoutes];
     const { mesh, url, ann, root } = await start(t, { Adapter, controllers, options: { guard: { cookie: 'id' } } });
     const both = mesh.issue({ roles: ['admin'], scope: 'refunds', level: '7' });
     const get = (path, token) => fetch(url + path, { headers: token ? { cookie: `id=${token}` } : {} });
@@ -67,6 +67,9 @@ for (const Adapter of [ExpressAdapter, FastifyAdapter]) {
       '/optional': [200, 401, 200, 200, 200],
       '/public/me': [200, 200, 200, 200, 200],
       '/public/refund': [401, 401, 200, 403, 200],
+      '/staff/me': [200, 200, 200, 200, 200],
+      '/staff/added': [401, 401, 200, 200, 200],
+      '/staff/overridden': [401, 401, 200, 200, 200],
       '/admin/me': [401, 401, 403, 200, 200],
       '/admin/open': [200, 200, 200, 200, 200],
       '/admin/refund': [401, 401, 403, 403, 200],
@@ -87,6 +90,7 @@ for (const Adapter of [ExpressAdapter, FastifyAdapter]) {
 it('does not start if a handler could be open by accident', async (t) => {
   for (const [setUp, message] of [
     [{ providers: [handlers.UnmarkedGateway] }, /handler: UnmarkedGateway/],
+    [{ providers: [handlers.DerivedGateway] }, /handler: DerivedGateway/],
     [{ providers: [handlers.RecoveringGateway] }, /connectionStateRecovery/],
     [{ providers: [handlers.HookGateway] }, /not guard HookGateway.handleConnection/],
     [{ controllers: [handlers.UnmarkedMessages] }, /UnmarkedMessages.ask, UnmarkedMessages.tell/],
@@ -203,6 +207,34 @@ for (const [name, connect, onApp] of [
     assert.equal(await guest.ask('me'), 'guest');
   });
 }
+
+for (const transport of ['polling', 'websocket']) {
+  it(`lets a socket.io client return with its newest token over ${transport}`, PATIENT, async (t) => {
+    const { mesh, url, ann, root } = await start(t, { providers: [handlers.PrivateGateway] });
+    const options = { path: '/private', forceNew: true, reconnectionDelay: 10, transports: [transport] };
+    const socket = io(url, { ...options, auth: { token: ann } });
+    t.after(() => socket.close());
+    await once(socket, 'connect');
+
+    socket.auth.token = root;
+    mesh.revokeToken(ann);
+    await once(socket, 'disconnect');
+    assert.ok(socket.active, 'the client has given up');
+    assert.deepEqual(await once(socket.emit('me'), 'reply'), ['root']);
+
+    mesh.revokeToken(root);
+    assert.equal((await once(socket, 'connect_error'))[0].message, 'revoked');
+    assert.ok(!socket.active, 'a signed-out client keeps trying');
+  });
+}
+
+it('does not let socket.io recover the state of a revoked token', PATIENT, async (t) => {
+  const { mesh, url, root } = await start(t, { providers: [handlers.PublicRecoveringGateway] });
+  const { ask, closed } = await connectSocketIo(url, '/public', root);
+  await ask('admin');
+  mesh.revokeToken(root);
+  assert.equal((await closed)[0], 'io server disconnect');
+});
 
 it('admits more than one client to a request-scoped gateway', PATIENT, async (t) => {
   const { url, ann, root } = await start(t, { providers: [handlers.ScopedGateway] });
