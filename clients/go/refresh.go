@@ -16,7 +16,8 @@ type refreshQueue struct {
 }
 
 // VerifyRefreshToken returns the claims of a refresh token that this service has signed, if it meets the issuer's
-// refresh_rules. Call it before you issue a new access token. Every call goes to a node, and no [BlindPolicy] applies.
+// refresh_rules. Sign the new token first, and send it only if this call passes.
+// Every call goes to a node, and no [BlindPolicy] applies.
 //
 // The error wraps a [Reason]. The call fails if the token is invalid, revoked or an access token, and if no coherent
 // node responds.

@@ -18,6 +18,8 @@ import (
 	"authmesh.invalid/authmesh/internal/refusal"
 )
 
+const maxTokenLifetime = 7 * 24 * time.Hour
+
 var (
 	conditionSyntax = regexp.MustCompile(`^(?:(!?)(/[^=]+)|(/[^=]+?)(!?)=(.+))$`)
 	refreshType     = regexp.MustCompile(`(?i)^refresh(_token)?$`)
@@ -35,6 +37,8 @@ type OwnTokens struct {
 	RefreshRules []string
 	// IssuedAtClaim is a JSON pointer to the time of issue, for tokens without "iat".
 	IssuedAtClaim string
+	// MaxTokenLifetime is at most 7 days. If it is zero, the fake accepts any lifetime, but a node's default is 24 hours.
+	MaxTokenLifetime time.Duration
 }
 
 // A revocation is kept for the application's tokens, which the fake may see only after it.
@@ -171,7 +175,18 @@ func (o *OwnTokens) complete(payload map[string]any, named map[string]string) (m
 		}
 	}
 	claims["iss"], claims["iat"] = o.Issuer, identity.ResolvePointer(payload, issuedAt)
-	return claims, nil
+	return claims, o.checkLifetime(claims)
+}
+
+func (o *OwnTokens) checkLifetime(claims map[string]any) error {
+	if o.MaxTokenLifetime < 0 || o.MaxTokenLifetime > maxTokenLifetime {
+		panic("authmeshtest: MaxTokenLifetime must not be negative, and a node allows at most 7 days")
+	}
+	seconds := toTime(claims["exp"], 0).Unix() - toTime(claims["iat"], 0).Unix()
+	if o.MaxTokenLifetime == 0 || seconds <= int64(o.MaxTokenLifetime.Seconds()) {
+		return nil
+	}
+	return &refusal.Error{Reason: authmesh.ErrLifetime, Code: "lifetime_too_long", Message: authmesh.ErrLifetime.Error()}
 }
 
 // checkKind accepts a token that meets the rules of both kinds as neither.

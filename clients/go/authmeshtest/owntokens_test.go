@@ -55,7 +55,7 @@ func TestTheFakeReadsOwnTokensLikeANode(t *testing.T) {
 	issuer := fixture.Issuers["cases"]
 	t.Run("fake", func(t *testing.T) {
 		ownSuite{T: t, mesh: &authmeshtest.Mesh{NamedClaims: issuer.NamedClaims, OwnTokens: &authmeshtest.OwnTokens{
-			Issuer: "orders", Audience: "orders-api",
+			Issuer: "orders", Audience: "orders-api", MaxTokenLifetime: 24 * time.Hour,
 			ClaimRules: issuer.ClaimRules, RefreshRules: issuer.RefreshRules, IssuedAtClaim: issuer.IssuedAtClaim,
 		}}}.run(fixture)
 	})
@@ -111,9 +111,10 @@ func (s ownSuite) sign(changes object) string {
 	claims := object{"iat": 0, "exp": 600, "user_id": 7, "token_type": "access"}
 	maps.Copy(claims, changes)
 	maps.DeleteFunc(claims, func(_ string, value any) bool { return value == nil })
+	now := time.Now().Unix()
 	for _, name := range []string{"iat", "exp", "created"} {
 		if seconds := claims[name]; seconds != nil {
-			claims[name] = in(reflect.ValueOf(seconds).Convert(reflect.TypeFor[int64]()).Int())
+			claims[name] = now + reflect.ValueOf(seconds).Convert(reflect.TypeFor[int64]()).Int()
 		}
 	}
 	payload, _ := json.Marshal(claims)

@@ -6,9 +6,9 @@ const { parseClaims } = require('./claims.js');
 const { SignOutError, invalidArgument } = require('./errors.js');
 const { parseRequirements } = require('./required-claims.js');
 const { parseScopes } = require('./scopes.js');
-const { hasRevocableIds } = require('./stream/names.js');
+const { hasRevocableIds, toId } = require('./stream/names.js');
 
-/** @import { Claims, SignOut, SignOutOptions, VerifyOptions, WatchOptions } from '../types/index.js' */
+/** @import { Claims, SignOut, SignOutOptions, SignOutTarget, VerifyOptions, WatchOptions } from '../types/index.js' */
 /** @import { CallerSignOut } from './caller.js' */
 /** @import { Requirement } from './required-claims.js' */
 
@@ -25,6 +25,7 @@ const { hasRevocableIds } = require('./stream/names.js');
 const REQUIREMENTS = /** @type {const} */ (['scopes', 'rolesAll', 'rolesAny', 'claims', 'claimsAll']);
 const VERIFY_OPTIONS = [...REQUIREMENTS, 'maxAge', 'whenBlind', 'fallback'];
 const SIGN_OUT_TARGETS = ['subject', 'session', 'token'];
+const SIGN_OUT_IDS = ['subject', 'session', 'exceptSession'];
 const SIGN_OUT_FIELDS = [...SIGN_OUT_TARGETS, 'exceptSession', 'issuer', 'why'];
 
 /** @type {Record<string, number>} */
@@ -150,22 +151,35 @@ function parseWatchOptions(options) {
 }
 
 /**
- * @param {SignOut} target
+ * @param {SignOutTarget} target
  * @returns {SignOut}
  */
 function parseSignOut(target) {
   rejectUnknownOptions(target, [...SIGN_OUT_FIELDS, 'tokensOnly']);
   const fields = SIGN_OUT_FIELDS.map((name) => [name, Reflect.get(target, name)]);
-  const given = fields.filter(([, value]) => value !== undefined);
-  for (const [name, value] of given) {
-    if (typeof value !== 'string') throw invalidArgument(`${name} must be a string`);
-  }
+  const given = fields
+    .filter(([, value]) => value !== undefined)
+    .map(([name, value]) => [name, parseSignOutField(name, value)]);
+
   const targets = given.filter(([name]) => SIGN_OUT_TARGETS.includes(name));
   if (targets.length !== 1 || !targets[0][1]) throw invalidArgument('pass exactly one of subject, session and token');
-  if (target.exceptSession !== undefined && !target.subject) throw invalidArgument('exceptSession needs a subject');
+
   const parsed = Object.fromEntries(given);
+  if (parsed.exceptSession !== undefined && !parsed.subject) throw invalidArgument('exceptSession needs a subject');
   if (parseFlag(target.tokensOnly, 'tokensOnly')) parsed.tokensOnly = true;
   return target.token ? { ...parsed, token: stripBearer(target.token) } : parsed;
+}
+
+/**
+ * @param {string} name
+ * @param {unknown} value
+ */
+function parseSignOutField(name, value) {
+  if (typeof value === 'string') return value;
+  if (!SIGN_OUT_IDS.includes(name)) throw invalidArgument(`${name} must be a string`);
+  const id = toId(value);
+  if (id === undefined) throw invalidArgument(`${name} must be a string, a safe integer or a bigint`);
+  return id;
 }
 
 /**

@@ -13,6 +13,8 @@ const { NO_ISSUER } = require('./stream/reporter.js');
 
 /** @typedef {{ pointer: string, value: string | undefined, isNegated: boolean }} Condition */
 
+const SETTINGS = ['issuer', 'audience', 'claimRules', 'refreshRules', 'issuedAtClaim', 'maxTokenLifetime'];
+const MAX_TOKEN_LIFETIME = 7 * 24 * 3600 * 1000;
 const CONDITION = /^(?:(!?)(\/[^=]+)|(\/[^=]+?)(!?)=(.+))$/;
 /** Matches a JSON string, or an integer that may be too long for a number. */
 const LONG_INTEGER = /"(?:[^"\\]|\\.)*"|(?<![\d.eE+-])(-?\d{16,})(?![\d.eE])/g;
@@ -23,6 +25,7 @@ class OwnIssuer {
   #session;
   #claimRules;
   #refreshRules;
+  #maxLifetime;
   /** @type {IssuerRule} The issuer as the stream would describe it. */
   #rule;
 
@@ -31,7 +34,7 @@ class OwnIssuer {
    * @param {Readonly<Record<string, string>>} [namedClaims]
    */
   constructor(settings, { subject = '/sub', session = '/sid' } = {}) {
-    rejectUnknownOptions(settings, ['issuer', 'audience', 'claimRules', 'refreshRules', 'issuedAtClaim']);
+    rejectUnknownOptions(settings, SETTINGS);
     const { issuer, audience, issuedAtClaim = '/iat' } = settings;
     if (typeof issuer !== 'string' || !issuer || !/^\//.test(issuedAtClaim)) {
       throw invalidArgument("ownTokens must look like { issuer: 'orders', issuedAtClaim: '/nbf' }");
@@ -41,6 +44,7 @@ class OwnIssuer {
     this.#session = session;
     this.#claimRules = parseRules(settings.claimRules);
     this.#refreshRules = parseRules(settings.refreshRules);
+    this.#maxLifetime = parseMaxLifetime(settings.maxTokenLifetime);
     this.#rule = { pattern: /^/, extraClaims: [[Kind.SUBJECT, subject]], ignoresSlash: false, isOwn: true };
   }
 
@@ -92,6 +96,9 @@ class OwnIssuer {
     const session = resolvePointer(exact, this.#session) ?? null;
     if (session !== null && toId(session) === undefined) throw refuseClaim(payload, this.#session);
     const iat = Number(resolvePointer(payload, timePointer));
+    if ((Math.floor(Number(payload.exp)) - Math.floor(iat)) * 1000 > this.#maxLifetime) {
+      throw new Refused('lifetime', { reasonCode: 'lifetime_too_long', detail: 'it exceeds maxTokenLifetime' });
+    }
     return { iss: issuer, aud, sub, sid: toId(session ?? exact.sid), iat };
   }
 
@@ -135,6 +142,13 @@ function parsePayload(token) {
   } catch {
     return undefined;
   }
+}
+
+/** @param {number | undefined} limit */
+function parseMaxLifetime(limit) {
+  if (limit === undefined) return Infinity;
+  if (Number.isInteger(limit) && limit > 0 && limit <= MAX_TOKEN_LIFETIME) return limit;
+  throw invalidArgument('maxTokenLifetime must be a positive number of milliseconds, and a node allows at most 7 days');
 }
 
 /**

@@ -35,7 +35,7 @@ const { State } = require('./stream/state.js');
 const { OwnWatches } = require('./watch/own-watches.js');
 const { Watcher } = require('./watch/watcher.js');
 
-/** @import { Claims, Logger, Options, ReadyOptions, SignOut, SignOutOptions } from '../types/index.js' */
+/** @import { Claims, Logger, Options, ReadyOptions, SignOutOptions, SignOutTarget } from '../types/index.js' */
 /** @import { VerifyOptions, WatchOptions, WhenBlind } from '../types/index.js' */
 /** @import { Internals } from './adapters/internals.js' */
 /** @import { Policy } from './arguments.js' */
@@ -208,7 +208,7 @@ class Mesh {
     return signOutCaller(parseCallerSignOut('session', claims, options), this.#nodes, this.#state, this.#reporter);
   }
 
-  /** @param {SignOut} target */
+  /** @param {SignOutTarget} target */
   async signOut(target) {
     return signOut(parseSignOut(target), this.#nodes, this.#reporter);
   }

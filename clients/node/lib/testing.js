@@ -183,7 +183,7 @@ class FakeMesh {
     return this.signOut(request.tokensOnly ? { ...target, tokensOnly: true } : target);
   }
 
-  /** @param {SignOut} target */
+  /** @param {import('../types/index.js').SignOutTarget} target */
   async signOut(target) {
     const parsed = parseSignOut(target);
     if (this.#isClosed) throw new SignOutError('the sign-out failed: the mesh is closed');

@@ -71,7 +71,15 @@ it('rejects bad arguments', async (t) => {
       assert.throws(() => requireToken(mesh, options), expected);
     }
     const ambiguous = [{}, { subject: 'a', session: 's' }, { session: 's', exceptSession: 's' }];
-    for (const target of [...ambiguous, 'alice', { subject: '' }, { subject: 7 }, { sub: 'alice' }]) {
+    for (const target of [
+      ...ambiguous,
+      'alice',
+      { subject: '' },
+      { subject: 2 ** 53 },
+      { subject: null },
+      { token: 7 },
+      { sub: 'alice' },
+    ]) {
       await assert.rejects(mesh.signOut(target), expected);
     }
     assert.throws(() => mesh.watch('alice', { signal: new AbortController() }), expected);

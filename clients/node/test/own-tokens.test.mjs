@@ -13,13 +13,15 @@ import jwt from 'jsonwebtoken';
 
 import { judge, start } from './support.mjs';
 
+const DAY = 86_400_000;
 const SCRIPT = `${process.env.MANUAL}/../tests/support/tools/own_tokens.py`;
 const FIXTURE = JSON.parse(readFileSync(`${process.env.MANUAL}/../tests/e2e/fixtures/own-tokens.json`));
 
 function createFake() {
   const { named_claims, claim_rules, refresh_rules, issued_at_claim } = FIXTURE.issuers.cases;
   const rules = { claimRules: claim_rules, refreshRules: refresh_rules, issuedAtClaim: issued_at_claim };
-  return new FakeMesh({ namedClaims: named_claims, ownTokens: { issuer: 'orders', audience: 'orders-api', ...rules } });
+  const ownTokens = { issuer: 'orders', audience: 'orders-api', maxTokenLifetime: DAY, ...rules };
+  return new FakeMesh({ namedClaims: named_claims, ownTokens });
 }
 
 async function followNode(t) {
@@ -35,7 +37,8 @@ function createApplication(mesh, secret = 'the fake does not check signatures') 
   const sign = (changes) => {
     const entries = Object.entries({ iat: 0, exp: 600, user_id: 7, token_type: 'access', ...changes });
     const claims = Object.fromEntries(entries.filter(([, value]) => value !== null));
-    for (const name of ['iat', 'exp', 'created']) if (name in claims) claims[name] += Math.floor(Date.now() / 1000);
+    const now = Math.floor(Date.now() / 1000);
+    for (const name of ['iat', 'exp', 'created']) if (name in claims) claims[name] += now;
     // A user ID with the suffix `n` becomes a long integer.
     return jwt.sign(JSON.stringify(claims).replace(/"(\d+)n"/, '$1'), secret);
   };
@@ -85,6 +88,15 @@ for (const [name, setUp] of Object.entries({ fake: () => createApplication(creat
       assert.deepEqual([...(await codes(unseen)), ...(await codes(bystander))], ['revoked', 'revoked', '', '']);
     });
 
+    await t.test('an ID may be an integer', async () => {
+      const [phone, laptop, other] = [signIn(0, 11), signIn(0, 12), signIn('9007199254740995n', 13)];
+      await mesh.signOut({ subject: 0, exceptSession: 12 });
+      assert.deepEqual([...(await codes(phone)), ...(await codes(laptop))], ['revoked', 'revoked', '', '']);
+      await mesh.signOut({ session: 12 });
+      await mesh.signOut({ subject: 9007199254740995n });
+      assert.deepEqual([...(await codes(laptop)), ...(await codes(other))], Array(4).fill('revoked'));
+    });
+
     await t.test('check needs claims that a sign-out cannot miss', async () => {
       const token = sign({ user_id: 43, sub: 'the same for all' });
       const claims = { ...jwt.decode(token), iss: 'orders' };
@@ -104,6 +116,14 @@ it('the fake takes own tokens only if it is told to', async () => {
   for (const ownTokens of ['orders', {}, { issuer: 'a', claimRules: '/b' }, { issuer: 'a', claimRules: ['b=c'] }]) {
     assert.throws(() => new FakeMesh({ ownTokens }), { code: 'ERR_AUTHMESH_ARGUMENT' });
   }
+});
+
+it("the fake's limit on lifetimes is optional, and at most that of a node", async () => {
+  const create = (maxTokenLifetime) => new FakeMesh({ ownTokens: { issuer: 'orders', maxTokenLifetime } });
+  const token = jwt.sign({ sub: 'ann' }, 'unused', { expiresIn: '30d' });
+  await create(undefined).verify(token);
+  await assert.rejects(create(7 * DAY).verify(token), { reason: 'lifetime' });
+  for (const limit of [0, '24h', 7 * DAY + 1]) assert.throws(() => create(limit), /7 days/);
 });
 
 it("the fake's watches and outages apply to own tokens", async () => {

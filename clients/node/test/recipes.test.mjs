@@ -46,7 +46,8 @@ it("has the manual's TypeScript in files that compile", async () => {
     export const narrow = (claims: Record<string, unknown>): Claims => claims;`;
   writeFileSync('typed-claims.cts', typed);
   const flags = '--strict --noEmit --skipLibCheck --allowJs --experimentalDecorators --module nodenext --types node';
-  const compiled = run(require.resolve('typescript/bin/tsc'), ...flags.split(' '), 'typed-claims.cts', ...SOURCES);
+  const files = ['typed-claims.cts', 'own-mesh.mts', ...SOURCES];
+  const compiled = run(require.resolve('typescript/bin/tsc'), ...flags.split(' '), ...files);
   await compiled.catch(({ stdout }) => assert.fail(stdout));
 });
 
@@ -125,12 +126,21 @@ it('protects socket.io', PATIENT, async (t) => {
   t.after(() => sockets.close());
   protectSocketIo(start(t, NODES[1]), sockets);
   const url = await listen(t, server);
-  const connect = (token) =>
-    io(url, { auth: { token }, forceNew: true, reconnection: false, transports: ['websocket'] });
+  const connect = (token) => {
+    const client = io(url, { auth: { token }, forceNew: true, reconnectionDelay: 10, transports: ['websocket'] });
+    t.after(() => client.close());
+    return client;
+  };
   const [token] = await issue('node-io');
   const socket = connect(token);
   assert.deepEqual(await once(socket, 'message'), ['node-io']);
+
+  [socket.auth.token] = await issue('node-io-renewed');
+  const greeting = once(socket, 'message');
   await Promise.all([once(socket, 'disconnect'), revoke('node-io')]);
+  assert.ok(socket.active, 'the client has given up');
+  assert.deepEqual(await greeting, ['node-io-renewed']);
+
   for (const [reason, bad] of Object.entries({ revoked: token, missing: undefined, invalid: 7 })) {
     assert.equal((await once(connect(bad), 'connect_error'))[0].message, reason);
   }

@@ -1,4 +1,4 @@
-import type { Claims, GuardOptions, Mesh, RequestHeaders } from './index.js';
+import type { AdapterMesh, Claims, GuardOptions, RequestHeaders } from './index.js';
 
 declare global {
   namespace Express {
@@ -17,4 +17,4 @@ export type Middleware = (
 ) => void;
 
 /** Middleware for Express 4 and 5. It sets `request.claims`, or responds with 401, 403 or 503. */
-export function requireToken(mesh: Mesh, options?: GuardOptions): Middleware;
+export function requireToken(mesh: AdapterMesh, options?: GuardOptions): Middleware;

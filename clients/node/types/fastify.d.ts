@@ -1,4 +1,4 @@
-import type { Claims, GuardOptions, Mesh, RequestHeaders } from './index.js';
+import type { AdapterMesh, Claims, GuardOptions, RequestHeaders } from './index.js';
 
 declare module 'fastify' {
   interface FastifyRequest {
@@ -21,4 +21,4 @@ export type Hook = (
 ) => void;
 
 /** An `onRequest` hook for Fastify. It sets `request.claims`, or responds with 401, 403 or 503. */
-export function requireToken(mesh: Mesh, options?: GuardOptions): Hook;
+export function requireToken(mesh: AdapterMesh, options?: GuardOptions): Hook;

@@ -123,6 +123,13 @@ export interface SignOut {
   tokensOnly?: boolean;
 }
 
+/** A `SignOut` whose IDs may also be integers, which count in their decimal form. */
+export interface SignOutTarget extends Omit<SignOut, 'subject' | 'session' | 'exceptSession'> {
+  subject?: string | number | bigint;
+  session?: string | number | bigint;
+  exceptSession?: string | number | bigint;
+}
+
 /** One result of a sign-out, in words. */
 export interface Effect {
   name: string;
@@ -203,7 +210,8 @@ export class Mesh {
   verify(token: string | null | undefined, options?: VerifyOptions): Promise<Readonly<Claims>>;
   /**
    * Resolves to the claims of a refresh token that this service has signed, if it meets the issuer's `refresh_rules`.
-   * Call it before you issue a new access token. Every call goes to a node, and `whenBlind` does not apply.
+   * Sign the new token first, and send it only if this call passes.
+   * Every call goes to a node, and `whenBlind` does not apply.
    * Rejects with `Refused` if the token is invalid, revoked or an access token, or if no coherent node responds.
    */
   verifyRefreshToken(token: string | null | undefined): Promise<Readonly<Claims>>;
@@ -218,7 +226,7 @@ export class Mesh {
    * Revokes a token, or the tokens of an ID from elsewhere. This process rejects them as soon as the call has resolved.
    * Rejects with `SignOutError` only if the revocation is not committed, so check the receipt's `succeeded`.
    */
-  signOut(target: SignOut): Promise<Receipt>;
+  signOut(target: SignOutTarget): Promise<Receipt>;
   /**
    * Returns a signal that is aborted with `Refused` when the token is revoked, expires or becomes invalid, or when the
    * mesh is closed. An outage does not abort it. `options.signal` aborts it too, with its own reason.
@@ -236,6 +244,9 @@ export class Mesh {
    */
   close(): void;
 }
+
+/** What an adapter needs from a wrapper or a mock of your own. Unlike `Mesh`, it gains no required methods. */
+export type AdapterMesh = Pick<Mesh, 'verify' | 'check' | 'watch'> & Partial<Mesh>;
 
 export interface RefusedOptions {
   /** Added to the message, but never to a header. */

@@ -1,4 +1,4 @@
-import type { Claims, GuardOptions, Mesh, Options } from './index.js';
+import type { AdapterMesh, Claims, GuardOptions, Options } from './index.js';
 
 // biome-ignore lint/suspicious/noExplicitAny: only the service knows the types of its providers and messages.
 type Untyped = any;
@@ -35,7 +35,19 @@ export class AuthmeshModule {
   static forRootAsync(options: AuthmeshModuleAsyncOptions): { module: Class<unknown> };
 }
 
-/** Admits everybody to a class or a method, and reads no token. A method's own decorator takes precedence. */
+/**
+ * The guard of `AuthmeshModule`, which must be imported too. List it as an `APP_GUARD` before one of your own that reads
+ * `request.claims`. A request is still checked only once.
+ */
+export class AuthmeshGuard {
+  constructor(mesh: AdapterMesh, options?: Pick<AuthmeshModuleOptions, 'guard' | 'messageToken'>);
+  canActivate(context: Context): boolean | Promise<boolean>;
+}
+
+/**
+ * Admits everybody to a class or a method, and reads no token. A method's own decorator takes precedence.
+ * It does not cover the methods that a subclass adds or overrides.
+ */
 export function Public(): ClassDecorator & MethodDecorator;
 
 /** Requires a token that meets the options. The requirements of a method add to those of its class. */
@@ -63,4 +75,4 @@ export interface Guard {
  * A guard for HTTP routes that needs no module, and ignores `@Public()`. It sets `request.claims`, or throws
  * NestJS's exception for 401, 403 or 503, whose `cause` is the `Refused`.
  */
-export function requireToken(mesh: Mesh, options?: GuardOptions): Guard;
+export function requireToken(mesh: AdapterMesh, options?: GuardOptions): Guard;

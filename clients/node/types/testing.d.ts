@@ -5,6 +5,7 @@ import type {
   Receipt,
   SignOut,
   SignOutOptions,
+  SignOutTarget,
   Status,
   VerifyOptions,
   WatchOptions,
@@ -22,6 +23,8 @@ export interface OwnTokens {
   refreshRules?: readonly string[];
   /** A JSON pointer to the time of issue, for tokens without `iat`. */
   issuedAtClaim?: string;
+  /** In milliseconds, and at most 7 days. Without it, the fake accepts any lifetime, but a node's default is 24 hours. */
+  maxTokenLifetime?: number;
 }
 
 export interface FakeOptions {
@@ -48,7 +51,7 @@ export class FakeMesh implements Mesh {
   verifyRefreshToken(token: string | null | undefined): Promise<Readonly<Claims>>;
   signOutUser(claims: object, options?: SignOutOptions): Promise<Receipt>;
   signOutSession(claims: object, options?: SignOutOptions): Promise<Receipt>;
-  signOut(target: SignOut): Promise<Receipt>;
+  signOut(target: SignOutTarget): Promise<Receipt>;
   watch(token: string, options?: WatchOptions): AbortSignal;
   check(token: string, claims: object, whenBlind?: WhenBlind): void;
   status(): Status;

@@ -9,10 +9,11 @@ from ._calls.watch import Watch
 from ._claims import Claims
 from ._errors import AuthmeshError, Reason, Refused, SetupError
 from ._mesh import Mesh, follow
-from ._protocol import MeshProtocol
+from ._protocol import AdapterMesh, MeshProtocol
 from ._status import Status
 
 __all__ = [
+    "AdapterMesh",
     "AuthmeshError",
     "Claims",
     "Effect",

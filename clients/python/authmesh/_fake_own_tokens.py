@@ -14,6 +14,7 @@ from ._stream.table import to_seconds
 
 _CONDITION = re.compile(r"(!?)(/[^=]+)|(/[^=]+?)(!?)=(.+)")
 _REFRESH_TYPES = ("refresh", "refresh_token")
+_MAX_TOKEN_LIFETIME = 7 * 24 * 3600
 
 
 @dataclass(frozen=True)
@@ -29,6 +30,8 @@ class OwnTokens:
     refresh_rules: Sequence[str] = ()
     #: A JSON pointer to the time of issue, for tokens without `iat`.
     issued_at_claim: str = "/iat"
+    #: In seconds, and at most 7 days. Without it, the fake accepts any lifetime, but a node's default is 24 hours.
+    max_token_lifetime: float | None = None
 
 
 class _Condition(NamedTuple):
@@ -54,6 +57,10 @@ class OwnIssuer:
     def __init__(self, settings: OwnTokens, named_claims: Mapping[str, str]) -> None:
         if not isinstance(settings, OwnTokens) or not settings.issuer or not settings.issued_at_claim.startswith("/"):
             raise ValueError('own_tokens must look like OwnTokens("orders", issued_at_claim="/nbf")')
+        limit = settings.max_token_lifetime
+        if limit is not None and not (isinstance(limit, (int, float)) and 0 < limit <= _MAX_TOKEN_LIFETIME):
+            raise ValueError("max_token_lifetime must be a positive number of seconds, and at most a node's 7 days")
+
         self.url = settings.issuer
         self._settings = settings
         self._subject = named_claims.get("subject", "/sub")
@@ -71,10 +78,12 @@ class OwnIssuer:
         audience = [settings.audience] if settings.audience and payload.get("aud") is None else payload.get("aud")
         if settings.audience and settings.audience not in claim_values(audience):
             raise Refused(Reason.INVALID, "it is for another audience", code="wrong_audience")
+
         time_pointer = settings.issued_at_claim if payload.get("iat") is None else "/iat"
-        for pointer in ("/exp", time_pointer):
-            if to_seconds(resolve_pointer(payload, pointer)) is None:
-                raise _refuse_claim(payload, pointer)
+        lifetime = _read_time(payload, "/exp") - _read_time(payload, time_pointer)
+        if settings.max_token_lifetime is not None and lifetime > settings.max_token_lifetime:
+            raise Refused(Reason.LIFETIME, "it exceeds max_token_lifetime", code="lifetime_too_long")
+
         if not (user := to_id(resolve_pointer(payload, self._subject))):
             raise _refuse_claim(payload, self._subject)
         session = resolve_pointer(payload, self._session)
@@ -92,6 +101,12 @@ class OwnIssuer:
         as_wanted, as_other = (as_refresh, as_access) if is_refresh else (as_access, as_refresh)
         if error := wrong_type if as_other is None else as_wanted:
             raise error
+
+
+def _read_time(payload: Claims, pointer: str) -> float:
+    if (seconds := to_seconds(resolve_pointer(payload, pointer))) is None:
+        raise _refuse_claim(payload, pointer)
+    return seconds
 
 
 def _find_violation(rules: list[list[_Condition]], payload: Claims) -> Refused | None:

@@ -16,7 +16,7 @@ from ._calls.cache import hash_token
 from ._calls.caller import CallerSignOut
 from ._calls.client import Client
 from ._calls.housekeeper import Housekeeper
-from ._calls.sign_out import Receipt, SignOutRequest
+from ._calls.sign_out import Id, Receipt, SignOutRequest
 from ._calls.usage import Usage
 from ._calls.verifier import NoResponse, Verifier
 from ._calls.watch import Watch
@@ -206,7 +206,8 @@ class Mesh(MeshProtocol):
     def verify_refresh_token(self, token: str | bytes | None) -> Claims:
         """Returns the claims of a refresh token that this service has signed, if it meets the issuer's `refresh_rules`.
 
-        Call it before you issue a new access token. Every call goes to a node, and `when_blind` does not apply.
+        Sign the new token first, and send it only if this call passes.
+        Every call goes to a node, and `when_blind` does not apply.
 
         Raises:
             Refused: The token is invalid, revoked or an access token, or no coherent node responds.
@@ -257,10 +258,10 @@ class Mesh(MeshProtocol):
     def sign_out(
         self,
         *,
-        subject: str | None = None,
-        session: str | None = None,
+        subject: Id | None = None,
+        session: Id | None = None,
         token: str | bytes | None = None,
-        except_session: str | None = None,
+        except_session: Id | None = None,
         issuer: str | None = None,
         why: str | None = None,
         tokens_only: bool = False,
@@ -268,6 +269,7 @@ class Mesh(MeshProtocol):
         """Revokes the tokens of a subject or a session, or one token. This process rejects them at once.
 
         Check the receipt's `succeeded`. To sign out the caller of a request, use `sign_out_user` instead.
+        An ID is a string, an integer or a `UUID`, and counts as its `str`.
 
         Args:
             except_session: A session of the subject that stays valid.
@@ -284,10 +286,10 @@ class Mesh(MeshProtocol):
     async def sign_out_async(
         self,
         *,
-        subject: str | None = None,
-        session: str | None = None,
+        subject: Id | None = None,
+        session: Id | None = None,
         token: str | bytes | None = None,
-        except_session: str | None = None,
+        except_session: Id | None = None,
         issuer: str | None = None,
         why: str | None = None,
         tokens_only: bool = False,

@@ -1,11 +1,11 @@
-"""The interface that `Mesh` and the fake implement."""
+"""The interfaces that `Mesh` and the fake implement."""
 
 from __future__ import annotations
 
 from collections.abc import Mapping
 from typing import Any, Protocol, TypeVar
 
-from ._calls.sign_out import Receipt
+from ._calls.sign_out import Id, Receipt
 from ._calls.watch import Watch
 from ._claims import Claims
 from ._errors import Reason
@@ -15,15 +15,8 @@ from ._status import Status
 _MeshT = TypeVar("_MeshT", bound="MeshProtocol")
 
 
-class MeshProtocol(Protocol):
-    """The type for code that takes a real mesh or a fake. `Mesh` documents the methods."""
-
-    @property
-    def coherent(self) -> bool: ...
-
-    def ready(self, timeout: float | None = None) -> bool: ...
-
-    async def ready_async(self, timeout: float | None = None) -> bool: ...
+class AdapterMesh(Protocol):
+    """What an adapter needs from a wrapper or a mock of your own. Unlike `MeshProtocol`, it gains no methods."""
 
     def verify(
         self,
@@ -42,6 +35,21 @@ class MeshProtocol(Protocol):
         when_blind: str | None = None,
         fallback: AsyncVerify | None = None,
     ) -> Claims: ...
+
+    def watch(self, token: str | bytes) -> Watch: ...
+
+    def check(self, token: str | bytes, claims: Mapping[str, Any], when_blind: str | None = None) -> None: ...
+
+
+class MeshProtocol(AdapterMesh, Protocol):
+    """The type for code that takes a real mesh or a fake. `Mesh` documents the methods."""
+
+    @property
+    def coherent(self) -> bool: ...
+
+    def ready(self, timeout: float | None = None) -> bool: ...
+
+    async def ready_async(self, timeout: float | None = None) -> bool: ...
 
     def verify_refresh_token(self, token: str | bytes | None) -> Claims: ...
 
@@ -62,10 +70,10 @@ class MeshProtocol(Protocol):
     def sign_out(
         self,
         *,
-        subject: str | None = None,
-        session: str | None = None,
+        subject: Id | None = None,
+        session: Id | None = None,
         token: str | bytes | None = None,
-        except_session: str | None = None,
+        except_session: Id | None = None,
         issuer: str | None = None,
         why: str | None = None,
         tokens_only: bool = False,
@@ -74,20 +82,16 @@ class MeshProtocol(Protocol):
     async def sign_out_async(
         self,
         *,
-        subject: str | None = None,
-        session: str | None = None,
+        subject: Id | None = None,
+        session: Id | None = None,
         token: str | bytes | None = None,
-        except_session: str | None = None,
+        except_session: Id | None = None,
         issuer: str | None = None,
         why: str | None = None,
         tokens_only: bool = False,
     ) -> Receipt: ...
 
-    def watch(self, token: str | bytes) -> Watch: ...
-
     async def until_revoked(self, token: str | bytes) -> Reason: ...
-
-    def check(self, token: str | bytes, claims: Mapping[str, Any], when_blind: str | None = None) -> None: ...
 
     def status(self) -> Status: ...
 

@@ -15,7 +15,7 @@ from ._claims import Claims
 from ._errors import Refused
 from ._mesh import Mesh
 from ._own_verify import AsyncVerify
-from ._protocol import MeshProtocol
+from ._protocol import AdapterMesh
 
 if TYPE_CHECKING:
     from typing_extensions import Unpack
@@ -42,7 +42,7 @@ class AuthmeshMiddleware:
     def __init__(
         self,
         app: Callable[[Any, Any, Any], Awaitable[None]],
-        mesh: MeshProtocol,
+        mesh: AdapterMesh,
         verify: AsyncVerify | None = None,
         *,
         public_paths: Collection[str] = (),

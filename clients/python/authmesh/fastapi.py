@@ -16,7 +16,7 @@ from ._adapters.vary import VARY_WITH_COOKIE, vary_asgi
 from ._claims import Claims
 from ._errors import Refused
 from ._own_verify import AsyncVerify
-from ._protocol import MeshProtocol
+from ._protocol import AdapterMesh
 
 if TYPE_CHECKING:
     from typing_extensions import Unpack
@@ -30,7 +30,7 @@ _NO_RESPONSE = Response()
 
 @overload
 def require_token(
-    mesh: MeshProtocol,
+    mesh: AdapterMesh,
     verify: Optional[AsyncVerify] = None,
     *,
     optional: Literal[False] = False,
@@ -38,10 +38,10 @@ def require_token(
 ) -> Callable[..., Awaitable[Claims]]: ...
 @overload
 def require_token(
-    mesh: MeshProtocol, verify: Optional[AsyncVerify] = None, *, optional: bool, **options: "Unpack[Options]"
+    mesh: AdapterMesh, verify: Optional[AsyncVerify] = None, *, optional: bool, **options: "Unpack[Options]"
 ) -> Callable[..., Awaitable[Optional[Claims]]]: ...
 def require_token(
-    mesh: MeshProtocol, verify: Optional[AsyncVerify] = None, *, optional: bool = False, **options: "Unpack[Options]"
+    mesh: AdapterMesh, verify: Optional[AsyncVerify] = None, *, optional: bool = False, **options: "Unpack[Options]"
 ) -> Callable[..., Awaitable[Optional[Claims]]]:
     """Returns a dependency that provides the claims of the request's token, or responds with 401, 403 or 503.
 

@@ -17,7 +17,7 @@ from ._adapters.tokens import Caller
 from ._adapters.vary import VARY_WITH_COOKIE, merge_vary
 from ._errors import Refused
 from ._own_verify import Verify
-from ._protocol import MeshProtocol
+from ._protocol import AdapterMesh
 
 if TYPE_CHECKING:
     from typing_extensions import Unpack
@@ -29,7 +29,7 @@ _View = Callable[..., Any]
 
 def protect(
     app: Flask | Blueprint,
-    mesh: MeshProtocol,
+    mesh: AdapterMesh,
     verify: Verify | None = None,
     *,
     public_paths: Collection[str] = (),
@@ -54,7 +54,7 @@ def protect(
 
 
 def require_token(
-    mesh: MeshProtocol, verify: Verify | None = None, *, optional: bool = False, **options: Unpack[Options]
+    mesh: AdapterMesh, verify: Verify | None = None, *, optional: bool = False, **options: Unpack[Options]
 ) -> Callable[[_View], _View]:
     """Like `protect`, as a decorator for one view. Put it below the decorator of the route."""
     guard = Guard(mesh, verify, optional, options)

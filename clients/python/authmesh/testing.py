@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 from ._arguments import Policy, check_claims, parse_policy, parse_token, parse_when_blind
 from ._calls.caller import CallerSignOut, is_api_key
 from ._calls.refresh import parse_refresh_token
-from ._calls.sign_out import Receipt, SignOutError, SignOutRequest
+from ._calls.sign_out import Id, Receipt, SignOutError, SignOutRequest
 from ._calls.watch import DEFAULT_LEEWAY, Watch
 from ._claims import Claims, freeze, granted_scopes, reject_bound, to_node_claims, unverified_claims
 from ._counters import Counters
@@ -203,10 +203,10 @@ class FakeMesh(_Base):
     def sign_out(
         self,
         *,
-        subject: str | None = None,
-        session: str | None = None,
+        subject: Id | None = None,
+        session: Id | None = None,
         token: str | bytes | None = None,
-        except_session: str | None = None,
+        except_session: Id | None = None,
         issuer: str | None = None,
         why: str | None = None,
         tokens_only: bool = False,

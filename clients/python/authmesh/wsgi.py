@@ -14,7 +14,7 @@ from ._adapters.options import Options, parse_public_paths
 from ._adapters.vary import vary_wsgi
 from ._errors import Refused
 from ._own_verify import Verify
-from ._protocol import MeshProtocol
+from ._protocol import AdapterMesh
 
 if TYPE_CHECKING:
     from typing_extensions import Unpack
@@ -38,7 +38,7 @@ class AuthmeshMiddleware:
     def __init__(
         self,
         app: Callable[[Any, Any], Iterable[bytes]],
-        mesh: MeshProtocol,
+        mesh: AdapterMesh,
         verify: Verify | None = None,
         *,
         public_paths: Collection[str] = (),

@@ -1,21 +1,22 @@
-"""Tests tokens that an application signs itself: at the fake, at a node, and in a project with Simple JWT."""
+"""Tests tokens that an application signs itself, at the fake and at a node."""
 
 import asyncio
 import json
 import os
 import subprocess
 import sys
-import tempfile
 import time
 from pathlib import Path
 from unittest import TestCase
+from uuid import uuid4
 
 import jwt
-from support import judge, recipe
+from support import judge
 
 from authmesh import Refused, follow
 from authmesh.testing import FakeMesh, OwnTokens
 
+DAY = 86400
 ROOT = Path(os.environ["MANUAL"]).parent
 SCRIPT = [sys.executable, str(ROOT / "tests/support/tools/own_tokens.py")]
 FIXTURE = json.loads((ROOT / "tests/e2e/fixtures/own-tokens.json").read_text())
@@ -27,7 +28,8 @@ class Suite:
     def sign(self, **changes):
         claims = {"iat": 0, "exp": 600, "user_id": 7, "token_type": "access", **changes}
         claims = {name: value for name, value in claims.items() if value is not None}
-        times = {name: int(time.time()) + claims[name] for name in ("iat", "exp", "created") if name in claims}
+        now = int(time.time())
+        times = {name: now + claims[name] for name in ("iat", "exp", "created") if name in claims}
         return jwt.encode({**claims, **times}, self.secret)
 
     def sign_in(self, user, session):
@@ -72,6 +74,15 @@ class Suite:
         asyncio.run(self.mesh.sign_out_user_async(claims))
         self.assertEqual([self.codes(*self.sign_in(41, 5)), self.codes(*renewed)], [[""] * 2, ["revoked"] * 2])
 
+    def test_an_id_may_be_an_integer_or_a_uuid(self):
+        user, session = uuid4(), uuid4()
+        phone, laptop, other = map(self.sign_in, [0, 0, str(user)], [11, str(session), 13])
+        self.mesh.sign_out(subject=0, except_session=session)
+        self.assertEqual([self.codes(*phone), self.codes(*laptop)], [["revoked"] * 2, [""] * 2])
+        self.mesh.sign_out(session=session)
+        asyncio.run(self.mesh.sign_out_async(subject=user))
+        self.assertEqual([self.codes(*laptop), self.codes(*other)], [["revoked"] * 2] * 2)
+
     def test_check_needs_claims_that_a_sign_out_cannot_miss(self):
         token = self.sign(user_id=43, sub="the same for all")
         payload = jwt.decode(token, self.secret, ["HS256"])
@@ -85,7 +96,7 @@ class Suite:
 
 class FakeTest(Suite, TestCase):
     def setUp(self):
-        settings = dict(FIXTURE["issuers"]["cases"])
+        settings = dict(FIXTURE["issuers"]["cases"], max_token_lifetime=DAY)
         named_claims = settings.pop("named_claims")
         self.mesh = FakeMesh(named_claims=named_claims, own_tokens=OwnTokens("orders", "orders-api", **settings))
 
@@ -94,6 +105,10 @@ class FakeTest(Suite, TestCase):
         self.assertEqual(self.mesh.verify(self.mesh.issue(sub="ann"))["sub"], "ann")
         self.mesh = FakeMesh()
         self.assertEqual(self.codes(*self.sign_in(41, 1)), ["invalid"] * 2)
+
+    def test_the_limit_on_lifetimes_is_optional(self):
+        token = self.sign(sub="ann", exp=30 * DAY)
+        self.assertEqual(FakeMesh(own_tokens=OwnTokens("orders")).verify(token)["sub"], "ann")
 
     def test_watches_and_outages_apply(self):
         tokens, other = self.sign_in(41, 1), self.sign_in(42, 2)
@@ -109,6 +124,7 @@ class FakeTest(Suite, TestCase):
         for settings in (
             "orders",
             OwnTokens(""),
+            *(OwnTokens("a", max_token_lifetime=limit) for limit in (0, "24h", 7 * DAY + 1)),
             OwnTokens("a", claim_rules="/b"),
             OwnTokens("a", claim_rules=["b=c"]),
         ):
@@ -125,98 +141,3 @@ class NodeTest(Suite, TestCase):
         cls.mesh = follow(variables["AUTHMESH_URL"], variables["AUTHMESH_CLIENT"], variables["AUTHMESH_SECRET"])
         cls.addClassCleanup(cls.mesh.close)
         assert cls.mesh.ready(60)
-
-
-SETTINGS = """
-SIMPLE_JWT["SIGNING_KEY"] = os.environ.get("JWT_SECRET", SECRET_KEY)
-PASSWORD_HASHERS = ["django.contrib.auth.hashers.MD5PasswordHasher"]
-"""
-URLS = """
-import secrets
-from authmesh.django import get_mesh
-from rest_framework.decorators import api_view
-from rest_framework.response import Response
-from rest_framework_simplejwt.serializers import TokenObtainPairSerializer
-from rest_framework_simplejwt.views import TokenObtainPairView, TokenRefreshView
-
-class SignInSerializer(TokenObtainPairSerializer):
-    @classmethod
-    def get_token(cls, user):
-        token = super().get_token(user)
-        token["sid"] = secrets.token_urlsafe()
-        return token
-
-@api_view(["POST"])
-def sign_out(request, what):
-    assert request.user.username == "ann"
-    get_mesh().sign_out(token=request.data["token"]) if what == "token" else get_mesh().sign_out_session(request.auth)
-    return Response(status=204)
-
-urlpatterns += [
-    path("sign-in", TokenObtainPairView.as_view(serializer_class=SignInSerializer)),
-    path("refresh", TokenRefreshView.as_view()),
-    path("sign-out-<what>", sign_out),
-]
-"""
-TESTS = """
-from authmesh.testing import FakeMesh, OwnTokens
-from django.conf import settings
-from django.contrib.auth.models import User
-from rest_framework.test import APITestCase
-from rest_framework_simplejwt.tokens import RefreshToken
-
-class Test(APITestCase):
-    def test_tokens_of_simple_jwt(self):
-        own_tokens = OwnTokens("orders", refresh_rules=["/token_type=refresh"])
-        mesh = FakeMesh(named_claims={"subject": "/user_id"}, own_tokens=own_tokens)
-        token = RefreshToken.for_user(User.objects.create_user("cat"))
-        refresh = lambda: self.client.post("/refresh", {"refresh": str(token)}).status_code
-        with self.settings(AUTHMESH={**settings.AUTHMESH, "MESH": mesh}):
-            self.assertEqual(refresh(), 200)
-            self.client.post("/sign-out", HTTP_AUTHORIZATION=f"Bearer {token.access_token}")
-            self.assertEqual(refresh(), 401)
-            mesh.go_blind()
-            self.assertEqual(refresh(), 503)
-"""
-SET_UP = """
-from django.contrib.auth.models import User
-from django.core.management import call_command
-
-call_command("migrate", verbosity=0)
-for name in ("ann", "ben"):
-    User.objects.create_user(name, password=name)
-"""
-
-
-class SimpleJwtTest(TestCase):
-    """Follows the manual's page for Django in a project from `django-admin startproject`."""
-
-    @classmethod
-    def setUpClass(cls):
-        cls.folder = tempfile.TemporaryDirectory()
-        cls.addClassCleanup(cls.folder.cleanup)
-        cls.run_command(sys.executable, "-m", "django", "startproject", "shop", ".")
-        for name, markers, rest in [
-            ("settings", ["MIDDLEWARE", "SIMPLE_JWT"], SETTINGS),
-            ("views", ["APIView"], ""),
-            ("tokens", ["verify_refresh_token"], ""),
-            ("urls", ["urlpatterns"], URLS),
-            ("tests", [], TESTS),
-        ]:
-            with Path(cls.folder.name, f"shop/{name}.py").open("a") as file:
-                file.writelines([*(recipe(marker, "django.md") for marker in markers), rest])
-
-    @classmethod
-    def run_command(cls, *command):
-        result = subprocess.run(command, cwd=cls.folder.name, capture_output=True, text=True)
-        assert result.returncode == 0, result.stderr
-        return result.stderr
-
-    def test_a_sign_out_holds_on_two_instances(self):
-        self.run_command(sys.executable, "manage.py", "shell", "-c", SET_UP)
-        # gunicorn writes into the home folder.
-        gunicorn = ["env", f"HOME={self.folder.name}", sys.executable, "-m", "gunicorn", "-b127.0.0.1:0", "shop.wsgi"]
-        self.run_command(*SCRIPT, "service", "user_id", *gunicorn)
-
-    def test_the_fake_takes_the_tokens(self):
-        self.assertIn("Ran 1 test", self.run_command(sys.executable, "manage.py", "test"))

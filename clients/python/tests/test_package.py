@@ -217,7 +217,7 @@ class OfflineTest(TestCase):
 
     def test_the_fake(self):
         public = {name for name in vars(Mesh) if not name.startswith("_")}
-        self.assertLessEqual(public, vars(FakeMesh).keys() & vars(MeshProtocol).keys())
+        self.assertLessEqual(public, vars(FakeMesh).keys() & dir(MeshProtocol))
         self.assertTrue(isinstance(FakeMesh(), Mesh) and Mesh not in FakeMesh.__mro__)
         with FakeMesh("serve 1m") as mesh:
             mesh.revoke(sub="alice", roles="admin")

@@ -73,7 +73,8 @@ class SignOutTest(NodeTestCase):
         for response, message in [(DROP, "failed"), ((403, {"error_description": "not listed"}), "not listed")]:
             node.sign_out = lambda _, response=response: response
             self.assertRaisesRegex(SignOutError, message, mesh.sign_out, subject="alice")
-        for arguments in ({}, {"subject": "a", "session": "b"}, {"subject": 1}, {"token": "a", "except_session": "b"}):
+        wrong_types = [{"subject": True}, {"subject": 1.5}, {"session": object()}, {"subject": 1, "why": 1}]
+        for arguments in ({}, {"subject": "a", "session": "b"}, *wrong_types, {"token": "a", "except_session": "b"}):
             self.assertRaises(TypeError, mesh.sign_out, **arguments)
         mesh.close()
         self.assertRaisesRegex(SignOutError, "closed", mesh.sign_out, subject="alice")

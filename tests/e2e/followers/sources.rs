@@ -54,7 +54,7 @@ fn the_package_for_python_is_typed_and_free_of_lint() {
         ".",
         benchmark,
     ]);
-    python(&["-m", "mypy", "authmesh"]);
+    python(&["-m", "mypy", "--follow-imports=silent", "authmesh", "tests/own_mesh.py"]);
 }
 
 #[test]

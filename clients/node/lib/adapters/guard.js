@@ -20,7 +20,7 @@ const { rejectMisuse } = require('./misuse.js');
 const { rawResponseOf, varyByToken } = require('./responses.js');
 const { TOKEN_OPTIONS, chooseToken, createTokenFinder } = require('./tokens.js');
 
-/** @import { Claims, GuardOptions, Mesh, RequestHeaders } from '../../types/index.js' */
+/** @import { AdapterMesh, Claims, GuardOptions, RequestHeaders } from '../../types/index.js' */
 /** @import { StartWatch } from './event-streams.js' */
 /** @import { Internals } from './internals.js' */
 /** @typedef {{ status: number, headers: Record<string, string>, body: Record<string, string>, cause: Refused }} Rejection */
@@ -44,7 +44,7 @@ const DEFAULT_STREAM_GRACE = 300_000;
  * hook, Fastify could run the handler while a rejection is still being sent.
  * @template Response
  * @param {SendRejection<Response>} sendRejection
- * @param {Mesh} mesh
+ * @param {AdapterMesh} mesh
  * @param {GuardOptions} options
  * @param {GuardStream} guardStream
  * @returns {(request: Request, response: Response, next: Next) => void}

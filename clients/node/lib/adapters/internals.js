@@ -1,6 +1,6 @@
 'use strict';
 
-/** @import { Claims, Mesh, VerifyOptions } from '../../types/index.js' */
+/** @import { AdapterMesh, Claims, VerifyOptions } from '../../types/index.js' */
 /** @import { Counters } from '../reports/counters.js' */
 /** @import { Reporter } from '../stream/reporter.js' */
 
@@ -15,7 +15,7 @@
  * What the adapters need from a mesh.
  * @typedef {object} Internals
  * @property {(options: VerifyOptions) => (token: string) => Claims | Promise<Claims>} bind A hit needs no promise.
- * @property {Mesh['check']} check
+ * @property {AdapterMesh['check']} check
  * @property {(token: string, signal: AbortSignal, ownClaims?: Claims, admission?: Admission) =>
  *   AbortSignal | undefined} watch With `ownClaims`, the service has verified the token, and no node is called.
  * @property {(token: string) => boolean} [hasOwnWatch] Whether the service watches the token itself.
@@ -27,7 +27,7 @@
 const INTERNALS = Symbol.for('authmesh.internals.1');
 
 /**
- * @param {Mesh & { [INTERNALS]?: Partial<Internals> }} mesh A user's wrapper or mock has only public methods.
+ * @param {AdapterMesh & { [INTERNALS]?: Partial<Internals> }} mesh A user's wrapper or mock has only public methods.
  * @returns {Internals}
  */
 function internalsOf(mesh) {

@@ -8,7 +8,7 @@ const { callOf } = require('./calls.js');
 const { Connection } = require('./connection.js');
 const { loadCommon, loadTransportException } = require('./framework.js');
 
-/** @import { GuardOptions, Mesh } from '../../types/index.js' */
+/** @import { AdapterMesh, GuardOptions } from '../../types/index.js' */
 /** @import { GuardStream, Rejection } from '../adapters/guard.js' */
 /** @import { Call, ExecutionContext } from './calls.js' */
 /** @typedef {(call: Call) => Promise<Rejection | undefined>} Check */
@@ -27,7 +27,7 @@ function guardStream(response, startWatch, token) {
 }
 
 /**
- * @param {Mesh} mesh
+ * @param {AdapterMesh} mesh
  * @param {GuardOptions} [options]
  * @returns {Check}
  */

@@ -11,7 +11,7 @@ const { SETTINGS, rulesOf, shareSettings } = require('./rules.js');
 /** @import { Check } from './checks.js' */
 
 const MODULE_OPTIONS = 'AuthmeshModuleOptions';
-/** Marks a context, because NestJS runs the guard for the application, and again for each `@RequireToken`. */
+/** Marks a context, because NestJS runs the guard for each `APP_GUARD` that names it, and each `@RequireToken`. */
 const VERDICT = Symbol('authmesh.verdict');
 
 /** Enforces the decorators. A handler without one needs a valid token. */
@@ -24,7 +24,7 @@ class AuthmeshGuard {
   #messageToken;
 
   /**
-   * @param {import('../../types/index.js').Mesh} mesh
+   * @param {import('../../types/index.js').AdapterMesh} mesh
    * @param {Partial<AuthmeshModuleOptions>} [options]
    */
   constructor(mesh, { guard = {}, messageToken } = {}) {

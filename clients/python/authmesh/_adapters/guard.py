@@ -13,7 +13,7 @@ from .._claims import Claims, is_frozen
 from .._errors import Reason, Refused
 from .._mesh import Mesh
 from .._own_verify import AsyncVerify, OwnVerify, Verify
-from .._protocol import MeshProtocol
+from .._protocol import AdapterMesh
 from .._stream.reporter import Reporter
 from .options import DEFAULT_STREAM_GRACE, Options, check_options
 from .requirements import Requirements
@@ -29,7 +29,7 @@ _new = object.__new__
 class Guard:
     """Its methods raise `Refused`. A caller of `None` is anonymous."""
 
-    def __init__(self, mesh: MeshProtocol, verify: AsyncVerify | None, optional: bool, options: Options) -> None:
+    def __init__(self, mesh: AdapterMesh, verify: AsyncVerify | None, optional: bool, options: Options) -> None:
         check_options(options)
         self.requirements = Requirements.parse(options) or None
         self._mesh = mesh

@@ -10,11 +10,13 @@ from concurrent.futures import Future
 from dataclasses import dataclass, field, replace
 from datetime import datetime, timezone
 from typing import Any, NamedTuple
+from uuid import UUID
 
 from .._arguments import check_flag, parse_token
 from .._errors import AuthmeshError
 from .._http import printable
 from .._stream.instant import Instant
+from .._stream.names import to_id
 from .._stream.state import State
 from .._threads import PoolFull, ThreadPool
 from .call import Call, Failure
@@ -30,6 +32,9 @@ _MAX_WAITING_CALLS = 10_000
 _RETRYABLE = (Outcome.NO_RESPONSE, Outcome.UNDECIDED, Outcome.PROVIDER_FAILED)
 #: The end of the year 9999, which is the limit of `datetime`.
 _MAX_UNIX_TIME = 253_402_300_799
+
+#: A string, an integer or a `UUID`. With that union, a type checker would reject an override that takes only strings.
+Id = Any
 
 _logger = logging.getLogger("authmesh")
 
@@ -100,16 +105,20 @@ class SignOutRequest(NamedTuple):
     @classmethod
     def parse(
         cls,
-        subject: str | None,
-        session: str | None,
+        subject: Id | None,
+        session: Id | None,
         token: str | bytes | None,
-        except_session: str | None,
+        except_session: Id | None,
         issuer: str | None,
         why: str | None,
         tokens_only: bool,
     ) -> SignOutRequest:
         check_flag("tokens_only", tokens_only)
         text = None if token is None else parse_token(token)
+        subject = _parse_id("subject", subject)
+        session = _parse_id("session", session)
+        except_session = _parse_id("except_session", except_session)
+
         request = cls(subject, session, text, except_session, issuer, why, tokens_only)
         for name, value in request._asdict().items():
             if name != "tokens_only" and value is not None and not isinstance(value, str):
@@ -212,6 +221,14 @@ class _SignOutCall(Call[Receipt]):
 
     def _parse(self, body: Mapping[str, Any], sent_at: Instant) -> Receipt:
         return self._apply(body)
+
+
+def _parse_id(name: str, value: object) -> str | None:
+    if value is None:
+        return None
+    if (text := str(value) if isinstance(value, UUID) else to_id(value)) is None:
+        raise TypeError(f"{name} must be a string, an integer or a UUID")
+    return text
 
 
 def _parse_effect(fields: Mapping[str, Any]) -> Effect:
