@@ -2,7 +2,7 @@
 
 import { randomUUID } from 'node:crypto';
 
-import { follow } from 'authmesh';
+import { findToken, follow } from 'authmesh';
 import { requireToken } from 'authmesh/express';
 import express from 'express';
 import jwt from 'jsonwebtoken';
@@ -14,9 +14,26 @@ const issue = ({ sub, sid }) => ({
   refresh: jwt.sign({ sub, sid, type: 'refresh' }, JWT_SECRET, { expiresIn: '1d' }),
 });
 
+/** @param {string | undefined} token */
+function decode(token) {
+  try {
+    return jwt.verify(token, JWT_SECRET);
+  } catch (error) {
+    throw Object.assign(error, { status: 401 });
+  }
+}
+
 const app = express().use(express.urlencoded());
 app.post('/sign-in', ({ body }, response) => response.json(issue({ sub: body.username, sid: randomUUID() })));
-app.post('/refresh', async ({ body }, response) => response.json(issue(await mesh.verifyRefreshToken(body.refresh))));
+app.post('/refresh', async ({ body }, response) => {
+  const tokens = issue(decode(body.refresh));
+  await mesh.verifyRefreshToken(body.refresh);
+  response.json(tokens);
+});
+app.use((request, _, next) => {
+  decode(findToken(request));
+  next();
+});
 app.use(requireToken(mesh));
 app.get('/orders', (_, response) => response.json([]));
 for (const [path, signOut] of Object.entries({

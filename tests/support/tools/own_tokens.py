@@ -6,13 +6,15 @@ starts a node, prints the variables of a service as one line of JSON, and runs u
 
     own_tokens.py service ISSUER COMMAND...
 
-starts a node and two instances of a service, and checks their sign-outs. `Service` lists the routes that it needs.
+starts a node and two instances of a service, and checks their sign-outs, and that the service's own checks remain.
+`Service` lists the routes that it needs.
 
 ISSUER is a key of `issuers` in tests/e2e/fixtures/own-tokens.json. The server is `$AUTHMESH_BIN`, or cargo builds it.
 """
 
 from __future__ import annotations
 
+import hmac
 import json
 import os
 import re
@@ -21,6 +23,7 @@ import subprocess
 import sys
 import tempfile
 import time
+from base64 import urlsafe_b64decode, urlsafe_b64encode
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
@@ -143,6 +146,34 @@ def assert_revoked(service: Service, access_token: str) -> None:
         time.sleep(POLL_INTERVAL)
 
 
+def read_claims(token: str) -> Any:
+    return json.loads(urlsafe_b64decode(token.split(".")[1] + "=="))
+
+
+def to_base64url(data: bytes) -> str:
+    return urlsafe_b64encode(data).decode().rstrip("=")
+
+
+def with_expiry(token: str, key: str, seconds_left: int) -> str:
+    now = int(time.time())
+    claims = {**read_claims(token), "iat": now - 60, "exp": now + seconds_left}
+    message = f"{token.split('.')[0]}.{to_base64url(json.dumps(claims).encode())}"
+    return f"{message}.{to_base64url(hmac.digest(key.encode(), message.encode(), 'sha256'))}"
+
+
+def check_own_rules_remain(service: Service, key: str) -> None:
+    tokens = service.sign_in("ben")
+    # Within the node's leeway, only the service's own library rejects an expired token.
+    for seconds_left, expected in [(600, 200), (-2, 401)]:
+        access, refresh = (with_expiry(tokens[kind], key, seconds_left) for kind in ("access", "refresh"))
+        statuses = [service.use(access), service.refresh(refresh)[0]]
+        assert statuses == [expected] * 2, f"tokens with {seconds_left} s left get {statuses}"
+
+    old, new = map(read_claims, [tokens["access"], service.refresh(tokens["refresh"])[1]["access"]])
+    changed = {name for name in {*old, *new} if old.get(name) != new.get(name)}
+    assert changed <= {"iat", "exp", "jti"}, f"a refresh changes {changed}"
+
+
 def check_sign_outs(first: Service, second: Service) -> None:
     phone, laptop, tablet, bystander = map(first.sign_in, ["ann", "ann", "ann", "ben"])
     for tokens in (phone, laptop, tablet, bystander):
@@ -180,7 +211,9 @@ def main(mode: str, issuer: str, *command: str) -> None:
             sys.stdin.read()
             return
         instances = (start(list(command), {**os.environ, **variables}, "http://") for _ in range(2))
-        check_sign_outs(*(Service(stack.enter_context(instance)) for instance in instances))
+        first, second = (Service(stack.enter_context(instance)) for instance in instances)
+        check_own_rules_remain(first, variables["JWT_SECRET"])
+        check_sign_outs(first, second)
 
 
 if __name__ == "__main__":

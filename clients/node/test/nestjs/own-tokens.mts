@@ -3,10 +3,10 @@
 
 import { randomUUID } from 'node:crypto';
 
-import { Body, Controller, HttpCode, Inject, Module, Post } from '@nestjs/common';
+import { Body, Controller, HttpCode, Inject, Module, Post, UnauthorizedException } from '@nestjs/common';
 import { NestFactory } from '@nestjs/core';
 import { JwtModule, JwtService } from '@nestjs/jwt';
-import { type Claims, Mesh } from 'authmesh';
+import { type Claims, findToken, Mesh } from 'authmesh';
 import { AuthmeshModule, Public, TokenClaims } from 'authmesh/nestjs';
 
 import { OrdersController } from './own-tokens/orders.controller.js';
@@ -52,5 +52,16 @@ const { AUTHMESH_URL: url, AUTHMESH_CLIENT: client, AUTHMESH_SECRET: secret, JWT
 class AppModule {}
 
 const app = await NestFactory.create(AppModule, { logger: ['error'] });
+// The guard that the service had before authmesh.
+app.useGlobalGuards({
+  async canActivate(context) {
+    if (['signIn', 'refresh'].includes(context.getHandler().name)) return true;
+    try {
+      return Boolean(await app.get(JwtService).verifyAsync(findToken(context.switchToHttp().getRequest()) ?? ''));
+    } catch {
+      throw new UnauthorizedException();
+    }
+  },
+});
 await app.listen(0, '127.0.0.1');
 console.log(await app.getUrl());

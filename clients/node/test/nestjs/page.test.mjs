@@ -6,7 +6,9 @@ import { dirname } from 'node:path';
 import { it } from 'node:test';
 
 import { NestFactory } from '@nestjs/core';
+import { Test } from '@nestjs/testing';
 import { Mesh } from 'authmesh';
+import { FakeMesh } from 'authmesh/testing';
 import request from 'supertest';
 
 import { compile } from './compile.mjs';
@@ -20,6 +22,7 @@ const files = [...page.matchAll(/```ts\n\/\/ (\S+)\n(.*?)```/gs)].map(([, file, 
 });
 await compile(...files);
 const { AppModule } = await import('./src/app.module.js');
+const { providers } = await import('./src/guards.js');
 
 it('signs a user out at a real node, and closes the mesh at shutdown', async (t) => {
   Object.assign(process.env, { AUTHMESH_URL: NODES.join(), AUTHMESH_CLIENT: 'dev' });
@@ -35,6 +38,23 @@ it('signs a user out at a real node, and closes the mesh at shutdown', async (t)
   await send('get', '/orders').expect(401);
   await app.close();
   await assert.rejects(mesh.verify(token), { reason: 'closed' });
+});
+
+it("checks the token once, before the root module's own guard", async (t) => {
+  const mesh = new FakeMesh();
+  const builder = Test.createTestingModule({ imports: [AppModule], providers })
+    .overrideProvider(Mesh)
+    .useValue(mesh);
+  const app = await (await builder.compile()).createNestApplication().init();
+  t.after(() => app.close());
+  const refund = () => request(app.getHttpServer()).post('/refunds');
+  const [reader, writer] = [true, false].map((read_only) => mesh.issue({ roles: ['support'], read_only }));
+
+  await refund().expect(401);
+  await refund().auth(reader, { type: 'bearer' }).expect(403);
+  await refund().auth(writer, { type: 'bearer' }).expect(201);
+  await request(app.getHttpServer()).get('/ready').expect(200);
+  assert.equal(mesh.status().hits + mesh.status().misses, 2);
 });
 
 await import('./test/app.e2e-spec.js');

@@ -1,0 +1,191 @@
+"""Follows the manual's recipe for Simple JWT in a project from `django-admin startproject`."""
+
+from __future__ import annotations
+
+import json
+import os
+import subprocess
+import sys
+import tempfile
+from pathlib import Path
+from typing import Any
+from unittest import TestCase
+
+from support import recipe
+
+SCRIPT = [sys.executable, str(Path(os.environ["MANUAL"]).parent / "tests/support/tools/own_tokens.py")]
+
+SETTINGS = """
+import os
+INSTALLED_APPS += ["rest_framework_simplejwt.token_blacklist"]
+PASSWORD_HASHERS = ["django.contrib.auth.hashers.MD5PasswordHasher"]
+ALLOWED_HOSTS = ["*"]
+REST_FRAMEWORK = {
+    "DEFAULT_AUTHENTICATION_CLASSES": ["rest_framework_simplejwt.authentication.JWTAuthentication"],
+    "DEFAULT_PERMISSION_CLASSES": ["rest_framework.permissions.IsAuthenticated"],
+}
+SIMPLE_JWT = {
+    "SIGNING_KEY": os.environ.get("JWT_SECRET", SECRET_KEY),
+    "AUTH_HEADER_TYPES": ["Bearer", "JWT"],
+    "AUTH_TOKEN_CLASSES": [f"rest_framework_simplejwt.tokens.{kind}Token" for kind in ("Access", "Sliding")],
+    "CHECK_REVOKE_TOKEN": True,
+    "ROTATE_REFRESH_TOKENS": "ROTATE" in os.environ,
+    "BLACKLIST_AFTER_ROTATION": True,
+}
+"""
+SLIDING_SETTINGS = """
+SIMPLE_JWT["AUTH_TOKEN_CLASSES"] += ["shop.tokens.SlidingToken"]
+SIMPLE_JWT["SLIDING_TOKEN_REFRESH_SERIALIZER"] = "shop.tokens.TokenRefreshSlidingSerializer"
+"""
+URLS = """
+import secrets
+from rest_framework.decorators import authentication_classes
+from rest_framework_simplejwt import views
+from rest_framework_simplejwt.authentication import JWTStatelessUserAuthentication
+from rest_framework_simplejwt.serializers import TokenObtainPairSerializer
+
+class SignInSerializer(TokenObtainPairSerializer):
+    @classmethod
+    def get_token(cls, user):
+        token = super().get_token(user)
+        token["sid"] = secrets.token_urlsafe()
+        return token
+
+@api_view(["POST"])
+def sign_out_part(request, what):
+    if what == "token":
+        get_mesh().sign_out(token=request.data["token"])
+    else:
+        get_mesh().sign_out_session(request.auth.claims)
+    return Response(status=204)
+
+@api_view()
+def orders(request):
+    return Response([request.user.username, sorted(request.auth.payload)])
+
+@api_view()
+@authentication_classes([JWTStatelessUserAuthentication])
+def stateless(request):
+    return Response(request.user.id)
+
+urlpatterns += [
+    path("sign-in", views.TokenObtainPairView.as_view(serializer_class=SignInSerializer)),
+    path("refresh", views.token_refresh),
+    path("verify", views.token_verify),
+    path("blacklist", views.token_blacklist),
+    path("sliding", views.token_obtain_sliding),
+    path("slide", views.token_refresh_sliding),
+    path("orders", orders),
+    path("stateless", stateless),
+    path("sign-out", sign_out),
+    path("sign-out-<what>", sign_out_part),
+]
+"""
+TESTS = """
+from unittest import mock
+from authmesh.rest_framework import verify_refresh_token
+from authmesh.testing import FakeMesh, OwnTokens
+from django.contrib.auth.models import User
+from rest_framework.exceptions import APIException
+from rest_framework.test import APITestCase
+from rest_framework_simplejwt.tokens import RefreshToken
+
+class Test(APITestCase):
+    def setUp(self):
+        own_tokens = OwnTokens("orders", refresh_rules=["/token_type=refresh"])
+        self.mesh = FakeMesh(named_claims={"subject": "/user_id"}, own_tokens=own_tokens)
+        self.user = User.objects.create_user("cat")
+        self.token = str(RefreshToken.for_user(self.user))
+        override = self.settings(AUTHMESH={"MESH": self.mesh})
+        override.enable()
+        self.addCleanup(override.disable)
+
+    def refresh(self):
+        return self.client.post("/refresh", {"refresh": self.token}).status_code
+
+    def test_an_outage_does_not_use_up_a_refresh_token(self):
+        self.mesh.go_blind()
+        self.assertEqual(self.refresh(), 503)
+        self.mesh.recover()
+        self.assertEqual([self.refresh(), self.refresh()], [200, 401])
+
+    def test_a_sign_out_during_a_refresh_withholds_the_new_tokens(self):
+        with mock.patch.object(RefreshToken, "blacklist", lambda _: self.mesh.revoke(sub=self.user.pk)):
+            self.assertEqual(self.refresh(), 401)
+
+    def test_the_adapters_own_call_raises_api_exceptions(self):
+        self.assertEqual(verify_refresh_token(self.token)["sub"], str(self.user.pk))
+        for change, status in [(lambda: self.mesh.revoke_token(self.token), 401), (self.mesh.go_blind, 503)]:
+            change()
+            with self.assertRaises(APIException) as caught:
+                verify_refresh_token(self.token)
+            self.assertEqual(caught.exception.status_code, status)
+"""
+SET_UP = """
+from django.contrib.auth.models import User
+from django.core.management import call_command
+
+call_command("migrate", verbosity=0)
+for name in ("ann", "ben"):
+    User.objects.create_user(name, password=name)
+"""
+
+
+class SimpleJwtTest(TestCase):
+    @classmethod
+    def setUpClass(cls) -> None:
+        cls.folder = tempfile.TemporaryDirectory()
+        cls.addClassCleanup(cls.folder.cleanup)
+        cls.run_command(sys.executable, "-m", "django", "startproject", "shop", ".")
+
+        shop = Path(cls.folder.name, "shop")
+        (shop / "settings.py").rename(shop / "before.py")
+        for name, parts in {
+            "before": [SETTINGS],
+            "settings": ["from shop.before import *\n", recipe("SIMPLE_JWT", "django.md"), SLIDING_SETTINGS],
+            "tokens": [recipe("class AccessToken", "django.md"), recipe("class SlidingToken", "django.md")],
+            "urls": [recipe("api_view", "django.md"), URLS],
+            "tests": [TESTS],
+        }.items():
+            with (shop / f"{name}.py").open("a") as file:
+                file.writelines(parts)
+        cls.run_command(sys.executable, "manage.py", "shell", "-c", SET_UP)
+
+    @classmethod
+    def run_command(cls, *command: str, **variables: str) -> subprocess.CompletedProcess[str]:
+        variables = {**os.environ, **variables}
+        result = subprocess.run(command, cwd=cls.folder.name, env=variables, capture_output=True, text=True)
+        assert result.returncode == 0, result.stderr
+        return result
+
+    def send_requests(self, settings: str, variables: dict[str, str]) -> dict[str, Any]:
+        source = Path(__file__).with_name("simple_jwt_requests.py").read_text()
+        variables = {**variables, "DJANGO_SETTINGS_MODULE": settings, "ROTATE": "1"}
+        return json.loads(self.run_command(sys.executable, "-c", source, **variables).stdout)
+
+    def test_the_responses_differ_only_for_signed_out_tokens(self) -> None:
+        with subprocess.Popen([*SCRIPT, "node", "simple_jwt"], stdin=subprocess.PIPE, stdout=subprocess.PIPE) as node:
+            variables = json.loads(node.stdout.readline())
+            before, after = (self.send_requests(name, variables) for name in ("shop.before", "shop.settings"))
+
+        self.assertEqual(after["expired access in the header of /refresh"]["status"], 200)
+        self.assertEqual(after["old-password access at /orders"]["body"]["code"], "password_changed")
+
+        paths = {
+            "access": ["/orders", "/orders as JWT", "/stateless", "/verify"],
+            "refresh": ["/refresh", "/verify"],
+            "sliding": ["/orders", "/orders as JWT", "/stateless", "/verify", "/slide"],
+        }
+        signed_out = {f"signed-out {kind} at {path}" for kind in paths for path in paths[kind]}
+        self.assertEqual({name for name in before if before[name] != after[name]}, signed_out)
+        for name in signed_out:
+            outcome = (before[name]["status"], after[name]["status"], after[name]["body"]["code"])
+            self.assertEqual(outcome, (200, 401, "token_not_valid"), name)
+
+    def test_a_sign_out_holds_on_two_instances(self) -> None:
+        gunicorn = [sys.executable, "-m", "gunicorn", "-b127.0.0.1:0", "shop.wsgi"]
+        # gunicorn writes into the home folder.
+        self.run_command(*SCRIPT, "service", "user_id", "env", f"HOME={self.folder.name}", *gunicorn)
+
+    def test_refreshing_with_the_fake(self) -> None:
+        self.assertIn("Ran 3 tests", self.run_command(sys.executable, "manage.py", "test", ROTATE="1").stderr)
