@@ -13,6 +13,7 @@ import (
 	"os/exec"
 	"reflect"
 	"testing"
+	"time"
 
 	"authmesh.invalid/authmesh"
 	"authmesh.invalid/authmesh/authmeshtest"

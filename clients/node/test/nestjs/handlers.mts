@@ -41,9 +41,7 @@ export class StaffRoutes extends PublicRoutes {
   @Get('added')
   added() {}
   @Get('overridden')
-  level() {
-    return { level: 0 };
-  }
+  open() {}
 }
 
 @Controller('admin')

@@ -10,7 +10,7 @@ use crate::verify::verdict::{Verdict, Verification};
 
 impl Verifier {
     /// Verifies one of the application's own refresh tokens, by its [refresh rules](crate::OwnTokens::refresh_rule) and
-    /// the revocations. Call it before you sign a new access token. The result is never cached.
+    /// the revocations. Sign the new token first, and send it only if this call passes. The result is never cached.
     ///
     /// # Errors
     /// As [`Verifier::verify`]. It also fails while the node is blind. It returns [`VerifyError::WrongType`] for an
