@@ -36,8 +36,8 @@ export class AuthmeshModule {
 }
 
 /**
- * The guard of `AuthmeshModule`, which must be imported too. List it as an `APP_GUARD` before one of your own that reads
- * `request.claims`. A request is still checked only once.
+ * The guard of `AuthmeshModule`, which must be imported too. List it as an `APP_GUARD` before one of your own that
+ * reads `request.claims`. A request is still checked only once.
  */
 export class AuthmeshGuard {
   constructor(mesh: AdapterMesh, options?: Pick<AuthmeshModuleOptions, 'guard' | 'messageToken'>);

@@ -23,7 +23,7 @@ export interface OwnTokens {
   refreshRules?: readonly string[];
   /** A JSON pointer to the time of issue, for tokens without `iat`. */
   issuedAtClaim?: string;
-  /** In milliseconds, and at most 7 days. Without it, the fake accepts any lifetime, but a node's default is 24 hours. */
+  /** In milliseconds, at most 7 days. Without it, the fake accepts any lifetime, but a node's default is 24 hours. */
   maxTokenLifetime?: number;
 }
 
