@@ -88,7 +88,9 @@ from authmesh.testing import FakeMesh, OwnTokens
 from django.contrib.auth.models import User
 from rest_framework.exceptions import APIException
 from rest_framework.test import APITestCase
+from rest_framework_simplejwt.exceptions import TokenError
 from rest_framework_simplejwt.tokens import RefreshToken
+from shop.tokens import AccessToken
 
 class Test(APITestCase):
     def setUp(self):
@@ -105,9 +107,20 @@ class Test(APITestCase):
 
     def test_an_outage_does_not_use_up_a_refresh_token(self):
         self.mesh.go_blind()
-        self.assertEqual(self.refresh(), 503)
+        response = self.client.post("/refresh", {"refresh": self.token})
+        self.assertEqual((response.status_code, response.get("Retry-After")), (503, "1"))
         self.mesh.recover()
         self.assertEqual([self.refresh(), self.refresh()], [200, 401])
+
+    def test_a_wrong_setting_of_the_node_does_not_use_up_a_refresh_token(self):
+        with self.settings(AUTHMESH={"MESH": FakeMesh(own_tokens=OwnTokens("orders", max_token_lifetime=60))}):
+            self.assertEqual(self.refresh(), 401)
+        self.assertEqual(self.refresh(), 200)
+
+    def test_code_that_reads_a_token_gets_the_usual_error(self):
+        token = str(AccessToken.for_user(self.user))
+        self.mesh.revoke_token(token)
+        self.assertRaisesRegex(TokenError, "revoked", AccessToken, token)
 
     def test_a_sign_out_during_a_refresh_withholds_the_new_tokens(self):
         with mock.patch.object(RefreshToken, "blacklist", lambda _: self.mesh.revoke(sub=self.user.pk)):
@@ -188,4 +201,4 @@ class SimpleJwtTest(TestCase):
         self.run_command(*SCRIPT, "service", "user_id", "env", f"HOME={self.folder.name}", *gunicorn)
 
     def test_refreshing_with_the_fake(self) -> None:
-        self.assertIn("Ran 3 tests", self.run_command(sys.executable, "manage.py", "test", ROTATE="1").stderr)
+        self.assertIn("Ran 5 tests", self.run_command(sys.executable, "manage.py", "test", ROTATE="1").stderr)
