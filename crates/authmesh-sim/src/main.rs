@@ -26,6 +26,7 @@ Usage: authmesh-sim [OPTIONS]
   --keep-going        do not stop at the first violation
   --transports WHICH  how statements travel: log, gossip or both (default: the seed decides)
   --demotions         demote primaries while connections to them stay open
+  --stale-values      let cached values expire while their source often fails
   --receipts          revoke while some nodes learn of it late, or lose their registration
   --replacements      start a node again at another address while its former start lives on, cut off
   --deployments       rolling updates, crash loops, rollbacks and scaling, with new names and addresses
@@ -88,6 +89,7 @@ struct Options {
     appends_log_only: bool,
     transports: Option<Transports>,
     demotions: bool,
+    stale_values: bool,
     receipts: bool,
     replacements: bool,
     deployments: bool,
@@ -132,6 +134,7 @@ fn parse_options(mut arguments: impl Iterator<Item = String>) -> Result<Option<O
             }
             "--spread" => options.spread = true,
             "--demotions" => options.demotions = true,
+            "--stale-values" => options.stale_values = true,
             "--receipts" => options.receipts = true,
             "--replacements" => options.replacements = true,
             "--deployments" => options.deployments = true,
@@ -160,6 +163,7 @@ fn parse_options(mut arguments: impl Iterator<Item = String>) -> Result<Option<O
     let mode_flags = [
         options.nodes.is_some(),
         options.demotions,
+        options.stale_values,
         options.receipts,
         options.replacements,
         options.deployments,
@@ -174,7 +178,7 @@ fn parse_options(mut arguments: impl Iterator<Item = String>) -> Result<Option<O
     ];
     if mode_flags.into_iter().filter(|is_given| *is_given).count() > 1 {
         return Err(
-            "--nodes, --transports, --demotions, --receipts, --replacements, --deployments, --aged, --limits, --month, --day, --issuers and --trap choose the scenario: give only one of them"
+            "--nodes, --transports, --demotions, --stale-values, --receipts, --replacements, --deployments, --aged, --limits, --month, --day, --issuers and --trap choose the scenario: give only one of them"
                 .into(),
         );
     }
@@ -197,6 +201,7 @@ fn simulate_cluster(seed: u64, options: &Options) -> Outcome {
         None if options.month => Scenario::month(seed),
         None if options.day => Scenario::whole_day(seed),
         None if options.demotions => Scenario::demoted(seed),
+        None if options.stale_values => Scenario::stale_values(seed),
         None if options.receipts => Scenario::receipts(seed),
         None if options.replacements => Scenario::replaced(seed),
         None if options.deployments => Scenario::deployments(seed),
