@@ -549,7 +549,7 @@ impl World {
                 self.tally.stale += 1;
                 // An invalidation during the wait counts too.
                 let is_coherent = false;
-                let latest = self.checker.expectation(node, key, self.now, is_coherent, None);
+                let latest = self.checker.expectation(node, key, self.now, is_coherent, |_| None);
                 expected.applied = latest.applied;
             }
             _ => self.tally.loads += 1,
