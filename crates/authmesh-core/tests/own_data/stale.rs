@@ -194,9 +194,8 @@ async fn a_newer_value_ends_the_stale_one_even_if_it_is_not_cached() {
 #[tokio::test(start_paused = true)]
 async fn a_refresh_is_no_inconsistency() {
     let setup = Setup::new();
-    let namespace = with_stale().lifetime(200 * SECOND);
-    let a = setup.node(namespace.clone()).await;
-    let b = setup.node(namespace).await;
+    let a = setup.node(with_stale().lifetime(200 * SECOND)).await;
+    let b = setup.node(plain().lifetime(200 * SECOND)).await;
     a.text().await;
     b.text().await;
     setup.respond(AT_ONCE, Ok(value("new")));

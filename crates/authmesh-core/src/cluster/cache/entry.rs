@@ -89,9 +89,9 @@ impl Entry {
         Arc::clone(&self.value).downcast().ok()
     }
 
-    /// Whether the entry is due for a refresh, so that other nodes may already have a newer value.
+    /// Whether the entry is due for a refresh.
     #[inline]
-    pub(crate) fn is_aging(&self, now: Moment) -> bool {
+    pub(super) fn is_aging(&self, now: Moment) -> bool {
         self.aging.as_ref().is_some_and(|aging| now >= aging.refresh_at)
     }
 

@@ -2,6 +2,7 @@
 //! so it only counts once a later comparison confirms it.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use authmesh_proto::ident::EntryName;
 use authmesh_proto::observe::ValueSummary;
@@ -31,11 +32,12 @@ enum Comparison {
     Different(ValueSummary),
 }
 
-/// Whether an entry has neither expired nor been invalidated. An entry that is due for a refresh does not count,
-/// because another node may have refreshed it.
+/// Whether an entry has neither expired nor been invalidated. The last tenth of its lifetime does not count,
+/// because a node with `stale_for` may have refreshed the value by then, whatever the settings of this node.
 pub(super) fn is_served(node: &Node, entry: &Entry) -> bool {
-    let now = node.monotonic_now();
-    now < entry.until && !entry.is_aging(now) && entry.is_current(&node.validity)
+    let now = node.now();
+    let age = Duration::from_secs(now.wall.saturating_sub(entry.summary.filled_at));
+    entry.until.since(now.boot) > age / 9 && entry.is_current(&node.validity)
 }
 
 /// Whether L1 still has this very entry, and would serve it.
