@@ -80,6 +80,6 @@ async fn a_token_that_was_inactive_while_l2_was_down_does_not_come_back() {
     setup.cluster.set_available(true);
     setup.provider.go_down();
     pass(120 * SECOND).await;
-    assert_eq!(outcome(&b, "good").await, "could_not_ask");
     assert_eq!(outcome(&setup.node("c").await, "good").await, "could_not_ask");
+    assert_eq!(outcome(&b, "good").await, "could_not_ask");
 }

@@ -275,6 +275,10 @@ impl Builder {
             node.tasks
                 .spawn(upstream.keep_testing(Arc::clone(&node), source, delay));
         }
+        for upstream in verifier_state.upstreams.values() {
+            node.tasks
+                .spawn(Arc::clone(upstream).keep_catching_up(Arc::clone(&node)));
+        }
         for rechecker in verifier_state.rechecks.values() {
             // Retries the Redis writes of the inactive records.
             node.tasks.spawn(Arc::clone(&rechecker.inactive_records).keep_sharing());

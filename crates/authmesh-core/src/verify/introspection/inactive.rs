@@ -43,6 +43,14 @@ impl InactiveTokens {
         self.tokens.get(name).map(|(called_at, _)| called_at)
     }
 
+    /// The tokens that were reported as inactive at this time or later, oldest first.
+    pub(super) fn reported_since(&self, since: Moment) -> Vec<(Moment, EntryName)> {
+        let reports = self.tokens.iter().map(|entry| (entry.value().0, *entry.key()));
+        let mut reports: Vec<_> = reports.filter(|(called_at, _)| *called_at >= since).collect();
+        reports.sort_unstable();
+        reports
+    }
+
     pub(crate) fn add(&self, name: EntryName, called_at: Moment, version: Version) {
         if !self.lifetime.is_zero() {
             self.tokens.insert(name, (called_at, version));

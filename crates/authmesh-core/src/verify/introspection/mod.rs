@@ -11,6 +11,7 @@
 
 mod breaker;
 mod call;
+mod catch_up;
 mod diagnosis;
 mod gate;
 mod inactive;
