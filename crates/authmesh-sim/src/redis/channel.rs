@@ -324,7 +324,10 @@ impl State {
                 ttl,
             } => {
                 let is_allowed = match self.value(name, script.elapsed) {
-                    Some(stored) => stored == old_record && self.current_value(name, script.elapsed).is_some(),
+                    Some(stored) => {
+                        let content = self.current_value(name, script.elapsed).map(|stored| stored.content);
+                        stored == old_record && matches!(content, Some(Content::Record { .. }))
+                    }
                     None => script.replaces_absent_values,
                 };
                 let put = is_allowed.then(|| Effect::Put(*name, value.clone(), script.elapsed + ttl));

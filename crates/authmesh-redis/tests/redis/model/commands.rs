@@ -1,7 +1,7 @@
 //! Random commands for one channel. They use few names, so that they often collide.
 
 use authmesh_proto::crypto::ScopeKind;
-use authmesh_proto::ident::{EntryName, Epoch, Nonce, Origin, Position, ScopeId, StatementId, StreamId};
+use authmesh_proto::ident::{Epoch, Nonce, Origin, Position, ScopeId, StatementId, StreamId};
 use authmesh_proto::member::MemberRecord;
 use authmesh_proto::record::{Content, Stored};
 use authmesh_proto::statement::{Note, Revocation, Statement, StatementBody};
@@ -84,7 +84,18 @@ impl Commands {
                 }
             }
             74..79 => Op::Renew { name, nonce, ttl },
-            79..89 => self.store(model, name, nonce, ttl),
+            79..86 => Op::Store {
+                name,
+                nonce,
+                value: self.record(model),
+                ttl,
+            },
+            86..89 => Op::Replace {
+                name,
+                old_record: model.value(&name, now).cloned().unwrap_or_default(),
+                value: self.record(model),
+                ttl,
+            },
             89..92 => Op::Release { name, nonce },
             92..95 => {
                 let record = MemberRecord {
@@ -167,8 +178,8 @@ impl Commands {
         }
     }
 
-    /// Stores a valid record, an outdated one, or bytes that are no record.
-    fn store(&mut self, model: &State, name: EntryName, nonce: Nonce, ttl: u64) -> Op {
+    /// A valid record, an outdated one, or bytes that are no record.
+    fn record(&mut self, model: &State) -> Vec<u8> {
         let (epoch, generation) = model.head().map_or((Epoch([9; 16]), 0), |head| head.place());
         let record = Stored {
             epoch,
@@ -182,11 +193,6 @@ impl Commands {
         if self.rng.per_mille(100) {
             value.truncate(self.rng.index(value.len()));
         }
-        Op::Store {
-            name,
-            nonce,
-            value,
-            ttl,
-        }
+        value
     }
 }

@@ -76,7 +76,7 @@ impl Comparison {
         assert_eq!(head, self.model.head(), "{}", context());
         self.seen.insert(actual.kind());
 
-        if let Op::Lock { ttl, .. } | Op::Renew { ttl, .. } | Op::Store { ttl, .. } = op
+        if let Op::Lock { ttl, .. } | Op::Renew { ttl, .. } | Op::Store { ttl, .. } | Op::Replace { ttl, .. } = op
             && *ttl == SHORT_TTL
         {
             // Redis expires keys by its own clock, to the millisecond. Waiting longer than this changes nothing.
@@ -87,6 +87,7 @@ impl Comparison {
 
     fn run_in_model(&mut self, op: &Op, real_head_after_op: Option<Head>) -> Reply {
         let script = ScriptContext {
+            replaces_absent_values: false,
             now: self.elapsed,
             elapsed: self.elapsed,
             millis: real_head_after_op.map_or(0, |head| head.position.id.millis),

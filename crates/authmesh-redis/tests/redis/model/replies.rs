@@ -151,6 +151,12 @@ async fn send(adapter: &RedisAdapter, op: Op) -> Result<Reply, PortError> {
             value,
             ttl,
         } => Reply::Written(adapter.store(name, nonce, value, nanos(ttl)).await?),
+        Op::Replace {
+            name,
+            old_record,
+            value,
+            ttl,
+        } => Reply::Written(adapter.replace(name, old_record, value, nanos(ttl)).await?),
         Op::Release { name, nonce } => {
             adapter.release(name, nonce).await?;
             Reply::Done
@@ -200,7 +206,9 @@ pub(super) fn model_reply(op: &Op, answer: Answer, has_effect: bool) -> Reply {
         }
         Answer::Listed(is_listed) | Answer::Registered(is_listed, _) => Reply::Listed(is_listed),
         Answer::EpochStarted(has_started) => Reply::EpochStarted(has_started),
-        Answer::Done if matches!(op, Op::Renew { .. } | Op::Store { .. }) => Reply::Written(has_effect),
+        Answer::Done if matches!(op, Op::Renew { .. } | Op::Store { .. } | Op::Replace { .. }) => {
+            Reply::Written(has_effect)
+        }
         Answer::Done => Reply::Done,
         Answer::Writers(_) => unreachable!("no statistics are generated"),
         Answer::Heads(_) => unreachable!("the head is compared after each command"),
