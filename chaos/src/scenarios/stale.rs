@@ -14,8 +14,8 @@ use crate::database::{Availability, STALE_LIFETIME};
 use crate::deployment::ClusterSpec;
 use crate::runner::{RunningScenario, Scenario, evidence_if};
 
-/// A stale value takes 250 ms at most, and a load from a hanging source 10 s.
-const READ_TIMEOUT: Duration = Duration::from_secs(2);
+/// A stale value takes far less than this, and a load from a hanging source 10 s.
+const READ_TIMEOUT: Duration = Duration::from_secs(3);
 /// Nothing invalidates the records and tokens with these numbers.
 const UNTOUCHED: Range<usize> = 0..8;
 /// One of these is invalidated in each phase of the outage.
@@ -91,9 +91,10 @@ async fn check_items(scenario: &mut RunningScenario, source: Source, items: Rang
     for node in source.nodes(&scenario.deployment.spec) {
         for item in items.clone() {
             let is_served = source.is_served(scenario, node, item).await;
+            let at = scenario.recorder.elapsed();
             let rule = if is_expected { "served" } else { "stays-rejected" };
             scenario.check(is_served == is_expected, rule, || {
-                format!("item {item} at node {node}: served is {is_served}")
+                format!("item {item} at node {node}: served is {is_served} at {at:.1?}")
             });
         }
     }

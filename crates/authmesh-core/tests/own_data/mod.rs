@@ -10,9 +10,10 @@ use std::time::Duration;
 
 use authmesh_core::memory::Cluster;
 use authmesh_core::{AuthMesh, Cache, CacheError, CacheRead, CacheValue, Namespace};
+use authmesh_testkit::Faulty;
 use tokio::time::Instant;
 
-use crate::support::{SPACE, TestIssuer, builder_with, join, pass, paused_cluster};
+use crate::support::{SPACE, TestIssuer, builder_with, faulty_wire, pass, paused_cluster};
 
 const KEY: &str = "alice";
 const TAG: &str = "acme";
@@ -67,8 +68,10 @@ impl Setup {
 
     async fn node(&self, namespace: Namespace) -> Reader {
         let builder = builder_with(&self.issuer, TestIssuer::eager_keys(), self.issuer.rules());
-        let mesh = join(builder, &self.cluster).await;
+        let wire = faulty_wire(&self.cluster);
+        let mesh = builder.join(Arc::clone(&wire)).start().await.unwrap();
         Reader {
+            wire,
             cache: mesh.cache(namespace).unwrap(),
             mesh,
             source: Arc::clone(&self.source),
@@ -96,6 +99,7 @@ impl Setup {
 #[derive(Clone)]
 struct Reader {
     mesh: AuthMesh,
+    wire: Arc<Faulty<Cluster>>,
     cache: Cache<String>,
     source: Arc<Source>,
 }

@@ -3,6 +3,7 @@
 use authmesh_core::ObserveOptions;
 use authmesh_core::ports::Store as _;
 use authmesh_core::proto::ident::Nonce;
+use authmesh_testkit::Op;
 
 use super::*;
 use crate::support::entry;
@@ -234,4 +235,20 @@ async fn an_old_failure_does_not_hide_a_healthy_source() {
     pass(12 * SECOND).await;
     setup.respond(100 * MS, Ok(value("new")));
     node.expect("new", 100 * MS).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_new_node_finds_a_record_that_its_first_reads_have_missed() {
+    for delay in [AT_ONCE, FOREVER] {
+        let setup = Setup::new();
+        let _writer = setup.warm_node().await;
+        pass(LIFETIME).await;
+        setup.respond(delay, Err(DOWN));
+
+        let node = setup.node(with_stale()).await;
+        node.wire.faults().on(Op::ReadValue).times(3).fail();
+        let began = Instant::now();
+        assert_eq!(node.text().await, "stale old");
+        assert!(began.elapsed() < SECOND);
+    }
 }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use authmesh_proto::fill::{self, Action, Fill, FillConfig, Input, refresh_lock_name};
+use authmesh_proto::fill::{self, Action, Fill, FillConfig, Input, LeaseOutcome, STALE_WAIT, refresh_lock_name};
 use authmesh_proto::ident::{EntryName, Nonce};
 use authmesh_proto::time::Moment;
 use serde::Serialize;
@@ -17,6 +17,9 @@ use crate::base::error::CacheError;
 
 /// The lifetime of the loading node's lock on an L2 entry, and how long to wait for another node's lock.
 pub(super) const FILL_CONFIG: FillConfig = FillConfig::DEFAULT;
+
+/// How often a failed fill looks again for a record that this node could not validate.
+const LATE_LOOKUPS: usize = 4;
 
 impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
     pub(super) async fn fill<T: Loader<V, E>, E: Send>(
@@ -34,6 +37,7 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
             began: Instant::now(),
             captured: FillCapture::default(),
             old: self.shared.fallback(&name),
+            lock_outcome: None,
         };
         let result = run.execute(loader).await;
 
@@ -57,6 +61,7 @@ struct FillRun<'a> {
     captured: FillCapture,
     /// The entry that this fill refreshes.
     old: Option<Arc<Entry>>,
+    lock_outcome: Option<LeaseOutcome>,
 }
 
 impl FillRun<'_> {
@@ -89,6 +94,7 @@ impl FillRun<'_> {
                         .shared
                         .acquire_lock(&lock_name, self.machine.nonce(), outdated)
                         .await;
+                    self.lock_outcome = outcome;
                     self.handle(Input::LockAttempted(outcome));
                 }
                 Action::WaitForLock(holder) => {
@@ -106,6 +112,9 @@ impl FillRun<'_> {
                         None => loader.admit().await.map_err(CacheError::Load)?,
                     };
                     let loaded = self.load(loader.load(permit)).await;
+                    if loaded.is_err() {
+                        self.await_unvalidated_record::<V>().await;
+                    }
                     return self.finish(loaded);
                 }
                 action => self.release(&action),
@@ -181,17 +190,45 @@ impl FillRun<'_> {
         self.old = Some(entry);
     }
 
+    /// Whether L2 may have a stale value that this fill has missed. L2 may have timed out, and a node that has just
+    /// started cannot validate records until it has read their logs.
+    fn may_have_missed_fallback(&self) -> bool {
+        self.shared.namespace.stale_for.is_some()
+            && self.old.is_none()
+            && !self.machine.is_on_hold()
+            && matches!(self.lock_outcome, None | Some(LeaseOutcome::Present))
+    }
+
+    async fn look_for_fallback<V: DeserializeOwned + Send + Sync + 'static>(&mut self) {
+        if self.may_have_missed_fallback()
+            && let L2Lookup::Valid(value, _) = self.shared.read_l2::<V>(&self.name).await
+        {
+            self.offer_as_fallback(&value);
+        }
+    }
+
+    /// Delays an error briefly if L2 is known to have a record.
+    async fn await_unvalidated_record<V: DeserializeOwned + Send + Sync + 'static>(&mut self) {
+        for _ in 0..LATE_LOOKUPS {
+            if !self.may_have_missed_fallback() || self.lock_outcome.is_none() {
+                return;
+            }
+            tokio::time::sleep(STALE_WAIT).await;
+            self.look_for_fallback::<V>().await;
+        }
+    }
+
     /// Runs the loader, and renews the lock meanwhile.
     async fn load<V, E>(
         &mut self,
         loading: impl Future<Output = Result<CacheValue<V>, E>>,
     ) -> Result<PreparedValue, CacheError<E>>
     where
-        V: Serialize + Send + Sync + 'static,
+        V: Serialize + DeserializeOwned + Send + Sync + 'static,
     {
         let mut loading = std::pin::pin!(loading);
         loop {
-            let delay = self.time_to_next_tick().min(FILL_CONFIG.lock_ttl);
+            let delay = self.time_to_next_tick().min(STALE_WAIT);
             if let Ok(loaded) = tokio::time::timeout(delay, &mut loading).await {
                 return self
                     .shared
@@ -210,7 +247,7 @@ impl FillRun<'_> {
                         .renew_lock(lock_name, self.machine.nonce(), FILL_CONFIG.lock_ttl)
                         .await;
                 }
-                _ => {}
+                _ => self.look_for_fallback::<V>().await,
             }
         }
     }
