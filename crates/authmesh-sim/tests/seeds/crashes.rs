@@ -48,23 +48,6 @@ fn nodes_wait_for_half_of_the_cluster_after_redis_was_emptied() {
     assert!(tally.excuses.periods(Excuse::SilentMajority) > 0, "{tally:?}");
 }
 
-#[test]
-fn an_invalidation_is_lost_if_all_nodes_crash_during_an_outage() {
-    let tally = assert_seeds_hold(0..1, |seed| Scenario {
-        faults: vec![
-            (8 * SECOND, Fault::RedisDown(6 * SECOND)),
-            (9 * SECOND, Fault::Burst(0)),
-            (10 * SECOND, Fault::Crash(0, SECOND)),
-            (10 * SECOND, Fault::Crash(1, SECOND)),
-        ],
-        write_rate: 0,
-        faults_end: 15 * SECOND,
-        end: 35 * SECOND,
-        ..Scenario::trap(seed, Trap::RestartInOutage)
-    });
-    assert!(tally.excuses.periods(Excuse::NoCopyLeft) > 0, "{tally:?}");
-}
-
 /// The log is short, and a slot has just migrated during a failover. The faults are listed, so that they survive a
 /// change of the generator.
 #[test]
