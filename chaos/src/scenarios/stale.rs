@@ -5,7 +5,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use authmesh_test_support::client::{Method, http, try_send};
-use authmesh_test_support::mock_provider::{AUDIENCE, MockBehavior};
+use authmesh_test_support::forge;
+use authmesh_test_support::mock_provider::MockBehavior;
 use serde_json::json;
 
 use super::nodes::replace;
@@ -172,7 +173,7 @@ async fn introspection_outage(scenario: &mut RunningScenario) {
             .expect("the spec has this provider"),
     );
     for item in 0..INVALIDATED.end {
-        idp.activate(&token(item), json!({ "sub": format!("user-{item}"), "aud": AUDIENCE }));
+        idp.activate(&token(item), forge::claims(&idp.token(&format!("user-{item}"))));
     }
     check_items(scenario, source, 0..INVALIDATED.end, true).await;
 
