@@ -51,6 +51,13 @@ pub(crate) fn key(number: usize, channel: ChannelId) -> EntryName {
     EntryName(name)
 }
 
+/// An unused key in the same slot.
+#[must_use]
+pub(crate) const fn neighbor(mut key: EntryName) -> EntryName {
+    key.0[3] = 0;
+    key
+}
+
 /// The scope of a cache tag. Tags use the stripes from 40 on, so that they share none with a key.
 #[must_use]
 pub(crate) fn tag(number: usize, channel: ChannelId) -> ScopeId {

@@ -314,15 +314,14 @@ impl Node {
         } else {
             flight.captured
         });
-        if self.is_current(flight.key, &stamp) {
-            let entry = CachedEntry {
-                version,
-                stamp,
-                expires: now.boot.plus(lifespan.fresh_for),
-                schedule: (!self.stale_for.is_zero()).then(|| RefreshSchedule::new(now.boot, lifespan)),
-            };
-            self.l1.insert(flight.key, entry);
-        }
+        // Stored even if it is outdated, as a verdict is. The stamp alone must keep it from being served.
+        let entry = CachedEntry {
+            version,
+            stamp,
+            expires: now.boot.plus(lifespan.fresh_for),
+            schedule: (!self.stale_for.is_zero()).then(|| RefreshSchedule::new(now.boot, lifespan)),
+        };
+        self.l1.insert(flight.key, entry);
     }
 
     /// Responds to the callers of a fill. If the entry was invalidated meanwhile, callers that joined later retry,
@@ -388,8 +387,12 @@ impl Node {
         match judgement {
             L2Validity::Valid(record, expires) | L2Validity::Expired(record, expires) => {
                 let mut lifespan = Lifespan::of_record(&record, expires, now.wall, self.value_ttl, self.stale_for);
-                if self.stale_for.is_zero() {
-                    lifespan.refresh_in = lifespan.fresh_for;
+                if self.stale_for.is_zero() && expires > now.wall {
+                    // A whole lifetime without a refresh, so that an early expiry hides no missed invalidation.
+                    lifespan = Lifespan {
+                        refresh_in: self.value_ttl,
+                        ..Lifespan::new(self.value_ttl, Duration::ZERO)
+                    };
                 }
                 match <[u8; 8]>::try_from(&record.value[..]) {
                     Ok(version) if !lifespan.usable_for.is_zero() => {

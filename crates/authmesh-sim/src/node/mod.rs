@@ -70,6 +70,8 @@ pub struct Bounds {
     pub value_ttl: Duration,
     /// How long an expired value is served. Zero also turns refreshes off.
     pub stale_for: Duration,
+    /// Whether unrelated writes push each key out of the invalidation history at once.
+    pub overflows_history: bool,
     /// The maximum number of revocations.
     pub max_revocations: usize,
     /// How many departed members the node remembers. `None` selects the default.
@@ -81,6 +83,7 @@ impl Default for Bounds {
         Self {
             value_ttl: Duration::from_secs(120),
             stale_for: Duration::ZERO,
+            overflows_history: false,
             // More than any short simulation creates.
             max_revocations: 100_000,
             max_gone_runs: None,
@@ -284,7 +287,7 @@ impl Node {
         }
         Self {
             machine,
-            shared: NodeState::new(rng, rules.has_defect(Defect::NoBump), bounds.max_revocations),
+            shared: NodeState::new(rng, rules.has_defect(Defect::NoBump), bounds),
             address,
             name,
             coherent_until: Moment::ORIGIN,

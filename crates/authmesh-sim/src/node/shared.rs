@@ -11,7 +11,7 @@ use authmesh_proto::revocations::RevocationTable;
 use authmesh_proto::statement::{Revocation, Statement};
 use authmesh_proto::time::{Now, Unix};
 
-use super::Output;
+use super::{Bounds, Output};
 use crate::names;
 use crate::rng::Rng;
 
@@ -30,20 +30,22 @@ pub(super) struct NodeState {
     pub(super) outputs: RefCell<Vec<Output>>,
     /// An injected defect (`NoBump`), which the checker must notice.
     pub(super) ignores_channel_invalidations: bool,
+    overflows_history: bool,
 }
 
 impl NodeState {
-    pub(super) fn new(rng: Rng, ignores_channel_invalidations: bool, max_revocations: usize) -> Self {
+    pub(super) fn new(rng: Rng, ignores_channel_invalidations: bool, bounds: Bounds) -> Self {
         Self {
             history: InvalidationHistory::new(NAMES_PER_SLOT),
             revocation_counter: RevocationCounter::new(),
-            revocations: RefCell::new(RevocationTable::new(max_revocations)),
+            revocations: RefCell::new(RevocationTable::new(bounds.max_revocations)),
             serving_state: Cell::default(),
             rng: RefCell::new(rng),
             redis_clock: Cell::new(None),
             has_redis_replied: false,
             outputs: RefCell::default(),
             ignores_channel_invalidations,
+            overflows_history: bounds.overflows_history,
         }
     }
 }
@@ -61,6 +63,9 @@ impl SharedState for NodeState {
         match invalidation {
             Invalidation::Entry(name) => {
                 self.history.invalidate((&name).into());
+                if self.overflows_history {
+                    self.history.invalidate((&names::neighbor(name)).into());
+                }
             }
             // The simulation treats an invalidation that may have been missed like a real one.
             Invalidation::Tag(tag) | Invalidation::LostTag(tag) => {

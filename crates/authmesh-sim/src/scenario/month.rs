@@ -164,6 +164,7 @@ impl Scenario {
         scenario.bounds = Bounds {
             value_ttl: Duration::from_secs(DAY),
             stale_for: Duration::ZERO,
+            overflows_history: true,
             max_revocations: MAX_REVOCATIONS,
             max_gone_runs: Some(MAX_DEPARTED_NODES),
         };

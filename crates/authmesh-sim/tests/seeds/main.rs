@@ -40,6 +40,13 @@ fn assert_holds<T>(outcome: &Outcome<T>) {
     }
 }
 
+/// A seed that a test names reaches its situation only with these bounds, because every miss draws random numbers.
+fn pinned(seed: u64) -> Scenario {
+    let mut scenario = Scenario::mixed(seed);
+    scenario.bounds.overflows_history = true;
+    scenario
+}
+
 /// Runs seeds on as many threads as the machine has cores.
 fn in_parallel(
     seeds: std::ops::Range<u64>,
@@ -101,32 +108,32 @@ fn every_invariant_holds_in_every_seed() {
 #[test]
 fn nodes_get_time_to_heal_after_a_late_fault() {
     for seed in [1170, 2888, 2962, 3781] {
-        assert_holds(&simulate(&Scenario::mixed(seed), EnabledRules::default()));
+        assert_holds(&simulate(&pinned(seed), EnabledRules::default()));
     }
 }
 
 /// Two failovers lose writes within 10 s. The second loses a revocation that another node has not seen.
 #[test]
 fn a_lost_revocation_gets_no_complete_receipt() {
-    assert_holds(&simulate(&Scenario::mixed(3_242_537_833), EnabledRules::default()));
+    assert_holds(&simulate(&pinned(3_242_537_833), EnabledRules::default()));
 }
 
 /// A failover loses three log-only entries, so the next epoch has a lower L2 generation than the nodes have seen.
 #[test]
 fn one_epoch_repairs_the_loss_of_log_only_entries() {
-    assert_holds(&simulate(&Scenario::mixed(3_052_700_609), EnabledRules::default()));
+    assert_holds(&simulate(&pinned(3_052_700_609), EnabledRules::default()));
 }
 
 /// A node leaves in the middle of a burst, and the other one has dozens of gaps in its statements.
 #[test]
 fn many_lost_statements_do_not_keep_a_channel_dirty() {
-    assert_holds(&simulate(&Scenario::mixed(3_164_039_060), EnabledRules::default()));
+    assert_holds(&simulate(&pinned(3_164_039_060), EnabledRules::default()));
 }
 
 /// A node of a second cluster gives up on a revocation just before it meets the members that have it.
 #[test]
 fn two_clusters_that_meet_share_all_revocations() {
-    assert_holds(&simulate(&Scenario::mixed(122_387), EnabledRules::default()));
+    assert_holds(&simulate(&pinned(122_387), EnabledRules::default()));
 }
 
 /// Each seed runs into a documented hole that few seeds reach.
@@ -146,7 +153,7 @@ fn rare_holes_are_excused() {
         // A node restarts at an emptied Redis while the other one is suspended.
         (1_674_501_237, Excuse::SecondCluster),
     ] {
-        let outcome = simulate(&Scenario::mixed(seed), EnabledRules::default());
+        let outcome = simulate(&pinned(seed), EnabledRules::default());
         assert_holds(&outcome);
         assert!(outcome.tally.excuses.periods(excuse) > 0, "{seed}: {:?}", outcome.tally);
     }
@@ -385,7 +392,7 @@ fn the_checker_notices_a_lease_that_starts_at_the_response() {
 #[test]
 fn the_same_seed_gives_the_same_trace() {
     let run = |seed| {
-        let outcome = simulate(&Scenario::mixed(seed), EnabledRules::default());
+        let outcome = simulate(&pinned(seed), EnabledRules::default());
         (outcome.hash, outcome.events, outcome.tally)
     };
     let hashes: Vec<_> = (1000..1000 + SEEDS / 4).map(run).collect();
