@@ -55,6 +55,7 @@ struct Conditions {
     is_snapshot_folder_gone: bool,
     is_password_file_empty: bool,
     is_database_down: bool,
+    is_cache_source_down: bool,
     is_key_store_down: bool,
     is_flooded_with_revocations: bool,
     has_config_changed: bool,
@@ -108,6 +109,7 @@ enum Traffic {
     Revocations,
     KeyRefreshes,
     ApiKeys,
+    CacheReads,
     TokenRevocations,
     Lines,
     Spans,
@@ -159,6 +161,7 @@ const CASES: &[Case] = &[
     ("file_unusable", "Keeping the current password", Traffic::None, |c| c.is_password_file_empty = true),
     ("certificate_expiring", "expires at", Traffic::None, |c| c.days_until_expiry = Some(13)),
     ("certificate_invalid", "expired at", Traffic::NoneSinceStart, |c| c.days_until_expiry = Some(-1)),
+    ("cache_source_failing", "recent loads", Traffic::CacheReads, |c| c.is_cache_source_down = true),
     ("database_failing", "no route", Traffic::ApiKeys, |c| c.is_database_down = true),
     ("restart_needed", "server.drain", Traffic::None, |c| c.has_config_changed = true),
     ("audit_file_failing", "no space", Traffic::Lines, |c| c.is_output_broken = true),
@@ -695,6 +698,12 @@ impl Fixture {
             Traffic::OpaqueSinceStart => drop(mesh.verifier().verify(&name).await),
             Traffic::Signed | Traffic::SignedSinceStart => drop(mesh.verifier().verify(&signed()).await),
             Traffic::OneSigned => drop(mesh.verifier().verify(&self.token).await),
+            Traffic::CacheReads => {
+                let cache = mesh.cache::<u32>(authmesh_core::Namespace::new("profiles")).unwrap();
+                let is_down = self.conditions.lock().is_cache_source_down;
+                let loaded = std::future::ready(if is_down { Err(()) } else { Ok(step) });
+                assert_eq!(cache.get_or_load(name, || loaded).await.is_err(), is_down);
+            }
             Traffic::Revocations if step == 0 => drop(mesh.revoke(Subject::new(PARTNER, name)).await),
             Traffic::KeyRefreshes if step == 0 => {
                 drop(send(&self.admin, "POST", "/v1/keys/refresh", "{}".into()).await)
