@@ -31,12 +31,15 @@ pub(crate) fn capture(
     let mut stderr = Vec::new();
     let mut finished_count = 0;
     let mut deadline = Instant::now() + timeout;
+    let mut has_exited = false;
     let status = loop {
         match chunks.recv_timeout(POLL_INTERVAL) {
             Ok((Stream::Out, chunk)) => stdout.extend(chunk),
             Ok((Stream::Err, chunk)) => stderr.extend(chunk),
             Err(recv_error) => match child.try_wait() {
-                Ok(Some(status)) => break status,
+                Ok(Some(status)) if has_exited => break status,
+                // Its last output may have been written after the wait above, so that is repeated once.
+                Ok(Some(_)) => has_exited = true,
                 Ok(None) if recv_error == RecvTimeoutError::Disconnected => thread::sleep(POLL_INTERVAL / 100),
                 Ok(None) => {}
                 Err(error) => return Err(Error(format!("could not wait for the tests: {error}"))),
