@@ -1,7 +1,7 @@
 //! A cached result lasts for as long as what it rests on.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use authmesh_test_support::client::Method;
@@ -99,13 +99,14 @@ async fn a_changed_claim_rule_ends_the_cached_results() {
 #[derive(Default)]
 struct TtlFilter {
     results: AtomicUsize,
-    tag_lists: AtomicUsize,
+    tag_lists: Mutex<Vec<String>>,
 }
 
 impl TtlFilter {
     fn apply(&self, chunk: &mut Chunk) {
         let text = String::from_utf8_lossy(&chunk.bytes);
-        self.tag_lists.fetch_add(text.matches("\"tags\":").count(), SeqCst);
+        let lists = text.lines().filter(|line| line.contains("\"tags\":"));
+        self.tag_lists.lock().unwrap().extend(lists.map(str::to_owned));
         if let Some((start, rest)) = text.split_once("\"ttl_ms\":") {
             // Padding keeps the Content-Length right.
             let width = rest.bytes().take_while(u8::is_ascii_digit).count();
@@ -131,19 +132,27 @@ async fn a_result_outlasts_a_restart_a_move_and_its_ttl() {
         for service in &services {
             let misses = count(service, "misses").await;
             service.get(Some(&token)).await.expect(200, service.name);
-            assert_eq!(count(service, "misses").await, misses, "{} after {after}", service.name);
+            assert_eq!(
+                count(service, "misses").await,
+                misses,
+                "{} after {after}, with {:?}",
+                service.name,
+                filter.tag_lists
+            );
         }
     };
 
     pair.fleet.leave(0, READY_TIMEOUT).await;
-    filter.tag_lists.store(0, SeqCst);
+    filter.tag_lists.lock().unwrap().clear();
     pair.fleet.restart(0).await;
     // The restarted node may send its tags later than its first lease.
     eventually("the services have its tags", async || {
-        filter.tag_lists.load(SeqCst) >= services.len()
+        filter.tag_lists.lock().unwrap().len() >= services.len()
     })
     .await;
     pair.until_following(&services, &sentinel).await;
+    // The lease of a service's tags may have ended meanwhile. A hit for another token shows that it is renewed.
+    pair.cached_token(&services, "carol").await;
     assert_cached("a restart").await;
 
     pair.blind_first_node(&services).await;

@@ -135,9 +135,11 @@ impl FollowerRules {
     }
 
     fn is_starting(&self, node: &Node) -> bool {
+        let now = node.monotonic_now();
         let mut issuers = self.verifier.shared.issuers.values();
-        node.monotonic_now().since(node.feed.started_at.boot) < MAX_STARTUP_WAIT
-            && issuers.any(|issuer| issuer.jwks_version() == 0 && self.verifier.accepts_issuer(&issuer.url))
+        // A JWKS is installed a moment before it is trusted, and only trusted keys are listed.
+        now.since(node.feed.started_at.boot) < MAX_STARTUP_WAIT
+            && issuers.any(|issuer| issuer.trusted_keys(now).is_none() && self.verifier.accepts_issuer(&issuer.url))
     }
 }
 
