@@ -1,13 +1,15 @@
 //! A node that starts during an outage serves the provider's expired responses from L2.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use authmesh_core::{AuthMesh, Subject};
+use authmesh_testkit::Op;
 use serde_json::json;
 use tokio::time::Instant;
 
-use crate::support::{START, outcome, outcome_of, pass};
-use crate::upstreams::provider::{ISSUER, LIFETIME, Response, SECOND, UpstreamSetup};
+use crate::support::{START, faulty_wire, outcome, outcome_of, pass};
+use crate::upstreams::provider::{ISSUER, LIFETIME, Response, SECOND, UpstreamSetup, rules, rules_with};
 
 /// A cluster whose responses about `good` and `short` have expired.
 async fn expired() -> (UpstreamSetup, AuthMesh) {
@@ -82,4 +84,44 @@ async fn a_token_that_was_inactive_while_l2_was_down_does_not_come_back() {
     pass(120 * SECOND).await;
     assert_eq!(outcome(&setup.node("c").await, "good").await, "could_not_ask");
     assert_eq!(outcome(&b, "good").await, "could_not_ask");
+}
+
+#[tokio::test(start_paused = true)]
+async fn inactive_ends_a_record_that_the_node_could_not_read() {
+    let (setup, a) = expired().await;
+    let wire = faulty_wire(&setup.cluster);
+    let b = setup.start(setup.builder("b").join(Arc::clone(&wire)), rules()).await;
+    wire.faults().on(Op::ReadValue).times(2).fail();
+    setup.provider.set_all_responses(Response::Inactive);
+
+    let began = Instant::now();
+    assert_eq!(outcome(&b, "good").await, "inactive");
+    assert_eq!(began.elapsed(), Duration::ZERO);
+
+    setup.provider.go_down();
+    pass(Duration::from_millis(100)).await;
+    assert_eq!(outcome(&a, "good").await, "could_not_ask");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_new_node_finds_the_record_after_its_first_read_has_timed_out() {
+    for is_hanging in [false, true] {
+        let setup = UpstreamSetup::new();
+        let rules = || rules_with(|rules| rules.lifetime = 10 * SECOND);
+        let a = setup.node_with("a", rules()).await;
+        assert_eq!(outcome(&a, "good").await, "verified");
+        pass(12 * SECOND).await;
+        if is_hanging {
+            setup.provider.block();
+        } else {
+            setup.provider.go_down();
+        }
+
+        let wire = faulty_wire(&setup.cluster);
+        let b = setup.start(setup.builder("b").join(Arc::clone(&wire)), rules()).await;
+        wire.faults().on(Op::ReadValue).once().delay(SECOND);
+        let began = Instant::now();
+        assert_eq!(outcome(&b, "good").await, "stale");
+        assert!(began.elapsed() < 2 * SECOND);
+    }
 }

@@ -33,6 +33,7 @@ mod state_hash;
 #[cfg(test)]
 mod tests;
 
+use stale::MAX_ERROR_DELAY;
 pub use stale::{HedgeSchedule, Lifespan, RETRY_INTERVAL, RefreshSchedule, STALE_TAG, STALE_WAIT};
 
 /// The name that a refresh of this entry locks. It is in the entry's channel. Part of the format of L2.
@@ -53,6 +54,8 @@ pub struct FillConfig {
     pub max_waits: usize,
     /// The limit for the loader, and for all waits for locks together. Default: none.
     pub load_timeout: Option<Duration>,
+    /// Whether the callers lack a stale value, and could use one from L2. Default: no.
+    pub needs_fallback: bool,
 }
 
 impl FillConfig {
@@ -62,6 +65,7 @@ impl FillConfig {
         wait: Duration::from_secs(2),
         max_waits: 3,
         load_timeout: None,
+        needs_fallback: false,
     };
 }
 
@@ -130,8 +134,11 @@ pub enum L2Lookup {
     },
     /// The bytes of an outdated value. A fill may replace it, because every up-to-date node rejects it too.
     Outdated(Vec<u8>),
-    /// No value, or a value whose validity this node cannot determine.
+    /// No value that this node can use.
     Miss,
+    /// Like a miss, but a later read may find a record. L2 has timed out, or a node that has just started has not yet
+    /// read the record's log.
+    Unknown,
     /// The key is on hold: its source is being written.
     OnHold,
 }
@@ -154,6 +161,13 @@ pub enum Input {
     LockEnded,
     /// The loader has ended. `true`: it returned a value.
     Loaded(bool),
+    /// The source has not responded, or may not be called now, so a stale value may stand in.
+    SourceUnavailable,
+    /// The response to [`Action::FindFallback`].
+    FallbackRead {
+        /// Whether the result is still [`L2Lookup::Unknown`].
+        is_unknown: bool,
+    },
 }
 
 /// Actions of a fill.
@@ -169,10 +183,12 @@ pub enum Action {
     WaitForLock(Nonce),
     /// Wait until [`Fill::poll_timeout`], without watching the lock.
     Pause,
-    /// Run the loader; respond with [`Input::Loaded`].
+    /// Run the loader; respond with [`Input::Loaded`] or [`Input::SourceUnavailable`].
     Load,
-    /// Drop the loader, which has exceeded this timeout; respond with [`Input::Loaded`].
+    /// Drop the loader, which has exceeded this timeout; respond with [`Input::SourceUnavailable`].
     CancelLoad(Duration),
+    /// Read L2, and offer a valid record to the callers; respond with [`Input::FallbackRead`].
+    FindFallback,
     /// Renew the lock.
     RenewLock,
     /// Store the value in L1 with the invalidation version of the last [`Action::ReadL2`], and return it to the
@@ -204,6 +220,8 @@ pub struct Fill {
     /// The aging record that the last read found, and whether the callers may use it.
     refreshed: Option<Vec<u8>>,
     has_fallback: bool,
+    /// When to look for a fallback again. `None` if the fill knows what L2 has, or if its callers need none.
+    search_at: Option<Moment>,
     first_wait_at: Option<Moment>,
     load_deadline: Moment,
     /// The nonces of the locks that this fill has waited for. After [`LeaseOutcome::Present`], the fill adds its own
@@ -218,6 +236,7 @@ enum FillState {
     Locking,
     Waiting { until: Moment },
     Loading { renew_at: Moment },
+    AwaitingFallback { until: Moment },
     Over,
 }
 
@@ -234,6 +253,7 @@ impl Fill {
             on_hold: false,
             refreshed: None,
             has_fallback: false,
+            search_at: None,
             first_wait_at: None,
             load_deadline: Moment::NEVER,
             waited_for: Vec::new(),
@@ -272,10 +292,12 @@ impl Fill {
     /// When to call [`Fill::tick`] next.
     #[must_use]
     pub fn poll_timeout(&self) -> Moment {
+        let search_at = self.search_at.unwrap_or(Moment::NEVER);
         match self.state {
             FillState::Waiting { until } => until,
             FillState::Loading { renew_at } if self.lock_place.is_some() => renew_at.min(self.load_deadline),
-            FillState::Loading { .. } => self.load_deadline,
+            FillState::Loading { .. } => search_at.min(self.load_deadline),
+            FillState::AwaitingFallback { .. } => search_at,
             _ => Moment::NEVER,
         }
     }
@@ -298,6 +320,13 @@ impl Fill {
                 };
                 self.actions.push_back(Action::RenewLock);
             }
+            FillState::Loading { .. } | FillState::AwaitingFallback { .. }
+                if self.search_at.is_some_and(|at| now >= at) =>
+            {
+                // The response schedules the next read.
+                self.search_at = Some(Moment::NEVER);
+                self.actions.push_back(Action::FindFallback);
+            }
             _ => {}
         }
     }
@@ -319,6 +348,15 @@ impl Fill {
             (FillState::Locking, Input::LockAttempted(outcome)) => self.on_lock(now, outcome),
             (FillState::Waiting { .. }, Input::LockEnded) => self.read_l2(),
             (FillState::Loading { .. }, Input::Loaded(has_value)) => self.on_loaded(has_value),
+            (FillState::Locking | FillState::Loading { .. }, Input::SourceUnavailable) => {
+                self.on_source_unavailable(now)
+            }
+            (FillState::AwaitingFallback { until }, Input::FallbackRead { is_unknown })
+                if !is_unknown || now >= until =>
+            {
+                self.state = FillState::Over;
+            }
+            (_, Input::FallbackRead { is_unknown }) => self.schedule_search(now, is_unknown),
             _ => {}
         }
     }
@@ -339,12 +377,17 @@ impl Fill {
         self.actions.push_back(Action::Load);
     }
 
+    fn schedule_search(&mut self, now: Moment, is_unknown: bool) {
+        self.search_at = (is_unknown && self.config.needs_fallback).then(|| now.plus(STALE_WAIT));
+    }
+
     fn on_read(&mut self, now: Moment, lookup: L2Lookup, is_coherent: bool) {
         // Only a refresh reads L2 while it has a lock.
         if !matches!(lookup, L2Lookup::Aging { .. }) && self.lock_place.take().is_some() {
             self.actions.push_back(Action::ReleaseRefreshLock);
         }
 
+        self.schedule_search(now, lookup == L2Lookup::Unknown);
         self.refreshed = None;
         self.has_fallback = false;
         let mut outdated = None;
@@ -358,7 +401,7 @@ impl Fill {
                 self.has_fallback = is_served;
             }
             L2Lookup::Outdated(bytes) => outdated = Some(bytes),
-            L2Lookup::Miss => {}
+            L2Lookup::Miss | L2Lookup::Unknown => {}
             L2Lookup::OnHold => self.on_hold = true,
         }
 
@@ -388,6 +431,11 @@ impl Fill {
     }
 
     fn on_lock(&mut self, now: Moment, outcome: Option<LeaseOutcome>) {
+        // Any other outcome shows that L2 has no record.
+        if !matches!(outcome, None | Some(LeaseOutcome::Present)) {
+            self.search_at = None;
+        }
+
         match outcome {
             Some(LeaseOutcome::Taken(epoch, l2_generation)) => {
                 self.lock_place = Some((epoch, l2_generation));
@@ -418,6 +466,17 @@ impl Fill {
                 self.read_l2();
             }
             _ => self.load(now),
+        }
+    }
+
+    /// Delays the error briefly while L2 may have a stale record.
+    fn on_source_unavailable(&mut self, now: Moment) {
+        if self.search_at.is_some() {
+            self.state = FillState::AwaitingFallback {
+                until: now.plus(MAX_ERROR_DELAY),
+            };
+        } else {
+            self.on_loaded(false);
         }
     }
 

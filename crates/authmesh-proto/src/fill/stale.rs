@@ -10,6 +10,8 @@ use crate::time::{Moment, Unix};
 pub const STALE_WAIT: Duration = Duration::from_millis(250);
 /// The time between two attempts to refresh a value.
 pub const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+/// For how long a failed fill waits to learn whether L2 has a stale record.
+pub(super) const MAX_ERROR_DELAY: Duration = Duration::from_secs(2);
 /// After this long without a try, the source may have recovered, so readers wait for it again.
 const FAILURE_MEMORY: Duration = Duration::from_secs(10);
 /// How long a load without a timeout runs alone.

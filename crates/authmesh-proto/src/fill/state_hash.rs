@@ -20,6 +20,7 @@ impl Fill {
             on_hold,
             refreshed,
             has_fallback,
+            search_at,
             first_wait_at,
             load_deadline,
             waited_for,
@@ -29,6 +30,8 @@ impl Fill {
         if config.load_timeout.is_some() || *has_fallback {
             (first_wait_at.map(|at| now.since(at)), ms_until(now, *load_deadline)).hash(hasher);
         }
+        search_at.map(|at| ms_until(now, at)).hash(hasher);
+
         // `captured_epoch` is only compared with the lock's epoch, so it is enough to hash whether they are equal.
         // The state `Locking` still waits for its lock, so its arm below hashes `captured_epoch` itself.
         let lock = lock_place.map(|place| (place, *captured_epoch == Some(place.0)));
@@ -39,6 +42,7 @@ impl Fill {
             FillState::Waiting { until } => (2_u8, waited_for, ms_until(now, *until)).hash(hasher),
             FillState::Loading { renew_at } => (3_u8, lock_place.map(|_| ms_until(now, *renew_at))).hash(hasher),
             FillState::Over => 4_u8.hash(hasher),
+            FillState::AwaitingFallback { until } => (5_u8, ms_until(now, *until)).hash(hasher),
         }
     }
 }

@@ -225,3 +225,36 @@ fn the_value_of_a_key_on_hold_is_not_cached() {
     let actions = run(&mut failed, [l2_read(L2Lookup::OnHold), Input::Loaded(false)]);
     assert_eq!(actions, vec![Action::ReadL2, Action::Load]);
 }
+
+#[test]
+fn only_an_unavailable_source_waits_for_a_record_that_was_missed() {
+    const NO_RESPONSE: Input = Input::LockAttempted(None);
+    const PRESENT: Input = Input::LockAttempted(Some(LeaseOutcome::Present));
+    let config = FillConfig {
+        needs_fallback: true,
+        ..FillConfig::DEFAULT
+    };
+
+    for (lookup, lock, result, is_unknown, expected_reads) in [
+        (L2Lookup::Unknown, PRESENT, Input::SourceUnavailable, false, 1),
+        (L2Lookup::Unknown, NO_RESPONSE, Input::SourceUnavailable, true, 8),
+        (L2Lookup::Unknown, PRESENT, Input::Loaded(false), true, 0),
+        (L2Lookup::Unknown, TAKEN, Input::SourceUnavailable, true, 0),
+        (L2Lookup::Miss, NO_RESPONSE, Input::SourceUnavailable, true, 0),
+    ] {
+        let mut fill = Fill::new(config, MINE);
+        let read = l2_read(lookup);
+        for input in [&read, &lock, &read, &lock, &result] {
+            fill.handle(ms(0), input.clone());
+        }
+        drain(&mut fill);
+
+        for _ in 0..expected_reads {
+            let now = fill.poll_timeout();
+            fill.tick(now);
+            assert_eq!(drain(&mut fill), [Action::FindFallback]);
+            fill.handle(now, Input::FallbackRead { is_unknown });
+        }
+        assert!(fill.is_over(), "{read:?}, {lock:?}, {result:?}");
+    }
+}

@@ -151,13 +151,19 @@ impl Node {
             flight.waiters.push((expected, true));
             return;
         }
+
+        let version = history.version();
+        let config = FillConfig {
+            needs_fallback: !self.stale_for.is_zero() && self.fallback_schedule(now, key).is_none(),
+            ..FillConfig::DEFAULT
+        };
         self.next_flight += 1;
         let flight = Flight {
             id: self.next_flight,
             key,
-            began_at: history.version(),
-            fill: Fill::new(FillConfig::default(), Nonce(self.shared.rng.borrow_mut().bytes())),
-            captured: history.version(),
+            began_at: version,
+            fill: Fill::new(config, Nonce(self.shared.rng.borrow_mut().bytes())),
+            captured: version,
             log_positions: Vec::new(),
             waiters: vec![(expected, false)],
             version: None,
@@ -217,6 +223,13 @@ impl Node {
                         flight.fill.handle(now.boot, input);
                     }
                 }
+                Action::FindFallback => match self.machine.begin_read(now, name).filter(|_| self.is_coherent(now)) {
+                    Some(read) => {
+                        let flight = flight.id;
+                        self.start_call(Job::FindFallback { flight, read }, Op::Look(name), L2_TIMEOUT);
+                    }
+                    None => flight.fill.handle(now.boot, Input::FallbackRead { is_unknown: false }),
+                },
                 Action::AcquireLock(outdated) => {
                     let ttl = nanos(FillConfig::default().lock_ttl);
                     let op = Op::Lock {
@@ -429,6 +442,7 @@ impl Node {
                 }
             }
             L2Lookup::Invalid(bytes) => fill::L2Lookup::Outdated(bytes),
+            L2Lookup::Miss if head.is_none() || stored.is_some() => fill::L2Lookup::Unknown,
             L2Lookup::Miss => fill::L2Lookup::Miss,
         };
 
@@ -440,6 +454,20 @@ impl Node {
         };
         self.advance(now, flight, Some(input));
         self.limit_wait(now, key);
+    }
+
+    pub(super) fn on_fallback_read(&mut self, now: Now, id: u64, read: L2Read, response: Option<Answer>) {
+        let Some(mut flight) = self.take_flight(id) else { return };
+        let mut is_unknown = true;
+        if let Some(Answer::Looked(head, stored)) = response
+            && let L2Lookup::Valid(version, lifespan) =
+                self.validate_record(now, flight.key, head, stored, read.sent_at)
+        {
+            self.store_in_l1(now, &flight, version, lifespan);
+            self.fall_back(now, &mut flight);
+            is_unknown = false;
+        }
+        self.advance(now, flight, Some(Input::FallbackRead { is_unknown }));
     }
 
     pub(super) fn on_lock(&mut self, now: Now, id: u64, response: Option<Answer>) {
@@ -468,7 +496,8 @@ impl Node {
                 schedule.on_failure(now.boot);
                 self.fall_back(now, &mut flight);
             }
-            self.advance(now, flight, Some(Input::Loaded(version.is_some())));
+            let input = version.map_or(Input::SourceUnavailable, |_| Input::Loaded(true));
+            self.advance(now, flight, Some(input));
         }
     }
 }

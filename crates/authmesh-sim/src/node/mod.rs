@@ -179,6 +179,10 @@ pub struct BlindResult {
 enum Job {
     /// A call of the state machine, when it was made, and the partial results if it reads several Redis shards.
     Call(CallId, Moment, Option<PendingHeads>),
+    FindFallback {
+        flight: u64,
+        read: L2Read,
+    },
     ReadL2 {
         flight: u64,
         read: L2Read,
@@ -428,6 +432,7 @@ impl Node {
         match self.jobs.remove(&job) {
             Some(Job::Call(id, sent_at, heads)) => self.on_call_result(now, job, (id, sent_at, heads), response),
             Some(Job::ReadL2 { flight, read }) => self.on_l2_read(now, flight, read, response),
+            Some(Job::FindFallback { flight, read }) => self.on_fallback_read(now, flight, read, response),
             Some(Job::Lock { flight }) => self.on_lock(now, flight, response),
             Some(Job::Reseal(channel)) => self.reseal(now, channel, response),
             Some(Job::IgnoreResponse) | None => {}

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use authmesh_proto::fill::{self, Action, Fill, FillConfig, Input, LeaseOutcome, STALE_WAIT, refresh_lock_name};
+use authmesh_proto::fill::{self, Action, Fill, FillConfig, Input, LeaseOutcome, refresh_lock_name};
 use authmesh_proto::ident::{EntryName, Nonce};
 use authmesh_proto::time::Moment;
 use serde::Serialize;
@@ -12,14 +12,12 @@ use tokio::time::Instant;
 
 use super::flight::{FlightHandle, Progress};
 use super::l2::L2Lookup;
+use super::loader::passes_filter;
 use super::{Cache, CacheState, CacheValue, Entry, FillCapture, Loader, PreparedValue, ValueFilter};
 use crate::base::error::CacheError;
 
 /// The lifetime of the loading node's lock on an L2 entry, and how long to wait for another node's lock.
 pub(super) const FILL_CONFIG: FillConfig = FillConfig::DEFAULT;
-
-/// How often a failed fill looks again for a record that this node could not validate.
-const LATE_LOOKUPS: usize = 4;
 
 impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
     pub(super) async fn fill<T: Loader<V, E>, E: Send>(
@@ -29,6 +27,11 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
         loader: T,
         flight: &FlightHandle,
     ) -> Result<Arc<Entry>, CacheError<E>> {
+        let old = self.shared.fallback(&name);
+        let config = FillConfig {
+            needs_fallback: old.is_none() && self.shared.namespace.stale_for.is_some(),
+            ..config
+        };
         let mut run = FillRun {
             shared: &self.shared,
             flight,
@@ -36,8 +39,7 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
             machine: Fill::new(config, Nonce(self.shared.node.random())),
             began: Instant::now(),
             captured: FillCapture::default(),
-            old: self.shared.fallback(&name),
-            lock_outcome: None,
+            old,
         };
         let result = run.execute(loader).await;
 
@@ -61,7 +63,6 @@ struct FillRun<'a> {
     captured: FillCapture,
     /// The entry that this fill refreshes.
     old: Option<Arc<Entry>>,
-    lock_outcome: Option<LeaseOutcome>,
 }
 
 impl FillRun<'_> {
@@ -88,13 +89,15 @@ impl FillRun<'_> {
                 Action::AcquireLock(outdated) => {
                     // Get the loader's concurrency permit first, so that the lock is not held during that wait.
                     if permit.is_none() {
-                        permit = Some(loader.admit().await.map_err(CacheError::Load)?);
+                        permit = Some(self.admit(&mut loader).await?);
                     }
                     let outcome = self
                         .shared
                         .acquire_lock(&lock_name, self.machine.nonce(), outdated)
                         .await;
-                    self.lock_outcome = outcome;
+                    if outcome == Some(LeaseOutcome::Present) {
+                        loader.on_record_in_l2();
+                    }
                     self.handle(Input::LockAttempted(outcome));
                 }
                 Action::WaitForLock(holder) => {
@@ -109,18 +112,35 @@ impl FillRun<'_> {
                 Action::Load => {
                     let permit = match permit {
                         Some(permit) => permit,
-                        None => loader.admit().await.map_err(CacheError::Load)?,
+                        None => self.admit(&mut loader).await?,
                     };
                     let loaded = self.load(loader.load(permit)).await;
-                    if loaded.is_err() {
-                        self.await_unvalidated_record::<V>().await;
-                    }
+                    self.handle(match &loaded {
+                        Ok(_) => Input::Loaded(true),
+                        Err(CacheError::Load(error)) if T::is_rejection(error) => Input::Loaded(false),
+                        Err(_) => Input::SourceUnavailable,
+                    });
+                    self.await_fallback::<V>().await;
                     return self.finish(loaded);
                 }
                 action => self.release(&action),
             }
         }
         l2_hit.ok_or(CacheError::NoAnswer)
+    }
+
+    /// Waits for the loader's permit. A refusal, as by a circuit breaker, counts as an unavailable source.
+    async fn admit<V, T, E>(&mut self, loader: &mut T) -> Result<T::Permit, CacheError<E>>
+    where
+        V: DeserializeOwned + Send + Sync + 'static,
+        T: Loader<V, E>,
+    {
+        let permit = loader.admit().await;
+        if permit.is_err() {
+            self.handle(Input::SourceUnavailable);
+            self.await_fallback::<V>().await;
+        }
+        permit.map_err(CacheError::Load)
     }
 
     fn handle(&mut self, input: Input) {
@@ -153,6 +173,7 @@ impl FillRun<'_> {
             }
             L2Lookup::Void(bytes) => fill::L2Lookup::Outdated(bytes),
             L2Lookup::Nothing => fill::L2Lookup::Miss,
+            L2Lookup::Unknown => fill::L2Lookup::Unknown,
             L2Lookup::OnHold => fill::L2Lookup::OnHold,
         };
 
@@ -173,8 +194,7 @@ impl FillRun<'_> {
             });
             return !is_same && !value.lifespan.refresh_in.is_zero();
         }
-        let passes_filter = filter.is_none_or(|filter| value.value.downcast_ref().is_some_and(|value| filter(value)));
-        passes_filter && value.is_fresh()
+        passes_filter(filter, &*value.value) && value.is_fresh()
     }
 
     /// Lets readers use an aging value from L2, unless L1 has one that is as new.
@@ -190,31 +210,23 @@ impl FillRun<'_> {
         self.old = Some(entry);
     }
 
-    /// Whether L2 may have a stale value that this fill has missed. L2 may have timed out, and a node that has just
-    /// started cannot validate records until it has read their logs.
-    fn may_have_missed_fallback(&self) -> bool {
-        self.shared.namespace.stale_for.is_some()
-            && self.old.is_none()
-            && !self.machine.is_on_hold()
-            && matches!(self.lock_outcome, None | Some(LeaseOutcome::Present))
-    }
-
-    async fn look_for_fallback<V: DeserializeOwned + Send + Sync + 'static>(&mut self) {
-        if self.may_have_missed_fallback()
-            && let L2Lookup::Valid(value, _) = self.shared.read_l2::<V>(&self.name).await
-        {
-            self.offer_as_fallback(&value);
+    async fn find_fallback<V: DeserializeOwned + Send + Sync + 'static>(&mut self) {
+        let lookup = self.shared.read_l2::<V>(&self.name).await;
+        if let L2Lookup::Valid(value, _) = &lookup {
+            self.offer_as_fallback(value);
         }
+        let is_unknown = matches!(lookup, L2Lookup::Unknown);
+        self.handle(Input::FallbackRead { is_unknown });
     }
 
-    /// Delays an error briefly if L2 is known to have a record.
-    async fn await_unvalidated_record<V: DeserializeOwned + Send + Sync + 'static>(&mut self) {
-        for _ in 0..LATE_LOOKUPS {
-            if !self.may_have_missed_fallback() || self.lock_outcome.is_none() {
-                return;
+    /// Runs the reads that the machine still has scheduled after the load.
+    async fn await_fallback<V: DeserializeOwned + Send + Sync + 'static>(&mut self) {
+        while self.machine.poll_timeout() != Moment::NEVER {
+            tokio::time::sleep(self.time_to_next_tick()).await;
+            self.machine.tick(self.now());
+            if self.machine.poll() == Some(Action::FindFallback) {
+                self.find_fallback::<V>().await;
             }
-            tokio::time::sleep(STALE_WAIT).await;
-            self.look_for_fallback::<V>().await;
         }
     }
 
@@ -228,8 +240,7 @@ impl FillRun<'_> {
     {
         let mut loading = std::pin::pin!(loading);
         loop {
-            let delay = self.time_to_next_tick().min(STALE_WAIT);
-            if let Ok(loaded) = tokio::time::timeout(delay, &mut loading).await {
+            if let Ok(loaded) = tokio::time::timeout(self.time_to_next_tick(), &mut loading).await {
                 return self
                     .shared
                     .prepare(loaded.map_err(CacheError::Load)?)
@@ -247,7 +258,8 @@ impl FillRun<'_> {
                         .renew_lock(lock_name, self.machine.nonce(), FILL_CONFIG.lock_ttl)
                         .await;
                 }
-                _ => self.look_for_fallback::<V>().await,
+                Some(Action::FindFallback) => self.find_fallback::<V>().await,
+                _ => {}
             }
         }
     }
@@ -258,7 +270,6 @@ impl FillRun<'_> {
         shared
             .counters
             .count_load(shared.node.monotonic_now(), loaded.as_ref().err());
-        self.handle(Input::Loaded(loaded.is_ok()));
 
         let mut is_kept = false;
         let mut l2_write = None;
@@ -283,9 +294,11 @@ impl FillRun<'_> {
             let name = self.name;
             let nonce = self.machine.nonce();
             shared.node.tasks.spawn(async move {
+                let record = writer.seal_loaded(&name, place, &captured, &value);
+                let ttl = value.lifespan.usable_for;
                 match old_record {
-                    Some(old_record) => writer.replace(&name, nonce, place, &captured, &value, old_record).await,
-                    None => writer.store(&name, nonce, place, &captured, &value).await,
+                    Some(old_record) => writer.replace(name, nonce, old_record, record, ttl).await,
+                    None => writer.store(name, nonce, record, ttl).await,
                 }
             });
         }

@@ -10,7 +10,7 @@ use authmesh_proto::crypto::OpenError;
 use authmesh_proto::fill::{Lifespan, Place, STALE_TAG, refresh_lock_name};
 use authmesh_proto::ident::{EntryName, Epoch, Nonce, ScopeId};
 use authmesh_proto::node::{self, L2Validity};
-use authmesh_proto::record::{Record, RecordError, TagPosition};
+use authmesh_proto::record::{Content, Record, RecordError, Stored, TagPosition};
 use authmesh_proto::time::Unix;
 use serde::de::DeserializeOwned;
 
@@ -26,8 +26,10 @@ pub(super) enum L2Lookup<T> {
     Valid(T, Vec<u8>),
     /// The bytes of an invalid value, which a fill may replace.
     Void(Vec<u8>),
-    /// There is no value, or this node cannot tell whether the value is valid.
+    /// There is no value that this node can use, or Redis is down.
     Nothing,
+    /// The read has failed although Redis is up, or this node cannot tell yet whether the record is valid.
+    Unknown,
     /// The application is changing the data behind the key (`Cache::write`), so no value may be cached.
     OnHold,
 }
@@ -45,6 +47,7 @@ impl CacheState {
             L2Lookup::Void(bytes) => return L2Lookup::Void(bytes),
             L2Lookup::OnHold => return L2Lookup::OnHold,
             L2Lookup::Nothing => return L2Lookup::Nothing,
+            L2Lookup::Unknown => return L2Lookup::Unknown,
         };
 
         let Ok(value) = json::deserialize::<V>(&record.value) else {
@@ -72,13 +75,15 @@ impl CacheState {
         let node = &*self.node;
         let read = node.machine().begin_read(node.now(), *name);
         let Some(read) = read else { return L2Lookup::Nothing };
-        let Some(StoreRead {
-            head: Some(head),
-            value: Some(value),
-        }) = node.call_l2_if_responsive("read", node.ports.store.read(*name)).await
-        else {
-            return L2Lookup::Nothing;
+        let (head, value) = match node.call_l2_if_responsive("read", node.ports.store.read(*name)).await {
+            Some(StoreRead {
+                head: Some(head),
+                value: Some(value),
+            }) => (head, value),
+            None if node.log_error().is_none() => return L2Lookup::Unknown,
+            _ => return L2Lookup::Nothing,
         };
+
         let open = |place, expires, sealed: &[u8]| {
             Record::open(&node.codec.sealer(), name, place, expires, sealed).map_err(|error| {
                 // The encryption key was removed from the key ring on purpose, so the value may be replaced.
@@ -115,8 +120,23 @@ impl CacheState {
                 tracing::warn!(target: "authmesh::audit", %error, "a value in L2 has an unknown format; treating it as a miss");
                 L2Lookup::Nothing
             }
+            L2Validity::Miss if place_of_record(&value) == Some(head.place()) => L2Lookup::Unknown,
             L2Validity::Miss => L2Lookup::Nothing,
         }
+    }
+
+    /// A record does not count if its invalidation is already on the way to Redis.
+    pub(super) async fn has_record(&self, name: &EntryName) -> bool {
+        let node = &*self.node;
+        if !self.namespace.l2
+            || !node.coherence().is_coherent()
+            || node.machine().begin_read(node.now(), *name).is_none()
+        {
+            return false;
+        }
+
+        let read = node.call_l2_if_responsive("read", node.ports.store.read(*name)).await;
+        read.and_then(|read| place_of_record(&read.value?)).is_some()
     }
 
     fn lifespan_of(&self, record: &Record, expires: Unix, now: Unix) -> Lifespan {
@@ -141,52 +161,49 @@ impl CacheState {
         self.node.acquire_lock(*name, nonce, stale, FILL_CONFIG.lock_ttl).await
     }
 
-    /// Stores a loaded value, if the lock is still ours. `captured` has the log positions from before the load.
-    pub(super) async fn store(
+    /// The record of a loaded value, or `None` if the value does not fit L2. `captured` is from before the load.
+    pub(super) fn seal_loaded(
         &self,
         name: &EntryName,
-        nonce: Nonce,
         place: Place,
         captured: &FillCapture,
         value: &PreparedValue,
-    ) {
-        if value.fits_l2() {
-            let sealed = self.seal(name, place, |tag| captured.applied[tag.slot().channel.index()], value);
-            let call = self
-                .node
-                .ports
-                .store
-                .store(*name, nonce, sealed, value.lifespan.usable_for);
-            self.node.call_l2("store", call).await;
+    ) -> Option<Vec<u8>> {
+        value
+            .fits_l2()
+            .then(|| self.seal(name, place, |tag| captured.applied[tag.slot().channel.index()], value))
+    }
+
+    /// Replaces the lock with the record, if the lock is still ours.
+    pub(super) async fn store(&self, name: EntryName, nonce: Nonce, record: Option<Vec<u8>>, ttl: Duration) {
+        let node = &self.node;
+        if let Some(record) = record {
+            node.call_l2("store", node.ports.store.store(name, nonce, record, ttl))
+                .await;
         } else {
-            self.node.release_lock(*name, nonce).await;
+            node.release_lock(name, nonce).await;
         }
     }
 
-    /// Stores a refreshed value, if L2 still has `old_record`, and releases the refresh lock.
+    /// Stores a refreshed record, if L2 still has `old_record`, and releases the refresh lock.
     pub(super) async fn replace(
         &self,
-        name: &EntryName,
+        name: EntryName,
         nonce: Nonce,
-        place: Place,
-        captured: &FillCapture,
-        value: &PreparedValue,
         old_record: Vec<u8>,
+        record: Option<Vec<u8>>,
+        ttl: Duration,
     ) {
-        if value.fits_l2() {
-            let sealed = self.seal(name, place, |tag| captured.applied[tag.slot().channel.index()], value);
-            let call = self
-                .node
-                .ports
-                .store
-                .replace(*name, old_record, sealed, value.lifespan.usable_for);
-            self.node.call_l2("store", call).await;
+        let node = &self.node;
+        if let Some(record) = record {
+            node.call_l2("store", node.ports.store.replace(name, old_record, record, ttl))
+                .await;
         } else {
             // Deletes the old record, which must not be served stale now that the source has a newer value.
-            self.acquire_lock(name, nonce, Some(old_record)).await;
-            self.node.release_lock(*name, nonce).await;
+            self.acquire_lock(&name, nonce, Some(old_record)).await;
+            node.release_lock(name, nonce).await;
         }
-        self.node.release_lock(refresh_lock_name(*name), nonce).await;
+        node.release_lock(refresh_lock_name(name), nonce).await;
     }
 
     pub(super) async fn store_if_absent(&self, name: &EntryName, value: &PreparedValue) -> Result<bool, PortError> {
@@ -212,7 +229,7 @@ impl CacheState {
             L2Lookup::Valid((_, lifespan), bytes) if lifespan.fresh_for.is_zero() => Some(bytes),
             L2Lookup::Valid(..) | L2Lookup::OnHold => return Ok(false),
             L2Lookup::Void(bytes) => Some(bytes),
-            L2Lookup::Nothing => None,
+            L2Lookup::Nothing | L2Lookup::Unknown => None,
         };
         let sealed = self.seal(name, head.place(), applied, value);
         store
@@ -264,4 +281,10 @@ impl CacheState {
             .seal(&self.node.codec.sealer(), name, place, expires, self.node.codec.nonce())
             .encode()
     }
+}
+
+/// `None` if the bytes are a lock, a hold or malformed.
+fn place_of_record(bytes: &[u8]) -> Option<Place> {
+    let stored = Stored::decode(bytes).ok()?;
+    matches!(stored.content, Content::Record { .. }).then_some((stored.epoch, stored.generation))
 }

@@ -1,5 +1,6 @@
 //! The trait through which a cache loads a missing value from its source.
 
+use std::any::Any;
 use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,6 +10,10 @@ use super::fill::FILL_CONFIG;
 
 /// Decides whether a value from L2, or from another caller's concurrent load, is acceptable.
 pub(crate) type ValueFilter<V> = Arc<dyn Fn(&V) -> bool + Send + Sync>;
+
+pub(super) fn passes_filter<V: 'static>(filter: Option<&ValueFilter<V>>, value: &(dyn Any + Send + Sync)) -> bool {
+    filter.is_none_or(|filter| value.downcast_ref().is_some_and(|value| filter(value)))
+}
 
 /// Loads a value, decides which cached values are acceptable, and controls when the load may start. If the load fails,
 /// all waiting callers get the error `E`.
@@ -24,6 +29,14 @@ pub(crate) trait Loader<V, E>: Send + 'static {
     /// How long to wait for the load of another node before this loader runs too.
     fn wait_timeout(&self) -> Duration {
         FILL_CONFIG.wait
+    }
+
+    /// Called if L2 has a record that this node could not read or validate. Other nodes may serve that record.
+    fn on_record_in_l2(&self) {}
+
+    /// Whether the error is the source's own response, for which no stale value may stand in.
+    fn is_rejection(_error: &E) -> bool {
+        false
     }
 
     /// Waits for a permit. This runs before the node takes the single-flight lock, so a long wait blocks no other node.

@@ -218,9 +218,9 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
         self.shared.usable_entry(name)?.value()
     }
 
-    /// Whether L2 has a value, even a stale one.
+    /// Whether L2 has a record, even one that is stale or that only other nodes can validate.
     pub(crate) async fn is_in_l2(&self, name: &EntryName) -> bool {
-        matches!(self.shared.read_l2::<V>(name).await, l2::L2Lookup::Valid(..))
+        self.shared.has_record(name).await
     }
 
     /// Whether L1 has an entry of this name, valid or not.
@@ -291,7 +291,10 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
             // is also bound to the L2 generation, whose change outdates all L2 values of the channel.
             Some(LeaseOutcome::Taken(epoch, l2_generation)) if applied_epoch == Some(epoch) => {
                 let log_version = (epoch, l2_generation);
-                self.shared.store(&name, nonce, log_version, &captured, &prepared).await;
+                let record = self.shared.seal_loaded(&name, log_version, &captured, &prepared);
+                self.shared
+                    .store(name, nonce, record, prepared.lifespan.usable_for)
+                    .await;
             }
             // This value may be outdated: its source is being written, or another writer has stored a value or has the
             // lock.

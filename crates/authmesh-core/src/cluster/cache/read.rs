@@ -8,7 +8,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::flight::Waiter;
-use super::loader::ClosureLoader;
+use super::loader::{ClosureLoader, passes_filter};
 use super::{Cache, CacheState, CacheValue, Entry, Loader};
 use crate::base::error::CacheError;
 
@@ -24,19 +24,24 @@ pub struct CacheRead<V> {
     pub is_stale: bool,
 }
 
-struct Served {
+struct ReadOutcome {
     entry: Arc<Entry>,
-    /// Whether this is the old value of a refresh, which was checked after the caller had arrived.
-    is_fallback: bool,
-    is_stale: bool,
+    kind: ValueKind,
 }
 
-impl Served {
+/// `Aging` and `Stale` are the old value of a refresh, which was checked after the caller had arrived.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum ValueKind {
+    Fresh,
+    Aging,
+    Stale,
+}
+
+impl ReadOutcome {
     const fn fresh(entry: Arc<Entry>) -> Self {
         Self {
             entry,
-            is_fallback: false,
-            is_stale: false,
+            kind: ValueKind::Fresh,
         }
     }
 
@@ -90,8 +95,8 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
         let hit = self.shared.lookup_l1(key.as_ref(), |entry, now| {
             (!entry.is_aging(now)).then(|| Arc::clone(entry))
         });
-        let served = match hit {
-            Ok(entry) => Served::fresh(entry),
+        let outcome = match hit {
+            Ok(entry) => ReadOutcome::fresh(entry),
             Err(name) => Box::pin(self.read(name, ClosureLoader(load))).await?,
         };
 
@@ -100,11 +105,11 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
             .node
             .now()
             .wall
-            .saturating_sub(served.entry.summary.filled_at);
+            .saturating_sub(outcome.entry.summary.filled_at);
         Ok(CacheRead {
-            value: served.value()?,
+            value: outcome.value()?,
             age: Duration::from_secs(age),
-            is_stale: served.is_stale,
+            is_stale: outcome.kind == ValueKind::Stale,
         })
     }
 
@@ -121,7 +126,7 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
         &self,
         name: EntryName,
         loader: T,
-    ) -> Result<Served, CacheError<E>> {
+    ) -> Result<ReadOutcome, CacheError<E>> {
         let shared = &self.shared;
         let now = shared.node.monotonic_now();
         if let Some(entry) = shared.fallback(&name)
@@ -134,26 +139,26 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
         }
 
         let filter = loader.value_filter();
-        let is_acceptable = |entry: &Entry| {
-            filter
-                .as_ref()
-                .is_none_or(|filter| entry.value.downcast_ref().is_some_and(|value| filter(value)))
-        };
         let (waiter, unused_loader) = self.join_or_start(name, loader);
-        let served = shared.await_flight(&name, waiter).await?;
+        let outcome = shared.await_flight(&name, waiter).await?;
 
         // A caller that joined a flight tries again if its filter rejects the value, or if a tag of the value was
         // invalidated, perhaps before this caller arrived.
-        let Some(loader) = unused_loader else { return Ok(served) };
-        if served.is_fallback || (served.entry.is_current(&shared.node.validity) && is_acceptable(&served.entry)) {
-            return Ok(served);
+        let Some(loader) = unused_loader else {
+            return Ok(outcome);
+        };
+        if outcome.kind != ValueKind::Fresh
+            || (outcome.entry.is_current(&shared.node.validity)
+                && passes_filter(filter.as_ref(), &*outcome.entry.value))
+        {
+            return Ok(outcome);
         }
         let (waiter, unused_loader) = self.join_or_start(name, loader);
-        let served = shared.await_flight(&name, waiter).await?;
-        if unused_loader.is_some() && !is_acceptable(&served.entry) {
+        let outcome = shared.await_flight(&name, waiter).await?;
+        if unused_loader.is_some() && !passes_filter(filter.as_ref(), &*outcome.entry.value) {
             return Err(CacheError::NoAnswer);
         }
-        Ok(served)
+        Ok(outcome)
     }
 }
 
@@ -163,7 +168,7 @@ impl CacheState {
         &self,
         name: &EntryName,
         mut waiter: Waiter,
-    ) -> Result<Served, CacheError<E>> {
+    ) -> Result<ReadOutcome, CacheError<E>> {
         let mut old = self.fallback(name);
         if old.is_none() && self.namespace.serves_stale() {
             old = waiter.refreshed_entry().await;
@@ -172,7 +177,7 @@ impl CacheState {
         if let Some(old) = &old {
             let wait = old.refresh_wait(self.node.monotonic_now());
             if let Ok(Ok(entry)) = tokio::time::timeout(wait, waiter.result::<E>()).await {
-                return Ok(Served::fresh(entry));
+                return Ok(ReadOutcome::fresh(entry));
             }
             // Checked after the wait, during which the value may have been invalidated.
             if self.may_fall_back_on(old) {
@@ -181,7 +186,7 @@ impl CacheState {
         }
 
         match waiter.result().await {
-            Ok(entry) => Ok(Served::fresh(entry)),
+            Ok(entry) => Ok(ReadOutcome::fresh(entry)),
             // The flight may have found a stale value and failed before this caller noticed.
             Err(error) => self.fallback(name).map(|old| self.serve_fallback(old)).ok_or(error),
         }
@@ -208,18 +213,15 @@ impl CacheState {
         may_serve && entry.is_current(&self.node.validity)
     }
 
-    fn serve_fallback(&self, entry: Arc<Entry>) -> Served {
-        let is_stale = self.node.monotonic_now() >= entry.until;
-        if is_stale {
+    fn serve_fallback(&self, entry: Arc<Entry>) -> ReadOutcome {
+        let kind = if self.node.monotonic_now() >= entry.until {
             self.counters.stale.add();
+            ValueKind::Stale
         } else {
             self.counters.hits.add();
-        }
+            ValueKind::Aging
+        };
         entry.count_hit();
-        Served {
-            entry,
-            is_fallback: true,
-            is_stale,
-        }
+        ReadOutcome { entry, kind }
     }
 }

@@ -93,8 +93,8 @@ pub(crate) struct ProviderRequest {
     is_known: bool,
     /// Decides whether a response in L2 is fresh enough for the caller. `None` if the request bypasses the caches.
     l2_filter: Option<ValueFilter<ProviderResponse>>,
-    /// Whether L2 had a response that was not fresh enough for the caller.
-    l2_was_too_old: Arc<AtomicBool>,
+    /// Whether L2 had a response that the caller could not use.
+    l2_had_response: Arc<AtomicBool>,
 }
 
 impl Upstream {
@@ -112,7 +112,7 @@ impl Upstream {
             name,
             is_known,
             l2_filter: None,
-            l2_was_too_old: Arc::default(),
+            l2_had_response: Arc::default(),
         }
     }
 
@@ -126,13 +126,13 @@ impl Upstream {
     ) -> Result<Arc<ProviderResponse>, ProviderError> {
         let upstream = Arc::clone(self);
         let node = Arc::clone(&request.node);
-        let l2_was_too_old = Arc::clone(&request.l2_was_too_old);
+        let l2_had_response = Arc::clone(&request.l2_had_response);
         request.l2_filter = Some(Arc::new(move |response: &ProviderResponse| {
             let is_fresh = freshness.is_met_by(response, &upstream.rules, node.issuer_now(upstream.issuer()));
             match is_fresh {
                 // The node warns if a provider reports every token as inactive. A response from L2 disproves that too.
                 true => upstream.record_active(&node),
-                false => l2_was_too_old.store(true, Ordering::Release),
+                false => l2_had_response.store(true, Ordering::Release),
             }
             is_fresh
         }));
@@ -267,7 +267,7 @@ impl ProviderRequest {
 
     /// Whether this node has seen the token as active, or found even a stale response for it in L2 or in L1.
     fn was_active(&self) -> bool {
-        self.is_known || self.l2_was_too_old.load(Ordering::Acquire) || self.upstream.responses.holds(&self.name)
+        self.is_known || self.l2_had_response.load(Ordering::Acquire) || self.upstream.responses.holds(&self.name)
     }
 
     /// Records that the token is inactive. The cluster gets an invalidation only if the token was once active, because
@@ -295,6 +295,14 @@ impl Loader<ProviderResponse, ProviderError> for ProviderRequest {
     /// How long to wait for another node's call. If that node dies, the wait ends earlier, when its lock expires.
     fn wait_timeout(&self) -> Duration {
         self.upstream.rules.hard_timeout
+    }
+
+    fn on_record_in_l2(&self) {
+        self.l2_had_response.store(true, Ordering::Release);
+    }
+
+    fn is_rejection(error: &ProviderError) -> bool {
+        matches!(error, ProviderError::Inactive)
     }
 
     async fn admit(&mut self) -> Result<CallPermit, ProviderError> {

@@ -215,7 +215,7 @@ impl Upstream {
         let response = self.responses.cached_or_stale(name)?;
         let age = response.stale_age(&self.rules, now)?;
 
-        // If this node could not read L2 when the provider said "inactive", it did not know of a record to invalidate.
+        // A request can copy the record of an inactive token from L2 before `catch_up` has found it.
         let inactive_for = self.inactive.called_at(name).map(|at| now.boot.since(at));
         if inactive_for.is_some_and(|time| time.as_secs() <= age.as_secs()) {
             self.invalidate_everywhere(node, *name);
