@@ -42,7 +42,7 @@ pub(super) struct Attempts {
     last: Option<(Instant, Result<MapReport, PortError>)>,
     /// The highest epoch in which a Sentinel has named the known primary.
     epoch: u64,
-    /// The last replies had no winner. A check reaches too few servers to end that.
+    /// The last replies had no winner, or a loser with a higher epoch. A check reaches too few servers to end that.
     is_disputed: bool,
     backoff: Duration,
     retry_at: Option<Instant>,
@@ -233,6 +233,17 @@ impl Link {
                 return Err(error);
             }
         };
+
+        // The majority may consist of strays, and only an operator can tell.
+        let outvoted = poll.reports.iter().find(|other| other.epoch > report.epoch);
+        attempts.is_disputed = outvoted.is_some();
+        schedule.warning = outvoted.map(|other| {
+            format!(
+                "{other}, but most Sentinels name {} in epoch {}",
+                report.map, report.epoch
+            )
+        });
+
         schedule.resolutions += 1;
         self.set_map(report.map.clone());
         Ok(report.clone())

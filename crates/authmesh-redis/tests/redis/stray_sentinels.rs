@@ -79,7 +79,7 @@ async fn counting_relay(sentinel: &RedisServer) -> (Relay, Arc<AtomicUsize>) {
 
 #[tokio::test]
 async fn two_sentinels_outvote_a_faster_one_with_a_higher_epoch() {
-    let site = Site::start("0", "7").await;
+    let mut site = Site::start("0", "7").await;
     let distant = Relay::to(site.sentinels[1].address()).await;
     distant.delay_connections(Duration::from_millis(700));
     let config = config(&site.all()[..2]).seeds([distant.url("redis")]).unwrap();
@@ -88,9 +88,17 @@ async fn two_sentinels_outvote_a_faster_one_with_a_higher_epoch() {
     assert_eq!(head(&adapter).await, site.head);
     site.assert_stays(&adapter).await;
 
+    let warning = adapter.address_warning().unwrap();
+    assert!(warning.contains("in epoch 7, but most Sentinels"), "{warning}");
     let report = survey(&patient(config)).await.unwrap();
     assert_eq!(report.servers[0].address, site.primary.address().to_string());
     assert_eq!(report.failed_servers()[0].address, site.stray.address().to_string());
+
+    site.stray.kill();
+    eventually("the warning has ended", async || {
+        adapter.heads().await.is_ok() && adapter.address_warning().is_none()
+    })
+    .await;
 }
 
 #[tokio::test]

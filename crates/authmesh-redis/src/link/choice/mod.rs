@@ -41,6 +41,11 @@ impl Candidate<'_> {
     fn rank(&self) -> (usize, u64) {
         (self.votes.len(), self.best.epoch)
     }
+
+    /// Without IDs, a whole group of Sentinels behind one address has one vote. A stray Sentinel knows no others.
+    fn is_alone(&self) -> bool {
+        self.votes.len() == 1 && (self.best.server_id.is_some() || self.best.known_sentinels <= 1)
+    }
 }
 
 /// `silent` is the number of configured addresses at which a server did not reply, or rejected the node.
@@ -61,7 +66,7 @@ pub(crate) fn choose<'a>(reports: &'a [MapReport], silent: usize, current: Optio
     };
     let incumbent = candidates.iter().find(|candidate| candidate.is_current);
     let votes_to_stay = silent + incumbent.map_or(0, |candidate| candidate.votes.len());
-    let lowers_epoch_alone = winner.votes.len() == 1 && winner.best.epoch < current.epoch;
+    let lowers_epoch_alone = winner.is_alone() && winner.best.epoch < current.epoch;
     if winner.votes.len() > votes_to_stay && winner.best.is_healthy && !lowers_epoch_alone {
         Choice::Move(winner.best)
     } else {

@@ -89,6 +89,23 @@ fn equal_replies_without_an_id_count_once_for_each_address() {
 }
 
 #[test]
+fn a_group_without_ids_can_lower_the_epoch() {
+    let map = primary(1);
+    for (id, known_sentinels, silent, expected) in [
+        (None, 3, 0, "2"),
+        (None, 3, 1, "wait"),
+        (None, 1, 0, "wait"),
+        (Some(1), 3, 0, "wait"),
+    ] {
+        let reports = [MapReport {
+            known_sentinels,
+            ..report(id, primary(2), 0)
+        }];
+        assert_eq!(describe(choose(&reports, silent, current(&map, 5, true))), expected);
+    }
+}
+
+#[test]
 fn a_cluster_stays_the_same_through_failovers_but_not_through_a_retired_replica() {
     let map = cluster(&[&[1, 2], &[3, 4]]);
     for (reported, expected) in [
