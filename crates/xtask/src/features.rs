@@ -23,7 +23,13 @@ pub(crate) fn check(workspace: &Workspace, tools: &Tools) -> Result<()> {
             false => Err(Error(format!("`cargo tree` failed:\n{}", output.stderr))),
         }
     };
-    let programs = list(&["--edges=no-dev"])? + &list(&["--edges=no-dev", "--package=xtask"])?;
+
+    let server = list(&[
+        "--edges=no-dev",
+        "--package=authmesh-server",
+        "--package=authmesh-test-features",
+    ])?;
+    let programs = server + &list(&["--edges=no-dev", "--package=xtask"])?;
     let differences = find_differences(&programs, &list(&["--workspace"])?);
     match differences.is_empty() {
         true => Ok(()),
