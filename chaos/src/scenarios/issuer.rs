@@ -342,7 +342,7 @@ async fn garbage(scenario: &mut RunningScenario) {
         scenario.check(all_accepted, "keys-lost", || {
             format!("after {name}, the nodes answered {decisions:?}")
         });
-        scenario.end_fault(fault, format!("sent {} times", idp.jwks_requests() - calls_before));
+        scenario.end_fault(fault, format!("fetches: {}", idp.jwks_requests() - calls_before));
         let calls_before = idp.jwks_requests();
         idp.behave(MockBehavior::Normal);
         force_refresh(scenario, 0, async || idp.jwks_requests() > calls_before).await;
