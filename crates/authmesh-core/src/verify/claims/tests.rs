@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use crate::base::error::VerifyError;
 use crate::verify::claims::{self, Claims};
-use crate::verify::policy::Rules;
+use crate::verify::policy::{OwnRules, Rules};
 
 const NOW: u64 = 1_800_000_000;
 const LEEWAY: u64 = 30;
@@ -372,4 +372,64 @@ fn a_token_for_another_api_is_rejected_once_an_api_is_named() {
     );
     rules.set_audiences(vec!["web".into()]);
     assert_eq!(accepted(&rules), [true; 5]);
+}
+
+/// The columns are the verdict's subject or the error, the user into whose revocation those of single tokens may
+/// collapse, and the user whom a service signs out with these claims. "-" is no user.
+#[test]
+fn each_purpose_finds_the_user_by_its_own_rule() {
+    let standard = &rules();
+    let named = &rules().named_claim("subject", "/uid");
+    let preset = &rules().named_by_preset("subject", "/uid");
+    let [own, own_named, own_nested] =
+        &[rules(), named.clone(), rules().named_claim("subject", "/sub/id")].map(|mut rules| {
+            rules.set_own(OwnRules::default());
+            rules
+        });
+
+    #[rustfmt::skip]
+    let cases = [
+        (standard,   json!({}),                 ["alice",         "alice", "alice"]),
+        (standard,   json!({"sub": null}),      ["-",             "-",     "-"]),
+        (standard,   json!({"sub": ""}),        ["",              "-",     "-"]),
+        (standard,   json!({"sub": 7}),         ["invalid_claim", "-",     "7"]),
+        (named,      json!({"uid": "u"}),       ["u",             "u",     "u"]),
+        (named,      json!({}),                 ["alice",         "-",     "alice"]),
+        (named,      json!({"uid": ""}),        ["",              "-",     "alice"]),
+        (named,      json!({"uid": 7}),         ["wrong_claim",   "7",     "7"]),
+        (named,      json!({"uid": 7.5}),       ["wrong_claim",   "-",     "alice"]),
+        (preset,     json!({}),                 ["alice",         "alice", "alice"]),
+        (preset,     json!({"uid": ""}),        ["",              "-",     "alice"]),
+        (own,        json!({"sub": 7}),         ["7",             "7",     "7"]),
+        (own,        json!({"sub": ""}),        ["missing_claim", "-",     "-"]),
+        (own_named,  json!({"uid": 7}),         ["7",             "7",     "7"]),
+        (own_named,  json!({}),                 ["missing_claim", "-",     "-"]),
+        (own_named,  json!({"uid": 7.5}),       ["wrong_claim",   "-",     "-"]),
+        (own_nested, json!({"sub": {"id": 7}}), ["7",             "7",     "7"]),
+        (own_nested, json!({"sub": "7"}),       ["missing_claim", "7",     "7"]),
+        // JavaScript has rounded the named claim.
+        (own_named,  json!({"uid": 1e19, "sub": "10000000000000000001"}), ["wrong_claim", "-", "10000000000000000001"]),
+    ];
+    for (rules, changes, expected) in cases {
+        let token = valid_claims(changes);
+        let original = token.as_object().unwrap();
+        let completed = claims::complete(rules, original).ok().flatten();
+        let completed = completed.as_ref().unwrap_or(original);
+
+        let verified = claims::check(rules, None, NOW, original);
+        let collapsed = claims::user(&rules.claims, completed, completed.get("sub").and_then(Value::as_str));
+        let signed_out = claims::CallerIds::read(rules, original).user.pop();
+
+        let verified = match &verified {
+            Ok(claims) => claims.subject.as_deref(),
+            Err(error) => Some(error.code()),
+        };
+        let found = [verified, collapsed.as_deref(), signed_out.as_deref()];
+        assert_eq!(
+            found.map(|user| user.unwrap_or("-")),
+            expected,
+            "{token} {:?}",
+            rules.claims
+        );
+    }
 }
