@@ -1,14 +1,15 @@
 //! Issuers whose keys are in the node's own configuration.
 
 use std::path::PathBuf;
-use std::sync::Arc;
+
+use authmesh_proto::keys::KeyPolicy;
 
 use super::Builder;
 use crate::base::error::BuildError;
 use crate::setup::key_files::{KeyFiles, keys_of};
 use crate::setup::reload::WatchedFiles;
 use crate::setup::secrets::secret_warning;
-use crate::verify::issuer::{LocalKey, NoJwks};
+use crate::verify::issuer::LocalKey;
 use crate::verify::policy::Rules;
 
 impl Builder {
@@ -55,7 +56,9 @@ impl Builder {
     pub(super) fn with_local_keys(mut self, issuer: &str, keys: Vec<LocalKey>, rules: Rules) -> Self {
         warn_of_secrets(issuer, &keys);
         self.local_keys.insert(issuer.to_owned(), keys);
-        self.issuer(issuer, Arc::new(NoJwks), rules)
+        self.issuers
+            .push((issuer.to_owned(), None, KeyPolicy::default(), rules));
+        self
     }
 }
 

@@ -35,6 +35,8 @@ use crate::verify::verifier::VerifierState;
 
 pub use own_tokens::OwnTokens;
 
+type IssuerSettings = (String, Option<Arc<dyn KeySource>>, KeyPolicy, Rules);
+
 type StartStep = Box<dyn FnOnce(Builder) -> Result<Builder, BuildError> + Send>;
 
 type StartedStep = Box<dyn FnOnce(&AuthMesh) + Send>;
@@ -64,8 +66,8 @@ pub struct Builder {
     gossip_config: GossipConfig,
     clock: Arc<dyn Clock>,
     entropy: Arc<dyn Entropy>,
-    issuers: Vec<(String, Arc<dyn KeySource>, KeyPolicy, Rules)>,
-    /// The keys of those `issuers` that have no JWKS.
+    issuers: Vec<IssuerSettings>,
+    /// The keys of those `issuers` that have no key source.
     local_keys: BTreeMap<String, Vec<LocalKey>>,
     templates: Vec<(IssuerTemplate, Factory, KeyPolicy, Rules)>,
     upstreams: Vec<(String, Arc<dyn TokenSource>, UpstreamRules)>,
@@ -317,7 +319,7 @@ impl Builder {
         keys: KeyPolicy,
         rules: Rules,
     ) -> Self {
-        self.issuers.push((url.into(), source, keys, rules));
+        self.issuers.push((url.into(), Some(source), keys, rules));
         self
     }
 

@@ -151,11 +151,10 @@ impl Builder {
         };
         let mut issuers = BTreeMap::new();
         for (url, source, key_policy, rules) in self.issuers {
-            let issuer = new_issuer(&url, source, key_policy)?.with_claims(&rules.claims);
-            let issuer = Arc::new(match self.local_keys.get(&url) {
-                Some(keys) => issuer.with_local_keys(&node, keys),
-                None => issuer,
-            });
+            let issuer = Arc::new(new_issuer(&url, source, key_policy)?.with_claims(&rules.claims));
+            if let Some(keys) = self.local_keys.get(&url) {
+                issuer.set_local_keys(&node, keys);
+            }
             registry.add(&issuer);
             if issuers.insert(Arc::clone(&issuer.url), issuer).is_some() {
                 return Err(BuildError::new("issuers", format!("{url} is configured twice")));
@@ -164,7 +163,7 @@ impl Builder {
         }
         let mut logout_issuers = BTreeMap::new();
         for (url, (source, key_policy)) in self.logout_keys {
-            let issuer = Arc::new(new_issuer(&url, source, key_policy)?.for_logout_only());
+            let issuer = Arc::new(new_issuer(&url, Some(source), key_policy)?.for_logout_only());
             registry.add(&issuer);
             logout_issuers.insert(Arc::clone(&issuer.url), issuer);
         }
@@ -260,7 +259,7 @@ impl Builder {
         let issuer_count = issuers.len() + logout_issuers.len();
         for issuer in issuers.values().chain(logout_issuers.values()) {
             issuer.register_clock(&node);
-            if issuer.has_local_keys {
+            if !issuer.has_source() {
                 continue;
             }
             let delay = first_fetch_delay(issuer_count, u32::from_ne_bytes(node.random()));

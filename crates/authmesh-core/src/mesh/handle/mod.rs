@@ -483,7 +483,7 @@ impl AuthMesh {
         let shared = &self.0.shared;
         let logout_only = shared.logout_issuers.get(issuer).cloned();
         let issuer = logout_only.or_else(|| shared.issuer(issuer));
-        let issuer = issuer.filter(|issuer| !issuer.has_local_keys)?;
+        let issuer = issuer.filter(|issuer| issuer.has_source())?;
         Some(issuer.refresh(&shared.node).await)
     }
 

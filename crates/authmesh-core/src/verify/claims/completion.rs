@@ -1,10 +1,8 @@
 //! Gives a token the standard claims that its issuer omits or keeps elsewhere. Later steps see an ordinary token.
 
-use std::borrow::Cow;
-
 use serde_json::{Map, Value};
 
-use super::{claim, named};
+use super::{claim, ids, named};
 use crate::base::error::VerifyError;
 use crate::verify::policy::{AUDIENCE, OwnRules, Rules};
 
@@ -49,33 +47,15 @@ fn add_omitted(own: &OwnRules, claims: &mut Map<String, Value>) -> Result<(), Ve
     Ok(())
 }
 
-/// Writes each ID as a string into its standard claim. The user's ID is required.
+/// Writes each ID as a string into its standard claim.
 fn add_ids(rules: &Rules, original: &Map<String, Value>, claims: &mut Map<String, Value>) -> Result<(), VerifyError> {
-    let name = |pointer: &str| pointer.trim_start_matches('/').to_owned();
-    let read = |pointer: &str| {
-        let to_id = |value| id_text(value).ok_or_else(|| VerifyError::WrongClaim(name(pointer)));
-        named::at(original, pointer).map(to_id).transpose()
-    };
-    let user_pointer = rules.claims.pointer("subject").unwrap_or("/sub");
-    let user = read(user_pointer)?.filter(|id| !id.is_empty());
-    let user = user.ok_or_else(|| VerifyError::MissingClaim(name(user_pointer)))?;
-    let session = read(rules.claims.pointer("session").unwrap_or("/sid"))?;
     for (name, id) in [
-        ("sub", Some(user)),
-        ("sid", session),
-        ("client_id", read("/client_id")?),
-        ("jti", read("/jti")?),
+        ("sub", ids::USER.for_completion(&rules.claims, original)?),
+        ("sid", ids::SESSION.for_completion(&rules.claims, original)?),
+        ("client_id", ids::id_at(original, "/client_id")?),
+        ("jti", ids::id_at(original, "/jti")?),
     ] {
         claims.extend(id.map(|id| (name.to_owned(), id.into())));
     }
     Ok(())
-}
-
-/// A string, or an integer in decimal. A fraction has several spellings, of which a revocation would match only one.
-pub(super) fn id_text(value: &Value) -> Option<Cow<'_, str>> {
-    match value {
-        Value::String(id) => Some(id.into()),
-        Value::Number(id) if !id.is_f64() => Some(id.to_string().into()),
-        _ => None,
-    }
 }

@@ -4,6 +4,7 @@ mod binding;
 mod caller;
 mod completion;
 mod forms;
+mod ids;
 mod kind;
 mod named;
 mod rule;
@@ -21,14 +22,14 @@ use serde_json::{Map, Value};
 use crate::base::error::VerifyError;
 use crate::jose::CompactJws;
 use crate::jose::json::{JsonError, parse_object};
-use crate::verify::policy::{AUDIENCE, ClaimNames, Rules};
+use crate::verify::policy::{AUDIENCE, Rules};
 
 pub use binding::Binding;
 pub(crate) use caller::CallerIds;
 pub(crate) use completion::complete;
-use completion::id_text;
 pub(crate) use forms::IdFormats;
 pub use forms::RevocationWarning;
+pub(crate) use ids::user;
 pub(crate) use kind::TokenKind;
 pub(crate) use named::read_at;
 pub use named::{NamedClaims, claim_has};
@@ -200,15 +201,15 @@ pub(crate) fn check_as(
         }
     }
     kind.check(rules, original)?;
+
     let client = match text(claims, "client_id")? {
         None => text(claims, "azp")?,
         client => client,
     };
     let mut other_ids = Vec::new();
-    let mut read_id = |name, kind, standard| named_or_standard(rules, claims, name, kind, standard, &mut other_ids);
-    let subject = read_id("subject", ScopeKind::Subject, text(claims, "sub")?)?;
-    let client = read_id("client", ScopeKind::Client, client)?;
-    let session = read_id("session", ScopeKind::Session, text(claims, "sid")?)?;
+    let subject = ids::USER.for_verdict(rules, claims, text(claims, "sub")?, &mut other_ids)?;
+    let client = ids::CLIENT.for_verdict(rules, claims, client, &mut other_ids)?;
+    let session = ids::SESSION.for_verdict(rules, claims, text(claims, "sid")?, &mut other_ids)?;
     if let Some(pointer) = &rules.also_subject
         && let Some(Value::String(second_id)) = named::at(claims, pointer)
         && subject.as_deref() != Some(second_id.as_str())
@@ -230,41 +231,6 @@ pub(crate) fn check_as(
         binding,
         completed,
     })
-}
-
-/// Reads an ID from the claim that the rules configure under the alias `name`, or else returns `standard`, the value of
-/// the standard claim. If the two differ, `standard` is added to `other_ids`.
-fn named_or_standard(
-    rules: &Rules,
-    claims: &Map<String, Value>,
-    name: &str,
-    kind: ScopeKind,
-    standard: Option<Box<str>>,
-    other_ids: &mut Vec<(ScopeKind, Box<str>)>,
-) -> Result<Option<Box<str>>, VerifyError> {
-    let pointer = rules.claims.pointer(name);
-    let Some(value) = pointer.and_then(|pointer| named::at(claims, pointer)) else {
-        return Ok(standard);
-    };
-    let id = id_text(value).filter(|_| value.is_string() || rules.own.is_some());
-    let id = id.ok_or_else(|| VerifyError::WrongClaim(name.to_owned()))?;
-    let overridden = standard.filter(|standard| **standard != *id);
-    other_ids.extend(overridden.map(|id| (kind, id)));
-    Ok(Some(id.into()))
-}
-
-/// The ID of the token's user. `sub` is the standard claim, or what the provider has reported in its place.
-pub(crate) fn user<'a>(
-    names: &ClaimNames,
-    claims: &'a Map<String, Value>,
-    sub: Option<&'a str>,
-) -> Option<Cow<'a, str>> {
-    let named_id = names
-        .pointer("subject")
-        .and_then(|pointer| id_text(named::at(claims, pointer)?));
-    named_id
-        .or(sub.filter(|_| names.is_sub_a_user()).map(Cow::Borrowed))
-        .filter(|id| !id.is_empty())
 }
 
 /// Rejects a token that is not valid yet, or was issued in the future.

@@ -76,7 +76,7 @@ impl Issuer {
             no_cache: true,
             etag: self.current_keys().and_then(|keys| keys.shared.etag.clone()),
         };
-        let fetch = tokio::time::timeout(REREAD_TIMEOUT, self.source.fetch_with_age(request));
+        let fetch = tokio::time::timeout(REREAD_TIMEOUT, self.call_source(request));
         match node.tasks.shutdown.run_until_cancelled(fetch).await {
             Some(Ok(Ok((response, age)))) => {
                 let date = response.date.map(Duration::from_secs);

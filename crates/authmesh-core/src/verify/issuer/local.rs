@@ -1,7 +1,9 @@
-//! Keys from a node's own configuration. They are trusted until they are replaced, and nothing refreshes them.
+//! Local keys, which belong to a node's own configuration and are never shared. The node installs those from files and
+//! secrets itself, and trusts them until they are replaced. Others come from a key source that says it is local.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use authmesh_proto::keys::{JwksRecord, Source};
 use sha2::{Digest as _, Sha256};
@@ -9,7 +11,7 @@ use sha2::{Digest as _, Sha256};
 use super::{Issuer, ParsedJwks};
 use crate::cluster::node::Node;
 use crate::jose::{KeySet, VerificationKey};
-use crate::ports::{BoxFuture, FetchedJwks, KeyFetch, KeySource, UpstreamError, UpstreamFault};
+use crate::ports::{FetchedJwks, KeyFetch, UpstreamError, UpstreamFault};
 
 /// A configured key.
 #[derive(Clone, PartialEq, Eq)]
@@ -26,20 +28,6 @@ impl std::fmt::Debug for LocalKey {
     }
 }
 
-/// The key source of an issuer with local keys.
-#[derive(Debug)]
-pub(crate) struct NoJwks;
-
-impl KeySource for NoJwks {
-    fn fetch(&self, _: KeyFetch) -> BoxFuture<'_, Result<FetchedJwks, UpstreamError>> {
-        Box::pin(std::future::ready(Err(no_key_error())))
-    }
-
-    fn is_local(&self) -> bool {
-        true
-    }
-}
-
 fn no_key_error() -> UpstreamError {
     UpstreamError::new(
         UpstreamFault::Configuration,
@@ -48,10 +36,17 @@ fn no_key_error() -> UpstreamError {
 }
 
 impl Issuer {
-    pub(crate) fn with_local_keys(mut self, node: &Node, keys: &[LocalKey]) -> Self {
-        self.has_local_keys = true;
-        self.set_local_keys(node, keys);
-        self
+    pub(super) fn has_local_keys(&self) -> bool {
+        self.source.as_ref().is_none_or(|source| source.is_local())
+    }
+
+    pub(crate) const fn has_source(&self) -> bool {
+        self.source.is_some()
+    }
+
+    pub(super) async fn call_source(&self, request: KeyFetch) -> Result<(FetchedJwks, Duration), UpstreamError> {
+        let source = self.source.as_ref().ok_or_else(no_key_error)?;
+        source.fetch_with_age(request).await
     }
 
     /// Without any key, tokens get 503 instead of 401, because a lost volume is no verdict about them.

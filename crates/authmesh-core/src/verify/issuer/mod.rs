@@ -39,7 +39,6 @@ use crate::verify::policy::ClaimNames;
 
 pub(crate) use clock::time_for_new_issuer;
 pub use local::LocalKey;
-pub(crate) use local::NoJwks;
 pub(crate) use pattern::escape_regex;
 use refresh::{IssuerNames, Refresh};
 pub(crate) use registry::Registry;
@@ -63,7 +62,8 @@ const MAY_QUERY_OWNERS: bool = true;
 pub(crate) struct Issuer {
     pub(crate) url: Arc<str>,
     pub(crate) claims: ClaimNames,
-    source: Arc<dyn KeySource>,
+    /// `None` if the node installs the keys itself, so that there are no refreshes.
+    source: Option<Arc<dyn KeySource>>,
     limits: KeySetLimits,
     /// The state machine that decides when to refresh the JWKS, and for how long to trust it.
     machine: Mutex<KeyMachine>,
@@ -90,8 +90,6 @@ pub(crate) struct Issuer {
     node: Weak<Node>,
     /// Whether the JWKS verifies only logout tokens, and no access tokens.
     is_for_logout_only: bool,
-    /// Whether the keys are installed directly, so that there are no refreshes.
-    pub(crate) has_local_keys: bool,
     /// `None` for a configured issuer.
     learned: Option<LearnedState>,
     /// Whether the node has removed this learned issuer.
@@ -109,7 +107,13 @@ pub(crate) struct CompletedRefresh {
 }
 
 impl Issuer {
-    pub(crate) fn new(url: &str, source: Arc<dyn KeySource>, policy: KeyPolicy, now: Moment, node: &Arc<Node>) -> Self {
+    pub(crate) fn new(
+        url: &str,
+        source: Option<Arc<dyn KeySource>>,
+        policy: KeyPolicy,
+        now: Moment,
+        node: &Arc<Node>,
+    ) -> Self {
         Self {
             url: url.into(),
             claims: ClaimNames::default(),
@@ -129,7 +133,6 @@ impl Issuer {
             is_provisional: AtomicBool::new(false),
             node: Arc::downgrade(node),
             is_for_logout_only: false,
-            has_local_keys: false,
             learned: None,
             is_retired: AtomicBool::new(false),
             request_slots: Arc::new(Semaphore::new(refresh::MAX_REQUESTS_PER_ISSUER)),
@@ -208,7 +211,7 @@ impl Issuer {
         let Some(keys) = self.trusted_keys(now) else {
             return self.await_keys(node).await;
         };
-        if self.has_local_keys {
+        if !self.has_source() {
             return Ok(keys);
         }
         let due_refresh = self.machine.lock().record_use(now);
@@ -300,7 +303,7 @@ impl Issuer {
         may_query_owners: bool,
         want: impl FnOnce(&mut KeyMachine, Moment) -> CallerAction,
     ) -> Result<CompletedRefresh, VerifyError> {
-        if self.has_local_keys {
+        if !self.has_source() {
             return Ok(CompletedRefresh {
                 number: 0,
                 proves_absence: true,
@@ -363,7 +366,7 @@ impl Issuer {
     /// not wait for it: anyone can forge a signature.
     pub(crate) fn signature_failed(&self, now: Moment) {
         // One forged token for an invented issuer must not cost the template's budget two fetches.
-        if self.has_local_keys || self.on_trial() && self.machine.lock().is_recent(now) {
+        if !self.has_source() || self.on_trial() && self.machine.lock().is_recent(now) {
             return;
         }
         let Ok(charge) = self.charge_trial_budget(now) else {
@@ -391,7 +394,7 @@ impl Issuer {
             let machine = self.machine.lock();
             machine.current_refresh().is_some() || machine.poll_timeout() <= now
         };
-        if is_refreshing && !self.has_local_keys {
+        if is_refreshing && self.has_source() {
             let _ = tokio::time::timeout(REPLACED_KEY_TIMEOUT, completed.changed()).await;
         }
         self.jwks_version() != jwks_version
@@ -530,7 +533,7 @@ struct ParsedJwks {
 impl Issuer {
     fn parse(&self, shared: keys::JwksRecord) -> Result<ParsedJwks, KeySetError> {
         let mut jwks = KeySet::parse_for_issuer(&shared.document, &self.limits, &self.url)?;
-        if self.source.is_local() {
+        if self.has_local_keys() {
             jwks = jwks.with_unnamed_fallback();
         }
         let current = self
@@ -635,7 +638,7 @@ impl Issuer {
 
     /// The newest generation in the cluster, as far as this node knows. Local keys have their own generations.
     fn announced_generation(&self, node: &Node) -> u64 {
-        if self.source.is_local() {
+        if self.has_local_keys() {
             return 0;
         }
         let revocations = node.revocations();
@@ -751,7 +754,7 @@ impl Issuer {
             generation: keys.as_ref().map_or(0, |keys| keys.generation()),
             age_seconds: machine.fetched_at().map(|at| now.since(at).as_secs()),
             source: keys.as_ref().map(|keys| match keys.source {
-                _ if self.has_local_keys => "local",
+                _ if !self.has_source() => "local",
                 Source::Issuer => "issuer",
                 Source::L2 => "l2",
                 Source::Member => "member",

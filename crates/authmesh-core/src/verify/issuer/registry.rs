@@ -65,7 +65,7 @@ impl Extension for Registry {
             return;
         };
         let issuer = self.issuers.read().get(&request.issuer).and_then(Weak::upgrade);
-        let issuer = issuer.filter(|issuer| !issuer.source.is_local());
+        let issuer = issuer.filter(|issuer| !issuer.has_local_keys());
         // `have` names the requester's JWKS version. The special value `HELD` asks only for this node's cached JWKS.
         // Such a request never waits for a fetch, so it has no per-issuer limit.
         let limited_issuer = issuer.as_ref().filter(|_| request.have != JwksRequest::HELD);

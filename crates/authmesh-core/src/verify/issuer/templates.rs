@@ -302,7 +302,7 @@ impl Template {
             last_used: AtomicU64::new(now.as_nanos()),
             last_charged: AtomicU64::new(0),
         };
-        let mut issuer = Issuer::new(issuer, source, self.key_policy, now, node).with_claims(&self.claims);
+        let mut issuer = Issuer::new(issuer, Some(source), self.key_policy, now, node).with_claims(&self.claims);
         issuer.learned = Some(learned);
         let issuer = Arc::new(issuer);
         let cancel = node.tasks.shutdown.child_token();

@@ -59,7 +59,7 @@ impl Issuer {
         let has_etag = etag.is_some();
         let request = KeyFetch { no_cache, etag };
         let deadline = self.machine.lock().policy().deadline;
-        let (response, age) = tokio::time::timeout(deadline, self.source.fetch_with_age(request))
+        let (response, age) = tokio::time::timeout(deadline, self.call_source(request))
             .await
             .unwrap_or_else(|_| {
                 let what = format!("the fetch took longer than {deadline:?}");

@@ -253,9 +253,7 @@ impl Refresh {
                 self.finish(outcome, proof);
                 return None;
             }
-            Action::PublishJwks { .. } if issuer.source.is_local() => {
-                Box::pin(async { ActionResult::Published(false) })
-            }
+            Action::PublishJwks { .. } if issuer.has_local_keys() => Box::pin(async { ActionResult::Published(false) }),
             Action::PublishJwks { changed } => {
                 let stored_jwks = std::mem::take(&mut self.stored_jwks);
                 Box::pin(async move {
@@ -449,7 +447,7 @@ fn plan(
     may_query_owners: bool,
 ) -> (Vec<GossipPeer>, KeyRefresh) {
     let config = RefreshConfig::for_policy(issuer.machine.lock().policy());
-    let is_shared = !issuer.source.is_local();
+    let is_shared = !issuer.has_local_keys();
     let owners = if is_shared && may_query_owners {
         issuer.owners(node)
     } else {
