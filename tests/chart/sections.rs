@@ -89,6 +89,12 @@ impl Case {
             if path == "issuers.own.signs_only_access_tokens" {
                 at["jwks_url"] = json!("https://login.example.com/keys");
             }
+            if path.starts_with("issuers.sign_out.") {
+                at["sign_out"] = json!({
+                    "client_secret_file": "/run/secrets/idp/secret",
+                    "subject": ["POST https://login.example.com/users/{subject}/logout"],
+                });
+            }
             if path == "issuers.preset.name" {
                 at.as_object_mut().unwrap().remove("url");
             }

@@ -1,6 +1,7 @@
 //! Redis settings.
 
 use std::fmt;
+use std::ops::RangeInclusive;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -12,6 +13,7 @@ use crate::connect::ConnectorCache;
 use crate::error::ConnectError;
 
 const MAX_SEEDS: usize = 32;
+const DEFAULT_REPLICA_WAIT: Duration = Duration::from_millis(100);
 /// The maximum of `reconnect_after`: how long a node may keep using the old server after a DNS or proxy failover.
 const MAX_CONNECTION_AGE: Duration = Duration::from_secs(30);
 
@@ -78,6 +80,16 @@ pub struct RedisConfig {
 }
 
 impl RedisConfig {
+    /// The limits of `log_entries`. The server's settings and the variables use these constants too.
+    #[doc(hidden)]
+    pub const LOG_ENTRIES: RangeInclusive<usize> = 128..=1_000_000;
+    /// The limits of both timeouts.
+    #[doc(hidden)]
+    pub const TIMEOUTS: RangeInclusive<Duration> = Duration::from_millis(10)..=Duration::from_secs(60);
+    /// The shortest `response_timeout` unless `replica_wait` is lowered, which only Rust code can do.
+    #[doc(hidden)]
+    pub const MIN_RESPONSE_TIMEOUT: Duration = DEFAULT_REPLICA_WAIT.saturating_mul(2);
+
     /// Settings for `redis://[user[:password]@]host[:port][/database]`, or `rediss://` for TLS. The URL names a single
     /// server, or any server of a Redis Cluster. With TLS, each server's certificate must be signed by an authority
     /// that the machine trusts (or by that of [`RedisConfig::ca_file`]). It must be valid for the host of the URL or,
@@ -108,7 +120,7 @@ impl RedisConfig {
             members: 1024,
             connect_timeout: Duration::from_secs(1),
             response_timeout: Duration::from_secs(1),
-            replica_wait: Duration::from_millis(100),
+            replica_wait: DEFAULT_REPLICA_WAIT,
             reconnect_after: MAX_CONNECTION_AGE,
             any_eviction_policy: false,
         })
@@ -243,7 +255,7 @@ impl RedisConfig {
         self
     }
 
-    /// Timeout for a reply, 10 ms to 60 s. Default: 1 s.
+    /// Timeout for a reply, 10 ms to 60 s, and at least twice [`RedisConfig::replica_wait`]. Default: 1 s.
     pub fn response_timeout(mut self, timeout: Duration) -> Self {
         self.response_timeout = timeout;
         self
@@ -289,7 +301,8 @@ impl RedisConfig {
 
     /// Validates the settings. The setters accept any value.
     pub(crate) fn check(&self) -> Result<(), ConnectError> {
-        let check_range = |setting, value: usize, min: usize, max: usize| {
+        let check_range = |setting, value: usize, range: RangeInclusive<usize>| {
+            let (min, max) = range.into_inner();
             if (min..=max).contains(&value) {
                 return Ok(());
             }
@@ -298,14 +311,14 @@ impl RedisConfig {
                 format!("is {value}: choose a value from {min} to {max}"),
             ))
         };
-        check_range("log_entries", self.log_entries, 128, 1_000_000)?;
-        check_range("members", self.members, 1, 65_536)?;
-        check_range("seeds", self.seeds.len(), 1, MAX_SEEDS)?;
+        check_range("log_entries", self.log_entries, Self::LOG_ENTRIES)?;
+        check_range("members", self.members, 1..=65_536)?;
+        check_range("seeds", self.seeds.len(), 1..=MAX_SEEDS)?;
         for (setting, timeout) in [
             ("connect_timeout", self.connect_timeout),
             ("response_timeout", self.response_timeout),
         ] {
-            if !(Duration::from_millis(10)..=Duration::from_secs(60)).contains(&timeout) {
+            if !Self::TIMEOUTS.contains(&timeout) {
                 return Err(ConnectError::setting(
                     setting,
                     format!("is {timeout:?}: choose a time from 10 ms to 60 s"),

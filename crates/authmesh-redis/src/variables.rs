@@ -33,7 +33,7 @@ impl RedisConfig {
     pub fn from_variables(env: &mut Variables) -> Result<Option<Self>, BuildError> {
         // As in the server, settings with a default are allowed without Redis.
         let prefix = env.string("AUTHMESH_REDIS_PREFIX", values::node_name)?;
-        let log_entries = env.count("AUTHMESH_REDIS_LOG_ENTRIES", 128..=1_000_000)?;
+        let log_entries = env.count("AUTHMESH_REDIS_LOG_ENTRIES", Self::LOG_ENTRIES)?;
         let connect_timeout = env.duration("AUTHMESH_REDIS_CONNECT_TIMEOUT")?;
         let response_timeout = env.duration("AUTHMESH_REDIS_RESPONSE_TIMEOUT")?;
         let urls = env.list(URL)?;
@@ -114,7 +114,10 @@ fn blame(env: &Variables, error: ConnectError) -> BuildError {
     match setting {
         "seeds" => BuildError::new(URL, what),
         "client_certificate" => BuildError::new(CERT_FILE, what),
-        "replica_wait" => env.error("redis.response_timeout", "must be at least 200ms"),
+        "replica_wait" => env.error(
+            "redis.response_timeout",
+            format!("must be at least {:?}", RedisConfig::MIN_RESPONSE_TIMEOUT),
+        ),
         _ => env.error(&format!("redis.{setting}"), what),
     }
 }

@@ -4,6 +4,14 @@ use std::fs::{self, File, OpenOptions};
 use std::io;
 use std::path::{Path, PathBuf};
 
+/// The directory in which a file at `path` would be created. `None` if it is missing, or if `path` cannot be a file.
+#[must_use]
+pub fn folder_for_file(path: &Path) -> Option<&Path> {
+    let parent = path.parent().filter(|folder| !folder.as_os_str().is_empty());
+    let folder = parent.unwrap_or(Path::new("."));
+    (path.file_name().is_some() && !path.is_dir() && folder.is_dir()).then_some(folder)
+}
+
 /// Calls `write` for a temporary file named `path` plus `suffix`, and renames that file to `path`.
 ///
 /// A temporary file that a crash left behind is overwritten. If several processes write `path`, each needs its own

@@ -6,6 +6,7 @@ use std::io::Read as _;
 use std::path::Path;
 
 use super::values::{MAX_PASSWORD_BYTES, parse_password};
+pub use crate::base::atomic_file::folder_for_file;
 use crate::base::text;
 
 /// The largest of the size limits for files that settings refer to.

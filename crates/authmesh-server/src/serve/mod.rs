@@ -1,7 +1,7 @@
 //! The server: a node of the SDK behind HTTP and gRPC endpoints. Start reading at [`run()`].
 
 // The layers, from the top, each with its modules. A module imports only from those after it. `cargo xtask lint` reads this list.
-//   run:      server, config_reload, running_node, sockets, systemd
+//   run:      server, dry_run, config_reload, running_node, sockets, systemd
 //   api:      admin, forward, oauth, logout, cache, tokens, revocation_request, rest
 //   routing:  routes, path_aliases, method_overrides, resources, original, interpretations
 //   listener: accept, idle, transport, certificate, header_limit, slots, service, startup, wake
@@ -12,6 +12,7 @@
 /// Starts and stops the server.
 mod run {
     pub(crate) mod config_reload;
+    pub(crate) mod dry_run;
     pub(crate) mod running_node;
     pub(crate) mod server;
     pub(crate) mod sockets;
@@ -98,6 +99,8 @@ pub(crate) use base::limits::Limits;
 pub(crate) use base::reload::WatchedFiles;
 pub(crate) use listener::certificate::ServerCertificate;
 pub(crate) use node::bootstrap::Node;
+#[cfg(test)]
+pub(crate) use node::bootstrap::NodeBuilder;
 pub(crate) use node::database;
 pub(crate) use node::issuer::IssuerClients;
 pub(crate) use node::node_file::NodeFile;
@@ -106,6 +109,7 @@ pub(crate) use node::state_dir::{GENERATED_CREDENTIAL_FILE, GENERATED_CREDENTIAL
 pub(crate) use observe::logging;
 pub(crate) use observe::telemetry::Metrics;
 pub use routing::interpretations::results as path_interpretations;
+pub(crate) use run::dry_run::dry_run;
 pub(crate) use run::running_node::RunningNode;
 pub(crate) use run::server::{ConfigSource, StopReason, run};
 pub(crate) use run::sockets::{Sockets, bind};

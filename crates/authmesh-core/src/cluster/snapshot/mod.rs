@@ -22,6 +22,7 @@ use std::sync::atomic::Ordering;
 use authmesh_proto::crypto::{OpenError, Sealer};
 use authmesh_proto::snapshot::SnapshotError;
 
+use crate::base::atomic_file::folder_for_file;
 use crate::base::error::BuildError;
 use crate::base::problems::kinds;
 use crate::cluster::node::{Node, SnapshotState};
@@ -45,9 +46,7 @@ pub(crate) struct FormerIdentity {
 
 impl Snapshot {
     pub(crate) fn new(path: &Path) -> Result<Self, BuildError> {
-        let folder = path.parent().filter(|folder| !folder.as_os_str().is_empty());
-        let folder = folder.unwrap_or(Path::new("."));
-        if path.file_name().is_none() || path.is_dir() || !folder.is_dir() {
+        if folder_for_file(path).is_none() {
             let problem = format!("{} is not a file in an existing directory", path.display());
             return Err(BuildError::new("snapshot", problem));
         }

@@ -4,17 +4,16 @@ use std::fmt::Display;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use authmesh_core::keyring::RingFile;
 use clap::{Args, Subcommand};
 
 use crate::cli::common::args::CONFIG_VARIABLE;
 use crate::cli::common::io::{Exit, Failure, Io};
 use crate::config::{Config, LoadedConfig, Source, default_file, settings_as_json};
-use crate::serve::ServerCertificate;
+use crate::serve::dry_run;
 
 const EXIT_CODES: &str = "\
-Environment variables override the file, as they do for `authmesh serve`. Error messages do not include
-the values of settings. Secrets are never printed.
+Environment variables override the file, as they do for `authmesh serve`. Error messages may name
+an issuer or a file. Secrets are never printed.
 
 Exit codes:
   0  the configuration is valid
@@ -54,39 +53,7 @@ pub(crate) struct FileArgs {
 
 pub(crate) fn run(command: &ConfigCommand, io: &mut Io<'_>) -> Result<Exit, Failure> {
     match command {
-        ConfigCommand::Check(args) => with_valid_config(args, io, |loaded, io| {
-            if let Some(problem) = check_key_ring(loaded) {
-                return print_problems(&problem, 1, io);
-            }
-            if let Some(Err(problem)) = loaded.config.tls.as_ref().map(ServerCertificate::load) {
-                return print_problems(&locate(loaded, "tls.cert_file", &problem), 1, io);
-            }
-            // Without a key ring file, a node generates a key ring beside its snapshot of revocations.
-            let has_ring =
-                loaded.config.cluster.key_ring_file.is_some() || loaded.config.revocations.snapshot.is_some();
-            // The secrets of `server.clients` and `server.followers` are derived from the key ring.
-            if !has_ring && loaded.config.server.has_secrets() {
-                io.note(
-                    "warning: cluster.key_ring_file is not set, so server.clients and server.followers work only if \
-                     the node generates a key ring in its state directory (`serve --state-dir`)",
-                )?;
-            }
-            let setting_count = loaded
-                .effective
-                .iter()
-                .filter(|setting| setting.value.is_some())
-                .count();
-            writeln!(io.stdout, "no problems: {setting_count} settings are in effect")?;
-            let headers = loaded.config.server.identity_headers();
-            if !headers.is_empty() {
-                writeln!(
-                    io.stdout,
-                    "the proxy must overwrite these headers: {}",
-                    headers.join(", ")
-                )?;
-            }
-            Ok(Exit::Success)
-        }),
+        ConfigCommand::Check(args) => with_valid_config(args, io, check),
         ConfigCommand::Print(args) => with_valid_config(args, io, |loaded, io| {
             io.stdout.write_all(loaded.print().as_bytes())?;
             Ok(Exit::Success)
@@ -100,6 +67,42 @@ pub(crate) fn run(command: &ConfigCommand, io: &mut Io<'_>) -> Result<Exit, Fail
             Ok(Exit::Success)
         }
     }
+}
+
+fn check(loaded: &LoadedConfig, io: &mut Io<'_>) -> Result<Exit, Failure> {
+    let warnings = match dry_run(&loaded.config, |name| io.var(name).map(str::to_owned)) {
+        Ok(warnings) => warnings,
+        Err(error) => return print_problems(&locate(loaded, &error.to_string()), 1, io),
+    };
+    for warning in warnings {
+        io.note(&format!("warning: {}", locate(loaded, &warning)))?;
+    }
+
+    // Without a key ring file, a node generates a key ring beside its snapshot of revocations.
+    let has_ring = loaded.config.cluster.key_ring_file.is_some() || loaded.config.revocations.snapshot.is_some();
+    // The secrets of `server.clients` and `server.followers` are derived from the key ring.
+    if !has_ring && loaded.config.server.has_secrets() {
+        io.note(
+            "warning: cluster.key_ring_file is not set, so server.clients and server.followers work only if \
+             the node generates a key ring in its state directory (`serve --state-dir`)",
+        )?;
+    }
+
+    let setting_count = loaded
+        .effective
+        .iter()
+        .filter(|setting| setting.value.is_some())
+        .count();
+    writeln!(io.stdout, "no problems: {setting_count} settings are in effect")?;
+    let headers = loaded.config.server.identity_headers();
+    if !headers.is_empty() {
+        writeln!(
+            io.stdout,
+            "the proxy must overwrite these headers: {}",
+            headers.join(", ")
+        )?;
+    }
+    Ok(Exit::Success)
 }
 
 /// Loads the configuration and passes it to `show`. If the configuration is invalid, prints its problems instead.
@@ -135,20 +138,14 @@ fn print_problems(lines: &dyn Display, count: usize, io: &mut Io<'_>) -> Result<
     Ok(Exit::CheckFailed)
 }
 
-/// Returns the problem of the key ring file, if any. Loading a configuration does not parse that file, because most
-/// commands do not need it.
-fn check_key_ring(loaded: &LoadedConfig) -> Option<String> {
-    let error = RingFile::read(loaded.config.cluster.key_ring_file.as_deref()?).err()?;
-    let setting = "cluster.key_ring_file";
-    Some(locate(loaded, setting, &format!("{setting} cannot be used: {error}")))
-}
-
-/// Prefixes a problem with the place where its setting is set.
-fn locate(loaded: &LoadedConfig, setting: &str, problem: &str) -> String {
+/// If a message begins with the name of a setting, prefixes it with the place where that is set.
+fn locate(loaded: &LoadedConfig, message: &str) -> String {
+    let setting = message.split([' ', ':']).next().unwrap_or_default();
     let entry = loaded.effective.iter().find(|effective| effective.setting == setting);
-    match entry.map_or(&Source::Default, |entry| &entry.source) {
-        Source::File { path, line } => format!("{path}:{line}: {problem}"),
-        other => format!("{other}: {problem}"),
+    match entry.map(|entry| &entry.source) {
+        Some(Source::File { path, line }) => format!("{path}:{line}: {message}"),
+        Some(other) => format!("{other}: {message}"),
+        None => message.to_owned(),
     }
 }
 

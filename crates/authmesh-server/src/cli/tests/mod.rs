@@ -9,6 +9,7 @@ mod local {
     mod client_secret;
     mod config;
     mod doctor;
+    mod dry_run;
     mod explain;
     mod keyring;
     mod manual;

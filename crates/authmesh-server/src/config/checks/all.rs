@@ -1,5 +1,7 @@
 //! Runs the checks of all sections, and contains those that have no module of their own. A problem rejects the
 //! configuration, and a warning does not.
+//!
+//! Do not copy a check of the libraries to here: `authmesh config check` runs those in a dry run of the start.
 
 use std::collections::BTreeMap;
 

@@ -2,6 +2,8 @@
 
 use std::net::SocketAddr;
 
+use authmesh_gossip::{ConfigError, GossipConfig};
+
 use super::common::{check_port, reject_settings_of_disabled_section};
 use crate::config::base::problem::Diagnostics;
 use crate::config::base::units::format_duration;
@@ -54,15 +56,18 @@ pub(crate) fn check(settings: &ValueMap, problems: &mut Diagnostics, warnings: &
 }
 
 fn check_advertise(settings: &ValueMap, bind: SocketAddr, problems: &mut Diagnostics) {
-    let Some(advertise) = settings.address("gossip.advertise") else {
-        return;
+    let addresses = GossipConfig {
+        bind,
+        advertise: settings.address("gossip.advertise"),
+        ..GossipConfig::default()
     };
-    let message = if advertise.ip().is_unspecified() {
-        "is not a specific address: set the one at which other nodes reach this one, or remove it."
-    } else if advertise.is_ipv4() != bind.is_ipv4() && !(bind.is_ipv6() && bind.ip().is_unspecified()) {
-        "and gossip.bind must both be IPv4 or both be IPv6 addresses."
-    } else {
-        return;
+    // The adapter's messages repeat the values.
+    let message = match addresses.check() {
+        Err(ConfigError::Advertise(_)) => {
+            "is not a specific address: set the one at which other nodes reach this one, or remove it."
+        }
+        Err(ConfigError::Families { .. }) => "and gossip.bind must both be IPv4 or both be IPv6 addresses.",
+        _ => return,
     };
     problems.report(settings, "gossip.advertise", message);
 }

@@ -1,14 +1,16 @@
 //! Starts a node from its configuration, with its issuers and its token records.
 
 use std::net::SocketAddr;
+use std::pin::pin;
+use std::task::{Context, Poll, Waker};
 
-use authmesh_core::Builder;
 use authmesh_core::setup::redis_note::{NoteSettings, user_state_dir};
-use authmesh_tokens::{Table, WithTokens as _};
+use authmesh_core::{AuthMesh, BuildError, Builder};
+use authmesh_tokens::{MemoryStore, Table, WithTokens as _};
 
 use super::issuer::IssuerClients;
 use super::sign_out::SignOutService;
-use super::{mesh, token_table};
+use super::{database, mesh, token_table};
 use crate::config::Config;
 use crate::serve::base::reload::WatchedFiles;
 use crate::serve::{Metrics, ServeError};
@@ -41,8 +43,12 @@ impl<'a> NodeBuilder<'a> {
         files: &'a WatchedFiles,
     ) -> Result<Self, ServeError> {
         mesh::require_ring_for_secrets(config)?;
-        let issuers = IssuerClients::for_node(config, files)?;
-        let mut builder = mesh::builder(config, &issuers, address, metrics)?.watched_files(files.clone());
+        let table = match &config.tokens {
+            Some(settings) => Some(database::open(settings).await?),
+            None => None,
+        };
+        let (mut builder, table) = configure(config, address, table, metrics, files)?;
+
         // If there is evidence of revocations that the node cannot load yet, it stays unready until it has them.
         if let Some(cause) = snapshot_error {
             builder = builder.expect_revocations(cause);
@@ -56,17 +62,7 @@ impl<'a> NodeBuilder<'a> {
                 existing: config.cluster.existing,
             });
         }
-        for clients in &issuers {
-            if let Some(settings) = &clients.issuer.sign_out {
-                builder = builder.sign_out(&clients.issuer.url, clients.sign_out(settings)?);
-            }
-        }
-        let mut table = None;
-        if let Some(settings) = &config.tokens {
-            let opened_table = token_table::open(settings).await?.meter(metrics.meter());
-            builder = builder.tokens(&opened_table, &settings.issuer, settings.audience.clone());
-            table = Some(opened_table);
-        }
+
         Ok(Self {
             metrics,
             files,
@@ -77,7 +73,7 @@ impl<'a> NodeBuilder<'a> {
 
     /// Joins the cluster without waiting for its revocations.
     pub(crate) async fn start(self) -> Result<Node, ServeError> {
-        let mesh = self.builder.start_without_waiting().await.map_err(ServeError::new)?;
+        let mesh = self.builder.start_without_waiting().await.map_err(name_setting)?;
         let tokens = match self.table {
             Some(table) => Some(table.tokens(&mesh).await.map_err(ServeError::new)?),
             None => None,
@@ -88,4 +84,60 @@ impl<'a> NodeBuilder<'a> {
             files: self.files.clone(),
         })
     }
+}
+
+/// Builds a node without yielding to the runtime, and with its token records in memory. `config` must have neither
+/// gossip nor a snapshot, for which the builder would wait.
+pub(crate) fn assemble_only(config: &Config) -> Result<AuthMesh, ServeError> {
+    let table = Some(Table::new(MemoryStore::default()));
+    let (builder, _) = configure(
+        config,
+        config.server.listen,
+        table,
+        &Metrics::new()?,
+        &WatchedFiles::default(),
+    )?;
+
+    match pin!(builder.start_without_waiting()).poll(&mut Context::from_waker(Waker::noop())) {
+        Poll::Ready(result) => result.map_err(name_setting),
+        Poll::Pending => Err(ServeError::new(
+            "the check did not finish. This is a bug in authmesh: please report it",
+        )),
+    }
+}
+
+/// Applies all settings to a builder and to the table. Reads files, but opens no connections.
+fn configure(
+    config: &Config,
+    address: SocketAddr,
+    table: Option<Table>,
+    metrics: &Metrics,
+    files: &WatchedFiles,
+) -> Result<(Builder, Option<Table>), ServeError> {
+    let issuers = IssuerClients::for_node(config, files)?;
+    let mut builder = mesh::builder(config, &issuers, address, metrics)?.watched_files(files.clone());
+    for clients in &issuers {
+        if let Some(settings) = &clients.issuer.sign_out {
+            builder = builder.sign_out(&clients.issuer.url, clients.sign_out(settings)?);
+        }
+    }
+
+    let Some((table, settings)) = table.zip(config.tokens.as_ref()) else {
+        return Ok((builder, None));
+    };
+    let table = token_table::configure(table, settings)?.meter(metrics.meter());
+    let builder = builder.tokens(&table, &settings.issuer, settings.audience.clone());
+    Ok((builder, Some(table)))
+}
+
+/// Replaces the SDK's name for a setting with the server's.
+fn name_setting(error: BuildError) -> ServeError {
+    let setting = match error.setting {
+        "unique_names" => "cluster.unique_names",
+        "snapshot" => "revocations.snapshot",
+        "named_claim" => "issuers[].claims",
+        "opaque" => "issuers[].upstream.opaque",
+        other => other,
+    };
+    ServeError::new(BuildError { setting, ..error })
 }

@@ -1,9 +1,9 @@
 //! The database of token records. It requires the feature `tokens`.
 
 #[cfg(not(feature = "tokens"))]
-pub(crate) use disabled::{TempDatabase, diagnose, migrate, open};
+pub(crate) use disabled::{TempDatabase, check_url, diagnose, migrate, open};
 #[cfg(feature = "tokens")]
-pub(crate) use enabled::{TempDatabase, diagnose, migrate, open};
+pub(crate) use enabled::{TempDatabase, check_url, diagnose, migrate, open};
 
 #[cfg(feature = "tokens")]
 mod enabled {
@@ -25,6 +25,14 @@ mod enabled {
 
     fn store_error(error: StoreError) -> ServeError {
         ServeError::new(format!("tokens.database: {error}"))
+    }
+
+    /// Opens no connection. Returns a warning for SQLite, whose directory may exist only on the node's machine.
+    pub(crate) fn check_url(settings: &Tokens) -> Result<Option<String>, ServeError> {
+        match store(settings) {
+            Err(error) if settings.database.starts_with("sqlite:") => Ok(Some(error.to_string())),
+            result => result.map(|_| None),
+        }
     }
 
     /// Opens the table. If the database is unavailable, the node starts anyway and uses the database once it responds.
@@ -96,6 +104,10 @@ mod disabled {
         ServeError::new(
             "tokens.database: this binary was built without database support. Rebuild it with the feature `tokens`",
         )
+    }
+
+    pub(crate) fn check_url(_: &Tokens) -> Result<Option<String>, ServeError> {
+        Err(unsupported_error())
     }
 
     pub(crate) async fn open(_: &Tokens) -> Result<Table, ServeError> {

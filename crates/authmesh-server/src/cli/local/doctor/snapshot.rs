@@ -1,7 +1,8 @@
 //! The `authmesh doctor` check of `revocations.snapshot`.
 
 use std::fs::{self, File};
-use std::path::Path;
+
+use authmesh_core::setup::file::folder_for_file;
 
 use super::report::Findings;
 use crate::cli::common::text::path_name;
@@ -13,14 +14,12 @@ pub(super) fn check(config: &Config, report: &mut Findings) {
     };
     report.topic = "snapshot";
     let name = path_name(path);
-    let folder = path.parent().filter(|folder| !folder.as_os_str().is_empty());
-    let folder = folder.unwrap_or(Path::new("."));
-    if path.file_name().is_none() || path.is_dir() || !folder.is_dir() {
+    let Some(folder) = folder_for_file(path) else {
         return report.fail(
             format!("snapshot {name}: not a file in an existing directory, so the node cannot start"),
             "Create the directory, or correct revocations.snapshot.",
         );
-    }
+    };
     let scratch = folder.join(format!(".authmesh-doctor-{}", std::process::id()));
     match File::create_new(&scratch).and_then(|_| fs::remove_file(&scratch)) {
         Ok(()) => report.ok(format!("snapshot {name}: its directory is writable")),

@@ -4,6 +4,8 @@
 
 use std::net::SocketAddr;
 
+use authmesh_redis::RedisConfig;
+
 use super::*;
 use crate::config::base::rules::{backends, identity};
 use crate::config::engine::value::WhenBlind;
@@ -258,12 +260,15 @@ settings! {
         /// Prefix of all Redis keys. Use the same value on all nodes. Clusters with different names can share a prefix.
         pub prefix: String = Fixed("authmesh"), NAME;
         /// Timeout for connecting to Redis, including the TLS handshake and the initial check of the server.
-        pub connect_timeout: Duration = Fixed("1s"), millis(10, 60_000);
+        pub connect_timeout: Duration = Fixed("1s"),
+            ValueKind::Duration { min: *RedisConfig::TIMEOUTS.start(), max: *RedisConfig::TIMEOUTS.end() };
         /// Timeout for a response from Redis.
-        pub response_timeout: Duration = Fixed("1s"), millis(10, 60_000);
+        pub response_timeout: Duration = Fixed("1s"),
+            ValueKind::Duration { min: RedisConfig::MIN_RESPONSE_TIMEOUT, max: *RedisConfig::TIMEOUTS.end() };
         /// Number of entries kept in the revocation log of each of the 64 channels. A node that falls further behind
         /// reloads the revocations from the revocation table.
-        pub log_entries: usize = Fixed("4096"), count(128, 1_000_000);
+        pub log_entries: usize = Fixed("4096"),
+            count(*RedisConfig::LOG_ENTRIES.start() as u64, *RedisConfig::LOG_ENTRIES.end() as u64);
     }
 }
 
