@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 use super::file::{MAX_REFERENCED_FILE_BYTES, ReadError, read_regular};
 use super::public_keys::parse_public_keys;
 use super::reload::{WatchedFile, WatchedFiles};
-use super::secrets::{SecretEncoding, parse_secret_file, secret_warning};
+use super::secrets::{SecretEncoding, lines_warning, parse_secret_file, secret_warning};
 use crate::jose::MAX_UNNAMED_CANDIDATES;
 pub use crate::verify::issuer::LocalKey;
 
@@ -55,7 +55,7 @@ impl KeyFiles {
         watcher: &WatchedFiles,
         setting: String,
         in_use: Vec<KeyFile>,
-        apply: impl Fn(&[LocalKey]) + Send + 'static,
+        apply: impl Fn(&[KeyFile]) + Send + 'static,
     ) {
         let mut paths = self.paths.clone().into_iter();
         let Some(first) = paths.next() else { return };
@@ -66,9 +66,8 @@ impl KeyFiles {
             let mut in_use = in_use.lock();
             let previous_keys = keys_of(&in_use);
             let result = update(&mut in_use, reads);
-            let keys = keys_of(&in_use);
-            if keys != previous_keys {
-                apply(&keys);
+            if keys_of(&in_use) != previous_keys {
+                apply(&in_use);
             }
             result
         });
@@ -108,7 +107,9 @@ impl KeyFiles {
             (Ok(bytes), _) if bytes.trim_ascii().is_empty() => {}
             (Ok(bytes), Some(encoding)) => {
                 let secret = parse_secret_file(&bytes, encoding)?;
-                file.warning = secret_warning(&secret).map(str::to_owned);
+                file.warning = lines_warning(&bytes, encoding)
+                    .or(secret_warning(&secret))
+                    .map(str::to_owned);
                 file.keys.push(LocalKey::Secret(secret));
             }
             (Ok(bytes), None) => file.keys = parse_public_keys(&bytes)?.into_iter().map(LocalKey::Public).collect(),

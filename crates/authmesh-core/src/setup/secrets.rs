@@ -13,6 +13,8 @@ const MIN_BYTES: usize = 16;
 /// The size of SHA-256's output, which RFC 7518 section 3.2 requires.
 const RECOMMENDED_BYTES: usize = 32;
 const MAX_BYTES: usize = 4096;
+/// The columns at which Ruby, OpenSSL and `base64` wrap their output.
+const BASE64_LINE_LENGTHS: [usize; 3] = [60, 64, 76];
 
 /// Applications also decode strings that were not made by encoding bytes, so unused bits may have any value.
 const BASE64: GeneralPurpose = GeneralPurpose::new(
@@ -66,6 +68,15 @@ pub fn parse_secret(bytes: &[u8], encoding: SecretEncoding) -> Result<Vec<u8>, S
         MIN_BYTES..=MAX_BYTES => Ok(secret),
         _ => Err(format!("has a secret of over {MAX_BYTES} bytes")),
     }
+}
+
+/// Warns of a file with a comment or a second secret, with which the node would reject every token.
+pub(super) fn lines_warning(bytes: &[u8], encoding: SecretEncoding) -> Option<&'static str> {
+    let (first_line, _) = str::from_utf8(bytes).ok()?.trim().split_once(['\r', '\n'])?;
+    let is_wrapped = encoding == SecretEncoding::Base64 && BASE64_LINE_LENGTHS.contains(&first_line.len());
+    (!is_wrapped).then_some(
+        "has several lines, which together count as one secret: remove any comment, and give each secret its own file",
+    )
 }
 
 /// What may be wrong with a secret that is usable.

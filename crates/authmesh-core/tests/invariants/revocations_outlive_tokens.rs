@@ -53,6 +53,7 @@ async fn tokens_from_before_a_raised_limit_keep_the_former_one() {
     let short = token(&issuer, "bob", 20);
     let too_long = VerifyError::LifetimeTooLong { limit: hours(24) };
     assert_eq!(refused(&before, &old).await, too_long);
+    assert_eq!(before.verifier().explain(&old).await.hint, None);
     expires(&before, &issuer).await;
     before.shutdown().await;
 
@@ -62,6 +63,8 @@ async fn tokens_from_before_a_raised_limit_keep_the_former_one() {
     accepted(&after, &short).await;
     let other = token(&issuer, "dave", 100);
     assert_eq!(refused(&after, &old).await, too_long);
+    let hint = after.verifier().explain(&old).await.hint;
+    assert!(hint.unwrap().contains("earlier limit applies"));
     after.shutdown().await;
     // Another start with the same limit accepts what the first one accepted.
     let again = node("a", 168, &cluster, &issuer).await;

@@ -143,6 +143,10 @@ async fn ambiguous_settings_fail_the_start() {
             "named_claim",
         ),
         (
+            builder().own_tokens(NAME, secret(), rules().named_claim("username", "/sub")),
+            "named_claim",
+        ),
+        (
             second_without_iss.own_tokens(NAME, secret().omits_issuer(), rules()),
             "omits_issuer",
         ),

@@ -6,9 +6,8 @@ use authmesh_proto::keys::KeyPolicy;
 
 use super::Builder;
 use crate::base::error::BuildError;
-use crate::setup::key_files::{KeyFiles, keys_of};
+use crate::setup::key_files::{KeyFile, KeyFiles, keys_of};
 use crate::setup::reload::WatchedFiles;
-use crate::setup::secrets::secret_warning;
 use crate::verify::issuer::LocalKey;
 use crate::verify::policy::Rules;
 
@@ -38,23 +37,24 @@ impl Builder {
         let in_use = files
             .read_at_start()
             .map_err(|error| BuildError::new(setting, format!("{issuer}: the setting {error}")))?;
+        log_warnings(&issuer, &in_use);
+
         let builder = self.with_local_keys(&issuer, keys_of(&in_use), rules);
         Ok(builder.after_start(move |mesh| {
             let setting = format!("{setting} of {issuer}");
             let Some(issuer) = mesh.0.shared.issuer(&issuer) else {
                 return;
             };
-            files.watch(WatchedFiles::of(mesh), setting, in_use, move |keys| {
-                warn_of_secrets(&issuer.url, keys);
+            files.watch(WatchedFiles::of(mesh), setting, in_use, move |files| {
+                log_warnings(&issuer.url, files);
                 if let Some(node) = issuer.node() {
-                    issuer.set_local_keys(&node, keys);
+                    issuer.set_local_keys(&node, &keys_of(files));
                 }
             });
         }))
     }
 
     pub(super) fn with_local_keys(mut self, issuer: &str, keys: Vec<LocalKey>, rules: Rules) -> Self {
-        warn_of_secrets(issuer, &keys);
         self.local_keys.insert(issuer.to_owned(), keys);
         self.issuers
             .push((issuer.to_owned(), None, KeyPolicy::default(), rules));
@@ -62,12 +62,10 @@ impl Builder {
     }
 }
 
-fn warn_of_secrets(issuer: &str, keys: &[LocalKey]) {
-    for key in keys {
-        if let LocalKey::Secret(secret) = key
-            && let Some(warning) = secret_warning(secret)
-        {
-            tracing::warn!(target: "authmesh::issuer", issuer, "the issuer {warning}");
-        }
+/// A file without a key is a normal step of a rotation.
+fn log_warnings(issuer: &str, files: &[KeyFile]) {
+    let with_keys = files.iter().filter(|file| !file.keys.is_empty());
+    for warning in with_keys.filter_map(|file| file.warning.as_ref()) {
+        tracing::warn!(target: "authmesh::issuer", issuer, "the issuer {warning}");
     }
 }

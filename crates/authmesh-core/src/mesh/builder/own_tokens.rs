@@ -10,7 +10,7 @@ use super::Builder;
 use crate::base::error::BuildError;
 use crate::ports::KeySource;
 use crate::setup::key_files::KeyFiles;
-use crate::setup::secrets::{SecretEncoding, parse_secret};
+use crate::setup::secrets::{SecretEncoding, parse_secret, secret_warning};
 use crate::verify::issuer::LocalKey;
 use crate::verify::policy::{OwnRules, Rules};
 
@@ -146,6 +146,9 @@ impl Builder {
             OwnKeys::Secret(secret) => {
                 let secret = parse_secret(&secret, encoding)
                     .map_err(|error| BuildError::new("secret", format!("{name}: the setting {error}")))?;
+                if let Some(warning) = secret_warning(&secret) {
+                    tracing::warn!(target: "authmesh::issuer", issuer = name, "the issuer {warning}");
+                }
                 Ok(builder.with_local_keys(&name, vec![LocalKey::Secret(secret)], rules))
             }
             OwnKeys::SecretFiles(paths) => {

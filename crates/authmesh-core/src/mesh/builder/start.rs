@@ -223,6 +223,9 @@ impl Builder {
             temporary_limit: TemporaryLimit::default(),
             all_verdicts,
         });
+        for (issuer, rules) in &self.policy.issuers {
+            rules.warn_of_claim_rules(issuer);
+        }
         // Checks the policy before any task runs.
         let verifier = Verifier::new(Arc::clone(&verifier_state), self.policy)?;
         if let Some(issuer) = self.sign_outs.keys().find(|issuer| !verifier.accepts_issuer(issuer)) {

@@ -1,5 +1,8 @@
 //! Parses claim rules, such as `/scp or /roles`.
 
+use std::collections::BTreeSet;
+
+use super::Rules;
 use crate::base::text::is_pointer;
 
 const MAX_RULE_BYTES: usize = 1024;
@@ -28,6 +31,43 @@ impl<'a> ClaimRule<'a> {
         let conditions = text.split(" or ").map(str::trim).map(Condition::parse);
         conditions.collect::<Result<_, _>>().map(Self)
     }
+
+    /// Why the rule probably admits what it is meant to exclude. That is no error, because a value may contain a comma,
+    /// and an array may have both values. The phrase continues a sentence about the rule.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn warning(&self) -> Option<&'static str> {
+        let mut pointers = BTreeSet::new();
+        let has_several_values = self.0.iter().filter(|condition| condition.is_negated).any(|condition| {
+            condition
+                .value
+                .is_some_and(|value| looks_like_list(value) || !pointers.insert(condition.pointer))
+        });
+        has_several_values.then_some(
+            "excludes none of its values, because a token with only one of them meets it: write a rule for each, as in \
+             [\"/purpose!=reset\", \"/purpose!=mfa\"]",
+        )
+    }
+}
+
+impl Rules {
+    pub(crate) fn warn_of_claim_rules(&self, issuer: &str) {
+        let refresh_rules = self.own.iter().flat_map(|own| &own.refresh_rules);
+        for rule in self.claim_rules.iter().chain(refresh_rules) {
+            if let Some(warning) = ClaimRule::parse(rule).ok().and_then(|rule| rule.warning()) {
+                tracing::warn!(target: "authmesh::issuer", issuer, "a claim rule {warning}");
+            }
+        }
+    }
+}
+
+/// A distinguished name such as `cn=a,dc=b` is one value, and so is an ID such as `auth0|123`.
+fn looks_like_list(value: &str) -> bool {
+    let has_separator = [",", ";", " and ", " OR "]
+        .iter()
+        .any(|separator| value.contains(separator));
+    let has_alternative_words = value.contains('|') && !value.contains(char::is_numeric);
+    has_separator && !value.contains('=') || has_alternative_words
 }
 
 impl<'a> Condition<'a> {

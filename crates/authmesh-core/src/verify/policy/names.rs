@@ -50,11 +50,33 @@ impl ClaimNames {
             && text.bytes().all(is_allowed)
     }
 
-    /// Whether an application's own token loses this claim, because its `sub` and `sid` are replaced by IDs.
+    /// Rejects a name for a value that an application's own token loses, because its `sub` and `sid` are replaced by
+    /// IDs. The error continues a sentence about the list of names and pointers.
     #[doc(hidden)]
-    #[must_use]
-    pub fn is_hidden_by_ids(name: &str, pointer: &str) -> bool {
-        is_within_id(pointer) && !["subject", "session"].contains(&name)
+    pub fn check_for_own_tokens(entries: &[(&str, &str)]) -> Result<(), String> {
+        for &(name, pointer) in entries {
+            if is_within_id(pointer) && !["subject", "session"].contains(&name) {
+                return Err(format!(
+                    "has {name:?} within sub or sid, which become IDs: let the application give it its own claim"
+                ));
+            }
+
+            let (claim, id) = match pointer {
+                "/sub" => ("sub", "subject"),
+                "/sid" => ("sid", "session"),
+                _ => continue,
+            };
+            if entries
+                .iter()
+                .any(|&(other, location)| other == id && location != pointer)
+            {
+                return Err(format!(
+                    "has {name:?} at {claim}, which is replaced by the ID named {id:?}: let the application give it its \
+                     own claim. If you mean that ID, use its pointer"
+                ));
+            }
+        }
+        Ok(())
     }
 
     /// The JSON pointer of a named claim.

@@ -93,12 +93,8 @@ impl Rules {
         if own.implied_audiences.is_some() && self.audience_claim != AUDIENCE {
             return reject("omits_audience", "contradicts `audience_claim`");
         }
-        let mut names = self.claims.iter();
-        if let Some((name, _)) = names.find(|(name, pointer)| ClaimNames::is_hidden_by_ids(name, pointer)) {
-            return reject(
-                "named_claim",
-                &format!("{name:?} is within sub or sid, which become IDs: let the application give it its own claim"),
-            );
+        if let Err(problem) = ClaimNames::check_for_own_tokens(&self.claims.iter().collect::<Vec<_>>()) {
+            return reject("named_claim", &problem);
         }
         for rule in &own.refresh_rules {
             if let Err(problem) = ClaimRule::parse(rule) {

@@ -6,7 +6,7 @@ use authmesh_proto::revocations::RevocationMatch;
 use authmesh_proto::time::Unix;
 use serde::Serialize;
 
-use super::hints::{WRONG_SECRET_HINT, find_hint};
+use super::hints::{EARLIER_LIMIT_HINT, WRONG_SECRET_HINT, find_hint};
 use super::{ExplainedRecheck, ProviderQuery, Verifier, check_signature, token_scopes};
 use crate::base::error::{Fault, VerifyError};
 use crate::cluster::node::Revocable;
@@ -268,6 +268,10 @@ impl Verifier {
             if let Ok(Some(query)) = self.provider_query(token) {
                 let verdict = accepted.map(|answer| &*answer.verdict);
                 self.explain_provider(&query, verdict, &mut explanation);
+                if matches!(answer, Err(VerifyError::LifetimeTooLong { limit }) if limit < query.rules.max_token_lifetime)
+                {
+                    explanation.hint = Some(EARLIER_LIMIT_HINT.to_owned());
+                }
             } else {
                 self.explain_jwt(token, matches!(answer, Err(VerifyError::Revoked(_))), &mut explanation);
                 self.explain_recheck(token, &answer, &mut explanation);
@@ -338,7 +342,9 @@ impl Verifier {
             explanation.key = Some(key);
             return;
         };
-        let hint = explanation.code.and_then(|code| find_hint(code, &payload));
+        let hint = explanation
+            .code
+            .and_then(|code| find_hint(code, &payload).or_else(|| self.find_lifetime_hint(code, token)));
         let is_wrong_secret = explanation.code == Some(VerifyError::BadSignature.code())
             && AlgorithmSet::HMAC.contains(jws.header().algorithm());
         explanation.hint = hint.or(is_wrong_secret.then_some(WRONG_SECRET_HINT)).map(str::to_owned);

@@ -1,9 +1,10 @@
-//! Recognizes tokens that a provider issued for its own API. They are genuine, but no one else can verify them.
+//! Finds the probable cause of a rejection whose error would mislead an operator.
 //!
 //! The claims are unverified, so a hint only explains a rejection and never causes one.
 
 use serde_json::{Map, Value};
 
+use super::Verifier;
 use crate::verify::claims;
 
 /// The values of `aud` in tokens for Microsoft Graph: its application ID, and its URL.
@@ -17,6 +18,27 @@ const OKTA_HINT: &str = "the token is from Okta's org authorization server, whic
 
 pub(super) const WRONG_SECRET_HINT: &str = "if your application has signed this token, its secret differs from the \
     node's. Check whether the application decodes the secret as base64, and whether its copy ends with a line break";
+
+pub(super) const EARLIER_LIMIT_HINT: &str = "max_token_lifetime allows this lifetime, but the token was issued before the \
+    cluster's limit was raised. The earlier limit applies to it, because revocations from that time may have expired. A \
+    new token will pass";
+
+impl Verifier {
+    /// A hint for a JWT that was rejected for a lifetime which its issuer's rules allow.
+    pub(super) fn find_lifetime_hint(&self, code: &str, token: &[u8]) -> Option<&'static str> {
+        if code.replace('-', "_") != "lifetime_too_long" {
+            return None;
+        }
+
+        let payload = claims::parse(&self.parse_jws(token).ok()?).ok()?;
+        let rules = self.rules_by_issuer(self.issuer_of(&payload).ok()?)?;
+        let payload = claims::complete(rules, &payload).ok()?.unwrap_or(payload);
+
+        let issued_at = claims::time(&payload, "iat").ok()??;
+        let lifetime = claims::time(&payload, "exp").ok()??.saturating_sub(issued_at);
+        (lifetime <= rules.max_token_lifetime.as_secs()).then_some(EARLIER_LIMIT_HINT)
+    }
+}
 
 /// A hint for a rejection, if the token is meant for its provider's own API. `code` is the error code, with `_` or `-`.
 pub(super) fn find_hint(code: &str, payload: &Map<String, Value>) -> Option<&'static str> {

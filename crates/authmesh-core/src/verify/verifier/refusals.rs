@@ -107,6 +107,9 @@ impl Verifier {
             self.rules_for(issuer, &self.shared.find_issuer(issuer)?)
         });
         let audiences = rules.and_then(|rules| rules.audiences()).map(|list| list.join(" "));
+        let hint = claims
+            .hint
+            .or_else(|| self.find_lifetime_hint(refusal.reason, refusal.token?));
         let method = refusal.method.map(redact);
         let host = refusal.host.map(redact);
         let path = refusal.path.map(redact_path);
@@ -115,7 +118,7 @@ impl Verifier {
             reason = refusal.reason, method, host, path,
             issuer = claims.issuer, issuer_known = claims.issuer.as_ref().map(|_| rules.is_some()),
             audience = claims.audience, accepted_audiences = audiences,
-            client = claims.client, kid = claims.kid, alg = claims.alg, hint = claims.hint,
+            client = claims.client, kid = claims.kid, alg = claims.alg, hint,
             "a request was rejected: {}", refusal.what
         );
     }

@@ -1,9 +1,9 @@
-//! Checks the settings that refer to a named claim or to a preset's claim rule. `issuers[].claims` defines such names,
+//! Checks the settings that refer to a named claim or to a claim rule. `issuers[].claims` defines such names,
 //! as in `tenant=/org_id`, and so do presets.
 
 use std::collections::BTreeSet;
 
-use authmesh_core::ClaimNames;
+use authmesh_core::{ClaimNames, ClaimRule};
 use authmesh_oidc::presets::Preset;
 
 use crate::config::base::problem::Diagnostics;
@@ -17,6 +17,7 @@ pub(crate) fn check(settings: &ValueMap, problems: &mut Diagnostics, warnings: &
     let mut claim_names = BTreeSet::from([ClaimNames::ROLES.to_owned()]);
     for index in 0..settings.count("issuers") {
         check_skipped_rules(index, settings, problems);
+        warn_of_rules(index, settings, warnings);
         let path = format!("issuers[{index}].claims");
         // An invalid list is already reported. Without its names, correct uses of them would be reported too.
         if settings.is_invalid(&path) {
@@ -61,6 +62,17 @@ fn check_skipped_rules(index: usize, settings: &ValueMap, problems: &mut Diagnos
         if !preset.is_some_and(|preset| preset.claim_rules().any(|rule| rule == *skipped)) {
             let message = "is not a rule of the issuer's preset: copy it from `authmesh presets`.";
             problems.push(settings.location(&path), format!("{path}[{number}]"), message);
+        }
+    }
+}
+
+fn warn_of_rules(index: usize, settings: &ValueMap, warnings: &mut Diagnostics) {
+    for key in ["claim_rules", "own.refresh_rules"] {
+        let path = format!("issuers[{index}].{key}");
+        for (number, rule) in settings.list(&path).iter().enumerate() {
+            if let Some(warning) = ClaimRule::parse(rule).ok().and_then(|rule| rule.warning()) {
+                warnings.push(settings.location(&path), format!("{path}[{number}]"), warning);
+            }
         }
     }
 }

@@ -146,10 +146,11 @@ fn check_conflicts(issuer: Issuer<'_>, own_key: &str, problems: &mut Diagnostics
 
 fn check_named_claims(issuer: Issuer<'_>, problems: &mut Diagnostics) {
     let entries = issuer.settings.list(&issuer.path("claims"));
-    let mut claims = entries.iter().filter_map(|entry| ClaimNames::parse(entry).ok());
-    if let Some((name, _)) = claims.find(|(name, pointer)| ClaimNames::is_hidden_by_ids(name, pointer)) {
-        let message =
-            format!("has {name:?} within sub or sid, which become IDs: let the application give it its own claim.");
+    let claims: Vec<_> = entries
+        .iter()
+        .filter_map(|entry| ClaimNames::parse(entry).ok())
+        .collect();
+    if let Err(message) = ClaimNames::check_for_own_tokens(&claims) {
         issuer.report(problems, "claims", message);
     }
 }

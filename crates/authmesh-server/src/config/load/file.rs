@@ -92,9 +92,10 @@ impl TomlWalker<'_> {
 
             if is_plain && let Some(setting) = catalog::setting(&child) {
                 if setting.kind.is_secret() {
+                    let suffix = catalog::setting(&format!("{child}_files")).map_or("_file", |_| "_files");
                     let message = format!(
                         "must not be in the configuration file, because it would end up in backups and repositories. \
-                         Put it into a separate file and set {indexed_child}_file, or set {}.",
+                         Put it into a separate file and set {indexed_child}{suffix}, or set {}.",
                         setting.variable(section_index(indexed_path))
                     );
                     self.problems.push(location, indexed_child, message);

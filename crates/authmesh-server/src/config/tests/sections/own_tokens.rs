@@ -114,3 +114,62 @@ fn only_one_issuer_omits_iss() {
     let setup = setup(RULES, &format!("{own}{MINIMAL}{RULES}[issuers.own]\n{own}"));
     setup.assert_rejected_with(&[], "issuers[1].own.omits has \"iss\", and so has issuers[0]");
 }
+
+#[test]
+fn no_name_stands_for_a_claim_that_an_id_replaces() {
+    let with = |claims: &[&str]| setup(&format!("claims = {claims:?}\n{RULES}"), KEY);
+    with(&["subject=/uid", "login=/sub"]).assert_rejected("4: issuers[0].claims has \"login\" at sub");
+    with(&["subject=/uid", "session=/sub"]).assert_rejected("4: issuers[0].claims has \"session\" at sub");
+    with(&["session=/device", "shop=/sid"]).assert_rejected("4: issuers[0].claims has \"shop\" at sid");
+
+    with(&["login=/sub"]).loaded(&[]);
+    with(&["subject=/sub", "login=/sub"]).loaded(&[]);
+    with(&["subject=/sub/id", "session=/sub/device"]).loaded(&[]);
+}
+
+#[test]
+fn a_rule_that_excludes_nothing_causes_a_warning() {
+    for rule in [
+        "/use!=reset or /use!=mfa",
+        "/use!=reset,mfa",
+        "/use!=reset|mfa",
+        "/use!=reset and mfa",
+    ] {
+        setup(&format!("claim_rules = [\"/a\", {rule:?}]\n"), KEY)
+            .assert_warning("4: issuers[0].claim_rules[1] excludes none");
+        setup(RULES, &format!("{KEY}refresh_rules = [{rule:?}]\n"))
+            .assert_warning("7: issuers[0].own.refresh_rules[0] excludes none");
+    }
+
+    let sound = [
+        "/use!=reset",
+        "/use!=mfa",
+        "/a=1 or /a=2",
+        "/a!=1 or /b!=2",
+        "/dn!=cn=a,dc=b",
+        "/sub!=auth0|123",
+    ];
+    assert_eq!(setup(&format!("claim_rules = {sound:?}\n"), KEY).warnings(&[]), [""; 0]);
+}
+
+#[test]
+fn a_second_line_in_a_file_causes_a_warning() {
+    let base64 = format!("{KEY}secret_encoding = \"base64\"\n");
+    for (own, content) in [
+        (KEY, format!("{SECRET}\n{SECRET}\n")),
+        (KEY, format!("# orders\r\n{SECRET}\r\n")),
+        (&base64, format!("{SECRET}\n{SECRET}\n")),
+    ] {
+        setup(RULES, own)
+            .with("key", content)
+            .assert_warning("6: issuers[0].own.secret_files names a file that has several lines");
+    }
+
+    let wrapped = setup(RULES, &base64).with("key", format!("{SECRET}{SECRET}\n{SECRET}\n"));
+    assert_eq!(wrapped.warnings(&[]), [""; 0]);
+}
+
+#[test]
+fn a_secret_in_the_configuration_is_sent_to_a_setting_that_exists() {
+    setup(RULES, &format!("{KEY}secret = {SECRET:?}\n")).assert_rejected_with(&[], "set issuers[0].own.secret_files,");
+}
