@@ -6,6 +6,7 @@
 //!
 //! | number | meaning |
 //! | --- | --- |
+//! | pairs of `0x6000` + 13 bits | the hashes of the name and then of the keys of the issuer whose tokens have no `iss` |
 //! | `0x8000` + 1 to 168 | the longest lifetime of tokens that the member accepts, in hours |
 //! | `0x9000` | the member can read introspection responses in the packed L2 encoding |
 //! | `0x9001` | the member issues no token that a revocation covers |
@@ -13,9 +14,12 @@
 //! | `0xc000` + 13 bits | wall-clock time in minutes, the lower bits |
 //! | `0xe000` + 13 bits | wall-clock time in minutes, the upper bits |
 
+use alloc::vec::Vec;
+
 use crate::ident::ScopeId;
 use crate::time::Unix;
 
+const APPLICATION_TAG: u16 = 0x6000;
 const LIFETIME_TAG: u16 = 0x8000;
 const PROVIDER_TAG: u16 = 0xa000;
 const CLOCK_LOW_TAG: u16 = 0xc000;
@@ -72,8 +76,12 @@ pub fn clock_in(kinds: &[u16]) -> Option<Unix> {
 /// Announces that a member signs users out at an issuer's provider. The two numbers must stay adjacent.
 #[must_use]
 pub fn provider(issuer: ScopeId) -> [u16; 2] {
-    let [a, b, c, d, ..] = issuer.0;
-    [[a, b], [c, d]].map(|bytes| PROVIDER_TAG | (u16::from_be_bytes(bytes) & !TAG_MASK))
+    short_hash(PROVIDER_TAG, issuer)
+}
+
+fn short_hash(tag: u16, hash: ScopeId) -> [u16; 2] {
+    let [a, b, c, d, ..] = hash.0;
+    [[a, b], [c, d]].map(|bytes| tag | (u16::from_be_bytes(bytes) & !TAG_MASK))
 }
 
 /// The candidates for [`provider`] in a member's list.
@@ -82,11 +90,51 @@ pub fn providers_in(kinds: &[u16]) -> impl Iterator<Item = [u16; 2]> {
     pairs.filter(|pair| pair.iter().all(|number| number & TAG_MASK == PROVIDER_TAG))
 }
 
+/// The issuer whose tokens have no `iss`, by the hashes of its name and its keys. The default is no such issuer.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Application(Vec<u16>);
+
+impl Application {
+    /// Keeps gossip messages small.
+    const MAX_KEYS: usize = 4;
+
+    /// Takes keyed hashes, and ignores all but the first four keys.
+    #[must_use]
+    pub fn new(name: ScopeId, keys: impl Iterator<Item = ScopeId>) -> Self {
+        let hashes = core::iter::once(name).chain(keys.take(Self::MAX_KEYS));
+        Self(hashes.flat_map(|hash| short_hash(APPLICATION_TAG, hash)).collect())
+    }
+
+    /// The application in a member's list of kinds.
+    #[must_use]
+    pub fn read(kinds: &[u16]) -> Self {
+        Self(
+            kinds
+                .iter()
+                .copied()
+                .filter(|number| number & TAG_MASK == APPLICATION_TAG)
+                .collect(),
+        )
+    }
+
+    /// Replaces the application in a list of kinds.
+    pub fn write(&self, kinds: &mut Vec<u16>) {
+        kinds.retain(|number| number & TAG_MASK != APPLICATION_TAG);
+        kinds.extend(&self.0);
+    }
+
+    /// Whether the two have a key in common, but differ in their names.
+    #[must_use]
+    pub fn conflicts_with(&self, other: &Self) -> bool {
+        let mut ours = self.0.chunks(2);
+        let mut theirs = other.0.chunks(2);
+        let names_differ = ours.next() != theirs.next();
+        names_differ && ours.any(|key| theirs.clone().any(|other_key| other_key == key))
+    }
+}
+
 #[cfg(test)]
 mod tests {
-
-    use alloc::vec::Vec;
-
     use super::*;
     use crate::statement::KINDS;
 

@@ -2,6 +2,7 @@
 
 mod claims;
 mod keys;
+mod problems;
 mod sign_outs;
 
 use std::sync::Arc;

@@ -20,6 +20,10 @@ impl Gossip {
         speaks
     }
 
+    pub(crate) fn announce_application(&mut self, application: &announced::Application) {
+        application.write(&mut self.config.speaks.kinds);
+    }
+
     /// The list of kinds of each member that has announced one.
     pub fn announced_kinds(&self) -> impl Iterator<Item = &[u16]> {
         let lists = self.view.iter().map(|(_, member)| member.speaks.kinds.as_slice());

@@ -209,6 +209,13 @@ impl<S: SafetyRules> NodeMachine<S> {
         shared.other_clock(now).or_else(members_clock)
     }
 
+    /// Replaces the application that this node announces by gossip.
+    pub fn announce_application(&mut self, application: &announced::Application) {
+        if let Some(gossip) = &mut self.gossip {
+            gossip.announce_application(application);
+        }
+    }
+
     /// What each other member [announces](announced), through Redis or by gossip.
     pub fn announced_kinds(&self, now: Now) -> impl Iterator<Item = &[u16]> {
         let by_gossip = self.gossip.iter().flat_map(|gossip| gossip.announced_kinds());

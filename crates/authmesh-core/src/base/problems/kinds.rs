@@ -217,10 +217,10 @@ problem_kinds! {
     CLOCK_SKEW {
         name: "clock_skew",
         severity: Warning,
-        log: (WARN, "authmesh::node::members"),
-        summary: "the clocks of this node and of Redis differ",
+        log: (WARN, "authmesh::node::members", issuer),
+        summary: "the clocks of this node and of Redis or an application differ",
         remedy: "Synchronize both clocks with NTP.",
-        recovery: "the clocks of this node and of Redis agree again",
+        recovery: "the clocks are no longer known to differ",
     }
     KEYS_MISSING {
         name: "keys_missing",
@@ -264,6 +264,15 @@ problem_kinds! {
         remedy: "Configure the issuer exactly as it appears in the `iss` claim of its tokens, with or without the \
             trailing slash. Tokens with the other spelling get 401.",
         recovery: "a token with the configured spelling of the issuer was accepted",
+    }
+    ISSUER_NAME_DIFFERS {
+        name: "issuer_name_differs",
+        severity: Warning,
+        log: (WARN, "authmesh::issuer", issuer),
+        summary: "nodes have different names for one application, so they miss each other's sign-outs",
+        remedy: "Give the issuer its original `url` on every node, and repeat the sign-outs that were made under \
+            another name. If these are two applications, give each its own key.",
+        recovery: "no member has the issuer's keys under another name",
     }
     LOGOUTS_INEFFECTIVE {
         name: "logouts_ineffective",

@@ -554,7 +554,7 @@ async fn commit(node: &Node, statement: &Statement, is_log_only: bool) -> Option
 /// Writes this node's registration to Redis.
 async fn register(node: &Node, sequence: u64, view: &[Origin]) -> Option<CallResult> {
     let gossip_address = node.gossip().and_then(|gossip| gossip.address());
-    let kinds = statement::KINDS.into_iter().chain(node.announcements.iter().copied());
+    let kinds = statement::KINDS.into_iter().chain(node.announcements.lock().clone());
     let lifetime = node.machine().announced_lifetime();
     // `statement_kinds` lists the kinds of statements that this node supports. Two more values encode its maximum
     // token lifetime, and that it reads the packed format of introspection responses in L2.

@@ -76,7 +76,7 @@ pub(crate) struct Node {
     pub(crate) name: String,
     pub(crate) address: String,
     /// What this node [announces](authmesh_proto::announced) both by gossip and in its registration.
-    pub(crate) announcements: Vec<u16>,
+    pub(crate) announcements: Mutex<Vec<u16>>,
     /// A random ID, which is new each time the node starts.
     pub(crate) origin: Origin,
     /// The tolerated difference between clocks.
@@ -200,7 +200,7 @@ impl Node {
         Arc::new(Self {
             name: parts.name,
             address: parts.address,
-            announcements: parts.announcements,
+            announcements: Mutex::new(parts.announcements),
             origin,
             max_skew: parts.max_skew,
             lease,

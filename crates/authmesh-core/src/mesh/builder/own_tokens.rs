@@ -115,6 +115,7 @@ impl OwnTokens {
 
 impl Builder {
     /// Adds an issuer whose tokens your application signs itself. `name` is their `iss`, or any name if they have none.
+    /// Revocations are stored under the name, so use the same one on every node, and never change it.
     ///
     /// ```
     /// # use authmesh_core as authmesh;

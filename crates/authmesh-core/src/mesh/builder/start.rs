@@ -252,6 +252,15 @@ impl Builder {
         } else if let Some(note) = note.filter(|_| has_redis) {
             node.tasks.spawn(note.keep_updated(Arc::clone(&node)));
         }
+        // Before the driver starts, so that the node's first registration has the issuer.
+        if let Some(issuer) = verifier
+            .policy
+            .implied_issuer
+            .as_deref()
+            .and_then(|name| verifier_state.issuer(name))
+        {
+            issuer.start_comparing_names(&node);
+        }
         node.tasks.spawn(Driver::new(Arc::clone(&node), gossip).run());
         node.reports.set_refusal_log_rate(self.refusal_logs_per_minute);
         node.tasks.spawn(keep_reviewing_problems(Arc::clone(&verifier_state)));
@@ -490,7 +499,7 @@ async fn open_gossip(
         // The wire versions and message kinds that this node understands.
         speaks: Speaks {
             versions: wire::VERSIONS.to_vec(),
-            kinds: [&statement::KINDS[..], &node.announcements[..]].concat(),
+            kinds: [&statement::KINDS[..], &node.announcements.lock()[..]].concat(),
         },
         ..config
     };

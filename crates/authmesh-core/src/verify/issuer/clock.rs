@@ -7,13 +7,14 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use authmesh_proto::clocks::{Clocks, IssuerOffset};
+use authmesh_proto::clocks::{Clocks, IssuerOffset, TOLERANCE_SECS};
 use authmesh_proto::ident::EntryName;
 use authmesh_proto::record::{Content, Stored};
 use authmesh_proto::time::{Now, Unix};
 use serde_json::{Map, Value};
 
 use super::Issuer;
+use crate::base::problems::{Review, kinds};
 use crate::cluster::node::Node;
 use crate::ports::KeyFetch;
 use crate::verify::claims;
@@ -22,6 +23,8 @@ const OFFSET_NAMESPACE: &str = "authmesh/keys/clock";
 /// A token that is further in the future is no reason to fetch a new issuer's JWKS.
 const MAX_ISSUER_LEAD_SECS: u64 = 24 * 3600;
 const REREAD_TIMEOUT: Duration = Duration::from_secs(10);
+/// Only a new token shows that a clock is ahead, so the problem must outlast the pauses between sign-ins.
+const FAST_CLOCK_EXPIRY: Duration = Duration::from_secs(600);
 
 /// The time by which to check a token before its issuer's clock has been read. That clock may be ahead.
 pub(crate) fn time_for_new_issuer(node: &Node, payload: &Map<String, Value>) -> Unix {
@@ -43,6 +46,23 @@ impl Issuer {
 
     pub(crate) fn record_issued_at(&self, iat: Unix) {
         self.highest_iat.fetch_max(iat, Ordering::AcqRel);
+    }
+
+    pub(crate) fn compare_issued_at(&self, iat: Unix, now: Now) {
+        if iat.saturating_sub(now.wall) > TOLERANCE_SECS {
+            *self.seen_ahead_at.lock() = Some(now.boot);
+        }
+    }
+
+    pub(super) fn find_fast_clock(&self, review: &mut Review<'_>) {
+        let seen_at = *self.seen_ahead_at.lock();
+        if seen_at.is_some_and(|at| review.now.boot.since(at) < FAST_CLOCK_EXPIRY) {
+            let cause = format!(
+                "a recent token was dated over {TOLERANCE_SECS} s ahead of this node, so a sign-out can miss the \
+                 application's newest tokens"
+            );
+            review.raise(kinds::CLOCK_SKEW, Some(&self.url), &cause);
+        }
     }
 
     pub(crate) fn highest_iat(&self) -> Unix {

@@ -6,6 +6,7 @@
 
 mod clock;
 mod local;
+mod other_names;
 mod pattern;
 mod problems;
 mod refresh;
@@ -80,6 +81,8 @@ pub(crate) struct Issuer {
     schedule_changed: Notify,
     /// The highest `iat` of the accepted tokens.
     highest_iat: AtomicU64,
+    /// When an accepted token last showed that the application's clock is ahead.
+    seen_ahead_at: Mutex<Option<Moment>>,
     /// The generation and keys of the last JWKS that was rejected because its sender's clock differs from this node's.
     skewed_jwks: Mutex<Option<(u64, Arc<KeySet>)>>,
     /// The hashed IDs of this issuer's entries in L2 and in the revocation table.
@@ -128,6 +131,7 @@ impl Issuer {
             spelling: SpellingCheck::default(),
             schedule_changed: Notify::new(),
             highest_iat: AtomicU64::new(0),
+            seen_ahead_at: Mutex::default(),
             skewed_jwks: Mutex::default(),
             names: IssuerNames::new(&node.codec.namer, url),
             is_provisional: AtomicBool::new(false),

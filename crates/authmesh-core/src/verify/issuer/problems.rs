@@ -18,6 +18,8 @@ impl Issuer {
             let discovered = || self.source.as_ref()?.other_issuer_name();
             self.spelling.find_problem(review, &self.url, discovered);
         }
+        self.find_fast_clock(review);
+
         let now = review.now.boot;
         let subject = Some(&*self.url);
         if let Some(cause) = self.describe_refused_key() {

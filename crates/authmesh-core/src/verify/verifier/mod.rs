@@ -673,6 +673,10 @@ impl Verifier {
 
         if let Some(iat) = claims.issued_at {
             issuer.record_issued_at(iat);
+            // Sign-outs already allow for a provider's clock, which the node reads with its JWKS.
+            if rules.own.is_some() || !issuer.has_source() {
+                issuer.compare_issued_at(iat, now);
+            }
         }
         issuer.record_valid_token(node);
         // Learns what this issuer's IDs look like, to warn of revocations that probably match no token.

@@ -16,7 +16,7 @@ use authmesh_core::proto::keys::KeyPolicy;
 use authmesh_core::proto::time::{Moment, Now, Unix};
 use authmesh_core::sign_out::CallLimits;
 use authmesh_core::{
-    LogoutRules, PROBLEM_KINDS, ProblemKind, Rules, Severity, SignOutProvider, Status, Token, UpstreamRules,
+    LogoutRules, OwnTokens, PROBLEM_KINDS, ProblemKind, Rules, Severity, SignOutProvider, Status, Token, UpstreamRules,
 };
 use authmesh_oidc::{HttpClient, SignOut};
 use authmesh_tokens::{MemoryStore, NewToken, Row, Store, StoreError, Sweep, Table, TokenId, Tokens, WithTokens as _};
@@ -70,6 +70,7 @@ struct Conditions {
     does_only_member_call_provider: bool,
     do_logouts_lack_sub: bool,
     is_kid_reused: bool,
+    is_application_renamed: bool,
     is_snapshot_locked: bool,
     is_password_outdated: bool,
     are_sentinels_down: bool,
@@ -148,6 +149,7 @@ const CASES: &[Case] = &[
     ("key_refused", "reuses the kid", Traffic::KeyRefreshes, |c| c.is_kid_reused = true),
     ("key_store_failing", "no route", Traffic::NoneSinceStart, |c| c.is_key_store_down = true),
     ("issuer_mismatch", "discovery document", Traffic::NoneSinceStart, |c| c.has_trailing_slash_in_discovery = true),
+    ("issuer_name_differs", "another name", Traffic::NoneUntilRestart, |c| c.is_application_renamed = true),
     ("logouts_ineffective", "no subject (sub)", Traffic::Logouts, |c| c.do_logouts_lack_sub = true),
     ("credentials_rejected", "no route", Traffic::NoneSinceStart, |c| c.rechecks = Response::Fails(UpstreamFault::Configuration)),
     ("provider_failing", "no route", Traffic::NoneSinceStart, |c| c.introspection = Response::Fails(UpstreamFault::Unreachable)),
@@ -482,8 +484,12 @@ impl Fixture {
         let jwks = fetch_jwks(&issuer).await;
         let ring = || KeyRing::new([1; 32], [[2; 32]]).unwrap();
         let redis = || Arc::clone(&environment.redis);
-        let builder = |name, index: usize| {
-            let builder = AuthMesh::builder().name(name).key_ring(ring());
+        let builder = |name: &str, index: usize| {
+            let mut builder = AuthMesh::builder().name(name).key_ring(ring());
+            if environment.conditions.lock().is_application_renamed {
+                let tokens = OwnTokens::secret([b'x'; 32]).omits_issuer().signs_only_access_tokens();
+                builder = builder.own_tokens(name, tokens, Rules::for_audiences(["dev-api"]));
+            }
             builder
                 .join_with_adapters(
                     Arc::new(environment.mock(redis())),

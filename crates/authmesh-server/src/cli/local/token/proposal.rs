@@ -102,7 +102,8 @@ impl Proposal {
         for (key, claim, placeholder) in [("url", "iss", ISSUER_NAME), ("audience", "aud", SERVICE_NAME)] {
             if claims[claim].is_null() {
                 omits.push(claim);
-                self.issuer.push(setting(key, &json!(placeholder)) + "  # any name");
+                self.issuer
+                    .push(setting(key, &json!(placeholder)) + "  # any name, but choose it once");
             } else {
                 self.issuer.push(setting(key, &claims[claim]));
             }
