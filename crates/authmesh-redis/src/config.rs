@@ -11,6 +11,7 @@ use zeroize::Zeroizing;
 use crate::address::Address;
 use crate::connect::ConnectorCache;
 use crate::error::ConnectError;
+use crate::runtime::HomeRuntime;
 
 const MAX_SEEDS: usize = 32;
 const DEFAULT_REPLICA_WAIT: Duration = Duration::from_millis(100);
@@ -68,6 +69,8 @@ pub struct RedisConfig {
     pub(crate) client_certificate: Option<(PathBuf, PathBuf)>,
     /// The last usable content of the password and TLS files.
     pub(crate) connector_cache: ConnectorCache,
+    /// Runs every task that opens a connection.
+    pub(crate) runtime: HomeRuntime,
     pub(crate) cluster: String,
     pub(crate) prefix: String,
     pub(crate) log_entries: usize,
@@ -114,6 +117,7 @@ impl RedisConfig {
             ca_file: None,
             client_certificate: None,
             connector_cache: ConnectorCache::default(),
+            runtime: HomeRuntime::default(),
             cluster: "authmesh".into(),
             prefix: "authmesh".into(),
             log_entries: 4096,

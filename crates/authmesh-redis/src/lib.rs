@@ -123,6 +123,7 @@ mod log;
 mod members;
 mod queue;
 mod reply;
+mod runtime;
 mod scripts;
 mod store;
 pub mod survey;

@@ -27,7 +27,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
-use authmesh_core::ports::{BoxFuture, PortError};
+use authmesh_core::ports::PortError;
 use parking_lot::Mutex;
 use redis::{Cmd, Value};
 use tokio::sync::watch;
@@ -73,17 +73,6 @@ struct LinkState {
     /// A server at a configured address has replied, or has rejected the node.
     has_replied: AtomicBool,
     sentinels: Option<Sentinels>,
-}
-
-/// Runs a future in its own task, so that a caller that gives up does not cancel it.
-fn detached<T: Send + 'static>(
-    future: impl Future<Output = Result<T, PortError>> + Send + 'static,
-) -> BoxFuture<'static, Result<T, PortError>> {
-    let task = tokio::spawn(future);
-    Box::pin(async move {
-        let result = task.await;
-        result.unwrap_or_else(|_| Err(PortError::Unavailable("the process is shutting down".into())))
-    })
 }
 
 #[derive(Clone, Debug, thiserror::Error)]

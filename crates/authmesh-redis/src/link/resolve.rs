@@ -11,13 +11,13 @@ use std::time::Duration;
 use authmesh_core::ports::PortError;
 use tokio::time::Instant;
 
+use super::Link;
 use super::choice::{self, Choice, CurrentRedis};
 use super::map::SlotMap;
 use super::poll::{self, Poll};
 use super::probe::ProbeOutcome;
 use super::query::MapReport;
 use super::sentinel::Sentinels;
-use super::{Link, detached};
 use crate::keys::Keys;
 
 /// The delay after an inconclusive attempt. It doubles up to the renewal margin.
@@ -83,7 +83,7 @@ impl Link {
         };
         if is_due {
             let link = self.clone();
-            tokio::spawn(async move { link.resolve().await });
+            self.config().runtime.spawn(async move { link.resolve().await });
         }
         if is_late || self.0.sentinels.as_ref().is_some_and(Sentinels::has_announced_failover) {
             // The schedule records a failure.
@@ -95,21 +95,23 @@ impl Link {
     pub(super) async fn resolve(&self) -> Result<MapReport, PortError> {
         let requested_at = Instant::now();
         let link = self.clone();
-        detached(async move {
-            let mut attempts = link.0.attempts.lock().await;
-            if let Some((ended_at, result)) = &attempts.last
-                && *ended_at > requested_at
-            {
-                return result.clone();
-            }
+        self.config()
+            .runtime
+            .run(async move {
+                let mut attempts = link.0.attempts.lock().await;
+                if let Some((ended_at, result)) = &attempts.last
+                    && *ended_at > requested_at
+                {
+                    return result.clone();
+                }
 
-            let (result, due_at) = link.attempt(&mut attempts).await;
-            // Set before the schedule changes, so that a call that is due by the new schedule gets a new attempt.
-            attempts.last = Some((Instant::now(), result.clone()));
-            link.0.schedule.lock().due_at = Some(due_at);
-            result
-        })
-        .await
+                let (result, due_at) = link.attempt(&mut attempts).await;
+                // Set before the schedule changes, so that a call that is due by the new schedule gets a new attempt.
+                attempts.last = Some((Instant::now(), result.clone()));
+                link.0.schedule.lock().due_at = Some(due_at);
+                result
+            })
+            .await
     }
 
     /// Also returns when the next attempt is due.

@@ -9,11 +9,11 @@ use std::time::Duration;
 use authmesh_core::ports::PortError;
 use tokio::time::Instant;
 
+use super::Link;
 use super::map::SlotMap;
 use super::query::{self, MapReport};
 use super::server::RedisServer;
 use super::slot::SlotId;
-use super::{Link, detached};
 use crate::address::Address;
 
 /// The shortest time between two searches.
@@ -35,7 +35,7 @@ impl Link {
             return Ok(map);
         }
         let link = self.clone();
-        detached(async move { link.search(None).await }).await
+        self.config().runtime.run(async move { link.search(None).await }).await
     }
 
     /// Starts a search in the background, unless one is running.
@@ -44,7 +44,7 @@ impl Link {
             return;
         }
         let link = self.clone();
-        tokio::spawn(async move {
+        self.config().runtime.spawn(async move {
             let stale_map = link.known_map();
             let _ = link.search(stale_map.as_ref()).await;
             link.0.is_searching.store(false, Ordering::Release);

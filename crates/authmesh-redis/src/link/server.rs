@@ -13,7 +13,6 @@ use tokio::time::Instant;
 
 use super::call::Call;
 use super::commits::CommitPool;
-use super::detached;
 use super::identity::{AddressSample, setup_error};
 use super::isolation::Isolation;
 use super::probe::{self, ProbeOutcome};
@@ -456,7 +455,7 @@ impl RedisServer {
     fn spawn_renewal(&self) {
         if !self.0.is_renewing.swap(true, Ordering::AcqRel) {
             let server = self.clone();
-            tokio::spawn(async move {
+            self.config().runtime.spawn(async move {
                 // If this fails, the old connection serves until it is too old.
                 let _ = server.reconnect().await;
                 server.0.is_renewing.store(false, Ordering::Release);
@@ -521,7 +520,7 @@ impl RedisServer {
     /// The shared connection, after its renewal if that is due.
     pub(super) async fn renewed_connection(&self) -> Result<SharedConnection, PortError> {
         let server = self.clone();
-        detached(async move { server.reconnect().await }).await
+        self.config().runtime.run(async move { server.reconnect().await }).await
     }
 
     async fn reconnect(&self) -> Result<SharedConnection, PortError> {

@@ -129,7 +129,7 @@ impl RedisServer {
         drop(state);
         let server = self.clone();
         let keys = keys.clone();
-        tokio::spawn(async move {
+        self.config().runtime.spawn(async move {
             match server.open_tracker(&keys, channel).await {
                 Ok(tracker) => server.tracking().lock().tracker = Some(Arc::new(tracker)),
                 Err(why) => tracing::debug!(server = server.peer(), why, "cannot track the logs; reading all heads"),

@@ -52,9 +52,9 @@ impl RedisServer {
         if let Some(connection) = if_usable(&*self.values_connection().lock().await, self.connection_number()) {
             return Ok(connection);
         }
-        // In its own task, so that a caller that gives up does not cancel connecting.
+
         let server = self.clone();
-        let task = tokio::spawn(async move {
+        let task = self.config().runtime.run(async move {
             let shared = server.shared_connection().await?;
             let mut cached = server.values_connection().lock().await;
             if let Some(connection) = if_usable(&cached, shared.number) {
@@ -68,8 +68,7 @@ impl RedisServer {
             *cached = Some((shared.number, connection.clone()));
             Ok(connection)
         });
-        let shutting_down = |_| Err(PortError::Unavailable("the process is shutting down".into()));
-        task.await.unwrap_or_else(shutting_down)
+        task.await
     }
 }
 

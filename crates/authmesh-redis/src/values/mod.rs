@@ -166,9 +166,13 @@ impl Values {
             // Each attempt has its own timeout: see `RedisServer::send_values`.
             .overall_response_timeout(None)
             .build();
-        let to_error = |error: RedisError| error::from_connect(self.link.peer(), &error);
-        let connection = client.map_err(to_error)?.get_async_generic_connection().await;
-        let connection: ClusterConnection<NodeConnection> = connection.map_err(to_error)?;
+        let link = self.link.clone();
+        let connecting = self.link.config().runtime.run(async move {
+            let connection = async { client?.get_async_generic_connection().await }.await;
+            connection.map_err(|error| error::from_connect(link.peer(), &error))
+        });
+        let connection: ClusterConnection<NodeConnection> = connecting.await?;
+
         let mut dummy = connection.clone();
         let mut dummy_request = JoinSet::new();
         dummy_request.spawn(async move {

@@ -21,6 +21,7 @@ mod receipts;
 mod refusals;
 mod replaced_upstreams;
 mod rotation;
+mod runtimes;
 mod sentinel;
 mod server;
 mod several_primaries;

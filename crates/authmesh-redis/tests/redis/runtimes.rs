@@ -1,0 +1,41 @@
+//! An adapter that several runtimes use, as the workers of actix-web do.
+
+use authmesh_core::ports::Store as _;
+use authmesh_redis::RedisAdapter;
+use tokio::runtime::{Builder, Runtime};
+
+use crate::fixture::{commit_ok, entry, eventually, invalidation, patient};
+use crate::server::Server;
+
+/// It runs its tasks only during `block_on`, and is blocked otherwise.
+fn worker() -> Runtime {
+    Builder::new_current_thread().enable_all().build().unwrap()
+}
+
+async fn wait_until_connected(adapter: &RedisAdapter) {
+    eventually("the adapter connects", async || adapter.read(entry(1)).await.is_ok()).await;
+}
+
+#[test]
+fn a_blocked_worker_holds_up_no_other_runtime() {
+    let node = Runtime::new().unwrap();
+    let server = node.block_on(Server::start());
+    let adapter = node.block_on(server.adapter(patient(server.config())));
+
+    let worker = worker();
+    server.cli(&["CLIENT", "KILL", "TYPE", "normal"]);
+    worker.block_on(wait_until_connected(&adapter));
+
+    node.block_on(async {
+        adapter.read(entry(1)).await.unwrap();
+        commit_ok(&adapter, invalidation(1)).await;
+    });
+}
+
+#[test]
+fn an_adapter_outlives_its_first_runtime() {
+    let second = worker();
+    let server = second.block_on(Server::start());
+    let adapter = worker().block_on(server.adapter(patient(server.config())));
+    second.block_on(wait_until_connected(&adapter));
+}
