@@ -49,16 +49,17 @@ def test_other_devices(realm: Realm, cluster: Cluster, scope: str) -> None:
     assert_access(cluster, lost=[phone], kept=[laptop])
 
 
-def test_user_who_keeps_refreshing(realm: Realm, cluster: Cluster) -> None:
-    """Keycloak's own logout keeps offline sessions, and rejects only their refresh tokens from earlier seconds."""
+@both_kinds_of_session
+def test_user_who_keeps_refreshing(realm: Realm, cluster: Cluster, scope: str) -> None:
+    """Keycloak's own logout keeps offline sessions, and a refresh in flight can restore a deleted session."""
 
     def keep_refreshing(device: Browser, stop: threading.Event) -> None:
         while not stop.wait(0.02):
             device.refresh()
 
-    # Whether a refresh falls into the second of the logout is a matter of timing, so try several times.
-    for _ in range(4):
-        app, stop = sign_in(realm, scope=OFFLINE), threading.Event()
+    # Whether a refresh overlaps the deletion is a matter of timing, so try many times.
+    for _ in range(20):
+        app, stop = sign_in(realm, scope=scope), threading.Event()
         with ThreadPoolExecutor() as threads:
             refreshing = threads.submit(keep_refreshing, app, stop)
             try:

@@ -134,6 +134,10 @@ pub(super) struct SignOutRequests {
     /// Whether the refresh tokens of a session outlive the requests in `session`.
     #[serde(default)]
     pub(super) session_keeps_refresh_tokens: bool,
+    /// Whether a refresh in flight can restore a terminated session. The requests in `session` must then fail with 404
+    /// for a session that is gone, and the first of `lists` must have the sessions that `subject` terminates.
+    #[serde(default)]
+    pub(super) sessions_can_return: bool,
     /// The requests that list a user's sessions.
     #[serde(default)]
     pub(super) lists: Vec<ListSettings>,

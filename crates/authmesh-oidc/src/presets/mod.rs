@@ -333,6 +333,7 @@ impl Preset {
             user_is_uuid: data.user_is_uuid,
             credentials_optional: data.credentials_optional,
             session_keeps_refresh_tokens: data.session_keeps_refresh_tokens,
+            repeated_session: data.sessions_can_return.then_some(fill_all(&data.session)?),
             session_body: data.session_body.clone(),
             lists,
         }))

@@ -60,6 +60,9 @@ pub struct SignOutPlan {
     pub credentials_optional: bool,
     /// Whether the refresh tokens of a session still work after the requests in `session`.
     pub session_keeps_refresh_tokens: bool,
+    /// The preset's own `session`, if those requests must be repeated until they find no session. Requests that replace
+    /// them may always report success.
+    pub(crate) repeated_session: Option<Vec<String>>,
     /// The JSON body of the requests in `session`.
     pub(crate) session_body: Option<String>,
     /// The requests that list a user's sessions.

@@ -2,7 +2,8 @@
 //!
 //! The whole list is read before any session is terminated, because terminating a session shifts the later pages.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
+use std::time::{Duration, SystemTime};
 
 use authmesh_core::jose::json;
 use authmesh_core::ports::UpstreamError;
@@ -83,10 +84,13 @@ pub(super) async fn user_exists(api: &Api, lists: &[SessionList], subject: &str)
     Ok(api.send(&call).await?.is_some())
 }
 
+/// Sessions by their ID, each with the time of its last refresh if the provider reports one.
+pub(super) type Sessions = BTreeMap<String, Option<SystemTime>>;
+
 /// The live sessions of one user.
 #[derive(Default)]
 pub(super) struct Listing {
-    pub(super) sessions: BTreeSet<String>,
+    pub(super) sessions: Sessions,
     pub(super) is_unknown_user: bool,
     /// More pages remained after [`MAX_LIST_REQUESTS`].
     pub(super) is_truncated: bool,
@@ -141,7 +145,9 @@ impl Listing {
                 let id = session["id"].as_str();
                 let id = id.ok_or_else(|| invalid_response(request, "lists a session without an ID"))?;
                 if !FINAL_STATUSES.iter().any(|status| session["status"] == *status) {
-                    self.sessions.insert(id.to_owned());
+                    // An online and an offline session can have the same ID.
+                    let refreshed_at = self.sessions.entry(id.to_owned()).or_default();
+                    *refreshed_at = last_refresh(session).max(*refreshed_at);
                 }
             }
             offset += sessions.len();
@@ -171,6 +177,14 @@ impl Listing {
         let document = json::parse(&json::to_utf8(&body)).map_err(|_| invalid("is not JSON"))?;
         Ok(Some(document))
     }
+}
+
+/// Reads Keycloak's times, which are in milliseconds.
+fn last_refresh(session: &Value) -> Option<SystemTime> {
+    let used_at = session["lastAccess"]
+        .as_u64()
+        .filter(|time| session["start"] != *time)?;
+    SystemTime::UNIX_EPOCH.checked_add(Duration::from_millis(used_at))
 }
 
 fn build_call<'a>(

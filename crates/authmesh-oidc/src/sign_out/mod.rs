@@ -5,6 +5,7 @@ mod api;
 mod list;
 mod provider;
 mod request;
+mod survivors;
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -21,8 +22,9 @@ use crate::presets::SignOutPlan;
 use access::Access;
 use api::{Api, Call};
 pub(crate) use list::ListSettings;
-use list::{Listing, MAX_LIST_REQUESTS, SessionList, user_exists};
+use list::{Listing, MAX_LIST_REQUESTS, SessionList, Sessions, user_exists};
 use request::{Request, fill_body};
+use survivors::UnconfirmedSessions;
 
 /// Limit on the rounds of listing and ending sessions. The user can get a new session between two rounds.
 const MAX_ROUNDS: usize = 4;
@@ -65,6 +67,9 @@ pub struct SignOut {
     /// Facts about the provider's API, such as how long it still issues tokens after a sign-out.
     plan: SignOutPlan,
     per_second: u32,
+    /// Whether `session_requests` are repeated until they find no session.
+    sessions_can_return: bool,
+    unconfirmed: UnconfirmedSessions,
 }
 
 /// The result of signing out a user or a session.
@@ -93,6 +98,8 @@ impl SignOut {
             lists: Vec::new(),
             plan: SignOutPlan::default(),
             per_second: DEFAULT_PER_SECOND,
+            sessions_can_return: false,
+            unconfirmed: UnconfirmedSessions::default(),
         }
     }
 
@@ -107,7 +114,9 @@ impl SignOut {
         self.lists = lists.collect::<Result<_, _>>().map_err(config_error)?;
         self.session_body = plan.session_body.as_deref().map(parse_body).transpose()?;
         self.plan = plan.clone();
-        self.subject(&plan.subject)?.session(&plan.session)
+        self = self.subject(&plan.subject)?.session(&plan.session)?;
+        self.sessions_can_return = plan.repeated_session.as_ref() == Some(&plan.session);
+        Ok(self)
     }
 
     /// How many users a node may sign out at the provider per second. It does not limit direct calls of the `end_`
@@ -132,6 +141,7 @@ impl SignOut {
     /// As [`subject`](Self::subject).
     pub fn session<S: AsRef<str>>(mut self, requests: impl IntoIterator<Item = S>) -> Result<Self, UpstreamError> {
         self.session_requests = self.parse_requests(requests, "session")?;
+        self.sessions_can_return = false;
         Ok(self)
     }
 
@@ -229,12 +239,17 @@ impl SignOut {
     /// [`UpstreamError`] if the provider did not confirm the sign-out.
     pub async fn end_subject(&self, subject: &str) -> Result<SignOutOutcome, UpstreamError> {
         if self.subject_requests.is_empty() && self.lists_sessions() {
-            return self.terminate_listed_sessions(subject, None).await;
+            return self.terminate_listed_sessions(subject, None, Sessions::new()).await;
         }
+
+        // A session that survives the requests for the subject is no longer listed afterwards.
+        let lists = self.lists.get(..1).filter(|_| self.sessions_can_return);
+        let earlier = Listing::fetch(&self.api, lists.unwrap_or_default(), subject).await;
+
         let body = self.subject_body.as_ref();
         let result = self.send_all(&self.subject_requests, "subject", subject, body).await?;
         if result == SignOutOutcome::Ended && self.lists_sessions() {
-            self.terminate_listed_sessions(subject, None).await?;
+            self.terminate_listed_sessions(subject, None, earlier?.sessions).await?;
         }
         Ok(result)
     }
@@ -248,7 +263,8 @@ impl SignOut {
         if !self.lists_sessions() {
             return Err(config_error("no request lists a user's sessions".to_owned()));
         }
-        self.terminate_listed_sessions(subject, Some(kept_session)).await
+        self.terminate_listed_sessions(subject, Some(kept_session), Sessions::new())
+            .await
     }
 
     /// Ends one session.
@@ -256,16 +272,26 @@ impl SignOut {
     /// # Errors
     /// As [`end_subject`](Self::end_subject).
     pub async fn end_session(&self, session: &str) -> Result<SignOutOutcome, UpstreamError> {
+        let result = self.delete_session(session).await?;
+        if result == SignOutOutcome::Ended && self.sessions_can_return {
+            self.delete_until_gone([session.to_owned()].into()).await?;
+        }
+        Ok(result)
+    }
+
+    async fn delete_session(&self, session: &str) -> Result<SignOutOutcome, UpstreamError> {
         let body = self.session_body.as_ref();
         self.send_all(&self.session_requests, "session", session, body).await
     }
 
     /// Lists the sessions and ends each, until the list has no new ones. If the request to end a session failed, that
-    /// counts as an error only if the next list still has the session.
+    /// counts as an error only if the next list still has the session. `terminated` has the sessions that this
+    /// sign-out has already ended.
     async fn terminate_listed_sessions(
         &self,
         subject: &str,
         kept_session: Option<&str>,
+        mut terminated: Sessions,
     ) -> Result<SignOutOutcome, UpstreamError> {
         let mut results: BTreeMap<String, Result<SignOutOutcome, UpstreamError>> = BTreeMap::new();
         for _ in 0..MAX_ROUNDS {
@@ -274,9 +300,14 @@ impl SignOut {
             if listing.is_unknown_user || (has_no_sessions && !user_exists(&self.api, &self.lists, subject).await?) {
                 return Ok(SignOutOutcome::Unknown);
             }
+
             let mut has_new_sessions = false;
             let mut last_error = None;
-            for session in listing.sessions.into_iter().filter(|id| Some(&**id) != kept_session) {
+            for (session, refreshed_at) in listing
+                .sessions
+                .into_iter()
+                .filter(|(id, _)| Some(&**id) != kept_session)
+            {
                 match results.get(&session) {
                     Some(Ok(SignOutOutcome::Ended)) => {}
                     Some(Ok(SignOutOutcome::Unknown)) => {
@@ -286,7 +317,7 @@ impl SignOut {
                     Some(Err(error)) => last_error = Some(error.clone()),
                     None => {
                         has_new_sessions = true;
-                        let result = match self.end_session(&session).await {
+                        let result = match self.delete_session(&session).await {
                             // Only an error response (`Answer`) is specific to this session. An outage, a wrong setting
                             // or a rate limit would fail the other sessions too.
                             Err(error)
@@ -296,10 +327,13 @@ impl SignOut {
                             }
                             result => result,
                         };
-                        results.insert(session, result);
+                        results.insert(session.clone(), result);
+                        let latest = terminated.entry(session).or_default();
+                        *latest = refreshed_at.max(*latest);
                     }
                 }
             }
+
             // After ending any session, list again: only the next list shows which errors matter.
             match last_error {
                 _ if has_new_sessions => {}
@@ -309,7 +343,10 @@ impl SignOut {
                         "listing the user's sessions takes more than {MAX_LIST_REQUESTS} requests, so some may remain"
                     )));
                 }
-                None => return Ok(SignOutOutcome::Ended),
+                None => {
+                    self.terminate_survivors(subject, terminated, kept_session).await?;
+                    return Ok(SignOutOutcome::Ended);
+                }
             }
         }
         Err(response_error(format!(

@@ -1,6 +1,7 @@
 //! Terminates sessions at a provider: the documented requests of each preset, and the escaping of IDs.
 
 mod lists;
+mod survivors;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
