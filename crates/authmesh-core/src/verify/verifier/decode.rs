@@ -17,7 +17,9 @@ impl Verifier {
     }
 
     /// `iss`, or else the one issuer whose tokens omit it. An unknown `iss` never falls back to that issuer.
-    pub(crate) fn issuer_of<'a>(&'a self, payload: &'a Map<String, Value>) -> Result<&'a str, VerifyError> {
+    /// For authmesh's own crates.
+    #[doc(hidden)]
+    pub fn issuer_of<'a>(&'a self, payload: &'a Map<String, Value>) -> Result<&'a str, VerifyError> {
         match &self.policy.implied_issuer {
             Some(issuer) if claims::claim(payload, "iss").is_none() => Ok(issuer),
             _ => claims::issuer(payload),

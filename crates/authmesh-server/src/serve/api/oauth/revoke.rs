@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use authmesh_core::sign_out::{SignOutReceipt, SignOutRequest, Wait};
-use authmesh_core::{Fault, RevocationRequest, RevokeError, VerifyError};
+use authmesh_core::{Fault, RevocationRequest, RevokeError, Verifier, VerifyError};
 use axum::extract::{Request, State};
 use axum::response::{IntoResponse as _, Response};
 use http::StatusCode;
@@ -29,7 +29,7 @@ pub(super) async fn handle(State(app): State<Arc<OAuthState>>, request: Request)
     }
     let (target, records) = app.node.resolve_token(&request.token);
     let is_own_refresh_token = app.node.issuer_of_refresh_token(&request.token).is_some();
-    // A refresh token has no audience to check.
+    // A refresh token of the token records has no audience to check.
     if !is_own_refresh_token {
         let check = app.is_for_other_service(&request.client, &request.token);
         match timeout(app.limits.request_timeout, check).await {
@@ -103,11 +103,20 @@ impl OAuthState {
     async fn is_for_other_service(&self, client: &OAuthClient, token: &str) -> bool {
         let is_jwt = token.matches('.').count() == 2;
         is_jwt
-            && matches!(
-                client.verifier.verify_detailed(token).await,
-                Err(VerifyError::WrongAudience | VerifyError::WrongIssuer)
-            )
-            && self.node.mesh.verifier().verify_detailed(token).await.is_ok()
+            && check_token(&client.verifier, token)
+                .await
+                .is_err_and(|error| error.fault() == Fault::Token)
+            && check_token(&self.node.mesh.verifier(), token).await.is_ok()
+    }
+}
+
+/// Checks an access token, or one of the application's own refresh tokens, as far as a revocation requires.
+async fn check_token(verifier: &Verifier, token: &str) -> Result<(), VerifyError> {
+    let result = verifier.verify_detailed(token).await;
+    match verifier.or_as_refresh_token(token.as_bytes(), result).await {
+        // These errors are reported only after the signature and the claims have passed.
+        Ok(_) | Err(VerifyError::Blind { .. } | VerifyError::Bound) => Ok(()),
+        Err(error) => Err(error),
     }
 }
 

@@ -1,6 +1,6 @@
 //! Tests the calls of a follower at a node that has both a provider and token records.
 
-use authmesh_core::{Rules, UpstreamRules};
+use authmesh_core::{OwnTokens, Rules, UpstreamRules};
 use authmesh_oidc::{HttpClient, SignOut};
 use authmesh_testkit::TestIssuer;
 
@@ -10,6 +10,7 @@ use crate::serve::base::peer::PeerAddr;
 use crate::serve::tests::logs::CapturedLog;
 
 const NAME: &str = "orders-api";
+const OWN_SECRET: &str = "0123456789abcdef0123456789abcdef";
 
 struct FollowerFixture {
     apis: Fixture,
@@ -35,6 +36,16 @@ impl FollowerFixture {
             .subject([format!("POST {url}/{{subject}}")])
             .unwrap();
         Self::with(|builder, provider| provider.add_to(builder).sign_out(provider.url(), Arc::new(client))).await
+    }
+
+    /// An application whose tokens have neither `iss` nor `aud`.
+    async fn with_own_tokens(audience: &str) -> Self {
+        let tokens = OwnTokens::secret(OWN_SECRET)
+            .omits_issuer()
+            .omits_audience()
+            .refresh_rule("/kind=refresh");
+        let rules = Rules::for_audiences([audience]).claim_rule("/kind=access");
+        Self::with(|builder, _| builder.own_tokens("shop", tokens, rules)).await
     }
 
     async fn with(add_provider: impl FnOnce(Builder, &TestIssuer) -> Builder) -> Self {
@@ -474,4 +485,36 @@ async fn the_sdk_signs_a_caller_out_of_the_token_records() {
         .unwrap();
     let receipt = json!(mesh.sign_out_user(&caller).await.unwrap());
     assert_eq!((&receipt["records"], receipt.get("provider")), (&json!("ended"), None));
+}
+
+fn own_token(kind: &str) -> String {
+    let claims = json!({ "sub": "ann", "kind": kind, "iat": now(), "exp": now() + 600 });
+    let key = jsonwebtoken::EncodingKey::from_secret(OWN_SECRET.as_bytes());
+    jsonwebtoken::encode(&jsonwebtoken::Header::default(), &claims, &key).unwrap()
+}
+
+#[tokio::test]
+async fn claims_without_iss_belong_to_the_followers_own_application() {
+    for (audience, status) in [(NAME, 200), ("billing-api", 400)] {
+        let node = FollowerFixture::with_own_tokens(audience).await;
+        let token = own_token("access");
+        let response = node.post("sign-out/user", json!({ "claims": { "sub": "ann" } })).await;
+        assert_eq!(response.0, status, "{response:?}");
+        assert_eq!(node.apis.mesh.verifier().verify(token).await.is_err(), status == 200);
+    }
+}
+
+#[tokio::test]
+async fn a_client_revokes_only_its_own_applications_tokens() {
+    for (audience, status) in [(NAME, 200), ("billing-api", 400)] {
+        let node = FollowerFixture::with_own_tokens(audience).await;
+        let [access, refresh] = ["access", "refresh"].map(own_token);
+        for token in [&access, &refresh] {
+            assert_eq!(node.post_form("/revoke", &format!("token={token}")).await.0, status);
+        }
+
+        let verifier = node.apis.mesh.verifier();
+        assert_eq!(verifier.verify(access).await.is_err(), status == 200);
+        assert_eq!(verifier.verify_refresh_token(refresh).await.is_err(), status == 200);
+    }
 }

@@ -29,8 +29,11 @@ impl Planner {
     }
 
     fn plan_for_caller(self, request: CallerRequest, scope: CallerScope) -> PlanResult {
-        let issuer = request.claims.get("iss").and_then(Value::as_str);
-        let issuer = issuer.ok_or_else(|| Invalid("the claims have no `iss`: pass all claims of the caller".into()))?;
+        let Ok(issuer) = self.verifier.issuer_of(&request.claims) else {
+            return Err(Invalid(
+                "the claims have no `iss`: pass all claims of the caller".into(),
+            ));
+        };
         let options = CallerSignOut {
             scope,
             by: self.author,
