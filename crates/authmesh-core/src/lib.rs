@@ -167,10 +167,12 @@ pub use base::keyring;
 pub use base::problems::{PROBLEM_KINDS, ProblemKind, ProblemLine};
 pub use base::problems::{Problem, Severity};
 #[doc(hidden)]
-pub use base::reports::{Outage, Topic, without_tokens};
+pub use base::reports::{Outage, Topic, client_address, without_tokens};
 pub use base::telemetry::{
     Counts, Latency, LatencyHistogram, Metric, MetricAttribute, MetricKind, NamespaceStats, metrics,
 };
+#[doc(hidden)]
+pub use base::telemetry::{RolloutCounters, RolloutResult};
 #[doc(hidden)]
 pub use base::text::{self, claim_text};
 pub use cluster::cache::{Cache, CacheRead, CacheValue, Namespace, WriteOptions, WriteOutcome};

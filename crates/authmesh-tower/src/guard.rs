@@ -212,6 +212,14 @@ impl Guard {
         self.with(|settings| settings.rollout = Some(rollout))
     }
 
+    /// Labels the metrics of this guard's rollout, if it has one, with a route. For authmesh's own crates.
+    #[doc(hidden)]
+    pub fn label_rollout(&self, route: &str) {
+        if let Some(rollout) = &self.0.rollout {
+            rollout.export(&self.0.verifier, Some(route));
+        }
+    }
+
     /// The share, and whether shadow mode is on.
     fn rollout_settings(&self) -> (Share, bool) {
         let rollout = self.0.rollout.as_ref();

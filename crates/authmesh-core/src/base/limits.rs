@@ -21,6 +21,10 @@ pub(crate) const MAX_REVOKED_TOKENS_PER_SUBJECT: usize = 64;
 /// How many different claims the active revocations of one issuer may name. The limit exists because, after each
 /// revocation, all these claims are read again from every token of the issuer.
 pub(crate) const REVOKED_CLAIMS: usize = 32;
+/// How many sign-outs and other changes a node runs as its own tasks. Further ones run in their callers' tasks.
+pub(crate) const MAX_RUNNING_CHANGES: usize = 10_000;
+/// How long a shutdown waits for those tasks. That covers two slow commits, a provider call and the token records.
+pub(crate) const CHANGES_DRAIN_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The longest introspection or userinfo response, in bytes.
 pub(crate) const PROVIDER_RESPONSE: usize = 64 * 1024;
@@ -92,6 +96,14 @@ mod tests {
             (
                 "share of the revocations that one node fills with unverified tokens",
                 format!("{UNVERIFIED_REVOCATIONS_PERCENT} %"),
+            ),
+            (
+                "sign-outs that one node continues without their callers",
+                thousands(MAX_RUNNING_CHANGES),
+            ),
+            (
+                "time that a stopping node waits for its sign-outs",
+                format!("{} s", CHANGES_DRAIN_TIMEOUT.as_secs()),
             ),
             ("revocations in an atomic batch", thousands(BATCH)),
             (

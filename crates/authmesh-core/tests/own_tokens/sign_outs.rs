@@ -138,3 +138,17 @@ async fn a_user_within_sub_is_signed_out() {
     assert_eq!(warnings(&receipt), [""; 0]);
     assert!(is_revoked(&mesh, &token).await);
 }
+
+#[tokio::test(start_paused = true)]
+async fn rotated_refresh_tokens_sign_out_other_devices_only_if_the_table_is_half_full() {
+    let builder = builder().own_tokens(NAME, own_tokens(OwnTokens::secret(SECRET)), rules());
+    let mesh = builder.max_revocations(200).start().await.unwrap();
+    let phone = refresh_token();
+    for revoked in 0..=101 {
+        assert_eq!(refresh(&mesh, &phone).await, "refreshed", "after {revoked}");
+        let used = token(json!({"token_type": "refresh", "jti": revoked}));
+        mesh.revoke(Token::new(&*used)).await.unwrap();
+        assert_eq!(refresh(&mesh, &used).await, "revoked");
+    }
+    assert_eq!(refresh(&mesh, &phone).await, "revoked");
+}

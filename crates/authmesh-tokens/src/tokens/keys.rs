@@ -129,10 +129,20 @@ impl Tokens {
     /// With `compromised`, the key with that `kid` leaves the JWKS on every node immediately, its tokens are rejected,
     /// and another key signs from now on. Returns `None` if no key has that `kid`.
     ///
+    /// Cancel safety: the rotation runs to its end.
+    ///
     /// # Errors
     /// When the key ring is missing, or the database is unavailable. With `compromised`, also when this node's clock is
     /// a minute behind, because the revocation could then miss the newest tokens.
     pub async fn rotate_key(&self, compromised: Option<&str>) -> Result<Option<RotationOutcome>, Error> {
+        self.run_to_end("rotation of a signing key", compromised, |tokens| {
+            let compromised = compromised.map(str::to_owned);
+            async move { tokens.rotate_and_announce(compromised.as_deref()).await }
+        })
+        .await
+    }
+
+    async fn rotate_and_announce(&self, compromised: Option<&str>) -> Result<Option<RotationOutcome>, Error> {
         let signing = &self.0.signing;
         if compromised.is_some() {
             self.check_clock()?;

@@ -96,7 +96,7 @@ impl Tokens {
     ///
     /// If the action that the link authorizes writes to the same database, use `consume_in`.
     ///
-    /// Cancel safety: the link may have been consumed.
+    /// Cancel safety: the link may be consumed. If so, the tokens that it revokes are revoked too.
     ///
     /// # Errors
     /// [`Error::Refused`] gives the reason.
@@ -202,8 +202,16 @@ impl Tokens {
         Err(Error::Refused(Refusal::Unknown))
     }
 
-    /// Sets `ended_at` on a link or code, on all others with its owner and purpose, and on the tokens that it revokes.
     async fn consume_row(&self, row: Row, now: Unix) -> Result<Consumption, Error> {
+        let owner = row.owner.clone();
+        self.run_to_end("use of a link or code", Some(&owner), |tokens| async move {
+            tokens.end_row_and_dependents(row, now).await
+        })
+        .await
+    }
+
+    /// Sets `ended_at` on a link or code, on all others with its owner and purpose, and on the tokens that it revokes.
+    async fn end_row_and_dependents(&self, row: Row, now: Unix) -> Result<Consumption, Error> {
         let store = Arc::clone(self.store());
         let owner = row.owner.clone();
         let mut kinds = kinds_to_revoke(&row);

@@ -228,7 +228,32 @@ impl Tokens {
     /// and purpose. [`Error::Unavailable`] if a revocation would still cover the token.
     pub async fn create(&self, new: NewToken) -> Result<IssuedToken, Error> {
         let kind = new.token_type.as_str();
-        self.count_call("create", kind, self.create_inner(new).await)
+        let result = match new.token_type {
+            TokenType::ApiKey | TokenType::Session => self.create_inner(new).await,
+            // These take further steps after their insertion.
+            TokenType::Link | TokenType::Code => {
+                self.run_to_end("creation of a link or code", None, |tokens| async move {
+                    tokens.create_inner(new).await
+                })
+                .await
+            }
+        };
+        self.count_call("create", kind, result)
+    }
+
+    /// Runs the steps of a change to their end, even if the caller gives up. See [`AuthMesh::run_to_end`].
+    async fn run_to_end<T, F>(
+        &self,
+        change: &'static str,
+        target: Option<&str>,
+        steps: impl FnOnce(Self) -> F,
+    ) -> Result<T, Error>
+    where
+        T: Send + 'static,
+        F: Future<Output = Result<T, Error>> + Send + 'static,
+    {
+        let steps = Box::pin(steps(self.clone()));
+        self.0.mesh.run_to_end(change, target, steps).await?
     }
 
     /// Counts a call in the metrics, and returns its result unchanged.

@@ -14,6 +14,9 @@ use crate::record::{API_KEY, CODE, LINK, Record, SESSION, SIGNING_KEY};
 use crate::store::{Row, Sweep};
 use crate::value::TokenId;
 
+/// The name of these changes in the audit log.
+const CHANGE: &str = "revocation of an owner's token records";
+
 impl Tokens {
     /// Revokes an owner's tokens of one kind: `session`, `api-key`, `link`, `code`, or the purpose of links and codes,
     /// such as `reset`.
@@ -21,11 +24,19 @@ impl Tokens {
     /// `session` also revokes all access tokens of the owner, including those without a session. The call then waits
     /// for the next second, so that [`Tokens::sign`] works at once.
     ///
+    /// Cancel safety: the revocation runs to its end.
+    ///
     /// # Errors
     /// As [`Tokens::revoke`].
     #[doc(alias = "end_all")]
     pub async fn revoke_all(&self, owner: &str, kind: &str) -> Result<RevokeOutcome, Error> {
-        let outcome = self.revoke_all_inner(owner, kind).await?;
+        let revocation = self.run_to_end(CHANGE, Some(owner), |tokens| {
+            let owner = owner.to_owned();
+            let kind = kind.to_owned();
+            async move { tokens.revoke_all_inner(&owner, &kind).await }
+        });
+        let outcome = revocation.await?;
+
         if kind == SESSION {
             self.wait_for_sign(owner).await;
         }
@@ -101,11 +112,17 @@ impl Tokens {
     /// Deletes all records of an owner, for a user who was deleted. The tokens are rejected immediately, including
     /// those from [`Tokens::sign`]. If their revocation is not confirmed, the records stay: repeat the call.
     ///
+    /// Cancel safety: the deletion runs to its end.
+    ///
     /// # Errors
     /// As [`Tokens::revoke`].
     pub async fn delete_owner(&self, owner: &str) -> Result<RevokeOutcome, Error> {
         self.check_deletable(owner)?;
-        self.with_access_tokens(owner, self.delete_records(owner)).await
+        self.run_to_end(CHANGE, Some(owner), |tokens| {
+            let owner = owner.to_owned();
+            async move { tokens.with_access_tokens(&owner, tokens.delete_records(&owner)).await }
+        })
+        .await
     }
 
     fn check_deletable(&self, owner: &str) -> Result<(), Error> {
@@ -166,9 +183,18 @@ impl Tokens {
     #[doc(hidden)]
     pub async fn end_for_service(&self, owner: &str, kind: Option<&str>) -> Result<RevokeOutcome, Error> {
         check_owner(owner)?;
+        self.run_to_end(CHANGE, Some(owner), |tokens| {
+            let owner = owner.to_owned();
+            let kind = kind.map(str::to_owned);
+            async move { tokens.revoke_except_service_keys(&owner, kind.as_deref()).await }
+        })
+        .await
+    }
+
+    async fn revoke_except_service_keys(&self, owner: &str, kind: Option<&str>) -> Result<RevokeOutcome, Error> {
         let records = async {
             match (self.count_service_keys(owner).await?, kind) {
-                (0, Some(kind)) => self.revoke_all(owner, kind).await,
+                (0, Some(kind)) => self.revoke_all_inner(owner, kind).await,
                 (0, None) => self.delete_records(owner).await,
                 (count, _) => Ok(RevokeOutcome {
                     spared: Some(count),

@@ -53,6 +53,13 @@ impl Tokens {
     /// an error, start again with `None`.
     #[doc(alias = "restored")]
     pub async fn secure_after_restore(&self, after: Option<TokenId>) -> Result<RestoreOutcome, Error> {
+        self.run_to_end("one step of securing a restored table", None, |tokens| async move {
+            tokens.secure_rows(after).await
+        })
+        .await
+    }
+
+    async fn secure_rows(&self, after: Option<TokenId>) -> Result<RestoreOutcome, Error> {
         let after = match after {
             Some(after) => after,
             None => {
@@ -114,6 +121,14 @@ impl Tokens {
     /// As [`Tokens::revoke`].
     #[doc(alias = "end_again")]
     pub async fn revoke_again(&self, ended: &EarlierRevocation) -> Result<u64, Error> {
+        let ended = ended.clone();
+        self.run_to_end("repeated revocation of API keys", None, |tokens| async move {
+            tokens.revoke_restored_keys(&ended).await
+        })
+        .await
+    }
+
+    async fn revoke_restored_keys(&self, ended: &EarlierRevocation) -> Result<u64, Error> {
         let store = self.store();
         let now = self.now();
         let rows = match ended {

@@ -44,8 +44,7 @@ impl Tokens {
     /// Revokes a token. From now on every node rejects the API key, or the access tokens of the session. The call is
     /// idempotent.
     ///
-    /// Cancel safety: a cancelled call may have revoked the token in the mesh, but not in the table. The token then
-    /// becomes valid again when that revocation expires after a day, so repeat the call.
+    /// Cancel safety: the revocation runs to its end.
     ///
     /// # Errors
     /// [`Refusal::Unknown`] if there is no such token. [`Error::Unavailable`] says whether the token is already
@@ -57,6 +56,15 @@ impl Tokens {
 
     /// [`Tokens::revoke`] without the metric.
     pub(super) async fn revoke_by_id(&self, id: TokenId) -> Result<RevokeOutcome, Error> {
+        self.run_to_end(
+            "revocation of a token record",
+            Some(&id.to_string()),
+            |tokens| async move { tokens.revoke_in_mesh_and_table(id).await },
+        )
+        .await
+    }
+
+    async fn revoke_in_mesh_and_table(&self, id: TokenId) -> Result<RevokeOutcome, Error> {
         let kind = self.0.cache.cached_by_id(id).map(|cached| cached.record.kind);
         let started_at = self.now();
         let unrevoked_kinds = self.kinds_unrevoked_in_mesh(id, started_at);

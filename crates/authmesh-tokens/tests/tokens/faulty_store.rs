@@ -3,6 +3,7 @@
 use std::future::pending;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::time::Duration;
 
 use authmesh_core::ports::BoxFuture;
 use authmesh_tokens::{MemoryStore, Row, Store, StoreError, Sweep, TokenId};
@@ -44,6 +45,7 @@ pub(crate) struct FaultyStore {
     table: Arc<MemoryStore>,
     pub(crate) crash_point: Arc<CrashPoint>,
     loses_races: bool,
+    latency: Option<Duration>,
     /// Whether the database is down for this node.
     pub(crate) is_down: Arc<AtomicBool>,
 }
@@ -57,12 +59,27 @@ impl FaultyStore {
         }
     }
 
+    /// A table whose callers wait before and after each call.
+    pub(crate) fn with_latency(latency: Duration) -> Self {
+        Self {
+            latency: Some(latency),
+            ..Self::default()
+        }
+    }
+
     /// The same table, as another node uses it.
     pub(crate) fn for_another_node(&self) -> Self {
         Self {
             table: Arc::clone(&self.table),
             ..Self::default()
         }
+    }
+
+    async fn step(&self) {
+        if let Some(latency) = self.latency {
+            tokio::time::sleep(latency).await;
+        }
+        self.crash_point.step().await;
     }
 
     fn update<'a, T: Send + 'a>(
@@ -91,9 +108,9 @@ impl FaultyStore {
             if is_background {
                 return call(&self.table).await;
             }
-            self.crash_point.step().await;
+            self.step().await;
             let result = call(&self.table).await;
-            self.crash_point.step().await;
+            self.step().await;
             result
         })
     }

@@ -10,6 +10,7 @@ mod clocks;
 mod connections;
 mod counts;
 mod crashes;
+mod dropped_calls;
 #[cfg(feature = "sql")]
 mod faults;
 mod faulty_store;
@@ -31,6 +32,7 @@ mod revoked;
 mod rings;
 mod sessions;
 mod setup;
+mod sign_outs;
 mod signing;
 #[cfg(feature = "sql")]
 mod stores;

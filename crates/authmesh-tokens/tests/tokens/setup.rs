@@ -33,7 +33,7 @@ pub(crate) fn row(n: u8) -> Row {
 
 /// Retries quickly, but polls the log as seldom as in production. Polling would take most of the CPU time of tests
 /// with many nodes, or in which minutes pass.
-fn rarely_polling() -> LogReaderConfig {
+pub(crate) fn rarely_polling() -> LogReaderConfig {
     let production = LogReaderConfig::default();
     LogReaderConfig {
         watermark_period: production.watermark_period,

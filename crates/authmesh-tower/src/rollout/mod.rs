@@ -7,9 +7,10 @@
 mod tests;
 
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use authmesh_core::possession::Presentation;
-use authmesh_core::{Verification, Verifier, VerifyError};
+use authmesh_core::{RolloutCounters, RolloutResult, Verification, Verifier, VerifyError};
 
 use crate::policy::PolicyError;
 
@@ -70,12 +71,9 @@ pub struct Rollout {
     shadow: bool,
     /// Numbers the requests for [`Share::includes`].
     next_request: AtomicU64,
-    // The counters, as described in `RolloutStats`.
-    drawn: AtomicU64,
-    direct: AtomicU64,
-    compared: AtomicU64,
-    differed: AtomicU64,
-    would_have_passed: AtomicU64,
+    counters: RolloutCounters,
+    /// The node's counters for its metrics, which several rollouts can share.
+    exported: OnceLock<Arc<RolloutCounters>>,
 }
 
 impl Rollout {
@@ -88,16 +86,13 @@ impl Rollout {
         Ok(Self::with(Share::new(share)?, shadow))
     }
 
-    pub(crate) const fn with(share: Share, shadow: bool) -> Self {
+    pub(crate) fn with(share: Share, shadow: bool) -> Self {
         Self {
             share,
             shadow,
             next_request: AtomicU64::new(1),
-            drawn: AtomicU64::new(0),
-            direct: AtomicU64::new(0),
-            compared: AtomicU64::new(0),
-            differed: AtomicU64::new(0),
-            would_have_passed: AtomicU64::new(0),
+            counters: RolloutCounters::default(),
+            exported: OnceLock::new(),
         }
     }
 
@@ -105,16 +100,27 @@ impl Rollout {
         (self.share, self.shadow)
     }
 
+    /// The first call decides under which route the counts are exported.
+    pub(crate) fn export(&self, verifier: &Verifier, route: Option<&str>) {
+        self.exported.get_or_init(|| verifier.rollout_counters(route));
+    }
+
+    fn count(&self, result: RolloutResult) {
+        self.counters.add(result);
+        if let Some(exported) = self.exported.get() {
+            exported.add(result);
+        }
+    }
+
     /// The counts so far.
     #[must_use]
     pub fn stats(&self) -> RolloutStats {
-        let read = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
         RolloutStats {
-            drawn: read(&self.drawn),
-            direct: read(&self.direct),
-            compared: read(&self.compared),
-            differed: read(&self.differed),
-            would_have_passed: read(&self.would_have_passed),
+            drawn: self.counters.get(RolloutResult::InShare),
+            direct: self.counters.get(RolloutResult::Direct),
+            compared: self.counters.get(RolloutResult::Compared),
+            differed: self.counters.get(RolloutResult::Differed),
+            would_have_passed: self.counters.get(RolloutResult::WouldHavePassed),
         }
     }
 
@@ -130,8 +136,13 @@ impl Rollout {
         presentation: &Presentation<'_>,
     ) -> Result<Verification, VerifyError> {
         let is_in_share = self.share.includes(self.next_request.fetch_add(1, Ordering::Relaxed));
-        let counter = if is_in_share { &self.drawn } else { &self.direct };
-        counter.fetch_add(1, Ordering::Relaxed);
+        self.export(verifier, None);
+        self.count(if is_in_share {
+            RolloutResult::InShare
+        } else {
+            RolloutResult::Direct
+        });
+
         if is_in_share && !self.shadow {
             return verifier.verify_with_proof(presentation).await;
         }
@@ -148,15 +159,15 @@ impl Rollout {
         cached_result: &Result<Verification, VerifyError>,
         direct_result: &Result<Verification, VerifyError>,
     ) {
-        self.compared.fetch_add(1, Ordering::Relaxed);
+        self.count(RolloutResult::Compared);
         let cached_name = result_name(cached_result);
         let direct_name = result_name(direct_result);
         if cached_name == direct_name {
             return;
         }
-        self.differed.fetch_add(1, Ordering::Relaxed);
+        self.count(RolloutResult::Differed);
         if cached_result.is_ok() {
-            self.would_have_passed.fetch_add(1, Ordering::Relaxed);
+            self.count(RolloutResult::WouldHavePassed);
         }
         tracing::warn!(
             remembered = cached_name,

@@ -4,6 +4,8 @@
 //! lines are counted. Conditions that last are in `problems`.
 
 mod calls;
+mod change;
+pub mod client_address;
 mod commits;
 mod outage;
 mod repairs;
@@ -19,6 +21,7 @@ use authmesh_proto::time::Moment;
 use parking_lot::Mutex;
 
 use calls::FailingCalls;
+pub(crate) use change::ChangeReport;
 use commits::FailingCommits;
 use repairs::RepairSummaries;
 use sampled::LogLimiter;

@@ -239,8 +239,8 @@ const METRICS: &[Metric] = &[
         .alarm("above 0: the log reader is too slow, its disk is full, or the collector was unavailable for a long time"),
     metric(Counter, "authmesh.rollout", "{answer}")
         .attributes(&[
-            described("route", &[], "the `path` of the route"),
-            enumerated("result", &["in_share", "direct", "compared", "differed", "would_have_passed"]),
+            described("route", &[], "the `path` of the route; absent in the Rust SDK"),
+            enumerated("result", &super::rollouts::RESULT_LABELS),
         ])
         .meaning("Verifications on routes with `share` or `shadow`, by how the result was obtained")
         .alarm(

@@ -6,6 +6,7 @@
 mod catalog;
 mod latency;
 mod namespaces;
+mod rollouts;
 mod spans;
 mod timings;
 
@@ -18,6 +19,7 @@ pub(crate) use latency::Latencies;
 pub use latency::{Latency, LatencyHistogram};
 pub(crate) use namespaces::NamespaceCounters;
 pub use namespaces::NamespaceStats;
+pub use rollouts::{RolloutCounters, RolloutResult};
 pub(crate) use spans::{Empty, span};
 pub(crate) use timings::{Attribute, Timer, Timing, Timings, attr_value};
 
@@ -96,6 +98,7 @@ macro_rules! counters {
             pub(crate) follower_hits: Counter,
             /// Counts the hits, L2 reads and loads of the generic cache.
             pub(crate) namespaces: namespaces::Namespaces,
+            pub(crate) rollouts: rollouts::Rollouts,
         }
 
         /// A node's counters since it started.

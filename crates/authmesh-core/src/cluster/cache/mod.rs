@@ -9,6 +9,7 @@ mod fill;
 mod flight;
 mod l2;
 mod loader;
+mod lock_guard;
 mod namespace;
 mod read;
 mod statistics;
@@ -46,6 +47,7 @@ pub(crate) use caches::Caches;
 use entry::Aging;
 pub(crate) use entry::Entry;
 pub(crate) use loader::{Loader, ValueFilter};
+use lock_guard::LockGuard;
 pub use namespace::Namespace;
 pub use read::CacheRead;
 pub(crate) use statistics::{cluster_namespaces, keep_publishing_namespaces};
@@ -271,6 +273,8 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
     /// not kept while the key's source is being written ([`Cache::write`]), if another insert came first, or if it has
     /// [too many tags](CacheValue::tag).
     ///
+    /// Cancel safety: the old value is invalidated, and the new one may not be kept.
+    ///
     /// # Errors
     /// When the value cannot be encoded, or the old one cannot be invalidated. Nothing has changed then.
     pub async fn insert(&self, key: impl AsRef<[u8]>, value: impl Into<CacheValue<V>>) -> Result<(), CacheError<()>> {
@@ -286,6 +290,8 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
         let captured = self.shared.capture();
         let nonce = Nonce(self.shared.node.random());
         let applied_epoch = captured.applied[name.slot().channel.index()].map(|(epoch, _)| epoch);
+        let guard = LockGuard::new(&self.shared.node, name, nonce);
+        let mut is_kept = true;
         match self.shared.acquire_lock(&name, nonce, None).await {
             // This node got the lock. The value records log positions, which are only comparable within one epoch. It
             // is also bound to the L2 generation, whose change outdates all L2 values of the channel.
@@ -298,13 +304,17 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
             }
             // This value may be outdated: its source is being written, or another writer has stored a value or has the
             // lock.
-            Some(LeaseOutcome::OnHold | LeaseOutcome::Present | LeaseOutcome::Held(_)) => return Ok(()),
+            Some(LeaseOutcome::OnHold | LeaseOutcome::Present | LeaseOutcome::Held(_)) => is_kept = false,
             // L2 is in another epoch than this node, so only L1 gets the value. Fills must not wait for the lock.
             Some(LeaseOutcome::Taken(..)) => self.shared.node.release_lock(name, nonce).await,
             // L2 failed: only L1 gets the value.
             _ => {}
         }
-        self.shared.keep_in_l1(&name, captured.version, &prepared);
+        guard.dismiss();
+
+        if is_kept {
+            self.shared.keep_in_l1(&name, captured.version, &prepared);
+        }
         Ok(())
     }
 

@@ -3,6 +3,7 @@
 //! [`NodeMachine`] makes all decisions about coherence, and the [`driver`] executes them in one task. Cache hits only
 //! read the atomics of [`Validity`].
 
+mod changes;
 mod clock;
 mod codec;
 mod driver;
@@ -115,6 +116,7 @@ pub(crate) struct Node {
     /// Whether the node gives up its lease when it shuts down.
     pub(crate) ends_lease: AtomicBool,
     pub(crate) tasks: Tasks,
+    changes: changes::Changes,
 }
 
 /// Lets a higher layer, such as the cache, react to the node's events.
@@ -222,6 +224,7 @@ impl Node {
             write_queue: write_queue::WriteQueue::default(),
             on_disk: AtomicBool::new(false),
             ends_lease: AtomicBool::new(false),
+            changes: changes::Changes::new(),
             tasks: Tasks {
                 tracker: TaskTracker::new(),
                 shutdown: CancellationToken::new(),

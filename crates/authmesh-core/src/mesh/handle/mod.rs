@@ -18,12 +18,12 @@ use serde::de::DeserializeOwned;
 
 use crate::base::error::{BuildError, RevokeError, VerifyError};
 use crate::base::limits;
-use crate::base::reports::Topic;
+use crate::base::reports::{ChangeReport, Topic};
 use crate::cluster::cache::{self, Cache, Namespace};
 use crate::cluster::node::{COMMIT_WAIT, Member, Node};
 use crate::mesh::cleanup::{CleanupCounts, clean};
 use crate::mesh::observer::{ConsistencyReport, ObserveError, ObserveOptions, Observer};
-use crate::ports::PortError;
+use crate::ports::{BoxFuture, PortError};
 use crate::revoke::follow::{ControlScopes, Fanout, Follower, OnDemand};
 use crate::revoke::logout::{LogoutError, LogoutRules};
 use crate::revoke::revoker::{
@@ -116,8 +116,9 @@ impl AuthMesh {
         Verifier::new(Arc::clone(&self.0.shared), policy)
     }
 
-    /// Revokes all tokens of a target, on this node immediately and on the others shortly after. To sign out the
-    /// caller of a request, use [`AuthMesh::sign_out_user`], which also calls the provider and checks the clocks.
+    /// Revokes all tokens of a target, on this node immediately and on the others shortly after. To sign a user
+    /// out, use [`AuthMesh::sign_out_user`] or [`AuthMesh::sign_out_subject`], which also call the provider and check
+    /// the clocks.
     ///
     /// ```
     /// # use authmesh_core as authmesh;
@@ -575,13 +576,32 @@ impl AuthMesh {
     ///
     /// Use this for a crashed member, which other nodes cannot distinguish from a member that is cut off.
     ///
-    /// Cancel safety: the member may be removed while its registration is still there. Call it again.
+    /// Cancel safety: the removal continues.
     ///
     /// # Errors
     /// [`PortError::Refused`] for this node itself. When the registrations cannot be read or changed and there is no
     /// gossip.
     pub async fn forget_member(&self, incarnation: &str) -> Result<bool, PortError> {
-        self.node().forget_member(incarnation).await
+        let node = Arc::clone(self.node());
+        let member = incarnation.to_owned();
+        let steps = Box::pin(async move { node.forget_member(&member).await });
+        let result = self.run_to_end("removal of a member", Some(incarnation), steps).await;
+        result.map_err(|error| PortError::Unknown(error.to_string()))?
+    }
+
+    /// Runs the steps of a change to their end, even if the caller gives up. The audit trail then has the outcome,
+    /// with `change` and the ID of its `target`. Fails if a shutdown interrupts the steps. For authmesh's own crates.
+    #[doc(hidden)]
+    pub async fn run_to_end<T: Send + 'static, E: ToString + Send + 'static>(
+        &self,
+        change: &'static str,
+        target: Option<&str>,
+        steps: BoxFuture<'static, Result<T, E>>,
+    ) -> Result<Result<T, E>, RevokeError> {
+        let report = ChangeReport::begin(change, [target]);
+        self.node()
+            .run_to_end(report, steps, |result, _| result.as_ref().err().map(E::to_string))
+            .await
     }
 
     /// The configured issuers: those with a JWKS, then those whose provider validates the tokens. Issuers that were
@@ -643,15 +663,16 @@ impl AuthMesh {
         tokio::time::sleep(after).await;
     }
 
-    /// Shuts the node down: commits pending revocations and invalidations (for at most 2 s), leaves the member list,
-    /// and resolves when all tasks have ended. Remaining handles can verify tokens from L1 until the lease ends.
+    /// Shuts the node down: finishes running sign-outs (for at most 15 s), commits pending revocations and
+    /// invalidations (for at most 2 s), leaves the member list, and resolves when all tasks have ended. Remaining
+    /// handles can verify tokens from L1 until the lease ends.
     /// Without gossip, sign-outs on other nodes wait for that lease. [`AuthMesh::leave`] avoids that wait.
     ///
     /// Cancel safety: the shutdown continues.
     pub async fn shutdown(&self) {
         let node = self.node();
         node.tasks.stopping.cancel();
-        node.tasks.shutdown.cancel();
+        node.shut_down_after_changes();
         node.tasks.close();
         node.tasks.wait().await;
     }

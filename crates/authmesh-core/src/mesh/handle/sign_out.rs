@@ -1,7 +1,7 @@
-//! The calls that sign a service's caller out.
+//! The calls that sign a user out.
 
 use super::AuthMesh;
-use crate::revoke::sign_out::{CallerScope, PendingSignOut, SignOuts};
+use crate::revoke::sign_out::{CallerScope, PendingSignOut, SignOutTarget, SignOuts};
 use crate::verify::verdict::Verdict;
 
 impl AuthMesh {
@@ -23,7 +23,7 @@ impl AuthMesh {
     /// # Errors
     /// [`SignOutError`](crate::SignOutError), unless every step has succeeded.
     pub fn sign_out_user<'a>(&'a self, caller: &'a Verdict) -> PendingSignOut<'a> {
-        PendingSignOut::new(&self.0.sign_outs, caller, CallerScope::User)
+        PendingSignOut::new(&self.0.sign_outs, SignOutTarget::Caller(caller, CallerScope::User))
     }
 
     /// Like [`AuthMesh::sign_out_user`], for only the session (`sid`) of the caller's token.
@@ -32,7 +32,49 @@ impl AuthMesh {
     /// Also if the token names no session, or the provider cannot terminate a single session. For such a provider, see
     /// [`PendingSignOut::tokens_only`].
     pub fn sign_out_session<'a>(&'a self, caller: &'a Verdict) -> PendingSignOut<'a> {
-        PendingSignOut::new(&self.0.sign_outs, caller, CallerScope::Session)
+        PendingSignOut::new(&self.0.sign_outs, SignOutTarget::Caller(caller, CallerScope::Session))
+    }
+
+    /// Revokes only the token that the caller has presented. An API key is revoked permanently. No provider is called,
+    /// so the caller's refresh token keeps working.
+    ///
+    /// # Errors
+    /// As [`AuthMesh::sign_out_user`].
+    pub fn sign_out_token<'a>(&'a self, caller: &'a Verdict) -> PendingSignOut<'a> {
+        PendingSignOut::new(&self.0.sign_outs, SignOutTarget::Token(caller))
+    }
+
+    /// Like [`AuthMesh::sign_out_user`], for the user with exactly this ID. It covers the node's only provider, and
+    /// the sessions in its token records.
+    ///
+    /// ```
+    /// # use authmesh_core as authmesh;
+    /// # async fn doc(mesh: authmesh::AuthMesh) -> Result<(), authmesh::SignOutError> {
+    /// mesh.sign_out_subject("alice").why("password reset").await?;
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    /// Also if the provider does not know the user, or if the node has several providers. Use
+    /// [`AuthMesh::sign_out_subject_at`] then.
+    pub fn sign_out_subject(&self, subject: impl Into<String>) -> PendingSignOut<'_> {
+        let target = SignOutTarget::Subject {
+            issuer: None,
+            id: subject.into(),
+        };
+        PendingSignOut::new(&self.0.sign_outs, target)
+    }
+
+    /// Like [`AuthMesh::sign_out_subject`], at only this issuer.
+    ///
+    /// # Errors
+    /// As [`AuthMesh::sign_out_user`].
+    pub fn sign_out_subject_at(&self, issuer: impl Into<String>, subject: impl Into<String>) -> PendingSignOut<'_> {
+        let target = SignOutTarget::Subject {
+            issuer: Some(issuer.into()),
+            id: subject.into(),
+        };
+        PendingSignOut::new(&self.0.sign_outs, target)
     }
 
     /// Signs out by ID, and in batches. For authmesh's own crates.

@@ -67,6 +67,7 @@ fn register(meter: &Meter, shared: &Arc<VerifierState>, observer: &Arc<Observer>
     gossip::register(meter, node);
     register_counters(meter, node);
     register_namespaces(meter, node);
+    register_rollouts(meter, node);
     type ReadGauge = Box<dyn Fn(&Node) -> u64 + Send + Sync>;
     let consistency_checker = Arc::downgrade(observer);
     let gauges: [(&'static str, ReadGauge); 5] = [
@@ -162,6 +163,25 @@ fn register_counters(meter: &Meter, node: &Arc<Node>) {
             })
             .build();
     }
+}
+
+fn register_rollouts(meter: &Meter, node: &Arc<Node>) {
+    let node = Arc::downgrade(node);
+    with_description(meter.u64_observable_counter("authmesh.rollout"))
+        .with_callback(move |observer| {
+            let Some(node) = node.upgrade() else { return };
+            for (route, counters) in node.counters.rollouts.collect() {
+                for (result, count) in counters.by_label() {
+                    let mut labels = vec![
+                        KeyValue::new("node", node.name.clone()),
+                        KeyValue::new("result", result),
+                    ];
+                    labels.extend(route.clone().map(|route| KeyValue::new("route", route)));
+                    observer.observe(count, &labels);
+                }
+            }
+        })
+        .build();
 }
 
 /// The label is `cache`, because Prometheus on Kubernetes has a `namespace` of its own.

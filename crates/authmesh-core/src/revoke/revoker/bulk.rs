@@ -11,6 +11,7 @@ use super::combined::NewClaims;
 use super::submission::{self, SubmittedOrder};
 use super::{Confirmer, DatedReceipt, Receipt, RevocationRequest, Revoker};
 use crate::base::error::{BatchError, RevokeError};
+use crate::base::reports::ChangeReport;
 use crate::cluster::node::{COMMIT_WAIT, CommitProgress};
 use crate::ports::BoxFuture;
 
@@ -98,6 +99,8 @@ struct PendingOrder {
 /// Unlike a [`RevocationBatch`](super::RevocationBatch), this is not atomic: each portion takes effect on its own.
 /// Targets are read lazily from the iterator, so memory does not grow with their number. A bulk revocation uses half of
 /// the log's throughput, and at most an eighth of the queue of uncommitted statements.
+///
+/// Cancel safety: the remaining targets are not revoked, and the audit log says that the list was interrupted.
 #[must_use = "nothing is revoked until this is awaited"]
 #[derive(Debug)]
 pub struct BulkRevocation<'a, I> {
@@ -351,7 +354,14 @@ where
 
     fn into_future(mut self) -> Self::IntoFuture {
         Box::pin(async move {
-            while self.next().await?.is_some() {}
+            let report = ChangeReport::begin("bulk revocation", [None]);
+            let mut step = self.next().await;
+            while matches!(step, Ok(Some(_))) {
+                step = self.next().await;
+            }
+            report.dismiss();
+
+            step?;
             Ok(self.finish().await)
         })
     }

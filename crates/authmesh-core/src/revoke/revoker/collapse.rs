@@ -7,10 +7,12 @@
 
 use std::collections::BTreeMap;
 
+use authmesh_proto::crypto::ScopeKind;
 use authmesh_proto::ident::ScopeId;
 use authmesh_proto::time::Unix;
 use parking_lot::Mutex;
 
+use super::Revoker;
 use crate::base::limits::MAX_REVOKED_TOKENS_PER_SUBJECT;
 
 /// Beyond this limit, the node stops counting for the subject with the fewest revoked tokens.
@@ -29,6 +31,41 @@ pub(super) const TOKEN_RECORDS_SCOPE: ScopeId = ScopeId([0xff; 16]);
 pub(crate) struct TokenSubject {
     pub(crate) subject: ScopeId,
     pub(crate) issued_at: Unix,
+}
+
+impl Revoker {
+    /// `None` if the revocation of this token must never be replaced by a revocation of its subject.
+    pub(super) fn collapsible_subject(
+        &self,
+        issuer: &str,
+        subject: Option<&str>,
+        issued_at: Option<Unix>,
+    ) -> Option<TokenSubject> {
+        // A subject's revocation would cover even future tokens without `iat`. An API key outlives any revocation, so
+        // its revocation has to identify its record in the database.
+        if self.verifier.load().accepts_without_issued_at(issuer) || issuer.ends_with(API_KEYS_SUFFIX) {
+            return None;
+        }
+        Some(TokenSubject {
+            subject: self
+                .node()
+                .codec
+                .namer
+                .scope(ScopeKind::Subject, issuer, subject?.as_bytes()),
+            issued_at: issued_at?,
+        })
+    }
+
+    /// At an application's own issuer, a collapse also covers the refresh tokens of the user's other devices, and so
+    /// signs them out. That is justified only while the table is over half full.
+    pub(super) fn may_collapse(&self, issuer: &str) -> bool {
+        let verifier = self.verifier.load();
+        let is_own = verifier
+            .rules_by_issuer(issuer)
+            .is_some_and(|rules| rules.own.is_some());
+        let table = self.node().revocations();
+        !is_own || table.len() > table.cap() / 2
+    }
 }
 
 #[derive(Debug, Clone, Copy)]

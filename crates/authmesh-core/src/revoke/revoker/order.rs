@@ -134,6 +134,10 @@ impl RevocationRequest {
         self
     }
 
+    pub(crate) fn audit_id(&self) -> Option<&str> {
+        self.target.audit_id()
+    }
+
     /// Builds one revocation for each spelling of the order's IDs (as given, unquoted, percent-decoded), without
     /// submitting them. Verifies any tokens that the order contains. The orders of a batch share `new_claims`.
     pub(super) async fn prepare(
@@ -241,7 +245,8 @@ impl RevocationRequest {
         let subject_revocation = scope
             .token_subject
             .filter(|_| is_replaceable)
-            .and_then(|owner| Some((owner, revoker.subjects.add_token(now.wall, scope.id, owner, expires)?)));
+            .and_then(|owner| Some((owner, revoker.subjects.add_token(now.wall, scope.id, owner, expires)?)))
+            .filter(|_| revoker.may_collapse(&scope.issuer));
         if let Some((owner, not_before)) = subject_revocation {
             revocation.key.scope = owner.subject;
             // The caller did not ask for a sign-out, so the subject's API keys and sessions in the database survive.

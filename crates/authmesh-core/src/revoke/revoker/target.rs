@@ -9,13 +9,14 @@ use authmesh_proto::ident::ScopeId;
 use authmesh_proto::statement::ClaimLocation;
 
 use super::Revoker;
-use super::collapse::{API_KEYS_SUFFIX, TokenSubject};
+use super::collapse::TokenSubject;
 use super::combined::{Claim, NOT_COMBINED};
 use crate::base::error::{RevokeError, VerifyError};
 use crate::base::limits;
 use crate::base::text::{id, unquote};
 use crate::jose::{self, CompactJws, base64url};
 use crate::verify::claims::{self, RevocationWarning};
+use crate::verify::verdict::Verdict;
 use crate::verify::verifier::ProviderQuery;
 
 /// How long the revocation of a token waits for the token's provider.
@@ -77,6 +78,8 @@ pub(super) enum TargetKind {
     Both(Box<(Target, Target)>),
     Key(SigningKey),
     Token(Token),
+    /// The token of a verdict.
+    VerifiedToken(Box<Scope>),
 }
 
 impl std::fmt::Debug for TargetKind {
@@ -87,7 +90,7 @@ impl std::fmt::Debug for TargetKind {
             Self::Claim(claim) => claim.fmt(f),
             Self::Both(both) => write!(f, "{:?} and {:?}", both.0, both.1),
             Self::Key(key) => key.fmt(f),
-            Self::Token(_) => f.write_str("token"),
+            Self::Token(_) | Self::VerifiedToken(_) => f.write_str("token"),
         }
     }
 }
@@ -291,10 +294,7 @@ impl Token {
                 query.upstream.issuer().to_owned(),
                 query.token_hash().to_vec(),
                 // Taken from the provider's response. An inactive token has no subject.
-                verdict.as_ref().and_then(|verdict| {
-                    let named = verdict.named_claims();
-                    claims::user(named.names(), named.all(), verdict.subject()).map(Cow::into_owned)
-                }),
+                verdict.as_deref().and_then(user_of),
                 verdict.as_ref().and_then(|verdict| verdict.issued_at()),
             ),
             None => {
@@ -313,18 +313,7 @@ impl Token {
                 )
             }
         };
-        // Many revocations of single tokens can collapse into one revocation of their subject. That is ruled out if the
-        // issuer's tokens can lack `iat`, because a subject's revocation would cover even future tokens without it.
-        let collapsible = subject.as_ref().zip(issued_at);
-        let collapsible = collapsible.filter(|_| !verifier.accepts_without_issued_at(&issuer));
-        // It is also ruled out for an API key, which outlives any revocation. The key's record in the database must be
-        // revoked too, so the revocation has to identify that one record.
-        let collapsible = collapsible.filter(|_| !issuer.ends_with(API_KEYS_SUFFIX));
-        let namer = &revoker.node().codec.namer;
-        let token_subject = collapsible.map(|(subject, issued_at)| TokenSubject {
-            subject: namer.scope(ScopeKind::Subject, &issuer, subject.as_bytes()),
-            issued_at,
-        });
+        let token_subject = revoker.collapsible_subject(&issuer, subject.as_deref(), issued_at);
         Ok(TokenIdentity {
             issuer,
             token_hash,
@@ -354,6 +343,11 @@ impl From<Token> for Target {
     fn from(target: Token) -> Self {
         Self(TargetKind::Token(target))
     }
+}
+
+fn user_of(verdict: &Verdict) -> Option<String> {
+    let named = verdict.named_claims();
+    claims::user(named.names(), named.all(), verdict.subject()).map(Cow::into_owned)
 }
 
 pub(super) struct TokenIdentity {
@@ -400,6 +394,37 @@ pub(crate) struct Scope {
 const BAD_LENGTH: RevokeError = RevokeError::BadValue("the value to revoke must have 1 to 1,024 bytes");
 
 impl Target {
+    /// The token of a verdict, which holds only the token's keyed hash.
+    pub(crate) fn verified_token(revoker: &Revoker, verdict: &Verdict) -> Result<Self, RevokeError> {
+        let issuer = Scope::new(revoker, ScopeKind::Issuer, verdict.issuer().to_owned(), b"", None)?;
+        let scopes = &verdict.revocable_by;
+        // The scopes for the issuer's own spelling come last. A hash under another cluster's key would match nothing.
+        let token = scopes.iter().filter(|(kind, _)| *kind == ScopeKind::Token).last();
+        let Some((kind, id)) = token.filter(|_| scopes.issuer() == issuer.id) else {
+            return Err(RevokeError::BadValue("the token was verified by another cluster"));
+        };
+
+        let user = user_of(verdict);
+        Ok(Self(TargetKind::VerifiedToken(Box::new(Scope {
+            kind,
+            id,
+            token_subject: revoker.collapsible_subject(verdict.issuer(), user.as_deref(), verdict.issued_at()),
+            audit_id: user,
+            ..issuer
+        }))))
+    }
+
+    /// The ID for the audit log, as far as it is known before the target is resolved.
+    pub(super) fn audit_id(&self) -> Option<&str> {
+        match &self.0 {
+            TargetKind::Exact(_, _, id) | TargetKind::AnySpelling(_, _, id) => Some(id),
+            TargetKind::Both(both) => both.0.audit_id(),
+            TargetKind::Key(key) => Some(key.name()),
+            TargetKind::VerifiedToken(scope) => scope.audit_id.as_deref(),
+            TargetKind::Claim(_) | TargetKind::Token(_) => None,
+        }
+    }
+
     /// One target for each spelling of its IDs. The first one has the IDs as they were given.
     pub(super) fn spellings(&self) -> Result<Vec<Self>, RevokeError> {
         let spellings: Vec<_> = match &self.0 {
@@ -453,6 +478,7 @@ impl Target {
                     audit_id,
                 )
             }
+            TargetKind::VerifiedToken(scope) => Ok(Scope::clone(scope)),
             TargetKind::Token(token) => {
                 let token = token.resolve(revoker).await?;
                 Ok(Scope {
@@ -490,7 +516,7 @@ impl Target {
                 let second = both.1.doubt(revoker);
                 first.clone().filter(is_mismatch).or(second).or(first)
             }
-            TargetKind::Key(_) | TargetKind::Token(_) => None,
+            TargetKind::Key(_) | TargetKind::Token(_) | TargetKind::VerifiedToken(_) => None,
         }
     }
 
@@ -505,7 +531,9 @@ impl Target {
                 Scope::new(revoker, *kind, issuer.clone(), value.as_bytes(), audit_id)
             }
             TargetKind::Claim(claim) => claim.resolve(revoker),
-            TargetKind::Both(_) | TargetKind::Key(_) | TargetKind::Token(_) => Err(NOT_COMBINED),
+            TargetKind::Both(_) | TargetKind::Key(_) | TargetKind::Token(_) | TargetKind::VerifiedToken(_) => {
+                Err(NOT_COMBINED)
+            }
         }
     }
 }

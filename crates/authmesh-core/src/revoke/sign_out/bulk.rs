@@ -11,6 +11,7 @@ use super::receipt::{ProviderOutcome, ProviderState};
 use super::records::{RECORDS_TIMEOUT, RecordsOutcome, RecordsState};
 use super::{SignOutReceipt, SignOutRequest, SignOuts, locate_error};
 use crate::base::error::BatchError;
+use crate::base::reports::ChangeReport;
 use crate::revoke::revoker::{BulkProgress, BulkRevocation};
 
 /// After this time, the node reports its progress, and the client sends the rest of the list again.
@@ -56,6 +57,14 @@ impl SignOuts {
         requests: Vec<SignOutRequest>,
         rate: Option<u32>,
     ) -> Result<BulkResult, BatchError> {
+        // An operator who cancels a list wants it to stop, so it does not run to its end.
+        let report = ChangeReport::begin("bulk revocation", [None]);
+        let result = self.revoke_list(requests, rate).await;
+        report.dismiss();
+        result
+    }
+
+    async fn revoke_list(&self, requests: Vec<SignOutRequest>, rate: Option<u32>) -> Result<BulkResult, BatchError> {
         let revocations: Vec<_> = requests.iter().map(|request| request.order.clone()).collect();
         let mut bulk = BulkRevocation::new(&self.revoker, revocations.into_iter()).keep_receipts();
         if let Some(rate) = rate {

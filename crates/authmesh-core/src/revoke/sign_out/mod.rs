@@ -4,6 +4,7 @@
 //! Only the items that the crate's root exports are stable. The others serve the batches and lists of the server.
 
 mod bulk;
+mod call;
 mod caller;
 mod id_check;
 mod members;
@@ -15,6 +16,7 @@ mod providers;
 mod receipt;
 mod records;
 mod sessions;
+mod subject;
 mod success;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -30,12 +32,15 @@ use self::receipt::ProviderState;
 use self::records::{RECORDS_TIMEOUT, RecordsOutcome};
 use self::success::Success;
 use crate::base::error::{BatchError, VerifyError};
+use crate::base::reports::ChangeReport;
 use crate::revoke::revoker::{Confirm, DatedReceipt, RevocationBatch, RevocationRequest, Revoker};
 use crate::verify::policy::Rules;
 use crate::verify::verdict::Verdict;
 
 pub use self::bulk::BulkResult;
-pub use self::caller::{CallerScope, CallerSignOut, PendingSignOut, SignOutError};
+pub(crate) use self::call::SignOutTarget;
+pub use self::call::{PendingSignOut, SignOutError};
+pub use self::caller::{CallerScope, CallerSignOut};
 pub use self::id_check::IdCheck;
 pub(crate) use self::members::{ProviderComparison, announce_providers};
 pub use self::one_user::UserSignOut;
@@ -107,6 +112,10 @@ fn locate_error(requests: &[SignOutRequest], mut error: BatchError) -> BatchErro
     error
 }
 
+fn begin_report(requests: &[SignOutRequest]) -> ChangeReport {
+    ChangeReport::begin("sign-out", requests.iter().map(|request| request.order.audit_id()))
+}
+
 /// Which acknowledgements a revocation waits for, and for how long.
 #[derive(Debug, Default, Clone, Copy)]
 pub struct Wait {
@@ -173,7 +182,23 @@ impl SignOuts {
     }
 
     /// Commits all revocations or none. Failures of the later steps are part of each result.
-    pub async fn sign_out(
+    ///
+    /// Cancel safety: the sign-out runs to its end.
+    pub async fn sign_out(&self, requests: Vec<SignOutRequest>, wait: Wait) -> Result<Vec<SignOutReceipt>, BatchError> {
+        let report = begin_report(&requests);
+        let sign_outs = self.clone();
+        let steps = Box::pin(async move { sign_outs.take_steps(requests, wait).await });
+        let task = self
+            .revoker
+            .node()
+            .run_to_end(report, steps, |result, index| match result {
+                Ok(receipts) => receipts.get(index)?.success.failure.clone(),
+                Err(error) => Some(error.to_string()),
+            });
+        task.await.map_err(|error| BatchError { at: None, error })?
+    }
+
+    async fn take_steps(
         &self,
         mut requests: Vec<SignOutRequest>,
         wait: Wait,
@@ -182,7 +207,7 @@ impl SignOuts {
         for request in &mut requests {
             self.inspect_token(request).await;
         }
-        let requests: Arc<[SignOutRequest]> = requests.into();
+
         let orders: Vec<_> = requests.iter().map(|request| request.order.clone()).collect();
         // If this node has no database, `revoke_all_records` only checks in L2 whether another node has one. That
         // changes nothing, so it can run in parallel with the revocation.
@@ -194,13 +219,14 @@ impl SignOuts {
         };
         let outcome = tokio::try_join!(self.revoke(orders, wait), early_records);
         let (receipts, records) = outcome.map_err(|error| locate_error(&requests, error))?;
-        let results = requests.iter().zip(receipts);
-        let mut results: Vec<_> = results
+        let mut results: Vec<_> = requests
+            .iter()
+            .zip(receipts)
             .map(|(request, receipt)| self.new_result(request, receipt))
             .collect();
-        if requests.iter().any(|request| request.sessions.is_some()) {
-            self.terminate_all_sessions(&requests, &mut results, wait).await;
-        }
+
+        self.terminate_all_sessions(&requests, &mut results, wait).await;
+
         let records = match records {
             Some(records) => records,
             None => self.revoke_all_records(&requests).await,

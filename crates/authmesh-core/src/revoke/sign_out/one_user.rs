@@ -7,7 +7,7 @@ use serde::Serialize;
 use serde_json::Value;
 
 use super::receipt::ProviderState;
-use super::{IdCheck, SignOutReceipt, SignOutRequest, SignOuts, Wait};
+use super::{IdCheck, SignOutReceipt, SignOutRequest, SignOuts, Wait, begin_report};
 use crate::base::error::{RevokeError, VerifyError};
 use crate::revoke::follow::{SignOutScopes, encode_key};
 use crate::revoke::revoker::{CommitState, DatedReceipt, Receipt};
@@ -55,15 +55,27 @@ impl SignOuts {
     }
 
     /// Only the first request may terminate sessions at the provider.
-    pub(super) async fn sign_out_one(&self, mut requests: Vec<SignOutRequest>) -> Result<SignOutReceipt, RevokeError> {
+    pub(super) async fn sign_out_one(&self, requests: Vec<SignOutRequest>) -> Result<SignOutReceipt, RevokeError> {
+        let report = begin_report(requests.get(..1).unwrap_or_default());
+        let sign_outs = self.clone();
+        let steps = Box::pin(async move { sign_outs.take_steps_for_one(requests).await });
+        let task = self.revoker.node().run_to_end(report, steps, |result, _| match result {
+            Ok(receipt) => receipt.success.failure.clone(),
+            Err(error) => Some(error.to_string()),
+        });
+        task.await?
+    }
+
+    async fn take_steps_for_one(&self, mut requests: Vec<SignOutRequest>) -> Result<SignOutReceipt, RevokeError> {
         IdCheck::accept_any_match(requests.iter_mut().map(|request| &mut request.id_check).collect());
         let mut results = self
-            .sign_out(requests, Wait::default())
+            .take_steps(requests, Wait::default())
             .await
             .map_err(|batch| batch.error)?;
         for result in &mut results {
             self.await_next_sign_in(result).await;
         }
+
         let mut result = results.into_iter().reduce(merge).ok_or(RevokeError::UnknownIssuer)?;
         if let Some(outcome) = &mut result.provider
             && matches!(outcome.state, ProviderState::NotAsked | ProviderState::PartlyEnded)

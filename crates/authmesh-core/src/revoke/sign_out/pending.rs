@@ -22,7 +22,7 @@ impl SignOuts {
         let service = self.clone();
         let owner = owner.clone();
         let order = order.clone();
-        tokio::spawn(async move {
+        self.revoker.node().tasks.spawn(async move {
             let result = tokio::select! {
                 biased;
                 () = service.revoker.node().tasks.stopping.cancelled() => Err("the node is shutting down".to_owned()),

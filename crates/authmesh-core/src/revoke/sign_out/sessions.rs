@@ -1,7 +1,6 @@
 //! Terminates a revoked user's sessions at the provider. Otherwise a browser with a refresh token gets a new access
 //! token within seconds. A second revocation then covers the tokens that were refreshed in the meantime.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use serde::Serialize;
@@ -12,7 +11,7 @@ use super::providers::{CALL_TIMEOUT, ProviderId};
 use super::receipt::{ProviderOutcome, ProviderState};
 use super::{SignOutReceipt, SignOutRequest, SignOuts, Wait};
 use crate::base::error::BatchError;
-use crate::base::reports::without_tokens;
+use crate::base::reports::{ChangeReport, without_tokens};
 use crate::revoke::revoker::{Receipt, RevocationRequest};
 
 /// The user or session to sign out at the identity provider.
@@ -31,6 +30,17 @@ pub struct SessionOwner {
 }
 
 impl SessionOwner {
+    /// For a revocation that covers all tokens with this ID.
+    pub(super) fn of_all(issuer: &str, id: ProviderId) -> Self {
+        Self {
+            issuer: issuer.to_owned(),
+            ids: vec![id],
+            has_exception: false,
+            kept_session: None,
+            has_condition: false,
+        }
+    }
+
     /// Writes a line of the audit trail. `error` is `None` if the provider has signed the user out.
     pub(super) fn audit(&self, order: &RevocationRequest, id: &ProviderId, state: ProviderState, error: Option<&str>) {
         let result = match state {
@@ -143,53 +153,36 @@ impl SignOuts {
     }
 
     /// Terminates the sessions of a batch, and then revokes again. The receipts of those second revocations replace the
-    /// receipts in `results`. It runs in its own task, so that it continues if the caller disconnects.
-    /// `wait` says which confirmations the second revocations wait for.
+    /// receipts in `results`. `wait` says which confirmations the second revocations wait for.
     pub(super) async fn terminate_all_sessions(
         &self,
-        requests: &Arc<[SignOutRequest]>,
+        requests: &[SignOutRequest],
         results: &mut [SignOutReceipt],
         wait: Wait,
     ) {
-        let service = self.clone();
-        let task_requests = Arc::clone(requests);
-        let task = tokio::spawn(async move {
-            let latest_start = service.providers.latest_start();
-            let mut terminations = Vec::new();
-            let mut orders = Vec::new();
-            for request in task_requests.iter() {
-                if let Some(owner) = &request.sessions {
-                    let termination = match service.terminate_sessions(owner, &request.order, latest_start).await {
-                        Some(termination) => termination,
-                        None => Termination::without_effect(service.terminate_later(owner, &request.order)),
-                    };
-                    orders.extend(
-                        termination
-                            .settle_time
-                            .map(|_| termination.second_order(&request.order)),
-                    );
-                    terminations.push(termination);
-                }
-            }
-            let receipts = if orders.is_empty() {
-                Ok(Vec::new())
-            } else {
-                service.revoke(orders, wait).await
+        let latest_start = self.providers.latest_start();
+        let mut terminations = Vec::new();
+        let mut orders = Vec::new();
+        for (request, result) in requests.iter().zip(results) {
+            let Some(owner) = &request.sessions else { continue };
+            let termination = match self.terminate_sessions(owner, &request.order, latest_start).await {
+                Some(termination) => termination,
+                None => Termination::without_effect(self.terminate_later(owner, &request.order)),
             };
-            (terminations, receipts)
-        });
-        let with_sessions = requests
-            .iter()
-            .zip(results)
-            .filter(|(request, _)| request.sessions.is_some());
-        let Ok((terminations, receipts)) = task.await else {
-            for (_, result) in with_sessions {
-                result.provider = Some(ProviderOutcome::new(ProviderState::Failed, "the node is shutting down"));
+            if termination.has_terminated_sessions() {
+                orders.push(termination.second_order(&request.order));
             }
-            return;
+            terminations.push((request, result, termination));
+        }
+
+        let receipts = if orders.is_empty() {
+            Ok(Vec::new())
+        } else {
+            self.revoke(orders, wait).await
         };
+
         let mut receipts = receipts.map(Vec::into_iter);
-        for ((request, result), termination) in with_sessions.zip(terminations) {
+        for (request, result, termination) in terminations {
             result.provider = Some(match (termination.settle_time, &mut receipts) {
                 (None, _) => termination.outcome,
                 (Some(_), Ok(receipts)) => {
@@ -206,8 +199,14 @@ impl SignOuts {
     /// Terminates the sessions for a list that is already revoked, for as many entries as time allows. It continues if
     /// the caller disconnects. One entry of the list has several requests if it applies to several issuers.
     pub async fn terminate_listed_sessions(&self, requests: Vec<SignOutRequest>) -> SessionsProgress {
-        let service = self.clone();
-        let task = tokio::spawn(async move { service.terminate_until_deadline(&requests).await });
+        let report = ChangeReport::begin("sign-out of a list", [None]);
+        let sign_outs = self.clone();
+        let steps = Box::pin(async move { sign_outs.terminate_until_deadline(&requests).await });
+        // The list is sent in parts, so only its sender can finish it.
+        let task = self
+            .revoker
+            .node()
+            .run_to_end(report, steps, |_, _| Some("send the list again".to_owned()));
         task.await.unwrap_or_default()
     }
 

@@ -36,7 +36,7 @@ use tracing::Instrument as _;
 use tracing::level_filters::LevelFilter;
 
 use crate::base::error::{BuildError, ProofError, RevokeError, VerifyError};
-use crate::base::telemetry::{Empty, Timing, attr_value, span};
+use crate::base::telemetry::{Empty, RolloutCounters, Timing, attr_value, span};
 use crate::base::thread::{HIT_TIMING_INTERVAL, count_hit, should_time_next_hit};
 use crate::cluster::l1::{Digester, Row as _, RowKey, RowState};
 use crate::cluster::node::{Coherence, Node, Revocable, WhenBlind};
@@ -182,6 +182,13 @@ impl Verifier {
     #[must_use]
     pub fn accepts_issuer(&self, issuer: &str) -> bool {
         self.rules_by_issuer(issuer).is_some()
+    }
+
+    /// The counters that the node exports for the rollout on a route. For authmesh's own crates.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn rollout_counters(&self, route: Option<&str>) -> Arc<RolloutCounters> {
+        self.shared.node.counters.rollouts.counters_for(route)
     }
 
     /// Like [`Verifier::rules_for`], for an issuer that has not been looked up yet.

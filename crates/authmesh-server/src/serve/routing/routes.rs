@@ -8,8 +8,8 @@ use std::iter;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use authmesh_core::{AuthMesh, Verifier};
+use authmesh_tower::Guard;
 use authmesh_tower::policy::RoutePolicy;
-use authmesh_tower::{Guard, RolloutStats};
 use http::HeaderMap;
 
 use super::original::{HEAD, Match, OriginalRequest, match_method, normalize_host};
@@ -46,8 +46,6 @@ pub(crate) struct Routes {
     /// The settings from which `rules` were built, for the admin API.
     pub(crate) configured: Vec<Route>,
     pub(crate) fallback: Route,
-    /// The audiences that each issuer had when `rules` were built.
-    issuer_audiences: Vec<Vec<String>>,
     /// Whether any rule depends on the path. Otherwise, the path is ignored.
     differ_by_path: bool,
     /// Whether any rule depends on the method. Otherwise, method overrides are ignored.
@@ -100,27 +98,12 @@ impl Routes {
             differ_by_method: rules.iter().any(|rule| !rule.methods.is_empty()),
             rules,
             configured,
-            issuer_audiences: issuers.iter().map(|issuer| issuer.audience.clone()).collect(),
             fallback,
             resources,
             modes: path_aliases::modes(ignore_case),
             default_path: None,
             has_missed_headers: AtomicBool::new(false),
         })
-    }
-
-    pub(crate) fn has_same_settings(&self, other: &Self) -> bool {
-        self.configured == other.configured
-            && self.fallback == other.fallback
-            && self.issuer_audiences == other.issuer_audiences
-    }
-
-    /// Returns the path and counters of each route in a gradual rollout: it uses the token cache only for a `share` of
-    /// its requests, or only to compare cached and uncached results (`shadow`).
-    pub(crate) fn rollouts(&self) -> impl Iterator<Item = (&str, RolloutStats)> {
-        self.rules
-            .iter()
-            .filter_map(|rule| Some((rule.path.as_str(), rule.guard.rollout()?)))
     }
 
     /// Whether a proxy's request since the last call has lacked the method or host that would select one route.
@@ -295,10 +278,13 @@ impl RouteRule {
         if route.shadow {
             guard = guard.shadow();
         }
+        let path = Prefix::new(&route.path);
+        guard.label_rollout(path.as_str());
+
         let host = route.host.as_ref();
         Ok(Self {
             normalized_host: host.map(|host| normalize_host(host).unwrap_or_else(|| host.clone())),
-            path: Prefix::new(&route.path),
+            path,
             methods: match is_every_method(&route.methods) {
                 true => Vec::new(),
                 false => route.methods.clone(),

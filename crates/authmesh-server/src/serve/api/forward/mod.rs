@@ -5,7 +5,6 @@ mod decision;
 mod explain;
 pub(crate) mod ext_authz;
 mod process_metrics;
-mod rollouts;
 mod settings;
 
 use std::sync::Arc;
@@ -75,7 +74,6 @@ pub(crate) fn service(
         endpoint_metrics,
         limits,
     });
-    rollouts::export(&app, &node_name, &app.metrics.meter());
     service_metrics::export(&app.endpoint_metrics, &app.metrics.meter());
     process_metrics::export(&node_name, &app.metrics.meter());
     let router = Router::new()

@@ -93,12 +93,7 @@ impl ForwardSettings {
     /// Replaces the routes, clients and followers, or nothing if that fails. Requests in flight keep the old ones.
     pub(crate) fn reload(&self, config: &Config, mesh: &AuthMesh) -> Result<(), ServeError> {
         let Self { routes, clients, .. } = Self::from_config(config, mesh)?;
-        // Routes that have not changed keep the counters of their rollouts.
-        let old = self.routes.load();
-        let new = routes.into_inner();
-        if !old.has_same_settings(&new) {
-            self.routes.store(new);
-        }
+        self.routes.store(routes.into_inner());
         self.clients.send_replace(Arc::clone(&clients.borrow()));
         Ok(())
     }

@@ -9,7 +9,7 @@ use serde_json::{Map, Value};
 use tracing::field::{Field, Visit};
 use tracing::{Event, Level};
 
-use super::source;
+use super::current_client_address;
 
 const MAX_FIELD_CHARS: usize = 512;
 
@@ -43,7 +43,7 @@ impl TrailEntry {
         let mut fields = Fields::default();
         event.record(&mut fields);
         // The address of the client whose request caused the event.
-        if let Some(address) = source::current_client_address() {
+        if let Some(address) = current_client_address() {
             fields.values.entry("from").or_insert(Value::String(truncate(&address)));
         }
         let severity = *event.metadata().level();

@@ -4,7 +4,6 @@
 mod event;
 mod file;
 mod sinks;
-mod source;
 
 use std::collections::VecDeque;
 
@@ -17,7 +16,7 @@ use tracing_subscriber::registry::LookupSpan;
 
 pub(crate) use self::event::{TrailEntry, entry_kind};
 pub(crate) use self::sinks::Sinks;
-pub(crate) use self::source::{current_client_address, with_client_address, with_client_address_sync};
+pub(crate) use authmesh_core::client_address::{current_client_address, with_client_address, with_client_address_sync};
 
 const MAX_EVENTS: usize = 1000;
 

@@ -1,5 +1,6 @@
 //! Tests the admin API.
 
+mod abandoned;
 mod access;
 mod bulk;
 mod cache;

@@ -561,3 +561,23 @@ async fn the_cache_can_be_introduced_gradually() {
         assert!(text.contains(&line), "{line} is not in\n{text}");
     }
 }
+
+#[tokio::test]
+async fn the_node_exports_the_rollouts_of_the_sdk_and_forgets_removed_routes() {
+    let setup = TestServer::new(&[]).await;
+    let verifier = setup.mesh.verifier();
+    let token = setup.token("alice", "read");
+    for _ in 0..2 {
+        let rollout = authmesh_tower::rollout::Rollout::new(0.0, false).unwrap();
+        let presentation = authmesh_core::possession::Presentation::bearer(token.as_bytes());
+        rollout.verify(&verifier, &presentation).await.unwrap();
+    }
+    authmesh_tower::Guard::new(verifier).shadow().label_rollout("/removed");
+
+    let text = setup.metrics().await;
+    assert!(
+        text.contains("authmesh_rollout_total{node=\"n1\",result=\"direct\"} 2\n"),
+        "{text}"
+    );
+    assert!(!text.contains("/removed"), "{text}");
+}

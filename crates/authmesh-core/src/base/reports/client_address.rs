@@ -5,20 +5,24 @@ tokio::task_local! {
     static CLIENT_ADDRESS: String;
 }
 
-pub(crate) async fn with_client_address<T>(address: Option<String>, work: impl Future<Output = T>) -> T {
+/// Attributes the audit events of `work` to a client.
+pub async fn with_client_address<T>(address: Option<String>, work: impl Future<Output = T>) -> T {
     match address {
         Some(address) => CLIENT_ADDRESS.scope(address, work).await,
         None => work.await,
     }
 }
 
-pub(crate) fn with_client_address_sync<T>(address: Option<&str>, work: impl FnOnce() -> T) -> T {
+/// Like [`with_client_address`], for a function.
+pub fn with_client_address_sync<T>(address: Option<&str>, work: impl FnOnce() -> T) -> T {
     match address {
         Some(address) => CLIENT_ADDRESS.sync_scope(address.to_owned(), work),
         None => work(),
     }
 }
 
-pub(crate) fn current_client_address() -> Option<String> {
+/// The address of the client that the current task works for.
+#[must_use]
+pub fn current_client_address() -> Option<String> {
     CLIENT_ADDRESS.try_with(Clone::clone).ok()
 }
