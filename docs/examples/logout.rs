@@ -32,8 +32,9 @@ fn status(receipt: &Receipt) -> StatusCode {
 async fn sign_out(State(mesh): State<AuthMesh>, auth: Auth) -> StatusCode {
     match mesh.sign_out_session(&auth).why("signed out").await {
         Ok(_) => StatusCode::NO_CONTENT,
+        // The token may be revoked, so the client cannot retry. `service.rs` shows a retry in the handler.
         Err(error) if error.is_retryable() => StatusCode::SERVICE_UNAVAILABLE,
-        // If your issuer does not name sessions, revoke only the token (`authmesh::Token`).
+        // If your issuer does not name sessions, call `sign_out_token` instead.
         Err(_) => StatusCode::CONFLICT,
     }
 }

@@ -32,7 +32,8 @@ impl Greeter for Hello {
         let caller = verification.verdict.subject().unwrap_or("anonymous");
         if request.get_ref() == "sign out" {
             let receipt = self.mesh.sign_out_user(&verification.verdict).why("signed out").await;
-            receipt.map_err(|error| Status::unavailable(error.to_string()))?;
+            // Clients retry after `unavailable`, but the token may already be revoked.
+            receipt.map_err(|error| Status::internal(error.to_string()))?;
         }
         Ok(Response::new(format!("hello, {caller}")))
     }
