@@ -7,20 +7,16 @@ Both read the setting `AUTHMESH`. Its keys are `ENFORCE_CSRF`, and the arguments
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Callable
 from functools import partial, wraps
 from typing import TYPE_CHECKING, Any
 
-import django
-from asgiref.sync import async_to_sync, iscoroutinefunction, markcoroutinefunction
-from django.core.exceptions import RequestAborted
+from asgiref.sync import iscoroutinefunction, markcoroutinefunction
 from django.http import HttpResponse, HttpResponseBase
 
-from ._adapters.connections import abort_daphne, abort_wsgi
 from ._adapters.django_cache import bypass_outer_cache, check_middleware_order, forbid_caching, has_site_cache
 from ._adapters.django_setting import Setting, ViewOptions, load_setting, set_claims, unwrap
-from ._adapters.event_streams import WatchedBody, is_event_stream, watch_async_body
+from ._adapters.django_streams import watch_event_stream
 from ._adapters.guard import Guard, render
 from ._adapters.options import Options
 from ._adapters.tokens import Caller
@@ -34,8 +30,6 @@ if TYPE_CHECKING:
 __all__ = ["AuthmeshMiddleware", "get_mesh", "require_token"]
 
 _View = Callable[..., Any]
-#: Django takes this for a client that has left. It cleans up, and does not complete the response.
-_ClientGone: type[BaseException] = RequestAborted if django.VERSION >= (6, 1) else asyncio.CancelledError
 
 
 def get_mesh() -> MeshProtocol:
@@ -140,22 +134,7 @@ def _finish(request: Any, response: Any, guard: Guard, caller: Caller | None) ->
         is_added = False
     if not is_added:
         response["Vary"] = merge_vary(response.get("Vary", ""), guard.vary)
-    if response.streaming and caller and is_event_stream(response.get("Content-Type", "")):
-        wrap = watch_async_body if response.is_async else WatchedBody
-        watch = partial(guard.watch, caller.token, caller.claims, request.method)
-        abort = partial(_abort, request, is_in_thread=not response.is_async)
-        response.streaming_content = wrap(response.streaming_content, watch, abort)
+
+    if response.streaming and caller:
+        watch_event_stream(request, response, partial(guard.watch, caller.token, caller.claims, request.method))
     return response
-
-
-def _abort(request: Any, is_in_thread: bool) -> BaseException:
-    async def abort_on_loop() -> None:
-        abort_daphne(request.scope)
-
-    if "wsgi.version" in request.META or not hasattr(request, "scope"):
-        return abort_wsgi(request.META)
-    if is_in_thread:
-        async_to_sync(abort_on_loop)()
-    else:
-        abort_daphne(request.scope)
-    return _ClientGone()

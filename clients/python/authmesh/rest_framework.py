@@ -17,6 +17,7 @@ from ._adapters.django_setting import ViewOptions, known_caller, load_setting, s
 from ._adapters.guard import Guard
 from ._adapters.options import Options
 from ._adapters.vary import merge_vary
+from ._arguments import parse_token
 from ._claims import Claims, freeze, is_frozen
 from ._errors import Reason, Refused
 
@@ -98,12 +99,7 @@ def has_token(**options: Unpack[Options]) -> Any:
     class HasToken(BasePermission):
         def has_permission(self, request: Any, view: Any) -> bool:
             try:
-                if not isinstance(request.successful_authenticator, AuthmeshAuthentication):
-                    return _authorize_forced(request, rules)
-                if rules.authorize_known(request):
-                    return True
-                _add_vary(request, rules.guard())
-                return bool(rules.guard().authenticate(unwrap(request).META))
+                return _authorize(request, rules)
             except Refused as error:
                 if error.status != 403:
                     raise _Rejection(error) from error
@@ -122,6 +118,30 @@ def verify_refresh_token(token: str | None) -> Claims:
         return load_setting().mesh.verify_refresh_token(token)
     except Refused as error:
         raise _Rejection(error) from error
+
+
+def _authorize(request: Any, rules: ViewOptions) -> bool:
+    if isinstance(request.successful_authenticator, AuthmeshAuthentication):
+        if rules.authorize_known(request):
+            return True
+        environ = unwrap(request).META
+    elif token := _find_simple_jwt(request.auth):
+        bypass_outer_cache(request, unwrap(request))
+        environ = {"HTTP_AUTHORIZATION": f"Bearer {token}"}
+    else:
+        return _authorize_forced(request, rules)
+
+    _add_vary(request, rules.guard())
+    return bool(rules.guard().authenticate(environ))
+
+
+def _find_simple_jwt(auth: Any) -> str | None:
+    """The token as it was sent, if Simple JWT has authenticated the request."""
+    tokens = sys.modules.get("rest_framework_simplejwt.tokens")
+    # Without the claims that the manual's token classes add, the node may not know these tokens.
+    if tokens and isinstance(auth, tokens.Token) and hasattr(auth, "claims"):
+        return parse_token(auth.token)
+    return None
 
 
 def _authorize_forced(request: Any, rules: ViewOptions) -> bool:

@@ -85,6 +85,8 @@ def send_all() -> Iterator[tuple[str, dict[str, Any]]]:
             yield f"{state} {kind} at /orders as JWT", send("/orders", f"JWT {token}")
             for path in ("/orders", "/stateless"):
                 yield f"{state} {kind} at {path}", send(path, f"Bearer {token}")
+            if kind != "sliding":
+                yield f"{state} {kind} at /plain", send("/plain", f"Bearer {token}")
             for path, field in FIELDS.items():
                 yield f"{state} {kind} at {path}", send(path, form={field: token})
             for path, form in forms.items():

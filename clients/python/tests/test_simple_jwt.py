@@ -39,8 +39,11 @@ SIMPLE_JWT["SLIDING_TOKEN_REFRESH_SERIALIZER"] = "shop.tokens.TokenRefreshSlidin
 """
 URLS = """
 import secrets
+from authmesh.rest_framework import has_token
+from django.http import JsonResponse, StreamingHttpResponse
+from django.views.decorators.cache import cache_page
 from rest_framework.decorators import authentication_classes
-from rest_framework_simplejwt import views
+from rest_framework_simplejwt import exceptions, tokens, views
 from rest_framework_simplejwt.authentication import JWTStatelessUserAuthentication
 from rest_framework_simplejwt.serializers import TokenObtainPairSerializer
 
@@ -68,7 +71,24 @@ def orders(request):
 def stateless(request):
     return Response(request.user.id)
 
+def plain(request):
+    try:
+        return JsonResponse({"type": tokens.AccessToken(request.headers.get("Authorization", "")[7:])["token_type"]})
+    except exceptions.TokenError as error:
+        return JsonResponse({"error": str(error)}, status=401)
+
+@api_view()
+def events(request):
+    return StreamingHttpResponse(iter(lambda: "data: tick", None), content_type="text/event-stream")
+
+refunds = orders.cls.as_view(permission_classes=[has_token(roles_any=["admin"], when_blind="deny")])
+
 urlpatterns += [
+    path("plain", plain),
+    path("open", api_view()(plain).cls.as_view(authentication_classes=[], permission_classes=[])),
+    path("events", events),
+    path("cached", cache_page(600)(orders)),
+    path("refunds", cache_page(600)(refunds)),
     path("sign-in", views.TokenObtainPairView.as_view(serializer_class=SignInSerializer)),
     path("refresh", views.token_refresh),
     path("verify", views.token_verify),
@@ -82,10 +102,13 @@ urlpatterns += [
 ]
 """
 TESTS = """
+import time
 from unittest import mock
 from authmesh.rest_framework import verify_refresh_token
 from authmesh.testing import FakeMesh, OwnTokens
 from django.contrib.auth.models import User
+from django.core.cache import cache
+from django.core.exceptions import ImproperlyConfigured
 from rest_framework.exceptions import APIException
 from rest_framework.test import APITestCase
 from rest_framework_simplejwt.exceptions import TokenError
@@ -96,14 +119,81 @@ class Test(APITestCase):
     def setUp(self):
         own_tokens = OwnTokens("orders", refresh_rules=["/token_type=refresh"])
         self.mesh = FakeMesh(named_claims={"subject": "/user_id"}, own_tokens=own_tokens)
-        self.user = User.objects.create_user("cat")
+        self.user = User.objects.create_user("cat", password="cat")
         self.token = str(RefreshToken.for_user(self.user))
         override = self.settings(AUTHMESH={"MESH": self.mesh})
         override.enable()
         self.addCleanup(override.disable)
+        self.addCleanup(cache.clear)
+
+    def sign_in(self, **claims):
+        token = AccessToken.for_user(self.user)
+        token.payload.update(claims)
+        self.client.credentials(HTTP_AUTHORIZATION=f"Bearer {token}")
+        return str(token)
+
+    def get(self, *paths):
+        return [self.client.get(path).status_code for path in paths]
 
     def refresh(self):
         return self.client.post("/refresh", {"refresh": self.token}).status_code
+
+    def check_cache(self, path):
+        token = self.sign_in()
+        with self.assertNumQueries(1):
+            self.assertEqual(self.get(path, path), [200, 200])
+        self.mesh.revoke_token(token)
+        self.assertEqual(self.get(path), [401])
+
+    def test_cache_page_does_not_serve_a_signed_out_token(self):
+        self.check_cache("/cached")
+
+    def test_the_site_cache_does_not_serve_a_signed_out_token(self):
+        update, fetch = (f"django.middleware.cache.{step}CacheMiddleware" for step in ("Update", "FetchFrom"))
+        with self.modify_settings(MIDDLEWARE={"prepend": [update, fetch]}):
+            self.assertRaises(ImproperlyConfigured, self.get, "/orders")
+        with self.modify_settings(MIDDLEWARE={"prepend": update, "append": fetch}):
+            self.check_cache("/orders")
+
+    def test_a_stream_outlasts_its_token_but_not_a_sign_out(self):
+        self.sign_in()
+        stream = iter(self.client.get("/events"))
+        # The watch starts with the first chunk.
+        with mock.patch("time.time", return_value=time.time() + 86400):
+            self.assertEqual(next(stream), b"data: tick")
+        self.mesh.revoke(sub=self.user.pk)
+        self.assertRaises(ConnectionResetError, next, stream)
+
+    def test_only_a_public_path_sees_a_signed_out_token(self):
+        token = self.sign_in()
+        self.assertEqual(self.get("/plain", "/open"), [200, 200])
+        self.mesh.revoke_token(token)
+        self.assertEqual(self.get("/plain", "/open", "/unknown"), [401, 401, 401])
+        with self.settings(AUTHMESH={"MESH": self.mesh, "PUBLIC_PATHS": ["/plain"]}):
+            self.assertEqual(self.get("/plain"), [200])
+
+    async def test_the_middleware_works_under_asgi(self):
+        token = str(AccessToken.for_user(self.user))
+        for status in (200, 401):
+            response = await self.async_client.get("/plain", headers={"Authorization": f"Bearer {token}"})
+            self.assertEqual(response.status_code, status)
+            self.mesh.revoke_token(token)
+
+    def test_an_outage_admits_no_unknown_token_and_blocks_no_sign_in(self):
+        self.sign_in()
+        self.mesh.go_blind()
+        self.assertEqual(self.get("/plain", "/orders"), [503, 503])
+        self.assertEqual(self.client.post("/sign-in", {"username": "cat", "password": "cat"}).status_code, 200)
+        self.sign_in(exp=1)
+        self.assertEqual(self.get("/plain", "/orders"), [401, 401])
+
+    def test_has_token_applies_its_options_to_every_request(self):
+        self.assertEqual(self.get("/refunds"), [401])
+        for role, status in [("clerk", 403), ("admin", 200)]:
+            self.sign_in(roles=[role])
+            self.assertEqual(self.get("/refunds"), [status])
+        self.mesh.go_blind()
+        self.assertEqual(self.get("/orders", "/refunds"), [200, 503])
 
     def test_an_outage_does_not_use_up_a_refresh_token(self):
         self.mesh.go_blind()
@@ -185,7 +275,7 @@ class SimpleJwtTest(TestCase):
         self.assertEqual(after["old-password access at /orders"]["body"]["code"], "password_changed")
 
         paths = {
-            "access": ["/orders", "/orders as JWT", "/stateless", "/verify"],
+            "access": ["/orders", "/orders as JWT", "/stateless", "/plain", "/verify"],
             "refresh": ["/refresh", "/verify"],
             "sliding": ["/orders", "/orders as JWT", "/stateless", "/verify", "/slide"],
         }
@@ -200,5 +290,5 @@ class SimpleJwtTest(TestCase):
         # gunicorn writes into the home folder.
         self.run_command(*SCRIPT, "service", "user_id", "env", f"HOME={self.folder.name}", *gunicorn)
 
-    def test_refreshing_with_the_fake(self) -> None:
-        self.assertIn("Ran 5 tests", self.run_command(sys.executable, "manage.py", "test", ROTATE="1").stderr)
+    def test_the_recipe_with_the_fake(self) -> None:
+        self.assertIn("Ran 12 tests", self.run_command(sys.executable, "manage.py", "test", ROTATE="1").stderr)

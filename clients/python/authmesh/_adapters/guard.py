@@ -145,10 +145,13 @@ class Guard:
         return self._add_metadata(Refused(Reason.INVALID, "its user is unknown or not active", code="user_inactive"))
 
     def watch(self, token: str | bytes, claims: Claims, method: str = "GET") -> Watch:
+        # The client of a GET reconnects, but another request may not be repeatable.
+        grace = 0 if method in ("GET", "HEAD") else self._options.get("stream_grace", DEFAULT_STREAM_GRACE)
+        return self.watch_with_grace(token, claims, grace)
+
+    def watch_with_grace(self, token: str | bytes, claims: Claims, grace: float) -> Watch:
         is_overridden = getattr(getattr(self._mesh, "watch", None), "__func__", None) is not Mesh.watch
         if isinstance(self._mesh, Mesh) and (self._own_verify or not is_overridden):
-            # The client of a GET reconnects, but another request may not be repeatable.
-            grace = 0 if method in ("GET", "HEAD") else self._options.get("stream_grace", DEFAULT_STREAM_GRACE)
             watch = self._mesh._watch_response(token, claims, self._own_verify is not None, grace)
         else:
             watch = self._mesh.watch(token)
