@@ -23,6 +23,7 @@ createServer(async (request, response) => {
     response.end(`signed out everywhere: ${await signOut(subject)}\n`);
   } catch (error) {
     console.error(error);
-    response.writeHead(503, { "retry-after": "1" }).end("not signed out: try again\n");
+    // The caller cannot repeat this request if its token is already revoked.
+    response.writeHead(503).end("the sign-out failed: other devices may still be signed in\n");
   }
 }).listen(3000, "127.0.0.1");
