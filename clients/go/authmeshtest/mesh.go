@@ -6,6 +6,7 @@ package authmeshtest
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -224,18 +225,44 @@ func (m *Mesh) SignOutSessionWith(
 func (m *Mesh) signOutCaller(
 	ctx context.Context, kind identity.Kind, claims authmesh.Claims, options authmesh.SignOutOptions,
 ) (authmesh.Receipt, error) {
-	t, err := identity.TargetOf(kind, func(claim string) any {
-		if name := idNames[claim]; m.NamedClaims[name] != "" && claims.Get(name) != nil {
-			return claims.Get(name)
-		}
-		return claims.Get(claim)
-	})
+	t, err := m.targetOf(kind, claims)
 	if err != nil {
 		return authmesh.Receipt{}, &authmesh.SignOutError{Err: err}
 	}
 	return m.SignOut(ctx, authmesh.SignOutRequest{
 		Subject: t.Subject, Session: t.Session, Issuer: t.Issuer, Why: options.Why, TokensOnly: options.TokensOnly,
 	})
+}
+
+// targetOf finds whom to sign out. As at a node, claims without "iss" belong to the issuer whose tokens omit it.
+func (m *Mesh) targetOf(kind identity.Kind, claims authmesh.Claims) (identity.Target, error) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+
+	if claims.Issuer() == "" && !m.hasTokenWithoutIssuer() {
+		if m.OwnTokens != nil {
+			return m.OwnTokens.targetOf(kind, claims, m.NamedClaims)
+		}
+		if len(m.tokens) > 0 {
+			return identity.Target{}, errors.New("the claims have no iss, but every token has one")
+		}
+	}
+
+	return identity.TargetOf(kind, func(claim string) any {
+		if name := idNames[claim]; m.NamedClaims[name] != "" && claims.Get(name) != nil {
+			return claims.Get(name)
+		}
+		return claims.Get(claim)
+	})
+}
+
+func (m *Mesh) hasTokenWithoutIssuer() bool {
+	for _, t := range m.tokens {
+		if t.claims.Issuer() == "" {
+			return true
+		}
+	}
+	return false
 }
 
 // SignOuts returns each successful sign-out, as a request for [Mesh.SignOut].

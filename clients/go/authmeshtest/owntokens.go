@@ -127,18 +127,41 @@ func awaitNextSecond(ctx context.Context) {
 }
 
 // parsePayload returns nil if the token is not a JWT.
-func parsePayload(token string) (payload map[string]any) {
+func parsePayload(token string) map[string]any {
 	parts := strings.Split(token, ".")
 	if len(parts) != 3 {
 		return nil
 	}
 	data, err := base64.RawURLEncoding.DecodeString(parts[1])
+	if err != nil {
+		return nil
+	}
+	return decodeObject(data)
+}
+
+// decodeObject keeps long integers exact. It returns nil if data is not a JSON object.
+func decodeObject(data []byte) (payload map[string]any) {
 	decoder := json.NewDecoder(bytes.NewReader(data))
 	decoder.UseNumber()
-	if err != nil || decoder.Decode(&payload) != nil {
+	if decoder.Decode(&payload) != nil {
 		return nil
 	}
 	return payload
+}
+
+// targetOf finds whom to sign out in claims that no node has completed.
+func (o *OwnTokens) targetOf(
+	kind identity.Kind, claims authmesh.Claims, named map[string]string,
+) (identity.Target, error) {
+	data, _ := claims.MarshalJSON()
+	payload := decodeObject(data)
+
+	ids := map[string]any{
+		"iss": o.Issuer,
+		"sub": identity.ResolvePointer(payload, cmp.Or(named["subject"], "/sub")),
+		"sid": cmp.Or(identity.ResolvePointer(payload, cmp.Or(named["session"], "/sid")), payload["sid"]),
+	}
+	return identity.TargetOf(kind, func(claim string) any { return ids[claim] })
 }
 
 // complete adds the standard claims that the token omits or keeps elsewhere.

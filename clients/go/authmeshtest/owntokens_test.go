@@ -85,6 +85,14 @@ func TestOwnTokensInTheFakeAreOptionalAndFollowItsState(t *testing.T) {
 	s.expect(refresh, "wrong_type", "unavailable")
 }
 
+func TestClaimsWithoutAnIssuerNeverBelongToAProvider(t *testing.T) {
+	fake := new(authmeshtest.Mesh)
+	fake.Issue(object{"iss": "provider", "sub": "41"})
+	if (ownSuite{T: t, mesh: fake}).signOutPayload(`{"sub":"41"}`) == nil {
+		t.Error("the sign-out has succeeded")
+	}
+}
+
 func startOwnNode(t *testing.T) ownSuite {
 	if os.Getenv("AUTHMESH_BIN") == "" || testing.Short() {
 		t.Skip("this test needs AUTHMESH_BIN, and does not run with -short")
@@ -186,4 +194,18 @@ func (s ownSuite) run(fixture ownFixture) {
 	expectPair(renewed, renewedRefresh, "")
 	expectPair(unseen, unseenRefresh, "revoked")
 	expectPair(bystander, bystanderRefresh, "")
+
+	if s.signOutPayload(`{"sub":"42"}`) == nil {
+		s.Error("claims without the named subject were signed out")
+	}
+	check(s.T, s.signOutPayload(`{"user_id":42}`))
+	expectPair(bystander, bystanderRefresh, "revoked")
+}
+
+// signOutPayload signs out claims that no node has completed.
+func (s ownSuite) signOutPayload(payload string) error {
+	var claims authmesh.Claims
+	check(s.T, json.Unmarshal([]byte(payload), &claims))
+	_, err := s.mesh.SignOutUser(s.Context(), claims, "")
+	return err
 }

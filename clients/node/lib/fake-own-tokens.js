@@ -72,7 +72,16 @@ class OwnIssuer {
     if (claims.iss !== this.#settings.issuer) return claims;
     const detail = findProblem(this.#rule, claims);
     if (detail) throw new Refused('invalid', { detail });
-    return { ...claims, sub: userIdOf(this.#rule, claims) };
+    return this.adopt(claims);
+  }
+
+  /**
+   * Returns the claims with this issuer in `iss`, and the user's ID in `sub`.
+   * @param {Claims} claims
+   * @returns {Claims}
+   */
+  adopt(claims) {
+    return { ...claims, iss: this.#settings.issuer, sub: userIdOf(this.#rule, claims) };
   }
 
   /**

@@ -23,7 +23,7 @@ const { parseRefreshToken } = require('./refresh.js');
 const { Counters } = require('./reports/counters.js');
 const { requireClaims } = require('./required-claims.js');
 const { requireScopes } = require('./scopes.js');
-const { claimValues, hasRevocableIds, toId } = require('./stream/names.js');
+const { claimValues, fillMissing, hasRevocableIds, parseJwtPart, toId } = require('./stream/names.js');
 const { LEEWAY, timeLeft } = require('./watch/expiry.js');
 const { Listeners } = require('./watch/listeners.js');
 const { OwnWatches } = require('./watch/own-watches.js');
@@ -179,8 +179,19 @@ class FakeMesh {
 
   /** @param {import('./caller.js').CallerSignOut} request */
   #signOutCaller(request) {
-    const target = toTarget({ ...request, claims: this.#names.withIds(request.claims) });
+    const target = toTarget({ ...request, claims: this.#names.withIds(this.#addIssuer(request.claims)) });
     return this.signOut(request.tokensOnly ? { ...target, tokensOnly: true } : target);
+  }
+
+  /**
+   * As at a node, claims without `iss` belong to the issuer whose tokens omit it.
+   * @param {Claims} claims
+   */
+  #addIssuer(claims) {
+    if (claims.iss || [...this.#issued.values()].some(({ iss }) => !iss)) return claims;
+    if (this.#ownIssuer) return this.#ownIssuer.adopt(claims);
+    if (this.#issued.size === 0) return claims;
+    throw new SignOutError('the sign-out failed: the claims have no iss, but every token has one');
   }
 
   /** @param {import('../types/index.js').SignOutTarget} target */
@@ -348,7 +359,8 @@ class FakeMesh {
    * @param {Claims} claims
    */
   #isRevoked(token, claims) {
-    return this.#revocations.some((covers) => covers(token, claims));
+    const filled = { ...fillMissing(claims, this.#issued.get(token) ?? parseJwtPart(token, 1)), iat: claims.iat };
+    return this.#revocations.some((covers) => covers(token, filled));
   }
 
   #reviewWatches() {

@@ -97,6 +97,23 @@ for (const [name, setUp] of Object.entries({ fake: () => createApplication(creat
       assert.deepEqual([...(await codes(laptop)), ...(await codes(other))], Array(4).fill('revoked'));
     });
 
+    await t.test('check takes a missing session from the token', async () => {
+      for (const [session, login] of Object.entries({ absent: undefined, null: null, empty: {} })) {
+        const tokens = ['seen', 'unseen'].map((jti) => sign({ login: { id: session }, jti }));
+        const check = (token) => judge(mesh, token, { ...jwt.decode(token), iss: 'orders', login });
+        assert.equal(check(tokens[0]), 'accepted');
+        await mesh.signOut({ session });
+        assert.deepEqual(tokens.map(check), ['revoked', 'revoked']);
+      }
+    });
+
+    await t.test('claims without iss belong to the issuer that omits it', async () => {
+      const tokens = signIn(44, 30);
+      await assert.rejects(mesh.signOutUser({ sub: '44' }), { name: 'SignOutError' });
+      await mesh.signOutUser(jwt.decode(tokens[0]));
+      assert.deepEqual(await codes(tokens), ['revoked', 'revoked']);
+    });
+
     await t.test('check needs claims that a sign-out cannot miss', async () => {
       const token = sign({ user_id: 43, sub: 'the same for all' });
       const claims = { ...jwt.decode(token), iss: 'orders' };
@@ -116,6 +133,14 @@ it('the fake takes own tokens only if it is told to', async () => {
   for (const ownTokens of ['orders', {}, { issuer: 'a', claimRules: '/b' }, { issuer: 'a', claimRules: ['b=c'] }]) {
     assert.throws(() => new FakeMesh({ ownTokens }), { code: 'ERR_AUTHMESH_ARGUMENT' });
   }
+});
+
+it('in the fake, claims without iss never belong to a provider', async () => {
+  const [own, plain] = [createFake(), new FakeMesh()];
+  const [token] = [own, plain].map((mesh) => mesh.issue({ iss: 'provider', sub: '41' }));
+  await own.signOutUser({ user_id: 41 });
+  assert.equal((await own.verify(token)).sub, '41');
+  await assert.rejects(plain.signOutUser({ sub: '41' }), /no iss/);
 });
 
 it("the fake's limit on lifetimes is optional, and at most that of a node", async () => {

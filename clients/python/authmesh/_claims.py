@@ -2,13 +2,11 @@
 
 from __future__ import annotations
 
-import json
 from collections.abc import Mapping, Sequence
 from typing import Any, NamedTuple, NoReturn
 
 from ._errors import Reason, Refused
 from ._stream.instant import Instant
-from ._stream.names import decode_base64url
 
 Claims = Mapping[str, Any]
 
@@ -105,13 +103,3 @@ def reject_bound(claims: Claims) -> None:
     """A bound token (RFC 7800) needs a proof of possession, which the package never sees."""
     if claims.get("cnf") is not None:
         raise Refused(Reason.INVALID, "it is bound to a key or certificate")
-
-
-def unverified_claims(token: str) -> Claims | None:
-    """The payload of a JWT, or `None` for any other token. It must never be a reason to accept the token."""
-    try:
-        _, payload, _ = token.split(".")
-        claims = json.loads(decode_base64url(payload))
-    except (ValueError, RecursionError):
-        return None
-    return claims if isinstance(claims, dict) else None

@@ -17,7 +17,7 @@ from ._calls.caller import CallerSignOut, is_api_key
 from ._calls.refresh import parse_refresh_token
 from ._calls.sign_out import Id, Receipt, SignOutError, SignOutRequest
 from ._calls.watch import DEFAULT_LEEWAY, Watch
-from ._claims import Claims, freeze, granted_scopes, reject_bound, to_node_claims, unverified_claims
+from ._claims import Claims, freeze, granted_scopes, reject_bound, to_node_claims
 from ._counters import Counters
 from ._errors import Reason, Refused
 from ._fake_own_tokens import OwnIssuer, OwnTokens
@@ -25,7 +25,7 @@ from ._mesh import Mesh
 from ._own_verify import AsyncVerify, OwnVerify, Verify
 from ._protocol import MeshProtocol
 from ._status import Status
-from ._stream.names import claim_values, has_revocable_ids, resolve_pointer, to_id
+from ._stream.names import claim_values, fill_missing, has_revocable_ids, resolve_pointer, to_id, unverified_claims
 from ._stream.reporter import NO_ISSUER, Reporter
 
 __all__ = ["FakeMesh", "OwnTokens"]
@@ -318,11 +318,23 @@ class FakeMesh(_Base):
             raise
 
     def _sign_out_caller(self, request: CallerSignOut) -> Receipt:
-        users, sessions = self._find_ids(request.claims)
-        claims = {**request.claims, "sub": next(iter(users), None), "sid": next(iter(sessions), None)}
+        claims = self._add_issuer(request.claims)
+        users, sessions = self._find_ids(claims)
+        claims = {**claims, "sub": next(iter(users), None), "sid": next(iter(sessions), None)}
+
         if (target := request._replace(claims=claims).to_target()) is None:
             raise SignOutError(f"the sign-out has failed: the claims have no {request.kind} ID")
         return self.sign_out(**target)
+
+    def _add_issuer(self, claims: Claims) -> Claims:
+        """As at a node, claims without `iss` belong to the issuer whose tokens omit it."""
+        if claims.get("iss") is not None or any("iss" not in issued for issued in self._issued.values()):
+            return claims
+        if own := self._own_issuer:
+            return {**claims, "iss": own.url, "sub": resolve_pointer(claims, own.rule.user_pointer)}
+        if self._issued:
+            raise SignOutError("the sign-out has failed: the claims have no iss, but every token has one")
+        return claims
 
     def _find_ids(self, claims: Claims) -> tuple[list[str], list[str]]:
         """The IDs of the user, and those of the session. One from a named claim comes first."""
@@ -344,6 +356,8 @@ class FakeMesh(_Base):
         return parse_policy(self._when_blind if when_blind is None else when_blind, max_age)
 
     def _is_revoked(self, token: str, claims: Claims) -> bool:
+        payload = self._issued.get(token) or unverified_claims(token)
+        claims = {**fill_missing(claims, payload), "iat": claims.get("iat", 0)}
         return any(covers(token, claims) for covers in self._revocations)
 
     def _look_up(self, token: str, policy: Policy) -> Claims | None:

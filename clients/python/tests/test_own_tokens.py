@@ -13,7 +13,7 @@ from uuid import uuid4
 import jwt
 from support import judge
 
-from authmesh import Refused, follow
+from authmesh import Refused, SignOutError, follow
 from authmesh.testing import FakeMesh, OwnTokens
 
 DAY = 86400
@@ -93,6 +93,21 @@ class Suite:
         self.mesh.sign_out_user(claims)
         self.assertEqual(judge(self.mesh, token, claims), "revoked")
 
+    def test_check_takes_a_missing_session_from_the_token(self):
+        for session, trimmed in enumerate([{}, {"login": None}, {"login": {}}], 20):
+            seen, unseen = (self.sign(login={"id": session}, jti=jti) for jti in "ab")
+            now = int(time.time())
+            claims = {"iss": "orders", "user_id": 7, "iat": now, "exp": now + 600, **trimmed}
+            self.assertEqual(judge(self.mesh, seen, claims), "accepted")
+            self.mesh.sign_out(session=session)
+            self.assertEqual([judge(self.mesh, token, claims) for token in (seen, unseen)], ["revoked"] * 2)
+
+    def test_claims_without_iss_belong_to_the_issuer_that_omits_it(self):
+        tokens = self.sign_in(44, 30)
+        self.assertRaises(SignOutError, self.mesh.sign_out_user, {"sub": "44"})
+        self.mesh.sign_out_user(jwt.decode(tokens[0], self.secret, ["HS256"]))
+        self.assertEqual(self.codes(*tokens), ["revoked"] * 2)
+
 
 class FakeTest(Suite, TestCase):
     def setUp(self):
@@ -105,6 +120,15 @@ class FakeTest(Suite, TestCase):
         self.assertEqual(self.mesh.verify(self.mesh.issue(sub="ann"))["sub"], "ann")
         self.mesh = FakeMesh()
         self.assertEqual(self.codes(*self.sign_in(41, 1)), ["invalid"] * 2)
+
+    def test_claims_without_iss_never_belong_to_a_provider(self):
+        token = self.mesh.issue(iss="provider", sub="41")
+        self.mesh.sign_out_user({"user_id": 41})
+        self.assertEqual(self.mesh.verify(token)["sub"], "41")
+
+        mesh = FakeMesh()
+        mesh.issue(iss="provider", sub="41")
+        self.assertRaisesRegex(SignOutError, "no iss", mesh.sign_out_user, {"sub": "41"})
 
     def test_the_limit_on_lifetimes_is_optional(self):
         token = self.sign(sub="ann", exp=30 * DAY)

@@ -23,12 +23,17 @@ const NAME_BYTES = 16;
  * @param {IssuerRule} rule
  * @param {Iterable<string>} pointers JSON pointers to the claims by which tokens have been revoked.
  * @param {string} token
- * @param {Claims} claims
+ * @param {Claims} verified
  * @returns {string[] | undefined} `undefined` if the token is not a JWT, or has an ID that cannot be revoked.
  */
-function scopeNames(key, rule, pointers, token, claims) {
+function scopeNames(key, rule, pointers, token, verified) {
   const header = parseJwtPart(token, 0);
-  if (!header || findProblem(rule, claims)) return undefined;
+  if (!header || findProblem(rule, verified)) return undefined;
+
+  // Spreading alone would lose the getters of a class.
+  const { jti, sid, sub, client_id, azp } = verified;
+  const claims = fillMissing({ ...verified, jti, sid, sub, client_id, azp }, parseJwtPart(token, 1));
+
   const signedPart = token.slice(0, token.lastIndexOf('.'));
   /** @type {[number, string | Buffer][]} */
   const scopes = [
@@ -49,7 +54,7 @@ function scopeNames(key, rule, pointers, token, claims) {
     for (const value of claimValues(resolvePointer(claims, pointer))) scopes.push([Kind.CLAIM, frame(pointer, value)]);
   }
 
-  const issuer = String(claims.iss);
+  const issuer = String(verified.iss);
   const spellings = rule.ignoresSlash ? [issuer, issuer.endsWith('/') ? issuer.slice(0, -1) : `${issuer}/`] : [issuer];
   const names = new Set();
   for (const spelling of spellings) {
@@ -59,6 +64,19 @@ function scopeNames(key, rule, pointers, token, claims) {
     }
   }
   return [...names];
+}
+
+/**
+ * Adds what only the token's payload has, because a service may pass on only the claims that it uses.
+ * @param {any} claims
+ * @param {unknown} payload
+ * @returns {any}
+ */
+function fillMissing(claims, payload) {
+  if (!isObject(claims) || !isObject(payload) || Array.isArray(claims)) return claims ?? payload;
+
+  const filled = Object.entries(payload).map(([name, value]) => [name, fillMissing(claims[name], value)]);
+  return { ...claims, ...Object.fromEntries(filled) };
 }
 
 /**
@@ -203,6 +221,7 @@ function frame(...parts) {
 module.exports = {
   Kind,
   claimValues,
+  fillMissing,
   findProblem,
   hasRevocableIds,
   parseJwtPart,

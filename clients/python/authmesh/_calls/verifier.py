@@ -9,8 +9,9 @@ import time
 from concurrent.futures import Future
 
 from .._arguments import Policy
-from .._claims import Claims, unverified_claims
+from .._claims import Claims
 from .._errors import Reason, Refused
+from .._stream.names import unverified_claims
 from .._stream.state import State
 from .cache import MAX_OVERDUE_TIME, SHA256, Entry, TokenCache
 from .call import Failure

@@ -13,9 +13,10 @@ from collections.abc import Callable
 from concurrent.futures import Future
 from functools import partial
 
-from .._claims import Claims, NodeClaims, unverified_claims
+from .._claims import Claims, NodeClaims
 from .._errors import Reason
 from .._stream.instant import Instant
+from .._stream.names import unverified_claims
 from .._stream.state import State
 from .._stream.table import to_seconds
 from .._threads import create_thread

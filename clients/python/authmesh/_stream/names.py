@@ -70,6 +70,8 @@ def scope_names(
         return None
     if not isinstance(header, dict) or rule.find_problem(claims):
         return None
+
+    claims = fill_missing(claims, unverified_claims(token))
     ids: list[tuple[int, object]] = [
         *_standard_ids({**claims, "sub": resolve_pointer(claims, rule.user_pointer)} if rule.is_own else claims),
         (Kind.KEY, header.get("kid")),
@@ -92,6 +94,23 @@ def scope_names(
     framed = (_frame(bytes([kind]), spelling, value) for spelling in spellings for kind, value in scopes)
     digests = (hmac.new(key, parts, "sha256").digest()[:_NAME_BYTES] for parts in framed)
     return frozenset(base64.urlsafe_b64encode(digest).rstrip(b"=").decode() for digest in digests)
+
+
+def unverified_claims(token: str) -> Mapping[str, Any] | None:
+    """The payload of a JWT, or `None` for any other token. It must never be a reason to accept the token."""
+    try:
+        _, payload, _ = token.split(".")
+        claims = json.loads(decode_base64url(payload))
+    except (ValueError, RecursionError):
+        return None
+    return claims if isinstance(claims, dict) else None
+
+
+def fill_missing(claims: Any, payload: Any) -> Any:
+    """Adds what only the token's payload has, because a service may pass on only the claims that it uses."""
+    if isinstance(claims, Mapping) and isinstance(payload, Mapping):
+        return {**payload, **{name: fill_missing(value, payload.get(name)) for name, value in claims.items()}}
+    return payload if claims is None else claims
 
 
 def to_id(value: object) -> str | None:
