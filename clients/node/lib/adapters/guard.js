@@ -13,7 +13,6 @@ const {
 const { isClaims, parseClaims } = require('../claims.js');
 const { Refused, describeReason, invalidArgument } = require('../errors.js');
 const { createLocalVerifier } = require('../local.js');
-const { useDictionaryModeInExpress } = require('./dictionary-mode.js');
 const { guardEventStream } = require('./event-streams.js');
 const { internalsOf } = require('./internals.js');
 const { rejectMisuse } = require('./misuse.js');
@@ -129,7 +128,6 @@ function createGuard(sendRejection, mesh, options = {}, guardStream = guardEvent
   };
   // Express takes a function with four parameters for an error handler.
   return rejectMisuse((request, response, next) => {
-    useDictionaryModeInExpress(request, response);
     if (cookie) varyByToken(rawResponseOf(response));
     decide(request, response, next);
   });
