@@ -90,11 +90,13 @@ func (m *Mesh) joinCall(token string, key callKey, hasOverdueVerdict bool) (*cal
 	g := m.calls
 	g.mu.Lock()
 	defer g.mu.Unlock()
+
 	c := g.shared[key]
 	limit := maxWaiting
 	if m.cache.get(key.cacheKey) != nil {
 		limit += reservedForCached
 	}
+
 	isProbe := m.isCutOff()
 	switch {
 	case m.isClosed.Load():
@@ -106,6 +108,7 @@ func (m *Mesh) joinCall(token string, key callKey, hasOverdueVerdict bool) (*cal
 	case c == nil:
 		c = m.startCall(token, key, limit)
 	}
+
 	if isProbe {
 		g.probe = c
 		g.nextProbe = m.timing.now().add(probeInterval)
@@ -114,6 +117,7 @@ func (m *Mesh) joinCall(token string, key callKey, hasOverdueVerdict bool) (*cal
 			return nil, errStillDown
 		}
 	}
+
 	c.waiting++
 	c.queue.waiting++
 	return c, nil

@@ -43,6 +43,7 @@ func (c Config) parseNodes() ([]*node, error) {
 	case secret == "":
 		return nil, fmt.Errorf("authmesh: Config.Secret is empty: run `authmesh client-secret %s --follower`", c.Client)
 	}
+
 	authorization := "Basic " + base64.StdEncoding.EncodeToString([]byte(c.Client+":"+secret))
 	nodes := make([]*node, len(c.Nodes))
 	for i, address := range c.Nodes {

@@ -111,6 +111,7 @@ func (g *guard) chooseToken(ctx context.Context, tokens []string, explicit strin
 			chosen, chosenClaims = token, claims
 		}
 	}
+
 	switch {
 	case chosen == "" || (explicit != "" && chosen != explicit):
 		return "", rejection

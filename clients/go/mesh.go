@@ -61,9 +61,11 @@ func follow(config Config, timing timing) (*Mesh, error) {
 	if config.CacheSize < 0 {
 		return nil, errors.New("authmesh: Config.CacheSize is negative")
 	}
+
 	nodes := &nodeList{all: addresses, tls: config.TLS.Clone(), now: timing.now}
 	nodes.lastCoherent.Store(addresses[timing.firstNode(len(addresses))])
 	nodes.lastStream.Store(nodes.lastCoherent.Load())
+
 	m := &Mesh{
 		timing:     timing,
 		maxBlind:   policy.Limit(config.WhenBlind),
@@ -80,6 +82,7 @@ func follow(config Config, timing timing) (*Mesh, error) {
 		rejections: new(refusal.Counts),
 		background: new(sync.WaitGroup),
 	}
+
 	m.lifetime, m.end = context.WithCancelCause(context.Background())
 	m.state = newState(timing.now, m.checkWatches)
 	m.logger = newLogger(config.Logger, m.state)

@@ -86,6 +86,7 @@ func validate(p *policy.Policy) error {
 	if p.IsOptional && len(p.Scopes)+len(p.Claims) > 0 {
 		return errors.New("an anonymous request has no scopes, roles or claims: remove them or the option Optional")
 	}
+
 	if p.StreamGrace != nil && *p.StreamGrace < 0 {
 		return fmt.Errorf("the option StreamGrace is negative: %v", *p.StreamGrace)
 	}

@@ -35,6 +35,7 @@ func (x *miss) run(token string, key callKey) (*verdict, error) {
 	if !m.maySend(x.call) {
 		return nil, errStillDown
 	}
+
 	x.request = verifyRequest{
 		Token:    token,
 		Pointers: m.state.view.Load().pointers,
@@ -47,10 +48,12 @@ func (x *miss) run(token string, key callKey) (*verdict, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	if !*r.Active {
 		m.cache.deleteToken(key.digest)
 		return nil, m.rejection(r)
 	}
+
 	v := r.verdict(key.cacheKey, x.request.Pointers)
 	if r.sentAt.before(v.deadline) && m.state.view.Load().check(v) == current {
 		m.cache.put(v)

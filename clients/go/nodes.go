@@ -143,17 +143,20 @@ func (m *Mesh) callNodes(ctx context.Context, c nodeCall) (*response, error) {
 	var best *response
 	var bestOutcome outcome
 	var failures []string
+
 	a := m.nodes.nextAttempt(nil)
 	r := c.send(a)
 	for {
 		if r.err != nil && ctx.Err() != nil {
 			return nil, fmt.Errorf("%w: %w", ErrUnavailable, context.Cause(ctx))
 		}
+
 		r.discardIfIncomplete(c.kind)
 		expectsCoherent := m.state.view.Load().blindTime(m.timing.now()) < maxMoveTime
 		hasNext := m.nodes.hasNext(len(a.tried), classify(c.kind, r), expectsCoherent)
 		o, action := decide(c.kind, r, bestOutcome, hasNext, expectsCoherent)
 		m.nodes.learn(r, o, expectsCoherent)
+
 		switch action {
 		case actionUse:
 			return r, nil

@@ -74,6 +74,7 @@ func (m *Mesh) verifyRefreshToken(ctx context.Context, token string) (Claims, er
 		if !*r.Active {
 			return Claims{}, m.rejection(r)
 		}
+
 		v := r.verdict(cacheKey{}, request.Pointers)
 		switch standing := m.state.view.Load().check(v); {
 		case standing == revoked:

@@ -142,6 +142,7 @@ func (r *reporter) send(ctx context.Context, n *node, timeout time.Duration) *re
 		BlindTime:  status.BlindTime.Milliseconds(),
 		Rejections: status.Rejections,
 	}
+
 	r.sequence++
 	reply := r.pool.post(ctx, n, reportPath, report{
 		Process:         r.process,
@@ -157,6 +158,7 @@ func (r *reporter) send(ctx context.Context, n *node, timeout time.Duration) *re
 		Ready:           status.Ready,
 		Closing:         r.isClosing,
 	}, timeout)
+
 	if reply.status == http.StatusOK {
 		r.acknowledged = counts
 	}

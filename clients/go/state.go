@@ -79,6 +79,7 @@ func (s *state) apply(t *table, msg *message, sentAt instant, hasTags bool) {
 		if msg.Past > 0 {
 			w.early.deleteFunc(func(m *mark) bool { return m.expires <= msg.Past })
 		}
+
 		if w.table != t {
 			if msg.Until == nil {
 				return false
@@ -91,14 +92,11 @@ func (s *state) apply(t *table, msg *message, sentAt instant, hasTags bool) {
 			}
 		}
 		w.pointers, w.withdrawn, w.issuers, w.tags = t.pointers, t.withdrawn, t.issuers, t.tags
+
 		if msg.Until != nil && !s.isClosed {
 			if end := sentAt.add(fromMilliseconds(*msg.Until)); now.before(end) {
 				clear(s.failures)
-				if now.since(end) < w.blindTime(now) {
-					w.pastBlindTime = w.totalBlindTime(now)
-					w.hasHadLease = true
-					w.leaseEnd = end
-				}
+				w.extendLease(end, now)
 				if hasTags {
 					w.tagsEnd = end.add(tagGrace)
 				}
@@ -106,6 +104,15 @@ func (s *state) apply(t *table, msg *message, sentAt instant, hasTags bool) {
 		}
 		return hasChanged
 	})
+}
+
+// extendLease ignores a lease that ends before the current one.
+func (w *view) extendLease(end, now instant) {
+	if now.since(end) < w.blindTime(now) {
+		w.pastBlindTime = w.totalBlindTime(now)
+		w.hasHadLease = true
+		w.leaseEnd = end
+	}
 }
 
 // applySignOut adds the revocations of a sign-out, which the stream may deliver only later.

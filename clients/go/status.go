@@ -61,10 +61,12 @@ func (m *Mesh) Status() Status {
 		BlindTime:   view.totalBlindTime(now),
 	}
 	status.RevocationBytes = markBytes * status.Revocations
+
 	if text := m.setupError.Load(); text != nil {
 		status.SetupError = *text
 	}
 	status.Ready = status.Loaded && status.SetupError == "" && !m.isClosed.Load()
+
 	if !status.Coherent {
 		status.BlindSince = now.time().Add(-view.blindTime(now))
 		if status.Cause, _ = m.state.cause(); m.isClosed.Load() {

@@ -170,6 +170,7 @@ func (s *session) receive(data []byte) error {
 		// The parser's error could quote the message, which may contain the cluster's key.
 		return errors.New("a message is malformed")
 	}
+
 	if s.table == nil {
 		if msg.Key == "" {
 			return errNotAStream
@@ -178,19 +179,27 @@ func (s *session) receive(data []byte) error {
 		s.state.clearFailure(s.node.host)
 		s.nodes.hasTimeouts.Store(msg.Timeouts)
 	}
+
 	if msg.Until != nil {
 		s.nodes.lastStream.Store(s.node)
 	}
 	if msg.grantsLease() {
 		s.nodes.streaming.Store(s.node)
 	}
+
 	s.hasTags = s.hasTags || msg.Tags != nil
 	s.state.apply(s.table, &msg, s.sentAt, s.hasTags)
 	if msg.Until == nil {
 		return nil
 	}
+
 	s.hasTable = true
-	switch until := fromMilliseconds(*msg.Until); {
+	return s.acceptLease(fromMilliseconds(*msg.Until))
+}
+
+// acceptLease takes a lease that counts from the request. A blind node sends 0.
+func (s *session) acceptLease(until time.Duration) error {
+	switch {
 	case until == 0 && len(s.nodes.all) > 1:
 		return errNodeIsBlind
 	case until == 0:

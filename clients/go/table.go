@@ -41,6 +41,7 @@ func (t *table) apply(msg *message, hasTags bool, now instant) (hasChanged bool)
 		t.marks.deleteFunc(func(m *mark) bool { return m.expires <= msg.Past })
 	}
 	hasChanged = t.marks.add(msg.Marks)
+
 	for _, pointer := range msg.Pointers {
 		if !slices.Contains(t.pointers, pointer) {
 			t.pointers = append(t.pointers, pointer)
@@ -51,12 +52,14 @@ func (t *table) apply(msg *message, hasTags bool, now instant) (hasChanged bool)
 		t.withdrawn = msg.Withdrawn
 		hasChanged = true
 	}
+
 	if msg.Issuers != nil {
 		t.issuers = msg.Issuers
 	}
 	if msg.Cursor != "" {
 		t.cursor = msg.Cursor
 	}
+
 	before := t.tags
 	if msg.Tags != nil {
 		t.tags = t.tags.replace(msg.Tags, now)

@@ -57,11 +57,13 @@ func (r *response) verdict(key cacheKey, pointers []string) *verdict {
 	}
 	ttl := min(fromMilliseconds(r.TTL), maxTTL)
 	tagTTL := min(fromMilliseconds(r.TagTTL), maxTTL)
+
 	// Every revocation of its names covers a token without a time of issue.
 	issuedAt := int64(math.MinInt64)
 	if r.IssuedAt != nil {
 		issuedAt = int64(math.Floor(min(max(*r.IssuedAt, -1<<62), 1<<62)))
 	}
+
 	v := &verdict{
 		cacheKey:     key,
 		claims:       r.Claims,
@@ -80,6 +82,7 @@ func (r *response) verdict(key cacheKey, pointers []string) *verdict {
 		// A node omits "named" if nothing is hidden, but every node that knows that field sends "blind".
 		lacksNamed: r.Named.set == nil && r.Blind == nil,
 	}
+
 	for _, set := range []*claimSet{v.claims.set, v.named.set} {
 		if set != nil {
 			set.origin = v

@@ -69,6 +69,7 @@ func (m *Mesh) lookUp(ctx context.Context, token string, p *policy.Policy) (*ver
 	case m.isClosed.Load():
 		return nil, errMeshClosed
 	}
+
 	key := cacheKey{digest: hashToken(token), maxAge: p.MaxAge}
 	if v := m.cache.get(key); v != nil {
 		if view, now := m.state.view.Load(), m.timing.now(); view.overdue(v, now) < 0 {
@@ -85,15 +86,23 @@ func (m *Mesh) lookUp(ctx context.Context, token string, p *policy.Policy) (*ver
 			}
 		}
 	}
+
 	// Only tokens that pass this test are cached, so a hit does not need it.
 	if !isVisibleASCII(token) {
 		return nil, errNotAToken
 	}
+
+	return m.lookUpAsMiss(ctx, token, key, p)
+}
+
+// lookUpAsMiss counts and times a lookup at a node.
+func (m *Mesh) lookUpAsMiss(ctx context.Context, token string, key cacheKey, p *policy.Policy) (*verdict, error) {
 	m.misses.increment()
 	start := m.timing.now()
 	v, err := m.lookUpAtNode(ctx, token, key, p.MaxBlind)
 	elapsed := m.timing.now().monotonic - start.monotonic
 	m.missTime.Add(int64(elapsed))
+
 	if m.logger.isDebugging.Load() {
 		result := cmp.Or(CodeOf(err), "valid")
 		m.logger.log().DebugContext(ctx, "authmesh: cache miss", "result", result, "took", elapsed)
@@ -114,6 +123,7 @@ func (m *Mesh) lookUpAtNode(ctx context.Context, token string, key cacheKey, max
 		if m.isTooBlind(maxBlind) {
 			request.maxBlind = policy.AtMost(0)
 		}
+
 		v, err := m.awaitCall(ctx, token, request, m.overdueVerdict(key, maxBlind) != nil)
 		if isOutage(err) {
 			return m.lookUpAfterFailure(key, maxBlind, err)
@@ -121,6 +131,7 @@ func (m *Mesh) lookUpAtNode(ctx context.Context, token string, key cacheKey, max
 		if err != nil {
 			return nil, err
 		}
+
 		// Each caller checks for itself, because it may have joined the call after a sign-out had returned.
 		switch m.state.view.Load().check(v) {
 		case revoked:

@@ -46,6 +46,7 @@ func (w *view) check(v *verdict) standing {
 	if v.checked.Load()>>1 == w.version {
 		return current
 	}
+
 	isWithdrawn := func(name string) bool { return slices.Contains(w.withdrawn, name) }
 	isLacking := func(pointer string) bool { return !slices.Contains(v.pointers, pointer) }
 	switch {

@@ -153,6 +153,7 @@ func (w *responseWriter) startWatch() {
 	aborted := make(chan struct{})
 	released := make(chan struct{})
 	w.stream = &eventStream{watch: watch}
+
 	stopAbort := context.AfterFunc(watch, func() {
 		defer close(aborted)
 		if w.ctx.hasOwnWatch.Load() {
@@ -166,6 +167,7 @@ func (w *responseWriter) startWatch() {
 		w.ctx.cancellable().cancel(context.Cause(watch))
 		w.failConnection()
 	})
+
 	w.stream.release = func() {
 		close(released)
 		if !stopAbort() {

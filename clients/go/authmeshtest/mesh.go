@@ -113,6 +113,7 @@ func (m *Mesh) check(token string, p policy.Policy) (*issuedToken, error) {
 	default:
 		m.counts.Misses++
 	}
+
 	if err == nil {
 		err = t.validate()
 	}
@@ -126,10 +127,12 @@ func (m *Mesh) check(token string, p policy.Policy) (*issuedToken, error) {
 	case isBlind:
 		m.counts.Stale++
 	}
+
 	if !t.isCached {
 		t.isCached = true
 		m.counts.Cached++
 	}
+
 	for _, scope := range p.Scopes {
 		if !t.claims.HasScope(scope) {
 			return nil, fmt.Errorf("%w: %s", authmesh.ErrScope, scope)
@@ -167,6 +170,7 @@ func (m *Mesh) signOut(request authmesh.SignOutRequest) (authmesh.Receipt, error
 	if err := request.Validate(); err != nil {
 		return authmesh.Receipt{}, &authmesh.SignOutError{Err: err}
 	}
+
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	switch {
@@ -175,27 +179,33 @@ func (m *Mesh) signOut(request authmesh.SignOutRequest) (authmesh.Receipt, error
 	case !m.blindSince.IsZero():
 		return authmesh.Receipt{}, &authmesh.SignOutError{Err: errOutage, Retryable: true}
 	}
+
 	m.signOuts = append(m.signOuts, request)
 	if rest, isRefreshToken := strings.CutPrefix(request.Token, identity.FakeRefreshPrefix); isRefreshToken {
 		session, _, _ := strings.Cut(rest, ".")
 		request = authmesh.SignOutRequest{Session: session}
 	}
 	m.revokeFunc(request.Token != "", func(token string, t *issuedToken) bool {
-		claims := t.claims
-		switch {
-		case request.Token != "":
-			return token == request.Token
-		case request.Issuer != "" && claims.Issuer() != "" && claims.Issuer() != request.Issuer:
-			return false
-		case request.Issuer == "" && strings.HasSuffix(claims.Issuer(), identity.APIKeysSuffix):
-			return false
-		case request.Session != "":
-			return t.hasID("sid", request.Session)
-		}
-		return t.hasID("sub", request.Subject) && !t.hasID("sid", request.ExceptSession)
+		return isTarget(request, token, t)
 	})
+
 	raw := json.RawMessage(`{"state":"committed","succeeded":true,"retryable":false,"effects":[]}`)
 	return authmesh.Receipt{State: "committed", Succeeded: true, Complete: true, Raw: raw}, nil
+}
+
+func isTarget(request authmesh.SignOutRequest, token string, t *issuedToken) bool {
+	claims := t.claims
+	switch {
+	case request.Token != "":
+		return token == request.Token
+	case request.Issuer != "" && claims.Issuer() != "" && claims.Issuer() != request.Issuer:
+		return false
+	case request.Issuer == "" && strings.HasSuffix(claims.Issuer(), identity.APIKeysSuffix):
+		return false
+	case request.Session != "":
+		return t.hasID("sid", request.Session)
+	}
+	return t.hasID("sub", request.Subject) && !t.hasID("sid", request.ExceptSession)
 }
 
 // SignOutUser is like [authmesh.Mesh.SignOutUser]. It fails during a simulated outage.

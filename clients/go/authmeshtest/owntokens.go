@@ -173,6 +173,7 @@ func (o *OwnTokens) complete(payload map[string]any, named map[string]string) (m
 	if payload["iss"] != nil && payload["iss"] != o.Issuer {
 		return nil, &refusal.Error{Reason: authmesh.ErrIssuer, Code: "wrong_issuer", Message: authmesh.ErrIssuer.Error()}
 	}
+
 	claims := maps.Clone(payload)
 	if o.Audience != "" && claims["aud"] == nil {
 		claims["aud"] = []any{o.Audience}
@@ -180,6 +181,7 @@ func (o *OwnTokens) complete(payload map[string]any, named map[string]string) (m
 	if o.Audience != "" && !hasValue(claims["aud"], o.Audience) {
 		return nil, invalid("wrong_audience")
 	}
+
 	if payload["iat"] != nil {
 		issuedAt = "/iat"
 	}
@@ -188,6 +190,7 @@ func (o *OwnTokens) complete(payload map[string]any, named map[string]string) (m
 			return nil, refuseClaim(payload, pointer)
 		}
 	}
+
 	subject, session := cmp.Or(named["subject"], "/sub"), cmp.Or(named["session"], "/sid")
 	if claims["sub"] = identity.ID(identity.ResolvePointer(payload, subject)); claims["sub"] == "" {
 		return nil, refuseClaim(payload, subject)
@@ -197,6 +200,7 @@ func (o *OwnTokens) complete(payload map[string]any, named map[string]string) (m
 			return nil, refuseClaim(payload, session)
 		}
 	}
+
 	claims["iss"], claims["iat"] = o.Issuer, identity.ResolvePointer(payload, issuedAt)
 	return claims, o.checkLifetime(claims)
 }

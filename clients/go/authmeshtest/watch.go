@@ -21,6 +21,7 @@ func (m *Mesh) Watch(
 	ownwatch.Announce(ctx, token)
 	ctx, cancel := context.WithCancelCause(ctx)
 	w := &watch{ctx: ctx, cancel: cancel, grace: ownwatch.StreamOf(ctx).Grace}
+
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	t, _ := m.find(token)
@@ -31,6 +32,7 @@ func (m *Mesh) Watch(
 			return ctx, func() {}
 		}
 	}
+
 	t.watches[w] = struct{}{}
 	w.endAfterGrace(t.expiry, errExpired)
 	w.endAfterGrace(m.closedAt, errClosed)

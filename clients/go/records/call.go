@@ -59,11 +59,13 @@ func call[T wire.Response](ctx context.Context, c *Client, r request) (T, error)
 	if err := ctx.Err(); err != nil {
 		return none, fmt.Errorf("%w: %w", ErrUnavailable, err)
 	}
+
 	var failures []error
 	next := (c.preferred.Load() + int32(r.offset)) % int32(len(c.nodes))
 	for range c.nodes {
 		index := next
 		next = (index + 1) % int32(len(c.nodes))
+
 		tracedCtx, mayBeSent := traceSending(ctx)
 		start := time.Now()
 		result, err := attempt[T](tracedCtx, c, r.method, c.nodes[index]+target, body)
@@ -73,10 +75,12 @@ func call[T wire.Response](ctx context.Context, c *Client, r request) (T, error)
 		if !errors.Is(err, ErrUnavailable) || r.needsOnlyOwner && confirmsOwner(err) {
 			return result, err
 		}
+
 		// Even if this call ends here, the next one avoids the node. An early cancellation says nothing about the node.
 		if ctx.Err() != context.Canceled || time.Since(start) >= c.timeout/4 {
 			c.preferred.CompareAndSwap(index, next)
 		}
+
 		failures = append(failures, fmt.Errorf("%s: %w", c.nodes[index], err))
 		if r.atMostOnce && mayBeSent.Load() {
 			return none, fmt.Errorf("%w: %w", ErrOutcomeUnknown, errors.Join(failures...))

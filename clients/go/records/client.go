@@ -57,6 +57,7 @@ func New(config Config) (*Client, error) {
 	case config.Timeout < 0:
 		return nil, errors.New("records: Config.Timeout is negative")
 	}
+
 	nodes := make([]string, len(config.Nodes))
 	for i, address := range config.Nodes {
 		u, err := url.Parse(strings.TrimSpace(address))
@@ -69,6 +70,7 @@ func New(config Config) (*Client, error) {
 		}
 		nodes[i] = u.Scheme + "://" + u.Host + strings.TrimRight(u.EscapedPath(), "/")
 	}
+
 	return &Client{
 		nodes:         nodes,
 		authorization: "Bearer " + key,

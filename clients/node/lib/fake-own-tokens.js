@@ -96,14 +96,17 @@ class OwnIssuer {
     if (audience && !claimValues(aud).includes(audience)) {
       throw new Refused('invalid', { reasonCode: 'wrong_audience', detail: 'it is for another audience' });
     }
+
     const timePointer = (payload.iat ?? null) === null ? issuedAtClaim : '/iat';
     for (const pointer of ['/exp', timePointer]) {
       if (typeof resolvePointer(payload, pointer) !== 'number') throw refuseClaim(payload, pointer);
     }
+
     const sub = toId(resolvePointer(exact, this.#subject));
     if (!sub) throw refuseClaim(payload, this.#subject);
     const session = resolvePointer(exact, this.#session) ?? null;
     if (session !== null && toId(session) === undefined) throw refuseClaim(payload, this.#session);
+
     const iat = Number(resolvePointer(payload, timePointer));
     if ((Math.floor(Number(payload.exp)) - Math.floor(iat)) * 1000 > this.#maxLifetime) {
       throw new Refused('lifetime', { reasonCode: 'lifetime_too_long', detail: 'it exceeds maxTokenLifetime' });

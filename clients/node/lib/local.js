@@ -44,6 +44,7 @@ function createLocalVerifier(check, verify, { whenBlind, scopes, requirements = 
       const isUndecided = isFallback ? !isVerdict(error) : causesOf(error).some(isOutage);
       throw new Refused(isUndecided ? 'unavailable' : 'invalid', { cause: error });
     }
+
     check(token, claims, whenBlind);
     rejectBound(claims);
     requireScopes(scopeClaimOf(claims), scopes);

@@ -238,8 +238,11 @@ class Mesh {
   /** @type {Internals['check']} */
   #check(token, claims, whenBlind) {
     const maxBlindTime = whenBlind === undefined ? this.#maxBlindTime : parseWhenBlind(whenBlind);
-    const [jwt, payload, state] = [parseToken(token, claims), /** @type {Claims} */ (claims), this.#state];
+    const jwt = parseToken(token, claims);
+    const payload = /** @type {Claims} */ (claims);
+    const state = this.#state;
     if (state.isClosed) throw new Refused('closed');
+
     const reason = state.table?.judge(jwt, payload);
     if (reason === 'issuer') throw new Refused(reason, { detail: this.#reporter.reportIssuer(payload.iss) });
     if (reason === 'invalid') {
@@ -249,9 +252,11 @@ class Mesh {
     }
     if (reason) throw new Refused(reason);
     if (state.isSignedOutEarly(jwt, payload)) throw new Refused('revoked');
+
     const blindTime = state.blindTime();
     if (blindTime < 0) return;
     this.#reporter.reportState();
+
     // Until the first table has arrived, every token is rejected, unless `startBlind` applies.
     const hasStarted = state.table || (this.#startBlind && blindTime >= START_TIMEOUT && !state.isMisconfigured());
     if (!hasStarted || blindTime >= maxBlindTime) throw new Refused('blind');

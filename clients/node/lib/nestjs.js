@@ -16,6 +16,7 @@ const requireToken = rejectMisuse((mesh, options) => {
     if (type === 'http') return runChecks(checks, context);
     return Promise.reject(invalidArgument(`this guard protects only HTTP routes: for ${type}, use AuthmeshModule`));
   };
+
   // The guard is a class, because `consumer.apply` of NestJS 11 drops an object without looking at it.
   class TokenGuard {
     static canActivate = canActivate;
@@ -24,6 +25,7 @@ const requireToken = rejectMisuse((mesh, options) => {
       return TokenGuard.canActivate(context);
     }
   }
+
   rejectMisuse(TokenGuard.prototype);
   return rejectMisuse(TokenGuard);
 });

@@ -52,6 +52,7 @@ class RefreshVerifier {
   /** @param {unknown} value */
   async verify(value) {
     const token = parseRefreshToken(value);
+
     for (let calls = 0; calls < MAX_CALLS; calls++) {
       const pointers = this.#state.table?.pointers ?? [];
       const response = await this.#call(JSON.stringify({ token, claim_pointers: pointers }));
@@ -61,6 +62,7 @@ class RefreshVerifier {
         const rejection = toRejection(response.body);
         throw new Refused(rejection.reason, rejection);
       }
+
       const entry = new Entry(response, pointers, undefined);
       const standing = this.#state.assess(entry);
       if (standing === 'revoked') throw new Refused('revoked');

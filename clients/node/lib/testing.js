@@ -104,17 +104,20 @@ class FakeMesh {
     if (header === undefined || header === null) throw new Refused('missing');
     const token = stripBearer(header);
     if (this.#isClosed) throw new Refused('closed');
+
     const isHit = this.#cached.has(token) && (this.coherent ? maxAge !== 0 : maxAge === undefined);
     this.#counters[isHit ? 'hits' : 'misses'] += 1;
     if (!isHit && !this.coherent) {
       if (!fallback) throw new Refused('unavailable', { detail: OUTAGE });
       return createLocalVerifier(this.#check.bind(this), fallback, { whenBlind, scopes, isFallback: true })(token);
     }
+
     const payload = this.#find(token);
     if (!payload) throw new Refused('invalid');
     const claims = this.#accept(token, payload, whenBlind);
     this.#cached.add(token);
     if (!this.coherent) this.#counters.stale += 1;
+
     requireScopes(claims.scope, scopes);
     requireClaims(requirements, claims, this.#names.read(payload));
     return claims;
@@ -199,18 +202,12 @@ class FakeMesh {
     const parsed = parseSignOut(target);
     if (this.#isClosed) throw new SignOutError('the sign-out failed: the mesh is closed');
     if (!this.coherent) throw new SignOutError(`the sign-out failed: ${OUTAGE}`, { retryable: true });
-    const { subject, session, token, exceptSession, issuer } = parsed;
-    this.signOuts.push(parsed);
+
+    const { subject, token } = parsed;
+    this.signOuts.push({ ...parsed });
     if (token) this.revokeToken(token);
-    else {
-      this.#revokeUpToNow((claims) => {
-        const { iss = issuer } = claims;
-        /** @type {(name: 'sub' | 'sid', id?: string) => boolean} A named ID does not hide the standard one. */
-        const has = (name, id) => [claims, this.#names.withIds(claims)].some((ids) => toId(ids[name]) === id);
-        const isExempt = (issuer ? iss !== issuer : isApiKey({ iss })) || (exceptSession && has('sid', exceptSession));
-        return !isExempt && (subject ? has('sub', subject) : has('sid', session));
-      });
-    }
+    else this.#revokeUpToNow((claims) => this.#isTarget(claims, parsed));
+
     // A token from the rest of this second would be revoked too. One sleep also ends if the clock is frozen.
     if (this.#ownIssuer && subject) await sleep(1010 - (Date.now() % 1000));
     return {
@@ -220,6 +217,18 @@ class FakeMesh {
       complete: true,
       effects: [],
     };
+  }
+
+  /**
+   * @param {Claims} claims
+   * @param {SignOut} target
+   */
+  #isTarget(claims, { subject, session, exceptSession, issuer }) {
+    const { iss = issuer } = claims;
+    /** @type {(name: 'sub' | 'sid', id?: string) => boolean} A named ID does not hide the standard one. */
+    const has = (name, id) => [claims, this.#names.withIds(claims)].some((ids) => toId(ids[name]) === id);
+    const isExempt = (issuer ? iss !== issuer : isApiKey({ iss })) || (exceptSession && has('sid', exceptSession));
+    return !isExempt && (subject ? has('sub', subject) : has('sid', session));
   }
 
   /**
@@ -241,15 +250,18 @@ class FakeMesh {
     const issued = ownClaims ? undefined : this.#findIfValid(token);
     const claims = ownClaims ?? issued ?? admission?.claims;
     const expiry = Date.now() + (issued ? timeLeft(issued, this.#leeway) : timeLeft(claims ?? {}));
+
     /** @type {NodeJS.Timeout | undefined} */
     let timer;
     const listeners = new Listeners(() => {
       clearTimeout(timer);
       this.#watches.delete(review);
     });
+
     const expire = () => {
       listeners.abortAll(this.#isClosed ? new Refused('closed') : new Refused('invalid', { reasonCode: 'expired' }));
     };
+
     const review = () => {
       clearTimeout(timer);
       const delay = Math.min(expiry, this.#closedAt) + (admission?.grace ?? 0) - Date.now();
@@ -258,6 +270,7 @@ class FakeMesh {
       else if (!claims && this.coherent) listeners.abortAll(new Refused('invalid'));
       else if (delay <= MAX_TIMER_DELAY) timer = setTimeout(expire, delay).unref();
     };
+
     this.#watches.add(review);
     queueMicrotask(() => this.#reviewWatches());
     return listeners.add(signal);

@@ -51,9 +51,11 @@ class Response:
                 raise ConnectionError("the connection broke")
             self.is_complete = True
             return b""
+
         if self._unparsed:
             data = self._unparsed + data
             self._unparsed = b""
+
         while not self.status:
             head, separator, data = data.partition(b"\r\n\r\n")
             if not separator:
@@ -66,8 +68,10 @@ class Response:
             self._missing = sys.maxsize if self._length is None else self._length
             if self._is_chunked:
                 data = b"\r\n" + data
+
         if self._is_chunked:
             return self._decode_chunks(data)
+
         self._missing -= len(data)
         self.is_complete = self._missing <= 0
         if self._missing < 0:
@@ -127,6 +131,7 @@ class Response:
                 self.is_complete = bool(end_of_trailers)
                 self.is_reusable &= not surplus
                 break
+
         self._keep(data[position:])
         return b"".join(parts)
 
@@ -150,6 +155,7 @@ def _parse_head(head: bytes) -> _Head:
     if not (line := _STATUS_LINE.match(head)):
         raise NotHttp("the response is not HTTP")
     status = int(line[2])
+
     is_reusable = line[1] == b"1"
     is_chunked = False
     length = None
@@ -162,6 +168,7 @@ def _parse_head(head: bytes) -> _Head:
             raise ValueError("the length of the response is invalid")
         elif b"close" in value:
             is_reusable = False
+
     if status < 200:
         return _Head(status=0)
     if status in (204, 304):

@@ -29,6 +29,7 @@ from ._status import Status
 from ._stream.follower import Follower
 from ._stream.names import has_revocable_ids
 from ._stream.state import State
+from ._stream.table import Table
 from ._transport import Endpoint
 
 # All times are in seconds.
@@ -95,15 +96,18 @@ class Mesh(MeshProtocol):
         check_flag("start_blind", start_blind)
         if not isinstance(cache_size, int) or cache_size < 0:
             raise ValueError("cache_size must be a number of tokens")
+
         urls = [url] if url is None or isinstance(url, str) else url
         self._endpoints = [Endpoint(each, f"{client}:{secret.strip()}", ssl_context) for each in urls]
         if not self._endpoints:
             raise ValueError("the list of addresses is empty")
+
         self._max_blind_time = parse_when_blind(when_blind)
         self._when_blind = when_blind
         self._start_blind = start_blind
         self._cache_size = cache_size
         self._state = State(self._wake_watches)
+
         # The background threads, by process ID. A fork does not copy threads, so each process starts its own.
         # A fork hook would not do, because uWSGI does not run it.
         self._followers: dict[int, Follower] = {}
@@ -112,6 +116,7 @@ class Mesh(MeshProtocol):
         # For the adapters' shortcut, which spares the system call for the process ID. A new worker may use its parent's
         # verifier there, because a hit takes no lock, and the inherited lease is as good as in the parent.
         self._latest_verifier: Verifier | None = None
+
         self._catch_up_deadline = 0.0
         if not _is_uwsgi_master():
             self._start_follower()
@@ -165,6 +170,7 @@ class Mesh(MeshProtocol):
         text, verifier = parse_token(token), self._client().verifier
         policy = parse_policy(self._when_blind if when_blind is None else when_blind, max_age)
         digest = hash_token(text)
+
         try:
             try:
                 claims = verifier.find(digest, policy)
@@ -175,6 +181,7 @@ class Mesh(MeshProtocol):
         except Refused as error:
             self._count_rejection(error)
             raise
+
         self.check(text, claims, when_blind)
         return claims
 
@@ -190,6 +197,7 @@ class Mesh(MeshProtocol):
         text, client = parse_token(token), self._client()
         policy = parse_policy(self._when_blind if when_blind is None else when_blind, max_age)
         digest = hash_token(text)
+
         try:
             try:
                 claims = client.verifier.find(digest, policy)
@@ -200,6 +208,7 @@ class Mesh(MeshProtocol):
         except Refused as error:
             self._count_rejection(error)
             raise
+
         self.check(text, claims, when_blind)
         return claims
 
@@ -327,6 +336,7 @@ class Mesh(MeshProtocol):
         state = self._state
         if state.is_closed:
             raise Refused(Reason.CLOSED)
+
         # Coherence is checked first. A table that is read earlier could lack revocations that arrived in between.
         blind_time = self._blind_time()
         table = state.table
@@ -340,9 +350,14 @@ class Mesh(MeshProtocol):
             raise Refused(Reason.INVALID, problem)
         if reason:
             raise Refused(reason, _NOT_REVOCABLE if reason is Reason.INVALID else "")
-        if blind_time < 0:
-            return
+
+        if blind_time >= 0:
+            self._check_while_blind(table, claims, blind_time, max_blind_time)
+
+    def _check_while_blind(self, table: Table | None, claims: Claims, blind_time: float, max_blind_time: float) -> None:
+        state = self._state
         state.report()
+
         # Until the first table has arrived, every token is rejected, unless `start_blind` applies.
         # A follower cannot tell a wrong address from an outage, and a typing error must not turn off the check.
         has_started = table or (self._start_blind and blind_time >= _START_TIMEOUT and not state.is_misconfigured())
@@ -460,6 +475,7 @@ class Mesh(MeshProtocol):
         pid = os.getpid()
         if pid in self._followers or self._state.is_closed:
             return False
+
         # The deadline is set first, so that a thread that finds the new follower also waits for it.
         self._catch_up_deadline = time.monotonic() + _CATCH_UP_TIMEOUT
         follower = Follower(self._endpoints, self._state)
@@ -467,6 +483,7 @@ class Mesh(MeshProtocol):
         if self._followers.setdefault(pid, follower) is not follower:
             return False
         self._followers = {pid: follower}
+
         try:
             if pid not in self._housekeepers and not _is_uwsgi_master():
                 self._state.counters = Counters()
@@ -478,6 +495,7 @@ class Mesh(MeshProtocol):
             # The system has no thread to spare. The next call tries again.
             self._followers = {}
             raise
+
         if self._state.is_closed:
             # Another thread has closed the mesh in the meantime, and may have missed this follower.
             self._client().watcher.close()

@@ -36,6 +36,7 @@ class TlsSession:
         with delay_forks(), delay_exit():
             context = context or ssl.create_default_context()
             self._ssl = context.wrap_bio(self._incoming, self._outgoing, server_hostname=hostname)
+
         try:
             self._complete(self._ssl.do_handshake)
         except ssl.SSLError as error:
@@ -69,6 +70,7 @@ class TlsSession:
             else:
                 self._flush()
                 return result
+
             self._flush()
             if not (data := self._receive(_RECEIVE_BYTES)):
                 break

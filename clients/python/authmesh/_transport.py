@@ -22,6 +22,7 @@ class Endpoint:
     def __init__(self, url: str, credentials: str, ssl_context: ssl.SSLContext | None) -> None:
         if not url or not url.strip():
             raise ValueError("an address is empty or not set: it must look like http://authmesh:8400")
+
         try:
             parts = urlsplit(url.strip())
             port = parts.port
@@ -34,12 +35,14 @@ class Endpoint:
             raise ValueError("an address must look like http://authmesh:8400. Pass several addresses as a list")
         if ssl_context and parts.scheme != "https":
             raise ValueError("ssl_context is set, but an address does not start with https://")
+
         self.is_tls = parts.scheme == "https"
         self.ssl_context = ssl_context
         #: The host name and the port, as in the address.
         self.host = parts.netloc.rpartition("@")[2]
         self.hostname = parts.hostname or ""
         self.port = port or (443 if self.is_tls else 80)
+
         self._path = quote(parts.path.rstrip("/"), safe="/%:@!$&'()*+,;=").encode() + b"/follow"
         host = self.host.encode() if self.host.isascii() else b"%b:%d" % (host, self.port)
         self._headers = b"Host: %b\r\nAuthorization: Basic %b\r\n" % (host, base64.b64encode(credentials.encode()))

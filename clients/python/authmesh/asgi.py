@@ -63,9 +63,11 @@ class AuthmeshMiddleware:
             scope["path"] in public or (scope.get("root_path") and _without_root_path(scope) in public)
         ):
             return await self._app(scope, receive, send)
+
         guard = self._guard
         if guard.cookie:
             send = vary_asgi(send)
+
         token: str | bytes
         token = header = find_authorization(scope["headers"])
         try:
@@ -77,12 +79,14 @@ class AuthmeshMiddleware:
                 token = caller.token
         except Refused as error:
             return await _reject(protocol, error, send)
+
         scope = {**scope, CLAIMS_KEY: claims}
         if claims is None:
             return await self._app(scope, receive, send)
         if protocol == "websocket" and self._watches_websockets:
             with guard.watch(token, claims) as watch:
                 return await WatchedWebSocket(watch, receive, send).serve(self._app, scope)
+
         stream: WatchedResponse | None = None
         # Each variable of a closure costs an allocation.
         request = (guard, token, claims, scope, receive)

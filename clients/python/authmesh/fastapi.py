@@ -73,6 +73,7 @@ class _Dependency(HTTPBearer):
         guard = self._guard
         headers = request.scope["headers"]
         header = find_authorization(headers)
+
         try:
             claims = guard.find_cached(header)
             if claims is None and (caller := await guard.authenticate_async(guard.to_environ(header, headers))):

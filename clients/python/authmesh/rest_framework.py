@@ -66,18 +66,21 @@ class AuthmeshAuthentication(BaseAuthentication):
         guard = setting.lenient_guard
         _add_vary(request, guard)
         inner = unwrap(request)
+
         try:
             caller = known_caller(inner) or guard.authenticate(inner.META)
         except Refused as error:
             if error.reason is Reason.MISSING and request.path_info in setting.public_paths:
                 return None
             raise _Rejection(error) from error
+
         if caller and (caller.is_from_cookie or setting.enforces_csrf):
             SessionAuthentication().enforce_csrf(request)
         request._authmesh_caller = caller
         set_claims(request, caller)
         if caller is None:
             return None
+
         bypass_outer_cache(request, inner)
         try:
             user = self.get_user(caller.claims)

@@ -216,11 +216,13 @@ class FakeMesh(_Base):
             raise SignOutError("the mesh is closed")
         if not self.coherent:
             raise SignOutError("the sign-out has failed: the outage is simulated", retryable=True)
+
         if token is None:
             self._revoke_up_to_now(lambda claims: self._is_target(claims, request))
         else:
             self.revoke_token(token)
         self.sign_outs.append(request.to_json())
+
         if self._own_issuer and subject is not None:
             # A token from the rest of this second would be revoked too. One sleep also ends if the clock is frozen.
             time.sleep(1.01 - time.time() % 1)

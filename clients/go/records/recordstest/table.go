@@ -37,6 +37,7 @@ func (n *Node) create(c wire.Create) any {
 	if p := cmp.Or(checkCreate(c), n.checkRate(c)); p != nil {
 		return p
 	}
+
 	r := &row{request: c, Record: wire.Record{
 		ID: newID(), Owner: string(c.Owner), Kind: cmp.Or(c.Purpose, c.Kind),
 		Label: c.Label, Scopes: c.Scopes, CreatedAt: n.now,
@@ -48,6 +49,7 @@ func (n *Node) create(c wire.Create) any {
 		r.ExpiresAt = n.now + lifetime
 	}
 	n.rows = slices.Insert(n.rows, 0, r)
+
 	switch c.Kind {
 	case records.KindSession:
 		return n.startSession(r)

@@ -81,12 +81,14 @@ function createGuard(sendRejection, mesh, options = {}, guardStream = guardEvent
     };
     guardStream(response, startWatch, token);
   };
+
   /** @type {(error: unknown, response: Response, next: Next) => void} */
   const reject = (error, response, next) => {
     internals.counters?.count(error);
     if (error instanceof Refused) sendRejection(response, toRejection(error, metadataUrl), next);
     else next(toError(error));
   };
+
   /** @type {(request: Request, response: Response, next: Next, token: string, pending: unknown) => Promise<void>} */
   const awaitVerdict = async (request, response, next, token, pending) => {
     try {
@@ -110,6 +112,7 @@ function createGuard(sendRejection, mesh, options = {}, guardStream = guardEvent
           .catch((error) => next(toError(error)));
         return;
       }
+
       if (token) {
         const claims = authenticate(token);
         if (!isClaims(claims)) {
@@ -126,6 +129,7 @@ function createGuard(sendRejection, mesh, options = {}, guardStream = guardEvent
     }
     next();
   };
+
   // Express takes a function with four parameters for an error handler.
   return rejectMisuse((request, response, next) => {
     if (cookie) varyByToken(rawResponseOf(response));

@@ -84,6 +84,7 @@ class Loader {
     if (maxAge !== undefined) fields += `,"max_age_ms":${maxAge}`;
     if (Number.isSafeInteger(maxBlindTime)) fields += `,"max_blind_ms":${maxBlindTime}`;
     const isKnown = this.#store.latest(digest) !== undefined;
+
     for (let calls = 0; calls < MAX_CALLS; calls++) {
       const pointers = this.#state.table?.pointers ?? [];
       const request = `${fields},"claim_pointers":${JSON.stringify(pointers)}`;
@@ -93,6 +94,7 @@ class Loader {
         this.#store.delete(digest);
         return this.#toRejection(response.body);
       }
+
       const entry = new Entry(response, pointers, maxAge);
       const standing = this.#state.assess(entry);
       if (standing === 'current' && entry.isCacheable) this.#store.set(digest, entry);

@@ -55,6 +55,7 @@ class Endpoint {
     const head = `POST ${this.#path}/${action} HTTP/1.1\r\n${this.#headers}`;
     const request = `${head}\r\nContent-Length: ${Buffer.byteLength(json)}\r\n\r\n${json}`;
     const sentAt = new Instant();
+
     return new Promise((resolve) => {
       /** @param {Error} error */
       const fail = (error) => resolve({ status: 0, body: null, text: error.message, sentAt });
@@ -71,6 +72,7 @@ class Endpoint {
         if (result instanceof ClosedWhileIdle) this.#connect(exchange, fail);
         else fail(result);
       };
+
       const exchange = { request, timeout, isBackground, isAbandoned, onEnd };
       while (this.#idle.length > 0 && sentAt.monotonic - this.#idle[0].usedAt >= IDLE_TIMEOUT) this.#idle[0].close();
       const connection = this.#idle.pop();

@@ -65,6 +65,7 @@ class Nodes {
     if (outage && performance.now() < this.#nextProbeAt) return outage;
     const isProbe = outage !== undefined;
     if (isProbe) this.#nextProbeAt = Infinity;
+
     const call = new Call('verify', this.#router, this.#state);
     try {
       for (;;) {
@@ -72,17 +73,20 @@ class Nodes {
         if (!this.#fast.tryAcquire() && !(await this.#fast.acquire(SLOW_TIMEOUT, isKnown || !isFirst))) {
           return call.usable ?? (isFirst ? this.#outage : undefined) ?? BUSY;
         }
+        // The wait for a connection may have outlasted the mesh or the nodes.
         const obstacle = this.#state.isClosed ? CLOSED : isFirst && !isProbe && this.outage();
         if (obstacle) {
           this.#fast.release();
           return obstacle;
         }
+
         const endpoint = call.nextEndpoint();
         // An old node ignores `timeout_ms`, and waits for its provider.
         const timeout = call.hasTriedAll && !this.#state.hasTimeouts ? SLOW_TIMEOUT : FAST_TIMEOUT;
         const json = `{${fields},"timeout_ms":${FAST_NODE_TIMEOUT}}`;
         const response = await endpoint.post('verify', json, timeout, isBackground);
         this.#fast.release();
+
         let step = call.receive(endpoint, response);
         if (step === 'wait') {
           this.#outage = undefined;
@@ -104,9 +108,11 @@ class Nodes {
    */
   async signOut(action, request) {
     if (!(await this.#signOuts.acquire(SIGN_OUT_TIMEOUT))) return BUSY;
+
     const call = new Call('sign_out', this.#router, this.#state);
     // Only the stream tells a frozen node from one that waits for the provider.
     const isAbandoned = () => call.hasBetterNode;
+
     try {
       while (!this.#state.isClosed) {
         const endpoint = call.nextEndpoint();
@@ -146,6 +152,7 @@ class Nodes {
     const pool = this.#slow.get(name) ?? new Limiter(MAX_RUNNING_SLOW, MAX_WAITING);
     this.#slow.set(name, pool);
     if (!(await pool.acquire(SLOW_TIMEOUT, isKnown))) return BUSY;
+
     try {
       if (this.#state.isClosed) return CLOSED;
       const response = await endpoint.post(

@@ -50,8 +50,10 @@ class ResponseParser {
   #advance() {
     const phase = this.#phase;
     if (phase === 'body' || phase === 'chunk' || phase === 'until close') return this.#readData();
+
     const line = this.#takeUntil(phase === 'head' ? '\r\n\r\n' : '\r\n');
     if (line === undefined) return false;
+
     if (phase === 'head') {
       this.#readHead(line);
     } else if (phase === 'size' && CHUNK_SIZE.test(line)) {

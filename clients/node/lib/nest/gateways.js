@@ -54,6 +54,7 @@ function openGateway(gateway, checks) {
 function protect(gateway, server) {
   const { name } = gateway.constructor;
   const isPublic = rulesOf(gateway.constructor)?.length === 0;
+
   /** @type {Judge} */
   const judge = async (call) => {
     const checks = isPublic ? [] : HANDSHAKE_CHECKS.get(gateway);
@@ -64,6 +65,7 @@ function protect(gateway, server) {
     }
     return new Refused('unavailable');
   };
+
   if (!isPublic && recoversState(server)) {
     throw invalidArgument(`${name}: turn off connectionStateRecovery, which sends missed events before any check`);
   }
@@ -85,11 +87,10 @@ function protectWs(server, judge) {
     const call = remember(request, () => ({ request, response: Connection.of(socket) }));
     const refused = await judge(call);
     if (refused) {
-      const headers = Object.entries(refused.headers).map(([name, value]) => `${name}: ${value}\r\n`);
-      const statusLine = `HTTP/1.1 ${refused.status} ${http.STATUS_CODES[refused.status]}`;
-      socket.end(`${statusLine}\r\n${headers.join('')}\r\n`, () => socket.destroy());
+      rejectUpgrade(socket, refused);
       return;
     }
+
     try {
       handleUpgrade(request, socket, head, (/** @type {object} */ client) => {
         remember(client, () => call);
@@ -101,6 +102,16 @@ function protectWs(server, judge) {
       socket.destroy();
     }
   };
+}
+
+/**
+ * @param {import('node:stream').Duplex} socket
+ * @param {Refused} refused
+ */
+function rejectUpgrade(socket, refused) {
+  const headers = Object.entries(refused.headers).map(([name, value]) => `${name}: ${value}\r\n`);
+  const statusLine = `HTTP/1.1 ${refused.status} ${http.STATUS_CODES[refused.status]}`;
+  socket.end(`${statusLine}\r\n${headers.join('')}\r\n`, () => socket.destroy());
 }
 
 /**

@@ -26,9 +26,11 @@ class AuthmeshModule {
   static forRootAsync(options) {
     const { ConfigurableModuleBuilder } = loadCommon();
     const { APP_GUARD, DiscoveryModule, DiscoveryService } = loadCore();
+
     const builder = new ConfigurableModuleBuilder({ optionsInjectionToken: MODULE_OPTIONS });
     const { ConfigurableModuleClass } = builder.setFactoryMethodName('createAuthmeshOptions').build();
     const { imports, providers } = ConfigurableModuleClass.registerAsync(options);
+
     const Guard = injectableGuard();
     /** @param {ConstructorParameters<typeof Startup>} args */
     const createStartup = (...args) => new Startup(...args);

@@ -31,6 +31,7 @@ class Startup {
   constructor(guard, discovery) {
     this.#guard = guard;
     this.#providers = [...discovery.getControllers(), ...discovery.getProviders()];
+
     const unmarked = [];
     for (const { metatype: type } of this.#providers) {
       if (!type?.prototype) continue;
@@ -39,12 +40,14 @@ class Startup {
         if (rulesOf(type)) interceptServer(type);
         else unmarked.push(type.name);
       }
+
       for (const [name, method] of methodsOf(type)) {
         // Invalid options must throw now, and not at the first request.
         if (rulesOf(type, method)) guard.checksOf(type, method);
         else if (metadata.getMetadata(MESSAGE_HANDLER, method)) unmarked.push(name);
       }
     }
+
     if (unmarked.length > 0) {
       throw invalidArgument(
         `put @RequireToken() or @Public() on each gateway and message handler: ${unmarked.join(', ')}`,

@@ -106,6 +106,7 @@ class ReportSender {
     const nodes = this.#nodes;
     let problem;
     let isConfirmed = true;
+
     for (const [index, endpoint] of this.#router.order().entries()) {
       const response = await this.#post(endpoint, false);
       const outcome = classify('verify', response);
@@ -120,6 +121,7 @@ class ReportSender {
       }
       if (this.#isClosed || !(nodes.setupError || (problem && this.needsAudience))) return;
     }
+
     if (problem && isConfirmed) nodes.setupError = problem;
   }
 

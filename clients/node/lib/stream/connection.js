@@ -49,10 +49,12 @@ function readStream(url, { auth, tls, cursor, signal }, onMessage) {
       if (error) reject(error);
       else resolve();
     };
+
     const onActivity = () => {
       eventCount += 1;
       silence.refresh();
     };
+
     const silence = setTimeout(() => {
       if (isInLookup && sentAt.elapsed() < LOOKUP_TIMEOUT) return onActivity();
       // After a blocked event loop, timers run before sockets are read. So let the sockets have their turn first.
@@ -81,11 +83,13 @@ function readStream(url, { auth, tls, cursor, signal }, onMessage) {
         request.end();
       });
     });
+
     request.on('error', (/** @type {NodeJS.ErrnoException} */ error) => finish(explainError(error, isInHandshake)));
     request.on('response', (response) => {
       onActivity();
       const isStream = response.statusCode === 200 && response.headers['content-type']?.startsWith('text/event-stream');
       let text = '';
+
       response.setEncoding('utf8');
       response.on('error', () => finish(new Error('the connection broke')));
       response.on('end', () => finish(isStream ? undefined : explainResponse(response, text)));

@@ -64,10 +64,12 @@ class Follower {
 
   /** @param {AbortSignal} signal */
   async #run(signal) {
-    const [state, urls] = [this.#state, this.#urls];
+    const state = this.#state;
+    const urls = this.#urls;
     // A random start spreads the followers over the nodes.
     let index = Math.floor(Math.random() * urls.length);
     let failures = 0;
+
     while (!signal.aborted) {
       const url = urls[index];
       const session = new Session(url, state, urls.length > 1);
@@ -79,8 +81,10 @@ class Follower {
         state.recordFailure(url.host, /** @type {Error} */ (error).message, error instanceof SetupError);
         index = (index + 1) % urls.length;
       }
+
       state.streamUrl = undefined;
       failures = session.hasRenewed ? 0 : failures + 1;
+
       // The delay grows only after every address has failed.
       const rounds = Math.floor(failures / urls.length);
       if (rounds > 0) this.#reporter.reportState();
@@ -132,14 +136,18 @@ class Session {
       state.clearFailure(this.url.host);
       state.hasTimeouts = message.timeouts === true;
     }
+
     state.apply(this.#table, message);
     if (message.tags) this.hasTags = true;
+
     const { until } = message;
     if (until === undefined) return;
     this.hasTable = true;
+
     // A lease counts from the request, so a message that was delayed on its way cannot extend it.
     const lease = until > 0 ? sentAt.plus(until) : undefined;
     state.confirm(this.#table, lease, this);
+
     if (!lease) {
       if (this.#hasOtherNodes) throw new Error(NODE_IS_BLIND);
       state.recordFailure(this.url.host, NODE_IS_BLIND);

@@ -106,19 +106,17 @@ class Table {
       this.#newerCache.clear();
       this.#olderCache.clear();
     }
+
     if (issuers) {
       this.#issuers = issuers.map(([pattern, extraClaims, ignoresSlash = false, isOwn = false]) => {
         return { pattern: new RegExp(`^(?:${pattern})$`), extraClaims, ignoresSlash, isOwn };
       });
     }
+
     if (past && this.isPrunedBy(past)) this.#prune(past);
     if (claims) this.pointers = [...new Set([...this.pointers, ...claims])];
-    for (const [name, notBefore, expires, condition] of marks ?? []) {
-      const key = condition ? [name, condition].join('') : name;
-      if (this.#revocations.add(key, notBefore ?? Infinity, expires) && condition) {
-        this.#conditionalKeys.set(name, this.#conditionalKeys.get(name)?.concat(key) ?? [key]);
-      }
-    }
+    for (const mark of marks ?? []) this.#add(mark);
+
     if (withdrawn) this.#withdrawnKeys = new Set(withdrawn);
     if (lifetimes) this.#lifetimes = lifetimes;
     if (tags) this.tags.replace(tags);
@@ -142,6 +140,7 @@ class Table {
     if (!rule) return 'issuer';
     const names = cached?.names ?? scopeNames(this.#secret, rule, this.pointers, token, claims);
     if (!names) return 'invalid';
+
     const [issuedAt, expiresAt] = [toSeconds(iat), toSeconds(exp)];
     const [, maxLifetime = 0] = this.#lifetimes.findLast(([since]) => since <= Math.max(issuedAt ?? 0, 0)) ?? [];
     const start = issuedAt ?? Math.floor(Date.now() / 1000);
@@ -185,6 +184,14 @@ class Table {
   /** @param {unknown} issuer */
   ruleFor(issuer) {
     return this.#issuers.find(({ pattern }) => typeof issuer === 'string' && pattern.test(issuer));
+  }
+
+  /** @param {Mark} mark */
+  #add([name, notBefore, expires, condition]) {
+    const key = condition ? [name, condition].join('') : name;
+    if (this.#revocations.add(key, notBefore ?? Infinity, expires) && condition) {
+      this.#conditionalKeys.set(name, this.#conditionalKeys.get(name)?.concat(key) ?? [key]);
+    }
   }
 
   /** @param {number} past Revocations that expired up to this Unix time are deleted. */

@@ -69,6 +69,7 @@ class Watcher {
       onEnd: (reason) => listeners.abortAll(reason),
     });
     this.#tokens.set(key, { watch, listeners });
+
     // The caller needs the chance to add a listener before the signal is aborted.
     queueMicrotask(() => {
       if (ownClaims) watch.startLocally(ownClaims);

@@ -39,12 +39,28 @@ class Guard:
         self._max_age = options.get("max_age")
         self._when_blind = options.get("when_blind")
         self._fallback = options.get("fallback")
+
         self.cookie = options.get("cookie")
         #: The request headers on which a response depends.
         self.vary = VARY_WITH_COOKIE if self.cookie else "Authorization"
         self.vary_header = ("Vary", self.vary)
         self._reporter = Reporter()
         self._reads_subprotocol = options.get("websocket_subprotocol", False)
+
+        self._check_arguments(mesh, verify, optional)
+        self._max_age_ms = parse_policy("serve", self._max_age).max_age_ms
+        self._own_verify = None if verify is None else OwnVerify(verify, self._reporter)
+        self._reads_browser_headers = bool(self.cookie or self._reads_subprotocol)
+
+        self._shortcut: Mesh | None = None
+        self._browser_shortcut: Mesh | None = None
+        if verify is None and isinstance(mesh, Mesh):
+            mesh._rely_on_nodes()
+            # A subclass may have its own `verify`.
+            self._shortcut = mesh if type(mesh) is Mesh and not self._reads_browser_headers else None
+            self._browser_shortcut = mesh if type(mesh) is Mesh and self._reads_browser_headers else None
+
+    def _check_arguments(self, mesh: AdapterMesh, verify: AsyncVerify | None, optional: bool) -> None:
         if not hasattr(mesh, "check"):
             raise TypeError("mesh must be the result of authmesh.follow, or a FakeMesh")
         if verify is not None and not callable(verify):
@@ -54,16 +70,6 @@ class Guard:
         check_flag("optional", optional)
         if optional and self.requirements:
             raise TypeError("an anonymous request has no scopes or claims: omit them, or omit optional")
-        self._max_age_ms = parse_policy("serve", self._max_age).max_age_ms
-        self._own_verify = None if verify is None else OwnVerify(verify, self._reporter)
-        self._reads_browser_headers = bool(self.cookie or self._reads_subprotocol)
-        self._shortcut: Mesh | None = None
-        self._browser_shortcut: Mesh | None = None
-        if verify is None and isinstance(mesh, Mesh):
-            mesh._rely_on_nodes()
-            # A subclass may have its own `verify`.
-            self._shortcut = mesh if type(mesh) is Mesh and not self._reads_browser_headers else None
-            self._browser_shortcut = mesh if type(mesh) is Mesh and self._reads_browser_headers else None
 
     def refine(self, options: Options, optional: bool = False) -> Guard:
         """A guard with further scopes and claims. Its other options replace those of this one."""
@@ -95,6 +101,7 @@ class Guard:
             caller = _new(Caller)
             caller.token, caller.claims, caller.is_from_cookie = header[7:], claims, False
             return caller
+
         callers = self._find_callers(environ)
         errors = {}
         for caller in callers:

@@ -68,22 +68,26 @@ class Entry:
         # Joining also checks that the names are strings.
         if not "".join(names):
             raise ValueError("no revocation could cover a token without names")
+
         self.names = tuple(names)
         self.issued_at = int(response["iat"] or 0)
         self.key = sys.intern(response["key"])
         self.tag = None if (tag := response.get("tag")) is None else sys.intern(tag)
         self.pointers = pointers
         self.is_stale = bool(response.get("stale"))
+
         # The seconds below count from the request, so a response that was delayed on its way cannot extend them.
         self.sent_at = sent_at
         self.lifetime: float = math.inf if (left_ms := response["expires_in_ms"]) is None else left_ms / 1000
         limit = self.lifetime if max_age_ms is None else min(self.lifetime, max_age_ms / 1000)
         self.ttl: float = ttl if (ttl := response["ttl_ms"] / 1000) < limit else limit
         self.tag_ttl: float = ttl if (ttl := response.get("tag_ttl_ms", 0) / 1000) < limit else limit
+
         #: The version of the state in which the entry was last found to be current and not revoked.
         self.accepted_version: object = None
         #: Stays set, because a node with a wrong clock can make the table drop the revocation.
         self.was_revoked = False
+
         terms = Terms(
             self.names, self.issued_at, self.tag, sent_at, self.lifetime + response.get("leeway_ms", 0) / 1000
         )

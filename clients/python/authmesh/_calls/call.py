@@ -82,14 +82,17 @@ class Call(abc.ABC, Generic[_T]):
                 received = (response.status, body)
             except (LookupError, TypeError, ValueError, OverflowError, RecursionError):
                 response = "the response is not from authmesh"
+
         expects_coherent = self._state.blind_time() < _MOVE_TIME
         outcome, action = decide(self.kind, received, self._highest, True, expects_coherent)
         self.node.failed_at = time.monotonic() if outcome is Outcome.NO_RESPONSE else -math.inf
+
         if action == "next":
             if outcome is not Outcome.TOO_OLD:
                 self.node.disconnect()
             if not self._has_next(outcome, expects_coherent):
                 _, action = decide(self.kind, received, self._highest, False, expects_coherent)
+
         if action == "use":
             if outcome is Outcome.ANSWER:
                 self._nodes.preferred = self.node.endpoint
@@ -99,16 +102,19 @@ class Call(abc.ABC, Generic[_T]):
         if action == "wait":
             self._wait(body)
             return None
+
         self._highest = max(outcome, self._highest or outcome)
         if outcome is Outcome.BLIND:
             self._blind_result = result
         else:
             self._failures += (self._explain(outcome, response, body),)
+
         if action == "next":
             self._earlier_nodes += (self.node,)
             self._stream_at_start = self._state.stream_endpoint
             self.node = next(iter(self._untried_nodes()), self.node)
             return None
+
         messages = dict.fromkeys(failure.message for failure in self._failures)
         return max(self._failures)._replace(message="; ".join(messages))
 

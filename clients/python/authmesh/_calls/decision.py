@@ -41,6 +41,7 @@ def decide(
         return outcome, "wait"
     if outcome is Outcome.INVALID:
         return outcome, "fail"
+
     # Every node calls the same provider, so another one would fail too.
     if has_next and outcome is not Outcome.PROVIDER_FAILED:
         return outcome, "next"

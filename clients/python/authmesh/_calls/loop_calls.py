@@ -191,6 +191,7 @@ class _LoopPool:
     def _read(self, sock: CallSocket) -> None:
         if not (job := self._busy.get(sock)):
             return self._discard(sock)
+
         response = job.response
         try:
             while not response.collect(sock.receive(RECEIVE_BYTES)):
@@ -208,6 +209,7 @@ class _LoopPool:
             else:
                 self._discard(sock)
             self._advance(job, response, sock.used_at)
+
         if self._queue:
             self._send_queued()
 

@@ -99,6 +99,7 @@ class Node:
         sock.used_at = Instant.now()
         deadline = sock.used_at.monotonic + timeout
         sock.set_deadline(deadline)
+
         try:
             sock.send(request)
             if is_abandoned:
@@ -113,6 +114,7 @@ class Node:
         except BaseException:
             sock.close()
             raise
+
         if response.is_reusable:
             self.put_idle(sock)
         else:

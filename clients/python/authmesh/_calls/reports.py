@@ -51,6 +51,7 @@ class ReportSender:
     def _report(self, usage: Usage) -> None:
         state = self._state
         order = self._nodes.order()
+
         problems = []
         for node in order:
             stream = state.stream_count
@@ -70,6 +71,7 @@ class ReportSender:
                 node.disconnect()
             else:
                 return
+
         if len(problems) == len(order) and state.needs_verification:
             state.setup_error = "; ".join(problems)
             state.reporter.warn("report", f"cannot verify tokens: {state.setup_error}")
@@ -89,6 +91,7 @@ class ReportSender:
             "ready": self._state.is_ready(),
             "closing": is_closing,
         }
+
         response = node.exchange(node.endpoint.encode_post(b"/report", json.dumps(report).encode()), _TIMEOUT)
         if isinstance(response, str):
             return None

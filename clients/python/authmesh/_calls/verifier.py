@@ -55,6 +55,7 @@ class Verifier:
         hasher = SHA256.copy()
         hasher.update(token)
         digest = hasher.digest()
+
         tokens = self.cache.tokens
         if digest not in tokens:
             return None
@@ -63,6 +64,7 @@ class Verifier:
             entry = tokens[digest][max_age_ms]
         except KeyError:
             return None
+
         state = self._state
         monotonic = time.monotonic()
         wall = time.time()
@@ -99,6 +101,7 @@ class Verifier:
                 state.counters.hits += 1
                 _logger.debug("cache hit: the token is revoked")
                 raise Refused(Reason.REVOKED)
+
         state.counters.misses += 1
         return None
 

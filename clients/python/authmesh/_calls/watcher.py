@@ -129,6 +129,7 @@ class Watcher:
         stream = _Stream(watch, token, claims, is_own, grace)
         if not is_own and (entry := self._cache.get(stream.digest, None)):
             stream.adopt(entry, self._state)
+
         with self._lock:
             if self._state.is_closed and not grace:
                 watch._end(Reason.CLOSED)
@@ -137,6 +138,7 @@ class Watcher:
             if stream.is_revoked(self._state):
                 watch._end(Reason.REVOKED)
                 return watch
+
             if not self._is_running:
                 create_thread("authmesh-watch", self._run).start()
                 self._is_running = True
@@ -175,17 +177,22 @@ class Watcher:
     def _work(self) -> None:
         for _ in range(len(self._tasks)):
             self._tasks.popleft()()
+
         if self._version is not self._state.version:
             self._version = self._state.version
             for stream in list(self._streams.values()):
                 if not (stream.entry and stream.entry.is_acceptable(self._state)):
                     self._review(stream, stream.is_outdated(self._state))
+
         now = time.monotonic()
         while self._schedule and self._schedule[0][0] <= now:
             if timed := self._timers.get(heapq.heappop(self._schedule)[1]):
                 self._review(timed)
+
         while self._backlog and self._running_calls < _MAX_CALLS:
             self._verify(self._backlog.pop(next(iter(self._backlog))))
+
+        # Cancelled timers stay in the heap until they outnumber the others.
         if len(self._schedule) > 2 * len(self._timers):
             self._schedule = sorted(timer for timer in self._schedule if timer[1] in self._timers)
 
@@ -201,6 +208,7 @@ class Watcher:
         """Ends the watch, or sets its timer."""
         if stream.is_revoked(self._state):
             return self._end(stream.watch, Reason.REVOKED)
+
         delay = min(stream.time_left(), -self._closed_at.elapsed() if self._closed_at else math.inf)
         if delay <= 0:
             # The token cannot be verified again, so only the stream of revocations can end the grace early.
@@ -209,13 +217,12 @@ class Watcher:
                 return self._end(stream.watch, Reason.CLOSED if self._closed_at else Reason.INVALID)
         elif stream.due:
             if is_outdated or stream.due.elapsed() >= 0:
-                stream.due, self._backlog[stream.watch] = None, stream
+                stream.due = None
+                self._backlog[stream.watch] = stream
             else:
                 delay = min(delay, -stream.due.elapsed())
-        self._cancel_timer(stream)
-        stream.timer = next(self._timer_ids)
-        self._timers[stream.timer] = stream
-        heapq.heappush(self._schedule, (time.monotonic() + delay, stream.timer))
+
+        self._set_timer(stream, delay)
 
     def _verify(self, stream: _Stream) -> None:
         # A lease may have extended the entry, or a request or another watch may have renewed it.
@@ -251,6 +258,12 @@ class Watcher:
         if stream := self._streams.pop(watch, None):
             self._backlog.pop(watch, None)
             self._cancel_timer(stream)
+
+    def _set_timer(self, stream: _Stream, delay: float) -> None:
+        self._cancel_timer(stream)
+        stream.timer = next(self._timer_ids)
+        self._timers[stream.timer] = stream
+        heapq.heappush(self._schedule, (time.monotonic() + delay, stream.timer))
 
     def _cancel_timer(self, stream: _Stream) -> None:
         if stream.timer is not None:

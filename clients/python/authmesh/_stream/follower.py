@@ -61,7 +61,9 @@ class Follower:
     def _follow(self) -> None:
         count = len(self._endpoints)
         # A random start spreads the followers over the nodes.
-        index, failures = _random.randrange(count), 0
+        index = _random.randrange(count)
+        failures = 0
+
         while self._is_active():
             endpoint = self._endpoints[index]
             session = _Session(endpoint, self._state, has_other_nodes=count > 1)
@@ -73,10 +75,12 @@ class Follower:
                 message = str(error) or type(error).__name__
                 self._state.record_failure(endpoint.host, message, isinstance(error, SetupError))
                 index = (index + 1) % count
+
             if not self._is_active():
                 return
             self._state.stream_endpoint = None
             failures = 0 if session.has_renewed else failures + 1
+
             # The delay grows only after every address has failed.
             rounds = 0 if failures % count else min(failures // count, 8)
             if failures >= count or self._state.table:
@@ -135,18 +139,24 @@ class _Session:
                 state.withdraw_results()
             state.node_takes_timeouts = message.get("timeouts") is True
             state.clear_failure(self._host)
+
         if "tags" in message:
             state.set_tags(state.tags.updated(message["tags"]))
             self._has_tags = True
         if self._table.apply(message):
             state.announce_change()
-        if (until := message.get("until")) is None:
-            return
-        self.has_table = True
+
+        if (until := message.get("until")) is not None:
+            self.has_table = True
+            self._accept_lease(self._table, until, sent_at)
+
+    def _accept_lease(self, table: Table, until: int, sent_at: Instant) -> None:
+        state = self._state
         # A lease counts from the request, so a message that was delayed on its way cannot extend it.
         lease = sent_at.plus(until / 1000) if until > 0 else None
         state.stream_endpoint = self._endpoint if lease else None
-        state.confirm(self._table, lease, self._has_tags)
+        state.confirm(table, lease, self._has_tags)
+
         if lease is None:
             if self._has_other_nodes:
                 raise ConnectionError(_NODE_IS_BLIND)

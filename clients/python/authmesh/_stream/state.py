@@ -111,6 +111,7 @@ class State:
                 self.lease_end = Instant.now()
             self.table = table
             self.announce_change()
+
         self._last_lease_at = Instant.now()
         if lease and lease.elapsed() < 0 and not self.is_closed:
             if has_tags:

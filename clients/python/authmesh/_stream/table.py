@@ -83,6 +83,7 @@ class Table:
         rules = _Rules(issuers, pointers.union(message.get("claims", ())))
         if rules != self._rules:
             self._rules = rules
+
         if message.get("past", 0) > self._pruned_until:
             self._revocations.prune(message["past"])
             self._pruned_until = message["past"]
@@ -90,6 +91,7 @@ class Table:
         if "withdrawn" in message:
             self._withdrawn_keys = frozenset(message["withdrawn"])
         self._lifetimes = message.get("lifetimes", self._lifetimes)
+
         # The version increases last, so that a token that another thread accepted during the changes is judged again.
         has_changed = not message.keys().isdisjoint(("marks", "claims", "withdrawn", "lifetimes"))
         if has_changed:
@@ -102,6 +104,7 @@ class Table:
         version, rules = self._version + self._sign_outs.version, self._rules
         digest = hashlib.sha256(token.encode(errors="surrogatepass")).digest()
         cached = self._newer_cache.get(digest) or self._older_cache.get(digest)
+
         # The service's function may report a token that it once accepted with a result such as `{"active": False}`.
         if cached and cached.rules is rules and "iss" in claims:
             if cached.version == version:
@@ -113,17 +116,22 @@ class Table:
             names = scope_names(self._secret, rule, rules.pointers, token, claims)
         if names is None:
             return Reason.INVALID
-        issued_at, expires_at = to_seconds(claims.get("iat")), to_seconds(claims.get("exp"))
-        limits = (limit for since, limit in reversed(self._lifetimes) if since <= max(issued_at or 0, 0))
-        start = int(time.time()) if issued_at is None else issued_at
-        if expires_at is None or expires_at - start > next(limits, 0):
+
+        issued_at = to_seconds(claims.get("iat"))
+        if self._lasts_too_long(issued_at, to_seconds(claims.get("exp"))):
             return Reason.LIFETIME
         if self.covers(names, issued_at or 0):
             return Reason.REVOKED
+
         if len(self._newer_cache) >= _CACHE_SIZE:
             self._older_cache, self._newer_cache = self._newer_cache, {}
         self._newer_cache[digest] = _CacheEntry(rules, names, version)
         return None
+
+    def _lasts_too_long(self, issued_at: int | None, expires_at: int | None) -> bool:
+        limits = (limit for since, limit in reversed(self._lifetimes) if since <= max(issued_at or 0, 0))
+        start = int(time.time()) if issued_at is None else issued_at
+        return expires_at is None or expires_at - start > next(limits, 0)
 
     def find_issuer(self, claims: Mapping[str, Any]) -> IssuerRule | None:
         if not isinstance(issuer := claims.get("iss"), str):

@@ -44,6 +44,7 @@ func New(t *testing.T) *Backend {
 	t.Parallel()
 	suffix := rand.Text() + "&é%41@example.com"
 	b := &Backend{Alice: "a " + suffix, Bob: "a+" + suffix, t: t}
+
 	nodes := os.Getenv("RECORDS_NODES")
 	if nodes == "" {
 		node := recordstest.NewNode()
@@ -52,6 +53,7 @@ func New(t *testing.T) *Backend {
 		b.Client, b.Config, b.Mesh, b.Pass = node.Client, node.Config, node.Mesh, node.Advance
 		return b
 	}
+
 	t.Log("using real nodes")
 	mesh, err := authmesh.Follow(authmesh.Config{
 		Nodes:  []string{os.Getenv("RECORDS_FOLLOW_NODE")},
@@ -64,6 +66,7 @@ func New(t *testing.T) *Backend {
 	t.Cleanup(func() { mesh.Close() })
 	b.Eventually("the mesh has the revocations", func() bool { return mesh.Status().Loaded })
 	b.Mesh, b.Pass = mesh, time.Sleep
+
 	b.Config = records.Config{Nodes: strings.Split(nodes, ","), APIKey: os.Getenv("RECORDS_KEY"), Timeout: patience}
 	if b.Client, err = records.New(b.Config); err != nil {
 		t.Fatal(err)
