@@ -58,8 +58,8 @@ it('has a fake that signs out callers', async () => {
   assert.equal((await mesh.signOutSession(await mesh.verify(tokens[0]))).succeeded, true);
   assert.deepEqual(await verdicts(), ['revoked', 'accepted', 'accepted']);
   await assert.rejects(mesh.signOutSession(key), { retryable: false });
-  for (const claims of [key, { sub: 'alice' }]) {
-    await mesh.signOutUser(claims, { why: 'left' });
+  for (const signOut of [() => mesh.signOutUser(key, { why: 'left' }), () => mesh.signOut({ subject: 'alice' })]) {
+    await signOut();
     assert.deepEqual(await verdicts(), ['revoked', 'revoked', 'accepted']);
   }
   assert.deepEqual(mesh.signOuts[1], { subject: 'alice', issuer: ISSUER, why: 'left' });

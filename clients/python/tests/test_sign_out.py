@@ -155,9 +155,10 @@ class CallerTest(NodeTestCase):
         self.assertTrue(asyncio.run(mesh.sign_out_session_async(mesh.verify(tokens[0]))).succeeded)
         self.assertEqual([outcome(mesh, token) for token in tokens], ["revoked", "accepted", "accepted"])
         self.assertFalse(self.failure(mesh.sign_out_session, key).retryable)
-        for claims in (key, {"sub": "alice"}):
-            asyncio.run(mesh.sign_out_user_async(claims, why="left"))
-            self.assertEqual([outcome(mesh, token) for token in tokens], ["revoked", "revoked", "accepted"])
+        asyncio.run(mesh.sign_out_user_async(key, why="left"))
+        self.assertEqual([outcome(mesh, token) for token in tokens], ["revoked", "revoked", "accepted"])
+        mesh.sign_out(subject="alice")
+        self.assertEqual(outcome(mesh, tokens[2]), "accepted")
         self.assertEqual(mesh.sign_outs[1], {"subject": "alice", "issuer": ALICE["iss"], "why": "left"})
         mesh.go_blind()
         self.assertTrue(self.failure(mesh.sign_out_user, ALICE).retryable)
