@@ -89,15 +89,25 @@ func (c Claims) MarshalJSON() ([]byte, error) {
 
 // UnmarshalJSON implements [json.Unmarshaler]. It does not affect copies of c.
 func (c *Claims) UnmarshalJSON(data []byte) error {
-	return c.parse(string(data))
+	if !json.Valid(data) {
+		return errNotAnObject
+	}
+	return (*receivedClaims)(c).UnmarshalJSON(data)
 }
 
-func (c *Claims) parse(text string) error {
-	set := &claimSet{text: text}
+// receivedClaims are a field of a response, whose syntax [json.Unmarshal] has already checked.
+type receivedClaims Claims
+
+func (c *receivedClaims) UnmarshalJSON(data []byte) error {
+	set := &claimSet{text: string(data)}
 	if set.text == "null" {
 		return nil
 	}
-	isObject := visitMembers(text, func(name, value string) bool {
+	if strings.TrimSpace(set.text)[0] != '{' {
+		return errNotAnObject
+	}
+
+	for name, value := range members(set.text) {
 		switch name {
 		case "sub":
 			set.subject = unquote(value)
@@ -106,10 +116,6 @@ func (c *Claims) parse(text string) error {
 		case "scope":
 			set.scope = unquote(value)
 		}
-		return true
-	})
-	if !isObject {
-		return errNotAnObject
 	}
 	c.set = set
 	return nil

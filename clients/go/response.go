@@ -7,9 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
-	"strconv"
 	"strings"
-	"unicode/utf8"
 )
 
 const (
@@ -43,21 +41,21 @@ type response struct {
 
 // A responseBody has the fields of all endpoints.
 type responseBody struct {
-	Active      *bool    `json:"active"`
-	Claims      Claims   `json:"claims"`
-	Named       Claims   `json:"named"`
-	Names       []string `json:"names"`
-	IssuedAt    *float64 `json:"iat"`
-	Key         string   `json:"key"`
-	TTL         float64  `json:"ttl_ms"`
-	Tag         string   `json:"tag"`
-	TagTTL      float64  `json:"tag_ttl_ms"`
-	ExpiresIn   *float64 `json:"expires_in_ms"`
-	Leeway      float64  `json:"leeway_ms"`
-	Stale       bool     `json:"stale"`
-	Blind       *bool    `json:"blind"`
-	Reason      string   `json:"reason"`
-	Description string   `json:"description"`
+	Active      *bool          `json:"active"`
+	Claims      receivedClaims `json:"claims"`
+	Named       receivedClaims `json:"named"`
+	Names       []string       `json:"names"`
+	IssuedAt    *float64       `json:"iat"`
+	Key         string         `json:"key"`
+	TTL         float64        `json:"ttl_ms"`
+	Tag         string         `json:"tag"`
+	TagTTL      float64        `json:"tag_ttl_ms"`
+	ExpiresIn   *float64       `json:"expires_in_ms"`
+	Leeway      float64        `json:"leeway_ms"`
+	Stale       bool           `json:"stale"`
+	Blind       *bool          `json:"blind"`
+	Reason      string         `json:"reason"`
+	Description string         `json:"description"`
 
 	Pending  bool   `json:"pending"`
 	WaitsFor string `json:"waits_for"`
@@ -74,10 +72,6 @@ type responseBody struct {
 // parse keeps no reference to body.
 func (r *response) parse(status int, body []byte) {
 	r.status = status
-	if r.parseAcceptance(body) {
-		return
-	}
-	r.responseBody = responseBody{}
 	if json.Unmarshal(body, &r.responseBody) == nil {
 		return
 	}
@@ -86,68 +80,6 @@ func (r *response) parse(status int, body []byte) {
 	if len(body) <= maxPlainTextBytes && !bytes.ContainsAny(body, "<{") {
 		r.plainText = string(bytes.TrimSpace(body))
 	}
-}
-
-// parseAcceptance is a faster [json.Unmarshal] for the usual response to a valid token. It returns false for any member
-// or value that it does not expect, and b is then incomplete.
-func (b *responseBody) parseAcceptance(body []byte) bool {
-	if !bytes.HasPrefix(body, []byte(`{"active":true,`)) {
-		return false
-	}
-	// A verdict must not keep the whole text alive, so it gets copies.
-	return visitMembers(string(body), func(name, value string) (ok bool) {
-		switch name {
-		case "active":
-			b.Active = new(bool)
-			*b.Active, ok = parseBool(value)
-		case "claims":
-			ok = b.Claims.parse(strings.Clone(value)) == nil
-		case "named":
-			ok = b.Named.parse(strings.Clone(value)) == nil
-		case "names":
-			b.Names, ok = parsePlainStrings(strings.Clone(value))
-		case "iat":
-			b.IssuedAt = new(float64)
-			*b.IssuedAt, ok = parseNumber(value)
-		case "key":
-			b.Key, ok = strings.Clone(unquote(value)), value[0] == '"'
-		case "ttl_ms":
-			b.TTL, ok = parseNumber(value)
-		case "tag":
-			b.Tag, ok = strings.Clone(unquote(value)), value[0] == '"'
-		case "tag_ttl_ms":
-			b.TagTTL, ok = parseNumber(value)
-		case "expires_in_ms":
-			b.ExpiresIn = new(float64)
-			*b.ExpiresIn, ok = parseNumber(value)
-		case "leeway_ms":
-			b.Leeway, ok = parseNumber(value)
-		case "stale":
-			b.Stale, ok = parseBool(value)
-		case "blind":
-			b.Blind = new(bool)
-			*b.Blind, ok = parseBool(value)
-		}
-		return ok
-	})
-}
-
-func parseBool(value string) (b, ok bool) {
-	return value == "true", value == "true" || value == "false"
-}
-
-func parseNumber(value string) (float64, bool) {
-	number, err := strconv.ParseFloat(value, 64)
-	return number, err == nil
-}
-
-// parsePlainStrings accepts valid JSON of the form ["a","b"], without escapes.
-func parsePlainStrings(value string) ([]string, bool) {
-	inner, hasStart := strings.CutPrefix(value, `["`)
-	inner, hasEnd := strings.CutSuffix(inner, `"]`)
-	list := strings.Split(inner, `","`)
-	hasOnlyStrings := hasStart && hasEnd && strings.Count(value, `"`) == 2*len(list)
-	return list, hasOnlyStrings && !strings.Contains(value, `\`) && utf8.ValidString(value)
 }
 
 // discardIfIncomplete tells the answer of a node from that of another program.

@@ -66,8 +66,8 @@ func (r *response) verdict(key cacheKey, pointers []string) *verdict {
 
 	v := &verdict{
 		cacheKey:     key,
-		claims:       r.Claims,
-		named:        r.Named,
+		claims:       Claims(r.Claims),
+		named:        Claims(r.Named),
 		names:        r.Names,
 		clusterKey:   r.Key,
 		pointers:     pointers,
