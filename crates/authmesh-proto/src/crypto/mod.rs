@@ -11,11 +11,13 @@
 
 mod names;
 mod nonces;
+mod retired;
 mod ring;
 mod seal;
 
 pub use names::{Namer, ScopeKind, claim_value};
 pub use nonces::{SERVER_NONCE_BYTES, ServerNonces};
+pub use retired::RetiredKeys;
 pub use ring::{KeyRing, KeyRingError, NamingKeyId, SECRET_BYTES, SealKeyId};
 pub use seal::{Context, ENVELOPE_OVERHEAD, Kind, NONCE_BYTES, OpenError, Sealer, key_of};
 

@@ -1,11 +1,12 @@
 //! Encryption keys: which revocations in Redis a node can decrypt, and which it re-encrypts.
 //!
-//! The rules match the SDK's `node/rotation.rs` and `node/calls.rs`. The simulation encrypts nothing, and only records
-//! the number of each element's key.
+//! `RetiredKeys` decides what to re-encrypt, as in the SDK. The simulation encrypts nothing, and only records the
+//! number of each element's key.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use authmesh_proto::crypto::RetiredKeys;
 use authmesh_proto::ident::ChannelId;
 use authmesh_proto::node;
 use authmesh_proto::revocations::Buckets;
@@ -25,8 +26,7 @@ const PAUSE_BETWEEN_TABLES: Duration = Duration::from_millis(50);
 pub(super) struct KeyRingState {
     /// The first key encrypts.
     ring: Vec<SealingKey>,
-    /// Keys that were replaced as the first key, or removed from the ring.
-    retired_keys: BTreeSet<SealingKey>,
+    retired_keys: RetiredKeys<SealingKey>,
     /// Channels whose tables have elements to re-encrypt.
     outdated: BTreeSet<ChannelId>,
     next_reseal_at: Moment,
@@ -36,10 +36,10 @@ pub(super) struct KeyRingState {
 }
 
 impl KeyRingState {
-    pub(super) const fn new(ring: Vec<SealingKey>, requires_all_keys: bool) -> Self {
+    pub(super) fn new(ring: Vec<SealingKey>, requires_all_keys: bool) -> Self {
         Self {
             ring,
-            retired_keys: BTreeSet::new(),
+            retired_keys: RetiredKeys::default(),
             outdated: BTreeSet::new(),
             next_reseal_at: Moment::ORIGIN,
             requires_all_keys,
@@ -52,9 +52,10 @@ impl KeyRingState {
     }
 
     pub(super) fn poll_timeout(&self) -> Moment {
-        match self.outdated.is_empty() {
-            true => Moment::NEVER,
-            false => self.next_reseal_at,
+        if self.outdated.is_empty() {
+            Moment::NEVER
+        } else {
+            self.next_reseal_at
         }
     }
 
@@ -72,21 +73,15 @@ impl KeyRingState {
 impl Node {
     pub fn set_ring(&mut self, now: Now, ring: &[SealingKey]) {
         let old_ring = std::mem::replace(&mut self.sealing.ring, ring.to_vec());
-        let replaced = old_ring.first().filter(|key| ring.first() != Some(key));
-        let removed = old_ring.iter().filter(|key| !ring.contains(key));
-        let retired: Vec<SealingKey> = replaced.into_iter().chain(removed).copied().collect();
-        if !retired.is_empty() {
-            self.sealing.retired_keys.extend(retired);
+        if self.sealing.retired_keys.on_ring_changed(&old_ring, ring) {
             self.sealing.schedule_reseal(now, ChannelId::all());
         }
-        let first_key = self.sealing.first();
-        self.sealing.retired_keys.remove(&first_key);
     }
 
     /// Whether this node has the element's key, or already has a revocation that covers the element.
     fn can_read(&self, element: &Element) -> bool {
-        let is_covered = || self.revocations().covers(&element.revocation);
-        self.sealing.ring.contains(&element.key) || !self.sealing.requires_all_keys && is_covered()
+        self.sealing.ring.contains(&element.key)
+            || !self.sealing.requires_all_keys && self.revocations().covers(&element.revocation)
     }
 
     /// Decrypts a table for the state machine. Returns `None` if this node lacks a necessary key.
@@ -108,14 +103,15 @@ impl Node {
                 return None;
             }
         }
-        // A starting node reseals for any other key. Later, another node may already encrypt with a newer key of the
-        // ring. So a node that has been coherent reseals only for a key that is retired, or that is not in its ring.
+
         let sealing = &mut self.sealing;
-        let is_old =
-            |key: &SealingKey| !self.was_coherent || sealing.retired_keys.contains(key) || !sealing.ring.contains(key);
-        if other_keys.iter().any(is_old) {
+        let has_old_key = other_keys
+            .iter()
+            .any(|key| sealing.retired_keys.is_old(key, &sealing.ring, self.was_coherent));
+        if has_old_key {
             sealing.schedule_reseal(now, [table.channel]);
         }
+
         // Revocations that are only in the log, because the table could not be written while its slot migrated.
         let log_only = table.log_only.iter().filter_map(|entry| match &entry.payload {
             Payload::Statement { statement, .. } => match &statement.body {
@@ -126,6 +122,7 @@ impl Node {
             },
             Payload::NewEpoch => None,
         });
+
         Some(node::Table {
             head: table.head,
             revocations,
@@ -157,6 +154,7 @@ impl Node {
             self.sealing.next_reseal_at = now.boot.plus(RESEAL_DELAY);
             return;
         };
+
         let key = self.sealing.first();
         let mut elements = table.revocations;
         elements.retain(|element| element.key != key && self.can_read(element));

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use authmesh_proto::crypto::{KeyRing, Kind, SealKeyId, key_of};
+use authmesh_proto::crypto::{KeyRing, Kind, RetiredKeys, SealKeyId, key_of};
 use authmesh_proto::ident::ChannelId;
 use authmesh_proto::lifetimes;
 use authmesh_proto::log::{LogEntry, Payload};
@@ -23,8 +23,6 @@ use super::codec::UnreadableRevocation;
 use super::driver::call_redis;
 use crate::ports::StoredRevocation;
 
-/// Twice the 16 keys that a ring can have.
-const MAX_RETIRED_KEYS: usize = 32;
 const RESEAL_BATCH_SIZE: usize = 128;
 /// The size of one channel's table at the default limit of 1,000,000 revocations in total. After re-encrypting such a
 /// table, the node pauses for a whole audit period.
@@ -44,8 +42,7 @@ pub(super) struct Rotation {
 
 #[derive(Debug, Default)]
 struct RotationState {
-    /// Keys that were once first in the ring, or were removed from it.
-    retired_keys: Vec<SealKeyId>,
+    retired_keys: RetiredKeys<SealKeyId>,
     /// Channels whose tables have elements to encrypt again.
     outdated: BTreeSet<ChannelId>,
     /// Channels whose tables this node cannot read, with the key that it lacks. `None`: a newer version wrote them.
@@ -70,17 +67,9 @@ impl Node {
         if !self.codec.set_ring(ring) {
             return false;
         }
+
         let new_keys: Vec<SealKeyId> = ring.key_ids().collect();
-        let replaced = old_keys.first().filter(|first| new_keys.first() != Some(first));
-        let removed = old_keys.iter().filter(|id| !new_keys.contains(id));
-        let newly_retired: Vec<SealKeyId> = replaced.into_iter().chain(removed).copied().collect();
-        state
-            .retired_keys
-            .retain(|id| !newly_retired.contains(id) && new_keys.first() != Some(id));
-        if !newly_retired.is_empty() {
-            state.retired_keys.extend(newly_retired);
-            let excess = state.retired_keys.len().saturating_sub(MAX_RETIRED_KEYS);
-            state.retired_keys.drain(..excess);
+        if state.retired_keys.on_ring_changed(&old_keys, &new_keys) {
             state.outdated.extend(ChannelId::all());
             self.rotation.changed.notify_one();
         }
@@ -96,12 +85,12 @@ impl Node {
     pub(super) fn on_table_read(&self, channel: ChannelId, other_keys: &BTreeSet<SealKeyId>) {
         let mut state = self.rotation.state.lock();
         state.unreadable.remove(&channel);
+
         let ring_keys: Vec<SealKeyId> = self.codec.sealer().key_ids().collect();
-        // A key that is in the ring and not retired may be the new first key of a node that is ahead in a rotation, so
-        // its elements stay. A node that was never coherent is just starting, and treats all other keys as old.
-        let is_old =
-            |id: &SealKeyId| !self.was_coherent() || state.retired_keys.contains(id) || !ring_keys.contains(id);
-        if other_keys.iter().any(is_old) && state.outdated.insert(channel) {
+        let has_old_key = other_keys
+            .iter()
+            .any(|key| state.retired_keys.is_old(key, &ring_keys, self.was_coherent()));
+        if has_old_key && state.outdated.insert(channel) {
             self.rotation.changed.notify_one();
         }
     }
@@ -150,6 +139,7 @@ impl Node {
             .revocations()
             .of_scope(id.scope)
             .find(|revocation| revocation.key == id)?;
+
         let covers = local_revocation.not_before >= stored.rank && local_revocation.expires >= expires;
         let revocation = Revocation {
             not_before: stored.rank,
@@ -176,6 +166,7 @@ async fn reencrypt_tables(node: &Node) {
         node.rotation.changed.notified().await;
         // Give the other nodes time to load the same key ring.
         tokio::time::sleep(period).await;
+
         while let Some(channel) = last_channel.and_then(|last| node.rotation.state.lock().take_next_outdated(last)) {
             last_channel = Some(channel);
             let pause = match reencrypt_table(node, channel).await {
@@ -207,38 +198,51 @@ async fn reencrypt_table(node: &Node, channel: ChannelId) -> Option<usize> {
     let current_key = node.codec.sealer().key_ids().next();
     let mut outdated = table.marks;
     outdated.retain(|stored| key_of(Kind::Revocation, &stored.sealed).ok() != current_key);
+
     // If a lifetime guarantee cannot be read, the table is retried later. Other unreadable elements are skipped.
     let guarantee_scope = lifetimes::scope(&node.codec.namer);
-    let is_guarantee = |stored: &StoredRevocation| stored.field.starts_with(guarantee_scope.as_bytes());
-    let needs_retry = outdated
+    let needs_retry = outdated.iter().any(|stored| {
+        stored.field.starts_with(guarantee_scope.as_bytes()) && node.read_revocation(channel, stored).is_err()
+    });
+
+    reencrypt_elements(node, channel, outdated).await?;
+
+    let log_only = table.bare;
+    let has_old_key = log_only
         .iter()
-        .any(|stored| is_guarantee(stored) && node.read_revocation(channel, stored).is_err());
+        .any(|entry| key_of_log_only(entry).is_some_and(|key| Some(key) != current_key));
+    if has_old_key {
+        retire_log_only_entries(node, channel, log_only);
+    }
+    (!needs_retry).then_some(table_len)
+}
+
+/// Replaces the readable elements of `outdated` in Redis, in batches. Returns `None` if a call failed.
+async fn reencrypt_elements(node: &Node, channel: ChannelId, mut outdated: Vec<StoredRevocation>) -> Option<()> {
     let mut count = 0;
     while !outdated.is_empty() {
         let rest = outdated.split_off(outdated.len().min(RESEAL_BATCH_SIZE));
-        let elements = outdated.into_iter().filter_map(|stored| {
-            let sealed = node
-                .codec
-                .seal_revocation(&node.read_revocation(channel, &stored).ok()?)
-                .sealed;
-            Some((stored, sealed))
-        });
-        let elements: Vec<(StoredRevocation, Vec<u8>)> = elements.collect();
+        let elements: Vec<_> = outdated
+            .into_iter()
+            .filter_map(|stored| {
+                let sealed = node
+                    .codec
+                    .seal_revocation(&node.read_revocation(channel, &stored).ok()?)
+                    .sealed;
+                Some((stored, sealed))
+            })
+            .collect();
         if !elements.is_empty() {
             count += elements.len();
             call_redis(node, "reseal", node.ports.log.reseal(channel, elements)).await?;
         }
         outdated = rest;
     }
+
     if count > 0 {
         tracing::debug!(target: "authmesh::node::rotation", %channel, count, "re-encrypted revocations with the current key");
     }
-    let log_only = table.bare;
-    let has_old_key = |entry: &LogEntry| key_of_log_only(entry).is_some_and(|key| Some(key) != current_key);
-    if log_only.iter().any(has_old_key) {
-        retire_log_only_entries(node, channel, log_only);
-    }
-    (!needs_retry).then_some(table_len)
+    Some(())
 }
 
 /// The encryption key of a log-only entry. Such an entry is written while the channel's hash slot migrates.
