@@ -93,34 +93,20 @@ impl SwimGossip {
                 "a node's name may have at most {MAX_NAME_BYTES} bytes"
             )));
         }
+
         let previous = self.handle.lock().take();
         if let Some(mut previous) = previous {
             // The port is free only after the old task has ended.
             previous.task.abort();
             let _ = (&mut previous.task).await;
         }
+
         let bind_address = self.config.bind;
         let unavailable = |error| PortError::Unavailable(format!("gossip: {bind_address}: {error}"));
         let sockets = Sockets::bind(bind_address).await.map_err(unavailable)?;
         let local = sockets.local;
-        let address = match self.config.advertise {
-            Some(advertise) if advertise.port() != 0 => advertise,
-            Some(advertise) => SocketAddr::new(advertise.ip(), local.port()),
-            None => {
-                // If the socket listens on all interfaces, advertise the one that has a route to a seed.
-                let seed_address = match local.ip().is_unspecified() {
-                    true => {
-                        let lookups = look_up(&self.config.seeds).await;
-                        lookups.into_iter().flat_map(|(_, addresses)| addresses).next()
-                    }
-                    false => None,
-                };
-                SocketAddr::new(
-                    local_ip_for(local, seed_address).await.map_err(unavailable)?,
-                    local.port(),
-                )
-            }
-        };
+        let address = self.advertised_address(local).await.map_err(unavailable)?;
+
         let identity = Identity {
             // The random ID of this run of the node.
             origin: me.origin,
@@ -131,6 +117,7 @@ impl SwimGossip {
             renewals: 0,
             name: me.name,
         };
+
         let (events, event_stream) = mpsc::channel(EVENT_QUEUE_SIZE);
         let (commands, received_commands) = mpsc::channel(COMMAND_QUEUE_SIZE);
         let seal = me.seal;
@@ -143,6 +130,7 @@ impl SwimGossip {
             Arc::clone(&counters),
             SystemClock.boot(),
         );
+
         let (seed_sender, seed_receiver) = watch::channel(GossipSeeds {
             // Without seeds, there are no DNS lookups to wait for.
             resolved: self.config.seeds.is_empty(),
@@ -161,6 +149,7 @@ impl SwimGossip {
             },
             commands: received_commands,
         };
+
         *self.handle.lock() = Some(DriverHandle {
             commands,
             task: tokio::spawn(driver.run()),
@@ -170,6 +159,25 @@ impl SwimGossip {
             seed_status: seed_receiver,
         });
         Ok(Box::pin(ReceiverStream::new(event_stream)))
+    }
+
+    /// The address at which other members reach the socket that is bound to `local`.
+    async fn advertised_address(&self, local: SocketAddr) -> std::io::Result<SocketAddr> {
+        match self.config.advertise {
+            Some(advertise) if advertise.port() != 0 => return Ok(advertise),
+            Some(advertise) => return Ok(SocketAddr::new(advertise.ip(), local.port())),
+            None => {}
+        }
+
+        // If the socket listens on all interfaces, advertise the one that has a route to a seed.
+        let seed_address = if local.ip().is_unspecified() {
+            let lookups = look_up(&self.config.seeds).await;
+            lookups.into_iter().flat_map(|(_, addresses)| addresses).next()
+        } else {
+            None
+        };
+        let ip = local_ip_for(local, seed_address).await?;
+        Ok(SocketAddr::new(ip, local.port()))
     }
 
     /// Returns `false` if the driver is not running or its queue is full.
@@ -205,12 +213,15 @@ impl SwimGossip {
             Some(handle) => (Arc::clone(&handle.me), handle.local, Arc::clone(&handle.seal)),
             None => return Err(unavailable("gossip is not running".into())),
         };
-        let timed_out = || PortError::Unknown(format!("gossip: {}: no response arrived in time", to.address));
+
         // Errors are `Unavailable` (not sent) until the connection is open, and then `Unknown` (possibly processed).
         let started_at = tokio::time::Instant::now();
         let connecting = async {
-            let permit = self.stream_permits.acquire().await;
-            let permit = permit.map_err(|error| unavailable(error.to_string()))?;
+            let permit = self
+                .stream_permits
+                .acquire()
+                .await
+                .map_err(|error| unavailable(error.to_string()))?;
             if !self.packet_filter.stream(to.address) {
                 return Err(unavailable("blocked by the packet filter".into()));
             }
@@ -220,10 +231,13 @@ impl SwimGossip {
         let (_permit, stream) = timeout(EXCHANGE_TIMEOUT, connecting)
             .await
             .map_err(|_| unavailable("no connection in time".into()))??;
+
         self.counters.streams_opened.increment();
         let remaining = EXCHANGE_TIMEOUT.saturating_sub(started_at.elapsed());
         let exchange = stream::send_request(stream, &me, &request, seal, Arc::clone(&self.counters));
-        let response = timeout(remaining, exchange).await.map_err(|_| timed_out())?;
+        let response = timeout(remaining, exchange)
+            .await
+            .map_err(|_| PortError::Unknown(format!("gossip: {}: no response arrived in time", to.address)))?;
         response.map_err(|error| PortError::Unknown(format!("gossip: {}: {error}", to.address)))
     }
 }

@@ -122,12 +122,14 @@ impl Broadcaster {
                 self.pending.pop_first();
             }
             // If the bodies are full, this round does not count for the item.
-            let (rounds_left, due) = match bodies.try_push(&item) {
-                true => (ROUNDS - 1, now.plus(SECOND_ROUND_DELAY)),
-                false => (ROUNDS, now.plus(MIN_ROUND_GAP)),
+            let (rounds_left, due) = if bodies.try_push(&item) {
+                (ROUNDS - 1, now.plus(SECOND_ROUND_DELAY))
+            } else {
+                (ROUNDS, now.plus(MIN_ROUND_GAP))
             };
             self.schedule(PendingItem { item, rounds_left }, due);
         }
+
         if is_due {
             self.last_round = now;
             while let Some(first) = self.pending.first_entry() {
@@ -142,6 +144,7 @@ impl Broadcaster {
                 }
             }
         }
+
         let targets = self.choose_targets();
         (!targets.is_empty() && !bodies.0.is_empty()).then_some((targets, bodies.0))
     }
@@ -180,13 +183,18 @@ impl Bodies {
         let Ok(length) = u16::try_from(item.len()) else {
             return true;
         };
-        let fits = |body: &Vec<u8>| body.len() + 2 + item.len() <= TARGET_BODY_BYTES;
-        if !self.0.last().is_some_and(fits) {
+
+        let fits_last_body = self
+            .0
+            .last()
+            .is_some_and(|body| body.len() + 2 + item.len() <= TARGET_BODY_BYTES);
+        if !fits_last_body {
             if self.0.len() >= MAX_BODIES_PER_ROUND {
                 return false;
             }
             self.0.push(Vec::with_capacity(2 + item.len()));
         }
+
         if let Some(body) = self.0.last_mut() {
             body.extend_from_slice(&length.to_be_bytes());
             body.extend_from_slice(item);

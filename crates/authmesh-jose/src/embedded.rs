@@ -12,8 +12,9 @@ use super::{SkipReason, VerificationKey, base64url, json, jwk};
 #[doc(hidden)]
 pub fn embedded_key(token: &[u8]) -> Result<VerificationKey, SkipReason> {
     let header = token.split(|byte| *byte == b'.').next().unwrap_or_default();
-    let header_fields = base64url::decode(header).and_then(|header| json::parse_object(&header).ok());
-    let header_fields = header_fields.ok_or(SkipReason::NotAnObject)?;
+    let header_fields = base64url::decode(header)
+        .and_then(|header| json::parse_object(&header).ok())
+        .ok_or(SkipReason::NotAnObject)?;
     let mut key = jwk::parse(header_fields.get("jwk").ok_or(SkipReason::Missing("jwk"))?)?;
     // Give the key the header's `kid`. Verification requires the two to match, but an embedded key need not have one.
     key.kid = jwk::readable_kid(&header_fields.into());

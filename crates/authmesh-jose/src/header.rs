@@ -72,6 +72,7 @@ impl Header {
             }
             Some(_) => return Err(JwsError::Malformed("b64 in the header is not a boolean")),
         }
+
         let name = string("alg", "alg in the header is not a string")?;
         let algorithm = find_algorithm(name.ok_or(JwsError::Malformed("the header has no alg"))?)
             .ok_or(JwsError::Unsupported("alg is none, symmetric, or not supported"))?;
@@ -80,6 +81,7 @@ impl Header {
         if kid.is_some_and(|kid| kid.len() > MAX_KID_BYTES) {
             return Err(JwsError::Malformed("kid in the header is longer than 1024 bytes"));
         }
+
         Ok(Self {
             algorithm,
             kid: kid.map(Arc::from),

@@ -147,6 +147,7 @@ fn reject_reserved_names(document: &[u8]) -> Result<(), JsonError> {
     if !may_have_dollar(document) {
         return Ok(());
     }
+
     let is_reserved = |name: &[u8]| {
         may_have_dollar(name)
             && serde_json::from_slice(name).is_ok_and(|name: String| name.starts_with(RESERVED_PREFIX))

@@ -61,6 +61,7 @@ pub(crate) fn parse(jwk: &Value) -> Result<VerificationKey, SkipReason> {
         Value::String(text) if text == AMBIGUOUS_KEY_MARKER => return Err(SkipReason::RepeatedMember),
         _ => return Err(SkipReason::NotAnObject),
     };
+
     // Checked first, so that no lesser fault hides a leaked secret.
     let has_secret = |name: &str| jwk.get(name).is_some_and(holds_secret);
     if jwk.get("kty").is_some_and(|kty| kty == "oct") && has_secret("k") {
@@ -69,6 +70,7 @@ pub(crate) fn parse(jwk: &Value) -> Result<VerificationKey, SkipReason> {
     if PRIVATE_MEMBERS.into_iter().any(has_secret) {
         return Err(SkipReason::PrivateKeyMaterial);
     }
+
     let kid = optional_string(jwk, "kid")?;
     if kid.is_some_and(|kid| kid.len() > MAX_KID_BYTES) {
         return Err(SkipReason::TooLong("kid"));
@@ -92,6 +94,7 @@ pub(crate) fn parse(jwk: &Value) -> Result<VerificationKey, SkipReason> {
     if alg.is_some_and(|alg| !key_type.algorithms().contains(alg)) {
         return Err(SkipReason::AlgorithmContradictsKey);
     }
+
     Ok(VerificationKey {
         kid: kid.map(Arc::from),
         key_type,
@@ -177,7 +180,9 @@ fn parse_ec(jwk: &Map<String, Value>) -> Result<DecodedKey, SkipReason> {
     // An uncompressed point (SEC 1 section 2.3.3). aws-lc rejects a point that is not on the curve.
     let point = [&[4], x.as_slice(), y.as_slice()].concat();
     ParsedPublicKey::new(algorithm, &point).map_err(|_| SkipReason::NotOnCurve)?;
-    let (x, y) = (base64url::encode(&x), base64url::encode(&y));
+
+    let x = base64url::encode(&x);
+    let y = base64url::encode(&y);
     let json = canonical_json(&[("crv", crv), ("kty", "EC"), ("x", &x), ("y", &y)]);
     // `jsonwebtoken` passes these bytes to the verifier unparsed, and the verifier expects the point, not DER.
     Ok((key_type, json, DecodingKey::from_ec_der(&point)))

@@ -45,6 +45,7 @@ impl<'a> CompactJws<'a> {
         if token.len() > Self::MAX_BYTES {
             return Err(JwsError::Malformed("the token is longer than 256 KiB"));
         }
+
         let [dot1, dot2] = find_dots(token)?;
         let decode = |part, message| base64url::decode(part).ok_or(JwsError::Malformed(message));
         let header = decode(&token[..dot1], "the header is not base64url without padding")?;
@@ -119,10 +120,11 @@ fn find_dots(token: &[u8]) -> Result<[usize; 2], JwsError> {
 
 /// Whether a token is encrypted (a JWE, RFC 7516 section 7.1). `rest` follows the third dot.
 fn is_jwe(encoded_header: &[u8], rest: &[u8]) -> bool {
-    let header = || base64url::decode(encoded_header).and_then(|header| json::parse_object(&header).ok());
     encoded_header.len() <= MAX_JWE_HEADER_BYTES
         && rest.iter().filter(|byte| **byte == b'.').count() == 1
-        && header().is_some_and(|header| header.contains_key("enc"))
+        && base64url::decode(encoded_header)
+            .and_then(|header| json::parse_object(&header).ok())
+            .is_some_and(|header| header.contains_key("enc"))
 }
 
 #[cfg(test)]

@@ -66,9 +66,12 @@ impl KeyOps {
     const VERIFY: u16 = 1 << 1;
 
     pub(crate) fn from_names<'a>(names: impl IntoIterator<Item = &'a str>) -> Self {
-        let position = |name: &str| Self::NAMES.iter().position(|known| *known == name);
-        let bit = |name: &str| position(name).map_or(Self::OTHER, |index| 1 << index);
-        Self(names.into_iter().fold(0, |bits, name| bits | bit(name)))
+        let mut bits = 0;
+        for name in names {
+            let index = Self::NAMES.iter().position(|known| *known == name);
+            bits |= index.map_or(Self::OTHER, |index| 1 << index);
+        }
+        Self(bits)
     }
 
     /// Whether `verify` is listed.

@@ -166,17 +166,22 @@ impl KeySet {
             }
             None => (self.keys.as_slice(), JwsError::UnknownKey),
         };
-        let mut keys = [None; MAX_UNNAMED_CANDIDATES];
+
+        let mut keys = [None::<&Arc<VerificationKey>>; MAX_UNNAMED_CANDIDATES];
         let mut count = 0;
         for key in pool.iter().filter(|key| key.algorithms().contains(algorithm)) {
-            let is_same = |other_key: &&Arc<VerificationKey>| other_key.thumbprint == key.thumbprint;
             // A key that is listed under two `kid`s is tried once.
-            if keys.iter().flatten().any(is_same) {
+            let is_duplicate = keys
+                .iter()
+                .flatten()
+                .any(|other_key| other_key.thumbprint == key.thumbprint);
+            if is_duplicate {
                 continue;
             }
             *keys.get_mut(count).ok_or(JwsError::AmbiguousKey)? = Some(key);
             count += 1;
         }
+
         if count == 0 {
             return Err(no_match_error);
         }
@@ -273,6 +278,7 @@ fn check_tenant(jwk: &Value, tenant: Option<&str>) -> Result<(), SkipReason> {
     let (Some(tenant), Some(key_issuer)) = (tenant, key_issuer) else {
         return Ok(());
     };
+
     let key_tenant = first_path_segment(key_issuer).unwrap_or_default();
     let may_sign = key_tenant.eq_ignore_ascii_case(tenant) || key_tenant.eq_ignore_ascii_case("{tenantid}");
     may_sign.then_some(()).ok_or(SkipReason::OtherTenant)

@@ -116,9 +116,12 @@ pub fn scope(namer: &Namer) -> ScopeId {
 pub fn limit(guarantees: &[Guarantee], issued_at: Option<Unix>, now: Unix) -> Duration {
     // Any token older than the maximum lifetime has expired. A token without `iat` is assumed to be that old.
     let issued_at = issued_at.unwrap_or(0).max(now.saturating_sub(MAX_TOKEN_SECS));
-    let applies = |entry: &&Guarantee| entry.since <= issued_at && entry.until > now;
-    let applicable = guarantees.iter().filter(applies);
-    let hours = applicable.map(|entry| entry.hours).max().unwrap_or(LONGEST_HOURS);
+    let hours = guarantees
+        .iter()
+        .filter(|entry| entry.since <= issued_at && entry.until > now)
+        .map(|entry| entry.hours)
+        .max()
+        .unwrap_or(LONGEST_HOURS);
     Duration::from_secs(u64::from(hours) * HOUR)
 }
 
@@ -137,6 +140,7 @@ pub fn due(
     let latest_now = now.latest;
     let now = now.earliest;
     let (lifetime, renew_within) = term.lifetime_and_renewal_secs();
+
     let unexpired = || guarantees.iter().filter(|entry| entry.until > now);
     let long_enough = unexpired().filter(|entry| entry.hours >= hours);
     let since = match long_enough.map(|entry| entry.since).min() {
@@ -150,6 +154,7 @@ pub fn due(
         // Only shorter guarantees exist, so the limit is being raised, and applies from now on.
         None => latest_now.max(shorter_at + 1),
     };
+
     let current = unexpired().find(|entry| entry.hours == hours);
     let is_due = current.is_none_or(|current| current.since < since || current.until < now + renew_within);
     is_due.then(|| Guarantee {

@@ -105,6 +105,7 @@ impl LogEntry {
         if version != VERSION {
             return Err(WireError::Version(version));
         }
+
         let [channel, kind] = reader.take()?;
         let channel = ChannelId::new(channel).ok_or(WireError::Malformed)?;
         let epoch = Epoch(reader.take()?);
@@ -118,6 +119,7 @@ impl LogEntry {
             _ => return Err(WireError::Malformed),
         };
         let root = Digest(reader.take()?);
+
         let length = u32::from_be_bytes(reader.take()?) as usize;
         if length > MAX_PAYLOAD {
             return Err(WireError::TooLong);
@@ -128,6 +130,7 @@ impl LogEntry {
         if reader.0.len() > length {
             return Err(WireError::TrailingBytes);
         }
+
         let payload = match (kind, length) {
             (1, 1..) => Payload::Statement(reader.0.to_vec()),
             (2, _) => Payload::Bare(reader.0.to_vec()),
@@ -161,7 +164,8 @@ fn put_position(out: &mut Vec<u8>, position: &Position) {
 }
 
 fn take_position(reader: &mut Reader<'_>) -> Result<Position, WireError> {
-    let (millis, sequence) = (reader.take_u64()?, reader.take_u64()?);
+    let millis = reader.take_u64()?;
+    let sequence = reader.take_u64()?;
     Ok(Position {
         id: StreamId { millis, sequence },
         nonce: Nonce(reader.take()?),

@@ -53,15 +53,18 @@ impl Outage {
         let elapsed = now.since(self.last_call_at).min(MAX_SILENCE_PER_CALL);
         self.last_call_at = self.last_call_at.max(now);
         // A new streak of silence starts at the previous call. A new streak of responses starts now.
-        self.streak = match self.was_last_call_answered == is_answered {
-            true => self.streak.saturating_add(elapsed),
-            false if is_answered => Duration::ZERO,
-            false => elapsed,
+        self.streak = if self.was_last_call_answered == is_answered {
+            self.streak.saturating_add(elapsed)
+        } else if is_answered {
+            Duration::ZERO
+        } else {
+            elapsed
         };
         self.was_last_call_answered = is_answered;
-        self.is_cut_off = match self.is_cut_off {
-            true => !is_answered || self.streak < LOAD_WITHIN,
-            false => !is_answered && self.streak >= SILENCE && !self.expects_revocations,
+        self.is_cut_off = if self.is_cut_off {
+            !is_answered || self.streak < LOAD_WITHIN
+        } else {
+            !is_answered && self.streak >= SILENCE && !self.expects_revocations
         };
         self.is_cut_off
     }

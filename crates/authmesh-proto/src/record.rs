@@ -131,13 +131,14 @@ fn decode_holders(bytes: &[u8]) -> Result<Vec<Holder>, WireError> {
     if !rest.is_empty() || !(1..=MAX_HOLDERS).contains(&holders.len()) {
         return Err(WireError::Malformed);
     }
-    let decode_holder = |holder: &[u8; HOLDER_BYTES]| {
-        let mut reader = Reader(holder);
-        let nonce = Nonce(reader.take()?);
-        let until = reader.take_u64()?;
-        Ok(Holder { nonce, until })
-    };
     holders.iter().map(decode_holder).collect()
+}
+
+fn decode_holder(holder: &[u8; HOLDER_BYTES]) -> Result<Holder, WireError> {
+    let mut reader = Reader(holder);
+    let nonce = Nonce(reader.take()?);
+    let until = reader.take_u64()?;
+    Ok(Holder { nonce, until })
 }
 
 /// A cache entry as L2 stores it.

@@ -125,8 +125,10 @@ impl Part {
     /// # Errors
     /// [`SnapshotError::Sealed`] and [`SnapshotError::Wire`].
     pub fn open(sealer: &Sealer, id: &SnapshotId, number: u64, envelope: &[u8]) -> Result<Self, SnapshotError> {
-        let opened = sealer.open(Kind::Snapshot, &context(id, number), envelope);
-        let plaintext = opened.map_err(SnapshotError::Sealed)?;
+        let plaintext = sealer
+            .open(Kind::Snapshot, &context(id, number), envelope)
+            .map_err(SnapshotError::Sealed)?;
+
         // The envelope's first byte is the wire version of its content, which may be newer than the file's version.
         let part = match envelope.first() {
             Some(&VERSION) => wire::decode(&plaintext),
@@ -136,6 +138,7 @@ impl Part {
             }),
         };
         let part = part.map_err(SnapshotError::Wire)?;
+
         // Expiry times (Unix seconds) are always rounded up to a full hour, so any other value is malformed.
         if part
             .revocations

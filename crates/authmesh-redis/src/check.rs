@@ -117,11 +117,11 @@ pub(crate) fn is_cluster(info: &str) -> bool {
 /// Checks the version, role and eviction policy. An error says what to change, and calls the server `peer`.
 /// `any_eviction_policy` skips the last check.
 pub(crate) fn verify(peer: &str, info: &str, any_eviction_policy: bool) -> Result<ServerFacts, String> {
-    let field = |name: &str| field(info, name);
     if let Some(error) = sentinel_error(peer, info) {
         return Err(error);
     }
-    let version = field("redis_version").unwrap_or_default();
+
+    let version = field(info, "redis_version").unwrap_or_default();
     let major: Option<u32> = version.split('.').next().and_then(|major| major.parse().ok());
     if major.is_none_or(|major| major < 7) {
         return Err(format!(
@@ -129,43 +129,47 @@ pub(crate) fn verify(peer: &str, info: &str, any_eviction_policy: bool) -> Resul
             if version.is_empty() { "unknown" } else { version }
         ));
     }
+
     let cluster = is_cluster(info);
-    if field("role").is_none() {
+    if field(info, "role").is_none() {
         return Err(format!(
             "{peer} does not report its role in INFO, so authmesh cannot tell whether its data is current: connect \
              directly to the primary, or use another service"
         ));
     }
     // In a cluster roles change, and a replica redirects to the primary.
-    if !cluster && field("role") != Some("master") {
+    if !cluster && field(info, "role") != Some("master") {
         return Err(format!(
             "{peer} is a replica and accepts no writes: set redis.url to the primary, or to an address that leads to it"
         ));
     }
-    match field("maxmemory_policy") {
-        _ if any_eviction_policy => {}
-        Some(policy) if policy == "noeviction" || policy.starts_with("volatile-") => {}
-        Some(policy) => {
-            return Err(format!(
-                "{peer} has maxmemory-policy {policy}, which may evict revocations: set it to volatile-lru or noeviction"
-            ));
-        }
-        None => {
-            return Err(format!(
-                "{peer} does not report its maxmemory-policy: check in the service's console that the policy is \
-                 noeviction or volatile-*, and then set danger.any_eviction_policy = true"
-            ));
-        }
+
+    if !any_eviction_policy {
+        verify_eviction_policy(peer, info)?;
     }
+
     let replicas = replicas(info);
     Ok(ServerFacts {
         is_cluster: cluster,
         replicas,
         // Redis reports this field only if `min-replicas-to-write` is set.
-        accepts_isolated_writes: !cluster && replicas > 0 && field("min_slaves_good_slaves").is_none(),
+        accepts_isolated_writes: !cluster && replicas > 0 && field(info, "min_slaves_good_slaves").is_none(),
         run_id: run_id(info),
         replication_id: replication_id(info),
     })
+}
+
+fn verify_eviction_policy(peer: &str, info: &str) -> Result<(), String> {
+    match field(info, "maxmemory_policy") {
+        Some(policy) if policy == "noeviction" || policy.starts_with("volatile-") => Ok(()),
+        Some(policy) => Err(format!(
+            "{peer} has maxmemory-policy {policy}, which may evict revocations: set it to volatile-lru or noeviction"
+        )),
+        None => Err(format!(
+            "{peer} does not report its maxmemory-policy: check in the service's console that the policy is \
+             noeviction or volatile-*, and then set danger.any_eviction_policy = true"
+        )),
+    }
 }
 
 /// Returns an error message for a Sentinel, whose INFO has `master0:name=mymaster,status=ok,address=10.0.0.1:6379,...`.

@@ -50,13 +50,16 @@ impl RedisAdapter {
 
     /// Commits each statement in its own call, concurrently.
     async fn commit_each(&self, commits: Vec<Commit>) -> Vec<Outcome> {
-        let cancelled = || Err(PortError::Unknown("the process is shutting down".into()));
-        let mut outcomes: Vec<Outcome> = commits.iter().map(|_| cancelled()).collect();
+        let mut outcomes: Vec<Outcome> = commits
+            .iter()
+            .map(|_| Err(PortError::Unknown("the process is shutting down".into())))
+            .collect();
         let mut tasks = JoinSet::new();
         for (index, commit) in commits.into_iter().enumerate() {
             let adapter = self.clone();
             tasks.spawn(async move { (index, adapter.commit_alone(&commit).await) });
         }
+
         while let Some(result) = tasks.join_next().await {
             if let Ok((index, outcome)) = result
                 && let Some(target) = outcomes.get_mut(index)
@@ -108,6 +111,7 @@ impl RedisAdapter {
             return Ok(Some(Vec::new()));
         };
         let channel = *channel;
+
         let keys = self.keys();
         // `commit.lua` documents the order of the keys and arguments.
         let mut script = self.scripts().commit.call().key(keys.log(channel));
@@ -132,6 +136,7 @@ impl RedisAdapter {
                 Effect::Mark(revocation) => script.arg(bucket_field(revocation)).arg(bucket_value(revocation)),
             };
         }
+
         let routed = self.link().commit(SlotId::for_channel(channel), &script).await?;
         let unreadable = || unreadable(self.link().peer());
         let replies = array(routed.value).ok_or_else(unreadable)?;
@@ -141,8 +146,12 @@ impl RedisAdapter {
         if replies.len() != commits.len() {
             return Err(unreadable().into());
         }
-        let replies: Option<Vec<Reply>> = replies.into_iter().map(parse_reply).collect();
-        let replies = replies.ok_or_else(unreadable)?;
+        let replies = replies
+            .into_iter()
+            .map(parse_reply)
+            .collect::<Option<Vec<_>>>()
+            .ok_or_else(unreadable)?;
+
         self.ensure_published(channel, &replies, routed.is_importing).await;
         let outcomes = replies.into_iter().map(|reply| match reply {
             Reply::Appended { entry, .. } => Ok(CommitResponse {
@@ -165,8 +174,12 @@ impl RedisAdapter {
         if is_revocation && commit.bare_done {
             return Err(migrating());
         }
-        let script = self.scripts().log_only.call().key(keys.log(channel));
-        let script = script
+
+        let script = self
+            .scripts()
+            .log_only
+            .call()
+            .key(keys.log(channel))
             .arg([channel.number()])
             .number(self.link().config().log_entries)
             .arg(commit.nonce.as_bytes())
@@ -174,6 +187,7 @@ impl RedisAdapter {
             .arg(&commit.statement);
         let routed = self.link().commit(SlotId::for_channel(channel), &script).await?;
         let committed = self.parse_append(channel, routed).await?.ok_or_else(migrating)?;
+
         if is_revocation {
             return Err(PortError::Partly(open_slot_message(SlotId::for_channel(channel))));
         }

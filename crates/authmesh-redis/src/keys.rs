@@ -145,9 +145,10 @@ impl Keys {
 }
 
 fn plain_or_escaped(byte: u8) -> String {
-    match is_plain(byte) {
-        true => char::from(byte).to_string(),
-        false => format!("%{byte:02X}"),
+    if is_plain(byte) {
+        char::from(byte).to_string()
+    } else {
+        format!("%{byte:02X}")
     }
 }
 

@@ -107,11 +107,15 @@ impl Log for RedisAdapter {
                 if with_buckets {
                     script = script.keys(keys.buckets(channel));
                 }
-                let script = script.arg([channel.number()]).number(self.link().config().log_entries);
-                let script = script.arg(nonce.as_bytes()).arg(epoch.as_bytes());
-                let script = script.arg(keys.notification(channel));
-                script.arg(expected.as_ref().map_or(&[][..], |expected| expected.as_bytes()))
+                script
+                    .arg([channel.number()])
+                    .number(self.link().config().log_entries)
+                    .arg(nonce.as_bytes())
+                    .arg(epoch.as_bytes())
+                    .arg(keys.notification(channel))
+                    .arg(expected.as_ref().map_or(&[][..], |expected| expected.as_bytes()))
             };
+
             let reply = match self.link().commit(SlotId::for_channel(channel), &script(true)).await {
                 // During a slot migration, the script may use only the log's key, so it cannot recompute the table's
                 // digest. If the old digest is wrong, another new epoch corrects it after the migration.
@@ -131,8 +135,9 @@ impl Log for RedisAdapter {
                     .scripts()
                     .purge
                     .call()
-                    .key(self.keys().bucket(channel, revocation.hour));
-                let purge = purge.arg(bucket_field(&revocation)).arg(bucket_value(&revocation));
+                    .key(self.keys().bucket(channel, revocation.hour))
+                    .arg(bucket_field(&revocation))
+                    .arg(bucket_value(&revocation));
                 self.values().invoke(SlotId::for_channel(channel), &purge).await?;
             }
             Ok(())
@@ -179,13 +184,19 @@ impl RedisAdapter {
         if !has_revocations && let Ok(table) = self.load_by_key(channel, true).await {
             return Ok(table);
         }
+
         let keys = self.keys();
-        let load = self.scripts().load.call();
-        let load = load.key(keys.log(channel)).keys(keys.buckets(channel));
-        let mut load = load.arg([channel.number()]);
+        let mut load = self
+            .scripts()
+            .load
+            .call()
+            .key(keys.log(channel))
+            .keys(keys.buckets(channel))
+            .arg([channel.number()]);
         for digest in digests.iter().flatten() {
             load = load.arg(digest.as_bytes());
         }
+
         match self.link().read(SlotId::for_channel(channel), &load).await {
             Ok(reply) => {
                 let table = parse_table(channel, reply.value).ok_or_else(|| unreadable(self.link().peer()))?;
@@ -209,6 +220,7 @@ impl RedisAdapter {
         if skips_empty_table {
             script = script.keys(keys.buckets(channel));
         }
+
         // Only this read needs a probe: the second read of the head, below, shows that the table has not changed since.
         let RoutedReply { value, probe_error, .. } = self.link().read(slot, &script.arg([channel.number()])).await?;
         let [head_before, log_only, bucket_count] = fields(value).ok_or_else(unreadable)?;
@@ -217,6 +229,7 @@ impl RedisAdapter {
             let table = parse_table(channel, Value::Array(parts)).ok_or_else(unreadable)?;
             return Ok((table, probe_error));
         }
+
         let buckets: Vec<Cmd> = keys.buckets(channel).into_iter().map(hgetall).collect();
         parts.extend(self.values().commands(slot, &buckets).await?);
         let head_after = self.values().command(slot, &head_command(&keys.log(channel))).await?;
@@ -279,6 +292,7 @@ fn parse_table(channel: ChannelId, reply: Value) -> Option<StoredTable> {
         .filter_map(|item| item.entry)
         .collect();
     log_only.reverse();
+
     let mut revocations = Vec::new();
     let mut unchanged_buckets = Buckets::NONE;
     for (bucket, content) in parts.enumerate() {
@@ -287,6 +301,7 @@ fn parse_table(channel: ChannelId, reply: Value) -> Option<StoredTable> {
             unchanged_buckets.add(bucket);
             continue;
         }
+
         let mut flat = pairs(content)?.into_iter();
         while let Some(field) = flat.next() {
             let field = bytes(field)?;
@@ -304,6 +319,7 @@ fn parse_table(channel: ChannelId, reply: Value) -> Option<StoredTable> {
             }
         }
     }
+
     Some(StoredTable {
         head,
         marks: revocations,

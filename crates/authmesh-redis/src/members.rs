@@ -27,15 +27,23 @@ impl Members for RedisAdapter {
         Box::pin(async move {
             check_length("ID", &id, MAX_ID_BYTES)?;
             check_length("record", &sealed, MAX_RECORD_BYTES)?;
+
             let max_members = self.link().config().members;
-            let register = self.scripts().register.call().key(self.keys().members());
-            let register = register.arg(id).arg(sealed).number(max_members);
+            let register = self
+                .scripts()
+                .register
+                .call()
+                .key(self.keys().members())
+                .arg(id)
+                .arg(sealed)
+                .number(max_members);
             let reply = self.link().invoke(SlotId::MEMBERS, &register).await?;
             if number(&reply) == Some(0) {
                 return Err(PortError::Full(format!(
                     "{max_members} members are registered: forget those that are gone, or in Rust raise RedisConfig::members"
                 )));
             }
+
             // Returns the clock of Redis, and whether the member was already registered.
             let parse = || {
                 let [now, existed] = fields(reply)?;
@@ -68,8 +76,14 @@ impl Members for RedisAdapter {
         Box::pin(async move {
             check_length("ID", &id, MAX_ID_BYTES)?;
             check_length("figures", &sealed, MAX_STATS_BYTES)?;
-            let publish = self.scripts().publish_statistics.call().keys(self.keys().statistics());
-            let publish = publish.arg(id).arg(sealed).number(self.link().config().members);
+            let publish = self
+                .scripts()
+                .publish_statistics
+                .call()
+                .keys(self.keys().statistics())
+                .arg(id)
+                .arg(sealed)
+                .number(self.link().config().members);
             self.values().invoke(SlotId::MEMBERS, &publish).await?;
             Ok(())
         })
@@ -82,6 +96,7 @@ impl Members for RedisAdapter {
                 Err(RouteError::Migrating) => return Err(PortError::Unavailable(open_slot_message(SlotId::MEMBERS))),
                 reply => reply?,
             };
+
             let parse = || {
                 let [current, previous] = fields(reply)?;
                 let mut current = parse_entries(current)?;

@@ -121,10 +121,9 @@ impl RedisAdapter {
     pub(crate) async fn commit_or_queue(&self, commit: Commit) -> Outcome {
         match self.enqueue(commit)? {
             QueuePosition::First(_permit, commit) => self.commit_alone(&commit).await,
-            QueuePosition::Behind(outcome) => {
-                let shutting_down = |_| Err(PortError::Unknown("the process is shutting down".into()));
-                outcome.await.unwrap_or_else(shutting_down)
-            }
+            QueuePosition::Behind(outcome) => outcome
+                .await
+                .unwrap_or_else(|_| Err(PortError::Unknown("the process is shutting down".into()))),
         }
     }
 

@@ -32,6 +32,7 @@ impl Store for RedisAdapter {
             // The value is read first, so that the log's head (its last entry) is not older than the value.
             let commands = [mget, head_command(&self.keys().log(channel))];
             let replies = self.values().commands(slot, &commands).await?;
+
             let parse = || {
                 let [value, head_reply] = <[Value; 2]>::try_from(replies).ok()?;
                 let value = single_value(value)?;
@@ -62,8 +63,10 @@ impl Store for RedisAdapter {
 
     fn renew(&self, name: EntryName, nonce: Nonce, ttl: Duration) -> BoxFuture<'_, Result<bool, PortError>> {
         Box::pin(async move {
-            let renew = self.entry_call(&self.scripts().renew, &name);
-            let renew = renew.arg(nonce.as_bytes()).number(millis(ttl));
+            let renew = self
+                .entry_call(&self.scripts().renew, &name)
+                .arg(nonce.as_bytes())
+                .number(millis(ttl));
             self.invoke_bool(&name, &renew).await
         })
     }
@@ -77,8 +80,11 @@ impl Store for RedisAdapter {
     ) -> BoxFuture<'_, Result<bool, PortError>> {
         Box::pin(async move {
             check_length(&value)?;
-            let store = self.entry_call(&self.scripts().store, &name);
-            let store = store.arg(nonce.as_bytes()).number(millis(ttl)).arg(value);
+            let store = self
+                .entry_call(&self.scripts().store, &name)
+                .arg(nonce.as_bytes())
+                .number(millis(ttl))
+                .arg(value);
             self.invoke_bool(&name, &store).await
         })
     }
@@ -92,8 +98,10 @@ impl Store for RedisAdapter {
 
     fn hold(&self, name: EntryName, nonce: Nonce, ttl: Duration) -> BoxFuture<'_, Result<HoldOutcome, PortError>> {
         Box::pin(async move {
-            let hold = self.entry_call(&self.scripts().hold, &name);
-            let hold = hold.arg(nonce.as_bytes()).number(millis(ttl));
+            let hold = self
+                .entry_call(&self.scripts().hold, &name)
+                .arg(nonce.as_bytes())
+                .number(millis(ttl));
             let reply = bytes(self.values().invoke(entry_slot(&name), &hold).await?);
             match reply.as_deref() {
                 Some(b"T") => Ok(HoldOutcome::Taken),
@@ -167,8 +175,13 @@ impl Store for RedisAdapter {
 
     fn increment(&self, name: EntryName, amount: i64, ttl: Duration) -> BoxFuture<'_, Result<i64, PortError>> {
         Box::pin(async move {
-            let increment = self.scripts().increment.call().key(self.keys().counter(&name));
-            let increment = increment.number(amount).number(millis(ttl));
+            let increment = self
+                .scripts()
+                .increment
+                .call()
+                .key(self.keys().counter(&name))
+                .number(amount)
+                .number(millis(ttl));
             let sum = bytes(self.values().invoke(entry_slot(&name), &increment).await?);
             sum.and_then(|text| std::str::from_utf8(&text).ok()?.parse().ok())
                 .ok_or_else(|| unreadable(self.link().peer()))

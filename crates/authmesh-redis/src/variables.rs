@@ -36,18 +36,21 @@ impl RedisConfig {
         let log_entries = env.count("AUTHMESH_REDIS_LOG_ENTRIES", Self::LOG_ENTRIES)?;
         let connect_timeout = env.duration("AUTHMESH_REDIS_CONNECT_TIMEOUT")?;
         let response_timeout = env.duration("AUTHMESH_REDIS_RESPONSE_TIMEOUT")?;
+
         let urls = env.list(URL)?;
         let Some((first, others)) = urls.split_first() else {
             return env.reject_section("AUTHMESH_REDIS_", URL).map(|()| None);
         };
-        let config = Self::new(first).and_then(|config| config.seeds(others));
-        let config = config.map_err(|error| blame(env, error))?;
+        let config = Self::new(first)
+            .and_then(|config| config.seeds(others))
+            .map_err(|error| blame(env, error))?;
         // Servers use only database 0, and the URL is written to the note about Redis.
         if config.database != 0 || urls.iter().any(|url| url.contains(['@', '?', '#'])) {
             let problem = "may have only a host and a port: put credentials into AUTHMESH_REDIS_USERNAME and \
                            AUTHMESH_REDIS_PASSWORD_FILE";
             return Err(BuildError::new(URL, problem));
         }
+
         let config = Self {
             credentials: read_credentials(env, CREDENTIALS)?,
             sentinel_primary: env.string("AUTHMESH_REDIS_SENTINEL_PRIMARY", check_name)?,
@@ -100,6 +103,7 @@ fn read_client_certificate(env: &mut Variables) -> Result<Option<(PathBuf, PathB
         (None, Some(_)) => return Err(BuildError::new(CERT_FILE, format!("is missing, but {KEY_FILE} is set"))),
         (Some(certificate), Some(key)) => (certificate, key),
     };
+
     if let (Ok(chain), Ok(key)) = (read_certificate_chain(&certificate), read_private_key(&key)) {
         check_client_certificate(&chain, &key)
             .map_err(|reason| BuildError::new(CERT_FILE, format!("names a certificate that {reason}")))?;

@@ -140,6 +140,7 @@ impl Links {
         if datagram.kind == Kind::Challenge {
             return self.on_challenge(from, &datagram, now, random);
         }
+
         if let Some(link) = self.inbound.get_mut(&from)
             && link.origin == datagram.origin
             && link.session == datagram.session
@@ -166,6 +167,7 @@ impl Links {
         } else {
             return self.challenge(from, &datagram, now, random);
         }
+
         Action::Accept {
             origin: datagram.origin,
             kind: datagram.kind,
@@ -197,6 +199,7 @@ impl Links {
                 session
             }
         };
+
         let mut body = Vec::with_capacity(CHALLENGE_BODY_BYTES);
         body.extend_from_slice(&session);
         body.extend_from_slice(&datagram.session);
@@ -219,15 +222,20 @@ impl Links {
         let session = &body[..16];
         let echoed_session = &body[16..32];
         let sequence = &body[32..];
+
         let origin = self.origin;
         let Some(link) = self.outbound.get_mut(&from) else {
             return Action::Stale;
         };
         link.recent.retain(|sent| now.since(sent.at) < RESEND_WINDOW);
-        let is_echoed = |sent: &SentDatagram| sent.session == echoed_session && sent.sequence.to_be_bytes() == sequence;
-        if session == NO_SESSION || session == link.session || !link.recent.iter().any(is_echoed) {
+        let is_echoed = link
+            .recent
+            .iter()
+            .any(|sent| sent.session == echoed_session && sent.sequence.to_be_bytes() == sequence);
+        if session == NO_SESSION || session == link.session || !is_echoed {
             return Action::Stale;
         }
+
         link.session.copy_from_slice(session);
         link.sequence = 0;
         // The receiver ignored these, so send them again in the new session.
@@ -243,18 +251,23 @@ impl Links {
     pub(crate) fn sweep(&mut self, now: Moment) {
         self.challenges
             .retain(|_, (_, since)| now.since(*since) < CHALLENGE_LIFETIME);
-        let timeout = |link_count: usize| match link_count > MAX_PEERS / 2 {
-            true => CROWDED_IDLE_TIMEOUT,
-            false => IDLE_TIMEOUT,
-        };
-        let inbound_timeout = timeout(self.inbound.len());
-        let outbound_timeout = timeout(self.outbound.len());
+
+        let inbound_timeout = Self::idle_timeout(self.inbound.len());
+        let outbound_timeout = Self::idle_timeout(self.outbound.len());
         self.inbound
             .retain(|_, link| now.since(link.last_heard) < inbound_timeout);
         self.outbound.retain(|_, link| {
             link.recent.retain(|sent| now.since(sent.at) < RESEND_WINDOW);
             now.since(link.last_sent) < outbound_timeout
         });
+    }
+
+    const fn idle_timeout(link_count: usize) -> Duration {
+        if link_count > MAX_PEERS / 2 {
+            CROWDED_IDLE_TIMEOUT
+        } else {
+            IDLE_TIMEOUT
+        }
     }
 }
 

@@ -104,12 +104,14 @@ impl Driver {
         let mut accept_resumes_at = Moment::ORIGIN; // Time zero, so accepting starts at once.
         // One byte more than the limit, so that an oversized datagram can be recognized.
         let mut buffer = vec![0; MAX_DATAGRAM_BYTES + 1];
+
         loop {
             if !is_resolving && !self.seeds.is_empty() && look_up_at <= now() {
                 is_resolving = true;
                 let seeds = Arc::clone(&self.seeds);
                 tasks.spawn(async move { TaskOutput::SeedAddresses(look_up(&seeds).await) });
             }
+
             if !self.deliver_events(&mut tasks) {
                 return;
             }
@@ -117,6 +119,7 @@ impl Driver {
             if let Some(origins) = self.engine.take_seed_origins() {
                 self.seed_status.send_modify(|status| status.addresses = origins);
             }
+
             let mut wake_at = self.engine.next_timer();
             if !is_resolving && !self.seeds.is_empty() {
                 wake_at = wake_at.min(look_up_at);
@@ -126,6 +129,7 @@ impl Driver {
                 wake_at = wake_at.min(accept_resumes_at);
             }
             let wait = wake_at.since(now());
+
             let wakeup = tokio::select! {
                 command = self.commands.recv() => Wakeup::Command(command),
                 result = tasks.join_next(), if !tasks.is_empty() => {
@@ -137,6 +141,7 @@ impl Driver {
                 _ = self.sockets.udp.readable() => Wakeup::Datagram,
                 () = sleep(wait) => Wakeup::Timer,
             };
+
             match wakeup {
                 Wakeup::Command(Some(command)) => self.handle_command(command, &mut tasks),
                 Wakeup::Command(None) | Wakeup::EventQueueClosed => return,
@@ -149,13 +154,7 @@ impl Driver {
                 Wakeup::Task(TaskOutput::SeedAddresses(lookups)) => {
                     is_resolving = false;
                     let is_resolved = self.apply_lookup(lookups);
-                    look_up_at = now().plus(match (is_resolved, self.engine.member_count() <= FEW_MEMBERS) {
-                        // Retry soon: a seed without an address may still be starting, and a node without Redis
-                        // does not form a new cluster until every seed has one.
-                        (false, true) => LOOKUP_RETRY_DELAY,
-                        (true, true) => SMALL_CLUSTER_LOOKUP_INTERVAL,
-                        (_, false) => LOOKUP_INTERVAL,
-                    });
+                    look_up_at = now().plus(self.lookup_delay(is_resolved));
                 }
                 Wakeup::Task(TaskOutput::RepeatLeave(done)) => {
                     self.engine.leave(now());
@@ -165,6 +164,7 @@ impl Driver {
                 }
                 Wakeup::Task(TaskOutput::Nothing) | Wakeup::EventQueueHasRoom | Wakeup::Datagram | Wakeup::Timer => {}
             }
+
             // Receive before running the timers, so that a response that has already arrived does not time out.
             self.receive(&mut buffer);
             if self.engine.next_timer() <= now() {
@@ -173,17 +173,32 @@ impl Driver {
         }
     }
 
+    /// The time until the next DNS lookup of the seeds. `is_resolved`: every seed has an address.
+    fn lookup_delay(&self, is_resolved: bool) -> Duration {
+        match (is_resolved, self.engine.member_count() <= FEW_MEMBERS) {
+            // Retry soon: a seed without an address may still be starting, and a node without Redis
+            // does not form a new cluster until every seed has one.
+            (false, true) => LOOKUP_RETRY_DELAY,
+            (true, true) => SMALL_CLUSTER_LOOKUP_INTERVAL,
+            (_, false) => LOOKUP_INTERVAL,
+        }
+    }
+
     /// Applies a DNS lookup. Returns whether every seed has an address that this node can reach.
     fn apply_lookup(&mut self, lookups: Vec<(usize, Vec<SocketAddr>)>) -> bool {
         let mut resolved_count = 0;
         for (seed, addresses) in lookups {
             let local = self.sockets.local;
-            let addresses = addresses.into_iter().map(sockets::canonical);
-            let addresses: Vec<_> = addresses.filter(|to| sockets::can_reach(local, *to)).collect();
+            let addresses: Vec<_> = addresses
+                .into_iter()
+                .map(sockets::canonical)
+                .filter(|to| sockets::can_reach(local, *to))
+                .collect();
             resolved_count += usize::from(!addresses.is_empty());
             self.engine.update_seed(seed, addresses, now());
         }
         let is_resolved = resolved_count == self.seeds.len();
+
         // Publish both fields at once. With `resolved` set but an outdated list of origins, the node could conclude
         // that it has reached its seeds, and bootstrap a separate cluster.
         let origins = self.engine.take_seed_origins();
@@ -227,6 +242,7 @@ impl Driver {
                 Err(_) => return !self.engine.is_stuck() && !self.acceptor.events.is_closed(),
             };
             let Some(event) = self.engine.poll_event() else { break };
+
             permit.send(match event {
                 Event::Up(member) => GossipEvent::Up(member),
                 Event::Down(origin) => GossipEvent::Down(origin),
@@ -239,6 +255,7 @@ impl Driver {
                         self.acceptor.counters.dropped.increment();
                         continue;
                     }
+
                     let (response_sender, receiver) = oneshot::channel();
                     let to = from.address;
                     tasks.spawn(async move {

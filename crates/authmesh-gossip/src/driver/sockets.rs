@@ -40,9 +40,10 @@ pub(crate) async fn local_ip_for(local: SocketAddr, target: Option<SocketAddr>) 
         return Ok(local.ip());
     }
     // Without a target, an address reserved for documentation (RFC 5737, RFC 3849) selects the default route.
-    let fallback: SocketAddr = match local.is_ipv4() {
-        true => ([192, 0, 2, 1], 9).into(),
-        false => ([0x2001, 0xdb8, 0, 0, 0, 0, 0, 1], 9).into(),
+    let fallback: SocketAddr = if local.is_ipv4() {
+        ([192, 0, 2, 1], 9).into()
+    } else {
+        ([0x2001, 0xdb8, 0, 0, 0, 0, 0, 1], 9).into()
     };
     let socket = UdpSocket::bind(SocketAddr::new(local.ip(), 0)).await?;
     socket.connect(to_family(target.unwrap_or(fallback), local)).await?;
@@ -51,9 +52,10 @@ pub(crate) async fn local_ip_for(local: SocketAddr, target: Option<SocketAddr>) 
 
 /// Opens a stream to another node, from the bound address.
 pub(crate) async fn connect(local: SocketAddr, to: SocketAddr) -> io::Result<TcpStream> {
-    let socket = match local.is_ipv4() {
-        true => TcpSocket::new_v4()?,
-        false => TcpSocket::new_v6()?,
+    let socket = if local.is_ipv4() {
+        TcpSocket::new_v4()?
+    } else {
+        TcpSocket::new_v6()?
     };
     if !local.ip().is_unspecified() {
         socket.bind(SocketAddr::new(local.ip(), 0))?;
@@ -73,9 +75,10 @@ pub(crate) fn to_family(to: SocketAddr, local: SocketAddr) -> SocketAddr {
 
 /// Whether a socket that is bound to `local` supports the address family of `to`.
 pub(crate) fn can_reach(local: SocketAddr, to: SocketAddr) -> bool {
-    match local.is_ipv4() {
-        true => to.is_ipv4(),
-        false => to.is_ipv6() || local.ip().is_unspecified(),
+    if local.is_ipv4() {
+        to.is_ipv4()
+    } else {
+        to.is_ipv6() || local.ip().is_unspecified()
     }
 }
 

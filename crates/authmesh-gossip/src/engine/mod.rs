@@ -122,6 +122,7 @@ impl Engine {
             // The datagram could not be decrypted.
             return self.counters.undecryptable.increment();
         };
+
         let seal = Arc::clone(&self.seal);
         match self.links.incoming(from, &plain, now, &mut |bytes| seal.random(bytes)) {
             Action::Accept { origin, kind, body } => {
@@ -168,6 +169,7 @@ impl Engine {
                 let Some((number, request)) = split_number(body) else {
                     return false;
                 };
+
                 let member = self.swim.members().get(&origin);
                 let name = member.map_or_else(String::new, |member| member.name.clone());
                 let from = GossipPeer {
@@ -353,9 +355,11 @@ impl Engine {
             self.broadcaster.members_changed(self.swim.members().keys().copied());
             self.counters.members.set(self.member_count());
         }
+
         while let Some((to, message)) = self.swim.poll_send() {
             self.send(to, Kind::Swim, &message, now);
         }
+
         if (self.broadcaster.has_unsent() || self.broadcaster.next_round() <= now)
             && let Some((targets, bodies)) = self.broadcaster.start_round(now)
         {
@@ -381,8 +385,10 @@ impl Engine {
 
     fn send(&mut self, to: SocketAddr, kind: Kind, body: &[u8], now: Moment) {
         let seal = Arc::clone(&self.seal);
-        let mut random = |bytes: &mut [u8]| seal.random(bytes);
-        match self.links.outgoing(to, kind, body, now, &mut random) {
+        match self
+            .links
+            .outgoing(to, kind, body, now, &mut |bytes| seal.random(bytes))
+        {
             Some(plain) => self.transmit(to, &plain),
             None => self.counters.dropped.increment(),
         }

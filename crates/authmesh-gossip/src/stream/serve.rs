@@ -55,6 +55,7 @@ async fn exchange(
         seal: acceptor.seal,
         counters: Arc::clone(&acceptor.counters),
     };
+
     // The peer must repeat the nonce in its encrypted frames, which proves that it has the key ring and is no replay.
     frames.stream.write_all(&nonce).await?;
     let peer_nonce = None; // Not known yet: the first frame carries it.
@@ -62,9 +63,11 @@ async fn exchange(
     let mut message = timeout(FIRST_FRAME_TIMEOUT, first)
         .await
         .unwrap_or(Err(StreamError::TimedOut))?;
+
     // The peer is authenticated, so the stream no longer counts towards the limit on unauthenticated streams.
     permit.mark_proven();
     acceptor.counters.streams_accepted.increment();
+
     frames.read_rest(Direction::Request, &mut message).await?;
     let mut request = message.bytes.as_slice();
     let from = decode_identity(&mut request)
@@ -73,6 +76,7 @@ async fn exchange(
     if request.len() > MAX_PULL_BYTES {
         return Err(StreamError::Malformed);
     }
+
     let (sender, response) = oneshot::channel();
     let event = GossipRequest {
         from,
@@ -81,8 +85,12 @@ async fn exchange(
         answer: sender,
     };
     drop(message.bytes); // Frees the buffer before the waits below.
-    let result = acceptor.events.send(GossipEvent::Asked(event)).await;
-    result.map_err(|_| StreamError::NoResponse)?;
+    acceptor
+        .events
+        .send(GossipEvent::Asked(event))
+        .await
+        .map_err(|_| StreamError::NoResponse)?;
+
     let response = response.await.map_err(|_| StreamError::NoResponse)?;
     if response.len() > MAX_PULL_BYTES {
         return Err(StreamError::NoResponse);

@@ -211,27 +211,34 @@ impl Channel {
         if self.is_single_node {
             return self.single_node_table(known);
         }
+
         let mut digests = [Digest::EMPTY; BUCKETS];
         for revocation in self.revocations.values() {
             let digest = &mut digests[bucket_of_hour(revocation.hour)];
             *digest = digest.toggled(revocation.digest);
         }
+
         let mut same_buckets = Buckets::NONE;
         for (bucket, known) in known.into_iter().flatten().enumerate() {
             if *known == digests[bucket] {
                 same_buckets.add(bucket);
             }
         }
+
         let revocations = self
             .revocations
             .values()
             .filter(|revocation| !same_buckets.contains(bucket_of_hour(revocation.hour)));
-        let is_log_only = |entry: &&LogEntry| matches!(entry.payload, Payload::Bare(_));
         StoredTable {
             head: self.head(),
             marks: revocations.cloned().collect(),
             same: same_buckets,
-            bare: self.log.iter().filter(is_log_only).cloned().collect(),
+            bare: self
+                .log
+                .iter()
+                .filter(|entry| matches!(entry.payload, Payload::Bare(_)))
+                .cloned()
+                .collect(),
         }
     }
 

@@ -85,10 +85,11 @@ impl Hub {
     pub fn cut(&self, a: SocketAddr, b: SocketAddr, cut: bool) {
         let mut state = self.state();
         for pair in [(a, b), (b, a)] {
-            match cut {
-                true => state.cut_links.insert(pair),
-                false => state.cut_links.remove(&pair),
-            };
+            if cut {
+                state.cut_links.insert(pair);
+            } else {
+                state.cut_links.remove(&pair);
+            }
         }
         state.sync_membership();
     }
@@ -120,6 +121,7 @@ impl HubState {
     /// Sends each node `Up` and `Down` events for the members that have become reachable or unreachable.
     fn sync_membership(&mut self) {
         self.nodes.retain(|_, node| !node.events.is_closed());
+
         let addresses: Vec<_> = self.nodes.keys().copied().collect();
         let mut overflowed = Vec::new();
         for addr in &addresses {
@@ -135,6 +137,7 @@ impl HubState {
             if node.has_left {
                 continue;
             }
+
             let mut is_delivered = true;
             node.members.retain(|origin, _| {
                 let is_up = members.contains_key(origin);
@@ -150,6 +153,7 @@ impl HubState {
                 overflowed.push(*addr);
             }
         }
+
         for addr in overflowed {
             self.nodes.remove(&addr);
         }
@@ -212,12 +216,15 @@ impl HubGossip {
             );
             return Err(PortError::Refused(problem));
         }
+
         let (reply_sender, response) = oneshot::channel();
         let timed_out = || PortError::Unknown("no response arrived in time".into());
         {
             let state = self.hub.state();
-            let target = state.nodes.get(&to.address);
-            let target = target.filter(|node| node.info.origin == to.origin);
+            let target = state
+                .nodes
+                .get(&to.address)
+                .filter(|node| node.info.origin == to.origin);
             let sender = state.nodes.get(&self.address);
             let (Some(target), Some(sender), true) = (target, sender, state.can_reach(self.address, to.address)) else {
                 // A stream notices that it cannot connect, but a datagram is simply lost.
@@ -226,6 +233,7 @@ impl HubGossip {
                     _ => timed_out(),
                 });
             };
+
             self.counters.sent.fetch_add(1, Ordering::Relaxed);
             let event = GossipEvent::Asked(GossipRequest {
                 from: to_member(&sender.info, self.address),
@@ -235,6 +243,7 @@ impl HubGossip {
             });
             target.events.try_send(event).map_err(|_| timed_out())?;
         }
+
         match timeout(time_limit, response).await {
             Ok(Ok(answer)) if answer.len() <= max_bytes => {
                 // The two nodes may have been disconnected meanwhile.

@@ -63,8 +63,9 @@ fn map_key(issuer: &str, kid: &str) -> (String, String) {
 impl KeyStore for MemoryKeys {
     fn get<'a>(&'a self, issuer: &'a str, kid: &'a str) -> BoxFuture<'a, Result<Option<String>, PortError>> {
         let keys = self.0.lock();
-        let key = keys.get(&map_key(issuer, kid));
-        let key = key.filter(|stored| Instant::now() < stored.expires_at);
+        let key = keys
+            .get(&map_key(issuer, kid))
+            .filter(|stored| Instant::now() < stored.expires_at);
         Box::pin(std::future::ready(Ok(key.map(|stored| stored.jwk.clone()))))
     }
 

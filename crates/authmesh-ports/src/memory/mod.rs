@@ -310,6 +310,7 @@ impl Cluster {
         if bytes(state) < max_bytes && count(state) < max_count {
             return;
         }
+
         let now = self.now();
         state.channels.iter_mut().for_each(|channel| channel.values.expire(now));
         while bytes(state) >= max_bytes && state.largest(Values::cached_bytes).is_some_and(Values::evict_cached) {}
@@ -644,12 +645,15 @@ impl Members for Cluster {
     fn figures(&self) -> BoxFuture<'_, Result<Vec<MemberEntry>, PortError>> {
         let now = self.now();
         ready(self.available().map(|state| {
-            let current = state.statistics.iter().filter(|(_, (_, until))| *until > now);
-            let entry = |(id, (sealed, _)): (&Vec<u8>, &(Vec<u8>, Moment))| MemberEntry {
-                id: id.clone(),
-                sealed: sealed.clone(),
-            };
-            current.map(entry).collect()
+            state
+                .statistics
+                .iter()
+                .filter(|(_, (_, until))| *until > now)
+                .map(|(id, (sealed, _))| MemberEntry {
+                    id: id.clone(),
+                    sealed: sealed.clone(),
+                })
+                .collect()
         }))
     }
 
@@ -661,11 +665,14 @@ impl Members for Cluster {
 
     fn list(&self) -> BoxFuture<'_, Result<Vec<MemberEntry>, PortError>> {
         ready(self.available().map(|state| {
-            let entry = |(id, sealed): (&Vec<u8>, &Vec<u8>)| MemberEntry {
-                id: id.clone(),
-                sealed: sealed.clone(),
-            };
-            state.members.iter().map(entry).collect()
+            state
+                .members
+                .iter()
+                .map(|(id, sealed)| MemberEntry {
+                    id: id.clone(),
+                    sealed: sealed.clone(),
+                })
+                .collect()
         }))
     }
 }

@@ -82,9 +82,11 @@ impl Reading {
     /// Whether two readings can come from a clock that was not set in between. Only the ends of their ranges count,
     /// because the `Age` of a cached response could hide a large jump.
     fn continues(&self, previous: &Self) -> bool {
-        let ends = |reading: &Self| <[Unix; 2]>::from(reading.range(self.at.boot).into_inner());
-        let was_expected = |new: &Unix| ends(previous).iter().any(|old| old.abs_diff(*new) <= MAX_SKEW_SECS);
-        ends(self).iter().any(was_expected)
+        let expected = previous.range(self.at.boot);
+        let actual = self.range(self.at.boot);
+        [actual.start(), actual.end()].into_iter().any(|new| {
+            new.abs_diff(*expected.start()) <= MAX_SKEW_SECS || new.abs_diff(*expected.end()) <= MAX_SKEW_SECS
+        })
     }
 
     /// The time that a `Date` header stands for. An HTTP cache either keeps the issuer's `Date` or writes its own, so
@@ -94,6 +96,7 @@ impl Reading {
         let nearest_end = |time: Unix| core::cmp::min_by_key(*range.start(), *range.end(), |end| end.abs_diff(time));
         let matching_end =
             |clock: &RangeInclusive<Unix>| Some(nearest_end(*clock.start())).filter(|end| agrees(clock, *end));
+
         let is_inside = range.contains(&now.wall);
         matching_end(&(now.wall..=now.wall))
             // Whoever controls Redis must not be able to turn the time back to an old `Date`.
@@ -267,6 +270,7 @@ impl Clocks {
         if let Some(summary) = self.summary.filter(|summary| summary.valid_at.matches(now)) {
             return summary;
         }
+
         let known = || self.trusted(now).filter(|(.., others)| others.issuer.is_some());
         let all_overrule = known().all(|(.., others)| others.overrule(now.wall).is_some());
         let summary = Summary {
@@ -380,9 +384,10 @@ impl Clocks {
     pub fn awaits_reading(&mut self, issuer: &str, now: Now) -> bool {
         let time = self.token_time(issuer, now);
         let reread = self.reread(issuer, now);
-        let is_pending = match time.now == now.wall {
-            true => matches!(reread, None | Some(Reread::Running)) && self.others(issuer, now).issuer.is_some(),
-            false => reread != Some(Reread::Failed) || self.is_cluster_outdated(now),
+        let is_pending = if time.now == now.wall {
+            matches!(reread, None | Some(Reread::Running)) && self.others(issuer, now).issuer.is_some()
+        } else {
+            reread != Some(Reread::Failed) || self.is_cluster_outdated(now)
         };
         is_pending && time.alternative.is_some()
     }

@@ -300,11 +300,14 @@ impl Commits {
 
     /// Whether to defer another node's statement because its origin is still committing. Counts the deferral.
     fn defer_to_origin(&mut self, now: Moment, id: &StatementId) -> bool {
-        let is_active = |at: &Moment| now.since(*at) < ACTIVE_WINDOW;
         let Some(commit) = self.pending.get_mut(id).filter(|commit| commit.foreign) else {
             return false;
         };
-        let should_defer = commit.deferrals < MAX_DEFERRALS && self.last_seen.get(&id.origin).is_some_and(is_active);
+        let should_defer = commit.deferrals < MAX_DEFERRALS
+            && self
+                .last_seen
+                .get(&id.origin)
+                .is_some_and(|at| now.since(*at) < ACTIVE_WINDOW);
         commit.deferrals += u8::from(should_defer);
         should_defer
     }
@@ -442,9 +445,10 @@ impl Commits {
                     return;
                 }
                 commit.in_flight = true;
-                match commit.foreign {
-                    true => self.foreign_in_flight += 1,
-                    false => self.own_in_flight += 1,
+                if commit.foreign {
+                    self.foreign_in_flight += 1;
+                } else {
+                    self.own_in_flight += 1;
                 }
             }
             self.actions.push_back(Action::Commit {
@@ -477,6 +481,7 @@ impl Commits {
         };
         let was_in_flight = core::mem::take(&mut commit.in_flight);
         let foreign = commit.foreign;
+
         match attempt {
             Attempt::Complete { replicas } => {
                 commit.replicas = Some(replicas);
@@ -500,6 +505,7 @@ impl Commits {
                 self.due.insert((due, id));
             }
         }
+
         if was_in_flight {
             self.end_attempt(foreign);
         }
@@ -573,10 +579,11 @@ impl Commits {
 
     fn finish_if_done(&mut self, now: Moment, id: StatementId) {
         let Some(commit) = self.pending.get(&id) else { return };
-        let (Some(replicas), true) = (commit.replicas, commit.is_stored) else {
+        let Some(replicas) = commit.replicas.filter(|_| commit.is_stored) else {
             return;
         };
         self.actions.push_back(Action::Done(id, replicas));
+
         // Remember this node's invalidations, because the revocation table would not show their loss: it does not store
         // key invalidations, and does not distinguish repeated invalidations of a tag.
         if let Some(PendingCommit {

@@ -23,6 +23,7 @@ impl Commits {
             evicted,
             actions,
         } = self;
+
         (actions.len(), pending.len(), unseen, queued).hash(hasher);
         for (id, commit) in pending {
             let PendingCommit {
@@ -46,12 +47,14 @@ impl Commits {
                 deferrals.hash(hasher);
             }
         }
+
         // These times also defer statements that have yet to arrive.
         for (origin, at) in last_seen {
             if let Some(age) = age(now, Some(*at), ACTIVE_WINDOW) {
                 (origin, age).hash(hasher);
             }
         }
+
         due.iter().for_each(|(_, id)| id.hash(hasher));
         for (at, statement) in completed {
             if let Some(age) = age(now, Some(*at), config.retention) {

@@ -55,11 +55,15 @@ impl View {
     /// present, and they must respond at the seeds' addresses. None of them may belong to a cluster, and this node must
     /// have applied all revocations that they have.
     pub(super) fn may_bootstrap(&self, now: Moment, config: &GossipConfig) -> bool {
+        let are_all_present = self.member_count() + 1 >= config.expect && self.has_met_seeds(now);
         // The last full sync with a member may have been long ago. That is safe, because the node gets a lease only
         // from recent responses.
-        let is_ready_to_bootstrap = |member: &super::view::Member| !member.joined && !member.coherent && member.synced;
-        let are_all_present = self.member_count() + 1 >= config.expect && self.has_met_seeds(now);
-        !self.awaits_cluster && are_all_present && self.members.values().all(is_ready_to_bootstrap)
+        !self.awaits_cluster
+            && are_all_present
+            && self
+                .members
+                .values()
+                .all(|member| !member.joined && !member.coherent && member.synced)
     }
 
     /// Whether this node has met all seeds, or a majority after [`SEED_TIMEOUT`]. Without the wait, new nodes that

@@ -5,7 +5,9 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use super::gone::ViewDigests;
-use super::message::{AppliedCounters, Change, PollResponse, Request, Response, State, WireStatementId, parse_bucket};
+use super::message::{
+    AppliedCounters, Change, MemberInfo, PollResponse, Request, Response, State, WireStatementId, parse_bucket,
+};
 use super::view::View;
 use super::{Action, Event, Gossip};
 use crate::ident::{CHANNELS, ChannelId, Digest, Origin, StatementId};
@@ -103,10 +105,12 @@ impl Gossip {
         if state.origin != from || self.leave_if_outdated(state) {
             return None;
         }
+
         // `state.evidence` lists ages in the order of the member's view, so it is readable only with the same members.
-        let ages = match self.view.has_same_members(&from, state.view) {
-            true => self.view.decode_ages(&state.evidence),
-            false => Vec::new(),
+        let ages = if self.view.has_same_members(&from, state.view) {
+            self.view.decode_ages(&state.evidence)
+        } else {
+            Vec::new()
         };
         // A member with this node's view knows of every removed run.
         if state.view == self.view.digests().all {
@@ -114,12 +118,14 @@ impl Gossip {
         }
         let knows_me = state.knows_you && self.view.is_after_registration(sent_at);
         self.view.clear_fetched_view_if_equal(&from, state.view);
+
         let member = self.view.get_mut(&from)?;
         member.heard_at = member.heard_at.max(sent_at);
         member.coherent = state.coherent;
         member.joined = state.joined;
         member.speaks.clone_from(&state.speaks);
         member.announced_at = sent_at;
+
         Some(PendingEvidence {
             sent_at,
             version: state.version,
@@ -157,19 +163,8 @@ impl Gossip {
         if poll_response.state.origin != from || self.leave_if_outdated(&poll_response.state) {
             return;
         }
-        // `poll_response.confirmed` has one bit for each statement of `to_confirm`.
-        let requested = to_confirm.iter().enumerate();
-        let confirmed = requested.filter(|(bit, _)| poll_response.confirmed & 1 << bit != 0);
-        let mut confirmed: Vec<_> = confirmed.map(|(_, id)| (from, *id)).collect();
-        // If the member has every statement of this node, it confirms all those that callers wait for.
-        if poll_response.state.applied_of_requester >= self.created_count {
-            confirmed = self.awaited.keys().map(|id| (from, *id)).collect();
-        }
-        // A confirmation counts only if the member's view has this node, and no member unknown to this node.
-        let is_valid = poll_response.state.knows_you && self.view.covers(&from, poll_response.state.view);
-        if !confirmed.is_empty() && is_valid {
-            self.confirm(now.boot, &confirmed);
-        }
+        self.record_confirmations(now, from, to_confirm, &poll_response);
+
         let Some(evidence) = self.on_state(sent_at, from, &poll_response.state) else {
             return;
         };
@@ -178,6 +173,7 @@ impl Gossip {
         if member.tcp_request.is_some() || !all_applied {
             return;
         }
+
         let since = member.synced_version;
         let has_full_sync = member.synced;
         let mut pending = PendingPull {
@@ -188,18 +184,21 @@ impl Gossip {
             counters: None,
             is_full_sync: since == 0,
         };
+
         // The evidence of a member does not count while its view has members that this node lacks.
         if !self.view.covers(&from, evidence.view) {
             pending.evidence = None;
             self.start_pull(pending, &Request::View);
             return;
         }
+
         // The member may have missed a removal. Forget its last fetched view, so that the next poll checks again.
         if self.view.removed.is_unaware(&from)
             && let Some(member) = self.view.get_mut(&from)
         {
             member.fetched_view_digests = None;
         }
+
         let has_all_changes = poll_response
             .changes
             .is_some_and(|changes| self.apply_changes(now, &changes, &mut pending.missing_buckets));
@@ -215,6 +214,32 @@ impl Gossip {
             self.full_sync(now.boot, pending, None, revocations);
         } else {
             self.pull_changes(pending, since);
+        }
+    }
+
+    fn record_confirmations(
+        &mut self,
+        now: Now,
+        from: Origin,
+        to_confirm: &[StatementId],
+        poll_response: &PollResponse,
+    ) {
+        // `poll_response.confirmed` has one bit for each statement of `to_confirm`.
+        let mut confirmed: Vec<_> = to_confirm
+            .iter()
+            .enumerate()
+            .filter(|(bit, _)| poll_response.confirmed & 1 << bit != 0)
+            .map(|(_, id)| (from, *id))
+            .collect();
+        // If the member has every statement of this node, it confirms all those that callers wait for.
+        if poll_response.state.applied_of_requester >= self.created_count {
+            confirmed = self.awaited.keys().map(|id| (from, *id)).collect();
+        }
+
+        // A confirmation counts only if the member's view has this node, and no member unknown to this node.
+        let is_valid = poll_response.state.knows_you && self.view.covers(&from, poll_response.state.view);
+        if !confirmed.is_empty() && is_valid {
+            self.confirm(now.boot, &confirmed);
         }
     }
 
@@ -274,31 +299,7 @@ impl Gossip {
     ) {
         let from = pending.from;
         match (core::mem::replace(&mut pending.step, PullStep::View), response) {
-            (PullStep::View, Response::View { members, gone }) => {
-                let digests = ViewDigests::from_listing(members.iter().map(|member_info| &member_info.origin), &gone);
-                for origin in &gone {
-                    self.remove_by(*origin, View::learn_gone);
-                }
-                self.view.on_member_view(&from, &members, &gone);
-                let cap = self.config.member_cap;
-                for member_info in members.iter().take(cap) {
-                    self.remove_if_earlier_run(member_info);
-                    self.view.learn_from_view(now.boot, member_info, cap);
-                }
-                self.view.await_members_known_to(&from);
-                let sender = self.view.get(&from);
-                if sender.is_some_and(|member| member.joined && member.coherent) {
-                    self.view.drop_unlisted(now.boot, &members, &self.config);
-                }
-                let lists_gone_run = members
-                    .iter()
-                    .any(|member_info| self.view.gone.contains(&member_info.origin));
-                // While the member's view keeps these digests, this node need not fetch the view again.
-                if let Some(member) = self.view.get_mut(&from) {
-                    member.fetched_view_digests = Some(digests);
-                    member.lists_gone_run = lists_gone_run;
-                }
-            }
+            (PullStep::View, Response::View { members, gone }) => self.on_view(now, from, &members, &gone),
             (
                 PullStep::Changes { since },
                 Response::Changes {
@@ -320,6 +321,7 @@ impl Gossip {
                     }
                     return;
                 }
+
                 let target = pending.evidence.as_ref().map_or(0, |evidence| evidence.version);
                 if reached < target && reached > since {
                     self.pull_changes(pending, reached);
@@ -341,6 +343,7 @@ impl Gossip {
                 if !self.receive_all(now, Some(from), &statements) {
                     return;
                 }
+
                 let is_first_page = pending.counters.is_none();
                 if is_first_page {
                     let Some(evidence) = self.on_state(sent_at, from, &state) else {
@@ -351,12 +354,14 @@ impl Gossip {
                     pending.is_full_sync = true;
                     pending.missing_buckets = differing;
                 }
+
                 // Redis does not show yet that the member's dirty channels were invalidated.
                 for channel in dirty.into_iter().filter_map(ChannelId::new) {
                     if !self.dirty.contains(&channel) {
                         self.actions.push_back(Action::InvalidateChannel(channel));
                     }
                 }
+
                 match next {
                     Some(next) => self.full_sync(now.boot, pending, Some((baseline, next)), revocations),
                     None => self.finish_pull(now, pending, revocations),
@@ -380,6 +385,36 @@ impl Gossip {
                 }
             }
             _ => self.actions.push_back(Action::Report(Event::Malformed(from))),
+        }
+    }
+
+    /// Merges the view of the member `from` into this node's.
+    fn on_view(&mut self, now: Now, from: Origin, members: &[MemberInfo], gone: &[Origin]) {
+        let digests = ViewDigests::from_listing(members.iter().map(|member_info| &member_info.origin), gone);
+        for origin in gone {
+            self.remove_by(*origin, View::learn_gone);
+        }
+        self.view.on_member_view(&from, members, gone);
+
+        let cap = self.config.member_cap;
+        for member_info in members.iter().take(cap) {
+            self.remove_if_earlier_run(member_info);
+            self.view.learn_from_view(now.boot, member_info, cap);
+        }
+        self.view.await_members_known_to(&from);
+
+        let sender = self.view.get(&from);
+        if sender.is_some_and(|member| member.joined && member.coherent) {
+            self.view.drop_unlisted(now.boot, members, &self.config);
+        }
+
+        let lists_gone_run = members
+            .iter()
+            .any(|member_info| self.view.gone.contains(&member_info.origin));
+        // While the member's view keeps these digests, this node need not fetch the view again.
+        if let Some(member) = self.view.get_mut(&from) {
+            member.fetched_view_digests = Some(digests);
+            member.lists_gone_run = lists_gone_run;
         }
     }
 
@@ -430,6 +465,7 @@ impl Gossip {
         let Some(evidence) = evidence else {
             return;
         };
+
         if let Some(mut counters) = counters {
             // This node itself knows best which statements it has made.
             counters.retain(|entry| entry.origin != self.me.origin);
@@ -438,6 +474,7 @@ impl Gossip {
             }
             self.actions.push_back(Action::Report(Event::FullSyncCompleted(from)));
         }
+
         let applied_count = self.recent.applied_count(&from);
         if applied_count > evidence.created_count.saturating_add(MAX_COUNT_LAG) {
             // Another member reported statements that this origin never made. The origin's own count is right.
@@ -445,22 +482,27 @@ impl Gossip {
             self.actions.extend(ChannelId::all().map(Action::InvalidateChannel));
             self.actions.push_back(Action::Report(Event::PhantomStatements(from)));
             if let Some(member) = self.view.get_mut(&from) {
-                (member.synced_version, member.synced) = (0, false);
+                member.synced_version = 0;
+                member.synced = false;
             }
             return;
         }
+
         self.view.await_members_known_to(&from);
         let Some(member) = self.view.get_mut(&from) else { return };
         if applied_count < evidence.created_count {
             // The member's changes do not go back to its first statement, so some statements are missing here.
-            (member.synced_version, member.synced) = (0, false);
+            member.synced_version = 0;
+            member.synced = false;
             return;
         }
+
         // Until the member knew this node, its receipts did not wait for this node, so this node may have missed
         // revocations from that time. The pull has fetched them, which is why `knows_me` is set only now.
         member.knows_me |= evidence.knows_me;
         member.synced_version = evidence.version;
         member.synced |= is_full_sync;
+
         // The member may have become coherent after the full sync. Its changes since then are applied here too.
         if member.synced && evidence.coherent {
             self.view.loaded = true;

@@ -127,9 +127,10 @@ impl View {
         let member = self.members.get(requester);
         let compares_members = member.is_some_and(|member| member.speaks.versions.contains(&COMPARES_MEMBERS));
         let lists_gone_run = member.is_some_and(|member| member.lists_gone_run);
-        match compares_members && !self.removed.is_unaware(requester) && !lists_gone_run {
-            true => digests.members,
-            false => digests.all,
+        if compares_members && !self.removed.is_unaware(requester) && !lists_gone_run {
+            digests.members
+        } else {
+            digests.all
         }
     }
 

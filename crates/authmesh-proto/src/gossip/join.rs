@@ -56,10 +56,11 @@ impl View {
         }
 
         let has_joined_member = self.members.values().any(|member| member.joined);
-        self.joined = match config.has_log {
-            true => (knows_all_members || has_joined_member) && self.loaded,
+        self.joined = if config.has_log {
+            (knows_all_members || has_joined_member) && self.loaded
+        } else {
             // The node joins an existing cluster, or bootstraps one if enough nodes have met.
-            false => has_joined_member && self.loaded || self.may_bootstrap(now, config),
+            has_joined_member && self.loaded || self.may_bootstrap(now, config)
         };
         self.loaded |= self.joined;
         if self.joined {

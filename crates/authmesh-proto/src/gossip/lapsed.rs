@@ -160,14 +160,15 @@ impl View {
             .values()
             .filter(|member| !member.was_stranger && proof_at.since(member.at) <= config.redis_limit);
         // `members` excludes this node, so `>` means that the group has dropped at least as many as it keeps.
-        match recent_drops.count() > self.members.len() {
+        if recent_drops.count() > self.members.len() {
             // This node's lease must end before the larger group drops it, which is `gone_after` plus a lease after it
             // last wrote its registration. `proof_at` can be up to `registration_life` after that write.
-            true => config
+            config
                 .gone_after
                 .saturating_add(config.lease)
-                .saturating_sub(config.registration_life),
-            false => config.redis_limit,
+                .saturating_sub(config.registration_life)
+        } else {
+            config.redis_limit
         }
     }
 

@@ -289,9 +289,10 @@ impl Request {
             Some((&EXTENDED, rest)) => wire::decode(rest)?,
             _ => wire::unframe(NO_PREFIX, bytes)?,
         };
-        match bytes.first() == Some(&request.version()) {
-            true => Ok(request),
-            false => Err(WireError::Malformed),
+        if bytes.first() == Some(&request.version()) {
+            Ok(request)
+        } else {
+            Err(WireError::Malformed)
         }
     }
 }
@@ -338,9 +339,10 @@ impl Response {
             },
             _ => wire::unframe(NO_PREFIX, bytes)?,
         };
-        match bytes.first() == Some(&response.version()) {
-            true => Ok(response),
-            false => Err(WireError::Malformed),
+        if bytes.first() == Some(&response.version()) {
+            Ok(response)
+        } else {
+            Err(WireError::Malformed)
         }
     }
 }

@@ -117,6 +117,7 @@ impl Gossip {
     pub fn new(mut config: GossipConfig, me: MemberInfo, now: Moment) -> Self {
         // Two feature flags, which are announced as if they were protocol versions.
         config.speaks.versions.extend([COMPARES_MEMBERS, FETCHES_EVIDENCE]);
+
         Self {
             recent: RecentStatements::new(config.ring_life, config.ring_cap, config.origin_cap, config.has_log),
             view: View::new(me.origin, now),
@@ -168,9 +169,10 @@ impl Gossip {
     /// member does not shorten that lease, although this node has no evidence of that member yet.
     #[must_use]
     pub fn renewed(&self, old_end: Moment, now: Moment, redis_end: Moment) -> Moment {
-        match self.forgotten() {
-            true => old_end.min(now),
-            false => old_end.max(self.coherent_until(now, redis_end)),
+        if self.forgotten() {
+            old_end.min(now)
+        } else {
+            old_end.max(self.coherent_until(now, redis_end))
         }
     }
 
@@ -221,10 +223,9 @@ impl Gossip {
 
     /// The other members of the view, each with whether SWIM reaches it, and the instant of this node's evidence of it.
     pub fn members(&self) -> impl Iterator<Item = (MemberInfo, bool, Option<Moment>)> + '_ {
-        let member = |(origin, member): (&Origin, &view::Member)| {
-            Some((self.view.member_info(origin)?, member.is_up, member.evidence))
-        };
-        self.view.iter().filter_map(member)
+        self.view
+            .iter()
+            .filter_map(|(origin, member)| Some((self.view.member_info(origin)?, member.is_up, member.evidence)))
     }
 
     /// Whether this node has joined, and polls its members.
@@ -272,9 +273,10 @@ impl Gossip {
     /// applied a statement that the log lacks.
     #[must_use]
     pub fn vouches_for(&self) -> Vec<Origin> {
-        match self.config.has_log && !self.recent.store.all_positioned() {
-            true => Vec::new(),
-            false => self.view.iter().map(|(origin, _)| *origin).collect(),
+        if self.config.has_log && !self.recent.store.all_positioned() {
+            Vec::new()
+        } else {
+            self.view.iter().map(|(origin, _)| *origin).collect()
         }
     }
 
@@ -338,9 +340,10 @@ impl Gossip {
             return Moment::NEVER;
         }
         let due = self.next_round.min(self.flush_at).min(self.next_broadcast());
-        match self.is_polling_slowly() {
-            true => due.min(self.proof_deadline()),
-            false => due,
+        if self.is_polling_slowly() {
+            due.min(self.proof_deadline())
+        } else {
+            due
         }
     }
 
@@ -414,6 +417,7 @@ impl Gossip {
             } => self.on_request(now, request_id, &from, &request, limit, revocations),
             Input::Response { exchange, response } => self.on_response(now, exchange, response.as_deref(), revocations),
         }
+
         self.tick(now);
     }
 
@@ -422,10 +426,12 @@ impl Gossip {
         if self.has_left {
             return;
         }
+
         let at = now.boot;
         if !self.relies_on_redis(at) || !self.view.changes.is_empty() {
             self.speed_up(at);
         }
+
         if at >= self.flush_at {
             self.flush(at);
         }
@@ -440,11 +446,13 @@ impl Gossip {
             self.poll_round(at);
             self.give_up_lost(at);
         }
+
         if self.view.try_join(at, &self.config) {
             self.actions.push_back(Action::Report(Event::SelfJoined));
         }
         self.report_view_changes(at);
         self.view.removed.tick(at, self.config.lease);
+
         let was_complete = core::mem::replace(&mut self.is_view_complete, self.view.is_complete(at, &self.config));
         if self.is_view_complete && !was_complete {
             self.report_confirmed(at, self.awaited_ids());
@@ -541,25 +549,27 @@ impl Gossip {
                 return false;
             }
         };
+
         // A restatement is already in force, and is only being committed again to a log that lacks it.
         if statement.id.counter == StatementId::RESTATED || self.recent.contains(&statement.id) {
             return true;
         }
+
         if let StatementBody::Revocation(revocation) = &statement.body {
             // Uses the latest of all times, because rejecting a statement for a wrong clock would make this node blind.
             // If both nodes' clocks are behind, only `not_before` has the issuer's time.
             let made_at = revocation.note.at.max(now.wall);
-            if revocation.expires
-                > made_at
-                    .max(revocation.not_before)
-                    .saturating_add(MAX_REVOCATION_LIFETIME)
-            {
+            let latest_expiry = made_at
+                .max(revocation.not_before)
+                .saturating_add(MAX_REVOCATION_LIFETIME);
+            if revocation.expires > latest_expiry {
                 self.actions
                     .push_back(Action::Report(Event::ImplausibleExpiry(statement.id)));
                 return false;
             }
             self.warn_if_clock_ahead(now, statement.id.origin, made_at);
         }
+
         match self.recent.offer(now.boot, &statement, /* is_in_log */ false) {
             OfferOutcome::New => {
                 self.actions.push_back(Action::Apply(statement));
@@ -574,8 +584,11 @@ impl Gossip {
         let seconds = made_at.saturating_sub(now.wall);
         if seconds >= CLOCK_WARNING_THRESHOLD && now.boot >= self.next_clock_warning {
             self.next_clock_warning = now.boot.plus(CLOCK_WARNING_PERIOD);
-            let name = self.view.get(&origin).map(|member| member.name.clone());
-            let name = name.unwrap_or_default();
+            let name = self
+                .view
+                .get(&origin)
+                .map(|member| member.name.clone())
+                .unwrap_or_default();
             self.actions
                 .push_back(Action::Report(Event::ClockAhead { origin, name, seconds }));
         }

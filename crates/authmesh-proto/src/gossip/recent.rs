@@ -226,15 +226,17 @@ impl RecentStatements {
 
     /// The counters of all origins, as they are sent to members.
     pub(super) fn counters(&self) -> Vec<AppliedCounters> {
-        let to_wire = |(origin, entry): (&Origin, &OriginCounters)| AppliedCounters {
-            origin: *origin,
-            channels: entry
-                .sets
-                .iter()
-                .map(|(channel, set)| (channel.number(), set.upto, set.ahead.iter().copied().collect()))
-                .collect(),
-        };
-        self.origins.iter().map(to_wire).collect()
+        self.origins
+            .iter()
+            .map(|(origin, entry)| AppliedCounters {
+                origin: *origin,
+                channels: entry
+                    .sets
+                    .iter()
+                    .map(|(channel, set)| (channel.number(), set.upto, set.ahead.iter().copied().collect()))
+                    .collect(),
+            })
+            .collect()
     }
 
     /// Adopts another member's counters, including those of statements that this node has not received. Those may have
@@ -247,6 +249,7 @@ impl RecentStatements {
                 stale_channels.extend(channels.filter_map(|(channel, ..)| ChannelId::new(*channel)));
                 continue;
             }
+
             let entry = self.origins.entry(counted.origin).or_default();
             entry.updated_at = now;
             for (channel, upto, ahead) in &counted.channels {
@@ -256,6 +259,7 @@ impl RecentStatements {
                 if *upto > MAX_COUNTER {
                     continue;
                 }
+
                 let set = entry.sets.entry(channel).or_default();
                 let mut is_missing = set.upto < *upto;
                 set.upto = set.upto.max(*upto);
@@ -272,6 +276,7 @@ impl RecentStatements {
                 }
             }
         }
+
         if !stale_channels.is_empty() {
             self.discard_changes();
         }
@@ -325,6 +330,38 @@ impl RecentStatements {
 
     /// Drops changes and statements that are too old or too many. Returns the dropped unpositioned statements.
     pub(super) fn trim(&mut self, now: Moment, is_member: impl Fn(&Origin) -> bool) -> Vec<Statement> {
+        self.trim_changes(now);
+
+        // `trim_changes` misses statements whose change was cleared, or that were positioned only after their change
+        // was dropped. If they stayed, each new member would receive them and commit them again.
+        let oldest = now.as_nanos().saturating_sub(self.retention.as_nanos() as u64);
+        self.store.remove_older(Moment::from_nanos(oldest), !self.has_log);
+
+        let mut unpositioned = Vec::new();
+        while self.store.len() > self.cap {
+            // Unpositioned statements are kept regardless of their age, so the store can still be too large.
+            let Some((statement, positioned)) = self.store.pop_first() else {
+                break;
+            };
+            if !positioned && self.has_log {
+                unpositioned.push(statement);
+            }
+            self.discard_changes();
+        }
+        self.store.reclaim();
+        self.changes.shrink_to(2 * self.changes.len());
+
+        // Counters outlive their statements, so that a late copy of a statement is still recognized as a duplicate.
+        let counter_retention = self.retention.saturating_mul(6);
+        let store = &self.store;
+        self.origins.retain(|origin, entry| {
+            now.since(entry.updated_at) <= counter_retention || store.has_origin(origin) || is_member(origin)
+        });
+        unpositioned
+    }
+
+    /// Drops the changes that are too old or too many, and the statements that are no longer needed without them.
+    fn trim_changes(&mut self, now: Moment) {
         while let Some((at, change)) = self.changes.front()
             && (now.since(*at) > self.retention || self.changes.len() > self.cap)
         {
@@ -347,30 +384,6 @@ impl RecentStatements {
             self.changes.pop_front();
             self.first += 1;
         }
-        // The loop above misses statements whose change was cleared, or that were positioned only after their change
-        // was dropped. If they stayed, each new member would receive them and commit them again.
-        let oldest = now.as_nanos().saturating_sub(self.retention.as_nanos() as u64);
-        self.store.remove_older(Moment::from_nanos(oldest), !self.has_log);
-        let mut unpositioned = Vec::new();
-        while self.store.len() > self.cap {
-            // Unpositioned statements are kept regardless of their age, so the store can still be too large.
-            let Some((statement, positioned)) = self.store.pop_first() else {
-                break;
-            };
-            if !positioned && self.has_log {
-                unpositioned.push(statement);
-            }
-            self.discard_changes();
-        }
-        self.store.reclaim();
-        self.changes.shrink_to(2 * self.changes.len());
-        // Counters outlive their statements, so that a late copy of a statement is still recognized as a duplicate.
-        let counter_retention = self.retention.saturating_mul(6);
-        let store = &self.store;
-        self.origins.retain(|origin, entry| {
-            now.since(entry.updated_at) <= counter_retention || store.has_origin(origin) || is_member(origin)
-        });
-        unpositioned
     }
 }
 

@@ -91,10 +91,11 @@ impl View {
         // Once its `gone` list is full, a member no longer adds runs that it never had in its view. It is then enough
         // that the removed run is not in that member's view.
         let is_full = gone.len() >= self.gone.cap;
-        let knows_of_removal = |origin: &Origin| {
-            gone.contains(origin) || is_full && !members.iter().any(|member| member.origin == *origin)
-        };
-        if self.removed.origins.iter().all(knows_of_removal) {
+        let knows_all_removals =
+            self.removed.origins.iter().all(|origin| {
+                gone.contains(origin) || is_full && !members.iter().any(|member| member.origin == *origin)
+            });
+        if knows_all_removals {
             self.removed.clear_unaware(member);
         }
     }

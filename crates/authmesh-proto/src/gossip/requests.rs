@@ -39,6 +39,7 @@ impl Gossip {
             self.view.add_member(now.boot, from, self.config.member_cap);
             self.view.record_request(now.boot, &from.origin);
         }
+
         let response = match request {
             Request::Poll(poll) => Response::Poll(self.respond_to_poll(now, from.origin, &poll, limit)),
             Request::Changes { since, counters } => self.respond_with_changes(from.origin, since, &counters, limit),
@@ -53,6 +54,7 @@ impl Gossip {
                 Response::View { members, gone }
             }
         };
+
         let response = response.encode();
         if response.len() <= limit {
             self.actions.push_back(Action::Respond { request_id, response });
@@ -79,10 +81,7 @@ impl Gossip {
                 let age = now.since(at).as_nanos().div_ceil(1_000_000);
                 u32::try_from(age).ok()
             }),
-            evidence: match with_evidence {
-                true => self.view.ages(now),
-                false => Vec::new(),
-            },
+            evidence: if with_evidence { self.view.ages(now) } else { Vec::new() },
             speaks,
         }
     }
@@ -93,24 +92,15 @@ impl Gossip {
         if poll.evidence {
             self.speed_up(now.boot);
         }
-        // Bit n says that this node has applied the nth statement in `poll.confirm`.
-        let mut confirmed = 0;
-        for (bit, (channel, counter)) in poll.confirm.iter().enumerate().take(MAX_CONFIRM) {
-            let id = ChannelId::new(*channel).map(|channel| StatementId {
-                origin: from,
-                channel,
-                counter: *counter,
-            });
-            if id.is_some_and(|id| self.recent.contains(&id)) {
-                confirmed |= 1 << bit;
-            }
-        }
+        let confirmed = self.confirmation_bits(from, poll);
+
         let state = self.state(now, from, poll.evidence);
         // Each age in `evidence` and each supported wire format takes one byte, and a statement kind at most three.
         let overhead =
             RESPONSE_OVERHEAD_BYTES + state.evidence.len() + state.speaks.versions.len() + 3 * state.speaks.kinds.len();
         let mut space = limit.saturating_sub(overhead);
         let changes = self.changes_within(from, poll.since, &mut space);
+
         let mut statements = Vec::new();
         for change in changes.iter().flatten() {
             let Change::Statement(id) = change else { continue };
@@ -123,12 +113,29 @@ impl Gossip {
             space -= statement.len() + LENGTH_BYTES;
             statements.push(statement.to_vec());
         }
+
         PollResponse {
             state,
             changes,
             statements,
             confirmed,
         }
+    }
+
+    /// Bit n says that this node has applied the nth statement in `poll.confirm`.
+    fn confirmation_bits(&self, from: Origin, poll: &Poll) -> u64 {
+        let mut confirmed = 0;
+        for (bit, (channel, counter)) in poll.confirm.iter().enumerate().take(MAX_CONFIRM) {
+            let id = ChannelId::new(*channel).map(|channel| StatementId {
+                origin: from,
+                channel,
+                counter: *counter,
+            });
+            if id.is_some_and(|id| self.recent.contains(&id)) {
+                confirmed |= 1 << bit;
+            }
+        }
+        confirmed
     }
 
     /// The changes after `since`, or `None` unless all of them fit into `space`.
@@ -161,6 +168,7 @@ impl Gossip {
                 statements: Vec::new(),
             };
         };
+
         let mut changes = Vec::new();
         let mut statements = Vec::new();
         let mut reached = self.recent.version();
@@ -173,6 +181,7 @@ impl Gossip {
             if is_created_by(&change, requester) || id.is_some_and(|id| applied.contains(&id)) {
                 continue;
             }
+
             let statement = id.and_then(|id| self.recent.statement(&id));
             let size = MAX_CHANGE_BYTES + statement.map_or(0, |statement| statement.len() + LENGTH_BYTES);
             if size > space {
@@ -183,6 +192,7 @@ impl Gossip {
             changes.push(change);
             statements.extend(statement.map(<[u8]>::to_vec));
         }
+
         Response::Changes {
             reached,
             changes: Some(changes),
@@ -205,22 +215,18 @@ impl Gossip {
     ) -> Response {
         let applied = RequesterCounters::new(counters);
         let mut space = limit.min(PAGE_BYTES).saturating_sub(RESPONSE_OVERHEAD_BYTES);
+
         let is_first_page = after.is_none();
         let mut my_counters = Vec::new();
         let mut differing = Vec::new();
         if is_first_page {
             my_counters = self.recent.counters();
-            for channel in ChannelId::all() {
-                for (bucket, digest) in revocations.digests(channel).into_iter().enumerate() {
-                    if digests.get(channel.index() * BUCKETS + bucket) != Some(&digest) {
-                        differing.push((channel.number(), bucket as u8));
-                    }
-                }
-            }
+            differing = Self::differing_buckets(digests, revocations);
             // Upper estimates of the encoded sizes.
             let counter_bytes: usize = my_counters.iter().map(|entry| 20 + 20 * entry.channels.len()).sum();
             space = space.saturating_sub(counter_bytes + 2 * differing.len());
         }
+
         let mut statements = Vec::new();
         let mut next = None;
         let mut last = after;
@@ -235,6 +241,7 @@ impl Gossip {
             }
             last = Some(id.into());
         }
+
         Response::FullSync {
             state: self.state(now, requester, true),
             counters: my_counters,
@@ -244,6 +251,19 @@ impl Gossip {
             // Channels in which this node has invalidated all cached values, without having committed that to Redis.
             dirty: self.dirty.iter().map(|channel| channel.number()).collect(),
         }
+    }
+
+    /// The buckets (channel, bucket) whose digest differs from the requester's.
+    fn differing_buckets(digests: &[Digest], revocations: &RevocationTable) -> Vec<(u8, u8)> {
+        let mut differing = Vec::new();
+        for channel in ChannelId::all() {
+            for (bucket, digest) in revocations.digests(channel).into_iter().enumerate() {
+                if digests.get(channel.index() * BUCKETS + bucket) != Some(&digest) {
+                    differing.push((channel.number(), bucket as u8));
+                }
+            }
+        }
+        differing
     }
 
     /// One page of the revocations in the requested buckets, each given as (channel, bucket, the requester's digest).
@@ -265,6 +285,7 @@ impl Gossip {
                 after = None;
                 continue;
             }
+
             for revocation in revocations.of_bucket(channel, number, after.take()) {
                 if page.len() >= MAX_PAGE_REVOCATIONS {
                     let last = page.last().map(|revocation: &Revocation| revocation.key);
@@ -276,6 +297,7 @@ impl Gossip {
                 page.push(revocation);
             }
         }
+
         Response::Buckets {
             revocations: page,
             next: None,

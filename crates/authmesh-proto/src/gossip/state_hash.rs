@@ -59,6 +59,7 @@ impl Gossip {
             has_left,
             next_clock_warning: _,
         } = self;
+
         actions.len().hash(hasher);
         if config.period == Duration::MAX {
             // This node never polls, so only the revocations and invalidations that it has applied affect its behavior.
@@ -69,6 +70,7 @@ impl Gossip {
             }
             return;
         }
+
         recent.hash_state(now, hasher);
         view.hash_state(now, config, recent.has_gaps(), hasher);
         polls.len().hash(hasher);
@@ -79,6 +81,7 @@ impl Gossip {
         for pending in pulls.values() {
             pending.hash_state(now, hasher);
         }
+
         (awaited, unsent, created_count, dirty, is_view_complete, has_left).hash(hasher);
         (*flush_at != Moment::NEVER).hash(hasher);
         (flush_at.since(now), last_flush.plus(BATCH_DELAY).since(now)).hash(hasher);
@@ -99,6 +102,7 @@ impl PendingPull {
             is_full_sync,
         } = self;
         (from, missing_buckets, counters, is_full_sync).hash(hasher);
+
         evidence.is_some().hash(hasher);
         if let Some(evidence) = evidence {
             let PendingEvidence {
@@ -114,6 +118,7 @@ impl PendingPull {
             (now.since(*sent_at), version, created_count, ages).hash(hasher);
             (redis_age, coherent, view, knows_me).hash(hasher);
         }
+
         match step {
             PullStep::View => 0_u8.hash(hasher),
             PullStep::Changes { since } => (1_u8, since).hash(hasher),
@@ -151,6 +156,7 @@ impl View {
             registrations_read_at,
             seeds,
         } = self;
+
         let lease = config.lease;
         let has_joined = *joined;
         members.len().hash(hasher);
@@ -180,6 +186,7 @@ impl View {
                 lists_gone_run,
                 next_poll,
             } = member;
+
             (origin, address, name, is_up, was_renewed, knows_me, lists_gone_run).hash(hasher);
             (!knows_me).then_some((knew_me, is_latecomer)).hash(hasher);
             if config.gone_after != Duration::MAX {
@@ -195,6 +202,7 @@ impl View {
                 tcp_request.is_some(),
             )
                 .hash(hasher);
+
             // Only a node that has not joined yet uses these.
             (!has_joined).then_some((coherent, joined)).hash(hasher);
             // After joining, `completed_at` is only compared with the time when a gap in the counters was noticed. It
@@ -205,6 +213,7 @@ impl View {
             }
             next_poll.since(now).hash(hasher);
         }
+
         removed.hash_state(now).hash(hasher);
         (&gone.origins, changes.len(), forgotten, joined, is_known_to_all, loaded).hash(hasher);
         let redis_limit = zero_if_unlimited(config.redis_limit);
@@ -216,11 +225,13 @@ impl View {
             )
                 .hash(hasher);
         }
+
         let max_idle = config.gone_after.saturating_add(lease);
         age(now, *reregistered_at, zero_if_unlimited(max_idle)).hash(hasher);
         (has_lost_registration, age(now, *known_at, redis_limit)).hash(hasher);
         let join_seeds = seeds.as_ref().filter(|_| !has_joined);
         join_seeds.map(|seeds| (seeds.resolved, &seeds.addresses)).hash(hasher);
+
         (newest_proof.is_some(), age(now, *newest_proof, redis_limit.max(lease))).hash(hasher);
         age(now, *own_proof, lease).hash(hasher);
         let registration_age = age(now, *registered_at, zero_if_unlimited(config.registration_life));
@@ -258,6 +269,7 @@ impl RecentStatements {
             invalidation_ids,
             ids_by_age: _,
         } = self;
+
         (first, changes.len(), buckets, invalidation_ids).hash(hasher);
         for (at, change) in changes {
             (self.if_trimming(now.since(*at)), change).hash(hasher);
@@ -265,6 +277,7 @@ impl RecentStatements {
         for id in store.ids() {
             id.hash(hasher);
         }
+
         for (origin, entry) in origins {
             let age = self.if_trimming(now.since(entry.updated_at));
             (origin, age, entry.has_skipped, entry.sets.len()).hash(hasher);

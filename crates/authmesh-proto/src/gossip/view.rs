@@ -229,6 +229,7 @@ impl View {
         if member_info.origin == self.me || self.gone.contains(&member_info.origin) {
             return false;
         }
+
         if let Some(member) = self.members.get_mut(&member_info.origin) {
             if !member_info.address.is_empty() {
                 member.address.clone_from(&member_info.address);
@@ -240,6 +241,7 @@ impl View {
             }
             return true;
         }
+
         if self.members.len() + 1 >= max_members {
             return false;
         }
@@ -303,6 +305,7 @@ impl View {
     ) {
         let previous_read_at = self.registrations_read_at.filter(|at| self.is_after_registration(*at));
         let listed_origins: BTreeSet<Origin> = list.iter().map(|registered| registered.info.origin).collect();
+
         for registered in list {
             let origin = registered.info.origin;
             let has_changed = registered.was_renewed;
@@ -315,6 +318,7 @@ impl View {
             if !self.add_member(now, &registered.info, config.member_cap) {
                 continue;
             }
+
             if let Some(member) = self.members.get_mut(&origin) {
                 let written_at = subtract_age(sent_at, unchanged_for);
                 member.last_active = member.last_active.max(written_at.unwrap_or_default());
@@ -326,6 +330,7 @@ impl View {
                 member.knows_me |= registered.knows_me && is_recent || registered.info.address.is_empty();
             }
         }
+
         self.registrations_read_at = self.registrations_read_at.max(Some(sent_at));
         // Without a fresh Redis proof, the list may be stale, and does not show that a member has stopped renewing.
         let has_fresh_proof = self.own_proof.is_some_and(|at| now.since(at) < config.lease);
@@ -416,6 +421,7 @@ impl View {
             let nanos = now.as_nanos().saturating_sub(at.as_nanos());
             u8::try_from(nanos.div_ceil(AGE_STEP_NANOS)).unwrap_or(u8::MAX)
         };
+
         let before = self.members.range(..self.me);
         let after = self.members.range(self.me..);
         before.map(age).chain([0]).chain(after.map(age)).collect()
@@ -449,8 +455,10 @@ impl View {
     /// revocation. Once the newest Redis proof is too old for a gossip lease, this is uncertain: the rest of the
     /// cluster may have dropped this node and all members that it knows.
     pub(super) fn is_complete(&self, now: Moment, config: &GossipConfig) -> bool {
-        let is_within_limit = |at: Moment| now.since(at) <= self.gossip_only_limit(at, config);
-        let is_proof_recent = !config.has_log || self.newest_proof.is_some_and(is_within_limit);
+        let is_proof_recent = !config.has_log
+            || self
+                .newest_proof
+                .is_some_and(|at| now.since(at) <= self.gossip_only_limit(at, config));
         self.joined && !self.forgotten && is_proof_recent && self.removed.have_leases_ended()
     }
 
@@ -459,16 +467,19 @@ impl View {
         if !self.joined || self.forgotten {
             return Moment::ORIGIN;
         }
+
         let mut evidence: Vec<Option<Moment>> = self.members.values().map(|member| member.evidence).collect();
         if !config.has_log {
             // Redis is not configured, so the lease needs evidence of every member. A lone node always has a lease.
             let oldest = evidence.iter().min().copied().unwrap_or(Some(now));
             return oldest.map_or(Moment::ORIGIN, |at| at.plus(config.lease));
         }
+
         // With Redis configured, a lone node gets no gossip lease: other nodes may have joined and dropped it.
-        let (Some(proof_at), false) = (self.newest_proof, evidence.is_empty()) else {
+        let Some(proof_at) = self.newest_proof.filter(|_| !evidence.is_empty()) else {
             return Moment::ORIGIN;
         };
+
         // A lease follows from evidence of every member, or from evidence of a majority (counting this node) together
         // with a Redis proof. In each case it counts from the oldest of these instants.
         let all_members_at = evidence.iter().min().copied().flatten();

@@ -34,6 +34,7 @@ impl<K: PartialEq + ?Sized> KnownGenerations<'_, K> {
             let (generation, keys) = jwks?;
             (generation >= newest && keys == fetched).then_some(generation)
         };
+
         // If two nodes whose clocks differ each gave the same keys a new generation, they would keep making each other
         // call the issuer.
         let shared = if_reusable(self.from_l2).max(if_reusable(self.skewed));

@@ -250,9 +250,11 @@ impl KeyMachine {
         if self.in_progress.is_some() {
             return Moment::NEVER;
         }
-        let mut due = match self.is_on_demand() {
-            true => Moment::NEVER,
-            false => self.refresh_at,
+
+        let mut due = if self.is_on_demand() {
+            Moment::NEVER
+        } else {
+            self.refresh_at
         };
         if let Some(at) = self.confirm_at {
             due = due.min(at);
@@ -260,8 +262,10 @@ impl KeyMachine {
         if self.announced_generation > self.generation {
             due = due.min(self.catch_up_at);
         }
-        let due = due.min(self.replaced_key_check_at());
-        let due = due.max(self.retry_at).max(self.min_interval_ends_at);
+        let due = due
+            .min(self.replaced_key_check_at())
+            .max(self.retry_at)
+            .max(self.min_interval_ends_at);
         self.planned.map_or(due, |(at, _)| due.min(at))
     }
 
@@ -276,6 +280,7 @@ impl KeyMachine {
         if now < self.retry_at.max(self.min_interval_ends_at) {
             return None;
         }
+
         if self.announced_generation > self.generation && now >= self.catch_up_at {
             match self.budget.take(now) {
                 Ok(()) => {
@@ -287,6 +292,7 @@ impl KeyMachine {
                 Err(wait) => self.catch_up_at = now.plus(wait),
             }
         }
+
         if self.fetched_at.is_none() {
             return Some(self.begin(RefreshReason::Cold));
         }
@@ -296,6 +302,7 @@ impl KeyMachine {
         if self.confirm_at.is_some_and(|at| now >= at) {
             return Some(self.begin(RefreshReason::Confirm));
         }
+
         if now < self.replaced_key_check_at() {
             return None;
         }
@@ -470,36 +477,13 @@ impl KeyMachine {
                     self.confirm_at = Some(now.plus(fraction(limit / 10 * 9, jitter)));
                 }
             }
-            RefreshOutcome::Failed { retry_after } => {
-                if let Some(refresh) = refresh.filter(|refresh| refresh.reason == RefreshReason::UnknownKid) {
-                    // Each attempt costs one unit of the budget. `want_kid` has already paid for the first.
-                    for _ in 1..refresh.attempts {
-                        let _ = self.budget.take_leaving(self.policy.reserve, now);
-                    }
-                }
-                // Otherwise the retries would use up the budget for unknown kids.
-                self.signature_failed_at = None;
-                self.failed_at = Some(now);
-                let wait = self.policy.backoff(self.consecutive_failures, jitter);
-                self.consecutive_failures = self.consecutive_failures.saturating_add(1);
-                let requested_wait = retry_after.unwrap_or_default().min(self.policy.backoff_ceiling);
-                self.retry_at = now.plus(wait.max(requested_wait));
-                self.may_skip_backoff = retry_after.is_none();
-            }
+            RefreshOutcome::Failed { retry_after } => self.record_failure(now, refresh, retry_after, jitter),
             RefreshOutcome::Skipped { retry_after, by_budget } => {
                 self.refund(refresh);
-                // `retry_after` may be zero because of clock skew between nodes, so a minimum wait applies.
-                let min_wait = self.policy.backoff_floor / 8;
-                let until = now.plus(retry_after.max(min_wait).min(self.policy.backoff_ceiling));
-                if by_budget {
-                    self.budget_refills_at = until;
-                } else {
-                    // Failures of other nodes count too. Otherwise each node would begin its own backoff.
-                    self.consecutive_failures = self.consecutive_failures.saturating_add(1);
-                    self.retry_at = until;
-                }
+                self.record_skip(now, retry_after, by_budget);
             }
         }
+
         if self.consecutive_failures > 0 && self.fetched_at.is_some() {
             // A failure is a problem of the node until a refresh succeeds, and the next periodic one may be hours away.
             self.confirm_at = Some(self.retry_at);
@@ -507,6 +491,43 @@ impl KeyMachine {
         if self.announced_generation > self.generation {
             // The refresh did not bring the announced generation. The next attempt must wait.
             self.catch_up_at = self.catch_up_at.max(now.plus(self.policy.backoff(0, jitter)));
+        }
+    }
+
+    fn record_failure(
+        &mut self,
+        now: Moment,
+        refresh: Option<RefreshRequest>,
+        retry_after: Option<Duration>,
+        jitter: u32,
+    ) {
+        if let Some(refresh) = refresh.filter(|refresh| refresh.reason == RefreshReason::UnknownKid) {
+            // Each attempt costs one unit of the budget. `want_kid` has already paid for the first.
+            for _ in 1..refresh.attempts {
+                let _ = self.budget.take_leaving(self.policy.reserve, now);
+            }
+        }
+        // Otherwise the retries would use up the budget for unknown kids.
+        self.signature_failed_at = None;
+
+        self.failed_at = Some(now);
+        let wait = self.policy.backoff(self.consecutive_failures, jitter);
+        self.consecutive_failures = self.consecutive_failures.saturating_add(1);
+        let requested_wait = retry_after.unwrap_or_default().min(self.policy.backoff_ceiling);
+        self.retry_at = now.plus(wait.max(requested_wait));
+        self.may_skip_backoff = retry_after.is_none();
+    }
+
+    fn record_skip(&mut self, now: Moment, retry_after: Duration, by_budget: bool) {
+        // `retry_after` may be zero because of clock skew between nodes, so a minimum wait applies.
+        let min_wait = self.policy.backoff_floor / 8;
+        let until = now.plus(retry_after.max(min_wait).min(self.policy.backoff_ceiling));
+        if by_budget {
+            self.budget_refills_at = until;
+        } else {
+            // Failures of other nodes count too. Otherwise each node would begin its own backoff.
+            self.consecutive_failures = self.consecutive_failures.saturating_add(1);
+            self.retry_at = until;
         }
     }
 

@@ -103,16 +103,21 @@ impl Slice {
     /// come with outdated L2 values. That is the case if the last entry before this slice is far older than the
     /// watermark, and no epoch or L2 generation has begun since, which would already have invalidated those values.
     pub(super) fn is_from_restored_log(&self, watermark: &Position) -> bool {
-        let starts_generation =
-            |entry: &OpenedEntry| !matches!(entry.payload, OpenedPayload::Statement(_) | OpenedPayload::Refused(_));
         let head_place = self.head.map(|head| head.place());
         let (last_old_position, is_same_generation) = match self.entries.first() {
             Some(first) => (first.head.previous, Some(first.head.place()) == head_place),
             None => (self.head.map(|head| head.position), true),
         };
+
         let is_old = last_old_position
             .is_some_and(|last| last.id.millis.saturating_add(RESTORED_LOG_AGE_MS) < watermark.id.millis);
-        is_old && is_same_generation && !self.entries.iter().any(starts_generation)
+        // Any other kind of entry starts a new L2 generation.
+        is_old
+            && is_same_generation
+            && self
+                .entries
+                .iter()
+                .all(|entry| matches!(entry.payload, OpenedPayload::Statement(_) | OpenedPayload::Refused(_)))
     }
 }
 

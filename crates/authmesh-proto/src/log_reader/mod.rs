@@ -101,8 +101,11 @@ impl LogReader {
     /// Whether this node waits for logs, and a read has confirmed that one of them does not exist.
     #[must_use]
     pub fn lacks_logs(&self) -> bool {
-        let lacks_log = |channel: &ChannelState| channel.watermark.is_none() && channel.has_log == Some(false);
-        self.awaits_logs && self.channels.iter().any(lacks_log)
+        self.awaits_logs
+            && self
+                .channels
+                .iter()
+                .any(|channel| channel.watermark.is_none() && channel.has_log == Some(false))
     }
 
     /// The log reader's periods.
@@ -193,9 +196,10 @@ impl LogReader {
     /// When to call [`LogReader::tick`] next.
     #[must_use]
     pub fn poll_timeout(&self) -> Moment {
-        let heads_due = match self.heads_in_flight {
-            true => Moment::NEVER,
-            false => self.next_heads,
+        let heads_due = if self.heads_in_flight {
+            Moment::NEVER
+        } else {
+            self.next_heads
         };
         let repairs_due = self.channels.iter().filter_map(|channel| channel.due(&self.config));
         repairs_due.fold(heads_due, Ord::min)
@@ -211,9 +215,9 @@ impl LogReader {
     /// Whether a channel is being repaired, or revocations that its table lacks may not be written yet.
     #[must_use]
     pub fn is_repairing(&self) -> bool {
-        let has_repair = |channel: &ChannelState| channel.recommits > 0 || channel.reload_at.is_some();
-        let mut channels = self.ids().zip(&self.channels);
-        channels.any(|(id, channel)| self.settled(id).is_none() || has_repair(channel))
+        self.ids()
+            .zip(&self.channels)
+            .any(|(id, channel)| self.settled(id).is_none() || channel.recommits > 0 || channel.reload_at.is_some())
     }
 
     /// The next action. Call it until it returns `None`.
@@ -313,31 +317,16 @@ impl LogReader {
             self.on_lost_writes(now, id, None);
             return;
         };
-        let is_watermark = |entry: &OpenedEntry| entry.head.position == watermark.position;
-        let watermark_index = slice.entries.iter().position(is_watermark);
+
         if head.incarnation != watermark.incarnation {
-            // If the log is back in an earlier epoch, the start of the later epoch is among the lost writes. Each new
-            // epoch increments the L2 generation, so a lower L2 generation also shows a loss, unless the log was
-            // recreated and counts from 0 again. A later epoch has repaired the loss, even if lost log-only entries had
-            // raised the L2 generation further.
-            let begins_by_watermark = slice.first.is_some_and(|first| first.id <= watermark.position.id);
-            let is_rolled_back = head.generation < watermark.generation && begins_by_watermark && !slice.starts_epoch();
-            if is_rolled_back || channel.has_followed(head.incarnation) {
-                self.on_lost_writes(now, id, Some(head.incarnation));
-            } else {
-                // A missing watermark shows a loss, unless the log was merely trimmed past it. A trimmed log begins
-                // after the watermark, with an entry that has a predecessor.
-                let is_new_log = slice.entries.first().is_none_or(|entry| entry.head.previous.is_none());
-                let has_loss = watermark_index.is_none() && (is_new_log || begins_by_watermark);
-                if has_loss && slice.is_from_restored_log(&watermark.position) {
-                    // An older log is back, for example from a backup. L2 has values that the later log invalidated.
-                    self.on_lost_writes(now, id, Some(head.incarnation));
-                } else {
-                    self.load(id, LoadPurpose::Adopt { has_loss });
-                }
-            }
+            self.on_other_epoch(now, id, &slice, &head, &watermark);
             return;
         }
+
+        let watermark_index = slice
+            .entries
+            .iter()
+            .position(|entry| entry.head.position == watermark.position);
         match watermark_index {
             Some(index) => {
                 for entry in slice.entries.into_iter().skip(index + 1) {
@@ -360,6 +349,35 @@ impl LogReader {
                 self.load(id, LoadPurpose::Reload)
             }
             None => self.on_lost_writes(now, id, Some(head.incarnation)),
+        }
+    }
+
+    /// Handles a log whose `head` is in another epoch than this node's `watermark`.
+    fn on_other_epoch(&mut self, now: Moment, id: ChannelId, slice: &Slice, head: &Head, watermark: &Head) {
+        // If the log is back in an earlier epoch, the start of the later epoch is among the lost writes. Each new
+        // epoch increments the L2 generation, so a lower L2 generation also shows a loss, unless the log was
+        // recreated and counts from 0 again. A later epoch has repaired the loss, even if lost log-only entries had
+        // raised the L2 generation further.
+        let begins_by_watermark = slice.first.is_some_and(|first| first.id <= watermark.position.id);
+        let is_rolled_back = head.generation < watermark.generation && begins_by_watermark && !slice.starts_epoch();
+        if is_rolled_back || self.channels[id.index()].has_followed(head.incarnation) {
+            self.on_lost_writes(now, id, Some(head.incarnation));
+            return;
+        }
+
+        // A missing watermark shows a loss, unless the log was merely trimmed past it. A trimmed log begins
+        // after the watermark, with an entry that has a predecessor.
+        let has_watermark = slice
+            .entries
+            .iter()
+            .any(|entry| entry.head.position == watermark.position);
+        let is_new_log = slice.entries.first().is_none_or(|entry| entry.head.previous.is_none());
+        let has_loss = !has_watermark && (is_new_log || begins_by_watermark);
+        if has_loss && slice.is_from_restored_log(&watermark.position) {
+            // An older log is back, for example from a backup. L2 has values that the later log invalidated.
+            self.on_lost_writes(now, id, Some(head.incarnation));
+        } else {
+            self.load(id, LoadPurpose::Adopt { has_loss });
         }
     }
 
@@ -390,16 +408,19 @@ impl LogReader {
         let Some(head) = head else {
             channel.reload_at = channel.reload_at.map(|_| now.plus(self.config.mint_period));
             // Waits longer after an unreadable entry: the condition may last, and a table can be large.
-            let wait = match channel.has_unreadable_entry {
-                true => self.config.watermark_period,
-                false => self.config.retry_period,
+            let wait = if channel.has_unreadable_entry {
+                self.config.watermark_period
+            } else {
+                self.config.retry_period
             };
             return channel.retry_after(now, wait);
         };
+
         channel.has_log = Some(head.is_some());
         if self.awaits_logs && head.is_none() && channel.watermark.is_none() {
             return channel.retry_after(now, self.config.watermark_period);
         }
+
         let purpose = match (purpose, head) {
             // The log is still in the epoch that lost writes.
             (LoadPurpose::BeforeNewEpoch { epoch, .. }, Some(head)) if epoch == Some(head.incarnation) => purpose,
@@ -418,7 +439,14 @@ impl LogReader {
             }
             (purpose, _) => purpose,
         };
+
         channel.has_read_table = true;
+        self.finish_load(now, id, sent_at, purpose, head);
+    }
+
+    /// Takes the step for which the table was loaded. `head` is `None` if the channel has no log.
+    fn finish_load(&mut self, now: Moment, id: ChannelId, sent_at: Moment, purpose: LoadPurpose, head: Option<Head>) {
+        let channel = &mut self.channels[id.index()];
         match (purpose, head) {
             (LoadPurpose::WriteBack, _) => {
                 channel.await_next_epoch(now, &self.config);
@@ -442,6 +470,7 @@ impl LogReader {
                         self.actions.push_back(Action::Report(Event::Adopted(id)))
                     }
                 }
+
                 // The table may lack revocations even if this node is new, because it has loaded its disk snapshot.
                 let recommit = self.channels[id.index()].recommit(id);
                 self.actions.push_back(recommit);
@@ -532,6 +561,7 @@ impl LogReader {
                 }
                 channel.has_unreadable_entry = true;
                 channel.retry_after(now, self.config.watermark_period);
+
                 // A new epoch lets the log reader skip an unreadable entry. An unknown kind needs an upgrade instead.
                 let is_unknown_kind = matches!(reason, Refused::Statement(StatementError::UnknownKind(_)));
                 if !is_unknown_kind && self.may_start_epoch(now, id) {
@@ -553,6 +583,7 @@ impl LogReader {
             OpenedPayload::Statement(statement) => self.push_apply(statement, &entry.head),
             OpenedPayload::NewEpoch | OpenedPayload::Nothing => {}
         }
+
         self.channels[id.index()].advance(now, entry.head);
         true
     }

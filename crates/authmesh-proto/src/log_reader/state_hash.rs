@@ -28,17 +28,20 @@ impl LogReader {
             heads_in_flight,
             awaits_logs,
         } = self;
+
         (actions.len(), ms_until(now, *next_heads), heads_in_flight, awaits_logs).hash(hasher);
         for (id, channel) in self.ids().zip(channels) {
-            let channel_reads = reads
+            let send_times: Vec<Moment> = reads
                 .iter()
-                .filter(|(target, _)| target.is_none_or(|target| target == id));
-            let send_times: Vec<Moment> = channel_reads.map(|(_, sent_at)| *sent_at).collect();
+                .filter(|(target, _)| target.is_none_or(|target| target == id))
+                .map(|(_, sent_at)| *sent_at)
+                .collect();
             // Counts the reads that were sent before `recent[index]` was applied.
             let reads_before = |index: usize| match channel.recent.get(index) {
                 Some((_, applied_at)) => send_times.iter().filter(|sent_at| applied_at >= sent_at).count(),
                 None => 0,
             };
+
             for (index, (position, _)) in channel.recent.iter().enumerate() {
                 // A read that was sent before the next position was applied may still return this one as the head.
                 let read_count = reads_before(index + 1);
@@ -73,12 +76,14 @@ impl ChannelState {
             recommit_failed,
             reload_at,
         } = self;
+
         watermark.map(|head| (head.place(), head.position)).hash(hasher);
         past_epochs.hash(hasher);
         match phase {
             Phase::Suspect { due } => ms_until(now, *due).hash(hasher),
             phase => phase.hash(hasher),
         }
+
         (proven_at.is_some(), age(now, *proven_at, config.lease)).hash(hasher);
         ms_until(now, *next_repair).hash(hasher);
         ms_until(now, self.next_epoch_start(config)).hash(hasher);

@@ -118,25 +118,9 @@ impl<S: SafetyRules> NodeMachine<S> {
         if matches!(result, Some(CallResult::LogOnly)) {
             self.raise_flag(now, SafetyRule::FlagOpenSlots);
         }
+
         match (purpose, result) {
-            (CallPurpose::Heads, result) => {
-                let is_rejected = matches!(result, Some(CallResult::Heads(None)));
-                if is_rejected {
-                    // Redis returned an error, so it is up and may have revocations. The node must load them first.
-                    self.expect_revocations();
-                }
-                self.on_heads_call_ended(now, result.is_some(), shared);
-                let heads = match result {
-                    Some(CallResult::Heads(Some(Heads { heads, registered }))) => {
-                        // The same call also reports whether this node's registration exists.
-                        self.on_registration_checked(now, sent_at, registered);
-                        Some(heads)
-                    }
-                    _ => None,
-                };
-                self.notify_log_reader(log_reader::Input::Heads(sent_at, heads));
-                self.catch_up_after_writers(sent_at);
-            }
+            (CallPurpose::Heads, result) => self.on_heads_result(now, sent_at, result, shared),
             (CallPurpose::ReadLog(channel), result) => {
                 let slice = match result {
                     Some(CallResult::Log(slice)) => Some(slice),
@@ -196,6 +180,26 @@ impl<S: SafetyRules> NodeMachine<S> {
             (CallPurpose::RemoveRegistration, Some(_)) => self.request_members(None),
             (CallPurpose::Search(_) | CallPurpose::RemoveRegistration, _) => {}
         }
+    }
+
+    fn on_heads_result(&mut self, now: Now, sent_at: Moment, result: Option<CallResult>, shared: &impl SharedState) {
+        let is_rejected = matches!(result, Some(CallResult::Heads(None)));
+        if is_rejected {
+            // Redis returned an error, so it is up and may have revocations. The node must load them first.
+            self.expect_revocations();
+        }
+        self.on_heads_call_ended(now, result.is_some(), shared);
+
+        let heads = match result {
+            Some(CallResult::Heads(Some(Heads { heads, registered }))) => {
+                // The same call also reports whether this node's registration exists.
+                self.on_registration_checked(now, sent_at, registered);
+                Some(heads)
+            }
+            _ => None,
+        };
+        self.notify_log_reader(log_reader::Input::Heads(sent_at, heads));
+        self.catch_up_after_writers(sent_at);
     }
 
     fn on_commit_ended(&mut self, now: Now, id: StatementId, result: Option<CallResult>) {

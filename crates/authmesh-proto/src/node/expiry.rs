@@ -7,7 +7,7 @@ use super::{NodeMachine, SafetyRule, SafetyRules};
 use crate::announced::{self, LONGEST_HOURS};
 use crate::gossip::Gossip;
 use crate::ident::{CHANNELS, ChannelId, ScopeId};
-use crate::lifetimes::{self, CLOCK_SKEW_SECS, Guarantee, GuaranteeTerm, WallTimeRange};
+use crate::lifetimes::{self, CLOCK_SKEW_SECS, GuaranteeTerm, WallTimeRange};
 use crate::revocations::GRACE;
 use crate::statement::{KIND_KEY_SET, Statement, StatementBody};
 use crate::time::{Moment, Now, Unix};
@@ -66,10 +66,9 @@ impl ConfirmedTime {
 
     /// The confirmed time now. 0: no second clock was read yet.
     fn at(&self, now: Moment) -> Unix {
-        let wall_time =
-            |readings: Readings| seconds(now).saturating_add(readings.min_offset.min(readings.previous_min_offset));
-        self.readings
-            .map_or(0, |readings| u64::try_from(wall_time(readings)).unwrap_or(0))
+        let Some(readings) = self.readings else { return 0 };
+        let offset = readings.min_offset.min(readings.previous_min_offset);
+        u64::try_from(seconds(now).saturating_add(offset)).unwrap_or(0)
     }
 
     /// The confirmed time, once there have been readings for an hour. Otherwise 0.
@@ -144,13 +143,12 @@ impl<S: SafetyRules> NodeMachine<S> {
         let stable_cutoff = self.confirmed_time.stable_at(now.boot).saturating_sub(GRACE.as_secs());
         let has_second_clock = self.confirmed_time.readings.is_some();
         for _ in 0..=missed_periods {
-            let cutoff = match has_second_clock && self.confirmed_time.unchecked_channels > 0 {
+            let cutoff = if has_second_clock && self.confirmed_time.unchecked_channels > 0 {
                 // Removes revocations that would not have been applied if the second clock had been known.
-                true => {
-                    self.confirmed_time.unchecked_channels -= 1;
-                    self.expiry_cutoff(now)
-                }
-                false => stable_cutoff,
+                self.confirmed_time.unchecked_channels -= 1;
+                self.expiry_cutoff(now)
+            } else {
+                stable_cutoff
             };
             if let Some(channel) = ChannelId::all().nth(self.expiry_sweep_channel % CHANNELS) {
                 self.expiry_sweep_channel = self.expiry_sweep_channel.wrapping_add(1);
@@ -187,11 +185,15 @@ impl<S: SafetyRules> NodeMachine<S> {
         let guarantees = shared.read(|revocations| lifetimes::known(revocations, scope));
         let own_lifetime = self.config.max_token_lifetime;
         let own_hours = own_lifetime.map_or(LONGEST_HOURS, lifetimes::to_hours);
+
         // Until it has loaded the revocations, as during an outage, this node does not know the others' limits.
         let fallback = (!self.is_alone() && !self.has_loaded()).then_some(LONGEST_HOURS);
-        let limits = guarantees.iter().map(|guarantee| guarantee.hours);
-        let limits = limits.chain(self.announced_hours(now)).chain(fallback);
-        let limits = limits.filter(|_| self.rules.on(SafetyRule::LongestLifetime));
+        let limits = guarantees
+            .iter()
+            .map(|guarantee| guarantee.hours)
+            .chain(self.announced_hours(now))
+            .chain(fallback)
+            .filter(|_| self.rules.on(SafetyRule::LongestLifetime));
         lifetimes::expires(from, limits.max().unwrap_or(own_hours).max(own_hours))
     }
 
@@ -205,8 +207,9 @@ impl<S: SafetyRules> NodeMachine<S> {
 
     /// Wall-clock time by the clock of Redis, or by those of the members if that is unknown.
     pub(super) fn other_wall_time(&self, now: Now, shared: &impl SharedState) -> Option<Unix> {
-        let members_clock = || self.gossip.as_ref()?.members_clock(now.boot);
-        shared.other_clock(now).or_else(members_clock)
+        shared
+            .other_clock(now)
+            .or_else(|| self.gossip.as_ref()?.members_clock(now.boot))
     }
 
     /// Replaces the application that this node announces by gossip.
@@ -250,16 +253,20 @@ impl<S: SafetyRules> NodeMachine<S> {
             return;
         }
         self.next_guarantee = now.boot.plus(GUARANTEE_CHECK_PERIOD);
+
         let scope = lifetimes::scope(shared.namer());
         let guarantees = shared.read(|table| lifetimes::known(table, scope));
         let has_old_data = guarantees.is_empty() && self.has_old_version_data(now, shared);
-        let covers_own = |entry: &Guarantee| entry.hours >= own_hours && entry.until > now.wall;
-        let lacks_own = !guarantees.is_empty() && !guarantees.iter().any(covers_own);
+        let lacks_own = !guarantees.is_empty()
+            && !guarantees
+                .iter()
+                .any(|entry| entry.hours >= own_hours && entry.until > now.wall);
         let wait_start = self.unguaranteed_since;
         let may_still_arrive = has_old_data || lacks_own && self.was_channel_just_written(now, scope, shared);
         if self.wait_for_guarantee(now, may_still_arrive) {
             return;
         }
+
         // The guarantee is backdated to the start of the wait. That is safe: any revocation with a shorter lifetime
         // that was made during the wait has arrived by now, and `lifetimes::due` begins the guarantee after it.
         let wait_time = wait_start.map_or(Duration::ZERO, |since| {
@@ -271,23 +278,35 @@ impl<S: SafetyRules> NodeMachine<S> {
             earliest: other_time.map_or(now.wall, |other_time| other_time.min(now.wall)),
             latest: self.latest_wall_time(now, shared).saturating_sub(wait_time.as_secs()),
         };
+
         let upgrade_guarantee = is_upgrade.then_some((LONGEST_HOURS, GuaranteeTerm::Day));
-        for (hours, validity) in upgrade_guarantee.into_iter().chain([(own_hours, GuaranteeTerm::Week)]) {
-            let guarantee = shared.read(|table| {
-                let guarantees = lifetimes::known(table, scope);
-                let last_shorter_revocation_at = table.revoked_for_less(hours);
-                lifetimes::due(&guarantees, hours, clocks, last_shorter_revocation_at, validity)
-            });
-            // While the clocks disagree, the guarantee could begin in the future. Nodes would then reject valid tokens,
-            // because a long-lived token is only accepted if a guarantee had begun when it was issued.
-            let has_safe_start = |guarantee: &Guarantee| {
-                guarantee.since <= clocks.earliest || clocks.latest.abs_diff(clocks.earliest) <= CLOCK_SKEW_SECS
-            };
-            if let Some(guarantee) = guarantee.filter(has_safe_start) {
-                // Applies the guarantee on this node, and commits it to Redis. It is dated by the same clock as its
-                // expiry, because tables keep it for the difference between the two.
-                self.restate(now, guarantee.revocation(scope, clocks.earliest), shared);
-            }
+        for (hours, term) in upgrade_guarantee.into_iter().chain([(own_hours, GuaranteeTerm::Week)]) {
+            self.announce_if_due(now, hours, term, clocks, scope, shared);
+        }
+    }
+
+    fn announce_if_due(
+        &mut self,
+        now: Now,
+        hours: u16,
+        term: GuaranteeTerm,
+        clocks: WallTimeRange,
+        scope: ScopeId,
+        shared: &impl SharedState,
+    ) {
+        let guarantee = shared.read(|table| {
+            let guarantees = lifetimes::known(table, scope);
+            let last_shorter_revocation_at = table.revoked_for_less(hours);
+            lifetimes::due(&guarantees, hours, clocks, last_shorter_revocation_at, term)
+        });
+        let Some(guarantee) = guarantee else { return };
+
+        // While the clocks disagree, the guarantee could begin in the future. Nodes would then reject valid tokens,
+        // because a long-lived token is only accepted if a guarantee had begun when it was issued.
+        if guarantee.since <= clocks.earliest || clocks.latest.abs_diff(clocks.earliest) <= CLOCK_SKEW_SECS {
+            // Applies the guarantee on this node, and commits it to Redis. It is dated by the same clock as its
+            // expiry, because tables keep it for the difference between the two.
+            self.restate(now, guarantee.revocation(scope, clocks.earliest), shared);
         }
     }
 
@@ -344,6 +363,7 @@ mod tests {
     use super::*;
     use crate::crypto::{KeyRing, Namer, ScopeKind};
     use crate::ident::{Digest, Epoch, Nonce, Origin, Position, StatementId, StreamId};
+    use crate::lifetimes::Guarantee;
     use crate::log::Head;
     use crate::log_reader;
     use crate::node::io::{Call, Table};

@@ -74,15 +74,18 @@ impl<S: SafetyRules> NodeMachine<S> {
         {
             return None;
         }
+
         let tag_states: Vec<(bool, bool)> = shared.read(|table| {
-            let state = |tag: &TagPosition| {
-                (
-                    table.has_tag_invalidation(tag.tag),
-                    table.tag_allows(tag.tag, tag.applied),
-                )
-            };
-            tags.iter().map(state).collect()
+            tags.iter()
+                .map(|tag| {
+                    (
+                        table.has_tag_invalidation(tag.tag),
+                        table.tag_allows(tag.tag, tag.applied),
+                    )
+                })
+                .collect()
         });
+
         let mut all_valid = true;
         for (TagPosition { tag, applied }, (was_invalidated, is_value_newer)) in tags.iter().zip(tag_states) {
             let channel = tag.slot().channel;
@@ -129,10 +132,12 @@ pub fn validate_l2<S: SafetyRules, M: Deref<Target = NodeMachine<S>>>(
         Ok(_) => return L2Validity::Miss,
         Err(error) => return L2Validity::Malformed(error),
     };
+
     let record = match open(head.place(), expires, &sealed) {
         Ok(record) => record,
         Err(validity) => return validity,
     };
+
     let is_in_namespace = record.tags.iter().any(|tag| tag.tag == namespace_tag);
     match machine().are_tags_valid(&record.tags, shared) {
         None => L2Validity::Miss,

@@ -49,14 +49,16 @@ impl<S: SafetyRules> NodeMachine<S> {
                 waits.awaiting_read.entry(wait.id.channel).or_default().push_back(wait);
             }
         }
+
         let mut proven = Vec::new();
         waits.awaiting_read.retain(|channel, queue| {
             let proven_at = self.log_reader.proven_at(*channel);
             while let Some(&wait) = queue.front() {
-                match is_open(&wait.id) {
-                    true if proven_at < Some(wait.ends_at) => break,
-                    true => proven.push(wait),
-                    false => {}
+                if is_open(&wait.id) {
+                    if proven_at < Some(wait.ends_at) {
+                        break;
+                    }
+                    proven.push(wait);
                 }
                 queue.pop_front();
             }
@@ -65,6 +67,7 @@ impl<S: SafetyRules> NodeMachine<S> {
             }
             !queue.is_empty()
         });
+
         for wait in proven {
             if wait.epoch == self.epoch_of(wait.id.channel) {
                 self.on_confirmed(now, wait.id, true);

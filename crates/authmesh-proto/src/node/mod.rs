@@ -339,6 +339,7 @@ impl<S: SafetyRules> NodeMachine<S> {
     pub fn handle(&mut self, now: Now, input: Input, shared: &impl SharedState) {
         self.read_clocks(now, shared);
         self.remove_expired(now, shared);
+
         match input {
             Input::Notification(entry) => self.notify_log_reader(log_reader::Input::Notification(entry)),
             Input::Disconnected => self.notify_log_reader(log_reader::Input::Disconnected),
@@ -350,12 +351,15 @@ impl<S: SafetyRules> NodeMachine<S> {
                 self.drain_work(now, shared);
                 // If the log reader has settled the channel and still has not read a committed statement, it never
                 // will: it skipped the entry by loading the table, or the log lost it. `Settled` repeats the commit.
-                let channels_with_unread = self.commits.unseen();
-                let channels = channels_with_unread.filter(|channel| self.log_reader.settled(*channel).is_some());
-                let channels = channels.map(|channel| Work::Commit(commit::Input::Settled(channel)));
+                let channels = self
+                    .commits
+                    .unseen()
+                    .filter(|channel| self.log_reader.settled(*channel).is_some())
+                    .map(|channel| Work::Commit(commit::Input::Settled(channel)));
                 self.work.extend(channels);
             }
         }
+
         self.run(now, shared);
     }
 
@@ -484,14 +488,18 @@ impl<S: SafetyRules> NodeMachine<S> {
     /// Reports an event. If the log reader has adopted an epoch or reloaded a channel, it has invalidated the channel's
     /// cached entries. Members must do so too, and identify that invalidation by its ID.
     fn on_log_reader_event(&mut self, event: log_reader::Event) {
-        let head = |channel| self.log_reader.watermark(channel);
         let invalidation = match event {
-            log_reader::Event::Adopted(channel) => head(channel).map(|head| (channel, *head.incarnation.as_bytes())),
-            log_reader::Event::Reloaded(channel) => {
-                head(channel).map(|head| (channel, *head.position.nonce.as_bytes()))
-            }
+            log_reader::Event::Adopted(channel) => self
+                .log_reader
+                .watermark(channel)
+                .map(|head| (channel, *head.incarnation.as_bytes())),
+            log_reader::Event::Reloaded(channel) => self
+                .log_reader
+                .watermark(channel)
+                .map(|head| (channel, *head.position.nonce.as_bytes())),
             _ => None,
         };
+
         if let Some((channel, invalidation_id)) = invalidation {
             self.forward_to_gossip(gossip::Input::ChannelInvalidated(
                 channel,
@@ -520,6 +528,7 @@ impl<S: SafetyRules> NodeMachine<S> {
         let should_apply = self.rules.on(SafetyRule::ApplyAgainFromLog)
             || id.origin == self.origin
             || !self.gossip.as_ref().is_some_and(|gossip| gossip.has_applied(&id));
+
         // Gossip relays new statements. Of a restatement, it only learns which bucket changes.
         match &statement.body {
             _ if !is_restated => self.forward_to_gossip(gossip::Input::Logged(statement.clone())),
@@ -530,6 +539,7 @@ impl<S: SafetyRules> NodeMachine<S> {
             }
             _ => {}
         }
+
         if should_apply && !is_expired {
             self.note_received(revocation_of(statement), shared);
             // `applies` only notifies observers. `shared::apply` makes the change.
@@ -538,6 +548,7 @@ impl<S: SafetyRules> NodeMachine<S> {
                 self.invalidate_if_missed(now, invalidation, shared);
             }
         }
+
         if matches!(&statement.body, StatementBody::Revocation(revocation) if revocation.kind.is_about_tokens()) {
             self.queue_confirmation(&id);
         }
@@ -587,6 +598,7 @@ impl<S: SafetyRules> NodeMachine<S> {
             Some(input) => self.commits.handle(at, input),
             None => self.commits.tick(at),
         }
+
         while let Some(action) = self.commits.poll() {
             match action {
                 // Redis has no log yet, and the commit would create one without the cluster's revocations. Retry later.
@@ -664,31 +676,7 @@ impl<S: SafetyRules> NodeMachine<S> {
                     self.send(Message::Response { request_id, response })
                 }
                 gossip::Action::Apply(statement) => self.apply_from_gossip(now, statement, shared),
-                gossip::Action::Merge(mut revocations) => {
-                    self.read_members_clocks(now, shared);
-                    // If no second clock confirms the time, this schedules a later check for expired revocations.
-                    self.note_unchecked_revocations();
-                    self.note_received(&revocations, shared);
-                    let expiry_cutoff = self.expiry_cutoff(now);
-                    revocations.retain(|revocation| revocation.expires >= expiry_cutoff);
-                    // Gossip must learn which buckets have changed.
-                    let mut new_buckets = Vec::new();
-                    let mut revocations = shared::filter_new(&revocations, shared).into_iter();
-                    while !revocations.as_slice().is_empty() {
-                        let invalidations = shared::merge(now, &mut revocations, None, shared, |channel, bucket| {
-                            if !new_buckets.contains(&(channel, bucket)) {
-                                new_buckets.push((channel, bucket));
-                            }
-                        });
-                        for invalidation in invalidations {
-                            self.invalidate_if_missed(now, invalidation, shared);
-                        }
-                    }
-                    let new_buckets = new_buckets.into_iter();
-                    self.work.extend(
-                        new_buckets.map(|(channel, bucket)| Work::Gossip(gossip::Input::Merged(channel, bucket))),
-                    );
-                }
+                gossip::Action::Merge(revocations) => self.merge_from_gossip(now, revocations, shared),
                 gossip::Action::InvalidateLocally(channel) => shared.invalidate(Invalidation::Channel(channel)),
                 gossip::Action::InvalidateChannel(channel) => self.invalidate_channel(channel, shared),
                 // Gossip has dropped this statement and invalidated the channel instead, so it needs no commit.
@@ -704,6 +692,34 @@ impl<S: SafetyRules> NodeMachine<S> {
                     self.actions.push_back(Action::Report(Report::Gossip(event)));
                 }
             }
+        }
+    }
+
+    fn merge_from_gossip(&mut self, now: Now, mut revocations: Vec<Revocation>, shared: &impl SharedState) {
+        self.read_members_clocks(now, shared);
+        // If no second clock confirms the time, this schedules a later check for expired revocations.
+        self.note_unchecked_revocations();
+        self.note_received(&revocations, shared);
+        let expiry_cutoff = self.expiry_cutoff(now);
+        revocations.retain(|revocation| revocation.expires >= expiry_cutoff);
+
+        let mut new_buckets = Vec::new();
+        let mut revocations = shared::filter_new(&revocations, shared).into_iter();
+        while !revocations.as_slice().is_empty() {
+            let invalidations = shared::merge(now, &mut revocations, None, shared, |channel, bucket| {
+                if !new_buckets.contains(&(channel, bucket)) {
+                    new_buckets.push((channel, bucket));
+                }
+            });
+            for invalidation in invalidations {
+                self.invalidate_if_missed(now, invalidation, shared);
+            }
+        }
+
+        // Gossip must learn which buckets have changed.
+        for (channel, bucket) in new_buckets {
+            self.work
+                .push_back(Work::Gossip(gossip::Input::Merged(channel, bucket)));
         }
     }
 
@@ -727,9 +743,10 @@ impl<S: SafetyRules> NodeMachine<S> {
         if !may_commit {
             return self.forward_to_gossip(gossip::Input::Logged(statement));
         }
-        let wait = match self.config.shares_log {
-            true => commit_wait(shared.random()),
-            false => Duration::ZERO,
+        let wait = if self.config.shares_log {
+            commit_wait(shared.random())
+        } else {
+            Duration::ZERO
         };
         let may_predate_start = self.config.shares_log && now.boot.since(self.started) < self.config.commit.lookback;
         self.work.push_back(Work::Commit(commit::Input::Received {
@@ -742,9 +759,10 @@ impl<S: SafetyRules> NodeMachine<S> {
     /// Publishes the serving state to request threads.
     fn publish(&mut self, now: Now, shared: &impl SharedState) {
         let old_lease_end = self.serving_state.coherent_until;
-        let log_lease_end = match self.log_covers_all() {
-            true => self.redis_lease_end(),
-            false => Moment::ORIGIN,
+        let log_lease_end = if self.log_covers_all() {
+            self.redis_lease_end()
+        } else {
+            Moment::ORIGIN
         };
         self.serving_state.forgotten = self.is_forgotten();
         self.serving_state.loaded |= self.has_revocations();
@@ -807,6 +825,7 @@ impl<S: SafetyRules> NodeMachine<S> {
         if now.boot < self.next_run_removal || gossip.forgotten() {
             return;
         }
+
         let silent_runs = gossip.silent_runs(now.boot, name, OLD_RUN_SILENCE);
         if !self.config.shares_log {
             return silent_runs.into_iter().for_each(|origin| self.forget_old_run(origin));
@@ -903,18 +922,19 @@ impl<S: SafetyRules> NodeMachine<S> {
         let (Some(deferred), Some(gossip)) = (&self.deferred, &self.gossip) else {
             return;
         };
-        let has_evidence_of_all = match self.rules.on(SafetyRule::AnswersAfterLoss) {
-            true => gossip.has_evidence_of_all(deferred.last_deferred_at, deferred.last_proof_before_loss),
-            false => true,
-        };
+        let has_evidence_of_all = !self.rules.on(SafetyRule::AnswersAfterLoss)
+            || gossip.has_evidence_of_all(deferred.last_deferred_at, deferred.last_proof_before_loss);
         if !has_evidence_of_all && now.boot < deferred.deadline {
             return;
         }
-        let deferred = self.deferred.take().into_iter();
-        let pending = deferred.flat_map(|deferred| deferred.invalidations);
-        pending
-            .filter(|_| !has_evidence_of_all)
-            .for_each(|item| shared.invalidate(item));
+
+        if let Some(deferred) = self.deferred.take()
+            && !has_evidence_of_all
+        {
+            for invalidation in deferred.invalidations {
+                shared.invalidate(invalidation);
+            }
+        }
     }
 }
 

@@ -151,10 +151,12 @@ impl Registration {
             (Some(_), Some(state)) => state.changed_at,
         };
         let needs_new_read = now.boot >= since.plus(limit) && self.current_batch.is_none();
-        match self.listed_at >= Some(since.plus(limit)) {
-            true => Some(true),
-            false if needs_new_read => None,
-            false => Some(false),
+        if self.listed_at >= Some(since.plus(limit)) {
+            Some(true)
+        } else if needs_new_read {
+            None
+        } else {
+            Some(false)
         }
     }
 
@@ -175,8 +177,11 @@ impl Registration {
 
     /// A member that is only known by its record, without an address.
     pub(super) fn member_info(&self, origin: Origin) -> MemberInfo {
-        let name = self.states.get(&origin).map(|state| state.name.clone());
-        let name = name.or_else(|| self.departed.get(&origin).map(|(_, name)| name.clone()));
+        let name = self
+            .states
+            .get(&origin)
+            .map(|state| state.name.clone())
+            .or_else(|| self.departed.get(&origin).map(|(_, name)| name.clone()));
         MemberInfo {
             origin,
             address: String::new(),
@@ -227,13 +232,18 @@ impl<S: SafetyRules> NodeMachine<S> {
     /// tests that stop the node's clock.
     pub(super) fn register(&mut self, now: Now, at: Moment) {
         // The write is overdue, as after a suspend of the host, so other members may have removed the record.
-        let is_overdue = |record: &OwnRecord| now.boot.since(record.written_at) > self.config.register_period;
-        if !self.registration.in_flight && self.registration.own_record.as_ref().is_some_and(is_overdue) {
+        let is_overdue = self
+            .registration
+            .own_record
+            .as_ref()
+            .is_some_and(|record| now.boot.since(record.written_at) > self.config.register_period);
+        if !self.registration.in_flight && is_overdue {
             self.registration.register_soon();
         }
         if at < self.registration.poll_timeout() {
             return;
         }
+
         // Listing a member in the view promises it that the log has all statements of this node, so `vouches_for` is
         // empty while the log lacks one.
         let view = self.gossip.as_ref().map(Gossip::vouches_for).unwrap_or_default();
@@ -242,6 +252,7 @@ impl<S: SafetyRules> NodeMachine<S> {
         registration.last_attempt = at;
         registration.next_write = at.plus(self.config.register_period);
         registration.sequence += 1;
+
         let call = Call::Register {
             sequence: registration.sequence,
             view: view.into_iter().take(MAX_VIEW).collect(),
@@ -253,6 +264,7 @@ impl<S: SafetyRules> NodeMachine<S> {
     pub(super) fn on_registered(&mut self, now: Now, at: Moment, sent_at: Moment, existed: Option<bool>) {
         self.registration.in_flight = false;
         self.registration.has_tried = true;
+
         match existed {
             // The write may still happen, after other members have noticed that the registration is missing.
             None => {
@@ -266,6 +278,7 @@ impl<S: SafetyRules> NodeMachine<S> {
                 } else {
                     self.on_registered_anew(now, sent_at);
                 }
+
                 // Tells gossip that other members may have dropped this node. A failed write is no reason for that
                 // if the record still existed. Only tests turn that rule off.
                 if !existed || was_in_doubt && !self.rules.on(SafetyRule::RegisteredNodesGoOn) {
@@ -279,6 +292,7 @@ impl<S: SafetyRules> NodeMachine<S> {
                 }
             }
         }
+
         self.request_members(None);
     }
 
@@ -410,6 +424,7 @@ impl<S: SafetyRules> NodeMachine<S> {
         }
         registration.states.retain(|origin, _| origins.contains(origin));
         registration.departed.retain(|_, (until, _)| *until > now.boot);
+
         let unreadable = members.sealed.into_iter().map(|(origin, last_bytes)| {
             let changed_at = match registration.unreadable.get(&origin) {
                 Some(old) if old.last_bytes == last_bytes => old.changed_at,
@@ -418,20 +433,24 @@ impl<S: SafetyRules> NodeMachine<S> {
             (origin, UnreadableRecord { last_bytes, changed_at })
         });
         registration.unreadable = unreadable.collect();
-        let registered = members.records.into_iter().map(|(origin, record)| {
-            let (unchanged_for, has_changed) = self.registration.observe(now, sent_at, origin, &record);
-            Registered {
-                unchanged_for,
-                was_renewed: has_changed,
-                knows_me: record.knows_member(&self.origin),
-                info: MemberInfo {
-                    origin,
-                    address: record.gossip,
-                    name: record.name,
-                },
-            }
-        });
-        registered.collect()
+
+        members
+            .records
+            .into_iter()
+            .map(|(origin, record)| {
+                let (unchanged_for, has_changed) = self.registration.observe(now, sent_at, origin, &record);
+                Registered {
+                    unchanged_for,
+                    was_renewed: has_changed,
+                    knows_me: record.knows_member(&self.origin),
+                    info: MemberInfo {
+                        origin,
+                        address: record.gossip,
+                        name: record.name,
+                    },
+                }
+            })
+            .collect()
     }
 
     /// The members whose records this node could not decrypt in the last read, and how long each has been unchanged.

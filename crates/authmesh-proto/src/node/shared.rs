@@ -135,16 +135,17 @@ pub(super) fn merge(
     mut on_new: impl FnMut(ChannelId, usize),
 ) -> Vec<Invalidation> {
     let revocations: Vec<(Revocation, Digest)> = revocations.take(MAX_REVOCATIONS_PER_LOCK).collect();
+    if revocations.is_empty() {
+        return Vec::new();
+    }
+    for (revocation, _) in &revocations {
+        shared.enforced(revocation);
+    }
+
     let mut tags = Vec::new();
     let mut lost_tags = Vec::new();
     let mut scopes = Vec::new();
     let mut keys = Vec::new();
-    if revocations.is_empty() {
-        return lost_tags;
-    }
-    revocations
-        .iter()
-        .for_each(|(revocation, _)| shared.enforced(revocation));
     shared.change(|table| {
         for (revocation, digest) in revocations {
             let kind = revocation.kind;
@@ -155,6 +156,7 @@ pub(super) fn merge(
             if !is_known {
                 on_new(scope.slot().channel, bucket_of(revocation.expires));
             }
+
             let has_changed = table.apply_digested(now, (revocation, digest), position, shared.namer());
             if kind == ScopeKind::Tag && is_known {
                 lost_tags.push(Invalidation::LostTag(scope));
@@ -166,8 +168,11 @@ pub(super) fn merge(
             }
         }
     });
-    tags.into_iter()
-        .for_each(|tag| shared.invalidate(Invalidation::Tag(tag)));
+
+    // The table changes first, so that a lookup that notices these calls also finds the revocations.
+    for tag in tags {
+        shared.invalidate(Invalidation::Tag(tag));
+    }
     if !scopes.is_empty() {
         shared.revoked(&scopes);
         shared.extended(&keys);

@@ -22,7 +22,7 @@ use crate::announced::LONGEST_HOURS;
 use crate::gossip::Gossip;
 use crate::ident::ChannelId;
 use crate::lifetimes;
-use crate::revocations::{RevocationTable, Sample};
+use crate::revocations::Sample;
 use crate::statement::Revocation;
 use crate::time::{Now, Unix};
 
@@ -190,11 +190,12 @@ impl<S: SafetyRules> NodeMachine<S> {
         if !self.wait.is_pending() {
             return;
         }
+
         // Tag invalidations and JWKS announcements do not count either, since a waiting node makes those too.
-        let is_history = |revocation: &&Revocation| {
+        let history = revocations.into_iter().filter(|revocation| {
             revocation.kind.is_about_tokens() || lifetimes::is_guarantee(revocation.kind, &revocation.key.condition)
-        };
-        for revocation in revocations.into_iter().filter(is_history) {
+        });
+        for revocation in history {
             let is_oldest = self.wait.oldest_received.is_none_or(|at| revocation.note.at < at);
             if is_oldest && !shared.read(|table| table.covers(revocation)) {
                 self.wait.oldest_received = Some(revocation.note.at);
@@ -207,6 +208,7 @@ impl<S: SafetyRules> NodeMachine<S> {
         if !self.awaits_cluster() || self.wait.is_permanent {
             return;
         }
+
         let other_time = self.other_wall_time(now, shared);
         // The first registration reads the clock of Redis, which keeps a fast clock from ending the wait.
         let expired_by = match other_time {
@@ -214,25 +216,23 @@ impl<S: SafetyRules> NodeMachine<S> {
             None if self.config.shares_log && !self.registration.has_tried => 0,
             None => now.wall,
         };
-        if self
-            .wait
-            .summary
-            .take_if(|summary| summary.until <= expired_by)
-            .is_some()
-            && !self.wait.is_set()
-        {
+        let expired_summary = self.wait.summary.take_if(|summary| summary.until <= expired_by);
+        if expired_summary.is_some() && !self.wait.is_set() {
             return self.forward_wait();
         }
+
         let samples = self.wait.summary.as_ref().map_or(&[][..], |summary| &summary.samples);
-        let has_samples = |table: &RevocationTable| {
-            let mut unexpired = samples.iter().filter(|sample| sample.expires > expired_by);
-            unexpired.all(|sample| table.has_sample(sample))
-        };
         let is_satisfied = match samples {
             [] => self.has_older_cluster(now, now.wall.max(other_time.unwrap_or(0))),
-            _ => shared.read(has_samples),
+            _ => shared.read(|table| {
+                samples
+                    .iter()
+                    .filter(|sample| sample.expires > expired_by)
+                    .all(|sample| table.has_sample(sample))
+            }),
         };
         self.wait.is_satisfied |= is_satisfied;
+
         if self.wait.is_satisfied && self.gossip.as_ref().is_some_and(Gossip::loaded) {
             // A member has supplied the revocations, so this node may write them into an empty Redis.
             self.log_reader.await_logs(false);
@@ -244,14 +244,19 @@ impl<S: SafetyRules> NodeMachine<S> {
         let uptime = now.boot.since(self.started);
         let started_at = latest_time.saturating_sub(uptime.as_secs());
         // The logs still show the age of a cluster that was stopped until its guarantees had expired.
-        let heads = self.log_reader.ids().filter_map(|id| self.log_reader.watermark(id));
-        let log_times = heads.map(|head| head.position.id.millis / 1000);
-        let log_times = log_times.filter(|at| self.config.shares_log && *at >= MIN_PLAUSIBLE_TIME);
+        let log_times = self
+            .log_reader
+            .ids()
+            .filter_map(|id| self.log_reader.watermark(id))
+            .map(|head| head.position.id.millis / 1000)
+            .filter(|at| self.config.shares_log && *at >= MIN_PLAUSIBLE_TIME);
+
         let hours = self
             .config
             .max_token_lifetime
             .map_or(LONGEST_HOURS, lifetimes::to_hours);
         let have_earlier_tokens_expired = uptime > Duration::from_secs(lifetimes::expires(0, hours));
+
         // What is left of a damaged snapshot may be all that the cluster has, and then nothing old is received.
         self.has_snapshot
             || have_earlier_tokens_expired
@@ -290,12 +295,17 @@ impl<S: SafetyRules> NodeMachine<S> {
             let awaits_load = self.wait.has_redis_replied
                 && self.rules.on(SafetyRule::ReplyRulesOutOutage)
                 && !self.has_unproven_copy();
+
             // A log in this node's own memory shows nothing about other nodes.
             let redis_responded = self.config.shares_log && (has_responded || awaits_load);
             // A reachable member that has not confirmed knowing this node also rules out an outage. It may withhold the
             // confirmation to block the bootstrap, because it knows that revocations are missing.
-            let member_responded = |gossip: &Gossip| gossip.has_coherent_member() || gossip.has_unaware_member();
-            let has_response = redis_responded || self.gossip.as_ref().is_some_and(member_responded);
+            let has_response = redis_responded
+                || self
+                    .gossip
+                    .as_ref()
+                    .is_some_and(|gossip| gossip.has_coherent_member() || gossip.has_unaware_member());
+
             // Silence counts only once the node no longer knows of revocations that it lacks.
             self.serving_state.cut_off = self.outage.record_call(now.boot, has_response || self.wait.is_set());
         }

@@ -69,11 +69,13 @@ impl<S: SafetyRules> NodeMachine<S> {
             work,
             actions,
         } = self;
+
         let uncommitted_count = self.waiting();
         (work.len(), actions.len(), unpositioned, uncommitted_count).hash(hasher);
         // An L2 read also returns the head of its channel's log.
-        let reads = reads.iter().map(|read| (Some(read.name.slot().channel), read.sent_at));
-        let reads: Vec<(Option<ChannelId>, Moment)> = calls.reads().chain(reads).collect();
+        let l2_reads = reads.iter().map(|read| (Some(read.name.slot().channel), read.sent_at));
+        let reads: Vec<(Option<ChannelId>, Moment)> = calls.reads().chain(l2_reads).collect();
+
         log_reader.hash_state(now, &reads, may_recur, hasher);
         commits.hash_state(now, hasher);
         if let Some(gossip) = gossip {

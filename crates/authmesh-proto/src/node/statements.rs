@@ -153,14 +153,13 @@ impl<S: SafetyRules> NodeMachine<S> {
     pub fn may_send(&self, now: Now, kind: u16) -> bool {
         let gossip = self.gossip.as_ref();
         let registration = &self.registration;
-        match FIRST_KINDS.contains(&kind) {
-            true => !registration.any_lacks_kind(now, kind) && gossip.is_none_or(|gossip| !gossip.any_lacks_kind(kind)),
-            false => {
-                let all_registered_support = !self.config.shares_log || registration.all_know_kind(now, kind);
-                // A member without gossip announces its kinds only in its registration.
-                let mut unaware_members = gossip.into_iter().flat_map(|gossip| gossip.members_without_kind(kind));
-                all_registered_support && unaware_members.all(|origin| registration.knows_kind(origin, kind))
-            }
+        if FIRST_KINDS.contains(&kind) {
+            !registration.any_lacks_kind(now, kind) && gossip.is_none_or(|gossip| !gossip.any_lacks_kind(kind))
+        } else {
+            let all_registered_support = !self.config.shares_log || registration.all_know_kind(now, kind);
+            // A member without gossip announces its kinds only in its registration.
+            let mut unaware_members = gossip.into_iter().flat_map(|gossip| gossip.members_without_kind(kind));
+            all_registered_support && unaware_members.all(|origin| registration.knows_kind(origin, kind))
         }
     }
 
@@ -242,6 +241,7 @@ impl<S: SafetyRules> NodeMachine<S> {
         let Some(tracked) = self.statements.tracked_statements.get_mut(&id) else {
             return;
         };
+
         let progress = &mut tracked.progress;
         let was_committed = progress.committed;
         progress.committed |= progress.everywhere || (progress.logged.is_some() && is_vouched);
@@ -254,16 +254,20 @@ impl<S: SafetyRules> NodeMachine<S> {
             is_in_log,
             ..
         } = *tracked;
+
         if has_waiting_caller && has_changed {
             self.actions.push_back(Action::Progress(id, progress));
         }
         if progress.committed && !was_committed {
             self.actions.push_back(Action::Ended(id));
         }
-        match progress.committed || progress.logged.is_none() {
-            true => self.statements.unvouched.remove(&id),
-            false => self.statements.unvouched.insert(id),
-        };
+
+        if progress.committed || progress.logged.is_none() {
+            self.statements.unvouched.remove(&id);
+        } else {
+            self.statements.unvouched.insert(id);
+        }
+
         // Its caller may still ask for the confirmations.
         let is_needed = has_waiting_caller && (revokes_tokens || self.gossip.is_some());
         if is_in_log && !is_needed {
@@ -327,9 +331,10 @@ pub(super) struct PendingNotices {
 
 impl PendingNotices {
     pub(super) fn poll_timeout(&self) -> Moment {
-        match self.queued.is_empty() {
-            true => Moment::NEVER,
-            false => self.next_send_at,
+        if self.queued.is_empty() {
+            Moment::NEVER
+        } else {
+            self.next_send_at
         }
     }
 }
@@ -425,12 +430,11 @@ impl<S: SafetyRules> NodeMachine<S> {
         let Some(tracked) = self.statements.get(&id) else {
             return;
         };
-        let is_missing =
-            |origin: &Origin| !tracked.applied_by.contains(origin) && !self.registration.has_left(now, origin);
-        let is_everywhere = tracked
-            .confirmers
-            .as_ref()
-            .is_some_and(|members| !members.iter().any(is_missing));
+        let is_everywhere = tracked.confirmers.as_ref().is_some_and(|members| {
+            members
+                .iter()
+                .all(|origin| tracked.applied_by.contains(origin) || self.registration.has_left(now, origin))
+        });
         self.on_confirmed(now, id, is_everywhere);
     }
 
@@ -447,14 +451,18 @@ impl<S: SafetyRules> NodeMachine<S> {
                     Some(members) => members.to_vec(),
                     None => self.registration.members().collect(),
                 };
-                let is_missing = |origin: &&Origin| **origin != self.origin && !tracked.applied_by.contains(*origin);
                 let member = |origin: &Origin| self.registration.member_info(*origin);
                 Confirmations {
                     confirmed: tracked.applied_by.iter().map(member).collect(),
-                    missing: confirmers.iter().filter(is_missing).map(member).collect(),
+                    missing: confirmers
+                        .iter()
+                        .filter(|origin| **origin != self.origin && !tracked.applied_by.contains(*origin))
+                        .map(member)
+                        .collect(),
                 }
             }
         };
+
         if confirmations.missing.is_empty() && !tracked.progress.everywhere {
             confirmations.missing.push(self.registration.member_info(self.origin));
         }

@@ -15,7 +15,7 @@ use crate::log::Head;
 use crate::log_reader;
 use crate::revocations::{BUCKETS, Buckets, Digests, StoredRevocation, bucket_of};
 use crate::statement::{Revocation, Statement, StatementBody};
-use crate::time::{Moment, Now};
+use crate::time::{Moment, Now, Unix};
 
 /// If a channel has more revocations than this, an audit skips the buckets whose digests match. It still reads one
 /// bucket in full, a different one in each round.
@@ -186,27 +186,17 @@ impl<S: SafetyRules> NodeMachine<S> {
             };
             return self.call(now, Call::Table(channel, None), purpose);
         }
-        let mut new_buckets = Buckets::NONE;
+
         // Until another machine's clock confirms the time, the node may apply expired revocations, and must check them
         // later.
         self.note_unchecked_revocations();
         let expiry_cutoff = self.expiry_cutoff(now);
-        // Applies the revocations that may be only in the log. An audit skips them: the log reader has applied them
-        // already.
-        let log_only = table.log_only.iter().filter(|_| read_purpose == ReadPurpose::Load);
-        let log_only = log_only.filter(|(revocation, ..)| revocation.expires >= expiry_cutoff);
-        for (revocation, epoch, position) in log_only {
-            if !shared.read(|local_table| local_table.covers(revocation)) {
-                new_buckets.add(bucket_of(revocation.expires));
-            }
-            let log_position = table.proves.then_some((*epoch, *position));
-            // If the revocation is already known, its tag is invalidated only if this node has missed a statement.
-            let body = StatementBody::Revocation(revocation.clone());
-            let is_restated = true;
-            if let Some(invalidation) = shared::apply(now, &body, log_position, is_restated, shared) {
-                self.invalidate_if_missed(now, invalidation, shared);
-            }
-        }
+        let new_buckets = match read_purpose {
+            ReadPurpose::Load => self.apply_log_only(now, &table, expiry_cutoff, shared),
+            // The log reader has applied them already.
+            ReadPurpose::Audit => Buckets::NONE,
+        };
+
         let redis_revocations = table.revocations.iter().map(|(revocation, _)| revocation);
         self.note_received(redis_revocations.clone(), shared);
         // The revocations that this node has and Redis lacks, except those that have certainly expired.
@@ -214,6 +204,7 @@ impl<S: SafetyRules> NodeMachine<S> {
         let missing = shared
             .read(|local_table| local_table.missing_from(channel, redis_revocations, table.same, now, expired_by));
         let repair = Repair::new(missing, &table);
+
         let mut revocations = table.revocations;
         revocations.retain(|(revocation, _)| revocation.expires >= expiry_cutoff);
         if read_purpose == ReadPurpose::Audit {
@@ -233,6 +224,28 @@ impl<S: SafetyRules> NodeMachine<S> {
             new_buckets,
         });
         self.merge_more(now, shared);
+    }
+
+    /// Applies the revocations that may be only in the log. Returns the buckets that gained one.
+    fn apply_log_only(&mut self, now: Now, table: &Table, expiry_cutoff: Unix, shared: &impl SharedState) -> Buckets {
+        let mut new_buckets = Buckets::NONE;
+        for (revocation, epoch, position) in &table.log_only {
+            if revocation.expires < expiry_cutoff {
+                continue;
+            }
+            if !shared.read(|local_table| local_table.covers(revocation)) {
+                new_buckets.add(bucket_of(revocation.expires));
+            }
+
+            let log_position = table.proves.then_some((*epoch, *position));
+            // If the revocation is already known, its tag is invalidated only if this node has missed a statement.
+            let body = StatementBody::Revocation(revocation.clone());
+            let is_restated = true;
+            if let Some(invalidation) = shared::apply(now, &body, log_position, is_restated, shared) {
+                self.invalidate_if_missed(now, invalidation, shared);
+            }
+        }
+        new_buckets
     }
 
     /// Applies the next batch of revocations from the oldest queued table.
@@ -271,10 +284,12 @@ impl<S: SafetyRules> NodeMachine<S> {
             // The tag invalidations in the omitted buckets get the head's position too.
             shared.change(|local_table| local_table.position_tags(channel, position, merge.equal_buckets));
         }
+
         // Gossip passes the changed buckets on to other nodes.
         let buckets = (0..BUCKETS).filter(|bucket| merge.new_buckets.contains(*bucket));
         self.work
             .extend(buckets.map(|bucket| Work::Gossip(gossip::Input::Merged(channel, bucket))));
+
         if merge.is_fresh {
             self.tables.unrepaired.remove(&channel);
         }

@@ -129,8 +129,11 @@ impl<S: SafetyRules> NodeMachine<S> {
     }
 
     pub(super) fn write_back_timeout(&self) -> Moment {
-        let next_check = self.writer_flag.next_check.filter(|_| !self.writer_flag.in_flight);
-        let next_check = next_check.unwrap_or(Moment::NEVER);
+        let next_check = self
+            .writer_flag
+            .next_check
+            .filter(|_| !self.writer_flag.in_flight)
+            .unwrap_or(Moment::NEVER);
         match self.writer_check {
             WriterCheck::Polling { next_read, .. } => next_read.min(next_check),
             _ => next_check,

@@ -19,7 +19,7 @@ use crate::crypto::{Namer, ScopeKind};
 use crate::ident::{CHANNELS, ChannelId, Digest, Epoch, Position, ScopeId};
 use crate::lifetimes;
 use crate::statement::{Condition, Note, Revocation, RevocationKey, to_full_hour};
-use crate::time::{Now, Unix};
+use crate::time::{Moment, Now, Unix};
 
 mod extensions;
 mod scopes;
@@ -181,14 +181,15 @@ impl RevocationTable {
     /// An empty table for at most `cap` revocations.
     #[must_use]
     pub fn new(cap: usize) -> Self {
-        let channel = |_| ChannelSummary {
-            tags: BTreeMap::new(),
-            digests: [Digest::EMPTY; BUCKETS],
-            earliest_expiry: Unix::MAX,
-        };
         Self {
             table: RevocationStore::new(),
-            channels: (0..CHANNELS).map(channel).collect(),
+            channels: (0..CHANNELS)
+                .map(|_| ChannelSummary {
+                    tags: BTreeMap::new(),
+                    digests: [Digest::EMPTY; BUCKETS],
+                    earliest_expiry: Unix::MAX,
+                })
+                .collect(),
             cap,
             revision: 0,
             guarantee_count: 0,
@@ -302,35 +303,15 @@ impl RevocationTable {
         if revocation.kind.is_about_tokens() {
             self.record_lifetime(now, &revocation);
         }
+
         let is_tag = revocation.kind == ScopeKind::Tag;
         let channel = &mut self.channels[revocation.key.scope.slot().channel.index()];
         if is_tag {
-            let new = position.map_or(TagInvalidation::Unpositioned, |(epoch, position)| {
-                TagInvalidation::At(epoch, position)
-            });
-            let current = channel.tags.entry(revocation.key.scope).or_insert(new);
-            // A log that lost writes may show an older invalidation than this node knows.
-            let is_older = match (*current, new) {
-                (TagInvalidation::At(epoch, at), TagInvalidation::At(new_epoch, new_at)) => {
-                    epoch == new_epoch && new_at.id < at.id
-                }
-                _ => false,
-            };
-            if !is_older {
-                *current = new;
-            }
+            Self::record_tag(channel, revocation.key.scope, position);
         }
-        // Counts the lifetime from now or from when the revocation was made (`note.at`), whichever is earlier. So if
-        // this node's clock is days ahead, it does not shorten the lifetime. An expired revocation from a snapshot is
-        // kept only for `GRACE`.
-        let is_stale = from_snapshot && revocation.expires <= now.wall;
-        let from = if is_stale {
-            now.wall
-        } else {
-            now.wall.min(revocation.note.at)
-        };
-        let lifetime = Duration::from_secs(revocation.expires.saturating_sub(from));
-        let keep_until = now.boot.plus(lifetime.min(MAX_LIFETIME)).plus(GRACE);
+
+        let keep_until = Self::keep_until(now, &revocation, from_snapshot);
+
         if revocation.extension.is_some() {
             self.extended_until = self.extended_until.max(revocation.expires);
         }
@@ -342,6 +323,7 @@ impl RevocationTable {
             note: revocation.note,
             extension: revocation.extension,
         };
+
         let changed = match self.table.seek(&revocation.key) {
             Err(index) => {
                 let digest = digest.unwrap_or_else(|| value_digest(namer, &revocation.key, &new));
@@ -366,8 +348,43 @@ impl RevocationTable {
                 changed
             }
         };
+
         self.revision += u64::from(changed && !is_tag);
         changed || is_tag
+    }
+
+    /// Records the log position of a tag's invalidation, unless a later one is known.
+    fn record_tag(channel: &mut ChannelSummary, tag: ScopeId, position: Option<(Epoch, Position)>) {
+        let new = position.map_or(TagInvalidation::Unpositioned, |(epoch, position)| {
+            TagInvalidation::At(epoch, position)
+        });
+        let current = channel.tags.entry(tag).or_insert(new);
+
+        // A log that lost writes may show an older invalidation than this node knows.
+        let is_older = match (*current, new) {
+            (TagInvalidation::At(epoch, at), TagInvalidation::At(new_epoch, new_at)) => {
+                epoch == new_epoch && new_at.id < at.id
+            }
+            _ => false,
+        };
+        if !is_older {
+            *current = new;
+        }
+    }
+
+    /// Until when the table keeps `revocation`, by the monotonic clock.
+    fn keep_until(now: Now, revocation: &Revocation, from_snapshot: bool) -> Moment {
+        // Counts the lifetime from now or from when the revocation was made (`note.at`), whichever is earlier. So if
+        // this node's clock is days ahead, it does not shorten the lifetime. An expired revocation from a snapshot is
+        // kept only for `GRACE`.
+        let is_stale = from_snapshot && revocation.expires <= now.wall;
+        let from = if is_stale {
+            now.wall
+        } else {
+            now.wall.min(revocation.note.at)
+        };
+        let lifetime = Duration::from_secs(revocation.expires.saturating_sub(from));
+        now.boot.plus(lifetime.min(MAX_LIFETIME)).plus(GRACE)
     }
 
     /// Records a token revocation for [`RevocationTable::revoked_for_less`], before it is applied.
@@ -548,9 +565,11 @@ impl RevocationTable {
     /// The token revocation of a channel that expires last. Among equals, the newest one.
     #[must_use]
     pub fn longest_lived(&self, channel: ChannelId) -> Option<Sample> {
-        let revocations = self.table.in_channel(channel);
-        let revocations = revocations.filter(|(_, element)| element.kind.is_about_tokens());
-        let (key, element) = revocations.max_by_key(|(_, element)| (element.expires(), element.made_at()))?;
+        let (key, element) = self
+            .table
+            .in_channel(channel)
+            .filter(|(_, element)| element.kind.is_about_tokens())
+            .max_by_key(|(_, element)| (element.expires(), element.made_at()))?;
         let expires = element.expires();
         Some(Sample { key, expires })
     }
@@ -575,9 +594,14 @@ impl RevocationTable {
         bucket: usize,
         after: Option<RevocationKey>,
     ) -> impl Iterator<Item = Revocation> + '_ {
-        let is_in_channel = move |(key, _): &(RevocationKey, &PackedRevocation)| key.scope.slot().channel == channel;
         let (rest, all) = match after {
-            Some(after) => (Some(self.table.iter_after(Some(after)).take_while(is_in_channel)), None),
+            Some(after) => {
+                let rest = self
+                    .table
+                    .iter_after(Some(after))
+                    .take_while(move |(key, _)| key.scope.slot().channel == channel);
+                (Some(rest), None)
+            }
             None => (None, Some(self.table.in_channel(channel))),
         };
         let revocations = rest.into_iter().flatten().chain(all.into_iter().flatten());
@@ -608,8 +632,8 @@ impl RevocationTable {
         expired_by: Unix,
     ) -> Vec<Revocation> {
         let own_revocations = || {
-            let revocations = self.table.in_channel(channel);
-            revocations
+            self.table
+                .in_channel(channel)
                 .filter(|(_, revocation)| revocation.expires() > expired_by)
                 .filter(|(_, revocation)| !equal_buckets.contains(bucket_of(revocation.expires())))
                 .filter(|(_, revocation)| {
@@ -620,6 +644,7 @@ impl RevocationTable {
         if own_revocations().next().is_none() {
             return Vec::new();
         }
+
         let mut other_times: BTreeMap<RevocationKey, (Unix, Unix)> = BTreeMap::new();
         for revocation in other_table {
             // A table in Redis can have the same key once for each expiry hour.
@@ -627,9 +652,9 @@ impl RevocationTable {
             *not_before = revocation.not_before.max(*not_before);
             *expires = revocation.expires.max(*expires);
         }
+
         let is_covered = |key: &RevocationKey, revocation: &PackedRevocation| {
-            let times = other_times.get(key);
-            times.is_some_and(|(not_before, expires)| {
+            other_times.get(key).is_some_and(|(not_before, expires)| {
                 *not_before >= revocation.not_before() && *expires >= revocation.expires()
             })
         };

@@ -188,8 +188,10 @@ impl RevocationStore {
 
     /// Interns the note and the extension. `condition` is the value for [`PackedRevocation::condition`].
     fn pack(&mut self, scope: ScopeId, condition: u32, value: &RevocationValue) -> PackedRevocation {
-        let extension = value.extension.as_ref();
-        let extension = extension.map_or(0, |extension| self.extensions.acquire(extension) + 1);
+        let extension = value
+            .extension
+            .as_ref()
+            .map_or(0, |extension| self.extensions.acquire(extension) + 1);
         let [low, middle, high, _] = extension.to_le_bytes();
         PackedRevocation {
             scope,
@@ -263,6 +265,7 @@ impl RevocationStore {
                     scope: element.scope,
                     condition: condition.unwrap_or_default(),
                 };
+
                 let is_removed = is_expired(&key, element);
                 if is_removed {
                     self.notes.release(element.note_index);
@@ -273,6 +276,7 @@ impl RevocationStore {
                 }
                 !is_removed
             });
+
             let new_len = block.elements.len();
             if new_len < old_len {
                 self.count -= old_len - new_len;

@@ -140,6 +140,7 @@ impl Statement {
         let encoded: WireStatement = wire::decode(bytes).map_err(StatementError::Wire)?;
         let malformed = StatementError::Wire(WireError::Malformed);
         let channel = ChannelId::new(encoded.channel).ok_or(malformed)?;
+
         let body = match encoded.kind {
             KIND_KEY_INVALIDATION => {
                 StatementBody::KeyInvalidation(wire::decode(&encoded.body).map_err(StatementError::Wire)?)
@@ -159,12 +160,14 @@ impl Statement {
             }
             other => return Err(StatementError::UnknownKind(other)),
         };
+
         // Only revocations can be restated, because nodes do not store key invalidations after applying them.
         let is_invalid_restatement =
             encoded.counter == StatementId::RESTATED && !matches!(body, StatementBody::Revocation(_));
         if body.slot().channel != channel || is_invalid_restatement {
             return Err(malformed);
         }
+
         Ok(Self {
             id: StatementId {
                 origin: encoded.origin,

@@ -214,9 +214,10 @@ impl Revocation {
             EXTENDED => wire::decode::<Version2<Self>>(bytes)?.0,
             other => return Err(WireError::Version(other)),
         };
-        match revocation.version() == version {
-            true => Ok(revocation),
-            false => Err(WireError::Malformed),
+        if revocation.version() == version {
+            Ok(revocation)
+        } else {
+            Err(WireError::Malformed)
         }
     }
 
@@ -226,17 +227,22 @@ impl Revocation {
         let kinds = [Some(kind), extension.condition];
         let claim_count = kinds.iter().filter(|kind| **kind == Some(ScopeKind::Claim)).count();
         let needs_version_2 = has_only_condition || claim_count > 0;
+
         let is_about_tokens = kinds.into_iter().flatten().all(ScopeKind::is_about_tokens);
         let has_one_issuer = extension.claims.windows(2).all(|pair| pair[0].issuer == pair[1].issuer);
-        let has_short_pointer = |claim: &ClaimLocation| claim.pointer.len() <= MAX_POINTER_BYTES;
+        let has_short_pointers = extension
+            .claims
+            .iter()
+            .all(|claim| claim.pointer.len() <= MAX_POINTER_BYTES);
         if extension.condition.is_some() != has_only_condition
             || extension.claims.len() != claim_count
             || (needs_version_2 && !is_about_tokens)
             || !has_one_issuer
-            || !extension.claims.iter().all(has_short_pointer)
+            || !has_short_pointers
         {
             return Err(DecodeError::Other("the parts of a revocation contradict each other"));
         }
+
         Ok(Self {
             key,
             kind,

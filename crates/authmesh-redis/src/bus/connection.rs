@@ -51,9 +51,10 @@ impl SubscriptionState {
     }
 
     fn heartbeat_interval(&self) -> Duration {
-        match self.last_message_at.lock().elapsed() < IDLE_AFTER {
-            true => HEARTBEAT_INTERVAL,
-            false => IDLE_HEARTBEAT_INTERVAL,
+        if self.last_message_at.lock().elapsed() < IDLE_AFTER {
+            HEARTBEAT_INTERVAL
+        } else {
+            IDLE_HEARTBEAT_INTERVAL
         }
     }
 }
@@ -187,21 +188,26 @@ impl Subscriber {
                 pipeline.add_command(primary_check(log));
             }
         }
+
         let replies: Result<Vec<Value>, _> = pipeline.query_async(&mut self.connection).await;
-        let replies = replies.map_err(|error| error::from_no_reply(self.server.peer(), &error));
-        let mut replies = replies.map(Vec::into_iter);
-        let results = requests.into_iter().map(|SubscribeRequest { channel, names, .. }| {
-            let reply = match &mut replies {
-                Ok(replies) => {
-                    let count = names.len() + usize::from(is_cluster);
-                    let channel_replies: Vec<Value> = replies.by_ref().take(count).collect();
-                    self.record_subscription(channel, &channel_replies)
-                }
-                Err(failure) => Err(CallError::Failed(failure.clone())),
-            };
-            (channel, reply)
-        });
-        results.collect()
+        let mut replies = replies
+            .map_err(|error| error::from_no_reply(self.server.peer(), &error))
+            .map(Vec::into_iter);
+
+        requests
+            .into_iter()
+            .map(|SubscribeRequest { channel, names, .. }| {
+                let reply = match &mut replies {
+                    Ok(replies) => {
+                        let count = names.len() + usize::from(is_cluster);
+                        let channel_replies: Vec<Value> = replies.by_ref().take(count).collect();
+                        self.record_subscription(channel, &channel_replies)
+                    }
+                    Err(failure) => Err(CallError::Failed(failure.clone())),
+                };
+                (channel, reply)
+            })
+            .collect()
     }
 
     fn record_subscription(&self, channel: ChannelId, replies: &[Value]) -> Result<(), CallError> {
@@ -230,8 +236,12 @@ fn receive(push: PushInfo, state: &SubscriptionState, has_ended: &AtomicBool) {
                 return;
             };
             *state.last_message_at.lock() = Instant::now();
-            let event = || BusEvent::Bell(notification.clone());
-            if notification.len() <= MAX_NOTIFICATION_BYTES && state.notifications.try_send(event()).is_ok() {
+            if notification.len() <= MAX_NOTIFICATION_BYTES
+                && state
+                    .notifications
+                    .try_send(BusEvent::Bell(notification.clone()))
+                    .is_ok()
+            {
                 return;
             }
             state.has_loss.store(true, Ordering::Release);

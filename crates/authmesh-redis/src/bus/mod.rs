@@ -139,6 +139,7 @@ impl Subscription {
         reconnections.mark_changed();
         let mut refresh =
             tokio::time::interval_at(tokio::time::Instant::now() + MAP_REFRESH_INTERVAL, MAP_REFRESH_INTERVAL);
+
         loop {
             tokio::select! {
                 () = state.wake.notified() => {}
@@ -146,11 +147,13 @@ impl Subscription {
                 Ok(()) = reconnections.changed() => {}
                 _ = refresh.tick() => link.spawn_slot_map_refresh(),
             }
+
             let is_renewal = self.retire_outdated(&link);
             // Clear the flag first: sending may block, and a loss in the meantime needs another report.
             if state.has_loss.swap(false, Ordering::AcqRel) && !self.report_loss().await {
                 return;
             }
+
             let is_complete = link.known_map().is_some_and(|map| self.is_complete(&map));
             if is_complete {
                 continue;
@@ -224,6 +227,7 @@ impl Subscription {
                 if let Some(error) = error {
                     tracing::debug!(%error, "cannot subscribe to every channel; retrying");
                 }
+
                 // Notifications were missed while the channels were not subscribed.
                 if made_progress && !self.report_loss().await {
                     return false;
@@ -231,6 +235,7 @@ impl Subscription {
                 if self.is_complete(&map) {
                     continue;
                 }
+
                 if made_progress {
                     backoff = INITIAL_BACKOFF;
                 }
@@ -248,33 +253,9 @@ impl Subscription {
     /// Makes one attempt to subscribe to the missing channels, at all primaries concurrently. Returns whether any
     /// server replied, and the error if channels are still missing.
     async fn subscribe_missing(&mut self, map: &SlotMap) -> (bool, Option<PortError>) {
-        let dead_addresses: Vec<Address> = self
-            .connections
-            .iter()
-            .filter(|(address, connection)| connection.has_ended() || !serves_any_channel(map, address))
-            .map(|(address, _)| address.clone())
-            .collect();
-        for address in dead_addresses {
-            self.retired.extend(self.connections.remove(&address));
-        }
-        let mut missing: BTreeMap<Address, Vec<SubscribeRequest>> = BTreeMap::new();
-        let mut error = None;
-        for channel in ChannelId::all().filter(|channel| !self.is_subscribed(map, *channel)) {
-            match map.primary(SlotId::for_channel(channel)) {
-                Some(address) => {
-                    let keys = self.adapter.keys();
-                    // This node's direct messages use a pub/sub name in the hash slot of one of the 64 channels.
-                    let direct = self.member.as_ref().map(|member| keys.notice_channel(member));
-                    let direct = direct.filter(|(id, _)| *id == channel).map(|(_, name)| name);
-                    missing.entry(address.clone()).or_default().push(SubscribeRequest {
-                        channel,
-                        names: [keys.notification(channel)].into_iter().chain(direct).collect(),
-                        log: keys.log(channel),
-                    });
-                }
-                None => error = Some(PortError::Unavailable(format!("no node serves channel {channel}"))),
-            }
-        }
+        self.retire_unusable(map);
+        let (missing, mut error) = self.missing_subscriptions(map);
+
         let mut tasks = JoinSet::new();
         for (address, requests) in missing {
             let server = self.adapter.link().server(&address);
@@ -299,6 +280,7 @@ impl Subscription {
                 Ok((address, SubscribeOutcome { connection, replies }))
             });
         }
+
         let mut made_progress = false;
         while let Some(result) = tasks.join_next().await {
             match result.unwrap_or_else(|_| Err(PortError::Unavailable("the process is shutting down".into()))) {
@@ -316,12 +298,53 @@ impl Subscription {
                 Err(connect_error) => error = Some(connect_error),
             }
         }
+
         if let Some(error) = &error {
             self.adapter.0.pubsub_errors.lock().subscribe = Some(format!("cannot subscribe: {error}"));
         } else if self.is_complete(map) {
             self.on_complete();
         }
         (made_progress, error)
+    }
+
+    /// Retires the connections that have ended, or whose server no longer serves a channel.
+    fn retire_unusable(&mut self, map: &SlotMap) {
+        let dead_addresses: Vec<Address> = self
+            .connections
+            .iter()
+            .filter(|(address, connection)| connection.has_ended() || !serves_any_channel(map, address))
+            .map(|(address, _)| address.clone())
+            .collect();
+        for address in dead_addresses {
+            self.retired.extend(self.connections.remove(&address));
+        }
+    }
+
+    /// The subscriptions that each server lacks, and an error if a channel has no server.
+    fn missing_subscriptions(&self, map: &SlotMap) -> (BTreeMap<Address, Vec<SubscribeRequest>>, Option<PortError>) {
+        let mut missing: BTreeMap<Address, Vec<SubscribeRequest>> = BTreeMap::new();
+        let mut error = None;
+        for channel in ChannelId::all().filter(|channel| !self.is_subscribed(map, *channel)) {
+            match map.primary(SlotId::for_channel(channel)) {
+                Some(address) => {
+                    let keys = self.adapter.keys();
+                    // This node's direct messages use a pub/sub name in the hash slot of one of the 64 channels.
+                    let direct = self
+                        .member
+                        .as_ref()
+                        .map(|member| keys.notice_channel(member))
+                        .filter(|(id, _)| *id == channel)
+                        .map(|(_, name)| name);
+                    missing.entry(address.clone()).or_default().push(SubscribeRequest {
+                        channel,
+                        names: [keys.notification(channel)].into_iter().chain(direct).collect(),
+                        log: keys.log(channel),
+                    });
+                }
+                None => error = Some(PortError::Unavailable(format!("no node serves channel {channel}"))),
+            }
+        }
+        (missing, error)
     }
 
     /// Updates the slot map after a redirection. Returns the reason why the channel is not subscribed.

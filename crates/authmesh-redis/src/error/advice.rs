@@ -39,6 +39,7 @@ pub(super) fn explain(code: &str, details: &str) -> String {
             None => return format!("it replied \"{code} {}\"", redact(details)),
         },
     };
+
     match sanitize(details) {
         details if details.is_empty() => format!("{advice} ({code})"),
         details => format!("{advice}. It replied \"{code} {details}\""),

@@ -110,6 +110,7 @@ pub(crate) fn from_connect(peer: &str, error: &RedisError) -> PortError {
     if let Some(failure) = tls::failure(peer, error) {
         return failure;
     }
+
     let reason = match error.kind() {
         ErrorKind::AuthenticationFailed => return refusal(peer, "WRONGPASS", ""),
         _ if error.to_string().contains("switch database") => {
@@ -179,9 +180,8 @@ pub(crate) fn from_reply(address: &Address, error: &ServerError) -> CallError {
     let code = error.code();
     let details = error.details().unwrap_or_default();
     let peer = format!("Redis at {address}");
-    let redirect_target = || details.split(' ').nth(1).and_then(|to| parse_redirection(address, to));
     let error = match code {
-        "MOVED" | "ASK" => match redirect_target() {
+        "MOVED" | "ASK" => match details.split(' ').nth(1).and_then(|to| parse_redirection(address, to)) {
             Some(to) if code == "MOVED" => return CallError::Moved(to),
             Some(to) => return CallError::Ask(to),
             None => refusal(&peer, code, details),
@@ -190,6 +190,7 @@ pub(crate) fn from_reply(address: &Address, error: &ServerError) -> CallError {
         "NOSCRIPT" => return CallError::NoScript,
         _ => refusal(&peer, code, details),
     };
+
     CallError::Failed(Failure {
         error,
         // A new connection to this address may reach the new primary; this one never will.

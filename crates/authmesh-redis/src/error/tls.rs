@@ -40,6 +40,7 @@ pub(super) fn failure(peer: &str, error: &RedisError) -> Option<PortError> {
         "{peer} cannot be used: TLS failed ({})",
         tls_in_words(&cause.to_string())
     );
+
     let advice = match cause {
         rustls::Error::InvalidCertificate(CertificateError::NotValidForNameContext { presented, .. })
             if presented.is_empty() =>

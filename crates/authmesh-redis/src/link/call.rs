@@ -72,8 +72,8 @@ impl Call<'_> {
             .keys
             .iter()
             .map(String::len)
-            .chain(self.arguments.iter().map(Vec::len));
-        let lengths = lengths.chain([name.len(), script.len(), KEY_COUNT_DIGITS]);
+            .chain(self.arguments.iter().map(Vec::len))
+            .chain([name.len(), script.len(), KEY_COUNT_DIGITS]);
         let mut command = Cmd::with_capacity(lengths.clone().count(), lengths.sum());
 
         command.arg(name).arg(script).arg(self.keys.len()).arg(&self.keys);

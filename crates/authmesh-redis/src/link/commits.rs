@@ -116,6 +116,7 @@ impl RedisServer {
             0 => None,
             _ => self.commit_connection(&shared).await?,
         };
+
         let has_wait = dedicated.is_some();
         let mut pipeline = redis::pipe();
         if is_importing {
@@ -129,6 +130,7 @@ impl RedisServer {
         if is_count_stale {
             pipeline.cmd("INFO").arg("replication");
         }
+
         let replies = match dedicated {
             Some(mut dedicated) => {
                 let replies = self.exchange(&mut dedicated.connection.redis, &mut pipeline).await;
@@ -136,6 +138,7 @@ impl RedisServer {
             }
             None => self.exchange(&mut shared.connection.redis, &mut pipeline).await,
         };
+
         // The script's own error, such as `READONLY`, can also show that the connection must be replaced.
         if let Ok([Err(CallError::Failed(failure)), ..]) | Err(failure) = replies.as_deref() {
             self.on_failure(&shared, failure);
@@ -150,8 +153,10 @@ impl RedisServer {
         has_info: bool,
     ) -> Result<(Value, u32), CallError> {
         let mut replies = replies.map_err(CallError::Failed)?.into_iter();
-        let unreadable = || PortError::Unknown(format!("{} sent too few replies", self.peer()));
-        let script_reply = replies.next().ok_or_else(unreadable)??;
+        let script_reply = replies
+            .next()
+            .ok_or_else(|| PortError::Unknown(format!("{} sent too few replies", self.peer())))??;
+
         let confirmations = if has_wait {
             match replies.next() {
                 Some(Ok(count)) => {
@@ -167,6 +172,7 @@ impl RedisServer {
         } else {
             0
         };
+
         if has_info
             && let Some(Ok(info)) = replies.next()
             && let Ok(info) = redis::from_redis_value::<String>(info)

@@ -31,10 +31,12 @@ impl Link {
         let slot_map = self.map().await?;
         let mut by_server: BTreeMap<&Address, Vec<ChannelId>> = BTreeMap::new();
         for channel in ChannelId::all() {
-            let address = slot_map.primary(SlotId::for_channel(channel));
-            let address = address.ok_or_else(|| self.unserved_error())?;
+            let address = slot_map
+                .primary(SlotId::for_channel(channel))
+                .ok_or_else(|| self.unserved_error())?;
             by_server.entry(address).or_default().push(channel);
         }
+
         let mut tasks = JoinSet::new();
         for (address, channels) in by_server {
             let link = self.clone();
@@ -42,6 +44,7 @@ impl Link {
             let keys = keys.clone();
             tasks.spawn(async move { link.read_heads_of(&server, &keys, channels).await });
         }
+
         let mut heads = ChannelHeads::with_capacity(CHANNELS);
         while let Some(result) = tasks.join_next().await {
             heads.extend(result.map_err(|_| PortError::Unavailable("the process is shutting down".into()))??);
@@ -49,6 +52,7 @@ impl Link {
         if heads.len() != CHANNELS {
             return Err(unreadable(self.peer()));
         }
+
         heads.sort_unstable_by_key(|(channel, _)| *channel);
         Ok(heads.into_iter().map(|(_, head)| head).collect())
     }
@@ -60,23 +64,29 @@ impl Link {
         keys: &Keys,
         mut channels: Vec<ChannelId>,
     ) -> Result<ChannelHeads, PortError> {
-        let heads = server.read_tracked_heads(keys, &channels).await;
-        let mut heads = heads.map_err(|failure| self.handle_failure(failure))?;
+        let mut heads = server
+            .read_tracked_heads(keys, &channels)
+            .await
+            .map_err(|failure| self.handle_failure(failure))?;
         channels.retain(|channel| heads.iter().all(|(tracked, _)| tracked != channel));
         let Some(&first) = channels.first() else {
             return Ok(heads);
         };
+
         let logs: Vec<String> = channels.iter().map(|channel| keys.log(*channel)).collect();
         let reads = logs.iter().map(|log| head_command(log));
         let commands: Vec<Cmd> = server.select_command().into_iter().chain(reads).collect();
         let is_slot_importing = false;
-        let replies = server.probed_send(&keys.log(first), &commands, is_slot_importing).await;
-        let (probe, replies) = replies.map_err(|failure| self.handle_failure(failure))?;
+        let (probe, replies) = server
+            .probed_send(&keys.log(first), &commands, is_slot_importing)
+            .await
+            .map_err(|failure| self.handle_failure(failure))?;
         if let ProbeOutcome::Refused { error, .. } = probe {
             // The server may no longer be the primary, so fetch the slot map again.
             self.spawn_slot_map_refresh();
             return Err(error);
         }
+
         let replies = replies.into_iter().skip(commands.len() - logs.len());
         for ((reply, channel), log) in replies.zip(channels).zip(logs) {
             let reply = match (reply, &probe) {
@@ -90,6 +100,7 @@ impl Link {
             };
             heads.push((channel, head(channel, reply).ok_or_else(|| unreadable(self.peer()))?));
         }
+
         server.start_tracking(keys, first);
         Ok(heads)
     }

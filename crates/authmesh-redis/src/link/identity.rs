@@ -77,6 +77,7 @@ impl RedisServer {
             _ if !self.config().seeds.contains(self.address()) => return Ok(()),
             _ => false,
         };
+
         let rounds = if had_conflict {
             SAMPLE_ROUNDS_AFTER_CONFLICT
         } else {
@@ -93,6 +94,7 @@ impl RedisServer {
                     server.compare(&connection, run_id, &other).await
                 });
             }
+
             let relations = comparisons.join_all().await;
             if relations.contains(&Ok(Relation::Unrelated)) {
                 *self.address_sample().lock() = AddressSample::SeveralPrimaries;
@@ -104,6 +106,7 @@ impl RedisServer {
                 return Err(error);
             }
         }
+
         *self.address_sample().lock() = AddressSample::OnePrimary {
             run_id,
             has_several_processes,
@@ -177,8 +180,8 @@ impl RedisServer {
         if check::run_id(&self.read_info(second, "server").await?) == Some(run_id) {
             return Ok(Relation::SameProcess);
         }
-        let keys = Keys::new(&self.config().prefix, &self.config().cluster);
-        let keys = keys.map_err(|error| PortError::Refused(error.to_string()))?;
+        let keys = Keys::new(&self.config().prefix, &self.config().cluster)
+            .map_err(|error| PortError::Refused(error.to_string()))?;
         let key = keys.identity_test(RandomState::new().hash_one(run_id));
         let mut write = redis::pipe();
         let mut read = redis::pipe();
@@ -198,6 +201,7 @@ impl RedisServer {
             .exchange(&mut first.clone(), &mut delete)
             .await
             .map_err(setup_error)?;
+
         // Only a key that is still there has existed during the read. The write may also have been rejected.
         let was_written = matches!(deletion[..], [Ok(Value::Int(1))]);
         let Ok([script, role, Ok(Value::Int(count))]) = <[_; 3]>::try_from(read.map_err(setup_error)?) else {

@@ -84,6 +84,7 @@ pub(super) fn evaluate(
         }
         Ok(_) => return reject(unreadable(peer)),
     }
+
     match role.map(redis::from_redis_value::<String>) {
         Ok(Ok(info)) if check::is_primary(&info) => ProbeOutcome::Passed {
             replicas: check::replicas(&info),

@@ -38,6 +38,7 @@ impl Link {
         {
             others.push(seed);
         }
+
         let count = others.len().max(1);
         others.rotate_left(turn % count);
         let mut queries = Vec::new();

@@ -33,8 +33,10 @@ impl SlotId {
     /// The slot's number, which the `redis` crate does not expose.
     pub(crate) fn number(self) -> u16 {
         static NUMBERS: LazyLock<Vec<u16>> = LazyLock::new(|| {
-            let number = |slot| (0..u16::MAX).find(|number| Slot::new(*number) == Some(slot));
-            SlotId::all().filter_map(|slot| number(slot.to_redis())).collect()
+            SlotId::all()
+                .map(SlotId::to_redis)
+                .filter_map(|slot| (0..u16::MAX).find(|number| Slot::new(*number) == Some(slot)))
+                .collect()
         });
         NUMBERS.get(self.0).copied().unwrap_or_default()
     }

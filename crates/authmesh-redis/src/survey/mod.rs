@@ -250,8 +250,9 @@ impl SurveyClient {
         if let Some(announced_host) = announced_host {
             certificate_name.set_announced(announced_host);
         }
-        let connection = connect::open(config, address, &certificate_name, &settings).await;
-        let connection = connection.map_err(|error| FailedServer::new(address, error))?;
+        let connection = connect::open(config, address, &certificate_name, &settings)
+            .await
+            .map_err(|error| FailedServer::new(address, error))?;
         Ok(Self {
             address: address.clone(),
             config: config.clone(),

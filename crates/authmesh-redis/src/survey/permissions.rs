@@ -18,6 +18,7 @@ fn commands(key_prefix: &str, is_cluster: bool) -> Vec<(&'static str, Cmd)> {
     let hash = key("hash");
     let value = key("value");
     let pubsub_channel = key("bell");
+
     let mut commands: Vec<(&'static str, Vec<&str>)> = vec![
         ("ping", vec!["PING"]),
         ("time", vec!["TIME"]),
@@ -53,14 +54,17 @@ fn commands(key_prefix: &str, is_cluster: bool) -> Vec<(&'static str, Cmd)> {
         commands.push(("cluster|info", vec!["CLUSTER", "INFO"]));
         commands.push(("asking", vec!["ASKING"]));
     }
-    let commands = commands.into_iter().map(|(name, words)| {
-        let mut command = Cmd::new();
-        for word in words {
-            command.arg(word);
-        }
-        (name, command)
-    });
-    commands.collect()
+
+    commands
+        .into_iter()
+        .map(|(name, words)| {
+            let mut command = Cmd::new();
+            for word in words {
+                command.arg(word);
+            }
+            (name, command)
+        })
+        .collect()
 }
 
 pub(super) async fn inspect(
@@ -74,6 +78,7 @@ pub(super) async fn inspect(
         Ok(user) => Some(user),
         Err(_) => client.config.credentials.username.clone(),
     };
+
     let commands = commands(&key_prefix, is_cluster);
     let (tested, refusals) = match &user {
         Some(user) => match test_by_dry_run(client, user, &commands).await {
@@ -82,6 +87,7 @@ pub(super) async fn inspect(
         },
         None => test_by_sending(client, &key_prefix, &commands).await?,
     };
+
     let mut missing: Vec<MissingPermission> = Vec::new();
     for (name, text) in refusals {
         let permission = match classify(&text) {
@@ -142,6 +148,7 @@ async fn test_by_sending(
         Err(error) if is_refusal(&error) => false,
         Err(error) => return Err(client.to_silent(&error)),
     };
+
     let mut refusals = Vec::new();
     for (name, command) in commands {
         match command.query_async::<Value>(&mut client.connection).await {
@@ -154,6 +161,7 @@ async fn test_by_sending(
             Err(error) => return Err(client.to_silent(&error)),
         }
     }
+
     if is_queued {
         let _ = redis::cmd("DISCARD").exec_async(&mut client.connection).await;
         return Ok((TestMethod::Queued, refusals));
@@ -176,8 +184,9 @@ fn is_refusal(error: &RedisError) -> bool {
 
 fn is_unknown_command(text: &str) -> bool {
     let text = text.to_ascii_lowercase();
-    let starts = |words| text.starts_with(words);
-    starts("unknown command") || starts("unknown subcommand") || starts("command ") && text.ends_with("not found")
+    text.starts_with("unknown command")
+        || text.starts_with("unknown subcommand")
+        || text.starts_with("command ") && text.ends_with("not found")
 }
 
 /// Why a command was rejected: the server lacks it, or the user may not use the command, its keys or its channels.

@@ -46,6 +46,7 @@ pub(super) async fn inspect(client: &mut SurveyClient, keys: &Keys, info: &str) 
         let value = if is_enabled == "1" { "yes" } else { "no" };
         settings.entry("appendonly".into()).or_insert_with(|| value.to_owned());
     }
+
     let clock = measure_clock(client).await;
     let cluster = check::is_cluster(info.0);
     let product = info.field("server_name").unwrap_or("redis");
@@ -56,6 +57,7 @@ pub(super) async fn inspect(client: &mut SurveyClient, keys: &Keys, info: &str) 
         settings.get("save").map(|save| !save.is_empty())
     };
     let primary = info.field("role") == Some("master");
+
     let permissions = permissions::inspect(client, keys, cluster).await?;
     let other_clusters = find_other_clusters(client, keys).await;
     Ok(Server {

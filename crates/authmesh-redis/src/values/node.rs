@@ -107,18 +107,24 @@ impl ConnectionLike for NodeConnection {
             if pipeline.is_empty() {
                 return std::future::pending().await;
             }
+
             let is_importing = std::mem::take(&mut self.is_importing);
-            let replies = self.server.send_values(pipeline, offset, count, is_importing).await;
-            let replies = replies.map_err(|failure| final_error(self.link.handle_failure(failure).into()))?;
+            let replies = self
+                .server
+                .send_values(pipeline, offset, count, is_importing)
+                .await
+                .map_err(|failure| final_error(self.link.handle_failure(failure).into()))?;
+
             let redirections = replies.iter().filter(|reply| is_redirection(reply)).count();
             if redirections > 0 {
                 // Refreshes the slot map in the background.
                 self.link.spawn_slot_map_refresh();
             }
             // If only some commands were redirected, the client would wrongly resend all of them.
-            match redirections == 0 || redirections == replies.len() {
-                true => Ok(replies),
-                false => Err(final_error(RouteError::Migrating)),
+            if redirections == 0 || redirections == replies.len() {
+                Ok(replies)
+            } else {
+                Err(final_error(RouteError::Migrating))
             }
         })
     }
@@ -139,14 +145,15 @@ fn final_error(route_error: RouteError) -> RedisError {
 
 /// The map as the reply to `CLUSTER SLOTS`, with a one-slot range for each of the few slots that authmesh uses.
 fn slots_reply(map: &SlotMap) -> Value {
-    let range = |slot: SlotId| {
-        let primary = map.primary(slot)?;
-        let host = Value::BulkString(primary.host.clone().into_bytes());
-        let primary = Value::Array(vec![host, Value::Int(primary.port.into())]);
-        let number = Value::Int(slot.number().into());
-        Some(Value::Array(vec![number.clone(), number, primary]))
-    };
-    Value::Array(SlotId::all().filter_map(range).collect())
+    Value::Array(SlotId::all().filter_map(|slot| slot_range(map, slot)).collect())
+}
+
+fn slot_range(map: &SlotMap, slot: SlotId) -> Option<Value> {
+    let primary = map.primary(slot)?;
+    let host = Value::BulkString(primary.host.clone().into_bytes());
+    let primary = Value::Array(vec![host, Value::Int(primary.port.into())]);
+    let number = Value::Int(slot.number().into());
+    Some(Value::Array(vec![number.clone(), number, primary]))
 }
 
 #[cfg(test)]

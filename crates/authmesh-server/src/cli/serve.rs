@@ -93,8 +93,11 @@ pub(super) fn run(args: &ServeArgs, signals: &Signals) -> ExitCode {
 }
 
 fn run_until_stopped(args: &ServeArgs, max_open_files: usize, signals: &Signals) -> Result<StopReason, ServeError> {
-    let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();
-    let runtime = runtime.map_err(|error| ServeError::new(format!("could not start the runtime: {error}")))?;
+    let runtime = tokio::runtime::Builder::new_multi_thread()
+        .enable_all()
+        .build()
+        .map_err(|error| ServeError::new(format!("could not start the runtime: {error}")))?;
+
     runtime.block_on(async {
         if args.dev {
             serve::logging::init_for_dev();
@@ -103,6 +106,7 @@ fn run_until_stopped(args: &ServeArgs, max_open_files: usize, signals: &Signals)
                 .await
                 .map(|()| StopReason::Signal);
         }
+
         let source = ConfigSource {
             file: args.config.clone(),
             env: config::process_environment().collect(),

@@ -26,23 +26,37 @@ impl Container {
 
     /// Finds the smallest limit of the process's cgroup and its ancestors, given the text of `/proc/self/cgroup`.
     fn find(proc_cgroup: &str, root: &Path) -> Option<Self> {
-        let limited_cgroups = |controller: &str, limit_file: &'static str, usage_file, reclaimable_key| {
-            let folders = cgroup_folders(proc_cgroup, root, controller).into_iter();
-            folders.filter_map(move |folder| {
-                let limit = read_number(&folder.join(limit_file)).filter(|limit| *limit < UNLIMITED)?;
-                Some(Self {
-                    limit,
-                    folder,
-                    usage_file,
-                    reclaimable_key,
-                })
-            })
-        };
-        let v2 = limited_cgroups("", "memory.max", "memory.current", "inactive_file");
-        let limit_file = "memory.limit_in_bytes";
-        let usage_file = "memory.usage_in_bytes";
-        let v1 = limited_cgroups("memory", limit_file, usage_file, "total_inactive_file");
+        let v2 = Self::with_limits(
+            cgroup_folders(proc_cgroup, root, ""),
+            "memory.max",
+            "memory.current",
+            "inactive_file",
+        );
+        let v1 = Self::with_limits(
+            cgroup_folders(proc_cgroup, root, "memory"),
+            "memory.limit_in_bytes",
+            "memory.usage_in_bytes",
+            "total_inactive_file",
+        );
         v2.chain(v1).min_by_key(|container| container.limit)
+    }
+
+    /// The cgroups among `folders` that have a memory limit.
+    fn with_limits(
+        folders: Vec<PathBuf>,
+        limit_file: &'static str,
+        usage_file: &'static str,
+        reclaimable_key: &'static str,
+    ) -> impl Iterator<Item = Self> {
+        folders.into_iter().filter_map(move |folder| {
+            let limit = read_number(&folder.join(limit_file)).filter(|limit| *limit < UNLIMITED)?;
+            Some(Self {
+                limit,
+                folder,
+                usage_file,
+                reclaimable_key,
+            })
+        })
     }
 
     /// The bytes in use, without cached files that the kernel can drop.

@@ -44,6 +44,7 @@ pub(crate) async fn resize_to_container(pool: Arc<Pool>, node: Arc<Node>) {
     let Some(container) = Container::detect() else {
         return;
     };
+
     let max_size = pool.limit();
     let mut size = pool.limit();
     loop {
@@ -51,6 +52,7 @@ pub(crate) async fn resize_to_container(pool: Arc<Pool>, node: Arc<Node>) {
             () = node.tasks.shutdown.cancelled() => return,
             () = tokio::time::sleep(POLL_INTERVAL) => {}
         }
+
         let Some(used) = container.used() else { continue };
         let new_size = next_size(size, max_size, pool.bytes(), used, container.limit);
         if new_size == size {
@@ -63,6 +65,7 @@ pub(crate) async fn resize_to_container(pool: Arc<Pool>, node: Arc<Node>) {
             container_mib = used / MIB,
             "resizing the caches to fit the container's available memory"
         );
+
         let pool = Arc::clone(&pool);
         let store = Arc::clone(&node.ports.store);
         // Resizing touches every entry, so it runs on a blocking thread.

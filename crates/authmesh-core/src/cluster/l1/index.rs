@@ -40,12 +40,13 @@ pub(super) struct Index<R: Row> {
 
 impl<R: Row> Index<R> {
     pub(super) fn new(pool: &Arc<Pool>) -> Self {
-        let shard = |_| Shard {
-            rows: RwLock::default(),
-            write_order: Mutex::default(),
-        };
         Self {
-            shards: (0..SHARDS).map(shard).collect(),
+            shards: (0..SHARDS)
+                .map(|_| Shard {
+                    rows: RwLock::default(),
+                    write_order: Mutex::default(),
+                })
+                .collect(),
             pool: Arc::clone(pool),
             row_count: AtomicU64::new(0),
             bytes: AtomicU64::new(0),
@@ -120,8 +121,9 @@ impl<R: Row> Index<R> {
     /// Removes `key` if it maps to this exact row.
     fn remove_key(&self, key: &RowKey, row: &dyn Row) {
         let mut map = self.write(key);
-        let is_same_row = |current: &Arc<R>| std::ptr::addr_eq(Arc::as_ptr(current), row);
-        let has_row = map.get(&key.word()).is_some_and(is_same_row);
+        let has_row = map
+            .get(&key.word())
+            .is_some_and(|current| std::ptr::addr_eq(Arc::as_ptr(current), row));
         let removed = if has_row { map.remove(&key.word()) } else { None };
         drop(map);
         // After the lock is released, since this may drop the row.
@@ -187,8 +189,7 @@ impl<R: Row> Index<R> {
     /// The number of keys and aliases.
     #[cfg(test)]
     pub(super) fn key_count(&self) -> usize {
-        let len = |shard: &Shard<R>| shard.rows.read().len();
-        self.shards.iter().map(len).sum()
+        self.shards.iter().map(|shard| shard.rows.read().len()).sum()
     }
 }
 

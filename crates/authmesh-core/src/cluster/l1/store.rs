@@ -140,6 +140,7 @@ impl<R: Row> Store<R> {
             None => &*row_from_index.insert(self.get(key)?),
         };
         let result = serve(row)?;
+
         // Hit counts matter only for evictions, and sampling has a cost, so it starts when the pool is half full.
         if self.pool.is_half_full() && thread::is_sampled(HIT_SAMPLE_INTERVAL) {
             self.pool.count_hit(&row.state().pool_key());
@@ -229,9 +230,10 @@ impl<R: Row> Store<R> {
 
     /// The combined limit of two stores. A shared pool counts once.
     pub(crate) fn limit_with<O: Row>(&self, other: &Store<O>) -> u64 {
-        match Arc::ptr_eq(&self.pool, &other.pool) {
-            true => self.limit(),
-            false => self.limit() + other.limit(),
+        if Arc::ptr_eq(&self.pool, &other.pool) {
+            self.limit()
+        } else {
+            self.limit() + other.limit()
         }
     }
 

@@ -84,6 +84,7 @@ impl<R: Row> Slots<R> {
         // Compares all slots without branches, which could not be predicted.
         let match_bit = |way: usize| usize::from(set[way].key_hash == key.word()) << way;
         let matches = match_bit(0) | match_bit(1) | match_bit(2) | match_bit(3);
+
         // Without a match, `trailing_zeros` is out of range, so this returns `None`.
         let slot = set.get_mut(matches.trailing_zeros() as usize)?;
         if slot.row.as_ref().is_some_and(|row| row.state().is_gone()) {
@@ -101,6 +102,7 @@ impl<R: Row> Slots<R> {
             self.slots = (0..SETS * WAYS).map(|_| Slot { key_hash: 0, row: None }).collect();
             self.recent_misses = vec![[0; 4]; SETS].into();
         }
+
         let set = Self::set_number(key);
         let fingerprint = (key.word() >> 48) as u16;
         let recent_misses = &mut self.recent_misses[set];
@@ -109,10 +111,12 @@ impl<R: Row> Slots<R> {
             recent_misses[0] = fingerprint;
             return;
         }
+
         let slots = &mut self.slots[set * WAYS..(set + 1) * WAYS];
         let same_key_way = slots.iter().position(|slot| slot.key_hash == key.word());
-        let free_way = || slots.iter().position(|slot| slot.row.is_none());
-        let chosen_way = same_key_way.or_else(free_way).unwrap_or(random_way % WAYS);
+        let chosen_way = same_key_way
+            .or_else(|| slots.iter().position(|slot| slot.row.is_none()))
+            .unwrap_or(random_way % WAYS);
         slots[chosen_way] = Slot {
             key_hash: key.word(),
             row: Some(row),

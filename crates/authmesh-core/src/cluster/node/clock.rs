@@ -63,9 +63,10 @@ impl NodeClock {
     /// Converts the machine's time to the node's own.
     #[inline]
     pub(crate) fn correct(&self, now: Now) -> Now {
-        match WallOffset(self.node_offset.load(Ordering::Relaxed)).matches(now) {
-            true => now,
-            false => self.look_up_node_time(now),
+        if WallOffset(self.node_offset.load(Ordering::Relaxed)).matches(now) {
+            now
+        } else {
+            self.look_up_node_time(now)
         }
     }
 
@@ -82,9 +83,10 @@ impl NodeClock {
     /// Converts the machine's time to the time for an issuer's tokens. Normally this does not need the `issuer`.
     #[inline]
     pub(crate) fn correct_for<'a>(&self, now: Now, issuer: impl FnOnce() -> &'a str) -> Now {
-        let wall = match WallOffset(self.issuers_offset.load(Ordering::Relaxed)).matches(now) {
-            true => now.wall,
-            false => self.look_up_token_time(issuer(), now),
+        let wall = if WallOffset(self.issuers_offset.load(Ordering::Relaxed)).matches(now) {
+            now.wall
+        } else {
+            self.look_up_token_time(issuer(), now)
         };
         Now { wall, ..now }
     }
@@ -171,9 +173,10 @@ impl NodeClock {
         let now = self.system.exactly();
         let disagreement = self.readings.lock().disagreement(now);
         if let Some(other) = disagreement {
-            let effect = match other.is_followed {
-                true => "The node judges tokens by that clock",
-                false => "The node judges tokens by its own clock, and gives 503 if in doubt",
+            let effect = if other.is_followed {
+                "The node judges tokens by that clock"
+            } else {
+                "The node judges tokens by its own clock, and gives 503 if in doubt"
             };
             let cause = format!(
                 "this machine's clock is about {} {} the clock of {}. {effect}",
@@ -231,6 +234,7 @@ impl Node {
         if !must_wait() {
             return;
         }
+
         let deadline = {
             let mut deadline = clock.reading_deadline.lock();
             deadline.take_if(|deadline| deadline.elapsed() > NO_WAIT_PERIOD);
@@ -239,6 +243,7 @@ impl Node {
         self.watch_clocks(&mut self.machine());
         self.statements.wake.notify_one();
         clock.reread_wanted.notify_one();
+
         // Without a new reading, the revocation goes ahead, and its receipt has a warning.
         while Instant::now() < deadline {
             let changed = clock.readings_changed.notified();

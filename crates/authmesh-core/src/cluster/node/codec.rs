@@ -78,15 +78,15 @@ impl Codec {
 
     /// Decrypts an entry of the revocation log.
     pub(crate) fn open_entry(&self, entry: LogEntry) -> OpenedEntry {
-        let decrypt = |sealed: &[u8]| self.open_statement(entry.channel, sealed);
         let payload = match &entry.payload {
-            Payload::Statement(sealed) => decrypt(sealed).map(OpenedPayload::Statement),
+            Payload::Statement(sealed) => self.open_statement(entry.channel, sealed).map(OpenedPayload::Statement),
             // A `Bare` entry was logged without updating the table, during a Redis Cluster slot migration.
             Payload::Bare(sealed) if sealed.is_empty() => Ok(OpenedPayload::Nothing),
-            Payload::Bare(sealed) => decrypt(sealed).map(OpenedPayload::LogOnly),
+            Payload::Bare(sealed) => self.open_statement(entry.channel, sealed).map(OpenedPayload::LogOnly),
             // The first entry after a restart of the log.
             Payload::Mint => Ok(OpenedPayload::NewEpoch),
         };
+
         let payload = payload.unwrap_or_else(OpenedPayload::Refused);
         OpenedEntry {
             channel: entry.channel,

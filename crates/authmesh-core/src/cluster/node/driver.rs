@@ -9,7 +9,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use authmesh_proto::announced::PACKED_RESPONSES;
-use authmesh_proto::crypto::{Context, Kind, OpenError, key_of};
+use authmesh_proto::crypto::{Context, Kind, OpenError, SealKeyId, key_of};
 use authmesh_proto::gossip::{self, MemberInfo};
 use authmesh_proto::ident::{ChannelId, Digest, Epoch, Nonce, Origin, Position, StatementId};
 use authmesh_proto::log::LogEntry;
@@ -91,6 +91,7 @@ impl Driver {
         let node = Arc::clone(&self.node);
         self.subscribe(Duration::ZERO);
         self.tick();
+
         let mut shutdown_deadline: Option<Instant> = None;
         while !shutdown_deadline.is_some_and(|deadline| node.statements.try_end(&node.machine(), deadline)) {
             let sleep = self.sleep_duration();
@@ -113,6 +114,7 @@ impl Driver {
             }
             self.execute_actions();
         }
+
         self.leave().await;
         self.jobs.shutdown().await;
         // Wakes the callers that still wait for a statement.
@@ -398,9 +400,10 @@ async fn try_call_redis<T>(
     call: BoxFuture<'_, Result<T, PortError>>,
 ) -> Result<T, String> {
     // Heads are read once a second, so their spans would hide all others.
-    let span = match node.ports.has_log && operation != HEADS_CALL {
-        true => span!("authmesh.log", otel.kind = "client", authmesh.operation = operation, error.type = Empty),
-        false => Span::none(),
+    let span = if node.ports.has_log && operation != HEADS_CALL {
+        span!("authmesh.log", otel.kind = "client", authmesh.operation = operation, error.type = Empty)
+    } else {
+        Span::none()
     };
     let timer = node.start_timer();
     let result = tokio::time::timeout(CALL_TIMEOUT, call).instrument(span.clone()).await;
@@ -438,17 +441,7 @@ async fn execute_call(node: &Node, call: Call) -> Option<CallResult> {
             let purge = node.ports.log.purge(channel, elements);
             call_redis(node, "purge", purge).await.map(|()| CallResult::Done)
         }
-        Call::StartEpoch(channel, expected) => {
-            let epoch = Epoch(node.random());
-            let nonce = Nonce(node.random());
-            let start = node.ports.log.mint(channel, expected, epoch, nonce);
-            let started = call_redis(node, "mint", start).await?;
-            // Warn once, not for each channel.
-            if started && expected.is_none() && channel.index() == 0 {
-                warn_of_new_cluster(node);
-            }
-            Some(CallResult::EpochStarted(started))
-        }
+        Call::StartEpoch(channel, expected) => start_epoch(node, channel, expected).await,
         Call::Register { sequence, view } => Box::pin(register(node, sequence, &view)).await,
         Call::Members => {
             let registry = call_redis(node, "list", node.ports.members.list_current()).await?;
@@ -463,6 +456,19 @@ async fn execute_call(node: &Node, call: Call) -> Option<CallResult> {
             call_redis(node, "forget", forget).await.map(|()| CallResult::Done)
         }
     }
+}
+
+async fn start_epoch(node: &Node, channel: ChannelId, expected: Option<Epoch>) -> Option<CallResult> {
+    let epoch = Epoch(node.random());
+    let nonce = Nonce(node.random());
+    let start = node.ports.log.mint(channel, expected, epoch, nonce);
+    let started = call_redis(node, "mint", start).await?;
+
+    // Warn once, not for each channel.
+    if started && expected.is_none() && channel.index() == 0 {
+        warn_of_new_cluster(node);
+    }
+    Some(CallResult::EpochStarted(started))
 }
 
 /// If Redis is empty, a node cannot know whether the cluster is new or used another Redis until now.
@@ -525,6 +531,7 @@ async fn commit(node: &Node, statement: &Statement, is_log_only: bool) -> Option
         statement: node.codec.seal_statement(statement),
         bare_done: is_log_only,
     });
+
     let mut is_in_log = false;
     let call = async {
         let result = call.await;
@@ -532,6 +539,7 @@ async fn commit(node: &Node, statement: &Statement, is_log_only: bool) -> Option
         result
     };
     let result = try_call_redis(node, "commit", Box::pin(call)).await;
+
     match result {
         Ok(committed) => {
             node.reports.record_commit_success(statement.id);
@@ -568,11 +576,13 @@ async fn register(node: &Node, sequence: u64, view: &[Origin]) -> Option<CallRes
         gossip: gossip_address.map(|address| address.to_string()).unwrap_or_default(),
         view: view.iter().map(MemberRecord::short_id).collect(),
     };
+
     let context = Context::new().name(&node.origin.0);
     let sealed = node
         .codec
         .sealer()
         .seal(Kind::Member, &context, node.codec.nonce(), &wire::encode(&record));
+
     let sent_at = node.monotonic_now();
     let call = node.ports.members.register(node.origin.0.to_vec(), sealed);
     match tokio::time::timeout(CALL_TIMEOUT, call).await {
@@ -595,10 +605,7 @@ async fn register(node: &Node, sequence: u64, view: &[Origin]) -> Option<CallRes
 async fn load_table(node: &Node, channel: ChannelId, known_digests: Option<Digests>) -> Option<Table> {
     // Only a table from a writable primary is known to be current.
     let (table, proves) = call_redis(node, "load", node.ports.log.load_unproven(channel, known_digests)).await?;
-    let report_unreadable = |event| {
-        node.counters.unopened.add();
-        node.reports.record_event(node.monotonic_now(), event, channel);
-    };
+
     // The XOR of the digests of all revocations must match the root digest in the head. Redis omits a bucket if its
     // digest equals this node's.
     let mut root = Digest::EMPTY;
@@ -607,6 +614,7 @@ async fn load_table(node: &Node, channel: ChannelId, known_digests: Option<Diges
             root = root.toggled(digest);
         }
     }
+
     let mut revocations = Vec::with_capacity(table.marks.len());
     let mut forged = Vec::new();
     let expiry_cutoff = node.machine().expiry_cutoff(node.now());
@@ -636,8 +644,7 @@ async fn load_table(node: &Node, channel: ChannelId, known_digests: Option<Diges
                 other_keys.insert(key);
             }
             Err(UnreadableRevocation::Foreign(key)) => {
-                node.on_table_unreadable(channel, key);
-                report_unreadable(ChannelEvent::Foreign);
+                report_foreign(node, channel, key);
                 return None;
             }
             // A forged entry, which no node with the key ring has written.
@@ -645,8 +652,9 @@ async fn load_table(node: &Node, channel: ChannelId, known_digests: Option<Diges
         }
     }
     if !forged.is_empty() {
-        report_unreadable(ChannelEvent::Garbage);
+        report_unreadable(node, channel, ChannelEvent::Garbage);
     }
+
     let mut is_complete = root == table.head.map_or(Digest::EMPTY, |head| head.root);
     let mut log_only = Vec::new();
     // `bare` holds the log-only entries.
@@ -666,22 +674,22 @@ async fn load_table(node: &Node, channel: ChannelId, known_digests: Option<Diges
                 is_complete &= table.head.is_none_or(|head| head.incarnation != epoch);
             }
             OpenedPayload::Refused(Refused::Sealed(OpenError::UnknownKey(key))) => {
-                node.on_table_unreadable(channel, Some(key));
-                report_unreadable(ChannelEvent::Foreign);
+                report_foreign(node, channel, Some(key));
                 return None;
             }
             _ => {
-                node.on_table_unreadable(channel, None);
-                report_unreadable(ChannelEvent::Foreign);
+                report_foreign(node, channel, None);
                 return None;
             }
         }
     }
+
     node.on_table_read(channel, &other_keys);
     if !is_complete && known_digests.is_none() {
         node.reports
             .record_event(node.monotonic_now(), ChannelEvent::Incomplete, channel);
     }
+
     Some(Table {
         head: table.head,
         revocations,
@@ -691,6 +699,17 @@ async fn load_table(node: &Node, channel: ChannelId, known_digests: Option<Diges
         is_complete,
         proves,
     })
+}
+
+/// Reports a table that needs a `key` that this node lacks. `None`: it needs a newer version.
+fn report_foreign(node: &Node, channel: ChannelId, key: Option<SealKeyId>) {
+    node.on_table_unreadable(channel, key);
+    report_unreadable(node, channel, ChannelEvent::Foreign);
+}
+
+fn report_unreadable(node: &Node, channel: ChannelId, event: ChannelEvent) {
+    node.counters.unopened.add();
+    node.reports.record_event(node.monotonic_now(), event, channel);
 }
 
 /// The differences between a channel's table and the revocations of this node.
@@ -711,6 +730,7 @@ pub(crate) async fn compare_table(node: &Node, channel: ChannelId) -> Option<Dif
     if !table.is_complete {
         table = load_table(node, channel, None).await?;
     }
+
     let now = node.now();
     let revocations = node.revocations();
     let table_revocations = || table.revocations.iter().map(|(revocation, _)| revocation);
@@ -722,6 +742,7 @@ pub(crate) async fn compare_table(node: &Node, channel: ChannelId) -> Option<Dif
         .map_or(0, |redis| redis.earliest(now.boot).min(now.wall));
     let mut missing_in_redis = revocations.missing_from(channel, table_revocations(), table.same, now, expired_by);
     missing_in_redis.retain(|revocation| !table.has_log_only(revocation));
+
     // Each node forgets expired revocations by its own clocks.
     let min_expiry = now.wall.saturating_add(node.max_skew.as_secs());
     let missing_locally =
@@ -743,11 +764,6 @@ impl Driver {
 
     fn report_log(&mut self, event: log_reader::Event) {
         let counters = &self.node.counters;
-        let record_event = |event, channel| {
-            self.node
-                .reports
-                .record_event(self.node.monotonic_now(), event, channel)
-        };
         match event {
             log_reader::Event::Suspect(channel) => {
                 counters.suspects.add();
@@ -756,22 +772,22 @@ impl Driver {
             log_reader::Event::Adopted(channel) => {
                 counters.adoptions.add();
                 self.channels_with_lost_writes.remove(&channel);
-                record_event(ChannelEvent::Adopted, channel);
-                let log_adoption =
-                    || tracing::debug!(target: "authmesh::node::driver", %channel, "channel switched to a new epoch");
-                repair_span("adopt", channel).in_scope(log_adoption);
+                self.record_event(ChannelEvent::Adopted, channel);
+                repair_span("adopt", channel).in_scope(
+                    || tracing::debug!(target: "authmesh::node::driver", %channel, "channel switched to a new epoch"),
+                );
             }
-            log_reader::Event::Reloaded(channel) => record_event(ChannelEvent::Trimmed, channel),
+            log_reader::Event::Reloaded(channel) => self.record_event(ChannelEvent::Trimmed, channel),
             log_reader::Event::LostWrites(channel) => {
                 counters.lost_writes.add();
                 if self.channels_with_lost_writes.insert(channel) {
-                    record_event(ChannelEvent::LostWrites, channel);
+                    self.record_event(ChannelEvent::LostWrites, channel);
                 }
             }
-            log_reader::Event::Damaged(channel) => record_event(ChannelEvent::Damaged, channel),
+            log_reader::Event::Damaged(channel) => self.record_event(ChannelEvent::Damaged, channel),
             log_reader::Event::Refused(channel, why) => {
                 counters.unopened.add();
-                record_event(ChannelEvent::Refused, channel);
+                self.record_event(ChannelEvent::Refused, channel);
                 let why = match why {
                     Refused::Sealed(error) => error.as_str().to_owned(),
                     Refused::Statement(error) => error.to_string(),
@@ -779,6 +795,12 @@ impl Driver {
                 tracing::debug!(target: "authmesh::node::driver", %channel, why, "a log entry was rejected");
             }
         }
+    }
+
+    fn record_event(&self, event: ChannelEvent, channel: ChannelId) {
+        self.node
+            .reports
+            .record_event(self.node.monotonic_now(), event, channel);
     }
 }
 

@@ -122,6 +122,7 @@ impl Node {
                 self.counters.unopened.add();
                 continue;
             };
+
             let context = Context::new().name(&entry.id);
             let opened = self.codec.sealer().open(Kind::Member, &context, &entry.sealed);
             match opened.map(|bytes| wire::decode::<MemberRecord>(&bytes)) {
@@ -134,6 +135,7 @@ impl Node {
                 }
             }
         }
+
         if let Some(port) = self.gossip().filter(|_| self.ports.has_log) {
             let details = members.records.iter().map(|(origin, record)| {
                 let address = record.address.clone();
@@ -141,6 +143,7 @@ impl Node {
                 (*origin, MemberDetails { address, version })
             });
             *self.member_details.lock() = details.collect();
+
             let others = members.records.iter().filter(|(origin, _)| *origin != self.origin);
             let member_infos = others.map(|(origin, record)| MemberInfo {
                 origin: *origin,
@@ -157,31 +160,14 @@ impl Node {
         let mut members: BTreeMap<Origin, Member> = BTreeMap::new();
         let sent_at = self.monotonic_now();
         match (self.ports.members.list().await, self.gossip()) {
-            (Ok(entries), _) => {
-                let registrations = self.open_members(&entries);
-                let mut machine = self.machine();
-                // For each readable record, in order: how long it has been unchanged.
-                let activity = machine.see_members(self.now(), sent_at, registrations.clone());
-                let unreadable: Vec<(Origin, Duration)> = machine.sealed_members(self.now()).collect();
-                drop(machine);
-                members.extend(unreadable.into_iter().map(|(origin, unchanged_for)| {
-                    let record = MemberRecord {
-                        name: UNREADABLE.to_owned(),
-                        ..MemberRecord::default()
-                    };
-                    (origin, self.registered_member(origin, record, unchanged_for))
-                }));
-                let registrations = registrations.records.into_iter().zip(activity);
-                members.extend(registrations.map(|((origin, record), activity)| {
-                    (origin, self.registered_member(origin, record, activity.unchanged_for))
-                }));
-            }
+            (Ok(entries), _) => self.add_registered(&mut members, &entries, sent_at),
             // Gossip alone can list the members.
             (Err(error), Some(_)) => {
                 tracing::debug!(target: "authmesh::node::members", %error, "registrations could not be read")
             }
             (Err(error), None) => return Err(error),
         }
+
         if self.gossip().is_some() {
             self.add_view(&mut members);
         }
@@ -189,9 +175,31 @@ impl Node {
         for (origin, member) in &mut members {
             member.figures = statistics.get(origin).copied();
         }
+
         let mut members: Vec<Member> = members.into_values().collect();
         members.sort_by(|a, b| a.node.cmp(&b.node).then_with(|| a.incarnation.cmp(&b.incarnation)));
         Ok(members)
+    }
+
+    /// Adds the members that are registered in Redis. `sent_at` is when `entries` were requested.
+    fn add_registered(&self, members: &mut BTreeMap<Origin, Member>, entries: &[MemberEntry], sent_at: Moment) {
+        let registrations = self.open_members(entries);
+        let mut machine = self.machine();
+        // For each readable record, in order: how long it has been unchanged.
+        let activity = machine.see_members(self.now(), sent_at, registrations.clone());
+        let unreadable: Vec<(Origin, Duration)> = machine.sealed_members(self.now()).collect();
+        drop(machine);
+
+        for (origin, unchanged_for) in unreadable {
+            let record = MemberRecord {
+                name: UNREADABLE.to_owned(),
+                ..MemberRecord::default()
+            };
+            members.insert(origin, self.registered_member(origin, record, unchanged_for));
+        }
+        for ((origin, record), activity) in registrations.records.into_iter().zip(activity) {
+            members.insert(origin, self.registered_member(origin, record, activity.unchanged_for));
+        }
     }
 
     fn registered_member(&self, origin: Origin, record: MemberRecord, unchanged_for: Duration) -> Member {
@@ -219,6 +227,7 @@ impl Node {
         let (Some(port), Some(gossip)) = (self.gossip(), machine.gossip()) else {
             return;
         };
+
         let now = self.monotonic_now();
         let waited_for: Vec<Origin> = gossip.waits_for().map(|info| info.origin).collect();
         let this_member = MemberInfo {
@@ -228,20 +237,10 @@ impl Node {
         };
         // This node is always caught up with itself, unless the cluster has forgotten it.
         let own_evidence = (!gossip.forgotten()).then_some(now);
+
         for (info, is_up, evidence) in gossip.members().chain([(this_member, true, own_evidence)]) {
             let is_self = info.origin == self.origin;
-            let MemberDetails { address, version } = match is_self {
-                true => MemberDetails {
-                    address: self.address.clone(),
-                    version: env!("CARGO_PKG_VERSION").into(),
-                },
-                false => self
-                    .member_details
-                    .lock()
-                    .get(&info.origin)
-                    .cloned()
-                    .unwrap_or_default(),
-            };
+            let MemberDetails { address, version } = self.details_of(&info.origin);
             let member = members.entry(info.origin).or_insert_with(|| Member {
                 node: info.name.clone(),
                 incarnation: hex::encode(info.origin.0),
@@ -258,6 +257,7 @@ impl Node {
                 waited_for: false,
                 figures: None,
             });
+
             member.live |= is_up;
             member.gossip = info.address;
             member.found = Some(is_up);
@@ -265,6 +265,16 @@ impl Node {
             member.evidence_age_ms = evidence.map(|at| u64::try_from(now.since(at).as_millis()).unwrap_or(u64::MAX));
             member.waited_for = waited_for.contains(&info.origin);
         }
+    }
+
+    fn details_of(&self, origin: &Origin) -> MemberDetails {
+        if *origin == self.origin {
+            return MemberDetails {
+                address: self.address.clone(),
+                version: env!("CARGO_PKG_VERSION").into(),
+            };
+        }
+        self.member_details.lock().get(origin).cloned().unwrap_or_default()
     }
 
     /// Removes a member's registration, and tells the other nodes that it is permanently gone. Returns `false` if no
@@ -278,16 +288,21 @@ impl Node {
                 "a node cannot forget itself: shut it down, or send the request to another node".into(),
             ));
         }
+
         let members = self.list_members().await?;
-        let is_target = |member: &&Member| member.incarnation.eq_ignore_ascii_case(incarnation);
-        let Some(member) = members.iter().find(is_target) else {
+        let Some(member) = members
+            .iter()
+            .find(|member| member.incarnation.eq_ignore_ascii_case(incarnation))
+        else {
             return Ok(false);
         };
+
         tracing::warn!(target: "authmesh::audit", member = member.node, incarnation, "a member was forgotten: it is removed from the cluster");
         if self.gossip().is_none() {
             self.ports.members.forget(id.to_vec()).await?;
             return Ok(true);
         }
+
         // Remove the registration before telling the other nodes: while it exists, a running member stays coherent.
         if let Err(error) = self.ports.members.forget(id.to_vec()).await {
             tracing::warn!(

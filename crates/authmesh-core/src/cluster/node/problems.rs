@@ -20,11 +20,13 @@ impl Node {
         if !coherence.is_coherent() {
             review.raise_at_startup(kinds::BLIND, None, &self.blind_cause(now), is_starting);
         }
+
         if let Some(error) = self.redis_error(now) {
             review.raise_at_startup(kinds::REDIS_UNAVAILABLE, None, &error, is_starting);
         } else if let Some(error) = self.ports.bus.current_error() {
             review.raise(kinds::PUBSUB_FAILING, None, &error);
         }
+
         if let Some(warning) = self.ports.log.renewal_warning() {
             review.raise(kinds::REDIS_CONNECTIONS_FAILING, None, &warning);
         }
@@ -37,12 +39,14 @@ impl Node {
         if let Some(warning) = self.ports.log.replication_warning() {
             review.raise(kinds::REPLICATION_UNSAFE, None, &warning);
         }
+
         if self.log_error().is_some() {
             // An outage does not show that commits work again.
             review.keep(kinds::COMMITS_FAILING);
         } else if let Some(failure) = self.commit_failure() {
             review.raise(kinds::COMMITS_FAILING, None, &failure.error);
         }
+
         self.find_unreachable_members(review);
         self.find_full_table(review);
         self.ports.clock.find_problems(review);
@@ -62,12 +66,15 @@ impl Node {
 
     /// Why Redis does not renew the lease. Even if reading the log works, Redis may reject another command.
     fn redis_error(&self, now: Moment) -> Option<String> {
-        let has_redis_lease = || match self.gossip_health() {
+        self.log_error()
+            .or_else(|| self.reports.call_error(now).filter(|_| !self.has_redis_lease(now)))
+    }
+
+    fn has_redis_lease(&self, now: Moment) -> bool {
+        match self.gossip_health() {
             Some(gossip) => gossip.coherent_by_redis,
             None => self.coherence_at(now).is_coherent(),
-        };
-        let call_error = || self.reports.call_error(now).filter(|_| !has_redis_lease());
-        self.log_error().or_else(call_error)
+        }
     }
 
     /// How long the node stays coherent if Redis stays unavailable. `None` if Redis works, or the node is blind.

@@ -32,6 +32,7 @@ impl Revocable<'_> {
         // `scopes` has two issuers if it was built for both spellings of the URL.
         let other_issuer = (self.scopes.issuers().count() > 1).then(|| other_spelling(self.issuer));
         let issuers = || [self.issuer].into_iter().chain(other_issuer.as_deref());
+
         let mut scopes = Vec::new();
         for pointer in pointers {
             let texts = claims.pointer(pointer).into_iter().flat_map(claim_values);

@@ -57,23 +57,33 @@ impl Node {
 
     /// Why this node cannot load or follow the revocations, and what to do.
     pub(crate) fn loading_error(&self, log_error: Option<String>) -> Option<String> {
-        let missing_data = || {
-            let machine = self.machine();
-            let causes = [
-                (machine.log_reader().lacks_logs(), EMPTY_REDIS_MESSAGE),
-                (machine.has_incomplete_cluster(), INCOMPLETE_CLUSTER_MESSAGE),
-                (machine.awaited_writers().next().is_some(), WRITE_BACK_MESSAGE),
-            ];
-            let mut causes = causes.into_iter();
-            causes.find_map(|(applies, message)| applies.then(|| message.to_owned()))
-        };
-        let log_error = log_error.or_else(|| self.decryption_error()).or_else(missing_data);
-        let summary_cause = self.startup.summary_cause.get();
-        let summary_cause = summary_cause.filter(|_| self.machine().awaits_revocations());
+        let log_error = log_error
+            .or_else(|| self.decryption_error())
+            .or_else(|| self.missing_data().map(str::to_owned));
+        let summary_cause = self
+            .startup
+            .summary_cause
+            .get()
+            .filter(|_| self.machine().awaits_revocations());
         let cause = self.startup.cause.get().filter(|_| !self.has_revocations());
+
         match (log_error, summary_cause.or(cause)) {
             (Some(log_error), Some(cause)) => Some(format!("{log_error}; {cause}")),
             (log_error, cause) => log_error.or_else(|| cause.cloned()),
+        }
+    }
+
+    /// Describes the data that this node still waits for, if any.
+    fn missing_data(&self) -> Option<&'static str> {
+        let machine = self.machine();
+        if machine.log_reader().lacks_logs() {
+            Some(EMPTY_REDIS_MESSAGE)
+        } else if machine.has_incomplete_cluster() {
+            Some(INCOMPLETE_CLUSTER_MESSAGE)
+        } else if machine.awaited_writers().next().is_some() {
+            Some(WRITE_BACK_MESSAGE)
+        } else {
+            None
         }
     }
 }

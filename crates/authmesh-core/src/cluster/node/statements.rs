@@ -169,17 +169,19 @@ impl Node {
 
     /// Fails early if [`Node::submit_all`] has no room for `count` statements, before the caller does any work.
     pub(crate) fn check_room(&self, count: usize) -> Result<(), RevokeError> {
-        match self.machine().has_room(count) {
-            true => Ok(()),
-            false => Err(RevokeError::Busy),
+        if self.machine().has_room(count) {
+            Ok(())
+        } else {
+            Err(RevokeError::Busy)
         }
     }
 
     /// Submits several statements in this order, all or none. Otherwise as [`Node::submit`].
     pub(crate) fn submit_all(&self, bodies: Vec<StatementBody>) -> Result<Vec<SubmittedStatement>, RevokeError> {
-        match self.is_shutting_down() {
-            true => Err(RevokeError::ShutDown),
-            false => self.submit_to(&mut self.machine(), bodies),
+        if self.is_shutting_down() {
+            Err(RevokeError::ShutDown)
+        } else {
+            self.submit_to(&mut self.machine(), bodies)
         }
     }
 
@@ -194,9 +196,10 @@ impl Node {
             return Err(RevokeError::ShutDown);
         }
         let mut machine = self.machine();
-        match machine.waiting() + bodies.len() > max_pending {
-            true => Err(RevokeError::Busy),
-            false => self.submit_to(&mut machine, bodies),
+        if machine.waiting() + bodies.len() > max_pending {
+            Err(RevokeError::Busy)
+        } else {
+            self.submit_to(&mut machine, bodies)
         }
     }
 
@@ -219,9 +222,10 @@ impl Node {
         let mut machine = self.machine();
         if self.revocations().covers(&revocation) {
             let pending = self.statements.uncommitted.for_key(revocation.key);
-            return Ok(match pending.is_empty() {
-                true => Deduplication::Committed,
-                false => Deduplication::Pending(pending),
+            return Ok(if pending.is_empty() {
+                Deduplication::Committed
+            } else {
+                Deduplication::Pending(pending)
             });
         }
         let submitted = self
@@ -235,9 +239,10 @@ impl Node {
         // Count the write before checking for a shutdown, so that the driver cannot end without seeing it.
         self.statements.running_writes.fetch_add(1, Ordering::AcqRel);
         let guard = WriteGuard(Arc::clone(self));
-        match self.is_shutting_down() {
-            true => Err(RevokeError::ShutDown),
-            false => Ok(guard),
+        if self.is_shutting_down() {
+            Err(RevokeError::ShutDown)
+        } else {
+            Ok(guard)
         }
     }
 
@@ -249,30 +254,36 @@ impl Node {
         if self.statements.has_driver_ended.load(Ordering::Acquire) {
             return Err(RevokeError::ShutDown);
         }
+
         let kinds: Vec<&'static str> = bodies.iter().map(kind_label).collect();
         // `write_queue` selects the revocations that must be written to the snapshot, and writes them as one batch.
         let revocations = self.write_queue.select(&bodies);
         let names = machine.submit(self.now(), bodies, self)?;
         let batch = self.write_queue.add(revocations);
+
         let mut awaited = self.statements.awaited.lock();
-        let statements = names.into_iter().zip(kinds).map(|(name, kind)| {
-            let (progress, receiver) = watch::channel(CommitProgress::default());
-            let timer = self.start_timer();
-            let span = span!("authmesh.commit", authmesh.kind = kind);
-            let statement = AwaitedStatement {
-                kind,
-                timer,
-                span,
-                progress,
-            };
-            awaited.insert(name, statement);
-            SubmittedStatement {
-                name: Some(name),
-                progress: receiver,
-                snapshot_write: batch.map(|batch| self.write_queue.pending_write(batch)),
-            }
-        });
-        let statements = statements.collect();
+        let statements = names
+            .into_iter()
+            .zip(kinds)
+            .map(|(name, kind)| {
+                let (progress, receiver) = watch::channel(CommitProgress::default());
+                let timer = self.start_timer();
+                let span = span!("authmesh.commit", authmesh.kind = kind);
+                let statement = AwaitedStatement {
+                    kind,
+                    timer,
+                    span,
+                    progress,
+                };
+                awaited.insert(name, statement);
+                SubmittedStatement {
+                    name: Some(name),
+                    progress: receiver,
+                    snapshot_write: batch.map(|batch| self.write_queue.pending_write(batch)),
+                }
+            })
+            .collect();
+
         self.statements.wake.notify_one();
         Ok(statements)
     }
@@ -299,6 +310,7 @@ impl Node {
             return;
         };
         let previous = awaited.progress.send_replace(progress);
+
         let record_timing = |timing| self.record_timing(timing, awaited.timer, &[("kind", attr_value(awaited.kind))]);
         // Counts only if at least one other node has confirmed.
         if progress.everywhere && progress.confirmed && !previous.everywhere {

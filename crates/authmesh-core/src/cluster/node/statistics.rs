@@ -28,6 +28,7 @@ pub(crate) async fn keep_publishing_stats(node: Arc<Node>) {
             () = node.tasks.shutdown.cancelled() => return,
             () = tokio::time::sleep(PUBLISH_INTERVAL) => {}
         }
+
         let now = node.monotonic_now();
         let counts = node.counters.read();
         if let Some((old_time, old_counts)) = history.front() {
@@ -41,12 +42,13 @@ pub(crate) async fn keep_publishing_stats(node: Arc<Node>) {
                 ..MemberStatistics::default()
             };
         }
+
         history.push_back((now, counts));
         if history.len() > INTERVALS_PER_MINUTE {
             history.pop_front();
         }
-        let has_redis = node.ports.has_log;
-        if has_redis {
+
+        if node.ports.has_log {
             node.publish_stats().await;
         }
     }
@@ -113,10 +115,12 @@ impl Node {
 
     /// The statistics that members have published.
     async fn published_stats(&self) -> Result<Vec<(MemberEntry, MemberStatistics)>, String> {
-        let published = tokio::time::timeout(CALL_TIMEOUT, self.ports.members.figures()).await;
-        let published = published.map_err(|_| format!("no response within {CALL_TIMEOUT:?}"))?;
-        let published = published.map_err(|error| error.to_string())?.into_iter();
-        let opened = published.filter_map(|entry| {
+        let published = tokio::time::timeout(CALL_TIMEOUT, self.ports.members.figures())
+            .await
+            .map_err(|_| format!("no response within {CALL_TIMEOUT:?}"))?
+            .map_err(|error| error.to_string())?;
+
+        let opened = published.into_iter().filter_map(|entry| {
             let context = Context::new().name(&entry.id);
             let opened = self.codec.sealer().open(Kind::Statistics, &context, &entry.sealed);
             let statistics = MemberStatistics::decode(&opened.ok()?)?;

@@ -48,39 +48,36 @@ fn write_snapshot(
 ) -> io::Result<usize> {
     let mut out = BufWriter::new(file);
     let mut id = [0; 16];
-    let mut part_number = 0;
-    let mut count = 0;
     random(&mut id);
     out.write_all(&snapshot::header(&id))?;
-    let mut write_part = |part: Part, out: &mut BufWriter<&File>| {
+
+    let mut part_number = 0;
+    let mut write_part = |part: Part| {
         let mut nonce = [0; authmesh_proto::crypto::NONCE_BYTES];
         random(&mut nonce);
         out.write_all(&part.seal(sealer, &id, part_number, nonce))?;
         part_number += 1;
         io::Result::Ok(())
     };
+
+    let mut count = 0;
     for mut revocations in groups {
         count += revocations.len();
         while !revocations.is_empty() {
             let rest = revocations.split_off(revocations.len().min(MAX_PART_REVOCATIONS));
-            write_part(
-                Part {
-                    last: false,
-                    revocations,
-                },
-                &mut out,
-            )?;
+            write_part(Part {
+                last: false,
+                revocations,
+            })?;
             revocations = rest;
         }
     }
-    let revocations = Vec::new();
-    write_part(
-        Part {
-            last: true,
-            revocations,
-        },
-        &mut out,
-    )?;
+
+    // The last part lets a reader tell a complete file from a truncated one.
+    write_part(Part {
+        last: true,
+        revocations: Vec::new(),
+    })?;
     out.flush()?;
     Ok(count)
 }

@@ -65,6 +65,7 @@ impl SnapshotWriter {
             if matches!(self.owner, Owner::OtherNode) {
                 self.take_over(&node).await;
             }
+
             // Do not write while the node still waits for the cluster's revocations: the next start
             // would assume that the file is complete.
             let may_write = !matches!(self.owner, Owner::OtherNode) && !node.awaits_cluster();
@@ -75,10 +76,12 @@ impl SnapshotWriter {
             }
             // Releases the waiting callers, even if nothing could be written.
             node.write_queue.finish(&batch);
+
             let now = Instant::now();
             if may_write && (is_shutting_down || now >= next_poll.max(self.next_rewrite_at)) {
                 self.rewrite_if_changed(&node).await;
             }
+
             if is_shutting_down {
                 break;
             }
@@ -130,11 +133,14 @@ impl SnapshotWriter {
             revision: node.revocations().revision(),
             sealer: Arc::clone(&node.codec.sealer()),
         };
-        let is_unchanged =
-            |old: &LastRewrite| old.revision == rewrite.revision && Arc::ptr_eq(&old.sealer, &rewrite.sealer);
-        if self.last_rewrite.as_ref().is_some_and(is_unchanged) {
+        let is_unchanged = self
+            .last_rewrite
+            .as_ref()
+            .is_some_and(|old| old.revision == rewrite.revision && Arc::ptr_eq(&old.sealer, &rewrite.sealer));
+        if is_unchanged {
             return;
         }
+
         let sealer = Arc::clone(&rewrite.sealer);
         let is_readable = self.is_readable;
         let result = self.run_blocking(node, move |path, node| {
@@ -147,17 +153,19 @@ impl SnapshotWriter {
             }
             let revocations = ChannelId::all().map(|channel| revocations_in(node, channel));
             file::write(path, &sealer, |bytes| node.ports.entropy.fill(bytes), revocations)
-        });
-        let result = result.await;
+        }).await;
+
         node.on_disk.store(result.is_ok(), Ordering::Relaxed);
         let path = self.snapshot.0.to_string_lossy();
         let error = result.as_ref().err().map(ToString::to_string);
         node.problems
             .set(node.now(), kinds::SNAPSHOT_FAILING, Some(&path), error.as_deref());
+
         match result {
             Ok(revocations) => {
                 tracing::debug!(target: "authmesh::snapshot", marks = revocations, "wrote the revocation snapshot");
-                (self.last_rewrite, self.is_readable) = (Some(rewrite), true);
+                self.last_rewrite = Some(rewrite);
+                self.is_readable = true;
                 self.next_rewrite_at = Instant::now() + began.elapsed().saturating_mul(PAUSE_FACTOR).min(MAX_PAUSE);
             }
             Err(_) => {

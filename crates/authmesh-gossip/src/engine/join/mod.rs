@@ -135,12 +135,17 @@ impl AddressBook {
 
     /// For each address of a seed, the node that responds there, if known.
     pub(crate) fn seed_origins(&self, me: Origin) -> Vec<Option<Origin>> {
-        let seed_addresses = self.addresses.iter().filter(|(_, reasons)| !reasons.seeds.is_empty());
-        let responder = |address: &SocketAddr| match *address == self.own_address || self.aliases.contains(address) {
-            true => Some(me),
-            false => self.responders.get(address).copied(),
-        };
-        seed_addresses.map(|(address, _)| responder(address)).collect()
+        self.addresses
+            .iter()
+            .filter(|(_, reasons)| !reasons.seeds.is_empty())
+            .map(|(address, _)| {
+                if *address == self.own_address || self.aliases.contains(address) {
+                    Some(me)
+                } else {
+                    self.responders.get(address).copied()
+                }
+            })
+            .collect()
     }
 
     pub(crate) const fn next_round(&self) -> Moment {
@@ -155,18 +160,23 @@ impl AddressBook {
         now: Moment,
     ) -> Vec<SocketAddr> {
         let members: BTreeSet<_> = members.collect();
-        let (period, batch) = match members.is_empty() {
-            true => (ALONE_PERIOD, ALONE_BATCH),
-            false => (JOINED_PERIOD, JOINED_BATCH),
+        let (period, batch) = if members.is_empty() {
+            (ALONE_PERIOD, ALONE_BATCH)
+        } else {
+            (JOINED_PERIOD, JOINED_BATCH)
         };
         self.next_round = now.plus(period);
+
         self.addresses
             .retain(|address, reasons| reasons.are_valid(now) || members.contains(address));
         let addresses = &self.addresses;
         self.aliases.retain(|address| addresses.contains_key(address));
         self.responders.retain(|address, _| addresses.contains_key(address));
+
         let mut candidates: BTreeSet<_> = self.addresses.keys().copied().chain(former_members).collect();
         candidates.retain(|to| !members.contains(to) && !self.aliases.contains(to) && *to != self.own_address);
+
+        // Continues where the last round stopped, so that every candidate gets a turn.
         let is_after_last = |address: &&SocketAddr| self.last_contacted.is_none_or(|last| **address > last);
         let targets: Vec<_> = candidates
             .iter()

@@ -35,6 +35,7 @@ impl Gossip {
     pub(super) fn poll_round(&mut self, now: Moment) {
         self.update_pace(now);
         self.next_round = now.plus(self.config.period);
+
         let mut targets = self.missing_confirmers(now);
         match self.pace {
             Pace::Slow { next_poll } => {
@@ -60,9 +61,11 @@ impl Gossip {
                 }
             }
         }
+
         for origin in targets {
             self.poll_member(now, origin, &[]);
         }
+
         let timeout = self.config.period.saturating_mul(RETRY_PERIODS);
         self.polls.retain(|_, (_, sent_at, _)| now.since(*sent_at) < timeout);
     }
@@ -70,11 +73,12 @@ impl Gossip {
     /// The next reachable member in a rotation, or the next few in a very large cluster.
     fn choose_in_turn(&mut self) -> Vec<Origin> {
         let reachable = self.view.reachable();
-        let next = |_| {
-            self.rounds = self.rounds.wrapping_add(1);
-            reachable[(self.rounds % reachable.len() as u64) as usize]
-        };
-        (0..reachable.len().div_ceil(MAX_SLOW_ROUNDS)).map(next).collect()
+        (0..reachable.len().div_ceil(MAX_SLOW_ROUNDS))
+            .map(|_| {
+                self.rounds = self.rounds.wrapping_add(1);
+                reachable[(self.rounds % reachable.len() as u64) as usize]
+            })
+            .collect()
     }
 
     /// `fanout` reachable members. The first is 1, 2, 4, ... places after this node in the sorted list in successive
@@ -99,19 +103,23 @@ impl Gossip {
 
     /// Whether a member may not know this node, has never responded, or may not know that another member was removed.
     fn needs_early_poll(&self, origin: &Origin, member: &Member) -> bool {
-        let has_never_responded = match self.view.joined {
+        let has_never_responded = if self.view.joined {
             // Every response lists the protocol versions that the member speaks.
-            true => member.speaks.versions.is_empty(),
-            false => member.completed_at.is_none(),
+            member.speaks.versions.is_empty()
+        } else {
+            member.completed_at.is_none()
         };
         !member.knows_me || has_never_responded || self.view.removed.is_unaware(origin)
     }
 
     /// These members are polled more often than others, so that a node joins even a large cluster within seconds.
     fn choose_early_polls(&mut self) -> Vec<Origin> {
-        let members = self.view.iter();
-        let early_polls = members.filter(|(origin, member)| member.is_up && self.needs_early_poll(origin, member));
-        let early_polls = early_polls.map(|(origin, _)| *origin).collect();
+        let early_polls = self
+            .view
+            .iter()
+            .filter(|(origin, member)| member.is_up && self.needs_early_poll(origin, member))
+            .map(|(origin, _)| *origin)
+            .collect();
         // `push_to` (default: 16) bounds how many members a node contacts at once.
         self.choose_some(early_polls, self.config.push_to)
     }
@@ -119,9 +127,13 @@ impl Gossip {
     /// Members of which this node has no evidence from the last half lease. Members that poll slowly have little
     /// evidence to relay, so a node that loses Redis on its own polls each member directly.
     fn choose_stale(&mut self, now: Moment) -> Vec<Origin> {
-        let is_stale = |member: &Member| member.evidence.is_none_or(|at| now.since(at) > self.config.lease / 2);
-        let stale = self.view.iter().filter(|(_, member)| member.is_up && is_stale(member));
-        let stale = stale.map(|(origin, _)| *origin).collect();
+        let stale = self
+            .view
+            .iter()
+            .filter(|(_, member)| member.is_up)
+            .filter(|(_, member)| member.evidence.is_none_or(|at| now.since(at) > self.config.lease / 2))
+            .map(|(origin, _)| *origin)
+            .collect();
         let count = self.view.member_count().div_ceil(MAX_EVIDENCE_ROUNDS);
         self.choose_some(stale, count.max(self.config.push_to))
     }
@@ -151,11 +163,13 @@ impl Gossip {
         if self.awaited.is_empty() {
             return BTreeSet::new();
         }
-        let is_missing = |origin: &Origin| self.awaited.values().any(|confirmed| !confirmed.contains(origin));
-        let members = self.view.iter().filter(|(origin, member)| {
-            is_missing(origin) && !member.address.is_empty() && (member.is_up || now >= member.next_poll)
-        });
-        members.map(|(origin, _)| *origin).collect()
+
+        self.view
+            .iter()
+            .filter(|(origin, _)| self.awaited.values().any(|confirmed| !confirmed.contains(origin)))
+            .filter(|(_, member)| !member.address.is_empty() && (member.is_up || now >= member.next_poll))
+            .map(|(origin, _)| *origin)
+            .collect()
     }
 
     /// The first of these statements that fit one poll, each with its encoded form.
@@ -177,18 +191,20 @@ impl Gossip {
             .view
             .member_info(&origin)
             .filter(|member| !member.address.is_empty())?;
+
         // `unsent` is empty in a regular round. Only those rounds carry awaited statements, because there may be many.
-        let ids: Vec<StatementId> = match unsent.is_empty() {
-            true => {
-                let awaited = self
-                    .awaited
-                    .iter()
-                    .filter(|(_, confirmed)| !confirmed.contains(&origin));
-                awaited.map(|(id, _)| *id).take(MAX_CONFIRM).collect()
-            }
-            false => unsent.iter().copied().take(MAX_CONFIRM).collect(),
+        let ids: Vec<StatementId> = if unsent.is_empty() {
+            self.awaited
+                .iter()
+                .filter(|(_, confirmed)| !confirmed.contains(&origin))
+                .map(|(id, _)| *id)
+                .take(MAX_CONFIRM)
+                .collect()
+        } else {
+            unsent.iter().copied().take(MAX_CONFIRM).collect()
         };
         let pushed = self.pushable(&ids);
+
         // The member learns three things only by its own polls: statements that did not fit, dirty channels, and
         // removed members. Setting `evidence` makes it poll sooner.
         let member_should_poll =
@@ -200,6 +216,7 @@ impl Gossip {
             confirm: to_confirm.iter().map(|id| (id.channel.number(), id.counter)).collect(),
             evidence: member_should_poll || self.view.needs_evidence(now, &self.config),
         });
+
         let exchange = self.allocate_exchange();
         let request = request.encode();
         self.polls.insert(exchange, (origin, now, to_confirm));

@@ -45,22 +45,25 @@ impl Gossip {
         self.flush_at = Moment::NEVER;
         self.last_flush = now;
         let ids = core::mem::take(&mut self.unsent);
+
         // A node that polls slowly also pushes to members that it knows only from Redis, since SWIM may take a while to
         // find them.
-        let members = self
+        let mut targets: Vec<Origin> = self
             .view
             .iter()
-            .filter(|(_, member)| member.is_up || self.is_polling_slowly());
-        let mut targets: Vec<Origin> = members.map(|(origin, _)| *origin).collect();
+            .filter(|(_, member)| member.is_up || self.is_polling_slowly())
+            .map(|(origin, _)| *origin)
+            .collect();
         let reaches_all = self.spend_push_budget(now, targets.len());
         if !reaches_all {
             targets = self.choose_some(self.view.reachable(), self.config.push_to);
         }
-        let fits_one_datagram = || self.pushable(&ids).len() == ids.len();
-        let defers = reaches_all && self.is_polling_slowly() && !self.has_left && fits_one_datagram();
+
+        let defers = reaches_all && self.is_polling_slowly() && !self.has_left && self.fits_one_datagram(&ids);
         if !defers {
             self.broadcast(&ids);
         }
+
         let mut unanswered = BTreeSet::new();
         for origin in targets {
             let exchange = self.poll_member(now, origin, &ids);
@@ -75,8 +78,13 @@ impl Gossip {
                 deadline: now.plus(self.config.period),
             });
         }
+
         // The next round repeats the pushes that were not confirmed.
         self.next_round = self.next_round.min(now.plus(self.config.period));
+    }
+
+    fn fits_one_datagram(&self, ids: &[StatementId]) -> bool {
+        self.pushable(ids).len() == ids.len()
     }
 
     /// Takes `count` pushes from the budget. `false`: the budget is exceeded, so not all members may get a push.
@@ -111,9 +119,10 @@ impl Gossip {
             if now >= deferred.due && deferred.ids.iter().all(|id| self.recent.is_positioned(id)) {
                 deferred.due = deferred.deadline;
             }
-            match now >= deferred.due {
-                true => self.broadcast(&deferred.ids),
-                false => self.deferred_broadcasts.push(deferred),
+            if now >= deferred.due {
+                self.broadcast(&deferred.ids)
+            } else {
+                self.deferred_broadcasts.push(deferred)
             }
         }
     }

@@ -157,6 +157,7 @@ impl KeyRefresh {
             renew_lock_at: Moment::NEVER,
             actions: VecDeque::new(),
         };
+
         if has_l2 {
             refresh.read_l2();
         } else {
@@ -192,9 +193,10 @@ impl KeyRefresh {
             RefreshState::Fetching => self.fetch_deadline,
             _ => Moment::NEVER,
         };
-        match self.has_lock && self.state != RefreshState::Finished {
-            true => state_timeout.min(self.renew_lock_at),
-            false => state_timeout,
+        if self.has_lock && self.state != RefreshState::Finished {
+            state_timeout.min(self.renew_lock_at)
+        } else {
+            state_timeout
         }
     }
 
@@ -276,9 +278,11 @@ impl KeyRefresh {
                 FetchState::Unknown | FetchState::Absent(_) => None,
             };
         }
+
         if let Some(jwks) = jwks.filter(|jwks| self.is_sufficient(jwks, proof)) {
             return self.use_shared_jwks(now, Source::L2, &jwks, proof);
         }
+
         match fetch_record {
             // Another node is fetching.
             FetchState::Locked(lock_nonce) => self.wait_for_lock(now, lock_nonce),
@@ -386,9 +390,10 @@ impl KeyRefresh {
         self.actions.push_back(Action::UseJwks(source));
         // With a proof, the JWKS is no older than this refresh, whatever the nodes' clocks say. Without this cap, clock
         // skew would make the JWKS due again immediately, in a loop.
-        let age = match proof {
-            true => jwks.age.min(now.since(self.started_at)),
-            false => jwks.age,
+        let age = if proof {
+            jwks.age.min(now.since(self.started_at))
+        } else {
+            jwks.age
         };
         let end = RefreshOutcome::Shared {
             age,

@@ -54,7 +54,8 @@ pub(crate) fn leeway(text: &str) -> Result<Duration, String> {
 
 /// Parses the longest time from `iat` to `exp`. The setting `max_token_lifetime` has the same limits.
 pub(crate) fn token_lifetime(text: &str) -> Result<Duration, String> {
-    let (min, max) = (Duration::from_secs(60), Duration::from_secs(7 * SECONDS_PER_DAY));
+    let min = Duration::from_secs(60);
+    let max = Duration::from_secs(7 * SECONDS_PER_DAY);
     bounded_duration(text, min, max, "1m to 168h")
 }
 

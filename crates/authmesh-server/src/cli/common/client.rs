@@ -77,31 +77,37 @@ impl AdminClient {
                 None => local_endpoint(io)?,
             },
         };
+
         let credential = match (&args.token_file, config_credential, io.var(TOKEN_VARIABLE)) {
             (Some(path), ..) => read_credential(path, "--token-file")?,
             (None, Some(config_credential), _) => config_credential,
             (None, None, Some(credential)) => credential.to_owned(),
             (None, None, None) => match io.var(TOKEN_FILE_VARIABLE) {
                 Some(path) => read_credential(Path::new(path), TOKEN_FILE_VARIABLE)?,
-                None => generated_credential(&endpoint).map_err(|error| {
-                    let hint = match error.kind() {
-                        ErrorKind::PermissionDenied => {
-                            format!(", or run the command as root to use {GENERATED_CREDENTIAL_PATH}")
-                        }
-                        _ => String::new(),
-                    };
-                    let state_dir = if args.state_dir.is_none() {
-                        " or --state-dir"
-                    } else {
-                        ""
-                    };
-                    Failure::new(format!(
-                        "the admin API needs a credential: set {TOKEN_VARIABLE} or use --token-file{state_dir}{hint}"
-                    ))
-                })?,
+                None => {
+                    generated_credential(&endpoint).map_err(|error| Self::missing_credential(args, error.kind()))?
+                }
             },
         };
         Self::with_endpoint(endpoint, credential, &args.tls, io)
+    }
+
+    /// Says how to supply a credential. `read_error` is why the generated one cannot be used.
+    fn missing_credential(args: &ClientArgs, read_error: ErrorKind) -> Failure {
+        let hint = match read_error {
+            ErrorKind::PermissionDenied => {
+                format!(", or run the command as root to use {GENERATED_CREDENTIAL_PATH}")
+            }
+            _ => String::new(),
+        };
+        let state_dir = if args.state_dir.is_none() {
+            " or --state-dir"
+        } else {
+            ""
+        };
+        Failure::new(format!(
+            "the admin API needs a credential: set {TOKEN_VARIABLE} or use --token-file{state_dir}{hint}"
+        ))
     }
 
     /// Creates a client for the admin API of `node`, or else of a configuration. `None` if the API is disabled, or if
@@ -187,8 +193,10 @@ impl AdminClient {
     }
 
     fn request(&self, method: Method, path: &str) -> Result<Request, Failure> {
-        let url = self.base_url.join(path);
-        let url = url.map_err(|_| Failure::new(INVALID_URL_MESSAGE))?;
+        let url = self
+            .base_url
+            .join(path)
+            .map_err(|_| Failure::new(INVALID_URL_MESSAGE))?;
         let mut request = Request::new(method, url);
         *request.timeout_mut() = Some(TIMEOUT);
         request.headers_mut().insert(AUTHORIZATION, self.bearer_header.clone());
@@ -202,6 +210,7 @@ impl AdminClient {
             .headers()
             .get(RETRY_AFTER)
             .and_then(|value| value.to_str().ok()?.parse().ok());
+
         let mut body = Vec::new();
         while let Some(chunk) = response.chunk().await.map_err(to_failure)? {
             if body.len() + chunk.len() > MAX_RESPONSE_BYTES {
@@ -213,6 +222,7 @@ impl AdminClient {
             }
             body.extend_from_slice(&chunk);
         }
+
         Ok(AdminResponse {
             status: response.status().as_u16(),
             retry_after: retry_after.map(Duration::from_secs),
@@ -229,9 +239,10 @@ impl AdminClient {
             return format!("the request to {url} timed out. Check that the node is running and not overloaded");
         }
         if error.is_connect() {
-            let advice = match self.is_listen_address {
-                true => String::new(),
-                false => format!(" and that --admin-url or {URL_VARIABLE} is correct"),
+            let advice = if self.is_listen_address {
+                String::new()
+            } else {
+                format!(" and that --admin-url or {URL_VARIABLE} is correct")
             };
             return format!("could not connect to {url} ({cause}). Check that the node is running{advice}");
         }
@@ -327,8 +338,8 @@ impl AdminResponse {
 /// Returns the admin API of a node with a state directory, and its credential if this user can read it from a file.
 fn state_dir_endpoint(node: &LocalNode) -> Result<(Endpoint, Option<String>), Failure> {
     let (endpoint, generated) = node.admin_api()?;
-    let configured = || read_credential(node.file.token_file.as_deref()?, "admin.token_file").ok();
-    Ok((endpoint, generated.or_else(configured)))
+    let credential = generated.or_else(|| read_credential(node.file.token_file.as_deref()?, "admin.token_file").ok());
+    Ok((endpoint, credential))
 }
 
 /// Returns the admin API that a configuration file describes, and its credential if that is needed.
@@ -344,6 +355,7 @@ fn config_file_endpoint(
             path_name(path)
         ))
     };
+
     let url = config
         .listener_url("admin")?
         .ok_or_else(|| disabled("admin.listen is off"))?;
@@ -351,6 +363,7 @@ fn config_file_endpoint(
     if !needs_credential {
         return Ok((endpoint, None));
     }
+
     let credential = match config.admin_token()? {
         Some(token) => token.expose().to_owned(),
         None => generated_credential(&endpoint).map_err(|_| {

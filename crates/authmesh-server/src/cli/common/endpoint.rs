@@ -49,8 +49,7 @@ pub(crate) struct Endpoint {
 impl Endpoint {
     /// Parses a URL that the user gave. The error does not repeat it, because it may contain a password.
     pub(crate) fn parse(text: &str) -> Result<Self, Failure> {
-        let invalid = || Failure::new(INVALID_URL_MESSAGE);
-        let mut url = Url::parse(text).map_err(|_| invalid())?;
+        let mut url = Url::parse(text).map_err(|_| Failure::new(INVALID_URL_MESSAGE))?;
         let is_valid = matches!(url.scheme(), "http" | "https")
             && url.has_host()
             && url.username().is_empty()
@@ -58,8 +57,9 @@ impl Endpoint {
             && url.query().is_none()
             && url.fragment().is_none();
         if !is_valid {
-            return Err(invalid());
+            return Err(Failure::new(INVALID_URL_MESSAGE));
         }
+
         if !url.path().ends_with('/') {
             let path = format!("{}/", url.path());
             url.set_path(&path);
@@ -121,9 +121,10 @@ pub(crate) fn root_cause(error: &reqwest::Error) -> String {
         cause = Some(next);
     }
     let cause = cause.map_or_else(|| "unknown cause".to_owned(), ToString::to_string);
-    let advice = match cause.contains("UnknownIssuer") {
-        true => "; for a private CA, pass --ca-file",
-        false => "",
+    let advice = if cause.contains("UnknownIssuer") {
+        "; for a private CA, pass --ca-file"
+    } else {
+        ""
     };
     sanitize(&authmesh_core::text::tls_in_words(&cause)) + advice
 }

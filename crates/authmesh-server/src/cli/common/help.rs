@@ -32,6 +32,7 @@ pub(crate) fn grouped_command() -> Command {
             aliases.collect::<String>()
         ))
     };
+
     let short = GROUPS.map(|(task, names)| format!("  {task:<10}{}", names.join(", ")));
     let long = GROUPS.map(|(task, names)| format!("{task}:{}", names.iter().filter_map(describe).collect::<String>()));
     let examples = root.get_after_help().cloned().unwrap_or_default();

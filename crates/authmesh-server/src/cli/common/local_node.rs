@@ -49,10 +49,14 @@ impl LocalNode {
                 path_name(&self.state_dir)
             )));
         };
-        let read = || std::fs::read_to_string(self.state_dir.join(GENERATED_CREDENTIAL_FILE));
-        let text = self.file.has_generated_credential.then(read).transpose();
-        let text = text.map_err(|error| unreadable(&self.state_dir, &error))?;
-        let credential = text.map(|text| text.trim().to_owned());
+
+        let credential = self
+            .file
+            .has_generated_credential
+            .then(|| std::fs::read_to_string(self.state_dir.join(GENERATED_CREDENTIAL_FILE)))
+            .transpose()
+            .map_err(|error| unreadable(&self.state_dir, &error))?
+            .map(|text| text.trim().to_owned());
         Ok((Endpoint::of_listener(url)?, credential))
     }
 }

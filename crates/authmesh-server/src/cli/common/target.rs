@@ -62,16 +62,7 @@ const COMBINABLE_FIELDS: [&str; 4] = ["subject", "session", "client", "claim"];
 impl TargetArgs {
     /// Returns the selected values, or none for `--token`, which reads standard input. Unless `exact` is set, a
     /// value that is clearly not an ID, such as a whole token, is an error.
-    pub(crate) fn to_targets<'a>(&'a self, exact: bool) -> Result<Vec<Target<'a>>, Failure> {
-        let check_value = |field: &'static str, value: &'a String| match field {
-            _ if exact => Ok(value.as_str()),
-            "claim" => Ok(value.as_str()),
-            "kid" | "thumbprint" => Ok(unquote(value)),
-            _ => match ids::find_error(value) {
-                Some(reason) => Err(Failure::new(format!("--{field} {reason}"))),
-                None => Ok(value.as_str()),
-            },
-        };
+    pub(crate) fn to_targets(&self, exact: bool) -> Result<Vec<Target<'_>>, Failure> {
         let options = [
             ("subject", &self.subject),
             ("session", &self.session),
@@ -81,6 +72,7 @@ impl TargetArgs {
             ("kid", &self.kid),
             ("thumbprint", &self.thumbprint),
         ];
+
         let used_options: Vec<_> = options.iter().filter(|(_, values)| !values.is_empty()).collect();
         let standalone_options = usize::from(self.whole_issuer) + usize::from(self.token.is_some());
         match *used_options {
@@ -98,8 +90,8 @@ impl TargetArgs {
                 };
                 return Ok(vec![Target {
                     field,
-                    value: Some(check_value(field, value)?),
-                    condition: Some((second_field, check_value(second_field, condition)?)),
+                    value: Some(Self::check_value(field, value, exact)?),
+                    condition: Some((second_field, Self::check_value(second_field, condition, exact)?)),
                 }]);
             }
             _ => {
@@ -109,6 +101,7 @@ impl TargetArgs {
                 ));
             }
         }
+
         if self.whole_issuer {
             return Ok(vec![Target {
                 field: "whole_issuer",
@@ -116,13 +109,14 @@ impl TargetArgs {
                 condition: None,
             }]);
         }
+
         let targets: Vec<Target<'_>> = options
             .into_iter()
             .flat_map(|(field, values)| values.iter().map(move |value| (field, value)))
             .map(|(field, value)| {
                 Ok(Target {
                     field,
-                    value: Some(check_value(field, value)?),
+                    value: Some(Self::check_value(field, value, exact)?),
                     condition: None,
                 })
             })
@@ -133,6 +127,19 @@ impl TargetArgs {
             )));
         }
         Ok(targets)
+    }
+
+    /// Returns the value to send for the option `field`, or fails if it looks like a damaged ID.
+    fn check_value<'a>(field: &str, value: &'a str, exact: bool) -> Result<&'a str, Failure> {
+        match field {
+            _ if exact => Ok(value),
+            "claim" => Ok(value),
+            "kid" | "thumbprint" => Ok(unquote(value)),
+            _ => match ids::find_error(value) {
+                Some(reason) => Err(Failure::new(format!("--{field} {reason}"))),
+                None => Ok(value),
+            },
+        }
     }
 }
 
@@ -149,13 +156,15 @@ impl Target<'_> {
 
     /// The fields of the request body that select the tokens.
     pub(crate) fn body(&self) -> Map<String, Value> {
-        let to_entry = |(field, value): (&str, Option<&str>)| match (field, value) {
-            ("claim", Some(claim)) => ("claims".to_owned(), Value::from([claim].as_slice())),
-            (field, value) => (field.to_owned(), value.map_or(Value::Bool(true), Value::from)),
-        };
         let condition = self.condition.map(|(field, value)| (field, Some(value)));
-        let fields = [(self.field, self.value)].into_iter().chain(condition);
-        fields.map(to_entry).collect()
+        [(self.field, self.value)]
+            .into_iter()
+            .chain(condition)
+            .map(|(field, value)| match (field, value) {
+                ("claim", Some(claim)) => ("claims".to_owned(), Value::from([claim].as_slice())),
+                (field, value) => (field.to_owned(), value.map_or(Value::Bool(true), Value::from)),
+            })
+            .collect()
     }
 
     /// The value that a request must repeat in its field `confirm` to revoke a broad target. `None` if the target is a

@@ -21,8 +21,11 @@ pub(crate) fn sanitize(text: &str) -> String {
 }
 
 pub(crate) fn sanitize_up_to(text: &str, max_chars: usize) -> String {
-    let to_printable = |c: char| if c.is_control() || is_invisible(c) { '?' } else { c };
-    let mut out: String = text.chars().take(max_chars).map(to_printable).collect();
+    let mut out: String = text
+        .chars()
+        .take(max_chars)
+        .map(|c| if c.is_control() || is_invisible(c) { '?' } else { c })
+        .collect();
     if text.chars().nth(max_chars).is_some() {
         out.push_str("...");
     }

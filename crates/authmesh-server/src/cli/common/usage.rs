@@ -71,6 +71,7 @@ fn attach_hyphen_values(args: &[OsString]) -> Vec<OsString> {
             let text = next.to_string_lossy();
             !matches!(&*text, "--" | "-h" | "--help") && find_option(command, &text).is_none()
         };
+
         let text = arg.to_string_lossy();
         let needs_value = find_option(command, &text).is_some_and(|option| option.get_action().takes_values());
         if needs_value && !text.contains('=') {

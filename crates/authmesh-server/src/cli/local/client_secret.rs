@@ -70,9 +70,13 @@ pub(crate) fn run(args: &ClientSecretArgs, io: &mut Io<'_>) -> Result<Exit, Fail
     if args.names.len() > 1 && args.output_dir.is_none() {
         return Err(Failure::new("several names need --output-dir"));
     }
+
     let cluster = find_cluster(args, io)?;
-    let ring = RingFile::read(&cluster.ring_file).map_err(|error| Failure::new(error.to_string()))?;
-    let ring = ring.ring().map_err(Failure::new)?;
+    let ring = RingFile::read(&cluster.ring_file)
+        .map_err(|error| Failure::new(error.to_string()))?
+        .ring()
+        .map_err(Failure::new)?;
+
     for name in &args.names {
         let secret = if args.follower {
             keyring::follower_secret(&ring, &cluster.name, name)
@@ -128,6 +132,7 @@ fn find_cluster(args: &ClientSecretArgs, io: &mut Io<'_>) -> Result<Cluster, Fai
             config: None,
         });
     }
+
     let (ring_file, name, config) = match LocalNode::find(args.state_dir.as_deref())? {
         Some(node) => {
             // A node that is configured by variables has no configuration that this command could read.
@@ -147,6 +152,7 @@ fn find_cluster(args: &ClientSecretArgs, io: &mut Io<'_>) -> Result<Cluster, Fai
             (ring_file, config.cluster.name.clone(), Some(config))
         }
     };
+
     let Some(ring_file) = ring_file else {
         return Err(Failure::new(
             "the configuration has no cluster.key_ring_file, and the secret is derived from the key ring. Create a \

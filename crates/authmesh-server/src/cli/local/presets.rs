@@ -98,6 +98,7 @@ fn print(out: &mut dyn io::Write, preset: &Preset) -> io::Result<()> {
     if let Some(needs) = preset.sign_out_requirements() {
         row(out, "sign_out", needs)?;
     }
+
     for parameter in preset.parameters() {
         row(out, parameter.name, parameter.about)?;
     }
@@ -110,6 +111,7 @@ fn print(out: &mut dyn io::Write, preset: &Preset) -> io::Result<()> {
     for page in preset.docs() {
         row(out, "docs", page)?;
     }
+
     writeln!(
         out,
         "\n  [[issuers]]\n  audience = \"...\"\n  [issuers.preset]\n  name = \"{}\"",

@@ -50,6 +50,7 @@ pub(crate) fn run(args: &HealthArgs, io: &mut Io<'_>) -> Result<Exit, Failure> {
             Endpoint::of_listener(&url.unwrap_or_default())?
         }
     };
+
     let client = endpoint.client(&args.tls, io)?;
     let url = format!("{}readyz", endpoint.url);
     let result = runtime()?.block_on(async { client.get(&url).timeout(TIMEOUT).send().await });

@@ -185,6 +185,7 @@ fn print_table(out: &mut dyn Write, members: &[Member]) -> io::Result<()> {
         "address",
         "gossip",
     ]);
+
     for member in members {
         let evidence = match member.evidence_age_ms {
             _ if member.is_self => "-".to_owned(),
@@ -216,6 +217,7 @@ fn forget(args: &ForgetArgs, io: &mut Io<'_>) -> Result<Exit, Failure> {
         Ok(member) => member,
         Err(reason) => return print_rejection(io, &reason),
     };
+
     // Validate the incarnation, because it becomes part of the request's path.
     if member.incarnation.len() != INCARNATION_DIGITS
         || !member.incarnation.bytes().all(|byte| byte.is_ascii_hexdigit())
@@ -225,6 +227,7 @@ fn forget(args: &ForgetArgs, io: &mut Io<'_>) -> Result<Exit, Failure> {
              node and the CLI have the same version",
         ));
     }
+
     if member.is_self {
         let reason = format!(
             "{} is the node that this command is connected to. Stop the node instead: it leaves the cluster when it \
@@ -241,21 +244,12 @@ fn forget(args: &ForgetArgs, io: &mut Io<'_>) -> Result<Exit, Failure> {
         );
         return print_rejection(io, &reason);
     }
-    if !args.yes {
-        let prompts = prompts(member, is_redis_unavailable(&admin));
-        if !io.is_stdin_terminal {
-            return Err(Failure::new(format!(
-                "{} No member was removed: add --yes, because standard input is not a terminal",
-                prompts.join(" ")
-            )));
-        }
-        for prompt in prompts {
-            if !io.confirm(&prompt)? {
-                io.note("no member was removed")?;
-                return Ok(Exit::CheckFailed);
-            }
-        }
+
+    if !args.yes && !confirm_removal(member, &admin, io)? {
+        io.note("no member was removed")?;
+        return Ok(Exit::CheckFailed);
     }
+
     let force = if args.force { "?force=true" } else { "" };
     let response = admin.delete(&format!("v1/members/{}{force}", member.incarnation))?;
     match response.status {
@@ -270,6 +264,24 @@ fn forget(args: &ForgetArgs, io: &mut Io<'_>) -> Result<Exit, Failure> {
         404 | 409 => print_rejection(io, &response.problem(&[])),
         _ => Err(Failure::new(response.problem(&[]))),
     }
+}
+
+/// Prompts the operator. Returns whether they agreed to every consequence.
+fn confirm_removal(member: &Member, admin: &AdminClient, io: &mut Io<'_>) -> Result<bool, Failure> {
+    let prompts = prompts(member, is_redis_unavailable(admin));
+    if !io.is_stdin_terminal {
+        return Err(Failure::new(format!(
+            "{} No member was removed: add --yes, because standard input is not a terminal",
+            prompts.join(" ")
+        )));
+    }
+
+    for prompt in prompts {
+        if !io.confirm(&prompt)? {
+            return Ok(false);
+        }
+    }
+    Ok(true)
 }
 
 fn prompts(member: &Member, is_redis_unavailable: bool) -> Vec<String> {

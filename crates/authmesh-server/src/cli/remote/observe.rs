@@ -145,6 +145,7 @@ fn print(out: &mut dyn Write, report: &ObservationResponse) -> io::Result<()> {
         (number, _) => count(number, "inconsistency", "inconsistencies"),
     };
     writeln!(out, "{}   {summary}", sanitize(&report.node))?;
+
     let verdicts = count(counts.verdicts, "cached token", "cached tokens");
     let entries = count(counts.entries, "data entry", "data entries");
     let l1_summary = format!(
@@ -155,6 +156,7 @@ fn print(out: &mut dyn Write, report: &ObservationResponse) -> io::Result<()> {
     let members = count(counts.members, "member", "members");
     let values = count(counts.at_members, "value", "values");
     let transient_count = count(report.in_flight, "transient difference", "transient differences");
+
     row(out, "L1", &l1_summary)?;
     row(out, "redis", &format!("{channels} of 64 channels compared"))?;
     row(out, "members", &format!("{members} and {values} compared"))?;
@@ -167,8 +169,10 @@ fn print(out: &mut dyn Write, report: &ObservationResponse) -> io::Result<()> {
         );
         row(out, "skipped", &skipped_count)?;
     }
-    let (seconds, tenths) = (report.took_ms / 1000, report.took_ms % 1000 / 100);
+    let seconds = report.took_ms / 1000;
+    let tenths = report.took_ms % 1000 / 100;
     row(out, "took", &format!("{seconds}.{tenths} s"))?;
+
     for group in &report.found {
         let first = &group.first;
         writeln!(out)?;

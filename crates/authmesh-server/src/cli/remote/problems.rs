@@ -50,12 +50,14 @@ impl Health {
             cause: cause.to_owned(),
             ..Problem::default()
         };
+
         let mut problems = Vec::new();
         if self.status != "ok" || self.last_error.is_some() {
             let severity = if self.coherent { "degraded" } else { "blind" };
             let cause = self.last_error.as_deref().unwrap_or("see the node's log");
             problems.push(problem(&format!("this node is {severity}"), None, cause, severity));
         }
+
         let mut add = |summary, subject, error: &Option<String>, severity| {
             problems.extend(error.as_ref().map(|error| problem(summary, subject, error, severity)));
         };

@@ -133,6 +133,7 @@ fn list(args: &RevocationsListArgs, io: &mut Io<'_>) -> Result<Exit, Failure> {
         .kind
         .as_ref()
         .map_or_else(String::new, |kind| format!("&kind={kind}"));
+
     let mut entries = Vec::new();
     let mut next = None::<String>;
     loop {
@@ -140,6 +141,7 @@ fn list(args: &RevocationsListArgs, io: &mut Io<'_>) -> Result<Exit, Failure> {
         let after = next.as_ref().map_or_else(String::new, |next| format!("&after={next}"));
         let response = admin.get(&format!("v1/marks?limit={}{kind}{after}", remaining.min(MAX_PAGE_SIZE)))?;
         let page: RevocationListResponse = response.check_status(&[])?.parse()?;
+
         // A node that repeats pages would keep this command running forever.
         let has_advanced = page.next.is_none() || next.is_none() || page.next > next;
         let is_valid_cursor = page
@@ -152,12 +154,14 @@ fn list(args: &RevocationsListArgs, io: &mut Io<'_>) -> Result<Exit, Failure> {
                  node and the CLI have the same version",
             ));
         }
+
         entries.extend(page.revocations);
         next = page.next;
         if next.is_none() || entries.len() as u64 == args.limit {
             break;
         }
     }
+
     if args.json {
         writeln!(io.stdout, "{}", json!({ "marks": entries, "more": next.is_some() }))?;
         return Ok(Exit::Success);
@@ -179,6 +183,7 @@ fn explain(args: &RevocationsExplainArgs, io: &mut Io<'_>) -> Result<Exit, Failu
     }
     let targets = args.target.to_targets(args.exact)?;
     let admin = AdminClient::new(&args.client, io)?;
+
     let mut sent_token = String::new();
     let mut body = match &*targets {
         [target] => target.body(),
@@ -198,12 +203,14 @@ fn explain(args: &RevocationsExplainArgs, io: &mut Io<'_>) -> Result<Exit, Failu
     if args.exact {
         body.insert("exact".into(), true.into());
     }
+
     let response = admin.post("v1/marks/explain", &Value::Object(body))?;
     let revocations = match response.status {
         200 => response.parse::<RevocationListResponse>()?.revocations,
         _ if response.is_rejection() => return print_rejection(io, &response.problem(&[&sent_token])),
         _ => return Err(Failure::new(response.problem(&[&sent_token]))),
     };
+
     if args.json {
         writeln!(io.stdout, "{}", json!({ "marks": revocations }))?;
     } else if revocations.is_empty() && sent_token.is_empty() {
@@ -217,6 +224,7 @@ fn explain(args: &RevocationsExplainArgs, io: &mut Io<'_>) -> Result<Exit, Failu
     } else {
         print_table(io.stdout, &revocations, io.now)?;
     }
+
     Ok(if revocations.is_empty() {
         Exit::CheckFailed
     } else {
@@ -241,6 +249,7 @@ fn print_table(out: &mut dyn Write, revocations: &[ListedRevocation], now: Unix)
         "by",
         "why",
     ]);
+
     let shorten = |hash: &str| hash.chars().take(SHOWN_HASH_CHARS).collect::<String>();
     for entry in revocations {
         table.row([

@@ -55,6 +55,7 @@ pub(super) fn services_table(services: &[Service]) -> TextTable<10> {
         "memory",
         "package",
     ]);
+
     for service in services {
         let counts = &service.counts;
         let checks = counts.hits.saturating_add(counts.misses);

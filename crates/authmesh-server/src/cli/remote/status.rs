@@ -63,6 +63,7 @@ pub(crate) fn run(args: &StatusArgs, io: &mut Io<'_>) -> Result<Exit, Failure> {
     // Older nodes lack this endpoint.
     let has_services = followers.status == 200;
     let state: Health = health.parse()?;
+
     if args.json {
         let output = json!({
             "stats": stats.parse::<Value>()?,
@@ -71,10 +72,7 @@ pub(crate) fn run(args: &StatusArgs, io: &mut Io<'_>) -> Result<Exit, Failure> {
                 Some(_) => None,
                 None => members.parse::<Value>()?.get("members").cloned(),
             },
-            "services": match has_services {
-                true => followers.parse::<Value>()?.get("services").cloned(),
-                false => None,
-            },
+            "services": if has_services { followers.parse::<Value>()?.get("services").cloned() } else { None },
         });
         writeln!(io.stdout, "{output}")?;
     } else {
@@ -82,12 +80,14 @@ pub(crate) fn run(args: &StatusArgs, io: &mut Io<'_>) -> Result<Exit, Failure> {
             Some(reason) => Err(reason),
             None => Ok(members.parse()?),
         };
-        let ServiceList { services } = match has_services {
-            true => followers.parse()?,
-            false => ServiceList::default(),
+        let ServiceList { services } = if has_services {
+            followers.parse()?
+        } else {
+            ServiceList::default()
         };
         print(io.stdout, &stats.parse()?, &state, members.as_ref(), &services, io.now)?;
     }
+
     Ok(if state.status == "ok" {
         Exit::Success
     } else {
@@ -285,103 +285,10 @@ fn print(
     services: &[Service],
     now: u64,
 ) -> io::Result<()> {
-    let coherence = match (health.coherent, health.blind_for_seconds) {
-        (true, _) => "coherent".to_owned(),
-        (false, Some(seconds)) => format!("blind for {}", format_duration(seconds)),
-        (false, None) => "blind since startup".to_owned(),
-    };
-    let member_summary = members.map_or_else(
-        |_| "members unknown".to_owned(),
-        |MemberList { members }| {
-            let live = members.iter().filter(|member| member.live).count();
-            format!("{live} of {} live", count(members.len() as u64, "node", "nodes"))
-        },
-    );
-    let problems = health.problems();
-    let has_problem = |issuer: &String| problems.iter().any(|problem| problem.subject.as_ref() == Some(issuer));
-    // An issuer with introspection is in both lists if it also needs a JWKS, to verify its logout tokens.
-    let mut is_ok: BTreeMap<&str, bool> = BTreeMap::new();
-    for issuer in &health.issuers {
-        // The list of problems is bounded, and a node can have thousands of issuers.
-        let has_current_keys = issuer.trusted && issuer.last_error.is_none();
-        is_ok.insert(&issuer.issuer, has_current_keys && !has_problem(&issuer.issuer));
-    }
-    for upstream in &health.upstreams {
-        *is_ok.entry(&upstream.issuer).or_insert(true) &= !has_problem(&upstream.issuer);
-    }
-    let deadline = health
-        .blind_in_seconds
-        .map(|seconds| format!(", blind in {}", format_duration(seconds)));
-    writeln!(
-        out,
-        "node {}   {}, {coherence}, {}{}   {member_summary}   issuers {} of {} ok",
-        sanitize(&stats.node),
-        sanitize(&health.status),
-        if health.ready { "ready" } else { "not ready" },
-        deadline.unwrap_or_default(),
-        is_ok.values().filter(|is_ok| **is_ok).count(),
-        is_ok.len(),
-    )?;
-    for problem in &problems {
-        row(out, &sanitize(&problem.severity), &sanitize(&problem.title()))?;
-        for (label, text) in [("cause", &problem.cause), ("remedy", &problem.remedy)] {
-            if !text.is_empty() {
-                row(out, "", &format!("{label}: {}", sanitize_up_to(text, MAX_CAUSE_CHARS)))?;
-            }
-        }
-    }
-    let counts = &stats.counts;
-    let requests = format!(
-        "{}, {} verified, {} rejected, {} revoked, {} while blind, {} failed (issuer unavailable)",
-        count(counts.hits, "hit", "hits"),
-        thousands(counts.verified),
-        thousands(counts.rejected),
-        thousands(counts.revoked),
-        thousands(counts.blind_hits.saturating_add(counts.blind_verified)),
-        thousands(counts.issuer_unavailable),
-    );
-    let memory = format!(
-        "{} ({}), {} ({}), {}",
-        count(stats.verdicts, "cached token", "cached tokens"),
-        format_size(stats.verdict_bytes),
-        count(stats.entries, "data entry", "data entries"),
-        format_size(stats.entry_bytes),
-        count(stats.revocations, "revocation", "revocations"),
-    );
-    let uptime = format!(
-        "{}, version {}",
-        format_duration(stats.uptime_seconds),
-        sanitize(&stats.version)
-    );
-    row(out, "uptime", &uptime)?;
-    let mut hit_rate = vec![format_percent(stats.hit_rate)];
-    if counts.follower_hits > 0 {
-        hit_rate.push(format!(
-            "with {} in services",
-            count(counts.follower_hits, "hit", "hits")
-        ));
-    }
-    if services.iter().any(Service::is_silent) {
-        hit_rate.push("without the hits of services that do not report".to_owned());
-    }
-    row(out, "hit rate", &hit_rate.join(", "))?;
-    row(out, "requests", &requests)?;
-    row(out, "memory", &memory)?;
-    let place = if stats.verdict_age_limit.is_some() {
-        ""
-    } else {
-        " at the node that set the limit"
-    };
-    for (who, limit) in [
-        ("this node", &stats.verdict_age_limit),
-        ("every follower", &stats.follower_age_limit),
-    ] {
-        let Some(limit) = limit else { continue };
-        let time_left = format_duration(limit.ends_in_seconds);
-        let effect = describe_limit(who, limit.max_age_seconds);
-        let message = format!("for the next {time_left}, {effect}. Run `authmesh cache on`{place} to cancel");
-        row(out, "cache", &message)?;
-    }
+    print_health(out, stats, health, members)?;
+    print_usage(out, stats, services)?;
+    print_age_limits(out, stats)?;
+
     if let Some(until) = stats.claim_revocations_until {
         let message = format!(
             "nodes too old to support revocation by claim cannot become ready until {} UTC",
@@ -393,6 +300,7 @@ fn print(
         let update_count = count(stats.outbox, "update is", "updates are");
         row(out, "outbox", &format!("{update_count} waiting to be committed"))?;
     }
+
     if let Some(gossip) = &health.gossip {
         // Nodes in development mode share their revocation log in memory.
         let log = if health.redis == "not_used" {
@@ -435,6 +343,125 @@ fn print(
     Ok(())
 }
 
+/// Prints the headline and the node's problems.
+fn print_health(
+    out: &mut dyn Write,
+    stats: &Stats,
+    health: &Health,
+    members: Result<&MemberList, &String>,
+) -> io::Result<()> {
+    let coherence = match (health.coherent, health.blind_for_seconds) {
+        (true, _) => "coherent".to_owned(),
+        (false, Some(seconds)) => format!("blind for {}", format_duration(seconds)),
+        (false, None) => "blind since startup".to_owned(),
+    };
+    let member_summary = members.map_or_else(
+        |_| "members unknown".to_owned(),
+        |MemberList { members }| {
+            let live = members.iter().filter(|member| member.live).count();
+            format!("{live} of {} live", count(members.len() as u64, "node", "nodes"))
+        },
+    );
+
+    let problems = health.problems();
+    let has_problem = |issuer: &String| problems.iter().any(|problem| problem.subject.as_ref() == Some(issuer));
+    // An issuer with introspection is in both lists if it also needs a JWKS, to verify its logout tokens.
+    let mut is_ok: BTreeMap<&str, bool> = BTreeMap::new();
+    for issuer in &health.issuers {
+        // The list of problems is bounded, and a node can have thousands of issuers.
+        let has_current_keys = issuer.trusted && issuer.last_error.is_none();
+        is_ok.insert(&issuer.issuer, has_current_keys && !has_problem(&issuer.issuer));
+    }
+    for upstream in &health.upstreams {
+        *is_ok.entry(&upstream.issuer).or_insert(true) &= !has_problem(&upstream.issuer);
+    }
+
+    let deadline = health
+        .blind_in_seconds
+        .map(|seconds| format!(", blind in {}", format_duration(seconds)));
+    writeln!(
+        out,
+        "node {}   {}, {coherence}, {}{}   {member_summary}   issuers {} of {} ok",
+        sanitize(&stats.node),
+        sanitize(&health.status),
+        if health.ready { "ready" } else { "not ready" },
+        deadline.unwrap_or_default(),
+        is_ok.values().filter(|is_ok| **is_ok).count(),
+        is_ok.len(),
+    )?;
+
+    for problem in &problems {
+        row(out, &sanitize(&problem.severity), &sanitize(&problem.title()))?;
+        for (label, text) in [("cause", &problem.cause), ("remedy", &problem.remedy)] {
+            if !text.is_empty() {
+                row(out, "", &format!("{label}: {}", sanitize_up_to(text, MAX_CAUSE_CHARS)))?;
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Prints the uptime, the request counts and the memory use.
+fn print_usage(out: &mut dyn Write, stats: &Stats, services: &[Service]) -> io::Result<()> {
+    let counts = &stats.counts;
+    let requests = format!(
+        "{}, {} verified, {} rejected, {} revoked, {} while blind, {} failed (issuer unavailable)",
+        count(counts.hits, "hit", "hits"),
+        thousands(counts.verified),
+        thousands(counts.rejected),
+        thousands(counts.revoked),
+        thousands(counts.blind_hits.saturating_add(counts.blind_verified)),
+        thousands(counts.issuer_unavailable),
+    );
+    let memory = format!(
+        "{} ({}), {} ({}), {}",
+        count(stats.verdicts, "cached token", "cached tokens"),
+        format_size(stats.verdict_bytes),
+        count(stats.entries, "data entry", "data entries"),
+        format_size(stats.entry_bytes),
+        count(stats.revocations, "revocation", "revocations"),
+    );
+    let uptime = format!(
+        "{}, version {}",
+        format_duration(stats.uptime_seconds),
+        sanitize(&stats.version)
+    );
+    row(out, "uptime", &uptime)?;
+
+    let mut hit_rate = vec![format_percent(stats.hit_rate)];
+    if counts.follower_hits > 0 {
+        hit_rate.push(format!(
+            "with {} in services",
+            count(counts.follower_hits, "hit", "hits")
+        ));
+    }
+    if services.iter().any(Service::is_silent) {
+        hit_rate.push("without the hits of services that do not report".to_owned());
+    }
+    row(out, "hit rate", &hit_rate.join(", "))?;
+    row(out, "requests", &requests)?;
+    row(out, "memory", &memory)
+}
+
+fn print_age_limits(out: &mut dyn Write, stats: &Stats) -> io::Result<()> {
+    let place = if stats.verdict_age_limit.is_some() {
+        ""
+    } else {
+        " at the node that set the limit"
+    };
+    for (who, limit) in [
+        ("this node", &stats.verdict_age_limit),
+        ("every follower", &stats.follower_age_limit),
+    ] {
+        let Some(limit) = limit else { continue };
+        let time_left = format_duration(limit.ends_in_seconds);
+        let effect = describe_limit(who, limit.max_age_seconds);
+        let message = format!("for the next {time_left}, {effect}. Run `authmesh cache on`{place} to cancel");
+        row(out, "cache", &message)?;
+    }
+    Ok(())
+}
+
 /// `log` names the place of the revocation log.
 fn print_gossip(out: &mut dyn Write, log: &str, health: &GossipHealth, stats: &GossipStats) -> io::Result<()> {
     let transports = match (health.coherent_by_redis, health.coherent_by_gossip) {
@@ -447,14 +474,16 @@ fn print_gossip(out: &mut dyn Write, log: &str, health: &GossipHealth, stats: &G
         format!(", last proof from {log} {} ago", format_duration(age))
     });
     row(out, "lease", &format!("{transports}{proof}"))?;
+
     let evidence = match health.evidence_age_ms {
         Some(age) => format!(", oldest evidence {age} ms old"),
         None if health.members > 0 => ", evidence incomplete".to_owned(),
         None => String::new(),
     };
-    let admission = match health.joined {
-        true => "",
-        false => ", this node is not admitted yet",
+    let admission = if health.joined {
+        ""
+    } else {
+        ", this node is not admitted yet"
     };
     let members = count(health.members, "other member", "other members");
     let view = format!("{members}, {} reachable{evidence}{admission}", thousands(stats.up));
@@ -463,6 +492,7 @@ fn print_gossip(out: &mut dyn Write, log: &str, health: &GossipHealth, stats: &G
         let names: Vec<String> = health.waits_for.iter().map(|name| sanitize(name)).collect();
         row(out, "waiting", &format!("to be admitted by {}", names.join(", ")))?;
     }
+
     let recent_updates = format!(
         "{}, {} not yet in the revocation log, {} lost",
         count(stats.recent_statements, "update", "updates"),
@@ -499,6 +529,7 @@ fn issuers_table(issuers: &[IssuerHealth]) -> TextTable<10> {
         "circuit",
         "failures",
     ]);
+
     for issuer in issuers {
         let keys_expire = issuer.source.as_deref() != Some("local");
         let trusted_seconds = issuer.trusted_seconds.filter(|_| issuer.trusted && keys_expire);

@@ -190,6 +190,7 @@ fn read_tokens(path: &OsString, io: &mut Io<'_>) -> Result<Vec<String>, Failure>
             MAX_LIST_BYTES >> 20
         )));
     }
+
     let invalid =
         |line: usize, reason: &str| Failure::new(format!("--tokens: line {line} is not a token: it {reason}"));
     let text = text::decode(&bytes).map_err(|error| invalid(error.line, &error.to_string()))?;

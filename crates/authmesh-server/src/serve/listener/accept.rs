@@ -1,6 +1,7 @@
 //! Accepts connections, with limits on their number, time and header size.
 
 use std::convert::Infallible;
+use std::net::SocketAddr;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,7 +13,7 @@ use http::{Extensions, HeaderValue};
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto::Builder;
-use tokio::net::TcpListener;
+use tokio::net::{TcpListener, TcpStream};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
@@ -20,7 +21,7 @@ use super::certificate::ServerCertificate;
 use super::header_limit::{ExplainingStream, HeaderLimit, MAX_HEADERS};
 use super::idle::{Activity, CloseMode, TrackedStream};
 use super::service::{FastPath, ListenerService};
-use super::slots::{self, ConnectionPermits};
+use super::slots::{self, ConnectionPermit, ConnectionPermits};
 use super::startup::Startup;
 use super::transport::Transport;
 use super::wake::poll_on_wake;
@@ -42,27 +43,13 @@ pub(crate) async fn serve<F: FastPath>(
     startup: Startup,
     stop: CancellationToken,
 ) {
-    let mut builder = Builder::new(TokioExecutor::new());
-    builder
-        .http1()
-        // `Activity::wait_for_close` enforces the timeouts.
-        .header_read_timeout(None)
-        // Vectored writes do not pay off, because most responses have no body.
-        .writev(false)
-        .max_headers(MAX_HEADERS)
-        .max_buf_size(limits.max_header_bytes());
-    builder
-        .http2()
-        .timer(TokioTimer::new())
-        .max_concurrent_streams(256)
-        .max_header_list_size(u32::try_from(limits.max_header_bytes()).unwrap_or(u32::MAX));
-    let builder = Arc::new(builder);
-    let uses_tls = certificate.is_some();
+    let builder = Arc::new(http_builder(&limits));
     let header_limit = Arc::new(HeaderLimit::new(mesh.clone(), &limits));
     let permits = Arc::new(ConnectionPermits::new(&limits));
     let serve_overflow = middleware::from_fn_with_state(Arc::clone(&permits), slots::serve_overflow::<F>);
     let overflow_service = Arc::new(ListenerService::new(service.router.clone().layer(serve_overflow)));
     let service = Arc::new(service);
+
     let connections = TaskTracker::new();
     loop {
         let permit = tokio::select! {
@@ -81,24 +68,102 @@ pub(crate) async fn serve<F: FastPath>(
                 }
             },
         };
+
         // A regular permit may have become free during the wait for a client.
         let permit = permits.try_upgrade(permit);
-        let overflow = permit.overflow().cloned();
+        let overflow = permit.overflow();
         if overflow.is_some() && limits.overflow_wait.is_zero() {
             let cause = format!("the limit of open files allows only {} connections", limits.connections);
             mesh.set_problem(CONNECTIONS_REFUSED, None, Some(&cause));
         }
+
         let service = match overflow {
             Some(_) => &overflow_service,
             None => &service,
         };
         // Only connections that are opened while the node is starting get the middleware that makes requests wait.
-        let service = match startup.has_ended() {
-            true => Arc::clone(service),
-            false => Arc::new(service.during_startup(startup.clone())),
+        let service = if startup.has_ended() {
+            Arc::clone(service)
+        } else {
+            Arc::new(service.during_startup(startup.clone()))
         };
+
         let _ = stream.set_nodelay(true);
-        let activity = Arc::new(Activity::default());
+        let client = ClientConnection {
+            stream,
+            peer,
+            permit,
+            service,
+            activity: Arc::default(),
+            builder: Arc::clone(&builder),
+            header_limit: Arc::clone(&header_limit),
+            certificate: certificate.clone(),
+            stop: stop.clone(),
+            permits: Arc::clone(&permits),
+        };
+        connections.spawn(client.serve());
+    }
+
+    drop(listener);
+    connections.close();
+    if tokio::time::timeout(limits.drain, connections.wait()).await.is_err() {
+        tracing::warn!(
+            target: "authmesh::serve::listener",
+            "closed connections with requests that did not finish within server.drain"
+        );
+    }
+}
+
+fn http_builder(limits: &Limits) -> Builder<TokioExecutor> {
+    let mut builder = Builder::new(TokioExecutor::new());
+    builder
+        .http1()
+        // `Activity::wait_for_close` enforces the timeouts.
+        .header_read_timeout(None)
+        // Vectored writes do not pay off, because most responses have no body.
+        .writev(false)
+        .max_headers(MAX_HEADERS)
+        .max_buf_size(limits.max_header_bytes());
+    builder
+        .http2()
+        .timer(TokioTimer::new())
+        .max_concurrent_streams(256)
+        .max_header_list_size(u32::try_from(limits.max_header_bytes()).unwrap_or(u32::MAX));
+    builder
+}
+
+/// An accepted connection, with everything that its task needs.
+struct ClientConnection<F> {
+    stream: TcpStream,
+    peer: SocketAddr,
+    permit: ConnectionPermit,
+    service: Arc<ListenerService<F>>,
+    activity: Arc<Activity>,
+    builder: Arc<Builder<TokioExecutor>>,
+    header_limit: Arc<HeaderLimit>,
+    certificate: Option<Arc<ServerCertificate>>,
+    stop: CancellationToken,
+    permits: Arc<ConnectionPermits>,
+}
+
+impl<F: FastPath> ClientConnection<F> {
+    /// Serves requests until the client disconnects, a timeout expires, or the server stops.
+    async fn serve(self) {
+        let Self {
+            stream,
+            peer,
+            permit,
+            service,
+            activity,
+            builder,
+            header_limit,
+            certificate,
+            stop,
+            permits,
+        } = self;
+
+        let uses_tls = certificate.is_some();
+        let overflow = permit.overflow().cloned();
         let handler_activity = Arc::clone(&activity);
         let handler = service_fn(move |request| {
             let service = Arc::clone(&service);
@@ -114,6 +179,7 @@ pub(crate) async fn serve<F: FastPath>(
                         extensions.insert(permit);
                     }
                 };
+
                 let mut response = service.call(request, add_extensions).await;
                 if guard.is_last_request() {
                     response
@@ -123,61 +189,48 @@ pub(crate) async fn serve<F: FastPath>(
                 Ok::<_, Infallible>(response)
             }
         });
-        let builder = Arc::clone(&builder);
-        let header_limit = Arc::clone(&header_limit);
-        let certificate = certificate.clone();
-        let stop = stop.clone();
-        let permits = Arc::clone(&permits);
-        connections.spawn(async move {
-            // An overflow permit expires unless it becomes a regular one in time.
-            let mut permit_expiry = pin!(permit.expired());
-            let transport = match certificate {
-                None => Transport::Plain(stream),
-                // The box keeps the handshake's large state out of the tasks of plain connections.
-                Some(certificate) => tokio::select! {
-                    () = permit_expiry.as_mut() => return,
-                    result = Box::pin(Transport::accept_tls(stream, &certificate)) => match result {
-                        Ok(transport) => transport,
-                        Err(error) => {
-                            return tracing::debug!(target: "authmesh::serve::tls", %peer, %error, "a handshake failed");
-                        }
-                    },
-                    () = async { stop.cancelled().await; activity.wait_for_shutdown().await } => return,
-                },
-            };
-            let stream = ExplainingStream::new(TrackedStream::new(transport, Arc::clone(&activity)), header_limit);
-            let mut connection = pin!(builder.serve_connection(TokioIo::new(stream), handler));
-            let mut is_closing = false;
-            loop {
-                // Every request wakes this task. To save time, `poll_on_wake` polls the futures below only if one of
-                // them caused the wake-up.
-                let close = poll_on_wake(async {
-                    tokio::select! {
-                        () = permit_expiry.as_mut() => CloseMode::Now,
-                        () = async { stop.cancelled().await; activity.wait_for_shutdown().await }, if !is_closing => {
-                            CloseMode::AfterRequests
-                        }
-                        close = activity.wait_for_close(&permits) => close,
+
+        // An overflow permit expires unless it becomes a regular one in time.
+        let mut permit_expiry = pin!(permit.expired());
+        let transport = match certificate {
+            None => Transport::Plain(stream),
+            // The box keeps the handshake's large state out of the tasks of plain connections.
+            Some(certificate) => tokio::select! {
+                () = permit_expiry.as_mut() => return,
+                result = Box::pin(Transport::accept_tls(stream, &certificate)) => match result {
+                    Ok(transport) => transport,
+                    Err(error) => {
+                        return tracing::debug!(target: "authmesh::serve::tls", %peer, %error, "a handshake failed");
                     }
-                });
+                },
+                () = async { stop.cancelled().await; activity.wait_for_shutdown().await } => return,
+            },
+        };
+
+        let stream = ExplainingStream::new(TrackedStream::new(transport, Arc::clone(&activity)), header_limit);
+        let mut connection = pin!(builder.serve_connection(TokioIo::new(stream), handler));
+        let mut is_closing = false;
+        loop {
+            // Every request wakes this task. To save time, `poll_on_wake` polls the futures below only if one of
+            // them caused the wake-up.
+            let close = poll_on_wake(async {
                 tokio::select! {
-                    biased;
-                    // The only errors here come from clients that disconnect or send invalid requests.
-                    _ = connection.as_mut() => return,
-                    close = close => if close == CloseMode::Now { return },
+                    () = permit_expiry.as_mut() => CloseMode::Now,
+                    () = async { stop.cancelled().await; activity.wait_for_shutdown().await }, if !is_closing => {
+                        CloseMode::AfterRequests
+                    }
+                    close = activity.wait_for_close(&permits) => close,
                 }
-                if !std::mem::replace(&mut is_closing, true) {
-                    connection.as_mut().graceful_shutdown();
-                }
+            });
+            tokio::select! {
+                biased;
+                // The only errors here come from clients that disconnect or send invalid requests.
+                _ = connection.as_mut() => return,
+                close = close => if close == CloseMode::Now { return },
             }
-        });
-    }
-    drop(listener);
-    connections.close();
-    if tokio::time::timeout(limits.drain, connections.wait()).await.is_err() {
-        tracing::warn!(
-            target: "authmesh::serve::listener",
-            "closed connections with requests that did not finish within server.drain"
-        );
+            if !std::mem::replace(&mut is_closing, true) {
+                connection.as_mut().graceful_shutdown();
+            }
+        }
     }
 }

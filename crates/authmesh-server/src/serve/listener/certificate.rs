@@ -40,8 +40,8 @@ struct Version {
 impl ServerCertificate {
     /// Accepts an expired certificate, so that the node can start and report it.
     pub(crate) fn load(settings: &Tls) -> Result<Self, String> {
-        let version = Version::read(&settings.cert_file, &settings.key_file);
-        let version = version.map_err(|error| format!("tls.cert_file {error}"))?;
+        let version =
+            Version::read(&settings.cert_file, &settings.key_file).map_err(|error| format!("tls.cert_file {error}"))?;
         Ok(Self {
             settings: settings.clone(),
             current: ArcSwap::from_pointee(version),
@@ -83,6 +83,7 @@ impl ServerCertificate {
             this.current.store(Arc::new(version.clone()));
             Ok(())
         });
+
         let this = Arc::clone(self);
         let mesh = mesh.clone();
         let files = files.clone();
@@ -106,12 +107,16 @@ impl Version {
         if key.contains("ENCRYPTED PRIVATE KEY") || key.contains("Proc-Type:") {
             return Err(key_error("names an encrypted key: decrypt it with `openssl pkey`"));
         }
-        let key = PrivateKeyDer::from_pem_slice(key.as_bytes());
-        let key = key.map_err(|_| key_error("names a file that is not valid PEM"))?;
-        let builder = ServerConfig::builder_with_provider(Arc::new(aws_lc_rs::default_provider()));
-        let builder = builder.with_safe_default_protocol_versions().map_err(describe_error)?;
-        let config = builder.with_no_client_auth().with_single_cert(chain.clone(), key);
-        let mut config = config.map_err(describe_error)?;
+        let key = PrivateKeyDer::from_pem_slice(key.as_bytes())
+            .map_err(|_| key_error("names a file that is not valid PEM"))?;
+
+        let mut config = ServerConfig::builder_with_provider(Arc::new(aws_lc_rs::default_provider()))
+            .with_safe_default_protocol_versions()
+            .map_err(describe_error)?
+            .with_no_client_auth()
+            .with_single_cert(chain.clone(), key)
+            .map_err(describe_error)?;
+
         let validity =
             Validity::new(&chain).map_err(|error| format!("names a certificate with invalid dates ({error})"))?;
         config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];

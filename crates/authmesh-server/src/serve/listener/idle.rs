@@ -72,8 +72,7 @@ impl Activity {
         let stop_time = Instant::now();
         // HTTP/2 need not wait, because GOAWAY tells the client which requests were accepted. Nor does HTTP/1 with a
         // request in flight, because its response says `Connection: close`.
-        let is_http2 = || self.has_had_request.load(Ordering::Relaxed) && !self.is_http1.load(Ordering::Relaxed);
-        while !is_http2() && self.in_flight.load(Ordering::Relaxed) == 0 {
+        while !self.is_http2() && self.in_flight.load(Ordering::Relaxed) == 0 {
             let last_response = *self.last_response.lock();
             let deadline =
                 last_response.map_or(stop_time, |last_response| last_response.max(stop_time)) + SHUTDOWN_IDLE_TIMEOUT;
@@ -82,6 +81,10 @@ impl Activity {
             }
             sleep_until(deadline).await;
         }
+    }
+
+    fn is_http2(&self) -> bool {
+        self.has_had_request.load(Ordering::Relaxed) && !self.is_http1.load(Ordering::Relaxed)
     }
 
     /// Resolves when the connection times out. One timer per connection is cheaper than hyper's timer per request.

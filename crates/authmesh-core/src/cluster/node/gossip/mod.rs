@@ -106,11 +106,15 @@ pub(super) fn from_gossip(
         GossipEvent::Left(origin) => gossip::Input::Gone(origin),
         GossipEvent::Item(item) => gossip::Input::Item(item),
         GossipEvent::Asked(incoming) => {
-            let mut extensions = node.extensions.iter();
-            if let Some(extension) = extensions.find(|extension| extension.handles(&incoming.request)) {
+            if let Some(extension) = node
+                .extensions
+                .iter()
+                .find(|extension| extension.handles(&incoming.request))
+            {
                 Arc::clone(extension).respond(node, incoming);
                 return (None, None);
             }
+
             let input = gossip::Input::Request {
                 request_id,
                 from: to_member_info(incoming.from),
@@ -134,9 +138,10 @@ pub(super) async fn exchange(node: &Node, to: &MemberInfo, request: Vec<u8>, by_
     let port = node.gossip()?;
     let transport = if by_stream { "stream" } else { "datagram" };
     let span = span!("authmesh.gossip.exchange", authmesh.transport = transport, error.type = Empty);
-    let call = match by_stream {
-        true => port.pull(&to, request),
-        false => port.ask(&to, request),
+    let call = if by_stream {
+        port.pull(&to, request)
+    } else {
+        port.ask(&to, request)
     };
     let timer = node.start_timer();
     let call = tokio::time::timeout(EXCHANGE_TIMEOUT, call).instrument(span.clone());

@@ -54,6 +54,7 @@ impl Issuer {
         let current = self.current_keys();
         let announced = self.announced_generation(node);
         let sent_at = node.ports.clock.system().exactly();
+
         let keys_to_revalidate = current.as_ref().filter(|_| use_etag);
         let etag = keys_to_revalidate.and_then(|keys| keys.shared.etag.clone());
         let has_etag = etag.is_some();
@@ -65,11 +66,13 @@ impl Issuer {
                 let what = format!("the fetch took longer than {deadline:?}");
                 Err(UpstreamError::new(UpstreamFault::Timeout, what))
             })?;
+
         if let Some(date) = response.date {
             self.record_date(node, date, age);
         }
         // Corrected only now, because the `Date` header may have just shown that this machine's clock is wrong.
         let sent_at = node.ports.clock.correct(sent_at);
+
         let max_age = response.max_age;
         // The form that nodes share through L2. `requested_at` and `by` say when and by which node the JWKS was
         // fetched.
@@ -101,6 +104,7 @@ impl Issuer {
                 return Err(UpstreamError::new(UpstreamFault::INVALID_RESPONSE, what));
             }
         };
+
         Ok(JwksResponse {
             parsed,
             sent_at: sent_at.boot,

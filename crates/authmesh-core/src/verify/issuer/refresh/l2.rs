@@ -92,6 +92,7 @@ impl Issuer {
                 stored: StoredJwks::default(),
             };
         };
+
         let decrypted = read.value.as_deref().and_then(|bytes| self.decrypt_jwks(node, bytes));
         let stored = StoredJwks {
             place: read.head.as_ref().map(Head::place),
@@ -120,6 +121,7 @@ impl Issuer {
         if jwks.generation < self.announced_generation(node).max(own_generation) {
             return None;
         }
+
         let age = jwks.age(node.now().wall, node.max_skew);
         let max_trust_age = self.machine.lock().policy().max_trust_age;
         let Some(age) = age.filter(|age| *age < max_trust_age) else {
@@ -128,6 +130,7 @@ impl Issuer {
             *self.skewed_jwks.lock() = parsed.map(|parsed| (parsed.shared.generation, parsed.jwks));
             return None;
         };
+
         let parsed = match self.parse(jwks) {
             Ok(parsed) => parsed,
             Err(error) => {
@@ -135,6 +138,7 @@ impl Issuer {
                 return None;
             }
         };
+
         let shared = &parsed.shared;
         let jwks = SharedJwks {
             generation: shared.generation,
@@ -179,11 +183,13 @@ impl Issuer {
             // The bytes let a compare-and-swap replace the invalid entry.
             return FetchState::Absent(Some(bytes));
         };
+
         let place = (stored.epoch, stored.generation);
         if place != head.place() {
             // The entry predates a reset of the log or of L2, so taking the lock will overwrite it.
             return FetchState::Absent(None);
         }
+
         match stored.content {
             Content::Lock(nonce) => FetchState::Locked(nonce),
             Content::Record { expires, sealed } => {
@@ -298,8 +304,9 @@ impl Issuer {
         let max_trust_age = self.machine.lock().policy().max_trust_age;
         let trusted_until = node.now().wall.saturating_add(max_trust_age.as_secs());
         let revocations = node.revocations();
-        let mut revocations = revocations.of_scope(self.names.scope);
-        !revocations.any(|revocation| revocation.not_before >= generation && revocation.expires >= trusted_until)
+        !revocations
+            .of_scope(self.names.scope)
+            .any(|revocation| revocation.not_before >= generation && revocation.expires >= trusted_until)
     }
 
     /// Announces a new generation, so that no node accepts an older JWKS.

@@ -8,7 +8,7 @@ use authmesh_proto::keys::{JwksRequest, JwksResponse, REPLACED_KID, RefreshConfi
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use super::super::{Issuer, Keys, ParsedJwks};
+use super::super::{Issuer, ParsedJwks};
 use crate::base::error::VerifyError;
 use crate::cluster::node::{Node, to_gossip_peer};
 use crate::jose::KeySet;
@@ -79,9 +79,11 @@ impl Issuer {
             // Another node or an operator wants a refresh, so the owner must call the issuer again.
             afresh: matches!(why, RefreshReason::MemberRequest | RefreshReason::Operator),
         };
+
         let call = send_request(node, &**gossip, owner, request.encode());
         let response = tokio::time::timeout(OWNER_TIMEOUT, call).await;
         let response = response.ok().flatten().ok_or(None)?;
+
         match JwksResponse::decode(&response) {
             Ok(JwksResponse::Jwks { jwks, proof }) => {
                 let has_key = |jwks: &KeySet| needed_kid.as_ref().is_some_and(|kid| jwks.contains_kid(kid));
@@ -102,9 +104,10 @@ impl Issuer {
         node: &Arc<Node>,
     ) -> Result<(SharedJwks, ParsedJwks), Option<Duration>> {
         // An attacker may have made up an issuer on trial.
-        let max_members = match self.on_trial() {
-            true => SEARCH_BATCH_SIZE,
-            false => MAX_SEARCHED_MEMBERS,
+        let max_members = if self.on_trial() {
+            SEARCH_BATCH_SIZE
+        } else {
+            MAX_SEARCHED_MEMBERS
         };
         let members = node.random_members(max_members);
         let search = async {
@@ -132,6 +135,7 @@ impl Issuer {
             let member = member.clone();
             requests.spawn(async move { issuer.request_cached(&node, &member).await });
         }
+
         let mut deadline = Instant::now() + SEARCH_BATCH_TIMEOUT;
         let mut newest: Option<(SharedJwks, ParsedJwks)> = None;
         while let Ok(Some(response)) = tokio::time::timeout_at(deadline, requests.join_next()).await {
@@ -172,35 +176,59 @@ impl Issuer {
     /// the cached JWKS. In the response, `proof` says that the JWKS was fetched after the request arrived.
     pub(in super::super) async fn respond(self: &Arc<Self>, node: &Arc<Node>, request: &JwksRequest) -> JwksResponse {
         if request.have == JwksRequest::HELD {
-            let keys = self.trusted_keys(node.monotonic_now());
-            return keys.map_or(JwksResponse::Nothing, |keys| JwksResponse::Jwks {
-                jwks: (*keys.shared).clone(),
-                proof: false,
-            });
+            return self.cached_response(node, /* proof */ false);
         }
-        let kid = request.kid.as_deref();
-        let is_sufficient = |keys: &Keys| {
-            let (_, requester_fetched_at) = request.have;
-            let is_new = keys.shared.requested_at > requester_fetched_at;
-            let kid = kid.filter(|kid| *kid != REPLACED_KID);
-            let has_kid = kid.is_none_or(|kid| keys.jwks.contains_kid(kid));
-            // A request for a certain `kid` or generation needs only that. Any other request needs a later fetch.
-            keys.generation() >= request.generation && has_kid && (is_new || kid.is_some() || request.generation > 0)
-        };
-        // The trusted JWKS as a response, and whether it satisfies the request.
-        let cached = |proof| {
-            let keys = self.trusted_keys(node.monotonic_now())?;
-            let jwks = (*keys.shared).clone();
-            Some((is_sufficient(&keys), JwksResponse::Jwks { jwks, proof }))
-        };
+
         if !request.afresh
-            && let Some((true, response)) = cached(false)
+            && let Some(response) = self.sufficient_response(node, request)
         {
             return response;
         }
+
+        match self.refresh_for(node, request).await {
+            Ok(proof) => self.cached_response(node, proof),
+            Err(VerifyError::CouldNotAsk { retry_after, .. }) => {
+                let millis = u32::try_from(retry_after.as_millis()).unwrap_or(u32::MAX);
+                self.sufficient_response(node, request)
+                    .unwrap_or(JwksResponse::RetryLater(millis))
+            }
+            Err(_) => JwksResponse::Nothing,
+        }
+    }
+
+    /// The trusted JWKS as a response, whether or not it satisfies the request.
+    fn cached_response(&self, node: &Node, proof: bool) -> JwksResponse {
+        match self.trusted_keys(node.monotonic_now()) {
+            Some(keys) => JwksResponse::Jwks {
+                jwks: (*keys.shared).clone(),
+                proof,
+            },
+            None => JwksResponse::Nothing,
+        }
+    }
+
+    /// The trusted JWKS as a response, if it satisfies `request`.
+    fn sufficient_response(&self, node: &Node, request: &JwksRequest) -> Option<JwksResponse> {
+        let keys = self.trusted_keys(node.monotonic_now())?;
+        let (_, requester_fetched_at) = request.have;
+        let is_new = keys.shared.requested_at > requester_fetched_at;
+        let kid = request.kid.as_deref().filter(|kid| *kid != REPLACED_KID);
+        let has_kid = kid.is_none_or(|kid| keys.jwks.contains_kid(kid));
+
+        // A request for a certain `kid` or generation needs only that. Any other request needs a later fetch.
+        let is_sufficient =
+            keys.generation() >= request.generation && has_kid && (is_new || kid.is_some() || request.generation > 0);
+        is_sufficient.then(|| JwksResponse::Jwks {
+            jwks: (*keys.shared).clone(),
+            proof: false,
+        })
+    }
+
+    /// Waits for the refresh that `request` needs. Returns `Ok(true)` if the JWKS was fetched after the request
+    /// arrived, so a key that it lacks does not exist.
+    async fn refresh_for(self: &Arc<Self>, node: &Arc<Node>, request: &JwksRequest) -> Result<bool, VerifyError> {
         let may_query_owners = false;
-        // `Ok(true)` if the JWKS was fetched after the request arrived, so a key that it lacks does not exist.
-        let proves_absence = match kid {
+        match request.kid.as_deref() {
             _ if !self.is_trusted(node.monotonic_now()) => self
                 .await_refresh(node, 0, may_query_owners, |machine, now| machine.want_jwks(now))
                 .await
@@ -217,19 +245,7 @@ impl Issuer {
                 .await_new_refresh(node, may_query_owners, request.afresh)
                 .await
                 .map(|completed| completed.proves_absence),
-        };
-        let response = match proves_absence {
-            Ok(proof) => cached(proof).map(|(_, response)| response),
-            Err(VerifyError::CouldNotAsk { retry_after, .. }) => {
-                let millis = u32::try_from(retry_after.as_millis()).unwrap_or(u32::MAX);
-                Some(match cached(false) {
-                    Some((true, response)) => response,
-                    _ => JwksResponse::RetryLater(millis),
-                })
-            }
-            Err(_) => None,
-        };
-        response.unwrap_or(JwksResponse::Nothing)
+        }
     }
 }
 

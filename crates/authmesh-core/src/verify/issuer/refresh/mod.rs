@@ -185,6 +185,7 @@ impl Refresh {
         let node = Arc::clone(&self.node);
         let nonce = self.machine.nonce();
         let lock_ttl = self.config.lock_ttl;
+
         Some(match action {
             // Reads the JWKS and the fetch record from L2.
             Action::ReadL2 => {
@@ -265,9 +266,10 @@ impl Refresh {
             // Replaces the lock with a fetch record, which keeps other nodes from fetching again until it expires.
             Action::RecordFetch { failed } => {
                 let place = self.lock_place?;
-                let ttl = match failed {
-                    true => self.retry_at.since(node.monotonic_now()),
-                    false => self.config.min_interval,
+                let ttl = if failed {
+                    self.retry_at.since(node.monotonic_now())
+                } else {
+                    self.config.min_interval
                 };
                 Box::pin(async move {
                     let ttl = ttl.max(Duration::from_millis(1));
@@ -329,6 +331,7 @@ impl Refresh {
                 let transient = matches!(error.fault, UpstreamFault::Unreachable | UpstreamFault::Timeout);
                 let retry_after = error.retry_after;
                 self.error = Some(error);
+
                 let jitter = u32::from_ne_bytes(node.random());
                 return FetchOutcome::Failed {
                     retry_after,
@@ -337,11 +340,13 @@ impl Refresh {
                 };
             }
         };
+
         node.counters.key_fetches_ok.add();
         let current = self.issuer.current_keys();
         let jwks = &response.parsed.jwks;
         let changed = current.as_ref().is_none_or(|keys| *keys.jwks != **jwks);
         tracing::debug!(target: "authmesh::issuer", issuer = &*self.issuer.url, changed, "refresh: fetched the JWKS");
+
         let keys_removed = current.is_some_and(|keys| keys.jwks.difference(jwks).next().is_some());
         // A newer generation was announced after the request, so this response may be outdated.
         let is_outdated = self.issuer.announced_generation(node) > response.announced;
@@ -399,15 +404,8 @@ impl Refresh {
     /// exist.
     fn finish(&mut self, outcome: RefreshOutcome, proves_absence: bool) {
         self.has_ended = true;
-        let label = match &outcome {
-            RefreshOutcome::Fetched { .. } => "fetched",
-            // Another node fetched the JWKS.
-            RefreshOutcome::Shared { .. } => "taken",
-            RefreshOutcome::Failed { .. } => "failed",
-            // The issuer was not called, because of the rate limit or another node's recent failure.
-            RefreshOutcome::Skipped { .. } => "refused",
-        };
-        Span::current().record("authmesh.end", label);
+        Span::current().record("authmesh.end", Self::outcome_label(&outcome));
+
         let (outcome, error) = match outcome {
             RefreshOutcome::Fetched {
                 requested_at, max_age, ..
@@ -424,18 +422,31 @@ impl Refresh {
             RefreshOutcome::Failed { .. } => (outcome, self.error.take()),
             RefreshOutcome::Skipped { retry_after, by_budget } => {
                 self.node.counters.key_trips_refused.add();
-                let what = match by_budget {
-                    true => "the cluster's rate limit for JWKS fetches for unknown keys is reached",
-                    false => "another node has just failed to fetch a usable JWKS from the issuer; see that node's log",
+                let what = if by_budget {
+                    "the cluster's rate limit for JWKS fetches for unknown keys is reached"
+                } else {
+                    "another node has just failed to fetch a usable JWKS from the issuer; see that node's log"
                 };
                 let mut error = UpstreamError::new(UpstreamFault::Unreachable, what);
                 error.retry_after = Some(retry_after);
                 (outcome, Some(error))
             }
         };
-        let issuer = &self.issuer;
-        let node = &self.node;
-        self.retry_at = issuer.complete_refresh(node, self.request, outcome, proves_absence, error);
+
+        self.retry_at = self
+            .issuer
+            .complete_refresh(&self.node, self.request, outcome, proves_absence, error);
+    }
+
+    const fn outcome_label(outcome: &RefreshOutcome) -> &'static str {
+        match outcome {
+            RefreshOutcome::Fetched { .. } => "fetched",
+            // Another node fetched the JWKS.
+            RefreshOutcome::Shared { .. } => "taken",
+            RefreshOutcome::Failed { .. } => "failed",
+            // The issuer was not called, because of the rate limit or another node's recent failure.
+            RefreshOutcome::Skipped { .. } => "refused",
+        }
     }
 }
 

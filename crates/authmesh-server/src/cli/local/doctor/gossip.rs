@@ -104,11 +104,11 @@ fn report_unresolved_seed(seed: &str, reason: &str, has_redis: bool, report: &mu
 }
 
 async fn check_advertised_address(gossip: &Gossip, seeds: &[SocketAddr], report: &mut Findings) {
-    let with_default_port = |address: SocketAddr| match address.port() {
+    let advertise = gossip.advertise.map(|address| match address.port() {
         0 => SocketAddr::new(address.ip(), gossip.bind.port()),
         _ => address,
-    };
-    if let Some(advertise) = gossip.advertise.map(with_default_port) {
+    });
+    if let Some(advertise) = advertise {
         let is_local = UdpSocket::bind(SocketAddr::new(advertise.ip(), 0)).await.is_ok();
         if is_local {
             report.ok(format!("advertise {advertise}: an address of this machine"));
@@ -120,6 +120,7 @@ async fn check_advertised_address(gossip: &Gossip, seeds: &[SocketAddr], report:
         }
         return;
     }
+
     let bind = gossip.bind;
     let ip = if bind.ip().is_unspecified() {
         local_address(bind, seeds).await
@@ -133,6 +134,7 @@ async fn check_advertised_address(gossip: &Gossip, seeds: &[SocketAddr], report:
         );
         return;
     };
+
     let address = SocketAddr::new(ip, bind.port());
     if ip.is_loopback() && seeds.iter().any(|seed| !seed.ip().is_loopback()) {
         report.fail(

@@ -1,7 +1,7 @@
 //! The `authmesh doctor` checks of each issuer: its JWKS, its clock, its introspection or userinfo endpoint, and its
 //! API for sign-outs.
 
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use authmesh_core::jose::{KeySet, KeySetLimits};
 use authmesh_core::ports::{FetchedBody, KeyFetch, KeySource as _, TokenState, UpstreamFault};
@@ -47,6 +47,7 @@ pub(super) async fn check(config: &Config, report: &mut Findings) {
                 (index, report)
             });
         }
+
         let mut reports = checks.join_all().await;
         reports.sort_by_key(|(index, _)| *index);
         for (_, findings) in reports {
@@ -66,12 +67,14 @@ async fn check_upstream(issuer: &Issuer, upstream: &IssuerUpstream, allow_http: 
             return;
         }
     };
+
     let mut random = [0; 32];
     if getrandom::fill(&mut random).is_err() {
         report.unknown(format!("issuer {url}: the system provides no random numbers"), "");
         return;
     }
     let token = URL_SAFE_NO_PAD.encode(random);
+
     // For an issuer with signed tokens, the method is that of its rechecks.
     let method = match issuer.validate.or_recheck(issuer.recheck) {
         Validate::Userinfo => "userinfo",
@@ -81,6 +84,7 @@ async fn check_upstream(issuer: &Issuer, upstream: &IssuerUpstream, allow_http: 
         Validate::Signature => "signatures decide, so disabled users keep access, and sensitive routes return 503",
         _ => "requests with uncached tokens get 503",
     };
+
     let response = tokio::time::timeout(upstream.rules.hard_timeout, source.ask(&token)).await;
     match response {
         Ok(Ok(TokenState::Inactive)) => report.ok(format!("issuer {url}: {method} works")),
@@ -116,9 +120,10 @@ fn check_okta_server(issuer: &Issuer, report: &mut Findings) {
         format!("issuer {url}: Okta's org authorization server does not publish the key for its access tokens");
     let advice = "These tokens get 401. Use a custom authorization server (an issuer with /oauth2/), or introspection.";
     // If the audience is the issuer's URL, the user expects the org server's access tokens, which cannot work.
-    match issuer.audience.contains(&issuer.url) {
-        true => report.fail(message, advice),
-        false => report.warn(message, advice),
+    if issuer.audience.contains(&issuer.url) {
+        report.fail(message, advice)
+    } else {
+        report.warn(message, advice)
     }
 }
 
@@ -180,6 +185,7 @@ async fn fetch_jwks(clients: &IssuerClients) -> Result<JwksResponse, String> {
         };
         format!("issuer {}: {problem}: {error}", issuer.url)
     })?;
+
     let FetchedBody::Document(document) = fetched.body else {
         return Err(format!(
             "issuer {}: the provider returned 304 for an unconditional request",
@@ -188,25 +194,33 @@ async fn fetch_jwks(clients: &IssuerClients) -> Result<JwksResponse, String> {
     };
     let keys = KeySet::parse_for_issuer(&document, &KeySetLimits::default(), &issuer.url)
         .map_err(|error| format!("issuer {}: the JWKS is invalid: {error}", issuer.url))?;
-    let clock = fetched.date.and_then(|date| {
-        // The response was created between our two clock readings, and up to a second after the time in the header.
-        let issuer_millis = i64::try_from(date.checked_mul(1000)?).ok()?;
-        let half_round_trip = (end_millis - start_millis).unsigned_abs() / 2;
-        let ahead = issuer_millis.checked_sub(start_millis + i64::try_from(half_round_trip).ok()?)?;
-        // An HTTP cache keeps the date or writes its own. A clock that is between those two times is not confirmed.
-        let ahead_if_kept = ahead.saturating_add(i64::try_from(age.as_millis()).ok()?);
-        let is_between = ahead < 0 && 0 < ahead_if_kept;
-        let ahead = std::cmp::min_by_key(ahead, ahead_if_kept, |millis| millis.unsigned_abs());
-        if is_between && ahead.unsigned_abs() / 1000 >= super::SKEW_WARNING_SECONDS {
-            return None;
-        }
-        Some((ahead, half_round_trip.saturating_add(DATE_UNCERTAINTY_MILLIS)))
-    });
+
+    let clock = fetched
+        .date
+        .and_then(|date| clock_offset(date, age, start_millis, end_millis));
     Ok(JwksResponse {
         keys,
         clock,
         other_issuer_name: source.other_issuer_name(),
     })
+}
+
+/// How far the issuer's clock is ahead, and the uncertainty, both in milliseconds. `date` and `age` are headers of its
+/// response.
+fn clock_offset(date: u64, age: Duration, start_millis: i64, end_millis: i64) -> Option<(i64, u64)> {
+    // The response was created between our two clock readings, and up to a second after the time in the header.
+    let issuer_millis = i64::try_from(date.checked_mul(1000)?).ok()?;
+    let half_round_trip = (end_millis - start_millis).unsigned_abs() / 2;
+    let ahead = issuer_millis.checked_sub(start_millis + i64::try_from(half_round_trip).ok()?)?;
+
+    // An HTTP cache keeps the date or writes its own. A clock that is between those two times is not confirmed.
+    let ahead_if_kept = ahead.saturating_add(i64::try_from(age.as_millis()).ok()?);
+    let is_between = ahead < 0 && 0 < ahead_if_kept;
+    let ahead = std::cmp::min_by_key(ahead, ahead_if_kept, |millis| millis.unsigned_abs());
+    if is_between && ahead.unsigned_abs() / 1000 >= super::SKEW_WARNING_SECONDS {
+        return None;
+    }
+    Some((ahead, half_round_trip.saturating_add(DATE_UNCERTAINTY_MILLIS)))
 }
 
 /// Names the setting to change if the issuer's certificate is not trusted. Otherwise empty.
@@ -253,12 +267,14 @@ async fn check_keys(issuer: &Issuer, allow_http: bool, report: &mut Findings) {
             return;
         }
     };
+
     if let Some(name) = &response.other_issuer_name {
         report.warn(
             format!("issuer {}: the discovery document has the issuer {name}", issuer.url),
             "Tokens with that spelling get 401. Configure the issuer exactly as it appears in their iss claim.",
         );
     }
+
     let usable = response.keys.len();
     let skipped = response.keys.skipped().len();
     if usable == 0 {
@@ -282,6 +298,7 @@ async fn check_keys(issuer: &Issuer, allow_http: bool, report: &mut Findings) {
             count(usable as u64, "key", "keys")
         ));
     }
+
     match response.clock {
         Some((ahead, uncertainty)) => super::check_clock(&issuer.url, ahead, uncertainty, report),
         None => report.info(format!(

@@ -14,6 +14,7 @@ pub(super) fn check(config: &Config, report: &mut Findings) -> Option<KeyRing> {
         report.info("no key ring file: each process creates its own key ring, which is fine for a single node");
         return None;
     };
+
     let name = path_name(path);
     let ring = RingFile::read(path).map_err(|error| error.to_string());
     let ring = match ring.and_then(|file| file.ring()) {
@@ -23,12 +24,14 @@ pub(super) fn check(config: &Config, report: &mut Findings) -> Option<KeyRing> {
             return None;
         }
     };
+
     if is_open_to_others(path) {
         report.warn(
             format!("key ring {name}: users other than its owner can read it"),
             "Run `chmod 600` on it, or mount the secret with mode 0400.",
         );
     }
+
     let other_keys = match ring.key_ids().len().saturating_sub(1) {
         0 => String::new(),
         number => format!(

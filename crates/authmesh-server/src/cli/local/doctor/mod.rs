@@ -61,6 +61,7 @@ pub(crate) fn run(args: &DoctorArgs, io: &mut Io<'_>) -> Result<Exit, Failure> {
         Failure::Message(problems) => Failure::new(format!("the configuration has problems:\n{problems}")),
         other => other,
     })?;
+
     let mut report = Findings::new("configuration");
     for warning in &loaded.warnings {
         report.warn(warning.to_string(), "");
@@ -75,6 +76,7 @@ pub(crate) fn run(args: &DoctorArgs, io: &mut Io<'_>) -> Result<Exit, Failure> {
         database::check(&loaded.config, &mut report).await;
     });
     node::check(local_node.as_ref(), &loaded, io, &mut report)?;
+
     if args.json {
         writeln!(io.stdout, "{}", report.json())?;
     } else {

@@ -25,6 +25,7 @@ pub(super) fn check(
         );
         return Ok(());
     };
+
     let response = match admin.get("v1/health") {
         Ok(response) => response,
         Err(Failure::Message(_)) => {
@@ -45,10 +46,14 @@ pub(super) fn check(
         }
         Err(write_error) => return Err(write_error),
     };
+
     report_problems(&health, report);
     report_connections(config, &health, report);
-    let node_urls = health.issuers.iter().map(|issuer| &issuer.issuer);
-    let node_urls: Vec<_> = node_urls
+
+    let node_urls: Vec<_> = health
+        .issuers
+        .iter()
+        .map(|issuer| &issuer.issuer)
         .chain(health.upstreams.iter().map(|upstream| &upstream.issuer))
         .collect();
     for issuer in config.issuers.iter().filter(|issuer| !node_urls.contains(&&issuer.url)) {
@@ -70,9 +75,10 @@ fn report_problems(health: &Health, report: &mut Findings) {
     }
     for problem in problems {
         let message = format!("the node reports: {}: {}", problem.title(), problem.cause);
-        match problem.is_warning() {
-            true => report.warn(message, problem.remedy),
-            false => report.fail(message, problem.remedy),
+        if problem.is_warning() {
+            report.warn(message, problem.remedy)
+        } else {
+            report.fail(message, problem.remedy)
         }
     }
 }

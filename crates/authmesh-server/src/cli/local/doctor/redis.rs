@@ -65,12 +65,14 @@ async fn check_key_ring(adapter: &RedisAdapter, ring: &KeyRing, now: Unix, repor
             return;
         }
     };
+
     let mut revocations = 0;
     let mut other_values = 0;
     for (_, usage) in counts.missing_keys(ring, now) {
         revocations += usage.revocations;
         other_values += usage.members + usage.log_entries;
     }
+
     let advice = "Give this node the same key ring as the other nodes. If you removed the key, running nodes re-encrypt their \
          revocations within a few minutes. If any values remain after that, restore the key. `authmesh keyring \
          status` shows the counts for each key.";
@@ -93,6 +95,7 @@ async fn check_key_ring(adapter: &RedisAdapter, ring: &KeyRing, now: Unix, repor
     } else {
         report.ok("everything in Redis is encrypted with keys of the key ring");
     }
+
     if counts.foreign_values > 0 {
         report.warn(
             format!(
@@ -237,6 +240,7 @@ fn check_memory(server: &Server, allow_any_eviction: bool, report: &mut Findings
              danger.any_eviction_policy = true.",
         ),
     }
+
     // `maxmemory` is 0 if there is no limit.
     let percent = server.used_memory.saturating_mul(100).checked_div(server.maxmemory);
     if let Some(percent) = percent.filter(|percent| *percent >= MEMORY_WARNING_PERCENT) {
@@ -265,40 +269,56 @@ fn check_durability(server: &Server, config: &Config, report: &mut Findings) {
             "Set appendonly yes, or set revocations.snapshot.",
         );
     }
+
     if server.cluster {
-        if server.replicas == 0 {
-            report.warn(
-                "this primary has no replica: if it fails, its shard is unavailable",
-                "Give every primary a replica.",
-            );
-        }
-        let timeout: Option<u64> = setting("cluster-node-timeout").and_then(|millis| millis.parse().ok());
-        if let Some(millis) = timeout.filter(|millis| *millis > SLOW_NODE_TIMEOUT_MILLIS) {
-            report.warn(
-                format!(
-                    "cluster-node-timeout {millis}: a failover takes at least {}, and nodes without gossip are blind \
-                     during that time",
-                    format_duration(millis / 1000)
-                ),
-                "Set it to a value between 1000 and 5000.",
-            );
-        }
-        if setting("cluster-require-full-coverage") == Some("yes") {
-            report.warn(
-                "cluster-require-full-coverage yes: if one shard fails, all other shards stop serving too",
-                "Set it to no.",
-            );
-        }
+        check_failover(server, report);
     } else if server.replicas == 0 {
         report.info(
             "no replica: receipts report single_copy, and nodes without gossip cannot share revocations while \
-                 Redis is down",
+             Redis is down",
         );
     } else {
         check_isolated_writes(server, report);
     }
+
     if setting("maxmemory-policy").is_none() || setting("min-replicas-to-write").is_none() {
         report.info("the Redis user may not run CONFIG GET, so some settings were not checked");
+    }
+}
+
+/// Checks how a Redis Cluster copes with the failure of this primary.
+fn check_failover(server: &Server, report: &mut Findings) {
+    if server.replicas == 0 {
+        report.warn(
+            "this primary has no replica: if it fails, its shard is unavailable",
+            "Give every primary a replica.",
+        );
+    }
+
+    let timeout: Option<u64> = server
+        .settings
+        .get("cluster-node-timeout")
+        .and_then(|millis| millis.parse().ok());
+    if let Some(millis) = timeout.filter(|millis| *millis > SLOW_NODE_TIMEOUT_MILLIS) {
+        report.warn(
+            format!(
+                "cluster-node-timeout {millis}: a failover takes at least {}, and nodes without gossip are blind \
+                 during that time",
+                format_duration(millis / 1000)
+            ),
+            "Set it to a value between 1000 and 5000.",
+        );
+    }
+
+    if server
+        .settings
+        .get("cluster-require-full-coverage")
+        .is_some_and(|value| value == "yes")
+    {
+        report.warn(
+            "cluster-require-full-coverage yes: if one shard fails, all other shards stop serving too",
+            "Set it to no.",
+        );
     }
 }
 
@@ -377,6 +397,7 @@ fn describe_missing(user: &str, missing: &[&MissingPermission]) -> Vec<(String, 
         denied.push(description);
         rules.push(rule);
     }
+
     let mut problems = Vec::new();
     if !absent.is_empty() {
         problems.push((
@@ -399,16 +420,16 @@ fn report_test_calls(server: &Server, report: &mut Findings) {
     if let Some(reason) = &server.refusal {
         report.fail(format!("a test revocation failed: {reason}"), "");
     }
-    let reported_limitations = || {
-        server
+
+    for limitation in &server.limitations {
+        // If a missing permission is the cause, `check_permissions` has already warned with better advice.
+        let is_reported = server
             .permissions
             .missing
             .iter()
             .filter_map(MissingPermission::limitation)
-    };
-    for limitation in &server.limitations {
-        // If a missing permission is the cause, `check_permissions` has already warned with better advice.
-        if !reported_limitations().any(|reported| limitation.starts_with(reported)) {
+            .any(|reported| limitation.starts_with(reported));
+        if !is_reported {
             report.warn(limitation.clone(), "");
         }
     }

@@ -94,11 +94,11 @@ impl Findings {
     /// Appends the findings about several Redis servers. A finding that all servers share appears once. Each other
     /// finding is prefixed with its server's name.
     pub(super) fn append_servers(&mut self, servers: Vec<(String, Self)>) {
-        let is_shared = |finding: &Finding| servers.iter().all(|(_, server)| server.findings.contains(finding));
         for (index, (name, server)) in servers.iter().enumerate() {
             for finding in &server.findings {
                 let mut finding = finding.clone();
-                if is_shared(&finding) {
+                let is_shared = servers.iter().all(|(_, server)| server.findings.contains(&finding));
+                if is_shared {
                     if index > 0 {
                         continue;
                     }

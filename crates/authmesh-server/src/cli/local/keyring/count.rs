@@ -106,9 +106,10 @@ pub(crate) async fn count_by_key(redis: &(impl Log + Members), now: Unix) -> Res
         for revocation in &table.marks {
             let expires_at = revocation.hour.saturating_mul(3600);
             count.add(Kind::Revocation, &revocation.sealed, |usage| {
-                match expires_at.saturating_add(EXPIRY_GRACE_SECONDS) < now {
-                    true => usage.expired += 1,
-                    false => usage.revocations += 1,
+                if expires_at.saturating_add(EXPIRY_GRACE_SECONDS) < now {
+                    usage.expired += 1;
+                } else {
+                    usage.revocations += 1;
                 }
             });
         }
@@ -155,6 +156,7 @@ async fn count_log(
             cursor = entry.head.position;
         }
     }
+
     Err(PortError::Unavailable(
         "a revocation log is too long to count: try again when fewer entries are being added".into(),
     ))

@@ -97,6 +97,7 @@ fn generate(args: &GenerateArgs, io: &mut Io<'_>) -> Result<Exit, Failure> {
         io.stdout.write_all(ring.map_err(Failure::new)?.as_bytes())?;
         return Ok(Exit::Success);
     };
+
     if !args.add {
         let ring = RingFile::generate().map_err(Failure::new)?;
         ring.create(file).map_err(|error| Failure::new(error.to_string()))?;
@@ -108,16 +109,20 @@ fn generate(args: &GenerateArgs, io: &mut Io<'_>) -> Result<Exit, Failure> {
         )?;
         return Ok(Exit::Success);
     }
+
     let mut ring = RingFile::read(file).map_err(|error| Failure::new(error.to_string()))?;
     // The first key of a ring encrypts, and the others only decrypt.
     let place = if args.standby { Place::Last } else { Place::First };
-    let id = ring.add(place).and_then(|()| {
-        let ids: Vec<_> = ring.ring()?.key_ids().collect();
-        let new_id = if args.standby { ids.last() } else { ids.first() };
-        Ok(new_id.map(ToString::to_string).unwrap_or_default())
-    });
-    let id = id.map_err(|reason| Failure::new(format!("{}: {reason}", path_name(file))))?;
+    let id = ring
+        .add(place)
+        .and_then(|()| {
+            let ids: Vec<_> = ring.ring()?.key_ids().collect();
+            let new_id = if args.standby { ids.last() } else { ids.first() };
+            Ok(new_id.map(ToString::to_string).unwrap_or_default())
+        })
+        .map_err(|reason| Failure::new(format!("{}: {reason}", path_name(file))))?;
     ring.replace(file).map_err(|error| Failure::new(error.to_string()))?;
+
     let effect = if args.standby {
         format!(
             "was added for decryption only. When every node has this file, run `authmesh keyring promote {id} {}`",

@@ -52,6 +52,7 @@ pub(super) fn run(args: &KeyringStatusArgs, io: &mut Io<'_>) -> Result<Exit, Fai
         (None, Some(_)) => None,
         (config_path, _) => Some(io.load_config(config_path.as_deref())?.config),
     };
+
     let cluster_ring = config.as_ref().and_then(|config| config.cluster.key_ring_file.clone());
     let Some(file) = args.file.clone().or(cluster_ring) else {
         return Err(Failure::new(
@@ -62,6 +63,7 @@ pub(super) fn run(args: &KeyringStatusArgs, io: &mut Io<'_>) -> Result<Exit, Fai
         .map_err(|error| Failure::new(error.to_string()))?
         .ring()
         .map_err(Failure::new)?;
+
     let Some(config) = config else {
         return show(&file, &ring, None, io);
     };
@@ -71,6 +73,7 @@ pub(super) fn run(args: &KeyringStatusArgs, io: &mut Io<'_>) -> Result<Exit, Fai
         // This is the key ring of token records, so count the rows of their database table instead.
         return table::show(&file, &ring, settings, io);
     }
+
     let counts = count_in_redis(&config, io.now)?;
     let cluster_file = config.cluster.key_ring_file.as_deref();
     if counts.is_some()
@@ -115,6 +118,7 @@ pub(super) fn print_title(file: &Path, ring: &KeyRing, io: &mut Io<'_>) -> Resul
 
 fn show(file: &Path, ring: &KeyRing, counts: Option<&KeyCounts>, io: &mut Io<'_>) -> Result<Exit, Failure> {
     print_title(file, ring, io)?;
+
     let ring_keys: Vec<SealKeyId> = ring.key_ids().collect();
     let mut missing_keys = Vec::new();
     match counts {
@@ -127,36 +131,10 @@ fn show(file: &Path, ring: &KeyRing, counts: Option<&KeyCounts>, io: &mut Io<'_>
         }
         Some(counts) => {
             missing_keys = counts.missing_keys(ring, io.now);
-            let mut table = TextTable::new([
-                "key",
-                "use",
-                "revocations",
-                "members",
-                "log",
-                "newest in log",
-                "removable",
-            ]);
-            for (index, id) in ring_keys.iter().enumerate() {
-                let usage = counts.keys.get(id).copied().unwrap_or_default();
-                let removable = match index {
-                    0 => "no, in use",
-                    _ if usage.is_removable(io.now) => "yes",
-                    _ => "not yet",
-                };
-                table.row(table_row(*id, role(index), &usage, removable, io.now));
-            }
-            for (id, usage) in &missing_keys {
-                table.row(table_row(*id, "NOT IN FILE", usage, "", io.now));
-            }
-            table.print(io.stdout)?;
-            if counts.foreign_values > 0 {
-                io.note(&format!(
-                    "{} values in Redis are not from authmesh: another application writes under the same prefix",
-                    thousands(counts.foreign_values)
-                ))?;
-            }
+            print_usage(&ring_keys, &missing_keys, counts, io)?;
         }
     }
+
     warn_if_readable_by_others(file, io)?;
     if missing_keys.is_empty() {
         return Ok(Exit::Success);
@@ -168,6 +146,45 @@ fn show(file: &Path, ring: &KeyRing, counts: Option<&KeyCounts>, io: &mut Io<'_>
          removable",
     )?;
     Ok(Exit::CheckFailed)
+}
+
+/// Prints how many values in Redis each key encrypts.
+fn print_usage(
+    ring_keys: &[SealKeyId],
+    missing_keys: &[(SealKeyId, KeyUsage)],
+    counts: &KeyCounts,
+    io: &mut Io<'_>,
+) -> Result<(), Failure> {
+    let mut table = TextTable::new([
+        "key",
+        "use",
+        "revocations",
+        "members",
+        "log",
+        "newest in log",
+        "removable",
+    ]);
+    for (index, id) in ring_keys.iter().enumerate() {
+        let usage = counts.keys.get(id).copied().unwrap_or_default();
+        let removable = match index {
+            0 => "no, in use",
+            _ if usage.is_removable(io.now) => "yes",
+            _ => "not yet",
+        };
+        table.row(table_row(*id, role(index), &usage, removable, io.now));
+    }
+    for (id, usage) in missing_keys {
+        table.row(table_row(*id, "NOT IN FILE", usage, "", io.now));
+    }
+    table.print(io.stdout)?;
+
+    if counts.foreign_values > 0 {
+        io.note(&format!(
+            "{} values in Redis are not from authmesh: another application writes under the same prefix",
+            thousands(counts.foreign_values)
+        ))?;
+    }
+    Ok(())
 }
 
 pub(super) fn warn_if_readable_by_others(file: &Path, io: &mut Io<'_>) -> Result<(), Failure> {

@@ -14,28 +14,18 @@ use crate::config;
 use crate::serve::database;
 
 pub(super) fn show(file: &Path, ring: &KeyRing, settings: &config::Tokens, io: &mut Io<'_>) -> Result<Exit, Failure> {
-    let uses = runtime()?.block_on(async {
-        let token_table = database::open(settings).await.map_err(|error| error.to_string())?;
-        token_table.key_uses().await.map_err(|error| error.to_string())
-    });
-    let uses = uses.map_err(|error| Failure::new(sanitize(&error)))?;
+    let uses = runtime()?
+        .block_on(async {
+            let token_table = database::open(settings).await.map_err(|error| error.to_string())?;
+            token_table.key_uses().await.map_err(|error| error.to_string())
+        })
+        .map_err(|error| Failure::new(sanitize(&error)))?;
     // These sessions do not record their key, so they may need any key.
     let sessions_with_unknown_key = uses.untold;
+
     print_title(file, ring, io)?;
     let ring_keys: Vec<SealKeyId> = ring.key_ids().collect();
     let mut table = TextTable::new(["key", "use", "signing keys", "sessions", "codes", "removable"]);
-    let mut row = |id: SealKeyId, role: &str, usage: KeyUse, removable: &str| {
-        let counts = [usage.signing_keys, usage.sessions, usage.codes].map(thousands);
-        let [signing_keys, sessions, codes] = counts;
-        table.row([
-            id.to_string(),
-            role.to_owned(),
-            signing_keys,
-            sessions,
-            codes,
-            removable.to_owned(),
-        ]);
-    };
     for (index, id) in ring_keys.iter().enumerate() {
         let usage = uses.keys.get(id).copied().unwrap_or_default();
         let removable = match index {
@@ -43,13 +33,14 @@ pub(super) fn show(file: &Path, ring: &KeyRing, settings: &config::Tokens, io: &
             _ if usage.is_needed() || sessions_with_unknown_key > 0 => "not yet",
             _ => "yes",
         };
-        row(*id, role(index), usage, removable);
+        table.row(table_row(*id, role(index), usage, removable));
     }
-    let missing_keys = || uses.keys.iter().filter(|(id, _)| !ring_keys.contains(id));
-    for (id, usage) in missing_keys() {
-        row(*id, "NOT IN FILE", *usage, "");
+    let missing_keys: Vec<_> = uses.keys.iter().filter(|(id, _)| !ring_keys.contains(id)).collect();
+    for &(id, usage) in &missing_keys {
+        table.row(table_row(*id, "NOT IN FILE", *usage, ""));
     }
     table.print(io.stdout)?;
+
     if sessions_with_unknown_key > 0 {
         io.note(&format!(
             "{} sessions do not record which key they need, because an older version of authmesh last refreshed \
@@ -58,7 +49,8 @@ pub(super) fn show(file: &Path, ring: &KeyRing, settings: &config::Tokens, io: &
         ))?;
     }
     warn_if_readable_by_others(file, io)?;
-    if missing_keys().next().is_none() {
+
+    if missing_keys.is_empty() {
         return Ok(Exit::Success);
     }
     io.note(
@@ -67,4 +59,15 @@ pub(super) fn show(file: &Path, ring: &KeyRing, settings: &config::Tokens, io: &
          it is removable",
     )?;
     Ok(Exit::CheckFailed)
+}
+
+fn table_row(id: SealKeyId, role: &str, usage: KeyUse, removable: &str) -> [String; 6] {
+    [
+        id.to_string(),
+        role.to_owned(),
+        thousands(usage.signing_keys),
+        thousands(usage.sessions),
+        thousands(usage.codes),
+        removable.to_owned(),
+    ]
 }

@@ -77,6 +77,7 @@ pub(super) fn run(args: &TokenExplainArgs, io: &mut Io<'_>) -> Result<Exit, Fail
             }
         };
     }
+
     // A proposal needs no node, so this error waits until there is a token.
     let admin = AdminClient::new(&args.client, io);
     let token = match io.read_token() {
@@ -88,12 +89,14 @@ pub(super) fn run(args: &TokenExplainArgs, io: &mut Io<'_>) -> Result<Exit, Fail
         }
         Err(failure) => return admin.and(Err(failure)),
     };
+
     let token = token.as_text();
     let explanation = admin.and_then(|admin| request_explanation(&admin, args, token));
     let exit = match &explanation {
         Ok(explanation) => explanation.print(UnverifiedClaims::parse(token).as_ref(), io)?,
         Err(_) => Exit::Error,
     };
+
     let issuer = explanation
         .as_ref()
         .ok()
@@ -136,9 +139,10 @@ impl UnverifiedClaims {
         };
         Some(Self {
             subject: claims.get("sub").and_then(Value::as_str).map(sanitize),
-            audience: match audiences.is_empty() {
-                true => "(none)".to_owned(),
-                false => sanitize(&audiences.join(", ")),
+            audience: if audiences.is_empty() {
+                "(none)".to_owned()
+            } else {
+                sanitize(&audiences.join(", "))
             },
         })
     }
@@ -254,6 +258,7 @@ impl Explanation {
             Some(detail) => writeln!(io.stdout, "{headline}: {}", sanitize(detail))?,
             None => writeln!(io.stdout, "{headline}")?,
         }
+
         // Use the node's clock, because the node decided by it.
         let now = self.time.as_ref().map_or(io.now, |time| time.now);
         if let Some(served) = self.describe_served() {
@@ -270,6 +275,7 @@ impl Explanation {
         if let Some(unlisted @ 1..) = self.accepted_issuers.len().checked_sub(MAX_LISTED_ISSUERS) {
             row(io.stdout, "accepts", &format!("and {unlisted} more"))?;
         }
+
         if let Some(claims) = claims {
             if let Some(subject) = &claims.subject {
                 row(io.stdout, "subject", subject)?;
@@ -279,16 +285,19 @@ impl Explanation {
         if !self.accepted_audiences.is_empty() {
             row(io.stdout, "accepts", &sanitize(&self.accepted_audiences.join(", ")))?;
         }
+
         if let Some(key) = &self.key {
-            let has_jwks =
-                |issuer: &IssuerDetails| issuer.known && (issuer.keys_age_seconds.is_some() || issuer.has_local_keys());
-            let description = key.describe(self.issuer.as_ref().is_some_and(has_jwks));
-            row(io.stdout, "key", &description)?;
+            let has_jwks = self
+                .issuer
+                .as_ref()
+                .is_some_and(|issuer| issuer.known && (issuer.keys_age_seconds.is_some() || issuer.has_local_keys()));
+            row(io.stdout, "key", &key.describe(has_jwks))?;
         }
         if let Some(binding) = &self.binding {
             let description = describe_binding(binding.jkt.as_deref(), binding.x5t_s256.as_deref());
             row(io.stdout, "bound", &description)?;
         }
+
         if let Some(result) = &self.recheck {
             row(io.stdout, "recheck", &describe_recheck(result))?;
         }
@@ -299,6 +308,7 @@ impl Explanation {
             let validity = format_validity(time.issued_at, time.expires_at, now);
             row(io.stdout, "time", &validity)?;
         }
+
         if let Some(revoked) = &self.revoked {
             row(io.stdout, "revoked", &revoked.describe(now))?;
         } else if exit != Exit::Success && !self.reason.is_empty() {

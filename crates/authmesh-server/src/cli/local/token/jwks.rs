@@ -17,13 +17,15 @@ pub(super) fn load(path: &Path, io: &mut Io<'_>) -> Result<KeySet, Failure> {
     let limit = limits.max_document_bytes as u64;
     let name = path_name(path);
 
-    let document = File::open(path).and_then(|file| read_up_to(file, limit + 1));
-    let document = document.map_err(|error| {
-        Failure::new(format!(
-            "{name}: cannot read the JWKS: {}. The file must contain the JSON document from the issuer's jwks_uri",
-            sanitize(&error.to_string())
-        ))
-    })?;
+    let document = File::open(path)
+        .and_then(|file| read_up_to(file, limit + 1))
+        .map_err(|error| {
+            Failure::new(format!(
+                "{name}: cannot read the JWKS: {}. The file must contain the JSON document from the issuer's jwks_uri",
+                sanitize(&error.to_string())
+            ))
+        })?;
+
     // If decoding fails, the parser reports the error.
     let text = text::decode(&document);
     let keys = KeySet::parse(text.as_ref().map_or(&document, |text| text.as_bytes()), &limits).map_err(|error| {

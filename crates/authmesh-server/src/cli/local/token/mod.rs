@@ -61,6 +61,7 @@ fn print_token_details(out: &mut dyn io::Write, verdict: &VerifiedClaims, now: U
     row(out, "key", &key)?;
     let time = format_validity(verdict.issued_at, Some(verdict.expires_at), now);
     row(out, "time", &time)?;
+
     match &verdict.binding {
         Some(binding) => {
             let encode = |thumbprint: &[u8; 32]| URL_SAFE_NO_PAD.encode(thumbprint);

@@ -16,6 +16,7 @@ pub(super) fn explain(rules: &RuleArgs, token: &Token, keys: &KeySet, io: &mut I
         None => writeln!(io.stdout, "accepted")?,
         Some(rejection) => print_rejection(io.stdout, rejection)?,
     }
+
     if let Ok(jws) = CompactJws::parse(token.as_bytes()) {
         let claims = json::parse_object(jws.payload()).unwrap_or_default();
         if let Some(issuer) = describe_issuer(rules, &claims) {
@@ -29,6 +30,7 @@ pub(super) fn explain(rules: &RuleArgs, token: &Token, keys: &KeySet, io: &mut I
             print_row(io.stdout, "note", note)?;
         }
     }
+
     print_row(
         io.stdout,
         "revoked",

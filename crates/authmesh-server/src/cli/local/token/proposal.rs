@@ -74,9 +74,10 @@ impl Proposal {
         }
 
         proposal.add_service(&claims);
-        proposal.own.push(match has_secret {
-            true => setting("secret_files", &json!(["jwt-secret"])),
-            false => setting("public_key_files", &json!(["jwt-public-key.pem"])),
+        proposal.own.push(if has_secret {
+            setting("secret_files", &json!(["jwt-secret"]))
+        } else {
+            setting("public_key_files", &json!(["jwt-public-key.pem"]))
         });
         proposal.add_names(&claims);
         proposal.add_header(jws.header());

@@ -55,6 +55,7 @@ pub(super) fn run(args: &VerifyArgs, io: &mut Io<'_>) -> Result<Exit, Failure> {
         Ok(token) => token,
         Err(rejection) => return reject(args, io, &rejection),
     };
+
     if args.jws_only {
         return verify_signature(args, io, &token, &keys);
     }
@@ -62,6 +63,7 @@ pub(super) fn run(args: &VerifyArgs, io: &mut Io<'_>) -> Result<Exit, Failure> {
         Ok(verdict) => verdict,
         Err(rejection) => return reject(args, io, &rejection),
     };
+
     if args.json {
         let output = json!({
             "accepted": true,

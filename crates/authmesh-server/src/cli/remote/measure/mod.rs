@@ -82,6 +82,7 @@ pub(crate) fn run(args: &MeasureArgs, io: &mut Io<'_>) -> Result<Exit, Failure> 
         .cookie
         .as_deref()
         .map_or(TokenLocation::Header, TokenLocation::Cookie);
+
     let mut table = TextTable::new(["run", "revocation took", "last accepted", "rejected from"]);
     let mut time_left = TOTAL_TIME_LIMIT;
     let mut outcomes = Vec::new();
@@ -90,6 +91,7 @@ pub(crate) fn run(args: &MeasureArgs, io: &mut Io<'_>) -> Result<Exit, Failure> 
         let prober = Prober::new(&args.address, location, &token, args.client.tls.private_roots(io)?)?;
         let measurement = prober.measure(time_left, || revoker.revoke(&token))?;
         time_left = time_left.saturating_sub(measurement.duration);
+
         let outcome = measurement.outcome;
         // `last_accepted` is `None` if no request was accepted after the revocation began. `steady_from` is when the
         // final, unbroken series of rejections began, and `None` if there was no such series.
@@ -100,11 +102,13 @@ pub(crate) fn run(args: &MeasureArgs, io: &mut Io<'_>) -> Result<Exit, Failure> 
             outcome.steady_from.map_or_else(|| "not seen".into(), format_millis),
         ]);
         outcomes.push(outcome);
+
         // Stop if the token still works, or if no further run fits. A run ends after `SETTLE_TIME` of rejections.
         if outcome.steady_from.is_none() || (time_left < series::SETTLE_TIME * 2 && run < args.runs) {
             break;
         }
     }
+
     table.print(io.stdout)?;
     report(&outcomes, args.runs, io)
 }

@@ -139,6 +139,7 @@ impl Prober {
         let mut in_flight = JoinSet::new();
         let mut ticks = tokio::time::interval(PROBE_INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+
         while started.elapsed() < time_limit {
             tokio::select! {
                 _ = ticks.tick() => {
@@ -163,6 +164,7 @@ impl Prober {
                     revocation_time = revoked_at.map(|revoked_at| revoked_at.elapsed());
                 }
             }
+
             let elapsed = revoked_at.map(|revoked_at| revoked_at.elapsed()).unwrap_or_default();
             if let Some(revocation_time) = revocation_time.filter(|_| series.steady_from(elapsed).is_some()) {
                 let outcome = series.outcome(revocation_time, elapsed);
@@ -170,6 +172,7 @@ impl Prober {
                 return Ok(Measurement { outcome, duration });
             }
         }
+
         let elapsed = revoked_at.map(|revoked_at| revoked_at.elapsed()).unwrap_or_default();
         let outcome = RunOutcome {
             steady_from: None,

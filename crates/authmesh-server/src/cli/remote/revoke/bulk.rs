@@ -156,6 +156,7 @@ pub(super) fn run(args: &RevokeArgs, list_path: &Path, io: &mut Io<'_>) -> Resul
             )));
         }
     }
+
     let list = read_list(args, list_path, io)?;
     let id_kind = match args.kind.as_deref() {
         Some("session") => "session",
@@ -168,6 +169,7 @@ pub(super) fn run(args: &RevokeArgs, list_path: &Path, io: &mut Io<'_>) -> Resul
             "--all-issuers applies only to subjects: select one issuer with --issuer",
         ));
     }
+
     let progress_file = args.progress.clone().or_else(|| default_path(list_path));
     let mut journal = new_journal(args, id_kind, &list);
     if let Some(file) = &progress_file {
@@ -182,6 +184,7 @@ pub(super) fn run(args: &RevokeArgs, list_path: &Path, io: &mut Io<'_>) -> Resul
         next_unsent: 0,
         is_stalled: false,
     };
+
     if !args.yes && !io.is_stdin_terminal {
         return Err(Failure::new(format!(
             "{} Nothing was revoked: add --yes, because standard input is not a terminal",
@@ -194,6 +197,7 @@ pub(super) fn run(args: &RevokeArgs, list_path: &Path, io: &mut Io<'_>) -> Resul
         io.note("nothing was revoked")?;
         return Ok(Exit::CheckFailed);
     }
+
     run.save()?;
     let path = match args.rate {
         Some(rate) => format!("v1/revocations/bulk?rate={rate}"),
@@ -202,6 +206,7 @@ pub(super) fn run(args: &RevokeArgs, list_path: &Path, io: &mut Io<'_>) -> Resul
     let total = run.list.entries.len();
     let meter = ProgressMeter::new(io, "revoked", run.journal.next_index, total);
     let mut interruption = run.repeat(meter, io, |run| run.revoke_batch(&admin, &path))?;
+
     if interruption.is_none() && run.journal.has_provider && !args.tokens_only {
         io.note("the list is revoked. Terminating the sessions at the provider, a few per second")?;
         let revoked = total.saturating_sub(run.journal.failed.len());
@@ -248,15 +253,19 @@ impl BulkRun<'_> {
     /// the right column was read.
     fn describe_consequences(&self) -> String {
         let issuer = self.args.describe_issuer();
-        let show = |entry: &ListEntry| match id::is_token(&entry.value) {
-            true => HIDDEN.to_owned(),
-            false => sanitize(&entry.value),
+        let show = |entry: &ListEntry| {
+            if id::is_token(&entry.value) {
+                HIDDEN.to_owned()
+            } else {
+                sanitize(&entry.value)
+            }
         };
         let values = match &*self.list.entries {
             [first, .., last] => format!("{} to {}", show(first), show(last)),
             [only] => show(only),
             [] => String::new(),
         };
+
         let progress = match self.journal.next_index {
             0 => String::new(),
             done => format!(" {} of them are already revoked.", thousands(done as u64)),
@@ -272,6 +281,7 @@ impl BulkRun<'_> {
                 format!(" It skips {rows}, beginning with line {}.", first.line)
             }
         };
+
         format!(
             "This revokes {tokens} {} ({values}) from {issuer} on every node.{progress}{skipped}",
             self.count(self.list.entries.len())
@@ -281,33 +291,16 @@ impl BulkRun<'_> {
     /// Restarts the list if the node lacks the previous run's revocations. Fails if it has no room for the rest.
     fn check_node(&mut self, admin: &AdminClient, io: &mut Io<'_>) -> Result<(), Failure> {
         let last_revoked = (0..self.journal.next_index).rfind(|index| !self.journal.is_rejected(*index));
-        if let Some(index) = last_revoked {
-            let mut query = json!({ self.id_kind: self.list.entries[index].value });
-            if let Some(issuer) = self.args.issuer.as_ref().or(self.journal.issuer.as_ref()) {
-                query["issuer"] = issuer.as_str().into();
-            }
-            if self.args.exact {
-                query["exact"] = true.into();
-            }
-            // Looks up the revocations of the last ID that the previous run has revoked.
-            let response = admin.post("v1/marks/explain", &query)?;
-            // Another cluster may not even know the issuer.
-            let body: Value = match response.is_rejection() {
-                true => Value::Null,
-                false => response.check_status(&[])?.parse()?,
-            };
-            let is_match = |revocation: &Value| revocation["kind"] == self.id_kind;
-            if !body["marks"]
-                .as_array()
-                .is_some_and(|revocations| revocations.iter().any(is_match))
-            {
-                io.note(
-                    "this cluster does not have the revocations of the previous run, so the list starts from the \
-                     beginning",
-                )?;
-                self.journal = new_journal(self.args, self.id_kind, &self.list);
-            }
+        if let Some(index) = last_revoked
+            && !self.is_revoked(admin, index)?
+        {
+            io.note(
+                "this cluster does not have the revocations of the previous run, so the list starts from the \
+                 beginning",
+            )?;
+            self.journal = new_journal(self.args, self.id_kind, &self.list);
         }
+
         let capacity: Capacity = admin.get("v1/stats")?.check_status(&[])?.parse()?;
         let free_capacity = capacity
             .max_revocations
@@ -321,6 +314,30 @@ impl BulkRun<'_> {
             ))),
             _ => Ok(()),
         }
+    }
+
+    /// Whether the cluster has a revocation for the entry at `index`.
+    fn is_revoked(&self, admin: &AdminClient, index: usize) -> Result<bool, Failure> {
+        let mut query = json!({ self.id_kind: self.list.entries[index].value });
+        if let Some(issuer) = self.args.issuer.as_ref().or(self.journal.issuer.as_ref()) {
+            query["issuer"] = issuer.as_str().into();
+        }
+        if self.args.exact {
+            query["exact"] = true.into();
+        }
+
+        let response = admin.post("v1/marks/explain", &query)?;
+        // Another cluster may not even know the issuer.
+        if response.is_rejection() {
+            return Ok(false);
+        }
+
+        let body: Value = response.check_status(&[])?.parse()?;
+        let revocations = body["marks"].as_array();
+        Ok(revocations
+            .into_iter()
+            .flatten()
+            .any(|revocation| revocation["kind"] == self.id_kind))
     }
 
     fn save(&self) -> Result<(), Failure> {
@@ -343,9 +360,11 @@ impl BulkRun<'_> {
                 meter.end(io)?;
                 io.note(warning)?;
             }
+
             match step {
                 Step::Progress(done) | Step::Warning(done, _) => {
-                    (failing_since, pause) = (None, MIN_BACKOFF);
+                    failing_since = None;
+                    pause = MIN_BACKOFF;
                     self.save()?;
                     meter.show(io, done as u64)?;
                 }
@@ -394,6 +413,7 @@ impl BulkRun<'_> {
             self.journal.next_index = self.list.entries.len();
             return Step::End;
         }
+
         let response = match admin.post_slow(path, &Value::Array(bodies), EXTRA_TIMEOUT) {
             Ok(response) => response,
             Err(failure) => return Step::Retry(error_message(failure), None),
@@ -428,6 +448,7 @@ impl BulkRun<'_> {
             let reason = "the node returned an impossible number of revocations";
             return Step::Stop(Interruption::failure(reason));
         }
+
         self.next_unsent = self.next_unsent.max(batch[sent - 1] + 1);
         if is_ahead {
             return Step::Progress(self.journal.next_index);
@@ -438,6 +459,7 @@ impl BulkRun<'_> {
         } else if progress.committed == 0 {
             return Step::Progress(self.journal.next_index);
         }
+
         let journal = &mut self.journal;
         journal.next_index = batch[progress.committed - 1] + 1;
         journal.committed += progress.committed as u64;
@@ -454,6 +476,7 @@ impl BulkRun<'_> {
         if let Some(receipt) = progress.receipts.first() {
             journal.issuer.clone_from(&receipt.issuer);
         }
+
         self.count_effects(batch, &progress.receipts, |effect| match (effect.name, effect.status) {
             // The ID could not be checked.
             (Effect::ID_WARNING, EffectStatus::Info) => true,
@@ -504,6 +527,7 @@ impl BulkRun<'_> {
         if batch.is_empty() {
             return Step::End;
         }
+
         let path = "v1/revocations/bulk?provider=true";
         let response = admin.post_slow(path, &Value::Array(bodies), EXTRA_TIMEOUT);
         let progress = response.and_then(|response| response.check_status(&[])?.parse());
@@ -516,6 +540,7 @@ impl BulkRun<'_> {
             Ok(progress) => progress,
             Err(failure) => return Step::Retry(error_message(failure), None),
         };
+
         // The node revokes each ID again, to cover tokens that were refreshed before the provider responded. Those
         // revocations must be committed too.
         if !receipts.iter().all(SignOutReceipt::is_committed) {
@@ -525,13 +550,16 @@ impl BulkRun<'_> {
         let Some(last) = batch[..done.min(batch.len())].last() else {
             return Step::Retry(format!("line {}: {reason}", self.list.entries[batch[0]].line), None);
         };
+
         let processed_before = self.processed_by_provider();
-        match is_retry {
-            true => self.journal.next_retry_index = last + 1,
-            false => self.journal.next_provider_index = last + 1,
+        if is_retry {
+            self.journal.next_retry_index = last + 1;
+        } else {
+            self.journal.next_provider_index = last + 1;
         }
         self.journal.unknown_users += unknown;
         self.record_provider_outcomes(&batch, &receipts);
+
         let processed = self.processed_by_provider();
         if (processed_before + 1..=processed).contains(&USERS_BEFORE_WARNING) && self.terminated_by_provider() == 0 {
             let subjects = self.count(processed);
@@ -586,8 +614,12 @@ impl BulkRun<'_> {
     /// Number of entries that the provider has processed. `next_provider_index` also counts rejected entries.
     pub(super) fn processed_by_provider(&self) -> usize {
         // `index` is always `Some` here: `Journal::resume` fills it in if a journal of an older release lacks it.
-        let is_skipped = |failed: &&EntryProblem| failed.index < Some(self.journal.next_provider_index);
-        let skipped = self.journal.failed.iter().filter(is_skipped).count();
+        let skipped = self
+            .journal
+            .failed
+            .iter()
+            .filter(|failed| failed.index < Some(self.journal.next_provider_index))
+            .count();
         self.journal.next_provider_index.saturating_sub(skipped)
     }
 

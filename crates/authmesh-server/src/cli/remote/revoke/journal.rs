@@ -167,8 +167,11 @@ impl Journal {
     }
 
     pub(super) fn count_effect(&mut self, entries: &[ListEntry], index: usize, effect: Effect) {
-        let is_same = |known: &&mut EffectCount| known.name == effect.name && known.status == effect.status;
-        match self.effects.iter_mut().find(is_same) {
+        let known = self
+            .effects
+            .iter_mut()
+            .find(|known| known.name == effect.name && known.status == effect.status);
+        match known {
             // Both passes over the list can report the same failure.
             Some(known) if known.status == EffectStatus::Failed && index <= known.last_index => {}
             Some(known) => {
@@ -201,6 +204,7 @@ impl Journal {
                 "{name} is not a progress file. Choose another file with --progress"
             ))
         })?;
+
         if saved_journal.next_index == 0 {
             return Ok(self);
         }
@@ -212,6 +216,7 @@ impl Journal {
                 saved_journal.next_index
             )));
         }
+
         for indexes in saved_journal.provider_failures.values_mut() {
             indexes.retain(|index| *index < entries.len());
         }

@@ -40,14 +40,15 @@ type PageFaults<'a> = Vec<(&'a RawValue, &'static str)>;
 
 /// Removes leading comments and the fence of a Markdown code block. Also returns the number of removed leading lines.
 fn strip_decoration(text: &str) -> (usize, &str) {
-    let is_decoration = |line: &&str| {
-        let line = line.trim();
-        line.is_empty() || ["#", "//", "```"].iter().any(|start| line.starts_with(start))
-    };
-    let lines = text.split_inclusive('\n').take_while(is_decoration);
+    let lines = text.split_inclusive('\n').take_while(|line| is_decoration(line));
     let (count, bytes) = lines.fold((0, 0), |(count, bytes), line| (count + 1, bytes + line.len()));
     let rest = &text[bytes..];
     (count, rest.trim_end().strip_suffix("```").unwrap_or(rest))
+}
+
+fn is_decoration(line: &str) -> bool {
+    let line = line.trim();
+    line.is_empty() || ["#", "//", "```"].iter().any(|start| line.starts_with(start))
 }
 
 pub fn is_json(text: &str) -> bool {
@@ -76,6 +77,7 @@ pub(super) fn parse(text: &str, column: Option<&str>) -> Result<List, String> {
         })?;
         append_rows(&mut rows, value)?;
     }
+
     let column = column.map(text::unquote);
     let first_object = rows.iter().find_map(|row| parse_object(row));
     let mut page_faults = Vec::new();
@@ -98,12 +100,14 @@ pub(super) fn parse(text: &str, column: Option<&str>) -> Result<List, String> {
             }
         }
     }
+
     let mut list = List::default();
     let first_line = skipped_lines + 1;
     let mut find_line = line_finder(text, first_line);
     for (page, reason) in page_faults {
         list.skip(find_line(page), reason)?;
     }
+
     let mut find_line = line_finder(text, first_line);
     for row in rows {
         let line = find_line(row);
@@ -215,17 +219,20 @@ impl<'a> Visitor<'a> for RowVisitor<'_, 'a> {
 fn unwrap_pages<'a>(pages: &[&'a RawValue], column: &str) -> Result<(Vec<&'a RawValue>, PageFaults<'a>), String> {
     const FAILED: &str = "is an error, or not a page of the list: fetch that page again";
     const INCOMPLETE: &str = "is the last page in the file, but the list has more entries: fetch the other pages too";
+
     let mut rows = Vec::new();
     let mut faults = Vec::new();
     let Some(array_name) = find_array_name(pages, column)? else {
         return Ok((rows, faults));
     };
+
     for (number, &page) in (1..).zip(pages) {
         let object = parse_object(page).unwrap_or_default();
         let array = object.get(&array_name).filter(|array| array.get().starts_with('['));
         if let Some(array) = array {
             append_rows(&mut rows, array)?;
         }
+
         let has_error = |name: &&str| object.get(*name).is_some_and(|error| is_set(error));
         if array.is_none() || ["error", "errors"].iter().any(has_error) {
             faults.push((page, FAILED));
@@ -277,8 +284,9 @@ fn parse_object(value: &RawValue) -> Option<Object<'_>> {
 
 /// Prefers the member whose name has the same case.
 fn find_member<'o, 'a>(object: &'o Object<'a>, name: &str) -> Option<(&'o String, &'o &'a RawValue)> {
-    let in_any_case = || object.iter().find(|(member, _)| member.eq_ignore_ascii_case(name));
-    object.get_key_value(name).or_else(in_any_case)
+    object
+        .get_key_value(name)
+        .or_else(|| object.iter().find(|(member, _)| member.eq_ignore_ascii_case(name)))
 }
 
 fn list_members(object: &Object<'_>) -> String {
@@ -302,10 +310,11 @@ fn find_column<'a>(row: &'a RawValue, column: &str) -> Option<&'a RawValue> {
 }
 
 fn parse_id(value: &RawValue) -> Option<String> {
-    match value.get().starts_with(|c: char| c.is_ascii_digit() || c == '-') {
-        true => Some(value.get().to_owned()),
-        false => serde_json::from_str(value.get())
+    if value.get().starts_with(|c: char| c.is_ascii_digit() || c == '-') {
+        Some(value.get().to_owned())
+    } else {
+        serde_json::from_str(value.get())
             .ok()
-            .filter(|id: &String| !id.is_empty()),
+            .filter(|id: &String| !id.is_empty())
     }
 }

@@ -82,9 +82,10 @@ pub fn read(bytes: &[u8], column: Option<&str>, exact: bool) -> Result<List, Str
         Some(column) => parse_table(&text, column)?,
         None => parse_lines(&text)?,
     };
-    match exact {
-        true => list.skip_overlong_ids(),
-        false => list.check_ids(),
+    if exact {
+        list.skip_overlong_ids()
+    } else {
+        list.check_ids()
     }
     list.skipped.sort_by_key(|note| note.line);
     let entries = &mut list.entries;
@@ -116,9 +117,10 @@ impl List {
     }
 
     fn check_room(&self) -> Result<(), String> {
-        match self.entries.len() + self.skipped.len() < MAX_VALUES {
-            true => Ok(()),
-            false => Err(too_many_values()),
+        if self.entries.len() + self.skipped.len() < MAX_VALUES {
+            Ok(())
+        } else {
+            Err(too_many_values())
         }
     }
 
@@ -181,6 +183,7 @@ impl List {
 fn parse_lines(text: &str) -> Result<List, String> {
     const SEVERAL_COLUMNS: &str = "has several columns: choose one with --column, or put the value in quotation marks if \
                                    the separator is part of it";
+
     let mut list = List::default();
     for row in Rows::new(text, SEPARATORS) {
         let row = row?;
@@ -189,6 +192,7 @@ fn parse_lines(text: &str) -> Result<List, String> {
             list.skip_swallowed_rows(&row, |_| true)?;
             continue;
         }
+
         let Row { line, cells, .. } = row;
         let mut cells = cells.into_iter().filter(|cell| !cell.is_empty());
         let Some(value) = cells.next() else { continue };
@@ -196,6 +200,7 @@ fn parse_lines(text: &str) -> Result<List, String> {
             list.skip(line, SEVERAL_COLUMNS)?;
             continue;
         }
+
         let is_header =
             list.entries.is_empty() && COMMON_HEADERS.iter().any(|header| value.eq_ignore_ascii_case(header));
         // A spreadsheet error such as `#N/A` is not a comment. `check_ids` reports it as damaged.
@@ -205,6 +210,7 @@ fn parse_lines(text: &str) -> Result<List, String> {
         }
         list.add(line, value)?;
     }
+
     let mut table_rows = list.skipped.iter().filter(|note| note.reason == SEVERAL_COLUMNS);
     match (table_rows.clone().count(), table_rows.next()) {
         // Most rows have several columns, so the file is a table and needs `--column`.
@@ -234,10 +240,12 @@ fn parse_table(text: &str, column: &str) -> Result<List, String> {
             describe_columns(text)
         ));
     };
+
     let mut matches = header.cells.iter().enumerate().filter(|(_, cell)| is_column(cell));
     let (Some((index, _)), None) = (matches.next(), matches.next()) else {
         return Err(format!("line {} names the column twice: rename one", header.line));
     };
+
     let rows_above = Rows::new(text, rows.separators).map_while(Result::ok);
     let width = header.cells.len();
     // With one column, `|` is part of IDs such as `auth0|7`.
@@ -247,6 +255,7 @@ fn parse_table(text: &str, column: &str) -> Result<List, String> {
     // After the header, a line that starts with `#` is data, such as `#N/A`.
     rows.has_comments = false;
     let separators = rows.separators;
+
     // A line inside a quoted cell is either a row hidden by a stray quotation mark, or real text such as an address.
     // Real text rarely has all columns and an ID that resembles `own_id`, the ID of the enclosing row.
     let looks_like_row = |text: &str, own_id: Option<&String>| {
@@ -256,6 +265,7 @@ fn parse_table(text: &str, column: &str) -> Result<List, String> {
         };
         width == 1 || (cells.len() == width && (separators == ['\t'] || cells.get(index).is_some_and(is_id)))
     };
+
     let mut list = List::default();
     list.skip_swallowed_rows(&header, |text| width > 1 && looks_like_row(text, None))?;
     let header = Header { row: header, index };
@@ -263,6 +273,7 @@ fn parse_table(text: &str, column: &str) -> Result<List, String> {
         header.reject_other_header(&row)?;
         header.note_row_above(&row, &mut list)?;
     }
+
     for row in rows {
         let mut row = row?;
         let own_id = row
@@ -273,6 +284,7 @@ fn parse_table(text: &str, column: &str) -> Result<List, String> {
         if row.used_cells().is_empty() {
             continue;
         }
+
         if header.is_repeated_by(&row) {
             let line = row.line;
             let reason = NOT_AN_ID;
@@ -314,12 +326,14 @@ impl Header<'_> {
             [line] => line.split([',', ';', '\t', '|']).any(is_column),
             cells => cells.iter().any(|cell| is_column(cell)),
         };
+
         let id_is_name = !id.is_empty() && self.row.cells.iter().any(|name| name.eq_ignore_ascii_case(id));
         // No column is named like an email address, but the rows of a user table often have the value `email`.
         let id_is_email = id.find('@').is_some_and(|position| position > 0);
         if id_is_email || !(has_column || id_is_name) {
             return Ok(());
         }
+
         let first = self.row.line.min(row.line);
         let second = self.row.line.max(row.line);
         Err(format!(
@@ -443,6 +457,7 @@ impl<'a> Rows<'a> {
             self.rest = rest;
             return Ok(text::unquote(cell).to_owned());
         };
+
         let mut cell = String::new();
         let first_line = self.line;
         loop {
@@ -461,6 +476,7 @@ impl<'a> Rows<'a> {
                 }
             }
         }
+
         if !self.rest.is_empty() && !self.rest.starts_with(is_end) {
             return Err(format!("line {first_line} has text after a closing quotation mark"));
         }
@@ -480,6 +496,7 @@ impl<'a> Iterator for Rows<'a> {
         if self.rest.is_empty() {
             return None;
         }
+
         let line = self.line;
         let start = self.rest;
         let mut cells = Vec::new();
@@ -500,6 +517,7 @@ impl<'a> Iterator for Rows<'a> {
                 None => break,
             }
         }
+
         let text = &start[..start.len() - self.rest.len()];
         self.line += split_lines(text).skip(1).count();
         self.end_line();
@@ -631,9 +649,12 @@ mod tests {
     #[test]
     fn a_few_intact_ids_of_a_long_list_may_look_rounded() {
         let ids = |rounded: usize| -> String {
-            let id = |n| match n < rounded {
-                true => format!("{}000000\n", 108_312_345_678_901_u64 + n as u64),
-                false => format!("{}234567\n", 108_312_345_678_901_u64 + n as u64),
+            let id = |n| {
+                if n < rounded {
+                    format!("{}000000\n", 108_312_345_678_901_u64 + n as u64)
+                } else {
+                    format!("{}234567\n", 108_312_345_678_901_u64 + n as u64)
+                }
             };
             (0..100).map(id).collect()
         };

@@ -59,9 +59,10 @@ impl ProgressMeter {
 
     /// Ends the line, so that another message can follow.
     pub(super) fn end(&mut self, io: &mut Io<'_>) -> io::Result<()> {
-        match std::mem::take(&mut self.needs_newline) {
-            true => writeln!(io.stderr),
-            false => Ok(()),
+        if std::mem::take(&mut self.needs_newline) {
+            writeln!(io.stderr)
+        } else {
+            Ok(())
         }
     }
 }

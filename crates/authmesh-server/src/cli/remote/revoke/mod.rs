@@ -194,9 +194,10 @@ pub(crate) fn run(args: &RevokeArgs, io: &mut Io<'_>) -> Result<Exit, Failure> {
     match response.status {
         200 => {
             let is_single = bodies.len() == 1 && !args.all_issuers;
-            let receipts = match is_single {
-                true => vec![response.parse::<SignOutReceipt>()?],
-                false => response.parse::<Receipts>()?.receipts,
+            let receipts = if is_single {
+                vec![response.parse::<SignOutReceipt>()?]
+            } else {
+                response.parse::<Receipts>()?.receipts
             };
             if args.json {
                 let output = response.parse::<Value>()?;
@@ -295,6 +296,7 @@ impl RevokeArgs {
                 }
             }
         }
+
         let mut confirmations = 0;
         loop {
             let request = match &*bodies {
@@ -302,6 +304,7 @@ impl RevokeArgs {
                 all_bodies => Value::Array(all_bodies.iter().cloned().map(Value::Object).collect()),
             };
             let response = admin.post_slow("v1/revocations?count=true", &request, self.deadline + PROVIDER_TIMEOUT)?;
+
             // Each target needs at most one confirmation. Stop if the node keeps asking.
             if response.status != 409 || confirmations >= bodies.len() {
                 return Ok(Some(response));
@@ -312,6 +315,7 @@ impl RevokeArgs {
             let (Some(body), Some(target)) = (bodies.get_mut(confirmation.at), targets.get(confirmation.at)) else {
                 return Ok(Some(response));
             };
+
             confirmations += 1;
             let question = format!(
                 "{} This node has {}, and other nodes may have more.",

@@ -30,8 +30,13 @@ impl BulkRun<'_> {
             effects,
             ..
         } = &self.journal;
-        let damaged_rows = self.list.skipped.iter().chain(&self.list.rounded);
-        let damaged_rows = damaged_rows.map(LineProblem::from);
+
+        let damaged_rows = self
+            .list
+            .skipped
+            .iter()
+            .chain(&self.list.rounded)
+            .map(LineProblem::from);
         let mut failed: Vec<_> = damaged_rows
             .chain(failed.iter().map(|rejection| rejection.problem.clone()))
             .collect();
@@ -41,6 +46,7 @@ impl BulkRun<'_> {
         let processed = self.processed_by_provider();
         let provider_failures = self.list_provider_failures();
         let first_id_warning = first_id_warning.as_ref().map(|warning| &warning.problem);
+
         if self.args.json {
             let to_json = |effect: &EffectCount| json!({ "name": effect.name, "status": effect.status, "count": effect.count, "first": effect.first.problem });
             let provider = json!({ "done": processed, "unknown": unknown_users, "failed": provider_failures });
@@ -53,53 +59,30 @@ impl BulkRun<'_> {
             });
             writeln!(io.stdout, "{report}")?;
         } else {
-            let total_text = self.count(total);
-            writeln!(io.stdout, "revoked: {} of {total_text}", thousands(*committed))?;
-            writeln!(io.stdout, "  in effect on all nodes: {}", thousands(*everywhere))?;
-            if !missing.is_empty() {
-                let names = join_names(missing.iter().map(String::as_str));
-                let names = sanitize_up_to(&names, MAX_EFFECT_CHARS);
-                row(io.stdout, Effect::MISSING_NODES, &names)?;
-            }
-            if let Some(LineProblem { line, reason }) = first_id_warning {
-                let text = format!(
-                    "{} no token, first in line {line}: {}",
-                    count(*id_warnings, "ID probably matches", "IDs probably match"),
-                    sanitize(reason)
-                );
-                row(io.stdout, "warning", &text)?;
-            }
-            if *has_provider && !self.args.tokens_only {
-                let text = format!(
-                    "terminated the sessions of {} ({} not found)",
-                    self.count(self.terminated_by_provider()),
-                    thousands(*unknown_users as u64)
-                );
-                row(io.stdout, "provider", &text)?;
-            }
-            for effect in effects {
-                let LineProblem { line, reason } = &effect.first.problem;
-                let text = format!("{}, first in line {line}: {reason}", self.count(effect.count));
-                let text = sanitize_up_to(&text, MAX_EFFECT_CHARS);
-                row(io.stdout, &sanitize(&effect.name), &text)?;
-            }
+            self.print_summary(total, io)?;
             print_problems(io, Effect::PROVIDER, &provider_failures)?;
             print_problems(io, "warning", &warnings)?;
             print_problems(io, "failed", &failed)?;
         }
+
         if let Some(Interruption { reason, exit }) = interruption {
-            let next_entry = self.list.entries.get(self.journal.next_index);
-            let rest = next_entry.map(|entry| format!(" The list is not revoked from line {} on.", entry.line));
-            let rest = rest.unwrap_or_default();
+            let rest = self
+                .list
+                .entries
+                .get(self.journal.next_index)
+                .map(|entry| format!(" The list is not revoked from line {} on.", entry.line))
+                .unwrap_or_default();
             io.note(&format!(
                 "stopped: {reason}.{rest} To continue, run the same command again"
             ))?;
             return Ok(exit);
         }
+
         if let Some(file) = &self.progress_file {
             // Without the file, the same command starts from the beginning, which is harmless.
             let _ = std::fs::remove_file(file);
         }
+
         let is_incomplete = effects.iter().any(|effect| effect.status == EffectStatus::Failed)
             || !provider_failures.is_empty()
             || (self.args.confirm == "all-live" && everywhere < committed);
@@ -114,6 +97,57 @@ impl BulkRun<'_> {
         } else {
             Exit::Success
         })
+    }
+
+    /// Prints the totals of the run. `total` is the number of rows in the list.
+    fn print_summary(&self, total: usize, io: &mut Io<'_>) -> Result<(), Failure> {
+        let Journal {
+            committed,
+            everywhere,
+            missing,
+            id_warnings,
+            first_id_warning,
+            has_provider,
+            unknown_users,
+            effects,
+            ..
+        } = &self.journal;
+        let first_id_warning = first_id_warning.as_ref().map(|warning| &warning.problem);
+
+        let total_text = self.count(total);
+        writeln!(io.stdout, "revoked: {} of {total_text}", thousands(*committed))?;
+        writeln!(io.stdout, "  in effect on all nodes: {}", thousands(*everywhere))?;
+        if !missing.is_empty() {
+            let names = join_names(missing.iter().map(String::as_str));
+            let names = sanitize_up_to(&names, MAX_EFFECT_CHARS);
+            row(io.stdout, Effect::MISSING_NODES, &names)?;
+        }
+
+        if let Some(LineProblem { line, reason }) = first_id_warning {
+            let text = format!(
+                "{} no token, first in line {line}: {}",
+                count(*id_warnings, "ID probably matches", "IDs probably match"),
+                sanitize(reason)
+            );
+            row(io.stdout, "warning", &text)?;
+        }
+
+        if *has_provider && !self.args.tokens_only {
+            let text = format!(
+                "terminated the sessions of {} ({} not found)",
+                self.count(self.terminated_by_provider()),
+                thousands(*unknown_users as u64)
+            );
+            row(io.stdout, "provider", &text)?;
+        }
+
+        for effect in effects {
+            let LineProblem { line, reason } = &effect.first.problem;
+            let text = format!("{}, first in line {line}: {reason}", self.count(effect.count));
+            let text = sanitize_up_to(&text, MAX_EFFECT_CHARS);
+            row(io.stdout, &sanitize(&effect.name), &text)?;
+        }
+        Ok(())
     }
 
     fn list_provider_failures(&self) -> Vec<LineProblem> {
@@ -134,17 +168,21 @@ fn print_problems(io: &mut Io<'_>, label: &str, problems: &[LineProblem]) -> Res
     for LineProblem { line, reason } in single {
         row(io.stdout, label, &format!("line {line}: {}", sanitize(reason)))?;
     }
+
     let mut lines_by_reason = BTreeMap::<_, Vec<_>>::new();
     for LineProblem { line, reason } in grouped {
         lines_by_reason.entry(reason).or_default().push(*line);
     }
     for (reason, mut lines) in lines_by_reason {
         lines.dedup();
-        let ranges = lines.chunk_by(|line, next| line + 1 == *next).map(|run| match run {
-            [first, .., last] => format!("{first}-{last}"),
-            _ => run[0].to_string(),
-        });
-        let ranges = ranges.collect::<Vec<_>>().join(", ");
+        let ranges = lines
+            .chunk_by(|line, next| line + 1 == *next)
+            .map(|run| match run {
+                [first, .., last] => format!("{first}-{last}"),
+                _ => run[0].to_string(),
+            })
+            .collect::<Vec<_>>()
+            .join(", ");
         row(io.stdout, label, &format!("lines {ranges}: {}", sanitize(reason)))?;
     }
     Ok(())

@@ -43,8 +43,9 @@ pub(super) fn run(args: &EndArgs, io: &mut Io<'_>) -> Result<Exit, Failure> {
     match (&args.id, &args.owner, &args.kind) {
         (Some(id), ..) => {
             // The error omits the argument, which may be the token itself.
-            let id = id.parse::<TokenId>();
-            let id = id.map_err(|error| Failure::new(format!("{error}: see `authmesh tokens list`")))?;
+            let id = id
+                .parse::<TokenId>()
+                .map_err(|error| Failure::new(format!("{error}: see `authmesh tokens list`")))?;
             let response = AdminClient::new(&args.client, io)?.delete(&format!("v1/tokens/{id}"))?;
             match parse_unless_rejected::<RevokeResponse>(&response, io)? {
                 Some(result) => print(&result, io),
@@ -67,6 +68,7 @@ fn revoke_by_owner(admin: &AdminClient, owner: &str, kind: &str, io: &mut Io<'_>
         if spelling != owner && list()?.tokens.is_empty() {
             continue;
         }
+
         let response = admin.delete(&format!("{path}&kind={}", url_encode(kind)))?;
         let Some(result) = parse_unless_rejected::<RevokeResponse>(&response, io)? else {
             return Ok(Exit::CheckFailed);
@@ -74,6 +76,7 @@ fn revoke_by_owner(admin: &AdminClient, owner: &str, kind: &str, io: &mut Io<'_>
         if result.rows > 0 {
             return print(&result, io);
         }
+
         // Nothing was revoked. List the owner's records to find out whether the owner or the kind is wrong.
         let page = list()?;
         let kinds: BTreeSet<_> = page.tokens.iter().filter_map(|token| token["kind"].as_str()).collect();
@@ -90,14 +93,16 @@ fn revoke_by_owner(admin: &AdminClient, owner: &str, kind: &str, io: &mut Io<'_>
         ))?;
         return Ok(Exit::Warning);
     }
+
     io.note("no record was revoked, because no record has this owner. Check the ID, including upper and lower case")?;
     Ok(Exit::Warning)
 }
 
 fn print(result: &RevokeResponse, io: &mut Io<'_>) -> Result<Exit, Failure> {
-    let extent = match result.confirmed {
-        true => "in effect on all nodes",
-        false => "in effect on this node, and on the other nodes shortly",
+    let extent = if result.confirmed {
+        "in effect on all nodes"
+    } else {
+        "in effect on this node, and on the other nodes shortly"
     };
     writeln!(io.stdout, "revoked {}, {extent}", count(result.rows, "token", "tokens"))?;
     Ok(Exit::Success)

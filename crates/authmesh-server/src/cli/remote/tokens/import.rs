@@ -47,9 +47,10 @@ pub(crate) struct ImportArgs {
 /// Rejects a TOML file as the input. The CLI then assumes that the user has left out `--config` before it, and parses
 /// the arguments again with that flag.
 fn reject_config(path: PathBuf) -> Result<PathBuf, &'static str> {
-    match has_toml_extension(&path) {
-        true => Err("the keys must be JSON, and this is a configuration file"),
-        false => Ok(path),
+    if has_toml_extension(&path) {
+        Err("the keys must be JSON, and this is a configuration file")
+    } else {
+        Ok(path)
     }
 }
 
@@ -128,6 +129,7 @@ pub(super) fn run(args: &ImportArgs, io: &mut Io<'_>) -> Result<Exit, Failure> {
         ))
     })?;
     let entries = split_entries(&text)?;
+
     let admin = AdminClient::new(&args.client, io)?;
     let mut imported = 0;
     let mut expired = 0;
@@ -145,18 +147,19 @@ pub(super) fn run(args: &ImportArgs, io: &mut Io<'_>) -> Result<Exit, Failure> {
         conflicts += response.conflicts.len() as u64;
         rejected += response.rejected.len() as u64;
     }
+
     let present = (entries.len() as u64).saturating_sub(imported + rejected);
     let rejections = match rejected {
         0 => String::new(),
         _ => format!(", {} rejected", thousands(rejected)),
     };
-    let keys = |number| count(number, "key", "keys");
     writeln!(
         io.stdout,
         "imported {}, {} already present{rejections}",
-        keys(imported),
+        count(imported, "key", "keys"),
         thousands(present)
     )?;
+
     if entries.is_empty() {
         io.note("warning: the input has no keys. Check that the export succeeded")?;
     }
@@ -171,9 +174,10 @@ pub(super) fn run(args: &ImportArgs, io: &mut Io<'_>) -> Result<Exit, Failure> {
         io.note(&format!(
             "the old values of {} stay in effect, because an import never changes a key. If a record is wrong, revoke \
              it with `authmesh tokens end ID`, and give its owner a new key",
-            keys(conflicts)
+            count(conflicts, "key", "keys")
         ))?;
     }
+
     Ok(if conflicts + rejected > 0 {
         Exit::CheckFailed
     } else {
@@ -192,6 +196,7 @@ fn split_entries(text: &str) -> Result<Vec<Entry<'_>>, Failure> {
         counted_bytes = offset;
         line
     };
+
     let mut entries = Vec::new();
     let mut rest = text.trim_start();
     while !rest.is_empty() {
@@ -215,6 +220,7 @@ fn split_entries(text: &str) -> Result<Vec<Entry<'_>>, Failure> {
                 .ok_or_else(|| Failure::new(format!("line {first_line} is not a JSON object; nothing was imported")))?;
             (vec![(value, None)], objects.byte_offset())
         };
+
         for (value, element) in values {
             let json = value.get();
             let line = find_line(value.get());
@@ -233,11 +239,15 @@ fn split_entries(text: &str) -> Result<Vec<Entry<'_>>, Failure> {
 /// How many of the first entries fit into one request. An oversized key is a batch of its own.
 fn batch_len(entries: &[Entry<'_>]) -> usize {
     let mut bytes = 0;
-    let fits = |entry: &&Entry<'_>| {
-        bytes += entry.json.len();
-        bytes <= MAX_BATCH_BYTES
-    };
-    entries.iter().take(MAX_BATCH_KEYS).take_while(fits).count().max(1)
+    entries
+        .iter()
+        .take(MAX_BATCH_KEYS)
+        .take_while(|entry| {
+            bytes += entry.json.len();
+            bytes <= MAX_BATCH_BYTES
+        })
+        .count()
+        .max(1)
 }
 
 /// Sends a batch, and reports the keys that are invalid or differ from their records. `None` if the import cannot
@@ -246,6 +256,7 @@ fn send(admin: &AdminClient, batch: &[Entry<'_>], io: &mut Io<'_>) -> Result<Opt
     let Some(outcome) = post(admin, batch, io)? else {
         return Ok(None);
     };
+
     let name = |at: usize| batch.get(at).map_or_else(|| "a key".to_owned(), Entry::to_string);
     for Rejection { at, reason } in &outcome.rejected {
         io.note(&format!("{} was rejected: {}", name(*at), sanitize(reason)))?;

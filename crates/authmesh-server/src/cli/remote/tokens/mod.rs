@@ -219,6 +219,7 @@ fn list(args: &TokensListArgs, io: &mut Io<'_>) -> Result<Exit, Failure> {
         Some(owner) => format!("v1/tokens?owner={}", url_encode(owner)),
         None => format!("v1/tokens?unused_seconds={}", unused_seconds.unwrap_or_default()),
     };
+
     let unexpected = || Failure::new("unexpected response. Check that the node and the CLI have the same version");
     let now = io.now;
     let limit = args.limit as usize;
@@ -236,6 +237,7 @@ fn list(args: &TokensListArgs, io: &mut Io<'_>) -> Result<Exit, Failure> {
                 tokens.push((record, token));
             }
         }
+
         if page.next.is_none() || tokens.len() >= limit {
             break page.next.is_some() || tokens.len() > limit;
         }
@@ -246,12 +248,22 @@ fn list(args: &TokensListArgs, io: &mut Io<'_>) -> Result<Exit, Failure> {
         cursor = page.next;
     };
     tokens.truncate(limit);
+
     if args.json {
         let records: Vec<_> = tokens.into_iter().map(|(record, _)| record).collect();
         writeln!(io.stdout, "{}", json!({ "tokens": records, "more": has_more }))?;
         return Ok(Exit::Success);
     }
-    let titles = [
+
+    tokens_table(tokens.into_iter().map(|(_, token)| token), now).print(io.stdout)?;
+    if has_more {
+        io.note("more tokens exist. Raise --limit to list them")?;
+    }
+    Ok(Exit::Success)
+}
+
+fn tokens_table(tokens: impl Iterator<Item = TokenSummary>, now: Unix) -> TextTable<9> {
+    let mut table = TextTable::new([
         "id",
         "owner",
         "kind",
@@ -261,9 +273,9 @@ fn list(args: &TokensListArgs, io: &mut Io<'_>) -> Result<Exit, Failure> {
         "terminated",
         "scopes",
         "label",
-    ];
-    let mut table = TextTable::new(titles);
-    for (_, token) in tokens {
+    ]);
+
+    for token in tokens {
         let time_cell = |time: Option<Unix>| time.map_or_else(|| "-".to_owned(), |at| format_time(at, now));
         table.row([
             token.id,
@@ -277,11 +289,7 @@ fn list(args: &TokensListArgs, io: &mut Io<'_>) -> Result<Exit, Failure> {
             or_dash(token.label.as_ref()),
         ]);
     }
-    table.print(io.stdout)?;
-    if has_more {
-        io.note("more tokens exist. Raise --limit to list them")?;
-    }
-    Ok(Exit::Success)
+    table
 }
 
 /// The response of `POST /v1/tokens/rotate`. Nodes of other versions may omit every field except `replaced`.

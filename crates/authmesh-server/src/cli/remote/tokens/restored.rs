@@ -57,6 +57,7 @@ pub(super) fn run(args: &RestoredArgs, io: &mut Io<'_>) -> Result<Exit, Failure>
     for file in &args.audit {
         lines.extend(read_key_revocations(file, io)?);
     }
+
     let admin = AdminClient::new(&args.client, io)?;
     let mut links = 0;
     let mut cursor = None::<String>;
@@ -82,6 +83,7 @@ pub(super) fn run(args: &RestoredArgs, io: &mut Io<'_>) -> Result<Exit, Failure>
         "replaced the signing keys, and revoked all sessions and {}",
         count(links, "link or code", "links and codes")
     )?;
+
     if args.audit.is_empty() {
         io.note(
             "API keys that were revoked after the backup are valid again. Pass the audit trail with --audit, or \
@@ -89,6 +91,12 @@ pub(super) fn run(args: &RestoredArgs, io: &mut Io<'_>) -> Result<Exit, Failure>
         )?;
         return Ok(Exit::Success);
     }
+
+    replay_revocations(&admin, &lines, io)
+}
+
+/// Revokes the API keys again that these `lines` of the audit trail have revoked.
+fn replay_revocations(admin: &AdminClient, lines: &[Value], io: &mut Io<'_>) -> Result<Exit, Failure> {
     let mut api_keys = 0;
     for batch in lines.chunks(MAX_BATCH_LINES) {
         let response = admin.post_slow("v1/tokens/restored", &json!({ "trail": batch }), EXTRA_TIMEOUT)?;
@@ -97,6 +105,7 @@ pub(super) fn run(args: &RestoredArgs, io: &mut Io<'_>) -> Result<Exit, Failure>
         };
         api_keys += replay.api_keys;
     }
+
     writeln!(
         io.stdout,
         "revoked {} that the backup had made valid again",
@@ -108,11 +117,13 @@ pub(super) fn run(args: &RestoredArgs, io: &mut Io<'_>) -> Result<Exit, Failure>
 /// Returns the events of an audit trail that revoked API keys.
 fn read_key_revocations(path: &Path, io: &mut Io<'_>) -> Result<Vec<Value>, Failure> {
     let to_failure = |error: std::io::Error| Failure::new(format!("{}: cannot be read: {error}", path_name(path)));
-    let source: Box<dyn Read + '_> = match path == Path::new("-") {
-        true => Box::new(&mut *io.stdin),
-        false => Box::new(File::open(path).map_err(to_failure)?),
+    let source: Box<dyn Read + '_> = if path == Path::new("-") {
+        Box::new(&mut *io.stdin)
+    } else {
+        Box::new(File::open(path).map_err(to_failure)?)
     };
     let mut source = BufReader::new(source);
+
     let mut events = Vec::new();
     let mut has_json_object = false;
     let mut line = Vec::new();
@@ -130,6 +141,7 @@ fn read_key_revocations(path: &Path, io: &mut Io<'_>) -> Result<Vec<Value>, Fail
             events.push(event);
         }
     }
+
     if !has_json_object {
         return Err(Failure::new(format!(
             "{}: not an audit trail, because no line is a JSON object. Nothing was changed",
