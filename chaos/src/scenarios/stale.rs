@@ -91,11 +91,13 @@ async fn call_record(scenario: &RunningScenario, node: usize, method: Method, re
 async fn check_items(scenario: &mut RunningScenario, source: Source, items: Range<usize>, is_expected: bool) {
     for node in source.nodes(&scenario.deployment.spec) {
         for item in items.clone() {
+            let began = Instant::now();
             let is_served = source.is_served(scenario, node, item).await;
+            let duration = began.elapsed();
             let at = scenario.recorder.elapsed();
             let rule = if is_expected { "served" } else { "stays-rejected" };
             scenario.check(is_served == is_expected, rule, || {
-                format!("item {item} at node {node}: served is {is_served} at {at:.1?}")
+                format!("item {item} at node {node}: served is {is_served} at {at:.1?}, after {duration:.1?}")
             });
         }
     }

@@ -252,3 +252,18 @@ async fn a_new_node_finds_a_record_that_its_first_reads_have_missed() {
         assert!(began.elapsed() < SECOND);
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_late_fallback_is_judged_by_the_time_of_its_own_read() {
+    let setup = Setup::new();
+    let writer = setup.warm_node().await;
+    pass(LIFETIME).await;
+    setup.respond(FOREVER, Err(DOWN));
+
+    let node = setup.node(with_stale()).await;
+    node.wire.faults().on(Op::ReadValue).times(2).fail();
+    let read = node.spawn_read();
+    pass(MS).await;
+    writer.cache.insert(KEY, value("new")).await.unwrap();
+    assert_eq!(read.await.unwrap(), "new");
+}

@@ -226,7 +226,8 @@ impl Node {
                 Action::FindFallback => match self.machine.begin_read(now, name).filter(|_| self.is_coherent(now)) {
                     Some(read) => {
                         let flight = flight.id;
-                        self.start_call(Job::FindFallback { flight, read }, Op::Look(name), L2_TIMEOUT);
+                        let captured = self.shared.history.version();
+                        self.start_call(Job::FindFallback { flight, read, captured }, Op::Look(name), L2_TIMEOUT);
                     }
                     None => flight.fill.handle(now.boot, Input::FallbackRead { is_unknown: false }),
                 },
@@ -268,7 +269,7 @@ impl Node {
                 Action::Pause | Action::CancelLoad(_) => {}
                 Action::StoreInL1 => {
                     if let Some(version) = flight.version {
-                        self.store_in_l1(now, &flight, version, lifespan);
+                        self.store_in_l1(now, flight.key, flight.captured, version, lifespan);
                         result = Some(version);
                     }
                 }
@@ -321,11 +322,11 @@ impl Node {
             .is_current(stamp, || tags.chain([Dependency::from(&key.name)]))
     }
 
-    fn store_in_l1(&mut self, now: Now, flight: &Flight, version: u64, lifespan: Lifespan) {
+    fn store_in_l1(&mut self, now: Now, key: usize, captured: Version, version: u64, lifespan: Lifespan) {
         let stamp = Stamp::from(if self.rules.has_defect(Defect::StampedAfterLoad) {
             self.shared.history.version()
         } else {
-            flight.captured
+            captured
         });
         // Stored even if it is outdated, as a verdict is. The stamp alone must keep it from being served.
         let entry = CachedEntry {
@@ -334,7 +335,7 @@ impl Node {
             expires: now.boot.plus(lifespan.fresh_for),
             schedule: (!self.stale_for.is_zero()).then(|| RefreshSchedule::new(now.boot, lifespan)),
         };
-        self.l1.insert(flight.key, entry);
+        self.l1.insert(key, entry);
     }
 
     /// Responds to the callers of a fill. If the entry was invalidated meanwhile, callers that joined later retry,
@@ -428,13 +429,13 @@ impl Node {
         let key = flight.key;
         let lookup = match self.validate_record(now, key, head, stored.clone(), read.sent_at) {
             L2Lookup::Valid(version, lifespan) if !lifespan.refresh_in.is_zero() => {
-                self.store_in_l1(now, &flight, version, lifespan);
+                self.store_in_l1(now, flight.key, flight.captured, version, lifespan);
                 self.finish(&mut flight, version, "L2");
                 fill::L2Lookup::Hit
             }
             L2Lookup::Valid(version, lifespan) => {
                 if self.fallback_schedule(now, key).is_none() {
-                    self.store_in_l1(now, &flight, version, lifespan);
+                    self.store_in_l1(now, flight.key, flight.captured, version, lifespan);
                 }
                 fill::L2Lookup::Aging {
                     bytes: stored.unwrap_or_default(),
@@ -456,14 +457,21 @@ impl Node {
         self.limit_wait(now, key);
     }
 
-    pub(super) fn on_fallback_read(&mut self, now: Now, id: u64, read: L2Read, response: Option<Answer>) {
+    pub(super) fn on_fallback_read(
+        &mut self,
+        now: Now,
+        id: u64,
+        read: L2Read,
+        captured: Version,
+        response: Option<Answer>,
+    ) {
         let Some(mut flight) = self.take_flight(id) else { return };
         let mut is_unknown = true;
         if let Some(Answer::Looked(head, stored)) = response
             && let L2Lookup::Valid(version, lifespan) =
                 self.validate_record(now, flight.key, head, stored, read.sent_at)
         {
-            self.store_in_l1(now, &flight, version, lifespan);
+            self.store_in_l1(now, flight.key, captured, version, lifespan);
             self.fall_back(now, &mut flight);
             is_unknown = false;
         }

@@ -15,6 +15,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
+use authmesh_proto::freshness::Version;
 use authmesh_proto::gossip::{self, Gossip, GossipConfig, MemberInfo};
 use authmesh_proto::ident::{ChannelId, EntryName, Nonce, Origin, ScopeId, StatementId};
 use authmesh_proto::lifetimes;
@@ -180,6 +181,8 @@ enum Job {
     /// A call of the state machine, when it was made, and the partial results if it reads several Redis shards.
     Call(CallId, Moment, Option<PendingHeads>),
     FindFallback {
+        /// The node's invalidation version before the read.
+        captured: Version,
         flight: u64,
         read: L2Read,
     },
@@ -432,7 +435,9 @@ impl Node {
         match self.jobs.remove(&job) {
             Some(Job::Call(id, sent_at, heads)) => self.on_call_result(now, job, (id, sent_at, heads), response),
             Some(Job::ReadL2 { flight, read }) => self.on_l2_read(now, flight, read, response),
-            Some(Job::FindFallback { flight, read }) => self.on_fallback_read(now, flight, read, response),
+            Some(Job::FindFallback { flight, read, captured }) => {
+                self.on_fallback_read(now, flight, read, captured, response)
+            }
             Some(Job::Lock { flight }) => self.on_lock(now, flight, response),
             Some(Job::Reseal(channel)) => self.reseal(now, channel, response),
             Some(Job::IgnoreResponse) | None => {}

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use authmesh_proto::fill::{self, Action, Fill, FillConfig, Input, LeaseOutcome, refresh_lock_name};
+use authmesh_proto::freshness::Version;
 use authmesh_proto::ident::{EntryName, Nonce};
 use authmesh_proto::time::Moment;
 use serde::Serialize;
@@ -166,8 +167,9 @@ impl FillRun<'_> {
                 hit = Some(shared.keep_in_l1(&self.name, self.captured.version, &value));
                 fill::L2Lookup::Hit
             }
+            L2Lookup::Valid(..) if self.was_loading_logs(&self.captured) => fill::L2Lookup::Unknown,
             L2Lookup::Valid(value, bytes) => {
-                self.offer_as_fallback(&value);
+                self.offer_as_fallback(&value, self.captured.version);
                 let is_served = shared.namespace.serves_stale();
                 fill::L2Lookup::Aging { bytes, is_served }
             }
@@ -197,25 +199,35 @@ impl FillRun<'_> {
         passes_filter(filter, &*value.value) && value.is_fresh()
     }
 
-    /// Lets readers use an aging value from L2, unless L1 has one that is as new.
-    fn offer_as_fallback(&mut self, value: &PreparedValue) {
+    /// Gossip can make a new node coherent before it has read the logs. Reading each log invalidates its channel in L1,
+    /// so a fallback from that time would not last.
+    fn was_loading_logs(&self, captured: &FillCapture) -> bool {
+        captured.applied.iter().any(Option::is_none) && self.shared.node.log_error().is_none()
+    }
+
+    /// Lets readers use an aging value from L2, unless L1 has one that is as new. `version` is from before its read.
+    fn offer_as_fallback(&mut self, value: &PreparedValue, version: Version) {
         if self.shared.namespace.stale_for.is_none() {
             return;
         }
         let in_l1 = self.shared.usable_entry(&self.name);
         let entry = in_l1
             .filter(|entry| entry.summary.filled_at >= value.filled_at)
-            .unwrap_or_else(|| self.shared.keep_in_l1(&self.name, self.captured.version, value));
+            .unwrap_or_else(|| self.shared.keep_in_l1(&self.name, version, value));
         self.flight.report(Progress::Refreshing(Arc::clone(&entry)));
         self.old = Some(entry);
     }
 
     async fn find_fallback<V: DeserializeOwned + Send + Sync + 'static>(&mut self) {
-        let lookup = self.shared.read_l2::<V>(&self.name).await;
-        if let L2Lookup::Valid(value, _) = &lookup {
-            self.offer_as_fallback(value);
-        }
-        let is_unknown = matches!(lookup, L2Lookup::Unknown);
+        let captured = self.shared.capture();
+        let is_unknown = match self.shared.read_l2::<V>(&self.name).await {
+            L2Lookup::Valid(value, _) if !self.was_loading_logs(&captured) => {
+                self.offer_as_fallback(&value, captured.version);
+                false
+            }
+            L2Lookup::Valid(..) | L2Lookup::Unknown => true,
+            L2Lookup::Void(_) | L2Lookup::Nothing | L2Lookup::OnHold => false,
+        };
         self.handle(Input::FallbackRead { is_unknown });
     }
 
