@@ -52,6 +52,7 @@ pub(crate) fn build(source: &Source) -> Result<Binary> {
             )));
         }
     };
+
     // With an explicit target, cargo does not pass the flags to build scripts, which must be linked dynamically.
     let target = host.target_triple();
     let mut flags = vec!["-Ctarget-feature=+crt-static".to_owned()];
@@ -68,6 +69,7 @@ pub(crate) fn build(source: &Source) -> Result<Binary> {
             }
         }
     }
+
     let mut build = cargo();
     build
         .current_dir(&source.root)
@@ -90,6 +92,7 @@ pub(crate) fn build(source: &Source) -> Result<Binary> {
         .env("CARGO_INCREMENTAL", "0")
         .env("CARGO_PROFILE_DIST_STRIP", "symbols")
         .stdin(Stdio::null());
+
     println!("building the program, which takes some minutes");
     let status = build
         .status()

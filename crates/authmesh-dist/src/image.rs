@@ -103,6 +103,7 @@ pub(crate) fn build(source: &Source, binaries: &[Binary], documents: &Documents,
         manifest["platform"] = json!({ "os": "linux", "architecture": binary.architecture.debian_name() });
         manifests.push(manifest);
     }
+
     let index = json!({ "schemaVersion": 2, "mediaType": INDEX_TYPE, "manifests": manifests, "annotations": labels });
     let mut index = layout.add_json(INDEX_TYPE, &index);
     let digest = index["digest"].as_str().unwrap_or_default().to_owned();
@@ -110,6 +111,7 @@ pub(crate) fn build(source: &Source, binaries: &[Binary], documents: &Documents,
         "org.opencontainers.image.ref.name": source.version,
         "io.containerd.image.name": format!("{name}:{}", source.version),
     });
+
     let root_index = json!({ "schemaVersion": 2, "mediaType": INDEX_TYPE, "manifests": [index] });
     let mut files = layout.0;
     files.add_file("oci-layout", br#"{"imageLayoutVersion":"1.0.0"}"#);

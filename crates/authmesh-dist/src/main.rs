@@ -97,18 +97,21 @@ fn run(options: &Options) -> Result<()> {
     if let Some(tag) = &options.tag {
         source.check_tag(tag)?;
     }
+
     let out = options.out.clone().unwrap_or(source.target_dir.join("packages"));
     if options.only_clients {
         let mut artifacts = Artifacts::new(&out)?;
         clients::add(&source, &mut artifacts)?;
         return artifacts.write_checksums();
     }
+
     let binaries = if options.program.is_empty() {
         vec![binary::build(&source)?]
     } else {
         binary::read_all(&options.program)?
     };
     let documents = Documents::generate(&source, &binaries)?;
+
     let mut artifacts = Artifacts::new(&out)?;
     clients::add(&source, &mut artifacts)?;
     let version = &source.version;
@@ -126,6 +129,7 @@ fn run(options: &Options) -> Result<()> {
         let sbom = sbom::generate(&source, binary.architecture)?;
         artifacts.add(&format!("{name}.cdx.json"), sbom.as_bytes())?;
     }
+
     let image_name = options.image.as_deref();
     let image = image::build(
         &source,
@@ -134,6 +138,7 @@ fn run(options: &Options) -> Result<()> {
         image_name.unwrap_or(image::LOCAL_IMAGE_NAME),
     )?;
     artifacts.add(&format!("authmesh-{version}-image.tar"), &image.archive)?;
+
     let chart_archive = chart::package(&source, image_name, &image.digest)?;
     artifacts.add(&format!("authmesh-{version}-chart.tgz"), &chart_archive)?;
     artifacts.write_checksums()

@@ -109,12 +109,14 @@ impl Source {
             .into_iter()
             .find(|package| package.name == "authmesh-server")
             .ok_or_else(|| Error("this workspace has no package authmesh-server".into()))?;
+
         let root = workspace.workspace_root;
         let git = |arguments: &[&str]| run_for_stdout(Command::new("git").current_dir(&root).args(arguments));
         let revision = git(&["rev-parse", "HEAD"]).ok().map(|text| text.trim().to_owned());
         if revision.is_some() && !git(&["status", "--porcelain"])?.is_empty() {
             println!("warning: uncommitted changes are included, so the commit does not describe the results");
         }
+
         let timestamp = match env::var("SOURCE_DATE_EPOCH") {
             Ok(text) => text,
             Err(_) => git(&["log", "-1", "--format=%ct"]).map_err(|error| {
@@ -127,6 +129,7 @@ impl Source {
             .trim()
             .parse()
             .map_err(|_| Error("SOURCE_DATE_EPOCH must be a number of seconds since 1970".into()))?;
+
         Ok(Self {
             root,
             target_dir: workspace.target_directory,

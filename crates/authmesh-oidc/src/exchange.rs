@@ -128,11 +128,13 @@ pub(crate) async fn send(
     let (client, request) = request.header(ACCEPT, document.accept_header()).build_split();
     let mut request = request.map_err(|error| to_failure(&error))?;
     let is_conditional = request.headers().contains_key(IF_NONE_MATCH);
+
     let span = trace::span(request.method(), &endpoint.url, document.trace_name());
     // With `public_only`, the URL may be untrusted, so send no trace context.
     if http.settings.propagate_trace && !http.settings.url_policy.public_only {
         span.in_scope(|| trace::inject(request.headers_mut()));
     }
+
     let exchange = async {
         let response = match document {
             // `execute_repeatable` may send a request twice, which would bypass the node's rate limit for JWKS fetches.
@@ -151,6 +153,7 @@ pub(crate) async fn send(
         };
         Ok(ValidResponse { headers, body })
     };
+
     let started = Instant::now();
     let result = exchange.instrument(span.clone()).await;
     if let Err(failure) = &result {
@@ -169,29 +172,11 @@ async fn status_failure(mut response: Response, endpoint: &Endpoint, document: D
         let message = format!("{endpoint} returned 304 Not Modified to a request without an entity tag");
         return Failure::bad_response(status, message);
     }
+
     if status.is_redirection() {
-        let target = response
-            .headers()
-            .get(LOCATION)
-            .and_then(|location| endpoint.join(location.to_str().ok()?))
-            .map(|target| format!(" to {target}"))
-            .unwrap_or_default();
-        let fix = match document {
-            Document::KeySet => "Configure the final address of the JWKS",
-            Document::Discovery => {
-                "Configure the issuer exactly as it appears in its tokens, or configure the address of its JWKS directly"
-            }
-            Document::Introspection | Document::SignedIntrospection | Document::UserInfo | Document::AccessToken => {
-                "Configure the final address of the endpoint"
-            }
-        };
-        let message = format!(
-            "{endpoint} returned {} with a redirect{target}. Redirects are not followed, because they could lead to \
-             another issuer's keys. {fix}",
-            status.as_u16()
-        );
-        return Failure::bad_response(status, message);
+        return redirect_failure(&response, endpoint, document);
     }
+
     let code = match headers::bearer_error(response.headers()) {
         None if document.has_oauth_errors() => error_code(&mut response).await,
         code => code,
@@ -201,11 +186,37 @@ async fn status_failure(mut response: Response, endpoint: &Endpoint, document: D
         "{endpoint} returned {status}{shown_code} to a request for {}",
         document.description()
     );
+
     let mut failure = Failure::bad_response(status, message);
     failure.code = code;
     failure.is_page = headers::content(response.headers()) == Content::Html;
     failure.error.retry_after = headers::retry_delay(status, response.headers(), SystemTime::now());
     failure
+}
+
+fn redirect_failure(response: &Response, endpoint: &Endpoint, document: Document) -> Failure {
+    let status = response.status();
+    let target = response
+        .headers()
+        .get(LOCATION)
+        .and_then(|location| endpoint.join(location.to_str().ok()?))
+        .map(|target| format!(" to {target}"))
+        .unwrap_or_default();
+    let fix = match document {
+        Document::KeySet => "Configure the final address of the JWKS",
+        Document::Discovery => {
+            "Configure the issuer exactly as it appears in its tokens, or configure the address of its JWKS directly"
+        }
+        Document::Introspection | Document::SignedIntrospection | Document::UserInfo | Document::AccessToken => {
+            "Configure the final address of the endpoint"
+        }
+    };
+    let message = format!(
+        "{endpoint} returned {} with a redirect{target}. Redirects are not followed, because they could lead to \
+         another issuer's keys. {fix}",
+        status.as_u16()
+    );
+    Failure::bad_response(status, message)
 }
 
 /// The `error` of an OAuth error response (RFC 6749 section 5.2), or else Supabase's `error_code`.

@@ -70,6 +70,7 @@ impl Failure {
         let non_public: Option<&NonPublicAddress> = causes(error).find_map(|cause| cause.downcast_ref());
         let proxy = http.describe_proxy(&endpoint.url);
         let target = format!("{endpoint}{}", proxy.as_deref().unwrap_or_default());
+
         let (fault, message) = if let Some(non_public) = non_public {
             let message = format!("no request was sent to {endpoint}: {non_public}");
             (UpstreamFault::Configuration, message)
@@ -101,6 +102,7 @@ impl Failure {
             );
             (UpstreamFault::Unreachable, message)
         };
+
         Self {
             is_response_timeout: error.is_timeout() && !error.is_connect(),
             cause: causes(error)

@@ -315,9 +315,11 @@ impl RedisConfig {
                 format!("is {value}: choose a value from {min} to {max}"),
             ))
         };
+
         check_range("log_entries", self.log_entries, Self::LOG_ENTRIES)?;
         check_range("members", self.members, 1..=65_536)?;
         check_range("seeds", self.seeds.len(), 1..=MAX_SEEDS)?;
+
         for (setting, timeout) in [
             ("connect_timeout", self.connect_timeout),
             ("response_timeout", self.response_timeout),
@@ -348,6 +350,7 @@ impl RedisConfig {
                 ),
             ));
         }
+
         for (setting, is_set) in [
             ("ca_file", self.ca_file.is_some()),
             ("client_certificate", self.client_certificate.is_some()),

@@ -12,6 +12,7 @@ pub(crate) fn settings(config: &Config) -> Result<Option<RedisConfig>, ConnectEr
     let Some((first, other_urls)) = redis.url.split_first() else {
         return Ok(None);
     };
+
     let mut settings = RedisConfig::new(first)?
         .seeds(other_urls)?
         .cluster(&config.cluster.name)
@@ -20,6 +21,7 @@ pub(crate) fn settings(config: &Config) -> Result<Option<RedisConfig>, ConnectEr
         .connect_timeout(redis.connect_timeout)
         .response_timeout(redis.response_timeout)
         .danger_any_eviction_policy(config.danger.any_eviction_policy);
+
     if let Some(username) = &redis.username {
         settings = settings.username(username);
     }
@@ -28,6 +30,7 @@ pub(crate) fn settings(config: &Config) -> Result<Option<RedisConfig>, ConnectEr
         (None, Some(path)) => settings = settings.password_file(path),
         (None, None) => {}
     }
+
     if let Some(name) = &redis.sentinel_primary {
         settings = settings.sentinel_primary(name);
     }
@@ -39,6 +42,7 @@ pub(crate) fn settings(config: &Config) -> Result<Option<RedisConfig>, ConnectEr
         (None, Some(path)) => settings = settings.sentinel_password_file(path),
         (None, None) => {}
     }
+
     if let Some(path) = &redis.ca_file {
         settings = settings.ca_file(path);
     }

@@ -54,6 +54,7 @@ impl Metrics {
             let builder = meter.u64_counter(name).with_unit(unit);
             builder.with_description(description).build()
         };
+
         let (unit, description) = describe("authmesh.tokens.database.duration");
         let query_times = meter
             .f64_histogram("authmesh.tokens.database.duration")
@@ -68,12 +69,14 @@ impl Metrics {
             reuses: counter("authmesh.tokens.copied"),
             deletions: counter("authmesh.tokens.swept"),
         };
+
         // Export an initial zero, so that the first increase is visible.
         instruments.reuses.add(0, from_ref(&instruments.node_label));
         instruments.deletions.add(0, from_ref(&instruments.node_label));
         if self.0.set(instruments).is_err() {
             return;
         }
+
         let (unit, description) = describe("authmesh.tokens.signing_key.age");
         meter
             .u64_observable_gauge("authmesh.tokens.signing_key.age")

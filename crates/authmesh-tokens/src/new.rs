@@ -157,6 +157,7 @@ impl NewToken {
         if self.row_data.label.as_deref().map_or(0, str::len) > MAX_LABEL_BYTES {
             return reject(format!("a label may have at most {MAX_LABEL_BYTES} bytes"));
         }
+
         let data = serde_json::to_string(&self.row_data).map_err(|error| Error::Invalid(error.to_string()))?;
         // Every later read parses the stored text.
         deserialize::<serde::de::IgnoredAny>(data.as_bytes()).map_err(|error| Error::Invalid(error.to_string()))?;
@@ -166,6 +167,7 @@ impl NewToken {
                 "the data of a token may have at most {MAX_DATA_BYTES} bytes of JSON"
             ));
         }
+
         let max = match self.token_type {
             TokenType::ApiKey => None,
             TokenType::Link => Some(30 * DAY),
@@ -178,6 +180,7 @@ impl NewToken {
             let max = max.map_or(String::new(), |max| format!(" and at most {} h", max.as_secs() / 3600));
             return reject(format!("the lifetime must be at least 1 s{max}"));
         }
+
         let lifetime_secs = self.lifetime.map(|lifetime| lifetime.as_secs());
         // The deadline is the end of the lifetime. A session expires earlier, at its idle timeout, which refreshes can
         // extend up to the deadline.
@@ -187,6 +190,7 @@ impl NewToken {
             _ => deadline,
         };
         let delete_after = deadline.map(|at| at.saturating_add(EXPIRED_RETENTION.as_secs()));
+
         Ok(Row {
             id: TokenId::new(delete_after, random),
             owner: self.owner.clone(),

@@ -119,6 +119,7 @@ pub async fn admit<'g>(
         }
     };
     let credentials = credentials.with_client(client);
+
     let mut results = GuardResults::default();
     for guard in guards {
         let verifier = guard.policy_verifier();

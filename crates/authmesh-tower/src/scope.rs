@@ -179,6 +179,7 @@ impl RequestScope {
         {
             return answer.map(Some);
         }
+
         let (current, guard) = {
             let state = self.0.state.lock();
             let answering_guard = state.current.as_ref().map(|current| current.guard.clone());
@@ -187,6 +188,7 @@ impl RequestScope {
             };
             (state.current.clone(), guard)
         };
+
         let verifier = match max_age {
             Some(age) => guard.policy_verifier().clone().sensitive().max_age(age),
             None => guard.policy_verifier().clone(),
@@ -196,12 +198,14 @@ impl RequestScope {
             self.0.lookups.fetch_add(1, Ordering::Relaxed);
             return Ok(Some(answer?));
         }
+
         let credentials = match RequestCredentials::find(head, guard.source()) {
             Ok(Some(credentials)) => credentials,
             Ok(None) => return Ok(None),
             // The request has several tokens.
             Err(conflict) => RequestCredentials::choose(head, &guard, self, &verifier, conflict).await?,
         };
+
         let answer = match self.try_verify(&guard, &verifier, &credentials) {
             Some(answer) => answer,
             None => {
@@ -210,6 +214,7 @@ impl RequestScope {
             }
         }
         .map_err(|error| guard.reject(error))?;
+
         // Checks each guard's requirements again: a new introspection response may have fewer OAuth scopes.
         for guard in self.0.state.lock().guards() {
             guard.demands().check(&answer.verdict)?;

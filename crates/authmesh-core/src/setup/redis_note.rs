@@ -145,6 +145,7 @@ impl RedisNote {
         let mut attempted_revision = None;
         let mut written_revision = None;
         let mut delay = POLL_INTERVAL;
+
         while stop.run_until_cancelled(tokio::time::sleep(delay)).await.is_some() {
             delay = POLL_INTERVAL;
             // A counter that rises whenever the revocation table changes.
@@ -157,6 +158,7 @@ impl RedisNote {
                 delay = OUTAGE_POLL_INTERVAL;
                 continue;
             }
+
             let note = self.clone();
             let node = Arc::clone(&node);
             let write = move || {

@@ -251,6 +251,7 @@ impl<T: FileContent> Watcher<T> {
         if content_hash.is_some() && content_hash == self.content_hash && !is_sighup {
             return;
         }
+
         let file = path.display();
         let result = (self.file.read)(path).and_then(|new_content| {
             let has_changed = new_content != self.file.content;
@@ -261,6 +262,7 @@ impl<T: FileContent> Watcher<T> {
             }
             Ok((new_content, has_changed))
         });
+
         match result {
             Ok((new_content, true)) => {
                 let (key_id, key_count) = new_content.key_summary().unzip();
@@ -285,6 +287,7 @@ impl<T: FileContent> Watcher<T> {
                 return;
             }
         }
+
         self.content_hash = content_hash;
         self.last_error = None;
     }

@@ -135,6 +135,7 @@ impl Discovery {
         let _guard = self.discovery_lock.lock().await;
         let old = {
             let cache = self.cache.lock();
+            // Another caller made an attempt while this one waited for the lock.
             if cache.attempts > attempts {
                 match (&cache.error, &cache.cached) {
                     (None, Some(cached)) => return Ok(Arc::clone(&cached.metadata)),
@@ -144,8 +145,10 @@ impl Discovery {
             }
             cache.cached.clone()
         };
+
         let result = self.fetch_metadata(http, no_cache).await;
         let now = Instant::now();
+
         let mut cache = self.cache.lock();
         cache.attempts += 1;
         match result {

@@ -263,6 +263,7 @@ impl Preset {
                 example: parameter.example.clone(),
             });
         }
+
         let mut defaults = Vec::new();
         for (name, parameter) in unset() {
             let default = self.fill(parameter.default.as_deref().unwrap_or_default())?;
@@ -273,6 +274,7 @@ impl Preset {
             with_defaults.values.extend(defaults);
             return with_defaults.build();
         }
+
         for (name, parameter) in &self.data.parameters {
             let Some(prefix) = &parameter.starts_with else {
                 continue;
@@ -282,6 +284,7 @@ impl Preset {
                 return Err(self.value_error(name, format!("a string that begins with {prefix}"), &parameter.example));
             }
         }
+
         let keys = &self.data.keys;
         let introspection = &self.data.introspection;
         let key_location = match (&keys.url, &keys.metadata) {
@@ -368,10 +371,12 @@ impl Preset {
     fn rules(&self) -> Result<Rules, PresetError> {
         self.check_audience()?;
         let tokens = &self.data.tokens;
-        let mut rules = match self.any_audience {
-            true => Rules::danger_any_audience(),
-            false => Rules::for_audiences(self.audiences.iter()),
+        let mut rules = if self.any_audience {
+            Rules::danger_any_audience()
+        } else {
+            Rules::for_audiences(self.audiences.iter())
         };
+
         if !tokens.algorithms.is_empty() {
             let algorithms: Result<Vec<_>, _> = tokens.algorithms.iter().map(|name| name.parse()).collect();
             rules.algorithms =
@@ -380,6 +385,7 @@ impl Preset {
         rules.types.clone_from(&tokens.types);
         rules.required_claims.clone_from(&tokens.required);
         rules = tokens.rules.iter().fold(rules, Rules::claim_rule);
+
         if let Some(name) = &tokens.audience_claim {
             rules = rules.audience_claim(name);
         }
@@ -399,6 +405,7 @@ impl Preset {
             let values: Result<Vec<_>, _> = allowed_values.iter().map(|value| self.fill(value)).collect();
             rules = rules.claim_one_of(name, values?);
         }
+
         if let Some(seconds) = tokens.leeway_seconds {
             rules.leeway = Duration::from_secs(seconds);
         }

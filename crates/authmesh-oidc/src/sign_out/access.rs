@@ -111,6 +111,7 @@ impl OAuthClient {
         {
             return Ok(value.clone());
         }
+
         let bypass_discovery_cache = false;
         let target = self.token_endpoint.find(bypass_discovery_cache).await?;
         let now = SystemClock.exactly().wall;
@@ -118,12 +119,14 @@ impl OAuthClient {
             .auth()
             .credentials(self.token_endpoint.issuer(), target.metadata.as_deref(), now);
         let credentials = credentials.map_err(|error| config_error(error.to_string()))?;
+
         let mut fields = vec![("grant_type", "client_credentials")];
         fields.extend(self.scope.as_deref().map(|scope| ("scope", scope)));
         fields.extend(self.audience.as_deref().map(|audience| ("audience", audience)));
         let request = credentials.post(&http.inner, &target.endpoint, fields);
         let response = exchange::send(&http.inner, request, &target.endpoint, Document::AccessToken).await;
         let response = response.map_err(|failure| add_advice(failure, &self.auth()))?;
+
         let body = Zeroizing::new(response.body.unwrap_or_default());
         let no_token_error = || {
             let message = format!(
@@ -138,6 +141,7 @@ impl OAuthClient {
             .and_then(|token| token.as_str())
             .ok_or_else(no_token_error)?;
         let value = authorization_header("Bearer", token).map_err(|_| no_token_error())?;
+
         // Some providers write the number as a string.
         let seconds = body_fields
             .get("expires_in")

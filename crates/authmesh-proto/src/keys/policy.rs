@@ -97,6 +97,7 @@ impl KeyPolicy {
             let problem = "must be more than zero";
             return Err(PolicyConflict { setting, problem });
         }
+
         // Each rule is: whether it is broken, the setting, and the problem.
         let rules: [(bool, &'static str, &'static str); 15] = [
             (
@@ -168,6 +169,7 @@ impl KeyPolicy {
             ),
             (self.open_after == 0, "open_after", "must be at least 1"),
         ];
+
         match rules.into_iter().find(|(is_broken, ..)| *is_broken) {
             Some((_, setting, problem)) => Err(PolicyConflict { setting, problem }),
             None => Ok(()),

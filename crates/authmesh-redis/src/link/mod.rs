@@ -294,6 +294,7 @@ impl Link {
                     .await
                     .map(read_reply),
             };
+
             match result {
                 Ok(reply) => return Ok(reply),
                 Err(CallError::Moved(to)) => {
@@ -312,6 +313,7 @@ impl Link {
                 Err(CallError::Failed(failure)) => return Err(self.handle_failure(failure).into()),
             }
         }
+
         self.spawn_slot_map_refresh();
         let problem = "the nodes of the cluster disagree on which of them serves a slot";
         Err(PortError::Unavailable(format!("{}: {problem}", self.peer())).into())

@@ -622,6 +622,7 @@ impl RedisServer {
         mut connection: CommandConnection,
     ) -> Result<(CommandConnection, ServerFacts), PortError> {
         self.0.has_replied.store(true, Ordering::Release);
+
         // Check every new connection: the address may now lead to another server, or to a reconfigured one.
         // To test that `EVAL` and `EVALSHA` are allowed, run the primary probe's script on any key of this node.
         let keys = Keys::new(&self.config().prefix, &self.config().cluster);
@@ -635,6 +636,7 @@ impl RedisServer {
             .exchange(&mut connection.redis, &mut checks)
             .await
             .map_err(setup_error)?;
+
         let mut replies = replies.into_iter();
         let mut info = match replies.next() {
             Some(Ok(info)) => redis::from_redis_value::<String>(info).map_err(|_| unreadable(self.peer()))?,
@@ -646,6 +648,7 @@ impl RedisServer {
         {
             info.push_str(&format!("\nmaxmemory_policy:{policy}"));
         }
+
         if self.config().sentinel_primary.is_some() && !check::is_primary(&info) {
             return Err(PortError::Unavailable(format!(
                 "{} is not a primary, although the Sentinels named it: wait for the failover to end",
@@ -653,6 +656,7 @@ impl RedisServer {
             )));
         }
         let facts = check::verify(self.peer(), &info, self.config().any_eviction_policy).map_err(PortError::Refused)?;
+
         // A server that rejects scripts is unusable, unless it is still loading its data. Other reasons to reject a
         // write may be temporary, and each call reports them.
         let is_loading = info.lines().any(|line| line.trim_end() == "loading:1");
@@ -664,6 +668,7 @@ impl RedisServer {
                 return Err(failure.error);
             }
         }
+
         if let Some(run_id) = facts.run_id {
             self.sample_address(&connection.redis, run_id).await?;
         }

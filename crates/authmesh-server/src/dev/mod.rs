@@ -262,6 +262,7 @@ fn banner(
     if gossip {
         transports.push_str(", gossip");
     }
+
     let mut text = format!(
         "authmesh {}  development mode: {} node{} in one process, {transports}, temporary keys. Not for production.\n\n  \
          {:<7}{:<29}{}\n",
@@ -275,6 +276,7 @@ fn banner(
     for (name, forward_url, admin_url) in node_rows {
         text.push_str(&format!("  {name:<7}{forward_url:<29}{admin_url}\n"));
     }
+
     let (Some((_, first_url, admin_url)), Some((last_name, last_url, _))) = (node_rows.first(), node_rows.last())
     else {
         return text;
@@ -284,6 +286,7 @@ fn banner(
     } else {
         format!(", on node {last_name}")
     };
+
     text.push_str(&format!(
         "  issuer {issuer}        (RS256, ES256, EdDSA keys; POST /token issues a token, POST /rotate replaces the keys)\n\n  \
          {notes}\n\n\

@@ -306,6 +306,7 @@ impl SigningKeys {
                 "this process cannot rotate keys: open the table with its key ring".into(),
             ));
         };
+
         for _ in 0..MAX_ATTEMPTS {
             let now = self.clock.key_schedule_time(&*self.store).await?;
             let keys = self.read_keys().await?;
@@ -317,6 +318,7 @@ impl SigningKeys {
             let Some(old_key) = old_key else {
                 return Ok(None);
             };
+
             let kid = &old_key.public.kid;
             let is_signer = signer.is_some_and(|key| key.public.kid == *kid);
             let is_successor = |key: &&Key| key.is_decryptable && key.public.kid != *kid && key.public.signs_at > now;
@@ -325,6 +327,7 @@ impl SigningKeys {
                 Some(_) => now,
                 None => plan::earliest_start(created_at, now),
             };
+
             let mut signs_at = now;
             // `false` means that another node changed the keys first.
             let is_scheduled = match successor {
@@ -341,10 +344,12 @@ impl SigningKeys {
                     self.add_key(ring, id, signs_at, now).await?
                 }
             };
+
             let must_remove = compromised.is_some() && old_key.row.ended_at.is_none();
             if !is_scheduled || (must_remove && !self.update(old_key, Some(now), old_key.public.signs_at).await?) {
                 continue;
             }
+
             self.load().await?;
             return Ok(Some(Rotation {
                 replaced_kid: kid.clone(),

@@ -61,11 +61,13 @@ impl Tokens {
         let mut next_read_at = Instant::now() + KEY_RELOAD_INTERVAL;
         let mut next_sweep_at = Instant::now();
         let mut next_announce_at = Instant::now();
+
         // A clock that is ahead would delete rows too early, and without a database clock nothing detects that. The
         // clock may be corrected soon after startup, so the first sweep is delayed.
         let clock = &self.0.table.clock;
         let has_only_local_clock = matches!(self.store().now().await, Ok(None));
         let mut tombstoned_at = None;
+
         loop {
             // A compromised signing key is "withdrawn": revoked on all nodes.
             let is_withdrawn = tokio::select! {
@@ -76,6 +78,7 @@ impl Tokens {
             if is_withdrawn {
                 next_read_at = now;
             }
+
             // A node that changes the keys invalidates the issuer's cache entry, to make the other nodes read them.
             if now >= next_read_at || !cache.is_cached(issuer) {
                 match self.read_keys().await {
@@ -85,11 +88,13 @@ impl Tokens {
                     }
                 }
             }
+
             if now >= next_announce_at {
                 // Tells nodes without database access that this issuer has a token table.
                 cache.announce(issuer, self.now()).await;
                 next_announce_at = now + KEY_RELOAD_INTERVAL;
             }
+
             if now < next_sweep_at || (has_only_local_clock && clock.boot().since(node_started_at) < SWEEP_INTERVAL) {
                 continue;
             }

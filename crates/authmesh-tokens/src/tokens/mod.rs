@@ -271,12 +271,14 @@ impl Tokens {
         if now != row.created_at {
             (row, value) = self.generate_row(&new, now)?;
         }
+
         let is_rate_limited = matches!(new.token_type, TokenType::Link | TokenType::Code);
         let earlier_rows = if is_rate_limited {
             self.check_link_rate_limit(&row, now).await?
         } else {
             Vec::new()
         };
+
         let id = row.id;
         let record = Record::from(row.clone());
         let writer = Arc::clone(store);
@@ -287,6 +289,7 @@ impl Tokens {
                 "the random ID of the token already exists; try again",
             ));
         }
+
         // Concurrent calls may have passed the first check too. If the limit is now exceeded, revoke the new token.
         if is_rate_limited && let Err(error) = self.check_link_rate_limit(&row, now).await {
             let revoked_row = Row {
@@ -297,6 +300,7 @@ impl Tokens {
             store.swap(&revoked_row).await?;
             return Err(error);
         }
+
         // Creation times cannot order two codes of one second, so a code revokes those before it.
         if new.token_type == TokenType::Code {
             for earlier in earlier_rows {
@@ -305,6 +309,7 @@ impl Tokens {
                 }
             }
         }
+
         Ok(IssuedToken {
             id,
             value,

@@ -58,6 +58,7 @@ impl Tokens {
         if [LINK, CODE].contains(&kind) {
             return self.revoke_each(owner, Some(kind)).await;
         }
+
         let now = self.now();
         // Access tokens and cached verdicts can outlive the end of their record by a day.
         let may_still_be_accepted = |record: &&Record| {
@@ -75,6 +76,7 @@ impl Tokens {
             }
             Err(error) => return Err(error),
         };
+
         let records = || {
             cached_records
                 .iter()
@@ -85,6 +87,7 @@ impl Tokens {
         let mut confirmed = self
             .revoke_in_mesh(revoked_ids.iter().map(|id| (*id, Some(kind))))
             .await?;
+
         let store = Arc::clone(self.store());
         let owner_id = owner.to_owned();
         let kind_name = kind.to_owned();
@@ -92,6 +95,7 @@ impl Tokens {
         let end = async move { store.end(&owner_id, [&kind_name, &kind_name], now).await };
         let ended_ids = self.0.cache.write_and_invalidate(owner, end).await;
         let ended_ids = ended_ids.map_err(Error::with_revocation_in_effect)?;
+
         // Tokens that were created meanwhile, or that were beyond the `MAX_ROWS` limit of the cached list.
         let missed_ids = ended_ids.iter().filter(|id| !revoked_ids.contains(id));
         if kind == API_KEY {
@@ -100,6 +104,7 @@ impl Tokens {
             }
         }
         confirmed &= self.revoke_in_mesh(missed_ids.map(|id| (*id, Some(kind)))).await?;
+
         // Another node may have seen the revocation and updated the rows first.
         let ended_elsewhere = records().filter(|record| record.is_live(now) && !ended_ids.contains(&record.id));
         Ok(RevokeOutcome {
@@ -145,11 +150,13 @@ impl Tokens {
                 ..self.revoke_each(owner, None).await?
             });
         }
+
         // Imported keys leave anonymous rows (tombstones) behind, so that a repeated import does not revive them.
         let tombstones = self
             .import_tombstones(owner)
             .await
             .map_err(Error::with_revocation_in_effect)?;
+
         let store = Arc::clone(self.store());
         let owner_id = owner.to_owned();
         let delete = async move {
@@ -166,6 +173,7 @@ impl Tokens {
             }
             Ok(rows)
         };
+
         let rows = self.0.cache.write_and_invalidate(owner, delete).await;
         let rows = rows.map_err(Error::with_revocation_in_effect)?;
         Ok(RevokeOutcome {

@@ -196,6 +196,7 @@ impl Tokens {
                 None => {}
             }
         }
+
         // The `iat` of a cached API key is the time of its database query. A node that received the revocation late may
         // have cached the key after the revocation's cutoff, so also revoke the key by its ID, which ignores `iat`.
         // `compares_time` is true for the kinds of revocation that have a cutoff.
@@ -207,6 +208,7 @@ impl Tokens {
         if !keys_to_revoke_by_id.is_empty() {
             self.revoke_in_mesh(keys_to_revoke_by_id).await?;
         }
+
         let mut sessions = 0;
         for (kind, row) in covered_rows {
             let id = row.id;

@@ -129,6 +129,7 @@ impl Tokens {
             // Take the time before reading the row, so that a later revocation covers the access token.
             let now = self.now();
             let row = self.read_live_session(id, now).await?;
+
             let old_access = RowData::from_row(&row).access;
             let access = match (changes.clone(), old_access.clone()) {
                 // Settings that `changes` leaves out keep their old values.
@@ -140,6 +141,7 @@ impl Tokens {
             if access != old_access {
                 self.end_if_revoked(&row, access.as_ref()).await?;
             }
+
             let chain = read_chain(&row)?;
             let (new_chain, replaced) = self.advance_or_end(&row, tags, now).await?;
             let issued_at = self.record_time(&row, access.as_ref(), now, deadline).await;
@@ -148,37 +150,38 @@ impl Tokens {
                 self.end_if_revoked(&row, access.as_ref()).await?;
             }
             let issued_at = issued_at?;
+
             let (value, next_mac_key) = self.build_refresh_token(id, new_chain.successor())?;
             // The row lists the ring keys that its tokens' MACs depend on. A retry that changes neither that list, the
             // chain nor the settings needs no write.
-            let row = match new_chain == chain && access == old_access && MacKeys::contains(&row, next_mac_key) {
-                true => row,
-                false => {
-                    let mac_keys = MacKeys::new(row.version + 1, &[presented_mac_key, next_mac_key]);
-                    let mut data = with_json_field(&row.data, REPLACED_TOKENS_FIELD, &replaced);
-                    if access != old_access {
-                        data = with_json_field(&data, ACCESS_FIELD, &access);
-                    }
-                    let expires_soon = row.expires_at < session_deadline(&row).min(now + DAY.as_secs());
-                    let new_row = Row {
-                        version: row.version + 1,
-                        expires_at: session_deadline(&row).min(now + SESSION_IDLE_TIMEOUT.as_secs()),
-                        used_at: now,
-                        secret: Secret::Session(new_chain).to_bytes(),
-                        data: with_json_field(&data, MAC_KEYS_FIELD, mac_keys),
-                        ..row
-                    };
-                    // The compare-and-swap fails if a concurrent refresh won. The retry returns the winner's successor.
-                    if !store.swap(&new_row).await? {
-                        continue;
-                    }
-                    // Otherwise a cached list would soon omit the session as expired.
-                    if expires_soon {
-                        self.0.cache.invalidate_owner(&new_row.owner).await;
-                    }
-                    new_row
+            let row = if new_chain == chain && access == old_access && MacKeys::contains(&row, next_mac_key) {
+                row
+            } else {
+                let mac_keys = MacKeys::new(row.version + 1, &[presented_mac_key, next_mac_key]);
+                let mut data = with_json_field(&row.data, REPLACED_TOKENS_FIELD, &replaced);
+                if access != old_access {
+                    data = with_json_field(&data, ACCESS_FIELD, &access);
                 }
+                let expires_soon = row.expires_at < session_deadline(&row).min(now + DAY.as_secs());
+                let new_row = Row {
+                    version: row.version + 1,
+                    expires_at: session_deadline(&row).min(now + SESSION_IDLE_TIMEOUT.as_secs()),
+                    used_at: now,
+                    secret: Secret::Session(new_chain).to_bytes(),
+                    data: with_json_field(&data, MAC_KEYS_FIELD, mac_keys),
+                    ..row
+                };
+                // The compare-and-swap fails if a concurrent refresh won. The retry returns the winner's successor.
+                if !store.swap(&new_row).await? {
+                    continue;
+                }
+                // Otherwise a cached list would soon omit the session as expired.
+                if expires_soon {
+                    self.0.cache.invalidate_owner(&new_row.owner).await;
+                }
+                new_row
             };
+
             return Ok(IssuedToken {
                 id,
                 value,

@@ -69,9 +69,11 @@ impl LocalRecords {
         if !has_records {
             return None;
         }
+
         let Some(tokens) = self.tokens.upgrade().map(Tokens) else {
             return Some(RecordsResponse::Pending(Some("the node is shutting down".to_owned())));
         };
+
         let target = to_target(selector);
         let filters_sessions = !is_api_key(issuer) && matches!(selector, RecordSelector::Filtered { .. });
         // `scan_revoked` revokes the records that an active revocation covers. `unknown_sessions` counts the sessions

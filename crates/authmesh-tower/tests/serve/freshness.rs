@@ -63,14 +63,14 @@ async fn routes_that_require_freshness_refuse_on_a_blind_node() {
 async fn a_verification_that_is_too_old_is_repeated() {
     let (setup, _cluster, clock) = clustered().await;
     let age = async |auth: Auth| auth.verification().age.as_secs().to_string();
-    let hour = RoutePolicy::authenticated().max_age(Duration::from_secs(100));
+    let lenient = RoutePolicy::authenticated().max_age(Duration::from_secs(100));
     let app = Router::new()
         .route("/", get(age))
         .route(
             "/within",
             get(async |auth: FreshWithin<60>| auth.verification().age.as_secs().to_string()),
         )
-        .route("/policy", get(age).layer(setup.mesh.layer().policy(hour).unwrap()));
+        .route("/policy", get(age).layer(setup.mesh.layer().policy(lenient).unwrap()));
     let server = setup.serve(app).await;
     let token = setup.token(json!({}));
     for (advance, path, age) in [

@@ -41,6 +41,8 @@ pub struct ProblemLine<'a> {
 #[doc(hidden)]
 #[macro_export]
 macro_rules! problem_kinds {
+    (@expiry) => { None };
+    (@expiry $seconds:literal) => { Some(::std::time::Duration::from_secs($seconds)) };
     ($(#[$attribute:meta])* $visibility:vis const $all:ident; $($constant:ident {
         name: $name:literal,
         severity: $severity:ident,
@@ -58,7 +60,7 @@ macro_rules! problem_kinds {
             name: $name,
             severity: $crate::Severity::$severity,
             delay: ::std::time::Duration::from_secs(0 $(+ $delay)?),
-            expiry: [$(::std::time::Duration::from_secs($expiry))?].first().copied(),
+            expiry: $crate::problem_kinds!(@expiry $($expiry)?),
             summary: $summary,
             remedy: $remedy,
             log: |line| match line.cause {

@@ -34,6 +34,7 @@ fn normalize_blocks(bytes: &[u8], label: &str, description: &str, command: &str)
             "is binary (DER), and PEM is needed: convert it with `openssl {command} -inform der -in FILE -out FILE.pem`"
         ));
     }
+
     let text = match decode(bytes) {
         Ok(text) => text,
         // Only the blocks count. The text around them can have any encoding.
@@ -43,6 +44,7 @@ fn normalize_blocks(bytes: &[u8], label: &str, description: &str, command: &str)
         },
     };
     let text = text.replace("\\r", "").replace("\\n", "\n");
+
     let mut out = String::with_capacity(text.len());
     let mut rest = text.as_str();
     let mut labels = Vec::new();
@@ -56,29 +58,20 @@ fn normalize_blocks(bytes: &[u8], label: &str, description: &str, command: &str)
         };
         rest = after;
         labels.push(block_label);
+
         out.push_str(&format!("-----BEGIN {block_label}-----\n"));
-        if body.contains(':') {
-            // A legacy encrypted key has headers such as `Proc-Type:`, whose line breaks must stay.
-            let lines = body.lines().map(str::trim).filter(|line| !line.is_empty());
-            out.extend(lines.map(|line| format!("{line}\n")));
-        } else {
-            for (index, c) in body.chars().filter(char::is_ascii_graphic).enumerate() {
-                if index > 0 && index % 64 == 0 {
-                    out.push('\n');
-                }
-                out.push(c);
-            }
-            out.push('\n');
-        }
+        push_body(&mut out, body);
         out.push_str(&end);
         out.push('\n');
     }
+
     // A key's label may have a prefix, such as "RSA". A "TRUSTED CERTIFICATE" does not count: only OpenSSL reads it.
     let is_key = label != CERTIFICATE;
     let is_wanted = |block_label: &&str| *block_label == label || (is_key && block_label.ends_with(label));
     if labels.iter().any(is_wanted) {
         return Ok(out);
     }
+
     let hint = match labels.first() {
         Some(first_label) if first_label.len() <= 32 => format!(", but \"BEGIN {first_label}\""),
         _ => String::new(),
@@ -86,6 +79,23 @@ fn normalize_blocks(bytes: &[u8], label: &str, description: &str, command: &str)
     Err(format!(
         "contains no {description}{hint}: it must have a block that begins with \"-----BEGIN {label}-----\""
     ))
+}
+
+/// Appends the body of a block, in lines of 64 characters.
+fn push_body(out: &mut String, body: &str) {
+    if body.contains(':') {
+        // A legacy encrypted key has headers such as `Proc-Type:`, whose line breaks must stay.
+        let lines = body.lines().map(str::trim).filter(|line| !line.is_empty());
+        out.extend(lines.map(|line| format!("{line}\n")));
+    } else {
+        for (index, c) in body.chars().filter(char::is_ascii_graphic).enumerate() {
+            if index > 0 && index % 64 == 0 {
+                out.push('\n');
+            }
+            out.push(c);
+        }
+        out.push('\n');
+    }
 }
 
 #[cfg(test)]

@@ -20,7 +20,7 @@ use authmesh_proto::node::{
 };
 use authmesh_proto::notice::{self, Notice};
 use authmesh_proto::revocations::Digests;
-use authmesh_proto::statement::{self, Revocation, Statement, StatementBody};
+use authmesh_proto::statement::{Revocation, Statement, StatementBody};
 use authmesh_proto::{lifetimes, wire};
 use tokio::sync::oneshot;
 use tokio::task::{Id, JoinSet};
@@ -562,7 +562,7 @@ async fn commit(node: &Node, statement: &Statement, is_log_only: bool) -> Option
 /// Writes this node's registration to Redis.
 async fn register(node: &Node, sequence: u64, view: &[Origin]) -> Option<CallResult> {
     let gossip_address = node.gossip().and_then(|gossip| gossip.address());
-    let kinds = statement::KINDS.into_iter().chain(node.announcements.lock().clone());
+    let kinds = node.announced_kinds().into_iter();
     let lifetime = node.machine().announced_lifetime();
     // `statement_kinds` lists the kinds of statements that this node supports. Two more values encode its maximum
     // token lifetime, and that it reads the packed format of introspection responses in L2.

@@ -38,7 +38,7 @@ use authmesh_proto::node::{
     AllSafetyRules, Invalidation, NodeConfig, NodeMachine, ServingState, SharedState, StatementSource,
 };
 use authmesh_proto::revocations::{GRACE, RevocationMatch, RevocationTable};
-use authmesh_proto::statement::{Revocation, RevocationKey, Statement};
+use authmesh_proto::statement::{self, Revocation, RevocationKey, Statement};
 use authmesh_proto::time::{Moment, Now, Unix};
 use parking_lot::{Mutex, MutexGuard, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use tokio::runtime::Handle;
@@ -191,6 +191,7 @@ impl Node {
         parts.ports.entropy.fill(&mut origin);
         let now = parts.ports.clock.system().exactly();
         let origin = Origin(origin);
+
         let lease = parts.log_reader.lease;
         let config = NodeConfig {
             shares_log: parts.ports.has_log,
@@ -199,6 +200,7 @@ impl Node {
             unique_name: parts.unique_names.then(|| parts.name.clone()),
             ..NodeConfig::default()
         };
+
         Arc::new(Self {
             name: parts.name,
             address: parts.address,
@@ -232,6 +234,11 @@ impl Node {
                 started_at: tokio::time::Instant::now(),
             },
         })
+    }
+
+    /// The statement kinds and features that this node announces, both by gossip and in its registration.
+    pub(crate) fn announced_kinds(&self) -> Vec<u16> {
+        [&statement::KINDS[..], &self.announcements.lock()[..]].concat()
     }
 
     /// The node's own time. Its wall clock is corrected if the cluster and all issuers overrule the machine's.

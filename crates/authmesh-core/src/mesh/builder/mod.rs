@@ -1,5 +1,6 @@
 //! [`Builder`]: collects the settings of a node, and starts it. A private field is explained at its setter.
 
+mod issuers;
 mod local_keys;
 mod own_tokens;
 mod start;

@@ -1,24 +1,25 @@
 //! Checks the builder's settings, assembles the node, and starts its background tasks.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
+use std::mem::take;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 use authmesh_proto::announced::ISSUES_AFTER_CUTOFF;
-use authmesh_proto::crypto::{KeyRing, ScopeKind, Sealer};
+use authmesh_proto::crypto::{KeyRing, Sealer};
 use authmesh_proto::gossip::{GossipConfig, MemberInfo, Speaks};
 use authmesh_proto::hot::MAX_HOT;
-use authmesh_proto::keys::KeyPolicy;
-use authmesh_proto::{statement, wire};
+use authmesh_proto::time::Moment;
+use authmesh_proto::wire;
 
 use super::Builder;
+use super::issuers::Providers;
 use crate::base::error::BuildError;
 use crate::base::keyring;
-use crate::base::telemetry::Latencies;
 use crate::cluster::cache::{Caches, keep_publishing_namespaces};
 use crate::cluster::capacity::{CacheMemory, resize_to_container};
-use crate::cluster::l1::{Pool, Store};
+use crate::cluster::l1::Pool;
 use crate::cluster::node::{
     Codec, Driver, Node, NodeParts, Ports, SnapshotState, gossip_node, keep_publishing_stats, keep_reporting,
     reencrypt_on_key_change,
@@ -35,14 +36,8 @@ use crate::revoke::revoker::Revoker;
 use crate::revoke::sign_out::{CallLimits, ProviderComparison, SignOuts, announce_providers};
 use crate::setup::host;
 use crate::setup::redis_note::RedisNote;
-use crate::verify::claims::IdFormats;
-use crate::verify::introspection::Upstream;
-use crate::verify::issuer::{Factory, Issuer, IssuerTemplate, Registry, Template};
-use crate::verify::misses::Misses;
-use crate::verify::policy::{Policy, Rules};
-use crate::verify::possession::ReplayCache;
-use crate::verify::recheck::Rechecker;
-use crate::verify::verifier::{TemporaryLimit, VERDICT_NAMESPACE, Verifier, VerifierState};
+use crate::verify::issuer::{Issuer, Registry};
+use crate::verify::verifier::{Verifier, VerifierState};
 
 /// How long `start` waits for the revocations. After that the node starts blind, and keeps loading them.
 const START_TIMEOUT: Duration = Duration::from_secs(2);
@@ -81,25 +76,76 @@ impl Builder {
         Box::pin(self.assemble())
     }
 
+    /// Waits only for the snapshot and for gossip. The dry run has neither, and polls this future just once.
     async fn assemble(mut self) -> Result<AuthMesh, BuildError> {
-        for step in std::mem::take(&mut self.start_steps) {
+        for step in take(&mut self.start_steps) {
             self = step(self)?;
         }
         let max_token_lifetime = self.check()?;
+
         let has_redis = self.adapters.is_some();
         let is_alone = !has_redis && self.gossip.is_none();
         let snapshot = self.snapshot.as_deref().map(Snapshot::new).transpose()?;
-        let note = self.redis_note.take().zip(self.ring.as_ref());
-        let note = note.map(|(settings, ring)| RedisNote::new(settings, &self.cluster, ring));
-        if let Some(note) = &note {
-            self.awaited_revocations = note.awaited_revocations(self.snapshot.as_deref());
-        }
+        let note = self.take_redis_note();
         let ring = self.take_ring(is_alone, snapshot.is_some())?;
+
         let shared_pool = self.cache_memory.map(CacheMemory::pool);
-        let pool = |bytes| shared_pool.clone().unwrap_or_else(|| Pool::new(bytes));
-        let entry_pool = pool(self.entry_bytes);
+        let entry_pool = shared_pool.clone().unwrap_or_else(|| Pool::new(self.entry_bytes));
+        let ports = self.take_ports(&entry_pool);
+        let now = self.clock.boot();
+        let (node, caches, registry) = self.build_node(ports, &ring, &entry_pool, max_token_lifetime, is_alone);
+        self.warn_of_unknown_cluster_size(has_redis);
+
+        let (state, providers) = self.build_verifier_state(&node, caches, &registry, shared_pool.clone(), now)?;
+        let verifier = self.build_verifier(&state)?;
+
+        let (snapshot_state, snapshot_writer) = match snapshot {
+            Some(snapshot) => {
+                let identities = former_identities(self.former_ring_file.as_deref(), &ring, &self.cluster);
+                let (loaded, writer) = snapshot.load(&node, identities).await?;
+                (loaded, Some(writer))
+            }
+            None => (SnapshotState::Absent, None),
+        };
+        node.decide_start(snapshot_state, self.revocation_evidence.take(), is_alone);
+        if let Some((summary, cause)) = self.awaited_revocations.take() {
+            node.await_revocations(summary, cause);
+        }
+
+        let gossip = match self.gossip.take() {
+            Some(port) => Some(open_gossip(&node, port, take(&mut self.gossip_config)).await?),
+            None => None,
+        };
+
+        // Nothing can fail from here on, so a failed start leaves no task running.
+        if let Some(writer) = snapshot_writer {
+            node.tasks.spawn(writer.run(Arc::clone(&node)));
+        } else if let Some(note) = note.filter(|_| has_redis) {
+            node.tasks.spawn(note.keep_updated(Arc::clone(&node)));
+        }
+        self.spawn_node_tasks(&verifier, gossip);
+        spawn_issuer_tasks(&state);
+        spawn_provider_tasks(&state, providers);
+        self.spawn_cache_tasks(&state, shared_pool);
+
+        let mesh = self.build_mesh(verifier, max_token_lifetime, now);
+        mesh.start_reloading(self.ring_file.as_deref(), ring);
+        for step in self.started_steps {
+            step(&mesh);
+        }
+        Ok(mesh)
+    }
+
+    fn take_redis_note(&mut self) -> Option<RedisNote> {
+        let note = RedisNote::new(self.redis_note.take()?, &self.cluster, self.ring.as_ref()?);
+        self.awaited_revocations = note.awaited_revocations(self.snapshot.as_deref());
+        Some(note)
+    }
+
+    fn take_ports(&mut self, entry_pool: &Arc<Pool>) -> Ports {
+        let has_redis = self.adapters.is_some();
         let adapters = self.adapters.take().unwrap_or_else(|| {
-            let entry_pool = Arc::clone(&entry_pool);
+            let entry_pool = Arc::clone(entry_pool);
             // Without Redis, L2 is in this process. It only has to keep the values that a full L1 rejects. Its limit
             // is a quarter of L1's current limit, so it shrinks with L1 when the container is low on memory.
             let local = memory::Cluster::single_node(Arc::clone(&self.clock), move || entry_pool.limit() / 4);
@@ -107,21 +153,32 @@ impl Builder {
             // The same adapter serves as the log, pub/sub, L2 and the member list.
             (local.clone() as _, local.clone() as _, local.clone() as _, local as _)
         });
-        let now = self.clock.boot(); // Monotonic time.
+        Ports::new(adapters, Arc::clone(&self.clock), Arc::clone(&self.entropy), has_redis)
+    }
+
+    fn build_node(
+        &mut self,
+        ports: Ports,
+        ring: &KeyRing,
+        entry_pool: &Arc<Pool>,
+        max_token_lifetime: Duration,
+        is_alone: bool,
+    ) -> (Arc<Node>, Arc<Caches>, Arc<Registry>) {
         // The codec encrypts with the key ring, and its `namer` makes the keyed hashes of IDs and cache keys.
-        let codec = Codec::new(&ring, &self.cluster, Arc::clone(&self.entropy));
-        let caches = Caches::new(&entry_pool, self.entries_to_warm, &codec.namer, &*self.entropy);
+        let codec = Codec::new(ring, &self.cluster, Arc::clone(&self.entropy));
+        let caches = Caches::new(entry_pool, self.entries_to_warm, &codec.namer, &*self.entropy);
         let caches = Arc::new(caches);
         let registry = Arc::new(Registry::default());
         let providers = announce_providers(&codec.namer, self.sign_outs.keys());
+
         let node = Node::new(NodeParts {
-            name: self.name.unwrap_or_else(|| host::node_name(None)),
+            name: self.name.take().unwrap_or_else(|| host::node_name(None)),
             unique_names: self.unique_names,
-            address: self.address,
+            address: take(&mut self.address),
             announcements: [&providers[..], &[ISSUES_AFTER_CUTOFF]].concat(),
-            ports: Ports::new(adapters, self.clock, self.entropy, has_redis),
+            ports,
             codec,
-            log_reader: self.log_reader,
+            log_reader: take(&mut self.log_reader),
             revocation_cap: self.max_revocations,
             max_skew: Duration::from_secs(authmesh_proto::clocks::MAX_SKEW_SECS),
             max_token_lifetime,
@@ -134,6 +191,10 @@ impl Builder {
                 ObserverResponder::new(&caches),
             ],
         });
+        (node, caches, registry)
+    }
+
+    fn warn_of_unknown_cluster_size(&self, has_redis: bool) {
         if self.gossip.is_some() && !has_redis && self.gossip_config.expect == 0 {
             tracing::warn!(
                 target: "authmesh::builder",
@@ -142,208 +203,83 @@ impl Builder {
                  addresses that its seeds resolve to"
             );
         }
-        let new_issuer = |url: &str, source, key_policy: KeyPolicy| match key_policy.check() {
-            Ok(()) => Ok(Issuer::new(url, source, key_policy, now, &node)),
-            Err(conflict) => Err(BuildError::new(
-                conflict.setting,
-                format!("{url}: {}", conflict.problem),
-            )),
-        };
-        let mut issuers = BTreeMap::new();
-        for (url, source, key_policy, rules) in self.issuers {
-            let issuer = Arc::new(new_issuer(&url, source, key_policy)?.with_claims(&rules.claims));
-            if let Some(keys) = self.local_keys.get(&url) {
-                issuer.set_local_keys(&node, keys);
-            }
-            registry.add(&issuer);
-            if issuers.insert(Arc::clone(&issuer.url), issuer).is_some() {
-                return Err(BuildError::new("issuers", format!("{url} is configured twice")));
-            }
-            self.policy.issuers.insert(url, rules);
-        }
-        let mut logout_issuers = BTreeMap::new();
-        for (url, (source, key_policy)) in self.logout_keys {
-            let issuer = Arc::new(new_issuer(&url, Some(source), key_policy)?.for_logout_only());
-            registry.add(&issuer);
-            logout_issuers.insert(Arc::clone(&issuer.url), issuer);
-        }
-        let templates = build_templates(self.templates, &mut self.policy, &registry)?;
-        // Every verdict has this cache tag, so invalidating the tag clears all verdicts.
-        let all_verdicts = node.codec.namer.scope(ScopeKind::Tag, VERDICT_NAMESPACE, b"");
-        node.validity.invalidations.track_clears(all_verdicts);
-        let mut upstreams = BTreeMap::new();
-        let mut providers = Vec::new();
-        for (issuer, source, rules) in self.upstreams {
-            let tokens = rules.tokens.clone();
-            let upstream = Arc::new(Upstream::new(
-                &issuer,
-                Arc::clone(&source),
-                rules,
-                &node,
-                &caches,
-                all_verdicts,
-            ));
-            providers.push((Arc::clone(&upstream), source));
-            let name = Arc::clone(&upstream.provider.issuer);
-            if issuers.contains_key(&name) || upstreams.insert(name, upstream).is_some() {
-                return Err(BuildError::new("upstream", format!("{issuer} is configured twice")));
-            }
-            self.policy.issuers.insert(issuer, tokens);
-        }
-        let mut rechecks = BTreeMap::new();
-        for (issuer, (source, mut rules)) in self.rechecks {
-            let (true, Some(token_rules)) = (issuers.contains_key(&*issuer), self.policy.issuers.get(&issuer)) else {
-                let problem = format!("{issuer} is not an issuer with keys; add it with `issuer` too");
-                return Err(BuildError::new("recheck", problem));
-            };
-            if token_rules.own.is_some() {
-                let problem = format!("{issuer} signs its own tokens, so no provider can confirm them");
-                return Err(BuildError::new("recheck", problem));
-            }
-            rules.check(&issuer)?;
-            rules.tokens = token_rules.clone();
-            let rechecker = Rechecker::new(&issuer, Arc::clone(&source), rules, &node, &caches, all_verdicts);
-            providers.push((Arc::clone(&rechecker.upstream), source));
-            rechecks.insert(issuer.into(), Arc::new(rechecker));
-        }
-        let has_several_issuers = issuers.len() + upstreams.len() > 1 || !templates.is_empty();
-        let verifier_state = Arc::new(VerifierState {
-            node: Arc::clone(&node),
-            caches,
-            verdicts: Store::new(&pool(self.verdict_bytes)),
-            issuers,
-            logout_issuers,
-            templates,
-            upstreams,
-            rechecks,
-            latencies: Latencies::default(),
-            misses: Misses::default(),
-            id_formats: IdFormats::new(has_several_issuers),
-            replays: ReplayCache::new(self.proof_memory),
-            temporary_limit: TemporaryLimit::default(),
-            all_verdicts,
-        });
-        for (issuer, rules) in &self.policy.issuers {
-            rules.warn_of_claim_rules(issuer);
-        }
-        // Checks the policy before any task runs.
-        let verifier = Verifier::new(Arc::clone(&verifier_state), self.policy)?;
-        if let Some(issuer) = self.sign_outs.keys().find(|issuer| !verifier.accepts_issuer(issuer)) {
-            let problem = format!("{issuer} is not one of the mesh's issuers; add it with `issuer` too");
-            return Err(BuildError::new("sign_out", problem));
-        }
-        let mut snapshot_state = SnapshotState::Absent;
-        let mut snapshot_writer = None;
-        if let Some(snapshot) = snapshot {
-            let identities = former_identities(self.former_ring_file.as_deref(), &ring, &self.cluster);
-            let (state, writer) = snapshot.load(&node, identities).await?;
-            (snapshot_state, snapshot_writer) = (state, Some(writer));
-        }
-        node.decide_start(snapshot_state, self.revocation_evidence, is_alone);
-        if let Some((summary, cause)) = self.awaited_revocations {
-            node.await_revocations(summary, cause);
-        }
-        let gossip = match self.gossip {
-            Some(port) => Some(open_gossip(&node, port, self.gossip_config).await?),
-            None => None,
-        };
-        if let Some(writer) = snapshot_writer {
-            node.tasks.spawn(writer.run(Arc::clone(&node)));
-        } else if let Some(note) = note.filter(|_| has_redis) {
-            node.tasks.spawn(note.keep_updated(Arc::clone(&node)));
-        }
+    }
+
+    fn spawn_node_tasks(&self, verifier: &Verifier, gossip: Option<GossipStream>) {
+        let state = &verifier.shared;
+        let node = &state.node;
+
         // Before the driver starts, so that the node's first registration has the issuer.
-        if let Some(issuer) = verifier
-            .policy
-            .implied_issuer
-            .as_deref()
-            .and_then(|name| verifier_state.issuer(name))
+        if let Some(name) = verifier.policy.implied_issuer.as_deref()
+            && let Some(issuer) = state.issuer(name)
         {
-            issuer.start_comparing_names(&node);
+            issuer.start_comparing_names(node);
         }
-        node.tasks.spawn(Driver::new(Arc::clone(&node), gossip).run());
+        node.tasks.spawn(Driver::new(Arc::clone(node), gossip).run());
+
         node.reports.set_refusal_log_rate(self.refusal_logs_per_minute);
-        node.tasks.spawn(keep_reviewing_problems(Arc::clone(&verifier_state)));
-        node.tasks.spawn(keep_reporting(Arc::clone(&node)));
-        node.tasks.spawn(reencrypt_on_key_change(Arc::clone(&node)));
-        let issuers = &verifier_state.issuers;
-        let logout_issuers = &verifier_state.logout_issuers;
-        let issuer_count = issuers.len() + logout_issuers.len();
-        for issuer in issuers.values().chain(logout_issuers.values()) {
-            issuer.register_clock(&node);
-            if !issuer.has_source() {
-                continue;
-            }
-            let delay = first_fetch_delay(issuer_count, u32::from_ne_bytes(node.random()));
-            node.tasks
-                .spawn(Issuer::keep_fresh(Arc::downgrade(issuer), Arc::clone(&node), delay));
-        }
-        node.tasks.spawn(Arc::clone(&verifier_state).keep_reading_clocks());
-        providers.retain(|(_, source)| source.needs_credentials());
-        let provider_count = providers.len();
-        for (upstream, source) in providers {
-            let delay = first_fetch_delay(provider_count, u32::from_ne_bytes(node.random()));
-            node.tasks
-                .spawn(upstream.keep_testing(Arc::clone(&node), source, delay));
-        }
-        for upstream in verifier_state.upstreams.values() {
-            node.tasks
-                .spawn(Arc::clone(upstream).keep_catching_up(Arc::clone(&node)));
-        }
-        for rechecker in verifier_state.rechecks.values() {
-            // Retries the Redis writes of the inactive records.
-            node.tasks.spawn(Arc::clone(&rechecker.inactive_records).keep_sharing());
-        }
+        node.tasks.spawn(keep_reviewing_problems(Arc::clone(state)));
+        node.tasks.spawn(keep_reporting(Arc::clone(node)));
+        node.tasks.spawn(reencrypt_on_key_change(Arc::clone(node)));
+    }
+
+    fn spawn_cache_tasks(&self, state: &Arc<VerifierState>, shared_pool: Option<Arc<Pool>>) {
+        let node = &state.node;
+
         // Frees the memory of expired entries.
-        node.tasks.spawn(keep_clean(Arc::clone(&verifier_state)));
+        node.tasks.spawn(keep_clean(Arc::clone(state)));
         if let (Some(pool), Some(CacheMemory::Auto)) = (shared_pool, self.cache_memory) {
-            node.tasks.spawn(resize_to_container(pool, Arc::clone(&node)));
+            node.tasks.spawn(resize_to_container(pool, Arc::clone(node)));
         }
-        node.tasks.spawn(keep_publishing_stats(Arc::clone(&node)));
+
+        node.tasks.spawn(keep_publishing_stats(Arc::clone(node)));
         if node.uses_redis() {
-            node.tasks.spawn(keep_publishing_namespaces(
-                Arc::clone(&node),
-                Arc::clone(&verifier_state.caches),
-            ));
+            node.tasks
+                .spawn(keep_publishing_namespaces(Arc::clone(node), Arc::clone(&state.caches)));
         }
+
         // Copies each JWKS to a store that other programs read.
-        if let Some(store) = self.key_store {
-            for issuer in issuers.values() {
-                let copy_keys = Issuer::copy_keys(Arc::downgrade(issuer), Arc::clone(&node), Arc::clone(&store));
+        if let Some(store) = &self.key_store {
+            for issuer in state.issuers.values() {
+                let copy_keys = Issuer::copy_keys(Arc::downgrade(issuer), Arc::clone(node), Arc::clone(store));
                 node.tasks.spawn(copy_keys);
             }
         }
+    }
+
+    /// Adds the observer, the metrics and the sign-outs to a running node.
+    fn build_mesh(&mut self, verifier: Verifier, max_token_lifetime: Duration, now: Moment) -> AuthMesh {
+        let state = Arc::clone(&verifier.shared);
+        let node = &state.node;
+
         // The observer compares L1 with the revocations, Redis and the other nodes.
-        let observer = Observer::new(&verifier_state);
+        let observer = Observer::new(&state);
         if let Some(interval) = self.observe_every {
             let interval = interval.max(MIN_OBSERVE_PERIOD);
             node.tasks.spawn(Arc::clone(&observer).keep_observing(interval));
         }
-        if let Some(register) = self.metrics {
-            register(&verifier_state, &observer);
+        if let Some(register) = self.metrics.take() {
+            register(&state, &observer);
         }
+
         let revoker = Arc::new(Revoker::new(verifier, max_token_lifetime, self.claim_revocations));
-        let mut without_provider = verifier_state.issuer_urls();
+        let mut without_provider = state.issuer_urls();
         without_provider.retain(|issuer| !self.sign_outs.contains_key(issuer));
-        let sign_outs = SignOuts::new(Arc::clone(&revoker), ProviderComparison::start(&node, without_provider));
+        let sign_outs = SignOuts::new(Arc::clone(&revoker), ProviderComparison::start(node, without_provider));
         // A reminder is a stored plan to repeat a revocation at a later time.
         node.tasks
-            .spawn(revoker.reminders.clone().keep_executing(Arc::clone(&node)));
-        let mesh = AuthMesh(Arc::new(Inner {
-            shared: verifier_state,
+            .spawn(revoker.reminders.clone().keep_executing(Arc::clone(node)));
+
+        AuthMesh(Arc::new(Inner {
+            shared: state,
             revoker,
-            sign_outs: sign_outs.with_providers(self.sign_outs, CallLimits::default()),
+            sign_outs: sign_outs.with_providers(take(&mut self.sign_outs), CallLimits::default()),
             observer,
-            logouts: self.logouts,
+            logouts: take(&mut self.logouts),
             started: now,
             fanout: OnDemand::default(),
-            files: self.files,
-        }));
-        mesh.start_reloading(self.ring_file.as_deref(), ring);
-        for step in self.started_steps {
-            step(&mesh);
-        }
-        Ok(mesh)
+            files: take(&mut self.files),
+        }))
     }
 
     /// Checks the settings. Returns the longest lifetime that a token may have.
@@ -358,6 +294,7 @@ impl Builder {
                 "requires an explicit node name other than \"node\": set `name`, or `cluster.node` in the server's configuration",
             ));
         }
+
         if self.issuers.is_empty() && self.upstreams.is_empty() && self.templates.is_empty() {
             return Err(BuildError::new(
                 "issuers",
@@ -371,15 +308,17 @@ impl Builder {
             return Err(BuildError::new("warm_from_peers", "must be at most 1,000"));
         }
         self.proof_memory.check()?;
+
         let is_upstream = |issuer: &str| self.upstreams.iter().any(|(url, ..)| url == issuer);
         for (issuer, rules) in &self.logouts {
             rules.check(issuer)?;
             let is_template = self.templates.iter().any(|(template, ..)| template.pattern() == issuer);
             let has_keys = self.logout_keys.contains_key(issuer) || self.issuers.iter().any(|(url, ..)| url == issuer);
             if !is_template && !has_keys {
-                let problem = match is_upstream(issuer) {
-                    true => format!("{issuer} has no JWKS to verify logout tokens with; add one with `logout_keys`"),
-                    false => format!("{issuer} is not one of the mesh's issuers; add it with `issuer` too"),
+                let problem = if is_upstream(issuer) {
+                    format!("{issuer} has no JWKS to verify logout tokens with; add one with `logout_keys`")
+                } else {
+                    format!("{issuer} is not one of the mesh's issuers; add it with `issuer` too")
                 };
                 return Err(BuildError::new("logout", problem));
             }
@@ -388,6 +327,7 @@ impl Builder {
             let problem = format!("{issuer} was not added with `upstream`; other issuers use their own JWKS");
             return Err(BuildError::new("logout_keys", problem));
         }
+
         let issuer_rules = self.issuers.iter().map(|(.., rules)| rules);
         let longest = issuer_rules
             .chain(self.templates.iter().map(|(.., rules)| rules))
@@ -458,24 +398,42 @@ fn first_fetch_delay(issuer_count: usize, random: u32) -> Duration {
     window.mul_f64(f64::from(random) / f64::from(u32::MAX))
 }
 
-fn build_templates(
-    configs: Vec<(IssuerTemplate, Factory, KeyPolicy, Rules)>,
-    policy: &mut Policy,
-    registry: &Arc<Registry>,
-) -> Result<Vec<Arc<Template>>, BuildError> {
-    let mut templates: Vec<Arc<Template>> = Vec::new();
-    for (template, factory, key_policy, rules) in configs {
-        let template = Template::new(&template, factory, key_policy, &rules.claims, registry)?;
-        if let Some(other) = templates.iter().find(|other| other.overlaps(&template)) {
-            let first = other.name();
-            let second = template.name();
-            let problem = format!("an issuer could match both {first} and {second}: make the patterns distinct");
-            return Err(BuildError::new("issuer_template", problem));
+/// Keeps each issuer's JWKS and clock up to date.
+fn spawn_issuer_tasks(state: &Arc<VerifierState>) {
+    let node = &state.node;
+    let issuers = &state.issuers;
+    let logout_issuers = &state.logout_issuers;
+    let issuer_count = issuers.len() + logout_issuers.len();
+    for issuer in issuers.values().chain(logout_issuers.values()) {
+        issuer.register_clock(node);
+        if !issuer.has_source() {
+            continue;
         }
-        policy.issuers.insert(template.name().to_owned(), rules);
-        templates.push(template);
+        let delay = first_fetch_delay(issuer_count, u32::from_ne_bytes(node.random()));
+        node.tasks
+            .spawn(Issuer::keep_fresh(Arc::downgrade(issuer), Arc::clone(node), delay));
     }
-    Ok(templates)
+
+    node.tasks.spawn(Arc::clone(state).keep_reading_clocks());
+}
+
+fn spawn_provider_tasks(state: &VerifierState, mut providers: Providers) {
+    let node = &state.node;
+    providers.retain(|(_, source)| source.needs_credentials());
+    let provider_count = providers.len();
+    for (upstream, source) in providers {
+        let delay = first_fetch_delay(provider_count, u32::from_ne_bytes(node.random()));
+        node.tasks.spawn(upstream.keep_testing(Arc::clone(node), source, delay));
+    }
+
+    for upstream in state.upstreams.values() {
+        node.tasks
+            .spawn(Arc::clone(upstream).keep_catching_up(Arc::clone(node)));
+    }
+    for rechecker in state.rechecks.values() {
+        // Retries the Redis writes of the inactive records.
+        node.tasks.spawn(Arc::clone(&rechecker.inactive_records).keep_sharing());
+    }
 }
 
 async fn open_gossip(
@@ -488,6 +446,7 @@ async fn open_gossip(
             format!("could not be started: {error}. Check that its address is free and belongs to this machine");
         BuildError::new("gossip", problem)
     })?;
+
     let me = MemberInfo {
         // The random ID that the node gets at each start.
         origin: node.origin,
@@ -499,10 +458,11 @@ async fn open_gossip(
         // The wire versions and message kinds that this node understands.
         speaks: Speaks {
             versions: wire::VERSIONS.to_vec(),
-            kinds: [&statement::KINDS[..], &node.announcements.lock()[..]].concat(),
+            kinds: node.announced_kinds(),
         },
         ..config
     };
+
     let mut machine = node.machine();
     machine.join(config, me);
     if let Some(seeds) = port.seeds() {

@@ -277,17 +277,20 @@ impl AuthMesh {
         let issuers: Vec<_> = self.0.shared.all_issuers().map(|issuer| issuer.status(now)).collect();
         let upstreams: Vec<_> = self.0.shared.upstreams.values().map(|up| up.status()).collect();
         let rechecks: Vec<_> = self.0.shared.rechecks.values().map(|one| one.status(now)).collect();
+
         let find = |kind: &ProblemKind| problems.iter().find(|problem| problem.kind == kind.name);
         let redis_error = find(kinds::REDIS_UNAVAILABLE).map(|problem| problem.cause.clone());
         let trouble = self.node().loading_error(redis_error).or_else(|| {
             let problem = find(kinds::COMMITS_FAILING).or(find(kinds::CLOCK_WRONG))?;
             Some(format!("{}: {}", problem.summary, problem.cause))
         });
+
         // Only the node's own checks, because a follower's hit may be a token that it then rejects as revoked.
         let counts = Counts {
             follower_hits: 0,
             ..self.node().counters.read()
         };
+
         Health {
             status: match problems.iter().map(|problem| problem.severity).max() {
                 None | Some(Severity::Warning) => Status::Ok,

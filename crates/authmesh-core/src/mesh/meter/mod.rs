@@ -68,6 +68,7 @@ fn register(meter: &Meter, shared: &Arc<VerifierState>, observer: &Arc<Observer>
     register_counters(meter, node);
     register_namespaces(meter, node);
     register_rollouts(meter, node);
+
     type ReadGauge = Box<dyn Fn(&Node) -> u64 + Send + Sync>;
     let consistency_checker = Arc::downgrade(observer);
     let gauges: [(&'static str, ReadGauge); 5] = [
@@ -96,8 +97,10 @@ fn register(meter: &Meter, shared: &Arc<VerifierState>, observer: &Arc<Observer>
     for (name, read) in gauges {
         observe_node(meter.u64_observable_gauge(name), node, move |node| Some(read(node))).build();
     }
+
     let clock = meter.i64_observable_gauge("authmesh.clock.offset");
     observe_node(clock, node, Node::clock_ahead).build();
+
     // One weak reference for each of the three closures below.
     let [for_count, for_size, for_limit] = [(); 3].map(|()| Arc::downgrade(shared));
     let up_down_counters: [(&'static str, ReadGauge); 4] = [

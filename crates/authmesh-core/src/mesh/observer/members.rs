@@ -251,6 +251,7 @@ impl MemberMismatch {
                 seconds_different(node, entry, member_value),
             ),
         };
+
         LastingDifference {
             kind,
             explained: InconsistencyDetail {

@@ -90,6 +90,7 @@ impl Observer {
         let stopwatch = Instant::now();
         let coherent = node.coherence_at(started_at.boot).is_coherent();
         let sample = sample::take(shared, observation.sample).await;
+
         let mut checked = ComparisonCounts::default();
         let mut failure_count = 0;
         let mut mismatches = Mismatches {
@@ -103,6 +104,8 @@ impl Observer {
             let members = observation.peers;
             mismatches.at_members = members::compare(shared, entries, members, &mut checked, &mut failure_count).await;
         }
+
+        // A mismatch may be a change that is still on its way, so only those that last are reported.
         let initial_count = mismatches.len();
         let compared_at = Instant::now();
         let mut findings = Vec::new();
@@ -111,6 +114,7 @@ impl Observer {
             mismatches.confirm_mismatches(shared).await;
             mismatches.collect_lasting(node, compared_at.elapsed(), observation.settle, &mut findings);
         }
+
         self.log(&findings);
         let groups = by_kind(&findings);
         let oldest_seconds = groups.iter().map(|group| group.oldest_seconds).max();
@@ -118,6 +122,7 @@ impl Observer {
         let in_flight = (initial_count - findings.len()) as u64;
         node.counters.observations.add();
         (0..in_flight).for_each(|_| node.counters.observed_in_flight.add());
+
         ConsistencyReport {
             node: node.name.clone(),
             at: started_at.wall,

@@ -33,12 +33,14 @@ impl KeyRevocations {
             let is_first = self.jwks_changes.replace(0).is_none();
             return is_first.then(|| json!({ "withdrawn": [] }));
         }
+
         let shared = &verifier.shared;
         let jwks_versions = shared.all_issuers().map(|issuer| issuer.jwks_version());
         let changes = jwks_versions.fold(0, u64::wrapping_add);
         if self.jwks_changes.replace(changes) == Some(changes) {
             return None;
         }
+
         let mut rows = Vec::new();
         let mut published = BTreeSet::<ScopeId>::new();
         let mut has_every_jwks = true;
@@ -63,6 +65,7 @@ impl KeyRevocations {
                 rows.extend(revocations.map(|revocation| row(revocation, by_kid)));
             }
         }
+
         // Once no JWKS has a revoked key, followers reject its tokens whatever their `iat`. While a JWKS is missing, no
         // key counts as withdrawn.
         let is_withdrawn = |scope: &ScopeId| has_every_jwks && !published.contains(scope);

@@ -106,10 +106,12 @@ impl<'a> FollowerCall<'a> {
         if answer.level != Level::L1 {
             self.verifier.shared.misses.record_follower_miss(verdict);
         }
+
         let mut scopes: Vec<ScopeId> = verdict.revocable_by.iter().map(|(_, scope)| scope).collect();
         if !claim_pointers.is_empty() {
             scopes.extend(verdict.revocable().claim_scopes(&node.codec.namer, claim_pointers));
         }
+
         let now = node.issuer_now(verdict.issuer()).wall;
         // The current second may be almost over.
         let time_until = |end: Unix| Duration::from_secs(end.saturating_sub(now).saturating_sub(1));
@@ -119,6 +121,7 @@ impl<'a> FollowerCall<'a> {
             Some(_) => self.controls.max_age.unwrap_or(Duration::MAX).min(expires_in),
             None => Duration::ZERO,
         };
+
         let until_refresh = self.verifier.time_until_refresh(self.token, answer);
         let ttl = until_refresh.min(MAX_TTL);
         let tag_ttl = match self.verifier.signature_lifetime(answer) {
@@ -127,6 +130,7 @@ impl<'a> FollowerCall<'a> {
             Some(lifetime) => lifetime.max(ttl),
             None => ttl,
         };
+
         // Numbers stay exact in JavaScript.
         let millis = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX).min(1 << 53);
         CacheTerms {

@@ -141,9 +141,11 @@ impl Revoker {
         let shared = &self.shared;
         let verifier = self.verifier.load_full();
         let policy = verifier.policy();
+
         verifier.check_size(token)?;
         let jws = CompactJws::parse(token).map_err(VerifyError::from)?;
         let payload = claims::parse(&jws)?;
+
         // Keys are only ever fetched from the issuer in `iss`.
         let url = claims::issuer(&payload)?;
         let find_rules = |url: &str| -> Option<(&LogoutRules, &Rules, KnownIssuer<'_>)> {
@@ -152,11 +154,13 @@ impl Revoker {
             Some((rules_by_issuer.get(name)?, policy.issuers.get(name)?, known_issuer))
         };
         let (logout_rules, rules, known_issuer) = find_rules(url).ok_or(VerifyError::WrongIssuer)?;
+
         let algorithm = jws.header().algorithm();
         let algorithms = logout_rules.accepted_algorithms(rules.algorithms);
         if !algorithms.contains(algorithm) {
             return Err(VerifyError::from(JwsError::AlgorithmNotAllowed(algorithm)).into());
         }
+
         let typ = jws.header().typ();
         let node = self.node();
         let check = |now| {
@@ -169,6 +173,7 @@ impl Revoker {
         let issuer = shared.get_or_learn_issuer(&known_issuer, url, || {
             check(time_for_new_issuer(node, &payload)).map(drop)
         })?;
+
         let keys = shared.keys_for(&issuer, &jws).await?;
         let mut key = check_signature(&keys, &jws, algorithms).inspect_err(|_| issuer.signature_failed(shared.now()));
         if key.is_err() && issuer.await_replaced_key(shared.now()).await {
@@ -178,6 +183,7 @@ impl Revoker {
         // As for access tokens, the key must be usable with this algorithm.
         key.identity(algorithm)
             .ok_or(VerifyError::from(JwsError::KeyMismatch))?;
+
         let logout = check(issuer.time_for_signed(node).wall)?;
         issuer.record_valid_token(node);
         Ok((issuer, logout))

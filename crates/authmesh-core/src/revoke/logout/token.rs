@@ -41,6 +41,7 @@ pub(super) fn check(
     if !has_logout_type && (logout_rules.require_type || !has_generic_type) {
         return Err(VerifyError::WrongType.into());
     }
+
     let event = claims.get("events").and_then(|events| events.get(LOGOUT_EVENT));
     if !event.is_some_and(Value::is_object) {
         return Err(LogoutError::NoLogoutEvent);
@@ -48,16 +49,19 @@ pub(super) fn check(
     if claims.contains_key("nonce") {
         return Err(LogoutError::HasNonce);
     }
+
     let audiences = claims::strings(claims, "aud")?.ok_or_else(|| VerifyError::MissingClaim("aud".into()))?;
     if !claims::has_accepted_audience(&audiences, &logout_rules.client_ids) {
         return Err(VerifyError::WrongAudience.into());
     }
     let issued_at = check_times(logout_rules, access_rules, now, claims)?;
+
     let missing = |name: &str| VerifyError::MissingClaim(name.to_owned());
     // The specification requires `jti`. The node does not remember it, because replaying a logout changes nothing.
     if claims::text(claims, "jti")?.ok_or_else(|| missing("jti"))?.is_empty() {
         return Err(VerifyError::InvalidClaim("jti").into());
     }
+
     let session = read_id(claims, "sid")?;
     let subject = read_id(claims, "sub")?;
     let has_subject = subject.is_some();
@@ -68,6 +72,7 @@ pub(super) fn check(
         (None, Some(subject)) => (ScopeKind::Subject, subject),
         (None, None) => return Err(LogoutError::NobodyNamed),
     };
+
     Ok(Logout {
         kind,
         value,

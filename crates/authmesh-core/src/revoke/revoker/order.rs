@@ -176,6 +176,7 @@ impl RevocationRequest {
     ) -> Result<(DraftReceipt, Revocation), RevokeError> {
         let by = self.by.clone().unwrap_or_default();
         let why = self.why.clone().unwrap_or_default();
+
         let session = self.except_session.as_deref();
         let token = self.except_token.as_ref();
         let except = exception_scope(revoker, &scope, session, token).await?;
@@ -190,6 +191,7 @@ impl RevocationRequest {
                 ));
             }
         };
+
         // Only a revocation by a custom claim or by two IDs needs these extra fields, and both must be enabled.
         let extension = (scope.only.is_some() || !scope.claims.is_empty()).then(|| {
             Arc::new(Extension {
@@ -200,12 +202,14 @@ impl RevocationRequest {
         if extension.is_some() && !revoker.allows_claim_revocations {
             return Err(RevokeError::ClaimRevocationsOff);
         }
+
         let node = revoker.node();
         let mut known = revoker.known_times(&scope.issuer).ok_or(RevokeError::UnknownIssuer)?;
         let now = Now {
             wall: known.now,
             boot: node.monotonic_now(),
         };
+
         // A token that another process has accepted counts only as far as this node would accept it.
         let leeway = revoker
             .verifier
@@ -216,6 +220,7 @@ impl RevocationRequest {
         known.caller = self.known_issued_at;
         known.accepted = known.accepted.max(known.caller.min(Some(max_issued_at)));
         let cutoff = known.cutoff();
+
         // Tokens issued in or before this second are revoked.
         let not_before = self.not_before.unwrap_or(cutoff.time);
         if not_before > now.wall.saturating_add(MAX_TIME_AHEAD.as_secs()) {
@@ -223,12 +228,14 @@ impl RevocationRequest {
                 max_skew: MAX_TIME_AHEAD,
             });
         }
+
         let is_replaceable = self.not_before.is_none() && condition == Condition::None;
         let expires = node.revocation_expires(now, not_before);
         // A repeated revocation takes no more room.
         if scope.is_unverified && node.revocations().of_scope(scope.id).next().is_none() {
             revoker.unverified.add(expires);
         }
+
         let mut revocation = Revocation {
             key: RevocationKey {
                 scope: scope.id,
@@ -240,6 +247,7 @@ impl RevocationRequest {
             note: Note { at: now.wall, by, why },
             extension,
         };
+
         // `add_token` counts the revoked tokens of each subject. If there are too many, it returns a cutoff, and a
         // revocation of the subject replaces this one, unless the order has its own cutoff time or a condition.
         let subject_revocation = scope
@@ -254,6 +262,7 @@ impl RevocationRequest {
             revocation.kind = ScopeKind::Subject;
             revocation.not_before = not_before;
         }
+
         let mut receipt = DraftReceipt::new(scope.issuer, scope.audit_id, &revocation, subject_revocation.is_some());
         receipt.cutoff = (self.not_before.is_none() && scope.kind.compares_time()).then_some(cutoff);
         receipt.client_address.clone_from(&self.client_address);

@@ -260,6 +260,7 @@ impl Token {
         let verification = verifier.answer_without_proof(&self.value);
         let table_cap = revoker.node().revocations().cap();
         let has_room = |table_cap| revoker.unverified.has_room(revoker.node().now().wall, table_cap);
+
         verifier.check_size(&self.value)?;
         let query = verifier.provider_query(&self.value)?;
         let mut answer = match &query {
@@ -275,6 +276,7 @@ impl Token {
             }
             _ => verification.await,
         };
+
         if matches!(answer, Err(VerifyError::BadSignature | VerifyError::Unsupported(_)))
             && let Some(issuer) = verifier.unverified_issuer(&self.value)
             && let Some(issuer) = verifier.shared.issuer(&issuer)
@@ -282,6 +284,7 @@ impl Token {
         {
             answer = verifier.answer_without_proof(&self.value).await;
         }
+
         let verdict = match verifier.or_as_refresh_token(&self.value, answer).await {
             Ok(answer) => Some(answer.verdict),
             Err(VerifyError::Revoked(_) | VerifyError::Blind { .. }) => None,
@@ -289,6 +292,7 @@ impl Token {
             Err(VerifyError::Inactive) if query.is_none() => None,
             Err(error) => return Err(error.into()),
         };
+
         let (issuer, token_hash, subject, issued_at) = match query {
             Some(query) => (
                 query.upstream.issuer().to_owned(),
@@ -313,6 +317,7 @@ impl Token {
                 )
             }
         };
+
         let token_subject = revoker.collapsible_subject(&issuer, subject.as_deref(), issued_at);
         Ok(TokenIdentity {
             issuer,

@@ -46,6 +46,7 @@ impl SignOuts {
         // The user of an API key is its owner, whose sessions end. The keys stay valid.
         let issuer = issuer.trim_end_matches(API_KEYS_SUFFIX);
         let rules = verifier.rules_by_issuer(issuer).ok_or(RevokeError::UnknownIssuer)?;
+
         let caller = CallerIds::read(rules, claims);
         let (ids, no_id): (Vec<_>, _) = match options.scope {
             CallerScope::User => (caller.user.into_iter().map(ProviderId::Subject).collect(), NO_USER),
@@ -54,9 +55,11 @@ impl SignOuts {
                 NO_SESSION,
             ),
         };
+
         // The provider knows the user by the first ID.
         let owner = SessionOwner::of_all(issuer, ids.first().ok_or(RevokeError::BadValue(no_id))?.clone());
         let mut sessions = (!options.tokens_only && !self.is_records_issuer(issuer)).then_some(owner);
+
         let mut requests = Vec::new();
         for id in ids {
             let (mut order, subjects, selector): (RevocationRequest, _, _) = match id {

@@ -234,6 +234,7 @@ impl SignOutReceipt {
             confirmed_by,
             missing,
         } = receipt;
+
         let mut effects = vec![match issued_up_to {
             Some(cutoff) => Effect::new("covers", Info, "tokens issued up to").with_time(*cutoff),
             None => Effect::new("covers", Info, "all matching tokens, whenever they were issued"),
@@ -244,16 +245,19 @@ impl SignOutReceipt {
         effects.extend(clock_behind_seconds.map(describe_slow_clock));
         effects.extend(clock_ahead_seconds.map(describe_fast_clock));
         effects.extend(describe_id_check(id_check));
+
         let widened = "to the whole subject, because more than 64 of its tokens were revoked individually";
         effects.extend(is_widened.then(|| Effect::new("widened", Info, widened)));
         effects.push(Effect::new("kept", Info, "until").with_time(*expires));
         effects.push(describe_commit(*state, *single_copy, *forgotten_at_restart));
         effects.extend(describe_nodes("acked by", Info, confirmed_by));
         effects.extend(describe_nodes(Effect::MISSING_NODES, Warning, missing));
+
         effects.extend(describe_records(records));
         effects.extend(provider.as_ref().map(describe_provider));
         effects.extend(describe_other_issuers(other_issuers));
         effects.extend(tokens_without_user.then(describe_tokens_without_user));
+
         let lockout = "new tokens without `iat` are rejected too, so a user with such tokens is locked out until";
         effects.extend(tokens_without_iat.then(|| Effect::new("lockout", Warning, lockout).with_time(*expires)));
         let blocked = "the clocks disagree, so the user may be unable to sign in again until";

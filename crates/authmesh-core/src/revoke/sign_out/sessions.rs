@@ -219,6 +219,7 @@ impl SignOuts {
                 terminations.push(None);
                 continue;
             };
+
             // The first entry is finished even if one of its issuers uses up the time. The list could not advance
             // otherwise.
             let is_first = request.entry_index == requests[0].entry_index;
@@ -233,6 +234,7 @@ impl SignOuts {
                 }
                 break;
             };
+
             let ProviderOutcome { state, reason, .. } = &termination.outcome;
             if matches!(
                 state,
@@ -242,14 +244,15 @@ impl SignOuts {
             }
             terminations.push(Some(termination));
         }
-        let orders = requests
+
+        let orders: Vec<_> = requests
             .iter()
             .zip(&terminations)
             .map(|(request, termination)| match termination {
                 Some(termination) => termination.second_order(&request.order),
                 None => request.order.clone(),
-            });
-        let orders: Vec<_> = orders.collect();
+            })
+            .collect();
         let receipts = match self.revoke(orders, Wait::default()).await {
             Ok(receipts) => receipts,
             // Reports no progress, so the client repeats the request, which is safe.
@@ -258,6 +261,7 @@ impl SignOuts {
                 return progress;
             }
         };
+
         terminations.truncate(round_to_whole_entries(requests, terminations.len()));
         let mut processed = terminations.into_iter().zip(receipts);
         for entry in requests[..processed.len()].chunk_by(|a, b| a.entry_index == b.entry_index) {
@@ -274,10 +278,12 @@ impl SignOuts {
                 }
                 progress.receipts.push(result);
             }
+
             progress.done += 1;
             progress.unknown += usize::from(is_unknown_at_any_issuer && !is_known_at_any_issuer && !has_failed);
             progress.failed += usize::from(has_failed);
         }
+
         progress.receipts = self.complete_listed(requests, progress.receipts);
         progress
     }

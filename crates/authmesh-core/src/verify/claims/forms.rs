@@ -297,11 +297,13 @@ impl IdFormats {
         let standard_ids = values
             .chain(other_ids)
             .filter_map(|(kind, value)| Some((standard_claim(kind)?, value)));
+
         if let Some(subjects) = &self.subjects {
             for (_, subject) in standard_ids.clone().filter(|(claim, _)| *claim == "sub") {
                 subjects.record(issuer, subject, token.issued_at.unwrap_or(0));
             }
         }
+
         let mut issuers = self.by_issuer.lock();
         if !issuers.contains_key(issuer) && issuers.len() < MAX_ISSUERS {
             issuers.insert(issuer.into(), IssuerFormats::default());
@@ -313,6 +315,7 @@ impl IdFormats {
         else {
             return;
         };
+
         if super::user(names, payload, token.subject.as_deref()).is_none() {
             if *without_user_until == 0 {
                 let claim = names.pointer("subject").unwrap_or("sub");
@@ -325,6 +328,7 @@ impl IdFormats {
             }
             *without_user_until = token.valid_until.max(*without_user_until);
         }
+
         let mut add = |claim: &str, value: &str| match claims.get_mut(claim) {
             Some(seen) => seen.add(value),
             None => claims.entry(claim.into()).or_default().add(value),
@@ -369,6 +373,7 @@ impl IdFormats {
         let Some(IssuerFormats { claims, .. }) = issuers.get(issuer) else {
             return Some(RevocationWarning::NotKnownYet);
         };
+
         let claim_name = claim.trim_start_matches('/');
         let Some(seen) = claims.get(claim) else {
             // Only standard and configured claims are tracked, so nothing is known about other JSON pointers.
@@ -378,6 +383,7 @@ impl IdFormats {
         if seen.has_too_many {
             return None;
         }
+
         let mut case_mismatch = None;
         for format in seen.formats.iter().filter(|format| format.matches_value(value)) {
             // `?` returns without a warning if the letter case matches too.
@@ -391,6 +397,7 @@ impl IdFormats {
                 case.as_str()
             )));
         }
+
         let value_format = IdFormat::classify(value);
         let descriptions: Vec<String> = seen.formats.iter().map(IdFormat::to_string).collect();
         Some(RevocationWarning::Unlike(format!(

@@ -176,12 +176,14 @@ impl Upstream {
             "authmesh.upstream", authmesh.issuer = self.issuer(), authmesh.result = Empty, error.type = Empty
         );
         let timer = node.start_timer();
+
         let call = tokio::time::timeout(timeout, self.source.ask(token));
         let response = call.instrument(span.clone()).await;
         let response = response.unwrap_or_else(|_| {
             let what = format!("no response within {timeout:?}");
             Err(UpstreamError::new(UpstreamFault::Timeout, what))
         });
+
         let response = response.and_then(|state| match state {
             TokenState::Active(token) => validate_claims(&token).map(|claims| {
                 // The packed L2 encoding may be used only if all nodes announce that they can read it.
@@ -191,6 +193,7 @@ impl Upstream {
             TokenState::Inactive => Ok(None),
         });
         let response = response.map_err(upstream::describe_token_error);
+
         let result = match &response {
             Ok(Some(_)) => "active",
             Ok(None) => "inactive",
@@ -207,6 +210,7 @@ impl Upstream {
             ("error.type", fault),
         ];
         node.record_timing(Timing::UpstreamCall, timer, &attributes);
+
         match response {
             Ok(response) => {
                 permit.succeeded();

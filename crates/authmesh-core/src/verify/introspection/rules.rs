@@ -103,9 +103,11 @@ impl UpstreamRules {
         let hour = Duration::from_secs(3600);
         let day = Duration::from_secs(86_400);
         let max_stale = if self.allows_long_stale { day } else { hour };
+
         if issuer.is_empty() {
             return Err(BuildError::new("upstream", "has no name: use the name of its issuer"));
         }
+
         if self.lifetime.is_zero() {
             return reject(
                 "lifetime",
@@ -130,6 +132,7 @@ impl UpstreamRules {
         if self.stale_for > max_stale {
             return reject("stale_for", "must be at most 1 h, or 24 h with danger_stale_for");
         }
+
         if self.hard_timeout.is_zero() || self.hard_timeout > Duration::from_secs(60) {
             return reject("hard_timeout", "must be more than zero and at most 1 min");
         }
@@ -142,6 +145,7 @@ impl UpstreamRules {
         if self.queue > 65_536 {
             return reject("queue", "must be at most 65,536");
         }
+
         if self.failures == 0 {
             return reject("failures", "is 0: the provider would never be called");
         }

@@ -313,6 +313,7 @@ impl Issuer {
                 proves_absence: true,
             });
         }
+
         let mut completed = self.completed.subscribe();
         let (need, timeout) = {
             let mut machine = self.machine.lock();
@@ -321,6 +322,7 @@ impl Issuer {
                 machine.policy().deadline + LOCK_GRACE,
             )
         };
+
         let (number, begins_after_call) = match need {
             CallerAction::Absent => return Err(VerifyError::UnknownKey),
             CallerAction::RetryLater { retry_after } => return Err(self.unavailable_error(node, retry_after)),
@@ -335,6 +337,7 @@ impl Issuer {
                 (refresh, proves || (last_seen > 0 && refresh > last_seen))
             }
         };
+
         let result = tokio::time::timeout(timeout, completed.wait_for(|completed| completed.number >= number)).await;
         let Ok(Ok(completed)) = result.map(|completed| completed.map(|completed| *completed)) else {
             return Err(self.unavailable_error(node, Duration::ZERO));
@@ -610,6 +613,7 @@ impl Issuer {
                 );
             }
         }
+
         let generation = parsed.shared.generation;
         tracing::info!(
             target: "authmesh::issuer",
@@ -618,6 +622,7 @@ impl Issuer {
             keys = parsed.jwks.len(),
             "the issuer has a new JWKS"
         );
+
         let Some(current) = current else { return };
         let name = |key: &VerificationKey| key.kid().map_or_else(|| "(none)".to_owned(), ToString::to_string);
         for key in parsed.jwks.difference(&current.jwks) {

@@ -21,6 +21,7 @@ impl IssuerTemplate {
             let problem = format!("{}: {problem}", self.pattern);
             Err(BuildError::new("issuer_template", problem))
         };
+
         let [_default, max_learned_issuers] = limits::LEARNED_ISSUERS;
         if !(MIN_LEARNED_ISSUERS..=max_learned_issuers).contains(&self.max_issuers) {
             return reject("must allow 8 to 4,096 learned issuers");
@@ -28,6 +29,7 @@ impl IssuerTemplate {
         if self.burst == 0 || self.period.is_zero() {
             return reject("has a rate limit of zero, so it could not learn any issuer");
         }
+
         let (scheme, rest) = match self.pattern.split_once("://") {
             Some((scheme @ ("https" | "http"), rest)) => (scheme, rest),
             _ => return reject("must begin with https://"),
@@ -36,19 +38,20 @@ impl IssuerTemplate {
         if port.is_some_and(|port| port.is_empty() || !port.bytes().all(|byte| byte.is_ascii_digit())) {
             return reject("has a port that is not a number");
         }
+
         let is_local = ["localhost", "127.0.0.1"].contains(&host);
         let parse = |text: &str, separator: char, kind: PartKind| -> Vec<Option<Part>> {
             text.split(separator).map(|part| self.parse_part(part, kind)).collect()
         };
         let host = parse(host, '.', PartKind::Label);
         let path = path.map(|path| parse(path, '/', PartKind::Segment));
-        let parts = || host.iter().chain(path.iter().flatten());
-        if parts().any(Option::is_none) {
+        if host.iter().chain(path.iter().flatten()).any(Option::is_none) {
             return reject(
                 "has an invalid part. A parameter, such as {name}, replaces one whole label of the host or segment of the \
                  path. Empty parts, escapes and queries are not allowed",
             );
         }
+
         let host: Vec<Part> = host.into_iter().flatten().collect();
         let path: Option<Vec<Part>> = path.map(|path| path.into_iter().flatten().collect());
         let mut domain = host.iter().rev().take(2);
@@ -57,12 +60,14 @@ impl IssuerTemplate {
                 "must not have a parameter in the last two labels of its host: the owner of any domain would be accepted",
             );
         }
+
         let pattern = Pattern {
             scheme: scheme.to_owned(),
             host,
             port: port.map(str::to_owned),
             path,
         };
+
         let names: Vec<_> = pattern.parts().filter_map(Part::parameter_name).collect();
         if names.is_empty() {
             return reject("has no parameter: add it as an issuer instead");
@@ -70,6 +75,7 @@ impl IssuerTemplate {
         if names.iter().collect::<BTreeSet<_>>().len() < names.len() {
             return reject("has a parameter twice");
         }
+
         for (name, values) in &self.allowed {
             if !names.contains(&name.as_str()) {
                 return reject(&format!("has no parameter {name}"));

@@ -276,6 +276,7 @@ impl Template {
                 });
             }
         }
+
         // The factory is the application's code, which must not run under the lock.
         let source = (self.factory)(issuer).map_err(|error| {
             let retry_after = self.remember_failure(&mut self.state.lock(), now, issuer, &error);
@@ -285,6 +286,7 @@ impl Template {
                 retry_after,
             }
         })?;
+
         let mut state = self.state.lock();
         if let Some(issuer) = state.issuers.get(issuer).map(|entry| Arc::clone(&entry.issuer)) {
             // Another caller has learned the issuer meanwhile, and was charged for it.
@@ -295,6 +297,7 @@ impl Template {
             // At least one issuer is on trial, because `promote` reserves slots for them.
             state.evict(node, Issuer::on_trial);
         }
+
         let learned = LearnedState {
             template: Arc::downgrade(self),
             template_name: Arc::clone(&self.name),
@@ -305,6 +308,7 @@ impl Template {
         let mut issuer = Issuer::new(issuer, Some(source), self.key_policy, now, node).with_claims(&self.claims);
         issuer.learned = Some(learned);
         let issuer = Arc::new(issuer);
+
         let cancel = node.tasks.shutdown.child_token();
         let entry = LearnedIssuer {
             issuer: Arc::clone(&issuer),
@@ -313,6 +317,7 @@ impl Template {
         state.issuers.insert(Arc::clone(&issuer.url), entry);
         state.registry.add(&issuer);
         drop(state);
+
         node.counters.issuers_learned.add();
         let template = Arc::downgrade(self);
         let learned = Arc::downgrade(&issuer);

@@ -216,24 +216,29 @@ impl Misses {
             current,
             previous,
         } = periods.get_or_insert_with(|| Periods::new(now));
+
         let mut tokens = current.tokens.clone();
         tokens.merge(&previous.tokens);
         let tokens = tokens.estimate();
         let suggested_bytes = advice::suggest_l1_bytes(tokens, usage);
+
         let reported_hits = current.reported_hits.saturating_add(previous.reported_hits);
         let reported_misses = current.reported_misses.saturating_add(previous.reported_misses);
         let follower_reuse = (reported_misses > 0).then(|| reported_hits as f64 / reported_misses as f64);
+
         let clients = merge_periods(&current.clients, &previous.clients);
         let issuers = merge_periods(&current.issuers, &previous.issuers);
         let mut agents = BTreeMap::<&str, u64>::new();
         for (name, misses, ()) in current.agents.rows().chain(previous.agents.rows()) {
             *agents.entry(name).or_default() += misses;
         }
-        let clients = clients.into_iter();
-        let client_causes = clients.map(|((client, issuer), (misses, tally))| MissCause {
-            issuer: Some(issuer.to_string()),
-            ..describe_cause(client, misses, &tally, follower_reuse, suggested_bytes)
-        });
+        let client_causes = clients
+            .into_iter()
+            .map(|((client, issuer), (misses, tally))| MissCause {
+                issuer: Some(issuer.to_string()),
+                ..describe_cause(client, misses, &tally, follower_reuse, suggested_bytes)
+            });
+
         let previous_span = if previous.misses > 0 { PERIOD } else { Duration::ZERO };
         MissReport {
             covers_seconds: (now.since(*started_at) + previous_span).as_secs(),

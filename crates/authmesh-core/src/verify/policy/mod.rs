@@ -424,6 +424,17 @@ fn check(policy: &Policy) -> Result<(), BuildError> {
     if !(256..=1 << 20).contains(&policy.max_token_bytes) {
         return Err(BuildError::new("max_token_bytes", "must be 256 bytes to 1 MiB"));
     }
+
+    check_unambiguous(policy)?;
+
+    for (issuer, rules) in &policy.issuers {
+        check_rules(issuer, rules)?;
+    }
+    Ok(())
+}
+
+/// Checks that a token which does not name its issuer can belong to only one.
+fn check_unambiguous(policy: &Policy) -> Result<(), BuildError> {
     let opaque: Vec<_> = policy.issuers.iter().filter(|(_, rules)| rules.opaque).collect();
     if let [(first, _), (second, _), ..] = opaque.as_slice() {
         let problem = format!(
@@ -431,13 +442,16 @@ fn check(policy: &Policy) -> Result<(), BuildError> {
         );
         return Err(BuildError::new("opaque", problem));
     }
+
     let mut without_iss = policy.issuers.iter().filter(|(_, rules)| rules.omits_issuer());
     if let (Some((first, _)), Some((second, _))) = (without_iss.next(), without_iss.next()) {
         let problem = format!("a token without iss could belong to {first} or {second}: let one of them add iss");
         return Err(BuildError::new("omits_issuer", problem));
     }
-    let issuers = policy.issuers.iter();
-    let mut prefixes: Vec<_> = issuers
+
+    let mut prefixes: Vec<_> = policy
+        .issuers
+        .iter()
         .filter_map(|(issuer, rules)| Some((rules.opaque_prefix.as_deref()?, issuer)))
         .collect();
     prefixes.sort_unstable();
@@ -448,54 +462,59 @@ fn check(policy: &Policy) -> Result<(), BuildError> {
             format!("tokens that begin with {prefix:?} could belong to {first} or {second}: use two policies");
         return Err(BuildError::new("opaque_prefix", problem));
     }
-    for (issuer, rules) in &policy.issuers {
-        let reject = |setting, problem: &str| Err(BuildError::new(setting, format!("{issuer}: {problem}")));
-        let is_missing = |list: &Vec<String>| list.is_empty() || list.iter().any(String::is_empty);
-        if rules.audiences.as_ref().is_some_and(is_missing) {
-            return reject(
-                "audience",
-                "is empty: set your service's audience, or use danger_any_audience",
-            );
+    Ok(())
+}
+
+fn check_rules(issuer: &str, rules: &Rules) -> Result<(), BuildError> {
+    let reject = |setting, problem: &str| Err(BuildError::new(setting, format!("{issuer}: {problem}")));
+    let is_missing = |list: &Vec<String>| list.is_empty() || list.iter().any(String::is_empty);
+    if rules.audiences.as_ref().is_some_and(is_missing) {
+        return reject(
+            "audience",
+            "is empty: set your service's audience, or use danger_any_audience",
+        );
+    }
+    if rules.algorithms.is_empty() {
+        return reject("algorithms", "is empty: no token could be accepted. List at least one");
+    }
+    if rules.opaque_prefix.as_ref().is_some_and(String::is_empty) {
+        return reject("opaque_prefix", "is empty. Use `opaque` for all opaque tokens");
+    }
+    if rules.audience_claim.is_empty() {
+        return reject("audience_claim", "is empty. Set a claim, or keep the default, aud");
+    }
+
+    let is_empty = |(name, values): &(&String, &BTreeSet<String>)| name.is_empty() || values.is_empty();
+    if let Some((name, _)) = rules.exact_claims.iter().find(is_empty) {
+        let problem = format!("{name:?} has no name or no value: no token could be accepted");
+        return reject("claim_one_of", &problem);
+    }
+    for rule in &rules.claim_rules {
+        if let Err(problem) = ClaimRule::parse(rule) {
+            return reject("claim_rule", &format!("{rule:?} {problem}"));
         }
-        if rules.algorithms.is_empty() {
-            return reject("algorithms", "is empty: no token could be accepted. List at least one");
-        }
-        if rules.opaque_prefix.as_ref().is_some_and(String::is_empty) {
-            return reject("opaque_prefix", "is empty. Use `opaque` for all opaque tokens");
-        }
-        if rules.audience_claim.is_empty() {
-            return reject("audience_claim", "is empty. Set a claim, or keep the default, aud");
-        }
-        let is_empty = |(name, values): &(&String, &BTreeSet<String>)| name.is_empty() || values.is_empty();
-        if let Some((name, _)) = rules.exact_claims.iter().find(is_empty) {
-            let problem = format!("{name:?} has no name or no value: no token could be accepted");
-            return reject("claim_one_of", &problem);
-        }
-        for rule in &rules.claim_rules {
-            if let Err(problem) = ClaimRule::parse(rule) {
-                return reject("claim_rule", &format!("{rule:?} {problem}"));
-            }
-        }
-        rules.claims.check(issuer)?;
-        if rules.also_subject.as_deref().is_some_and(|path| !is_pointer(path)) {
-            return reject("also_subject", "must be a JSON pointer, such as \"/oid\"");
-        }
-        if let Some(pointer) = &rules.issued_at_claim
-            && (!is_pointer(pointer) || pointer == "/exp")
-        {
-            return reject(
-                "issued_at_claim",
-                "must be a JSON pointer to the time of issue, such as \"/nbf\"",
-            );
-        }
-        rules.check_own(issuer)?;
-        if rules.leeway > Duration::from_secs(300) {
-            return reject("leeway", "must be at most 5 minutes: correct the clocks instead");
-        }
-        let lifetime = rules.max_token_lifetime;
-        if lifetime < Duration::from_secs(60) || lifetime > limits::TOKEN_LIFETIME {
-            return reject("max_token_lifetime", "must be 1 minute to 7 days");
-        }
+    }
+
+    rules.claims.check(issuer)?;
+    if rules.also_subject.as_deref().is_some_and(|path| !is_pointer(path)) {
+        return reject("also_subject", "must be a JSON pointer, such as \"/oid\"");
+    }
+    if let Some(pointer) = &rules.issued_at_claim
+        && (!is_pointer(pointer) || pointer == "/exp")
+    {
+        return reject(
+            "issued_at_claim",
+            "must be a JSON pointer to the time of issue, such as \"/nbf\"",
+        );
+    }
+    rules.check_own(issuer)?;
+
+    if rules.leeway > Duration::from_secs(300) {
+        return reject("leeway", "must be at most 5 minutes: correct the clocks instead");
+    }
+    let lifetime = rules.max_token_lifetime;
+    if lifetime < Duration::from_secs(60) || lifetime > limits::TOKEN_LIFETIME {
+        return reject("max_token_lifetime", "must be 1 minute to 7 days");
     }
     Ok(())
 }
@@ -509,6 +528,7 @@ fn fingerprint(policy: &Policy) -> [u8; 32] {
         hasher.update((value.len() as u64).to_be_bytes());
         hasher.update(value);
     };
+
     hash("authmesh policy v4");
     hash(&policy.max_token_bytes.to_string());
     for (issuer, rules) in &policy.issuers {
@@ -526,6 +546,7 @@ fn fingerprint(policy: &Policy) -> [u8; 32] {
         for algorithm in rules.algorithms.iter() {
             hash(algorithm.name());
         }
+
         hash(&rules.audience_claim);
         hash(&rules.exact_claims.len().to_string());
         for (name, values) in &rules.exact_claims {
@@ -533,6 +554,7 @@ fn fingerprint(policy: &Policy) -> [u8; 32] {
             hash(&values.len().to_string());
             values.iter().for_each(|value| hash(value));
         }
+
         hash(&format!(
             "{} {} {} {} {} {} {}",
             rules.leeway.as_nanos(),
@@ -547,6 +569,7 @@ fn fingerprint(policy: &Policy) -> [u8; 32] {
         if let Some(pointer) = &rules.also_subject {
             hash(pointer);
         }
+
         // An empty list adds nothing, so that followers keep their tags at nodes that lack these settings.
         for rule in &rules.claim_rules {
             hash("claim rule");
@@ -565,6 +588,7 @@ fn fingerprint(policy: &Policy) -> [u8; 32] {
             hash(&json!(["own", own.implied_issuer, implied_audiences, own.refresh_rules]).to_string());
         }
     }
+
     hasher.finalize().into()
 }
 

@@ -31,16 +31,19 @@ impl Presentation<'_> {
             None if self.scheme == Scheme::Dpop => return Err(VerifyError::NotBound),
             _ => {}
         }
+
         if let Some(certificate) = binding.x5t_s256() {
-            let result = self.check_certificate(certificate);
-            result.map_err(VerifyError::CertificateMismatch)?;
+            self.check_certificate(certificate)
+                .map_err(VerifyError::CertificateMismatch)?;
         }
+
         let Some(jkt) = binding.jkt() else { return Ok(()) };
         let proof_jwt = match self.proofs {
             Header::None => return Err(ProofError::Missing.into()),
             Header::Several => return Err(ProofError::Several.into()),
             Header::One(proof_jwt) => proof_jwt,
         };
+
         let now = node.now();
         let expected = ExpectedProof {
             token: self.token,
@@ -51,6 +54,7 @@ impl Presentation<'_> {
             now: now.wall,
         };
         let proof = proof::check(proof_jwt, &expected)?;
+
         if dpop.require_nonce {
             let nonces = node.codec.nonces();
             let is_valid = |sent_nonce: &str| nonce::is_valid(&nonces, dpop, sent_nonce, now.wall, node.max_skew);
@@ -60,6 +64,7 @@ impl Presentation<'_> {
                 });
             }
         }
+
         // The replay check comes last, so that a rejected proof does not count as used.
         match replays.add(jkt, proof.id, proof.issued_at, now) {
             Ok(()) => {

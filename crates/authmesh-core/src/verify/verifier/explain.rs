@@ -234,6 +234,7 @@ impl Verifier {
                 (decision, Some(error.code()), error.to_string())
             }
         };
+
         let accepted = answer.as_ref().ok();
         let blind_for = match &answer {
             Ok(answer) => answer.blind_for,
@@ -264,6 +265,7 @@ impl Verifier {
             recheck: None,
             revoked: None,
         };
+
         if self.check_size(token).is_ok() {
             if let Ok(Some(query)) = self.provider_query(token) {
                 let verdict = accepted.map(|answer| &*answer.verdict);
@@ -285,6 +287,7 @@ impl Verifier {
         let status = query.upstream.status();
         let cache_key = query.upstream.entry_name(query.token.as_bytes());
         let response = query.upstream.responses.cached(&cache_key);
+
         explanation.issuer = Some(ExplainedIssuer {
             url: status.issuer,
             known: true,
@@ -292,6 +295,7 @@ impl Verifier {
             generation: None,
         });
         explanation.add_accepted_audiences(query.rules);
+
         let is_inactive = explanation.code == Some(VerifyError::Inactive.code());
         // If the provider reports all tokens as inactive, `trouble` already says what to check.
         if is_inactive && !status.all_inactive {
@@ -301,6 +305,7 @@ impl Verifier {
         if let Some(other) = named_issuer.filter(|other| *other != query.upstream.issuer()) {
             explanation.hint = Some(format!("the provider's response names another issuer: {other}"));
         }
+
         explanation.provider = Some(ExplainedProvider {
             asked_seconds_ago: match &response {
                 Some(response) => Some(now.boot.since(response.called_at(now)).as_secs()),
@@ -315,6 +320,7 @@ impl Verifier {
             open: status.open,
             trouble: status.trouble,
         });
+
         let times = match (verdict, &response) {
             (Some(verdict), _) => Some((verdict.issued_at(), Some(verdict.expires_at()))),
             (None, Some(response)) => Some((response.issued_at, response.expires_at)),
@@ -325,6 +331,7 @@ impl Verifier {
             expires_at,
             now: now.wall,
         });
+
         if explanation.code == Some("revoked") {
             let revocation = response.and_then(|response| self.revocation_for(query, &response, now));
             explanation.revoked = revocation.map(ExplainedRevocation::from);
@@ -342,12 +349,14 @@ impl Verifier {
             explanation.key = Some(key);
             return;
         };
+
         let hint = explanation
             .code
             .and_then(|code| find_hint(code, &payload).or_else(|| self.find_lifetime_hint(code, token)));
         let is_wrong_secret = explanation.code == Some(VerifyError::BadSignature.code())
             && AlgorithmSet::HMAC.contains(jws.header().algorithm());
         explanation.hint = hint.or(is_wrong_secret.then_some(WRONG_SECRET_HINT)).map(str::to_owned);
+
         let now = self
             .shared
             .node
@@ -358,6 +367,7 @@ impl Verifier {
             expires_at: seconds("exp"),
             now: now.wall,
         });
+
         if let Ok(url) = self.issuer_of(&payload)
             && let Some(configured_issuer) = self.shared.find_issuer(url)
             && let Some(rules) = self.rules_for(url, &configured_issuer)
@@ -372,6 +382,7 @@ impl Verifier {
                 keys_age_seconds: status.as_ref().and_then(|status| status.age_seconds),
                 generation: status.map(|status| status.generation),
             });
+
             if let Some(keys) = issuer.and_then(|issuer| issuer.trusted_keys(now.boot)) {
                 key.in_current_set = keys.jwks.candidates(jws.header()).is_ok();
                 if is_revoked

@@ -420,6 +420,7 @@ impl Verifier {
             }
             return Ok(None);
         }
+
         let now = node.ports.clock.correct_for(now, || entry.verdict.issuer());
         if now.wall < entry.valid_from {
             return Ok(None);
@@ -434,6 +435,7 @@ impl Verifier {
                 }
             };
         }
+
         let is_current = entry.is_current(&self.shared)
             && match &entry.source {
                 VerdictSource::Keys(issuer) => issuer.is_trusted(now.boot) && self.has_key(issuer, entry),
@@ -465,12 +467,14 @@ impl Verifier {
             self.evict_invalid(entry, "it was invalidated, or its signing key is not trusted any more");
             return Ok(None);
         }
+
         // Read the counter first: if a revocation arrives during the check, the next hit checks again.
         let revocation_counter = node.validity.revocation_counter.load();
         if entry.revocation_counter.load(Ordering::Acquire) != revocation_counter {
             self.check_revocations(&entry.verdict.revocable())?;
             entry.revocation_counter.store(revocation_counter, Ordering::Release);
         }
+
         let blind_for = self.check_coherence(now)?;
         Ok(Some(Verification {
             verdict: Arc::clone(&entry.verdict),
@@ -756,11 +760,13 @@ impl Verifier {
         );
         let why = may_log().then(|| self.miss_reason(token));
         let node = &self.shared.node;
+
         let start = Instant::now();
         let timer = self.shared.node.start_timer();
         let answer = verification.instrument(span.clone()).await;
         let answer = answer.map_err(|error| self.unless_disputed(token, error));
         self.shared.latencies.misses.add(start.elapsed());
+
         let outcome = outcome_label(&answer);
         let level = answer.as_ref().ok().map(|answer| answer.level.as_str());
         if !span.is_disabled() {
@@ -773,6 +779,7 @@ impl Verifier {
         }
         let attributes = [("outcome", attr_value(outcome)), ("level", level.and_then(attr_value))];
         node.record_timing(Timing::Verify, timer, &attributes);
+
         if let Some(why) = why {
             tracing::debug!(
                 target: TARGET,

@@ -68,6 +68,7 @@ impl Verifier {
         if self.shared.upstreams.is_empty() {
             return Ok(None);
         }
+
         let policy = &self.policy.policy;
         let (issuer, jws) = match classify_token(token) {
             TokenShape::Jws(jws) => match claims::issuer(&jws.claims) {
@@ -84,6 +85,7 @@ impl Verifier {
         let (Some(upstream), Some(rules)) = (self.shared.upstreams.get(issuer), policy.issuers.get(issuer)) else {
             return Ok(None);
         };
+
         // The policy may omit the issuer whose prefix the token has. No other provider may see that token.
         let has_prefix = |rules: &Rules| {
             rules
@@ -96,6 +98,7 @@ impl Verifier {
         if jws.is_none() && !has_prefix(rules) && self.shared.upstreams.values().any(is_omitted_owner) {
             return Err(VerifyError::WrongIssuer);
         }
+
         // RFC 6749 appendix A.12, without the space.
         if token.is_empty() || !token.iter().all(u8::is_ascii_graphic) {
             return Err(VerifyError::Malformed(

@@ -83,10 +83,12 @@ impl RetainedVerification {
             }
             Some(EndReason::Blind { blind_for }) => return Err(VerifyError::Blind { blind_for }),
         }
+
         let Some(node) = answer.verdict.node() else {
             // Without the node, revocations are unknown.
             return Err(VerifyError::Blind { blind_for: None });
         };
+
         let now = node.monotonic_now();
         answer.age = answer.age.saturating_add(now.since(self.kept_at));
         answer.blind_for = match node.coherence_at(now) {
@@ -179,6 +181,7 @@ impl Verifier {
         if kept.answer.verdict.binding().is_some() && !has_same_dpop_rules() {
             return None;
         }
+
         // If the provider also confirms the token, `age` is only that of the signature check. The
         // confirmation may be older than this verifier allows, if the verifier that kept the result was less strict.
         if self.max_age < kept.max_age
@@ -187,6 +190,7 @@ impl Verifier {
         {
             return None;
         }
+
         let age = kept.answer.age.saturating_add(self.shared.now().since(kept.kept_at));
         let limit = match kept.answer.level {
             Level::Source => self.max_age.max(SAME_REQUEST_WINDOW),
@@ -201,6 +205,7 @@ impl Verifier {
         } else if age >= limit {
             return None;
         }
+
         let answer = Verification {
             when_blind: self.when_blind,
             ..kept.answer.clone()

@@ -294,12 +294,14 @@ impl Verifier {
         let signed = SignedToken::new(token);
         // A JWS is ASCII.
         let text = String::from_utf8_lossy(token);
+
         // Sensitive routes have a reserved part of the concurrency limit, so a backlog of rechecks cannot fail them.
         let call = self.upstream_response(upstream, &text, upstream.entry_name(token), freshness, self.sensitive);
         let timeout = upstream.rules.hard_timeout;
         let result = tokio::time::timeout(timeout, call).await;
         let result =
             result.unwrap_or_else(|_| Err(ProviderError::could_not_ask(format!("no response within {timeout:?}"))));
+
         let retry_later = || {
             let jitter = u32::from_ne_bytes(node.random());
             state.update(|schedule| schedule.fail(started_at, node.monotonic_now(), rechecker.lifetime(), jitter));
@@ -314,10 +316,11 @@ impl Verifier {
                     rechecker.count_active(node);
                     rechecker.inactive_records.clear_locally(&signed, times.called_at);
                 }
-                match now.boot < times.fresh_until {
-                    true => state.update(|schedule| schedule.confirm(&times)),
+                if now.boot < times.fresh_until {
+                    state.update(|schedule| schedule.confirm(&times));
+                } else {
                     // The call took longer than the lifetime of its response.
-                    false => retry_later(),
+                    retry_later();
                 }
             }
             Err(ProviderError::Inactive) => {
@@ -351,6 +354,7 @@ impl Verifier {
         let name = upstream.entry_name(token);
         let status = upstream.status();
         let response = upstream.responses.cached(&name);
+
         explanation.recheck = Some(match (answer, &response) {
             (Err(VerifyError::Inactive), _) => {
                 explanation.hint = upstream
@@ -368,6 +372,7 @@ impl Verifier {
             (Ok(answer), None) if is_young(&answer.verdict, now, rechecker) => ExplainedRecheck::NotDue,
             (Ok(_), _) => ExplainedRecheck::Active,
         });
+
         let called_at = response.map(|response| response.called_at(now));
         let called_at = called_at.or_else(|| upstream.inactive.called_at(&name));
         explanation.provider = Some(super::ExplainedProvider {

@@ -73,6 +73,7 @@ impl SigningKey {
         if jwk.usage.as_deref().is_some_and(|usage| usage != "sig") {
             return Err(key_error("the JWK is not for signatures: its use is not sig"));
         }
+
         let invalid = || key_error("the JWK is not a valid key: its numbers are out of range, or do not match");
         let pair = match (jwk.kty.as_str(), jwk.crv.as_deref()) {
             ("RSA", _) => {
@@ -96,7 +97,8 @@ impl SigningKey {
                     _ => &ECDSA_P384_SHA384_FIXED_SIGNING,
                 };
                 // SEC 1 section 2.3.3: the uncompressed point.
-                let (x, y) = (decode_member("x", jwk.x.as_ref())?, decode_member("y", jwk.y.as_ref())?);
+                let x = decode_member("x", jwk.x.as_ref())?;
+                let y = decode_member("y", jwk.y.as_ref())?;
                 let point = [&[4], x.as_slice(), y.as_slice()].concat();
                 let d = decode_member("d", jwk.d.as_ref())?;
                 Key::Ec(EcdsaKeyPair::from_private_key_and_public_key(algorithm, &d, &point).map_err(|_| invalid())?)
@@ -112,6 +114,7 @@ impl SigningKey {
                 ));
             }
         };
+
         let key = Self::new(pair, jwk.kid)?;
         match jwk.alg {
             Some(name) => {

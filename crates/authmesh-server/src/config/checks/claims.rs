@@ -18,6 +18,7 @@ pub(crate) fn check(settings: &ValueMap, problems: &mut Diagnostics, warnings: &
     for index in 0..settings.count("issuers") {
         check_skipped_rules(index, settings, problems);
         warn_of_rules(index, settings, warnings);
+
         let path = format!("issuers[{index}].claims");
         // An invalid list is already reported. Without its names, correct uses of them would be reported too.
         if settings.is_invalid(&path) {
@@ -37,11 +38,13 @@ pub(crate) fn check(settings: &ValueMap, problems: &mut Diagnostics, warnings: &
                 problems.push(settings.location(&path), format!("{path}[{number}]"), message);
             }
         }
+
         claim_names.extend(issuer_names.into_iter().map(str::to_owned));
         if let Some(Ok(provider)) = preset::from_settings(index, settings).map(|preset| preset.provider(&[])) {
             claim_names.extend(provider.rules.claim_names().iter().map(|(name, _)| name.to_owned()));
         }
     }
+
     let routes = (0..settings.count("routes")).map(|index| format!("routes[{index}].claims"));
     for path in routes.chain([CLAIM_HEADERS_SETTING.to_owned()]) {
         for (number, text) in settings.list(&path).iter().enumerate() {

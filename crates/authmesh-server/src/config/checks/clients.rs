@@ -15,6 +15,7 @@ pub(crate) fn check(settings: &ValueMap, problems: &mut Diagnostics, warnings: &
     let mut report = |setting: &str, number: usize, message: &str| {
         problems.push(settings.location(setting), format!("{setting}[{number}]"), message);
     };
+
     for (number, name) in may_sign_out.iter().enumerate() {
         if !settings.is_invalid(FOLLOWERS) && !followers.iter().any(|entry| Client::parse(entry).name == *name) {
             report(
@@ -24,6 +25,7 @@ pub(crate) fn check(settings: &ValueMap, problems: &mut Diagnostics, warnings: &
             );
         }
     }
+
     let Some(audiences) = routes::audiences(settings) else {
         return;
     };
@@ -34,6 +36,7 @@ pub(crate) fn check(settings: &ValueMap, problems: &mut Diagnostics, warnings: &
             report(CLIENTS, number, message);
         }
     }
+
     for (number, entry) in followers.iter().enumerate() {
         let follower = Client::parse(entry);
         if audiences.contains(&follower.audience) {

@@ -21,6 +21,7 @@ pub(crate) fn check(settings: &ValueMap, problems: &mut Diagnostics, warnings: &
         reject_settings_of_disabled_section(settings, "gossip.bind", message, problems);
         return;
     };
+
     check_advertise(settings, bind, problems);
     check_listener(settings, problems);
     if !settings.is_set("cluster.key_ring_file") {
@@ -28,6 +29,7 @@ pub(crate) fn check(settings: &ValueMap, problems: &mut Diagnostics, warnings: &
                        generate FILE`, copy it to every node, and set its path here.";
         problems.push(settings.location("gossip.bind"), "cluster.key_ring_file", message);
     }
+
     if settings.is_invalid("redis.url") || settings.is_invalid("gossip.expect") {
         return;
     }
@@ -47,6 +49,7 @@ pub(crate) fn check(settings: &ValueMap, problems: &mut Diagnostics, warnings: &
         ),
         _ => {}
     }
+
     let is_alone = matches!(settings.value("gossip.expect"), Some(Value::Count(1)));
     if !has_redis && !is_alone && settings.list("gossip.seeds").is_empty() && !settings.is_invalid("gossip.seeds") {
         let message = "is empty, and there is no Redis: this node cannot find others, and waits until a node that has \

@@ -75,20 +75,24 @@ pub(crate) fn check_called_urls(
     let is_discovered = !discovered.is_empty() && !own_tokens::is_enabled(settings, index);
     let is_called = is_discovered || settings.is_set(&path("preset.name"));
     let keys = ["jwks_url", "upstream.endpoint", "preset.admin"];
+
     // With a preset, the user has written the scheme in one of its parameters.
     let is_plain_http = |key: &str| settings.text(&path(key)).is_some_and(|url| url.starts_with("http://"));
     let url_key = ["preset.server", "preset.domain", "preset.issuer"]
         .into_iter()
         .find(|key| is_plain_http("url") && is_plain_http(key))
         .unwrap_or("url");
+
     for key in is_called.then_some(url_key).into_iter().chain(keys) {
         let setting = path(key);
         let Some(url) = settings.text(&setting).filter(|url| !url.starts_with("https://")) else {
             continue;
         };
-        let alternative = match key == "url" && !settings.is_set(&path("preset.name")) {
-            true => format!(" If \"iss\" of the tokens has exactly this value, set {discovered} instead."),
-            false => String::new(),
+
+        let alternative = if key == "url" && !settings.is_set(&path("preset.name")) {
+            format!(" If \"iss\" of the tokens has exactly this value, set {discovered} instead.")
+        } else {
+            String::new()
         };
         if !url.starts_with("http://") {
             let message = format!("does not begin with \"https://\", which discovery requires.{alternative}");
@@ -210,6 +214,7 @@ fn check_sign_out(
     let report_at = |report: &mut Diagnostics, at_key: &str, key: &str, message: &str| {
         report.push(settings.location(&sign_out_path(at_key)), sign_out_path(key), message);
     };
+
     if !has_sign_out(settings, index) {
         let section = catalog::settings_in(Some("issuers")).filter(|setting| setting.section() == "issuers[].sign_out");
         let mut section = section.filter(|setting| matches!(setting.fallback, Fallback::Unset { .. }));
@@ -224,6 +229,7 @@ fn check_sign_out(
         }
         return;
     }
+
     let has_secret = is_set("client_secret") || is_set("client_secret_file");
     let has_private_key = is_set("private_key_file");
     if is_set("client_id") && !has_secret && !has_private_key {
@@ -239,6 +245,7 @@ fn check_sign_out(
                        original domain. Set it to \"https://TENANT.auth0.com/api/v2/\", or sign-outs will fail.";
         report_at(warnings, "client_id", "audience", message);
     }
+
     let has_no_requests = ["subject", "session"]
         .iter()
         .all(|key| settings.list(&sign_out_path(key)).is_empty());
@@ -252,6 +259,7 @@ fn check_sign_out(
     {
         report_at(problems, "body", "body", "is not JSON.");
     }
+
     if !is_set("client_secret")
         && let Some(name) = settings.file(&sign_out_path("client_secret_file"))
         && let Err(message) = read_secret(name, MIN_CREDENTIAL_BYTES)
@@ -318,11 +326,13 @@ fn check_client(
     let key_file = path("upstream.private_key_file");
     let secret = path("upstream.client_secret");
     let file = path("upstream.client_secret_file");
+
     if !settings.is_set(&client) {
         let message = "is missing: introspection endpoints require authentication. Set the client ID that you have \
                        registered there.";
         problems.push(settings.location(&mode_path(path, settings)), client, message);
     }
+
     let has_secret = settings.is_set(&secret);
     let has_file = settings.is_set(&file);
     let has_private_key = settings.is_set(&key_file);
@@ -338,7 +348,9 @@ fn check_client(
                        or the variable with the secret itself.";
         problems.push(settings.location(&mode_path(path, settings)), file.as_str(), message);
     }
-    if let (false, Some(name)) = (has_secret, settings.file(&file))
+
+    if !has_secret
+        && let Some(name) = settings.file(&file)
         && let Err(message) = read_secret(name, MIN_CREDENTIAL_BYTES)
     {
         problems.report(settings, &file, message);
@@ -348,6 +360,7 @@ fn check_client(
     {
         problems.report(settings, &key_file, message);
     }
+
     let endpoint = path("upstream.endpoint");
     let audience = path("upstream.assertion_audience");
     if has_private_key && settings.is_set(&endpoint) && !settings.is_set(&audience) {

@@ -113,9 +113,10 @@ fn check_conflicts(issuer: Issuer<'_>, own_key: &str, problems: &mut Diagnostics
             Some("is not the issuer's only kind of key: keep only one of a secret, own.public_key_files and jwks_url.")
         }
     };
-    message
-        .into_iter()
-        .for_each(|message| issuer.report(problems, own_key, message));
+    if let Some(message) = message {
+        issuer.report(problems, own_key, message);
+    }
+
     let differs = |key: &str, default: &str| settings.text(&issuer.path(key)).is_some_and(|text| text != default);
     for (key, is_conflict) in [
         ("preset.name", issuer.has("preset.name")),
@@ -129,6 +130,7 @@ fn check_conflicts(issuer: Issuer<'_>, own_key: &str, problems: &mut Diagnostics
             issuer.report(problems, key, message);
         }
     }
+
     let signs_only_access_tokens = settings.flag(&issuer.path("own.signs_only_access_tokens"));
     if !issuer.has("claim_rules") && issuer.has("own.refresh_rules") {
         let message = "needs claim_rules that only access tokens meet, such as [\"/token_type=access\"].";

@@ -115,6 +115,7 @@ fn check_reachable(settings: &ValueMap, index: usize, problems: &mut Diagnostics
     let Some(route_path) = settings.text(&setting_name(index, "path")) else {
         return;
     };
+
     let ignore_case = settings.flag("server.ignore_path_case");
     let covering_route = (0..index).find(|earlier_index| {
         let Some(prefix) = settings.text(&setting_name(*earlier_index, "path")) else {
@@ -124,6 +125,7 @@ fn check_reachable(settings: &ValueMap, index: usize, problems: &mut Diagnostics
         let methods = setting_name(*earlier_index, "methods");
         let earlier_methods = settings.list(&methods);
         let own_methods = settings.list(&setting_name(index, "methods"));
+
         let covers_host = settings
             .text(&host)
             .is_none_or(|host| settings.text(&setting_name(index, "host")) == Some(host));
@@ -139,6 +141,7 @@ fn check_reachable(settings: &ValueMap, index: usize, problems: &mut Diagnostics
         .all(|key| !settings.is_invalid(key));
         are_valid && covers_host && covers_methods && covers(prefix, route_path.as_bytes(), ignore_case)
     });
+
     if let Some(earlier_index) = covering_route {
         let setting = setting_name(index, "path");
         let line = match settings.location(&setting_name(earlier_index, "path")) {

@@ -168,6 +168,7 @@ impl ValueKind {
                     return None;
                 }
             };
+
             if items.len() < min || items.len() > max {
                 let message = format!("has {} entries: {min} to {max} are allowed", items.len());
                 problems.push(input.location.clone(), setting, message);
@@ -175,6 +176,7 @@ impl ValueKind {
             }
             return check_items(setting, items, description, rule, problems);
         }
+
         match self.check_scalar(&input.raw) {
             Ok(value) => Some(value),
             Err(message) => {
@@ -192,6 +194,7 @@ impl ValueKind {
         {
             return Err(cause);
         }
+
         match (self, raw) {
             (Self::Bool, RawValue::Bool(value)) => Ok(Value::Bool(*value)),
             (Self::Bool, RawValue::Text(_)) => Err("must be true or false (in the file without quotes)".into()),

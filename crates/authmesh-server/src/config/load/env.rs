@@ -76,6 +76,7 @@ pub(crate) fn collect(env: &Environment, inputs: &mut Inputs, problems: &mut Dia
             }
             continue;
         }
+
         let text = unquote(value);
         let (setting, index) = match match_variable(name, text) {
             // For a few settings, an empty variable turns the feature off.
@@ -102,6 +103,7 @@ pub(crate) fn collect(env: &Environment, inputs: &mut Inputs, problems: &mut Dia
                 continue;
             }
         };
+
         // If the variable is an alias of the setting, messages use the alias too.
         let is_alias = *name != setting.variable(index);
         let path = alias::aliased_path(setting.path)
@@ -133,6 +135,7 @@ pub(crate) fn collect(env: &Environment, inputs: &mut Inputs, problems: &mut Dia
             }
             None => {}
         }
+
         if let Some(repeated) = setting.repeated_section() {
             indexes
                 .entry(repeated)
@@ -142,6 +145,7 @@ pub(crate) fn collect(env: &Environment, inputs: &mut Inputs, problems: &mut Dia
         }
         inputs.insert(path, setting.kind.read(text, location), problems);
     }
+
     for (repeated, indexes) in indexes {
         add_instances(repeated, &indexes, inputs, problems);
     }

@@ -79,12 +79,14 @@ pub(crate) fn resolve(
             unreadable_files: BTreeMap::new(),
         },
     };
+
     // Repeated sections come last, because the section `danger` can make their settings optional.
     for setting in catalog::settings_in(None) {
         resolver.resolve_setting(setting, 0, &Location::Missing, None);
     }
     // Some settings must not exceed others. If the user has set one of such a pair, the other's default is adjusted.
     order::adjust_defaults(&mut resolver.resolved, None, 0);
+
     for repeated in REPEATED_SECTIONS {
         let instances = inputs.instances.get(repeated.name).map_or(&[][..], Vec::as_slice);
         // With a token database, the node issues its own tokens, so it needs no `[[issuers]]` section.
@@ -101,6 +103,7 @@ pub(crate) fn resolve(
                 None => resolver.problems.push(Location::Missing, "", NO_FILE_ADVICE),
             }
         }
+
         resolver.resolved.counts.insert(repeated.name, instances.len());
         for (index, section_location) in instances.iter().enumerate() {
             let preset = match repeated.name {

@@ -41,9 +41,10 @@ impl Preset {
             // `ValueKind::check` later reports a value that is empty or not a string.
             _ => None,
         };
-        let parameter_inputs =
-            parameters().filter_map(|name| inputs.values.get(&path(name)).map(|input| (name, input)));
-        let parameter_inputs: Vec<(&'static str, &InputValue)> = parameter_inputs.collect();
+
+        let parameter_inputs: Vec<(&'static str, &InputValue)> = parameters()
+            .filter_map(|name| inputs.values.get(&path(name)).map(|input| (name, input)))
+            .collect();
         let Some(name_input) = inputs.values.get(&path(NAME_KEY)) else {
             for (name, input) in parameter_inputs {
                 let message = "is a parameter of a preset, but there is no preset: set preset.name";
@@ -51,6 +52,7 @@ impl Preset {
             }
             return None;
         };
+
         let requested_name = text(name_input)?;
         let Some(name) = presets::names().find(|name| *name == requested_name) else {
             let preset_names = presets::names().collect::<Vec<_>>().join(", ");
@@ -58,6 +60,7 @@ impl Preset {
             problems.push(name_input.location.clone(), path(NAME_KEY), message);
             return Some(Self::invalid(NAME_KEY));
         };
+
         let mut parameters = BTreeMap::new();
         for (parameter, input) in &parameter_inputs {
             let Some(value) = text(input) else {
@@ -69,6 +72,7 @@ impl Preset {
             name: name.to_owned(),
             parameters,
         };
+
         let no_audiences: &[String] = &[];
         match preset.provider(no_audiences) {
             Ok(provider) => Some(Self {

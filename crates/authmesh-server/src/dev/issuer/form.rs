@@ -18,6 +18,7 @@ pub(super) fn read(fields: Vec<(String, String)>) -> Result<(DevClaims, DevAlg),
         if seen_names.contains(&name) {
             return Err(format!("{} appears twice", escape_name(&name)));
         }
+
         match name.as_str() {
             "sub" => claims.sub = value,
             "aud" => claims.aud = value,
@@ -43,6 +44,7 @@ pub(super) fn read(fields: Vec<(String, String)>) -> Result<(DevClaims, DevAlg),
                 ));
             }
         }
+
         // Only known names get here, so the linear search of `seen_names` stays short.
         seen_names.push(name);
     }

@@ -85,6 +85,7 @@ async fn token(State(issuer): State<DevIssuer>, request: Request) -> Response {
             Err(rejection) => return rejection.into_response(),
         }
     };
+
     let refresh_token = fields
         .iter()
         .find(|(name, _)| name == "refresh_token")
@@ -101,10 +102,12 @@ async fn token(State(issuer): State<DevIssuer>, request: Request) -> Response {
         Ok(parsed) => parsed,
         Err(message) => return (StatusCode::BAD_REQUEST, format!("{message}\n")).into_response(),
     };
+
     let token = match issuer.issue(&claims, alg) {
         Ok(token) => token,
         Err(error) => return internal_error(error),
     };
+
     // Required by RFC 6749 section 5.1 for all responses with tokens.
     let no_store = [(CACHE_CONTROL, "no-store")];
     if wants_json {

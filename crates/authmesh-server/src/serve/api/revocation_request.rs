@@ -72,7 +72,7 @@ macro_rules! target_request {
                 ids.into_iter().filter_map(|(field, id)| Some((field, id.as_deref()?)))
             }
 
-            pub(crate) fn parse_target(&self, node: &SignOutService) -> Result<ParsedTarget, Problem> {
+            pub(crate) fn parse_target(&self, sign_outs: &SignOutService) -> Result<ParsedTarget, Problem> {
                 if !self.exact {
                     self.ids().try_for_each(|(field, id)| validate_id(field, id))?;
                 }
@@ -83,7 +83,7 @@ macro_rules! target_request {
                 let claims = self.claims.iter().map(|claim| ("claim", claim.as_str()));
                 let whole_issuer = self.whole_issuer.then_some(("issuer", ""));
                 let values: Vec<_> = values.chain(claims).chain(whole_issuer).collect();
-                parse_target(node, &values, self.issuer.as_deref(), self.exact)
+                parse_target(sign_outs, &values, self.issuer.as_deref(), self.exact)
             }
         }
     };
@@ -204,7 +204,7 @@ struct BroadTarget {
 
 /// `values` has the kind and value of each target field that the request sets. `whole_issuer` has the kind `issuer`.
 fn parse_target(
-    node: &SignOutService,
+    sign_outs: &SignOutService,
     values: &[(&'static str, &str)],
     issuer: Option<&str>,
     exact: bool,
@@ -221,20 +221,23 @@ fn parse_target(
             ));
         }
     };
+
     if let ("token", value) = first {
-        let (target, records) = node.resolve_token(&parse_token("token", value)?);
+        let (target, records) = sign_outs.resolve_token(&parse_token("token", value)?);
         return Ok(ParsedTarget {
             target,
             broad: None,
             records: Some(records),
         });
     }
+
     let issuer = issuer
-        .or_else(|| node.default_issuer())
+        .or_else(|| sign_outs.default_issuer())
         .ok_or_else(|| {
             invalid("several issuers are configured: select one with `issuer`, or revoke a subject with `all_issuers`")
         })?
         .to_owned();
+
     let target = |(kind, value): (&str, &str)| -> Result<Target, Problem> {
         let issuer = issuer.clone();
         Ok(match kind {
@@ -258,6 +261,7 @@ fn parse_target(
             _ => WholeIssuer::new(issuer).into(),
         })
     };
+
     // A combination with a subject or session affects only one user, so it needs no confirmation.
     let broad = match (first, second) {
         (("issuer", _), None) => Some(("issuer", issuer.as_str())),
@@ -270,6 +274,7 @@ fn parse_target(
         kind,
         confirmation: name.to_owned(),
     });
+
     let target = match second {
         None => target(first)?,
         // `only` narrows the first target to the tokens that also match the second.
@@ -322,19 +327,19 @@ impl RevokeRequest {
         ids.find_map(|(field, id)| Some(format!("the {field} {}", check(id)?)))
     }
 
-    fn issuer<'a>(&'a self, node: &'a SignOutService) -> Option<&'a str> {
-        self.issuer.as_deref().or_else(|| node.default_issuer())
+    fn issuer<'a>(&'a self, sign_outs: &'a SignOutService) -> Option<&'a str> {
+        self.issuer.as_deref().or_else(|| sign_outs.default_issuer())
     }
 
-    fn revokes_all_api_keys(&self, node: &SignOutService) -> bool {
+    fn revokes_all_api_keys(&self, sign_outs: &SignOutService) -> bool {
         self.whole_issuer
             && self
-                .issuer(node)
+                .issuer(sign_outs)
                 .is_some_and(|issuer| issuer.ends_with(API_KEYS_SUFFIX))
     }
 
     /// The token records that the target covers. For a token that is given in full, [`ParsedTarget`] has them instead.
-    fn records(&self, node: &SignOutService) -> Option<RecordSet> {
+    fn records(&self, sign_outs: &SignOutService) -> Option<RecordSet> {
         let select = |id: &Option<String>, selector: fn(String) -> RecordSelector| {
             Some(self.spellings(id.as_deref()?).into_iter().map(selector).collect())
         };
@@ -350,12 +355,12 @@ impl RevokeRequest {
             let filter = |within| RecordSelector::Filtered { within, by_client };
             selectors = selectors.into_iter().map(Box::new).map(filter).collect();
         }
-        let issuer = self.issuer(node).map(str::to_owned);
+        let issuer = self.issuer(sign_outs).map(str::to_owned);
         Some(RecordSet { issuer, selectors })
     }
 
     /// Returns whose sessions to terminate at the provider. There is no provider if authmesh itself is the issuer.
-    async fn session_owner(&self, node: &SignOutService) -> Option<SessionOwner> {
+    async fn session_owner(&self, sign_outs: &SignOutService) -> Option<SessionOwner> {
         let ids = match (&self.subject, &self.session) {
             (Some(subject), _) => self.spellings(subject).into_iter().map(ProviderId::Subject).collect(),
             (None, session) => self
@@ -365,27 +370,27 @@ impl RevokeRequest {
                 .collect(),
         };
         let issuer = self
-            .issuer(node)
-            .filter(|issuer| self.provider != Some(false) && !node.steps.is_records_issuer(issuer))
+            .issuer(sign_outs)
+            .filter(|issuer| self.provider != Some(false) && !sign_outs.steps.is_records_issuer(issuer))
             .filter(|issuer| !issuer.ends_with(API_KEYS_SUFFIX))?;
         Some(SessionOwner {
             issuer: issuer.to_owned(),
             ids,
             has_exception: self.except_session.is_some() || self.except_token.is_some(),
-            kept_session: self.kept_session(node).await,
+            kept_session: self.kept_session(sign_outs).await,
             has_condition: self.ids().count() + self.claims.len() > 1 || self.not_before.is_some(),
         })
     }
 
     /// The session that `except_session` or `except_token` excludes.
-    async fn kept_session(&self, node: &SignOutService) -> Option<String> {
+    async fn kept_session(&self, sign_outs: &SignOutService) -> Option<String> {
         match &self.except_session {
             Some(session) if self.exact => return Some(session.clone()),
             Some(session) => return Some(id::cleaned(session)),
             None => {}
         }
         let token = parse_token("except_token", self.except_token.as_deref()?).ok()?;
-        let verdict = node.mesh.verifier().verify(token).await.ok()?;
+        let verdict = sign_outs.mesh.verifier().verify(token).await.ok()?;
         verdict.session().map(str::to_owned)
     }
 
@@ -393,25 +398,25 @@ impl RevokeRequest {
     /// With `count_cached`, each sign-out also counts the cached tokens that it will evict.
     pub(crate) async fn into_sign_outs(
         self,
-        node: &SignOutService,
+        sign_outs: &SignOutService,
         author: &str,
         entry_index: Option<usize>,
         count_cached: bool,
     ) -> Result<Vec<SignOutRequest>, Problem> {
-        let mut sign_outs = Vec::new();
-        for request in self.split_by_issuer(node)? {
-            let sign_out = request.into_sign_out(node, author, count_cached).await?;
-            sign_outs.push(SignOutRequest {
+        let mut planned = Vec::new();
+        for request in self.split_by_issuer(sign_outs)? {
+            let sign_out = request.into_sign_out(sign_outs, author, count_cached).await?;
+            planned.push(SignOutRequest {
                 entry_index,
                 ..sign_out.with_client_address(current_client_address())
             });
         }
         // The ID has to resemble those of only one issuer.
-        IdCheck::accept_any_match(sign_outs.iter_mut().map(|sign_out| &mut sign_out.id_check).collect());
-        Ok(sign_outs)
+        IdCheck::accept_any_match(planned.iter_mut().map(|sign_out| &mut sign_out.id_check).collect());
+        Ok(planned)
     }
 
-    fn split_by_issuer(self, node: &SignOutService) -> Result<Vec<Self>, Problem> {
+    fn split_by_issuer(self, sign_outs: &SignOutService) -> Result<Vec<Self>, Problem> {
         if !self.all_issuers {
             return Ok(vec![self]);
         }
@@ -419,7 +424,7 @@ impl RevokeRequest {
         if self.subject.is_none() || self.issuer.is_some() || self.except_token.is_some() {
             return invalid("`all_issuers` requires `subject`, and cannot be combined with `issuer` or `except_token`");
         }
-        let issuers = node.mesh.known_issuers();
+        let issuers = sign_outs.mesh.known_issuers();
         if !(1..=MAX_BATCH).contains(&issuers.len()) {
             return invalid("`all_issuers` requires that the node knows 1 to 1,000 issuers: select one with `issuer`");
         }
@@ -439,13 +444,13 @@ impl RevokeRequest {
     }
 
     /// Fails if the request has both a token and an issuer, and the token is known to be another issuer's.
-    async fn check_issuer_of_token(&self, node: &SignOutService) -> Result<(), Problem> {
+    async fn check_issuer_of_token(&self, sign_outs: &SignOutService) -> Result<(), Problem> {
         let (Some(token), Some(named)) = (&self.token, &self.issuer) else {
             return Ok(());
         };
         let token = parse_token("token", token)?;
-        let actual = match node.issuer_of_refresh_token(&token) {
-            None => node
+        let actual = match sign_outs.issuer_of_refresh_token(&token) {
+            None => sign_outs
                 .steps
                 .verify_briefly(&token)
                 .await
@@ -466,34 +471,41 @@ impl RevokeRequest {
 
     async fn into_sign_out(
         self,
-        node: &SignOutService,
+        sign_outs: &SignOutService,
         author: &str,
         count_cached: bool,
     ) -> Result<SignOutRequest, Problem> {
-        let ParsedTarget { target, broad, records } = self.parse_target(node)?;
-        self.check_issuer_of_token(node).await?;
+        let ParsedTarget { target, broad, records } = self.parse_target(sign_outs)?;
+        self.check_issuer_of_token(sign_outs).await?;
+
         let is_confirmation = |name: &str, confirm: &str| confirm == name || confirm == id::cleaned(name);
         let confirm = self.confirm.as_deref();
         if let Some(broad) = broad
             && !confirm.is_some_and(|confirm| is_confirmation(&broad.confirmation, confirm))
         {
             let has_confirm = confirm.is_some();
-            let is_permanent = self.revokes_all_api_keys(node);
-            let problem = broad.into_problem(&node.mesh, target, has_confirm, is_permanent);
+            let is_permanent = self.revokes_all_api_keys(sign_outs);
+            let problem = broad.into_problem(&sign_outs.mesh, target, has_confirm, is_permanent);
             return Err(problem.await);
         }
+
         let api_keys_warning = || "every API key is revoked permanently, so all owners need new keys".to_owned();
         let warning = self
             .id_message(ids::find_warning)
-            .or(self.revokes_all_api_keys(node).then(api_keys_warning));
+            .or(self.revokes_all_api_keys(sign_outs).then(api_keys_warning));
         let mistake = self.id_message(ids::find_mistake).or_else(|| self.find_token_as_id());
-        let id_check = IdCheck::run(&node.steps, &target, mistake, warning, count_cached).await;
-        let sessions = self.session_owner(node).await;
-        let records = records.or_else(|| self.records(node));
-        let issuer = self.issuer(node).filter(|_| self.token.is_none()).map(str::to_owned);
+        let id_check = IdCheck::run(&sign_outs.steps, &target, mistake, warning, count_cached).await;
+
+        let sessions = self.session_owner(sign_outs).await;
+        let records = records.or_else(|| self.records(sign_outs));
+        let issuer = self
+            .issuer(sign_outs)
+            .filter(|_| self.token.is_none())
+            .map(str::to_owned);
         let has_one_target = self.ids().count() + self.claims.len() == 1;
         let subject = self.subject.as_deref().filter(|_| has_one_target);
         let subjects = subject.map(|subject| self.spellings(subject)).unwrap_or_default();
+
         let mut order = RevocationRequest::new(target).by(author);
         if let Some(reason) = self.why {
             order = order.why(reason);
@@ -511,6 +523,7 @@ impl RevokeRequest {
         if let Some(at) = self.not_before {
             order = order.not_before(at);
         }
+
         Ok(SignOutRequest {
             order,
             entry_index: None,

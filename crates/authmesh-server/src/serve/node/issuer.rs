@@ -151,6 +151,7 @@ impl IssuerClients {
             };
             return Ok(Arc::new(source.map_err(|error| issuer_error(issuer, &error))?));
         }
+
         let client = ClientSettings {
             section: "upstream",
             id: upstream.client_id.clone().unwrap_or_default(),
@@ -165,6 +166,7 @@ impl IssuerClients {
             (None, None) => ClientCredential::None,
         };
         let auth = client.auth(&credential).map_err(|error| issuer_error(issuer, &error))?;
+
         let source = match (&upstream.endpoint, preset(issuer)?) {
             (Some(url), _) => Introspection::at(url, auth, http),
             (None, Some(preset)) => preset.introspection(auth, http),
@@ -178,6 +180,7 @@ impl IssuerClients {
                 .algorithms(algorithms(issuer, &issuer.algorithms)?);
             source = source.signed(signing).map_err(|error| issuer_error(issuer, &error))?;
         }
+
         let source = Arc::new(source);
         let source_handle = Arc::clone(&source);
         let secret_file = upstream
@@ -194,6 +197,7 @@ impl IssuerClients {
     pub(crate) fn sign_out(&self, settings: &IssuerSignOut) -> Result<Arc<dyn SignOutProvider>, ServeError> {
         let issuer = &self.issuer;
         let fail = |error: &dyn Display| issuer_error(issuer, &format!("sign_out: {error}"));
+
         let mut plan = preset(issuer)?.and_then(|preset| preset.sign_out).unwrap_or_default();
         if !settings.subject.is_empty() {
             plan.replace_subject(settings.subject.clone());
@@ -210,6 +214,7 @@ impl IssuerClients {
         let or_preset = |setting: &Option<String>, preset: Option<String>| setting.clone().or(preset);
         plan.token_url = or_preset(&settings.token_url, plan.token_url);
         plan.settles = settings.settles.unwrap_or(plan.settles);
+
         let mut sign_out = SignOut::new(&self.http)
             .per_second(settings.per_second)
             .plan(&plan)
@@ -217,12 +222,14 @@ impl IssuerClients {
         if let Some(body) = &settings.body {
             sign_out = sign_out.body(body).map_err(|error| fail(&error))?;
         }
+
         if let Some(path) = &settings.token_file {
             return Ok(Arc::new(sign_out.token_file(path, &settings.authorization)));
         }
         let Some(id) = settings.client_id.clone() else {
             return Ok(Arc::new(sign_out));
         };
+
         let client = ClientSettings {
             section: "sign_out",
             id,
@@ -232,6 +239,7 @@ impl IssuerClients {
         let key_file = settings.private_key_file.as_deref();
         let credential = self.load_credential(&client, settings.client_secret.as_ref(), key_file)?;
         let auth = client.auth(&credential).map_err(|error| issuer_error(issuer, &error))?;
+
         let with_client = match &plan.token_url {
             Some(url) => sign_out.client_credentials(url, auth),
             None => sign_out.discover_client_credentials(&issuer.url, auth),
@@ -243,6 +251,7 @@ impl IssuerClients {
                 .map_err(|error| fail(&error))?
                 .scope_and_audience(scope, audience),
         );
+
         let sign_out_handle = Arc::clone(&sign_out);
         let secret_file = settings.client_secret_file.as_deref();
         self.watch_credential(client, credential, secret_file, key_file, move |auth| {

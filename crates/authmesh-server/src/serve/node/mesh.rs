@@ -52,6 +52,7 @@ pub(crate) fn builder(
         })
         .log_refusals(u32::try_from(config.log.refusals).unwrap_or(u32::MAX))
         .meter(metrics.meter());
+
     if let Some(memory) = config.cache.memory {
         builder = builder.cache_memory(memory.0);
     }
@@ -65,6 +66,7 @@ pub(crate) fn builder(
     if let Some(path) = state_dir::single_node_ring(config) {
         builder = builder.former_key_ring_file(path);
     }
+
     if let Some(settings) = redis::settings(config).map_err(ServeError::new)? {
         builder = builder.redis_with(settings);
     }
@@ -77,36 +79,41 @@ pub(crate) fn builder(
             ..GossipConfig::default()
         });
     }
+
     for clients in issuers {
         builder = accept_logouts(builder, clients)?;
-        let issuer = &clients.issuer;
-        if let Some(own) = &issuer.own {
-            builder = builder.own_tokens(
-                &issuer.url,
-                clients.own_tokens(own)?,
-                issuer::rules(issuer, &config.danger)?,
-            );
-            continue;
-        }
-        if let Some(upstream) = &issuer.upstream {
-            let source = clients.token_source(upstream)?;
-            // The upstream validates tokens, or only rechecks JWTs.
-            if issuer.validate != Validate::Signature {
-                let rules = issuer::upstream_rules(issuer, upstream, &config.danger)?;
-                builder = builder.upstream(&issuer.url, source, rules);
-                continue;
-            }
-            builder = builder.recheck(&issuer.url, source, upstream.rules.clone());
-        }
-        let source = clients.key_source()?;
-        builder = builder.issuer_with(
-            &issuer.url,
-            Arc::new(source),
-            issuer.keys.policy(),
-            issuer::rules(issuer, &config.danger)?,
-        );
+        builder = add_issuer(builder, clients, config)?;
     }
     Ok(builder)
+}
+
+fn add_issuer(mut builder: Builder, clients: &IssuerClients, config: &Config) -> Result<Builder, ServeError> {
+    let issuer = &clients.issuer;
+    if let Some(own) = &issuer.own {
+        return Ok(builder.own_tokens(
+            &issuer.url,
+            clients.own_tokens(own)?,
+            issuer::rules(issuer, &config.danger)?,
+        ));
+    }
+
+    if let Some(upstream) = &issuer.upstream {
+        let source = clients.token_source(upstream)?;
+        // The upstream validates tokens, or only rechecks JWTs.
+        if issuer.validate != Validate::Signature {
+            let rules = issuer::upstream_rules(issuer, upstream, &config.danger)?;
+            return Ok(builder.upstream(&issuer.url, source, rules));
+        }
+        builder = builder.recheck(&issuer.url, source, upstream.rules.clone());
+    }
+
+    let source = clients.key_source()?;
+    Ok(builder.issuer_with(
+        &issuer.url,
+        Arc::new(source),
+        issuer.keys.policy(),
+        issuer::rules(issuer, &config.danger)?,
+    ))
 }
 
 /// Lets the node accept an issuer's logout tokens, if they are configured.

@@ -155,6 +155,7 @@ pub(crate) fn apply_defaults_in(
         }
         return Ok(());
     };
+
     let snapshot = folder.join(SNAPSHOT_FILE);
     let ring = folder.join(GENERATED_RING_FILE);
     let needs_ring = config.cluster.key_ring_file.is_none();
@@ -171,6 +172,7 @@ pub(crate) fn apply_defaults_in(
         tracing::error!(target: "authmesh::serve::state", "{cause}");
         return Err(cause);
     }
+
     tracing::info!(
         target: "authmesh::serve::state",
         folder = %folder.display(), "this node stores its revocations on disk"

@@ -47,6 +47,7 @@ pub(crate) fn methods(headers: &HeaderMap, real_method: &str) -> Result<Vec<&'st
         }
         Ok(())
     };
+
     for (name, value) in headers {
         if URI_HEADERS.contains(&name.as_str()) {
             let query = value.as_bytes().iter().position(|byte| *byte == b'?');

@@ -78,6 +78,7 @@ impl Routes {
                 .position(|other| other.has_same_requirements(route))
                 .unwrap_or_default()
         };
+
         let mut resources = Resources::default();
         let mut rules = Vec::with_capacity(routes.len());
         for route in &routes {
@@ -93,6 +94,7 @@ impl Routes {
             let guard = guard(verifier.when_blind(route.when_blind.into()));
             rules.push(RouteRule::new(route, canonical_index(route), guard)?);
         }
+
         Ok(Self {
             differ_by_path: routes.iter().any(|route| route.path != "/"),
             differ_by_method: rules.iter().any(|rule| !rule.methods.is_empty()),
@@ -234,6 +236,7 @@ impl Routes {
             if outcome == Match::No {
                 continue;
             }
+
             matches.push((rule.canonical_index, modes));
             if outcome == Match::Yes {
                 excluded_modes |= rule.path.exclusive_modes(path, modes);
@@ -243,6 +246,7 @@ impl Routes {
                 }
             }
         }
+
         // An exact match excludes looser ones: if `/logo.png` has a route, the route for `/logo` does not apply to it.
         // Drop the new matches that hold only in such excluded modes.
         if excluded_modes != 0 {

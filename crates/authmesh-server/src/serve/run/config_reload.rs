@@ -61,18 +61,22 @@ impl ConfigReloader {
         if !loaded.effective.iter().any(is_in_file) {
             return Err("names a file that has no settings".to_owned());
         }
+
         let pending = settings_that_need_a_restart(&self.started_with.effective, &loaded.effective);
         let has_same_access_rules = pending.iter().all(|setting| is_independent_of_routes(setting));
         let may_remove_last_route = is_sighup || loaded.declares_no_routes;
         let keeps_last_route = loaded.routes.is_empty() && !in_effect.routes.is_empty() && !may_remove_last_route;
-        let config = match has_same_access_rules && !keeps_last_route {
-            true => with_reloadable_settings(in_effect.clone(), loaded),
-            false => without_removed_services(in_effect.clone(), loaded),
+        let config = if has_same_access_rules && !keeps_last_route {
+            with_reloadable_settings(in_effect.clone(), loaded)
+        } else {
+            without_removed_services(in_effect.clone(), loaded)
         };
+
         self.switch(in_effect, &config)
             .map_err(|error| format!("cannot be applied: {error}"))?;
         log_removed_routes(&in_effect.routes, &config.routes);
         *in_effect = config;
+
         let problem = describe_pending(&pending).map(|settings| match has_same_access_rules {
             true => format!("a restart is needed for {settings}"),
             false => format!(
@@ -88,6 +92,7 @@ impl ConfigReloader {
                     .to_owned(),
             );
         }
+
         for warning in loaded.warnings.iter().filter(|warning| is_reloadable(&warning.setting)) {
             tracing::warn!(target: "authmesh::serve", "{warning}");
         }

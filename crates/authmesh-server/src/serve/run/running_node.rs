@@ -36,17 +36,20 @@ impl RunningNode {
         } = node;
         let mesh = sign_out.mesh.clone();
         let stop = CancellationToken::new();
+
         files.report_to(&mesh);
         sockets.problems.report_to(&mesh);
         if let Some(certificate) = &sockets.certificate {
             certificate.watch(&files, &mesh);
         }
+
         let certificate_for = |listener| {
             sockets
                 .certificate
                 .clone()
                 .filter(|certificate| certificate.settings.applies_to(listener))
         };
+
         let startup = Startup::begin(&mesh, &stop);
         let service = forward::service(sign_out.clone(), settings, metrics, limits);
         let forward_state = service.fast_path();
@@ -59,6 +62,7 @@ impl RunningNode {
                 }
             });
         }
+
         let forward_auth = accept::serve(
             sockets.forward,
             certificate_for("server"),
@@ -69,6 +73,7 @@ impl RunningNode {
             stop.clone(),
         );
         let mut listeners = vec![task::spawn(forward_auth)];
+
         let mut serve = |name, socket, router, connections| {
             let service = <ListenerService>::new(router);
             let limits = limits.without_overflow(connections);
@@ -82,6 +87,7 @@ impl RunningNode {
                 stop.clone(),
             )));
         };
+
         if let Some((socket, access)) = sockets.admin {
             // Samples the node's counters for the charts of the status page.
             let history = History::default();
@@ -94,6 +100,7 @@ impl RunningNode {
             }
             serve("admin", socket, router, limits.other_connections);
         }
+
         // Back-channel logout. `budget` has the limits of its listener.
         if let Some((socket, budget)) = sockets.logout {
             let router = logout::router(sign_out.clone(), budget, limits);
@@ -107,6 +114,7 @@ impl RunningNode {
             let router = tokens::for_services(mesh.clone(), tokens, limits);
             serve("tokens", socket, router, limits.other_connections);
         }
+
         Self {
             mesh,
             forward_state,

@@ -17,11 +17,11 @@ use crate::serve::api::rest::responses::ChangeResult;
 const MAX_LIMIT_SECONDS: u64 = 24 * 3600;
 
 pub(super) async fn clear(State(app): State<AdminState>) -> Result<Json<ChangeResult>, Problem> {
-    Ok(Json(ChangeResult::new(app.node.mesh.clear().await?)))
+    Ok(Json(ChangeResult::new(app.sign_outs.mesh.clear().await?)))
 }
 
 pub(super) async fn cleanup(State(app): State<AdminState>) -> Json<CleanupCounts> {
-    Json(app.node.mesh.cleanup().await)
+    Json(app.sign_outs.mesh.cleanup().await)
 }
 
 #[derive(Deserialize, JsonSchema)]
@@ -57,7 +57,7 @@ pub(super) async fn limit(
     }
     let max_age = Duration::from_secs(limit.max_age_seconds);
     let duration = Duration::from_secs(limit.for_seconds);
-    let mesh = &app.node.mesh;
+    let mesh = &app.sign_outs.mesh;
     let commit = mesh.limit_follower_caches(max_age, duration)?;
     mesh.limit_verdict_age(max_age, duration);
     let removed = || Problem::new(problem::INTERNAL, "a concurrent request has removed the limit");
@@ -69,8 +69,11 @@ pub(super) async fn limit(
 
 pub(super) async fn remove_limit(State(app): State<AdminState>) -> Result<NoContent, Problem> {
     // A limit that lasts for no time replaces the current one.
-    let commit = app.node.mesh.limit_follower_caches(Duration::ZERO, Duration::ZERO)?;
-    app.node.mesh.limit_verdict_age(Duration::ZERO, Duration::ZERO);
+    let commit = app
+        .sign_outs
+        .mesh
+        .limit_follower_caches(Duration::ZERO, Duration::ZERO)?;
+    app.sign_outs.mesh.limit_verdict_age(Duration::ZERO, Duration::ZERO);
     // Without a commit, other nodes' followers only stay stricter, until it succeeds or the limit expires.
     commit.await;
     Ok(NoContent)

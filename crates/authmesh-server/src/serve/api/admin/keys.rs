@@ -20,7 +20,7 @@ pub(super) struct KeysQuery {
 
 /// Returns a JWK set: all keys of an issuer, or the one with this `kid`.
 pub(super) async fn read(State(app): State<AdminState>, Params(query): Params<KeysQuery>) -> Result<Jwks, Problem> {
-    let issuer = query.issuer.as_deref().or_else(|| app.node.default_issuer());
+    let issuer = query.issuer.as_deref().or_else(|| app.sign_outs.default_issuer());
     let issuer = issuer.ok_or_else(|| {
         Problem::new(
             problem::QUERY,
@@ -28,9 +28,9 @@ pub(super) async fn read(State(app): State<AdminState>, Params(query): Params<Ke
         )
     })?;
     let jwks = match query.kid {
-        None => app.node.mesh.keys(issuer).await.map(|keys| keys.to_jwks()),
+        None => app.sign_outs.mesh.keys(issuer).await.map(|keys| keys.to_jwks()),
         Some(kid) => {
-            let key = app.node.mesh.key(issuer, &kid).await;
+            let key = app.sign_outs.mesh.key(issuer, &kid).await;
             key.map(|key| format!("{{\"keys\":[{}]}}", key.to_jwk()))
         }
     };

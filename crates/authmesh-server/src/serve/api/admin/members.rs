@@ -185,11 +185,13 @@ pub(super) async fn forget(
             "no member has this incarnation: GET /v1/members lists the members and their incarnations",
         )
     };
+
     let members = fetch_members(&app).await?;
     let member = members
         .into_iter()
         .find(|member| member.incarnation.eq_ignore_ascii_case(&incarnation))
         .ok_or_else(not_found)?;
+
     if member.this {
         return Err(Problem::new(
             problem::MEMBER_LIVE,
@@ -203,19 +205,22 @@ pub(super) async fn forget(
              until it is restarted. Nothing was forgotten; use `force=true` to forget the member anyway",
         ));
     }
-    let is_redis_down = app.node.mesh.health().redis == RedisHealth::Unavailable;
+
+    let is_redis_down = app.sign_outs.mesh.health().redis == RedisHealth::Unavailable;
     if is_redis_down && require_redis {
         return Err(Problem::new(
             problem::STORE_UNAVAILABLE,
             format!("{PARTITION_WARNING}. Nothing was forgotten"),
         ));
     }
-    let result = app.node.mesh.forget_member(&member.incarnation).await;
+
+    let result = app.sign_outs.mesh.forget_member(&member.incarnation).await;
     let was_forgotten = result.map_err(store_problem)?;
     *app.member_cache.0.lock().await = None;
     if !was_forgotten {
         return Err(not_found());
     }
+
     let subject = AuditSubject(format!("{} ({})", member.node, member.incarnation));
     let Member { node, incarnation, .. } = member;
     let response = ForgetResponse {
@@ -226,7 +231,7 @@ pub(super) async fn forget(
 }
 
 async fn fetch_members(app: &AdminState) -> Result<Vec<Member>, Problem> {
-    app.node.mesh.members().await.map_err(store_problem)
+    app.sign_outs.mesh.members().await.map_err(store_problem)
 }
 
 fn store_problem(error: authmesh_core::ports::PortError) -> Problem {

@@ -48,7 +48,7 @@ struct AdminState {
     access: Arc<AdminAccess>,
     /// The last hour of statistics, for the status page.
     history: History,
-    node: SignOutService,
+    sign_outs: SignOutService,
     /// The files that the node reloads when they change, such as secrets.
     files: WatchedFiles,
     limits: Limits,
@@ -60,12 +60,12 @@ struct AdminState {
 
 impl FromRef<AdminState> for TokensState {
     fn from_ref(app: &AdminState) -> Self {
-        Self(app.node.tokens.clone())
+        Self(app.sign_outs.tokens.clone())
     }
 }
 
 pub(crate) fn router(
-    node: SignOutService,
+    sign_outs: SignOutService,
     access: Arc<AdminAccess>,
     history: History,
     files: WatchedFiles,
@@ -75,7 +75,7 @@ pub(crate) fn router(
     let app = AdminState {
         access,
         history,
-        node,
+        sign_outs,
         files,
         limits,
         member_cache: members::MemberCache::default(),
@@ -111,7 +111,7 @@ async fn guard(State(app): State<AdminState>, request: Request, next: Next) -> R
         return no_store(authorize_and_run(&app, caller, request, next).await);
     }
     if !app.access.is_sign_in_check(&request) {
-        audit::log_rejected_request(&app.node.mesh, &request);
+        audit::log_rejected_request(&app.sign_outs.mesh, &request);
     }
     let is_from_package = request.uri().path().split('/').nth(1) == Some("follow");
     let detail = match bearer(request.headers()) {

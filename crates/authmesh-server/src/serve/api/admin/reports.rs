@@ -13,7 +13,7 @@ use crate::serve::base::reload::FileStatus;
 use crate::serve::observe::trail::{self, NumberedEntry};
 
 pub(super) async fn stats(State(app): State<AdminState>) -> Json<Stats> {
-    Json(app.node.mesh.stats())
+    Json(app.sign_outs.mesh.stats())
 }
 
 #[derive(Serialize, JsonSchema)]
@@ -24,12 +24,12 @@ pub(super) struct Namespaces {
 }
 
 pub(super) async fn namespaces(State(app): State<AdminState>) -> Json<Namespaces> {
-    let namespaces = app.node.mesh.cluster_namespaces().await;
+    let namespaces = app.sign_outs.mesh.cluster_namespaces().await;
     Json(Namespaces { namespaces })
 }
 
 pub(super) async fn misses(State(app): State<AdminState>) -> Json<MissReport> {
-    Json(app.node.mesh.misses())
+    Json(app.sign_outs.mesh.misses())
 }
 
 #[derive(Deserialize, JsonSchema)]
@@ -58,11 +58,11 @@ pub(super) async fn health(
     State(app): State<AdminState>,
     Params(HealthQuery { troubled }): Params<HealthQuery>,
 ) -> Json<NodeHealth> {
-    let database_trouble = match &app.node.tokens {
+    let database_trouble = match &app.sign_outs.tokens {
         Some(tokens) => tokens.database_error().await.map(|error| error.to_string()),
         None => None,
     };
-    let mut node = app.node.mesh.health();
+    let mut node = app.sign_outs.mesh.health();
     let mut files = app.files.status();
     if troubled {
         node.issuers

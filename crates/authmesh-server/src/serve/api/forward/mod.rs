@@ -61,6 +61,7 @@ pub(crate) fn service(
     let tokens = sign_out.tokens.clone();
     let node_name = mesh.stats().node;
     let endpoint_metrics = EndpointMetrics::new(&metrics.meter(), &node_name);
+
     let clients = settings.clients.subscribe();
     let oauth = OAuthState::new(sign_out, clients, Arc::clone(&endpoint_metrics), limits);
     let jwks_router = tokens.map(tokens::public_router);
@@ -74,8 +75,10 @@ pub(crate) fn service(
         endpoint_metrics,
         limits,
     });
+
     service_metrics::export(&app.endpoint_metrics, &app.metrics.meter());
     process_metrics::export(&node_name, &app.metrics.meter());
+
     let router = Router::new()
         .route(VERIFY_PATH, any(verify_routed))
         .route("/verify/", any(verify_routed))

@@ -48,6 +48,7 @@ impl ForwardSettings {
         if config.server.websocket_subprotocol {
             source = source.or_websocket();
         }
+
         let cert_header: Option<HeaderName> = header_name(&config.possession.client_cert_header);
         // `explain` adds diagnostic headers to the responses.
         let new_guard = |verifier| {
@@ -59,6 +60,7 @@ impl ForwardSettings {
                 None => guard,
             }
         };
+
         Ok(Self {
             identity: IdentityHeaders {
                 subject: header_name(&headers.subject),

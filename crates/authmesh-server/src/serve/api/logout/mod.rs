@@ -38,7 +38,7 @@ const BODY_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Debug)]
 struct LogoutState {
-    node: SignOutService,
+    sign_outs: SignOutService,
     /// Enforces the [`Budget`].
     limiter: Limiter,
     /// The server's general limits, such as the request timeout.
@@ -51,9 +51,9 @@ struct LogoutForm {
     logout_token: String,
 }
 
-pub(crate) fn router(node: SignOutService, budget: Budget, limits: Limits) -> Router {
+pub(crate) fn router(sign_outs: SignOutService, budget: Budget, limits: Limits) -> Router {
     let app = LogoutState {
-        node,
+        sign_outs,
         limiter: Limiter::new(budget),
         limits,
     };
@@ -94,7 +94,7 @@ async fn log_out(State(app): State<Arc<LogoutState>>, request: Request) -> Respo
     };
     // The provider has terminated the session itself, so only the tokens remain to be revoked.
     // `with_client_address` adds the caller's address to the audit trail.
-    let logout = app.node.mesh.back_channel_logout(body.logout_token.as_bytes());
+    let logout = app.sign_outs.mesh.back_channel_logout(body.logout_token.as_bytes());
     match tokio::time::timeout(app.limits.request_timeout, with_client_address(address, logout)).await {
         Ok(Ok(receipt)) if receipt.state == CommitState::Committed => StatusCode::OK.into_response(),
         Ok(Ok(_)) => unavailable(

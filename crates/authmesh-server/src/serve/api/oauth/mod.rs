@@ -39,7 +39,7 @@ const BODY_LIMIT: usize = 64 << 10;
 #[derive(Debug)]
 pub(crate) struct OAuthState {
     /// The node, with its token records and the means to sign users out at their providers.
-    node: SignOutService,
+    sign_outs: SignOutService,
     /// They change when the configuration is reloaded.
     clients: watch::Receiver<Arc<Clients>>,
     endpoint_metrics: Arc<EndpointMetrics>,
@@ -96,13 +96,13 @@ type VerifyResult = Result<Result<Verification, VerifyError>, Response>;
 
 impl OAuthState {
     pub(crate) fn new(
-        node: SignOutService,
+        sign_outs: SignOutService,
         clients: watch::Receiver<Arc<Clients>>,
         endpoint_metrics: Arc<EndpointMetrics>,
         limits: Limits,
     ) -> Arc<Self> {
         Arc::new(Self {
-            node,
+            sign_outs,
             clients,
             endpoint_metrics,
             limits,

@@ -24,11 +24,12 @@ pub(super) async fn handle(State(app): State<Arc<OAuthState>>, request: Request)
         Ok(request) => request,
         Err(response) => return response,
     };
-    if !app.node.mesh.has_room_for_services() {
+    if !app.sign_outs.mesh.has_room_for_services() {
         return table_full();
     }
-    let (target, records) = app.node.resolve_token(&request.token);
-    let is_own_refresh_token = app.node.issuer_of_refresh_token(&request.token).is_some();
+
+    let (target, records) = app.sign_outs.resolve_token(&request.token);
+    let is_own_refresh_token = app.sign_outs.issuer_of_refresh_token(&request.token).is_some();
     // A refresh token of the token records has no audience to check.
     if !is_own_refresh_token {
         let check = app.is_for_other_service(&request.client, &request.token);
@@ -45,6 +46,7 @@ pub(super) async fn handle(State(app): State<Arc<OAuthState>>, request: Request)
             Err(_) => return timed_out(),
         }
     }
+
     let is_refresh = request.form.token_type_hint.as_deref() == Some("refresh_token");
     // During an outage, a provider's refresh token would be revoked unverified, and would still work at the provider.
     if is_refresh && !is_own_refresh_token {
@@ -54,15 +56,17 @@ pub(super) async fn handle(State(app): State<Arc<OAuthState>>, request: Request)
             Ok(_) => {}
         }
     }
+
     let order = RevocationRequest::new(target).by(format!("client {}", request.client.name));
     let sign_out = SignOutRequest {
-        records: app.node.tokens.is_some().then_some(records),
+        records: app.sign_outs.tokens.is_some().then_some(records),
         ..SignOutRequest::new(order.why("POST /revoke")).with_client_address(client_address.clone())
     };
     let revocation = async {
-        let results = app.node.steps.sign_out(vec![sign_out], Wait::default()).await;
+        let results = app.sign_outs.steps.sign_out(vec![sign_out], Wait::default()).await;
         results.map_err(|batch| batch.error)
     };
+
     match timeout(
         app.limits.request_timeout,
         with_client_address(client_address, revocation),
@@ -78,7 +82,7 @@ pub(super) async fn handle(State(app): State<Arc<OAuthState>>, request: Request)
             // An invalid token is not an error (RFC 7009 section 2.2). A provider's refresh token also looks invalid to
             // this node, but still works at the provider, so success must not be reported for it. A node with token
             // records assumes that refresh tokens are its own.
-            if is_refresh && app.node.tokens.is_none() && !is_invalid_everywhere(&error) {
+            if is_refresh && app.sign_outs.tokens.is_none() && !is_invalid_everywhere(&error) {
                 return oauth_error(
                     StatusCode::BAD_REQUEST,
                     "unsupported_token_type",
@@ -106,7 +110,7 @@ impl OAuthState {
             && check_token(&client.verifier, token)
                 .await
                 .is_err_and(|error| error.fault() == Fault::Token)
-            && check_token(&self.node.mesh.verifier(), token).await.is_ok()
+            && check_token(&self.sign_outs.mesh.verifier(), token).await.is_ok()
     }
 }
 

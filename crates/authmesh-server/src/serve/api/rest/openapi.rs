@@ -105,12 +105,14 @@ pub(crate) fn document<S>(info: &ApiInfo, endpoints: &[Endpoint<S>]) -> String {
     // Registers the schema of error responses. Most of its fields appear only in some errors. A response schema would
     // mark them as required, so use a request schema.
     schemas.request_schema::<ProblemSchema>();
+
     let mut paths: BTreeMap<&str, Map<String, Value>> = BTreeMap::new();
     for endpoint in endpoints {
         let operation = describe(info, endpoint, &mut schemas);
         let methods = paths.entry(endpoint.rule.path).or_default();
         methods.insert(endpoint.rule.method.as_str().to_lowercase(), operation);
     }
+
     let mut schemas = schemas.into_definitions();
     let text = json!([paths, schemas]).to_string();
     // Adds only the common schemas that are referenced. The `Retry-After` header below always references `Unsigned`.
@@ -119,6 +121,7 @@ pub(crate) fn document<S>(info: &ApiInfo, endpoints: &[Endpoint<S>]) -> String {
             .into_iter()
             .filter(|(name, _)| name == "Unsigned" || text.contains(&reference(name))),
     );
+
     let (credential, credential_description) = info.credential;
     let license = "MIT OR Apache-2.0";
     let document = json!({
@@ -145,6 +148,7 @@ pub(crate) fn document<S>(info: &ApiInfo, endpoints: &[Endpoint<S>]) -> String {
             "schemas": schemas,
         },
     });
+
     info.renamed
         .iter()
         .fold(document.to_string(), |document, (name, new_name)| {
@@ -163,6 +167,7 @@ fn reference(schema: &str) -> String {
 fn describe<S>(info: &ApiInfo, endpoint: &Endpoint<S>, schemas: &mut Schemas) -> Value {
     let mut operation = Operation::default();
     (endpoint.describe)(&mut operation, schemas);
+
     let mut object = json!({ "summary": endpoint.summary });
     if let Some(id) = endpoint.id {
         object["operationId"] = id.into();
@@ -170,6 +175,7 @@ fn describe<S>(info: &ApiInfo, endpoint: &Endpoint<S>, schemas: &mut Schemas) ->
     if let Some(requirement) = (info.describe_permission)(&endpoint.rule.permission) {
         object["description"] = requirement.into();
     }
+
     for parameter in &mut operation.parameters {
         if parameter["in"] == "path" {
             // A path has at most one parameter, whose name is in braces.
@@ -180,6 +186,7 @@ fn describe<S>(info: &ApiInfo, endpoint: &Endpoint<S>, schemas: &mut Schemas) ->
     if !operation.parameters.is_empty() {
         object["parameters"] = operation.parameters.into();
     }
+
     // An endpoint also rejects a query or a body that it does not read.
     let input_problems = [problem::QUERY, problem::BODY, problem::BODY_TOO_LARGE];
     let problems = [info.problems, &operation.problems, &endpoint.problems, &input_problems].concat();
@@ -189,6 +196,7 @@ fn describe<S>(info: &ApiInfo, endpoint: &Endpoint<S>, schemas: &mut Schemas) ->
         object["requestBody"] =
             json!({ "required": is_required, "content": { "application/json": { "schema": schema } } });
     }
+
     let mut by_status: BTreeMap<String, Vec<String>> = BTreeMap::new();
     for ProblemKind { name, status, meaning } in problems {
         let text = format!("`{name}`: {meaning}");
@@ -202,6 +210,7 @@ fn describe<S>(info: &ApiInfo, endpoint: &Endpoint<S>, schemas: &mut Schemas) ->
         (status, problem)
     });
     let mut responses: Map<String, Value> = problems.collect();
+
     let mut response = json!({ "description": operation.response_description.as_deref().unwrap_or("Success.") });
     if let Some((media_type, schema)) = operation.response {
         response["content"] = json!({ media_type: { "schema": schema } });
@@ -230,44 +239,50 @@ pub(crate) fn revocation_kinds() -> Vec<&'static str> {
 
 /// Rewrites a schema into the form that client generators handle best.
 fn simplify(mut schema: Schema) -> Value {
-    RecursiveTransform(|schema: &mut Schema| {
-        let Some(schema) = schema.as_object_mut() else {
-            return;
-        };
-        let required = schema.get("required").cloned().unwrap_or_default();
-        let properties = schema.get_mut("properties").and_then(Value::as_object_mut);
-        for (name, property) in properties.into_iter().flatten() {
-            if !contains(&required, name) {
-                property.as_object_mut().map(omit_null);
-            }
-        }
-        merge_enum_variants(schema);
-        if let Some(variants) = schema.remove("anyOf") {
-            schema.insert("oneOf".to_owned(), variants);
-        }
-        if schema
-            .get("format")
-            .is_some_and(|format| format != "uuid" && format != "uri")
-        {
-            // Formats such as `uint64` only describe the Rust type.
-            schema.remove("format");
-        }
-        // Client generators treat a field with a default as always present, so omit defaults that are empty anyway.
-        let empty = [json!(null), json!(false), json!(0), json!([]), json!({})];
-        if schema.get("default").is_some_and(|value| empty.contains(value)) {
-            schema.remove("default");
-        }
-        let description = schema.remove("description");
-        let common = common_schemas();
-        if let Some((name, _)) = common.iter().find(|(_, body)| body.as_object() == Some(schema)) {
-            *schema = Map::from_iter([("$ref".to_owned(), reference(name).into())]);
-        }
-        if let Some(Value::String(text)) = description {
-            schema.insert("description".to_owned(), plain_text(&text).into());
-        }
-    })
-    .transform(&mut schema);
+    RecursiveTransform(simplify_level).transform(&mut schema);
     schema.to_value()
+}
+
+/// Simplifies one schema, without those nested in it.
+fn simplify_level(schema: &mut Schema) {
+    let Some(schema) = schema.as_object_mut() else {
+        return;
+    };
+
+    let required = schema.get("required").cloned().unwrap_or_default();
+    let properties = schema.get_mut("properties").and_then(Value::as_object_mut);
+    for (name, property) in properties.into_iter().flatten() {
+        if !contains(&required, name) {
+            property.as_object_mut().map(omit_null);
+        }
+    }
+
+    merge_enum_variants(schema);
+    if let Some(variants) = schema.remove("anyOf") {
+        schema.insert("oneOf".to_owned(), variants);
+    }
+
+    if schema
+        .get("format")
+        .is_some_and(|format| format != "uuid" && format != "uri")
+    {
+        // Formats such as `uint64` only describe the Rust type.
+        schema.remove("format");
+    }
+    // Client generators treat a field with a default as always present, so omit defaults that are empty anyway.
+    let empty = [json!(null), json!(false), json!(0), json!([]), json!({})];
+    if schema.get("default").is_some_and(|value| empty.contains(value)) {
+        schema.remove("default");
+    }
+
+    let description = schema.remove("description");
+    let common = common_schemas();
+    if let Some((name, _)) = common.iter().find(|(_, body)| body.as_object() == Some(schema)) {
+        *schema = Map::from_iter([("$ref".to_owned(), reference(name).into())]);
+    }
+    if let Some(Value::String(text)) = description {
+        schema.insert("description".to_owned(), plain_text(&text).into());
+    }
 }
 
 fn contains(names: &Value, name: &str) -> bool {

@@ -417,6 +417,7 @@ async fn import(
     let mut response = ImportResponse::default();
     let mut rejected = Vec::new();
     let mut first_problem = None;
+
     for (at, key) in keys.into_iter().enumerate() {
         let result = match ImportedKey::from_json(key) {
             Ok(key) => tokens.import_key(key).await,
@@ -441,6 +442,7 @@ async fn import(
             Err(error) => return Err(Problem::from(error).with("at", at).with("imported", response.imported)),
         }
     }
+
     if let Some(problem) = first_problem {
         return Err(problem
             .with("rejected", rejected)

@@ -74,6 +74,7 @@ impl Exporters {
             if !is_enabled || is_disabled {
                 return Ok(None);
             }
+
             let endpoint = match &settings.endpoint {
                 Some(base) => Some(signal.endpoint_at(base)),
                 None => variables.endpoint(signal),
@@ -85,6 +86,7 @@ impl Exporters {
             if !variables.allows_http(signal, settings.endpoint.is_some()) {
                 return Ok(None);
             }
+
             variables.warn_of_client_certificate(signal);
             let ca_file = ca_file(settings, &variables, signal)?;
             let existing = clients
@@ -105,6 +107,7 @@ impl Exporters {
                 resource: resource(config, &variables),
             }))
         };
+
         let traces = export_target(Signal::Traces, settings.traces)?;
         let metrics = export_target(Signal::Metrics, settings.metrics)?;
         let traces = traces.map(|target| target.tracer(settings)).transpose()?;
@@ -116,6 +119,7 @@ impl Exporters {
                  and do not disable the export with OTEL_SDK_DISABLED or OTEL_LOGS_EXPORTER",
             ));
         }
+
         if traces.is_some() {
             install_propagator(settings.propagate);
         }

@@ -156,6 +156,7 @@ impl Interpretation {
             (SPACE, trim_end),
             (OVERLONG, without_overlong_utf8),
         ];
+
         let path_flags = flags(&self.path);
         let steps = STEPS.iter().filter(|(flag, _)| path_flags & flag != 0);
         let paths = steps.filter_map(|(_, step)| step(&self.path));
@@ -165,6 +166,7 @@ impl Interpretation {
                 decode_count: self.decode_count,
             })
             .collect();
+
         if self.decode_count < 2 && self.path.contains(&b'%') {
             let decode = |path: &[u8]| {
                 [true, false].map(|decode_slashes| Self {

@@ -35,7 +35,7 @@ pub(crate) struct SessionResponse {
 
 impl SessionResponse {
     fn new(app: &AdminState, caller: AdminCaller) -> Self {
-        let issuer = app.node.default_issuer().map(str::to_owned);
+        let issuer = app.sign_outs.default_issuer().map(str::to_owned);
         Self { caller, issuer }
     }
 }
@@ -63,7 +63,7 @@ pub(crate) async fn sign_in(
     }
     let is_https = tls.is_some() || headers.get("x-forwarded-proto").is_some_and(|proto| proto == "https");
     let Some((caller, set_cookie)) = app.access.sign_in(&credential, is_https) else {
-        audit::log_rejected_sign_in(&app.node.mesh, address.as_deref());
+        audit::log_rejected_sign_in(&app.sign_outs.mesh, address.as_deref());
         return Err(unauthorized("the credential is not an admin credential of this node"));
     };
     tracing::info!(target: "authmesh::audit", by = caller.name().unwrap_or("admin"), from = address,

@@ -143,6 +143,7 @@ impl HistoryState {
         if let Some(services) = services {
             services.add_rejections(&mut refusals);
         }
+
         let counts = &stats.counts;
         let p99 = |current: &LatencyHistogram, previous: &LatencyHistogram| {
             let latency = current.since(previous).quantile(0.99)?;
@@ -166,6 +167,7 @@ impl HistoryState {
             miss_p99: p99(&stats.latency.misses, &self.latest.latency.misses),
         };
         push_bounded(&mut self.samples, MAX_SAMPLES, sample);
+
         let totals = Totals {
             latency: stats.latency,
             refusals,

@@ -58,7 +58,7 @@ pub(crate) async fn revoke(
         let counts_cached_tokens = false;
         let author = caller.author(request.stated_author());
         let sign_outs = request
-            .into_sign_outs(&app.node, &author, Some(index), counts_cached_tokens)
+            .into_sign_outs(&app.sign_outs, &author, Some(index), counts_cached_tokens)
             .await;
         let sign_outs = sign_outs.map_err(|problem| problem.at(index))?;
         // An entry with `all_issuers` becomes one sign-out for each issuer. The client resends what does not fit.
@@ -68,7 +68,7 @@ pub(crate) async fn revoke(
         requests.extend(sign_outs);
     }
     Ok(Json(match provider {
-        true => BulkResponse::Sessions(app.node.steps.terminate_listed_sessions(requests).await),
-        false => BulkResponse::Revocations(app.node.steps.sign_out_bulk(requests, rate).await?),
+        true => BulkResponse::Sessions(app.sign_outs.steps.terminate_listed_sessions(requests).await),
+        false => BulkResponse::Revocations(app.sign_outs.steps.sign_out_bulk(requests, rate).await?),
     }))
 }

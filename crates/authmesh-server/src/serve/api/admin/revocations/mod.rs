@@ -51,10 +51,11 @@ pub(crate) async fn revoke(
             let batch_index = None;
             let author = caller.author(body.stated_author());
             let requests = body
-                .into_sign_outs(&app.node, &author, batch_index, counts_evicted)
+                .into_sign_outs(&app.sign_outs, &author, batch_index, counts_evicted)
                 .await?;
+
             let mut receipts = app
-                .node
+                .sign_outs
                 .steps
                 .sign_out(requests, wait)
                 .await
@@ -62,6 +63,7 @@ pub(crate) async fn revoke(
             if has_all_issuers {
                 return Ok(Json(RevokeResponse::Many { receipts }));
             }
+
             let receipt = receipts.pop();
             let receipt =
                 receipt.ok_or_else(|| Problem::new(problem::INTERNAL, "the revocation returned no receipt"))?;
@@ -71,6 +73,7 @@ pub(crate) async fn revoke(
             if list.len() > MAX_BATCH {
                 return Err(batch_too_large());
             }
+
             let mut requests = Vec::with_capacity(list.len());
             let mut wait = Wait::default();
             for (index, body) in list.into_iter().enumerate() {
@@ -78,14 +81,15 @@ pub(crate) async fn revoke(
                 let counts_evicted = false;
                 let author = caller.author(body.stated_author());
                 let sign_outs = body
-                    .into_sign_outs(&app.node, &author, Some(index), counts_evicted)
+                    .into_sign_outs(&app.sign_outs, &author, Some(index), counts_evicted)
                     .await;
                 requests.extend(sign_outs.map_err(|problem| problem.at(index))?);
                 if requests.len() > MAX_BATCH {
                     return Err(batch_too_large());
                 }
             }
-            let receipts = app.node.steps.sign_out(requests, wait).await?;
+
+            let receipts = app.sign_outs.steps.sign_out(requests, wait).await?;
             Ok(Json(RevokeResponse::Many { receipts }))
         }
     }

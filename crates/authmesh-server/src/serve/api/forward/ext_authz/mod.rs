@@ -130,6 +130,7 @@ fn describe_client_request(
     let http = http.ok_or("the gateway's message does not describe an HTTP request")?;
     let mut headers = client_headers(&http)?;
     overrides.extend(look_alikes(&headers, &PATH_OVERRIDE_MAP).cloned());
+
     // Other proxies describe the request in these headers, but here they come from the client.
     for name in ["x-original-method", "x-original-uri", "x-original-url"] {
         headers.remove(name);
@@ -149,12 +150,14 @@ fn describe_client_request(
     headers
         .entry("x-forwarded-proto")
         .or_insert(HeaderValue::from_maybe_shared(http.scheme).map_err(|_| INVALID_REQUEST)?);
+
     // Prefer the gateway's trace context to the client's, because this call belongs to the gateway's trace.
     for name in ["traceparent", "tracestate"] {
         if let Some(value) = parts.headers.remove(name) {
             headers.insert(name, value);
         }
     }
+
     parts.headers = headers;
     let certificate = source.map(|source| source.certificate).unwrap_or_default();
     parts.extensions.insert(PeerCertificate(certificate));

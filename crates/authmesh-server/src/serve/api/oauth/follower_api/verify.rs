@@ -59,6 +59,7 @@ pub(in crate::serve::api::oauth) async fn handle(State(app): State<Arc<OAuthStat
     if body.claim_pointers.len() > MAX_CLAIM_POINTERS {
         return bad_request("`claim_pointers` has more than 1,024 entries");
     }
+
     let token = body.token.as_bytes();
     // A refresh token is never cached, and never accepted by a blind node.
     let to_limit = |millis: Option<u64>| is_refresh.then_some(0).or(millis).map(Duration::from_millis);
@@ -68,21 +69,25 @@ pub(in crate::serve::api::oauth) async fn handle(State(app): State<Arc<OAuthStat
         to_limit(body.max_age_ms),
         to_limit(body.max_blind_ms),
     );
+
     let timeout_ms = body.timeout_ms.filter(|_| !is_refresh);
     let may_defer = timeout_ms.is_some() && !is_slow;
     if may_defer && call.always_waits() {
         return pending_response(&call);
     }
+
     let timeout = timeout_ms.map_or(Duration::MAX, Duration::from_millis);
     let verification = async {
-        match is_refresh {
-            true => Box::pin(verify_refresh_token(&app, &call, token, &request.headers)).await,
-            false => app.verify_traced(call.verifier(), token, PATH, &request.headers).await,
+        if is_refresh {
+            Box::pin(verify_refresh_token(&app, &call, token, &request.headers)).await
+        } else {
+            app.verify_traced(call.verifier(), token, PATH, &request.headers).await
         }
     };
     let (result, span) = tokio::time::timeout(timeout, verification)
         .await
         .unwrap_or_else(|_| (Err(timed_out()), Span::none()));
+
     let response = match result {
         Ok(Ok(answer)) => body.active_response(&call, &answer),
         Ok(Err(error)) if error.fault() == Fault::Token => {

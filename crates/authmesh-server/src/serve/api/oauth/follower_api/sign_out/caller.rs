@@ -41,7 +41,7 @@ impl Planner {
             tokens_only: request.tokens_only,
         };
         let plan = self
-            .node
+            .sign_outs
             .steps
             .plan_for_caller(&self.verifier, issuer, &request.claims, &options);
         let plan = plan.map_err(|error| match error {

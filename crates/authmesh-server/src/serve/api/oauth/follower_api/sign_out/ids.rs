@@ -49,7 +49,7 @@ impl Planner {
     async fn check_own_token(&self, token: &str) -> Result<(), SignOutError> {
         let token = parse_token("token", token)?;
         // A refresh token has no audience.
-        if let Some(issuer) = self.node.issuer_of_refresh_token(&token) {
+        if let Some(issuer) = self.sign_outs.issuer_of_refresh_token(&token) {
             return self.choose_issuers(Some(issuer)).map(drop);
         }
         let verification = async {
@@ -82,13 +82,13 @@ impl Planner {
             None => {}
         }
         // The policy also lists URL patterns, each of which stands for many issuers.
-        let is_configured = |name: &String| self.node.mesh.issuers().any(|issuer| issuer == name);
+        let is_configured = |name: &String| self.sign_outs.mesh.issuers().any(|issuer| issuer == name);
         let has_pattern = !self.verifier.policy().issuers.keys().all(is_configured);
-        let Some(default) = self.node.default_among(is_accepted).filter(|_| !has_pattern) else {
+        let Some(default) = self.sign_outs.default_among(is_accepted).filter(|_| !has_pattern) else {
             let description = "several issuers accept the audience of this follower: set `issuer` to the user's `iss`";
             return Err(Invalid(description.into()));
         };
-        let own = self.node.tokens.as_ref().map(|tokens| tokens.issuer());
+        let own = self.sign_outs.tokens.as_ref().map(|tokens| tokens.issuer());
         let own = own.filter(|own| *own != default && is_accepted(own));
         Ok([default].into_iter().chain(own).collect())
     }
@@ -102,10 +102,10 @@ impl Planner {
         request: &UserRequest,
     ) -> Result<Vec<UserRequest>, SignOutError> {
         let Some(tokens) = self
-            .node
+            .sign_outs
             .tokens
             .as_ref()
-            .filter(|_| self.node.steps.is_records_issuer(issuer))
+            .filter(|_| self.sign_outs.steps.is_records_issuer(issuer))
         else {
             return Err(Unavailable(
                 "only a node with the token table can revoke API keys for a follower".into(),

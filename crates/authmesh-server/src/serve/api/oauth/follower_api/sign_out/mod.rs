@@ -55,17 +55,17 @@ async fn handle<T: DeserializeOwned, F: Future<Output = PlanResult>>(
             "this follower may not sign users out: add {name} to server.followers_may_sign_out"
         ));
     }
-    if !app.node.mesh.has_room_for_services() {
+    if !app.sign_outs.mesh.has_room_for_services() {
         return table_full();
     }
     let planner = Planner {
-        node: app.node.clone(),
+        sign_outs: app.sign_outs.clone(),
         verifier: request.rules.verifier().clone(),
         author: format!("follower {name}"),
     };
     let sign_out = with_client_address(client_address, async {
         let requests = plan(planner, request.body).await?;
-        Ok::<_, SignOutError>(Json(app.node.steps.sign_out_for_follower(requests).await?))
+        Ok::<_, SignOutError>(Json(app.sign_outs.steps.sign_out_for_follower(requests).await?))
     });
     match tokio::time::timeout(app.limits.request_timeout + PROVIDER_TIMEOUT, sign_out).await {
         Ok(result) => result.into_response(),
@@ -75,7 +75,7 @@ async fn handle<T: DeserializeOwned, F: Future<Output = PlanResult>>(
 
 /// Turns a follower's request into the revocations that the follower may make.
 struct Planner {
-    node: SignOutService,
+    sign_outs: SignOutService,
     /// Accepts only tokens for the follower's audiences.
     verifier: Verifier,
     author: String,
@@ -92,7 +92,7 @@ impl Planner {
             let request = RevokeRequest::from(request);
             sign_outs.extend(
                 request
-                    .into_sign_outs(&self.node, &self.author, entry_index, count_cached)
+                    .into_sign_outs(&self.sign_outs, &self.author, entry_index, count_cached)
                     .await?,
             );
         }
