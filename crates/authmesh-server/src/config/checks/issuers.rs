@@ -419,9 +419,10 @@ pub(crate) fn check_opaque(settings: &ValueMap, problems: &mut Diagnostics) {
             first_index = Some(index);
             continue;
         };
-        let setting = match settings.is_set(&path("upstream.opaque")) {
-            true => path("upstream.opaque"),
-            false => path("validate"),
+        let setting = if settings.is_set(&path("upstream.opaque")) {
+            path("upstream.opaque")
+        } else {
+            path("validate")
         };
         let message = format!(
             "is also on for issuers[{first_index}], but opaque tokens do not name their issuer and are sent to only one. \
@@ -444,9 +445,10 @@ pub(crate) fn read_key(path: &Path) -> Result<SigningKey, String> {
     let bytes =
         source::read_regular(path, MAX_PRIVATE_KEY_BYTES).map_err(|error| format!("names a file that {error}"))?;
     let is_jwk = text::decode(&bytes).is_ok_and(|text| text.trim_start().starts_with('{'));
-    let key = match is_jwk {
-        true => SigningKey::from_jwk(&bytes),
-        false => SigningKey::from_pem(&bytes),
+    let key = if is_jwk {
+        SigningKey::from_jwk(&bytes)
+    } else {
+        SigningKey::from_pem(&bytes)
     };
     key.map_err(|error| format!("names a file that cannot be used: {error}"))
 }

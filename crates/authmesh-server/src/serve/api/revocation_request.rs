@@ -460,12 +460,13 @@ impl RevokeRequest {
         };
         // The issuer of the token records also stands for their API keys.
         let is_named = |issuer: &str| issuer.trim_end_matches('/') == named.trim_end_matches('/');
-        match actual.is_none_or(|actual| is_named(&actual) || is_named(actual.trim_end_matches(API_KEYS_SUFFIX))) {
-            true => Ok(()),
-            false => Err(Problem::new(
+        if actual.is_none_or(|actual| is_named(&actual) || is_named(actual.trim_end_matches(API_KEYS_SUFFIX))) {
+            Ok(())
+        } else {
+            Err(Problem::new(
                 problem::BAD_VALUE,
                 "the token is not from the issuer in `issuer`",
-            )),
+            ))
         }
     }
 
@@ -555,9 +556,10 @@ impl BroadTarget {
             };
             format!("revoking a whole {noun} requires a confirmation")
         };
-        let effect = match is_permanent {
-            true => "permanently revokes every API key, and affects",
-            false => "affects",
+        let effect = if is_permanent {
+            "permanently revokes every API key, and affects"
+        } else {
+            "affects"
         };
         Problem::new(
             problem::CONFIRMATION_REQUIRED,

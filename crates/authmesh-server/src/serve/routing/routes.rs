@@ -289,9 +289,10 @@ impl RouteRule {
         Ok(Self {
             normalized_host: host.map(|host| normalize_host(host).unwrap_or_else(|| host.clone())),
             path,
-            methods: match is_every_method(&route.methods) {
-                true => Vec::new(),
-                false => route.methods.clone(),
+            methods: if is_every_method(&route.methods) {
+                Vec::new()
+            } else {
+                route.methods.clone()
             },
             canonical_index,
             guard,

@@ -77,12 +77,15 @@ impl ConfigReloader {
         log_removed_routes(&in_effect.routes, &config.routes);
         *in_effect = config;
 
-        let problem = describe_pending(&pending).map(|settings| match has_same_access_rules {
-            true => format!("a restart is needed for {settings}"),
-            false => format!(
-                "a restart is needed for {settings}. Until then, the node keeps its \
-                 routes and audiences, and adds no client or follower"
-            ),
+        let problem = describe_pending(&pending).map(|settings| {
+            if has_same_access_rules {
+                format!("a restart is needed for {settings}")
+            } else {
+                format!(
+                    "a restart is needed for {settings}. Until then, the node keeps its \
+                     routes and audiences, and adds no client or follower"
+                )
+            }
         });
         self.mesh.set_problem(RESTART_NEEDED, None, problem.as_deref());
         if keeps_last_route && has_same_access_rules {

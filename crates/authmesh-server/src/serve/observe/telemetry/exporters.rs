@@ -324,8 +324,9 @@ fn resource(config: &Config, variables: &Variables<impl Fn(&str) -> Option<Strin
 /// Sets the propagator of the whole process, because the OpenTelemetry SDK has no narrower scope.
 fn install_propagator(propagates_outbound: bool) {
     let propagator = TraceContextPropagator::new();
-    match propagates_outbound {
-        true => opentelemetry::global::set_text_map_propagator(propagator),
-        false => opentelemetry::global::set_text_map_propagator(InboundOnlyPropagator(propagator)),
+    if propagates_outbound {
+        opentelemetry::global::set_text_map_propagator(propagator)
+    } else {
+        opentelemetry::global::set_text_map_propagator(InboundOnlyPropagator(propagator))
     }
 }

@@ -67,8 +67,9 @@ pub(crate) async fn revoke(
         }
         requests.extend(sign_outs);
     }
-    Ok(Json(match provider {
-        true => BulkResponse::Sessions(app.sign_outs.steps.terminate_listed_sessions(requests).await),
-        false => BulkResponse::Revocations(app.sign_outs.steps.sign_out_bulk(requests, rate).await?),
+    Ok(Json(if provider {
+        BulkResponse::Sessions(app.sign_outs.steps.terminate_listed_sessions(requests).await)
+    } else {
+        BulkResponse::Revocations(app.sign_outs.steps.sign_out_bulk(requests, rate).await?)
     }))
 }

@@ -109,9 +109,10 @@ enum SignOutError {
 impl<T: Into<Problem>> From<T> for SignOutError {
     fn from(problem: T) -> Self {
         let problem = problem.into();
-        match problem.status().is_client_error() {
-            true => Self::Invalid(problem.detail().to_owned()),
-            false => Self::Unavailable(problem.detail().to_owned()),
+        if problem.status().is_client_error() {
+            Self::Invalid(problem.detail().to_owned())
+        } else {
+            Self::Unavailable(problem.detail().to_owned())
         }
     }
 }
