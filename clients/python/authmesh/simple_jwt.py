@@ -8,6 +8,7 @@ from typing import Any, NoReturn
 
 from django.urls import Resolver404, resolve
 from django.utils.deprecation import MiddlewareMixin
+from jwt.utils import base64url_decode, base64url_encode
 from rest_framework.exceptions import APIException
 from rest_framework.views import APIView
 from rest_framework_simplejwt.authentication import JWTAuthentication
@@ -68,7 +69,10 @@ def _find_valid_token(request: Any) -> bytes | None:
         UntypedToken(token)
     except (APIException, TokenError):
         return None
-    return bytes(token)
+
+    # PyJWT accepts several spellings of one signature, such as a padded one. A node knows only the standard one.
+    signed, _, signature = bytes(token).rpartition(b".")
+    return b".".join([signed, base64url_encode(base64url_decode(signature))])
 
 
 def _withhold_token(request: Any, error: Refused) -> Any:

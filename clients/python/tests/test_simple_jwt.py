@@ -179,6 +179,12 @@ class Test(APITestCase):
             self.assertEqual(response.status_code, status)
             self.mesh.revoke_token(token)
 
+    def test_padding_does_not_hide_a_signed_out_token(self):
+        token = self.sign_in()
+        self.mesh.revoke_token(token)
+        self.client.credentials(HTTP_AUTHORIZATION=f"Bearer {token}=")
+        self.assertEqual(self.get("/plain", "/orders"), [401, 401])
+
     def test_an_outage_admits_no_unknown_token_and_blocks_no_sign_in(self):
         self.sign_in()
         self.mesh.go_blind()
