@@ -125,3 +125,22 @@ async fn a_new_node_finds_the_record_after_its_first_read_has_timed_out() {
         assert!(began.elapsed() < 2 * SECOND);
     }
 }
+
+/// API keys have such a long lifetime.
+#[tokio::test(start_paused = true)]
+async fn a_new_node_serves_a_response_that_is_too_old_only_for_the_policy() {
+    let setup = UpstreamSetup::with_rare_polling();
+    let rules = rules_with(|rules| rules.lifetime = 3600 * SECOND);
+    let a = setup.node_with("a", rules.clone()).await;
+    assert_eq!(outcome(&a, "good").await, "verified");
+    pass(310 * SECOND).await;
+    setup.provider.go_down();
+
+    for mesh in [setup.node_with("b", rules).await, a] {
+        assert_eq!(outcome(&mesh, "good").await, "stale");
+        assert_eq!(
+            outcome_of(&mesh.verifier().max_age(60 * SECOND), "good").await,
+            "could_not_ask"
+        );
+    }
+}

@@ -205,7 +205,7 @@ impl Upstream {
         }
     }
 
-    /// The expired response in L1 with its age, if it may be served stale.
+    /// The response in L1 with its age, if it may be served stale.
     pub(crate) fn stale_response(
         &self,
         node: &Node,

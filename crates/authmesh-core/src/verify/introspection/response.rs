@@ -202,13 +202,12 @@ impl ProviderResponse {
         }
     }
 
-    /// The response's age, if it has expired and may be served stale. Both clocks count, because the monotonic clock of
+    /// The response's age, if it may stand in for a new response. Both clocks count, because the monotonic clock of
     /// a new machine cannot express a time before its start.
     pub(crate) fn stale_age(&self, rules: &UpstreamRules, now: Now) -> Option<Duration> {
         let by_wall_clock = Duration::from_secs(now.wall.saturating_sub(self.asked_at));
         let age = now.boot.since(self.called_at(now)).max(by_wall_clock);
-        let is_stale = (self.lifetime(rules)..self.max_stale_age(rules)).contains(&age);
-        (is_stale && self.fits_wall_clock(rules, now)).then_some(age)
+        (age < self.max_stale_age(rules) && self.fits_wall_clock(rules, now)).then_some(age)
     }
 
     pub(crate) fn times(&self, rules: &UpstreamRules, now: Now) -> ResponseTimes {
