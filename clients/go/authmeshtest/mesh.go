@@ -250,11 +250,13 @@ func (m *Mesh) targetOf(kind identity.Kind, claims authmesh.Claims) (identity.Ta
 	defer m.mu.Unlock()
 
 	if claims.Issuer() == "" && !m.hasTokenWithoutIssuer() {
+		for _, t := range m.tokens {
+			if m.OwnTokens == nil || t.claims.Issuer() != m.OwnTokens.Issuer {
+				return identity.Target{}, errors.New("the claims have no iss, but a provider's tokens have one")
+			}
+		}
 		if m.OwnTokens != nil {
 			return m.OwnTokens.targetOf(kind, claims, m.NamedClaims)
-		}
-		if len(m.tokens) > 0 {
-			return identity.Target{}, errors.New("the claims have no iss, but every token has one")
 		}
 	}
 

@@ -86,10 +86,12 @@ func TestOwnTokensInTheFakeAreOptionalAndFollowItsState(t *testing.T) {
 }
 
 func TestClaimsWithoutAnIssuerNeverBelongToAProvider(t *testing.T) {
-	fake := new(authmeshtest.Mesh)
-	fake.Issue(object{"iss": "provider", "sub": "41"})
-	if (ownSuite{T: t, mesh: fake}).signOutPayload(`{"sub":"41"}`) == nil {
-		t.Error("the sign-out has succeeded")
+	for _, own := range []*authmeshtest.OwnTokens{nil, {Issuer: "orders"}} {
+		fake := &authmeshtest.Mesh{OwnTokens: own}
+		fake.Issue(object{"iss": "provider", "sub": "41"})
+		if (ownSuite{T: t, mesh: fake}).signOutPayload(`{"sub":"41"}`) == nil {
+			t.Error("the sign-out has succeeded")
+		}
 	}
 }
 

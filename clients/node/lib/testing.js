@@ -191,10 +191,12 @@ class FakeMesh {
    * @param {Claims} claims
    */
   #addIssuer(claims) {
-    if (claims.iss || [...this.#issued.values()].some(({ iss }) => !iss)) return claims;
-    if (this.#ownIssuer) return this.#ownIssuer.adopt(claims);
-    if (this.#issued.size === 0) return claims;
-    throw new SignOutError('the sign-out failed: the claims have no iss, but every token has one');
+    const issuers = [...this.#issued.values()].map(({ iss }) => iss);
+    if (claims.iss || issuers.some((iss) => !iss)) return claims;
+
+    const completed = this.#ownIssuer?.adopt(claims) ?? claims;
+    if (issuers.every((iss) => iss === completed.iss)) return completed;
+    throw new SignOutError("the sign-out failed: the claims have no iss, but a provider's tokens have one");
   }
 
   /** @param {import('../types/index.js').SignOutTarget} target */

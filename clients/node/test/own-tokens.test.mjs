@@ -136,11 +136,10 @@ it('the fake takes own tokens only if it is told to', async () => {
 });
 
 it('in the fake, claims without iss never belong to a provider', async () => {
-  const [own, plain] = [createFake(), new FakeMesh()];
-  const [token] = [own, plain].map((mesh) => mesh.issue({ iss: 'provider', sub: '41' }));
-  await own.signOutUser({ user_id: 41 });
-  assert.equal((await own.verify(token)).sub, '41');
-  await assert.rejects(plain.signOutUser({ sub: '41' }), /no iss/);
+  for (const mesh of [createFake(), new FakeMesh()]) {
+    mesh.issue({ iss: 'provider', sub: '41' });
+    await assert.rejects(mesh.signOutUser({ sub: '41', user_id: 41 }), /no iss/);
+  }
 });
 
 it("the fake's limit on lifetimes is optional, and at most that of a node", async () => {

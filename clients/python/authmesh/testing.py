@@ -332,10 +332,12 @@ class FakeMesh(_Base):
         """As at a node, claims without `iss` belong to the issuer whose tokens omit it."""
         if claims.get("iss") is not None or any("iss" not in issued for issued in self._issued.values()):
             return claims
-        if own := self._own_issuer:
+
+        own = self._own_issuer
+        if any(own is None or issued["iss"] != own.url for issued in self._issued.values()):
+            raise SignOutError("the sign-out has failed: the claims have no iss, but a provider's tokens have one")
+        if own:
             return {**claims, "iss": own.url, "sub": resolve_pointer(claims, own.rule.user_pointer)}
-        if self._issued:
-            raise SignOutError("the sign-out has failed: the claims have no iss, but every token has one")
         return claims
 
     def _find_ids(self, claims: Claims) -> tuple[list[str], list[str]]:

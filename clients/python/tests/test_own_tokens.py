@@ -122,13 +122,9 @@ class FakeTest(Suite, TestCase):
         self.assertEqual(self.codes(*self.sign_in(41, 1)), ["invalid"] * 2)
 
     def test_claims_without_iss_never_belong_to_a_provider(self):
-        token = self.mesh.issue(iss="provider", sub="41")
-        self.mesh.sign_out_user({"user_id": 41})
-        self.assertEqual(self.mesh.verify(token)["sub"], "41")
-
-        mesh = FakeMesh()
-        mesh.issue(iss="provider", sub="41")
-        self.assertRaisesRegex(SignOutError, "no iss", mesh.sign_out_user, {"sub": "41"})
+        for mesh in (self.mesh, FakeMesh()):
+            mesh.issue(iss="provider", sub="41")
+            self.assertRaisesRegex(SignOutError, "no iss", mesh.sign_out_user, {"sub": "41", "user_id": 41})
 
     def test_the_limit_on_lifetimes_is_optional(self):
         token = self.sign(sub="ann", exp=30 * DAY)

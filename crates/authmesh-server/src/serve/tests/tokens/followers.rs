@@ -493,12 +493,15 @@ fn own_token(kind: &str) -> String {
     jsonwebtoken::encode(&jsonwebtoken::Header::default(), &claims, &key).unwrap()
 }
 
+/// The token records are the second issuer. The packages test a node with only the application.
 #[tokio::test]
-async fn claims_without_iss_belong_to_the_followers_own_application() {
-    for (audience, status) in [(NAME, 200), ("billing-api", 400)] {
-        let node = FollowerFixture::with_own_tokens(audience).await;
+async fn claims_need_iss_if_several_issuers_accept_the_follower() {
+    for (issuer, status) in [(Some("shop"), 200), (None, 400)] {
+        let node = FollowerFixture::with_own_tokens(NAME).await;
         let token = own_token("access");
-        let response = node.post("sign-out/user", json!({ "claims": { "sub": "ann" } })).await;
+        let response = node
+            .post("sign-out/user", json!({ "claims": { "iss": issuer, "sub": "ann" } }))
+            .await;
         assert_eq!(response.0, status, "{response:?}");
         assert_eq!(node.apis.mesh.verifier().verify(token).await.is_err(), status == 200);
     }

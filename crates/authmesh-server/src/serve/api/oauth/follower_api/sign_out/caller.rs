@@ -29,11 +29,15 @@ impl Planner {
     }
 
     fn plan_for_caller(self, request: CallerRequest, scope: CallerScope) -> PlanResult {
-        let Ok(issuer) = self.verifier.issuer_of(&request.claims) else {
+        // Among several issuers, claims without `iss` could also be the trimmed claims of another issuer's user.
+        let is_unambiguous =
+            self.verifier.policy().issuers.len() == 1 || request.claims.get("iss").is_some_and(Value::is_string);
+        let Some(issuer) = self.verifier.issuer_of(&request.claims).ok().filter(|_| is_unambiguous) else {
             return Err(Invalid(
                 "the claims have no `iss`: pass all claims of the caller".into(),
             ));
         };
+
         let options = CallerSignOut {
             scope,
             by: self.author,
