@@ -6,6 +6,7 @@
 
 #[path = "../../../crates/authmesh-core/src/base"]
 mod base {
+    #[expect(dead_code)]
     pub(crate) mod atomic_file;
 }
 #[expect(dead_code)]
