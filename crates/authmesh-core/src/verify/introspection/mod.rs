@@ -211,9 +211,10 @@ impl Upstream {
         node: &Node,
         name: &EntryName,
         now: Now,
+        max_age: Duration,
     ) -> Option<(Arc<ProviderResponse>, Duration)> {
         let response = self.responses.cached_or_stale(name)?;
-        let age = response.stale_age(&self.rules, now)?;
+        let age = response.stale_age(&self.rules, now, max_age)?;
 
         // A request can copy the record of an inactive token from L2 before `catch_up` has found it.
         let inactive_for = self.inactive.called_at(name).map(|at| now.boot.since(at));

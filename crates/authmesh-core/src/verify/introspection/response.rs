@@ -202,12 +202,13 @@ impl ProviderResponse {
         }
     }
 
-    /// The response's age, if it may stand in for a new response. Both clocks count, because the monotonic clock of
-    /// a new machine cannot express a time before its start.
-    pub(crate) fn stale_age(&self, rules: &UpstreamRules, now: Now) -> Option<Duration> {
+    /// The response's age, if it has expired or reached `max_age`, and may be served stale. Both clocks count, because
+    /// the monotonic clock of a new machine cannot express a time before its start.
+    pub(crate) fn stale_age(&self, rules: &UpstreamRules, now: Now, max_age: Duration) -> Option<Duration> {
         let by_wall_clock = Duration::from_secs(now.wall.saturating_sub(self.asked_at));
         let age = now.boot.since(self.called_at(now)).max(by_wall_clock);
-        (age < self.max_stale_age(rules) && self.fits_wall_clock(rules, now)).then_some(age)
+        let is_stale = (self.lifetime(rules).min(max_age)..self.max_stale_age(rules)).contains(&age);
+        (is_stale && self.fits_wall_clock(rules, now)).then_some(age)
     }
 
     pub(crate) fn times(&self, rules: &UpstreamRules, now: Now) -> ResponseTimes {

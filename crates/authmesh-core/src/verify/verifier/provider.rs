@@ -380,7 +380,7 @@ impl Verifier {
                 (verdict, now.boot.since(entry.verified_at))
             }
             None => {
-                let stale = upstream.stale_response(&self.shared.node, name, now);
+                let stale = upstream.stale_response(&self.shared.node, name, now, self.max_age_now());
                 let (response, age) = stale.filter(|(_, age)| self.accepts_stale(*age))?;
                 match self.judge_response(query, &response, now) {
                     Ok((verdict, _)) => (Ok(verdict), age),
