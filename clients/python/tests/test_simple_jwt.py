@@ -297,4 +297,4 @@ class SimpleJwtTest(TestCase):
         self.run_command(*SCRIPT, "service", "user_id", "env", f"HOME={self.folder.name}", *gunicorn)
 
     def test_the_recipe_with_the_fake(self) -> None:
-        self.assertIn("Ran 12 tests", self.run_command(sys.executable, "manage.py", "test", ROTATE="1").stderr)
+        self.assertIn("Ran 13 tests", self.run_command(sys.executable, "manage.py", "test", ROTATE="1").stderr)
