@@ -2,6 +2,7 @@
 
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 use std::time::Duration;
 
 use authmesh_test_support::authmesh::{ADMIN_TOKEN, Authmesh};
@@ -188,7 +189,10 @@ fn spawn_with_flag(folder: &Path) -> Process {
 
 /// Starts a node with `--state-dir`, and returns it with the URL that it logs.
 async fn start_with_flag(folder: &Path) -> (Process, String) {
-    let mut node = spawn_with_flag(folder);
+    wait_until_ready(spawn_with_flag(folder)).await
+}
+
+async fn wait_until_ready(mut node: Process) -> (Process, String) {
     let mut url = None;
     eventually("the node serves", async || {
         let log = node.log();
@@ -247,4 +251,45 @@ async fn an_invalid_configuration_file_does_not_block_a_sign_out() {
     std::fs::write(folder.path().join("authmesh.toml"), "[[routes]").unwrap();
     run_cli(folder.path(), 0, "revoke --subject alice --state-dir state");
     send(verify).await.expect(401, "a revoked token");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_variable_names_the_state_directory_unless_another_node_is_named() {
+    let idp = MockProvider::start().await;
+    let folder = tempfile::tempdir().unwrap();
+    write_config(folder.path(), &idp, "");
+    let authmesh = |state_dir: &str, arguments: &str| {
+        let mut run = command(tools::authmesh_binary());
+        run.args(arguments.split(' ')).current_dir(folder.path());
+        run.env("AUTHMESH_STATE_DIR", state_dir);
+        run
+    };
+    let succeeds = |run: &mut Command| {
+        let output = run.output().unwrap();
+        assert!(output.status.success(), "{output:?}");
+    };
+
+    let serve = authmesh("my state", "serve --config authmesh.toml");
+    let (_node, url) = wait_until_ready(Process::spawn("authmesh", serve)).await;
+    for arguments in ["doctor", &format!("client-secret {AUDIENCE}")] {
+        succeeds(&mut authmesh("my state", arguments));
+    }
+    let alice = http().get(format!("{url}/verify")).bearer_auth(idp.token("alice"));
+    send(alice.try_clone().unwrap()).await.expect(200, "a valid token");
+    succeeds(&mut authmesh("my state", "revoke --subject alice"));
+    send(alice).await.expect(401, "a revoked token");
+
+    let error = authmesh("missing", "health").output().unwrap().stderr;
+    assert_has(&String::from_utf8_lossy(&error), &["Check AUTHMESH_STATE_DIR"]);
+    succeeds(authmesh("missing", "status --state-dir").arg("my state"));
+
+    let other = Authmesh::start(idp.issuer()).await;
+    let bob = idp.token("bob");
+    succeeds(authmesh("my state", "revoke --subject bob --config").arg(other.config_file()));
+    other
+        .verify_path("/", &bob)
+        .await
+        .expect(401, "the node that was named");
+    let verify = http().get(format!("{url}/verify")).bearer_auth(&bob);
+    send(verify).await.expect(200, "the node of the variable");
 }

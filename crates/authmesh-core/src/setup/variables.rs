@@ -29,9 +29,10 @@ const SERVER_SECTIONS: [&str; 13] = [
     "TOKENS_",
 ];
 
-/// `AUTHMESH_` variables that select the file, or configure the CLI, logging, or services that use the packages.
-pub const NON_SETTING_VARIABLES: [&str; 7] = [
+/// `AUTHMESH_` variables that select files, or configure the CLI, logging, or services that use the packages.
+pub const NON_SETTING_VARIABLES: [&str; 8] = [
     "AUTHMESH_CONFIG",
+    "AUTHMESH_STATE_DIR",
     "AUTHMESH_URL",
     "AUTHMESH_ADMIN_URL",
     "AUTHMESH_CA_FILE",

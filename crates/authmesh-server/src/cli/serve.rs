@@ -6,6 +6,8 @@ use std::time::Duration;
 
 use clap::Args;
 
+use super::common::args::STATE_DIR_VARIABLE;
+use super::common::io::find_variable;
 use crate::config;
 use crate::serve::{self, ConfigSource, ServeError, StopReason};
 use crate::signals::Signals;
@@ -34,7 +36,7 @@ pub(super) struct ServeArgs {
     #[arg(long, value_name = "FILE", conflicts_with = "dev")]
     config: Option<PathBuf>,
     /// Directory in which the node keeps its revocations, its key ring and its admin credential. It is created if
-    /// necessary. Other commands find the node with the same option.
+    /// necessary. Other commands find the node with the same option. [env: AUTHMESH_STATE_DIR]
     #[arg(long, value_name = "DIR", conflicts_with = "dev")]
     state_dir: Option<PathBuf>,
     /// Run in development mode, with an embedded identity provider, an in-memory cluster and temporary keys. Listens on
@@ -107,10 +109,12 @@ fn run_until_stopped(args: &ServeArgs, max_open_files: usize, signals: &Signals)
                 .map(|()| StopReason::Signal);
         }
 
+        let env: Vec<_> = config::process_environment().collect();
+        let default_state_dir = find_variable(&env, STATE_DIR_VARIABLE).map(PathBuf::from);
         let source = ConfigSource {
             file: args.config.clone(),
-            env: config::process_environment().collect(),
-            state_dir: args.state_dir.clone(),
+            env,
+            state_dir: args.state_dir.clone().or(default_state_dir),
         };
         serve::run(source, max_open_files, signals).await
     })

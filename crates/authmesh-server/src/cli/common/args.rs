@@ -9,6 +9,8 @@ use super::io::Failure;
 
 /// The environment variable with the path of the configuration file. An argument overrides it.
 pub(crate) const CONFIG_VARIABLE: &str = "AUTHMESH_CONFIG";
+/// The environment variable with the default of `--state-dir`.
+pub(crate) const STATE_DIR_VARIABLE: &str = "AUTHMESH_STATE_DIR";
 
 const SECONDS_PER_UNIT: [(&str, u64); 3] = [("h", 3_600), ("m", 60), ("s", 1)];
 const SECONDS_PER_DAY: u64 = 86_400;

@@ -45,6 +45,7 @@ pub(crate) struct ClientArgs {
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
     /// Find the node and its credential through the directory that was passed to `authmesh serve --state-dir`
+    /// [env: AUTHMESH_STATE_DIR, unless --config or an admin URL is given]
     #[arg(long, value_name = "DIR")]
     state_dir: Option<PathBuf>,
     /// Read the admin credential from this file instead of AUTHMESH_ADMIN_TOKEN
@@ -69,10 +70,12 @@ impl AdminClient {
     /// Determines the node and the credential, without sending anything.
     pub(crate) fn new(args: &ClientArgs, io: &mut Io<'_>) -> Result<Self, Failure> {
         let config = args.config.as_deref();
-        let (endpoint, config_credential) = match (LocalNode::find(args.state_dir.as_deref())?, config) {
+        let url = args.admin_url.as_deref().or_else(|| io.var(URL_VARIABLE));
+        let local_node = LocalNode::find(args.state_dir.as_deref(), config.is_some() || url.is_some(), io)?;
+        let (endpoint, config_credential) = match (local_node, config) {
             (Some(node), _) => state_dir_endpoint(&node)?,
             (None, Some(path)) => config_file_endpoint(path, args.token_file.is_none(), io)?,
-            (None, None) => match args.admin_url.as_deref().or_else(|| io.var(URL_VARIABLE)) {
+            (None, None) => match url {
                 Some(url) => (Endpoint::parse(url)?, None),
                 None => local_endpoint(io)?,
             },

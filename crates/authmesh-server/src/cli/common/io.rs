@@ -103,6 +103,12 @@ pub(crate) struct Io<'a> {
     pub(crate) now: Unix,
 }
 
+/// Reads an environment variable without the quotes that Docker's `--env-file` leaves. `None` if unset or empty.
+pub(crate) fn find_variable<'a>(env: &'a [(String, String)], name: &str) -> Option<&'a str> {
+    let (_, value) = env.iter().find(|(key, _)| key == name)?;
+    Some(text::unquote(value)).filter(|value| !value.is_empty())
+}
+
 impl Io<'_> {
     /// Runs `f` with the streams and variables of this process.
     pub(crate) fn with_process<T>(f: impl FnOnce(&mut Io<'_>) -> T) -> T {
@@ -119,12 +125,9 @@ impl Io<'_> {
         })
     }
 
-    /// Reads an environment variable without the quotes that Docker's `--env-file` leaves. `None` if unset or empty.
+    /// See [`find_variable`].
     pub(crate) fn var(&self, name: &str) -> Option<&str> {
-        let variable = self.env.iter().find(|(key, _)| key == name);
-        variable
-            .map(|(_, value)| text::unquote(value))
-            .filter(|value| !value.is_empty())
+        find_variable(&self.env, name)
     }
 
     /// Loads the configuration from the environment and from `file`, or else from the file in `AUTHMESH_CONFIG`.

@@ -3,6 +3,7 @@
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
+use super::args::STATE_DIR_VARIABLE;
 use super::endpoint::Endpoint;
 use super::io::{Failure, Io};
 use super::text::{path_name, sanitize};
@@ -16,12 +17,22 @@ pub(crate) struct LocalNode {
 }
 
 impl LocalNode {
-    /// `state_dir` is the value of `--state-dir`.
-    pub(crate) fn find(state_dir: Option<&Path>) -> Result<Option<Self>, Failure> {
-        let Some(state_dir) = state_dir else { return Ok(None) };
+    /// Finds the node of `--state-dir`, or else that of the variable. The variable does not count if the user has named
+    /// a node in another way, because the command would then act on a node that was not meant.
+    pub(crate) fn find(option: Option<&Path>, has_other_target: bool, io: &Io<'_>) -> Result<Option<Self>, Failure> {
+        let variable = io.var(STATE_DIR_VARIABLE).filter(|_| !has_other_target);
+        let Some(state_dir) = option.or(variable.map(Path::new)) else {
+            return Ok(None);
+        };
+
+        let source = if option.is_some() {
+            "the path"
+        } else {
+            STATE_DIR_VARIABLE
+        };
         let file = NodeFile::read(state_dir).map_err(|error| match error.kind() {
             ErrorKind::NotFound => Failure::new(format!(
-                "no node has been started with --state-dir {}. Check the path, or start one with `authmesh serve`",
+                "no node has been started with --state-dir {}. Check {source}, or start one with `authmesh serve`",
                 path_name(state_dir)
             )),
             _ => unreadable(state_dir, &error),
