@@ -149,7 +149,11 @@ pub(super) async fn recovered(nodes: &[&Authmesh], good: &str, revoked: &[&str])
     for node in nodes {
         until(node, "/refund", good, 200, 401).await;
         // A starting node serves requests before it reports that it is ready.
-        eventually("the node is ready", async || node.get("/readyz").await.status == 200).await;
+        if node.may_be_starting() {
+            eventually("the node is ready", async || node.get("/readyz").await.status == 200).await;
+        }
+        node.get("/readyz").await.expect(200, "a running node stays ready");
+
         for token in revoked {
             until(node, "/", token, 401, 503).await;
             node.verify_path("/refund", token)

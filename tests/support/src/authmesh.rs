@@ -121,6 +121,7 @@ pub struct Authmesh {
     /// The certificate of the node's CA, if the node uses TLS.
     ca_file: Option<PathBuf>,
     node_site: NodeSite,
+    was_ready: bool,
 }
 
 impl Authmesh {
@@ -169,6 +170,7 @@ impl Authmesh {
             http: http(),
             ca_file: None,
             node_site,
+            was_ready: false,
         }
     }
 
@@ -177,6 +179,7 @@ impl Authmesh {
         // The old process must release the addresses first.
         self.process.kill();
         self.process = spawn(&self.node_site, name, run);
+        self.was_ready = false;
     }
 
     /// Adds sections to the configuration, and starts the node again at the same addresses.
@@ -228,7 +231,14 @@ impl Authmesh {
     pub(crate) async fn answering(&mut self, path: &str, deadline: Duration) -> Result<(), NotReady> {
         let client = trusting(self.ca_file.as_deref());
         let url = self.url(path);
-        self.process.answering_client(&client, &url, deadline).await
+        self.process.answering_client(&client, &url, deadline).await?;
+        self.was_ready |= path == "/readyz";
+        Ok(())
+    }
+
+    /// Whether the current process was started without waiting until it is ready.
+    pub const fn may_be_starting(&self) -> bool {
+        !self.was_ready
     }
 
     fn scheme(&self) -> &'static str {
