@@ -20,7 +20,7 @@ use crate::failure::response_error;
 const MAX_REPETITIONS: usize = 5;
 /// The time for a refresh in flight to finish, so that the next deletion and the next revocation cover it.
 const REFRESH_WAIT: Duration = Duration::from_millis(500);
-/// A session that was refreshed this recently is *busy*: it may be refreshing again.
+/// A session that was refreshed this recently may be refreshing again.
 const BUSY_WINDOW: Duration = Duration::from_secs(5);
 /// Bounds the requests for a user with very many sessions. Busy sessions do not count.
 const MAX_IDLE_SESSIONS: usize = 16;
@@ -73,17 +73,17 @@ impl SignOut {
             return Ok(());
         }
 
-        let (busy, mut idle): (Vec<_>, Vec<_>) = terminated
+        let (recently_refreshed, mut idle): (Vec<_>, Vec<_>) = terminated
             .into_iter()
             .partition(|(_, refreshed_at)| refreshed_at.is_some_and(is_recent));
         idle.sort_by_key(|(_, refreshed_at)| Reverse(*refreshed_at));
         idle.truncate(MAX_IDLE_SESSIONS);
 
-        let ids = busy.iter().chain(&idle).map(|(id, _)| id.clone());
+        let ids = recently_refreshed.iter().chain(&idle).map(|(id, _)| id.clone());
         let mut sessions = self.unconfirmed.add(subject, ids.collect());
         sessions.retain(|id| Some(id.as_str()) != kept_session);
 
-        if !busy.is_empty() {
+        if !recently_refreshed.is_empty() {
             sleep(REFRESH_WAIT).await;
         }
         self.delete_until_gone(sessions).await

@@ -35,11 +35,15 @@ pub(super) enum L2Lookup<T> {
 }
 
 impl CacheState {
+    fn may_read_l2(&self) -> bool {
+        self.namespace.l2 && self.node.coherence().is_coherent()
+    }
+
     pub(super) async fn read_l2<V>(&self, name: &EntryName) -> L2Lookup<PreparedValue>
     where
         V: DeserializeOwned + Send + Sync + 'static,
     {
-        if !self.namespace.l2 || !self.node.coherence().is_coherent() {
+        if !self.may_read_l2() {
             return L2Lookup::Nothing;
         }
         let ((record, lifespan), bytes) = match self.read_record(name).await {
@@ -128,10 +132,7 @@ impl CacheState {
     /// A record does not count if its invalidation is already on the way to Redis.
     pub(super) async fn has_record(&self, name: &EntryName) -> bool {
         let node = &*self.node;
-        if !self.namespace.l2
-            || !node.coherence().is_coherent()
-            || node.machine().begin_read(node.now(), *name).is_none()
-        {
+        if !self.may_read_l2() || node.machine().begin_read(node.now(), *name).is_none() {
             return false;
         }
 
