@@ -2,6 +2,7 @@
 
 use authmesh_manual_tests::Reader;
 use authmesh_test_support::manual::{block, blocks, service};
+use authmesh_test_support::tools;
 
 use super::{PRINT_STATUSES, assert_order};
 
@@ -34,6 +35,7 @@ uvicorn() { "$PYTHON" -m uvicorn "$@"; }"#;
 
 #[tokio::test]
 async fn an_application_signs_out_its_own_tokens() {
+    tools::require("jq");
     let page = "docs/sign-out/own-tokens.md";
     let text = |part| block(page, part).text;
     let sign = r#"import jwt, time; print(jwt.encode({"user_id": 41, "iat": int(time.time())}, "x" * 32))"#;
@@ -80,6 +82,7 @@ async fn fastapi_signs_a_user_out_without_a_proxy() {
         ))
         .run(&format!("server authmesh 8400 <<'COMMANDS'\n{serve}COMMANDS"))
         .run("curl -s http://127.0.0.1:8400/livez > /dev/null")
+        .run(&block(node, "AUTHMESH_STATE_DIR").text)
         .run(&block(node, "client-secret").text)
         .run(&format!("cat > main.py <<'CODE'\n{service}CODE"))
         .run("pip install ../authmesh/clients/python")
