@@ -23,7 +23,8 @@ use crate::base::atomic_file::{create_new, replace_file};
 use crate::base::text;
 
 /// A ring with the maximum of 16 encryption keys takes about 1,500 bytes.
-const MAX_FILE_BYTES: u64 = 64 * 1024;
+#[doc(hidden)]
+pub const MAX_FILE_BYTES: u64 = 64 * 1024;
 
 type Key = [u8; SECRET_BYTES];
 
@@ -100,14 +101,20 @@ impl RingFile {
         if length as u64 > MAX_FILE_BYTES {
             return Err(to_error("is longer than 64 KiB, so it is not a key ring"));
         }
+
         let text = text::decode(&bytes).map_err(|error| to_error(&error.to_string()))?;
         let syntax_hint =
             "is not TOML with `naming = \"...\"` and `sealing = [\"...\"]`; `authmesh keyring generate` creates one";
         let encoded: RingDocument = toml::from_str(&text).map_err(|_| to_error(syntax_hint))?;
-        let key = |text: &str| -> Option<Key> { STANDARD.decode(text::unquote(text)).ok()?.try_into().ok() };
-        let naming = key(&encoded.naming).ok_or_else(|| to_error("`naming` is not 32 bytes in base64"))?;
-        let sealing: Option<Vec<Key>> = encoded.sealing.iter().map(|text| key(text)).collect();
-        let sealing = sealing.ok_or_else(|| to_error("a key of `sealing` is not 32 bytes in base64"))?;
+
+        let naming = decode_key(&encoded.naming).ok_or_else(|| to_error("`naming` is not 32 bytes in base64"))?;
+        let sealing = encoded
+            .sealing
+            .iter()
+            .map(|text| decode_key(text))
+            .collect::<Option<Vec<Key>>>()
+            .ok_or_else(|| to_error("a key of `sealing` is not 32 bytes in base64"))?;
+
         let ring = Self { naming, sealing };
         ring.ring().map_err(|why| to_error(&why))?;
         Ok(ring)
@@ -190,9 +197,11 @@ impl RingFile {
     /// When it exists, or cannot be written.
     pub fn create(&self, path: &Path) -> Result<(), RingError> {
         let text = self.to_toml().map_err(|why| RingError::new(path, why))?;
-        let write = |mut file: File| file.write_all(text.as_bytes()).and_then(|()| file.sync_all());
-        let result = create_new(path, 0o600).and_then(write);
-        result.map_err(|error| match error.kind() {
+        let written = create_new(path, 0o600).and_then(|mut file| {
+            file.write_all(text.as_bytes())?;
+            file.sync_all()
+        });
+        written.map_err(|error| match error.kind() {
             io::ErrorKind::AlreadyExists => RingError::new(
                 path,
                 "already exists and was not changed, because the cluster may need its keys. Choose another file, or \
@@ -289,6 +298,10 @@ fn is_owned_by_process(file: &fs::Metadata) -> bool {
         let _ = file;
         true
     }
+}
+
+fn decode_key(encoded: &str) -> Option<Key> {
+    STANDARD.decode(text::unquote(encoded)).ok()?.try_into().ok()
 }
 
 #[cfg(all(test, unix))]

@@ -93,8 +93,12 @@ impl Tokens {
         let kind_name = kind.to_owned();
         // `end` takes two kinds. Only one is needed here, so it is passed twice.
         let end = async move { store.end(&owner_id, [&kind_name, &kind_name], now).await };
-        let ended_ids = self.0.cache.write_and_invalidate(owner, end).await;
-        let ended_ids = ended_ids.map_err(Error::with_revocation_in_effect)?;
+        let ended_ids = self
+            .0
+            .cache
+            .write_and_invalidate(owner, end)
+            .await
+            .map_err(Error::with_revocation_in_effect)?;
 
         // Tokens that were created meanwhile, or that were beyond the `MAX_ROWS` limit of the cached list.
         let missed_ids = ended_ids.iter().filter(|id| !revoked_ids.contains(id));
@@ -174,8 +178,12 @@ impl Tokens {
             Ok(rows)
         };
 
-        let rows = self.0.cache.write_and_invalidate(owner, delete).await;
-        let rows = rows.map_err(Error::with_revocation_in_effect)?;
+        let rows = self
+            .0
+            .cache
+            .write_and_invalidate(owner, delete)
+            .await
+            .map_err(Error::with_revocation_in_effect)?;
         Ok(RevokeOutcome {
             rows,
             confirmed,
@@ -250,16 +258,17 @@ impl Tokens {
     /// Revokes an owner's tokens of one kind or of all kinds, except the keys of services. It goes row by row, because
     /// the store can select only by the `kind` column.
     pub(super) async fn revoke_each(&self, owner: &str, kind: Option<&str>) -> Result<RevokeOutcome, Error> {
-        let is_selected = |row: &Row| {
+        let mut rows = self.list_all(owner, None).await?;
+        rows.retain(|row: &Row| {
             let cached = CachedRecord::from(row.clone());
             row.kind != SIGNING_KEY && !cached.record.is_service_key() && kind.is_none_or(|kind| cached.has_kind(kind))
-        };
-        let mut rows = self.list_all(owner, None).await?;
-        rows.retain(is_selected);
+        });
+
         // A repeated call must confirm the rows that have already ended, too.
         let confirmed = self
             .revoke_in_mesh(Vec::from_iter(rows.iter().map(|row| (row.id, Some(&*row.kind)))))
             .await?;
+
         rows.retain(|row| row.is_live(self.now()));
         let ended = RevokeOutcome {
             rows: rows.len() as u64,
@@ -295,11 +304,14 @@ impl Tokens {
     pub(super) async fn revoke_access_tokens(&self, owner: &str) -> Result<bool, Error> {
         let order = RevocationRequest::new(Subject::exact(self.issuer(), owner));
         let batch = self.0.mesh.revoke_all([order.sparing_records().covering(self.now())]);
-        let receipts = batch.why("the sessions were ended").deadline(CONFIRM_TIMEOUT).await;
-        let receipts = receipts.map_err(|batch| batch.error)?;
-        if self.0.mesh.sign_outs().has_member_that_ignores_cutoffs() {
-            self.wait_for_sign(owner).await;
-        }
+        let receipts = batch
+            .why("the sessions were ended")
+            .deadline(CONFIRM_TIMEOUT)
+            .await
+            .map_err(|batch| batch.error)?;
+
+        let sign_outs = self.0.mesh.sign_outs();
+        sign_outs.wait_for_older_members(self.wait_for_sign(owner)).await;
         Ok(receipts.iter().all(|receipt| receipt.state == CommitState::Committed))
     }
 }

@@ -24,9 +24,10 @@ pub(super) fn is_invalid_response(message: &str) -> bool {
 
 /// The message with a headline. A message that has none yet is about an outage.
 pub(crate) fn full_message(message: &str) -> String {
-    match is_invalid_response(message) {
-        false => format!("{ISSUER_UNAVAILABLE}: {message}"),
-        true => message.to_owned(),
+    if is_invalid_response(message) {
+        message.to_owned()
+    } else {
+        format!("{ISSUER_UNAVAILABLE}: {message}")
     }
 }
 

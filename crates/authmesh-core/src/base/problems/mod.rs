@@ -171,21 +171,23 @@ impl Problems {
     pub(crate) fn review(&self, now: impl FnOnce() -> Now, find: impl FnOnce(&mut Review<'_>)) -> Vec<Problem> {
         let mut kinds = self.0.lock();
         let now = now();
+
         let entries = kinds.values_mut().flat_map(|state| &mut state.entries);
         for entry in entries.filter(|entry| entry.source == Source::Review) {
             entry.source = Source::EarlierReview;
         }
         find(&mut Review { kinds: &mut kinds, now });
+
         let mut problems = Vec::new();
         for state in kinds.values_mut() {
             let expiry = state.kind.expiry.unwrap_or(Duration::MAX);
-            let has_expired = |entry: &Entry| now.boot.since(entry.last_raised) >= expiry;
             state.clear(now.boot, |entry| {
-                entry.source == Source::EarlierReview || has_expired(entry)
+                entry.source == Source::EarlierReview || now.boot.since(entry.last_raised) >= expiry
             });
             state.log_due(now.boot);
             problems.extend(state.problems(now.boot));
         }
+
         problems.sort_by_key(|problem| (std::cmp::Reverse(problem.severity), problem.since));
         problems
     }
@@ -221,9 +223,11 @@ impl KindState {
             Some(entry) => {
                 let cause = shortened();
                 if entry.cause != cause {
-                    (entry.cause, entry.cause_since) = (cause, now.boot);
+                    entry.cause = cause;
+                    entry.cause_since = now.boot;
                 }
-                (entry.source, entry.is_expected) = (source, is_expected);
+                entry.source = source;
+                entry.is_expected = is_expected;
                 entry.last_raised = now.boot;
             }
             None if is_full => {}
@@ -265,13 +269,15 @@ impl KindState {
                 None => age >= self.kind.delay && self.log_budget.take(now).is_ok(),
                 Some((logged_at, logged_cause)) => {
                     let has_new_cause = entry.cause != *logged_cause && now.since(entry.cause_since) >= MIN_CAUSE_AGE;
-                    let interval = match has_new_cause {
-                        true => MIN_LOG_INTERVAL,
-                        false => self.kind.severity.reminder_interval(),
+                    let interval = if has_new_cause {
+                        MIN_LOG_INTERVAL
+                    } else {
+                        self.kind.severity.reminder_interval()
                     };
                     now.since(*logged_at) >= interval
                 }
             };
+
             if is_due {
                 let previous_line = entry.logged.replace((now, entry.cause.clone()));
                 (self.kind.log)(&ProblemLine {

@@ -33,8 +33,9 @@ impl Counter {
 
     /// Adds a number from outside. The counter stops at a value that leaves room for sums with other counters.
     pub(crate) fn add_reported(&self, count: u64) {
-        let add = |sum: u64| Some(sum.saturating_add(count).min(u64::MAX / 4));
-        let _ = self.0.fetch_update(Ordering::Relaxed, Ordering::Relaxed, add);
+        let _ = self.0.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |sum: u64| {
+            Some(sum.saturating_add(count).min(u64::MAX / 4))
+        });
     }
 
     pub(crate) fn get(&self) -> u64 {

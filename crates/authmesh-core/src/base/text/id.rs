@@ -38,16 +38,17 @@ pub fn cleaned(input: &str) -> String {
         id.split_once(comment).map_or(id, |(before, _)| before)
     });
     let mut id = unquote(unquote(uncommented).trim_end_matches([',', ';']));
+
     // Programs write `="0012"` or `'0012` so that spreadsheets keep the leading zeros.
     let formula = id.strip_prefix('=').map(str::trim);
     if let Some(text) = formula.filter(|text| text.len() > 2 && text.starts_with('"') && text.ends_with('"')) {
         id = unquote(text);
     }
     id = id.strip_prefix('\'').unwrap_or(id);
+
     let after_bullet = id.strip_prefix(BULLETS);
     let list_item = after_bullet.filter(|rest| rest.starts_with(char::is_whitespace));
-    let id = list_item.map_or(id, unquote);
-    id.replace(is_invisible, "")
+    list_item.map_or(id, unquote).replace(is_invisible, "")
 }
 
 /// Whether the string is a whole JWT, or a token that authmesh issues itself, such as an API key.
@@ -66,8 +67,8 @@ fn is_jwt(token: &str) -> bool {
     let header = token
         .split_once('.')
         .and_then(|(header, _)| base64url::decode(header.as_bytes()));
-    let has_algorithm = |header: Vec<u8>| header.starts_with(b"{") && header.windows(5).any(|name| name == b"\"alg\"");
-    matches!(token.split('.').count(), 3 | 5) && header.is_some_and(has_algorithm)
+    matches!(token.split('.').count(), 3 | 5)
+        && header.is_some_and(|header| header.starts_with(b"{") && header.windows(5).any(|name| name == b"\"alg\""))
 }
 
 /// Whether `word` looks like a token that authmesh issues itself: an API key, a link token or a refresh token.

@@ -110,17 +110,12 @@ pub fn list(text: &str) -> Vec<String> {
     struct Document {
         list: Vec<String>,
     }
-    let split = |text: &str| -> Vec<String> {
-        match unquote(text) {
-            "" => Vec::new(),
-            text => text.split(',').map(|entry| unquote(entry).to_owned()).collect(),
-        }
-    };
+
     match in_brackets(text) {
-        None => split(text),
+        None => split_at_commas(text),
         Some(inside) => match toml::from_str::<Document>(&format!("list = [{inside}]")) {
             Ok(document) => document.list.iter().map(|entry| unquote(entry).to_owned()).collect(),
-            Err(_) => split(inside),
+            Err(_) => split_at_commas(inside),
         },
     }
 }
@@ -167,6 +162,7 @@ fn find_placeholder(text: &str) -> Option<(usize, usize, &'static str)> {
         ("{{", "}}", "{{...}}"),
         ("<", ">", "<...>"),
     ];
+
     for (open, close, display) in SYNTAXES {
         if let Some(start) = text.find(open)
             && let Some(length) = text[start + open.len()..].find(close)
@@ -180,10 +176,13 @@ fn find_placeholder(text: &str) -> Option<(usize, usize, &'static str)> {
             }
         }
     }
+
     let variable = text.strip_prefix('$')?;
-    let is_name_byte = |b: u8| b.is_ascii_uppercase() || b.is_ascii_digit() || b == b'_';
+    let is_name = variable
+        .bytes()
+        .all(|b| b.is_ascii_uppercase() || b.is_ascii_digit() || b == b'_');
     let has_capital = variable.starts_with(|c: char| c.is_ascii_uppercase());
-    (variable.len() > 2 && has_capital && variable.bytes().all(is_name_byte)).then_some((0, text.len(), "$..."))
+    (variable.len() > 2 && has_capital && is_name).then_some((0, text.len(), "$..."))
 }
 
 fn is_blank(c: char) -> bool {
@@ -248,15 +247,25 @@ pub fn claim_text(value: &Value) -> Option<Cow<'_, str>> {
 /// without a [`claim_text`], and keys that are switched off with `null` or `false`.
 pub fn claim_values(claim: &Value) -> impl Iterator<Item = Cow<'_, str>> {
     let elements = claim.as_array().map_or(std::slice::from_ref(claim), Vec::as_slice);
-    let members = claim.as_object().into_iter().flatten();
-    let keys = members.filter(|(_, value)| is_key_on(value));
-    let keys = keys.map(|(key, _)| Cow::Borrowed(key.as_str()));
+    let keys = claim
+        .as_object()
+        .into_iter()
+        .flatten()
+        .filter(|(_, value)| is_key_on(value))
+        .map(|(key, _)| Cow::Borrowed(key.as_str()));
     elements.iter().filter_map(claim_text).chain(keys)
 }
 
 /// Whether an object's key with this value counts as a value of the claim. `{"admin": false}` must not grant a role.
 pub(crate) const fn is_key_on(value: &Value) -> bool {
     !matches!(value, Value::Null | Value::Bool(false))
+}
+
+fn split_at_commas(text: &str) -> Vec<String> {
+    match unquote(text) {
+        "" => Vec::new(),
+        text => text.split(',').map(|entry| unquote(entry).to_owned()).collect(),
+    }
 }
 
 #[cfg(test)]

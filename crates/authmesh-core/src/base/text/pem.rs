@@ -67,8 +67,10 @@ fn normalize_blocks(bytes: &[u8], label: &str, description: &str, command: &str)
 
     // A key's label may have a prefix, such as "RSA". A "TRUSTED CERTIFICATE" does not count: only OpenSSL reads it.
     let is_key = label != CERTIFICATE;
-    let is_wanted = |block_label: &&str| *block_label == label || (is_key && block_label.ends_with(label));
-    if labels.iter().any(is_wanted) {
+    let has_wanted_block = labels
+        .iter()
+        .any(|block_label| *block_label == label || (is_key && block_label.ends_with(label)));
+    if has_wanted_block {
         return Ok(out);
     }
 

@@ -41,17 +41,20 @@ pub fn tls_in_words(message: &str) -> String {
         if let Some((_, problem)) = CERTIFICATE_PROBLEMS.iter().find(|(name, _)| details.contains(name)) {
             return format!("{context}{problem}");
         }
+
         // These are sentences already, but they list the certificate's names as `DnsName("a")` and `IpAddress(::1)`.
         if details.starts_with("certificate ") {
-            let details = match details.contains("is only valid for") {
-                true => details
+            let details = if details.contains("is only valid for") {
+                details
                     .replace("DnsName(", "")
                     .replace("IpAddress(", "")
-                    .replace(')', ""),
-                false => details.to_owned(),
+                    .replace(')', "")
+            } else {
+                details.to_owned()
             };
             return format!("{context}{details}");
         }
+
         let details = details.trim_start_matches("Other(OtherError(");
         let name = details.split(['(', ')', '{']).next().unwrap_or_default();
         return format!("{context}{words}{}", split_camel_case(name.trim_end()));

@@ -33,15 +33,17 @@ pub fn token(text: &str) -> Result<String, String> {
     if let Some(joined) = join_pieces(&mut candidates) {
         return Ok(joined);
     }
+
     match (candidates.len(), candidates.pop()) {
         (_, None) => Err("contains no token: it is empty. Check the variable or file that it came from".to_owned()),
         (1, Some(candidate)) => candidate.into_token(),
         (count, Some(last)) if last.line == 1 && last.jwt.is_none() => {
             // Several words on one line. If one of them begins like a JWT, the others cannot be part of that token.
             // Otherwise the string has no recognizable token.
-            match candidates.iter().any(|other| other.jwt.is_some()) {
-                true => Err(format!("contains {count} words: pass only the token")),
-                false => Ok(text.trim().to_owned()),
+            if candidates.iter().any(|other| other.jwt.is_some()) {
+                Err(format!("contains {count} words: pass only the token"))
+            } else {
+                Ok(text.trim().to_owned())
             }
         }
         (count, _) => Err(format!(
@@ -282,8 +284,7 @@ fn strip_labels(line: &str) -> &str {
 /// A word without the characters that cannot be at the ends of a token.
 fn trim_word(piece: &str) -> &str {
     let piece = unquote(piece).trim_matches(|c: char| c.is_control() || "\"'`“”‘’,;%".contains(c));
-    let piece = piece.strip_suffix("\\n").unwrap_or(piece);
-    piece.trim_end_matches('\\')
+    piece.strip_suffix("\\n").unwrap_or(piece).trim_end_matches('\\')
 }
 
 #[cfg(test)]

@@ -89,21 +89,8 @@ impl CacheState {
         };
 
         let open = |place, expires, sealed: &[u8]| {
-            Record::open(&node.codec.sealer(), name, place, expires, sealed).map_err(|error| {
-                // The encryption key was removed from the key ring on purpose, so the value may be replaced.
-                if let RecordError::Sealed(OpenError::UnknownKey(key)) = error
-                    && node.has_removed(key)
-                {
-                    return L2Validity::Outdated;
-                }
-                node.counters.unopened.add();
-                tracing::warn!(target: "authmesh::audit", error = label_for_record_error(&error), "a value in L2 cannot be decrypted; treating it as a miss");
-                match error {
-                    // This node may not have the key yet: other nodes can still read the value.
-                    RecordError::Sealed(OpenError::UnknownKey(_)) => L2Validity::Miss,
-                    _ => L2Validity::Outdated,
-                }
-            })
+            Record::open(&node.codec.sealer(), name, place, expires, sealed)
+                .map_err(|error| self.on_undecryptable(&error))
         };
         let now = node.now();
         let machine = || node.machine();
@@ -126,6 +113,24 @@ impl CacheState {
             }
             L2Validity::Miss if place_of_record(&value) == Some(head.place()) => L2Lookup::Unknown,
             L2Validity::Miss => L2Lookup::Nothing,
+        }
+    }
+
+    /// Decides whether a fill may replace a record that cannot be decrypted, and reports an unexpected one.
+    fn on_undecryptable(&self, error: &RecordError) -> L2Validity {
+        // The encryption key was removed from the key ring on purpose, so the value may be replaced.
+        if let RecordError::Sealed(OpenError::UnknownKey(key)) = error
+            && self.node.has_removed(*key)
+        {
+            return L2Validity::Outdated;
+        }
+
+        self.node.counters.unopened.add();
+        tracing::warn!(target: "authmesh::audit", error = label_for_record_error(error), "a value in L2 cannot be decrypted; treating it as a miss");
+        match error {
+            // This node may not have the key yet: other nodes can still read the value.
+            RecordError::Sealed(OpenError::UnknownKey(_)) => L2Validity::Miss,
+            _ => L2Validity::Outdated,
         }
     }
 

@@ -57,21 +57,22 @@ pub(crate) async fn cluster_namespaces(node: &Arc<Node>, caches: &Arc<Caches>) -
     }
 
     let mut totals = BTreeMap::<String, NamespaceStats>::new();
-    let mut add = |namespaces: &[NamespaceStats]| {
-        for stats in namespaces {
-            totals
-                .entry(stats.name.clone())
-                .and_modify(|total| total.add(stats))
-                .or_insert_with(|| stats.clone());
-        }
-    };
-    add(&node.counters.namespaces.stats(node.monotonic_now()));
+    add_to_totals(&mut totals, &node.counters.namespaces.stats(node.monotonic_now()));
     while let Some(read) = reads.join_next().await {
         if let Ok(L2Lookup::Valid(published, _)) = read
             && let Some(namespaces) = published.value.downcast_ref::<Vec<NamespaceStats>>()
         {
-            add(namespaces);
+            add_to_totals(&mut totals, namespaces);
         }
     }
     totals.into_values().collect()
+}
+
+fn add_to_totals(totals: &mut BTreeMap<String, NamespaceStats>, namespaces: &[NamespaceStats]) {
+    for stats in namespaces {
+        totals
+            .entry(stats.name.clone())
+            .and_modify(|total| total.add(stats))
+            .or_insert_with(|| stats.clone());
+    }
 }

@@ -138,6 +138,7 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
                 tokio::time::sleep(POLL_INTERVAL).await;
             }
         };
+
         // The first node of a cluster finds no members.
         for member in tokio::time::timeout(JOIN_TIMEOUT, members).await.unwrap_or_default() {
             let Some(response) = request_hot_names(node, &member, &query)
@@ -146,6 +147,7 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
             else {
                 continue;
             };
+
             let name_count = response.names.len();
             let (mut warm_count, mut missing_names) = self.warm_names(response.names).await;
             for round in 1..MAX_ROUNDS {
@@ -154,7 +156,8 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
                 }
                 tokio::time::sleep(FIRST_RETRY_DELAY * (1 << (round - 1))).await;
                 let (added, still_missing) = self.warm_names(missing_names).await;
-                (warm_count, missing_names) = (warm_count + added, still_missing);
+                warm_count += added;
+                missing_names = still_missing;
             }
             tracing::info!(target: "authmesh::cache::warm", namespace = %self.shared.namespace.name, from = %member.name, named = name_count, warm = warm_count, "warmed the cache with the hot entries of another node");
             return;

@@ -323,8 +323,11 @@ impl Node {
         let now = self.now().wall;
         let guarantees = lifetimes::known(&self.revocations(), scope);
         let starts: BTreeSet<Unix> = guarantees.iter().map(|guarantee| guarantee.since).chain([0]).collect();
-        let limit = |iat: Unix| lifetimes::limit(&guarantees, Some(iat), now).as_secs();
-        let mut limits: Vec<_> = starts.into_iter().map(|iat| (iat, limit(iat))).collect();
+
+        let mut limits: Vec<_> = starts
+            .into_iter()
+            .map(|iat| (iat, lifetimes::limit(&guarantees, Some(iat), now).as_secs()))
+            .collect();
         limits.dedup_by_key(|(_, limit)| *limit);
         limits
     }
@@ -356,9 +359,10 @@ impl Node {
     ) -> Result<(), VerifyError> {
         let limit = self.lifetime_limit(issued_at);
         let lifetime = expires_at.saturating_sub(issued_at.unwrap_or(now));
-        match lifetime > limit.as_secs() {
-            true => Err(VerifyError::LifetimeTooLong { limit }),
-            false => Ok(()),
+        if lifetime > limit.as_secs() {
+            Err(VerifyError::LifetimeTooLong { limit })
+        } else {
+            Ok(())
         }
     }
 }
@@ -405,10 +409,12 @@ impl Node {
         call: BoxFuture<'_, Result<T, PortError>>,
     ) -> Option<T> {
         // Without a shared revocation log, L2 is in this process, so the call needs no client span.
-        let span = match self.ports.has_log {
-            true => span!("authmesh.l2", otel.kind = "client", authmesh.operation = operation, error.type = Empty),
-            false => Span::none(),
+        let span = if self.ports.has_log {
+            span!("authmesh.l2", otel.kind = "client", authmesh.operation = operation, error.type = Empty)
+        } else {
+            Span::none()
         };
+
         let timer = self.start_timer();
         let result = tokio::time::timeout(L2_TIMEOUT, call).instrument(span.clone()).await;
         if result.is_err() && self.ports.has_log {
@@ -416,6 +422,7 @@ impl Node {
                 .l2_timed_out_at
                 .store(self.monotonic_now().as_nanos(), Ordering::Relaxed);
         }
+
         let (value, error) = split_result(result);
         self.record_call_end(Timing::L2, operation, timer, error, &span);
         if error.is_some() {
@@ -624,8 +631,9 @@ impl Node {
 
     /// Describes the revocation that covers the token, if there is one.
     pub(crate) fn find_revocation(&self, token: &Revocable<'_>) -> Option<RevocationMatch> {
-        let read_claims = |pointers: &[&str]| token.claim_scopes(&self.codec.namer, pointers);
-        self.revocations().check_claims(token.scopes, read_claims)
+        self.revocations().check_claims(token.scopes, |pointers: &[&str]| {
+            token.claim_scopes(&self.codec.namer, pointers)
+        })
     }
 
     pub(crate) fn apply_from_snapshot(&self, revocations: Vec<Revocation>) {
@@ -696,8 +704,9 @@ impl SharedState for Node {
             StatementSource::Log => &self.counters.statements_applied,
         };
         counter.add();
+
         // Without a shared log, a statement of another member needs no commit.
-        if from == StatementSource::Here || from == StatementSource::Gossip && self.ports.has_log {
+        if from == StatementSource::Here || (from == StatementSource::Gossip && self.ports.has_log) {
             self.statements.uncommitted.insert(statement.id, &statement.body);
         }
     }
@@ -725,16 +734,17 @@ impl SharedState for Node {
 }
 
 fn log_outage(cut_off: bool) {
-    match cut_off {
-        true => tracing::warn!(
+    if cut_off {
+        tracing::warn!(
             target: "authmesh::node::standing",
             "neither Redis nor a coherent member has responded since this node started: routes that allow it are \
              served without the cluster's revocations. To check the address, run `authmesh doctor`"
-        ),
-        false => tracing::error!(
+        );
+    } else {
+        tracing::error!(
             target: "authmesh::node::standing",
             "Redis or a member is reachable again, but this node could not load the revocations: it verifies no \
              tokens until it has loaded them"
-        ),
+        );
     }
 }

@@ -122,8 +122,12 @@ impl Node {
 
         let opened = published.into_iter().filter_map(|entry| {
             let context = Context::new().name(&entry.id);
-            let opened = self.codec.sealer().open(Kind::Statistics, &context, &entry.sealed);
-            let statistics = MemberStatistics::decode(&opened.ok()?)?;
+            let bytes = self
+                .codec
+                .sealer()
+                .open(Kind::Statistics, &context, &entry.sealed)
+                .ok()?;
+            let statistics = MemberStatistics::decode(&bytes)?;
             Some((entry, statistics))
         });
         Ok(opened.collect())

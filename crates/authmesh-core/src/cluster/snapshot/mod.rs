@@ -65,8 +65,10 @@ impl Snapshot {
         let task = tokio::task::spawn_blocking(move || {
             (Owner::try_acquire(&file.0), file.load_blocking(&task_node, &identities))
         });
-        let to_build_error = |error| BuildError::new("snapshot", format!("{}: {error}", self.0.display()));
-        let (owner, state) = task.await.map_err(to_build_error)?;
+        let (owner, state) = task
+            .await
+            .map_err(|error| BuildError::new("snapshot", format!("{}: {error}", self.0.display())))?;
+
         let is_readable = state.is_readable();
         match &owner {
             // `on_disk` says that the node's revocations survive a restart.
@@ -85,6 +87,7 @@ impl Snapshot {
                 "the revocation snapshot cannot be locked: make sure that no other node uses this file"
             ),
         }
+
         if !node.ports.has_log {
             // Without Redis, a revocation is durable only on the disk, so its receipt waits for the write.
             node.write_queue.enable();

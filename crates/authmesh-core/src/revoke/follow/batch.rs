@@ -59,9 +59,10 @@ impl Batch {
     pub(super) fn event(&self) -> Option<Arc<str>> {
         let rows = self.rows.strip_suffix(',')?;
         let event = self.event.get_or_init(|| {
-            let claims = match self.claim_pointers.is_empty() {
-                true => String::new(),
-                false => format!(r#""claims":{},"#, json!(self.claim_pointers)),
+            let claims = if self.claim_pointers.is_empty() {
+                String::new()
+            } else {
+                format!(r#""claims":{},"#, json!(self.claim_pointers))
             };
             encode_event(&["{", &claims, r#""marks":["#, rows, "]}"])
         });

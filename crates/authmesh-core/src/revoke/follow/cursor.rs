@@ -44,11 +44,15 @@ impl Checkpoint {
         let revision = table.revision();
         let roots: Vec<Digest> = ChannelId::all().map(|channel| table.root(channel)).collect();
         drop((table, machine));
-        let with_fingerprint = |(index, root): (usize, Digest)| match previous.map(|old| old.channels[index]) {
-            Some(known) if known.0 == root => known,
-            _ => (root, fingerprint(node, root)),
-        };
-        let channels: Vec<_> = roots.into_iter().enumerate().map(with_fingerprint).collect();
+
+        let channels: Vec<_> = roots
+            .into_iter()
+            .enumerate()
+            .map(|(index, root)| match previous.map(|old| old.channels[index]) {
+                Some(known) if known.0 == root => known,
+                _ => (root, fingerprint(node, root)),
+            })
+            .collect();
         let bytes: Vec<u8> = channels.iter().flat_map(|(_, fingerprint)| *fingerprint).collect();
         Self {
             feed_end,

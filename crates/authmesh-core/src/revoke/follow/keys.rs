@@ -68,9 +68,13 @@ impl KeyRevocations {
 
         // Once no JWKS has a revoked key, followers reject its tokens whatever their `iat`. While a JWKS is missing, no
         // key counts as withdrawn.
-        let is_withdrawn = |scope: &ScopeId| has_every_jwks && !published.contains(scope);
-        let scopes = self.revocations.keys().map(|key| key.scope);
-        let withdrawn: BTreeSet<String> = scopes.filter(is_withdrawn).map(encode_scope).collect();
+        let withdrawn: BTreeSet<String> = self
+            .revocations
+            .keys()
+            .map(|key| key.scope)
+            .filter(|scope| has_every_jwks && !published.contains(scope))
+            .map(encode_scope)
+            .collect();
         Some(json!({ "marks": rows, "withdrawn": withdrawn }))
     }
 }

@@ -98,12 +98,12 @@ impl<'a> FollowerCall<'a> {
         self.verifier.calls_provider_uncached(self.token)
     }
 
-    /// The terms for the verifier's `answer`. `claim_pointers` locate the claims that the follower has revocations for.
+    /// The terms for a `verification`. `claim_pointers` locate the claims that the follower has revocations for.
     #[must_use]
-    pub fn cache_terms(&self, answer: &Verification, claim_pointers: &[&str]) -> CacheTerms {
+    pub fn cache_terms(&self, verification: &Verification, claim_pointers: &[&str]) -> CacheTerms {
         let node = &self.verifier.shared.node;
-        let verdict = &answer.verdict;
-        if answer.level != Level::L1 {
+        let verdict = &verification.verdict;
+        if verification.level != Level::L1 {
             self.verifier.shared.misses.record_follower_miss(verdict);
         }
 
@@ -116,15 +116,15 @@ impl<'a> FollowerCall<'a> {
         // The current second may be almost over.
         let time_until = |end: Unix| Duration::from_secs(end.saturating_sub(now).saturating_sub(1));
         let expires_in = time_until(verdict.expires_at);
-        let tag = self.tag(answer);
+        let tag = self.tag(verification);
         let limit = match tag {
             Some(_) => self.controls.max_age.unwrap_or(Duration::MAX).min(expires_in),
             None => Duration::ZERO,
         };
 
-        let until_refresh = self.verifier.time_until_refresh(self.token, answer);
+        let until_refresh = self.verifier.time_until_refresh(self.token, verification);
         let ttl = until_refresh.min(MAX_TTL);
-        let tag_ttl = match self.verifier.signature_lifetime(answer) {
+        let tag_ttl = match self.verifier.signature_lifetime(verification) {
             Some(_) if self.has_max_age || ttl.is_zero() => ttl,
             Some(_) if self.rules.limits_age => until_refresh,
             Some(lifetime) => lifetime.max(ttl),
@@ -142,14 +142,14 @@ impl<'a> FollowerCall<'a> {
             tag_ttl_ms: millis(tag_ttl.min(limit)),
             expires_in_ms: millis(expires_in),
             leeway_ms: millis(time_until(verdict.valid_until).saturating_sub(expires_in)),
-            stale: answer.outcome.is_stale_or_blind(),
-            blind: answer.blind_for.is_some(),
+            stale: verification.outcome.is_stale_or_blind(),
+            blind: verification.blind_for.is_some(),
         }
     }
 
     /// `None` if the signing key has just left the JWKS.
-    fn tag(&self, answer: &Verification) -> Option<String> {
-        let Basis::Key { issuer, signer } = &answer.verdict.basis else {
+    fn tag(&self, verification: &Verification) -> Option<String> {
+        let Basis::Key { issuer, signer } = &verification.verdict.basis else {
             return Some(self.rules.tag(self.controls, None));
         };
         let keys = issuer.current_keys()?;

@@ -129,7 +129,7 @@ impl Follower {
                 Some(encode_event(&[&self.header(&node)]))
             } else if self.transfer.is_some() {
                 self.next_from_table(&node).await
-            } else if self.is_lease_next(&node) {
+            } else if self.prepare_lease(&node) {
                 // The feed reports none of these changes, so they are sent just before the lease.
                 self.changed_lifetimes()
                     .or_else(|| self.key_revocations.update(&self.verifier))
@@ -200,7 +200,7 @@ impl Follower {
     }
 
     /// Reads the node's lease if it is due. Returns whether all revocations that it vouches for have been sent.
-    fn is_lease_next(&mut self, node: &Node) -> bool {
+    fn prepare_lease(&mut self, node: &Node) -> bool {
         if self.lease.is_none() && Instant::now() >= self.lease_due {
             let lease_end = node.validity.coherent_until();
             self.lease = Some((lease_end, self.fanout.checkpoint(node)));
@@ -213,14 +213,17 @@ impl Follower {
     fn take_lease(&mut self, node: &Node) -> Option<String> {
         let (lease_end, checkpoint) = self.lease.take()?;
         self.lease_due = Instant::now() + LEASE_INTERVAL;
+
         let now = node.monotonic_now();
         let is_blind = lease_end <= now;
         self.blind_since = is_blind.then(|| self.blind_since.unwrap_or_else(Instant::now));
         self.has_ended =
             Instant::now() >= self.ends_at || self.blind_since.is_some_and(|since| since.elapsed() >= MAX_BLIND_TIME);
-        let until = match is_blind {
-            true => 0,
-            false => lease_end.min(now.plus(MAX_LEASE)).since(self.received_at).as_millis(),
+
+        let until = if is_blind {
+            0
+        } else {
+            lease_end.min(now.plus(MAX_LEASE)).since(self.received_at).as_millis()
         };
         if std::mem::replace(&mut self.has_sent_cursor, true) && checkpoint.cursor == self.cursor {
             return Some(format!(r#"{{"until":{until}}}"#));
@@ -233,33 +236,15 @@ impl Follower {
     fn issuers(&self) -> Vec<Value> {
         let shared = &self.verifier.shared;
         let issuers = &self.verifier.policy().issuers;
-        let issuer_row = |regex: String, rules: &Rules, ignores_trailing_slash: bool| {
-            let claim_names = [
-                (ScopeKind::Subject, "subject"),
-                (ScopeKind::Client, "client"),
-                (ScopeKind::Session, "session"),
-            ];
-            let pointers = claim_names
-                .into_iter()
-                .filter_map(|(kind, name)| Some((kind, rules.claims.pointer(name)?)));
-            let second_user_id = rules.also_subject.as_deref().map(|path| (ScopeKind::Subject, path));
-            let pointers: Vec<_> = pointers
-                .chain(second_user_id)
-                .map(|(kind, pointer)| json!([kind as u8, pointer]))
-                .collect();
-            match (ignores_trailing_slash, rules.own.is_some()) {
-                (_, true) => json!([regex, pointers, false, true]),
-                (true, false) => json!([regex, pointers, true]),
-                (false, false) => json!([regex, pointers]),
-            }
-        };
-        let configured = issuers.iter().filter(|(issuer, _)| shared.is_configured(issuer));
+
         // The slash is ignored for `upstreams`, the issuers whose provider validates their tokens.
-        let configured = configured
-            .map(|(issuer, rules)| issuer_row(escape_regex(issuer), rules, shared.upstreams.contains_key(&**issuer)));
+        let configured = issuers
+            .iter()
+            .filter(|(issuer, _)| shared.is_configured(issuer))
+            .map(|(issuer, rules)| issuer_row(&escape_regex(issuer), rules, shared.upstreams.contains_key(&**issuer)));
         let patterns = issuers
             .iter()
-            .filter_map(|(name, rules)| Some(issuer_row(shared.template_named(name)?.to_regex(), rules, false)));
+            .filter_map(|(name, rules)| Some(issuer_row(&shared.template_named(name)?.to_regex(), rules, false)));
         configured.chain(patterns).collect()
     }
 
@@ -270,5 +255,27 @@ impl Follower {
         }
         self.sent_lifetimes.clone_from(&limits);
         Some(json!({ "lifetimes": limits }))
+    }
+}
+
+fn issuer_row(regex: &str, rules: &Rules, ignores_trailing_slash: bool) -> Value {
+    let claim_names = [
+        (ScopeKind::Subject, "subject"),
+        (ScopeKind::Client, "client"),
+        (ScopeKind::Session, "session"),
+    ];
+    let named_ids = claim_names
+        .into_iter()
+        .filter_map(|(kind, name)| Some((kind, rules.claims.pointer(name)?)));
+    let second_user_id = rules.also_subject.as_deref().map(|path| (ScopeKind::Subject, path));
+    let pointers: Vec<_> = named_ids
+        .chain(second_user_id)
+        .map(|(kind, pointer)| json!([kind as u8, pointer]))
+        .collect();
+
+    match (ignores_trailing_slash, rules.own.is_some()) {
+        (_, true) => json!([regex, pointers, false, true]),
+        (true, false) => json!([regex, pointers, true]),
+        (false, false) => json!([regex, pointers]),
     }
 }

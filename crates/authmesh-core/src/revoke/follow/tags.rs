@@ -44,14 +44,19 @@ impl FollowerRules {
     pub fn new(verifier: Verifier, limits_age: bool) -> Self {
         let shared = &verifier.shared;
         let policy = verifier.policy();
+
         // The policy's own fingerprint omits what cannot differ within one node.
         let issuers = policy.issuers.iter().map(|(issuer, rules)| {
-            let pointers = |(name, _)| (name, rules.claims.pointers(name).collect::<Vec<_>>());
-            let named_claims: Vec<_> = rules.claims.iter().map(pointers).collect();
+            let named_claims: Vec<_> = rules
+                .claims
+                .iter()
+                .map(|(name, _)| (name, rules.claims.pointers(name).collect::<Vec<_>>()))
+                .collect();
             (named_claims, shared.rechecks.contains_key(&**issuer))
         });
         let max_age = limits_age.then_some(policy.max_verdict_age.as_secs());
         let details = json!([max_age, issuers.collect::<Vec<_>>()]).to_string();
+
         let parts: [&[u8]; 3] = [b"follower rules 1", &verifier.policy.fingerprint, details.as_bytes()];
         Self {
             fingerprint: shared.node.codec.namer.digest(&parts),
@@ -162,7 +167,7 @@ impl TagUpdates {
     }
 
     pub(super) fn next(&mut self, node: &Node) -> Option<String> {
-        let must_flush = self.must_flush(node);
+        let must_flush = self.take_flush(node);
         let list = match &self.rules {
             Some(rules) if !must_flush => match rules.control_scopes.read(node) {
                 controls if controls.max_age == Some(Duration::ZERO) => NO_TAGS.into(),
@@ -177,7 +182,8 @@ impl TagUpdates {
 
     /// Whether all results are outdated, although their tags may be the same: a node of an older release announces no
     /// clear, and an announcement can arrive before this node has cleared its own cache.
-    fn must_flush(&mut self, node: &Node) -> bool {
+    /// Each clear or clock jump is reported once.
+    fn take_flush(&mut self, node: &Node) -> bool {
         let previous_clears = std::mem::replace(&mut self.clears, node.validity.invalidations.clears());
         let previous_boot_time = std::mem::replace(&mut self.boot_time, self.rules.as_deref().map(boot_time));
         let jump = self

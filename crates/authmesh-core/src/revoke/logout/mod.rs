@@ -22,8 +22,7 @@ use crate::jose::{CompactJws, JwsError};
 use crate::revoke::revoker::{CommitState, DraftReceipt, Receipt, Revoker, Wait};
 use crate::verify::claims;
 use crate::verify::issuer::{Issuer, time_for_new_issuer};
-use crate::verify::policy::Rules;
-use crate::verify::verifier::{KnownIssuer, check_signature};
+use crate::verify::verifier::check_signature;
 
 pub use error::LogoutError;
 pub use rules::LogoutRules;
@@ -148,12 +147,10 @@ impl Revoker {
 
         // Keys are only ever fetched from the issuer in `iss`.
         let url = claims::issuer(&payload)?;
-        let find_rules = |url: &str| -> Option<(&LogoutRules, &Rules, KnownIssuer<'_>)> {
-            let known_issuer = shared.find_logout_issuer(url)?;
-            let name = known_issuer.name(url);
-            Some((rules_by_issuer.get(name)?, policy.issuers.get(name)?, known_issuer))
-        };
-        let (logout_rules, rules, known_issuer) = find_rules(url).ok_or(VerifyError::WrongIssuer)?;
+        let known_issuer = shared.find_logout_issuer(url).ok_or(VerifyError::WrongIssuer)?;
+        let name = known_issuer.name(url);
+        let logout_rules = rules_by_issuer.get(name).ok_or(VerifyError::WrongIssuer)?;
+        let rules = policy.issuers.get(name).ok_or(VerifyError::WrongIssuer)?;
 
         let algorithm = jws.header().algorithm();
         let algorithms = logout_rules.accepted_algorithms(rules.algorithms);

@@ -43,9 +43,10 @@ impl LogoutRules {
     }
 
     pub(super) fn accepted_algorithms(&self, for_access_tokens: AlgorithmSet) -> AlgorithmSet {
-        match self.algorithms.is_empty() {
-            true => for_access_tokens.iter().chain([Algorithm::RS256]).collect(),
-            false => self.algorithms,
+        if self.algorithms.is_empty() {
+            for_access_tokens.iter().chain([Algorithm::RS256]).collect()
+        } else {
+            self.algorithms
         }
     }
 

@@ -8,6 +8,7 @@ use super::*;
 use crate::Fault;
 use crate::base::limits;
 use crate::jose::{Algorithm, AlgorithmSet};
+use crate::verify::policy::Rules;
 
 const NOW: Unix = 1_800_000_000;
 const EVENT: &str = "http://schemas.openid.net/event/backchannel-logout";

@@ -56,9 +56,9 @@ pub(super) fn check(
     }
     let issued_at = check_times(logout_rules, access_rules, now, claims)?;
 
-    let missing = |name: &str| VerifyError::MissingClaim(name.to_owned());
     // The specification requires `jti`. The node does not remember it, because replaying a logout changes nothing.
-    if claims::text(claims, "jti")?.ok_or_else(|| missing("jti"))?.is_empty() {
+    let jti = claims::text(claims, "jti")?.ok_or_else(|| VerifyError::MissingClaim("jti".into()))?;
+    if jti.is_empty() {
         return Err(VerifyError::InvalidClaim("jti").into());
     }
 

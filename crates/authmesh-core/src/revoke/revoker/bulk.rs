@@ -57,11 +57,12 @@ impl Pace {
         if count >= self.size {
             let nanos = commit_time.as_nanos().max(1);
             let ideal_size = PORTION_TIME.as_nanos().saturating_mul(count as u128) / nanos;
-            let ideal_size = usize::try_from(ideal_size).unwrap_or(MAX_BATCH_SIZE);
-            self.size = ideal_size
+            self.size = usize::try_from(ideal_size)
+                .unwrap_or(MAX_BATCH_SIZE)
                 .clamp(self.size / 2, self.size * 2)
                 .clamp(MIN_PORTION, MAX_BATCH_SIZE);
         }
+
         let rate_limit_wait = per_second.map(|limit| Duration::from_secs(count as u64) / limit);
         let pause_end = Instant::now() + commit_time.min(MAX_PAUSE);
         self.next_at = pause_end.max(start + rate_limit_wait.unwrap_or_default());
@@ -266,13 +267,15 @@ where
                 break;
             }
         }
+
         let node = self.revoker.node();
         let deadline = Instant::now() + STALL_TIMEOUT;
         while !node.has_room(statements, MAX_UNCOMMITTED) && Instant::now() < deadline {
             sleep(POLL_INTERVAL).await;
         }
-        let submitted = submission::submit(node, orders, |bodies| node.submit_within(bodies, MAX_UNCOMMITTED));
-        let submitted = submitted.map_err(|error| BatchError { at: None, error })?;
+        let submitted = submission::submit(node, orders, |bodies| node.submit_within(bodies, MAX_UNCOMMITTED))
+            .map_err(|error| BatchError { at: None, error })?;
+
         let count = submitted.len();
         self.portion.drain(..count);
         let pending = submitted.into_iter().map(|order| PendingOrder {
@@ -291,12 +294,14 @@ where
         for (number, pending) in (self.committed + 1..).zip(uncounted) {
             let progress = pending.order.wait(deadline, is_done).await;
             if !is_done(&progress) {
-                let error = match self.revoker.node().is_shutting_down() {
-                    true => RevokeError::ShutDown,
-                    false => RevokeError::Busy,
+                let error = if self.revoker.node().is_shutting_down() {
+                    RevokeError::ShutDown
+                } else {
+                    RevokeError::Busy
                 };
                 return Err(BatchError { at: None, error });
             }
+
             let now = Instant::now();
             if number > self.distributed {
                 first_commit.get_or_insert(now);
@@ -324,14 +329,17 @@ where
             else {
                 return;
             };
+
             let deadline = if should_wait { *confirm_by } else { Instant::now() };
             let progress = order.wait(deadline, |progress| progress.everywhere).await;
             if !progress.everywhere && Instant::now() < *confirm_by {
                 return;
             }
-            let (_confirmed, missing) = match progress.everywhere {
-                true => (Vec::new(), Vec::new()),
-                false => order.confirmers(self.revoker.node()),
+
+            let (_confirmed, missing) = if progress.everywhere {
+                (Vec::new(), Vec::new())
+            } else {
+                order.confirmers(self.revoker.node())
             };
             self.everywhere += u64::from(missing.is_empty());
             for member in &missing {

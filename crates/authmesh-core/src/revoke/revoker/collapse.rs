@@ -102,7 +102,9 @@ impl SubjectCounts {
 fn make_room(subjects: &mut BTreeMap<ScopeId, BTreeMap<ScopeId, RevokedToken>>, now: Unix) {
     subjects.retain(|_, tokens| tokens.values().any(|token| now < token.expires));
     let smallest_entry = subjects.iter().min_by_key(|(_, tokens)| tokens.len());
-    if let (true, Some((subject, _))) = (subjects.len() >= MAX_SUBJECTS, smallest_entry) {
+    if subjects.len() >= MAX_SUBJECTS
+        && let Some((subject, _)) = smallest_entry
+    {
         let subject = *subject;
         subjects.remove(&subject);
     }

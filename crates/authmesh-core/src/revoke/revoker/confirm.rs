@@ -85,12 +85,18 @@ pub(super) fn this_node(node: &Node) -> Confirmer {
 
 /// The members that have confirmed a statement, and those that have not, sorted by name.
 pub(super) fn split_confirmers(node: &Node, statement: &SubmittedStatement) -> (Vec<Confirmer>, Vec<Confirmer>) {
-    let confirmations = statement.name.and_then(|name| node.machine().confirmations(&name));
-    let confirmations = confirmations.unwrap_or_default();
-    let sorted = |members: Vec<MemberInfo>| {
-        let mut confirmers: Vec<Confirmer> = members.into_iter().map(Confirmer::from).collect();
-        confirmers.sort_by(|a, b| a.node.cmp(&b.node).then_with(|| a.incarnation.cmp(&b.incarnation)));
-        confirmers
-    };
-    (sorted(confirmations.confirmed), sorted(confirmations.missing))
+    let confirmations = statement
+        .name
+        .and_then(|name| node.machine().confirmations(&name))
+        .unwrap_or_default();
+    (
+        sorted_confirmers(confirmations.confirmed),
+        sorted_confirmers(confirmations.missing),
+    )
+}
+
+fn sorted_confirmers(members: Vec<MemberInfo>) -> Vec<Confirmer> {
+    let mut confirmers: Vec<Confirmer> = members.into_iter().map(Confirmer::from).collect();
+    confirmers.sort_by(|a, b| a.node.cmp(&b.node).then_with(|| a.incarnation.cmp(&b.incarnation)));
+    confirmers
 }

@@ -51,8 +51,11 @@ impl Reminders {
             wall: revocation.note.at,
             ..node.now()
         };
-        let due = revocation.not_before.saturating_add(delay.as_secs());
-        let due = due.min(now.wall.saturating_add(MAX_DELAY.as_secs()));
+        let due = revocation
+            .not_before
+            .saturating_add(delay.as_secs())
+            .min(now.wall.saturating_add(MAX_DELAY.as_secs()));
+
         // Nodes execute a reminder by their own time. For an issuer that is ahead of it, that would be too late, so the
         // follow-up takes the place of its reminder.
         if now.wall > node.now().wall.saturating_add(MAX_SKEW_SECS) {
@@ -62,6 +65,7 @@ impl Reminders {
                 ..revocation.clone()
             };
         }
+
         let id = RevocationId::from_revocation(revocation).to_string();
         // `Except` normally spares one session. Here its made-up hash only makes the table key unique. The hash
         // includes the due time, because a later reminder with the same key would replace this one, and so postpone it.
@@ -95,6 +99,7 @@ impl Reminders {
                 () = node.tasks.shutdown.cancelled() => return,
                 () = sleep(pause) => {}
             }
+
             // The revision counts the table's changes. Read it first, so that a reminder that arrives during the scan
             // triggers another scan.
             let revision = node.revocations().revision();
@@ -103,6 +108,7 @@ impl Reminders {
                 pause = POLL_INTERVAL;
                 continue;
             }
+
             let start = Instant::now();
             let (due, later): (Vec<_>, Vec<_>) = self.scan(&node).partition(|revocation| revocation.not_before <= now);
             pause = POLL_INTERVAL.max(start.elapsed() * SCAN_PAUSE_FACTOR);
@@ -112,6 +118,7 @@ impl Reminders {
                 .map(|revocation| revocation.not_before)
                 .min()
                 .unwrap_or(Unix::MAX);
+
             let result = submit(&node, &due);
             if let Err(error) = &result {
                 next_due = now;

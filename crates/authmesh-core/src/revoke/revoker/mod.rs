@@ -494,9 +494,10 @@ impl DraftReceipt {
         missing: Vec<Confirmer>,
     ) -> DatedReceipt {
         let receipt = Receipt {
-            state: match progress.committed {
-                true => CommitState::Committed,
-                false => CommitState::Unconfirmed,
+            state: if progress.committed {
+                CommitState::Committed
+            } else {
+                CommitState::Unconfirmed
             },
             single_copy: !progress.has_copy(),
             scope: self.scope,

@@ -145,10 +145,10 @@ impl RevocationRequest {
         revoker: &Revoker,
         new_claims: &mut NewClaims,
     ) -> Result<PreparedOrder, RevokeError> {
-        let is_too_long = |note: &String| note.len() > MAX_NOTE_BYTES;
-        if self.by.iter().chain(&self.why).any(is_too_long) {
+        if self.by.iter().chain(&self.why).any(|note| note.len() > MAX_NOTE_BYTES) {
             return Err(RevokeError::BadValue("`by` and `why` may have at most 256 bytes each"));
         }
+
         // The issuer is not known yet, so this confirms the node's own time.
         revoker.node().confirm_clock("").await;
         let mut order = PreparedOrder::default();
@@ -158,6 +158,7 @@ impl RevocationRequest {
             for claim in revocation.extension.iter().flat_map(|extension| &extension.claims) {
                 new_claims.admit(revoker, claim)?;
             }
+
             // Only a revocation that compares `iat` with a cutoff time needs repeating, unlike that of a single token.
             if !self.repeat_after.is_zero() && revocation.kind.compares_time() {
                 let reminder = revoker.reminders.build(revoker.node(), &revocation, self.repeat_after);
@@ -179,8 +180,9 @@ impl RevocationRequest {
 
         let session = self.except_session.as_deref();
         let token = self.except_token.as_ref();
-        let except = exception_scope(revoker, &scope, session, token).await?;
-        let except = except.or(self.spares_records.then_some(TOKEN_RECORDS_SCOPE));
+        let except = exception_scope(revoker, &scope, session, token)
+            .await?
+            .or(self.spares_records.then_some(TOKEN_RECORDS_SCOPE));
         let condition = match (scope.only, except) {
             (None, None) => Condition::None,
             (None, Some(except)) => Condition::Except(except),

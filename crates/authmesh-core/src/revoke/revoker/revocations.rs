@@ -83,10 +83,9 @@ fn scope_id(text: &str) -> Result<ScopeId, ParseRevocationIdError> {
 /// The names of the kinds of revocations, optionally including cache tags.
 #[cfg(feature = "schemars")]
 pub(super) fn kinds(with_tags: bool) -> Vec<&'static str> {
-    let is_shown = |kind: &ScopeKind| kind.is_about_tokens() || (with_tags && *kind == ScopeKind::Tag);
     ScopeKind::ALL
         .into_iter()
-        .filter(is_shown)
+        .filter(|kind| kind.is_about_tokens() || (with_tags && *kind == ScopeKind::Tag))
         .map(ScopeKind::as_str)
         .collect()
 }
@@ -207,17 +206,19 @@ impl Revoker {
         };
         let after = query.after.map(|id| id.0);
         let page = self.node().revocations().page(after, limit, MAX_SCANNED, is_wanted);
+
         // Lifetime guarantees and reminders are stored as revocations, but revoke nothing.
-        let is_shown = |revocation: &Revocation| {
-            !is_guarantee(revocation.kind, &revocation.key.condition) && !self.reminders.has_scope(revocation.key.scope)
-        };
+        let marks = page
+            .revocations
+            .into_iter()
+            .filter(|revocation| {
+                !is_guarantee(revocation.kind, &revocation.key.condition)
+                    && !self.reminders.has_scope(revocation.key.scope)
+            })
+            .map(RevocationInfo::from)
+            .collect();
         RevocationPage {
-            marks: page
-                .revocations
-                .into_iter()
-                .filter(is_shown)
-                .map(RevocationInfo::from)
-                .collect(),
+            marks,
             next: page.next.map(RevocationId),
         }
     }

@@ -40,20 +40,10 @@ pub(super) fn submit(
         receipts.push((order.receipts, order.revocations.len()));
         bodies.extend(order.revocations.into_iter().map(StatementBody::Revocation));
     }
+
     let mut statements = submit_all(bodies)?.into_iter();
     let submitted = receipts.into_iter().filter_map(|(spelling_receipts, entry_count)| {
-        spelling_receipts.iter().for_each(DraftReceipt::log);
-        let spellings = spelling_receipts.len();
-        // No warning for a signing key, which always has several forms: its thumbprint and its `kid`.
-        let has_spellings = spellings > 1 && spelling_receipts.iter().all(|receipt| receipt.scope != "key");
-        let reports = &node.reports;
-        // `admits` rate-limits the log line.
-        if has_spellings && reports.admits(node.monotonic_now(), Topic::RevokedId, "forms", MAX_WARNINGS_PER_MINUTE) {
-            tracing::warn!(
-                target: "authmesh::revoke", forms = spellings,
-                "an ID contains percent-encoding or surrounding characters, so it was also revoked without them"
-            );
-        }
+        log_order(node, &spelling_receipts);
         let statements = statements.by_ref().take(entry_count).collect();
         let receipt = spelling_receipts.into_iter().next()?;
         Some(SubmittedOrder { receipt, statements })
@@ -61,12 +51,31 @@ pub(super) fn submit(
     Ok(submitted.collect())
 }
 
+/// Writes the audit lines of one order, and warns if its ID had several spellings.
+fn log_order(node: &Node, spelling_receipts: &[DraftReceipt]) {
+    spelling_receipts.iter().for_each(DraftReceipt::log);
+
+    let spellings = spelling_receipts.len();
+    // No warning for a signing key, which always has several forms: its thumbprint and its `kid`.
+    let has_spellings = spellings > 1 && spelling_receipts.iter().all(|receipt| receipt.scope != "key");
+    let reports = &node.reports;
+    // `admits` rate-limits the log line.
+    if has_spellings && reports.admits(node.monotonic_now(), Topic::RevokedId, "forms", MAX_WARNINGS_PER_MINUTE) {
+        tracing::warn!(
+            target: "authmesh::revoke", forms = spellings,
+            "an ID contains percent-encoding or surrounding characters, so it was also revoked without them"
+        );
+    }
+}
+
 impl SubmittedOrder {
     /// Waits until every coherent node has applied the order, or until `deadline`.
     pub(super) async fn into_receipt(mut self, node: &Node, deadline: Instant) -> DatedReceipt {
         let confirm = span!("authmesh.confirm");
-        let progress = self.wait(deadline, |progress| progress.committed && progress.everywhere);
-        let progress = progress.instrument(confirm).await;
+        let progress = self
+            .wait(deadline, |progress| progress.committed && progress.everywhere)
+            .instrument(confirm)
+            .await;
         let (confirmed_by, missing) = self.confirmers(node);
         self.receipt.into_receipt(progress, confirmed_by, missing)
     }

@@ -162,12 +162,14 @@ impl SigningKey {
         if kids.is_empty() {
             kids.insert(self.name());
         }
-        let scope = |kid: &str| {
-            let issuer = self.issuer.clone();
-            let audit_id = Some(kid.to_owned());
-            Scope::new(revoker, ScopeKind::SigningKey, issuer, kid.as_bytes(), audit_id)
-        };
-        kids.into_iter().map(scope).collect()
+
+        kids.into_iter()
+            .map(|kid| {
+                let issuer = self.issuer.clone();
+                let audit_id = Some(kid.to_owned());
+                Scope::new(revoker, ScopeKind::SigningKey, issuer, kid.as_bytes(), audit_id)
+            })
+            .collect()
     }
 
     fn resolve_thumbprint(&self, revoker: &Revoker) -> Result<Vec<u8>, RevokeError> {
@@ -186,12 +188,14 @@ impl SigningKey {
                         "this node has not learned the issuer yet, so it has no JWKS for it; identify the key by its thumbprint",
                     ));
                 }
+
                 let issuer = issuer.ok_or(RevokeError::UnknownIssuer)?;
                 let keys = issuer.current_keys();
-                let candidates = keys.iter().flat_map(|keys| keys.jwks.iter());
-                let candidates = candidates.filter(|key| key.kid().is_some_and(|key_kid| **key_kid == **kid));
                 // Some issuers list a key once for each algorithm.
-                let mut thumbprints = candidates
+                let mut thumbprints = keys
+                    .iter()
+                    .flat_map(|keys| keys.jwks.iter())
+                    .filter(|key| key.kid().is_some_and(|key_kid| **key_kid == **kid))
                     .map(|key| key.thumbprint().to_vec())
                     .collect::<BTreeSet<_>>()
                     .into_iter();
@@ -263,7 +267,7 @@ impl Token {
 
         verifier.check_size(&self.value)?;
         let query = verifier.provider_query(&self.value)?;
-        let mut answer = match &query {
+        let mut result = match &query {
             Some(query) if has_room(table_cap) => {
                 match tokio::time::timeout(PROVIDER_WAIT, verification).await {
                     Ok(Err(VerifyError::CouldNotAsk { .. })) | Err(_) => return Ok(TokenIdentity::unverified(query)),
@@ -271,22 +275,22 @@ impl Token {
                     Ok(Err(VerifyError::Inactive)) if self.may_be_inactive && has_room(table_cap / 2) => {
                         return Ok(TokenIdentity::unverified(query));
                     }
-                    Ok(answer) => answer,
+                    Ok(result) => result,
                 }
             }
             _ => verification.await,
         };
 
-        if matches!(answer, Err(VerifyError::BadSignature | VerifyError::Unsupported(_)))
+        if matches!(result, Err(VerifyError::BadSignature | VerifyError::Unsupported(_)))
             && let Some(issuer) = verifier.unverified_issuer(&self.value)
             && let Some(issuer) = verifier.shared.issuer(&issuer)
             && issuer.await_replaced_key(verifier.shared.now()).await
         {
-            answer = verifier.answer_without_proof(&self.value).await;
+            result = verifier.answer_without_proof(&self.value).await;
         }
 
-        let verdict = match verifier.or_as_refresh_token(&self.value, answer).await {
-            Ok(answer) => Some(answer.verdict),
+        let verdict = match verifier.or_as_refresh_token(&self.value, result).await {
+            Ok(verification) => Some(verification.verdict),
             Err(VerifyError::Revoked(_) | VerifyError::Blind { .. }) => None,
             // A signed token that is inactive at the provider may become active again, so it is worth revoking.
             Err(VerifyError::Inactive) if query.is_none() => None,
@@ -437,18 +441,21 @@ impl Target {
             TargetKind::AnySpelling(_, _, value) if id::is_token(value) => {
                 return Err(RevokeError::BadValue("the ID is a whole token: revoke it as a token"));
             }
-            TargetKind::AnySpelling(kind, issuer, value) => {
-                let target = |spelling| Self(TargetKind::Exact(*kind, issuer.clone(), spelling));
-                id::forms(value).into_iter().map(target).collect()
-            }
+            TargetKind::AnySpelling(kind, issuer, value) => id::forms(value)
+                .into_iter()
+                .map(|spelling| Self(TargetKind::Exact(*kind, issuer.clone(), spelling)))
+                .collect(),
             TargetKind::Both(both) => {
                 let firsts = both.0.spellings()?;
                 let seconds = both.1.spellings()?;
-                let pairs = |first: Self| seconds.iter().map(move |second| first.clone().only(second.clone()));
-                firsts.into_iter().flat_map(pairs).collect()
+                firsts
+                    .into_iter()
+                    .flat_map(|first| seconds.iter().map(move |second| first.clone().only(second.clone())))
+                    .collect()
             }
             _ => vec![self.clone()],
         };
+
         if spellings.is_empty() {
             Err(BAD_LENGTH)
         } else {
@@ -515,11 +522,14 @@ impl Target {
             }
             TargetKind::Claim(claim) => claim.doubt(revoker),
             TargetKind::Both(both) => {
-                // A mismatch with the known ID formats says more than the warning that no formats are known yet.
-                let is_mismatch = |doubt: &RevocationWarning| matches!(doubt, RevocationWarning::Unlike(_));
                 let first = both.0.doubt(revoker);
                 let second = both.1.doubt(revoker);
-                first.clone().filter(is_mismatch).or(second).or(first)
+                // A mismatch with the known ID formats says more than the warning that no formats are known yet.
+                first
+                    .clone()
+                    .filter(|doubt| matches!(doubt, RevocationWarning::Unlike(_)))
+                    .or(second)
+                    .or(first)
             }
             TargetKind::Key(_) | TargetKind::Token(_) | TargetKind::VerifiedToken(_) => None,
         }

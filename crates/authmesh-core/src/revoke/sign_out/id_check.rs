@@ -63,7 +63,8 @@ impl IdCheck {
     pub fn accept_any_match(mut checks: Vec<&mut Self>) {
         if checks.iter().any(|check| check.likely == Some(true)) {
             for check in checks.iter_mut().filter(|check| check.likely != Some(true)) {
-                (check.likely, check.doubt) = (None, None);
+                check.likely = None;
+                check.doubt = None;
             }
         }
     }

@@ -7,6 +7,7 @@ use std::time::Duration;
 use authmesh_proto::announced::ISSUES_AFTER_CUTOFF;
 use authmesh_proto::clocks::TOLERANCE_SECS;
 use authmesh_proto::crypto::ScopeKind;
+use authmesh_proto::time::Unix;
 use tokio::time::{sleep, timeout};
 
 use super::{SignOutReceipt, SignOuts};
@@ -27,20 +28,41 @@ impl SignOuts {
             .any(|kinds| !kinds.contains(&ISSUES_AFTER_CUTOFF))
     }
 
+    /// Runs `wait` if a member of an older release expects the revoking call to wait for the cutoff. The caller
+    /// supplies the wait, because the token records have their own clock.
+    #[doc(hidden)]
+    pub async fn wait_for_older_members(&self, wait: impl Future<Output = ()>) {
+        if self.has_member_that_ignores_cutoffs() {
+            wait.await;
+        }
+    }
+
     /// Waits only if the user's next token may come from an issuer that does not wait itself. If the wait is too short,
     /// the receipt gets a warning.
     pub(super) async fn await_next_sign_in(&self, result: &mut SignOutReceipt) {
         let (Some(issuer), Some(cutoff)) = (&result.issuer, result.receipt.not_before) else {
             return;
         };
+        if result.scope() != ScopeKind::Subject.as_str() {
+            return;
+        }
+
         let verifier = self.revoker.verifier.load_full();
         let is_own = verifier
             .rules_by_issuer(issuer)
             .is_some_and(|rules| rules.own.is_some());
-        let needs_wait = is_own || self.is_records_issuer(issuer) && self.has_member_that_ignores_cutoffs();
-        if !needs_wait || result.scope() != ScopeKind::Subject.as_str() {
-            return;
+        let wait = async {
+            result.sign_in_blocked_until = self.wait_past_cutoff(issuer, cutoff).await;
+        };
+        if is_own {
+            wait.await;
+        } else if self.is_records_issuer(issuer) {
+            self.wait_for_older_members(wait).await;
         }
+    }
+
+    /// Returns the time until which a sign-in may still fail, if the wait was too short.
+    async fn wait_past_cutoff(&self, issuer: &str, cutoff: Unix) -> Option<Unix> {
         let now = || self.revoker.node().issuer_now(issuer).wall;
         if cutoff.saturating_sub(now()) < MAX_WAIT.as_secs() {
             let wait = async {
@@ -51,10 +73,11 @@ impl SignOuts {
             };
             let _ = timeout(MAX_WAIT, wait).await;
         }
+
         // If the cluster's clock is behind this node's, the application's may be too.
         let known = self.revoker.node().ports.clock.known_times(issuer);
         let cluster_time = known.redis.map(|redis| *redis.end()).or(known.members);
         let is_cluster_behind = cluster_time.is_some_and(|time| time.saturating_add(TOLERANCE_SECS) < cutoff);
-        result.sign_in_blocked_until = (now() <= cutoff || is_cluster_behind).then_some(cutoff + 1);
+        (now() <= cutoff || is_cluster_behind).then_some(cutoff + 1)
     }
 }

@@ -266,16 +266,17 @@ impl ProviderClient {
         sessions: ProviderSessions<'_>,
         deadline: Instant,
     ) -> Result<ProviderResponse, UpstreamError> {
-        let response = timeout_at(deadline, self.client.terminate(sessions)).await;
-        let timed_out = |_| {
-            Err(UpstreamError::new(
-                UpstreamFault::Timeout,
-                "the provider did not respond in time",
-            ))
-        };
-        let response = response.unwrap_or_else(timed_out);
+        let response = timeout_at(deadline, self.client.terminate(sessions))
+            .await
+            .unwrap_or_else(|_| {
+                Err(UpstreamError::new(
+                    UpstreamFault::Timeout,
+                    "the provider did not respond in time",
+                ))
+            });
         self.last_error
             .send_replace(response.as_ref().err().map(|error| error.what.clone()));
+
         // The next users would run into the provider's rate limit too.
         if let Some(pause) = response.as_ref().err().and_then(|error| error.retry_after) {
             let mut earliest_call = self.earliest_call.lock().await;

@@ -143,9 +143,13 @@ pub(super) async fn exchange(node: &Node, to: &MemberInfo, request: Vec<u8>, by_
     } else {
         port.ask(&to, request)
     };
+
     let timer = node.start_timer();
-    let call = tokio::time::timeout(EXCHANGE_TIMEOUT, call).instrument(span.clone());
-    let (response, error) = split_result(call.await);
+    let result = tokio::time::timeout(EXCHANGE_TIMEOUT, call)
+        .instrument(span.clone())
+        .await;
+    let (response, error) = split_result(result);
+
     if let Some(error) = error {
         span.record("error.type", error);
     }
@@ -169,7 +173,7 @@ impl Node {
     /// A uniform random sample of the reachable members.
     pub(crate) fn random_members(&self, max_count: usize) -> Vec<GossipPeer> {
         let members = self.members_up();
-        let members = members.iter().filter_map(to_gossip_peer);
-        reservoir(max_count, u64::from_le_bytes(self.random()), members)
+        let peers = members.iter().filter_map(to_gossip_peer);
+        reservoir(max_count, u64::from_le_bytes(self.random()), peers)
     }
 }
