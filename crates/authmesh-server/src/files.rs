@@ -12,19 +12,19 @@ pub(crate) fn raise_limit() -> usize {
     let Some(Rlimit { current, maximum }) = read_limit() else {
         return usize::MAX;
     };
-    let try_set = |soft: &Option<u64>| {
-        let rlimit = Rlimit {
-            current: *soft,
-            maximum,
-        };
-        // Skip the call if it would change nothing, because a sandbox may forbid it.
-        *soft == current || setrlimit(Resource::Nofile, rlimit).is_ok()
-    };
-    let limit = [maximum, Some(FALLBACK_SOFT_LIMIT), current]
+
+    [maximum, Some(FALLBACK_SOFT_LIMIT), current]
         .into_iter()
-        .find(try_set)
-        .flatten();
-    limit.map_or(usize::MAX, |files| usize::try_from(files).unwrap_or(usize::MAX))
+        .find(|soft| {
+            let rlimit = Rlimit {
+                current: *soft,
+                maximum,
+            };
+            // Skip the call if it would change nothing, because a sandbox may forbid it.
+            *soft == current || setrlimit(Resource::Nofile, rlimit).is_ok()
+        })
+        .flatten()
+        .map_or(usize::MAX, |files| usize::try_from(files).unwrap_or(usize::MAX))
 }
 
 /// Reads `/proc`, because rustix's `getrlimit` cannot report that a sandbox forbids the call.

@@ -42,11 +42,10 @@ pub(crate) fn find_mistake(raw_id: &str) -> Option<&'static str> {
 
 /// Returns the warning for the receipt of an ID that is revoked anyway.
 pub(crate) fn find_warning(raw_id: &str) -> Option<&'static str> {
-    let spellings_warning = || (id::forms(raw_id).len() > 1).then_some(OTHER_SPELLINGS_WARNING);
     let is_rounded = rounded_digits(raw_id) > 0;
     find_mistake(raw_id)
         .or(is_rounded.then_some(ROUNDED_WARNING))
-        .or_else(spellings_warning)
+        .or_else(|| (id::forms(raw_id).len() > 1).then_some(OTHER_SPELLINGS_WARNING))
 }
 
 const OTHER_SPELLINGS_WARNING: &str =
@@ -68,9 +67,9 @@ fn is_null_value(id: &str) -> bool {
 
 /// Matches a spreadsheet's error codes, which depend on its language: `#N/A`, `#NV`, `#REF!`, `#DIV/0!`, `#ИМЯ?`.
 fn is_error_code(id: &str) -> bool {
-    let is_part = |c: char| c.is_uppercase() || "/!?_0".contains(c);
-    let code = id.strip_prefix('#').filter(|code| code.chars().all(is_part));
-    code.is_some_and(|code| code == "NV" || code.contains(['/', '!', '?']))
+    id.strip_prefix('#')
+        .filter(|code| code.chars().all(|c| c.is_uppercase() || "/!?_0".contains(c)))
+        .is_some_and(|code| code == "NV" || code.contains(['/', '!', '?']))
 }
 
 fn is_digits(text: &str) -> bool {
@@ -89,17 +88,24 @@ fn is_scientific_notation(id: &str) -> bool {
 
 /// Matches `1001.0` and `1,001`.
 fn is_formatted_number(id: &str) -> bool {
-    let is_float = |(whole, fraction): (&str, &str)| {
-        is_digits(whole) && is_digits(fraction) && fraction.bytes().all(|byte| byte == b'0')
-    };
-    let is_grouped = |separator: char| {
-        let mut groups = id.split(separator);
-        groups.next().is_some_and(|first| is_digits(first) && first.len() <= 3)
-            && id.contains(separator)
-            && groups.all(|group| is_digits(group) && group.len() == 3)
-    };
     let separators = [',', ' ', '\'', '’', '\u{a0}', '\u{2009}', '\u{202f}'];
-    id.split_once(['.', ',']).is_some_and(is_float) || separators.into_iter().any(is_grouped)
+    has_zero_fraction(id)
+        || separators
+            .into_iter()
+            .any(|separator| has_thousands_separator(id, separator))
+}
+
+fn has_zero_fraction(id: &str) -> bool {
+    id.split_once(['.', ',']).is_some_and(|(whole, fraction)| {
+        is_digits(whole) && is_digits(fraction) && fraction.bytes().all(|byte| byte == b'0')
+    })
+}
+
+fn has_thousands_separator(id: &str, separator: char) -> bool {
+    let mut groups = id.split(separator);
+    groups.next().is_some_and(|first| is_digits(first) && first.len() <= 3)
+        && id.contains(separator)
+        && groups.all(|group| is_digits(group) && group.len() == 3)
 }
 
 /// How many digits a long number may have lost, or 0. Spreadsheets keep 15 digits, and floating point at most 17.

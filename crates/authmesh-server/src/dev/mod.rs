@@ -45,15 +45,8 @@ pub(crate) async fn run(
         Some(url) => Some(DevRedis::connect(url).await?),
         None => None,
     };
-    let port = |offset: u16| {
-        if port_base == 0 {
-            return Ok(0);
-        }
-        port_base
-            .checked_add(offset)
-            .ok_or_else(|| ServeError::new("--port-base is too high: the issuer listens on that port plus 200"))
-    };
-    let issuer_listener = bind_port(port(ISSUER_PORT_OFFSET)?).await?;
+
+    let issuer_listener = bind_port(port_at(port_base, ISSUER_PORT_OFFSET)?).await?;
     let issuer_url = listener_url(&issuer_listener)?;
     let issuer = {
         let url = issuer_url.clone();
@@ -80,15 +73,17 @@ pub(crate) async fn run(
     let mut seeds = Vec::new();
     for index in 0..nodes {
         let name = char::from(b'a' + u8::try_from(index).unwrap_or(25)).to_string();
-        let forward_listener = bind_port(port(index)?).await?;
-        let admin_listener = bind_port(port(ADMIN_PORT_OFFSET + index)?).await?;
+        let forward_listener = bind_port(port_at(port_base, index)?).await?;
+        let admin_listener = bind_port(port_at(port_base, ADMIN_PORT_OFFSET + index)?).await?;
         let forward_url = listener_url(&forward_listener)?;
         let admin_url = listener_url(&admin_listener)?;
         let metrics = Metrics::new()?;
         let table = database.table()?.ring(tokens_ring.clone()).meter(metrics.meter());
         let tokens_issuer: &String = tokens_issuer.get_or_insert_with(|| forward_url.clone());
-        let builder = AuthMesh::builder().name(&name).cluster(CLUSTER);
-        let builder = builder.tokens(&table, tokens_issuer, AUDIENCE);
+        let builder = AuthMesh::builder()
+            .name(&name)
+            .cluster(CLUSTER)
+            .tokens(&table, tokens_issuer, AUDIENCE);
         let builder = match &redis {
             Some(redis) => builder.join(redis.adapter()?),
             None => builder.join(Arc::clone(&in_memory_redis)),
@@ -184,6 +179,16 @@ pub(crate) async fn run(
     Ok(())
 }
 
+/// A base of 0 lets the system choose every port.
+fn port_at(port_base: u16, offset: u16) -> Result<u16, ServeError> {
+    if port_base == 0 {
+        return Ok(0);
+    }
+    port_base
+        .checked_add(offset)
+        .ok_or_else(|| ServeError::new("--port-base is too high: the issuer listens on that port plus 200"))
+}
+
 /// Returns the admin token and the operators. The printed commands use `generated`. If `AUTHMESH_ADMIN_TOKEN` sets the
 /// admin token, which must not be printed, `generated` belongs to an operator.
 fn admin_credentials(generated: &str) -> Result<(Secret, Vec<Operator>), ServeError> {
@@ -223,8 +228,12 @@ fn listener_url(listener: &TcpListener) -> Result<String, ServeError> {
 }
 
 fn http_client() -> Result<HttpClient, ServeError> {
-    let http = HttpClient::builder().danger_allow_http(true).environment_proxy(false);
-    http.system_roots(false).build().map_err(ServeError::new)
+    HttpClient::builder()
+        .danger_allow_http(true)
+        .environment_proxy(false)
+        .system_roots(false)
+        .build()
+        .map_err(ServeError::new)
 }
 
 fn key_source(issuer: &str) -> Result<HttpKeySource, ServeError> {

@@ -29,9 +29,10 @@ impl<W: Write> Appender<W> {
 
     /// Writes a line, which must already end with a line break.
     pub(crate) fn append(&mut self, line: &[u8]) -> io::Result<()> {
-        let line = match self.has_partial_line {
-            true => Cow::Owned([b"\n", line].concat()),
-            false => Cow::Borrowed(line),
+        let line = if self.has_partial_line {
+            Cow::Owned([b"\n", line].concat())
+        } else {
+            Cow::Borrowed(line)
         };
         let mut rest = &*line;
         let result = self.write(&mut rest);

@@ -136,13 +136,12 @@ impl Destination for StandardError {
         const TARGET: &str = "authmesh::log";
         const MESSAGE: &str = "lines are missing here: standard error did not accept them in time";
         let time = time();
-        match IS_JSON.load(Ordering::Relaxed) {
-            true => {
-                let fields = json!({ "message": MESSAGE, "log": log, "audit": audit });
-                let line = json!({ "timestamp": time, "level": "WARN", "fields": fields, "target": TARGET });
-                format!("{line}\n")
-            }
-            false => format!("{time}  WARN {TARGET}: {MESSAGE} log={log} audit={audit}\n"),
+        if IS_JSON.load(Ordering::Relaxed) {
+            let fields = json!({ "message": MESSAGE, "log": log, "audit": audit });
+            let line = json!({ "timestamp": time, "level": "WARN", "fields": fields, "target": TARGET });
+            format!("{line}\n")
+        } else {
+            format!("{time}  WARN {TARGET}: {MESSAGE} log={log} audit={audit}\n")
         }
     }
 

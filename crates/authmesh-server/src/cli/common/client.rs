@@ -385,12 +385,10 @@ fn local_endpoint(io: &Io<'_>) -> Result<(Endpoint, Option<String>), Failure> {
     let config = io.read_config(None).ok().filter(|config| !config.is_absent());
     let url = match &config {
         Some(config) => config.listener_url("admin")?,
-        None => {
-            let listen = io
-                .var(LISTEN_VARIABLE)
-                .and_then(|listen| parse_address(listen, true).ok()?);
-            listen.map(|listen| local_url(listen, false))
-        }
+        None => io
+            .var(LISTEN_VARIABLE)
+            .and_then(|listen| parse_address(listen, true).ok()?)
+            .map(|listen| local_url(listen, false)),
     };
     let endpoint = match url {
         Some(url) => Endpoint::of_listener(&url)?,

@@ -23,22 +23,26 @@ To try authmesh, run `authmesh serve --dev`.
 /// The command line, with a short help (`-h`) that only names the commands and a long one that describes them.
 pub(crate) fn grouped_command() -> Command {
     let root = Cli::command();
-    let describe = |name: &&str| {
-        let command = root.find_subcommand(name)?;
-        let aliases = command.get_visible_aliases().map(|alias| format!(" [alias: {alias}]"));
-        Some(format!(
-            "\n  {name:<15}{}{}",
-            command.get_about()?,
-            aliases.collect::<String>()
-        ))
-    };
-
     let short = GROUPS.map(|(task, names)| format!("  {task:<10}{}", names.join(", ")));
-    let long = GROUPS.map(|(task, names)| format!("{task}:{}", names.iter().filter_map(describe).collect::<String>()));
+    let long = GROUPS.map(|(task, names)| {
+        let commands: String = names.iter().filter_map(|name| describe_command(&root, name)).collect();
+        format!("{task}:{commands}")
+    });
+
     let examples = root.get_after_help().cloned().unwrap_or_default();
     root.help_template(TEMPLATE)
         .before_help(format!("Commands:\n{}", short.join("\n")))
         .before_long_help(long.join("\n\n"))
         .after_help(SHORT_FOOTER)
         .after_long_help(examples)
+}
+
+fn describe_command(root: &Command, name: &str) -> Option<String> {
+    let command = root.find_subcommand(name)?;
+    let aliases = command.get_visible_aliases().map(|alias| format!(" [alias: {alias}]"));
+    Some(format!(
+        "\n  {name:<15}{}{}",
+        command.get_about()?,
+        aliases.collect::<String>()
+    ))
 }

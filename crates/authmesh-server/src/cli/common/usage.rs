@@ -37,7 +37,7 @@ impl UsageOutput {
 /// `args` includes the program name.
 pub(in crate::cli) fn parse(args: impl IntoIterator<Item = OsString>) -> Result<Command, UsageOutput> {
     let args: Vec<OsString> = args.into_iter().collect();
-    let error = match parse_with_config_fallback(&attach_hyphen_values(&args), parse_exactly) {
+    let error = match parse_with_config_fallback(&attach_hyphen_values(&args), parse_without_fallback) {
         Ok(cli) => return Ok(cli.command),
         Err(error) => error,
     };
@@ -54,7 +54,7 @@ pub(in crate::cli) fn parse(args: impl IntoIterator<Item = OsString>) -> Result<
     })
 }
 
-fn parse_exactly(args: &[OsString]) -> Result<Cli, clap::Error> {
+fn parse_without_fallback(args: &[OsString]) -> Result<Cli, clap::Error> {
     Cli::from_arg_matches_mut(&mut grouped_command().try_get_matches_from(args)?)
 }
 
@@ -67,15 +67,10 @@ fn attach_hyphen_values(args: &[OsString]) -> Vec<OsString> {
     let mut args = args.iter().peekable();
     while let Some(arg) = args.next() {
         let mut arg = arg.clone();
-        let is_value = |next: &&OsString| {
-            let text = next.to_string_lossy();
-            !matches!(&*text, "--" | "-h" | "--help") && find_option(command, &text).is_none()
-        };
-
         let text = arg.to_string_lossy();
         let needs_value = find_option(command, &text).is_some_and(|option| option.get_action().takes_values());
         if needs_value && !text.contains('=') {
-            if let Some(value) = args.next_if(is_value) {
+            if let Some(value) = args.next_if(|next| is_value(command, next)) {
                 arg.push("=");
                 arg.push(value);
             }
@@ -87,13 +82,18 @@ fn attach_hyphen_values(args: &[OsString]) -> Vec<OsString> {
     rewritten
 }
 
+/// Whether `arg` can be the value of the option before it.
+fn is_value(command: &clap::Command, arg: &OsString) -> bool {
+    let text = arg.to_string_lossy();
+    !matches!(&*text, "--" | "-h" | "--help") && find_option(command, &text).is_none()
+}
+
 /// The option that an argument such as `--name` or `--name=value` sets.
 fn find_option<'a>(command: &'a clap::Command, arg: &str) -> Option<&'a clap::Arg> {
     let name = arg.strip_prefix("--")?.split('=').next()?;
-    let has_alias = |option: &clap::Arg| option.get_all_aliases().is_some_and(|aliases| aliases.contains(&name));
-    command
-        .get_arguments()
-        .find(|option| option.get_long() == Some(name) || has_alias(option))
+    command.get_arguments().find(|option| {
+        option.get_long() == Some(name) || option.get_all_aliases().is_some_and(|aliases| aliases.contains(&name))
+    })
 }
 
 /// Removes arguments that might be tokens or credentials from `text`. The parser repeats unknown arguments, and

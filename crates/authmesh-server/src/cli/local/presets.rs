@@ -41,8 +41,11 @@ pub(crate) fn run(args: &PresetsArgs, io: &mut Io<'_>) -> Result<Exit, Failure> 
         io.note(&format!("unknown preset. Available: {}", all_names.join(", ")))?;
         return Ok(Exit::CheckFailed);
     }
-    let selection: Result<Vec<Preset>, _> = names.into_iter().map(Preset::named).collect();
-    let selection = selection.map_err(|error| Failure::new(error.to_string()))?;
+    let selection = names
+        .into_iter()
+        .map(Preset::named)
+        .collect::<Result<Vec<_>, _>>()
+        .map_err(|error| Failure::new(error.to_string()))?;
     if args.json {
         let presets: Vec<Value> = selection.iter().map(as_json).collect();
         writeln!(io.stdout, "{}", json!({ "presets": presets }))?;

@@ -310,10 +310,10 @@ fn is_redis_unavailable(admin: &AdminClient) -> bool {
     struct RedisHealth {
         redis: Option<String>,
     }
-    let health = admin
+    admin
         .get("v1/health")
-        .and_then(|response| response.parse::<RedisHealth>());
-    health.is_ok_and(|health| health.redis.as_deref() == Some("unavailable"))
+        .and_then(|response| response.parse::<RedisHealth>())
+        .is_ok_and(|health| health.redis.as_deref() == Some("unavailable"))
 }
 
 fn find_member<'a>(members: &'a [Member], name: &str) -> Result<&'a Member, String> {

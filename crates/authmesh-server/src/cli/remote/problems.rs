@@ -43,14 +43,6 @@ impl Health {
     }
 
     fn errors_as_problems(&self) -> Vec<Problem> {
-        let problem = |summary: &str, subject: Option<&String>, cause: &str, severity: &str| Problem {
-            subject: subject.cloned(),
-            severity: severity.to_owned(),
-            summary: summary.to_owned(),
-            cause: cause.to_owned(),
-            ..Problem::default()
-        };
-
         let mut problems = Vec::new();
         if self.status != "ok" || self.last_error.is_some() {
             let severity = if self.coherent { "degraded" } else { "blind" };
@@ -82,5 +74,15 @@ impl Health {
             add("token checks fail", Some(&calls.issuer), &calls.last_error, WARNING);
         }
         problems
+    }
+}
+
+fn problem(summary: &str, subject: Option<&String>, cause: &str, severity: &str) -> Problem {
+    Problem {
+        subject: subject.cloned(),
+        severity: severity.to_owned(),
+        summary: summary.to_owned(),
+        cause: cause.to_owned(),
+        ..Problem::default()
     }
 }

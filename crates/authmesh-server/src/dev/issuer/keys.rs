@@ -19,17 +19,8 @@ pub(super) struct DevKeys {
 
 impl DevKeys {
     pub(super) fn generate() -> Result<Self, DevIssuerError> {
-        let generate = |alg: DevAlg| {
-            let pair = KeyPair::generate(alg.algorithm()).map_err(|_| DevIssuerError::KeyGeneration(alg.name()))?;
-            let kid = format!(
-                "dev-{}-{}",
-                alg.name().to_ascii_lowercase(),
-                short_hex(&pair.thumbprint())
-            );
-            Ok((pair, kid))
-        };
         let [rsa, p256, ed25519] = DevAlg::ALL;
-        let pairs = [generate(rsa)?, generate(p256)?, generate(ed25519)?];
+        let pairs = [generate_key(rsa)?, generate_key(p256)?, generate_key(ed25519)?];
         let jwks = json!({ "keys": pairs.each_ref().map(|(pair, kid)| pair.jwk(kid)) }).to_string();
         let etag = format!("\"{}\"", short_hex(digest(&SHA256, jwks.as_bytes()).as_ref()));
         Ok(Self { pairs, jwks, etag })
@@ -48,6 +39,17 @@ impl DevKeys {
             .ok_or_else(signing_error)?;
         pair.access_token(kid, &claims).map_err(|_| signing_error())
     }
+}
+
+/// Returns a new key pair and its ID.
+fn generate_key(alg: DevAlg) -> Result<(KeyPair, String), DevIssuerError> {
+    let pair = KeyPair::generate(alg.algorithm()).map_err(|_| DevIssuerError::KeyGeneration(alg.name()))?;
+    let kid = format!(
+        "dev-{}-{}",
+        alg.name().to_ascii_lowercase(),
+        short_hex(&pair.thumbprint())
+    );
+    Ok((pair, kid))
 }
 
 impl DevAlg {

@@ -89,8 +89,9 @@ pub(crate) fn router(mesh: AuthMesh, credential: Credential, limits: Limits) -> 
 async fn guard(State(app): SharedState, request: Request, next: Next) -> Response {
     if bearer(request.headers()).is_some_and(|credential| app.credential.matches(credential)) {
         let response = tokio::time::timeout(app.limits.request_timeout, next.run(request)).await;
-        let timed_out = |_| Problem::new(problem::TIMED_OUT, "the request timed out").into_response();
-        return no_store(response.unwrap_or_else(timed_out));
+        return no_store(
+            response.unwrap_or_else(|_| Problem::new(problem::TIMED_OUT, "the request timed out").into_response()),
+        );
     }
     let detail = match bearer(request.headers()) {
         Some(_) => "the credential is not this node's cache_api.token",
@@ -113,8 +114,10 @@ impl CacheApiState {
             );
             return Err(Problem::new(problem::BAD_VALUE, detail));
         }
-        let cache = self.mesh.cache(Namespace::new(name).lifetime(MAX_TTL));
-        let cache = cache.map_err(|error| Problem::new(problem::BAD_VALUE, error.to_string()))?;
+        let cache = self
+            .mesh
+            .cache(Namespace::new(name).lifetime(MAX_TTL))
+            .map_err(|error| Problem::new(problem::BAD_VALUE, error.to_string()))?;
         namespaces.insert(name.to_owned(), cache.clone());
         Ok(cache)
     }
@@ -202,8 +205,7 @@ async fn write(
 ) -> Result<StatusCode, Problem> {
     let (cache, key) = app.entry(path)?;
     let options = QueryOptions::read(query, &["ttl", "tag"])?;
-    let body = axum::body::to_bytes(body, MAX_VALUE_BYTES).await;
-    let body = body.map_err(|_| {
+    let body = axum::body::to_bytes(body, MAX_VALUE_BYTES).await.map_err(|_| {
         Problem::new(
             problem::BODY_TOO_LARGE,
             "the value is incomplete or larger than 256 KiB",

@@ -76,9 +76,10 @@ macro_rules! target_request {
                 if !self.exact {
                     self.ids().try_for_each(|(field, id)| validate_id(field, id))?;
                 }
-                let keys = [("kid", &self.kid), ("thumbprint", &self.thumbprint)].into_iter();
-                let keys = keys.filter_map(|(kind, key)| Some((kind, key.as_deref()?)));
-                let keys = keys.map(|(kind, key)| (kind, if self.exact { key } else { unquote(key) }));
+                let keys = [("kid", &self.kid), ("thumbprint", &self.thumbprint)]
+                    .into_iter()
+                    .filter_map(|(kind, key)| Some((kind, key.as_deref()?)))
+                    .map(|(kind, key)| (kind, if self.exact { key } else { unquote(key) }));
                 let values = self.ids().chain(keys).chain(self.token.as_deref().map(|token| ("token", token)));
                 let claims = self.claims.iter().map(|claim| ("claim", claim.as_str()));
                 let whole_issuer = self.whole_issuer.then_some(("issuer", ""));
@@ -238,30 +239,6 @@ fn parse_target(
         })?
         .to_owned();
 
-    let target = |(kind, value): (&str, &str)| -> Result<Target, Problem> {
-        let issuer = issuer.clone();
-        Ok(match kind {
-            "subject" if exact => Subject::exact(issuer, value).into(),
-            "session" if exact => Session::exact(issuer, value).into(),
-            "jti" if exact => JwtId::exact(issuer, value).into(),
-            "client" if exact => Client::exact(issuer, value).into(),
-            "subject" => Subject::new(issuer, value).into(),
-            "session" => Session::new(issuer, value).into(),
-            "jti" => JwtId::new(issuer, value).into(),
-            "client" => Client::new(issuer, value).into(),
-            "claim" => {
-                let parts = value.split_once('=');
-                let (claim, value) = parts.ok_or_else(|| {
-                    invalid("each element of `claims` must have the form NAME=VALUE, such as \"tenant=org_acme\"")
-                })?;
-                Claim::new(issuer, claim, value).into()
-            }
-            "kid" => SigningKey::kid(issuer, value).into(),
-            "thumbprint" => SigningKey::thumbprint(issuer, value).into(),
-            _ => WholeIssuer::new(issuer).into(),
-        })
-    };
-
     // A combination with a subject or session affects only one user, so it needs no confirmation.
     let broad = match (first, second) {
         (("issuer", _), None) => Some(("issuer", issuer.as_str())),
@@ -276,14 +253,41 @@ fn parse_target(
     });
 
     let target = match second {
-        None => target(first)?,
+        None => field_target(&issuer, first, exact)?,
         // `only` narrows the first target to the tokens that also match the second.
-        Some(second) => target(first)?.only(target(second)?),
+        Some(second) => field_target(&issuer, first, exact)?.only(field_target(&issuer, second, exact)?),
     };
     Ok(ParsedTarget {
         target,
         broad,
         records: None,
+    })
+}
+
+/// Builds the target of one field, given as its kind and value.
+fn field_target(issuer: &str, (kind, value): (&str, &str), exact: bool) -> Result<Target, Problem> {
+    let issuer = issuer.to_owned();
+    Ok(match kind {
+        "subject" if exact => Subject::exact(issuer, value).into(),
+        "session" if exact => Session::exact(issuer, value).into(),
+        "jti" if exact => JwtId::exact(issuer, value).into(),
+        "client" if exact => Client::exact(issuer, value).into(),
+        "subject" => Subject::new(issuer, value).into(),
+        "session" => Session::new(issuer, value).into(),
+        "jti" => JwtId::new(issuer, value).into(),
+        "client" => Client::new(issuer, value).into(),
+        "claim" => {
+            let (claim, value) = value.split_once('=').ok_or_else(|| {
+                Problem::new(
+                    problem::INVALID_REVOCATION,
+                    "each element of `claims` must have the form NAME=VALUE, such as \"tenant=org_acme\"",
+                )
+            })?;
+            Claim::new(issuer, claim, value).into()
+        }
+        "kid" => SigningKey::kid(issuer, value).into(),
+        "thumbprint" => SigningKey::thumbprint(issuer, value).into(),
+        _ => WholeIssuer::new(issuer).into(),
     })
 }
 
@@ -352,8 +356,11 @@ impl RevokeRequest {
             .or_else(|| select(&self.jti, RecordSelector::Jti))
             .or_else(|| (self.whole_issuer || is_filtered).then(|| vec![RecordSelector::WholeIssuer]))?;
         if is_filtered {
-            let filter = |within| RecordSelector::Filtered { within, by_client };
-            selectors = selectors.into_iter().map(Box::new).map(filter).collect();
+            selectors = selectors
+                .into_iter()
+                .map(Box::new)
+                .map(|within| RecordSelector::Filtered { within, by_client })
+                .collect();
         }
         let issuer = self.issuer(sign_outs).map(str::to_owned);
         Some(RecordSet { issuer, selectors })
@@ -428,11 +435,13 @@ impl RevokeRequest {
         if !(1..=MAX_BATCH).contains(&issuers.len()) {
             return invalid("`all_issuers` requires that the node knows 1 to 1,000 issuers: select one with `issuer`");
         }
-        let for_issuer = |issuer| Self {
-            issuer: Some(issuer),
-            ..self.clone()
-        };
-        Ok(issuers.into_iter().map(for_issuer).collect())
+        Ok(issuers
+            .into_iter()
+            .map(|issuer| Self {
+                issuer: Some(issuer),
+                ..self.clone()
+            })
+            .collect())
     }
 
     /// Returns a warning if an ID is a whole token, which `exact` permits. Revoking that ID leaves the token valid.
@@ -479,10 +488,10 @@ impl RevokeRequest {
         let ParsedTarget { target, broad, records } = self.parse_target(sign_outs)?;
         self.check_issuer_of_token(sign_outs).await?;
 
-        let is_confirmation = |name: &str, confirm: &str| confirm == name || confirm == id::cleaned(name);
         let confirm = self.confirm.as_deref();
         if let Some(broad) = broad
-            && !confirm.is_some_and(|confirm| is_confirmation(&broad.confirmation, confirm))
+            && !confirm
+                .is_some_and(|confirm| confirm == broad.confirmation || confirm == id::cleaned(&broad.confirmation))
         {
             let has_confirm = confirm.is_some();
             let is_permanent = self.revokes_all_api_keys(sign_outs);
@@ -490,10 +499,11 @@ impl RevokeRequest {
             return Err(problem.await);
         }
 
-        let api_keys_warning = || "every API key is revoked permanently, so all owners need new keys".to_owned();
-        let warning = self
-            .id_message(ids::find_warning)
-            .or(self.revokes_all_api_keys(sign_outs).then(api_keys_warning));
+        let id_warning = self.id_message(ids::find_warning);
+        let api_keys_warning = self
+            .revokes_all_api_keys(sign_outs)
+            .then(|| "every API key is revoked permanently, so all owners need new keys".to_owned());
+        let warning = id_warning.or(api_keys_warning);
         let mistake = self.id_message(ids::find_mistake).or_else(|| self.find_token_as_id());
         let id_check = IdCheck::run(&sign_outs.steps, &target, mistake, warning, count_cached).await;
 

@@ -72,8 +72,13 @@ impl ServerCertificate {
     pub(crate) fn watch(self: &Arc<Self>, files: &WatchedFiles, mesh: &AuthMesh) {
         let key_file = self.settings.key_file.clone();
         let content = Version::clone(&self.current.load());
-        let read = move |cert_file: &Path| Version::read(cert_file, &key_file);
-        let file = WatchedFile::new("tls.cert_file", &self.settings.cert_file, "certificate", content, read);
+        let file = WatchedFile::new(
+            "tls.cert_file",
+            &self.settings.cert_file,
+            "certificate",
+            content,
+            move |cert_file: &Path| Version::read(cert_file, &key_file),
+        );
         let this = Arc::clone(self);
         let verifier = mesh.verifier();
         files.watch(file.with_companion(self.settings.key_file.clone()), move |version| {

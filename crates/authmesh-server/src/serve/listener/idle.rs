@@ -106,7 +106,7 @@ impl Activity {
                 continue;
             }
             // A graceful close needs the client's help, which a silent client does not give.
-            if is_unused || !is_active && self.was_asked_to_close.load(Ordering::Relaxed) {
+            if is_unused || (!is_active && self.was_asked_to_close.load(Ordering::Relaxed)) {
                 return CloseMode::Now;
             }
             if self.is_idle() {

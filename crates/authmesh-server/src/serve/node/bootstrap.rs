@@ -88,7 +88,7 @@ impl<'a> NodeBuilder<'a> {
 
 /// Builds a node without yielding to the runtime, and with its token records in memory. `config` must have neither
 /// gossip nor a snapshot, for which the builder would wait.
-pub(crate) fn assemble_only(config: &Config) -> Result<AuthMesh, ServeError> {
+pub(crate) fn build_for_dry_run(config: &Config) -> Result<AuthMesh, ServeError> {
     let table = Some(Table::new(MemoryStore::default()));
     let (builder, _) = configure(
         config,
@@ -98,6 +98,7 @@ pub(crate) fn assemble_only(config: &Config) -> Result<AuthMesh, ServeError> {
         &WatchedFiles::default(),
     )?;
 
+    // A single poll, because driving the runtime would run the node's tasks, which open connections.
     match pin!(builder.start_without_waiting()).poll(&mut Context::from_waker(Waker::noop())) {
         Poll::Ready(result) => result.map_err(name_setting),
         Poll::Pending => Err(ServeError::new(

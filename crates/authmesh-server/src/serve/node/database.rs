@@ -15,8 +15,9 @@ mod enabled {
 
     fn store(settings: &Tokens) -> Result<SqlStore, ServeError> {
         let password = settings.password.as_ref().map(Secret::expose);
-        let store = SqlStore::with_password(&settings.database, password).map_err(store_error)?;
-        let store = store.connections(settings.connections);
+        let store = SqlStore::with_password(&settings.database, password)
+            .map_err(store_error)?
+            .connections(settings.connections);
         Ok(match (password, &settings.password_file) {
             (None, Some(path)) => store.password_file(path),
             _ => store,

@@ -61,12 +61,15 @@ impl IssuerClients {
 
     /// Creates the clients for all issuers of a node, and reloads their files when they change.
     pub(crate) fn for_node(config: &Config, files: &WatchedFiles) -> Result<Vec<Self>, ServeError> {
-        let issuers = config.issuers.iter().enumerate();
-        let clients = issuers.map(|(index, issuer)| {
-            let files = (files.clone(), format!("issuers[{index}]"));
-            Self::build(issuer, config.danger.allow_http, Some(files))
-        });
-        clients.collect()
+        config
+            .issuers
+            .iter()
+            .enumerate()
+            .map(|(index, issuer)| {
+                let files = (files.clone(), format!("issuers[{index}]"));
+                Self::build(issuer, config.danger.allow_http, Some(files))
+            })
+            .collect()
     }
 
     fn build(issuer: &Issuer, allow_http: bool, files: Option<(WatchedFiles, String)>) -> Result<Self, ServeError> {
@@ -96,8 +99,8 @@ impl IssuerClients {
             );
             let http = http.clone();
             files.watch(file, move |pem: &String| {
-                let result = http.set_extra_roots_pem(pem.as_str());
-                result.map_err(|error| format!("cannot be used: {error}"))
+                http.set_extra_roots_pem(pem.as_str())
+                    .map_err(|error| format!("cannot be used: {error}"))
             });
         }
         Ok(Self {
@@ -307,8 +310,10 @@ impl IssuerClients {
             read,
         );
         files.watch(file, move |credential| {
-            let auth = client.auth(credential);
-            auth.map(&set_auth).map_err(|error| format!("cannot be used: {error}"))
+            client
+                .auth(credential)
+                .map(&set_auth)
+                .map_err(|error| format!("cannot be used: {error}"))
         });
     }
 }
@@ -389,13 +394,19 @@ pub(crate) fn rules(issuer: &Issuer, danger: &Danger) -> Result<Rules, ServeErro
 }
 
 fn preset(issuer: &Issuer) -> Result<Option<Provider>, ServeError> {
-    let provider = issuer.preset.as_ref().map(|preset| preset.provider(&issuer.audience));
-    provider.transpose().map_err(|error| issuer_error(issuer, &error))
+    issuer
+        .preset
+        .as_ref()
+        .map(|preset| preset.provider(&issuer.audience))
+        .transpose()
+        .map_err(|error| issuer_error(issuer, &error))
 }
 
 pub(crate) fn algorithms(issuer: &Issuer, names: &[String]) -> Result<AlgorithmSet, ServeError> {
-    let parse = |name: &String| name.parse().ok().or_else(|| Algorithm::hmac_named(name));
-    let algorithms: Option<AlgorithmSet> = names.iter().map(parse).collect();
+    let algorithms: Option<AlgorithmSet> = names
+        .iter()
+        .map(|name| name.parse().ok().or_else(|| Algorithm::hmac_named(name)))
+        .collect();
     algorithms.ok_or_else(|| issuer_error(issuer, &"one of the configured algorithms is not supported"))
 }
 

@@ -33,7 +33,8 @@ impl NodeFile {
     pub(crate) fn new(
         config: &Config,
         config_file: Option<&Path>,
-        (address, admin): (SocketAddr, Option<SocketAddr>),
+        address: SocketAddr,
+        admin: Option<SocketAddr>,
         has_generated_credential: bool,
     ) -> Self {
         let absolute = |path: Option<&Path>| std::path::absolute(path?).ok();
@@ -50,8 +51,7 @@ impl NodeFile {
 
     pub(crate) fn write(&self, state_dir: &Path) -> io::Result<()> {
         let temp_path = state_dir.join(format!("{FILE_NAME}.new"));
-        let mut options = OpenOptions::new();
-        let mut file = options
+        let mut file = OpenOptions::new()
             .write(true)
             .create(true)
             .truncate(true)

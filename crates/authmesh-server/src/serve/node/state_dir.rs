@@ -85,10 +85,12 @@ fn create(folder: &Path, config: &Config) -> Result<PathBuf, String> {
 }
 
 /// Gives a node that has a configured snapshot, but no configured key ring, a key ring beside the snapshot.
-pub(crate) fn use_ring_beside_snapshot(config: &mut Config) -> Result<(), ServeError> {
+/// Creates the key ring on disk if neither it nor the snapshot exists.
+pub(crate) fn ensure_key_ring_beside_snapshot(config: &mut Config) -> Result<(), ServeError> {
     let (Some(snapshot), None) = (&config.revocations.snapshot, &config.cluster.key_ring_file) else {
         return Ok(());
     };
+
     let ring = snapshot.with_file_name(GENERATED_RING_FILE);
     // A new key ring could not decrypt an existing snapshot.
     if snapshot.is_file() {
@@ -99,6 +101,7 @@ pub(crate) fn use_ring_beside_snapshot(config: &mut Config) -> Result<(), ServeE
              it writable for the user that runs the server"
         )));
     }
+
     config.cluster.key_ring_file = Some(ring);
     Ok(())
 }
@@ -196,8 +199,12 @@ fn check_ring(snapshot: &Path, ring: &Path) -> Result<(), String> {
 fn prepare(folder: &Path, needs_ring: bool) -> Result<(), String> {
     // Tests with the snapshot's lock file, which the node would create anyway.
     let lock = folder.join("marks.lock");
-    let lock_file = OpenOptions::new().create(true).append(true).mode(0o600).open(&lock);
-    lock_file.map_err(|error| format!("{}: {error}", lock.display()))?;
+    OpenOptions::new()
+        .create(true)
+        .append(true)
+        .mode(0o600)
+        .open(&lock)
+        .map_err(|error| format!("{}: {error}", lock.display()))?;
     if needs_ring { create_ring(folder) } else { Ok(()) }
 }
 
@@ -213,9 +220,13 @@ fn load_or_create_credential(folder: &Path) -> Result<Secret, String> {
     let describe = |path: &Path, error: io::Error| format!("{}: {error}", path.display());
     let path = create_if_missing(folder, GENERATED_CREDENTIAL_FILE, |temp| {
         let credential = random::hex::<32>().map_err(|error| error.to_string())?;
-        let file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(temp);
-        let result = file.and_then(|mut file| writeln!(file, "{credential}"));
-        result.map_err(|error| describe(temp, error))
+        OpenOptions::new()
+            .write(true)
+            .create_new(true)
+            .mode(0o600)
+            .open(temp)
+            .and_then(|mut file| writeln!(file, "{credential}"))
+            .map_err(|error| describe(temp, error))
     })?;
     let text = fs::read_to_string(&path).map_err(|error| describe(&path, error))?;
     Secret::new(text.trim()).map_err(|error| format!("{} {error}", path.display()))

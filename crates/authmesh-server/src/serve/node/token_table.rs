@@ -18,8 +18,9 @@ pub(crate) fn configure(table: Table, settings: &config::Tokens) -> Result<Table
     // The brand is the prefix of every token that the table issues, such as `acme`.
     let table = table.prefix(&settings.prefix).map_err(ServeError::new)?;
     // `imported`: whether API keys that were imported from another system are accepted.
-    Ok(match settings.imported {
-        true => table.with_imported(),
-        false => table,
+    Ok(if settings.imported {
+        table.with_imported()
+    } else {
+        table
     })
 }

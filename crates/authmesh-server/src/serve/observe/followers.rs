@@ -71,12 +71,17 @@ impl ConnectedFollowers {
 
     /// Ordered by name, and then by age, oldest first.
     pub(crate) fn list(&self) -> Vec<ConnectedFollower> {
-        let describe = |stream: &Stream| ConnectedFollower {
-            name: stream.name.clone(),
-            address: stream.address.map(|address| address.to_string()),
-            connected_seconds: stream.opened_at.elapsed().as_secs(),
-        };
-        let mut followers: Vec<_> = self.0.lock().by_id.values().map(describe).collect();
+        let mut followers: Vec<_> = self
+            .0
+            .lock()
+            .by_id
+            .values()
+            .map(|stream| ConnectedFollower {
+                name: stream.name.clone(),
+                address: stream.address.map(|address| address.to_string()),
+                connected_seconds: stream.opened_at.elapsed().as_secs(),
+            })
+            .collect();
         followers.sort_by(|a, b| a.name.cmp(&b.name));
         followers
     }

@@ -28,46 +28,51 @@ const URI_HEADERS: [&str; 3] = ["x-forwarded-uri", "x-original-uri", "x-original
 /// many. The error message may appear in responses.
 pub(crate) fn methods(headers: &HeaderMap, real_method: &str) -> Result<Vec<&'static str>, &'static str> {
     let mut overrides = Vec::new();
-    let mut add = |list: &[u8]| {
-        // Some servers use the first value of a list, and some end the query at `#`.
-        let list = list.split(|byte| matches!(byte, b',' | b'#'));
-        for name in list.map(<[u8]>::trim_ascii) {
-            let method = METHODS
-                .iter()
-                .find(|method| method.as_bytes().eq_ignore_ascii_case(name));
-            if let Some(method) = method
-                && *method != real_method
-                && !overrides.contains(method)
-            {
-                if overrides.len() == MAX_OVERRIDES {
-                    return Err(TOO_MANY_OVERRIDES);
-                }
-                overrides.push(*method);
-            }
-        }
-        Ok(())
-    };
-
     for (name, value) in headers {
         if URI_HEADERS.contains(&name.as_str()) {
-            let query = value.as_bytes().iter().position(|byte| *byte == b'?');
-            let query = query.map_or(&[][..], |at| &value.as_bytes()[at + 1..]);
+            let query = value
+                .as_bytes()
+                .iter()
+                .position(|byte| *byte == b'?')
+                .map_or(&[][..], |at| &value.as_bytes()[at + 1..]);
             // Skip the parsing if the word "method" cannot be in the query, even percent-encoded.
             if !contains_word_method(query) && !query.contains(&b'%') {
                 continue;
             }
+
             for pair in query.split(|byte| matches!(byte, b'&' | b';')) {
                 if let Some(at) = pair.iter().position(|byte| *byte == b'=')
                     && is_override_parameter(&interpretations::percent_decode(&pair[..at], true))
                 {
-                    add(&interpretations::percent_decode(&pair[at + 1..], true))?;
+                    let list = interpretations::percent_decode(&pair[at + 1..], true);
+                    add_overrides(&mut overrides, real_method, &list)?;
                 }
             }
         } else if is_override_header(name) {
-            add(value.as_bytes())?;
+            add_overrides(&mut overrides, real_method, value.as_bytes())?;
         }
     }
     Ok(overrides)
+}
+
+/// Adds each method in `list` that is neither `real_method` nor already in `overrides`.
+fn add_overrides(overrides: &mut Vec<&'static str>, real_method: &str, list: &[u8]) -> Result<(), &'static str> {
+    // Some servers use the first value of a list, and some end the query at `#`.
+    for name in list.split(|byte| matches!(byte, b',' | b'#')).map(<[u8]>::trim_ascii) {
+        let method = METHODS
+            .iter()
+            .find(|method| method.as_bytes().eq_ignore_ascii_case(name));
+        if let Some(method) = method
+            && *method != real_method
+            && !overrides.contains(method)
+        {
+            if overrides.len() == MAX_OVERRIDES {
+                return Err(TOO_MANY_OVERRIDES);
+            }
+            overrides.push(*method);
+        }
+    }
+    Ok(())
 }
 
 fn contains_word_method(text: &[u8]) -> bool {
@@ -93,11 +98,12 @@ fn is_override_parameter(name: &[u8]) -> bool {
 /// Lower-cases a name and turns all punctuation into `-`, because services treat such spellings alike: CGI and its
 /// successors replace `-` with `_`, and PHP does so with dots and spaces in the names of parameters.
 fn normalize_name(name: &[u8]) -> String {
-    let fold = |byte: &u8| match byte.to_ascii_lowercase() {
-        byte if byte.is_ascii_alphanumeric() => char::from(byte),
-        _ => '-',
-    };
-    name.iter().map(fold).collect()
+    name.iter()
+        .map(|byte| match byte.to_ascii_lowercase() {
+            byte if byte.is_ascii_alphanumeric() => char::from(byte),
+            _ => '-',
+        })
+        .collect()
 }
 
 #[cfg(test)]

@@ -92,8 +92,9 @@ impl<'a> OriginalRequest<'a> {
 
     /// The path as the client sent it, with the query.
     fn target(&self) -> Option<&str> {
-        let from_url = || Some(split_url(self.url.as_deref()?).ok()?.1);
-        self.uri.as_deref().or_else(from_url)
+        self.uri
+            .as_deref()
+            .or_else(|| Some(split_url(self.url.as_deref()?).ok()?.1))
     }
 
     /// The path as the client sent it, without the query. It keeps any `#`, because only some servers end the path
@@ -105,12 +106,13 @@ impl<'a> OriginalRequest<'a> {
     fn hosts(&self) -> &Hosts {
         self.hosts.get_or_init(|| {
             let url_host = self.url_origin().map(|(_, authority)| authority.to_owned());
-            let forwarded = self.headers.get_all(FORWARDED_HOST).iter().map(header_text);
             // Chained proxies append to the header.
-            let forwarded = forwarded.flat_map(|hosts| {
-                let hosts = hosts.split(',').map(|host| host.trim().to_owned());
-                hosts.collect::<Vec<_>>()
-            });
+            let forwarded = self
+                .headers
+                .get_all(FORWARDED_HOST)
+                .iter()
+                .map(header_text)
+                .flat_map(|hosts| hosts.split(',').map(|host| host.trim().to_owned()).collect::<Vec<_>>());
             let values = url_host.into_iter().chain(forwarded);
             let authorities: Vec<_> = values.filter(|authority| !authority.is_empty()).collect();
             Hosts {
@@ -149,12 +151,11 @@ impl<'a> OriginalRequest<'a> {
 
     /// Whether the request is for this host, which must be normalized by [`normalize_host`].
     pub(super) fn matches_host(&self, host: &str) -> Match {
-        let compare = |request_host: &Option<String>| match request_host {
+        let mut outcomes = self.hosts().normalized.iter().map(|request_host| match request_host {
             Some(request_host) if request_host == host => Match::Yes,
             Some(_) => Match::No,
             None => Match::Maybe,
-        };
-        let mut outcomes = self.hosts().normalized.iter().map(compare);
+        });
         let Some(first) = outcomes.next() else {
             return Match::Maybe;
         };
@@ -226,8 +227,11 @@ pub(crate) fn add_forwarded_headers(parts: &mut Parts, prefix: &str) -> Result<(
         Some(authority) => HeaderValue::from_bytes(authority.as_str().as_bytes()).ok(),
         None => parts.headers.get(HOST).filter(|host| !host.is_empty()).cloned(),
     };
-    let target = parts.uri.path_and_query().map(|target| target.as_str());
-    let target = target.and_then(|target| HeaderValue::from_bytes(target.strip_prefix(prefix)?.as_bytes()).ok());
+    let target = parts
+        .uri
+        .path_and_query()
+        .map(|target| target.as_str())
+        .and_then(|target| HeaderValue::from_bytes(target.strip_prefix(prefix)?.as_bytes()).ok());
     let method = HeaderValue::from_bytes(parts.method.as_str().as_bytes()).ok();
     for (name, value) in [
         ("x-forwarded-host", host),
@@ -239,9 +243,10 @@ pub(crate) fn add_forwarded_headers(parts: &mut Parts, prefix: &str) -> Result<(
     }
     let original = OriginalRequest::parse(&parts.headers)?;
     let hosts = &original.hosts().normalized;
-    match hosts.windows(2).any(|pair| pair[0] != pair[1]) {
-        true => Err(CONTRADICTION),
-        false => Ok(()),
+    if hosts.windows(2).any(|pair| pair[0] != pair[1]) {
+        Err(CONTRADICTION)
+    } else {
+        Ok(())
     }
 }
 
@@ -295,11 +300,14 @@ pub(super) fn normalize_host(authority: &str) -> Option<String> {
     }
     let (name, port) = authority.split_at(authority.find(':').unwrap_or(authority.len()));
     let name = name.strip_suffix('.').unwrap_or(name);
-    let is_label = |label: &str| {
-        let mut bytes = label.bytes();
-        !label.is_empty() && bytes.all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_'))
-    };
-    (is_optional_port(port) && name.split('.').all(is_label)).then(|| name.to_ascii_lowercase())
+    (is_optional_port(port) && name.split('.').all(is_host_label)).then(|| name.to_ascii_lowercase())
+}
+
+fn is_host_label(label: &str) -> bool {
+    !label.is_empty()
+        && label
+            .bytes()
+            .all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_'))
 }
 
 /// Whether the text is empty, or a colon and digits.

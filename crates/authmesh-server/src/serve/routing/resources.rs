@@ -40,21 +40,24 @@ impl Resources {
     /// Adds the route's resource, if it has one. Several routes may share a resource.
     pub(crate) fn add<'a>(&mut self, route: &Route, issuers: impl Iterator<Item = &'a String>) {
         let Some(resource) = &route.resource else { return };
-        let index = self.0.iter().position(|entry| entry.metadata.resource == *resource);
-        let index = index.unwrap_or_else(|| {
-            let (_, authority, path) = split_url(resource);
-            self.0.push(Resource {
-                host: normalize_host(authority),
-                path: format!("{PATH}{path}"),
-                metadata: Metadata {
-                    resource: resource.clone(),
-                    authorization_servers: Vec::new(),
-                    scopes_supported: BTreeSet::new(),
-                    bearer_methods_supported: ["header"],
-                },
+        let index = self
+            .0
+            .iter()
+            .position(|entry| entry.metadata.resource == *resource)
+            .unwrap_or_else(|| {
+                let (_, authority, path) = split_url(resource);
+                self.0.push(Resource {
+                    host: normalize_host(authority),
+                    path: format!("{PATH}{path}"),
+                    metadata: Metadata {
+                        resource: resource.clone(),
+                        authorization_servers: Vec::new(),
+                        scopes_supported: BTreeSet::new(),
+                        bearer_methods_supported: ["header"],
+                    },
+                });
+                self.0.len() - 1
             });
-            self.0.len() - 1
-        });
         let Some(Resource { metadata, .. }) = self.0.get_mut(index) else {
             return;
         };

@@ -72,12 +72,6 @@ impl Routes {
         let base_verifier = mesh.verifier();
         let configured = routes.to_vec();
         let routes = [routes, std::slice::from_ref(&fallback)].concat();
-        let canonical_index = |route: &Route| {
-            routes
-                .iter()
-                .position(|other| other.has_same_requirements(route))
-                .unwrap_or_default()
-        };
 
         let mut resources = Resources::default();
         let mut rules = Vec::with_capacity(routes.len());
@@ -91,8 +85,13 @@ impl Routes {
             let accepted_issuers = &verifier.policy().issuers;
             let issuers = issuers.iter().map(|issuer| &issuer.url);
             resources.add(route, issuers.filter(|url| accepted_issuers.contains_key(*url)));
+
             let guard = guard(verifier.when_blind(route.when_blind.into()));
-            rules.push(RouteRule::new(route, canonical_index(route), guard)?);
+            let canonical_index = routes
+                .iter()
+                .position(|other| other.has_same_requirements(route))
+                .unwrap_or_default();
+            rules.push(RouteRule::new(route, canonical_index, guard)?);
         }
 
         Ok(Self {

@@ -37,23 +37,16 @@ impl ConfigReloader {
     /// `env` has the variables of the process, which override the file as they did at the start.
     pub(crate) fn watch(self, path: &Path, env: Vec<(String, String)>, files: &WatchedFiles) {
         let at_start = self.started_with.effective.clone();
-        let read = move |path: &Path| {
-            wait_until_unchanged(path)?;
-            let draft = DraftConfig::read(Some(path), env.iter().cloned());
-            let loaded = draft.and_then(|draft| draft.into_reloadable(is_independent_of_routes));
-            let loaded = loaded.map_err(|problems| problems.to_string().replace('\n', " "));
-            let mut loaded = loaded.map_err(|problems| format!("is invalid: {}", problems.trim_end_matches('.')))?;
-            // If no other setting was edited, a problem is with a file that the node uses, and its watcher reports it.
-            if loaded.has_only_file_problems && settings_that_need_a_restart(&at_start, &loaded.effective).is_empty() {
-                loaded.problems.clear();
-            }
-            Ok(loaded)
-        };
         let content = Reloadable::from(self.started_with.clone());
-        let file = WatchedFile::new("--config", path, "configuration", content, read);
+        let file = WatchedFile::new("--config", path, "configuration", content, move |path: &Path| {
+            read_reloadable(path, &env, &at_start)
+        });
+
         let in_effect = Mutex::new(self.started_with.config.clone());
-        let apply = move |new: &Reloadable, is_sighup| self.apply(&mut in_effect.lock(), new, is_sighup);
-        files.watch_with_cause(file, Box::new(apply));
+        files.watch_with_cause(
+            file,
+            Box::new(move |new: &Reloadable, is_sighup| self.apply(&mut in_effect.lock(), new, is_sighup)),
+        );
     }
 
     fn apply(&self, in_effect: &mut Config, loaded: &Reloadable, is_sighup: bool) -> Result<(), String> {
@@ -124,6 +117,21 @@ impl ConfigReloader {
     }
 }
 
+/// `at_start` has the settings with which the node was started.
+fn read_reloadable(path: &Path, env: &[(String, String)], at_start: &[EffectiveSetting]) -> Result<Reloadable, String> {
+    wait_until_unchanged(path)?;
+    let mut loaded = DraftConfig::read(Some(path), env.iter().cloned())
+        .and_then(|draft| draft.into_reloadable(is_independent_of_routes))
+        .map_err(|problems| problems.to_string().replace('\n', " "))
+        .map_err(|problems| format!("is invalid: {}", problems.trim_end_matches('.')))?;
+
+    // If no other setting was edited, a problem is with a file that the node uses, and its watcher reports it.
+    if loaded.has_only_file_problems && settings_that_need_a_restart(at_start, &loaded.effective).is_empty() {
+        loaded.problems.clear();
+    }
+    Ok(loaded)
+}
+
 fn with_reloadable_settings(mut config: Config, new: &Reloadable) -> Config {
     config.server.clients.clone_from(&new.clients);
     config.server.followers.clone_from(&new.followers);
@@ -153,21 +161,23 @@ fn without_removed_services(mut config: Config, new: &Reloadable) -> Config {
 
 /// A service whose audiences are all replaced keeps the old ones, because the new ones may need the new issuers.
 fn remaining_entries(old: &[Client], new: &[Client]) -> Vec<Client> {
-    let is_replaced = |name: &str| {
-        let mut entries = new.iter().filter(|entry| entry.name == name).peekable();
-        entries.peek().is_some() && entries.all(|entry| !old.contains(entry))
-    };
     old.iter()
-        .filter(|entry| new.contains(entry) || is_replaced(&entry.name))
+        .filter(|entry| new.contains(entry) || are_all_entries_replaced(&entry.name, old, new))
         .cloned()
         .collect()
 }
 
+fn are_all_entries_replaced(name: &str, old: &[Client], new: &[Client]) -> bool {
+    let mut entries = new.iter().filter(|entry| entry.name == name).peekable();
+    entries.peek().is_some() && entries.all(|entry| !old.contains(entry))
+}
+
 fn log_removed_routes(old: &[Route], new: &[Route]) {
     for route in old {
-        let is_same =
-            |other: &Route| (&other.host, &other.path, &other.methods) == (&route.host, &route.path, &route.methods);
-        if !new.iter().any(is_same) {
+        let still_exists = new
+            .iter()
+            .any(|other| (&other.host, &other.path, &other.methods) == (&route.host, &route.path, &route.methods));
+        if !still_exists {
             let methods = Some(route.methods.join(",")).filter(|methods| !methods.is_empty());
             tracing::warn!(
                 target: "authmesh::audit",
@@ -190,10 +200,10 @@ impl PartialEq for Reloadable {
 impl FileContent for Reloadable {}
 
 fn values(settings: &[EffectiveSetting]) -> BTreeMap<&str, &str> {
-    let values = settings
+    settings
         .iter()
-        .filter_map(|entry| Some((&*entry.setting, entry.value.as_deref()?)));
-    values.collect()
+        .filter_map(|entry| Some((&*entry.setting, entry.value.as_deref()?)))
+        .collect()
 }
 
 fn is_reloadable(setting: &str) -> bool {
@@ -244,8 +254,9 @@ fn settings_that_need_a_restart<'a>(old: &'a [EffectiveSetting], new: &'a [Effec
             .iter()
             .all(|values| values.get(setting).is_some_and(|list| *list != "[]"))
     };
-    let in_file = new.iter().chain(old).filter(|entry| is_in_file(entry));
-    in_file
+    new.iter()
+        .chain(old)
+        .filter(|entry| is_in_file(entry))
         .map(|entry| entry.setting.as_str())
         .filter(|setting| !is_reloadable(setting) && old_values.get(setting) != new_values.get(setting))
         .filter(|setting| !(is_issuer_audience(setting) && has_items(setting)))

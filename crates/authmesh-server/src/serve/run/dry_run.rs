@@ -40,7 +40,7 @@ pub(crate) fn dry_run(config: &Config, env: impl Fn(&str) -> Option<String>) -> 
     let mut offline = config.clone();
     offline.gossip = None;
     offline.revocations.snapshot = None;
-    let mesh = bootstrap::assemble_only(&offline)?;
+    let mesh = bootstrap::build_for_dry_run(&offline)?;
     ForwardSettings::from_config(config, &mesh)?;
     Ok(warnings)
 }

@@ -1,19 +1,20 @@
 //! Runs a server from its configuration until it has to stop.
 
+use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use super::config_reload::ConfigReloader;
 use super::running_node::RunningNode;
 use super::sockets::Sockets;
 use super::systemd;
-use crate::config::Config;
+use crate::config::{Config, LoadedConfig};
 use crate::output;
 use crate::serve::api::forward::ForwardSettings;
 use crate::serve::base::problems::{AUDIT_FILE_FAILING, LOG_LINES_DROPPED, STATE_DIR_UNUSABLE, watch_queue};
 use crate::serve::base::reload::{WatchedFiles, reload_on_sighup, watch_token_files};
 use crate::serve::node::bootstrap::NodeBuilder;
 use crate::serve::node::node_file::NodeFile;
-use crate::serve::node::state_dir;
+use crate::serve::node::state_dir::{self, StateDirStatus};
 use crate::serve::observe::logging;
 use crate::serve::observe::telemetry::Exporters;
 use crate::serve::observe::trail::Sinks;
@@ -46,18 +47,13 @@ pub(crate) async fn run(
         (LOG_LINES_DROPPED, output::stderr_queue()),
     ];
     logging::init(&loaded.config.log, &exporters, sinks);
-    state_dir::use_ring_beside_snapshot(&mut loaded.config)?;
-    let mut state = state_dir::apply_defaults(&mut loaded.config, source.state_dir.as_deref())?;
-    // The only warning about a loopback address of the admin API is that it may have no credential.
-    loaded
-        .warnings
-        .retain(|warning| !state.has_generated_credential || warning.setting != "admin.listen");
-    for warning in &loaded.warnings {
-        tracing::warn!(target: "authmesh::serve", "{warning}");
+
+    state_dir::ensure_key_ring_beside_snapshot(&mut loaded.config)?;
+    let mut dir_status = state_dir::apply_defaults(&mut loaded.config, source.state_dir.as_deref())?;
+    if dir_status.has_generated_credential {
+        remove_admin_credential_warning(&mut loaded);
     }
-    for warning in exporters.warnings() {
-        tracing::warn!(target: "authmesh::serve", "{warning}");
-    }
+    log_config_warnings(&loaded, &exporters);
     let config = &loaded.config;
 
     let metrics = Metrics::with_exporters(&exporters)?;
@@ -65,31 +61,19 @@ pub(crate) async fn run(
     exporters.watch(&watched);
     reload_on_sighup(&watched);
     watch_token_files(&watched, config);
-    let sockets = Sockets::bind(config, state.has_generated_credential, &watched).await?;
+
+    let sockets = Sockets::bind(config, dir_status.has_generated_credential, &watched).await?;
     // The addresses of the listeners for forward auth, the admin API and back-channel logout.
     let address = sockets.forward_address()?;
     let admin = sockets.admin_address();
     let logout = sockets.logout_address();
     // Before the node starts, which can take long, so that no command uses the addresses of an earlier process.
-    if let Some(folder) = &state.folder {
-        let file = NodeFile::new(
-            config,
-            loaded.file.as_deref(),
-            (address, admin),
-            state.has_generated_credential,
-        );
-        if let Err(error) = file.write(folder) {
-            let cause = format!(
-                "commands will not find this node with --state-dir {}: {error}",
-                folder.display()
-            );
-            state.problems.add(STATE_DIR_UNUSABLE, cause);
-        }
-    }
+    write_node_file(&mut dir_status, &loaded, address, admin);
     let limits = Limits::new(config, open_file_limit, sockets.optional_listener_count());
 
-    let builder = NodeBuilder::new(config, address, state.snapshot_error, &metrics, &watched).await;
-    let builder = builder.inspect_err(|_| state.problems.log())?;
+    let builder = NodeBuilder::new(config, address, dir_status.snapshot_error, &metrics, &watched)
+        .await
+        .inspect_err(|_| dir_status.problems.log())?;
     // From here on, other nodes may know this node, so it has to leave the cluster before it exits.
     let stop = signals.enable_graceful_stop();
     let node = builder.start().await?;
@@ -97,24 +81,25 @@ pub(crate) async fn run(
     // export of the metrics reads them through it.
     let mesh = node.sign_out.mesh.clone();
     let settings = ForwardSettings::from_config(config, &mesh)?;
+
     exporters.report_to(&mesh);
-    state.problems.report_to(&mesh);
+    dir_status.problems.report_to(&mesh);
     for (kind, queue) in queues {
         if let Some(queue) = queue {
             watch_queue(&mesh, watched.stop_token(), kind, queue);
         }
     }
+
     let running_node = RunningNode::start(node, sockets, settings, limits);
     if let Some((path, forward)) = loaded.file.as_deref().zip(running_node.forward_state.clone()) {
-        let started_with = loaded.clone();
-        let mesh = mesh.clone();
-        ConfigReloader {
-            started_with,
+        let reloader = ConfigReloader {
+            started_with: loaded.clone(),
             forward,
-            mesh,
-        }
-        .watch(path, source.env, &watched);
+            mesh: mesh.clone(),
+        };
+        reloader.watch(path, source.env, &watched);
     }
+
     tracing::info!(
         target: "authmesh::serve",
         %address, admin = admin.map(tracing::field::display), logout = logout.map(tracing::field::display),
@@ -134,4 +119,44 @@ pub(crate) async fn run(
     running_node.stop().await;
     exporters.stop(&metrics).await;
     Ok(reason)
+}
+
+/// Removes the warning that a generated admin credential has resolved, if there is one.
+fn remove_admin_credential_warning(loaded: &mut LoadedConfig) {
+    // The only warning about a loopback address of the admin API is that it may have no credential.
+    loaded.warnings.retain(|warning| warning.setting != "admin.listen");
+}
+
+fn log_config_warnings(loaded: &LoadedConfig, exporters: &Exporters) {
+    for warning in &loaded.warnings {
+        tracing::warn!(target: "authmesh::serve", "{warning}");
+    }
+    for warning in exporters.warnings() {
+        tracing::warn!(target: "authmesh::serve", "{warning}");
+    }
+}
+
+/// Tells the CLI where this node listens. A failure is reported as a problem and does not stop the node.
+fn write_node_file(
+    dir_status: &mut StateDirStatus,
+    loaded: &LoadedConfig,
+    address: SocketAddr,
+    admin: Option<SocketAddr>,
+) {
+    let Some(folder) = &dir_status.folder else { return };
+
+    let file = NodeFile::new(
+        &loaded.config,
+        loaded.file.as_deref(),
+        address,
+        admin,
+        dir_status.has_generated_credential,
+    );
+    if let Err(error) = file.write(folder) {
+        let cause = format!(
+            "commands will not find this node with --state-dir {}: {error}",
+            folder.display()
+        );
+        dir_status.problems.add(STATE_DIR_UNUSABLE, cause);
+    }
 }

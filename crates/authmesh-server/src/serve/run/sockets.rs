@@ -47,8 +47,12 @@ impl Sockets {
         is_admin_optional: bool,
         files: &WatchedFiles,
     ) -> Result<Self, ServeError> {
-        let certificate = config.tls.as_ref().map(ServerCertificate::load);
-        let certificate = certificate.transpose().map_err(ServeError::new)?;
+        let certificate = config
+            .tls
+            .as_ref()
+            .map(ServerCertificate::load)
+            .transpose()
+            .map_err(ServeError::new)?;
         let forward = bind(config.server.listen).await?;
         let mut sockets = Self::new(forward, None);
         match bind_admin(config, files).await {

@@ -70,11 +70,11 @@ impl KeyCounts {
     /// Returns the keys that are needed but are not in `ring`.
     pub(crate) fn missing_keys(&self, ring: &KeyRing, now: Unix) -> Vec<(SealKeyId, KeyUsage)> {
         let ring_keys: Vec<SealKeyId> = ring.key_ids().collect();
-        let missing = self
-            .keys
+        self.keys
             .iter()
-            .filter(|(id, usage)| !ring_keys.contains(id) && usage.is_needed(now));
-        missing.map(|(id, usage)| (*id, *usage)).collect()
+            .filter(|(id, usage)| !ring_keys.contains(id) && usage.is_needed(now))
+            .map(|(id, usage)| (*id, *usage))
+            .collect()
     }
 
     fn add_log_entry(&mut self, entry: &LogEntry) {

@@ -104,8 +104,10 @@ fn count_in_redis(config: &Config, now: Unix) -> Result<Option<KeyCounts>, Failu
     };
     runtime()?.block_on(async {
         let redis = RedisAdapter::connect(settings).await.map_err(|error| failure(&error))?;
-        let counts = count_by_key(&redis, now).await;
-        counts.map(Some).map_err(|error| failure(&error))
+        count_by_key(&redis, now)
+            .await
+            .map(Some)
+            .map_err(|error| failure(&error))
     })
 }
 

@@ -153,12 +153,7 @@ impl Proposal {
     }
 
     fn add_ids(&mut self, claims: &Value) {
-        let is_id = |value: &Value| value.is_string() || value.is_i64() || value.is_u64();
-        let find = |pointers: &[&'static str]| {
-            let mut pointers = pointers.iter().copied();
-            pointers.find(|pointer| claims.pointer(pointer).is_some_and(is_id))
-        };
-        let user = find(&USER_POINTERS);
+        let user = find_id_pointer(claims, &USER_POINTERS);
         if user.is_none() {
             self.changes
                 .push("put the user's ID into `sub`, unless you name its claim in `claims`");
@@ -166,7 +161,7 @@ impl Proposal {
         let subject = user
             .filter(|pointer| *pointer != "/sub")
             .map(|pointer| format!("subject={pointer}"));
-        let session = find(&SESSION_POINTERS).filter(|pointer| *pointer != "/sid");
+        let session = find_id_pointer(claims, &SESSION_POINTERS).filter(|pointer| *pointer != "/sid");
         let names: Vec<String> = subject
             .into_iter()
             .chain(session.map(|pointer| format!("session={pointer}")))
@@ -225,6 +220,15 @@ impl Proposal {
         writeln!(out, "\nThe application must:")?;
         self.changes.iter().try_for_each(|change| writeln!(out, "  - {change}"))
     }
+}
+
+/// Returns the first of `pointers` whose claim can be an ID.
+fn find_id_pointer(claims: &Value, pointers: &[&'static str]) -> Option<&'static str> {
+    pointers.iter().copied().find(|pointer| {
+        claims
+            .pointer(pointer)
+            .is_some_and(|value| value.is_string() || value.is_i64() || value.is_u64())
+    })
 }
 
 /// The pointer and the value of the claim that names the token's kind, if that value starts with `prefix`.

@@ -49,24 +49,23 @@ impl Series {
     }
 
     fn last_accepted(&self) -> Option<Duration> {
-        let accepted = self
-            .responses
+        self.responses
             .iter()
-            .filter(|(_, result)| *result == ProbeResult::Accepted);
-        accepted.map(|(sent_at, _)| *sent_at).max()
+            .filter(|(_, result)| *result == ProbeResult::Accepted)
+            .map(|(sent_at, _)| *sent_at)
+            .max()
     }
 
     /// Returns when the rejections became steady, or `None` if they are not steady yet.
     pub(super) fn steady_from(&self, now: Duration) -> Option<Duration> {
         let last_accepted = self.last_accepted();
-        let rejected = self
-            .responses
+        self.responses
             .iter()
-            .filter(|(_, result)| *result == ProbeResult::Rejected);
-        let rejections = rejected
+            .filter(|(_, result)| *result == ProbeResult::Rejected)
             .map(|(sent_at, _)| *sent_at)
-            .filter(|sent_at| last_accepted.is_none_or(|last_accepted| *sent_at > last_accepted));
-        rejections.min().filter(|start| *start + SETTLE_TIME <= now)
+            .filter(|sent_at| last_accepted.is_none_or(|last_accepted| *sent_at > last_accepted))
+            .min()
+            .filter(|start| *start + SETTLE_TIME <= now)
     }
 
     pub(super) fn outcome(&self, revocation_time: Duration, now: Duration) -> RunOutcome {

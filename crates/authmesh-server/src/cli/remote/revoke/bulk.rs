@@ -253,16 +253,9 @@ impl BulkRun<'_> {
     /// the right column was read.
     fn describe_consequences(&self) -> String {
         let issuer = self.args.describe_issuer();
-        let show = |entry: &ListEntry| {
-            if id::is_token(&entry.value) {
-                HIDDEN.to_owned()
-            } else {
-                sanitize(&entry.value)
-            }
-        };
         let values = match &*self.list.entries {
-            [first, .., last] => format!("{} to {}", show(first), show(last)),
-            [only] => show(only),
+            [first, .., last] => format!("{} to {}", printable_value(first), printable_value(last)),
+            [only] => printable_value(only),
             [] => String::new(),
         };
 
@@ -341,8 +334,9 @@ impl BulkRun<'_> {
     }
 
     fn save(&self) -> Result<(), Failure> {
-        let path = self.progress_file.as_ref();
-        path.map_or(Ok(()), |path| self.journal.save(path))
+        self.progress_file
+            .as_ref()
+            .map_or(Ok(()), |path| self.journal.save(path))
     }
 
     /// Repeats `step` until the list ends, with exponential backoff after failures. Returns `Some` if it stops early.
@@ -626,6 +620,14 @@ impl BulkRun<'_> {
     pub(super) fn terminated_by_provider(&self) -> usize {
         let others = self.journal.unknown_users + self.journal.provider_failure_count();
         self.processed_by_provider().saturating_sub(others)
+    }
+}
+
+fn printable_value(entry: &ListEntry) -> String {
+    if id::is_token(&entry.value) {
+        HIDDEN.to_owned()
+    } else {
+        sanitize(&entry.value)
     }
 }
 

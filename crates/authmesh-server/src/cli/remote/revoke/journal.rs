@@ -150,9 +150,11 @@ impl Journal {
 
     /// The next entries that get a second attempt at the provider: at least `count` of them, if there are as many.
     pub(super) fn next_retries(&self, count: usize) -> BTreeSet<usize> {
-        let groups = self.provider_failures.values();
-        let indexes = groups.flat_map(|indexes| indexes.range(self.next_retry_index..).take(count));
-        indexes.copied().collect()
+        self.provider_failures
+            .values()
+            .flat_map(|indexes| indexes.range(self.next_retry_index..).take(count))
+            .copied()
+            .collect()
     }
 
     /// Replaces the result of an earlier attempt.

@@ -53,14 +53,15 @@ fn is_decoration(line: &str) -> bool {
 
 pub fn is_json(text: &str) -> bool {
     let text = strip_decoration(text).1.trim();
-    let starts_with = |bracket: char, is_next: fn(char) -> bool| {
-        text.strip_prefix(bracket)
-            .is_some_and(|rest| rest.trim_start().starts_with(is_next))
-    };
     // IDs such as `{8EAEF023-...}` and `[NULL]` begin with brackets too.
-    starts_with('{', |next| next == '"')
-        || starts_with('[', |next| matches!(next, '"' | '{' | ']'))
-        || (starts_with('[', |next| next.is_ascii_digit()) && text.ends_with(']'))
+    opens_with(text, '{', |next| next == '"')
+        || opens_with(text, '[', |next| matches!(next, '"' | '{' | ']'))
+        || (opens_with(text, '[', |next| next.is_ascii_digit()) && text.ends_with(']'))
+}
+
+fn opens_with(text: &str, bracket: char, is_next: fn(char) -> bool) -> bool {
+    text.strip_prefix(bracket)
+        .is_some_and(|rest| rest.trim_start().starts_with(is_next))
 }
 
 /// `column` selects the ID in each row, by field name or JSON pointer. Without it, the rows must be the IDs.

@@ -48,13 +48,12 @@ impl BulkRun<'_> {
         let first_id_warning = first_id_warning.as_ref().map(|warning| &warning.problem);
 
         if self.args.json {
-            let to_json = |effect: &EffectCount| json!({ "name": effect.name, "status": effect.status, "count": effect.count, "first": effect.first.problem });
             let provider = json!({ "done": processed, "unknown": unknown_users, "failed": provider_failures });
             let report = json!({
                 "kind": self.id_kind, "total": total, "warnings": warnings, "committed": committed, "everywhere": everywhere,
                 "missing": missing, "failed": failed, "doubtful": id_warnings, "first_doubt": first_id_warning,
                 "provider": has_provider.then_some(provider),
-                "effects": effects.iter().map(to_json).collect::<Vec<_>>(),
+                "effects": effects.iter().map(effect_to_json).collect::<Vec<_>>(),
                 "stopped": interruption.as_ref().map(|interruption| &interruption.reason),
             });
             writeln!(io.stdout, "{report}")?;
@@ -161,6 +160,10 @@ impl BulkRun<'_> {
         problems.sort_by_key(|problem| problem.line);
         problems
     }
+}
+
+fn effect_to_json(effect: &EffectCount) -> serde_json::Value {
+    json!({ "name": effect.name, "status": effect.status, "count": effect.count, "first": effect.first.problem })
 }
 
 fn print_problems(io: &mut Io<'_>, label: &str, problems: &[LineProblem]) -> Result<(), Failure> {

@@ -132,8 +132,9 @@ fn migrate(args: &MigrateArgs, io: &mut Io<'_>) -> Result<Exit, Failure> {
     let loaded = io.load_config(args.config.as_deref())?;
     let message = "there is no tokens.database in the configuration. Set it, or pass another file with --config";
     let settings = loaded.config.tokens.ok_or_else(|| Failure::new(message))?;
-    let result = runtime()?.block_on(database::migrate(&settings));
-    result.map_err(|error| Failure::new(sanitize(&error.to_string())))?;
+    runtime()?
+        .block_on(database::migrate(&settings))
+        .map_err(|error| Failure::new(sanitize(&error.to_string())))?;
     writeln!(io.stdout, "the table for token records is ready")?;
     Ok(Exit::Success)
 }

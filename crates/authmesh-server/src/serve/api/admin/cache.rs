@@ -60,9 +60,10 @@ pub(super) async fn limit(
     let mesh = &app.sign_outs.mesh;
     let commit = mesh.limit_follower_caches(max_age, duration)?;
     mesh.limit_verdict_age(max_age, duration);
-    let removed = || Problem::new(problem::INTERNAL, "a concurrent request has removed the limit");
     Ok(Json(LimitResponse {
-        limit: mesh.verdict_age_limit().ok_or_else(removed)?,
+        limit: mesh
+            .verdict_age_limit()
+            .ok_or_else(|| Problem::new(problem::INTERNAL, "a concurrent request has removed the limit"))?,
         followers: ChangeResult::new(commit.await),
     }))
 }

@@ -54,9 +54,10 @@ impl From<Route> for LoadedRoute {
         Self {
             host: route.host,
             path: route.path,
-            methods: match is_every_method(&route.methods) {
-                true => Vec::new(),
-                false => route.methods,
+            methods: if is_every_method(&route.methods) {
+                Vec::new()
+            } else {
+                route.methods
             },
             public: route.access == Access::Public,
             scopes_all: [route.scopes, route.scopes_all].concat(),

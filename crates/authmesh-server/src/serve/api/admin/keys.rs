@@ -20,13 +20,16 @@ pub(super) struct KeysQuery {
 
 /// Returns a JWK set: all keys of an issuer, or the one with this `kid`.
 pub(super) async fn read(State(app): State<AdminState>, Params(query): Params<KeysQuery>) -> Result<Jwks, Problem> {
-    let issuer = query.issuer.as_deref().or_else(|| app.sign_outs.default_issuer());
-    let issuer = issuer.ok_or_else(|| {
-        Problem::new(
-            problem::QUERY,
-            "several issuers are configured: select one with `issuer`",
-        )
-    })?;
+    let issuer = query
+        .issuer
+        .as_deref()
+        .or_else(|| app.sign_outs.default_issuer())
+        .ok_or_else(|| {
+            Problem::new(
+                problem::QUERY,
+                "several issuers are configured: select one with `issuer`",
+            )
+        })?;
     let jwks = match query.kid {
         None => app.sign_outs.mesh.keys(issuer).await.map(|keys| keys.to_jwks()),
         Some(kid) => {

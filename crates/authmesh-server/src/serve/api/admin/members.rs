@@ -116,11 +116,13 @@ pub(super) async fn list(
         None => Arc::new(fetch_members(&app).await?),
     };
     let needle = find.unwrap_or_default().trim().to_lowercase();
-    let is_match = |member: &&Member| {
-        let texts = [&member.node, &member.address, &member.version];
-        texts.iter().any(|text| text.to_lowercase().contains(&needle))
-    };
-    let mut matches: Vec<_> = all_members.iter().filter(is_match).collect();
+    let mut matches: Vec<_> = all_members
+        .iter()
+        .filter(|member| {
+            let texts = [&member.node, &member.address, &member.version];
+            texts.iter().any(|text| text.to_lowercase().contains(&needle))
+        })
+        .collect();
     let found = matches.len();
     if let Some(limit) = limit {
         // The sort is stable, so members in the same state stay ordered by name.

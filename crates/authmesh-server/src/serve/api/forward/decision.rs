@@ -58,8 +58,9 @@ impl ForwardState {
                     // Only requests that need more than a cache hit get a span.
                     span = requests::span(head.method, route, head.headers);
                     let future = Box::pin(request.decide()).instrument(span.clone());
-                    let result = tokio::time::timeout(self.limits.request_timeout, future).await;
-                    result.unwrap_or_else(|_| Err(Rejection::timed_out()))
+                    tokio::time::timeout(self.limits.request_timeout, future)
+                        .await
+                        .unwrap_or_else(|_| Err(Rejection::timed_out()))
                 }
             },
             Err(rejection) => Err(rejection),

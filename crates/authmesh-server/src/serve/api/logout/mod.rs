@@ -57,15 +57,13 @@ pub(crate) fn router(sign_outs: SignOutService, budget: Budget, limits: Limits) 
         limiter: Limiter::new(budget),
         limits,
     };
-    let unknown_path = || async { oauth_error(StatusCode::NOT_FOUND, "invalid_request", "unknown path") };
-    let wrong_method = || async {
-        let description = "logout tokens must be sent with POST";
-        oauth_error(StatusCode::METHOD_NOT_ALLOWED, "invalid_request", description)
-    };
     Router::new()
         .route(PATH, post(log_out))
-        .fallback(unknown_path)
-        .method_not_allowed_fallback(wrong_method)
+        .fallback(|| async { oauth_error(StatusCode::NOT_FOUND, "invalid_request", "unknown path") })
+        .method_not_allowed_fallback(|| async {
+            let description = "logout tokens must be sent with POST";
+            oauth_error(StatusCode::METHOD_NOT_ALLOWED, "invalid_request", description)
+        })
         .layer(axum::middleware::from_fn(|request, next| {
             traced("logout", request, next)
         }))

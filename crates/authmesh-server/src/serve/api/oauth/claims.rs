@@ -30,10 +30,11 @@ pub(super) fn normalize(verdict: &Verdict) -> (Map<String, Value>, Map<String, V
     // A scope from a list may contain a space, which would split it in two.
     let scopes: Vec<String> = verdict.scopes().map(|scope| scope.replace(' ', "%20")).collect();
     // RFC 7662 requires a string, but some issuers use a list or another claim.
-    match scopes.is_empty() {
-        true => claims.remove("scope"),
-        false => claims.insert("scope".to_owned(), scopes.join(" ").into()),
-    };
+    if scopes.is_empty() {
+        claims.remove("scope");
+    } else {
+        claims.insert("scope".to_owned(), scopes.join(" ").into());
+    }
     let standard_claims = [
         ("iss", Some(verdict.issuer())),
         ("sub", verdict.subject()),

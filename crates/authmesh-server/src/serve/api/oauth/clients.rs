@@ -95,8 +95,10 @@ impl Clients {
     ) -> Result<Self, ServeError> {
         for (name, audiences) in audiences_by_name(followers) {
             let policy = service_policy(mesh, &audiences);
-            let verifier = (!policy.issuers.is_empty()).then(|| mesh.verifier_for(policy));
-            let verifier = verifier.transpose().map_err(ServeError::new)?;
+            let verifier = (!policy.issuers.is_empty())
+                .then(|| mesh.verifier_for(policy))
+                .transpose()
+                .map_err(ServeError::new)?;
             let follower = Follower {
                 name: name.to_owned(),
                 secret: mesh.follower_secret(name),

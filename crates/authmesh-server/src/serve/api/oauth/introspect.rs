@@ -36,11 +36,12 @@ pub(super) async fn handle(State(app): State<Arc<OAuthState>>, request: Request)
     let token = request.token.as_bytes();
     let (result, span) = app.verify_traced(&client.verifier, token, PATH, &request.headers).await;
     let result = match result {
-        Ok(Ok(answer)) if wait > Duration::ZERO => app.long_poll(client, token, answer, wait).await,
+        Ok(Ok(verification)) if wait > Duration::ZERO => app.long_poll(client, token, verification, wait).await,
         result => result,
     };
+
     let response = match result {
-        Ok(Ok(answer)) => active_response(&answer, client.verifier.unix_time()),
+        Ok(Ok(verification)) => active_response(&verification, client.verifier.unix_time()),
         // The token is invalid. Any other fault means that the node cannot decide.
         Ok(Err(error)) if error.fault() == Fault::Token => {
             log_rejection(&client.verifier, &error, token, PATH, &client.name);
@@ -59,7 +60,7 @@ impl OAuthState {
         &self,
         client: &OAuthClient,
         token: &[u8],
-        mut answer: Verification,
+        mut verification: Verification,
         wait: Duration,
     ) -> VerifyResult {
         let Some(_permit) = self.endpoint_metrics.try_admit_long_request() else {
@@ -68,14 +69,15 @@ impl OAuthState {
                 "too many requests are waiting on this node: retry without `wait`, or use another node",
             ));
         };
+
         let deadline = Instant::now() + wait;
         loop {
             // Providers do not announce that they revoked an opaque token, so verify it periodically.
             let next_check = deadline.min(Instant::now() + MAX_RESPONSE_LIFETIME);
-            let wait_result = timeout_at(next_check, answer.revoked()).await;
+            let wait_result = timeout_at(next_check, verification.revoked()).await;
             let result = self.verify(&client.verifier, token).await?;
             match (wait_result, result) {
-                (Err(_), Ok(new_answer)) if next_check < deadline => answer = new_answer,
+                (Err(_), Ok(renewed)) if next_check < deadline => verification = renewed,
                 // `revoked` also returns when the node shuts down. The token is then active, so the client polls again.
                 (_, result) => return Ok(result),
             }
@@ -86,18 +88,19 @@ impl OAuthState {
 fn parse_wait(text: Option<&str>) -> Result<Duration, &'static str> {
     let Some(text) = text else { return Ok(Duration::ZERO) };
     let is_number = text.bytes().all(|byte| byte.is_ascii_digit());
-    let seconds = text.parse().ok().filter(|secs| is_number && *secs <= MAX_WAIT_SECS);
-    seconds
+    text.parse()
+        .ok()
+        .filter(|secs| is_number && *secs <= MAX_WAIT_SECS)
         .map(Duration::from_secs)
         .ok_or("`wait` must be an integer number of seconds between 0 and 300")
 }
 
-fn active_response(answer: &Verification, now: u64) -> Response {
+fn active_response(verification: &Verification, now: u64) -> Response {
     // A token that is bound to a key or certificate needs a proof of possession, which this request does not have.
-    if answer.verdict.binding().is_some() {
+    if verification.verdict.binding().is_some() {
         return inactive_response();
     }
-    Json(claims::for_response(&answer.verdict, now)).into_response()
+    Json(claims::for_response(&verification.verdict, now)).into_response()
 }
 
 /// Has no other fields, so that it reveals nothing about the token (RFC 7662 section 2.2).

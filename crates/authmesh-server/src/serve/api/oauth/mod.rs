@@ -111,8 +111,9 @@ impl OAuthState {
 
     /// Serves [`VERIFY_PATH`] without the router.
     pub(crate) fn verify_for_follower(self: &Arc<Self>, request: Request) -> impl Future<Output = Response> {
-        let handler = || follower_api::verify::handle(State(Arc::clone(self)), request);
-        self.serve_if_enabled(EndpointLabel::FollowVerify, handler)
+        self.serve_if_enabled(EndpointLabel::FollowVerify, || {
+            follower_api::verify::handle(State(Arc::clone(self)), request)
+        })
     }
 
     /// Also counts the responses of an enabled endpoint.
@@ -151,8 +152,9 @@ impl OAuthState {
     }
 
     async fn verify(&self, verifier: &Verifier, token: &[u8]) -> VerifyResult {
-        let result = tokio::time::timeout(self.limits.request_timeout, verifier.verify_detailed(token)).await;
-        result.map_err(|_| timed_out())
+        tokio::time::timeout(self.limits.request_timeout, verifier.verify_detailed(token))
+            .await
+            .map_err(|_| timed_out())
     }
 }
 

@@ -63,8 +63,11 @@ pub(super) async fn handle(State(app): State<Arc<OAuthState>>, request: Request)
         ..SignOutRequest::new(order.why("POST /revoke")).with_client_address(client_address.clone())
     };
     let revocation = async {
-        let results = app.sign_outs.steps.sign_out(vec![sign_out], Wait::default()).await;
-        results.map_err(|batch| batch.error)
+        app.sign_outs
+            .steps
+            .sign_out(vec![sign_out], Wait::default())
+            .await
+            .map_err(|batch| batch.error)
     };
 
     match timeout(

@@ -143,8 +143,7 @@ impl<S: Clone + Send + Sync + 'static> Endpoint<S> {
     }
 
     pub(crate) fn routes(table: impl IntoIterator<Item = Self>) -> Router<S> {
-        let table = table.into_iter();
-        table.fold(Router::new(), |routes, endpoint| {
+        table.into_iter().fold(Router::new(), |routes, endpoint| {
             routes.route(endpoint.rule.path, endpoint.route)
         })
     }

@@ -73,16 +73,17 @@ pub(crate) async fn reject_body(request: Request) -> Result<Request, Problem> {
 /// Some clients always send a body, so it may be JSON that is empty or has only the `ignored` fields.
 pub(crate) async fn reject_body_except(ignored: &[&str], mut request: Request) -> Result<Request, Problem> {
     let body = read_body(std::mem::take(request.body_mut())).await?;
-    let has_no_input = |fields: Option<Map<String, Value>>| {
-        fields
-            .iter()
-            .flatten()
-            .all(|(name, _)| ignored.contains(&name.as_str()))
-    };
-    match body.trim_ascii().is_empty() || parse(&body).is_ok_and(has_no_input) {
-        true => Ok(request),
-        false => Err(Problem::new(problem::BODY, "this endpoint takes no body")),
+    let has_no_input = body.trim_ascii().is_empty()
+        || parse(&body).is_ok_and(|fields: Option<Map<String, Value>>| {
+            fields
+                .iter()
+                .flatten()
+                .all(|(name, _)| ignored.contains(&name.as_str()))
+        });
+    if !has_no_input {
+        return Err(Problem::new(problem::BODY, "this endpoint takes no body"));
     }
+    Ok(request)
 }
 
 /// An empty body counts as `{}`.
@@ -126,9 +127,10 @@ impl<'de, T: DeserializeOwned> Deserialize<'de> for OneOrMany<T> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         // A derived untagged enum would not report which field is unknown.
         let json = Box::<RawValue>::deserialize(deserializer)?;
-        let result = match json.get().starts_with('[') {
-            true => deserialize(json.get().as_bytes()).map(Self::Many),
-            false => deserialize(json.get().as_bytes()).map(Self::One),
+        let result = if json.get().starts_with('[') {
+            deserialize(json.get().as_bytes()).map(Self::Many)
+        } else {
+            deserialize(json.get().as_bytes()).map(Self::One)
         };
         result.map_err(D::Error::custom)
     }
@@ -141,8 +143,9 @@ impl<T: DeserializeOwned + JsonSchema, S: Sync> FromRequestParts<S> for Params<T
     type Rejection = Problem;
 
     async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Problem> {
-        let query = Query::try_from_uri(&parts.uri).map(|Query(query)| Self(query));
-        query.map_err(|_| Problem::new(problem::QUERY, query_error_detail(&Schemas::new().parameters::<T>())))
+        Query::try_from_uri(&parts.uri)
+            .map(|Query(query)| Self(query))
+            .map_err(|_| Problem::new(problem::QUERY, query_error_detail(&Schemas::new().parameters::<T>())))
     }
 }
 
@@ -155,28 +158,29 @@ impl<T: JsonSchema> Input for Params<T> {
 }
 
 fn query_error_detail(parameters: &[Value]) -> String {
-    let list_names = |is_required: bool| {
-        let names = parameters
-            .iter()
-            .filter(|parameter| parameter["required"] == is_required);
-        let names = names.map(|parameter| {
+    let required = list_parameters(parameters, true);
+    let optional = list_parameters(parameters, false);
+    if required.is_empty() {
+        format!("the query may contain only {optional}, each at most once")
+    } else {
+        format!("the query must contain {required} and may contain {optional}, each at most once")
+    }
+}
+
+fn list_parameters(parameters: &[Value], is_required: bool) -> String {
+    parameters
+        .iter()
+        .filter(|parameter| parameter["required"] == is_required)
+        .map(|parameter| {
             let kind = match parameter["schema"]["type"].as_str() {
                 Some("boolean") => " (`true` or `false`)",
                 Some("string") => "",
                 _ => " (an integer)",
             };
             format!("`{}`{kind}", parameter["name"].as_str().unwrap_or_default())
-        });
-        names.collect::<Vec<_>>().join(", ")
-    };
-    match (list_names(true), list_names(false)) {
-        (required, optional) if required.is_empty() => {
-            format!("the query may contain only {optional}, each at most once")
-        }
-        (required, optional) => {
-            format!("the query must contain {required} and may contain {optional}, each at most once")
-        }
-    }
+        })
+        .collect::<Vec<_>>()
+        .join(", ")
 }
 
 /// The only parameter in the path.

@@ -80,10 +80,12 @@ impl Schemas {
     }
 
     fn into_definitions(mut self) -> Map<String, Value> {
-        let definitions = self.requests.take_definitions(false).into_iter();
-        let definitions = definitions.chain(self.responses.take_definitions(false));
-        let schemas = definitions.filter_map(|(name, schema)| Some((name, simplify(schema.try_into().ok()?))));
-        schemas.collect()
+        self.requests
+            .take_definitions(false)
+            .into_iter()
+            .chain(self.responses.take_definitions(false))
+            .filter_map(|(name, schema)| Some((name, simplify(schema.try_into().ok()?))))
+            .collect()
     }
 }
 
@@ -233,8 +235,11 @@ fn common_schemas() -> [(String, Value); 4] {
 
 pub(crate) fn revocation_kinds() -> Vec<&'static str> {
     // `KeySet` announces a new version of a JWKS. It is stored like a revocation, but revokes nothing.
-    let kinds = ScopeKind::ALL.into_iter().filter(|kind| *kind != ScopeKind::KeySet);
-    kinds.map(ScopeKind::as_str).collect()
+    ScopeKind::ALL
+        .into_iter()
+        .filter(|kind| *kind != ScopeKind::KeySet)
+        .map(ScopeKind::as_str)
+        .collect()
 }
 
 /// Rewrites a schema into the form that client generators handle best.
@@ -338,8 +343,13 @@ fn merge_enum_variants(schema: &mut Map<String, Value>) {
         .iter()
         .zip(&names)
         .map(|(variant, name)| format!("`{name}`: {}", variant["description"].as_str().unwrap_or_default()));
-    let description = schema.get("description").and_then(Value::as_str).map(str::to_owned);
-    let description: Vec<_> = description.into_iter().chain(meanings).collect();
+    let description: Vec<_> = schema
+        .get("description")
+        .and_then(Value::as_str)
+        .map(str::to_owned)
+        .into_iter()
+        .chain(meanings)
+        .collect();
     let merged_schema = json!({ "type": "string", "enum": names, "description": description.join(" ") });
     schema.remove("oneOf");
     schema.extend(merged_schema.as_object().cloned().unwrap_or_default());

@@ -19,9 +19,10 @@ pub(crate) struct ChangeResult {
 impl ChangeResult {
     pub(crate) const fn new(is_committed: bool) -> Self {
         Self {
-            state: match is_committed {
-                true => CommitState::Committed,
-                false => CommitState::Unconfirmed,
+            state: if is_committed {
+                CommitState::Committed
+            } else {
+                CommitState::Unconfirmed
             },
         }
     }

@@ -368,8 +368,7 @@ async fn list_or_unused(
             unused_seconds: Some(seconds),
             after,
         } => {
-            let after = after.map(|after| after.parse()).transpose();
-            let after = after.map_err(|_| {
+            let after = after.map(|after| after.parse()).transpose().map_err(|_| {
                 Problem::new(
                     problem::QUERY,
                     "`after` must be the value of `next` from the previous page",
@@ -457,8 +456,10 @@ async fn rotate(
     TokenTable(tokens): TokenTable,
     JsonBody(RotateRequest { compromised }): JsonBody<RotateRequest>,
 ) -> AuditedResult<RotationOutcome> {
-    let rotated = tokens.rotate_key(compromised.as_deref()).await?;
-    let rotated = rotated.ok_or_else(|| Problem::new(problem::KEY_NOT_FOUND, "no signing key has this `kid`"))?;
+    let rotated = tokens
+        .rotate_key(compromised.as_deref())
+        .await?
+        .ok_or_else(|| Problem::new(problem::KEY_NOT_FOUND, "no signing key has this `kid`"))?;
     Ok(audited(format!("signing key {}", rotated.replaced), rotated))
 }
 

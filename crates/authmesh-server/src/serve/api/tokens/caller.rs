@@ -1,4 +1,5 @@
 //! Checks the API key and scopes of a service that calls the API for token records.
+//! Also limits the duration of each call, and writes changes to the audit log.
 
 use authmesh_core::{AuthMesh, Fault, Topic, VerifyError, without_tokens};
 use authmesh_tokens::{SERVICE_SCOPE_PREFIX, Tokens};
@@ -68,6 +69,8 @@ struct ServiceGuard {
     limits: Limits,
 }
 
+/// Requires an API key with a scope that `rules` allow for the route. Also applies the request timeout, marks responses
+/// as `no-store`, traces admitted requests, and writes their changes to the audit log.
 pub(super) fn require_api_key(
     routes: Router,
     rules: EndpointRules,
@@ -104,11 +107,15 @@ impl ServiceGuard {
         if let Err(problem) = caller.require_scope(scopes) {
             return problem.into_response();
         }
-        let path = request.extensions().get::<MatchedPath>();
-        let path = path.map_or_else(String::new, |path| path.as_str().to_owned());
+
+        let path = request
+            .extensions()
+            .get::<MatchedPath>()
+            .map_or_else(String::new, |path| path.as_str().to_owned());
         let action = format!("{} {path}", request.method());
         request.extensions_mut().insert(caller);
         let response = next.run(request).await;
+
         // A handler sets `AuditSubject` to what it changed. Refreshing and signing set none, because they are frequent.
         if let Some(AuditSubject(subject)) = response.extensions().get() {
             let subject = &*without_tokens(subject);
@@ -120,11 +127,15 @@ impl ServiceGuard {
     /// Returns the service and the ID of its API key.
     async fn caller(&self, headers: &HeaderMap) -> Result<(Caller, String), CallerError> {
         let key = bearer(headers).ok_or(CallerError::Credential("no API key"))?;
-        let verdict = self.mesh.verifier().verify(key).await;
-        let verdict = verdict.map_err(|error| match error.fault() {
-            Fault::Token => CallerError::Credential("an API key that was rejected"),
-            _ => CallerError::Unavailable(error),
-        })?;
+        let verdict = self
+            .mesh
+            .verifier()
+            .verify(key)
+            .await
+            .map_err(|error| match error.fault() {
+                Fault::Token => CallerError::Credential("an API key that was rejected"),
+                _ => CallerError::Unavailable(error),
+            })?;
         // Only API keys count, because a user's access token could carry a `tokens:` scope too.
         if verdict.issuer() != self.tokens.issuer_of_api_keys() {
             return Err(CallerError::Credential("a token that is not an API key"));

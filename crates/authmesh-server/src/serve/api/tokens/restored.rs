@@ -21,8 +21,10 @@ pub(crate) fn parse_revoked_keys(line: &Value) -> Option<EarlierRevocation> {
     match field("action")? {
         "DELETE /v1/tokens/{id}" => key(about),
         "DELETE /v1/tokens" => {
-            let owner = about.strip_prefix("every api-key of ");
-            let owner = owner.or_else(|| about.strip_prefix("everything of "))?.to_owned();
+            let owner = about
+                .strip_prefix("every api-key of ")
+                .or_else(|| about.strip_prefix("everything of "))?
+                .to_owned();
             let at = parse_unix_time(field("time").or_else(|| field("timestamp"))?)?;
             Some(EarlierRevocation::Owner { owner, at })
         }

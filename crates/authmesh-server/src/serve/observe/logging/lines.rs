@@ -71,9 +71,10 @@ fn one_line(event: &str) -> Cow<'_, str> {
     }
     let mut line = String::with_capacity(event.len() + 16);
     for c in text.chars() {
-        match needs_escape(c) {
-            true => line.extend(c.escape_default()),
-            false => line.push(c),
+        if needs_escape(c) {
+            line.extend(c.escape_default());
+        } else {
+            line.push(c);
         }
     }
     line.push_str(end);

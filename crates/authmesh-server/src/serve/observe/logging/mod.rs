@@ -32,9 +32,10 @@ pub(crate) fn init(settings: &Log, exporters: &Exporters, sinks: Sinks) {
         is_json,
         is_only_trail_sink: !sinks.has_other_sink(),
     });
-    let log_layer: Box<dyn Layer<Subscriber> + Send + Sync> = match is_json {
-        true => log_layer.json().with_filter(filter).boxed(),
-        false => log_layer.with_ansi(false).with_filter(filter).boxed(),
+    let log_layer: Box<dyn Layer<Subscriber> + Send + Sync> = if is_json {
+        log_layer.json().with_filter(filter).boxed()
+    } else {
+        log_layer.with_ansi(false).with_filter(filter).boxed()
     };
     // If the process already has a logger, that one remains.
     let _ = registry()

@@ -120,31 +120,11 @@ impl Services {
 
     /// Ordered by name. `streams` has the number of open streams for each name.
     pub(crate) fn summaries(&self, streams: &BTreeMap<String, u64>, now: Instant) -> Vec<ServiceSummary> {
-        let summarize = |(name, service): (&String, &Service)| {
-            let is_running = |worker: &&Worker| !worker.has_closed && now - worker.reported_at < RUNNING_FOR;
-            let running: Vec<_> = service.workers.values().filter(is_running).collect();
-            let packages: BTreeSet<_> = running.iter().map(|worker| &worker.package).collect();
-            ServiceSummary {
-                name: name.clone(),
-                workers: running.len() as u64,
-                blind_workers: running.iter().filter(|worker| !worker.is_coherent).count() as u64,
-                cached: running.iter().map(|worker| worker.cached).fold(0, u64::saturating_add),
-                cache_bytes: running
-                    .iter()
-                    .filter_map(|worker| worker.cache_bytes)
-                    .reduce(u64::saturating_add),
-                revocation_bytes: running
-                    .iter()
-                    .filter_map(|worker| worker.revocation_bytes)
-                    .reduce(u64::saturating_add),
-                packages: packages.into_iter().take(MAX_LISTED_PACKAGES).cloned().collect(),
-                streams: streams.get(name).copied().unwrap_or(0),
-                counts: service.totals.clone(),
-                last_running_report: service.last_running_report,
-                last_closing_report: service.last_closing_report,
-            }
-        };
-        self.0.lock().iter().map(summarize).collect()
+        self.0
+            .lock()
+            .iter()
+            .map(|(name, service)| service.summary(name, streams, now))
+            .collect()
     }
 }
 
@@ -164,11 +144,41 @@ impl Default for Service {
 }
 
 impl Service {
+    fn summary(&self, name: &str, streams: &BTreeMap<String, u64>, now: Instant) -> ServiceSummary {
+        let running: Vec<_> = self
+            .workers
+            .values()
+            .filter(|worker| !worker.has_closed && now - worker.reported_at < RUNNING_FOR)
+            .collect();
+        let packages: BTreeSet<_> = running.iter().map(|worker| &worker.package).collect();
+
+        ServiceSummary {
+            name: name.to_owned(),
+            workers: running.len() as u64,
+            blind_workers: running.iter().filter(|worker| !worker.is_coherent).count() as u64,
+            cached: running.iter().map(|worker| worker.cached).fold(0, u64::saturating_add),
+            cache_bytes: running
+                .iter()
+                .filter_map(|worker| worker.cache_bytes)
+                .reduce(u64::saturating_add),
+            revocation_bytes: running
+                .iter()
+                .filter_map(|worker| worker.revocation_bytes)
+                .reduce(u64::saturating_add),
+            packages: packages.into_iter().take(MAX_LISTED_PACKAGES).cloned().collect(),
+            streams: streams.get(name).copied().unwrap_or(0),
+            counts: self.totals.clone(),
+            last_running_report: self.last_running_report,
+            last_closing_report: self.last_closing_report,
+        }
+    }
+
     fn record(&mut self, report: Report, now: Instant, wall: Unix) -> Counts {
         let known = self.workers.get(&report.process);
         if known.is_some_and(|worker| report.sequence <= worker.sequence) {
             return Counts::default();
         }
+
         let mut increase = self.with_bounded_reasons(report.counts);
         let mut counted = self.with_bounded_reasons(report.acknowledged);
         match self.workers.get(&report.process) {
@@ -178,9 +188,11 @@ impl Service {
         increase.combine(&counted, u64::saturating_sub);
         counted.combine(&increase, u64::saturating_add);
         self.totals.combine(&increase, u64::saturating_add);
-        match report.closing {
-            true => self.last_closing_report = Some(wall),
-            false => self.last_running_report = Some(wall),
+
+        if report.closing {
+            self.last_closing_report = Some(wall);
+        } else {
+            self.last_running_report = Some(wall);
         }
         let worker = Worker {
             sequence: report.sequence,
@@ -224,8 +236,10 @@ impl Service {
 }
 
 fn is_reason(text: &str) -> bool {
-    let is_allowed = |byte: u8| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'_');
-    (1..=MAX_REASON_CHARS).contains(&text.len()) && text.bytes().all(is_allowed)
+    (1..=MAX_REASON_CHARS).contains(&text.len())
+        && text
+            .bytes()
+            .all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'_'))
 }
 
 #[cfg(test)]

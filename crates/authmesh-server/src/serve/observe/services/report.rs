@@ -30,13 +30,13 @@ pub(crate) struct Report {
 impl Report {
     /// The node stores these strings, and shows them to operators.
     pub(crate) fn validate(&self) -> Result<(), &'static str> {
-        let is_valid = |text: &String| {
-            (1..=MAX_ID_CHARS).contains(&text.len()) && text.bytes().all(|byte| byte.is_ascii_graphic())
-        };
-        match [&self.process, &self.package, &self.version].into_iter().all(is_valid) {
-            true => Ok(()),
-            false => Err("`process`, `package` and `version` must each have 1 to 64 visible ASCII characters"),
+        let are_ids_valid = [&self.process, &self.package, &self.version]
+            .into_iter()
+            .all(|text| (1..=MAX_ID_CHARS).contains(&text.len()) && text.bytes().all(|byte| byte.is_ascii_graphic()));
+        if !are_ids_valid {
+            return Err("`process`, `package` and `version` must each have 1 to 64 visible ASCII characters");
         }
+        Ok(())
     }
 
     /// Whether the worker has the revocations, and still fails its readiness probe.

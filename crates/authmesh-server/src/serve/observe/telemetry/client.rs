@@ -166,14 +166,17 @@ fn describe_error(error: &(dyn Error + 'static)) -> String {
 /// The status and the readable part of the body, which is text or a protobuf message around a text. Omits the values of
 /// the request's headers, because a collector may repeat the API key that it rejects.
 fn describe_rejection(response: &Response<Bytes>, request_headers: &HeaderMap) -> String {
-    let readable = |byte: &u8| {
-        if byte.is_ascii_graphic() {
-            char::from(*byte)
-        } else {
-            ' '
-        }
-    };
-    let mut body: String = response.body().iter().map(readable).collect();
+    let mut body: String = response
+        .body()
+        .iter()
+        .map(|byte| {
+            if byte.is_ascii_graphic() {
+                char::from(*byte)
+            } else {
+                ' '
+            }
+        })
+        .collect();
     // The secret is the last word of a value, after a scheme such as `Bearer`.
     let values = request_headers.values().filter_map(|value| value.to_str().ok());
     for secret in values.filter_map(|value| value.split_whitespace().next_back()) {
@@ -184,8 +187,9 @@ fn describe_rejection(response: &Response<Bytes>, request_headers: &HeaderMap) -
         .chars()
         .take(MAX_QUOTED_CHARS)
         .collect();
-    match quote.is_empty() {
-        true => format!("HTTP {}", response.status()),
-        false => format!("HTTP {}: {quote}", response.status()),
+    if quote.is_empty() {
+        format!("HTTP {}", response.status())
+    } else {
+        format!("HTTP {}: {quote}", response.status())
     }
 }

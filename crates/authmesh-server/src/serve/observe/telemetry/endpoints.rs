@@ -57,10 +57,12 @@ pub(crate) struct EndpointMetrics {
 impl EndpointMetrics {
     /// Registers the metrics. They are reported until the returned value is dropped.
     pub(crate) fn new(meter: &Meter, node: &str) -> Arc<Self> {
-        let zeros = || std::array::from_fn(|_| AtomicU64::new(0));
         let endpoints = Arc::new(Self {
             node: node.to_owned(),
-            counts: LABELS.iter().map(|_| zeros()).collect(),
+            counts: LABELS
+                .iter()
+                .map(|_| std::array::from_fn(|_| AtomicU64::new(0)))
+                .collect(),
             long_polls: Arc::new(Semaphore::new(MAX_LONG_POLLS)),
             followers: ConnectedFollowers::default(),
             services: Services::default(),

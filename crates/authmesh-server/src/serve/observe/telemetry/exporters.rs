@@ -74,45 +74,15 @@ impl Exporters {
             if !is_enabled || is_disabled {
                 return Ok(None);
             }
-
-            let endpoint = match &settings.endpoint {
-                Some(base) => Some(signal.endpoint_at(base)),
-                None => variables.endpoint(signal),
-            };
-            let Some(endpoint) = endpoint.filter(|_| variables.exports(signal)) else {
-                return Ok(None);
-            };
-            // Only OTLP over HTTP is supported, and the variables may ask for gRPC.
-            if !variables.allows_http(signal, settings.endpoint.is_some()) {
-                return Ok(None);
-            }
-
-            variables.warn_of_client_certificate(signal);
-            let ca_file = ca_file(settings, &variables, signal)?;
-            let existing = clients
-                .iter()
-                .find(|client: &&CollectorClient| client.has_ca_file(ca_file.as_ref()));
-            let client = match existing.cloned() {
-                Some(client) => client,
-                None => {
-                    let client = CollectorClient::new(ca_file)?;
-                    clients.push(client.clone());
-                    client
-                }
-            };
-            Ok::<_, ServeError>(Some(ExportTarget {
-                client,
-                endpoint,
-                headers: variables.headers(signal),
-                resource: resource(config, &variables),
-            }))
+            find_export_target(config, &variables, signal, &mut clients)
         };
 
         let traces = export_target(Signal::Traces, settings.traces)?;
         let metrics = export_target(Signal::Metrics, settings.metrics)?;
         let traces = traces.map(|target| target.tracer(settings)).transpose()?;
-        let logs = export_target(Signal::Logs, config.audit.otlp)?;
-        let logs = logs.map(ExportTarget::logger).transpose()?;
+        let logs = export_target(Signal::Logs, config.audit.otlp)?
+            .map(ExportTarget::logger)
+            .transpose()?;
         if config.audit.otlp && logs.is_none() {
             return Err(ServeError::new(
                 "audit.otlp requires a collector: set telemetry.endpoint or OTEL_EXPORTER_OTLP_ENDPOINT to an HTTP URL, \
@@ -180,10 +150,15 @@ impl Exporters {
         let traces = self.traces.clone();
         let provider = metrics.provider.clone();
         let traces = traces.map(|traces| shut_down(move || traces.shutdown_with_timeout(FLUSH_TIMEOUT)));
-        let metrics = self.metrics.as_ref();
-        let metrics = metrics.map(|_| shut_down(move || provider.shutdown_with_timeout(FLUSH_TIMEOUT)));
-        let logs = self.logs.as_ref().map(|logs| logs.sdk.clone());
-        let logs = logs.map(|logs| shut_down(move || logs.shutdown_with_timeout(FLUSH_TIMEOUT)));
+        let metrics = self
+            .metrics
+            .as_ref()
+            .map(|_| shut_down(move || provider.shutdown_with_timeout(FLUSH_TIMEOUT)));
+        let logs = self
+            .logs
+            .as_ref()
+            .map(|logs| logs.sdk.clone())
+            .map(|logs| shut_down(move || logs.shutdown_with_timeout(FLUSH_TIMEOUT)));
         let deadline = tokio::time::Instant::now() + FLUSH_TIMEOUT;
         for (signal, result) in [("traces", traces), ("metrics", metrics), ("audit trail", logs)] {
             let Some(result) = result else { continue };
@@ -272,6 +247,46 @@ impl ExportTarget {
             .map_err(exporter_error)?;
         Ok(audit::TrailLoggerProvider::new(exporter, self.resource))
     }
+}
+
+/// Returns `None` if `signal` is not exported. Signals with the same CA file share one of `clients`.
+fn find_export_target(
+    config: &Config,
+    variables: &Variables<impl Fn(&str) -> Option<String>>,
+    signal: Signal,
+    clients: &mut Vec<CollectorClient>,
+) -> Result<Option<ExportTarget>, ServeError> {
+    let settings = &config.telemetry;
+    let endpoint = match &settings.endpoint {
+        Some(base) => Some(signal.endpoint_at(base)),
+        None => variables.endpoint(signal),
+    };
+    let Some(endpoint) = endpoint.filter(|_| variables.exports(signal)) else {
+        return Ok(None);
+    };
+    // Only OTLP over HTTP is supported, and the variables may ask for gRPC.
+    if !variables.allows_http(signal, settings.endpoint.is_some()) {
+        return Ok(None);
+    }
+
+    variables.warn_of_client_certificate(signal);
+    let ca_file = ca_file(settings, variables, signal)?;
+    let existing = clients.iter().find(|client| client.has_ca_file(ca_file.as_ref()));
+    let client = match existing.cloned() {
+        Some(client) => client,
+        None => {
+            let client = CollectorClient::new(ca_file)?;
+            clients.push(client.clone());
+            client
+        }
+    };
+
+    Ok(Some(ExportTarget {
+        client,
+        endpoint,
+        headers: variables.headers(signal),
+        resource: resource(config, variables),
+    }))
 }
 
 fn exporter_error(error: impl std::fmt::Display) -> ServeError {

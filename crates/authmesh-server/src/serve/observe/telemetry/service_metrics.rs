@@ -54,19 +54,20 @@ pub(crate) fn export(endpoints: &Arc<EndpointMetrics>, meter: &Meter) {
     for (name, read) in UP_DOWN_COUNTERS {
         observe(meter.f64_observable_up_down_counter(name), endpoints, read).build();
     }
-    let last_reports = |service: &ServiceSummary| {
-        let times = [
-            ("running", service.last_running_report),
-            ("closing", service.last_closing_report),
-        ];
-        by_label("kind", times.map(|(kind, time)| (kind, time.unwrap_or(0))))
-    };
     observe(
         meter.f64_observable_gauge("authmesh.follower.last_report"),
         endpoints,
         last_reports,
     )
     .build();
+}
+
+fn last_reports(service: &ServiceSummary) -> Points {
+    let times = [
+        ("running", service.last_running_report),
+        ("closing", service.last_closing_report),
+    ];
+    by_label("kind", times.map(|(kind, time)| (kind, time.unwrap_or(0))))
 }
 
 fn observe<'a, I>(
@@ -91,8 +92,10 @@ fn observe<'a, I>(
 }
 
 fn by_label<'a>(label: &'static str, counts: impl IntoIterator<Item = (&'a str, u64)>) -> Points {
-    let to_point = |(value, count): (&str, u64)| (count as f64, Some(KeyValue::new(label, value.to_owned())));
-    counts.into_iter().map(to_point).collect()
+    counts
+        .into_iter()
+        .map(|(value, count)| (count as f64, Some(KeyValue::new(label, value.to_owned()))))
+        .collect()
 }
 
 fn count(count: u64) -> Points {

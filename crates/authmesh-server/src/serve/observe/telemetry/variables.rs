@@ -117,10 +117,7 @@ impl<E: Fn(&str) -> Option<String>> Variables<E> {
     /// process, and `host:4317` is a valid endpoint for programs that export by gRPC.
     pub(super) fn endpoint(&self, signal: Signal) -> Option<String> {
         let (name, value) = self.get_for_signal(signal, "ENDPOINT")?;
-        let is_http = |uri: Uri| {
-            matches!(uri.scheme_str(), Some("http" | "https")) && uri.host().is_some_and(|host| !host.is_empty())
-        };
-        if !value.parse().is_ok_and(is_http) {
+        if !is_http_url(&value) {
             // The value may contain a credential.
             self.warn(format!(
                 "{name} is not an HTTP URL, so nothing is exported to it: write the collector's OTLP/HTTP address, as \
@@ -176,8 +173,9 @@ impl<E: Fn(&str) -> Option<String>> Variables<E> {
             return HashMap::new();
         }
         let general_headers = self.get("OTEL_EXPORTER_OTLP_HEADERS").unwrap_or_default();
-        let pairs = general_headers.split(',').filter_map(|pair| pair.split_once('='));
-        pairs
+        general_headers
+            .split(',')
+            .filter_map(|pair| pair.split_once('='))
             .map(|(name, value)| (name.trim().to_owned(), value.trim().to_owned()))
             .collect()
     }
@@ -193,6 +191,12 @@ impl<E: Fn(&str) -> Option<String>> Variables<E> {
         let (_, value) = pairs.rfind(|(key, _)| key.trim() == name)?;
         Some(value.trim().to_owned()).filter(|value| !value.is_empty())
     }
+}
+
+fn is_http_url(text: &str) -> bool {
+    text.parse::<Uri>().is_ok_and(|uri| {
+        matches!(uri.scheme_str(), Some("http" | "https")) && uri.host().is_some_and(|host| !host.is_empty())
+    })
 }
 
 #[cfg(test)]

@@ -45,8 +45,12 @@ pub(crate) struct NumberedEntry {
 /// Returns the events with a higher sequence number, oldest first.
 pub(crate) fn entries_after(number: u64) -> Vec<NumberedEntry> {
     let trail = TRAIL.lock();
-    let entries = trail.entries.iter().filter(|entry| entry.number > number);
-    entries.cloned().collect()
+    trail
+        .entries
+        .iter()
+        .filter(|entry| entry.number > number)
+        .cloned()
+        .collect()
 }
 
 pub(crate) fn layer<S: Subscriber + for<'a> LookupSpan<'a>>(sinks: Sinks) -> impl Layer<S> + Send + Sync {

@@ -225,19 +225,20 @@ fn escape_iis_escapes(path: &[u8]) -> Option<Vec<u8>> {
 
 /// Returns the byte that a leading escape stands for, and what follows. Invalid escapes are ordinary text.
 fn parse_escape(text: &[u8]) -> Option<(u8, &[u8])> {
-    let number = |digits: &[u8]| {
-        digits.iter().try_fold(0_u32, |number, digit| {
-            char::from(*digit).to_digit(16).map(|digit| number * 16 + digit)
-        })
-    };
     match text {
         [b'%', b'u' | b'U', a, b, c, d, rest @ ..] => {
-            let code = number(&[*a, *b, *c, *d]).filter(|number| *number < 0x80)?;
+            let code = parse_hex(&[*a, *b, *c, *d]).filter(|number| *number < 0x80)?;
             Some((u8::try_from(code).ok()?, rest))
         }
-        [b'%', high, low, rest @ ..] => Some((u8::try_from(number(&[*high, *low])?).ok()?, rest)),
+        [b'%', high, low, rest @ ..] => Some((u8::try_from(parse_hex(&[*high, *low])?).ok()?, rest)),
         _ => None,
     }
+}
+
+fn parse_hex(digits: &[u8]) -> Option<u32> {
+    digits.iter().try_fold(0_u32, |number, digit| {
+        char::from(*digit).to_digit(16).map(|digit| number * 16 + digit)
+    })
 }
 
 // The following steps return `None` if they change nothing.
@@ -245,18 +246,21 @@ fn parse_escape(text: &[u8]) -> Option<(u8, &[u8])> {
 fn without_parameters(path: &[u8]) -> Option<Vec<u8>> {
     path.contains(&b';').then(|| {
         let mut in_parameter = false;
-        let is_kept = |byte: &u8| {
-            in_parameter = *byte == b';' || (in_parameter && *byte != b'/');
-            !in_parameter
-        };
-        path.iter().copied().filter(is_kept).collect()
+        path.iter()
+            .copied()
+            .filter(|byte| {
+                in_parameter = *byte == b';' || (in_parameter && *byte != b'/');
+                !in_parameter
+            })
+            .collect()
     })
 }
 
 fn replace_backslashes(path: &[u8]) -> Option<Vec<u8>> {
     path.contains(&b'\\').then(|| {
-        let slash = |byte: &u8| if *byte == b'\\' { b'/' } else { *byte };
-        path.iter().map(slash).collect()
+        path.iter()
+            .map(|byte| if *byte == b'\\' { b'/' } else { *byte })
+            .collect()
     })
 }
 

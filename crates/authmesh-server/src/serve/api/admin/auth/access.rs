@@ -134,9 +134,10 @@ impl AdminAccess {
     fn find_caller(&self, presented: &str) -> Option<AdminCaller> {
         // Compare with every credential, so that the timing does not reveal which one matched.
         self.credentials.read().all().fold(None, |matched, (caller, secret)| {
-            match constant_time_eq(secret.expose(), presented) {
-                true => Some(caller),
-                false => matched,
+            if constant_time_eq(secret.expose(), presented) {
+                Some(caller)
+            } else {
+                matched
             }
         })
     }
@@ -206,11 +207,13 @@ pub(crate) fn load_access(config: &Config, files: &WatchedFiles) -> Option<Arc<A
     let access = Arc::new(AdminAccess::new(token.clone(), &config.operators)?);
     if let Some((path, token)) = token_file.clone().zip(token.clone()) {
         let access = Arc::clone(&access);
-        let set = move |secret: &Secret| {
-            access.credentials.write().admin_token = Some(secret.clone());
-            Ok(())
-        };
-        files.watch(credential_file("admin.token_file", path, token), set);
+        files.watch(
+            credential_file("admin.token_file", path, token),
+            move |secret: &Secret| {
+                access.credentials.write().admin_token = Some(secret.clone());
+                Ok(())
+            },
+        );
     }
     if let Some(path) = operators_file.clone() {
         let access = Arc::clone(&access);

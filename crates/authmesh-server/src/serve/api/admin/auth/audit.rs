@@ -64,8 +64,9 @@ impl AuditedAction {
         let operator = self.operator.as_deref();
         let extensions = response.extensions();
         // The target of the action (not a JWT's `sub`), with anything that looks like a token removed.
-        let subject = extensions.get::<AuditSubject>();
-        let subject = subject.map(|AuditSubject(subject)| without_tokens(subject));
+        let subject = extensions
+            .get::<AuditSubject>()
+            .map(|AuditSubject(subject)| without_tokens(subject));
         let subject = subject.as_deref();
         let problem = extensions.get::<ProblemName>().map(|ProblemName(name)| *name);
         tracing::info!(
@@ -95,9 +96,10 @@ pub(super) fn log_rejected_sign_in(mesh: &AuthMesh, address: Option<&str>) {
 }
 
 pub(crate) fn log_rejected_request(mesh: &AuthMesh, request: &Request) {
-    let reason = match request.headers().contains_key(AUTHORIZATION) {
-        true => "wrong credential",
-        false => "no credential",
+    let reason = if request.headers().contains_key(AUTHORIZATION) {
+        "wrong credential"
+    } else {
+        "no credential"
     };
     if mesh.may_log(Topic::AdminCredential, reason, MAX_LOGS_PER_MINUTE) {
         let RequestSummary { address, action } = RequestSummary::new(request);

@@ -138,17 +138,16 @@ impl History {
 
 impl HistoryState {
     fn take_sample(&mut self, stats: Stats, services: Option<&Services>) {
-        let by_node = stats.refusals.into_iter();
-        let mut refusals: BTreeMap<_, _> = by_node.map(|(reason, count)| (reason.to_owned(), count)).collect();
+        let mut refusals: BTreeMap<_, _> = stats
+            .refusals
+            .into_iter()
+            .map(|(reason, count)| (reason.to_owned(), count))
+            .collect();
         if let Some(services) = services {
             services.add_rejections(&mut refusals);
         }
 
         let counts = &stats.counts;
-        let p99 = |current: &LatencyHistogram, previous: &LatencyHistogram| {
-            let latency = current.since(previous).quantile(0.99)?;
-            Some(latency.as_nanos() as f64 / 1000.0)
-        };
         let sample = Sample {
             at: SystemClock.exactly().wall,
             hits: counts.hits + counts.blind_hits + counts.follower_hits,
@@ -163,8 +162,8 @@ impl HistoryState {
             verdict_bytes: stats.verdict_bytes,
             entry_bytes: stats.entry_bytes,
             marks: stats.marks,
-            hit_p99: p99(&stats.latency.hits, &self.latest.latency.hits),
-            miss_p99: p99(&stats.latency.misses, &self.latest.latency.misses),
+            hit_p99: p99_micros(&stats.latency.hits, &self.latest.latency.hits),
+            miss_p99: p99_micros(&stats.latency.misses, &self.latest.latency.misses),
         };
         push_bounded(&mut self.samples, MAX_SAMPLES, sample);
 
@@ -179,6 +178,12 @@ impl HistoryState {
         }
         self.sample_count += 1;
     }
+}
+
+/// The 99th percentile of the latencies that were recorded since `previous`.
+fn p99_micros(current: &LatencyHistogram, previous: &LatencyHistogram) -> Option<f64> {
+    let latency = current.since(previous).quantile(0.99)?;
+    Some(latency.as_nanos() as f64 / 1000.0)
 }
 
 fn push_bounded<T>(queue: &mut VecDeque<T>, capacity: usize, item: T) {

@@ -59,8 +59,8 @@ pub(crate) async fn revoke(
         let author = caller.author(request.stated_author());
         let sign_outs = request
             .into_sign_outs(&app.sign_outs, &author, Some(index), counts_cached_tokens)
-            .await;
-        let sign_outs = sign_outs.map_err(|problem| problem.at(index))?;
+            .await
+            .map_err(|problem| problem.at(index))?;
         // An entry with `all_issuers` becomes one sign-out for each issuer. The client resends what does not fit.
         if requests.len() + sign_outs.len() > MAX_BATCH {
             break;

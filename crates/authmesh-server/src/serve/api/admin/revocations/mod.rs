@@ -64,9 +64,9 @@ pub(crate) async fn revoke(
                 return Ok(Json(RevokeResponse::Many { receipts }));
             }
 
-            let receipt = receipts.pop();
-            let receipt =
-                receipt.ok_or_else(|| Problem::new(problem::INTERNAL, "the revocation returned no receipt"))?;
+            let receipt = receipts
+                .pop()
+                .ok_or_else(|| Problem::new(problem::INTERNAL, "the revocation returned no receipt"))?;
             Ok(Json(RevokeResponse::One(Box::new(receipt))))
         }
         OneOrMany::Many(list) => {

@@ -39,8 +39,8 @@ const FAILED_PRECONDITION: i32 = 9;
 const PATH_OVERRIDES: [&str; 2] = ["x-original-url", "x-rewrite-url"];
 /// [`PATH_OVERRIDES`] for [`look_alikes`], which finds these headers under any spelling, such as `x_original_url`.
 static PATH_OVERRIDE_MAP: LazyLock<HeaderMap> = LazyLock::new(|| {
-    let names = PATH_OVERRIDES.map(HeaderName::from_static);
-    names
+    PATH_OVERRIDES
+        .map(HeaderName::from_static)
         .into_iter()
         .map(|name| (name, HeaderValue::from_static("")))
         .collect()
@@ -64,8 +64,11 @@ pub(super) async fn check_routed(State(app): State<Arc<ForwardState>>, request: 
 
 pub(crate) async fn check(app: &ForwardState, request: Request) -> Response {
     let (mut parts, body) = request.into_parts();
-    let is_grpc = |value: &HeaderValue| value.as_bytes().starts_with(b"application/grpc");
-    if !parts.headers.get(CONTENT_TYPE).is_some_and(is_grpc) {
+    let is_grpc = parts
+        .headers
+        .get(CONTENT_TYPE)
+        .is_some_and(|value| value.as_bytes().starts_with(b"application/grpc"));
+    if !is_grpc {
         return StatusCode::UNSUPPORTED_MEDIA_TYPE.into_response();
     }
     let has_all_headers = parts
@@ -102,11 +105,13 @@ pub(crate) async fn check(app: &ForwardState, request: Request) -> Response {
 }
 
 async fn read_message(body: Body, limit: usize) -> Result<CheckRequest, &'static str> {
-    let body = Limited::new(body, limit).collect().await;
-    let body = body.map_err(
-        |_| "the gateway's message is too large or incomplete: configure the gateway not to include the request body",
-    )?;
-    let body = body.to_bytes();
+    let Ok(collected) = Limited::new(body, limit).collect().await else {
+        return Err(
+            "the gateway's message is too large or incomplete: configure the gateway not to include the request body",
+        );
+    };
+    let body = collected.to_bytes();
+
     // A gRPC frame begins with a compression flag and the length.
     match &*body {
         [0, a, b, c, d, message @ ..] if u32::from_be_bytes([*a, *b, *c, *d]) as usize == message.len() => {
@@ -126,8 +131,9 @@ fn describe_client_request(
     overrides: &mut Vec<HeaderName>,
 ) -> Result<(), &'static str> {
     let AttributeContext { source, request } = message.attributes.unwrap_or_default();
-    let http = request.and_then(|request| request.http);
-    let http = http.ok_or("the gateway's message does not describe an HTTP request")?;
+    let http = request
+        .and_then(|request| request.http)
+        .ok_or("the gateway's message does not describe an HTTP request")?;
     let mut headers = client_headers(&http)?;
     overrides.extend(look_alikes(&headers, &PATH_OVERRIDE_MAP).cloned());
 
@@ -216,11 +222,18 @@ struct ClientHeaders<'a> {
 /// a service could confuse with an identity header, and the path overrides.
 fn allow(app: &ForwardState, client: &ClientHeaders<'_>, output: &AllowHeaders) -> Response {
     let to_set = output.identity.iter().filter(|(_, value)| !value.is_empty());
-    let empty = output.identity.iter().filter(|(_, value)| value.is_empty());
-    let empty = empty.filter(|(name, _)| !client.is_complete || client.headers.contains_key(*name));
+    let empty = output
+        .identity
+        .iter()
+        .filter(|(_, value)| value.is_empty())
+        .filter(|(name, _)| !client.is_complete || client.headers.contains_key(*name));
     let spoofs = look_alikes(client.headers, &output.identity).filter(|name| !output.identity.contains_key(*name));
-    let names = empty.map(|(name, _)| name).chain(spoofs).chain(&client.path_overrides);
-    let names = names.map(|name| Bytes::copy_from_slice(name.as_str().as_bytes()));
+    let names = empty
+        .map(|(name, _)| name)
+        .chain(spoofs)
+        .chain(&client.path_overrides)
+        .map(|name| Bytes::copy_from_slice(name.as_str().as_bytes()));
+
     let ok = OkHttpResponse {
         headers: to_set.map(HeaderValueOption::set).collect(),
         headers_to_remove: names.collect(),
@@ -306,8 +319,11 @@ fn into_grpc_response(frame: Vec<u8>) -> Response {
 /// spellings of the identity headers. The list is fixed, so it is encoded once, as part of an [`OkHttpResponse`].
 pub(super) fn encode_removals(identity: &HeaderMap) -> Vec<u8> {
     let path_overrides = PATH_OVERRIDES.map(HeaderName::from_static);
-    let spellings = identity.keys().chain(&path_overrides).flat_map(spellings);
-    let spellings = spellings.filter(|name| !identity.contains_key(name));
+    let spellings = identity
+        .keys()
+        .chain(&path_overrides)
+        .flat_map(spellings)
+        .filter(|name| !identity.contains_key(name));
     let names = PATH_OVERRIDES.map(str::to_owned).into_iter().chain(spellings);
     OkHttpResponse {
         headers_to_remove: names.map(Bytes::from).collect(),
@@ -322,11 +338,13 @@ fn spellings(name: &HeaderName) -> impl Iterator<Item = String> {
     // Each bit of `underscores` says whether one hyphen becomes `_`.
     (1..1_u32 << hyphens).map(|underscores| {
         let mut hyphens = 0..;
-        let spell = |letter: char| match letter {
-            // Any further hyphens are spelled like the last varying one.
-            '-' if underscores >> hyphens.next().unwrap_or(0).min(MAX_VARYING_HYPHENS - 1) & 1 == 1 => '_',
-            letter => letter,
-        };
-        name.as_str().chars().map(spell).collect()
+        name.as_str()
+            .chars()
+            .map(|letter| match letter {
+                // Any further hyphens are spelled like the last varying one.
+                '-' if underscores >> hyphens.next().unwrap_or(0).min(MAX_VARYING_HYPHENS - 1) & 1 == 1 => '_',
+                letter => letter,
+            })
+            .collect()
     })
 }

@@ -50,24 +50,31 @@ pub(in crate::serve::api::oauth) async fn handle(State(app): State<Arc<OAuthStat
 /// Keeps the sums and the problems of services in line with `server.followers`, for as long as `app` exists.
 pub(in crate::serve::api::oauth) fn track_configured_followers(app: &Arc<OAuthState>) {
     let mut without_audience = BTreeSet::<String>::new();
-    let mut update = move |app: &OAuthState| {
-        let clients = Arc::clone(&app.clients.borrow());
-        let names = clients.followers().map(|follower| follower.name.as_str()).collect();
-        app.endpoint_metrics.services.retain(&names, Instant::now());
-        let refused = clients.followers().filter(|follower| follower.rules.is_none());
-        let refused = refused.map(|follower| follower.name.clone()).collect();
-        for name in without_audience.difference(&refused) {
-            app.sign_outs.mesh.set_problem(FOLLOWER_REFUSED, Some(name), None);
-        }
-        without_audience = refused;
-    };
     let mut changes = app.clients.clone();
-    update(app);
+    sync_followers(app, &mut without_audience);
+
     let app = Arc::downgrade(app);
     task::spawn(async move {
         while !matches!(timeout(SWEEP_PERIOD, changes.changed()).await, Ok(Err(_))) {
             let Some(app) = app.upgrade() else { return };
-            update(&app);
+            sync_followers(&app, &mut without_audience);
         }
     });
+}
+
+/// `without_audience` has the followers that had no known audience at the previous call.
+fn sync_followers(app: &OAuthState, without_audience: &mut BTreeSet<String>) {
+    let clients = Arc::clone(&app.clients.borrow());
+    let names = clients.followers().map(|follower| follower.name.as_str()).collect();
+    app.endpoint_metrics.services.retain(&names, Instant::now());
+
+    let refused = clients
+        .followers()
+        .filter(|follower| follower.rules.is_none())
+        .map(|follower| follower.name.clone())
+        .collect();
+    for name in without_audience.difference(&refused) {
+        app.sign_outs.mesh.set_problem(FOLLOWER_REFUSED, Some(name), None);
+    }
+    *without_audience = refused;
 }

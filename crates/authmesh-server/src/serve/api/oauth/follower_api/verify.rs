@@ -89,7 +89,7 @@ pub(in crate::serve::api::oauth) async fn handle(State(app): State<Arc<OAuthStat
         .unwrap_or_else(|_| (Err(timed_out()), Span::none()));
 
     let response = match result {
-        Ok(Ok(answer)) => body.active_response(&call, &answer),
+        Ok(Ok(verification)) => body.active_response(&call, &verification),
         Ok(Err(error)) if error.fault() == Fault::Token => {
             log_rejection(call.verifier(), &error, token, PATH, &request.follower.name);
             let services = &app.endpoint_metrics.services;
@@ -120,14 +120,14 @@ async fn verify_refresh_token(
 }
 
 impl VerifyRequest {
-    fn active_response(&self, call: &FollowerCall<'_>, answer: &Verification) -> Response {
+    fn active_response(&self, call: &FollowerCall<'_>, verification: &Verification) -> Response {
         let pointers: Vec<&str> = self.claim_pointers.iter().map(String::as_str).collect();
-        let (claims, named) = claims::normalize(&answer.verdict);
+        let (claims, named) = claims::normalize(&verification.verdict);
         let response = ActiveResponse {
             active: true,
             claims,
             named,
-            terms: call.cache_terms(answer, &pointers),
+            terms: call.cache_terms(verification, &pointers),
         };
         // `Json` starts with a buffer that would have to grow several times.
         let mut body = Vec::with_capacity(TYPICAL_RESPONSE_BYTES);

@@ -47,13 +47,13 @@ impl Planner {
         let plan = self
             .sign_outs
             .steps
-            .plan_for_caller(&self.verifier, issuer, &request.claims, &options);
-        let plan = plan.map_err(|error| match error {
-            RevokeError::UnknownIssuer => {
-                Forbidden("`iss` is not an issuer that accepts the audience of this follower")
-            }
-            error => Invalid(error.to_string()),
-        })?;
+            .plan_for_caller(&self.verifier, issuer, &request.claims, &options)
+            .map_err(|error| match error {
+                RevokeError::UnknownIssuer => {
+                    Forbidden("`iss` is not an issuer that accepts the audience of this follower")
+                }
+                error => Invalid(error.to_string()),
+            })?;
         Ok(plan
             .into_iter()
             .map(|request| request.with_client_address(current_client_address()))

@@ -53,11 +53,11 @@ impl Planner {
             return self.choose_issuers(Some(issuer)).map(drop);
         }
         let verification = async {
-            let answer = self.verifier.verify_detailed(&token).await;
-            self.verifier.or_as_refresh_token(token.as_bytes(), answer).await
+            let result = self.verifier.verify_detailed(&token).await;
+            self.verifier.or_as_refresh_token(token.as_bytes(), result).await
         };
         match timeout(VERIFY_TIMEOUT, verification).await {
-            Ok(Ok(answer)) if is_service_key(&answer.verdict) => Err(SERVICE_KEY),
+            Ok(Ok(verified)) if is_service_key(&verified.verdict) => Err(SERVICE_KEY),
             // These errors do not mean that the token is for another service, and neither does an outage.
             Ok(Err(
                 VerifyError::Revoked(_) | VerifyError::Expired { .. } | VerifyError::Inactive | VerifyError::Bound,
@@ -82,14 +82,22 @@ impl Planner {
             None => {}
         }
         // The policy also lists URL patterns, each of which stands for many issuers.
-        let is_configured = |name: &String| self.sign_outs.mesh.issuers().any(|issuer| issuer == name);
-        let has_pattern = !self.verifier.policy().issuers.keys().all(is_configured);
+        let has_pattern = !self
+            .verifier
+            .policy()
+            .issuers
+            .keys()
+            .all(|name| self.sign_outs.mesh.issuers().any(|issuer| issuer == name));
         let Some(default) = self.sign_outs.default_among(is_accepted).filter(|_| !has_pattern) else {
             let description = "several issuers accept the audience of this follower: set `issuer` to the user's `iss`";
             return Err(Invalid(description.into()));
         };
-        let own = self.sign_outs.tokens.as_ref().map(|tokens| tokens.issuer());
-        let own = own.filter(|own| *own != default && is_accepted(own));
+        let own = self
+            .sign_outs
+            .tokens
+            .as_ref()
+            .map(|tokens| tokens.issuer())
+            .filter(|own| *own != default && is_accepted(own));
         Ok([default].into_iter().chain(own).collect())
     }
 
@@ -113,15 +121,17 @@ impl Planner {
         };
         let keys = tokens.api_keys(owner).await?;
         let (service_keys, other_keys): (Vec<_>, Vec<_>) = keys.into_iter().partition(Record::is_service_key);
-        let by_id = |key: &Record| UserRequest {
-            subject: None,
-            jti: Some(key.id.to_string()),
-            ..request.clone()
-        };
         match (&service_keys[..], &other_keys[..]) {
             ([], _) => Ok(vec![request.clone()]),
             (_, []) => Err(SERVICE_KEY),
-            _ => Ok(other_keys.iter().map(by_id).collect()),
+            _ => Ok(other_keys
+                .iter()
+                .map(|key| UserRequest {
+                    subject: None,
+                    jti: Some(key.id.to_string()),
+                    ..request.clone()
+                })
+                .collect()),
         }
     }
 }
