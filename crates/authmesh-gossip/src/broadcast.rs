@@ -100,8 +100,7 @@ impl Broadcaster {
     }
 
     pub(crate) fn next_round(&self) -> Moment {
-        let first = self.pending.first_key_value();
-        first.map_or(Moment::NEVER, |((due, _), _)| {
+        self.pending.first_key_value().map_or(Moment::NEVER, |((due, _), _)| {
             (*due).max(self.last_round.plus(MIN_ROUND_GAP))
         })
     }

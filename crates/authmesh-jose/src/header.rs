@@ -3,7 +3,7 @@
 use std::fmt;
 use std::sync::Arc;
 
-use serde_json::Value;
+use serde_json::{Map, Value};
 
 use super::{Algorithm, JwsError, MAX_KID_BYTES, json};
 
@@ -49,12 +49,6 @@ impl Header {
                 json::JsonError::Syntax { .. } | json::JsonError::NumberTooLarge => "the header is not JSON",
             })
         })?;
-        // Some servers write `null` for a member that they do not have.
-        let string = |name: &str, message: &'static str| match members.get(name) {
-            None | Some(Value::Null) => Ok(None),
-            Some(Value::String(text)) => Ok(Some(text.as_str())),
-            Some(_) => Err(JwsError::Malformed(message)),
-        };
 
         // The members that crit lists must be understood, or the token rejected (RFC 7515 section 4.1.11). This
         // verifier supports no extension, and an empty crit is invalid.
@@ -73,11 +67,11 @@ impl Header {
             Some(_) => return Err(JwsError::Malformed("b64 in the header is not a boolean")),
         }
 
-        let name = string("alg", "alg in the header is not a string")?;
+        let name = optional_string(&members, "alg", "alg in the header is not a string")?;
         let algorithm = find_algorithm(name.ok_or(JwsError::Malformed("the header has no alg"))?)
             .ok_or(JwsError::Unsupported("alg is none, symmetric, or not supported"))?;
         // An empty kid counts as absent, here and in a JWK.
-        let kid = string("kid", "kid in the header is not a string")?.filter(|kid| !kid.is_empty());
+        let kid = optional_string(&members, "kid", "kid in the header is not a string")?.filter(|kid| !kid.is_empty());
         if kid.is_some_and(|kid| kid.len() > MAX_KID_BYTES) {
             return Err(JwsError::Malformed("kid in the header is longer than 1024 bytes"));
         }
@@ -85,8 +79,8 @@ impl Header {
         Ok(Self {
             algorithm,
             kid: kid.map(Arc::from),
-            typ: string("typ", "typ in the header is not a string")?.map(Box::from),
-            cty: string("cty", "cty in the header is not a string")?.map(Box::from),
+            typ: optional_string(&members, "typ", "typ in the header is not a string")?.map(Box::from),
+            cty: optional_string(&members, "cty", "cty in the header is not a string")?.map(Box::from),
         })
     }
 
@@ -122,6 +116,20 @@ impl Header {
     pub fn typ_is(&self, expected: &str) -> bool {
         self.typ()
             .is_some_and(|typ| short_media_type(typ).eq_ignore_ascii_case(short_media_type(expected)))
+    }
+}
+
+/// Reads the member `name`. Fails with `message` if it is not a string.
+fn optional_string<'a>(
+    members: &'a Map<String, Value>,
+    name: &str,
+    message: &'static str,
+) -> Result<Option<&'a str>, JwsError> {
+    match members.get(name) {
+        // Some servers write `null` for a member that they do not have.
+        None | Some(Value::Null) => Ok(None),
+        Some(Value::String(text)) => Ok(Some(text.as_str())),
+        Some(_) => Err(JwsError::Malformed(message)),
     }
 }
 

@@ -143,15 +143,10 @@ pub fn deserialize<T: DeserializeOwned>(document: &[u8]) -> Result<T, Deserializ
 /// With its feature `raw_value`, serde_json parses the string in a member with a reserved name as another document. That
 /// document escapes the check for duplicates and every limit on depth, so it can overflow the stack.
 fn reject_reserved_names(document: &[u8]) -> Result<(), JsonError> {
-    let may_have_dollar = |text: &[u8]| text.contains(&b'$') || text.contains(&b'\\');
     if !may_have_dollar(document) {
         return Ok(());
     }
 
-    let is_reserved = |name: &[u8]| {
-        may_have_dollar(name)
-            && serde_json::from_slice(name).is_ok_and(|name: String| name.starts_with(RESERVED_PREFIX))
-    };
     let mut name_start = 0;
     for (at, byte) in outside_strings(document).filter(|(_, byte)| !byte.is_ascii_whitespace()) {
         if byte == b':' && is_reserved(&document[name_start..at]) {
@@ -160,6 +155,16 @@ fn reject_reserved_names(document: &[u8]) -> Result<(), JsonError> {
         name_start = at + 1;
     }
     Ok(())
+}
+
+/// Whether JSON text has a `$`, or an escape that could stand for one.
+fn may_have_dollar(text: &[u8]) -> bool {
+    text.contains(&b'$') || text.contains(&b'\\')
+}
+
+/// `name` is a JSON string, with its quotes and escapes.
+fn is_reserved(name: &[u8]) -> bool {
+    may_have_dollar(name) && serde_json::from_slice(name).is_ok_and(|name: String| name.starts_with(RESERVED_PREFIX))
 }
 
 /// Replaces each array entry that has a duplicate member with `replacement`. Looks only at the arrays in which a JWKS

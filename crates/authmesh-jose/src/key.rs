@@ -262,8 +262,10 @@ impl VerificationKey {
             algorithm,
             key: &self.material,
         };
-        let result = verifier.verify(jws.signing_input(), &jws.signature);
-        result.map(|()| algorithm).map_err(|_| JwsError::BadSignature)
+        verifier
+            .verify(jws.signing_input(), &jws.signature)
+            .map(|()| algorithm)
+            .map_err(|_| JwsError::BadSignature)
     }
 
     /// Whether `identity` refers to this key, used in a way that is still allowed.

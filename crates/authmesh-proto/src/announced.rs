@@ -86,8 +86,10 @@ fn short_hash(tag: u16, hash: ScopeId) -> [u16; 2] {
 
 /// The candidates for [`provider`] in a member's list.
 pub fn providers_in(kinds: &[u16]) -> impl Iterator<Item = [u16; 2]> {
-    let pairs = kinds.windows(2).map(|pair| [pair[0], pair[1]]);
-    pairs.filter(|pair| pair.iter().all(|number| number & TAG_MASK == PROVIDER_TAG))
+    kinds
+        .windows(2)
+        .map(|pair| [pair[0], pair[1]])
+        .filter(|pair| pair.iter().all(|number| number & TAG_MASK == PROVIDER_TAG))
 }
 
 /// The issuer whose tokens have no `iss`, by the hashes of its name and its keys. The default is no such issuer.

@@ -99,8 +99,8 @@ pub const fn is_guarantee(kind: ScopeKind, condition: &Condition) -> bool {
 /// The guarantees in a revocation table, including expired ones. `scope` is the result of [`scope()`].
 #[must_use]
 pub fn known(table: &RevocationTable, scope: ScopeId) -> Vec<Guarantee> {
-    let revocations = table.of_scope(scope);
-    revocations
+    table
+        .of_scope(scope)
         .filter_map(|revocation| Guarantee::from_revocation(&revocation))
         .collect()
 }

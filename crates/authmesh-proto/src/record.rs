@@ -200,8 +200,7 @@ impl Record {
 }
 
 fn context(name: &EntryName, (epoch, l2_generation): (Epoch, u64), expires: Unix) -> Context {
-    let context = Context::new().entry(name);
-    context.epoch(epoch, l2_generation).expires(expires)
+    Context::new().entry(name).epoch(epoch, l2_generation).expires(expires)
 }
 
 /// Encrypts an L2 value with the encryption key for this `kind` of data, bound to its name, place and expiry.

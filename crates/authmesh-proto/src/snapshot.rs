@@ -136,8 +136,8 @@ impl Part {
                 last,
                 revocations: revocations.into_iter().map(|Version2(revocation)| revocation).collect(),
             }),
-        };
-        let part = part.map_err(SnapshotError::Wire)?;
+        }
+        .map_err(SnapshotError::Wire)?;
 
         // Expiry times (Unix seconds) are always rounded up to a full hour, so any other value is malformed.
         if part

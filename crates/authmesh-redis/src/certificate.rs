@@ -12,8 +12,9 @@ use tokio_rustls::rustls::{CertificateError, Error};
 /// # Errors
 /// The problem, as a phrase to append to the certificate's name, such as "is not PEM".
 pub fn check_client_certificate(certificate: &str, key: &str) -> Result<(), String> {
-    let chain: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(certificate.as_bytes()).collect();
-    let chain = chain.map_err(|_| "is not PEM".to_owned())?;
+    let chain = CertificateDer::pem_slice_iter(certificate.as_bytes())
+        .collect::<Result<Vec<_>, _>>()
+        .map_err(|_| "is not PEM".to_owned())?;
     let key = PrivateKeyDer::from_pem_slice(key.as_bytes()).map_err(|_| "has a key that is not PEM".to_owned())?;
     match CertifiedKey::from_der(chain, key, &aws_lc_rs::default_provider()) {
         Ok(_) => Ok(()),

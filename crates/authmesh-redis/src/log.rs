@@ -13,7 +13,7 @@ use redis::{Cmd, Value};
 
 use crate::RedisAdapter;
 use crate::commits::{bucket_field, bucket_value};
-use crate::link::{RouteError, RoutedReply, SlotId, head_command};
+use crate::link::{Call, RouteError, RoutedReply, SlotId, head_command};
 use crate::reply::{array, bytes, fields, head, number, pairs, stream, unreadable};
 
 /// The hash field that holds a bucket's digest (a 16-byte hash of its content) and earliest expiry hour (8 bytes).
@@ -101,20 +101,7 @@ impl Log for RedisAdapter {
         nonce: Nonce,
     ) -> BoxFuture<'_, Result<bool, PortError>> {
         Box::pin(async move {
-            let keys = self.keys();
-            let script = |with_buckets: bool| {
-                let mut script = self.scripts().start_epoch.call().key(keys.log(channel));
-                if with_buckets {
-                    script = script.keys(keys.buckets(channel));
-                }
-                script
-                    .arg([channel.number()])
-                    .number(self.link().config().log_entries)
-                    .arg(nonce.as_bytes())
-                    .arg(epoch.as_bytes())
-                    .arg(keys.notification(channel))
-                    .arg(expected.as_ref().map_or(&[][..], |expected| expected.as_bytes()))
-            };
+            let script = |with_buckets| self.start_epoch_call(channel, expected, epoch, nonce, with_buckets);
 
             let reply = match self.link().commit(SlotId::for_channel(channel), &script(true)).await {
                 // During a slot migration, the script may use only the log's key, so it cannot recompute the table's
@@ -176,6 +163,28 @@ impl Log for RedisAdapter {
 type TableRead = (StoredTable, Option<PortError>);
 
 impl RedisAdapter {
+    fn start_epoch_call(
+        &self,
+        channel: ChannelId,
+        expected: Option<Epoch>,
+        epoch: Epoch,
+        nonce: Nonce,
+        with_buckets: bool,
+    ) -> Call<'_> {
+        let keys = self.keys();
+        let mut call = self.scripts().start_epoch.call().key(keys.log(channel));
+        if with_buckets {
+            call = call.keys(keys.buckets(channel));
+        }
+
+        call.arg([channel.number()])
+            .number(self.link().config().log_entries)
+            .arg(nonce.as_bytes())
+            .arg(epoch.as_bytes())
+            .arg(keys.notification(channel))
+            .arg(expected.as_ref().map_or(&[][..], |expected| expected.as_bytes()))
+    }
+
     /// `digests` describe the buckets that the node already has. The reply omits each bucket whose digest matches.
     async fn load_table(&self, channel: ChannelId, digests: Option<Digests>) -> Result<TableRead, PortError> {
         // A node without any revocations loads the whole table. Plain commands do that at a fifth of the cost of the

@@ -44,12 +44,7 @@ impl Members for RedisAdapter {
                 )));
             }
 
-            // Returns the clock of Redis, and whether the member was already registered.
-            let parse = || {
-                let [now, existed] = fields(reply)?;
-                Some((time(now)?, number(&existed)? == 1))
-            };
-            parse().ok_or_else(|| unreadable(self.link().peer()))
+            parse_registration(reply).ok_or_else(|| unreadable(self.link().peer()))
         })
     }
 
@@ -97,16 +92,7 @@ impl Members for RedisAdapter {
                 reply => reply?,
             };
 
-            let parse = || {
-                let [current, previous] = fields(reply)?;
-                let mut current = parse_entries(current)?;
-                let previous = parse_entries(previous)?;
-                let current_ids: BTreeSet<_> = current.iter().map(|entry| entry.id.clone()).collect();
-                current.extend(previous.into_iter().filter(|entry| !current_ids.contains(&entry.id)));
-                current.sort_by(|a, b| a.id.cmp(&b.id));
-                Some(current)
-            };
-            parse().ok_or_else(|| unreadable(self.link().peer()))
+            parse_statistics(reply).ok_or_else(|| unreadable(self.link().peer()))
         })
     }
 
@@ -127,6 +113,24 @@ impl Members for RedisAdapter {
             parse_registry(reply).ok_or_else(|| unreadable(self.link().peer()))
         })
     }
+}
+
+/// Returns the clock of Redis, and whether the member was already registered.
+fn parse_registration(reply: Value) -> Option<(Duration, bool)> {
+    let [now, existed] = fields(reply)?;
+    Some((time(now)?, number(&existed)? == 1))
+}
+
+/// Merges the current and the previous hash of statistics. A member's current entry takes precedence.
+fn parse_statistics(reply: Value) -> Option<Vec<MemberEntry>> {
+    let [current, previous] = fields(reply)?;
+    let mut current = parse_entries(current)?;
+    let previous = parse_entries(previous)?;
+
+    let current_ids: BTreeSet<_> = current.iter().map(|entry| entry.id.clone()).collect();
+    current.extend(previous.into_iter().filter(|entry| !current_ids.contains(&entry.id)));
+    current.sort_by(|a, b| a.id.cmp(&b.id));
+    Some(current)
 }
 
 fn parse_registry(reply: Value) -> Option<Registry> {

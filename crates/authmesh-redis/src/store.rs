@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use authmesh_core::ports::{BoxFuture, HoldOutcome, LeaseOutcome, PortError, Store, StoreRead};
-use authmesh_proto::ident::{EntryName, Epoch, Nonce};
+use authmesh_proto::ident::{ChannelId, EntryName, Epoch, Nonce};
 use authmesh_proto::record::{Content, Stored};
 use redis::Value;
 
@@ -33,13 +33,7 @@ impl Store for RedisAdapter {
             let commands = [mget, head_command(&self.keys().log(channel))];
             let replies = self.values().commands(slot, &commands).await?;
 
-            let parse = || {
-                let [value, head_reply] = <[Value; 2]>::try_from(replies).ok()?;
-                let value = single_value(value)?;
-                let head = head(channel, head_reply)?;
-                Some(StoreRead { head, value })
-            };
-            parse().ok_or_else(|| unreadable(self.link().peer()))
+            parse_read(channel, replies).ok_or_else(|| unreadable(self.link().peer()))
         })
     }
 
@@ -209,8 +203,11 @@ impl RedisAdapter {
     /// Begins a script call with the keys of the log and the entry, and the number of their channel.
     fn entry_call<'a>(&self, script: &'a Script, name: &EntryName) -> Call<'a> {
         let channel = name.slot().channel;
-        let call = script.call().key(self.keys().log(channel));
-        call.key(self.keys().entry(name)).arg([channel.number()])
+        script
+            .call()
+            .key(self.keys().log(channel))
+            .key(self.keys().entry(name))
+            .arg([channel.number()])
     }
 
     async fn invoke_bool(&self, name: &EntryName, call: &Call<'_>) -> Result<bool, PortError> {
@@ -254,6 +251,13 @@ fn is_locked(read: &StoreRead, nonce: Nonce) -> bool {
         (stored.epoch, stored.generation) == (head.incarnation, head.generation)
             && stored.content == Content::Lock(nonce)
     })
+}
+
+fn parse_read(channel: ChannelId, replies: Vec<Value>) -> Option<StoreRead> {
+    let [value, head_reply] = <[Value; 2]>::try_from(replies).ok()?;
+    let value = single_value(value)?;
+    let head = head(channel, head_reply)?;
+    Some(StoreRead { head, value })
 }
 
 fn parse_lock(reply: Value) -> Option<LeaseOutcome> {

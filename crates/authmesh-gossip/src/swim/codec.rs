@@ -171,7 +171,8 @@ impl Codec {
             let member = foca::Codec::decode_member(self, &mut rest)?;
             let offset = message.len() - rest.len();
             if offset <= limit {
-                (kept_count, end) = (kept_count + 1, offset);
+                kept_count += 1;
+                end = offset;
             } else {
                 removed.push(member);
             }

@@ -305,12 +305,6 @@ impl SwimRuntime {
 }
 
 fn config(timings: Timings) -> Config {
-    let periodic = |frequency, members: usize| {
-        Some(PeriodicParams {
-            frequency,
-            num_members: NonZeroUsize::new(members).unwrap_or(NonZeroUsize::MIN),
-        })
-    };
     Config {
         probe_period: timings.probe_period,
         probe_rtt: timings.probe_rtt,
@@ -320,9 +314,16 @@ fn config(timings: Timings) -> Config {
         remove_down_after: Some(RETENTION),
         max_packet_size: NonZeroUsize::new(TARGET_BODY_BYTES).unwrap_or(NonZeroUsize::MIN),
         notify_down_members: true,
-        periodic_announce: periodic(Duration::from_secs(10), 1),
-        periodic_announce_to_down_members: periodic(Duration::from_secs(3), 3),
-        periodic_gossip: periodic(UPDATE_PERIOD, 3),
+        periodic_announce: Some(periodic(Duration::from_secs(10), 1)),
+        periodic_announce_to_down_members: Some(periodic(Duration::from_secs(3), 3)),
+        periodic_gossip: Some(periodic(UPDATE_PERIOD, 3)),
+    }
+}
+
+fn periodic(frequency: Duration, members: usize) -> PeriodicParams {
+    PeriodicParams {
+        frequency,
+        num_members: NonZeroUsize::new(members).unwrap_or(NonZeroUsize::MIN),
     }
 }
 

@@ -196,8 +196,10 @@ impl Channel {
     fn single_node_table(&self, known: Option<&Digests>) -> StoredTable {
         let mut same_buckets = Buckets::NONE;
         (0..BUCKETS).for_each(|bucket| same_buckets.add(bucket));
-        let digests = known.into_iter().flatten();
-        let root = digests.fold(Digest::EMPTY, |root, digest| root.toggled(*digest));
+        let root = known
+            .into_iter()
+            .flatten()
+            .fold(Digest::EMPTY, |root, digest| root.toggled(*digest));
         StoredTable {
             head: self.head().map(|head| Head { root, ..head }),
             marks: Vec::new(),
@@ -272,8 +274,10 @@ impl Channel {
     /// Removes the expired revocations in the bucket of `hour`.
     fn remove_expired(&mut self, hour: u64, expired_before: u64) {
         // The table is ordered by hour, so this does not scan the whole channel.
-        let expired_ids = self.revocations.range(..(expired_before, [0; 33])).map(|(id, _)| *id);
-        let expired_ids: Vec<ElementId> = expired_ids
+        let expired_ids: Vec<ElementId> = self
+            .revocations
+            .range(..(expired_before, [0; 33]))
+            .map(|(id, _)| *id)
             .filter(|(expiry, _)| bucket_of_hour(*expiry) == bucket_of_hour(hour))
             .collect();
         for id in expired_ids {

@@ -106,6 +106,13 @@ impl fmt::Debug for Hub {
 }
 
 impl HubState {
+    /// The origin of the node at `address`, if that node is `observer` or can reach it.
+    fn origin_at(&self, address: SocketAddr, observer: SocketAddr) -> Option<Origin> {
+        let is_reachable = address == observer || self.can_reach(address, observer);
+        let node = self.nodes.get(&address).filter(|_| is_reachable)?;
+        Some(node.info.origin)
+    }
+
     fn can_reach(&self, from: SocketAddr, to: SocketAddr) -> bool {
         let (Some(sender), Some(receiver)) = (self.nodes.get(&from), self.nodes.get(&to)) else {
             return false;
@@ -245,10 +252,10 @@ impl HubGossip {
         }
 
         match timeout(time_limit, response).await {
-            Ok(Ok(answer)) if answer.len() <= max_bytes => {
+            Ok(Ok(response)) if response.len() <= max_bytes => {
                 // The two nodes may have been disconnected meanwhile.
                 let is_connected = self.hub.state().can_reach(to.address, self.address);
-                is_connected.then_some(answer).ok_or_else(timed_out)
+                is_connected.then_some(response).ok_or_else(timed_out)
             }
             _ => Err(timed_out()),
         }
@@ -334,15 +341,10 @@ impl Gossip for HubGossip {
 
     fn seeds(&self) -> Option<GossipSeeds> {
         let state = self.hub.state();
-        let origin_at = |addr: &SocketAddr| {
-            let is_reachable = *addr == self.address || state.can_reach(*addr, self.address);
-            let node = state.nodes.get(addr).filter(|_| is_reachable)?;
-            Some(node.info.origin)
-        };
         let seeds = state.seeds.as_ref()?;
         Some(GossipSeeds {
             resolved: true,
-            addresses: seeds.iter().map(origin_at).collect(),
+            addresses: seeds.iter().map(|seed| state.origin_at(*seed, self.address)).collect(),
         })
     }
 

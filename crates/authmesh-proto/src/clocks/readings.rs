@@ -262,8 +262,10 @@ impl Clocks {
     }
 
     fn trusted(&self, now: Now) -> impl Iterator<Item = (&str, &IssuerClock, OtherClocks)> {
-        let trusted = self.issuers.iter().filter(|(_, clock)| clock.is_trusted);
-        trusted.map(move |(issuer, clock)| (&**issuer, clock, self.with_cluster(clock.reading, now)))
+        self.issuers
+            .iter()
+            .filter(|(_, clock)| clock.is_trusted)
+            .map(move |(issuer, clock)| (&**issuer, clock, self.with_cluster(clock.reading, now)))
     }
 
     fn summary(&mut self, now: Now) -> Summary {
@@ -396,20 +398,23 @@ impl Clocks {
     /// Report each result to [`Clocks::finish_reread`] or [`Clocks::fail_reread`].
     pub fn start_rereads(&mut self, now: Now, limit: usize) -> Vec<Box<str>> {
         let is_cluster_fresh = !self.is_cluster_outdated(now);
-        let due = self.trusted(now).filter_map(|(issuer, clock, others)| {
-            let began = clock.reread.map(|(began, _)| began.boot);
-            let result = clock.reread(now);
-            // One reading settles a disagreement with the cluster, unless its clock is ahead. The issuer may then be
-            // corrected to that time, and overrule this machine.
-            let may_catch_up = others.issuer.is_some() && others.cluster_lead(now.wall) > MAX_SKEW_SECS;
-            let is_settled = result == Some(Reread::Succeeded) && !may_catch_up;
-            let needs_third_clock = is_cluster_fresh && others.cluster_contradicts(now.wall) && !is_settled;
-            let is_due = result.is_none() || began.is_some_and(|began| now.boot.since(began) >= REREAD_PERIOD);
-            let is_needed = (others.issuer_contradicts(now.wall) || needs_third_clock) && is_due;
-            is_needed.then_some((began, issuer))
-        });
-        let mut due: Vec<_> = due.collect();
+        let mut due: Vec<_> = self
+            .trusted(now)
+            .filter_map(|(issuer, clock, others)| {
+                let began = clock.reread.map(|(began, _)| began.boot);
+                let result = clock.reread(now);
+                // One reading settles a disagreement with the cluster, unless its clock is ahead. The issuer may then
+                // be corrected to that time, and overrule this machine.
+                let may_catch_up = others.issuer.is_some() && others.cluster_lead(now.wall) > MAX_SKEW_SECS;
+                let is_settled = result == Some(Reread::Succeeded) && !may_catch_up;
+                let needs_third_clock = is_cluster_fresh && others.cluster_contradicts(now.wall) && !is_settled;
+                let is_due = result.is_none() || began.is_some_and(|began| now.boot.since(began) >= REREAD_PERIOD);
+                let is_needed = (others.issuer_contradicts(now.wall) || needs_third_clock) && is_due;
+                is_needed.then_some((began, issuer))
+            })
+            .collect();
         due.sort_unstable();
+
         let issuers: Vec<Box<str>> = due.into_iter().take(limit).map(|(.., issuer)| issuer.into()).collect();
         for issuer in &issuers {
             let clock = self.entry(issuer);

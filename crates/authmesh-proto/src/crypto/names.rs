@@ -125,24 +125,25 @@ pub struct Namer {
     scope_key: Zeroizing<[u8; 32]>,
 }
 
+fn derive_key(ring: &KeyRing, cluster: &str, label: &[u8]) -> Zeroizing<[u8; 32]> {
+    let mut key = Zeroizing::new([0u8; 32]);
+    let hkdf = Hkdf::<Sha256>::new(Some(b"authmesh/v1 names"), ring.naming());
+    // 32 bytes are far below HKDF's limit of 8,160; the call cannot fail.
+    let _ = hkdf.expand_multi_info(&[label, b"\0", cluster.as_bytes()], &mut *key);
+    key
+}
+
 impl Namer {
     /// Derives the HMAC keys from the cluster's name and the naming key.
     #[must_use]
     pub fn new(ring: &KeyRing, cluster: &str) -> Self {
-        let derive_key = |label: &[u8]| {
-            let mut key = Zeroizing::new([0u8; 32]);
-            let hkdf = Hkdf::<Sha256>::new(Some(b"authmesh/v1 names"), ring.naming());
-            // 32 bytes are far below HKDF's limit of 8,160; the call cannot fail.
-            let _ = hkdf.expand_multi_info(&[label, b"\0", cluster.as_bytes()], &mut *key);
-            key
-        };
-        let derive_mac = |label: &[u8]| new_mac(&derive_key(label));
+        let derive_mac = |label: &[u8]| new_mac(&derive_key(ring, cluster, label));
         Self {
             entries: derive_mac(b"entry"),
             scopes: derive_mac(b"scope"),
             digests: derive_mac(b"digest"),
             clients: derive_mac(b"client"),
-            scope_key: derive_key(b"scope"),
+            scope_key: derive_key(ring, cluster, b"scope"),
         }
     }
 

@@ -86,7 +86,8 @@ impl RefreshSchedule {
         now < self.usable_until
     }
 
-    /// Whether this reader should start a refresh, unless one is running.
+    /// Whether this reader should start a refresh, unless one is running. If so, other readers get `false` until the
+    /// next retry is due.
     pub fn claim_refresh(&mut self, now: Moment) -> bool {
         let is_due = now >= self.next_try_at;
         if is_due {
@@ -136,7 +137,7 @@ impl HedgeSchedule {
         }
     }
 
-    /// Whether this caller should add a load.
+    /// Whether this caller should add a load. If so, the load counts as started, and the delay before the next doubles.
     pub fn claim(&mut self, now: Moment) -> bool {
         let is_due = now.since(self.last_load_at) >= self.delay;
         if is_due {

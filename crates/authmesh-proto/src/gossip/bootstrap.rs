@@ -76,7 +76,8 @@ impl View {
         let responders = seeds.addresses.iter().flatten();
         let met_count = responders.filter(|origin| self.contains(origin)).count();
         let seed_count = seeds.addresses.len();
-        let is_enough = met_count == seed_count || 2 * met_count > seed_count && now >= self.started.plus(SEED_TIMEOUT);
+        let has_met_majority = 2 * met_count > seed_count;
+        let is_enough = met_count == seed_count || (has_met_majority && now >= self.started.plus(SEED_TIMEOUT));
         seeds.resolved && is_enough
     }
 }

@@ -26,19 +26,24 @@ impl Gossip {
 
     /// The list of kinds of each member that has announced one.
     pub fn announced_kinds(&self) -> impl Iterator<Item = &[u16]> {
-        let lists = self.view.iter().map(|(_, member)| member.speaks.kinds.as_slice());
-        lists.filter(|kinds| !kinds.is_empty())
+        self.view
+            .iter()
+            .map(|(_, member)| member.speaks.kinds.as_slice())
+            .filter(|kinds| !kinds.is_empty())
     }
 
     /// The median of the members' wall clocks, so that one wrong clock cannot decide. The result is a lower bound,
     /// because announced times are rounded down. `None`: no member has announced its clock.
     #[must_use]
     pub fn members_clock(&self, now: Moment) -> Option<Unix> {
-        let clocks = self.view.iter().filter_map(|(_, member)| {
-            let clock = announced::clock_in(&member.speaks.kinds)?;
-            Some(clock.saturating_add(now.since(member.announced_at).as_secs()))
-        });
-        let mut clocks: Vec<Unix> = clocks.collect();
+        let mut clocks: Vec<Unix> = self
+            .view
+            .iter()
+            .filter_map(|(_, member)| {
+                let clock = announced::clock_in(&member.speaks.kinds)?;
+                Some(clock.saturating_add(now.since(member.announced_at).as_secs()))
+            })
+            .collect();
         clocks.sort_unstable();
         clocks.get(clocks.len() / 2).copied()
     }

@@ -205,7 +205,7 @@ impl Gossip {
         // An older release does not list the revocations that it loaded from its snapshot as changes. So the changes
         // suffice only after a full sync, or once this node has `loaded` the cluster's revocations. Even then, a new
         // member may have a revocation that this node has given up on.
-        if has_all_changes && (has_full_sync || self.view.loaded && !self.recent.has_skipped()) {
+        if has_all_changes && (has_full_sync || (self.view.loaded && !self.recent.has_skipped())) {
             self.finish_pull(now, pending, revocations);
         } else if self.is_polling_slowly() && !to_confirm.is_empty() {
             // The node polls slowly, and polled every member only to deliver new statements. It does not pull from all

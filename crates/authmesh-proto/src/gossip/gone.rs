@@ -144,7 +144,7 @@ impl View {
     /// If `from` may have missed a removal, the gone runs must match too.
     fn has_same_view(&self, from: &Origin, digest: u64) -> bool {
         let digests = self.digests();
-        digests.all == digest || digests.members == digest && !self.removed.is_unaware(from)
+        digests.all == digest || (digests.members == digest && !self.removed.is_unaware(from))
     }
 
     /// Clears a member's `fetched_view_digests` once its view equals this node's. If nodes leave later, the member's

@@ -38,9 +38,13 @@ impl Gossip {
 }
 
 impl View {
-    /// Joins the cluster if all awaited members have this node in their views. Returns whether this call made the node join.
-    pub(super) fn try_join(&mut self, now: Moment, config: &GossipConfig) -> bool {
-        if self.forgotten || self.joined && (self.is_known_to_all || !config.has_log) {
+    /// Acts once all awaited members have this node in their views. A new node tries to join. A joined node whose
+    /// registration had lapsed regains `is_known_to_all`, so that its Redis proofs give it a lease again.
+    ///
+    /// Returns whether this call made the node join.
+    pub(super) fn join_or_reconfirm(&mut self, now: Moment, config: &GossipConfig) -> bool {
+        let is_settled = self.joined && (self.is_known_to_all || !config.has_log);
+        if self.forgotten || is_settled {
             return false;
         }
         if self.members.values().any(Member::is_awaited) {
@@ -51,17 +55,23 @@ impl View {
         let knows_all_members = self.is_registered(now, config) && self.has_read_registrations();
         self.is_known_to_all |= knows_all_members;
         self.update_known_at();
+
         if self.joined {
             return false;
         }
+        self.try_join(now, config, knows_all_members)
+    }
 
+    /// Joins the cluster, or bootstraps one, for a node that awaits no member. Returns whether the node has joined.
+    fn try_join(&mut self, now: Moment, config: &GossipConfig, knows_all_members: bool) -> bool {
         let has_joined_member = self.members.values().any(|member| member.joined);
         self.joined = if config.has_log {
             (knows_all_members || has_joined_member) && self.loaded
         } else {
             // The node joins an existing cluster, or bootstraps one if enough nodes have met.
-            has_joined_member && self.loaded || self.may_bootstrap(now, config)
+            (has_joined_member && self.loaded) || self.may_bootstrap(now, config)
         };
+
         self.loaded |= self.joined;
         if self.joined {
             self.awaits_cluster = false;

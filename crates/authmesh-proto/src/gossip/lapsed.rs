@@ -62,8 +62,9 @@ impl Gossip {
     /// Whether a member has just become due to be dropped. That takes one read of the registrations to remove the
     /// member's, and another to see that it is gone. Later attempts are left to the periodic reads.
     pub(crate) fn is_drop_due(&self, now: Moment) -> bool {
-        let mut deadlines = self.view.drop_deadlines(now, &self.config);
-        deadlines.any(|(_, deadline)| deadline < now && now <= deadline.plus(self.config.lease))
+        self.view
+            .drop_deadlines(now, &self.config)
+            .any(|(_, deadline)| deadline < now && now <= deadline.plus(self.config.lease))
     }
 
     /// Behaves like an older release, which keeps a stranger for `redis_limit`. Call it before the first input.
@@ -105,7 +106,9 @@ impl View {
             let wait_until = if member.knows_me {
                 // The member cannot renew a lease by gossip without this node's responses.
                 member.last_active.plus(config.gone_after)
-            } else if may_be_outnumbered && member.has_fallen_silent() || self.keeps_strangers && member.is_stranger() {
+            } else if (may_be_outnumbered && member.has_fallen_silent())
+                || (self.keeps_strangers && member.is_stranger())
+            {
                 longest_wait
             } else {
                 // Until this node registered, Redis may have had a registration on which the member still relies.

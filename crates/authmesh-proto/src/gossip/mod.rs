@@ -252,8 +252,9 @@ impl Gossip {
     /// Whether there is a coherent member from which this node can get the cluster's revocations.
     #[must_use]
     pub fn has_coherent_member(&self) -> bool {
-        let mut members = self.view.iter();
-        members.any(|(_, member)| member.is_up && member.joined && member.coherent)
+        self.view
+            .iter()
+            .any(|(_, member)| member.is_up && member.joined && member.coherent)
     }
 
     /// The instant of the newest Redis proof that holds for this node: its own, or one that a member has relayed.
@@ -264,8 +265,10 @@ impl Gossip {
 
     /// The members that have not confirmed yet that they know this node.
     pub fn waits_for(&self) -> impl Iterator<Item = MemberInfo> + '_ {
-        let unaware = self.view.iter().filter(|(_, member)| !member.knows_me);
-        unaware.filter_map(|(origin, _)| self.view.member_info(origin))
+        self.view
+            .iter()
+            .filter(|(_, member)| !member.knows_me)
+            .filter_map(|(origin, _)| self.view.member_info(origin))
     }
 
     /// The members that this node's registration may list. A new node that finds itself listed there can join
@@ -288,8 +291,9 @@ impl Gossip {
 
     /// The members that have not announced by gossip that they know a statement kind.
     pub fn members_without_kind(&self, kind: u16) -> impl Iterator<Item = &Origin> {
-        let members = self.view.iter();
-        members.filter_map(move |(origin, member)| (!member.speaks.kinds.contains(&kind)).then_some(origin))
+        self.view
+            .iter()
+            .filter_map(move |(origin, member)| (!member.speaks.kinds.contains(&kind)).then_some(origin))
     }
 
     /// Whether any member has announced a list of statement kinds that lacks `kind`.
@@ -447,7 +451,7 @@ impl Gossip {
             self.give_up_lost(at);
         }
 
-        if self.view.try_join(at, &self.config) {
+        if self.view.join_or_reconfirm(at, &self.config) {
             self.actions.push_back(Action::Report(Event::SelfJoined));
         }
         self.report_view_changes(at);

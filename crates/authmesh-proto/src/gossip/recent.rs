@@ -219,9 +219,11 @@ impl RecentStatements {
     }
 
     pub(super) fn applied_count(&self, origin: &Origin) -> u64 {
-        let entries = self.origins.get(origin).into_iter();
-        let sets = entries.flat_map(|entry| entry.sets.values());
-        sets.fold(0, |sum, set| sum.saturating_add(set.count()))
+        self.origins
+            .get(origin)
+            .into_iter()
+            .flat_map(|entry| entry.sets.values())
+            .fold(0, |sum, set| sum.saturating_add(set.count()))
     }
 
     /// The counters of all origins, as they are sent to members.

@@ -93,7 +93,7 @@ impl View {
         let is_full = gone.len() >= self.gone.cap;
         let knows_all_removals =
             self.removed.origins.iter().all(|origin| {
-                gone.contains(origin) || is_full && !members.iter().any(|member| member.origin == *origin)
+                gone.contains(origin) || (is_full && !members.iter().any(|member| member.origin == *origin))
             });
         if knows_all_removals {
             self.removed.clear_unaware(member);

@@ -319,8 +319,10 @@ struct RequesterCounters<'a>(BTreeMap<(Origin, u8), (u64, &'a [u64])>);
 impl<'a> RequesterCounters<'a> {
     fn new(counters: &'a [AppliedCounters]) -> Self {
         let ranges = counters.iter().flat_map(|counted| {
-            let channels = counted.channels.iter();
-            channels.map(|(channel, upto, ahead)| ((counted.origin, *channel), (*upto, ahead.as_slice())))
+            counted
+                .channels
+                .iter()
+                .map(|(channel, upto, ahead)| ((counted.origin, *channel), (*upto, ahead.as_slice())))
         });
         Self(ranges.collect())
     }

@@ -251,8 +251,10 @@ impl RecentStatements {
     }
 
     fn has_gaps(&self) -> bool {
-        let mut sets = self.origins.values().flat_map(|entry| entry.sets.values());
-        sets.any(|set| set.wait.is_some())
+        self.origins
+            .values()
+            .flat_map(|entry| entry.sets.values())
+            .any(|set| set.wait.is_some())
     }
 
     fn hash_state(&self, now: Moment, hasher: &mut impl Hasher) {

@@ -63,8 +63,9 @@ impl StatementStore {
     }
 
     fn read(&self, span: &StatementSpan) -> &[u8] {
-        let bytes = self.bytes.get(span.offset..span.offset + span.length as usize);
-        bytes.unwrap_or_default()
+        self.bytes
+            .get(span.offset..span.offset + span.length as usize)
+            .unwrap_or_default()
     }
 
     pub(super) fn get(&self, id: &StatementId) -> Option<&[u8]> {
@@ -144,19 +145,22 @@ impl StatementStore {
     }
 
     fn spans(&self) -> impl Iterator<Item = (StatementId, &StatementSpan)> {
-        let queues = self.queues.iter();
-        queues.flat_map(|((origin, channel), queue)| queue.iter().map(|span| (to_id(*origin, *channel, span), span)))
+        self.queues
+            .iter()
+            .flat_map(|((origin, channel), queue)| queue.iter().map(|span| (to_id(*origin, *channel, span), span)))
     }
 
     /// The encoded statements after `after`, in the order of their IDs.
     pub(super) fn after(&self, after: Option<StatementId>) -> impl Iterator<Item = (StatementId, &[u8])> {
         let from = after.map_or(Unbounded, |after| Included((after.origin, after.channel)));
-        let queues = self.queues.range((from, Unbounded));
-        queues.flat_map(move |((origin, channel), queue)| {
-            let first = queue.partition_point(|span| Some(to_id(*origin, *channel, span)) <= after);
-            let spans = queue.range(first..);
-            spans.map(|span| (to_id(*origin, *channel, span), self.read(span)))
-        })
+        self.queues
+            .range((from, Unbounded))
+            .flat_map(move |((origin, channel), queue)| {
+                let first = queue.partition_point(|span| Some(to_id(*origin, *channel, span)) <= after);
+                queue
+                    .range(first..)
+                    .map(|span| (to_id(*origin, *channel, span), self.read(span)))
+            })
     }
 
     /// The ID of each statement, and whether it is positioned.
@@ -179,7 +183,8 @@ impl StatementStore {
         for queue in self.queues.values_mut() {
             queue.shrink_to(2 * queue.len());
         }
-        (self.bytes, self.unused_bytes) = (bytes, 0);
+        self.bytes = bytes;
+        self.unused_bytes = 0;
     }
 }
 

@@ -78,6 +78,15 @@ pub(super) struct Member {
     pub(super) next_poll: Moment,
 }
 
+impl Member {
+    /// This member's entry in [`View::ages`].
+    fn evidence_age(&self, now: Moment) -> u8 {
+        let Some(at) = self.evidence else { return u8::MAX };
+        let nanos = now.as_nanos().saturating_sub(at.as_nanos());
+        u8::try_from(nanos.div_ceil(AGE_STEP_NANOS)).unwrap_or(u8::MAX)
+    }
+}
+
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum ViewChange {
     Joined(MemberInfo),
@@ -179,8 +188,11 @@ impl View {
 
     /// The members that SWIM reaches, in the order of their origins.
     pub(super) fn reachable(&self) -> Vec<Origin> {
-        let up = self.members.iter().filter(|(_, member)| member.is_up);
-        up.map(|(origin, _)| *origin).collect()
+        self.members
+            .iter()
+            .filter(|(_, member)| member.is_up)
+            .map(|(origin, _)| *origin)
+            .collect()
     }
 
     pub(super) fn member_count(&self) -> usize {
@@ -312,7 +324,7 @@ impl View {
             let unchanged_for = registered.unchanged_for;
             // A dropped member returns only when its registration changes, not because the registration still exists.
             let is_renewed = has_changed && unchanged_for < config.gone_after;
-            if origin == self.me || self.dropped.contains_key(&origin) && !is_renewed {
+            if origin == self.me || (self.dropped.contains_key(&origin) && !is_renewed) {
                 continue;
             }
             if !self.add_member(now, &registered.info, config.member_cap) {
@@ -327,7 +339,7 @@ impl View {
                 // certain if it changed after `previous_read_at`, because this node was already registered by then.
                 let is_recent = has_changed && previous_read_at.is_some() && written_at > previous_read_at;
                 // A member without gossip renews its lease by Redis alone, and need not know other members.
-                member.knows_me |= registered.knows_me && is_recent || registered.info.address.is_empty();
+                member.knows_me |= (registered.knows_me && is_recent) || registered.info.address.is_empty();
             }
         }
 
@@ -344,11 +356,15 @@ impl View {
         if self.joined {
             return;
         }
-        let unreachable = self.members.iter().filter(|(origin, member)| {
-            let is_renewed = member.was_renewed && now.since(member.last_active) < config.gone_after;
-            !member.is_up && !is_renewed && !members.iter().any(|member_info| member_info.origin == **origin)
-        });
-        let unreachable: Vec<Origin> = unreachable.map(|(origin, _)| *origin).collect();
+        let unreachable: Vec<Origin> = self
+            .members
+            .iter()
+            .filter(|(origin, member)| {
+                let is_renewed = member.was_renewed && now.since(member.last_active) < config.gone_after;
+                !member.is_up && !is_renewed && !members.iter().any(|member_info| member_info.origin == **origin)
+            })
+            .map(|(origin, _)| *origin)
+            .collect();
         for origin in unreachable {
             self.drop_member(now, origin, /* has_lapsed */ false);
         }
@@ -416,11 +432,7 @@ impl View {
     /// The age of this node's evidence of each member and of itself (0), sorted by origin, in units of
     /// `AGE_STEP_NANOS`. `u8::MAX`: there is no evidence, or it is too old.
     pub(super) fn ages(&self, now: Moment) -> Vec<u8> {
-        let age = |(_, member): (&Origin, &Member)| {
-            let Some(at) = member.evidence else { return u8::MAX };
-            let nanos = now.as_nanos().saturating_sub(at.as_nanos());
-            u8::try_from(nanos.div_ceil(AGE_STEP_NANOS)).unwrap_or(u8::MAX)
-        };
+        let age = |(_, member): (&Origin, &Member)| member.evidence_age(now);
 
         let before = self.members.range(..self.me);
         let after = self.members.range(self.me..);

@@ -502,7 +502,8 @@ impl KeyMachine {
         jitter: u32,
     ) {
         if let Some(refresh) = refresh.filter(|refresh| refresh.reason == RefreshReason::UnknownKid) {
-            // Each attempt costs one unit of the budget. `want_kid` has already paid for the first.
+            // Each attempt costs one unit of the budget. `want_kid` has already paid for the first. The last
+            // `reserve` units are never taken here.
             for _ in 1..refresh.attempts {
                 let _ = self.budget.take_leaving(self.policy.reserve, now);
             }

@@ -126,6 +126,7 @@ impl<S: SafetyRules> NodeMachine<S> {
         }
     }
 
+    /// Whether the statement is an expired revocation. Without a second clock, this also schedules a later check.
     pub(super) fn is_expired(&mut self, now: Now, statement: &Statement) -> bool {
         self.note_unchecked_revocations();
         matches!(&statement.body, StatementBody::Revocation(revocation) if revocation.expires < self.expiry_cutoff(now))
@@ -262,7 +263,7 @@ impl<S: SafetyRules> NodeMachine<S> {
                 .iter()
                 .any(|entry| entry.hours >= own_hours && entry.until > now.wall);
         let wait_start = self.unguaranteed_since;
-        let may_still_arrive = has_old_data || lacks_own && self.was_channel_just_written(now, scope, shared);
+        let may_still_arrive = has_old_data || (lacks_own && self.was_channel_just_written(now, scope, shared));
         if self.wait_for_guarantee(now, may_still_arrive) {
             return;
         }

@@ -188,8 +188,9 @@ impl Table {
     /// Whether the log has this revocation, or a later one for the same target, according to [`Table::log_only`].
     #[must_use]
     pub fn has_log_only(&self, revocation: &Revocation) -> bool {
-        let mut log_only = self.log_only.iter();
-        log_only.any(|(logged, ..)| logged.key == revocation.key && logged.not_before >= revocation.not_before)
+        self.log_only
+            .iter()
+            .any(|(logged, ..)| logged.key == revocation.key && logged.not_before >= revocation.not_before)
     }
 }
 

@@ -326,8 +326,11 @@ impl<S: SafetyRules> NodeMachine<S> {
     /// clock of [`SharedState::elapsed`], which keeps running when a test stops the node's clock.
     #[must_use]
     pub fn poll_elapsed(&self) -> Moment {
-        let due = self.commits.poll_timeout().min(self.registration.poll_timeout());
-        due.min(self.notices.poll_timeout()).min(self.write_back_timeout())
+        self.commits
+            .poll_timeout()
+            .min(self.registration.poll_timeout())
+            .min(self.notices.poll_timeout())
+            .min(self.write_back_timeout())
     }
 
     /// The next action. Call it until it returns `None`.
@@ -570,8 +573,11 @@ impl<S: SafetyRules> NodeMachine<S> {
         if !self.config.shares_log || self.gossip.is_none() {
             return;
         }
-        let channels = self.log_reader.ids();
-        let dirty: Vec<ChannelId> = channels.filter(|channel| self.log_reader.is_dirty(*channel)).collect();
+        let dirty: Vec<ChannelId> = self
+            .log_reader
+            .ids()
+            .filter(|channel| self.log_reader.is_dirty(*channel))
+            .collect();
         if dirty != self.forwarded_dirty_channels {
             self.forwarded_dirty_channels.clone_from(&dirty);
             self.work.push_back(Work::Gossip(gossip::Input::Dirty(dirty)));
@@ -874,7 +880,7 @@ impl<S: SafetyRules> NodeMachine<S> {
             let is_removed = gossip.is_some_and(|gossip| gossip.has_removed(origin));
             // A member that still gossips is kept, because after a removal every member would have to confirm it again.
             let is_heard = gossip.is_some_and(|gossip| gossip.is_up(origin));
-            *origin != self.origin && (*has_lapsed && !is_heard || is_removed)
+            *origin != self.origin && ((*has_lapsed && !is_heard) || is_removed)
         });
         stale.map(|(origin, _)| origin).collect()
     }

@@ -121,8 +121,10 @@ impl Registration {
 
     /// Whether any live member's registration lacks this statement kind.
     pub(super) fn any_lacks_kind(&self, now: Now, kind: u16) -> bool {
-        let mut states = self.states.values().filter(|state| !state.kinds.contains(&kind));
-        states.any(|state| now.boot.since(state.changed_at) < STALE_AFTER)
+        self.states
+            .values()
+            .filter(|state| !state.kinds.contains(&kind))
+            .any(|state| now.boot.since(state.changed_at) < STALE_AFTER)
     }
 
     pub(super) fn knows_kind(&self, origin: &Origin, kind: u16) -> bool {
@@ -131,8 +133,9 @@ impl Registration {
 
     /// The lists of kinds that the other live members announce.
     pub(super) fn announced_kinds(&self, now: Now, me: Origin) -> impl Iterator<Item = &[u16]> {
-        let others = self.states.iter().filter(move |(origin, _)| **origin != me);
-        others
+        self.states
+            .iter()
+            .filter(move |(origin, _)| **origin != me)
             .filter(move |(_, state)| now.boot.since(state.changed_at) < STALE_AFTER)
             .map(|(_, state)| state.kinds.as_slice())
     }
@@ -166,8 +169,9 @@ impl Registration {
 
     /// The members whose records this node cannot decrypt, and for how long each has not changed by `at`.
     pub(super) fn sealed(&self, at: Moment) -> impl Iterator<Item = (Origin, Duration)> + '_ {
-        let records = self.unreadable.iter();
-        records.map(move |(origin, state)| (*origin, at.since(state.changed_at)))
+        self.unreadable
+            .iter()
+            .map(move |(origin, state)| (*origin, at.since(state.changed_at)))
     }
 
     /// Whether a member has left, and its lease has ended.
@@ -201,7 +205,9 @@ impl Registration {
         });
         state.kinds.clone_from(&record.statement_kinds);
         if state.sequence != record.sequence {
-            (state.sequence, state.changed_at, state.has_changed) = (record.sequence, now.boot, true);
+            state.sequence = record.sequence;
+            state.changed_at = now.boot;
+            state.has_changed = true;
         }
         (at.since(state.changed_at), state.has_changed)
     }
@@ -214,8 +220,8 @@ impl Registration {
         let has_gossip = self.states.iter().any(|(id, state)| *id != me && state.has_gossip);
         let are_all_listed = now.boot >= self.unlisted_until && !has_gossip;
         are_all_listed.then(|| {
-            let others = self.members().chain(self.departed.keys().copied());
-            others
+            self.members()
+                .chain(self.departed.keys().copied())
                 .filter(|origin| *origin != me && !self.has_left(now, origin))
                 .collect()
         })
@@ -281,7 +287,7 @@ impl<S: SafetyRules> NodeMachine<S> {
 
                 // Tells gossip that other members may have dropped this node. A failed write is no reason for that
                 // if the record still existed. Only tests turn that rule off.
-                if !existed || was_in_doubt && !self.rules.on(SafetyRule::RegisteredNodesGoOn) {
+                if !existed || (was_in_doubt && !self.rules.on(SafetyRule::RegisteredNodesGoOn)) {
                     self.on_unregistered();
                 }
                 if self.config.shares_log {

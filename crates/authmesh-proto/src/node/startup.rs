@@ -272,10 +272,10 @@ impl<S: SafetyRules> NodeMachine<S> {
     /// Whether the node has everything that Redis or a coherent member has. A log in this node's own memory counts only
     /// if the node is alone, and is not known to lack revocations.
     fn has_read_cluster(&self) -> bool {
-        let is_log_authoritative = self.config.shares_log || self.gossip.is_none() && !self.wait.is_set();
+        let is_log_authoritative = self.config.shares_log || (self.gossip.is_none() && !self.wait.is_set());
         // `loaded` needs a log in every channel. With a snapshot, it is enough to have tried each (`has_read_all`).
-        let has_read_log = self.log_reader.loaded() || self.has_snapshot && self.log_reader.has_read_all();
-        is_log_authoritative && has_read_log || self.gossip.as_ref().is_some_and(Gossip::loaded)
+        let has_read_log = self.log_reader.loaded() || (self.has_snapshot && self.log_reader.has_read_all());
+        (is_log_authoritative && has_read_log) || self.gossip.as_ref().is_some_and(Gossip::loaded)
     }
 
     /// Whether the node has read every table, but cannot follow the logs because Redis rejects writes. That is an outage.

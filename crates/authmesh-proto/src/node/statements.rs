@@ -183,8 +183,9 @@ impl<S: SafetyRules> NodeMachine<S> {
     /// How many uncommitted statements of this node have a waiting caller.
     #[must_use]
     pub fn unconfirmed(&self) -> usize {
-        let tracked_statements = self.statements.tracked_statements.values();
-        tracked_statements
+        self.statements
+            .tracked_statements
+            .values()
             .filter(|tracked| tracked.has_waiting_caller && !tracked.progress.committed)
             .count()
     }
@@ -390,11 +391,15 @@ impl<S: SafetyRules> NodeMachine<S> {
 
     fn on_lease_ended(&mut self, now: Now, member: Origin) {
         self.on_left(member, now.boot);
-        let waiting = self.statements.tracked_statements.iter().filter_map(|(id, tracked)| {
-            let others = tracked.confirmers.as_ref()?.iter().filter(|origin| **origin != member);
-            Some((*id, others.copied().collect()))
-        });
-        let waiting: Vec<(StatementId, Arc<[Origin]>)> = waiting.collect();
+        let waiting: Vec<(StatementId, Arc<[Origin]>)> = self
+            .statements
+            .tracked_statements
+            .iter()
+            .filter_map(|(id, tracked)| {
+                let others = tracked.confirmers.as_ref()?.iter().filter(|origin| **origin != member);
+                Some((*id, others.copied().collect()))
+            })
+            .collect();
         for (id, confirmers) in waiting {
             self.set_confirmers(now, &[id], confirmers);
         }

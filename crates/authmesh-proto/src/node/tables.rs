@@ -73,11 +73,13 @@ pub(super) struct Repair {
 
 impl Repair {
     fn new(missing: Vec<Revocation>, table: &Table) -> Self {
-        let missing = missing.into_iter().map(|revocation| {
-            let is_in_log = table.has_log_only(&revocation);
-            (revocation, is_in_log)
-        });
-        let mut missing: Vec<_> = missing.collect();
+        let mut missing: Vec<_> = missing
+            .into_iter()
+            .map(|revocation| {
+                let is_in_log = table.has_log_only(&revocation);
+                (revocation, is_in_log)
+            })
+            .collect();
         missing.sort_by_key(|(_, is_in_log)| *is_in_log);
         Self {
             forged: table.forged.clone(),

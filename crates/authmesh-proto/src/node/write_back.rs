@@ -75,7 +75,8 @@ impl<S: SafetyRules> NodeMachine<S> {
     pub(super) fn raise_flag(&mut self, now: Now, rule: SafetyRule) {
         let flag = &mut self.writer_flag;
         if self.config.shares_log && self.rules.on(rule) && flag.last_write_at.replace(now.boot).is_none() {
-            (flag.next_check, flag.next_renewal) = (Some(Moment::ORIGIN), Moment::ORIGIN);
+            flag.next_check = Some(Moment::ORIGIN);
+            flag.next_renewal = Moment::ORIGIN;
         }
     }
 

@@ -25,7 +25,7 @@ mod extensions;
 mod scopes;
 mod table;
 
-use table::{PackedRevocation, RevocationStore, RevocationValue, saturate};
+use table::{RevocationStore, RevocationValue, saturate};
 
 pub use scopes::TokenScopes;
 
@@ -409,14 +409,21 @@ impl RevocationTable {
     /// pointers. It is called at most once, and only if a stored revocation needs a claim of this issuer.
     #[must_use]
     pub fn check_claims(&self, token: &TokenScopes, read: impl Fn(&[&str]) -> Vec<ScopeId>) -> Option<RevocationMatch> {
-        let claims = OnceCell::new();
-        let claim_pointers = || token.issuers().flat_map(|issuer| self.claims_of(issuer));
-        let pointers = || claim_pointers().collect::<Vec<_>>();
-        let claims = || claims.get_or_init(|| read(&pointers())).as_slice();
+        let claim_scopes = OnceCell::new();
+        let claims = || {
+            claim_scopes
+                .get_or_init(|| {
+                    let pointers: Vec<_> = token.issuers().flat_map(|issuer| self.claims_of(issuer)).collect();
+                    read(&pointers)
+                })
+                .as_slice()
+        };
         let find_in = |kind, scope| self.find_in_scope(token, kind, scope, &claims);
+
         token.iter().find_map(|(kind, scope)| find_in(kind, scope)).or_else(|| {
-            let issuers = token.issuers();
-            let mut extensions = issuers.flat_map(|issuer| self.table.extensions.for_issuer(issuer));
+            let mut extensions = token
+                .issuers()
+                .flat_map(|issuer| self.table.extensions.for_issuer(issuer));
             // Read the claims here only if some revocation has a claim as its scope.
             let has_claim_scope = extensions.any(|extension| extension.of_scope().is_some());
             let scopes = if has_claim_scope { claims() } else { &[] };
@@ -464,9 +471,13 @@ impl RevocationTable {
     /// The distinct JSON pointers of an issuer's claims that stored revocations refer to.
     #[must_use]
     pub fn claims_of(&self, issuer: ScopeId) -> Vec<&str> {
-        let extensions = self.table.extensions.for_issuer(issuer);
-        let claims = extensions.flat_map(|extension| &extension.claims);
-        let pointers: BTreeSet<&str> = claims.map(|claim| &*claim.pointer).collect();
+        let pointers: BTreeSet<&str> = self
+            .table
+            .extensions
+            .for_issuer(issuer)
+            .flat_map(|extension| &extension.claims)
+            .map(|claim| &*claim.pointer)
+            .collect();
         pointers.into_iter().collect()
     }
 
@@ -479,11 +490,13 @@ impl RevocationTable {
     /// The invalidated tags of a channel, each with the log position of its newest invalidation, if that is known.
     #[doc(hidden)]
     pub fn tags_of(&self, channel: ChannelId) -> impl Iterator<Item = (ScopeId, Option<(Epoch, Position)>)> + '_ {
-        let tags = self.channels[channel.index()].tags.iter();
-        tags.map(|(tag, newest)| match newest {
-            TagInvalidation::At(epoch, position) => (*tag, Some((*epoch, *position))),
-            TagInvalidation::Unpositioned => (*tag, None),
-        })
+        self.channels[channel.index()]
+            .tags
+            .iter()
+            .map(|(tag, newest)| match newest {
+                TagInvalidation::At(epoch, position) => (*tag, Some((*epoch, *position))),
+                TagInvalidation::Unpositioned => (*tag, None),
+            })
     }
 
     /// Whether an L2 value with this tag is newer than every invalidation of the tag that this node knows.
@@ -515,8 +528,9 @@ impl RevocationTable {
 
     /// The revocations of one scope: at most one without a condition, and one for each condition.
     pub fn of_scope(&self, scope: ScopeId) -> impl Iterator<Item = Revocation> + '_ {
-        let revocations = self.table.in_scope(scope);
-        revocations.map(move |(element, condition)| self.table.revocation(RevocationKey { scope, condition }, element))
+        self.table
+            .in_scope(scope)
+            .map(move |(element, condition)| self.table.revocation(RevocationKey { scope, condition }, element))
     }
 
     /// The revocations after `after`, in storage order, of the kinds that pass `filter`. Returns at most `limit`
@@ -558,8 +572,9 @@ impl RevocationTable {
     /// When each revocation of a channel was made, with its kind and its key. Cheaper than
     /// [`RevocationTable::of_channel`].
     pub fn ages(&self, channel: ChannelId) -> impl Iterator<Item = (Unix, ScopeKind, RevocationKey)> + '_ {
-        let revocations = self.table.in_channel(channel);
-        revocations.map(|(key, element)| (element.made_at(), element.kind, key))
+        self.table
+            .in_channel(channel)
+            .map(|(key, element)| (element.made_at(), element.kind, key))
     }
 
     /// The token revocation of a channel that expires last. Among equals, the newest one.
@@ -583,8 +598,9 @@ impl RevocationTable {
 
     /// All revocations of a channel, in storage order.
     pub fn of_channel(&self, channel: ChannelId) -> impl Iterator<Item = Revocation> + '_ {
-        let revocations = self.table.in_channel(channel);
-        revocations.map(|(key, element)| self.table.revocation(key, element))
+        self.table
+            .in_channel(channel)
+            .map(|(key, element)| self.table.revocation(key, element))
     }
 
     /// The revocations of one bucket after `after`, in the order of [`RevocationTable::of_channel`].
@@ -604,8 +620,9 @@ impl RevocationTable {
             }
             None => (None, Some(self.table.in_channel(channel))),
         };
-        let revocations = rest.into_iter().flatten().chain(all.into_iter().flatten());
-        revocations
+        rest.into_iter()
+            .flatten()
+            .chain(all.into_iter().flatten())
             .filter(move |(_, element)| bucket_of(element.expires()) == bucket)
             .map(|(key, element)| self.table.revocation(key, element))
     }
@@ -653,13 +670,13 @@ impl RevocationTable {
             *expires = revocation.expires.max(*expires);
         }
 
-        let is_covered = |key: &RevocationKey, revocation: &PackedRevocation| {
-            other_times.get(key).is_some_and(|(not_before, expires)| {
-                *not_before >= revocation.not_before() && *expires >= revocation.expires()
-            })
-        };
         own_revocations()
-            .filter(|(key, revocation)| !is_covered(key, revocation))
+            .filter(|(key, revocation)| {
+                let is_covered = other_times.get(key).is_some_and(|(not_before, expires)| {
+                    *not_before >= revocation.not_before() && *expires >= revocation.expires()
+                });
+                !is_covered
+            })
             .map(|(key, revocation)| self.table.revocation(key, revocation))
             .collect()
     }

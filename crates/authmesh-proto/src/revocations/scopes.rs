@@ -56,8 +56,9 @@ impl TokenScopes {
 
     /// The scopes that cover all tokens of the issuer, one for each spelling of its URL.
     pub fn issuers(&self) -> impl Iterator<Item = ScopeId> + '_ {
-        let issuers = self.iter().filter(|(kind, _)| *kind == ScopeKind::Issuer);
-        issuers.map(|(_, scope)| scope)
+        self.iter()
+            .filter(|(kind, _)| *kind == ScopeKind::Issuer)
+            .map(|(_, scope)| scope)
     }
 
     /// `iat` of the token, if it has one.

@@ -189,8 +189,9 @@ impl Subscriber {
             }
         }
 
-        let replies: Result<Vec<Value>, _> = pipeline.query_async(&mut self.connection).await;
-        let mut replies = replies
+        let mut replies = pipeline
+            .query_async::<Vec<Value>>(&mut self.connection)
+            .await
             .map_err(|error| error::from_no_reply(self.server.peer(), &error))
             .map(Vec::into_iter);
 

@@ -75,9 +75,10 @@ pub(crate) async fn read_setting(connection: &mut Connection, name: &str) -> Red
 
 fn timeout_error(config: &RedisConfig, endpoint: &Endpoint) -> PortError {
     // A server without TLS may treat a TLS handshake as an incomplete command, and so never respond.
-    let advice = match config.tls {
-        true => "check redis.url; if the port does not use TLS, write redis:// there",
-        false => "check redis.url, and that Redis listens there",
+    let advice = if config.tls {
+        "check redis.url; if the port does not use TLS, write redis:// there"
+    } else {
+        "check redis.url, and that Redis listens there"
     };
     let timeout = config.connect_timeout;
     PortError::Unavailable(format!(

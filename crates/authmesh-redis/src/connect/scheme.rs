@@ -12,12 +12,12 @@ use crate::address::Address;
 
 /// Returns an error if the server expects the other scheme. The caller sets a timeout.
 pub(super) async fn mismatch(address: &Address, uses_tls: bool) -> Option<PortError> {
-    let advice = match uses_tls {
-        true if replies_in_plain_text(address).await == Some(true) => {
-            "does not use TLS on this port: write redis:// in redis.url, or use the TLS port"
-        }
-        false if tls::is_offered_by(address).await => "expects TLS on this port: write rediss:// in redis.url",
-        _ => return None,
+    let advice = if uses_tls && replies_in_plain_text(address).await == Some(true) {
+        "does not use TLS on this port: write redis:// in redis.url, or use the TLS port"
+    } else if !uses_tls && tls::is_offered_by(address).await {
+        "expects TLS on this port: write rediss:// in redis.url"
+    } else {
+        return None;
     };
     Some(PortError::Refused(format!("Redis at {address} {advice}")))
 }

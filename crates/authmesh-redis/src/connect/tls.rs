@@ -63,8 +63,9 @@ pub(super) fn settings(config: &RedisConfig) -> Result<Arc<ClientConfig>, PortEr
 }
 
 fn builder_with_roots(roots: RootCertStore) -> Option<ConfigBuilder<ClientConfig, WantsClientCert>> {
-    let builder = ClientConfig::builder_with_provider(Arc::new(aws_lc_rs::default_provider()));
-    let builder = builder.with_safe_default_protocol_versions().ok()?;
+    let builder = ClientConfig::builder_with_provider(Arc::new(aws_lc_rs::default_provider()))
+        .with_safe_default_protocol_versions()
+        .ok()?;
     Some(builder.with_root_certificates(roots))
 }
 

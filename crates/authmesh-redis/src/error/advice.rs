@@ -87,8 +87,13 @@ pub(super) fn missing_command(details: &str) -> Option<String> {
 
 /// Truncates and sanitizes a message from Redis for a log line.
 fn sanitize(details: &str) -> String {
-    let plain = details.chars().filter(|c| c.is_ascii_graphic() || *c == ' ');
-    plain.take(MAX_QUOTED_CHARS).collect::<String>().trim_end().to_owned()
+    details
+        .chars()
+        .filter(|c| c.is_ascii_graphic() || *c == ' ')
+        .take(MAX_QUOTED_CHARS)
+        .collect::<String>()
+        .trim_end()
+        .to_owned()
 }
 
 /// Like [`sanitize`], for a message that may quote the request and thus a password. Redacts everything in quotes except

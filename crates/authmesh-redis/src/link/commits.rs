@@ -57,15 +57,14 @@ impl CommitPool {
         state.replicas_counted_at = Some(Instant::now());
     }
 
-    pub(super) fn wait_warning(&self) -> Option<String> {
+    /// The error with which Redis has recently rejected `WAIT`.
+    pub(super) fn recent_wait_error(&self) -> Option<PortError> {
         let state = self.state.lock();
         let (_, error) = state
             .wait_error
             .as_ref()
             .filter(|(at, _)| at.elapsed() < WAIT_ERROR_TTL)?;
-        Some(format!(
-            "Redis rejects WAIT, so no replica confirms a revocation: {error}"
-        ))
+        Some(error.clone())
     }
 
     pub(super) fn clear(&self) {

@@ -156,8 +156,12 @@ fn parse_server(source: &Address, server: Value) -> Option<AnnouncedServer> {
         .and_then(bytes)
         .unwrap_or_else(|| address.to_string().into());
 
-    let metadata = parts.next().and_then(pairs).unwrap_or_default();
-    let mut metadata = metadata.into_iter().map(|part| String::from_utf8(bytes(part)?).ok());
+    let mut metadata = parts
+        .next()
+        .and_then(pairs)
+        .unwrap_or_default()
+        .into_iter()
+        .map(|part| String::from_utf8(bytes(part)?).ok());
     let mut name = None;
     while let (Some(key), Some(value)) = (metadata.next(), metadata.next()) {
         if key.as_deref() == Some("hostname") {

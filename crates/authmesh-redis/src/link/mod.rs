@@ -22,6 +22,7 @@ mod sentinel;
 mod server;
 mod slot;
 mod tracking;
+mod warnings;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -105,6 +106,36 @@ enum Request<'a> {
     ReadKey(&'a str, &'a Cmd),
 }
 
+impl Request<'_> {
+    /// Sends the request to one server, and follows no redirection.
+    async fn send_to(self, server: &RedisServer, is_importing: bool) -> Result<RoutedReply, CallError> {
+        let (value, replicas, probe_error) = match self {
+            Self::Command(command) => (server.command(command, is_importing).await?, 0, None),
+            Self::Script(call) => (server.script(call, is_importing).await?, 0, None),
+            Self::Commit(call) => {
+                let (value, replicas) = server.commit(call, is_importing).await?;
+                (value, replicas, None)
+            }
+            Self::Read(call) => {
+                let (value, probe_error) = server.read(call, is_importing).await?;
+                (value, 0, probe_error)
+            }
+            Self::ReadKey(key, command) => {
+                let commands = std::slice::from_ref(command);
+                let (value, probe_error) = server.probed_read(key, commands, is_importing).await?;
+                (value, 0, probe_error)
+            }
+        };
+
+        Ok(RoutedReply {
+            value,
+            replicas,
+            is_importing,
+            probe_error,
+        })
+    }
+}
+
 pub(crate) struct RoutedReply {
     pub(crate) value: Value,
     /// For a commit: how many replicas confirmed it.
@@ -147,30 +178,6 @@ impl Link {
 
     pub(crate) fn config(&self) -> &RedisConfig {
         &self.0.config
-    }
-
-    pub(crate) fn replication_warning(&self) -> Option<String> {
-        let servers: Vec<RedisServer> = self.0.servers.lock().values().cloned().collect();
-        servers.iter().find_map(RedisServer::replication_warning)
-    }
-
-    pub(crate) fn renewal_warning(&self) -> Option<String> {
-        let servers: Vec<RedisServer> = self.0.servers.lock().values().cloned().collect();
-        servers
-            .iter()
-            .find_map(RedisServer::renewal_warning)
-            .or_else(|| self.0.sentinels.as_ref()?.renewal_warning())
-    }
-
-    pub(crate) fn isolation_warning(&self) -> Option<String> {
-        let map = self.known_map()?;
-        // The primary of a Redis Cluster stops accepting writes by itself when it is cut off.
-        let primary = map.servers.first().filter(|_| map.is_single)?;
-        self.server(primary).isolation_warning()
-    }
-
-    pub(crate) fn address_warning(&self) -> Option<String> {
-        self.0.schedule.lock().warning.clone()
     }
 
     pub(crate) fn known_map(&self) -> Option<Arc<SlotMap>> {
@@ -273,28 +280,7 @@ impl Link {
         let mut server = self.server_for(slot).await?;
         let mut is_importing = false;
         for hop in 0..MAX_HOPS {
-            let reply = |value, replicas, probe_error| RoutedReply {
-                value,
-                replicas,
-                is_importing,
-                probe_error,
-            };
-            let plain_reply = |value| reply(value, 0, None);
-            let read_reply = |(value, probe_error)| reply(value, 0, probe_error);
-            let result = match request {
-                Request::Command(command) => server.command(command, is_importing).await.map(plain_reply),
-                Request::Script(call) => server.script(call, is_importing).await.map(plain_reply),
-                Request::Commit(call) => {
-                    let result = server.commit(call, is_importing).await;
-                    result.map(|(value, replicas)| reply(value, replicas, None))
-                }
-                Request::Read(call) => server.read(call, is_importing).await.map(read_reply),
-                Request::ReadKey(key, command) => server
-                    .probed_read(key, std::slice::from_ref(command), is_importing)
-                    .await
-                    .map(read_reply),
-            };
-
+            let result = request.send_to(&server, is_importing).await;
             match result {
                 Ok(reply) => return Ok(reply),
                 Err(CallError::Moved(to)) => {
@@ -304,9 +290,13 @@ impl Link {
                         // leads to the replaced one.
                         server.renew_now().await;
                     }
-                    (server, is_importing) = (self.server(&to), false);
+                    server = self.server(&to);
+                    is_importing = false;
                 }
-                Err(CallError::Ask(to)) => (server, is_importing) = (self.server(&to), true),
+                Err(CallError::Ask(to)) => {
+                    server = self.server(&to);
+                    is_importing = true;
+                }
                 Err(CallError::TryAgain) => return Err(RouteError::Migrating),
                 // `RedisServer` sends a missing script itself, so this reply is unexpected here.
                 Err(CallError::NoScript) => return Err(unreadable(self.peer()).into()),

@@ -223,8 +223,8 @@ fn cluster_report(source: Endpoint, replies: Replies, confirmed_at: Instant) -> 
         Some(Ok(slots)) => SlotMap::parse(&source.address, slots),
         Some(Err(CallError::Failed(failure))) => return Err(failure.error),
         Some(Err(_)) | None => None,
-    };
-    let map = map.ok_or_else(|| unreadable(&peer))?;
+    }
+    .ok_or_else(|| unreadable(&peer))?;
 
     let state = match replies.next() {
         Some(Ok(info)) => redis::from_redis_value::<String>(info).ok(),

@@ -84,11 +84,10 @@ impl Sentinels {
     }
 
     /// Why a Sentinel accepts no new connection, although the open one still works.
-    pub(super) fn renewal_warning(&self) -> Option<String> {
+    pub(super) fn renewal_error(&self) -> Option<PortError> {
         self.all
             .iter()
             .find_map(|sentinel| sentinel.open_subscription()?.renewal_error)
-            .map(|error| error.to_string())
     }
 
     /// The routine check, which queries one Sentinel at each address. `epoch` is that of the known primary.
@@ -258,8 +257,11 @@ async fn read_report(
     pipeline.cmd("SENTINEL").arg("MASTER").arg(name);
     pipeline.cmd("SENTINEL").arg("GET-MASTER-ADDR-BY-NAME").arg(name);
     pipeline.cmd("SENTINEL").arg("MYID");
-    let replies: Result<Vec<Value>, _> = pipeline.ignore_errors().query_async(redis).await;
-    let replies = replies.map_err(|error| setup_error(error::from_no_reply(&peer, &error)))?;
+    let replies: Vec<Value> = pipeline
+        .ignore_errors()
+        .query_async(redis)
+        .await
+        .map_err(|error| setup_error(error::from_no_reply(&peer, &error)))?;
 
     let problem = match &replies[..] {
         [_, Value::Nil, _] => {

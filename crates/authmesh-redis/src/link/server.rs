@@ -235,21 +235,14 @@ impl RedisServer {
         self.0.has_replied.load(Ordering::Acquire)
     }
 
-    /// Each renewal of the connection reads the server's settings again.
-    pub(super) fn replication_warning(&self) -> Option<String> {
-        let facts = self.0.state.lock().current.as_ref()?.facts;
-        match facts.accepts_isolated_writes {
-            true => Some(format!(
-                "{} keeps accepting writes if it is cut off from its replicas",
-                self.peer()
-            )),
-            false => self.commits().wait_warning(),
-        }
+    /// What the server reported when the shared connection was opened. Each renewal reads its settings again.
+    pub(super) fn reported_facts(&self) -> Option<ServerFacts> {
+        Some(self.0.state.lock().current.as_ref()?.facts)
     }
 
-    pub(super) fn isolation_warning(&self) -> Option<String> {
-        let is_isolated = self.0.isolation.lock().is_isolated(Instant::now());
-        is_isolated.then(|| format!("{} has lost all its replicas, and still accepts writes", self.peer()))
+    /// Whether the server has lost all its replicas, and still accepts writes.
+    pub(super) fn is_isolated(&self) -> bool {
+        self.0.isolation.lock().is_isolated(Instant::now())
     }
 
     /// Records what a probe has shown of the replicas of the server of `shared`.
@@ -271,18 +264,9 @@ impl RedisServer {
     }
 
     /// Why no new connection can be opened, although the shared one still works.
-    pub(super) fn renewal_warning(&self) -> Option<String> {
+    pub(super) fn renewal_error(&self) -> Option<PortError> {
         self.current_connection()?;
-        Some(
-            self.0
-                .state
-                .lock()
-                .current
-                .as_ref()?
-                .renewal_error
-                .as_ref()?
-                .to_string(),
-        )
+        self.0.state.lock().current.as_ref()?.renewal_error.clone()
     }
 
     /// The number of the shared connection. Connections opened under a lower number may lead to another server.
@@ -720,11 +704,13 @@ impl RedisServer {
         response_timeout: Duration,
         receive: impl Fn(PushInfo) + Send + Sync + 'static,
     ) -> Result<connect::Connection, PortError> {
-        let settings = self.settings().set_response_timeout(Some(response_timeout));
-        let settings = settings.set_push_sender(move |push| {
-            receive(push);
-            Ok::<(), ()>(())
-        });
+        let settings = self
+            .settings()
+            .set_response_timeout(Some(response_timeout))
+            .set_push_sender(move |push| {
+                receive(push);
+                Ok::<(), ()>(())
+            });
         let connection = self.open(settings).await?;
         // No proof rests on pub/sub, so it need not wait for a shared connection.
         if let Some(shared) = self.current_connection() {

@@ -121,8 +121,11 @@ impl RedisServer {
     /// any channel of this server. `keys` builds the names of Redis keys.
     pub(super) fn start_tracking(&self, keys: &Keys, channel: ChannelId) {
         let mut state = self.tracking().lock();
-        let is_recent = |at: Instant| at.elapsed() < self.config().reconnect_after;
-        if state.tracker.is_some() || state.last_attempt.is_some_and(is_recent) {
+        if state.tracker.is_some()
+            || state
+                .last_attempt
+                .is_some_and(|at| at.elapsed() < self.config().reconnect_after)
+        {
             return;
         }
         state.last_attempt = Some(Instant::now());
@@ -150,22 +153,28 @@ impl RedisServer {
             let logs: Vec<String> = ChannelId::all().map(|channel| keys.log(channel)).collect();
             move |message: &[Value]| cache.lock().invalidate(&logs, message)
         };
-        let connection = self.open_watching_connection(&shared, on_invalidation).await;
-        let mut connection = connection.map_err(|error| error.to_string())?;
+        let mut connection = self
+            .open_watching_connection(&shared, on_invalidation)
+            .await
+            .map_err(|error| error.to_string())?;
 
         let mut setup = redis::pipe();
         setup.cmd("CLIENT").arg("SETNAME").arg(CLIENT_NAME).ignore();
         setup.cmd("CLIENT").arg("TRACKING").arg("ON").arg("OPTIN");
         setup.cmd("CLIENT").arg("INFO");
         setup.cmd("INFO").arg("server").arg("replication").arg("keyspace");
-        let replies = self.exchange(&mut connection.redis, &mut setup).await;
-        let mut replies = replies.map_err(|failure| failure.error.to_string())?.into_iter();
+        let mut replies = self
+            .exchange(&mut connection.redis, &mut setup)
+            .await
+            .map_err(|failure| failure.error.to_string())?
+            .into_iter();
         next_value(&mut replies).ok_or("the server rejects CLIENT TRACKING")?;
         let client_id =
             tracking_client_id(next_value(&mut replies)).ok_or("CLIENT INFO does not confirm the tracking")?;
-        let info = next_value(&mut replies).and_then(|info| redis::from_redis_value::<String>(info).ok());
-        let info = info.filter(|info| check::run_id(info) == Some(run_id));
-        let info = info.ok_or("the address leads to several processes")?;
+        let info = next_value(&mut replies)
+            .and_then(|info| redis::from_redis_value::<String>(info).ok())
+            .filter(|info| check::run_id(info) == Some(run_id))
+            .ok_or("the address leads to several processes")?;
         let replication_id = check::replication_id(&info).ok_or("the server reports no master_replid")?;
         if check::uses_other_database(&info, self.config().database) {
             return Err("another database has keys, and Redis reports no invalidations for SWAPDB".into());
@@ -229,8 +238,10 @@ impl RedisServer {
         let (Some(tracker), Some(first)) = (self.tracker(&shared), channels.first()) else {
             return Ok(Vec::new());
         };
-        let entries = channels.iter().map(|channel| (*channel, tracker.entry(*channel)));
-        let entries: Vec<(ChannelId, CacheEntry)> = entries.collect();
+        let entries: Vec<(ChannelId, CacheEntry)> = channels
+            .iter()
+            .map(|channel| (*channel, tracker.entry(*channel)))
+            .collect();
         let is_uncached = |(_, entry): &&(ChannelId, CacheEntry)| entry.head.is_none();
         // In a Redis Cluster, a command cannot span slots.
         let groups = entries.chunks(if shared.facts.is_cluster { 1 } else { CHANNELS });
@@ -252,6 +263,7 @@ impl RedisServer {
         }
         // This command comes last, so that it covers all replies before it.
         pipeline.cmd("CLIENT").arg("INFO");
+
         let mut replies = self.send_tracked(&shared, &tracker, &mut pipeline).await?.into_iter();
         if tracking_client_id(replies.next_back().and_then(Result::ok)) != Some(tracker.client_id) {
             tracing::debug!(
@@ -265,6 +277,7 @@ impl RedisServer {
             }
             return Ok(Vec::new());
         }
+
         let (Some(probe_reply), Some(info)) = (replies.next(), next_value(&mut replies)) else {
             return Ok(Vec::new());
         };
@@ -275,6 +288,7 @@ impl RedisServer {
             self.stop_tracking(&tracker);
             return Ok(Vec::new());
         }
+
         let probe = probe::evaluate(self.peer(), shared.facts.is_cluster, probe_reply, Ok(info));
         if !matches!(probe, ProbeOutcome::Passed { .. }) {
             return Ok(Vec::new());

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use redis::{RedisError, Value};
+use redis::Value;
 
 use super::{FailedServer, Server, SurveyClient, permissions};
 use crate::keys::Keys;
@@ -25,8 +25,10 @@ const CLOCK_ROUNDS: usize = 3;
 
 /// Fails if the server does not reply, or is a Sentinel.
 pub(super) async fn read_info(client: &mut SurveyClient) -> Result<String, FailedServer> {
-    let info: Result<String, RedisError> = redis::cmd("INFO").query_async(&mut client.connection).await;
-    let info = info.map_err(|error| client.to_silent(&error))?;
+    let info: String = redis::cmd("INFO")
+        .query_async(&mut client.connection)
+        .await
+        .map_err(|error| client.to_silent(&error))?;
     match check::sentinel_error(&client.peer(), &info) {
         Some(why) => Err(client.to_unusable(why)),
         None => Ok(info),

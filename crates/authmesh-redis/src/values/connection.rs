@@ -31,12 +31,12 @@ impl RedisServer {
             started_at: Instant::now(),
             timeout: self.config().response_timeout,
         };
-        let replies = match is_importing {
-            false => connection.redis.req_packed_commands(commands, offset, count).await,
-            true => {
-                let commands = pipeline(commands.cmd_iter(), is_importing);
-                commands.query_async(&mut connection.redis).await
-            }
+
+        let replies = if is_importing {
+            let commands = pipeline(commands.cmd_iter(), is_importing);
+            commands.query_async(&mut connection.redis).await
+        } else {
+            connection.redis.req_packed_commands(commands, offset, count).await
         };
         replies.map_err(|error| error::from_no_reply(self.peer(), &error))
     }
@@ -45,11 +45,7 @@ impl RedisServer {
     /// which means that the server failed or was replaced. To detect that, the connection for values is cached together
     /// with the shared connection's sequence `number`.
     async fn connect_for_values(&self) -> Result<CommandConnection, PortError> {
-        let if_usable = |cached: &Option<(u64, CommandConnection)>, number| match cached {
-            Some((n, connection)) if *n == number && !connection.is_closed() => Some(connection.clone()),
-            _ => None,
-        };
-        if let Some(connection) = if_usable(&*self.values_connection().lock().await, self.connection_number()) {
+        if let Some(connection) = reuse(self.values_connection().lock().await.as_ref(), self.connection_number()) {
             return Ok(connection);
         }
 
@@ -57,9 +53,10 @@ impl RedisServer {
         let task = self.config().runtime.run(async move {
             let shared = server.shared_connection().await?;
             let mut cached = server.values_connection().lock().await;
-            if let Some(connection) = if_usable(&cached, shared.number) {
+            if let Some(connection) = reuse(cached.as_ref(), shared.number) {
                 return Ok(connection);
             }
+
             let mut connection = server.open_command_connection(&shared).await?;
             let mut set_name = redis::pipe();
             set_name.cmd("CLIENT").arg("SETNAME").arg(CLIENT_NAME);
@@ -70,6 +67,12 @@ impl RedisServer {
         });
         task.await
     }
+}
+
+/// The cached connection, if it is open and was opened under this `number` of the shared connection.
+fn reuse(cached: Option<&(u64, CommandConnection)>, number: u64) -> Option<CommandConnection> {
+    let (opened_under, connection) = cached?;
+    (*opened_under == number && !connection.is_closed()).then(|| connection.clone())
 }
 
 /// On drop, marks the connection as closed if the request has exceeded its timeout. This also covers cancelled

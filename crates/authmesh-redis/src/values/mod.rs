@@ -80,9 +80,11 @@ impl Values {
                 replies
             }
         };
-        let replies = replies.into_iter();
-        let replies = replies.map(|reply| reply.map_err(|call_error| self.convert_error(call_error).into()));
-        replies.collect()
+
+        replies
+            .into_iter()
+            .map(|reply| reply.map_err(|call_error| self.convert_error(call_error).into()))
+            .collect()
     }
 
     /// The outer error means that no reply arrived, and the inner one is an error reply of Redis.

@@ -62,6 +62,7 @@ ops! {
         /// Subscribes to pub/sub notifications: [`Bus::subscribe`](authmesh_core::ports::Bus::subscribe).
         Subscribe,
         /// An incoming pub/sub notification.
+        #[doc(alias = "Notification")]
         Bell,
         /// Sends a message to a member through Redis: [`Bus::tell`](authmesh_core::ports::Bus::tell).
         Tell,
@@ -168,6 +169,8 @@ pub enum Call {
     /// Each element comes with its new ciphertext.
     Reseal { channel: ChannelId, elements: Vec<(StoredRevocation, Vec<u8>)> },
     Subscribe,
+    /// An incoming pub/sub notification, or another event of the subscription.
+    #[doc(alias = "Notification")]
     Bell(BusEvent),
     Tell { member: Origin, message: Vec<u8> },
     ReadValue { name: EntryName },

@@ -56,7 +56,7 @@ impl Gossip {
                 targets.extend(self.choose_early_polls());
                 targets.extend(self.choose_unreachable(now));
                 // A node that polled slowly until this round makes up for the polls that it skipped.
-                if was_slow || self.view.joined && self.view.needs_evidence(now, &self.config) {
+                if was_slow || (self.view.joined && self.view.needs_evidence(now, &self.config)) {
                     targets.extend(self.choose_stale(now));
                 }
             }
@@ -140,9 +140,12 @@ impl Gossip {
 
     /// The member that is most overdue for a poll among those that SWIM does not reach. It may still be running.
     fn choose_unreachable(&mut self, now: Moment) -> Option<Origin> {
-        let members = self.view.members.iter_mut();
-        let due = members.filter(|(_, member)| !member.is_up && now >= member.next_poll && !member.address.is_empty());
-        let (origin, member) = due.min_by_key(|(_, member)| member.next_poll)?;
+        let (origin, member) = self
+            .view
+            .members
+            .iter_mut()
+            .filter(|(_, member)| !member.is_up && now >= member.next_poll && !member.address.is_empty())
+            .min_by_key(|(_, member)| member.next_poll)?;
         member.next_poll = now.plus(self.config.period.saturating_mul(RETRY_PERIODS));
         Some(*origin)
     }

@@ -86,7 +86,7 @@ impl Gossip {
         let needs_polls = self.view.iter().any(|(id, member)| {
             let versions = &member.speaks.versions;
             let is_older_release = !versions.is_empty() && !versions.contains(&FETCHES_EVIDENCE);
-            is_older_release || member.is_up && self.needs_early_poll(id, member)
+            is_older_release || (member.is_up && self.needs_early_poll(id, member))
         });
         let has_enough_rounds = self.config.lease / MIN_ROUNDS_PER_LEASE >= self.config.period;
         has_enough_rounds && !needs_polls && self.recent.gaps(now).is_empty()

@@ -94,8 +94,10 @@ impl Gossip {
         if count <= push_to {
             return true;
         }
+
         if now >= budget.resets_at {
-            (budget.spent, budget.resets_at) = (0, now.plus(self.config.period));
+            budget.spent = 0;
+            budget.resets_at = now.plus(self.config.period);
         }
         budget.spent += count;
         budget.spent <= push_to.saturating_mul(PUSH_BUDGET_FACTOR)
@@ -110,8 +112,11 @@ impl Gossip {
     }
 
     pub(in crate::gossip) fn next_broadcast(&self) -> Moment {
-        let due = self.deferred_broadcasts.iter().map(|deferred| deferred.due);
-        due.min().unwrap_or(Moment::NEVER)
+        self.deferred_broadcasts
+            .iter()
+            .map(|deferred| deferred.due)
+            .min()
+            .unwrap_or(Moment::NEVER)
     }
 
     pub(in crate::gossip) fn send_due_broadcasts(&mut self, now: Moment) {
