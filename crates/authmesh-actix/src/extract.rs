@@ -89,9 +89,11 @@ where
     if let (None, Some(scope)) = (max_age, scope)
         && let Some(cached_auth) = authmesh_tower::Auth::from_scope(&scope)
     {
-        let cached_auth = cached_auth.map(|auth| Some(Auth(auth)));
-        return cached_auth.map_err(|rejection| reject(request, rejection));
+        return cached_auth
+            .map(|auth| Some(Auth(auth)))
+            .map_err(|rejection| reject(request, rejection));
     }
+
     // Convert all headers, because nested middlewares may read different ones.
     let head = Head::convert(request, None).map_err(AuthError::without_head)?;
     match authmesh_tower::Auth::find(&head.as_ref(), max_age).await {
@@ -299,8 +301,10 @@ impl FromRequest for Watch {
         let head = Head::convert(request, None);
         Box::pin(async move {
             let head = head.map_err(AuthError::without_head)?;
-            let result = authmesh_tower::Watch::require(&head.as_ref()).await;
-            result.map(Self).map_err(|rejection| AuthError::new(rejection, &head))
+            authmesh_tower::Watch::require(&head.as_ref())
+                .await
+                .map(Self)
+                .map_err(|rejection| AuthError::new(rejection, &head))
         })
     }
 }

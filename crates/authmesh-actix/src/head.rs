@@ -51,26 +51,27 @@ impl Head {
 
 fn convert_headers(request: &HttpRequest, guard: Option<&Guard>) -> HeaderMap {
     let mut headers = HeaderMap::new();
-    // Both versions of `http` allow the same bytes in a value, so no header is lost.
-    let mut append = |name: HeaderName, value: &[u8]| {
-        if let Ok(mut value) = HeaderValue::from_bytes(value) {
-            // Some of the values are tokens, which must not appear in logs.
-            value.set_sensitive(true);
-            headers.append(name, value);
-        }
-    };
     if let Some(guard) = guard {
         for name in guard.headers_read() {
             for value in request.headers().get_all(name.as_str()) {
-                append(name.clone(), value.as_bytes());
+                append_sensitive(&mut headers, name.clone(), value.as_bytes());
             }
         }
     } else {
         for (name, value) in request.headers() {
             if let Ok(name) = HeaderName::from_bytes(name.as_str().as_bytes()) {
-                append(name, value.as_bytes());
+                append_sensitive(&mut headers, name, value.as_bytes());
             }
         }
     }
     headers
+}
+
+fn append_sensitive(headers: &mut HeaderMap, name: HeaderName, value: &[u8]) {
+    // Both versions of `http` allow the same bytes in a value, so no header is lost.
+    if let Ok(mut value) = HeaderValue::from_bytes(value) {
+        // Some of the values are tokens, which must not appear in logs.
+        value.set_sensitive(true);
+        headers.append(name, value);
+    }
 }

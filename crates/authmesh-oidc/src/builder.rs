@@ -67,9 +67,10 @@ fn add_issuer(
     issuer: String,
     rules: Rules,
 ) -> Result<Builder, BuildError> {
-    let alternative = match issuer.starts_with("https://") {
-        true => "",
-        false => ". If iss has exactly this value, pass oidc::HttpKeySource::jwks_url to Builder::issuer instead",
+    let alternative = if issuer.starts_with("https://") {
+        ""
+    } else {
+        ". If iss has exactly this value, pass oidc::HttpKeySource::jwks_url to Builder::issuer instead"
     };
     let key_source = key_source.map_err(|error| BuildError::new("oidc", format!("{issuer}: {error}{alternative}")))?;
     Ok(builder.issuer(issuer, Arc::new(key_source), rules))

@@ -246,13 +246,7 @@ async fn read_body(
     document: Document,
 ) -> Result<Vec<u8>, Failure> {
     let status = response.status();
-    let content_failure = |description: &str| {
-        let message = format!(
-            "{endpoint} responded with {description} to a request for {}. Check the address, and any proxy in between",
-            document.description()
-        );
-        Failure::bad_response(status, message)
-    };
+    let content_failure = |description: &str| wrong_content_failure(status, endpoint, document, description);
     let wrong_content = describe_wrong_content(headers::content(response.headers()), document);
     // Reject an unsigned response regardless of its body, so that an intermediary cannot strip the signature.
     if let (Document::SignedIntrospection, Some(description)) = (document, &wrong_content) {
@@ -260,34 +254,29 @@ async fn read_body(
     }
 
     let (limit, setting) = document.limit(http);
-    let size_failure = |content_length: Option<u64>| {
+    let size_failure = |content_length: Option<u64>| match &wrong_content {
         // For the wrong kind of content, the length is not the real problem.
-        if let Some(description) = &wrong_content {
-            return content_failure(description);
-        }
-        let size = content_length.map_or_else(
-            || "more bytes than allowed".to_owned(),
-            |bytes| format!("{bytes} bytes"),
-        );
-        let message = format!(
-            "{endpoint} responded with {size}, but the limit is {limit}. Check the address. The limit can be raised \
-             only in the Rust SDK, with HttpClientBuilder::{setting}"
-        );
-        Failure::bad_response(status, message)
+        Some(description) => content_failure(description),
+        None => too_large_failure(status, endpoint, content_length, limit, setting),
     };
     let content_length = response.content_length();
     if content_length.is_some_and(|bytes| bytes > limit as u64) {
         return Err(size_failure(content_length));
     }
+
     // `Content-Length` is at most the limit here, so it fits into a `usize`.
     let mut body = Vec::with_capacity(content_length.map_or(0, |bytes| bytes as usize));
-    let transport_failure = |error: reqwest::Error| Failure::transport(&error, endpoint, http);
-    while let Some(chunk) = response.chunk().await.map_err(transport_failure)? {
+    while let Some(chunk) = response
+        .chunk()
+        .await
+        .map_err(|error| Failure::transport(&error, endpoint, http))?
+    {
         if chunk.len() > limit - body.len() {
             return Err(size_failure(None));
         }
         body.extend_from_slice(&chunk);
     }
+
     let body = decompress(body, limit)
         .map_err(|_| content_failure("a damaged gzip file"))?
         .ok_or_else(|| size_failure(None))?;
@@ -296,6 +285,32 @@ async fn read_body(
         Some(description) if !begins_as_json(&body) => Err(content_failure(&description)),
         _ => Ok(body),
     }
+}
+
+fn wrong_content_failure(status: StatusCode, endpoint: &Endpoint, document: Document, description: &str) -> Failure {
+    let message = format!(
+        "{endpoint} responded with {description} to a request for {}. Check the address, and any proxy in between",
+        document.description()
+    );
+    Failure::bad_response(status, message)
+}
+
+fn too_large_failure(
+    status: StatusCode,
+    endpoint: &Endpoint,
+    content_length: Option<u64>,
+    limit: usize,
+    setting: &str,
+) -> Failure {
+    let size = content_length.map_or_else(
+        || "more bytes than allowed".to_owned(),
+        |bytes| format!("{bytes} bytes"),
+    );
+    let message = format!(
+        "{endpoint} responded with {size}, but the limit is {limit}. Check the address. The limit can be raised \
+         only in the Rust SDK, with HttpClientBuilder::{setting}"
+    );
+    Failure::bad_response(status, message)
 }
 
 /// Describes the content type for an error message, if it is not the requested type.

@@ -63,14 +63,16 @@ fn bearer_error_in(value: &str) -> Option<String> {
     for part in directives(value) {
         let mut part = part.trim();
         // A word, a space and a parameter begin the next challenge.
-        let is_challenge_start =
-            |(scheme, rest): &(&str, &str)| !scheme.contains(['=', '"']) && !rest.trim_start().starts_with('=');
-        if let Some((scheme, rest)) = part.split_once(' ').filter(is_challenge_start) {
+        if let Some((scheme, rest)) = part.split_once(' ')
+            && !scheme.contains(['=', '"'])
+            && !rest.trim_start().starts_with('=')
+        {
             is_bearer = scheme.eq_ignore_ascii_case("Bearer");
             part = rest.trim_start();
         } else if !part.contains('=') {
             is_bearer = part.eq_ignore_ascii_case("Bearer");
         }
+
         let Some((name, value)) = part.split_once('=') else {
             continue;
         };
@@ -84,8 +86,10 @@ fn bearer_error_in(value: &str) -> Option<String> {
 
 /// Whether this looks like an error code of RFC 6749 or RFC 6750, so that it is safe to quote in a message.
 pub(crate) fn is_error_code(code: &str) -> bool {
-    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'-' | b'.');
-    (1..=MAX_ERROR_CODE_BYTES).contains(&code.len()) && code.bytes().all(is_allowed)
+    (1..=MAX_ERROR_CODE_BYTES).contains(&code.len())
+        && code
+            .bytes()
+            .all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'-' | b'.'))
 }
 
 /// The max-age that one `Cache-Control` directive sets, if any.
@@ -213,19 +217,24 @@ pub(crate) enum Content {
 }
 
 pub(crate) fn content(headers: &HeaderMap) -> Content {
-    let is_known = |coding: &HeaderValue| {
-        [&b"identity"[..], b"gzip", b"x-gzip", b""]
-            .iter()
-            .any(|supported| coding.as_bytes().eq_ignore_ascii_case(supported))
-    };
-    if headers.get(CONTENT_ENCODING).is_some_and(|coding| !is_known(coding)) {
+    if headers
+        .get(CONTENT_ENCODING)
+        .is_some_and(|coding| !is_supported_coding(coding))
+    {
         return Content::Encoded;
     }
+
     let Some(value) = headers.get(CONTENT_TYPE) else {
         return Content::Json;
     };
-    let media_type = value.to_str().unwrap_or_default().split(';').next().unwrap_or_default();
-    let media_type = media_type.trim().to_ascii_lowercase();
+    let media_type = value
+        .to_str()
+        .unwrap_or_default()
+        .split(';')
+        .next()
+        .unwrap_or_default()
+        .trim()
+        .to_ascii_lowercase();
     match media_type.as_str() {
         "application/json" | "text/plain" => Content::Json,
         "text/html" | "application/xhtml+xml" => Content::Html,
@@ -233,6 +242,12 @@ pub(crate) fn content(headers: &HeaderMap) -> Content {
         other if other.ends_with("+json") => Content::Json,
         other => Content::Other(crate::failure::quoted(other)),
     }
+}
+
+fn is_supported_coding(coding: &HeaderValue) -> bool {
+    [&b"identity"[..], b"gzip", b"x-gzip", b""]
+        .iter()
+        .any(|supported| coding.as_bytes().eq_ignore_ascii_case(supported))
 }
 
 #[cfg(test)]

@@ -55,7 +55,9 @@ impl Access {
         if let Some(seconds) = self.lifetime_seconds {
             claims = claims.lifetime(Duration::from_secs(seconds));
         }
-        let custom_claims = self.claims.iter().flatten();
-        custom_claims.fold(claims, |claims, (name, value)| claims.with(name, value.clone()))
+        for (name, value) in self.claims.iter().flatten() {
+            claims = claims.with(name, value.clone());
+        }
+        claims
     }
 }

@@ -122,16 +122,18 @@ impl RecordCache {
     pub(crate) async fn by_owner(&self, owner: &str) -> Result<Arc<Vec<CachedRecord>>, Error> {
         let store = Arc::clone(&self.store);
         let owner_id = owner.to_owned();
-        let load = move || async move {
-            let rows = store.list(&owner_id, None, MAX_ROWS as u32).await?;
-            let token_rows = rows.into_iter().filter(|row| row.kind != SIGNING_KEY);
-            Ok::<_, StoreError>(token_rows.map(CachedRecord::from).collect::<Vec<_>>())
-        };
-        let cached_records = self.records_by_owner.get_or_load(owner, load).await;
-        cached_records.map_err(|error| match error {
-            CacheError::Load(error) => error.into(),
-            other => Error::unavailable(other.to_string()),
-        })
+
+        self.records_by_owner
+            .get_or_load(owner, move || async move {
+                let rows = store.list(&owner_id, None, MAX_ROWS as u32).await?;
+                let token_rows = rows.into_iter().filter(|row| row.kind != SIGNING_KEY);
+                Ok::<_, StoreError>(token_rows.map(CachedRecord::from).collect::<Vec<_>>())
+            })
+            .await
+            .map_err(|error| match error {
+                CacheError::Load(error) => error.into(),
+                other => Error::unavailable(other.to_string()),
+            })
     }
 
     pub(crate) async fn by_id(&self, id: TokenId) -> Result<Option<CachedRecord>, Error> {
@@ -158,9 +160,14 @@ impl RecordCache {
 
     pub(crate) async fn remember_key_owner(&self, id: TokenId, owner: String, now: Unix) {
         let owner = CacheValue::new(owner).lifetime(2 * KEY_OWNER_PERIOD);
-        let load = move || async move { Ok::<_, LoadError>(owner) };
         // Without the entry, the owner is read from the table.
-        let _ = self.owner_by_id.get_or_load(key_owner_entry(id, now), load).await;
+        let _ = self
+            .owner_by_id
+            .get_or_load(
+                key_owner_entry(id, now),
+                move || async move { Ok::<_, LoadError>(owner) },
+            )
+            .await;
     }
 
     /// Looks an owner up in L1 and L2 only.
@@ -209,13 +216,16 @@ impl RecordCache {
             // The caller may have been cancelled.
             let _ = sender.send(change.await);
         });
+
         tokio::select! {
             biased;
             Ok(result) = &mut result => Ok(result?),
             write_result = write => {
                 write_result?;
-                let aborted = |_| Error::unavailable("the change was aborted without a result");
-                Ok(result.try_recv().map_err(aborted)??)
+                let result = result
+                    .try_recv()
+                    .map_err(|_| Error::unavailable("the change was aborted without a result"))?;
+                Ok(result?)
             }
         }
     }

@@ -36,6 +36,7 @@ impl Elsewhere {
                 .filter(|id| id.may_be_record_id(now, main_issuer.is_some())),
             RevocationTarget::Owner(_) | RevocationTarget::All => None,
         };
+
         let issuers = [Some(issuer), main_issuer].into_iter().flatten();
         for issuer in issuers.filter(|name| !name.is_empty()) {
             // Nodes that have an issuer's table announce this in L2.
@@ -43,25 +44,30 @@ impl Elsewhere {
                 return Some(Self::Ends);
             }
         }
+
         let command = |arguments: &[&str]| Some(Self::Lacks(arguments.iter().map(|&text| text.to_owned()).collect()));
         // No node has announced the table. The issuer may still have records, if the `sid` of any of its cached tokens
         // looks like the ID of a record.
-        let has_record_sessions = || {
-            let example = mesh.example_session(issuer).and_then(|id| id.parse::<TokenId>().ok());
-            example.is_some_and(|id| id.may_be_record_id(now, false))
-        };
         match (id, target) {
             (Some(id), _) => command(&[&id.to_string()]),
             (None, RevocationTarget::Owner(owner)) if main_issuer.is_some() => {
                 command(&["--owner", owner, "--kind", "api-key"])
             }
-            (None, RevocationTarget::Owner(owner)) if has_record_sessions() => {
+            (None, RevocationTarget::Owner(owner)) if has_record_sessions(mesh, issuer, now) => {
                 command(&["--owner", owner, "--kind", "session"])
             }
-            (None, RevocationTarget::All) if main_issuer.is_some() || has_record_sessions() => command(&[]),
+            (None, RevocationTarget::All) if main_issuer.is_some() || has_record_sessions(mesh, issuer, now) => {
+                command(&[])
+            }
             _ => None,
         }
     }
+}
+
+fn has_record_sessions(mesh: &AuthMesh, issuer: &str, now: Unix) -> bool {
+    mesh.example_session(issuer)
+        .and_then(|id| id.parse::<TokenId>().ok())
+        .is_some_and(|id| id.may_be_record_id(now, false))
 }
 
 impl TokenId {
@@ -71,7 +77,10 @@ impl TokenId {
     fn may_be_record_id(self, now: Unix, is_api_key: bool) -> bool {
         let bytes = self.as_bytes();
         let is_uuid_v8 = bytes[6] >> 4 == 8 && bytes[8] >> 6 == 2;
-        let is_in_range = |time| (now..now + MAX_SESSION_ROW_DAYS * DAY.as_secs()).contains(&time);
-        is_uuid_v8 && (is_api_key || self.delete_after().is_some_and(is_in_range))
+        is_uuid_v8
+            && (is_api_key
+                || self
+                    .delete_after()
+                    .is_some_and(|time| (now..now + MAX_SESSION_ROW_DAYS * DAY.as_secs()).contains(&time)))
     }
 }

@@ -45,16 +45,6 @@ impl Metrics {
     /// Registers the metrics of a node, once. Units and descriptions come from
     /// [`authmesh::metrics`](authmesh_core::metrics).
     pub(crate) fn register(&self, meter: &Meter, node: &str, signing: Weak<SigningKeys>) {
-        let describe = |name: &str| {
-            let metric = authmesh_core::metrics().iter().find(|metric| metric.name == name);
-            metric.map_or(("", ""), |metric| (metric.unit, metric.meaning))
-        };
-        let counter = |name: &'static str| {
-            let (unit, description) = describe(name);
-            let builder = meter.u64_counter(name).with_unit(unit);
-            builder.with_description(description).build()
-        };
-
         let (unit, description) = describe("authmesh.tokens.database.duration");
         let query_times = meter
             .f64_histogram("authmesh.tokens.database.duration")
@@ -64,10 +54,10 @@ impl Metrics {
         let node = KeyValue::new("node", node.to_owned());
         let instruments = Instruments {
             node_label: node.clone(),
-            calls: counter("authmesh.tokens.calls"),
+            calls: counter(meter, "authmesh.tokens.calls"),
             query_times: query_times.build(),
-            reuses: counter("authmesh.tokens.copied"),
-            deletions: counter("authmesh.tokens.swept"),
+            reuses: counter(meter, "authmesh.tokens.copied"),
+            deletions: counter(meter, "authmesh.tokens.swept"),
         };
 
         // Export an initial zero, so that the first increase is visible.
@@ -135,6 +125,23 @@ impl Metrics {
         }
         instruments.query_times.record(start.elapsed().as_secs_f64(), &labels);
     }
+}
+
+/// The unit and the description of a metric.
+fn describe(name: &str) -> (&'static str, &'static str) {
+    authmesh_core::metrics()
+        .iter()
+        .find(|metric| metric.name == name)
+        .map_or(("", ""), |metric| (metric.unit, metric.meaning))
+}
+
+fn counter(meter: &Meter, name: &'static str) -> Counter<u64> {
+    let (unit, description) = describe(name);
+    meter
+        .u64_counter(name)
+        .with_unit(unit)
+        .with_description(description)
+        .build()
 }
 
 #[derive(Debug)]

@@ -209,8 +209,9 @@ impl NewToken {
 /// The time at which a session expires even if it is refreshed. A row's ID encodes when the row may be deleted, which
 /// is `EXPIRED_RETENTION` after this deadline.
 pub(crate) fn session_deadline(row: &Row) -> Unix {
-    let delete_after = row.id.delete_after();
-    delete_after.map_or(row.expires_at, |at| at.saturating_sub(EXPIRED_RETENTION.as_secs()))
+    row.id
+        .delete_after()
+        .map_or(row.expires_at, |at| at.saturating_sub(EXPIRED_RETENTION.as_secs()))
 }
 
 pub(crate) fn check_owner(owner: &str) -> Result<(), Error> {
@@ -223,30 +224,37 @@ pub(crate) fn check_owner(owner: &str) -> Result<(), Error> {
 
 /// Checks the number of scopes, and their syntax (RFC 6749 section 3.3).
 pub(crate) fn check_scopes(scopes: &[String]) -> Result<(), Error> {
-    let is_scope = |scope: &String| {
-        let is_allowed = |byte: u8| byte.is_ascii_graphic() && !matches!(byte, b'"' | b'\\');
-        (1..=128).contains(&scope.len()) && scope.bytes().all(is_allowed)
-    };
-    if scopes.len() > MAX_SCOPES || !scopes.iter().all(is_scope) {
+    if scopes.len() > MAX_SCOPES || !scopes.iter().all(|scope| is_scope(scope)) {
         let problem = "a token may have at most 64 scopes of 1 to 128 characters, without spaces or quotes";
         return Err(Error::Invalid(problem.into()));
     }
     Ok(())
 }
 
+fn is_scope(scope: &str) -> bool {
+    (1..=128).contains(&scope.len())
+        && scope
+            .bytes()
+            .all(|byte| byte.is_ascii_graphic() && !matches!(byte, b'"' | b'\\'))
+}
+
 /// Checks that `kind` is `api-key`, `session` or a valid purpose. The kind `signing-key` is rejected.
 pub(crate) fn check_kind(kind: &str) -> Result<(), Error> {
-    match [API_KEY, SESSION].contains(&kind) {
-        true => Ok(()),
-        false => check_purpose(kind),
+    if [API_KEY, SESSION].contains(&kind) {
+        Ok(())
+    } else {
+        check_purpose(kind)
     }
 }
 
 pub(crate) fn check_purpose(purpose: &str) -> Result<(), Error> {
-    let is_allowed = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || matches!(byte, b'-' | b'_');
+    let is_well_formed = (1..=32).contains(&purpose.len())
+        && purpose
+            .bytes()
+            .all(|byte| byte.is_ascii_lowercase() || byte.is_ascii_digit() || matches!(byte, b'-' | b'_'));
     // As a purpose, `api_key` would let a misspelled revocation of API keys succeed without revoking any.
     let is_reserved = [API_KEY, SESSION, SIGNING_KEY].contains(&&*purpose.replace('_', "-"));
-    if !(1..=32).contains(&purpose.len()) || !purpose.bytes().all(is_allowed) || is_reserved {
+    if !is_well_formed || is_reserved {
         let problem = "a purpose must have 1 to 32 lower-case letters, digits, hyphens and underscores, such as \
              confirm-email; api-key, session and signing-key are reserved, also with an underscore";
         return Err(Error::Invalid(problem.into()));

@@ -62,9 +62,12 @@ impl Ring {
     /// Verifies a MAC, which may be truncated to 16 bytes. Returns the ID of the key that created it.
     pub(crate) fn verify_mac(&self, purpose: &str, parts: &[&[u8]], mac: &[u8]) -> Option<SealKeyId> {
         let keys = self.keys();
-        let is_match =
-            |full: &[u8; 32]| mac.len() >= 16 && full.get(..mac.len()).is_some_and(|full| constant_time_eq(full, mac));
-        let index = keys.ring.macs(purpose, parts).position(|full| is_match(&full))?;
+        let index = keys.ring.macs(purpose, parts).position(|full| {
+            mac.len() >= 16
+                && full
+                    .get(..mac.len())
+                    .is_some_and(|prefix| constant_time_eq(prefix, mac))
+        })?;
         keys.ring.key_ids().nth(index)
     }
 

@@ -11,7 +11,6 @@ use authmesh_proto::time::Unix;
 use serde_json::{Value as Json, json};
 
 use crate::clock::TableClock;
-use crate::error::Error;
 use crate::new::{DAY, HOUR};
 use crate::record::{API_KEY, RowData, Secret};
 use crate::signing::SigningKeys;
@@ -129,8 +128,9 @@ impl ApiKeys {
 impl TokenSource for ApiKeys {
     fn ask<'a>(&'a self, token: &'a str) -> BoxFuture<'a, Result<TokenState, UpstreamError>> {
         Box::pin(async move {
-            let result = self.introspect(token).await;
-            result.map_err(|error| UpstreamError::new(upstream_fault(&error), error.to_string()))
+            self.introspect(token)
+                .await
+                .map_err(|error| UpstreamError::new(upstream_fault(&error), error.to_string()))
         })
     }
 
@@ -157,9 +157,10 @@ const fn upstream_fault(error: &StoreError) -> UpstreamFault {
 impl KeySource for SigningKeys {
     fn fetch(&self, _: KeyFetch) -> BoxFuture<'_, Result<FetchedJwks, UpstreamError>> {
         Box::pin(async move {
-            let result = self.load().await;
-            let to_error = |error: Error| UpstreamError::new(UpstreamFault::Unreachable, error.to_string());
-            let (document, _) = result.map_err(to_error)?;
+            let (document, _) = self
+                .load()
+                .await
+                .map_err(|error| UpstreamError::new(UpstreamFault::Unreachable, error.to_string()))?;
             Ok(FetchedJwks {
                 body: FetchedBody::Document(document.as_bytes().to_vec()),
                 etag: None,

@@ -190,13 +190,14 @@ impl Table {
     /// When the node was built without the table.
     #[doc(alias = "on")]
     pub async fn tokens(&self, mesh: &AuthMesh) -> Result<Tokens, Error> {
-        let not_built =
-            || Error::Invalid("build the node with this table first: AuthMesh::builder().tokens(&table, ..)".into());
-        let signing = self.signing.get().ok_or_else(not_built)?;
+        let signing = self.signing.get().ok_or_else(|| {
+            Error::Invalid("build the node with this table first: AuthMesh::builder().tokens(&table, ..)".into())
+        })?;
         if let Some(meter) = &self.meter {
             self.metrics
                 .register(meter, &mesh.stats().node, Arc::downgrade(signing));
         }
+
         let tokens = Tokens::start(self.clone(), Arc::clone(signing), mesh.clone()).await?;
         self.watch_files(WatchedFiles::of(mesh), tokens.clone());
         Ok(tokens)
@@ -282,18 +283,24 @@ impl WithTokens for Builder {
         let table = table.clone();
         let issuer = issuer.into();
         let Audiences(audiences) = audiences.into();
+
         self.at_start(move |builder| {
             let signing_keys = table.signing_keys_for(&issuer)?;
             table.audiences.get_or_init(|| audiences.clone());
             let rules = Rules::for_audiences(&audiences);
+
             // API keys are opaque tokens, and the table takes the place of their provider.
             let prefix = table.brand.prefix(ValueKind::Key);
             // Imported keys have no known prefix, so `opaque` accepts any opaque token that no other issuer matches.
-            let api_key_rules = rules.clone().opaque_prefix(prefix).opaque(table.accepts_imported);
             // `opaque_form` matches tokens by their format, which finds API keys with an earlier prefix too.
-            let is_api_key = |token: &[u8]| std::str::from_utf8(token).is_ok_and(|token| api_key_id(token).is_some());
-            let mut upstream = UpstreamRules::new(api_key_rules.opaque_form(is_api_key));
+            let api_key_rules = rules
+                .clone()
+                .opaque_prefix(prefix)
+                .opaque(table.accepts_imported)
+                .opaque_form(|token: &[u8]| std::str::from_utf8(token).is_ok_and(|token| api_key_id(token).is_some()));
+            let mut upstream = UpstreamRules::new(api_key_rules);
             upstream.lifetime = HOUR;
+
             let source = ApiKeys {
                 store: Arc::clone(&table.store),
                 clock: Arc::clone(&table.clock),
@@ -302,8 +309,11 @@ impl WithTokens for Builder {
                 audiences,
                 tokens_handle: Arc::clone(&table.tokens_handle),
             };
-            let builder = builder.issuer(issuer.clone(), signing_keys, rules);
-            Ok(builder.upstream(api_key_issuer(&issuer), Arc::new(source), upstream))
+            Ok(builder.issuer(issuer.clone(), signing_keys, rules).upstream(
+                api_key_issuer(&issuer),
+                Arc::new(source),
+                upstream,
+            ))
         })
     }
 }

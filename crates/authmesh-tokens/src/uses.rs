@@ -103,12 +103,14 @@ impl KeyUses {
             self.untold += 1;
             return;
         }
+
         for key in &mac_keys.keys {
             let Ok(id) = u64::from_str_radix(key, 16) else { continue };
             let key_use = self.keys.entry(SealKeyId(id.to_be_bytes())).or_default();
-            match row.kind == SESSION {
-                true => key_use.sessions += 1,
-                false => key_use.codes += 1,
+            if row.kind == SESSION {
+                key_use.sessions += 1;
+            } else {
+                key_use.codes += 1;
             }
         }
     }

@@ -194,11 +194,22 @@ impl Default for Brand {
     }
 }
 
+/// The maximum length of the prefix of tokens.
+pub const MAX_PREFIX_BYTES: usize = 20;
+
+/// Whether tokens can have this prefix. The server checks its setting with it.
+#[must_use]
+pub fn is_valid_prefix(text: &str) -> bool {
+    (1..=MAX_PREFIX_BYTES).contains(&text.len())
+        && text
+            .bytes()
+            .all(|byte| byte.is_ascii_lowercase() || byte.is_ascii_digit())
+}
+
 impl Brand {
     /// Returns `None` unless `text` has 1 to 20 lower-case letters and digits.
     pub(crate) fn new(text: &str) -> Option<Self> {
-        let is_allowed = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit();
-        ((1..=20).contains(&text.len()) && text.bytes().all(is_allowed)).then(|| Self(text.to_owned()))
+        is_valid_prefix(text).then(|| Self(text.to_owned()))
     }
 
     pub(crate) fn prefix(&self, kind: ValueKind) -> String {

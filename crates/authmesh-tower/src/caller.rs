@@ -19,7 +19,7 @@ use crate::scopes::ScopeSet;
 /// As an extractor, it rejects with 401 if there is no valid token, or if the claims cannot be read into `C`
 /// (`unfit-claims`).
 pub struct Auth<C = NoClaims> {
-    answer: Verification,
+    verification: Verification,
     claims: Arc<C>,
 }
 
@@ -40,7 +40,7 @@ impl<C> Auth<C> {
     #[must_use]
     #[doc(alias = "answer")]
     pub const fn verification(&self) -> &Verification {
-        &self.answer
+        &self.verification
     }
 
     /// Checks that the token has every scope of a set.
@@ -65,7 +65,7 @@ impl<C> Auth<C> {
 impl<C> Clone for Auth<C> {
     fn clone(&self) -> Self {
         Self {
-            answer: self.answer.clone(),
+            verification: self.verification.clone(),
             claims: Arc::clone(&self.claims),
         }
     }
@@ -74,7 +74,7 @@ impl<C> Clone for Auth<C> {
 impl<C> fmt::Debug for Auth<C> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Auth")
-            .field("answer", &self.answer)
+            .field("answer", &self.verification)
             .finish_non_exhaustive()
     }
 }
@@ -83,7 +83,7 @@ impl<C> Deref for Auth<C> {
     type Target = Verdict;
 
     fn deref(&self) -> &Verdict {
-        &self.answer.verdict
+        &self.verification.verdict
     }
 }
 
@@ -100,22 +100,24 @@ where
     /// If the request is rejected. Without a guard, returns [`Rejection::not_protected`] and logs an error.
     pub async fn find(head: &RequestHead<'_>, max_age: Option<Duration>) -> Result<Option<Self>, Rejection> {
         let scope = RequestScope::require(head)?;
-        let answer = scope.authenticate(head, max_age).await?;
-        answer.map(|answer| Self::from_answer(&scope, answer)).transpose()
+        let verification = scope.authenticate(head, max_age).await?;
+        verification
+            .map(|verification| Self::from_verification(&scope, verification))
+            .transpose()
     }
 
     /// Returns the caller from the request's earlier verification, which `scope` holds, and checks that it is still
     /// valid. Reads no headers. On `None`, call [`Auth::find`].
     #[doc(alias = "known")]
     pub fn from_scope(scope: &RequestScope) -> Option<Result<Self, Rejection>> {
-        let answer = scope.verification()?;
-        Some(answer.and_then(|answer| Self::from_answer(scope, answer)))
+        let result = scope.verification()?;
+        Some(result.and_then(|verification| Self::from_verification(scope, verification)))
     }
 
-    fn from_answer(scope: &RequestScope, answer: Verification) -> Result<Self, Rejection> {
+    fn from_verification(scope: &RequestScope, verification: Verification) -> Result<Self, Rejection> {
         Ok(Self {
-            claims: scope.claims(&answer)?,
-            answer,
+            claims: scope.claims(&verification)?,
+            verification,
         })
     }
 

@@ -12,7 +12,7 @@ const ISSUER: HeaderName = HeaderName::from_static("x-authmesh-issuer");
 const KEY_GENERATION: HeaderName = HeaderName::from_static("x-authmesh-key-generation");
 const BLIND_FOR: HeaderName = HeaderName::from_static("x-authmesh-blind-for");
 
-/// Writes the diagnostic headers for `answer`, replacing existing ones.
+/// Writes the diagnostic headers for `verification`, replacing existing ones.
 ///
 /// | header | value |
 /// | --- | --- |
@@ -24,16 +24,21 @@ const BLIND_FOR: HeaderName = HeaderName::from_static("x-authmesh-blind-for");
 /// | `X-Authmesh-Blind-For` | seconds since the node became blind, rounded down; absent if it is not |
 ///
 /// Values that are invalid in a header (RFC 9110 section 5.5) are omitted.
-pub fn explain_headers(answer: &Verification, headers: &mut HeaderMap) {
+pub fn explain_headers(verification: &Verification, headers: &mut HeaderMap) {
     let rows = [
-        (OUTCOME, Some(HeaderValue::from_static(answer.outcome.as_str()))),
-        (LEVEL, Some(HeaderValue::from_static(answer.level.as_str()))),
-        (AGE, Some(HeaderValue::from(answer.age.as_secs()))),
-        (ISSUER, HeaderValue::from_str(answer.verdict.issuer()).ok()),
-        (KEY_GENERATION, answer.verdict.key_generation().map(HeaderValue::from)),
+        (OUTCOME, Some(HeaderValue::from_static(verification.outcome.as_str()))),
+        (LEVEL, Some(HeaderValue::from_static(verification.level.as_str()))),
+        (AGE, Some(HeaderValue::from(verification.age.as_secs()))),
+        (ISSUER, HeaderValue::from_str(verification.verdict.issuer()).ok()),
+        (
+            KEY_GENERATION,
+            verification.verdict.key_generation().map(HeaderValue::from),
+        ),
         (
             BLIND_FOR,
-            answer.blind_for.map(|blind_for| HeaderValue::from(blind_for.as_secs())),
+            verification
+                .blind_for
+                .map(|blind_for| HeaderValue::from(blind_for.as_secs())),
         ),
     ];
     for (name, value) in rows {

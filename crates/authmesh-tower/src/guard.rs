@@ -48,7 +48,7 @@ struct Settings {
     /// The value for `Vary`, if a token can come in another header than `Authorization`. Shared caches protect only
     /// the responses to requests with that header (RFC 9111 section 3.5).
     vary: Option<Arc<String>>,
-    demands: RouteRequirements,
+    requirements: RouteRequirements,
     is_token_optional: bool,
     adds_explain_headers: bool,
     /// The state of [`Guard::cache_fraction`] and [`Guard::shadow`]. `None` if all requests simply use the cache.
@@ -88,7 +88,7 @@ impl Guard {
             source: TokenSource::header(),
             credential_headers: Vec::new(),
             vary: None,
-            demands: RouteRequirements::authenticated(),
+            requirements: RouteRequirements::authenticated(),
             is_token_optional: false,
             adds_explain_headers: false,
             rollout: None,
@@ -111,23 +111,23 @@ impl Guard {
     /// # Errors
     /// If the policy contradicts itself, or has requirements although the token is [optional](Self::optional).
     pub fn policy(self, policy: RoutePolicy) -> Result<Self, PolicyError> {
-        let demands = policy.build()?;
-        if self.0.is_token_optional && demands.is_restrictive() {
+        let requirements = policy.build()?;
+        if self.0.is_token_optional && requirements.is_restrictive() {
             return Err(PolicyError::OptionalWithDemands);
         }
-        demands.check_names(&self.0.verifier)?;
-        Ok(self.with_requirements(demands))
+        requirements.check_names(&self.0.verifier)?;
+        Ok(self.with_requirements(requirements))
     }
 
     /// As [`Guard::policy`], for a policy that is already built. Does not check it against other settings. If the
     /// policy has requirements, the token is no longer [optional](Self::optional).
     #[must_use]
     #[doc(alias = "with_demands")]
-    pub fn with_requirements(self, demands: RouteRequirements) -> Self {
+    pub fn with_requirements(self, requirements: RouteRequirements) -> Self {
         self.with(|settings| {
-            settings.policy_verifier = demands.verifier(settings.verifier.clone());
-            settings.is_token_optional &= !demands.is_restrictive();
-            settings.demands = demands;
+            settings.policy_verifier = requirements.verifier(settings.verifier.clone());
+            settings.is_token_optional &= !requirements.is_restrictive();
+            settings.requirements = requirements;
         })
     }
 
@@ -136,7 +136,7 @@ impl Guard {
     /// # Errors
     /// If the [policy](Self::policy) requires more than a valid token, such as a scope.
     pub fn optional(self) -> Result<Self, PolicyError> {
-        if self.0.demands.is_restrictive() {
+        if self.0.requirements.is_restrictive() {
             return Err(PolicyError::OptionalWithDemands);
         }
         Ok(self.with(|settings| settings.is_token_optional = true))
@@ -222,8 +222,10 @@ impl Guard {
 
     /// The share, and whether shadow mode is on.
     fn rollout_settings(&self) -> (Share, bool) {
-        let rollout = self.0.rollout.as_ref();
-        rollout.map_or((Share::ALL, false), |rollout| rollout.settings())
+        self.0
+            .rollout
+            .as_ref()
+            .map_or((Share::ALL, false), |rollout| rollout.settings())
     }
 
     /// Counts of cached and direct verifications; `None` without [`cache_fraction`](Self::cache_fraction) and
@@ -236,7 +238,7 @@ impl Guard {
     /// Whether requests need no token.
     #[must_use]
     pub fn is_public(&self) -> bool {
-        self.0.demands.is_public()
+        self.0.requirements.is_public()
     }
 
     /// The verifier with the policy's freshness requirements. For authmesh's own crates.
@@ -254,7 +256,11 @@ impl Guard {
     #[doc(hidden)]
     #[must_use]
     pub fn demands(&self) -> &RouteRequirements {
-        &self.0.demands
+        self.requirements()
+    }
+
+    pub(crate) fn requirements(&self) -> &RouteRequirements {
+        &self.0.requirements
     }
 
     /// Decides from the L1 cache, without waiting. On `None`, call [`Guard::admit`].
@@ -270,11 +276,12 @@ impl Guard {
             Ok(pending) => pending,
             Err(rejection) => return Some(Err(rejection)),
         };
-        let answer = match &pending.credentials {
-            None => pending.outer_answer.clone(),
+
+        let result = match &pending.credentials {
+            None => pending.outer_result.clone(),
             Some(credentials) => Some(pending.scope.try_verify(self, self.policy_verifier(), credentials)?),
         };
-        Some(self.check_demands(head, pending, answer))
+        Some(self.finish_admission(head, pending, result))
     }
 
     /// [`Guard::try_admit`] for the usual request, which has a token and has passed no other guard. It has no
@@ -282,20 +289,21 @@ impl Guard {
     fn try_admit_first(&self, credentials: &RequestCredentials<'_>) -> Option<Result<Admission, Rejection>> {
         let used_proof = RequestProof::new();
         // The result must be checked again later in the request.
-        let kept = match self.try_keep(self.policy_verifier(), credentials, &used_proof)? {
-            Ok(kept) => kept,
+        let retained = match self.try_hit_retained(self.policy_verifier(), credentials, &used_proof)? {
+            Ok(retained) => retained,
             Err(error) => return Some(Err(self.reject(error))),
         };
-        if let Err(rejection) = self.0.demands.check(&kept.verification().verdict) {
+        if let Err(rejection) = self.0.requirements.check(&retained.verification().verdict) {
             return Some(Err(rejection));
         }
+
         Some(Ok(Admission {
             is_new: true,
             finish: self
-                .response_changes(Some(kept.verification()))
+                .response_changes(Some(retained.verification()))
                 .with_credentials(self, Some(credentials)),
-            answer: Some(kept.verification().clone()),
-            scope: RequestScope::with_admission(self, kept, used_proof),
+            answer: Some(retained.verification().clone()),
+            scope: RequestScope::with_admission(self, retained, used_proof),
         }))
     }
 
@@ -315,21 +323,22 @@ impl Guard {
                 Some(choice.await?)
             }
         };
+
         let pending = self.begin_admission(head, credentials)?;
-        let answer = match &pending.credentials {
-            None => pending.outer_answer.clone(),
+        let result = match &pending.credentials {
+            None => pending.outer_result.clone(),
             Some(credentials) => {
-                let verification = pending.scope.verify(self, self.policy_verifier(), credentials);
-                let answer = with_caller_trace(head.headers, verification).await;
+                let verify = pending.scope.verify(self, self.policy_verifier(), credentials);
+                let result = with_caller_trace(head.headers, verify).await;
                 // Record the user agent for the statistics of cache misses, unless an outer guard has seen the request.
-                if let (Ok(answer), None) = (&answer, RequestScope::of(head)) {
+                if let (Ok(verification), None) = (&result, RequestScope::of(head)) {
                     let agent = head.headers.get(USER_AGENT).map(HeaderValue::as_bytes);
-                    self.policy_verifier().came_from(answer, agent);
+                    self.policy_verifier().came_from(verification, agent);
                 }
-                Some(answer)
+                Some(result)
             }
         };
-        self.check_demands(head, pending, answer)
+        self.finish_admission(head, pending, result)
     }
 
     /// Converts an error to a rejection, adding the algorithms that a DPoP proof may use.
@@ -364,9 +373,10 @@ impl Guard {
     }
 
     fn find_credentials<'a>(&self, head: &RequestHead<'a>) -> Result<Option<RequestCredentials<'a>>, CredentialError> {
-        match self.0.demands.is_public() {
-            true => Ok(None),
-            false => RequestCredentials::find(head, &self.0.source),
+        if self.0.requirements.is_public() {
+            Ok(None)
+        } else {
+            RequestCredentials::find(head, &self.0.source)
         }
     }
 
@@ -381,54 +391,59 @@ impl Guard {
         let mut pending = PendingAdmission {
             scope,
             credentials,
-            outer_answer: None,
+            outer_result: None,
         };
-        if self.0.demands.is_public() {
+
+        if self.0.requirements.is_public() {
             return Ok(pending);
         }
         if pending.credentials.is_none() {
-            pending.outer_answer = pending.scope.recall_without_token(self);
-            if pending.outer_answer.is_none() && !self.0.is_token_optional {
+            pending.outer_result = pending.scope.recall_without_token(self);
+            if pending.outer_result.is_none() && !self.0.is_token_optional {
                 return Err(Rejection::no_credential());
             }
         }
         Ok(pending)
     }
 
-    fn check_demands(
+    fn finish_admission(
         &self,
         head: &RequestHead<'_>,
         pending: PendingAdmission<'_>,
-        answer: Option<Result<Verification, VerifyError>>,
+        result: Option<Result<Verification, VerifyError>>,
     ) -> Result<Admission, Rejection> {
-        let answer = answer.transpose().map_err(|error| self.reject(error))?;
-        if let Some(answer) = &answer {
-            self.0.demands.check(&answer.verdict)?;
+        let verification = result.transpose().map_err(|error| self.reject(error))?;
+        if let Some(verification) = &verification {
+            self.0.requirements.check(&verification.verdict)?;
         }
+
         pending.scope.record_admission(self);
         Ok(Admission {
             is_new: RequestScope::of(head).is_none(),
             scope: pending.scope,
             finish: self
-                .response_changes(answer.as_ref())
+                .response_changes(verification.as_ref())
                 .with_credentials(self, pending.credentials.as_ref()),
-            answer,
+            answer: verification,
         })
     }
 
     #[inline]
-    pub(crate) fn response_changes(&self, answer: Option<&Verification>) -> ResponseChanges {
-        let binding = answer.and_then(|answer| answer.verdict.binding());
+    pub(crate) fn response_changes(&self, verification: Option<&Verification>) -> ResponseChanges {
+        let binding = verification.and_then(|verification| verification.verdict.binding());
         let is_dpop = binding.is_some_and(|binding| binding.jkt().is_some());
         ResponseChanges {
-            explain_answer: answer.filter(|_| self.0.adds_explain_headers).cloned().map(Box::new),
+            explain_answer: verification
+                .filter(|_| self.0.adds_explain_headers)
+                .cloned()
+                .map(Box::new),
             nonce: is_dpop.then(|| self.policy_verifier().dpop_nonce()).flatten(),
             ..ResponseChanges::default()
         }
     }
 
     /// Returns the result from the L1 cache, without waiting. `None` on a miss.
-    pub(crate) fn try_answer(
+    pub(crate) fn try_hit(
         &self,
         verifier: &Verifier,
         credentials: &RequestCredentials<'_>,
@@ -436,14 +451,14 @@ impl Guard {
     ) -> Option<Result<Verification, VerifyError>> {
         match &self.0.rollout {
             None => verifier.try_hit_presented(&credentials.presentation(&self.0.possession, used_proof)),
-            // Report a miss, so that the caller goes on to `answer`. Only there does the rollout count the request.
+            // Report a miss, so that the caller goes on to `verify`. Only there does the rollout count the request.
             Some(_) => None,
         }
     }
 
-    /// Like `try_answer`, but the result can be checked again later in the request.
+    /// Like `try_hit`, but the result can be checked again later in the request.
     #[inline]
-    pub(crate) fn try_keep(
+    pub(crate) fn try_hit_retained(
         &self,
         verifier: &Verifier,
         credentials: &RequestCredentials<'_>,
@@ -456,7 +471,7 @@ impl Guard {
     }
 
     /// Returns the result from the L1 cache, or else verifies the token.
-    pub(crate) async fn answer(
+    pub(crate) async fn verify(
         &self,
         verifier: &Verifier,
         credentials: &RequestCredentials<'_>,
@@ -474,7 +489,7 @@ impl fmt::Debug for Guard {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Guard")
             .field("source", &self.0.source)
-            .field("demands", &self.0.demands)
+            .field("demands", &self.0.requirements)
             .field("optional", &self.0.is_token_optional)
             .finish_non_exhaustive()
     }
@@ -485,7 +500,7 @@ struct PendingAdmission<'a> {
     scope: RequestScope,
     credentials: Option<RequestCredentials<'a>>,
     /// The result of an outer guard, if this one finds no token.
-    outer_answer: Option<Result<Verification, VerifyError>>,
+    outer_result: Option<Result<Verification, VerifyError>>,
 }
 
 /// The decision to admit a request.
@@ -566,8 +581,8 @@ impl ResponseChanges {
 
     /// Applies the changes to the response's headers.
     pub fn write(self, headers: &mut HeaderMap) {
-        if let Some(answer) = self.explain_answer {
-            explain_headers(&answer, headers);
+        if let Some(verification) = self.explain_answer {
+            explain_headers(&verification, headers);
         }
         if let Some(names) = self.vary {
             add_vary(headers, &names);

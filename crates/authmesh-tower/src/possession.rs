@@ -140,13 +140,17 @@ impl PossessionSettings {
     /// The origin that matches the request's host, else the first.
     fn origin(&self, head: &RequestHead<'_>) -> Option<&Origin> {
         let first = self.origins.first()?;
-        let host = || head.headers.get(HOST).map(HeaderValue::as_bytes);
-        let authority = head.uri.authority().map(|authority| authority.as_str().as_bytes());
-        let requested_host = authority.or_else(host);
-        let is_requested = |origin: &&Origin| {
-            requested_host.is_some_and(|host| host.eq_ignore_ascii_case(origin.authority.as_bytes()))
-        };
-        Some(self.origins.iter().find(is_requested).unwrap_or(first))
+        let requested_host = head
+            .uri
+            .authority()
+            .map(|authority| authority.as_str().as_bytes())
+            .or_else(|| head.headers.get(HOST).map(HeaderValue::as_bytes));
+
+        let requested = self
+            .origins
+            .iter()
+            .find(|origin| requested_host.is_some_and(|host| host.eq_ignore_ascii_case(origin.authority.as_bytes())));
+        Some(requested.unwrap_or(first))
     }
 }
 

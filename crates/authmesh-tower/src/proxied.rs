@@ -82,8 +82,8 @@ pub fn try_admit<'g>(
     };
     let mut results = GuardResults::default();
     for guard in guards {
-        let answer = guard.try_answer(guard.policy_verifier(), &credentials, proof)?;
-        if let Err(rejection) = results.add(guard, answer) {
+        let result = guard.try_hit(guard.policy_verifier(), &credentials, proof)?;
+        if let Err(rejection) = results.add(guard, result) {
             return Some(Err(rejection));
         }
     }
@@ -109,13 +109,13 @@ pub async fn admit<'g>(
         Err(conflict) => {
             // The request has several tokens. Verify all of them, and then choose one.
             let rivals = ConflictingTokens::of(head, guard.source(), conflict)?;
-            let mut answers = Vec::with_capacity(rivals.tokens().len());
+            let mut candidate_results = Vec::with_capacity(rivals.tokens().len());
             // Each guard checks the chosen token again below, which is then a cache hit.
             for candidate in rivals.tokens() {
                 let credentials = RequestCredentials::new(head, *candidate).with_client(client);
-                answers.push(guard.answer(guard.policy_verifier(), &credentials, proof).await);
+                candidate_results.push(guard.verify(guard.policy_verifier(), &credentials, proof).await);
             }
-            RequestCredentials::new(head, rivals.decide(&answers)?)
+            RequestCredentials::new(head, rivals.decide(&candidate_results)?)
         }
     };
     let credentials = credentials.with_client(client);
@@ -123,18 +123,18 @@ pub async fn admit<'g>(
     let mut results = GuardResults::default();
     for guard in guards {
         let verifier = guard.policy_verifier();
-        let answer = match guard.try_answer(verifier, &credentials, proof) {
-            Some(answer) => answer,
+        let result = match guard.try_hit(verifier, &credentials, proof) {
+            Some(result) => result,
             None => {
-                let answer = guard.answer(verifier, &credentials, proof).await;
-                if let Ok(answer) = &answer {
+                let result = guard.verify(verifier, &credentials, proof).await;
+                if let Ok(verification) = &result {
                     let agent = head.headers.get(USER_AGENT).map(HeaderValue::as_bytes);
-                    verifier.came_from(answer, agent); // Records the user agent of an L1 miss.
+                    verifier.came_from(verification, agent); // Records the user agent of an L1 miss.
                 }
-                answer
+                result
             }
         };
-        results.add(guard, answer)?;
+        results.add(guard, result)?;
     }
     results.into_admission()
 }
@@ -164,22 +164,24 @@ struct GuardResults<'g> {
 }
 
 impl<'g> GuardResults<'g> {
-    fn add(&mut self, guard: &'g Guard, answer: Result<Verification, VerifyError>) -> Result<(), Rejection> {
-        let answer = answer.map_err(|error| guard.reject(error))?;
-        let last_verdict = self.last.as_ref().map(|(_, answer)| &answer.verdict);
-        if last_verdict.is_some_and(|verdict| !Arc::ptr_eq(verdict, &answer.verdict)) {
+    fn add(&mut self, guard: &'g Guard, result: Result<Verification, VerifyError>) -> Result<(), Rejection> {
+        let verification = result.map_err(|error| guard.reject(error))?;
+        let last_verdict = self.last.as_ref().map(|(_, verification)| &verification.verdict);
+        if last_verdict.is_some_and(|verdict| !Arc::ptr_eq(verdict, &verification.verdict)) {
             self.claims = ClaimCache::default();
         }
-        guard.demands().check_with(&answer.verdict, &mut self.claims)?;
-        self.last = Some((guard, answer));
+        guard
+            .requirements()
+            .check_with(&verification.verdict, &mut self.claims)?;
+        self.last = Some((guard, verification));
         Ok(())
     }
 
     fn into_admission(self) -> Result<ProxyAdmission, Rejection> {
-        let (guard, answer) = self.last.ok_or_else(Rejection::no_credential)?;
+        let (guard, verification) = self.last.ok_or_else(Rejection::no_credential)?;
         Ok(ProxyAdmission {
-            finish: guard.response_changes(Some(&answer)),
-            answer,
+            finish: guard.response_changes(Some(&verification)),
+            answer: verification,
         })
     }
 }

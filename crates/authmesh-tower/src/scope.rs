@@ -23,7 +23,7 @@ use crate::rejection::Rejection;
 use crate::trace::with_caller_trace;
 
 /// The number of results that a request remembers, for several tokens or policies. The oldest is removed first.
-const MAX_ANSWERS: usize = 4;
+const MAX_VERIFICATIONS: usize = 4;
 /// The number of types for which a request remembers the parsed claims.
 const MAX_CLAIM_TYPES: usize = 4;
 
@@ -48,14 +48,14 @@ struct ScopeState {
     outermost: Option<Guard>,
     later_guards: Vec<Guard>,
     /// The result that was used last.
-    current: Option<CachedAnswer>,
-    older_answers: Vec<CachedAnswer>,
+    current: Option<CachedVerification>,
+    older: Vec<CachedVerification>,
     claims: Vec<ParsedClaims>,
 }
 
 #[derive(Clone)]
-struct CachedAnswer {
-    kept: RetainedVerification,
+struct CachedVerification {
+    retained: RetainedVerification,
     /// The guard whose verifier gave the result.
     guard: Guard,
 }
@@ -97,17 +97,17 @@ impl RequestScope {
         }))
     }
 
-    /// The scope of a request that `guard` has admitted with one lookup, whose result is `kept`.
+    /// The scope of a request that `guard` has admitted with one lookup, whose result is `retained`.
     #[inline]
-    pub(crate) fn with_admission(guard: &Guard, kept: RetainedVerification, used_proof: RequestProof) -> Self {
-        let answer = CachedAnswer {
-            kept,
+    pub(crate) fn with_admission(guard: &Guard, retained: RetainedVerification, used_proof: RequestProof) -> Self {
+        let cached = CachedVerification {
+            retained,
             guard: guard.clone(),
         };
         Self(Arc::new(Inner {
             state: Mutex::new(ScopeState {
                 outermost: Some(guard.clone()),
-                current: Some(answer),
+                current: Some(cached),
                 ..ScopeState::default()
             }),
             verify_lock: tokio::sync::Mutex::const_new(()),
@@ -155,9 +155,9 @@ impl RequestScope {
     /// If the token is no longer valid.
     #[doc(alias = "answer")]
     pub fn verification(&self) -> Option<Result<Verification, Rejection>> {
-        let answer = self.check_again()?;
+        let result = self.check_again()?;
         self.0.lookups.fetch_add(1, Ordering::Relaxed);
-        Some(answer.map_err(Rejection::from))
+        Some(result.map_err(Rejection::from))
     }
 
     /// The caller, for an extractor. Uses an earlier result if possible, else verifies the token. `None` if the request
@@ -175,15 +175,15 @@ impl RequestScope {
         max_age: Option<Duration>,
     ) -> Result<Option<Verification>, Rejection> {
         if max_age.is_none()
-            && let Some(answer) = self.verification()
+            && let Some(result) = self.verification()
         {
-            return answer.map(Some);
+            return result.map(Some);
         }
 
         let (current, guard) = {
             let state = self.0.state.lock();
-            let answering_guard = state.current.as_ref().map(|current| current.guard.clone());
-            let Some(guard) = answering_guard.or_else(|| state.innermost().cloned()) else {
+            let verifying_guard = state.current.as_ref().map(|current| current.guard.clone());
+            let Some(guard) = verifying_guard.or_else(|| state.innermost().cloned()) else {
                 return Err(Rejection::not_protected());
             };
             (state.current.clone(), guard)
@@ -193,10 +193,10 @@ impl RequestScope {
             Some(age) => guard.policy_verifier().clone().sensitive().max_age(age),
             None => guard.policy_verifier().clone(),
         };
-        // There is no result if it is for another policy, or too old.
-        if let Some(answer) = current.and_then(|current| verifier.recall_of_policy(&current.kept)) {
+        // The current verification is checked again and reused, unless it is for another policy or too old.
+        if let Some(result) = current.and_then(|current| verifier.recall_of_policy(&current.retained)) {
             self.0.lookups.fetch_add(1, Ordering::Relaxed);
-            return Ok(Some(answer?));
+            return Ok(Some(result?));
         }
 
         let credentials = match RequestCredentials::find(head, guard.source()) {
@@ -206,20 +206,20 @@ impl RequestScope {
             Err(conflict) => RequestCredentials::choose(head, &guard, self, &verifier, conflict).await?,
         };
 
-        let answer = match self.try_verify(&guard, &verifier, &credentials) {
-            Some(answer) => answer,
+        let verification = match self.try_verify(&guard, &verifier, &credentials) {
+            Some(result) => result,
             None => {
-                let verification = self.verify(&guard, &verifier, &credentials);
-                with_caller_trace(head.headers, verification).await
+                let verify = self.verify(&guard, &verifier, &credentials);
+                with_caller_trace(head.headers, verify).await
             }
         }
         .map_err(|error| guard.reject(error))?;
 
         // Checks each guard's requirements again: a new introspection response may have fewer OAuth scopes.
         for guard in self.0.state.lock().guards() {
-            guard.demands().check(&answer.verdict)?;
+            guard.requirements().check(&verification.verdict)?;
         }
-        Ok(Some(answer))
+        Ok(Some(verification))
     }
 
     /// A watch for the current result, by the rules of the innermost guard that it applies to. Finds the token in the
@@ -232,9 +232,11 @@ impl RequestScope {
             Ok(token) => vec![token?],
             Err(conflict) => ConflictingTokens::of(head, source, conflict).ok()?.tokens().to_vec(),
         };
+
         state.guards().rev().find_map(|guard| {
-            let mut tokens = tokens.iter();
-            tokens.find_map(|(token, _)| TokenWatch::new(guard.policy_verifier(), token.as_bytes(), &current.kept))
+            tokens
+                .iter()
+                .find_map(|(token, _)| TokenWatch::new(guard.policy_verifier(), token.as_bytes(), &current.retained))
         })
     }
 
@@ -245,20 +247,20 @@ impl RequestScope {
         verifier: &Verifier,
         credentials: &RequestCredentials<'_>,
     ) -> Option<Result<Verification, VerifyError>> {
-        let answer = match self.recall(verifier, credentials) {
-            Some(answer) => answer,
+        let result = match self.recall(verifier, credentials) {
+            Some(result) => result,
             None => {
-                let kept = guard.try_keep(verifier, credentials, &self.0.used_proof)?;
+                let retained = guard.try_hit_retained(verifier, credentials, &self.0.used_proof)?;
                 self.0.verifications.fetch_add(1, Ordering::Relaxed);
-                kept.map(|kept| {
-                    let answer = kept.verification().clone();
-                    self.set_current(guard, kept);
-                    answer
+                retained.map(|retained| {
+                    let verification = retained.verification().clone();
+                    self.set_current(guard, retained);
+                    verification
                 })
             }
         };
         self.0.lookups.fetch_add(1, Ordering::Relaxed);
-        Some(answer)
+        Some(result)
     }
 
     /// Returns the result that this scope remembers, or else verifies the token.
@@ -272,13 +274,13 @@ impl RequestScope {
     ) -> Result<Verification, VerifyError> {
         let _lock = self.0.verify_lock.lock().await;
         self.0.lookups.fetch_add(1, Ordering::Relaxed);
-        if let Some(answer) = self.recall(verifier, credentials) {
-            return answer;
+        if let Some(result) = self.recall(verifier, credentials) {
+            return result;
         }
         self.0.verifications.fetch_add(1, Ordering::Relaxed);
-        let answer = guard.answer(verifier, credentials, &self.0.used_proof).await?;
-        self.set_current(guard, verifier.keep(credentials.token(), answer.clone()));
-        Ok(answer)
+        let verification = guard.verify(verifier, credentials, &self.0.used_proof).await?;
+        self.set_current(guard, verifier.keep(credentials.token(), verification.clone()));
+        Ok(verification)
     }
 
     /// Records each guard only once, because a retried request passes the same guard again.
@@ -303,7 +305,7 @@ impl RequestScope {
     ///
     /// # Errors
     /// [`Rejection::invalid_claims`]. Also logs a warning that names the type, and the field if one is missing.
-    pub fn claims<C>(&self, answer: &Verification) -> Result<Arc<C>, Rejection>
+    pub fn claims<C>(&self, verification: &Verification) -> Result<Arc<C>, Rejection>
     where
         C: DeserializeOwned + Send + Sync + 'static,
     {
@@ -312,29 +314,31 @@ impl RequestScope {
         if type_id == TypeId::of::<NoClaims>() {
             return Arc::clone(&NONE).downcast().map_err(|_| Rejection::invalid_claims());
         }
-        let is_hit = |c: &&ParsedClaims| c.type_id == type_id && Arc::ptr_eq(&c.verdict, &answer.verdict);
+
         let cached_claims = self
             .0
             .state
             .lock()
             .claims
             .iter()
-            .find(is_hit)
+            .find(|parsed| parsed.type_id == type_id && Arc::ptr_eq(&parsed.verdict, &verification.verdict))
             .map(|parsed| Arc::clone(&parsed.claims));
         if let Some(Ok(claims)) = cached_claims.map(Arc::downcast) {
             return Ok(claims);
         }
+
         // Parse without holding the lock, because this runs the application's `Deserialize` code.
-        let claims: Arc<C> = Arc::new(answer.verdict.claims().map_err(|error| {
+        let claims: Arc<C> = Arc::new(verification.verdict.claims().map_err(|error| {
             let type_name = std::any::type_name::<C>();
-            let missing = answer.verdict.missing_claim::<C>();
-            tracing::warn!(%error, missing, issuer = answer.verdict.issuer(), into = type_name, "the claims of a valid token cannot be deserialized into the handler's type");
+            let missing = verification.verdict.missing_claim::<C>();
+            tracing::warn!(%error, missing, issuer = verification.verdict.issuer(), into = type_name, "the claims of a valid token cannot be deserialized into the handler's type");
             Rejection::invalid_claims()
         })?);
+
         let mut state = self.0.state.lock();
         if state.claims.len() < MAX_CLAIM_TYPES {
             state.claims.push(ParsedClaims {
-                verdict: Arc::clone(&answer.verdict),
+                verdict: Arc::clone(&verification.verdict),
                 claims: Arc::clone(&claims) as _,
                 type_id,
             });
@@ -344,29 +348,29 @@ impl RequestScope {
 
     /// The result of an outer guard with the same policy, for a guard that finds no token where it looks for one.
     pub(crate) fn recall_without_token(&self, guard: &Guard) -> Option<Result<Verification, VerifyError>> {
-        let answer = guard
+        let result = guard
             .policy_verifier()
-            .recall_of_policy(&self.0.state.lock().current.as_ref()?.kept)?;
+            .recall_of_policy(&self.0.state.lock().current.as_ref()?.retained)?;
         self.0.lookups.fetch_add(1, Ordering::Relaxed);
-        Some(answer)
+        Some(result)
     }
 
     /// Checks the current result again for every guard that admitted the request, so that the strictest one decides
     /// whether a blind node may answer.
     fn check_again(&self) -> Option<Result<Verification, VerifyError>> {
         let state = self.0.state.lock();
-        let kept = &state.current.as_ref()?.kept;
-        let mut last_answer = None;
+        let retained = &state.current.as_ref()?.retained;
+        let mut last_verification = None;
         for guard in state.guards() {
-            match guard.policy_verifier().recall_of_policy(kept) {
+            match guard.policy_verifier().recall_of_policy(retained) {
                 Some(Err(error)) => return Some(Err(error)),
-                Some(Ok(answer)) => last_answer = Some(answer),
+                Some(Ok(verification)) => last_verification = Some(verification),
                 // The guard has another policy, or the result has become too old for it.
                 None => {}
             }
         }
         // If no guard's verifier applies, `check_again` checks the result by the rules under which it was given.
-        Some(last_answer.map_or_else(|| kept.check_again(), Ok))
+        Some(last_verification.map_or_else(|| retained.check_again(), Ok))
     }
 
     /// The remembered result for this token and policy, which becomes the current one.
@@ -378,26 +382,26 @@ impl RequestScope {
         let mut state = self.0.state.lock();
         let state = &mut *state;
         let current = state.current.as_mut()?;
-        if let Some(answer) = verifier.recall(credentials.token(), &current.kept) {
-            return Some(answer);
+        if let Some(result) = verifier.recall(credentials.token(), &current.retained) {
+            return Some(result);
         }
-        for cached in &mut state.older_answers {
-            if let Some(answer) = verifier.recall(credentials.token(), &cached.kept) {
+        for cached in &mut state.older {
+            if let Some(result) = verifier.recall(credentials.token(), &cached.retained) {
                 std::mem::swap(current, cached);
-                return Some(answer);
+                return Some(result);
             }
         }
         None
     }
 
-    fn set_current(&self, guard: &Guard, kept: RetainedVerification) {
+    fn set_current(&self, guard: &Guard, retained: RetainedVerification) {
         let guard = guard.clone();
         let mut state = self.0.state.lock();
-        if let Some(older) = state.current.replace(CachedAnswer { kept, guard }) {
-            if state.older_answers.len() == MAX_ANSWERS - 1 {
-                state.older_answers.remove(0);
+        if let Some(older) = state.current.replace(CachedVerification { retained, guard }) {
+            if state.older.len() == MAX_VERIFICATIONS - 1 {
+                state.older.remove(0);
             }
-            state.older_answers.push(older);
+            state.older.push(older);
         }
     }
 }

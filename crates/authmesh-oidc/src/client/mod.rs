@@ -161,12 +161,13 @@ impl ClientState {
         if cached.as_ref().is_none_or(|cached| cached.extra_roots != extra_roots) {
             let settings = self.settings.clone();
             // Building a client blocks, because it reads the certificates of the operating system.
-            let build = move || {
+            *cached = spawn_blocking(move || {
                 let max_idle_connections = 0;
                 let client = settings.build_client(&extra_roots, max_idle_connections).ok()?;
                 Some(UnpooledClient { client, extra_roots })
-            };
-            *cached = spawn_blocking(build).await.ok()?;
+            })
+            .await
+            .ok()?;
         }
         cached.as_ref().map(|cached| cached.client.clone())
     }

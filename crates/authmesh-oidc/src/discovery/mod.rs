@@ -121,7 +121,10 @@ impl Discovery {
             // Discovery already ran for this request, and would return the same endpoint again.
             return Ok(None);
         }
-        let new = resolve_endpoint(self.discover(http, true, attempts).await?, kind, true)?;
+
+        let no_cache = true;
+        let is_fresh = true;
+        let new = resolve_endpoint(self.discover(http, no_cache, attempts).await?, kind, is_fresh)?;
         if new.endpoint == old.endpoint {
             return Ok(None);
         }

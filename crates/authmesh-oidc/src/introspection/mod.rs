@@ -125,8 +125,8 @@ impl Introspection {
                     .to_owned(),
             ));
         }
-        let client = || self.auth().client_id().map(str::to_owned);
-        verifier.audience = verifier.audience.or_else(client);
+
+        verifier.audience = verifier.audience.or_else(|| self.auth().client_id().map(str::to_owned));
         if verifier.audience.is_none() {
             return Err(config_error(
                 "signed introspection responses need an audience, and these credentials have no client ID to use for \
@@ -134,6 +134,7 @@ impl Introspection {
                     .to_owned(),
             ));
         }
+
         self.signed = Some(verifier);
         Ok(self)
     }
@@ -199,6 +200,7 @@ impl Introspection {
             .auth()
             .credentials(self.location.issuer(), metadata, self.clock.exactly().wall)
             .map_err(|error| config_error(error.to_string()))?;
+
         let http = &self.location.http.inner;
         let fields = vec![("token", token), ("token_type_hint", "access_token")];
         let request = credentials.post(http, endpoint, fields);
@@ -209,6 +211,7 @@ impl Introspection {
         let response = exchange::send(http, request, endpoint, document)
             .await
             .map_err(|failure| self.add_advice(failure, metadata))?;
+
         let body = response.body.unwrap_or_default();
         let invalid_response = |reason: String| {
             let message = format!("the response from {endpoint} is not an introspection response: {reason}");
@@ -222,10 +225,12 @@ impl Introspection {
             Some(verifier) => verifier.verify(&body, endpoint, now).await?,
         };
         let mut state = response::parse(members, now.wall).map_err(invalid_response)?;
+
         if let TokenState::Active(token) = &mut state {
-            token.max_age = match self.honour_no_store {
-                true => headers::max_age(&response.headers),
-                false => headers::positive_max_age(&response.headers),
+            token.max_age = if self.honour_no_store {
+                headers::max_age(&response.headers)
+            } else {
+                headers::positive_max_age(&response.headers)
             };
         }
         Ok(state)

@@ -112,6 +112,7 @@ impl SignedResponses {
             let message = format!("the signed response from {endpoint} is rejected: {reason}");
             Failure::from(response_error(message))
         };
+
         let text = body.trim_ascii();
         let mut keys = self.keys.get(now.boot, None).await?;
         let mut verified = verify_jws(text, &keys, self.algorithms);
@@ -123,14 +124,17 @@ impl SignedResponses {
             keys = self.keys.get(now.boot, Some(&keys)).await?;
             verified = verify_jws(text, &keys, self.algorithms);
         }
+
         let verified = verified.map_err(|error| {
             let is_jwe = text.split(|byte| *byte == b'.').count() == 5;
-            rejection(&match is_jwe {
-                true => "it is encrypted, which is not supported. Disable encrypted responses for this client at the \
-                     provider"
-                    .to_owned(),
-                false => error.to_string(),
-            })
+            if is_jwe {
+                rejection(
+                    "it is encrypted, which is not supported. Disable encrypted responses for this client at the \
+                     provider",
+                )
+            } else {
+                rejection(&error.to_string())
+            }
         })?;
         self.check_claims(&verified, now).map_err(rejection)
     }

@@ -186,8 +186,11 @@ impl Preset {
 
     /// The provider-independent claim names that the preset defines, such as `roles`, with their JSON pointers.
     pub fn claims(&self) -> impl ExactSizeIterator<Item = (&str, &str)> {
-        let aliases = self.data.tokens.claims.iter();
-        aliases.map(|(name, pointer)| (name.as_str(), pointer.as_str()))
+        self.data
+            .tokens
+            .claims
+            .iter()
+            .map(|(name, pointer)| (name.as_str(), pointer.as_str()))
     }
 
     /// The rules that [`Rules::danger_skip_claim_rule`] can remove.
@@ -252,10 +255,11 @@ impl Preset {
     /// # Errors
     /// [`PresetError`]: a parameter or the audience is missing, or a value lacks its required prefix.
     pub fn build(&self) -> Result<Provider, PresetError> {
-        let is_unset = |(name, _): &(&String, &data::Parameter)| !self.values.contains_key(*name);
-        let unset = || self.data.parameters.iter().filter(is_unset);
         // Report missing required parameters first, because a default may refer to one.
-        if let Some((name, parameter)) = unset().find(|(_, parameter)| parameter.default.is_none()) {
+        if let Some((name, parameter)) = self
+            .unset_parameters()
+            .find(|(_, parameter)| parameter.default.is_none())
+        {
             return Err(PresetError::Missing {
                 preset: self.name,
                 parameter: name.clone(),
@@ -265,7 +269,7 @@ impl Preset {
         }
 
         let mut defaults = Vec::new();
-        for (name, parameter) in unset() {
+        for (name, parameter) in self.unset_parameters() {
             let default = self.fill(parameter.default.as_deref().unwrap_or_default())?;
             defaults.push((name.clone(), parameter.kind.normalize(&default)));
         }
@@ -299,9 +303,16 @@ impl Preset {
             key_location,
             from_template: false,
             logout: self.data.logout.clone(),
-            introspection_url: introspection.url.as_deref().map(|url| self.fill(url)).transpose()?,
+            introspection_url: self.fill_optional(introspection.url.as_deref())?,
             introspection_ignores_audience: introspection.ignores_audience,
         })
+    }
+
+    fn unset_parameters(&self) -> impl Iterator<Item = (&String, &data::Parameter)> {
+        self.data
+            .parameters
+            .iter()
+            .filter(|(name, _)| !self.values.contains_key(*name))
     }
 
     /// The requests that end a user's sessions at the provider, if the preset has any.
@@ -309,37 +320,47 @@ impl Preset {
         let Some(data) = &self.data.sign_out else {
             return Ok(None);
         };
+
         let mut preset = self.clone();
         // These placeholders are filled in for each request, so `fill` must replace each with itself.
         for placeholder in ["subject", "session", "client"] {
-            let value = preset.values.entry(placeholder.into());
-            value.or_insert_with(|| format!("{{{placeholder}}}"));
+            preset
+                .values
+                .entry(placeholder.into())
+                .or_insert_with(|| format!("{{{placeholder}}}"));
         }
-        let fill_all =
-            |texts: &[String]| -> Result<Vec<String>, _> { texts.iter().map(|text| preset.fill(text)).collect() };
-        let fill_optional = |text: &Option<String>| text.as_deref().map(|text| preset.fill(text)).transpose();
+
         let mut lists = data.lists.clone();
         for list in &mut lists {
             list.url = preset.fill(&list.url)?;
-            list.consents_url = fill_optional(&list.consents_url)?;
-            list.user_url = fill_optional(&list.user_url)?;
+            list.consents_url = preset.fill_optional(list.consents_url.as_deref())?;
+            list.user_url = preset.fill_optional(list.user_url.as_deref())?;
         }
+
         Ok(Some(SignOutPlan {
-            subject: fill_all(&data.subject)?,
-            session: fill_all(&data.session)?,
-            token_url: fill_optional(&data.token_url)?,
-            scope: fill_optional(&data.scope)?,
-            audience: fill_optional(&data.audience)?,
+            subject: preset.fill_all(&data.subject)?,
+            session: preset.fill_all(&data.session)?,
+            token_url: preset.fill_optional(data.token_url.as_deref())?,
+            scope: preset.fill_optional(data.scope.as_deref())?,
+            audience: preset.fill_optional(data.audience.as_deref())?,
             // How long the provider may still issue tokens after a sign-out.
             settles: Duration::from_secs(data.settles_seconds),
             user: data.user.clone(),
             user_is_uuid: data.user_is_uuid,
             credentials_optional: data.credentials_optional,
             session_keeps_refresh_tokens: data.session_keeps_refresh_tokens,
-            repeated_session: data.sessions_can_return.then_some(fill_all(&data.session)?),
+            repeated_session: data.sessions_can_return.then_some(preset.fill_all(&data.session)?),
             session_body: data.session_body.clone(),
             lists,
         }))
+    }
+
+    fn fill_all(&self, templates: &[String]) -> Result<Vec<String>, PresetError> {
+        templates.iter().map(|template| self.fill(template)).collect()
+    }
+
+    fn fill_optional(&self, template: Option<&str>) -> Result<Option<String>, PresetError> {
+        template.map(|template| self.fill(template)).transpose()
     }
 
     /// A pattern that matches the issuer URLs of all tenants. Parameters that were already set stay fixed.

@@ -114,8 +114,12 @@ impl fmt::Display for ParameterKind {
 }
 
 fn is_label(text: &str) -> bool {
-    let is_allowed = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-';
-    (1..=63).contains(&text.len()) && !text.starts_with('-') && !text.ends_with('-') && text.bytes().all(is_allowed)
+    (1..=63).contains(&text.len())
+        && !text.starts_with('-')
+        && !text.ends_with('-')
+        && text
+            .bytes()
+            .all(|byte| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-')
 }
 
 fn is_host(text: &str) -> bool {
@@ -133,8 +137,8 @@ fn is_segment(text: &str) -> bool {
 }
 
 fn is_alphanumeric_or(text: &str, other_bytes: &[u8]) -> bool {
-    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || other_bytes.contains(&byte);
-    text.bytes().all(is_allowed)
+    text.bytes()
+        .all(|byte| byte.is_ascii_alphanumeric() || other_bytes.contains(&byte))
 }
 
 fn is_host_port_path(text: &str) -> bool {
@@ -160,10 +164,17 @@ fn is_server_url(text: &str) -> bool {
     let Some(rest) = text.strip_prefix("https://").or_else(|| text.strip_prefix("http://")) else {
         return false;
     };
-    let is_allowed = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || b".-:[]".contains(&byte);
-    let is_authority = |part: &str| !part.is_empty() && !part.ends_with(':') && part.bytes().all(is_allowed);
+
     let mut parts = rest.split('/');
     parts.next().is_some_and(is_authority) && parts.all(is_segment) && ParameterKind::Base.accepts(text)
+}
+
+fn is_authority(text: &str) -> bool {
+    !text.is_empty()
+        && !text.ends_with(':')
+        && text
+            .bytes()
+            .all(|byte| byte.is_ascii_lowercase() || byte.is_ascii_digit() || b".-:[]".contains(&byte))
 }
 
 fn is_uuid(text: &str) -> bool {

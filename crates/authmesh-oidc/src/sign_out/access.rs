@@ -78,14 +78,16 @@ impl Access {
         match self {
             Self::None => Ok(None),
             Self::TokenFile { path, header, cache } => {
-                let token = cache.read(path, |text| {
-                    text::line(text)
-                        .map(|line| line.trim().to_owned())
-                        .ok_or_else(|| "it must contain one line".into())
-                });
-                let token = token.map_err(|reason| {
-                    config_error(format!("the token in {} cannot be read: {reason}", path.display()))
-                })?;
+                let token = cache
+                    .read(path, |text| {
+                        text::line(text)
+                            .map(|line| line.trim().to_owned())
+                            .ok_or_else(|| "it must contain one line".into())
+                    })
+                    .map_err(|reason| {
+                        config_error(format!("the token in {} cannot be read: {reason}", path.display()))
+                    })?;
+
                 let value = Zeroizing::new(header.replace("{token}", &token));
                 let mut value = HeaderValue::from_str(&value)
                     .map_err(|_| config_error("the token contains characters that are invalid in a header".into()))?;
@@ -117,15 +119,16 @@ impl OAuthClient {
         let now = SystemClock.exactly().wall;
         let credentials = self
             .auth()
-            .credentials(self.token_endpoint.issuer(), target.metadata.as_deref(), now);
-        let credentials = credentials.map_err(|error| config_error(error.to_string()))?;
+            .credentials(self.token_endpoint.issuer(), target.metadata.as_deref(), now)
+            .map_err(|error| config_error(error.to_string()))?;
 
         let mut fields = vec![("grant_type", "client_credentials")];
         fields.extend(self.scope.as_deref().map(|scope| ("scope", scope)));
         fields.extend(self.audience.as_deref().map(|audience| ("audience", audience)));
         let request = credentials.post(&http.inner, &target.endpoint, fields);
-        let response = exchange::send(&http.inner, request, &target.endpoint, Document::AccessToken).await;
-        let response = response.map_err(|failure| add_advice(failure, &self.auth()))?;
+        let response = exchange::send(&http.inner, request, &target.endpoint, Document::AccessToken)
+            .await
+            .map_err(|failure| add_advice(failure, &self.auth()))?;
 
         let body = Zeroizing::new(response.body.unwrap_or_default());
         let no_token_error = || {

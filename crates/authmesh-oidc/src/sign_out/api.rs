@@ -59,13 +59,16 @@ impl Api {
             Ok(response) => return Ok(response),
             Err(failure) => failure,
         };
+
         let delay = error.retry_after.unwrap_or_default();
         if recovery == Recovery::None || delay > MAX_RETRY_DELAY {
             return Err(error);
         }
+
         tokio::time::sleep(delay).await;
-        let result = self.attempt(call, recovery == Recovery::RetryWithNewToken).await;
-        result.map_err(|failure| failure.error)
+        self.attempt(call, recovery == Recovery::RetryWithNewToken)
+            .await
+            .map_err(|failure| failure.error)
     }
 
     async fn attempt(&self, call: &Call<'_>, renew_token: bool) -> Result<Option<Response>, FailedAttempt> {
@@ -74,10 +77,13 @@ impl Api {
             let recovery = error.retry_after.map_or(Recovery::None, |_| Recovery::Retry);
             FailedAttempt { error, recovery }
         })?;
+
         let http = &self.http.inner;
         let template = call.template;
-        let mut request = http.client().request(template.method.clone(), call.url.clone());
-        request = request.header(ACCEPT, "application/json");
+        let mut request = http
+            .client()
+            .request(template.method.clone(), call.url.clone())
+            .header(ACCEPT, "application/json");
         if let Some(authorization) = authorization {
             request = request.header(AUTHORIZATION, authorization);
         }
@@ -87,11 +93,14 @@ impl Api {
             // RFC 9110 section 8.6 recommends the header, and Microsoft Graph responds with 411 without it.
             None => request.header(CONTENT_LENGTH, 0),
         };
-        let response = async { http.execute_repeatable(request.build()?).await }.await;
-        let mut response = response.map_err(|error| {
-            let proxy = http.describe_proxy(&call.url).unwrap_or_default();
-            transport_failure(&error, &format!("{template}{proxy}"))
-        })?;
+
+        let mut response = async { http.execute_repeatable(request.build()?).await }
+            .await
+            .map_err(|error| {
+                let proxy = http.describe_proxy(&call.url).unwrap_or_default();
+                transport_failure(&error, &format!("{template}{proxy}"))
+            })?;
+
         if response.status().is_success() {
             return Ok(Some(response));
         }
@@ -148,8 +157,10 @@ fn status_failure(response: &Response, template: &Request) -> FailedAttempt {
         _ if status.is_server_error() => ("", BadResponse, Recovery::Retry),
         _ => ("", BadResponse, Recovery::None),
     };
-    let advice = retry_after.filter(|delay| *delay > MAX_RETRY_DELAY);
-    let advice = advice.map(|delay| format!(". Try again in {} s", delay.as_secs()));
+
+    let advice = retry_after
+        .filter(|delay| *delay > MAX_RETRY_DELAY)
+        .map(|delay| format!(". Try again in {} s", delay.as_secs()));
     let message = format!("{}{hint} ({template}){}", status.as_u16(), advice.unwrap_or_default());
     let mut error = UpstreamError::new(fault, message);
     error.retry_after = retry_after;

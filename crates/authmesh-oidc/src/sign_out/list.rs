@@ -140,16 +140,19 @@ impl Listing {
             let Some(page) = self.get(api, &call).await? else {
                 return Ok(());
             };
+
             let sessions = entries(&page, request)?;
             for session in sessions {
-                let id = session["id"].as_str();
-                let id = id.ok_or_else(|| invalid_response(request, "lists a session without an ID"))?;
+                let id = session["id"]
+                    .as_str()
+                    .ok_or_else(|| invalid_response(request, "lists a session without an ID"))?;
                 if !FINAL_STATUSES.iter().any(|status| session["status"] == *status) {
                     // An online and an offline session can have the same ID.
                     let refreshed_at = self.sessions.entry(id.to_owned()).or_default();
                     *refreshed_at = last_refresh(session).max(*refreshed_at);
                 }
             }
+
             offset += sessions.len();
             next_page_parameter = match (list.paging, page["list_metadata"]["after"].as_str()) {
                 (Pagination::Offset, _) if sessions.len() >= PAGE_SIZE => Some(("offset", offset.to_string())),
@@ -165,15 +168,18 @@ impl Listing {
             self.is_truncated = true;
             return Ok(None);
         }
+
         self.request_count += 1;
         let Some(mut response) = api.send(call).await? else {
             self.is_unknown_user = true;
             return Ok(None);
         };
+
         let invalid = |problem: &str| invalid_response(call.template, problem);
-        let body = read_at_most(&mut response, MAX_PAGE_BYTES).await;
-        let body = body.map_err(|_| invalid("is incomplete"))?;
-        let body = body.ok_or_else(|| invalid(&format!("is larger than {} MiB", MAX_PAGE_BYTES >> 20)))?;
+        let body = read_at_most(&mut response, MAX_PAGE_BYTES)
+            .await
+            .map_err(|_| invalid("is incomplete"))?
+            .ok_or_else(|| invalid(&format!("is larger than {} MiB", MAX_PAGE_BYTES >> 20)))?;
         let document = json::parse(&json::to_utf8(&body)).map_err(|_| invalid("is not JSON"))?;
         Ok(Some(document))
     }
@@ -205,8 +211,9 @@ fn build_call<'a>(
 }
 
 fn entries<'a>(page: &'a Value, request: &Request) -> Result<&'a Vec<Value>, UpstreamError> {
-    let entries = page.as_array().or_else(|| page["data"].as_array());
-    entries.ok_or_else(|| invalid_response(request, "is not a list"))
+    page.as_array()
+        .or_else(|| page["data"].as_array())
+        .ok_or_else(|| invalid_response(request, "is not a list"))
 }
 
 fn invalid_response(request: &Request, problem: &str) -> UpstreamError {

@@ -151,8 +151,10 @@ impl SignOut {
         placeholder: &str,
     ) -> Result<Vec<Request>, UpstreamError> {
         let policy = self.api.http.inner.settings.url_policy;
-        let parse = |text: S| Request::parse(text.as_ref(), placeholder, policy).map_err(config_error);
-        requests.into_iter().map(parse).collect()
+        requests
+            .into_iter()
+            .map(|text| Request::parse(text.as_ref(), placeholder, policy).map_err(config_error))
+            .collect()
     }
 
     /// Sets the JSON body of the [`subject`](Self::subject) requests. `{subject}` in its strings is the user's ID.

@@ -31,8 +31,8 @@ impl Request {
         })?;
         let method = ALLOWED_METHODS
             .into_iter()
-            .find(|allowed| allowed.as_str().eq_ignore_ascii_case(method));
-        let method = method.ok_or_else(|| format!("{}: the method must be POST, DELETE, PUT or PATCH", prefix()))?;
+            .find(|allowed| allowed.as_str().eq_ignore_ascii_case(method))
+            .ok_or_else(|| format!("{}: the method must be POST, DELETE, PUT or PATCH", prefix()))?;
         Self::new(method, url.trim(), &[placeholder], policy).map_err(|problem| format!("{}: {problem}", prefix()))
     }
 
@@ -103,12 +103,10 @@ pub(super) fn fill_body(body: &Value, placeholder: &str, id: &str) -> Value {
     match body {
         Value::String(text) => text.replace(&format!("{{{placeholder}}}"), id).into(),
         Value::Array(list) => list.iter().map(|value| fill_body(value, placeholder, id)).collect(),
-        Value::Object(members) => {
-            let members = members.iter();
-            members
-                .map(|(key, value)| (key.clone(), fill_body(value, placeholder, id)))
-                .collect()
-        }
+        Value::Object(members) => members
+            .iter()
+            .map(|(key, value)| (key.clone(), fill_body(value, placeholder, id)))
+            .collect(),
         other => other.clone(),
     }
 }

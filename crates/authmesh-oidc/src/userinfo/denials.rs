@@ -56,11 +56,13 @@ impl Denials {
         if let Some((first, latest)) = self.denied.get_mut(&hash)
             && now.duration_since(std::mem::replace(latest, now)) < DENIAL_LIFETIME
         {
-            return match self.last_confirmation > Some(*first) {
-                true => Denial::AboutTheToken,
-                false => Denial::Repeated,
+            return if self.last_confirmation > Some(*first) {
+                Denial::AboutTheToken
+            } else {
+                Denial::Repeated
             };
         }
+
         if self.denied.len() >= MAX_TOKENS {
             self.denied.clear();
         }

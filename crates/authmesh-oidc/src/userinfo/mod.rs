@@ -151,11 +151,12 @@ impl UserInfo {
     }
 
     async fn query_endpoint(&self, endpoint: &Endpoint, token: &str) -> Result<TokenState, Failure> {
-        let bearer = credentials::authorization_header("Bearer", token);
-        let bearer = bearer.map_err(|error| config_error(error.to_string()))?;
+        let bearer =
+            credentials::authorization_header("Bearer", token).map_err(|error| config_error(error.to_string()))?;
         let http = &self.location.http.inner;
         let request = http.client().get(endpoint.url.clone()).header(AUTHORIZATION, bearer);
         let response = exchange::send(http, request, endpoint, Document::UserInfo).await?;
+
         let invalid_response = |reason: &str| {
             let message = format!("the response from {endpoint} is not a userinfo response: {reason}");
             Failure::from(response_error(message))
@@ -166,6 +167,7 @@ impl UserInfo {
         // By OpenID Connect Core 1.0 section 5.3.2, providers should omit claims without a value, but some send `null`.
         members::normalize(&mut fields);
         let claims = serde_json::to_vec(&fields).map_err(|error| invalid_response(&error.to_string()))?;
+
         let subject = match fields.get("sub") {
             Some(Value::String(subject)) if !subject.is_empty() => subject.clone(),
             Some(_) => return Err(invalid_response("sub is not a non-empty string")),
@@ -181,26 +183,29 @@ impl UserInfo {
 }
 
 fn is_one_of(failure: &Failure, errors: &[(StatusCode, &str)]) -> bool {
-    let mut errors = errors.iter();
-    errors.any(|(status, code)| failure.status == Some(*status) && failure.has_code(&[*code]))
+    errors
+        .iter()
+        .any(|(status, code)| failure.status == Some(*status) && failure.has_code(&[*code]))
 }
 
 /// Whether the endpoint works, but declined to check this token.
 fn is_declined(failure: &Failure, token: &str) -> bool {
     // Amazon Cognito responds to a valid token without `openid` exactly as it does to an inactive token.
     let is_ambiguous = failure.status == Some(StatusCode::UNAUTHORIZED) && !is_one_of(failure, &VENDOR_INACTIVE_ERRORS);
-    is_one_of(failure, &[INSUFFICIENT_SCOPE]) || is_ambiguous && has_openid_scope(token) == Some(false)
+    is_one_of(failure, &[INSUFFICIENT_SCOPE]) || (is_ambiguous && has_openid_scope(token) == Some(false))
 }
 
 /// `None` if the token does not list its scopes. Some providers then know them from the session.
 fn has_openid_scope(token: &str) -> Option<bool> {
     let claims = json::parse_object(CompactJws::parse(token.as_bytes()).ok()?.payload()).ok()?;
-    let mut lists = ["scope", "scp"].into_iter().filter_map(|name| claims.get(name));
-    lists.find_map(|list| match list {
-        Value::String(scopes) => Some(scopes.split(' ').any(|scope| scope == "openid")),
-        Value::Array(scopes) => Some(scopes.iter().any(|scope| scope == "openid")),
-        _ => None,
-    })
+    ["scope", "scp"]
+        .into_iter()
+        .filter_map(|name| claims.get(name))
+        .find_map(|list| match list {
+            Value::String(scopes) => Some(scopes.split(' ').any(|scope| scope == "openid")),
+            Value::Array(scopes) => Some(scopes.iter().any(|scope| scope == "openid")),
+            _ => None,
+        })
 }
 
 impl TokenSource for UserInfo {

@@ -48,15 +48,18 @@ impl ReplacedTokens {
             let is_recently_replaced = self.0.iter().any(|(tag, _)| *tag == own_tag);
             return is_recently_replaced.then_some((chain, self));
         };
+
         if new_chain.current != chain.current {
             // The replaced token is accepted for `GRACE_SECS` after `replaced_at`, but must not outlive `retry_for`.
             // So `replaced_at` is backdated if needed.
             let has_retry_limit = chain.retry_for != 0 && chain.next_issued_at != 0 && tags.parent == chain.current;
             let valid_until = chain.exchanged_at.saturating_add(chain.retry_for.into());
-            let replaced_at = match has_retry_limit {
-                true => now.min(valid_until.saturating_sub(GRACE_SECS)),
-                false => now,
+            let replaced_at = if has_retry_limit {
+                now.min(valid_until.saturating_sub(GRACE_SECS))
+            } else {
+                now
             };
+
             self.0.push((u64::from_be_bytes(tags.parent), replaced_at));
             let excess = self.0.len().saturating_sub(Self::MAX_ENTRIES);
             self.0.drain(..excess);

@@ -82,8 +82,11 @@ impl Claims {
     /// The lifetime that the token gets: [`Claims::lifetime`], or less if its session expires earlier.
     #[must_use]
     pub fn expires_in(&self) -> Duration {
-        let time_left = |at| Duration::from_secs(self.parent_expires_at.saturating_sub(at));
-        self.issued_at.map_or(Duration::MAX, time_left).min(self.lifetime)
+        self.issued_at
+            .map_or(Duration::MAX, |at| {
+                Duration::from_secs(self.parent_expires_at.saturating_sub(at))
+            })
+            .min(self.lifetime)
     }
 
     pub(crate) fn expiring_by(mut self, parent_expires_at: Option<Unix>) -> Self {
@@ -162,9 +165,11 @@ impl Claims {
             ("sub".to_owned(), self.subject.as_str().into()),
             ("aud".to_owned(), self.audience.as_str().into()),
         ]);
+
         // A `client_id` among the custom claims takes precedence.
-        let client = || self.client.as_deref().unwrap_or(issuer).into();
-        claims.entry("client_id").or_insert_with(client);
+        claims
+            .entry("client_id")
+            .or_insert_with(|| self.client.as_deref().unwrap_or(issuer).into());
         if let Some(session) = self.session {
             claims.insert("sid".into(), json!(session));
         }

@@ -64,8 +64,11 @@ impl Key {
         let Some(Secret::Key(sealed)) = Secret::from_row(row) else {
             return Err(Error::unavailable("a row with a signing key is damaged"));
         };
-        let unsupported = |_| Error::unavailable("a signing key has an algorithm that this version does not support");
-        let algorithm = public.alg.parse().map_err(unsupported)?;
+
+        let algorithm = public
+            .alg
+            .parse()
+            .map_err(|_| Error::unavailable("a signing key has an algorithm that this version does not support"))?;
         let pkcs8 = Zeroizing::new(ring.open(row.id, &sealed)?);
         Ok(KeyPair::from_pkcs8(algorithm, &pkcs8)?)
     }
@@ -174,17 +177,24 @@ impl SigningKeys {
     async fn read_keys(&self) -> Result<Vec<Key>, Error> {
         let rows = self.store.list(&self.issuer, Some(SIGNING_KEY), MAX_KEYS).await?;
         let signer_kid = self.signer_kid();
-        let key = |row: Row| {
-            let public: PublicKeyInfo = serde_json::from_str(&row.data).ok()?;
-            let pair = |ring| Key::decrypt(ring, &row, &public);
-            Some(Key {
-                is_decryptable: row.ended_at.is_none() && self.ring.as_deref().is_some_and(|ring| pair(ring).is_ok()),
+
+        let mut keys = Vec::new();
+        for row in rows {
+            let Ok(public) = serde_json::from_str::<PublicKeyInfo>(&row.data) else {
+                continue;
+            };
+            keys.push(Key {
+                is_decryptable: row.ended_at.is_none()
+                    && self
+                        .ring
+                        .as_deref()
+                        .is_some_and(|ring| Key::decrypt(ring, &row, &public).is_ok()),
                 is_in_use: signer_kid.as_ref() == Some(&public.kid),
                 row,
                 public,
-            })
-        };
-        Ok(rows.into_iter().filter_map(key).collect())
+            });
+        }
+        Ok(keys)
     }
 
     /// Reads the keys and, if this process has the ring, adds or removes keys to rotate them on schedule. Returns the
@@ -248,8 +258,10 @@ impl SigningKeys {
     /// Generates and stores a key. Returns `false` if another node has already stored a key with this ID.
     async fn add_key(&self, ring: &Ring, id: TokenId, signs_at: Unix, now: Unix) -> Result<bool, Error> {
         let algorithm = self.signature.algorithm();
-        let pair = tokio::task::spawn_blocking(move || KeyPair::generate(algorithm)).await;
-        let pair = pair.map_err(|_| Error::unavailable("the process is shutting down"))??;
+        let pair = tokio::task::spawn_blocking(move || KeyPair::generate(algorithm))
+            .await
+            .map_err(|_| Error::unavailable("the process is shutting down"))??;
+
         let kid = encode(&pair.thumbprint());
         let public = PublicKeyInfo {
             jwk: pair.jwk(&kid),
@@ -257,6 +269,7 @@ impl SigningKeys {
             alg: algorithm.name().to_owned(),
             signs_at,
         };
+
         let row = Row {
             id,
             owner: self.issuer.clone(),
@@ -321,8 +334,9 @@ impl SigningKeys {
 
             let kid = &old_key.public.kid;
             let is_signer = signer.is_some_and(|key| key.public.kid == *kid);
-            let is_successor = |key: &&Key| key.is_decryptable && key.public.kid != *kid && key.public.signs_at > now;
-            let successor = live(&keys).filter(is_successor).min_by_key(|key| key.public.signs_at);
+            let successor = live(&keys)
+                .filter(|key| key.is_decryptable && key.public.kid != *kid && key.public.signs_at > now)
+                .min_by_key(|key| key.public.signs_at);
             let start_time = |created_at| match compromised {
                 Some(_) => now,
                 None => plan::earliest_start(created_at, now),

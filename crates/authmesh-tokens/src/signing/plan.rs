@@ -37,17 +37,22 @@ pub(super) fn next_step(keys: &[Key], now: Unix) -> Option<Step<'_>> {
         let signs_at = if is_in_use { earliest_start(now, now) } else { now };
         return Some(Step::Add { signs_at });
     }
-    let plausible_keys = live(keys).filter(|key| !is_future_dated(key, now));
-    let latest_start = plausible_keys.map(|key| key.public.signs_at).max();
+
+    let latest_start = live(keys)
+        .filter(|key| !is_future_dated(key, now))
+        .map(|key| key.public.signs_at)
+        .max();
     if latest_start.is_none_or(|start| now >= start.saturating_add(SIGNING_PERIOD.as_secs())) {
         return Some(Step::Add {
             signs_at: now + PUBLISH_LEAD_TIME.as_secs(),
         });
     }
+
     let signer = signer(live(keys), now)?;
     let is_retention_over = signer.public.signs_at.saturating_add(RETENTION.as_secs()) <= now;
-    let retired_key = live(keys).find(|key| is_retention_over && key.public.signs_at < signer.public.signs_at);
-    retired_key.map(Step::Remove)
+    live(keys)
+        .find(|key| is_retention_over && key.public.signs_at < signer.public.signs_at)
+        .map(Step::Remove)
 }
 
 /// Whether a key was created by a node whose clock was ahead. The key signs when its time comes, but does not delay the
@@ -71,8 +76,11 @@ pub(super) fn signer<'a>(live: impl Iterator<Item = &'a Key> + Clone, now: Unix)
 
 /// Derives the next key's ID from that of the latest key, so that racing nodes pick one ID and one insert wins.
 pub(super) fn next_id(issuer: &str, keys: &[Key], now: Unix) -> TokenId {
-    let plausible_keys = keys.iter().filter(|key| !is_future_dated(key, now));
-    let latest = plausible_keys.max_by_key(|key| (key.public.signs_at, key.row.created_at));
+    let latest = keys
+        .iter()
+        .filter(|key| !is_future_dated(key, now))
+        .max_by_key(|key| (key.public.signs_at, key.row.created_at));
+
     let derive_from = |id: &[u8]| TokenId::derived(&[b"signing key", issuer.as_bytes(), id]);
     let mut next = derive_from(latest.map_or(&[], |key| key.row.id.as_bytes()));
     // The ID may be taken if a wrong clock has changed the order of the keys.

@@ -42,8 +42,11 @@ impl Store for MemoryStore {
         limit: u32,
     ) -> BoxFuture<'a, Result<Vec<Row>, StoreError>> {
         let rows = self.0.lock();
-        let matches = |row: &&Row| row.owner == owner && kind.is_none_or(|kind| row.kind == kind);
-        let mut owner_rows: Vec<Row> = rows.values().filter(matches).cloned().collect();
+        let mut owner_rows: Vec<Row> = rows
+            .values()
+            .filter(|row| row.owner == owner && kind.is_none_or(|kind| row.kind == kind))
+            .cloned()
+            .collect();
         owner_rows.sort_by_key(|row| (std::cmp::Reverse(row.created_at), row.id));
         owner_rows.truncate(limit as usize);
         ready(owner_rows)
@@ -94,15 +97,19 @@ impl Store for MemoryStore {
         let mut rows = self.0.lock();
         // An ID starts with its row's deletion time, which `life_before` bounds. `ended_at` is when the token was
         // revoked or consumed.
-        let is_due = |row: &&Row| match filter {
-            Sweep::Old {
-                life_before,
-                ended_before,
-            } => row.id < TokenId::lower_bound(life_before) || row.ended_at.is_some_and(|at| at < ended_before),
-            Sweep::Owner(owner) => row.owner == owner,
-        };
-        let due_rows = rows.values().filter(is_due).take(limit as usize);
-        let due_ids: Vec<_> = due_rows.map(|row| row.id).collect();
+        let due_ids: Vec<_> = rows
+            .values()
+            .filter(|row| match filter {
+                Sweep::Old {
+                    life_before,
+                    ended_before,
+                } => row.id < TokenId::lower_bound(life_before) || row.ended_at.is_some_and(|at| at < ended_before),
+                Sweep::Owner(owner) => row.owner == owner,
+            })
+            .take(limit as usize)
+            .map(|row| row.id)
+            .collect();
+
         for id in &due_ids {
             rows.remove(id);
         }

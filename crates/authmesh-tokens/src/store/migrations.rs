@@ -69,6 +69,7 @@ pub(super) async fn run_on_postgres(connection: &mut PgConnection) -> Result<(),
     let mut transaction = connection.begin().await?;
     sqlx::raw_sql(LOCK_MIGRATIONS).execute(&mut *transaction).await?;
     transaction.ensure_migrations_table(MIGRATIONS_TABLE).await?;
+
     let rows = sqlx::raw_sql("SELECT version, success, checksum FROM authmesh_tokens_migrations")
         .fetch_all(&mut *transaction)
         .await?;
@@ -80,18 +81,24 @@ pub(super) async fn run_on_postgres(connection: &mut PgConnection) -> Result<(),
         }
         checksums.insert(version, row.try_get::<Vec<u8>, _>(2)?);
     }
+
     for migration in postgres_migrator().iter() {
         match checksums.get(&migration.version) {
             Some(checksum) if **checksum == *migration.checksum => {}
             Some(_) => return Err(MigrateError::VersionMismatch(migration.version)),
             None => {
                 sqlx::raw_sql(migration.sql.clone()).execute(&mut *transaction).await?;
-                let record = sqlx::query(RECORD_MIGRATION).persistent(false).bind(migration.version);
-                let record = record.bind(&*migration.description).bind(&*migration.checksum);
-                record.execute(&mut *transaction).await?;
+                sqlx::query(RECORD_MIGRATION)
+                    .persistent(false)
+                    .bind(migration.version)
+                    .bind(&*migration.description)
+                    .bind(&*migration.checksum)
+                    .execute(&mut *transaction)
+                    .await?;
             }
         }
     }
+
     // Hosted services grant new tables to the roles of their public HTTP API. Revoke that at every run, because
     // restoring a dump applies those default privileges again.
     privileges::revoke_from_api_roles(&mut transaction).await?;

@@ -204,12 +204,14 @@ impl ConnectionPool {
         let is_failing = self.0.last_error.borrow().is_some();
         loop {
             let mut state = self.state();
-            if state.connect_tasks >= state.waiters || is_failing && state.connect_tasks > 0 || state.is_closed {
+            let has_enough_tasks = state.connect_tasks >= state.waiters || (is_failing && state.connect_tasks > 0);
+            if has_enough_tasks || state.is_closed {
                 return;
             }
             let Ok(permit) = Arc::clone(&self.0.connection_permits).try_acquire_owned() else {
                 return;
             };
+
             if state.connect_tasks == 0 {
                 state.connect_start = Some(Instant::now());
             }
@@ -221,8 +223,7 @@ impl ConnectionPool {
 
     /// Connects once, for the task that detects the end of an outage.
     pub(super) async fn try_to_connect(&self) -> Result<(), StoreError> {
-        let new_connection = self.0.server.open().await;
-        let new_connection = new_connection.map_err(|error| to_store_error(&error))?;
+        let new_connection = self.0.server.open().await.map_err(|error| to_store_error(&error))?;
         self.clear_error();
         if let Ok(permit) = Arc::clone(&self.0.connection_permits).try_acquire_owned() {
             self.put(PooledConnection::new(new_connection, permit));
@@ -249,6 +250,7 @@ impl ConnectionPool {
     fn release(&self, mut entry: PooledConnection) {
         let now = Instant::now();
         entry.used_at = now;
+
         let mut state = self.state();
         let (lifetime, min_interval) = match (state.has_shortage(), state.waiters) {
             (false, _) => (MAX_LIFETIME, MIN_RECYCLE_INTERVAL),
@@ -262,9 +264,11 @@ impl ConnectionPool {
         }
         let should_close = is_due || state.is_closed;
         drop(state);
-        match should_close {
-            true => self.replace(entry),
-            false => self.put(entry),
+
+        if should_close {
+            self.replace(entry);
+        } else {
+            self.put(entry);
         }
     }
 
@@ -418,15 +422,17 @@ impl IdleReaper {
             while let Some(entry) = pool.take_oldest(is_idle_too_long) {
                 entry.close().await;
             }
+
             let mut state = pool.state();
             if state.idle.is_empty() {
                 state.has_reaper = false;
                 self.0 = None;
                 return;
             }
-            pause = match state.has_shortage() {
-                true => SHORTAGE_IDLE_TIMEOUT,
-                false => IDLE_CHECK_INTERVAL,
+            pause = if state.has_shortage() {
+                SHORTAGE_IDLE_TIMEOUT
+            } else {
+                IDLE_CHECK_INTERVAL
             };
         }
     }
@@ -470,10 +476,15 @@ impl Checkout {
     /// Closes a connection that has rejected a write as read-only, unless it is new. Returns whether it was closed. A
     /// connection keeps the `default_transaction_read_only` with which it began, so a new one may accept the write.
     pub(super) fn close_read_only(&mut self) -> bool {
-        let entry = self
+        let Some(entry) = self
             .entry
-            .take_if(|entry| entry.opened_at.elapsed() > READ_ONLY_LIFETIME);
-        entry.map(|entry| self.pool.replace(entry)).is_some()
+            .take_if(|entry| entry.opened_at.elapsed() > READ_ONLY_LIFETIME)
+        else {
+            return false;
+        };
+
+        self.pool.replace(entry);
+        true
     }
 
     /// Records the result of a statement, and discards the connection if it broke or timed out.

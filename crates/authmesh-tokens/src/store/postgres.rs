@@ -54,8 +54,10 @@ pub(super) fn is_from_standby(error: &sqlx::Error) -> bool {
 
 /// Whether the server is a standby. The query is a single message, so it works through any pooler.
 pub(super) async fn is_standby(connection: &mut PgConnection) -> Result<bool, sqlx::Error> {
-    let result = sqlx::raw_sql("SELECT pg_is_in_recovery()").fetch_one(connection);
-    result.await?.try_get(0)
+    sqlx::raw_sql("SELECT pg_is_in_recovery()")
+        .fetch_one(connection)
+        .await?
+        .try_get(0)
 }
 
 /// Converts a read-only error to the standby error if the server has become a standby.
@@ -78,9 +80,10 @@ fn has_code(error: &sqlx::Error, code: &str) -> bool {
 /// Checks that a new connection reaches a primary.
 pub(super) async fn try_to_connect(pool: &PgPool) -> Result<(), sqlx::Error> {
     let mut connection = pool.connect_options().connect().await?;
-    match is_standby(&mut connection).await? {
-        true => Err(standby_error()),
-        false => Ok(()),
+    if is_standby(&mut connection).await? {
+        Err(standby_error())
+    } else {
+        Ok(())
     }
 }
 
@@ -102,11 +105,17 @@ pub(super) async fn begin(
     if let Some(caller_timeout) = caller_timeout {
         begin = format!("{begin}; SET LOCAL {}", statement_timeout(caller_timeout));
     }
-    let result = connection.begin_with(sqlx::AssertSqlSafe(begin)).await;
-    result.map_err(|error| match has_code(&error, FEATURE_NOT_SUPPORTED) {
-        true => standby_error(),
-        false => error,
-    })
+
+    connection
+        .begin_with(sqlx::AssertSqlSafe(begin))
+        .await
+        .map_err(|error| {
+            if has_code(&error, FEATURE_NOT_SUPPORTED) {
+                standby_error()
+            } else {
+                error
+            }
+        })
 }
 
 /// Runs one method of `Statements` in a new transaction, and commits it.

@@ -81,15 +81,18 @@ async fn run_statements(session: &mut (dyn Statements + Send), row: &Row) -> Pro
     // `end` always takes two kinds, and skips expired rows.
     let kinds = [row.kind.as_str(); 2];
     let before_expiry = row.expires_at - 1;
+
     let has_effect = session.insert(row).await?
         && session.get(row.id).await?.as_ref() == Some(row)
         && !session.list(&row.owner, Some(&row.kind), 1).await?.is_empty()
         && session.swap(&changed_row).await?
         && session.end(&row.owner, kinds, before_expiry).await? == [row.id];
+
     let message = "it ignores writes or hides rows: check the row-level security policies and the triggers of the \
         table authmesh_tokens";
-    Ok(match has_effect {
-        true => Ok(()),
-        false => Err(StoreError::Refused(message.into())),
+    Ok(if has_effect {
+        Ok(())
+    } else {
+        Err(StoreError::Refused(message.into()))
     })
 }

@@ -105,13 +105,15 @@ impl Server {
         let mut read_only_fallback = None;
         let mut last_error = None;
         let mut should_hedge = false;
+
         loop {
-            if attempt_count < host_count || should_hedge && attempt_count < MAX_ATTEMPTS {
+            if attempt_count < host_count || (should_hedge && attempt_count < MAX_ATTEMPTS) {
                 let server = Arc::clone(self);
                 let host = (preferred_host + attempt_count) % host_count;
                 attempts.spawn(async move { (host, timeout(CONNECT_TIMEOUT, server.connect(host)).await) });
                 attempt_count += 1;
             }
+
             let result = timeout(HEDGE_DELAY, attempts.join_next()).await;
             should_hedge = result.is_err();
             // From the outside in: `HEDGE_DELAY`, whether a task ran, its panic, `CONNECT_TIMEOUT`, and its result.
@@ -128,18 +130,23 @@ impl Server {
                 Ok(_) => {}
                 Err(_) => continue,
             }
+
             if attempt_count >= host_count && attempts.is_empty() {
-                let timeout_error = || io::Error::new(io::ErrorKind::TimedOut, "the server does not respond").into();
-                return read_only_fallback.ok_or_else(|| last_error.unwrap_or_else(timeout_error));
+                return read_only_fallback.ok_or_else(|| {
+                    last_error.unwrap_or_else(|| {
+                        io::Error::new(io::ErrorKind::TimedOut, "the server does not respond").into()
+                    })
+                });
             }
         }
     }
 
     async fn connect(&self, host: usize) -> Result<NewConnection, sqlx::Error> {
         let options = self.options(host)?;
-        let result = match self.rejects_marker.load(Ordering::Relaxed) {
-            true => options.clone().extra_float_digits(None).connect().await,
-            false => options.clone().extra_float_digits(MARKER_VALUE).connect().await,
+        let result = if self.rejects_marker.load(Ordering::Relaxed) {
+            options.clone().extra_float_digits(None).connect().await
+        } else {
+            options.clone().extra_float_digits(MARKER_VALUE).connect().await
         };
         let mut connection = match result {
             Err(error) if is_marker_rejection(&error) => {
@@ -148,17 +155,20 @@ impl Server {
             }
             result => result?,
         };
+
         let description = sqlx::raw_sql(DESCRIBE_SERVER).fetch_one(&mut connection).await?;
         let is_standby: bool = description.try_get(0)?;
         if is_standby {
             return Err(standby_error());
         }
+
         let is_direct: bool = description.try_get(1)?;
         if !is_direct && !self.has_seen_pooler.swap(true, Ordering::Relaxed) {
             let message =
                 "the token records database is behind a connection pooler: each statement runs in its own transaction";
             tracing::info!(target: "authmesh::tokens", "{message}");
         }
+
         Ok(NewConnection {
             connection,
             is_direct,
@@ -196,11 +206,14 @@ impl Server {
 /// Parses the file in the same way as authmesh's other secret files.
 fn read_password(path: &Path) -> Result<Zeroizing<String>, String> {
     let mut bytes = Zeroizing::new(Vec::new());
-    let result = File::open(path).and_then(|file| file.take(MAX_PASSWORD_BYTES).read_to_end(&mut bytes));
-    result.map_err(|error| error.to_string())?;
+    File::open(path)
+        .and_then(|file| file.take(MAX_PASSWORD_BYTES).read_to_end(&mut bytes))
+        .map_err(|error| error.to_string())?;
+
     let text = text::decode(&bytes).map_err(|error| error.to_string())?;
-    let line = text::line(&text).map(|line| Zeroizing::new(line.to_owned()));
-    line.ok_or_else(|| "it must contain one line, the password".to_owned())
+    text::line(&text)
+        .map(|line| Zeroizing::new(line.to_owned()))
+        .ok_or_else(|| "it must contain one line, the password".to_owned())
 }
 
 fn configuration_error(problem: String) -> sqlx::Error {

@@ -116,13 +116,12 @@ macro_rules! run_statement {
                         let query = async {
                             let bypasses_pooler = checkout.is_direct();
                             let connection = checkout.connection_with_timeout($store.timeout).await?;
-                            let result = match bypasses_pooler {
+                            let result = if bypasses_pooler {
                                 // Named prepared statements work only without a pooler.
-                                true => PgSession::named(connection).$statement($($argument),*).await,
-                                false => {
-                                    let timeout = Some($store.timeout);
-                                    in_own_transaction!(connection, $begin, timeout, $statement($($argument),*)).await
-                                }
+                                PgSession::named(connection).$statement($($argument),*).await
+                            } else {
+                                let timeout = Some($store.timeout);
+                                in_own_transaction!(connection, $begin, timeout, $statement($($argument),*)).await
                             };
                             detect_standby(connection, result).await
                         };
@@ -246,6 +245,7 @@ impl SqlStore {
     pub fn with_password(url: &str, password: Option<&str>) -> Result<Self, StoreError> {
         let invalid = |message: String| StoreError::Refused(format!("the URL of the database is invalid: {message}"));
         let certificate = ClientCertificate::for_database(url);
+
         if let Some(url) = PostgresUrl::parse(url) {
             let password = match password {
                 Some(password) => Password::Text(Zeroizing::new(password.to_owned())),
@@ -259,6 +259,7 @@ impl SqlStore {
                 ..Self::from_pool(Pool::Postgres(pool))
             });
         }
+
         if !url.starts_with("sqlite:") {
             return Err(invalid("it must begin with postgres:// or sqlite://".into()));
         }
@@ -267,6 +268,7 @@ impl SqlStore {
         if let Some(folder) = folder.filter(|folder| !folder.as_os_str().is_empty() && !Path::is_dir(folder)) {
             return Err(invalid(format!("there is no directory {}", folder.display())));
         }
+
         let options = options
             .create_if_missing(true)
             .journal_mode(SqliteJournalMode::Wal)
@@ -274,8 +276,12 @@ impl SqlStore {
             .synchronous(SqliteSynchronous::Full)
             .busy_timeout(DEFAULT_TIMEOUT);
         // SQLite allows one writer at a time, so callers queue for one connection instead of competing for the lock.
-        let pool = SqlitePoolOptions::new().max_connections(1).acquire_timeout(MAX_TIMEOUT);
-        let pool = pool.idle_timeout(None).max_lifetime(None).connect_lazy_with(options);
+        let pool = SqlitePoolOptions::new()
+            .max_connections(1)
+            .acquire_timeout(MAX_TIMEOUT)
+            .idle_timeout(None)
+            .max_lifetime(None)
+            .connect_lazy_with(options);
         Ok(Self {
             may_reopen: true,
             ..pool.into()
@@ -497,8 +503,10 @@ pub(super) fn is_broken(error: &sqlx::Error) -> bool {
 
 /// Whether a write was rejected with PostgreSQL's read_only_sql_transaction, or with SQLITE_READONLY.
 fn is_read_only(error: &sqlx::Error) -> bool {
-    let code = error.as_database_error().and_then(DatabaseError::code);
-    code.is_some_and(|code| ["25006", "8"].contains(&&*code))
+    error
+        .as_database_error()
+        .and_then(DatabaseError::code)
+        .is_some_and(|code| ["25006", "8"].contains(&&*code))
 }
 
 /// Whether PgBouncer is in statement mode. It sends the code of a broken connection, so only the message shows this.

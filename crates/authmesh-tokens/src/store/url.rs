@@ -143,19 +143,15 @@ impl PostgresUrl {
     pub(crate) fn host_url(&self, index: usize) -> String {
         let Host { name, port, address } = self.hosts.get(index).cloned().unwrap_or_default();
         let mut parameters = self.parameters.clone();
-        let mut add = |key: &str, value: &str| {
-            if !value.is_empty() {
-                parameters.insert(0, format!("{key}={}", value.replace('+', "%2B")));
-            }
-        };
-        add("hostaddr", &address);
+        prepend_parameter(&mut parameters, "hostaddr", &address);
+
         let mut authority = String::new();
         if name.is_empty() {
             // The driver rejects a user or a port before the path if there is no host, so pass them as parameters.
             let (user, password) = self.user_info.split_once(':').unwrap_or((&self.user_info, ""));
-            add("port", &port);
-            add("password", password);
-            add("user", user);
+            prepend_parameter(&mut parameters, "port", &port);
+            prepend_parameter(&mut parameters, "password", password);
+            prepend_parameter(&mut parameters, "user", user);
         } else {
             if !self.user_info.is_empty() {
                 authority = format!("{}@", self.user_info);
@@ -165,6 +161,7 @@ impl PostgresUrl {
                 authority = format!("{authority}:{port}");
             }
         }
+
         format!("postgres://{authority}{}?{}", self.database, parameters.join("&"))
     }
 }
@@ -185,9 +182,10 @@ impl Host {
     }
 
     fn is_local(&self) -> bool {
-        let host = match self.address.is_empty() {
-            true => &self.name,
-            false => &self.address,
+        let host = if self.address.is_empty() {
+            &self.name
+        } else {
+            &self.address
         };
         let host = host.trim_start_matches('[').trim_end_matches(']');
         let is_socket = host.is_empty() || host.starts_with("%2F") || host.starts_with("%2f");
@@ -197,9 +195,18 @@ impl Host {
 
 #[cfg(feature = "sql")]
 fn bracket_ipv6(name: &str) -> String {
-    match name.contains(':') && !name.starts_with('[') {
-        true => format!("[{name}]"),
-        false => name.to_owned(),
+    if name.contains(':') && !name.starts_with('[') {
+        format!("[{name}]")
+    } else {
+        name.to_owned()
+    }
+}
+
+/// Skips an empty value.
+#[cfg(feature = "sql")]
+fn prepend_parameter(parameters: &mut Vec<String>, key: &str, value: &str) {
+    if !value.is_empty() {
+        parameters.insert(0, format!("{key}={}", value.replace('+', "%2B")));
     }
 }
 

@@ -107,16 +107,22 @@ impl Tokens {
             let is_expired = !row.is_live(now);
             return Ok(ImportOutcome::New { is_expired });
         }
-        let old_row = self.store().get(row.id).await?;
-        let old_row = old_row.ok_or_else(|| Error::unavailable("the key's record was just deleted; try again"))?;
+
+        let old_row = self
+            .store()
+            .get(row.id)
+            .await?
+            .ok_or_else(|| Error::unavailable("the key's record was just deleted; try again"))?;
         let new = Record::from(row);
         let old = Record::from(old_row);
+
         // The tombstone of a deleted user's key has no owner.
         let is_revoked = old.ended_at.is_some() || old.owner.is_empty();
         let fields = differing_fields(&new, &old);
-        Ok(match is_revoked || fields.is_empty() {
-            true => ImportOutcome::Present,
-            false => ImportOutcome::Conflict { id: old.id, fields },
+        Ok(if is_revoked || fields.is_empty() {
+            ImportOutcome::Present
+        } else {
+            ImportOutcome::Conflict { id: old.id, fields }
         })
     }
 
@@ -152,13 +158,16 @@ impl Tokens {
     pub(super) async fn import_tombstones(&self, owner: &str) -> Result<Vec<Row>, Error> {
         let now = self.now();
         let rows = self.list_all(owner, Some(API_KEY)).await?;
-        let anonymize = |row| Row {
-            owner: String::new(),
-            version: 1,
-            data: "{}".into(),
-            ..tombstone(row, now)
-        };
-        Ok(rows.into_iter().filter(is_imported).map(anonymize).collect())
+        Ok(rows
+            .into_iter()
+            .filter(is_imported)
+            .map(|row| Row {
+                owner: String::new(),
+                version: 1,
+                data: "{}".into(),
+                ..tombstone(row, now)
+            })
+            .collect())
     }
 }
 
@@ -172,8 +181,11 @@ fn differing_fields(new: &Record, old: &Record) -> Vec<&'static str> {
         ("expires_at", new.expires_at != old.expires_at),
         ("data", new.data != old.data),
     ];
-    let differing = fields.into_iter().filter(|(_, differs)| *differs);
-    differing.map(|(name, _)| name).collect()
+    fields
+        .into_iter()
+        .filter(|(_, differs)| *differs)
+        .map(|(name, _)| name)
+        .collect()
 }
 
 fn is_imported(row: &Row) -> bool {

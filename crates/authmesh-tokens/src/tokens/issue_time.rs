@@ -61,10 +61,10 @@ impl Tokens {
                 self.issue_time(&claims, MAX_LEAD_SECS)
             }
             // A key cannot be dated ahead, because its `iat` is the time of each lookup.
-            API_KEY => {
-                let is_revoked = |at| self.key_revocation(row, at).is_some();
-                self.wait_while(deadline, is_revoked).await.ok_or_else(still_revoked)
-            }
+            API_KEY => self
+                .wait_while(deadline, |at| self.key_revocation(row, at).is_some())
+                .await
+                .ok_or_else(still_revoked),
             _ => Ok(now),
         }
     }
@@ -72,8 +72,8 @@ impl Tokens {
     /// Waits on behalf of [`Tokens::sign`], which cannot.
     pub(super) async fn wait_for_sign(&self, owner: &str) {
         let claims = Claims::new(owner, "");
-        let is_revoked = |at| self.is_revoked_at(&claims, at);
-        self.wait_while(Instant::now() + MAX_WAIT_FOR_SIGN, is_revoked).await;
+        self.wait_while(Instant::now() + MAX_WAIT_FOR_SIGN, |at| self.is_revoked_at(&claims, at))
+            .await;
     }
 
     /// Returns the time once no revocation covers it, or `None` at the deadline.
@@ -100,7 +100,9 @@ impl Tokens {
         .into_iter()
         .filter_map(|(kind, name)| Some((kind, claims[name].as_str()?.as_bytes())))
         .collect();
-        let to_bytes = || claims.to_string().into_bytes();
-        self.0.mesh.covers_token(self.issuer(), issued_at, &ids, &to_bytes)
+
+        self.0
+            .mesh
+            .covers_token(self.issuer(), issued_at, &ids, &|| claims.to_string().into_bytes())
     }
 }

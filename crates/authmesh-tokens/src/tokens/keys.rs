@@ -56,8 +56,8 @@ impl Tokens {
     /// As [`Tokens::sign`].
     pub async fn wait_and_sign(&self, claims: Claims) -> Result<String, Error> {
         if claims.issued_at().is_none() {
-            let is_revoked = |at| self.is_revoked_at(&claims, at);
-            self.wait_while(Instant::now() + MAX_CUTOFF_WAIT, is_revoked).await;
+            self.wait_while(Instant::now() + MAX_CUTOFF_WAIT, |at| self.is_revoked_at(&claims, at))
+                .await;
         }
         self.count_call("sign", "access-token", self.sign_inner(claims, MAX_LEAD_SECS))
     }
@@ -104,9 +104,10 @@ impl Tokens {
     pub fn set_key_ring(&self, ring: &KeyRing) -> Result<(), Error> {
         let problem =
             "has a different naming key than the current key ring, so it is not a newer version of that key ring";
-        match self.ring()?.update(ring) {
-            true => Ok(()),
-            false => Err(Error::Invalid(problem.into())),
+        if self.ring()?.update(ring) {
+            Ok(())
+        } else {
+            Err(Error::Invalid(problem.into()))
         }
     }
 
@@ -167,9 +168,14 @@ impl Tokens {
     /// Makes every node reject the key's tokens and stop signing with it. Returns the nodes that have not confirmed.
     async fn withdraw(&self, kid: &str) -> Result<Vec<String>, Error> {
         let key = SigningKey::thumbprint(self.0.signing.issuer(), kid);
-        let revocation = self.0.mesh.revoke(key).not_before(self.revocation_cutoff());
-        let receipt = revocation.why("the signing key was compromised").await;
-        let receipt = receipt.map_err(|error| Error::from(error).with_revocation_in_effect())?;
+        let receipt = self
+            .0
+            .mesh
+            .revoke(key)
+            .not_before(self.revocation_cutoff())
+            .why("the signing key was compromised")
+            .await
+            .map_err(|error| Error::from(error).with_revocation_in_effect())?;
         Ok(receipt.missing.into_iter().map(|member| member.node).collect())
     }
 }

@@ -63,8 +63,11 @@ impl Tokens {
 
     pub(super) fn ring(&self) -> Result<&Ring, Error> {
         let problem = "this process cannot create or verify codes and refresh tokens: open the table with its key ring";
-        let ring = self.0.table.ring.as_deref();
-        ring.ok_or_else(|| Error::Invalid(problem.into()))
+        self.0
+            .table
+            .ring
+            .as_deref()
+            .ok_or_else(|| Error::Invalid(problem.into()))
     }
 
     /// Returns the ID in a link's value, and the value's digest.
@@ -81,13 +84,21 @@ impl Tokens {
     /// [`Error::Refused`] gives the reason.
     pub async fn peek(&self, purpose: &str, value: &str) -> Result<Record, Error> {
         let (id, digest) = self.parse_link(value)?;
-        let cached = self.0.cache.by_id(id).await?;
-        let cached = cached.filter(|cached| cached.has_digest(&digest) && cached.record.kind == purpose);
-        let record = cached.ok_or(Error::Refused(Refusal::Unknown))?.record;
-        match record.is_live(self.now()) {
-            true => Ok(record),
-            false if record.ended_at.is_some() => Err(Error::Refused(Refusal::Ended)),
-            false => Err(Error::Refused(Refusal::Expired)),
+        let record = self
+            .0
+            .cache
+            .by_id(id)
+            .await?
+            .filter(|cached| cached.has_digest(&digest) && cached.record.kind == purpose)
+            .ok_or(Error::Refused(Refusal::Unknown))?
+            .record;
+
+        if record.is_live(self.now()) {
+            Ok(record)
+        } else if record.ended_at.is_some() {
+            Err(Error::Refused(Refusal::Ended))
+        } else {
+            Err(Error::Refused(Refusal::Expired))
         }
     }
 
@@ -139,10 +150,13 @@ impl Tokens {
         let now = self.now();
         let row = connection.row(id).await.map_err(|error| to_store_error(&error))?;
         let row = validate_link(row, purpose, &digest, now)?;
+
         self.0.cache.suspend_caching(&row.owner).await?;
         let kinds = kinds_to_revoke(&row);
-        let ended_ids = connection.end_rows(&row.owner, [&kinds[0], &kinds[1]], now).await;
-        let ended_ids = ended_ids.map_err(|error| to_store_error(&error))?;
+        let ended_ids = connection
+            .end_rows(&row.owner, [&kinds[0], &kinds[1]], now)
+            .await
+            .map_err(|error| to_store_error(&error))?;
         confirm_consumed(row, &ended_ids, now)
     }
 
@@ -171,18 +185,22 @@ impl Tokens {
         let ring = self.ring()?;
         let store = self.store();
         let code = normalize_code(code);
+
         for _ in 0..MAX_SWAP_ATTEMPTS {
             let now = self.now();
             let rows = store.list(owner, Some(purpose), 16).await?;
-            let mut live_rows = rows.into_iter().filter(|row| row.is_live(now));
-            let latest_code = live_rows.find_map(|row| match Secret::from_row(&row) {
-                Some(Secret::Code { guesses, mac }) => Some((row, guesses, mac)),
-                _ => None,
-            });
-            let (row, guesses, mac) = latest_code.ok_or(Error::Refused(Refusal::Unknown))?;
+            let (row, guesses, mac) = rows
+                .into_iter()
+                .filter(|row| row.is_live(now))
+                .find_map(|row| match Secret::from_row(&row) {
+                    Some(Secret::Code { guesses, mac }) => Some((row, guesses, mac)),
+                    _ => None,
+                })
+                .ok_or(Error::Refused(Refusal::Unknown))?;
             if guesses >= MAX_GUESSES {
                 return Err(Error::Refused(Refusal::Unknown));
             }
+
             // Count the guess before comparing, so that neither a crash nor a race grants an extra guess.
             let guesses = guesses + 1;
             let updated_row = Row {
@@ -194,10 +212,12 @@ impl Tokens {
             if !store.swap(&updated_row).await? {
                 continue;
             }
-            let matching_key = ring.verify_mac(MAC_DOMAIN, &[updated_row.id.as_bytes(), code.as_bytes()], &mac);
-            matching_key.ok_or(Error::Refused(Refusal::Unknown))?;
+
+            ring.verify_mac(MAC_DOMAIN, &[updated_row.id.as_bytes(), code.as_bytes()], &mac)
+                .ok_or(Error::Refused(Refusal::Unknown))?;
             return self.consume_row(updated_row, now).await;
         }
+
         // A real user does not make this many concurrent guesses.
         Err(Error::Refused(Refusal::Unknown))
     }
@@ -221,18 +241,24 @@ impl Tokens {
         };
         let row_by_row_kind = goes_row_by_row.then(|| std::mem::replace(&mut kinds[1], row.kind.clone()));
         let revoked_kind = kinds[1].clone();
+
         // `store.end` returns the IDs of links and API keys together. List the links, to audit only the API keys.
-        let links = match revoked_kind == API_KEY {
-            true => store.list(&owner, Some(&row.kind), MAX_ROWS as u32).await?,
-            false => Vec::new(),
+        let links = if revoked_kind == API_KEY {
+            store.list(&owner, Some(&row.kind), MAX_ROWS as u32).await?
+        } else {
+            Vec::new()
         };
         let end = async move { store.end(&owner, [&kinds[0], &kinds[1]], now).await };
         let ended_ids: Vec<TokenId> = self.0.cache.write_and_invalidate(&row.owner, end).await?;
-        let is_api_key = |id: &&TokenId| revoked_kind == API_KEY && links.iter().all(|link| link.id != **id);
-        for id in ended_ids.iter().filter(is_api_key) {
-            audit_key_revocation(*id, "its owner used a link or code");
+        if revoked_kind == API_KEY {
+            for id in &ended_ids {
+                if links.iter().all(|link| link.id != *id) {
+                    audit_key_revocation(*id, "its owner used a link or code");
+                }
+            }
         }
         let record = confirm_consumed(row, &ended_ids, now)?;
+
         let mut confirmed = true;
         if [API_KEY, SESSION].contains(&&*revoked_kind) {
             // Nodes may have cached verdicts for these tokens, so the cluster needs revocations too.
@@ -253,16 +279,21 @@ impl Tokens {
 /// Normalizes a typed or pasted code. Removes spaces, dashes and invisible characters, and converts the digits of other
 /// scripts to ASCII.
 fn normalize_code(code: &str) -> String {
-    let digit = |c: char| {
-        let zero = ZERO_DIGITS
-            .iter()
-            .find(|zero| (**zero..**zero + 10).contains(&u32::from(c)));
-        let value = zero.and_then(|zero| char::from_digit(u32::from(c) - zero, 10));
-        value.unwrap_or(c)
-    };
-    let characters = code.chars().filter(|c| c.is_alphanumeric());
     // A seventh character is enough to make the code wrong.
-    characters.map(digit).take(7).collect()
+    code.chars()
+        .filter(|c| c.is_alphanumeric())
+        .map(to_ascii_digit)
+        .take(7)
+        .collect()
+}
+
+/// Converts a digit of one of the scripts in [`ZERO_DIGITS`]. Other characters stay as they are.
+fn to_ascii_digit(c: char) -> char {
+    ZERO_DIGITS
+        .iter()
+        .find(|zero| (**zero..**zero + 10).contains(&u32::from(c)))
+        .and_then(|zero| char::from_digit(u32::from(c) - zero, 10))
+        .unwrap_or(c)
 }
 
 /// The link's own purpose, and the kind of tokens that it revokes. Without such a kind, the purpose is repeated.

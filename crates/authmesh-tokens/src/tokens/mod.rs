@@ -207,13 +207,13 @@ impl Tokens {
     /// Fails if this node's clock is so far behind that a revocation could not cover all tokens issued so far.
     fn check_clock(&self) -> Result<(), Error> {
         let lag_secs = self.now().saturating_sub(self.0.table.clock.node_time().wall);
-        match lag_secs + REVOCATION_LEAD_SECS > MAX_REVOCATION_LEAD_SECS {
-            true => Err(Error::unavailable(format!(
+        if lag_secs + REVOCATION_LEAD_SECS > MAX_REVOCATION_LEAD_SECS {
+            return Err(Error::unavailable(format!(
                 "the clock of this node is {lag_secs} s behind, so newer tokens would stay valid: correct the clock, or \
                  use another node"
-            ))),
-            false => Ok(()),
+            )));
         }
+        Ok(())
     }
 
     /// Creates a token. Its value is returned only once.
@@ -353,6 +353,7 @@ impl Tokens {
             let digest = digest(&value);
             Ok((value, Secret::Digest(digest), None))
         };
+
         match new.token_type {
             TokenType::ApiKey => with_digest(ValueKind::Key),
             TokenType::Link => with_digest(ValueKind::Link),
@@ -368,8 +369,9 @@ impl Tokens {
                     own: random()?,
                 };
                 // `retry_for` limits how long a refresh can be retried. It is stored as 0 for no limit.
-                let to_seconds = |time: Duration| u32::try_from(time.as_secs()).unwrap_or(u32::MAX).max(1);
-                let retry_for = new.retry_for.map_or(0, to_seconds);
+                let retry_for = new
+                    .retry_for
+                    .map_or(0, |time| u32::try_from(time.as_secs()).unwrap_or(u32::MAX).max(1));
                 let (value, key_id) = self.build_refresh_token(id, tags)?;
                 let chain = Chain::new(tags.own, retry_for);
                 Ok((value, Secret::Session(chain), Some(key_id)))

@@ -75,16 +75,19 @@ impl Tokens {
         self.check_clock()?;
         let issuer = self.0.signing.issuer();
         let old_kids = self.0.signing.replace_all().await?;
+
         // The `kid` of each signing key is its thumbprint.
         let keys = old_kids.iter().map(|kid| {
-            let key = RevocationRequest::new(SigningKey::thumbprint(issuer, kid));
-            key.not_before(self.revocation_cutoff())
+            RevocationRequest::new(SigningKey::thumbprint(issuer, kid)).not_before(self.revocation_cutoff())
         });
         // Revoking the whole issuer makes nodes reject the sessions at once, while updating all rows takes a while.
         let whole_issuer = RevocationRequest::new(WholeIssuer::new(issuer)).not_before(self.now() + 1);
         let revocation = self.0.mesh.revoke_all(keys.chain([whole_issuer]));
-        let revocation = revocation.why("the table was restored from a backup").await;
-        revocation.map_err(|error| Error::unavailable(error.to_string()).with_revocation_in_effect())?;
+        revocation
+            .why("the table was restored from a backup")
+            .await
+            .map_err(|error| Error::unavailable(error.to_string()).with_revocation_in_effect())?;
+
         self.announce_key_change().await;
         Ok(())
     }

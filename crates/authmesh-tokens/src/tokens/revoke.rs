@@ -68,13 +68,19 @@ impl Tokens {
         let kind = self.0.cache.cached_by_id(id).map(|cached| cached.record.kind);
         let started_at = self.now();
         let unrevoked_kinds = self.kinds_unrevoked_in_mesh(id, started_at);
+
         // Revoke in the mesh first, so that a stolen token is rejected even while the database is down.
         let confirmed = self.revoke_in_mesh([(id, kind.as_deref())]).await?;
-        let row = self.store().get(id).await;
-        let row = row.map_err(|error| Error::from(error).with_revocation_in_effect())?;
+
         // The table also stores the keys that sign access tokens. Only `rotate` may revoke those.
-        let row = row.filter(|row| row.kind != SIGNING_KEY);
-        let row = row.ok_or(Error::Refused(Refusal::Unknown))?;
+        let row = self
+            .store()
+            .get(id)
+            .await
+            .map_err(|error| Error::from(error).with_revocation_in_effect())?
+            .filter(|row| row.kind != SIGNING_KEY)
+            .ok_or(Error::Refused(Refusal::Unknown))?;
+
         // A node that sees a revocation in the mesh can end the row too. If one has done so since `started_at`, the
         // token still counts as revoked by this call.
         let is_new_revocation = unrevoked_kinds.contains(&&*row.kind);
@@ -82,6 +88,7 @@ impl Tokens {
         if row.kind == API_KEY && (row.ended_at.is_none() || is_ended_by_this_call) {
             audit_key_revocation(id, "its ID was revoked");
         }
+
         let has_changed = self.set_ended_at(row).await.map_err(Error::with_revocation_in_effect)?;
         Ok(RevokeOutcome {
             rows: (has_changed || is_ended_by_this_call).into(),
@@ -99,11 +106,14 @@ impl Tokens {
             (API_KEY, &*inner.api_key_issuer, ScopeKind::JwtId),
             (SESSION, inner.signing.issuer(), ScopeKind::Session),
         ];
-        let unless_revoked = |(kind, issuer, scope)| {
-            let revocation = inner.mesh.revoked_by(issuer, now, &[(scope, id.as_bytes())]);
-            revocation.is_none().then_some(kind)
-        };
-        kinds.into_iter().filter_map(unless_revoked).collect()
+
+        kinds
+            .into_iter()
+            .filter_map(|(kind, issuer, scope)| {
+                let revocation = inner.mesh.revoked_by(issuer, now, &[(scope, id.as_bytes())]);
+                revocation.is_none().then_some(kind)
+            })
+            .collect()
     }
 
     /// Sets `ended_at` in the table. Returns `false` if the row had already ended, or is gone.
@@ -142,22 +152,25 @@ impl Tokens {
     ) -> Result<bool, Error> {
         let inner = &self.0;
         let cutoff = self.revocation_cutoff();
-        let revocations = tokens.into_iter().flat_map(|(id, kind)| {
-            let may_be = |candidate| kind.is_none_or(|kind| kind == candidate);
-            let key =
-                may_be(API_KEY).then(|| RevocationRequest::new(JwtId::new(&inner.api_key_issuer, id.to_string())));
-            let session = may_be(SESSION).then(|| {
+        let mut revocations = Vec::new();
+        for (id, kind) in tokens {
+            if kind.is_none_or(|kind| kind == API_KEY) {
+                let key = JwtId::new(&inner.api_key_issuer, id.to_string());
+                revocations.push(RevocationRequest::new(key));
+            }
+            if kind.is_none_or(|kind| kind == SESSION) {
                 let session = Session::new(inner.signing.issuer(), id.to_string());
-                RevocationRequest::new(session).not_before(cutoff)
-            });
-            key.into_iter().chain(session)
-        });
-        let revocations: Vec<_> = revocations.collect();
+                revocations.push(RevocationRequest::new(session).not_before(cutoff));
+            }
+        }
+
         let mut confirmed = true;
         for batch in revocations.chunks(MAX_ROWS) {
             let batch = inner.mesh.revoke_all(batch.iter().cloned()).why("the token was ended");
-            let receipts = batch.deadline(CONFIRM_TIMEOUT).await;
-            let receipts = receipts.map_err(|error| Error::unavailable(error.to_string()))?;
+            let receipts = batch
+                .deadline(CONFIRM_TIMEOUT)
+                .await
+                .map_err(|error| Error::unavailable(error.to_string()))?;
             confirmed &= receipts.iter().all(|receipt| receipt.state == CommitState::Committed);
         }
         Ok(confirmed)

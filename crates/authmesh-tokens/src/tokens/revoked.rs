@@ -152,6 +152,7 @@ impl Tokens {
         let Some(Secret::Digest(digest)) = Secret::from_row(row) else {
             return None;
         };
+
         let inner = &self.0;
         let id = row.id.to_string();
         let values = [
@@ -159,10 +160,13 @@ impl Tokens {
             (ScopeKind::JwtId, id.as_bytes()),
             (ScopeKind::Subject, row.owner.as_bytes()),
         ];
+
         let audiences = inner.table.audiences.get().map_or(&[][..], Vec::as_slice);
-        let claims = || Vec::from(key_claims(row, &RowData::from_row(row), audiences).to_string());
-        let issuer = &inner.api_key_issuer;
-        inner.mesh.revoked_by_claims(issuer, created_at, &values, &claims)
+        inner
+            .mesh
+            .revoked_by_claims(&inner.api_key_issuer, created_at, &values, &|| {
+                Vec::from(key_claims(row, &RowData::from_row(row), audiences).to_string())
+            })
     }
 
     /// If a revocation covers the session, returns its kind. The test uses the claims of an imaginary access token,
@@ -177,9 +181,10 @@ impl Tokens {
         ];
         let client = access.and(claims["client_id"].as_str());
         values.extend(client.map(|client| (ScopeKind::Client, client.as_bytes())));
-        let to_bytes = || claims.to_string().into_bytes();
-        let mesh = &self.0.mesh;
-        mesh.revoked_by_claims(issuer, row.created_at, &values, &to_bytes)
+
+        self.0
+            .mesh
+            .revoked_by_claims(issuer, row.created_at, &values, &|| claims.to_string().into_bytes())
     }
 
     /// Ends those of `rows` that an active revocation covers.

@@ -33,17 +33,20 @@ impl Tokens {
         let ring = self.ring()?;
         let refused = || Error::Refused(Refusal::Unknown);
         let value = value.trim();
-        let bytes =
-            Brand::from_value(value).and_then(|brand| brand.decode::<REFRESH_TOKEN_BYTES>(ValueKind::Refresh, value));
-        let bytes = bytes.ok_or_else(refused)?;
+        let bytes = Brand::from_value(value)
+            .and_then(|brand| brand.decode::<REFRESH_TOKEN_BYTES>(ValueKind::Refresh, value))
+            .ok_or_else(refused)?;
+
         let mut id = [0; 16];
         let mut parent = [0; 8];
         let mut own = [0; 8];
         id.copy_from_slice(&bytes[..16]);
         parent.copy_from_slice(&bytes[16..24]);
         own.copy_from_slice(&bytes[24..32]);
-        let key_id = ring.verify_mac(MAC_PURPOSE, &[&id, &parent, &own], &bytes[32..]);
-        let key_id = key_id.ok_or_else(refused)?;
+
+        let key_id = ring
+            .verify_mac(MAC_PURPOSE, &[&id, &parent, &own], &bytes[32..])
+            .ok_or_else(refused)?;
         Ok((TokenId::from_bytes(id), Tags { parent, own }, key_id))
     }
 
@@ -83,14 +86,19 @@ impl Tokens {
     }
 
     async fn read_live_session(&self, id: TokenId, now: Unix) -> Result<Row, Error> {
-        let row = self.store().get(id).await?.filter(|row| row.kind == SESSION);
-        let row = row.ok_or(Error::Refused(Refusal::Unknown))?;
+        let row = self
+            .store()
+            .get(id)
+            .await?
+            .filter(|row| row.kind == SESSION)
+            .ok_or(Error::Refused(Refusal::Unknown))?;
         if row.ended_at.is_some() {
             return Err(Error::Refused(Refusal::Ended));
         }
         if now >= row.expires_at {
             return Err(Error::Refused(Refusal::Expired));
         }
+
         self.end_if_revoked(&row, RowData::from_row(&row).access.as_ref())
             .await?;
         Ok(row)

@@ -8,7 +8,6 @@ use super::Tokens;
 use crate::cache::MAX_ROWS;
 use crate::error::Error;
 use crate::record::{Record, SIGNING_KEY};
-use crate::store::Row;
 use crate::value::TokenId;
 
 /// A scan of the table returns a partial result after this time.
@@ -37,14 +36,17 @@ impl Tokens {
         let started_at = Instant::now();
         let now = self.now();
         let cutoff = now.saturating_sub(time.as_secs());
-        let is_unused =
-            |row: &Row| row.kind != SIGNING_KEY && row.is_live(now) && row.used_at.max(row.created_at) < cutoff;
+
         // An ID starts with the time when its row may be deleted. Skip the rows for which that time has passed.
         let mut after = after.unwrap_or_else(|| TokenId::lower_bound(now));
         loop {
             let rows = self.store().page(after, MAX_ROWS as u32).await?;
             let next = rows.last().filter(|_| rows.len() >= MAX_ROWS).map(|row| row.id);
-            let tokens: Vec<Record> = rows.into_iter().filter(is_unused).map(Record::from).collect();
+            let tokens: Vec<Record> = rows
+                .into_iter()
+                .filter(|row| row.kind != SIGNING_KEY && row.is_live(now) && row.used_at.max(row.created_at) < cutoff)
+                .map(Record::from)
+                .collect();
             match next {
                 Some(id) if tokens.is_empty() && started_at.elapsed() < SCAN_TIME_LIMIT => after = id,
                 _ => return Ok(UnusedPage { tokens, next }),

@@ -16,8 +16,9 @@ pub(super) async fn require_auth<C>(parts: &Parts, max_age: Option<Duration>) ->
 where
     C: DeserializeOwned + Send + Sync + 'static,
 {
-    let result = Auth::require(&RequestHead::from(parts), max_age).await;
-    result.map_err(|rejection| AuthRejection::new(rejection, parts))
+    Auth::require(&RequestHead::from(parts), max_age)
+        .await
+        .map_err(|rejection| AuthRejection::new(rejection, parts))
 }
 
 impl<S, C> FromRequestParts<S> for Auth<C>
@@ -40,8 +41,9 @@ where
     type Rejection = AuthRejection;
 
     async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Option<Self>, Self::Rejection> {
-        let result = Self::find(&RequestHead::from(&*parts), None).await;
-        result.map_err(|rejection| AuthRejection::new(rejection, parts))
+        Self::find(&RequestHead::from(&*parts), None)
+            .await
+            .map_err(|rejection| AuthRejection::new(rejection, parts))
     }
 }
 
@@ -68,8 +70,9 @@ where
     type Rejection = AuthRejection;
 
     async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, Self::Rejection> {
-        let result = <Auth<C> as OptionalFromRequestParts<S>>::from_request_parts(parts, state).await;
-        result.map(Self)
+        <Auth<C> as OptionalFromRequestParts<S>>::from_request_parts(parts, state)
+            .await
+            .map(Self)
     }
 }
 
@@ -107,7 +110,8 @@ impl<S: Send + Sync> FromRequestParts<S> for Watch {
     type Rejection = AuthRejection;
 
     async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Self::Rejection> {
-        let result = Self::require(&RequestHead::from(&*parts)).await;
-        result.map_err(|rejection| AuthRejection::new(rejection, parts))
+        Self::require(&RequestHead::from(&*parts))
+            .await
+            .map_err(|rejection| AuthRejection::new(rejection, parts))
     }
 }

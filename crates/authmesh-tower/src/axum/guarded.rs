@@ -72,8 +72,9 @@ where
     async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, Self::Rejection> {
         let head = RequestHead::from(&*parts);
         let layer = AuthLayer::from_ref(state);
+
         // A layer that has admitted the request has left a `RequestScope` in its extensions.
-        if RequestScope::of(&head).is_none() || layer.guard().demands().is_restrictive() {
+        if RequestScope::of(&head).is_none() || layer.guard().requirements().is_restrictive() {
             // The guard decides about requests. `try_admit` uses only the L1 cache, and `admit` handles a miss.
             let decision = match layer.guard().try_admit(&head) {
                 Some(decision) => decision,
@@ -90,7 +91,10 @@ where
                 }
             }
         }
-        let result = E::from_request_parts(parts, state).await;
-        result.map(Self).map_err(GuardedRejection::Extractor)
+
+        E::from_request_parts(parts, state)
+            .await
+            .map(Self)
+            .map_err(GuardedRejection::Extractor)
     }
 }

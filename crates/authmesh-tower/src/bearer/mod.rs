@@ -286,6 +286,7 @@ fn find_outside_cookies<'a>(
     if !source.has_rare_places {
         return Ok(credential);
     }
+
     if let Some(name) = &source.other_header
         && let Some(other_token) = places::from_other_header(headers, name)?
     {
@@ -295,21 +296,29 @@ fn find_outside_cookies<'a>(
             Some(_) => return Err(CredentialError::TwoPlaces),
         }
     }
-    let mut add = |token: Option<Token<'a>>, place| match (token, credential) {
-        (Some(_), Some(_)) => Err(CredentialError::TwoPlaces),
-        (Some(token), None) => {
-            credential = Some((token, place));
-            Ok(())
-        }
-        (None, _) => Ok(()),
-    };
+
     if source.websocket {
-        add(places::from_protocols(headers)?, Place::WebSocket)?;
+        set_once(&mut credential, places::from_protocols(headers)?, Place::WebSocket)?;
     }
     if let Some(name) = &source.query {
-        add(places::from_query(query, name)?, Place::Query)?;
+        set_once(&mut credential, places::from_query(query, name)?, Place::Query)?;
     }
     Ok(credential)
+}
+
+/// Stores `token`, if there is one. Fails if another place has already supplied a token.
+fn set_once<'a>(
+    credential: &mut Option<(Token<'a>, Place)>,
+    token: Option<Token<'a>>,
+    place: Place,
+) -> Result<(), CredentialError> {
+    if let Some(token) = token {
+        if credential.is_some() {
+            return Err(CredentialError::TwoPlaces);
+        }
+        *credential = Some((token, place));
+    }
+    Ok(())
 }
 
 fn from_header(headers: &HeaderMap) -> Result<Option<(Token<'_>, Place)>, CredentialError> {
@@ -320,11 +329,13 @@ fn from_header(headers: &HeaderMap) -> Result<Option<(Token<'_>, Place)>, Creden
     if values.next().is_some() {
         return Err(CredentialError::TwoHeaders);
     }
+
     let result = parse_authorization(value.as_bytes());
     // A header with a valid token is known to be ASCII, so it is not scanned again.
-    match matches!(result, Ok(Some(_))) || value.as_bytes().is_ascii() {
-        true => result,
-        false => Err(CredentialError::NotAscii),
+    if matches!(result, Ok(Some(_))) || value.as_bytes().is_ascii() {
+        result
+    } else {
+        Err(CredentialError::NotAscii)
     }
 }
 
@@ -356,19 +367,22 @@ fn parse_authorization(value: &[u8]) -> Result<Option<(Token<'_>, Place)>, Crede
 fn parse_token(bytes: &[u8]) -> Option<Token<'_>> {
     let padding = bytes.iter().rev().take_while(|byte| **byte == b'=').count();
     let body = &bytes[..bytes.len() - padding];
+
     // Without an early exit, the compiler vectorizes the loop, which makes it ten times faster.
-    let is_allowed = |byte: u8| {
-        // From `-` to `9` are `-`, `.`, `/` and the digits.
-        byte.is_ascii_alphabetic()
-            | (byte.wrapping_sub(b'-') <= b'9' - b'-')
-            | (byte == b'_')
-            | (byte == b'~')
-            | (byte == b'+')
-    };
-    if body.is_empty() || !body.iter().fold(true, |all, byte| all & is_allowed(*byte)) {
+    if body.is_empty() || !body.iter().fold(true, |all, byte| all & is_token_byte(*byte)) {
         return None;
     }
     Some(Token(bytes))
+}
+
+#[inline]
+fn is_token_byte(byte: u8) -> bool {
+    // From `-` to `9` are `-`, `.`, `/` and the digits.
+    byte.is_ascii_alphabetic()
+        | (byte.wrapping_sub(b'-') <= b'9' - b'-')
+        | (byte == b'_')
+        | (byte == b'~')
+        | (byte == b'+')
 }
 
 /// `tchar` of RFC 9110 section 5.6.2.

@@ -71,12 +71,15 @@ const fn strip_quotes(value: &[u8]) -> &[u8] {
 
 /// The token after `bearer` in `Sec-WebSocket-Protocol`. Repeated headers form one list (RFC 9110 section 5.3).
 pub(super) fn from_protocols(headers: &HeaderMap) -> Result<Option<Token<'_>>, CredentialError> {
-    let lines = headers.get_all(SEC_WEBSOCKET_PROTOCOL).iter();
-    let mut elements = lines.flat_map(|line| line.as_bytes().split(|byte| *byte == b',').map(<[u8]>::trim_ascii));
+    let mut elements = headers
+        .get_all(SEC_WEBSOCKET_PROTOCOL)
+        .iter()
+        .flat_map(|line| line.as_bytes().split(|byte| *byte == b',').map(<[u8]>::trim_ascii));
     let is_marker = |element: &[u8]| element.eq_ignore_ascii_case(BEARER_PROTOCOL.as_bytes());
     if !elements.any(is_marker) {
         return Ok(None);
     }
+
     let value = elements.next().unwrap_or_default();
     if is_marker(value) || elements.any(is_marker) {
         return Err(CredentialError::TwoProtocols);

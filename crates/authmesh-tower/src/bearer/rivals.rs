@@ -68,20 +68,22 @@ impl<'a> ConflictingTokens<'a> {
     pub fn decide(&self, answers: &[Result<Verification, VerifyError>]) -> Result<(Token<'a>, Place), CredentialError> {
         let results = || self.tokens.iter().copied().zip(answers);
         let first_failure = |predicate: fn(&VerifyError) -> bool| {
-            let mut failures =
-                results().filter_map(|(token, answer)| answer.as_ref().err().map(|error| (token, error)));
-            failures.find(|(_, error)| predicate(error)).map(|(token, _)| token)
+            results()
+                .find(|(_, result)| result.as_ref().is_err_and(predicate))
+                .map(|(token, _)| token)
         };
+
         // A token that could not be verified may be valid.
         if let Some(unverified_token) = first_failure(|error| error.fault() == Fault::Service) {
             return Ok(unverified_token);
         }
+
         let non_cookie = results().next().filter(|((_, place), _)| *place != Place::Cookie);
         if let Some((token, Err(_))) = non_cookie {
             return Ok(token);
         }
-        let valid_tokens =
-            || results().filter_map(|(token, answer)| answer.as_ref().ok().map(|answer| (token, &*answer.verdict)));
+
+        let valid_tokens = || results().filter_map(|(token, result)| Some((token, &*result.as_ref().ok()?.verdict)));
         let Some((_, first_verdict)) = valid_tokens().next() else {
             let well_formed_token = first_failure(|error| !matches!(error, VerifyError::Malformed(_)));
             return well_formed_token.or(first_failure(|_| true)).ok_or(self.conflict);
@@ -89,12 +91,15 @@ impl<'a> ConflictingTokens<'a> {
         if !valid_tokens().all(|(_, verdict)| is_same_user(first_verdict, verdict)) {
             return Err(self.conflict);
         }
-        let newest = || {
-            valid_tokens()
-                .max_by_key(|(_, verdict)| verdict.expires_at())
-                .map(|(token, _)| token)
-        };
-        non_cookie.map(|(token, _)| token).or_else(newest).ok_or(self.conflict)
+
+        non_cookie
+            .map(|(token, _)| token)
+            .or_else(|| {
+                valid_tokens()
+                    .max_by_key(|(_, verdict)| verdict.expires_at())
+                    .map(|(token, _)| token)
+            })
+            .ok_or(self.conflict)
     }
 }
 

@@ -84,9 +84,10 @@ fn encode(claim: &Value) -> Option<String> {
 
 fn encode_element(text: &str) -> String {
     let text = super::encode(text);
-    match text.contains(',') {
-        true => text.replace(',', "%2C"),
-        false => text,
+    if text.contains(',') {
+        text.replace(',', "%2C")
+    } else {
+        text
     }
 }
 

@@ -133,8 +133,9 @@ fn is_confusable(a: &HeaderName, b: &HeaderName) -> bool {
 
 /// Replaces all punctuation with `-`. A `HeaderName` is already in lower case.
 fn normalized_bytes(name: &HeaderName) -> impl Iterator<Item = u8> {
-    let fold = |byte: u8| if byte.is_ascii_alphanumeric() { byte } else { b'-' };
-    name.as_str().bytes().map(fold)
+    name.as_str()
+        .bytes()
+        .map(|byte| if byte.is_ascii_alphanumeric() { byte } else { b'-' })
 }
 
 fn set(headers: &mut HeaderMap, name: &Option<HeaderName>, value: impl FnOnce() -> HeaderValue) {
@@ -148,9 +149,10 @@ fn set(headers: &mut HeaderMap, name: &Option<HeaderName>, value: impl FnOnce() 
 /// Encodes a claim as a header value. Most claims need no encoding, and skip the intermediate string.
 fn encoded_header_value(text: Option<&str>) -> HeaderValue {
     let text = text.unwrap_or_default();
-    match is_plain(text) && !text.starts_with(' ') && !text.ends_with(' ') {
-        true => HeaderValue::from_str(text).unwrap_or_else(|_| HeaderValue::from_static("")),
-        false => header_value(encode(text)),
+    if is_plain(text) && !text.starts_with(' ') && !text.ends_with(' ') {
+        HeaderValue::from_str(text).unwrap_or_else(|_| HeaderValue::from_static(""))
+    } else {
+        header_value(encode(text))
     }
 }
 
@@ -162,8 +164,9 @@ fn header_value(encoded: String) -> HeaderValue {
 /// Whether the text has only spaces and visible ASCII characters other than `%`.
 fn is_plain(text: &str) -> bool {
     // Without an early exit, the compiler vectorizes the loop.
-    let is_plain_byte = |byte: u8| (byte == b' ') | byte.is_ascii_graphic() & (byte != b'%');
-    text.bytes().fold(true, |all, byte| all & is_plain_byte(byte))
+    text.bytes().fold(true, |all, byte| {
+        all & ((byte == b' ') | (byte.is_ascii_graphic() & (byte != b'%')))
+    })
 }
 
 fn encode(value: &str) -> String {
@@ -180,9 +183,10 @@ fn encode_scopes<'a>(scopes: impl Iterator<Item = &'a str>) -> String {
             list.push(' ');
         }
         // Spaces separate the scopes, so those within a scope are encoded: `scp` may be a list of any strings.
-        match is_plain(scope) && !scope.contains(' ') {
-            true => list.push_str(scope),
-            false => list.push_str(&percent_encode(scope, |_| false)),
+        if is_plain(scope) && !scope.contains(' ') {
+            list.push_str(scope);
+        } else {
+            list.push_str(&percent_encode(scope, |_| false));
         }
     }
     list

@@ -130,8 +130,7 @@ where
                     }
                 }
                 FutureStateProj::Admitted { future, changes } => {
-                    let response = ready!(future.poll(context))?;
-                    let mut response = response.map(AuthBody::service);
+                    let mut response = ready!(future.poll(context))?.map(AuthBody::service);
                     if let Some(changes) = changes.take() {
                         changes.write(response.headers_mut());
                     }

@@ -371,15 +371,12 @@ impl RouteRequirements {
     /// Checks that each required claim is a named claim of at least one issuer. Every issuer has `roles` by default.
     pub(crate) fn check_names(&self, verifier: &Verifier) -> Result<(), PolicyError> {
         let issuers = &verifier.policy().issuers;
-        let is_known = |name: &str| {
-            issuers
-                .values()
-                .any(|rules| rules.claim_names().pointer(name).is_some())
-        };
         for requirement in &self.requirements {
             if let RequirementKind::Claim(name) = &requirement.kind
                 && name != ClaimNames::ROLES
-                && !is_known(name)
+                && !issuers
+                    .values()
+                    .any(|rules| rules.claim_names().pointer(name).is_some())
             {
                 return Err(PolicyError::UnknownClaim(name.clone()));
             }
@@ -394,9 +391,10 @@ impl RouteRequirements {
     /// `insufficient-claim`.
     #[inline]
     pub fn check(&self, verdict: &Verdict) -> Result<(), Rejection> {
-        match self.requirements.is_empty() {
-            true => Ok(()),
-            false => self.check_with(verdict, &mut ClaimCache::default()),
+        if self.requirements.is_empty() {
+            Ok(())
+        } else {
+            self.check_with(verdict, &mut ClaimCache::default())
         }
     }
 

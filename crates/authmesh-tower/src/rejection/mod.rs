@@ -331,8 +331,11 @@ impl Rejection {
     #[must_use]
     pub fn challenge(&self) -> Option<String> {
         let realm = self.realm.as_deref().unwrap_or("authmesh");
-        let metadata = self.resource_metadata.as_deref();
-        let metadata = metadata.map_or(String::new(), |url| format!(", resource_metadata=\"{url}\""));
+        let metadata = self
+            .resource_metadata
+            .as_deref()
+            .map_or(String::new(), |url| format!(", resource_metadata=\"{url}\""));
+
         let (error, scopes) = match &self.challenge {
             Challenge::None => return None,
             Challenge::Plain => return Some(format!("Bearer realm=\"{realm}\"{metadata}")),
@@ -340,6 +343,7 @@ impl Rejection {
             Challenge::InsufficientScope(scopes) => ("insufficient_scope", scopes.as_str()),
             Challenge::Forbidden(_) => ("insufficient_scope", ""),
         };
+
         let description = sanitize(&self.detail);
         let mut text = format!(
             "{} realm=\"{realm}\", error=\"{error}\", error_description=\"{description}\"",
@@ -407,11 +411,12 @@ impl From<CredentialError> for Rejection {
 
 impl From<VerifyError> for Rejection {
     fn from(error: VerifyError) -> Self {
-        let is_issuer_response_invalid = error.is_invalid_response();
-        let problem = match is_issuer_response_invalid {
-            true => Some(problems::ISSUER_ANSWER_REFUSED),
-            false => ProblemType::from_code(error.code()),
+        let problem = if error.is_invalid_response() {
+            Some(problems::ISSUER_ANSWER_REFUSED)
+        } else {
+            ProblemType::from_code(error.code())
         };
+
         match error.fault() {
             Fault::Token => {
                 let (code, is_dpop) = match &error {
@@ -423,6 +428,7 @@ impl From<VerifyError> for Rejection {
                     VerifyError::Bound | VerifyError::NotBound => ("invalid_token", true),
                     _ => ("invalid_token", false),
                 };
+
                 let problem = problem.unwrap_or(problems::INVALID_TOKEN);
                 let mut rejection = Self::new(problem, &error.to_string(), Challenge::Error(code));
                 rejection.dpop_algs = is_dpop.then_some(AlgorithmSet::ALL);

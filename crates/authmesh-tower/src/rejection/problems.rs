@@ -29,8 +29,8 @@ impl ProblemType {
 
     /// The type for the code of a verification error, if any.
     pub(super) fn from_code(code: &str) -> Option<&'static Self> {
-        let with_hyphens = || code.bytes().map(|byte| if byte == b'_' { b'-' } else { byte });
-        ALL.iter().find(|problem| problem.name.bytes().eq(with_hyphens()))
+        let with_hyphens = code.bytes().map(|byte| if byte == b'_' { b'-' } else { byte });
+        ALL.iter().find(|problem| problem.name.bytes().eq(with_hyphens.clone()))
     }
 }
 

@@ -178,8 +178,8 @@ impl Rollout {
 }
 
 /// The result as a code for the log, without details about the caller.
-const fn result_name(answer: &Result<Verification, VerifyError>) -> &'static str {
-    match answer {
+const fn result_name(result: &Result<Verification, VerifyError>) -> &'static str {
+    match result {
         Ok(_) => "accepted",
         Err(error) => error.code(),
     }

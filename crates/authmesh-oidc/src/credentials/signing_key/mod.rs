@@ -163,8 +163,10 @@ impl SigningKey {
         if let Some(kid) = &self.kid {
             header["kid"] = kid.as_str().into();
         }
-        let jws = self.pair.jws(&header, claims.to_string().as_bytes());
-        jws.map(Zeroizing::new)
+
+        self.pair
+            .jws(&header, claims.to_string().as_bytes())
+            .map(Zeroizing::new)
             .map_err(|_| key_error("the client assertion could not be signed"))
     }
 }
