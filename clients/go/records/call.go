@@ -72,7 +72,7 @@ func call[T wire.Response](ctx context.Context, c *Client, r request) (T, error)
 		if r.oldNodeProblem != "" && isProblem(err, r.oldNodeProblem) {
 			err = fmt.Errorf("%w: the node is too old for this call: upgrade it", ErrUnavailable)
 		}
-		if !errors.Is(err, ErrUnavailable) || r.needsOnlyOwner && confirmsOwner(err) {
+		if !errors.Is(err, ErrUnavailable) || (r.needsOnlyOwner && confirmsOwner(err)) {
 			return result, err
 		}
 

@@ -47,7 +47,7 @@ class SignOutMiddleware(MiddlewareMixin):
             claims = setting.mesh.verify(token)
         except Refused as error:
             # The application may have a use for another kind of token, such as one for a second factor.
-            return None if error.reason is Reason.INVALID else _withhold_token(request, error)
+            return None if error.reason is Reason.INVALID else _reject_or_strip_token(request, error)
 
         # Simple JWT lets a stream outlast its token.
         request._authmesh_start_watch = partial(setting.guard.watch_with_grace, token, claims, math.inf)
@@ -75,7 +75,7 @@ def _find_valid_token(request: Any) -> bytes | None:
     return b".".join([signed, base64url_encode(base64url_decode(signature))])
 
 
-def _withhold_token(request: Any, error: Refused) -> Any:
+def _reject_or_strip_token(request: Any, error: Refused) -> Any:
     """Returns the rejection, or `None` if the request continues without its token."""
     if not _skips_authentication(request):
         return _RejectingView.as_view()(request, error=error).render()

@@ -23,6 +23,7 @@ function guardEventStream(reply, startWatch) {
   const { writeHead } = response;
   response.writeHead = function (/** @type {unknown[]} */ ...args) {
     const result = Reflect.apply(writeHead, this, args);
+    // The headers follow the status message, which is optional.
     const type = contentTypeIn(args[2] ?? args[1]) ?? response.getHeader?.('content-type');
     if (type && EVENT_STREAM.test(String(type))) abortWhenWatchEnds(response, startWatch);
     return result;

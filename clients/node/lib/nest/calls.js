@@ -69,13 +69,18 @@ function recall(owner) {
 function graphqlCall(context, info) {
   const request = context.req?.extra?.request ?? context.req ?? context.request;
   const raw = request?.raw ?? request;
+
   if (raw?.upgrade === true) {
+    // All operations of a connection share this call. It has no `results`, so that each one checks the token again.
     return remember(request, () => {
+      // graphql-ws has `connectionParams`, in `req` or in the context itself. Mercurius has `_connectionInit`.
       const parameters = context.req?.connectionParams ?? context.connectionParams ?? context._connectionInit;
       const token = parameters?.authorization ?? parameters?.Authorization;
       return { request: toRequest(request.headers, token), response: Connection.of(raw.socket) };
     });
   }
+
+  // Express links the response to its request, and Mercurius has `reply`. A custom context may have `res`.
   const response = request?.res ?? context.reply ?? context.res;
   // Without its connection, a subscription would outlast a sign-out.
   if (!request?.headers || (info?.operation?.operation === 'subscription' && !raw.socket)) {

@@ -24,8 +24,9 @@ class Tags {
   /** @param {string[] | undefined} tags `undefined` forgets the list. */
   replace(tags) {
     const old = this.#validFrom;
-    const kept = new Set(tags);
-    if (this.isCacheOff || [...(old?.keys() ?? [])].some((tag) => !kept.has(tag))) this.lastRemoval = performance.now();
+    const current = new Set(tags);
+    const hasRemoval = this.isCacheOff || [...(old?.keys() ?? [])].some((tag) => !current.has(tag));
+    if (hasRemoval) this.lastRemoval = performance.now();
     this.#validFrom = tags && new Map(tags.map((tag) => [tag, old?.get(tag) ?? this.lastRemoval]));
   }
 

@@ -65,10 +65,10 @@ class Revocations:
         """Deletes the revocations that expired up to this Unix time."""
         for index, bucket in enumerate(self._buckets):
             lines = bucket.split("\n")
-            kept = [line for line in lines if not line or float(line.rpartition("\t")[2]) > past]
-            if len(kept) < len(lines):
-                self._buckets[index] = "\n".join(kept)
-                self.size -= len(lines) - len(kept)
+            unexpired = [line for line in lines if not line or float(line.rpartition("\t")[2]) > past]
+            if len(unexpired) < len(lines):
+                self._buckets[index] = "\n".join(unexpired)
+                self.size -= len(lines) - len(unexpired)
 
 
 class SignOuts:
