@@ -1,186 +1,135 @@
-//! The packages for Node.js and Python: an npm tarball and a wheel.
-//!
-//! Both contain only source files, so a release needs neither npm nor Python. A test compares them with what `npm pack`
-//! and `pip wheel` build from the same folders.
+//! The packages for Node.js and Python, which `npm pack` and `pip wheel` build (docs/design/decisions/0134).
 
-use std::collections::BTreeMap;
-use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::{env, fs};
 
-use base64::Engine as _;
-use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use serde::Deserialize;
-use sha2::{Digest as _, Sha256};
+use tempfile::TempDir;
 
 use crate::source::Source;
-use crate::tree::Tree;
-use crate::{Artifacts, Error, Result, read, read_text};
+use crate::{Artifacts, Error, Result, read, run_for_stdout, sha256, write};
 
-const CLIENTS_DIR: &str = "clients";
-const WHEEL_TAG: &str = "py3-none-any";
+const BACKEND_REQUIREMENTS: &str = include_str!("../build-backend.txt");
 
-/// File contents by path.
-type Files = BTreeMap<String, Vec<u8>>;
-
-/// The fields of `package.json` that decide what the tarball contains.
-#[derive(Deserialize)]
-struct NpmManifest {
-    version: String,
-    files: Vec<String>,
+/// Builds the packages with the npm and the pip of this machine.
+pub(crate) struct Packer<'a> {
+    source: &'a Source,
+    /// The folder that contains the build backend of the wheel.
+    backend: PathBuf,
 }
 
-#[derive(Deserialize)]
-struct PyProject {
-    project: PythonManifest,
-}
-
-/// The table `project` of `pyproject.toml`. An unknown key is an error, because the wheel would lack it.
-#[derive(Deserialize)]
-#[serde(rename_all = "kebab-case", deny_unknown_fields)]
-struct PythonManifest {
-    name: String,
-    version: String,
-    description: String,
-    readme: String,
-    requires_python: String,
-    license: String,
-    license_files: Vec<String>,
-    keywords: Vec<String>,
-    classifiers: Vec<String>,
-}
-
-pub(crate) fn add(source: &Source, artifacts: &mut Artifacts) -> Result<()> {
-    let folder = source.root.join(CLIENTS_DIR);
-    let (name, tarball) = npm_tarball(&folder.join("node"), source.timestamp)?;
-    artifacts.add(&name, &tarball)?;
-    let (name, wheel) = wheel(&folder.join("python"))?;
-    artifacts.add(&name, &wheel)
-}
-
-/// The file name and the content of the npm tarball.
-fn npm_tarball(folder: &Path, timestamp: u64) -> Result<(String, Vec<u8>)> {
-    let manifest: NpmManifest = serde_json::from_str(&read_text(&folder.join("package.json"))?)
-        .map_err(|error| Error(format!("could not parse package.json: {error}")))?;
-    let mut files = Files::new();
-    let listed = manifest.files.iter().map(String::as_str);
-    for name in listed.chain(["package.json", "README.md"]) {
-        collect(&folder.join(name), &format!("package/{name}"), &mut files)?;
+impl<'a> Packer<'a> {
+    /// Fails if a tool is missing, and says what to install.
+    pub(crate) fn new(source: &'a Source) -> Result<Self> {
+        run_for_stdout(Command::new("npm").arg("--version"))
+            .map_err(|error| Error(format!("install npm, which builds the package for Node.js: {error}")))?;
+        let backend = install_backend(source).map_err(|error| {
+            Error(format!(
+                "the package for Python needs Python 3.10 or newer, pip, and access to a package index: {error}"
+            ))
+        })?;
+        Ok(Self { source, backend })
     }
-    let mut tree = Tree::default();
-    for (name, content) in &files {
-        tree.add_file(name, content);
+
+    pub(crate) fn add_packages(&self, artifacts: &mut Artifacts) -> Result<()> {
+        let sources = self.copy_sources()?;
+
+        let (name, tarball) = npm_tarball(&sources.path().join("node"))?;
+        artifacts.add(&name.replace(".tgz", "-node.tgz"), &tarball)?;
+
+        let (name, wheel) = self.wheel(&sources.path().join("python"))?;
+        artifacts.add(&name, &wheel)
     }
-    let file_name = format!("authmesh-{}-node.tgz", manifest.version);
-    Ok((file_name, tree.tar_gz(timestamp)?))
+
+    /// Copies the sources with fixed permissions. npm records them, and those of a clone depend on its owner's umask.
+    fn copy_sources(&self) -> Result<TempDir> {
+        let copy = temp_dir_in(&env::temp_dir())?;
+        let folders = ["clients/node", "clients/python"].map(|folder| self.source.root.join(folder));
+        run_for_stdout(Command::new("cp").arg("-RL").args(folders).arg(copy.path()))?;
+        run_for_stdout(Command::new("chmod").args(["-R", "u=rwX,go=rX"]).arg(copy.path()))?;
+        Ok(copy)
+    }
+
+    /// The file name and the content of the wheel.
+    fn wheel(&self, project: &Path) -> Result<(String, Vec<u8>)> {
+        let out = temp_dir_in(&env::temp_dir())?;
+        run_for_stdout(
+            pip()
+                .args([
+                    "wheel",
+                    "--no-deps",
+                    "--no-index",
+                    "--no-build-isolation",
+                    "--no-cache-dir",
+                ])
+                .arg("--wheel-dir")
+                .args([out.path(), project])
+                .env("PYTHONPATH", &self.backend)
+                .env("SOURCE_DATE_EPOCH", self.source.timestamp.to_string()),
+        )?;
+        read_package(out.path())
+    }
 }
 
-/// The file name and the content of the wheel, as the binary distribution format of Python specifies them.
-fn wheel(folder: &Path) -> Result<(String, Vec<u8>)> {
-    let PyProject { project } = toml::from_str(&read_text(&folder.join("pyproject.toml"))?)
-        .map_err(|error| Error(format!("could not parse pyproject.toml: {error}")))?;
-    let release = format!("{}-{}", project.name, project.version);
-    let info_dir = format!("{release}.dist-info");
-    let mut files = Files::new();
-    collect(&folder.join(&project.name), &project.name, &mut files)?;
-    for name in &project.license_files {
-        collect(&folder.join(name), &format!("{info_dir}/licenses/{name}"), &mut files)?;
-    }
-    let readme = read_text(&folder.join(&project.readme))?;
-    files.insert(format!("{info_dir}/METADATA"), metadata(&project, &readme).into_bytes());
-    let wheel_info = format!("Wheel-Version: 1.0\nGenerator: authmesh-dist\nRoot-Is-Purelib: true\nTag: {WHEEL_TAG}\n");
-    files.insert(format!("{info_dir}/WHEEL"), wheel_info.into_bytes());
-    let mut record = String::new();
-    for (name, content) in &files {
-        let hash = URL_SAFE_NO_PAD.encode(Sha256::digest(content));
-        record.push_str(&format!("{name},sha256={hash},{}\n", content.len()));
-    }
-    record.push_str(&format!("{info_dir}/RECORD,,\n"));
-    files.insert(format!("{info_dir}/RECORD"), record.into_bytes());
-    let archive = zip(&files).map_err(|_| Error("the wheel is too large for a ZIP archive".into()))?;
-    Ok((format!("{release}-{WHEEL_TAG}.whl"), archive))
+/// The file name and the content of the npm tarball. npm gives all its files the same fixed time.
+fn npm_tarball(project: &Path) -> Result<(String, Vec<u8>)> {
+    let out = temp_dir_in(&env::temp_dir())?;
+    run_for_stdout(
+        Command::new("npm")
+            .args(["pack", "--offline", "--ignore-scripts", "--no-update-notifier"])
+            .arg(project)
+            .current_dir(out.path()),
+    )?;
+    read_package(out.path())
 }
 
-/// The core metadata of a Python distribution, version 2.4.
-fn metadata(project: &PythonManifest, readme: &str) -> String {
-    let keywords = project.keywords.join(",");
-    let mut fields = vec![
-        ("Metadata-Version", "2.4"),
-        ("Name", project.name.as_str()),
-        ("Version", project.version.as_str()),
-        ("Summary", project.description.as_str()),
-        ("License-Expression", project.license.as_str()),
-        ("Keywords", keywords.as_str()),
-        ("Requires-Python", project.requires_python.as_str()),
-        ("Description-Content-Type", "text/markdown"),
-    ];
-    fields.extend(project.license_files.iter().map(|name| ("License-File", name.as_str())));
-    fields.extend(project.classifiers.iter().map(|name| ("Classifier", name.as_str())));
-    let header: String = fields
-        .iter()
-        .map(|(name, value)| format!("{name}: {value}\n"))
-        .collect();
-    format!("{header}\n{readme}")
+/// Installs the build backend into the target directory, once for each Python and list of versions. Returns its folder.
+fn install_backend(source: &Source) -> Result<PathBuf> {
+    // The output also names the version of Python.
+    let pip_version = run_for_stdout(pip().arg("--version"))?;
+    let digest = sha256(format!("{pip_version}{BACKEND_REQUIREMENTS}").as_bytes());
+    let tools = source.target_dir.join("tools");
+    let folder = tools.join(format!("build-backend-{digest:.16}"));
+    if folder.exists() {
+        return Ok(folder);
+    }
+
+    let staging = temp_dir_in(&tools)?;
+    let requirements = staging.path().join("requirements.txt");
+    let site = staging.path().join("site");
+    write(&requirements, BACKEND_REQUIREMENTS.as_bytes())?;
+    run_for_stdout(
+        pip()
+            .args(["install", "--no-deps", "--only-binary=:all:", "--requirement"])
+            .arg(requirements)
+            .arg("--target")
+            .arg(&site),
+    )?;
+
+    // The folder gets its name only when it is complete. A parallel run may have been faster.
+    match fs::rename(site, &folder) {
+        Err(error) if !folder.exists() => Err(Error(format!("could not create {}: {error}", folder.display()))),
+        _ => Ok(folder),
+    }
 }
 
-/// Adds a file to `files` under `name`, or all files below a folder except for hidden files and Python's bytecode.
-fn collect(path: &Path, name: &str, files: &mut Files) -> Result<()> {
-    if !path.is_dir() {
-        files.insert(name.to_owned(), read(path)?);
-        return Ok(());
-    }
-    let read_error = |error| Error(format!("could not read {}: {error}", path.display()));
-    for entry in fs::read_dir(path).map_err(read_error)? {
-        let entry = entry.map_err(read_error)?;
-        let file_name = entry.file_name().to_string_lossy().into_owned();
-        if file_name != "__pycache__" && !file_name.starts_with('.') {
-            collect(&entry.path(), &format!("{name}/{file_name}"), files)?;
-        }
-    }
-    Ok(())
+fn pip() -> Command {
+    let mut command = Command::new("python3");
+    command.args(["-m", "pip", "--disable-pip-version-check"]);
+    command
 }
 
-/// A ZIP archive without compression (PKWARE's APPNOTE.TXT, section 4.3). Every file has the date 1980-01-01.
-fn zip(files: &Files) -> std::result::Result<Vec<u8>, std::num::TryFromIntError> {
-    const ZIP_VERSION: u16 = 20;
-    const MADE_ON_UNIX: u16 = 3 << 8;
-    const UTF8_NAMES: u16 = 1 << 11;
-    const DOS_DATE: u16 = (1 << 5) | 1;
-    const REGULAR_FILE: u32 = 0o100_644 << 16;
-    let mut archive = Vec::<u8>::new();
-    let mut directory = Vec::<u8>::new();
-    for (name, content) in files {
-        let mut crc = flate2::Crc::new();
-        crc.update(content);
-        let size = u32::try_from(content.len())?;
-        let offset = u32::try_from(archive.len())?;
-        // Both headers have these fields. The zeros are the compression method, the time and the extra field's length.
-        let fields = [
-            [ZIP_VERSION, UTF8_NAMES, 0, 0, DOS_DATE].map(u16::to_le_bytes).concat(),
-            [crc.sum(), size, size].map(u32::to_le_bytes).concat(),
-            [u16::try_from(name.len())?, 0].map(u16::to_le_bytes).concat(),
-        ]
-        .concat();
-        archive.extend(b"PK\x03\x04");
-        archive.extend(&fields);
-        archive.extend(name.as_bytes());
-        archive.extend(content);
+fn temp_dir_in(parent: &Path) -> Result<TempDir> {
+    fs::create_dir_all(parent)
+        .and_then(|()| tempfile::tempdir_in(parent))
+        .map_err(|error| Error(format!("could not create a folder in {}: {error}", parent.display())))
+}
 
-        directory.extend(b"PK\x01\x02");
-        directory.extend((MADE_ON_UNIX | ZIP_VERSION).to_le_bytes());
-        directory.extend(&fields);
-        // The comment's length, the disk and the internal attributes.
-        directory.extend([0_u8; 6]);
-        directory.extend([REGULAR_FILE, offset].map(u32::to_le_bytes).concat());
-        directory.extend(name.as_bytes());
-    }
-    let count = u16::try_from(files.len())?;
-    let size = u32::try_from(directory.len())?;
-    let offset = u32::try_from(archive.len())?;
-    archive.extend(directory);
-    archive.extend(b"PK\x05\x06");
-    archive.extend([0, 0, count, count].map(u16::to_le_bytes).concat());
-    archive.extend([size, offset].map(u32::to_le_bytes).concat());
-    // The comment's length.
-    archive.extend([0_u8; 2]);
-    Ok(archive)
+/// The name and the content of the file that a tool has written into an empty folder.
+fn read_package(folder: &Path) -> Result<(String, Vec<u8>)> {
+    let entry = fs::read_dir(folder)
+        .and_then(|mut entries| entries.next().transpose())
+        .map_err(|error| Error(format!("could not read {}: {error}", folder.display())))?
+        .ok_or_else(|| Error(format!("no package was written to {}", folder.display())))?;
+    Ok((entry.file_name().to_string_lossy().into_owned(), read(&entry.path())?))
 }

@@ -34,6 +34,7 @@ use clap::Parser;
 use sha2::{Digest as _, Sha256};
 
 use crate::binary::Binary;
+use crate::clients::Packer;
 use crate::documents::Documents;
 use crate::source::Source;
 use crate::tree::Tree;
@@ -48,7 +49,7 @@ Examples:
 /// Make the program, a Debian package, a container image, the Helm chart, the packages for Node.js and Python, an SBOM
 /// and checksums.
 ///
-/// Needs Linux, a C compiler and git, but no container engine. The same commit gives the same bytes.
+/// Needs Linux, a C compiler, git, npm and pip, but no container engine. The same commit and tools give the same bytes.
 #[derive(Debug, Parser)]
 #[command(name = "cargo xtask dist", bin_name = "cargo xtask dist", after_help = AFTER_HELP)]
 struct Options {
@@ -98,10 +99,13 @@ fn run(options: &Options) -> Result<()> {
         source.check_tag(tag)?;
     }
 
+    // A missing tool is reported before the long build.
+    let packer = Packer::new(&source)?;
+
     let out = options.out.clone().unwrap_or(source.target_dir.join("packages"));
     if options.only_clients {
         let mut artifacts = Artifacts::new(&out)?;
-        clients::add(&source, &mut artifacts)?;
+        packer.add_packages(&mut artifacts)?;
         return artifacts.write_checksums();
     }
 
@@ -113,7 +117,7 @@ fn run(options: &Options) -> Result<()> {
     let documents = Documents::generate(&source, &binaries)?;
 
     let mut artifacts = Artifacts::new(&out)?;
-    clients::add(&source, &mut artifacts)?;
+    packer.add_packages(&mut artifacts)?;
     let version = &source.version;
     for binary in &binaries {
         let name = format!("authmesh-{version}-{}-linux", binary.architecture.rust_name());

@@ -43,7 +43,7 @@ pub(crate) fn check_reproducible(workspace: &Workspace, tools: &Tools) -> Result
     let _ = std::fs::remove_dir_all(&clone);
     let mut git = tools.program(workspace, "git");
     shell::run(git.args(["clone", "--quiet", "."]).arg(&clone))?;
-    let mut dist_in_clone = shell::cargo();
+    let mut dist_in_clone = tools.cargo(workspace);
     dist_in_clone
         .current_dir(&clone)
         .args(["xtask", "dist"])
