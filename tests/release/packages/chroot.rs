@@ -29,31 +29,16 @@ pub(crate) struct Root {
 }
 
 impl Root {
-    /// An empty folder.
-    pub(crate) fn empty() -> Self {
+    /// A copy of a minimal Debian.
+    pub(crate) fn debian() -> Self {
         let folder = tempfile::tempdir().expect("a scratch folder");
         // Other users than root must be able to enter it.
         run(Command::new("chmod").arg("755").arg(folder.path()));
-        Self { folder }
-    }
-
-    /// Adds the devices that a static program needs for random numbers, as container engines do.
-    pub(crate) fn add_devices(&self) {
-        let folder = self.path().join("dev");
-        std::fs::create_dir_all(&folder).expect("a folder for devices");
-        run(Command::new("cp")
-            .args(["-a", "/dev/random", "/dev/urandom"])
-            .arg(folder));
-    }
-
-    /// A copy of a minimal Debian.
-    pub(crate) fn debian() -> Self {
-        let root = Self::empty();
         run(Command::new("cp")
             .args(["-a", "--"])
             .arg(tools::debian().join("."))
-            .arg(root.path()));
-        root
+            .arg(folder.path()));
+        Self { folder }
     }
 
     /// Path of the folder.
@@ -86,19 +71,5 @@ impl Root {
             .arg(self.path())
             .args(command_line);
         Process::spawn("authmesh", chroot)
-    }
-
-    /// Like [`start`](Self::start), but nothing can be written, except below `writable`.
-    pub(crate) fn start_read_only(&self, user: &str, writable: &str, command_line: &[&str]) -> Process {
-        // In a mount namespace of its own, which ends with the program.
-        let script = r#"mount --bind "$0" "$0" && mount --bind "$0/$2" "$0/$2" \
-            && mount -o remount,bind,ro "$0" && user=$1 && shift 2 && exec chroot --userspec="$user" "$0" "$@""#;
-        let mut unshare = command("unshare");
-        unshare
-            .args(["--mount", "sh", "-c", script])
-            .arg(self.path())
-            .args([user, writable])
-            .args(command_line);
-        Process::spawn("authmesh", unshare)
     }
 }

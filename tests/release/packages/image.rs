@@ -1,23 +1,14 @@
-//! Tests the container image without a container engine.
+//! Reads and checks the archive of the container image.
 
 use std::path::Path;
 use std::process::Command;
-use std::time::Duration;
 
-use authmesh_test_support::client::{http, send};
-use authmesh_test_support::mock_provider::MockProvider;
-use authmesh_test_support::ports::Port;
 use authmesh_test_support::process::run;
 use authmesh_test_support::repository::read;
 use aws_lc_rs::digest::{SHA256, digest};
 use serde_json::Value;
 
-use crate::chroot::{Root, file};
-
-const TIMEOUT: Duration = Duration::from_secs(60);
-
-/// The user of the image, which the chart sets as well.
-const USER: u64 = 65_532;
+use crate::chroot::file;
 
 /// An unpacked image layout.
 pub(super) struct Layout(tempfile::TempDir);
@@ -89,7 +80,7 @@ pub(super) fn words(list: &Value) -> Vec<&str> {
 #[test]
 fn program_runs_on_the_kernels_of_the_guide() {
     const NOTE: &[u8] = b"\x04\0\0\0\x10\0\0\0\x01\0\0\0GNU\0\0\0\0\0";
-    let root = Root::empty();
+    let root = tempfile::tempdir().unwrap();
     let config = Layout::open().unpack(root.path());
     let path = words(&config["Entrypoint"])[0].trim_start_matches('/').to_owned();
     let program = std::fs::read(root.path().join(path)).unwrap();
@@ -97,40 +88,4 @@ fn program_runs_on_the_kernels_of_the_guide() {
     let version = found.unwrap() + NOTE.len();
     let expected = format!("kernel {}.{} or newer", program[version], program[version + 4]);
     assert!(read("docs/start/install.md").contains(&expected), "{expected}");
-}
-
-/// The static program must find hosts and trust certificate authorities by the files of the image.
-#[tokio::test(flavor = "multi_thread")]
-async fn image_runs_as_its_user_with_a_read_only_root() {
-    let root = Root::empty();
-    let config = Layout::open().unpack(root.path());
-    let idp = MockProvider::start().await;
-    let listen = Port::reserve();
-    // What a container engine provides.
-    let write = |path: &str, text: &str| std::fs::write(root.path().join(path), text).unwrap();
-    root.add_devices();
-    write("etc/hosts", "127.0.0.1 login.test\n");
-    let issuer = idp.issuer().replace("127.0.0.1", "login.test");
-    write(
-        "etc/authmesh/authmesh.toml",
-        &format!(
-            "[server]\nlisten = \"{}\"\n[danger]\nallow_http = true\n\
-             [[issuers]]\nurl = \"{}\"\naudience = \"orders-api\"\njwks_url = \"{issuer}/jwks\"\n",
-            listen.address(),
-            idp.issuer()
-        ),
-    );
-    let user = config["User"].as_str().unwrap();
-    assert_eq!(user, format!("{USER}:{USER}"));
-    let line = [words(&config["Entrypoint"]), words(&config["Cmd"])].concat();
-    let mut node = root.start_read_only(user, "var/lib/authmesh", &line);
-    node.answering(&listen.url("/readyz"), TIMEOUT).await.unwrap();
-    let answer = send(http().get(listen.url("/verify")).bearer_auth(idp.token("alice"))).await;
-    answer.expect(200, &node.log());
-
-    let check = words(&config["Healthcheck"]["Test"]);
-    assert_eq!(check[0], "CMD");
-    assert_eq!(root.run(&check[1..]), "ready\n");
-    node.signal("TERM");
-    assert!(node.ended(TIMEOUT).await.success(), "{}", node.log());
 }

@@ -4,6 +4,7 @@
 
 mod chart;
 mod chroot;
+mod containers;
 mod debian;
 mod image;
 mod manual;

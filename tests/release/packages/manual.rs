@@ -8,7 +8,7 @@ use authmesh_test_support::manual::block;
 use authmesh_test_support::process::run;
 use authmesh_test_support::repository::root;
 
-use super::image::{Layout, words};
+use super::image::Layout;
 use crate::chroot::{Root, file};
 
 /// Prints the status of a request with a token.
@@ -29,32 +29,6 @@ sudo() {
 }
 # Fills in the example that the file contains as a comment.
 sudoedit() { sed -i -e 's/^#\[\[issuers/[[issuers/' -e 's/^#url/url/' -e 's/^#audience/audience/' "$DEBIAN$1"; }"#;
-
-/// `docker run` starts the unpacked image at `$IMAGE` as an engine does.
-const DOCKER: &str = r#"
-cat /etc/hosts > "$IMAGE/etc/hosts"
-cat "$WORLD/authority.pem" >> "$IMAGE/etc/ssl/certs/ca-certificates.crt"
-docker() {
-  [ "$1" = run ] || return 0
-  shift
-  while [[ "$1" == --* ]]; do
-    case "$1" in
-      --read-only)
-        mount --bind "$IMAGE" "$IMAGE"
-        mount --bind "$IMAGE/var/lib/authmesh" "$IMAGE/var/lib/authmesh"
-        mount -o remount,bind,ro "$IMAGE"
-        shift ;;
-      --name | --publish | --volume) shift 2 ;;
-      --env) variables+=("$2"); shift 2 ;;
-      *) echo "unknown option $1"; return 1 ;;
-    esac
-  done
-  [ "$1" = "$name" ] && exec env -i "${variables[@]}" "$(command -v chroot)" --userspec="$user" "$IMAGE" "${line[@]}"
-}"#;
-
-fn quoted(words: &[&str]) -> String {
-    words.iter().map(|word| format!("'{word}' ")).collect()
-}
 
 #[test]
 fn debian_has_the_packages_of_the_quickstart() {
@@ -84,31 +58,6 @@ async fn debian_package_is_installed_as_documented() {
         .await;
     assert!(printed.contains("coherent, ready"), "{printed}");
     assert!(printed.ends_with("\n200\n"), "{printed}");
-}
-
-#[tokio::test]
-async fn image_runs_as_documented() {
-    let root = Root::empty();
-    let layout = Layout::open();
-    let config = layout.unpack(root.path());
-    root.add_devices();
-    let line = [words(&config["Entrypoint"]), words(&config["Cmd"])].concat();
-    let image = format!(
-        "IMAGE={}\nname={}\nuser={}\nvariables=({})\nline=({})",
-        root.path().display(),
-        layout.index()["annotations"]["io.containerd.image.name"],
-        config["User"],
-        quoted(&words(&config["Env"])),
-        quoted(&line)
-    );
-    let reader = Reader::new("image_runs_as_documented").run("provider").run(&image);
-    let printed = reader
-        .run(DOCKER)
-        .follow("docs/start/install.md")
-        .run(PRINT_STATUS)
-        .printed()
-        .await;
-    assert_eq!(printed, "200\n");
 }
 
 /// Runs the `cargo xtask dist` of the page, with the program of the packages that exist, and returns the folder of the
