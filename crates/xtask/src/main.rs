@@ -18,12 +18,14 @@
 //! | [`soak`] | checks that take hours or need an idle machine |
 //! | [`fuzz`] | runs each fuzz target for a short time |
 //! | [`platforms`] | type-checks for macOS and Windows |
+//! | [`oldest_rust`] | builds with the oldest supported Rust |
 //! | [`previous`] | checks out the last release, and builds its server |
 //! | [`api`] | compares the API of each public crate with that of the last release |
 //! | [`mod@chaos`], [`mod@simulate`] | inject faults into real processes; simulate clusters in virtual time |
 //! | [`providers`], [`python`] | scenarios with real identity providers; running and linting suites in Python |
 //! | [`frameworks`] | runs the packages in Django, Flask, Channels, NestJS and MCP servers |
 //! | [`dist`] | makes the packages of a release |
+//! | [`containers`] | runs the container image in Podman |
 //! | [`kubernetes`] | installs, upgrades and rolls back the Helm chart on a real control plane |
 //! | [`manual`], [`pages`] | build the manual as a site; check the links between pages |
 //! | [`mod@bench`], [`report`], [`plot`], [`machine`] | run the benchmarks, merge, print and draw their figures |
@@ -38,6 +40,7 @@ mod bench;
 mod chaos;
 mod clients;
 mod clippy;
+mod containers;
 mod deny;
 mod dist;
 mod features;
@@ -52,6 +55,7 @@ mod lint;
 mod log_fields;
 mod machine;
 mod manual;
+mod oldest_rust;
 mod pages;
 mod platforms;
 mod plot;

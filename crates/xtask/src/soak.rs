@@ -11,8 +11,8 @@ use crate::suite::{self, RunOptions};
 use crate::tools::{Task, Tools};
 use crate::workspace::Workspace;
 use crate::{
-    Error, Exit, Result, api, bench, chaos, clients, dist, frameworks, fuzz, integration, kubernetes, lint, platforms,
-    previous, providers, test,
+    Error, Exit, Result, api, bench, chaos, clients, containers, dist, frameworks, fuzz, integration, kubernetes, lint,
+    oldest_rust, platforms, previous, providers, test,
 };
 
 const ALL_TESTS: [&str; 2] = ["--", "--include-ignored"];
@@ -104,6 +104,11 @@ const STEPS: &[Step] = &[
         name: "platforms",
         description: "the server and the SDK type-check for macOS, and the SDK for Windows",
         run: |workspace, tools, _| platforms::check(workspace, tools).into(),
+    },
+    Step {
+        name: "oldest-rust",
+        description: "the SDK and the server build with the oldest supported Rust",
+        run: |workspace, tools, _| oldest_rust::build(workspace, tools).into(),
     },
     Step {
         name: "examples",
@@ -207,6 +212,11 @@ const STEPS: &[Step] = &[
             let arguments = [&["test", "--release"][..], &tokens, &["missing_rule"], &ALL_TESTS];
             cargo(workspace, tools, &arguments.concat())
         },
+    },
+    Step {
+        name: "containers",
+        description: "the manual's container commands in Podman, with a debug build",
+        run: |workspace, tools, _| containers::test(workspace, tools).into(),
     },
     Step {
         name: "release",

@@ -121,7 +121,7 @@ const TOOLS: &[Tool] = &[
         &["python3-pip", "python3-venv"],
         "installs those, and cargo-deny",
     ),
-    tool(PROVIDERS, "jq", &["jq"], "runs the guide for FastAPI and Keycloak"),
+    tool(&[Task::Integration, Task::Providers, Task::Soak], "jq", &["jq"], "runs commands of the manual"),
 ];
 
 const LINUX_TOOLS: &[Tool] = &[
@@ -138,6 +138,8 @@ const LINUX_TOOLS: &[Tool] = &[
         &["debootstrap"],
         "makes a system for the Debian package",
     ),
+    tool(SOAK, "podman", &["podman"], "runs the image"),
+    tool(SOAK, "runc", &["runc"], "starts the containers of Podman"),
     tool(SOAK, "skopeo", &["skopeo"], "puts the image into a registry"),
     tool(SOAK, "docker-registry", &["docker-registry"], "is that registry"),
     tool(

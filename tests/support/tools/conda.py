@@ -10,6 +10,7 @@ Debian 12 lacks these programs, and their copies on npm and PyPI come from third
 
 import fcntl
 import os
+import re
 import shutil
 import subprocess
 import sys
@@ -27,6 +28,13 @@ class Package(NamedTuple):
     executable: str
     # Further packages of the same version.
     extras: tuple[str, ...] = ()
+
+
+def oldest_rust() -> str:
+    """Returns the first release of the workspace's `rust-version`."""
+    manifest = (Path(__file__).resolve().parents[3] / "Cargo.toml").read_text(encoding="utf-8")
+    [(minor, patch)] = re.findall(r'^rust-version = "(\d+\.\d+)(\.\d+)?"', manifest, re.MULTILINE)
+    return f"{minor}{patch or '.0'}"
 
 
 PROGRAMS = {
@@ -47,6 +55,7 @@ PROGRAMS = {
     "python-newest": Package("python", "3.15.1", "python3"),
     "python-oldest": Package("python", "3.9.23", "python3"),
     "rustc": Package("rust", "1.96.0", "rustc", RUST_TARGETS),
+    "rustc-oldest": Package("rust", oldest_rust(), "rustc"),
     "staticcheck": Package("staticcheck", "2026.1", "staticcheck"),
     "traefik": Package("traefik", "3.7.1", "traefik"),
     "valkey-cli": Package("valkey-server", "9.1.0", "valkey-cli"),

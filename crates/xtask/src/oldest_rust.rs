@@ -1,0 +1,76 @@
+//! Builds the SDK and the server with the oldest supported Rust: the `rust-version` of the workspace.
+
+use crate::tools::Tools;
+use crate::workspace::Workspace;
+use crate::{Error, Result, shell};
+
+const RUST_VERSION: &str = env!("CARGO_PKG_RUST_VERSION");
+
+pub(crate) fn build(workspace: &Workspace, tools: &Tools) -> Result<()> {
+    let tools = tools.with_conda_program(workspace, "rustc-oldest")?;
+    let rustc = shell::capture(tools.program(workspace, "rustc").arg("--version"))?;
+    if !is_version(&rustc.stdout, RUST_VERSION) {
+        return Err(Error(format!(
+            "`rustc-oldest` must be Rust {RUST_VERSION}, but it printed: {}{}",
+            rustc.stdout.trim(),
+            rustc.stderr.trim()
+        )));
+    }
+    println!("    {}", rustc.stdout.trim());
+
+    let mut cargo = tools.program(workspace, "cargo");
+    cargo
+        .args(["build", "--locked", "--all-features"])
+        .args(["--package=authmesh", "--package=authmesh-server"])
+        .env("CARGO_TARGET_DIR", workspace.target().join("oldest-rust"))
+        .env("CARGO_INCREMENTAL", "0")
+        // Otherwise, the user's settings could select another compiler than the one that was checked.
+        .env("RUSTC", "rustc")
+        .env("RUSTC_WRAPPER", "")
+        .env("RUSTC_WORKSPACE_WRAPPER", "")
+        // The system's compiler builds the C code. The linker of conda-forge would link it to another C library.
+        .env("CARGO_ENCODED_RUSTFLAGS", "-Clinker=cc");
+    shell::run(&mut cargo)
+}
+
+/// Whether the output of `rustc --version` names this version, or one of its patch releases.
+fn is_version(output: &str, version: &str) -> bool {
+    output
+        .strip_prefix(&format!("rustc {version}"))
+        .is_some_and(|rest| rest.starts_with(['.', ' ']))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+    use std::path::Path;
+
+    use super::*;
+
+    #[test]
+    fn other_compilers_are_rejected() {
+        let output = "rustc 1.80.1 (3f5fd8dd4 2024-08-06)";
+        assert!(is_version(output, "1.80"));
+        assert!(is_version(output, "1.80.1"));
+        assert!(!is_version(output, "1.8"));
+        assert!(!is_version(output, "1.79"));
+        assert!(!is_version("", "1.80"));
+    }
+
+    #[test]
+    fn the_manual_promises_the_version_that_is_built() {
+        let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
+        for (file, prefix) in [
+            ("CONTRIBUTING.md", "Rust "),
+            ("README.md", "rustup.rs) "),
+            ("compose.yaml", "FROM rust:"),
+            ("docs/rust/sdk.md", "Rust "),
+            ("docs/start/install.md", "Rust "),
+            ("docs/start/quickstart.md", "Rust "),
+        ] {
+            let promise = format!("{prefix}{RUST_VERSION}");
+            let text = fs::read_to_string(root.join(file)).unwrap();
+            assert!(text.contains(&promise), "{file} lacks `{promise}`");
+        }
+    }
+}
