@@ -310,8 +310,9 @@ impl Tokens {
             .await
             .map_err(|batch| batch.error)?;
 
-        let sign_outs = self.0.mesh.sign_outs();
-        sign_outs.wait_for_older_members(self.wait_for_sign(owner)).await;
+        if self.0.mesh.sign_outs().has_member_that_ignores_cutoffs() {
+            self.wait_for_sign(owner).await;
+        }
         Ok(receipts.iter().all(|receipt| receipt.state == CommitState::Committed))
     }
 }

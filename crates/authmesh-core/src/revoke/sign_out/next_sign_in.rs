@@ -28,15 +28,6 @@ impl SignOuts {
             .any(|kinds| !kinds.contains(&ISSUES_AFTER_CUTOFF))
     }
 
-    /// Runs `wait` if a member of an older release expects the revoking call to wait for the cutoff. The caller
-    /// supplies the wait, because the token records have their own clock.
-    #[doc(hidden)]
-    pub async fn wait_for_older_members(&self, wait: impl Future<Output = ()>) {
-        if self.has_member_that_ignores_cutoffs() {
-            wait.await;
-        }
-    }
-
     /// Waits only if the user's next token may come from an issuer that does not wait itself. If the wait is too short,
     /// the receipt gets a warning.
     pub(super) async fn await_next_sign_in(&self, result: &mut SignOutReceipt) {
@@ -51,13 +42,8 @@ impl SignOuts {
         let is_own = verifier
             .rules_by_issuer(issuer)
             .is_some_and(|rules| rules.own.is_some());
-        let wait = async {
+        if is_own || (self.is_records_issuer(issuer) && self.has_member_that_ignores_cutoffs()) {
             result.sign_in_blocked_until = self.wait_past_cutoff(issuer, cutoff).await;
-        };
-        if is_own {
-            wait.await;
-        } else if self.is_records_issuer(issuer) {
-            self.wait_for_older_members(wait).await;
         }
     }
 
