@@ -134,6 +134,7 @@ async fn users_are_signed_out_at_a_terminal() {
 
 #[tokio::test]
 async fn a_service_signs_a_user_in_as_documented() {
+    authmesh_test_support::tools::require("jq");
     let page = "docs/token-records.md";
     let printed = Reader::new("a_service_signs_a_user_in_as_documented")
         .run(ISSUER)
