@@ -1,6 +1,7 @@
 //! The settings of the gossip adapter, and their validation.
 
 use std::net::SocketAddr;
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use authmesh_core::BuildError;
@@ -79,7 +80,64 @@ pub enum ConfigError {
     },
 }
 
+/// Why a seed is not `host:port`. The server has a message for each.
+#[doc(hidden)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum SeedError {
+    UnspecifiedAddress,
+    InvalidHost,
+    MissingPort,
+    InvalidPort,
+}
+
 const MAX_SEEDS: usize = 64;
+
+// The rules that the server shares, so that it can report each violation with its line.
+impl GossipConfig {
+    #[doc(hidden)]
+    pub const MAX_SEEDS: usize = MAX_SEEDS;
+    #[doc(hidden)]
+    pub const MAX_HOST_BYTES: usize = 253;
+    #[doc(hidden)]
+    pub const PROBE_PERIODS: RangeInclusive<Duration> = Duration::from_millis(50)..=Duration::from_secs(60);
+    #[doc(hidden)]
+    pub const MIN_PROBE_RTT: Duration = Duration::from_millis(5);
+    #[doc(hidden)]
+    pub const MAX_SUSPICION: Duration = Duration::from_secs(600);
+
+    #[doc(hidden)]
+    #[must_use]
+    pub fn rtt_fits_period(probe_rtt: Duration, probe_period: Duration) -> bool {
+        probe_rtt < probe_period
+    }
+
+    #[doc(hidden)]
+    #[must_use]
+    pub fn period_fits_suspicion(probe_period: Duration, suspicion: Duration) -> bool {
+        probe_period <= suspicion
+    }
+
+    /// Checks everything about a seed except its length.
+    #[doc(hidden)]
+    pub fn check_seed_syntax(seed: &str) -> Result<(), SeedError> {
+        let port = match seed.parse::<SocketAddr>() {
+            Ok(address) if address.ip().is_unspecified() => return Err(SeedError::UnspecifiedAddress),
+            Ok(address) => address.port(),
+            Err(_) => {
+                let (host, port) = seed.rsplit_once(':').ok_or(SeedError::MissingPort)?;
+                if !is_host_name(host) {
+                    return Err(SeedError::InvalidHost);
+                }
+                port.parse::<u16>().map_err(|_| SeedError::InvalidPort)?
+            }
+        };
+
+        if port == 0 {
+            return Err(SeedError::InvalidPort);
+        }
+        Ok(())
+    }
+}
 
 impl GossipConfig {
     /// Checks every setting.
@@ -93,33 +151,45 @@ impl GossipConfig {
         if let Some(seed) = self.seeds.iter().find(|seed| !is_host_and_port(seed)) {
             return Err(ConfigError::Seed(seed.clone()));
         }
+
         if let Some(advertise) = self.advertise {
             if advertise.ip().is_unspecified() {
                 return Err(ConfigError::Advertise(advertise));
             }
             // On most systems a socket that is bound to all IPv6 addresses also handles IPv4.
-            if advertise.is_ipv4() != self.bind.is_ipv4() && !(self.bind.is_ipv6() && self.bind.ip().is_unspecified()) {
+            let is_dual_stack = self.bind.is_ipv6() && self.bind.ip().is_unspecified();
+            if advertise.is_ipv4() != self.bind.is_ipv4() && !is_dual_stack {
                 let bind = self.bind;
                 return Err(ConfigError::Families { bind, advertise });
             }
         }
-        let check_range = |setting, value, in_range: bool, range| match in_range {
-            true => Ok(()),
-            false => Err(ConfigError::Time { setting, value, range }),
-        };
-        let period = self.probe_period;
-        let rtt = self.probe_rtt;
-        let in_range = (Duration::from_millis(50)..=Duration::from_secs(60)).contains(&period);
-        check_range("probe_period", period, in_range, "from 50 ms to 60 s")?;
-        let in_range = rtt >= Duration::from_millis(5) && rtt < period;
-        check_range("probe_rtt", rtt, in_range, "at least 5 ms, and less than probe_period")?;
-        let in_range = (period..=Duration::from_secs(600)).contains(&self.suspicion);
-        check_range(
-            "suspicion",
-            self.suspicion,
-            in_range,
-            "at least probe_period, at most 10 min",
-        )
+
+        self.check_timers()
+    }
+
+    fn check_timers(&self) -> Result<(), ConfigError> {
+        if !Self::PROBE_PERIODS.contains(&self.probe_period) {
+            return Err(ConfigError::Time {
+                setting: "probe_period",
+                value: self.probe_period,
+                range: "from 50 ms to 60 s",
+            });
+        }
+        if self.probe_rtt < Self::MIN_PROBE_RTT || !Self::rtt_fits_period(self.probe_rtt, self.probe_period) {
+            return Err(ConfigError::Time {
+                setting: "probe_rtt",
+                value: self.probe_rtt,
+                range: "at least 5 ms, and less than probe_period",
+            });
+        }
+        if self.suspicion > Self::MAX_SUSPICION || !Self::period_fits_suspicion(self.probe_period, self.suspicion) {
+            return Err(ConfigError::Time {
+                setting: "suspicion",
+                value: self.suspicion,
+                range: "at least probe_period, at most 10 min",
+            });
+        }
+        Ok(())
     }
 
     /// Reads the server's variables `AUTHMESH_GOSSIP_*`. `None` if gossip is disabled. For `join_from_env`.
@@ -133,6 +203,7 @@ impl GossipConfig {
         let Some(bind) = env.address(BIND)? else {
             return env.reject_section("AUTHMESH_GOSSIP_", BIND).map(|()| None);
         };
+
         let default = Self::default();
         let config = Self {
             bind,
@@ -142,6 +213,7 @@ impl GossipConfig {
             probe_rtt: probe_rtt.unwrap_or(default.probe_rtt),
             suspicion: suspicion.unwrap_or(default.suspicion),
         };
+
         config.check().map_err(|error| {
             let message = error.to_string();
             let (setting, problem) = message.split_once(": ").unwrap_or(("", &message));
@@ -160,14 +232,15 @@ impl GossipConfig {
 }
 
 fn is_host_and_port(seed: &str) -> bool {
-    if let Ok(address) = seed.parse::<SocketAddr>() {
-        return address.port() != 0 && !address.ip().is_unspecified();
-    }
-    seed.rsplit_once(':').is_some_and(|(host, port)| {
-        let host_is_valid = (1..=253).contains(&host.len())
-            && host
-                .bytes()
-                .all(|byte| byte.is_ascii_alphanumeric() || b"-._".contains(&byte));
-        host_is_valid && port.parse::<u16>().is_ok_and(|port| port != 0)
-    })
+    let is_name_too_long = seed
+        .rsplit_once(':')
+        .is_some_and(|(host, _)| is_host_name(host) && host.len() > GossipConfig::MAX_HOST_BYTES);
+    !is_name_too_long && GossipConfig::check_seed_syntax(seed).is_ok()
+}
+
+fn is_host_name(host: &str) -> bool {
+    !host.is_empty()
+        && host
+            .bytes()
+            .all(|byte| byte.is_ascii_alphanumeric() || b"-._".contains(&byte))
 }

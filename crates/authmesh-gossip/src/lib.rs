@@ -38,6 +38,8 @@ mod testing;
 
 pub use adapter::SwimGossip;
 pub use builder::WithSwim;
+#[doc(hidden)]
+pub use config::SeedError;
 pub use config::{ConfigError, GossipConfig};
 pub use packet_filter::PacketFilter;
 /// The former name. Hidden, but stable.

@@ -92,6 +92,22 @@ impl RedisConfig {
     /// The shortest `response_timeout` unless `replica_wait` is lowered, which only Rust code can do.
     #[doc(hidden)]
     pub const MIN_RESPONSE_TIMEOUT: Duration = DEFAULT_REPLICA_WAIT.saturating_mul(2);
+    /// The prefix of a URL without TLS.
+    #[doc(hidden)]
+    pub const PLAIN_SCHEME: &str = "redis://";
+    /// The prefix of a URL with TLS.
+    #[doc(hidden)]
+    pub const TLS_SCHEME: &str = "rediss://";
+    /// The longest name of a user or a primary in the server's settings and the variables.
+    #[doc(hidden)]
+    pub const MAX_NAME_BYTES: usize = 256;
+
+    /// Whether the name of a user or a primary has only allowed characters.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_plain_name(name: &str) -> bool {
+        name.bytes().all(|byte| byte.is_ascii_graphic())
+    }
 
     /// Settings for `redis://[user[:password]@]host[:port][/database]`, or `rediss://` for TLS. The URL names a single
     /// server, or any server of a Redis Cluster. With TLS, each server's certificate must be signed by an authority
@@ -305,21 +321,15 @@ impl RedisConfig {
 
     /// Validates the settings. The setters accept any value.
     pub(crate) fn check(&self) -> Result<(), ConnectError> {
-        let check_range = |setting, value: usize, range: RangeInclusive<usize>| {
-            let (min, max) = range.into_inner();
-            if (min..=max).contains(&value) {
-                return Ok(());
-            }
-            Err(ConnectError::setting(
-                setting,
-                format!("is {value}: choose a value from {min} to {max}"),
-            ))
-        };
-
         check_range("log_entries", self.log_entries, Self::LOG_ENTRIES)?;
         check_range("members", self.members, 1..=65_536)?;
         check_range("seeds", self.seeds.len(), 1..=MAX_SEEDS)?;
+        self.check_durations()?;
+        self.check_tls_files()?;
+        self.check_sentinel()
+    }
 
+    fn check_durations(&self) -> Result<(), ConnectError> {
         for (setting, timeout) in [
             ("connect_timeout", self.connect_timeout),
             ("response_timeout", self.response_timeout),
@@ -331,6 +341,7 @@ impl RedisConfig {
                 ));
             }
         }
+
         if !(Duration::from_secs(1)..=MAX_CONNECTION_AGE).contains(&self.reconnect_after) {
             return Err(ConnectError::setting(
                 "reconnect_after",
@@ -340,6 +351,7 @@ impl RedisConfig {
                 ),
             ));
         }
+
         let max = self.response_timeout / 2;
         if !(Duration::from_millis(1)..=max).contains(&self.replica_wait) {
             return Err(ConnectError::setting(
@@ -350,7 +362,10 @@ impl RedisConfig {
                 ),
             ));
         }
+        Ok(())
+    }
 
+    fn check_tls_files(&self) -> Result<(), ConnectError> {
         for (setting, is_set) in [
             ("ca_file", self.ca_file.is_some()),
             ("client_certificate", self.client_certificate.is_some()),
@@ -362,7 +377,7 @@ impl RedisConfig {
                 ));
             }
         }
-        self.check_sentinel()
+        Ok(())
     }
 
     fn check_sentinel(&self) -> Result<(), ConnectError> {
@@ -372,7 +387,7 @@ impl RedisConfig {
             password_file,
         } = &self.sentinel_credentials;
         let problem = match &self.sentinel_primary {
-            Some(name) if name.is_empty() || !name.bytes().all(|byte| byte.is_ascii_graphic()) => {
+            Some(name) if name.is_empty() || !Self::is_plain_name(name) => {
                 "must be the name from `sentinel monitor`, in ASCII and without spaces"
             }
             None if username.is_some() || password.is_some() || password_file.is_some() => {
@@ -384,12 +399,25 @@ impl RedisConfig {
     }
 }
 
+fn check_range(setting: &'static str, value: usize, range: RangeInclusive<usize>) -> Result<(), ConnectError> {
+    if range.contains(&value) {
+        return Ok(());
+    }
+
+    let (min, max) = range.into_inner();
+    Err(ConnectError::setting(
+        setting,
+        format!("is {value}: choose a value from {min} to {max}"),
+    ))
+}
+
 /// Returns whether the URL uses TLS, its address, and its other settings. The error omits the URL.
 fn parse(setting: &'static str, url: &str) -> Result<(bool, Address, ConnectionInfo), ConnectError> {
     let error = |problem: &str| ConnectError::setting(setting, problem);
-    if !url.starts_with("redis://") && !url.starts_with("rediss://") {
+    if !url.starts_with(RedisConfig::PLAIN_SCHEME) && !url.starts_with(RedisConfig::TLS_SCHEME) {
         return Err(error("must begin with redis:// or, for TLS, rediss://"));
     }
+
     let info = url.into_connection_info().map_err(|_| {
         error("is not a valid Redis URL: write redis://HOST:PORT, and percent-encode special characters in a password")
     })?;

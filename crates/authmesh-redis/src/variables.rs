@@ -87,10 +87,10 @@ fn read_credentials(
 }
 
 fn check_name(name: &str) -> Result<(), String> {
-    if !name.bytes().all(|byte| byte.is_ascii_graphic()) {
+    if !RedisConfig::is_plain_name(name) {
         return Err("has a space, a control character or a non-ASCII character".to_owned());
     }
-    values::check_length(name, 256)
+    values::check_length(name, RedisConfig::MAX_NAME_BYTES)
 }
 
 fn read_client_certificate(env: &mut Variables) -> Result<Option<(PathBuf, PathBuf)>, BuildError> {

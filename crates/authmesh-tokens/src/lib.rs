@@ -85,6 +85,8 @@ pub use tokens::{
     Tokens, UnusedPage,
 };
 pub use uses::{KeyUse, KeyUses};
+#[doc(hidden)]
+pub use value::{MAX_PREFIX_BYTES, is_valid_prefix};
 pub use value::{ParseTokenIdError, TokenId, Value};
 
 /// The former names. Hidden, but stable.

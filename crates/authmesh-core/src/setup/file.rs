@@ -99,9 +99,13 @@ pub fn check_readable(path: &Path) -> Result<(), String> {
         .map_err(|error| format!("names a file that {error}"))
 }
 
-pub fn check_password(path: &Path) -> Result<(), String> {
+pub fn read_password(path: &Path) -> Result<String, String> {
     let text = read_text(path, MAX_PASSWORD_BYTES as u64)?;
     parse_password(&text)
-        .map(drop)
+        .map(str::to_owned)
         .map_err(|error| format!("names a file that {error}"))
+}
+
+pub fn check_password(path: &Path) -> Result<(), String> {
+    read_password(path).map(drop)
 }

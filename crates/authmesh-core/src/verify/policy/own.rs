@@ -71,14 +71,29 @@ impl Rules {
         self.issued_at_claim.clone_from(&configured.issued_at_claim);
     }
 
+    /// Whether the issuer's kind of key can verify all of `algorithms`. The server checks each one separately.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn algorithms_fit_key(algorithms: AlgorithmSet, has_secret: bool) -> bool {
+        let unusable = if has_secret {
+            AlgorithmSet::ALL
+        } else {
+            AlgorithmSet::HMAC
+        };
+        !algorithms.intersects(unusable)
+    }
+
     pub(super) fn check_own(&self, issuer: &str) -> Result<(), BuildError> {
         let reject = |setting, problem: &str| Err(BuildError::new(setting, format!("{issuer}: {problem}")));
-        if self.has_secret() && self.algorithms.intersects(AlgorithmSet::ALL) {
-            return reject("algorithms", "a secret verifies only HS256, HS384 and HS512");
+        if !Self::algorithms_fit_key(self.algorithms, self.has_secret()) {
+            let problem = if self.has_secret() {
+                "a secret verifies only HS256, HS384 and HS512"
+            } else {
+                "an HMAC needs a secret: add the issuer with `own_tokens`"
+            };
+            return reject("algorithms", problem);
         }
-        if !self.has_secret() && self.algorithms.intersects(AlgorithmSet::HMAC) {
-            return reject("algorithms", "an HMAC needs a secret: add the issuer with `own_tokens`");
-        }
+
         let Some(own) = &self.own else { return Ok(()) };
         if self.claim_rules.is_empty() && !own.signs_only_access_tokens {
             return reject(

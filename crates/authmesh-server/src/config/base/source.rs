@@ -79,19 +79,13 @@ impl ConfigFile {
 /// The full path without control characters. It is not truncated, because its end matters most.
 fn display_name(path: &Path) -> Arc<str> {
     let path = path.to_string_lossy();
-    let chars = path.chars().map(|c| if c.is_control() { '?' } else { c });
-    chars.collect::<String>().into()
+    path.chars()
+        .map(|c| if c.is_control() { '?' } else { c })
+        .collect::<String>()
+        .into()
 }
 
 pub(crate) fn read(path: &Path) -> Result<ConfigFile, ConfigProblem> {
-    let problem = |line, message: String| {
-        let location = Location::File {
-            path: display_name(path),
-            line,
-            column: None,
-        };
-        ConfigProblem::new(location, "", message)
-    };
     let bytes = read_regular(path, MAX_CONFIG_BYTES).map_err(|error| {
         let advice = match error {
             ReadError::NotFound => {
@@ -100,13 +94,24 @@ pub(crate) fn read(path: &Path) -> Result<ConfigFile, ConfigProblem> {
             }
             _ => "",
         };
-        problem(None, format!("the configuration file {error}.{advice}"))
+        file_problem(path, None, format!("the configuration file {error}.{advice}"))
     })?;
+
     match text::decode(&bytes) {
         Ok(text) => Ok(ConfigFile::new(path, text.into_owned())),
-        Err(error) => Err(problem(
+        Err(error) => Err(file_problem(
+            path,
             u32::try_from(error.line).ok(),
             "the configuration file is not UTF-8 text: save it as UTF-8.".into(),
         )),
     }
+}
+
+fn file_problem(path: &Path, line: Option<u32>, message: String) -> ConfigProblem {
+    let location = Location::File {
+        path: display_name(path),
+        line,
+        column: None,
+    };
+    ConfigProblem::new(location, "", message)
 }

@@ -1,7 +1,8 @@
 //! Runs the checks of all sections, and contains those that have no module of their own. A problem rejects the
 //! configuration, and a warning does not.
 //!
-//! Do not copy a check of the libraries to here: `authmesh config check` runs those in a dry run of the start.
+//! Do not copy a check of the libraries to here: `authmesh config check` runs those in a dry run of the start. To
+//! report one with its line, call the library's predicate or limit, and add only the location and the wording.
 
 use std::collections::BTreeMap;
 
@@ -25,6 +26,7 @@ pub(crate) fn run(
 ) -> Option<Secret> {
     let token = read_admin_token(settings, problems, warnings);
     warn_if_guessable(settings, token.as_ref(), warnings);
+
     let file_setting = "admin.operators_file";
     // The file is reloaded, so an empty one may get operators later.
     let is_file_empty = !has_operators && settings.file(file_setting).is_some();
@@ -33,6 +35,7 @@ pub(crate) fn run(
                        NAME:ROLE:CREDENTIAL.";
         warnings.report(settings, file_setting, message);
     }
+
     let has_admin_api = token.is_some() || has_operators || is_file_empty;
     check_admin_listener(settings, has_admin_api, problems, warnings);
     check_logout(settings, has_admin_api, problems, warnings);
@@ -41,6 +44,7 @@ pub(crate) fn run(
         let message = "has no effect, because server.cookie is not set: set server.cookie, or remove this setting.";
         warnings.report(settings, "server.header_first", message);
     }
+
     clients::check(settings, problems, warnings);
     check_issuers(settings, problems, warnings);
     certificates::check(settings, problems);
@@ -74,9 +78,11 @@ fn read_admin_token(settings: &ValueMap, problems: &mut Diagnostics, warnings: &
 }
 
 fn warn_if_guessable(settings: &ValueMap, token: Option<&Secret>, warnings: &mut Diagnostics) {
-    let names = ["admin.token", "admin.token_file"];
-    let setting_name = names.into_iter().find(|name| settings.value(name).is_some());
-    if let Some(setting) = setting_name.filter(|_| token.is_some_and(Secret::is_guessable)) {
+    if token.is_some_and(Secret::is_guessable)
+        && let Some(setting) = ["admin.token", "admin.token_file"]
+            .into_iter()
+            .find(|name| settings.value(name).is_some())
+    {
         let message = "looks like a published example, and anyone who knows it can sign out every user: use the output \
                        of `openssl rand -hex 32`.";
         warnings.report(settings, setting, message);
@@ -92,25 +98,24 @@ fn check_admin_listener(
     let Some(admin) = settings.address("admin.listen") else {
         return;
     };
+
     if !has_admin_api {
         if settings.is_set("admin.listen")
             && !settings.is_invalid("admin.token")
             && !settings.is_invalid("admin.token_file")
         {
-            let message = match admin.ip().is_loopback() {
-                true => {
-                    "is set, but the admin API has no credential unless the node has a state directory: start it with \
-                     --state-dir, or set admin.token_file or AUTHMESH_ADMIN_TOKEN."
-                }
-                false => {
-                    "is set, but the admin API is disabled because it has no credential: set admin.token_file or \
-                     AUTHMESH_ADMIN_TOKEN."
-                }
+            let message = if admin.ip().is_loopback() {
+                "is set, but the admin API has no credential unless the node has a state directory: start it with \
+                 --state-dir, or set admin.token_file or AUTHMESH_ADMIN_TOKEN."
+            } else {
+                "is set, but the admin API is disabled because it has no credential: set admin.token_file or \
+                 AUTHMESH_ADMIN_TOKEN."
             };
             warnings.report(settings, "admin.listen", message);
         }
         return;
     }
+
     check_port(settings, "admin.listen", &["server.listen"], "the admin API", problems);
     if tls::is_exposed_without_tls(settings, "admin") {
         let message = "is reachable from other machines over plain HTTP: restrict access to operators, and set \
@@ -121,10 +126,12 @@ fn check_admin_listener(
 
 /// Checks the listener for OpenID Connect back-channel logout.
 fn check_logout(settings: &ValueMap, has_admin_api: bool, problems: &mut Diagnostics, warnings: &mut Diagnostics) {
-    let paths = (0..settings.count("issuers")).map(|index| format!("issuers[{index}].logout.client_ids"));
-    let paths: Vec<String> = paths.collect();
+    let paths: Vec<String> = (0..settings.count("issuers"))
+        .map(|index| format!("issuers[{index}].logout.client_ids"))
+        .collect();
     let is_invalid = paths.iter().any(|path| settings.is_invalid(path));
     let first_with_clients = paths.iter().find(|path| !settings.list(path).is_empty());
+
     if settings.address("logout.listen").is_none() {
         if let Some(path) = first_with_clients.filter(|_| !settings.is_invalid("logout.listen")) {
             let message = "is set, but there is no listener for logout tokens: set logout.listen.";
@@ -132,11 +139,13 @@ fn check_logout(settings: &ValueMap, has_admin_api: bool, problems: &mut Diagnos
         }
         return;
     }
+
     if first_with_clients.is_none() && !is_invalid {
         let message = "is set, but no issuer has logout.client_ids: no logout token could be accepted. Set it in a \
                        section [issuers.logout].";
         problems.report(settings, "logout.listen", message);
     }
+
     let mut other_listeners = vec!["server.listen"];
     other_listeners.extend(has_admin_api.then_some("admin.listen"));
     check_port(settings, "logout.listen", &other_listeners, "logout tokens", problems);
@@ -153,9 +162,10 @@ fn check_headers(settings: &ValueMap, problems: &mut Diagnostics) {
         };
         if let Some(other) = header_owners.insert(normalize(name), setting.path) {
             // Report the setting that the user has set.
-            let (culprit, other) = match settings.is_set(setting.path) {
-                true => (setting.path, other),
-                false => (other, setting.path),
+            let (culprit, other) = if settings.is_set(setting.path) {
+                (setting.path, other)
+            } else {
+                (other, setting.path)
             };
             let message = format!(
                 "is the same header as {other}: header names must differ in more than upper and lower case and `-`, \
@@ -164,12 +174,13 @@ fn check_headers(settings: &ValueMap, problems: &mut Diagnostics) {
             problems.report(settings, culprit, message);
         }
     }
+
     let path = "server.claim_headers";
     for (number, text) in settings.list(path).iter().enumerate() {
         let (_claim, header) = identity::parse_claim_header(text);
         if let Some(other) = header_owners.insert(normalize(&header), path) {
             let message = format!("uses the same header as {other}: name another one, as in \"roles=X-Auth-Groups\".");
-            problems.push(settings.location(path), format!("{path}[{number}]"), message);
+            problems.report_item(settings, path, number, message);
         }
     }
 }
@@ -205,10 +216,12 @@ fn check_at_least(settings: &ValueMap, problems: &mut Diagnostics, greater: &str
     if greater_value >= lesser_value {
         return;
     }
+
     // Report the setting that the user has set. If both are set, report the greater.
-    let (culprit, relation, other, value) = match settings.is_set(greater) || !settings.is_set(lesser) {
-        true => (greater, "at least", lesser, lesser_value),
-        false => (lesser, "at most", greater, greater_value),
+    let (culprit, relation, other, value) = if settings.is_set(greater) || !settings.is_set(lesser) {
+        (greater, "at least", lesser, lesser_value)
+    } else {
+        (lesser, "at most", greater, greater_value)
     };
     let message = format!("must be {relation} {other}, which is {}.", format_duration(value));
     problems.report(settings, culprit, message);

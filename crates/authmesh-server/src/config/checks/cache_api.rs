@@ -25,6 +25,7 @@ pub(crate) fn check(settings: &ValueMap, problems: &mut Diagnostics, warnings: &
         Ok(token) => token.is_some(),
         Err(message) => return problems.report(settings, TOKEN_FILE, message),
     };
+
     let address = settings.address(LISTEN);
     if address.is_some() && has_token {
         // The port must differ from those of the other listeners. The admin API listens only if it has a credential.
@@ -38,16 +39,17 @@ pub(crate) fn check(settings: &ValueMap, problems: &mut Diagnostics, warnings: &
         // An invalid setting has its own error already.
         && ![LISTEN, TOKEN, TOKEN_FILE].iter().any(|path| settings.is_invalid(path))
     {
-        let (setting, message) = match has_token {
-            true => (
+        let (setting, message) = if has_token {
+            (
                 if settings.is_set(TOKEN) { TOKEN } else { TOKEN_FILE },
                 "is set, but the cache API is disabled because it has no address: set cache_api.listen.",
-            ),
-            false => (
+            )
+        } else {
+            (
                 LISTEN,
                 "is set, but the cache API is disabled because it has no credential: set cache_api.token_file or \
                  AUTHMESH_CACHE_API_TOKEN.",
-            ),
+            )
         };
         warnings.report(settings, setting, message);
     }

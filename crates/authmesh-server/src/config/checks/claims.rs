@@ -31,11 +31,11 @@ pub(crate) fn check(settings: &ValueMap, problems: &mut Diagnostics, warnings: &
             if pointer.contains("//") {
                 let message = "will match nothing, because each \"/\" begins a nested claim. Within the name of a claim, \
                                write \"~1\" for \"/\", as in \"roles=/https:~1~1example.com~1roles\".";
-                warnings.push(settings.location(&path), format!("{path}[{number}]"), message);
+                warnings.report_item(settings, &path, number, message);
             }
             if !issuer_names.insert(name) {
                 let message = "names a claim twice: use another name, or remove one.";
-                problems.push(settings.location(&path), format!("{path}[{number}]"), message);
+                problems.report_item(settings, &path, number, message);
             }
         }
 
@@ -52,7 +52,7 @@ pub(crate) fn check(settings: &ValueMap, problems: &mut Diagnostics, warnings: &
             if !claim_names.contains(name) {
                 let message = "uses a name that no issuer has for a claim: add it to issuers[].claims, as in \
                                \"tenant=/org_id\".";
-                problems.push(settings.location(&path), format!("{path}[{number}]"), message);
+                problems.report_item(settings, &path, number, message);
             }
         }
     }
@@ -64,7 +64,7 @@ fn check_skipped_rules(index: usize, settings: &ValueMap, problems: &mut Diagnos
         let preset = preset::from_settings(index, settings).and_then(|preset| Preset::named(&preset.name).ok());
         if !preset.is_some_and(|preset| preset.claim_rules().any(|rule| rule == *skipped)) {
             let message = "is not a rule of the issuer's preset: copy it from `authmesh presets`.";
-            problems.push(settings.location(&path), format!("{path}[{number}]"), message);
+            problems.report_item(settings, &path, number, message);
         }
     }
 }
@@ -74,7 +74,7 @@ fn warn_of_rules(index: usize, settings: &ValueMap, warnings: &mut Diagnostics) 
         let path = format!("issuers[{index}].{key}");
         for (number, rule) in settings.list(&path).iter().enumerate() {
             if let Some(warning) = ClaimRule::parse(rule).ok().and_then(|rule| rule.warning()) {
-                warnings.push(settings.location(&path), format!("{path}[{number}]"), warning);
+                warnings.report_item(settings, &path, number, warning);
             }
         }
     }

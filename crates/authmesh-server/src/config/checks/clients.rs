@@ -12,17 +12,11 @@ const MAY_SIGN_OUT: &str = "server.followers_may_sign_out";
 pub(crate) fn check(settings: &ValueMap, problems: &mut Diagnostics, warnings: &mut Diagnostics) {
     let followers = settings.list(FOLLOWERS);
     let may_sign_out = settings.list(MAY_SIGN_OUT);
-    let mut report = |setting: &str, number: usize, message: &str| {
-        problems.push(settings.location(setting), format!("{setting}[{number}]"), message);
-    };
 
     for (number, name) in may_sign_out.iter().enumerate() {
         if !settings.is_invalid(FOLLOWERS) && !followers.iter().any(|entry| Client::parse(entry).name == *name) {
-            report(
-                MAY_SIGN_OUT,
-                number,
-                "is not a name in server.followers: add the service there.",
-            );
+            let message = "is not a name in server.followers: add the service there.";
+            problems.report_item(settings, MAY_SIGN_OUT, number, message);
         }
     }
 
@@ -33,7 +27,7 @@ pub(crate) fn check(settings: &ValueMap, problems: &mut Diagnostics, warnings: &
         if !audiences.contains(&Client::parse(client).audience) {
             let message = "has an audience that no issuer has in issuers[].audience, so every token would be inactive \
                            for this client: write NAME=AUDIENCE with one of those audiences, or also add it there.";
-            report(CLIENTS, number, message);
+            problems.report_item(settings, CLIENTS, number, message);
         }
     }
 
@@ -47,7 +41,7 @@ pub(crate) fn check(settings: &ValueMap, problems: &mut Diagnostics, warnings: &
             let message = "has an audience that no issuer has in issuers[].audience, so this follower could neither \
                            verify a token nor sign a user out: write NAME=AUDIENCE with one of those audiences, or \
                            also add it there.";
-            report(FOLLOWERS, number, message);
+            problems.report_item(settings, FOLLOWERS, number, message);
         } else if !followers
             .iter()
             .any(|other| other != entry && Client::parse(other).name == follower.name)
@@ -55,7 +49,7 @@ pub(crate) fn check(settings: &ValueMap, problems: &mut Diagnostics, warnings: &
             let message = "is not an audience in issuers[].audience, so the node verifies no token for this follower: \
                            write NAME=AUDIENCE with one of those audiences. Only a service that verifies tokens itself \
                            works without one.";
-            warnings.push(settings.location(FOLLOWERS), format!("{FOLLOWERS}[{number}]"), message);
+            warnings.report_item(settings, FOLLOWERS, number, message);
         }
     }
 }

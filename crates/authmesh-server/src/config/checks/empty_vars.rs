@@ -27,10 +27,12 @@ pub(crate) fn check(inputs: &Inputs, settings: &ValueMap, problems: &mut Diagnos
         let path = |key: &str| format!("routes[{index}].{key}");
         let is_public = settings.text(&path("access")) == Some("public");
         let has_no_requirements = !REQUIREMENTS.iter().any(|key| settings.is_set(&path(key)));
-        let keys = match is_public {
-            true => CONDITIONS.to_vec(),
-            false => [&REQUIREMENTS[..], &RESTRICTIONS].concat(),
+        let keys = if is_public {
+            CONDITIONS.to_vec()
+        } else {
+            [&REQUIREMENTS[..], &RESTRICTIONS].concat()
         };
+
         for key in keys {
             let setting = path(key);
             let Some(variable) = inputs
@@ -40,6 +42,7 @@ pub(crate) fn check(inputs: &Inputs, settings: &ValueMap, problems: &mut Diagnos
             else {
                 continue;
             };
+
             if has_no_requirements && REQUIREMENTS.contains(&key) {
                 let message =
                     "is empty, so this route would accept every valid token: give it a value, or `[]` if you want that";

@@ -1,6 +1,7 @@
 //! Checks the section `[gossip]`.
 
 use std::net::SocketAddr;
+use std::time::Duration;
 
 use authmesh_gossip::{ConfigError, GossipConfig};
 
@@ -90,21 +91,34 @@ fn check_listener(settings: &ValueMap, problems: &mut Diagnostics) {
 /// Requires the SWIM timers to satisfy `probe_rtt` < `probe_period` <= `suspicion`. Reports the error for a setting
 /// that the user has set, not for a default.
 fn check_durations(settings: &ValueMap, problems: &mut Diagnostics) {
-    for (lesser, greater, may_be_equal) in [
-        ("gossip.probe_rtt", "gossip.probe_period", false),
-        ("gossip.probe_period", "gossip.suspicion", true),
-    ] {
+    type Fits = fn(Duration, Duration) -> bool;
+    let rules: [(&str, &str, &str, Fits); 2] = [
+        (
+            "gossip.probe_rtt",
+            "less than",
+            "gossip.probe_period",
+            GossipConfig::rtt_fits_period,
+        ),
+        (
+            "gossip.probe_period",
+            "at most",
+            "gossip.suspicion",
+            GossipConfig::period_fits_suspicion,
+        ),
+    ];
+
+    for (lesser, relation, greater, fits) in rules {
         let (Some(lesser_value), Some(greater_value)) = (settings.duration(lesser), settings.duration(greater)) else {
             continue;
         };
-        if lesser_value < greater_value || (may_be_equal && lesser_value == greater_value) {
+        if fits(lesser_value, greater_value) {
             continue;
         }
+
         let culprit = if settings.is_set(lesser) { lesser } else { greater };
         let message = format!(
-            "is invalid: {lesser}, which is {}, must be {} {greater}, which is {}.",
+            "is invalid: {lesser}, which is {}, must be {relation} {greater}, which is {}.",
             format_duration(lesser_value),
-            if may_be_equal { "at most" } else { "less than" },
             format_duration(greater_value)
         );
         problems.report(settings, culprit, message);

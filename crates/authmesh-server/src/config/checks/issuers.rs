@@ -23,7 +23,7 @@ use crate::config::settings::{catalog, preset};
 const MAX_PRIVATE_KEY_BYTES: u64 = 64 << 10;
 
 /// The provider chooses its credentials, so any length is accepted except zero.
-const MIN_CREDENTIAL_BYTES: usize = 1;
+pub(crate) const MIN_CREDENTIAL_BYTES: usize = 1;
 
 /// Stands in for the issuer's name in the SDK's messages, so that it can be stripped from them.
 const ISSUER_PLACEHOLDER: &str = "issuer";
@@ -43,10 +43,11 @@ pub(crate) fn check(index: usize, settings: &ValueMap, problems: &mut Diagnostic
         let problem = conflict
             .problem
             .strip_prefix(ISSUER_PLACEHOLDER)
-            .unwrap_or(&conflict.problem);
-        let problem = problem.trim_start_matches(": ");
+            .unwrap_or(&conflict.problem)
+            .trim_start_matches(": ");
         report_conflict(settings, &path("upstream"), conflict.setting, problem, problems);
     }
+
     check_sign_out(index, &path, settings, problems, warnings);
     let is_recheck_ignored = mode_path(&path, settings) == path("validate") && has_recheck(&path, settings);
     if is_recheck_ignored {
@@ -54,6 +55,7 @@ pub(crate) fn check(index: usize, settings: &ValueMap, problems: &mut Diagnostic
                        recheck or validate.";
         problems.report(settings, &path("recheck"), message);
     }
+
     match settings.text(&mode_path(&path, settings)) {
         Some("signature") => warn_unused_upstream(&path("upstream"), settings, warnings),
         Some("introspection") => check_credentials(index, &path, settings, problems, warnings),
@@ -120,15 +122,17 @@ fn discovered_settings(path: &impl Fn(&str) -> String, settings: &ValueMap) -> V
         || settings.flag(&path("upstream.signed"))
         || !settings.list(&path("logout.client_ids")).is_empty();
     let needs_access_token = is_set("sign_out.client_id") && !is_set("sign_out.token_file");
+
     let endpoints = [
         ("jwks_url", needs_keys),
         ("upstream.endpoint", has_upstream),
         ("sign_out.token_url", needs_access_token),
     ];
-    let discovered = endpoints
+    endpoints
         .into_iter()
-        .filter(|(key, is_needed)| *is_needed && !is_set(key));
-    discovered.map(|(key, _)| key).collect()
+        .filter(|(key, is_needed)| *is_needed && !is_set(key))
+        .map(|(key, _)| key)
+        .collect()
 }
 
 fn has_recheck(path: &impl Fn(&str) -> String, settings: &ValueMap) -> bool {
@@ -147,14 +151,13 @@ fn mode_path(path: &impl Fn(&str) -> String, settings: &ValueMap) -> String {
 /// Prefers `conflict_key` itself, then a setting that the message mentions.
 fn report_conflict(settings: &ValueMap, section: &str, conflict_key: &str, problem: &str, problems: &mut Diagnostics) {
     let path = |key: &str| format!("{section}.{key}");
-    let keys = catalog::settings_in(Some("issuers")).filter(|setting| {
-        let name = section.rsplit('.').next().unwrap_or_default();
-        setting.section().rsplit('.').next() == Some(name)
-    });
-    let set_keys: Vec<&str> = keys
+    let section_name = section.rsplit('.').next();
+    let set_keys: Vec<&str> = catalog::settings_in(Some("issuers"))
+        .filter(|setting| setting.section().rsplit('.').next() == section_name)
         .map(schema::Setting::key)
         .filter(|key| settings.is_set(&path(key)))
         .collect();
+
     let reported_key = set_keys
         .iter()
         .find(|key| **key == conflict_key)
@@ -164,10 +167,14 @@ fn report_conflict(settings: &ValueMap, section: &str, conflict_key: &str, probl
     problems.push(settings.location(&path(reported_key)), path(conflict_key), problem);
 }
 
+fn settings_without_default(section: &str) -> impl Iterator<Item = &'static schema::Setting> {
+    catalog::settings_in(Some("issuers"))
+        .filter(move |setting| setting.section() == section && matches!(setting.fallback, Fallback::Unset { .. }))
+}
+
 /// Warns about `upstream` settings without a default, which have no effect if tokens are verified by signature.
 fn warn_unused_upstream(section: &str, settings: &ValueMap, warnings: &mut Diagnostics) {
-    let upstream = catalog::settings_in(Some("issuers")).filter(|setting| setting.section() == "issuers[].upstream");
-    for setting in upstream.filter(|setting| matches!(setting.fallback, Fallback::Unset { .. })) {
+    for setting in settings_without_default("issuers[].upstream") {
         let path = format!("{section}.{}", setting.key());
         if settings.is_set(&path) {
             let message = "has no effect, because this issuer's tokens are checked by their signature: remove it, or \
@@ -187,13 +194,17 @@ pub(crate) fn has_sign_out(settings: &ValueMap, index: usize) -> bool {
     let has_requests = ["subject", "session"]
         .iter()
         .any(|key| !settings.list(&path(key)).is_empty());
-    let needs_no_credentials = || {
-        let sign_out = preset_provider(index, settings).and_then(|provider| provider.sign_out);
-        sign_out.is_some_and(|sign_out| sign_out.credentials_optional)
-    };
+
     has_credentials
         || has_requests
-        || (settings.is_set(&format!("issuers[{index}].preset.admin")) && needs_no_credentials())
+        || (settings.is_set(&format!("issuers[{index}].preset.admin"))
+            && signs_out_without_credentials(index, settings))
+}
+
+fn signs_out_without_credentials(index: usize, settings: &ValueMap) -> bool {
+    preset_provider(index, settings)
+        .and_then(|provider| provider.sign_out)
+        .is_some_and(|sign_out| sign_out.credentials_optional)
 }
 
 fn preset_provider(index: usize, settings: &ValueMap) -> Option<Provider> {
@@ -210,17 +221,11 @@ fn check_sign_out(
 ) {
     let sign_out_path = |key: &str| path(&format!("sign_out.{key}"));
     let is_set = |key: &str| settings.is_set(&sign_out_path(key));
-    // Reports the setting `key` at the location of `at_key`, because a missing setting has no location of its own.
-    let report_at = |report: &mut Diagnostics, at_key: &str, key: &str, message: &str| {
-        report.push(settings.location(&sign_out_path(at_key)), sign_out_path(key), message);
-    };
 
     if !has_sign_out(settings, index) {
-        let section = catalog::settings_in(Some("issuers")).filter(|setting| setting.section() == "issuers[].sign_out");
-        let mut section = section.filter(|setting| matches!(setting.fallback, Fallback::Unset { .. }));
-        if let Some(first) = section.find(|setting| is_set(setting.key())) {
+        if let Some(first) = settings_without_default("issuers[].sign_out").find(|setting| is_set(setting.key())) {
             let message = "has no effect: set client_id, token_file or subject, too.";
-            report_at(warnings, first.key(), first.key(), message);
+            warnings.report(settings, &sign_out_path(first.key()), message);
         }
         let admin = path("preset.admin");
         if settings.is_set(&admin) {
@@ -230,20 +235,22 @@ fn check_sign_out(
         return;
     }
 
+    // A missing setting has no line of its own.
+    let client_location = settings.location(&sign_out_path("client_id"));
     let has_secret = is_set("client_secret") || is_set("client_secret_file");
     let has_private_key = is_set("private_key_file");
     if is_set("client_id") && !has_secret && !has_private_key {
         let message = "is missing, and so is private_key_file: the client needs one of them to authenticate.";
-        report_at(warnings, "client_id", "client_secret_file", message);
+        warnings.push(client_location.clone(), sign_out_path("client_secret_file"), message);
     }
     if has_secret && has_private_key {
         let message = "and a client secret are both set, and the client uses the key. Remove the other.";
-        report_at(warnings, "private_key_file", "private_key_file", message);
+        warnings.report(settings, &sign_out_path("private_key_file"), message);
     }
     if is_set("client_id") && !is_set("audience") && has_custom_auth0_domain(path, settings) {
         let message = "is missing: with a custom domain, the audience of Auth0's Management API keeps the tenant's \
                        original domain. Set it to \"https://TENANT.auth0.com/api/v2/\", or sign-outs will fail.";
-        report_at(warnings, "client_id", "audience", message);
+        warnings.push(client_location.clone(), sign_out_path("audience"), message);
     }
 
     let has_no_requests = ["subject", "session"]
@@ -252,32 +259,33 @@ fn check_sign_out(
     if has_no_requests && !settings.is_set(&path("preset.name")) {
         let message = "is missing: list the requests that terminate a user's sessions, as in \"POST \
                     https://login.example.com/users/{subject}/logout\", or use a preset that defines them.";
-        report_at(warnings, "client_id", "subject", message);
+        warnings.push(client_location, sign_out_path("subject"), message);
     }
     if let Some(body) = settings.text(&sign_out_path("body"))
         && deserialize::<serde_json::Value>(body.as_bytes()).is_err()
     {
-        report_at(problems, "body", "body", "is not JSON.");
+        problems.report(settings, &sign_out_path("body"), "is not JSON.");
     }
 
     if !is_set("client_secret")
         && let Some(name) = settings.file(&sign_out_path("client_secret_file"))
         && let Err(message) = read_secret(name, MIN_CREDENTIAL_BYTES)
     {
-        report_at(problems, "client_secret_file", "client_secret_file", &message);
+        problems.report(settings, &sign_out_path("client_secret_file"), message);
     }
     if let Some(name) = settings.file(&sign_out_path("private_key_file"))
         && let Err(message) = read_key(name)
     {
-        report_at(problems, "private_key_file", "private_key_file", &message);
+        problems.report(settings, &sign_out_path("private_key_file"), message);
     }
 }
 
 fn has_custom_auth0_domain(path: &impl Fn(&str) -> String, settings: &ValueMap) -> bool {
     // The second suffix is that of private cloud tenants.
-    let is_original = |tenant: &str| tenant.ends_with(".auth0.com") || tenant.ends_with(".auth0app.com");
     settings.text(&path("preset.name")) == Some("auth0")
-        && !settings.text(&path("preset.tenant")).is_some_and(is_original)
+        && !settings
+            .text(&path("preset.tenant"))
+            .is_some_and(|tenant| tenant.ends_with(".auth0.com") || tenant.ends_with(".auth0app.com"))
 }
 
 /// Checks the credentials for introspection: a client, a bearer token, or none.

@@ -1,9 +1,9 @@
 //! Checks the section `[issuers.own]`, and reads the keys that it names.
 
-use authmesh_core::ClaimNames;
 use authmesh_core::jose::{Algorithm, AlgorithmSet};
 use authmesh_core::setup::key_files::KeyFiles;
 use authmesh_core::setup::secrets::{parse_secret, secret_warning};
+use authmesh_core::{ClaimNames, Rules};
 
 use crate::config::base::problem::Diagnostics;
 use crate::config::engine::declare::FromSettings as _;
@@ -65,11 +65,15 @@ pub(crate) fn check(settings: &ValueMap, problems: &mut Diagnostics, warnings: &
         let Some(own_key) = issuer.first_of(&ENABLING_KEYS) else {
             continue;
         };
-        check_conflicts(issuer, own_key, problems);
+
+        check_key_source(issuer, own_key, problems);
+        check_provider_settings(issuer, problems);
+        check_claim_rules(issuer, own_key, problems);
         check_named_claims(issuer, problems);
         if let Ok(own) = IssuerOwn::from_settings(settings, index) {
             check_keys(issuer, &own, problems, warnings);
         }
+
         let omits_iss = settings
             .list(&issuer.path("own.omits"))
             .iter()
@@ -89,21 +93,27 @@ fn check_algorithms(issuer: Issuer<'_>, problems: &mut Diagnostics) {
     let names = issuer.settings.list(&path);
     let has_secret = issuer.first_of(&SECRET_KEYS).is_some();
     let is_default = names.iter().map(|name| name.parse().ok()).collect::<Option<_>>() == Some(AlgorithmSet::ALL);
-    for (number, name) in names.iter().enumerate().filter(|_| !is_default) {
-        let message = match (Algorithm::hmac_named(name), has_secret) {
-            (Some(_), false) => {
-                "is symmetric (HS*), and so needs the application's secret in own.secret_files. For a provider, use \
-                 RS256, ES256 or EdDSA."
-            }
-            (None, true) => "needs a public key, but the issuer has a secret: use HS256, HS384 or HS512.",
-            _ => continue,
+    if is_default {
+        return;
+    }
+
+    for (number, name) in names.iter().enumerate() {
+        let algorithm = Algorithm::hmac_named(name).or_else(|| name.parse().ok());
+        if algorithm.is_none_or(|algorithm| Rules::algorithms_fit_key(algorithm.into(), has_secret)) {
+            continue;
+        }
+
+        let message = if has_secret {
+            "needs a public key, but the issuer has a secret: use HS256, HS384 or HS512."
+        } else {
+            "is symmetric (HS*), and so needs the application's secret in own.secret_files. For a provider, use \
+             RS256, ES256 or EdDSA."
         };
-        problems.push(issuer.settings.location(&path), format!("{path}[{number}]"), message);
+        problems.report_item(issuer.settings, &path, number, message);
     }
 }
 
-fn check_conflicts(issuer: Issuer<'_>, own_key: &str, problems: &mut Diagnostics) {
-    let settings = issuer.settings;
+fn check_key_source(issuer: Issuer<'_>, own_key: &str, problems: &mut Diagnostics) {
     let has_secret = issuer.first_of(&SECRET_KEYS).is_some();
     let key_sources = [has_secret, issuer.has("own.public_key_files"), issuer.has("jwks_url")];
     let message = match key_sources.into_iter().filter(|is_set| *is_set).count() {
@@ -116,8 +126,13 @@ fn check_conflicts(issuer: Issuer<'_>, own_key: &str, problems: &mut Diagnostics
     if let Some(message) = message {
         issuer.report(problems, own_key, message);
     }
+}
 
+fn check_provider_settings(issuer: Issuer<'_>, problems: &mut Diagnostics) {
+    let settings = issuer.settings;
+    let has_secret = issuer.first_of(&SECRET_KEYS).is_some();
     let differs = |key: &str, default: &str| settings.text(&issuer.path(key)).is_some_and(|text| text != default);
+
     for (key, is_conflict) in [
         ("preset.name", issuer.has("preset.name")),
         ("validate", differs("validate", "signature")),
@@ -130,7 +145,10 @@ fn check_conflicts(issuer: Issuer<'_>, own_key: &str, problems: &mut Diagnostics
             issuer.report(problems, key, message);
         }
     }
+}
 
+fn check_claim_rules(issuer: Issuer<'_>, own_key: &str, problems: &mut Diagnostics) {
+    let settings = issuer.settings;
     let signs_only_access_tokens = settings.flag(&issuer.path("own.signs_only_access_tokens"));
     if !issuer.has("claim_rules") && issuer.has("own.refresh_rules") {
         let message = "needs claim_rules that only access tokens meet, such as [\"/token_type=access\"].";
@@ -158,36 +176,48 @@ fn check_named_claims(issuer: Issuer<'_>, problems: &mut Diagnostics) {
 }
 
 fn check_keys(issuer: Issuer<'_>, own: &IssuerOwn, problems: &mut Diagnostics, warnings: &mut Diagnostics) {
-    let read_files = |paths: &[String], encoding: Option<SecretEncoding>| {
-        let files = KeyFiles {
-            paths: paths.iter().map(Into::into).collect(),
-            secret_encoding: encoding.map(Into::into),
-        };
-        let files = files.read_at_start();
-        files.map(|files| files.into_iter().filter_map(|file| file.warning).collect::<Vec<_>>())
-    };
     let (key, result) = if let Some(secret) = &own.secret {
         if !own.secret_files.is_empty() {
             let message = "is ignored, because the variable with the secret takes precedence. Remove one of the two.";
             issuer.report(warnings, "own.secret_files", message);
         }
-        let secret = parse_secret(secret.expose().as_bytes(), own.secret_encoding.into());
-        let list_warnings = |secret: Vec<u8>| secret_warning(&secret).into_iter().map(str::to_owned).collect();
-        ("own.secret", secret.map(list_warnings))
+        let result = parse_secret(secret.expose().as_bytes(), own.secret_encoding.into()).map(|secret| {
+            secret_warning(&secret)
+                .into_iter()
+                .map(str::to_owned)
+                .collect::<Vec<_>>()
+        });
+        ("own.secret", result)
     } else if !own.secret_files.is_empty() {
         (
             "own.secret_files",
-            read_files(&own.secret_files, Some(own.secret_encoding)),
+            read_key_warnings(&own.secret_files, Some(own.secret_encoding)),
         )
     } else if !own.public_key_files.is_empty() {
-        ("own.public_key_files", read_files(&own.public_key_files, None))
+        ("own.public_key_files", read_key_warnings(&own.public_key_files, None))
     } else {
         return;
     };
+
     match result {
-        Ok(messages) => messages
-            .into_iter()
-            .for_each(|message| issuer.report(warnings, key, message)),
+        Ok(messages) => {
+            for message in messages {
+                issuer.report(warnings, key, message);
+            }
+        }
         Err(message) => issuer.report(problems, key, message),
     }
+}
+
+/// Reads key files as a starting node does, and returns only the warnings about them.
+fn read_key_warnings(paths: &[String], encoding: Option<SecretEncoding>) -> Result<Vec<String>, String> {
+    let files = KeyFiles {
+        paths: paths.iter().map(Into::into).collect(),
+        secret_encoding: encoding.map(Into::into),
+    };
+    Ok(files
+        .read_at_start()?
+        .into_iter()
+        .filter_map(|file| file.warning)
+        .collect())
 }

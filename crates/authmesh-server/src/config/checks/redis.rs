@@ -1,17 +1,15 @@
 //! Checks the section `[redis]`.
 
 use std::net::IpAddr;
-use std::path::Path;
 
+use authmesh_core::setup::file::read_password;
 use authmesh_core::text::unquote;
+use authmesh_redis::RedisConfig;
 
 use super::common::reject_settings_of_disabled_section;
 use crate::config::base::problem::Diagnostics;
-use crate::config::base::secret::Secret;
-use crate::config::base::source;
+use crate::config::engine::schema;
 use crate::config::engine::value_map::ValueMap;
-
-const MAX_PASSWORD_BYTES: u64 = 4096;
 
 /// Settings that require TLS.
 const TLS_FILES: [&str; 3] = ["redis.ca_file", "redis.client_cert_file", "redis.client_key_file"];
@@ -20,6 +18,7 @@ pub(crate) fn check(settings: &ValueMap, problems: &mut Diagnostics, warnings: &
     check_client_cert_pair(settings, problems);
     check_password(settings, "redis.password", problems, warnings);
     check_password(settings, "redis.sentinel_password", problems, warnings);
+
     if settings.is_invalid("redis.url") {
         return;
     }
@@ -33,6 +32,7 @@ pub(crate) fn check(settings: &ValueMap, problems: &mut Diagnostics, warnings: &
         }
         return;
     };
+
     check_sentinel(settings, problems);
     let uses_tls = is_tls(first);
     if urls.iter().any(|url| is_tls(url) != uses_tls) {
@@ -41,6 +41,7 @@ pub(crate) fn check(settings: &ValueMap, problems: &mut Diagnostics, warnings: &
     } else if !uses_tls {
         check_without_tls(settings, urls, problems, warnings);
     }
+
     if !settings.is_set("cluster.key_ring_file") {
         let message = "is missing: nodes that share a Redis need the same key ring. Create one with `authmesh keyring \
                        generate FILE`, copy it to every node, and set its path here.";
@@ -90,16 +91,18 @@ pub(crate) fn check_password(
     let Some(path) = settings.file(&setting) else {
         return;
     };
+
     let location = settings.location(&setting);
     if settings.is_set(password) {
-        let variable = format!("AUTHMESH_{}", password.replace('.', "_").to_ascii_uppercase());
+        let variable = schema::variable(password);
         let message = format!("is ignored, because {variable} takes precedence. Remove one of the two.");
         warnings.push(location, setting, message);
         return;
     }
+
     match read_password(path) {
         Err(message) => problems.push(location, setting, message),
-        Ok(password) if unquote(password.expose()) != password.expose() => warnings.push(
+        Ok(password) if unquote(&password) != password => warnings.push(
             location,
             setting,
             "names a file with spaces, quotation marks or invisible characters around the password, which count as \
@@ -107,12 +110,6 @@ pub(crate) fn check_password(
         ),
         Ok(_) => {}
     }
-}
-
-/// Reads a password in the same way as the Redis adapter.
-fn read_password(path: &Path) -> Result<Secret, String> {
-    let text = source::read_text(path, MAX_PASSWORD_BYTES)?;
-    Secret::password(&text).map_err(|error| format!("names a file that {error}"))
 }
 
 fn check_without_tls(settings: &ValueMap, urls: &[String], problems: &mut Diagnostics, warnings: &mut Diagnostics) {
@@ -130,7 +127,7 @@ fn check_without_tls(settings: &ValueMap, urls: &[String], problems: &mut Diagno
 }
 
 fn is_tls(url: &str) -> bool {
-    url.starts_with("rediss://")
+    url.starts_with(RedisConfig::TLS_SCHEME)
 }
 
 /// Whether a URL points to this machine. The URL must not contain a user name.

@@ -105,7 +105,7 @@ fn check_audience(settings: &ValueMap, index: usize, problems: &mut Diagnostics)
         if !all_audiences.contains(audience) {
             let message = "is not in the audience of any issuer, so this route would reject every token. Also add it \
                            to issuers[].audience.";
-            problems.push(settings.location(&key), format!("{key}[{number}]"), message);
+            problems.report_item(settings, &key, number, message);
         }
     }
 }
@@ -116,32 +116,7 @@ fn check_reachable(settings: &ValueMap, index: usize, problems: &mut Diagnostics
         return;
     };
 
-    let ignore_case = settings.flag("server.ignore_path_case");
-    let covering_route = (0..index).find(|earlier_index| {
-        let Some(prefix) = settings.text(&setting_name(*earlier_index, "path")) else {
-            return false;
-        };
-        let host = setting_name(*earlier_index, "host");
-        let methods = setting_name(*earlier_index, "methods");
-        let earlier_methods = settings.list(&methods);
-        let own_methods = settings.list(&setting_name(index, "methods"));
-
-        let covers_host = settings
-            .text(&host)
-            .is_none_or(|host| settings.text(&setting_name(index, "host")) == Some(host));
-        let covers_methods = is_every_method(earlier_methods)
-            || (!is_every_method(own_methods) && own_methods.iter().all(|method| earlier_methods.contains(method)));
-        let are_valid = [
-            &host,
-            &methods,
-            &setting_name(index, "methods"),
-            &setting_name(index, "host"),
-        ]
-        .iter()
-        .all(|key| !settings.is_invalid(key));
-        are_valid && covers_host && covers_methods && covers(prefix, route_path.as_bytes(), ignore_case)
-    });
-
+    let covering_route = (0..index).find(|&earlier_index| covers_route(settings, earlier_index, index, route_path));
     if let Some(earlier_index) = covering_route {
         let setting = setting_name(index, "path");
         let line = match settings.location(&setting_name(earlier_index, "path")) {
@@ -154,6 +129,34 @@ fn check_reachable(settings: &ValueMap, index: usize, problems: &mut Diagnostics
         );
         problems.report(settings, &setting, message);
     }
+}
+
+/// Whether the earlier route matches every request of the route `index`, whose path is `route_path`.
+fn covers_route(settings: &ValueMap, earlier_index: usize, index: usize, route_path: &str) -> bool {
+    let Some(prefix) = settings.text(&setting_name(earlier_index, "path")) else {
+        return false;
+    };
+
+    let ignore_case = settings.flag("server.ignore_path_case");
+    let host = setting_name(earlier_index, "host");
+    let methods = setting_name(earlier_index, "methods");
+    let earlier_methods = settings.list(&methods);
+    let own_methods = settings.list(&setting_name(index, "methods"));
+
+    let covers_host = settings
+        .text(&host)
+        .is_none_or(|host| settings.text(&setting_name(index, "host")) == Some(host));
+    let covers_methods = is_every_method(earlier_methods)
+        || (!is_every_method(own_methods) && own_methods.iter().all(|method| earlier_methods.contains(method)));
+    let are_valid = [
+        &host,
+        &methods,
+        &setting_name(index, "methods"),
+        &setting_name(index, "host"),
+    ]
+    .iter()
+    .all(|key| !settings.is_invalid(key));
+    are_valid && covers_host && covers_methods && covers(prefix, route_path.as_bytes(), ignore_case)
 }
 
 fn check_max_age(settings: &ValueMap, index: usize, warnings: &mut Diagnostics) {

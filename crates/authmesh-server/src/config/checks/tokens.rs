@@ -1,5 +1,6 @@
 //! Checks the section `[tokens]`.
 
+use authmesh_core::keyring;
 use authmesh_tokens::PostgresUrl;
 
 use super::common::{check_port, reject_settings_of_disabled_section};
@@ -8,8 +9,6 @@ use super::tls;
 use crate::config::base::problem::{Diagnostics, printable_name};
 use crate::config::base::source;
 use crate::config::engine::value_map::ValueMap;
-
-const MAX_KEY_RING_BYTES: u64 = 64 << 10;
 
 pub(crate) fn check(settings: &ValueMap, problems: &mut Diagnostics, warnings: &mut Diagnostics) {
     let database_setting = "tokens.database";
@@ -22,6 +21,7 @@ pub(crate) fn check(settings: &ValueMap, problems: &mut Diagnostics, warnings: &
         reject_settings_of_disabled_section(settings, database_setting, message, problems);
         return;
     };
+
     for (setting, message) in [
         (
             "tokens.key_ring_file",
@@ -40,6 +40,7 @@ pub(crate) fn check(settings: &ValueMap, problems: &mut Diagnostics, warnings: &
             problems.push(settings.location(database_setting), setting, message);
         }
     }
+
     if let Some(url) = PostgresUrl::parse(database) {
         check_postgres(settings, &url, warnings);
     }
@@ -92,10 +93,12 @@ fn check_issuer(settings: &ValueMap, problems: &mut Diagnostics) {
 /// Rejects reuse of the cluster's key ring: every service in the cluster has those keys and could sign tokens.
 fn check_key_ring(settings: &ValueMap, problems: &mut Diagnostics) {
     let setting = "tokens.key_ring_file";
-    let read = |setting: &str| source::read_text(settings.file(setting)?, MAX_KEY_RING_BYTES).ok();
-    let ring = read(setting).filter(|ring| !ring.trim().is_empty());
-    let rings = ring.zip(read("cluster.key_ring_file"));
-    if rings.is_some_and(|(ring, cluster_ring)| ring.trim() == cluster_ring.trim()) {
+    let read = |setting: &str| source::read_text(settings.file(setting)?, keyring::MAX_FILE_BYTES).ok();
+    if let Some(ring) = read(setting)
+        && let Some(cluster_ring) = read("cluster.key_ring_file")
+        && !ring.trim().is_empty()
+        && ring.trim() == cluster_ring.trim()
+    {
         let message = "has the same keys as cluster.key_ring_file, so every service in the cluster could sign \
                        tokens: create a separate key ring.";
         problems.report(settings, setting, message);

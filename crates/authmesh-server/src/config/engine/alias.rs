@@ -12,18 +12,18 @@ const ALIASES: [(&str, &str); 1] = [("marks", "revocations")];
 
 /// The path of a setting or section with the preferred name: `revocations.snapshot` for `marks.snapshot`.
 pub(crate) fn preferred_path(path: &str) -> Cow<'_, str> {
-    let renamed = ALIASES
+    ALIASES
         .iter()
-        .find_map(|(alias, preferred)| replace_prefix(path, alias, preferred, '.'));
-    renamed.map_or(Cow::Borrowed(path), Cow::Owned)
+        .find_map(|(alias, preferred)| replace_prefix(path, alias, preferred, '.'))
+        .map_or(Cow::Borrowed(path), Cow::Owned)
 }
 
 /// Like [`preferred_path`], for the name of an environment variable.
 pub(crate) fn preferred_variable(name: &str) -> Cow<'_, str> {
-    let renamed = ALIASES
+    ALIASES
         .iter()
-        .find_map(|(alias, preferred)| replace_prefix(name, &variable(alias), &variable(preferred), '_'));
-    renamed.map_or(Cow::Borrowed(name), Cow::Owned)
+        .find_map(|(alias, preferred)| replace_prefix(name, &variable(alias), &variable(preferred), '_'))
+        .map_or(Cow::Borrowed(name), Cow::Owned)
 }
 
 /// The path of a setting with the alias of its section, if the section has one.

@@ -24,7 +24,7 @@ pub(crate) trait HasSection: FromSettings {
 ///     /// Purpose of the section.
 ///     pub struct Server in "server" {
 ///         /// What the setting means. `authmesh config default` shows this text to users.
-///         pub drain: Duration = Is("5s"), seconds(0, 600);
+///         pub drain: Duration = Fixed("5s"), seconds(0, 600);
 ///         /// A field without `=` is a section of its own, and implements `FromSettings`.
 ///         pub headers: Headers;
 ///     }

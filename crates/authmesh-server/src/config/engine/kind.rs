@@ -120,18 +120,7 @@ impl ValueKind {
             Self::Count { .. } if !text.is_empty() && text.bytes().all(|b| b.is_ascii_digit()) => {
                 RawValue::Int(text.parse().ok())
             }
-            Self::List { .. } => {
-                let input = |text: String| InputValue {
-                    location: location.clone(),
-                    raw: RawValue::Text(text),
-                };
-                let mut items = text::list(text);
-                match items.pop() {
-                    // A single item stays a string, unless it is in brackets.
-                    Some(item) if items.is_empty() && text::in_brackets(text).is_none() => RawValue::Text(item),
-                    last => RawValue::List(items.into_iter().chain(last).map(input).collect()),
-                }
-            }
+            Self::List { .. } => read_list(text, &location),
             _ => RawValue::Text(text.to_owned()),
         };
         InputValue { location, raw }
@@ -328,6 +317,24 @@ fn check_items(
         }
     }
     is_valid.then_some(Value::List(values))
+}
+
+fn read_list(text: &str, location: &Location) -> RawValue {
+    let mut items = text::list(text);
+    match items.pop() {
+        // A single item stays a string, unless it is in brackets.
+        Some(item) if items.is_empty() && text::in_brackets(text).is_none() => RawValue::Text(item),
+        last => RawValue::List(
+            items
+                .into_iter()
+                .chain(last)
+                .map(|item| InputValue {
+                    location: location.clone(),
+                    raw: RawValue::Text(item),
+                })
+                .collect(),
+        ),
+    }
 }
 
 /// Whether a string contains several items with separators between them, and no paste mistake to report instead.

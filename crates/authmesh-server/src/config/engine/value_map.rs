@@ -57,8 +57,9 @@ impl ValueMap {
 
     /// Whether neither the user nor a preset provides the value.
     pub(crate) fn is_default(&self, path: &str) -> bool {
-        let entry = self.entries.get(path);
-        entry.is_some_and(|entry| !entry.is_set && entry.preset.is_none())
+        self.entries
+            .get(path)
+            .is_some_and(|entry| !entry.is_set && entry.preset.is_none())
     }
 
     /// A count, or a duration in milliseconds.
@@ -111,7 +112,7 @@ impl ValueMap {
     pub(crate) fn names_files(&self, path: &str) -> bool {
         self.file(path).is_some()
             || self.unreadable_files.contains_key(path)
-            || schema::is_list_of_files(path) && !self.list(path).is_empty()
+            || (schema::is_list_of_files(path) && !self.list(path).is_empty())
     }
 
     /// The address of a listener. `None` if it is disabled.
@@ -140,8 +141,8 @@ impl ValueMap {
     /// is a bug: the table of settings and the field disagree.
     pub(crate) fn typed<T: FromValue>(&self, path: &str, index: usize) -> Result<T, ConfigProblem> {
         let path = schema::numbered(path, index);
-        let entry = self.entries.get(&path);
-        entry
+        self.entries
+            .get(&path)
             .and_then(|entry| T::from_value(entry.value.clone()))
             .ok_or_else(|| ConfigProblem::internal_error(&path))
     }
@@ -151,5 +152,10 @@ impl Diagnostics {
     /// Reports a problem of the setting at `path`, at the place where the user set it.
     pub(crate) fn report(&mut self, settings: &ValueMap, path: &str, message: impl Into<String>) {
         self.push(settings.location(path), path, message);
+    }
+
+    /// Like [`Self::report`], for one item of a list.
+    pub(crate) fn report_item(&mut self, settings: &ValueMap, path: &str, index: usize, message: impl Into<String>) {
+        self.push(settings.location(path), format!("{path}[{index}]"), message);
     }
 }

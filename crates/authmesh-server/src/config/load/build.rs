@@ -56,8 +56,10 @@ pub(crate) fn config(
 /// The file that `file_setting` names, unless `overriding_setting` is set.
 fn file_unless_set(settings: &ValueMap, file_setting: &str, overriding_setting: &str) -> Option<PathBuf> {
     let is_overridden = settings.value(overriding_setting).is_some();
-    let file = settings.file(file_setting);
-    file.filter(|_| !is_overridden).map(PathBuf::from)
+    settings
+        .file(file_setting)
+        .filter(|_| !is_overridden)
+        .map(PathBuf::from)
 }
 
 /// Builds a section that is not repeated, so its index is 0.
@@ -130,8 +132,7 @@ fn load_client_secret(secret: &mut Option<Secret>, file: &mut Option<PathBuf>) -
     match (&secret, &file) {
         (Some(_), _) => *file = None,
         (None, Some(path)) => {
-            let min_bytes = 1;
-            let content = issuers::read_secret(path, min_bytes);
+            let content = issuers::read_secret(path, issuers::MIN_CREDENTIAL_BYTES);
             *secret = Some(content.map_err(|_| ConfigProblem::internal_error("client_secret_file"))?);
         }
         (None, None) => {}

@@ -97,11 +97,14 @@ impl DraftConfig {
             Some(file) => file::collect(file, &mut syntax_errors, &mut problems),
             None => Inputs::default(),
         };
-        let lines = inputs.values.values().filter_map(|input| match input.location {
-            Location::File { line, .. } => line,
-            _ => None,
-        });
-        let lines_with_settings = lines.collect();
+        let lines_with_settings = inputs
+            .values
+            .values()
+            .filter_map(|input| match input.location {
+                Location::File { line, .. } => line,
+                _ => None,
+            })
+            .collect();
         let declares_no_routes = inputs.instances.get("routes").is_some_and(Vec::is_empty);
         env::collect(&env, &mut inputs, &mut problems, &mut warnings);
 
@@ -141,36 +144,44 @@ impl DraftConfig {
     /// tolerated, because it may be a restriction in the wrong section. Nor is a missing setting, because the file
     /// may be truncated.
     pub(crate) fn into_reloadable(self, unrelated: impl Fn(&str) -> bool) -> Result<Reloadable, Problems> {
+        self.fail_if(|problems| {
+            problems.iter().len() >= Problems::MAX
+                || !problems.iter().all(|problem| self.is_tolerated(problem, &unrelated))
+        })?;
+        self.build_reloadable().map_err(Problems::one)
+    }
+
+    fn is_tolerated(&self, problem: &ConfigProblem, unrelated: impl Fn(&str) -> bool) -> bool {
+        // The problem of a list's item ends with its index.
+        let path = problem
+            .setting
+            .strip_suffix(']')
+            .and_then(|path| path.rsplit_once('['))
+            .map_or(&*problem.setting, |(path, _)| path);
+        self.values.names_files(path) || (self.values.is_set(path) && unrelated(path) && path != "cluster.when_blind")
+    }
+
+    fn build_reloadable(self) -> Result<Reloadable, ConfigProblem> {
         let values = &self.values;
-        let is_tolerated = |problem: &ConfigProblem| {
-            // The problem of a list's item ends with its index.
-            let list = problem.setting.strip_suffix(']').and_then(|path| path.rsplit_once('['));
-            let path = list.map_or(&*problem.setting, |(path, _)| path);
-            values.names_files(path) || values.is_set(path) && unrelated(path) && path != "cluster.when_blind"
-        };
-        self.fail_if(|problems| problems.iter().len() >= Problems::MAX || !problems.iter().all(is_tolerated))?;
-        let build = || {
-            Ok(Reloadable {
-                routes: build::repeated(values, "routes")?,
-                declares_no_routes: self.declares_no_routes,
-                audiences: (0..values.count("issuers"))
-                    .map(|index| values.list(&format!("issuers[{index}].audience")).to_vec())
-                    .collect(),
-                when_blind: values.typed("cluster.when_blind", 0)?,
-                clients: values.typed("server.clients", 0)?,
-                followers: values.typed("server.followers", 0)?,
-                followers_may_sign_out: values.typed("server.followers_may_sign_out", 0)?,
-                effective: values.effective(),
-                warnings: self.warnings,
-                problems: self.problems.iter().flatten().cloned().collect(),
-                has_only_file_problems: self
-                    .problems
-                    .iter()
-                    .flatten()
-                    .all(|problem| values.names_files(&problem.setting)),
-            })
-        };
-        build().map_err(Problems::one)
+        Ok(Reloadable {
+            routes: build::repeated(values, "routes")?,
+            declares_no_routes: self.declares_no_routes,
+            audiences: (0..values.count("issuers"))
+                .map(|index| values.list(&format!("issuers[{index}].audience")).to_vec())
+                .collect(),
+            when_blind: values.typed("cluster.when_blind", 0)?,
+            clients: values.typed("server.clients", 0)?,
+            followers: values.typed("server.followers", 0)?,
+            followers_may_sign_out: values.typed("server.followers_may_sign_out", 0)?,
+            effective: values.effective(),
+            warnings: self.warnings,
+            problems: self.problems.iter().flatten().cloned().collect(),
+            has_only_file_problems: self
+                .problems
+                .iter()
+                .flatten()
+                .all(|problem| values.names_files(&problem.setting)),
+        })
     }
 
     /// The local URL of the listener in a section such as `admin`. `None` if the listener is off. Fails only if the
@@ -178,24 +189,30 @@ impl DraftConfig {
     pub(crate) fn listener_url(&self, section: &str) -> Result<Option<String>, Problems> {
         let values = &self.values;
         let listen = format!("{section}.listen");
-        let has_certificate = values.is_set("tls.cert_file") || values.is_set("tls.key_file");
-        self.fail_if(|problems| {
-            let is_missing = self.is_empty()
-                || self.may_be_truncated()
-                || self.has_stray_key("listen")
-                || problems.iter().any(|problem| problem.setting == listen);
-            let is_address_known = !values.is_invalid(&listen) && (values.is_set(&listen) || !is_missing);
-            let is_scheme_known = match has_certificate {
-                true => {
-                    !values.is_invalid("tls.listeners")
-                        && (values.is_set("tls.listeners") || !self.has_stray_key("listeners"))
-                }
-                false => !self.has_stray_key("cert_file"),
-            };
-            !(is_address_known && is_scheme_known)
-        })?;
-        let uses_tls = has_certificate && values.list("tls.listeners").iter().any(|name| name == section);
+        self.fail_if(|problems| !self.is_address_known(&listen, problems) || !self.is_scheme_known())?;
+
+        let uses_tls = self.has_certificate() && values.list("tls.listeners").iter().any(|name| name == section);
         Ok(values.address(&listen).map(|address| local_url(address, uses_tls)))
+    }
+
+    fn is_address_known(&self, listen: &str, problems: &Problems) -> bool {
+        let may_be_lost = self.is_empty()
+            || self.may_be_truncated()
+            || self.has_stray_key("listen")
+            || problems.iter().any(|problem| problem.setting == listen);
+        !self.values.is_invalid(listen) && (self.values.is_set(listen) || !may_be_lost)
+    }
+
+    fn is_scheme_known(&self) -> bool {
+        if !self.has_certificate() {
+            return !self.has_stray_key("cert_file");
+        }
+        !self.values.is_invalid("tls.listeners")
+            && (self.values.is_set("tls.listeners") || !self.has_stray_key("listeners"))
+    }
+
+    fn has_certificate(&self) -> bool {
+        self.values.is_set("tls.cert_file") || self.values.is_set("tls.key_file")
     }
 
     /// Fails if there is no credential, and the problems may be the reason.
@@ -219,13 +236,13 @@ impl DraftConfig {
     }
 
     fn is_empty(&self) -> bool {
-        self.is_absent() || self.file.is_some() && self.lines_with_settings.is_empty()
+        self.is_absent() || (self.file.is_some() && self.lines_with_settings.is_empty())
     }
 
     /// Whether a line that yields no setting has this key or a similar one: it is misspelled, misplaced or not TOML.
     fn has_stray_key(&self, key: &str) -> bool {
-        let lines = (1..).zip(self.file.iter().flat_map(|file| file.text.lines()));
-        lines
+        (1..)
+            .zip(self.file.iter().flat_map(|file| file.text.lines()))
             .filter(|(number, _)| !self.lines_with_settings.contains(number))
             .filter_map(|(_, line)| line.split(['#', '"', '\'']).next())
             .flat_map(|line| line.split(|c: char| !c.is_ascii_alphanumeric() && !"_-".contains(c)))

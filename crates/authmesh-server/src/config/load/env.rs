@@ -47,8 +47,11 @@ impl Environment {
 
     /// The configuration file that `AUTHMESH_CONFIG` names.
     pub(crate) fn file(&self) -> Option<&Path> {
-        let path = self.vars.get(CONFIG_VARIABLE).map(|path| unquote(path));
-        path.filter(|path| !path.is_empty()).map(Path::new)
+        self.vars
+            .get(CONFIG_VARIABLE)
+            .map(|path| unquote(path))
+            .filter(|path| !path.is_empty())
+            .map(Path::new)
     }
 
     /// The default of `cluster.node`: the host name, adapted to the rule for node names.
@@ -255,30 +258,36 @@ fn find_comment(value: &str) -> Option<TrailingComment> {
 
 /// Finds the variable that `name` abbreviates: `AUTHMESH_LISTEN` is short for `AUTHMESH_SERVER_LISTEN`.
 fn expand_abbreviation(name: &str) -> Option<String> {
-    let words = |name: &str| -> Vec<String> {
-        let words = name.strip_prefix(PREFIX).unwrap_or_default().split('_');
-        let words = words.filter(|word| !word.is_empty() && word.parse::<usize>().is_err());
-        // `ISSUER` and `ISSUERS` are the same word.
-        words
-            .map(|word| word.strip_suffix('S').unwrap_or(word).to_owned())
-            .collect()
-    };
-    let mut parts = name.split('_');
-    let index = parts.find_map(|word| word.parse().ok()).unwrap_or(0);
-    let name_words = words(name);
-    let extra_words = |setting: &schema::Setting| {
-        let setting_words = words(&setting.variable(0));
-        let mut rest = setting_words.iter();
-        let is_subsequence = !name_words.is_empty() && name_words.iter().all(|word| rest.any(|other| other == word));
-        is_subsequence.then(|| setting_words.len() - name_words.len())
-    };
-    let candidates = SETTINGS
-        .iter()
-        .filter_map(|setting| Some((extra_words(setting)?, setting)));
+    let index = name.split('_').find_map(|word| word.parse().ok()).unwrap_or(0);
+    let name_words = variable_words(name);
+
     // On a tie, prefer a required setting, then the first in `SETTINGS`, where `server.listen` is the first listener.
-    let is_optional = |setting: &schema::Setting| !matches!(setting.fallback, schema::Fallback::Required { .. });
-    let (_, setting) = candidates.min_by_key(|(extra_words, setting)| (*extra_words, is_optional(setting)))?;
+    let (_, setting) = SETTINGS
+        .iter()
+        .filter_map(|setting| Some((count_omitted_words(&name_words, setting)?, setting)))
+        .min_by_key(|(omitted, setting)| {
+            let is_optional = !matches!(setting.fallback, schema::Fallback::Required { .. });
+            (*omitted, is_optional)
+        })?;
     Some(setting.variable(index))
+}
+
+/// The words of a variable's name, without the prefix and indexes. `ISSUER` and `ISSUERS` are the same word.
+fn variable_words(name: &str) -> Vec<String> {
+    name.strip_prefix(PREFIX)
+        .unwrap_or_default()
+        .split('_')
+        .filter(|word| !word.is_empty() && word.parse::<usize>().is_err())
+        .map(|word| word.strip_suffix('S').unwrap_or(word).to_owned())
+        .collect()
+}
+
+/// How many words of the setting's variable `words` leaves out. `None` if it does not abbreviate that variable.
+fn count_omitted_words(words: &[String], setting: &schema::Setting) -> Option<usize> {
+    let setting_words = variable_words(&setting.variable(0));
+    let mut rest = setting_words.iter();
+    let is_subsequence = !words.is_empty() && words.iter().all(|word| rest.any(|other| other == word));
+    is_subsequence.then(|| setting_words.len() - words.len())
 }
 
 fn unknown_variable_message(name: &str) -> String {
@@ -292,14 +301,20 @@ fn unknown_variable_message(name: &str) -> String {
         .map(|setting| setting.variable(index))
         .chain(NON_SETTING_VARIABLES.map(str::to_owned))
         .collect();
+
     // Authmesh has no separate settings for ports, only addresses.
-    let listener = name.strip_suffix("_PORT").map(|section| match section {
-        "AUTHMESH" => "AUTHMESH_SERVER_LISTEN".to_owned(),
-        section => format!("{section}_LISTEN"),
-    });
-    let listener = listener.filter(|listener| valid_names.contains(listener));
-    let nearest = || suggest::nearest(name, valid_names.iter().map(String::as_str)).map(str::to_owned);
-    match listener.or_else(|| expand_abbreviation(name)).or_else(nearest) {
+    let listener = name
+        .strip_suffix("_PORT")
+        .map(|section| match section {
+            "AUTHMESH" => "AUTHMESH_SERVER_LISTEN".to_owned(),
+            section => format!("{section}_LISTEN"),
+        })
+        .filter(|listener| valid_names.contains(listener));
+    let suggestion = listener
+        .or_else(|| expand_abbreviation(name))
+        .or_else(|| suggest::nearest(name, valid_names.iter().map(String::as_str)).map(str::to_owned));
+
+    match suggestion {
         Some(suggestion) => format!("is not a variable of authmesh: did you mean {suggestion}?"),
         None => "is not a variable of authmesh: remove it. `authmesh config default` lists all names.".to_owned(),
     }

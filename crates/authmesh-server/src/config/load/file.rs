@@ -188,8 +188,11 @@ impl TomlWalker<'_> {
 
 /// The index in a path such as `issuers[3].keys`, or 0 if there is none.
 fn section_index(indexed_path: &str) -> usize {
-    let number = indexed_path.split_once('[').and_then(|(_, rest)| rest.split_once(']'));
-    number.and_then(|(number, _)| number.parse().ok()).unwrap_or(0)
+    indexed_path
+        .split_once('[')
+        .and_then(|(_, rest)| rest.split_once(']'))
+        .and_then(|(number, _)| number.parse().ok())
+        .unwrap_or(0)
 }
 
 fn join(prefix: &str, name: &str) -> String {

@@ -41,11 +41,12 @@ pub(crate) const ORDER: &[(&str, &str, bool)] = &[
 /// Adjusts defaults to keep [`ORDER`], in instance `index` of the section `repeated`. `None` selects the sections that
 /// are not repeated. If no adjustment can keep the order, nothing changes, and the checks report the conflict.
 pub(crate) fn adjust_defaults(settings: &mut ValueMap, repeated: Option<&str>, index: usize) {
-    let is_in_scope = |path: &str| catalog::setting(path).is_some_and(|setting| setting.repeated_section() == repeated);
-    let pairs = ORDER.iter().filter(|(lesser, ..)| is_in_scope(lesser));
-    let pairs: Vec<_> = pairs
+    let pairs: Vec<_> = ORDER
+        .iter()
+        .filter(|(lesser, ..)| catalog::setting(lesser).is_some_and(|setting| setting.repeated_section() == repeated))
         .map(|(lesser, greater, may_be_equal)| (numbered(lesser, index), numbered(greater, index), *may_be_equal))
         .collect();
+
     let mut new_defaults = BTreeMap::new();
     // The loop ends, because each default changes at most once.
     loop {
@@ -58,6 +59,7 @@ pub(crate) fn adjust_defaults(settings: &mut ValueMap, repeated: Option<&str>, i
             if low < high || (*may_be_equal && low == high) {
                 continue;
             }
+
             let is_adjustable = |path: &String| settings.is_default(path) && !new_defaults.contains_key(path);
             // If the two must differ, the adjusted default becomes twice or half the other value.
             let (path, new_amount) = match (is_adjustable(greater), is_adjustable(lesser)) {
@@ -73,5 +75,6 @@ pub(crate) fn adjust_defaults(settings: &mut ValueMap, repeated: Option<&str>, i
             break;
         }
     }
+
     settings.replace_defaults(&new_defaults);
 }

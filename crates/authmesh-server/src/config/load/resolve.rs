@@ -94,10 +94,11 @@ pub(crate) fn resolve(
         if instances.len() < repeated.min && !is_own_issuer && !inputs.malformed.contains(repeated.name) {
             match file {
                 Some(file) => {
-                    let path = Arc::clone(&file.name);
-                    let line = None;
-                    let column = None;
-                    let location = Location::File { path, line, column };
+                    let location = Location::File {
+                        path: Arc::clone(&file.name),
+                        line: None,
+                        column: None,
+                    };
                     resolver.problems.push(location, repeated.name, repeated.advice);
                 }
                 None => resolver.problems.push(Location::Missing, "", NO_FILE_ADVICE),
@@ -187,17 +188,20 @@ impl Resolver<'_> {
 
     /// An application may put any string into `iss`, and the node never calls it.
     fn kind_of(&self, setting: &Setting, index: usize) -> ValueKind {
-        let has = |key: &&str| {
-            let input = self.inputs.values.get(&format!("issuers[{index}].{key}"));
-            input.is_some_and(|input| !input.is_empty())
-        };
         match setting.path {
-            "issuers[].url" if own_tokens::ENABLING_KEYS.iter().any(has) => ValueKind::Text {
+            "issuers[].url" if self.has_own_tokens(index) => ValueKind::Text {
                 description: "a name",
                 rule: rules::line,
             },
             _ => setting.kind,
         }
+    }
+
+    fn has_own_tokens(&self, index: usize) -> bool {
+        own_tokens::ENABLING_KEYS
+            .iter()
+            .filter_map(|key| self.inputs.values.get(&format!("issuers[{index}].{key}")))
+            .any(|input| !input.is_empty())
     }
 
     fn default_value(&mut self, setting: &'static Setting, index: usize, path: &str) -> Option<Value> {
@@ -233,15 +237,20 @@ impl Resolver<'_> {
             Value::File(path) => folder.join(path),
             // Such files may be missing.
             Value::List(paths) if schema::is_list_of_files(setting) => {
-                let resolve = |path: &String| folder.join(path).display().to_string();
-                return Some(Value::List(paths.iter().map(resolve).collect()));
+                let resolved = paths
+                    .iter()
+                    .map(|path| folder.join(path).display().to_string())
+                    .collect();
+                return Some(Value::List(resolved));
             }
             _ => return Some(value),
         };
+
         if matches!(kind, ValueKind::OutputFile) {
             // The node creates other files in the parent directory, which a bare file name lacks.
             return Some(Value::File(std::path::absolute(&path).unwrap_or(path)));
         }
+
         match source::open_regular(&path) {
             Ok(_) => Some(Value::File(path)),
             Err(error) => {
@@ -296,12 +305,12 @@ impl ValueMap {
                 None => Source::Default,
             },
         };
-        let toml_or_redacted = |value: &Value| value.to_toml().unwrap_or_else(|| "\"(redacted)\"".to_owned());
+
         let value = entry
             .value
             .as_ref()
             .or(self.unreadable_files.get(&path))
-            .map(toml_or_redacted);
+            .map(|value| value.to_toml().unwrap_or_else(|| "\"(redacted)\"".to_owned()));
         Some(EffectiveSetting {
             setting: path,
             value,

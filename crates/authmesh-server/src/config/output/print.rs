@@ -114,6 +114,7 @@ fn write_setting(out: &mut String, setting: &Setting, is_section_optional: bool)
         );
         return;
     }
+
     let default = match &setting.fallback {
         // A fixed default, or that of the SDK, already appears in the `#key = value` line.
         Fallback::Fixed(_) | Fallback::SdkDefault(_) => String::new(),
@@ -125,10 +126,12 @@ fn write_setting(out: &mut String, setting: &Setting, is_section_optional: bool)
     write_comment(out, &format!("Variable: {variable}"));
 
     let is_required = !is_section_optional && matches!(setting.fallback, Fallback::Required { .. });
-    out.push_str(&match is_required {
-        true => format!("{} = \"\"\n", setting.key()),
-        false => format!("#{} = {}\n", setting.key(), example(setting)),
-    });
+    let line = if is_required {
+        format!("{} = \"\"\n", setting.key())
+    } else {
+        format!("#{} = {}\n", setting.key(), example(setting))
+    };
+    out.push_str(&line);
 }
 
 /// The default or an example as TOML. Both are stored as strings, so they are first parsed like user input.

@@ -221,13 +221,14 @@ fn no_stray_punctuation() -> PatternCheck {
 
 /// Matches a separator, a backslash or an unpaired quotation mark at the start or the end.
 fn stray_punctuation() -> String {
-    let unpaired = |quote: char| {
-        let rest = format!("[^{quote}]*");
-        let pairs = format!("(?:[^{quote}]*{quote}[^{quote}]*{quote})*");
-        format!("|^{quote}{pairs}{rest}$|^{pairs}{rest}{quote}$")
-    };
-    let quotes: String = QUOTES.into_iter().map(unpaired).collect();
-    format!(r"^[,;\\]|[,;\\]${quotes}")
+    let quotes = QUOTES.map(unpaired_quote).join("|");
+    format!(r"^[,;\\]|[,;\\]$|{quotes}")
+}
+
+fn unpaired_quote(quote: char) -> String {
+    let rest = format!("[^{quote}]*");
+    let pairs = format!("(?:[^{quote}]*{quote}[^{quote}]*{quote})*");
+    format!("^{quote}{pairs}{rest}$|^{pairs}{rest}{quote}$")
 }
 
 fn header_name() -> Vec<PatternCheck> {
@@ -249,12 +250,12 @@ fn token_header() -> Vec<PatternCheck> {
 
 /// Like [`header_name`], but allows a name that begins with [`FORWARDED_PREFIX`] if it ends in "cert".
 fn certificate_header() -> Vec<PatternCheck> {
-    let prefixes: Vec<_> = RESERVED_PREFIXES
+    let prefixes = RESERVED_PREFIXES
         .into_iter()
         .filter(|prefix| *prefix != FORWARDED_PREFIX)
-        .collect();
+        .collect::<Vec<_>>()
+        .join("|");
     let names = RESERVED_HEADERS.join("|");
-    let prefixes = prefixes.join("|");
     // RE2 has no lookbehind, so this spells out "does not end in cert".
     let not_cert = "(?:.{0,3}|.*(?:[^t]|[^r]t|[^e]rt|[^c]ert))$";
     vec![
@@ -376,8 +377,8 @@ fn issuer() -> Vec<PatternCheck> {
 
 /// The base URL of an OpenTelemetry collector, without `/v1/traces` or `/v1/metrics`.
 fn collector() -> Vec<PatternCheck> {
-    let is_base_url = must_not_match(r"\?|/v1/(?:traces|metrics)$", "http://a/v1/traces");
-    appended(appended(url(), is_base_url), must_not_match("@", "http://a/b@c"))
+    let base_url = must_not_match(r"\?|/v1/(?:traces|metrics)$", "http://a/v1/traces");
+    appended(appended(url(), base_url), must_not_match("@", "http://a/b@c"))
 }
 
 fn redis_url() -> Vec<PatternCheck> {

@@ -63,8 +63,12 @@ pub(crate) static SECTIONS: &[Section] = &[
 
 /// All settings, in the order of the file. The settings of a section are adjacent.
 pub(crate) static SETTINGS: LazyLock<Vec<Setting>> = LazyLock::new(|| {
-    let settings = SECTIONS.iter().flat_map(|section| section.settings);
-    settings.flatten().copied().collect()
+    SECTIONS
+        .iter()
+        .flat_map(|section| section.settings)
+        .flatten()
+        .copied()
+        .collect()
 });
 
 /// The setting with this path, such as `redis.url` or `issuers[].url`. The path may use an alias of its section.
@@ -87,8 +91,10 @@ pub(crate) fn repeated_section(name: &str) -> Option<&'static RepeatedSection> {
 /// Whether there are settings below this path.
 pub(crate) fn is_section(path: &str) -> bool {
     let path = &*alias::preferred_path(path);
-    let mut remainders = SETTINGS.iter().filter_map(|setting| setting.path.strip_prefix(path));
-    remainders.any(|rest| rest.starts_with('.'))
+    SETTINGS
+        .iter()
+        .filter_map(|setting| setting.path.strip_prefix(path))
+        .any(|rest| rest.starts_with('.'))
 }
 
 /// The names allowed directly in a section (`""` is the top level), in the order of the file.
@@ -97,9 +103,10 @@ pub(crate) fn names_in(section: &str) -> Vec<&'static str> {
     let mut names: Vec<&'static str> = Vec::new();
     for setting in SETTINGS.iter() {
         let path = setting.path;
-        let rest = match section.is_empty() {
-            true => Some(path),
-            false => path.strip_prefix(section).and_then(|rest| rest.strip_prefix('.')),
+        let rest = if section.is_empty() {
+            Some(path)
+        } else {
+            path.strip_prefix(section).and_then(|rest| rest.strip_prefix('.'))
         };
         let name = rest
             .and_then(|rest| rest.split('.').next())

@@ -43,10 +43,12 @@ impl Operator {
         let (Some(name), Some(role), Some(credential)) = (parts.next(), parts.next(), parts.next()) else {
             return Err(FORMAT_ERROR.to_owned());
         };
-        let is_name = |c: char| c.is_ascii_alphanumeric() || "-_.@".contains(c);
-        if name.is_empty() || name.len() > 64 || !name.chars().all(is_name) {
+
+        let is_plain = name.chars().all(|c| c.is_ascii_alphanumeric() || "-_.@".contains(c));
+        if name.is_empty() || name.len() > 64 || !is_plain {
             return Err("has a name that is not 1 to 64 letters, digits, `-`, `_`, `.` or `@`".to_owned());
         }
+
         let role = match role.to_ascii_lowercase().as_str() {
             "read" => Role::Read,
             "revoke" => Role::Revoke,
@@ -69,13 +71,13 @@ fn strip_punctuation(text: &str) -> &str {
     let Some(without_separator) = text.strip_suffix([',', ';']) else {
         return unquote(text);
     };
+
     let unquoted = unquote(without_separator);
-    let is_token_char = |c: char| c.is_ascii_alphanumeric() || "-._~+/=:@".contains(c);
+    let is_token = unquoted
+        .chars()
+        .all(|c| c.is_ascii_alphanumeric() || "-._~+/=:@".contains(c));
     let was_quoted = unquoted.len() < without_separator.trim().len();
-    match was_quoted || unquoted.chars().all(is_token_char) {
-        true => unquoted,
-        false => text,
-    }
+    if was_quoted || is_token { unquoted } else { text }
 }
 
 /// Reads the operators from `admin.operators` or from the file. Errors give an entry's number, never its content.
@@ -114,15 +116,16 @@ fn parse(text: &str) -> (Vec<Operator>, Vec<String>) {
         .flat_map(|line| line.split('\r'))
         .map(str::trim)
         .enumerate();
+
     for (number, line) in lines.filter(|(_, line)| !line.is_empty() && !line.starts_with('#')) {
         let parsed = Operator::parse(line).and_then(|operator| {
-            match operators
+            let is_duplicate = operators
                 .iter()
-                .any(|earlier| earlier.name == operator.name || earlier.credential == operator.credential)
-            {
-                true => Err("has the same name or credential as an earlier operator".to_owned()),
-                false => Ok(operator),
+                .any(|earlier| earlier.name == operator.name || earlier.credential == operator.credential);
+            if is_duplicate {
+                return Err("has the same name or credential as an earlier operator".to_owned());
             }
+            Ok(operator)
         });
         match parsed {
             Ok(operator) => operators.push(operator),

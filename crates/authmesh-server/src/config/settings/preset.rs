@@ -28,19 +28,16 @@ pub(crate) struct Preset {
 
 /// The keys of all preset parameters, such as `tenant` and `realm`.
 pub(crate) fn parameters() -> impl Iterator<Item = &'static str> {
-    let settings = catalog::settings_in(Some("issuers")).filter(|setting| setting.section() == SECTION);
-    settings.map(Setting::key).filter(|key| *key != NAME_KEY)
+    catalog::settings_in(Some("issuers"))
+        .filter(|setting| setting.section() == SECTION)
+        .map(Setting::key)
+        .filter(|key| *key != NAME_KEY)
 }
 
 impl Preset {
     /// Evaluates the preset of an issuer, if it has one, and reports its problems.
     pub(crate) fn for_issuer(index: usize, inputs: &Inputs, problems: &mut Diagnostics) -> Option<Self> {
         let path = |key: &str| format!("issuers[{index}].preset.{key}");
-        let text = |input: &InputValue| match &input.raw {
-            RawValue::Text(text) if !text.is_empty() => Some(text.clone()),
-            // `ValueKind::check` later reports a value that is empty or not a string.
-            _ => None,
-        };
 
         let parameter_inputs: Vec<(&'static str, &InputValue)> = parameters()
             .filter_map(|name| inputs.values.get(&path(name)).map(|input| (name, input)))
@@ -53,7 +50,7 @@ impl Preset {
             return None;
         };
 
-        let requested_name = text(name_input)?;
+        let requested_name = non_empty_text(name_input)?;
         let Some(name) = presets::names().find(|name| *name == requested_name) else {
             let preset_names = presets::names().collect::<Vec<_>>().join(", ");
             let message = format!("is not a preset. Available: {preset_names}. `authmesh presets` describes them");
@@ -63,7 +60,7 @@ impl Preset {
 
         let mut parameters = BTreeMap::new();
         for (parameter, input) in &parameter_inputs {
-            let Some(value) = text(input) else {
+            let Some(value) = non_empty_text(input) else {
                 return Some(Self::invalid(name));
             };
             parameters.insert((*parameter).to_owned(), value);
@@ -97,6 +94,14 @@ impl Preset {
             name,
             values: BTreeMap::new(),
         }
+    }
+}
+
+fn non_empty_text(input: &InputValue) -> Option<String> {
+    match &input.raw {
+        RawValue::Text(text) if !text.is_empty() => Some(text.clone()),
+        // `ValueKind::check` later reports a value that is empty or not a string.
+        _ => None,
     }
 }
 
@@ -168,14 +173,10 @@ fn describe_error(error: &PresetError) -> (String, String) {
 
 /// The preset of an issuer, from checked settings.
 pub(crate) fn from_settings(index: usize, settings: &ValueMap) -> Option<IssuerPreset> {
-    let text = |key: &str| {
-        settings
-            .text(&format!("issuers[{index}].preset.{key}"))
-            .map(str::to_owned)
-    };
-    let parameters = parameters().filter_map(|key| Some((key.to_owned(), text(key)?)));
+    let text = |key: &str| settings.text(&format!("issuers[{index}].preset.{key}"));
+    let parameters = parameters().filter_map(|key| Some((key.to_owned(), text(key)?.to_owned())));
     Some(IssuerPreset {
-        name: text(NAME_KEY)?,
+        name: text(NAME_KEY)?.to_owned(),
         parameters: parameters.collect(),
     })
 }

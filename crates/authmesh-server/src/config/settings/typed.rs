@@ -140,12 +140,15 @@ impl Route {
 
     /// Whether two routes are equal except for host, path and methods.
     pub(crate) fn has_same_requirements(&self, other: &Self) -> bool {
-        let requirements = |route: &Self| Self {
+        self.without_conditions() == other.without_conditions()
+    }
+
+    fn without_conditions(&self) -> Self {
+        Self {
             host: None,
             path: String::new(),
             methods: Vec::new(),
-            ..route.clone()
-        };
-        requirements(self) == requirements(other)
+            ..self.clone()
+        }
     }
 }

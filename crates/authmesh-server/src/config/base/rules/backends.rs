@@ -1,13 +1,14 @@
 //! Rules for the settings of gossip, Redis and the token database.
 
-use std::net::SocketAddr;
-
+use authmesh_gossip::{GossipConfig, SeedError};
+use authmesh_redis::RedisConfig;
+use authmesh_tokens::{MAX_PREFIX_BYTES, is_valid_prefix};
 use http::Uri;
 
 use super::{MAX_URL_BYTES, ValidationResult, check_length, host_and_port, is_visible_ascii};
 
 /// The longest host name with a port.
-const MAX_SEED_BYTES: usize = 253 + 6;
+const MAX_SEED_BYTES: usize = GossipConfig::MAX_HOST_BYTES + ":65535".len();
 
 /// The address of a possible cluster member: `host:port`.
 pub(crate) fn gossip_seed(text: &str) -> ValidationResult {
@@ -15,31 +16,19 @@ pub(crate) fn gossip_seed(text: &str) -> ValidationResult {
     if text.contains("://") {
         return Err("is a URL: write only host and port, as in \"authmesh.prod.svc:7946\"".into());
     }
-    if let Ok(address) = text.parse::<SocketAddr>() {
-        if address.ip().is_unspecified() {
-            return Err("is not a specific address: use one at which the other node can be reached".into());
+
+    let message = match GossipConfig::check_seed_syntax(text) {
+        Ok(()) => return Ok(()),
+        Err(SeedError::UnspecifiedAddress) => {
+            "is not a specific address: use one at which the other node can be reached"
         }
-        return match address.port() {
-            0 => Err("has no port from 1 to 65535".into()),
-            _ => Ok(()),
-        };
-    }
-    let Some((host, port)) = text.rsplit_once(':') else {
-        return Err("has no port: write it as in \"authmesh.prod.svc:7946\"".into());
-    };
-    let is_name = host
-        .bytes()
-        .all(|byte| byte.is_ascii_alphanumeric() || b"-._".contains(&byte));
-    if host.is_empty() || !is_name || !is_visible_ascii(host) {
-        return Err(
+        Err(SeedError::InvalidHost) => {
             "has no host name or address before its port, as in \"authmesh.prod.svc:7946\" or \"[2001:db8::7]:7946\""
-                .into(),
-        );
-    }
-    match port.parse::<u16>() {
-        Ok(port) if port > 0 => Ok(()),
-        _ => Err("has no port from 1 to 65535".into()),
-    }
+        }
+        Err(SeedError::MissingPort) => "has no port: write it as in \"authmesh.prod.svc:7946\"",
+        Err(SeedError::InvalidPort) => "has no port from 1 to 65535",
+    };
+    Err(message.into())
 }
 
 /// A URL with only a scheme, a host and a port.
@@ -48,9 +37,10 @@ pub(crate) fn redis_url(text: &str) -> ValidationResult {
     if text.trim() != text {
         return Err("begins or ends with a space".into());
     }
+
     let rest = text
-        .strip_prefix("redis://")
-        .or_else(|| text.strip_prefix("rediss://"))
+        .strip_prefix(RedisConfig::PLAIN_SCHEME)
+        .or_else(|| text.strip_prefix(RedisConfig::TLS_SCHEME))
         .ok_or("does not begin with \"redis://\" or, for TLS, \"rediss://\" (in lower case)")?;
     if rest.contains('@') {
         return Err(
@@ -62,6 +52,7 @@ pub(crate) fn redis_url(text: &str) -> ValidationResult {
     if rest.contains(['?', '#']) {
         return Err("has a query or fragment: write only a host and a port".into());
     }
+
     let (authority, path) = rest.split_once('/').unwrap_or((rest, ""));
     if !matches!(path, "" | "0") {
         return Err(
@@ -77,16 +68,16 @@ pub(crate) fn redis_url(text: &str) -> ValidationResult {
 }
 
 pub(crate) fn redis_username(text: &str) -> ValidationResult {
-    check_length(text, 256)?;
-    if is_visible_ascii(text) {
+    check_length(text, RedisConfig::MAX_NAME_BYTES)?;
+    if RedisConfig::is_plain_name(text) {
         return Ok(());
     }
     Err("has a space, a control character or a non-ASCII character: write it as in the ACL of Redis".into())
 }
 
 pub(crate) fn sentinel_primary(text: &str) -> ValidationResult {
-    check_length(text, 256)?;
-    if is_visible_ascii(text) {
+    check_length(text, RedisConfig::MAX_NAME_BYTES)?;
+    if RedisConfig::is_plain_name(text) {
         return Ok(());
     }
     Err("has a space, a control character or a non-ASCII character: write only the name from `sentinel monitor`".into())
@@ -98,12 +89,16 @@ pub(crate) fn database_url(text: &str) -> ValidationResult {
     if !is_visible_ascii(text) {
         return Err("has a space, a control character or a non-ASCII character: percent-encode it, as in %20".into());
     }
+
     let schemes = ["postgres://", "postgresql://", "sqlite://"];
-    let rest = schemes.iter().find_map(|scheme| text.strip_prefix(scheme));
-    let rest = rest.filter(|rest| !rest.is_empty()).ok_or(
-        "is not the URL of a database: write it as in \"postgres://auth@db.example.com/auth\" or \
-         \"sqlite:///var/lib/authmesh/tokens.db\"",
-    )?;
+    let rest = schemes
+        .iter()
+        .find_map(|scheme| text.strip_prefix(scheme))
+        .filter(|rest| !rest.is_empty())
+        .ok_or(
+            "is not the URL of a database: write it as in \"postgres://auth@db.example.com/auth\" or \
+             \"sqlite:///var/lib/authmesh/tokens.db\"",
+        )?;
     // As in `sqlite://:memory:`.
     if text.starts_with("sqlite://:") {
         return Err(
@@ -112,6 +107,7 @@ pub(crate) fn database_url(text: &str) -> ValidationResult {
                 .into(),
         );
     }
+
     let authority = rest.split(['/', '?']).next().unwrap_or_default();
     let user = authority.split_once('@').map_or("", |(user, _)| user);
     if user.contains(':') || text.contains("password=") {
@@ -124,12 +120,11 @@ pub(crate) fn database_url(text: &str) -> ValidationResult {
 
 /// The prefix of the tokens that the node issues: API keys, refresh tokens and the tokens in one-time links.
 pub(crate) fn token_prefix(text: &str) -> ValidationResult {
-    check_length(text, 20)?;
-    let is_allowed = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit();
-    match text.bytes().all(is_allowed) {
-        true => Ok(()),
-        false => Err("may contain only lower-case letters and digits".into()),
+    check_length(text, MAX_PREFIX_BYTES)?;
+    if is_valid_prefix(text) {
+        return Ok(());
     }
+    Err("may contain only lower-case letters and digits".into())
 }
 
 #[cfg(test)]
@@ -163,9 +158,9 @@ mod tests {
             ],
         );
         // The adapter accepts the same seeds.
-        let config = authmesh_gossip::GossipConfig {
+        let config = GossipConfig {
             seeds: good.map(str::to_owned).to_vec(),
-            ..authmesh_gossip::GossipConfig::default()
+            ..GossipConfig::default()
         };
         assert_eq!(config.check(), Ok(()));
     }

@@ -74,19 +74,23 @@ pub(crate) fn host(text: &str) -> ValidationResult {
     if text.bytes().any(|b| b.is_ascii_uppercase()) {
         return Err("has upper-case letters: write host names in lower case".into());
     }
+
     let is_v6 = text
         .strip_prefix('[')
         .and_then(|rest| rest.strip_suffix(']'))
         .is_some_and(|inner| inner.parse::<std::net::Ipv6Addr>().is_ok());
-    let is_label_byte = |b: u8| b.is_ascii_lowercase() || b.is_ascii_digit() || b == b'-' || b == b'_';
-    let name = text.strip_suffix('.').unwrap_or(text);
-    let is_name = name
-        .split('.')
-        .all(|label| !label.is_empty() && label.bytes().all(is_label_byte));
+    let is_name = text.strip_suffix('.').unwrap_or(text).split('.').all(is_host_label);
     if is_v6 || is_name {
         return Ok(());
     }
     Err("is not a host name: write it without scheme, port and path, as in \"api.example.com\"".into())
+}
+
+fn is_host_label(label: &str) -> bool {
+    !label.is_empty()
+        && label
+            .bytes()
+            .all(|b| b.is_ascii_lowercase() || b.is_ascii_digit() || b == b'-' || b == b'_')
 }
 
 /// A plain path prefix. Also rejects anything that proxies and services may interpret differently.
@@ -136,9 +140,15 @@ fn is_pattern(path: &str) -> bool {
 
 /// Whether a segment is a Next.js route group, such as `(billing)`, or an ellipsis.
 fn is_placeholder_segment(segment: &str) -> bool {
-    let inner = segment.strip_prefix('(').and_then(|rest| rest.strip_suffix(')'));
-    let is_word = |b: u8| b.is_ascii_alphanumeric() || b == b'-' || b == b'_';
-    inner.is_some_and(|word| word.bytes().all(is_word)) || (segment.len() > 2 && segment.bytes().all(|b| b == b'.'))
+    let is_group = segment
+        .strip_prefix('(')
+        .and_then(|rest| rest.strip_suffix(')'))
+        .is_some_and(|word| {
+            word.bytes()
+                .all(|b| b.is_ascii_alphanumeric() || b == b'-' || b == b'_')
+        });
+    let is_ellipsis = segment.len() > 2 && segment.bytes().all(|b| b == b'.');
+    is_group || is_ellipsis
 }
 
 #[cfg(test)]

@@ -45,9 +45,11 @@ pub(crate) fn required_claim(text: &str) -> ValidationResult {
 
 /// A client ID. It is limited to characters that all HTTP clients encode the same way.
 pub(crate) fn client_name(text: &str) -> ValidationResult {
-    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte);
+    let is_plain = text
+        .bytes()
+        .all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte));
     match text.len() {
-        1..=MAX_CLIENT_NAME_BYTES if text.bytes().all(is_plain) => Ok(()),
+        1..=MAX_CLIENT_NAME_BYTES if is_plain => Ok(()),
         _ => Err("is not the name of a client: use 1 to 64 letters, digits, \"-\", \"_\" and \".\"".into()),
     }
 }

@@ -56,9 +56,10 @@ pub(crate) fn parse_cache_memory(text: &str) -> Result<CacheMemory, String> {
 pub(crate) const LISTENERS: [&str; 5] = ["server", "admin", "logout", "cache_api", "tokens"];
 
 pub(crate) fn listener(text: &str) -> ValidationResult {
-    match LISTENERS.contains(&text) {
-        true => Ok(()),
-        false => Err(format!("is not one of {}", LISTENERS.join(", "))),
+    if LISTENERS.contains(&text) {
+        Ok(())
+    } else {
+        Err(format!("is not one of {}", LISTENERS.join(", ")))
     }
 }
 
@@ -143,9 +144,10 @@ fn is_reserved_header(name: &str) -> bool {
 /// similar: proxies use such names, and clients cannot set them.
 pub(crate) fn certificate_header(text: &str) -> ValidationResult {
     let name = text.to_ascii_lowercase();
-    match name.starts_with(FORWARDED_PREFIX) && name[FORWARDED_PREFIX.len()..].ends_with("cert") && is_token(text) {
-        true => check_length(text, 128),
-        false => header_name(text),
+    if name.starts_with(FORWARDED_PREFIX) && name[FORWARDED_PREFIX.len()..].ends_with("cert") && is_token(text) {
+        check_length(text, 128)
+    } else {
+        header_name(text)
     }
 }
 
@@ -226,10 +228,7 @@ pub(crate) fn algorithm(text: &str) -> ValidationResult {
     if text.eq_ignore_ascii_case("none") {
         return Err("is \"none\": unsigned tokens are never accepted, because anyone can forge them. Remove it".into());
     }
-    if ["HS256", "HS384", "HS512"]
-        .iter()
-        .any(|name| text.eq_ignore_ascii_case(name))
-    {
+    if Algorithm::hmac_named(&text.to_ascii_uppercase()).is_some() {
         return Err(
             "is symmetric (HS*): services that check such tokens can also create them, and if a public key serves as \
              the secret, anyone can (RFC 8725 section 2.1). Use RS256, ES256 or EdDSA"
@@ -298,22 +297,27 @@ pub(crate) const QUOTES: [char; 3] = ['"', '\'', '`'];
 fn no_stray_punctuation(text: &str) -> ValidationResult {
     let is_at_edge = |c: char| text.starts_with(c) || text.ends_with(c);
     let has_separator = [',', ';', '\\'].into_iter().any(is_at_edge);
-    let is_unpaired = |quote: char| is_at_edge(quote) && text.matches(quote).count() % 2 == 1;
-    match has_separator || QUOTES.into_iter().any(is_unpaired) {
-        true => Err(
+    let has_unpaired_quote = QUOTES
+        .into_iter()
+        .any(|quote| is_at_edge(quote) && text.matches(quote).count() % 2 == 1);
+
+    if has_separator || has_unpaired_quote {
+        Err(
             "begins or ends with a comma, a semicolon, a quotation mark or a backslash, which was probably copied with \
              it: remove that"
                 .into(),
-        ),
-        false => Ok(()),
+        )
+    } else {
+        Ok(())
     }
 }
 
 /// Word processors and chat programs replace hyphens by similar characters, which do not match.
 fn plain_hyphens(text: &str) -> ValidationResult {
-    match text.contains(['\u{2010}', '\u{2011}', '\u{2012}', '\u{2013}', '\u{2212}']) {
-        true => Err("has a dash that only looks like \"-\": type it again".into()),
-        false => Ok(()),
+    if text.contains(['\u{2010}', '\u{2011}', '\u{2012}', '\u{2013}', '\u{2212}']) {
+        Err("has a dash that only looks like \"-\": type it again".into())
+    } else {
+        Ok(())
     }
 }
 
@@ -373,9 +377,10 @@ pub(crate) fn issuer(text: &str) -> ValidationResult {
         .all(|byte| byte.is_ascii_alphanumeric() || b"._~%+=@:/-".contains(&byte))
         && text.ends_with(|c: char| c.is_ascii_alphanumeric())
         && !text.contains(":/");
-    match is_name {
-        true => check_length(text, MAX_URL_BYTES),
-        false => issuer_url(text),
+    if is_name {
+        check_length(text, MAX_URL_BYTES)
+    } else {
+        issuer_url(text)
     }
 }
 
@@ -414,14 +419,16 @@ pub(crate) fn jwks_url(text: &str) -> ValidationResult {
 /// A request that signs a user out at the provider: a method, and a URL with placeholders that is fully checked later.
 pub(crate) fn request(text: &str) -> ValidationResult {
     check_length(text, MAX_URL_BYTES)?;
-    let is_url = |url: &str| {
-        let rest = url.strip_prefix("https://").or_else(|| url.strip_prefix("http://"));
-        rest.is_some_and(|rest| !rest.is_empty() && rest.bytes().all(|byte| byte.is_ascii_graphic() && byte != b'#'))
-    };
     match text.split_once(' ') {
-        Some(("POST" | "DELETE" | "PUT" | "PATCH", url)) if is_url(url) => Ok(()),
+        Some(("POST" | "DELETE" | "PUT" | "PATCH", url)) if is_url_template(url) => Ok(()),
         _ => Err("is not a request: write it as in \"POST https://login.example.com/users/{subject}/logout\"".into()),
     }
+}
+
+fn is_url_template(url: &str) -> bool {
+    url.strip_prefix("https://")
+        .or_else(|| url.strip_prefix("http://"))
+        .is_some_and(|rest| !rest.is_empty() && is_visible_ascii(rest) && !rest.contains('#'))
 }
 
 /// A URL for requests. Plain HTTP passes here, and a later check rejects it unless `danger.allow_http` is on.

@@ -4,6 +4,7 @@
 
 use std::net::SocketAddr;
 
+use authmesh_gossip::GossipConfig;
 use authmesh_redis::RedisConfig;
 
 use super::*;
@@ -286,19 +287,26 @@ settings! {
         /// Addresses of other nodes, each as HOST:PORT. The node uses every address that a host name resolves to, so
         /// you can list a headless Service. It repeats the DNS lookup while it has found only a few nodes. The list may
         /// include this node. With Redis, seeds are optional, because nodes discover each other through Redis.
-        pub seeds: Vec<String> = Fixed(""), list("host names or addresses with a port", 0, 64, backends::gossip_seed);
+        pub seeds: Vec<String> = Fixed(""),
+            list("host names or addresses with a port", 0, GossipConfig::MAX_SEEDS, backends::gossip_seed);
         /// Number of nodes that form the initial cluster, including this node. It applies only without Redis. No node
         /// is coherent until this many nodes have found each other. More nodes can join later. Use the same value on
         /// all nodes.
         pub expect: Option<usize> = Unset { example: "3" }, count(1, 1024);
         /// How often this node probes another node. A shorter period detects failed nodes sooner but sends more
         /// packets.
-        pub probe_period: Duration = Fixed("1s"), millis(50, 60_000);
+        pub probe_period: Duration = Fixed("1s"),
+            ValueKind::Duration { min: *GossipConfig::PROBE_PERIODS.start(), max: *GossipConfig::PROBE_PERIODS.end() };
         /// Timeout for a direct probe. After the timeout, other nodes probe the target indirectly for the rest of the
         /// period. It must be less than probe_period.
-        pub probe_rtt: Duration = Fixed("300ms"), millis(5, 59_999);
+        pub probe_rtt: Duration = Fixed("300ms"),
+            ValueKind::Duration {
+                min: GossipConfig::MIN_PROBE_RTT,
+                max: GossipConfig::PROBE_PERIODS.end().saturating_sub(Duration::from_millis(1)),
+            };
         /// How long a suspected node has to respond before it is declared dead. It must be at least probe_period.
-        pub suspicion: Duration = Fixed("3s"), millis(50, 600_000);
+        pub suspicion: Duration = Fixed("3s"),
+            ValueKind::Duration { min: *GossipConfig::PROBE_PERIODS.start(), max: GossipConfig::MAX_SUSPICION };
     }
 }
 
