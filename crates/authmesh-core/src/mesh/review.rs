@@ -16,36 +16,46 @@ const REVIEW_PERIOD: Duration = Duration::from_secs(1);
 pub(crate) fn review_problems(shared: &VerifierState) -> (Vec<Problem>, Coherence) {
     let node = &shared.node;
     let mut coherence = Coherence::NeverYet;
-    let find = |review: &mut Review<'_>| {
-        coherence = node.find_problems(review);
-        for issuer in shared.all_issuers() {
-            issuer.find_problems(review);
-            find_future_token(
-                review,
-                &issuer.url,
-                issuer.highest_iat(),
-                node.issuer_now(&issuer.url).wall,
-            );
+    let problems = node
+        .problems
+        .review(|| node.now(), |review| coherence = find_problems(shared, review));
+    (problems, coherence)
+}
+
+/// Raises the problems of every part of the node. Returns the coherence on which they are based.
+fn find_problems(shared: &VerifierState, review: &mut Review<'_>) -> Coherence {
+    let node = &shared.node;
+    let coherence = node.find_problems(review);
+
+    for issuer in shared.all_issuers() {
+        issuer.find_problems(review);
+        find_future_token(
+            review,
+            &issuer.url,
+            issuer.highest_iat(),
+            node.issuer_now(&issuer.url).wall,
+        );
+    }
+
+    for upstream in shared.upstreams.values() {
+        upstream.find_problems(review);
+        let now = node
+            .issuer_now(upstream.issuer())
+            .wall
+            .max(upstream.source_time().unwrap_or(0));
+        find_future_token(review, upstream.issuer(), upstream.provider.highest_iat(), now);
+    }
+    for rechecker in shared.rechecks.values() {
+        rechecker.find_problems(review);
+    }
+
+    for namespace in node.counters.namespaces.stats(review.now.boot) {
+        if namespace.failing {
+            let cause = "all recent loads have returned an error or timed out";
+            review.raise(kinds::CACHE_SOURCE_FAILING, Some(&namespace.name), cause);
         }
-        for upstream in shared.upstreams.values() {
-            upstream.find_problems(review);
-            let now = node
-                .issuer_now(upstream.issuer())
-                .wall
-                .max(upstream.source_time().unwrap_or(0));
-            find_future_token(review, upstream.issuer(), upstream.provider.highest_iat(), now);
-        }
-        for rechecker in shared.rechecks.values() {
-            rechecker.find_problems(review);
-        }
-        for namespace in node.counters.namespaces.stats(review.now.boot) {
-            if namespace.failing {
-                let cause = "all recent loads have returned an error or timed out";
-                review.raise(kinds::CACHE_SOURCE_FAILING, Some(&namespace.name), cause);
-            }
-        }
-    };
-    (node.problems.review(|| node.now(), find), coherence)
+    }
+    coherence
 }
 
 fn find_future_token(review: &mut Review<'_>, issuer: &str, highest_iat: Unix, now: Unix) {

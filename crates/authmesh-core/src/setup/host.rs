@@ -46,18 +46,18 @@ fn sanitize(host_name: &str) -> String {
 /// Returns systemd's `$STATE_DIRECTORY`, or [`VOLUME`] if `mounts` lists it. Without a mount, a container would lose
 /// the files when it is replaced.
 pub fn find_state_dir(state_directory: Option<&OsStr>, mounts: &str) -> Option<PathBuf> {
-    let systemd_dir = state_directory.and_then(|list| std::env::split_paths(list).next());
-    let systemd_dir = systemd_dir.filter(|folder| folder.is_absolute());
+    let systemd_dir = state_directory
+        .and_then(|list| std::env::split_paths(list).next())
+        .filter(|folder| folder.is_absolute());
     systemd_dir.or_else(|| is_volume(mounts).then(|| PathBuf::from(VOLUME)))
 }
 
 /// Whether persistent storage is mounted at [`VOLUME`]. proc(5) describes the format of `mountinfo`.
 fn is_volume(mountinfo: &str) -> bool {
-    let is_match = |line: &&str| line.split(' ').nth(4) == Some(VOLUME);
     // The last mount hides earlier ones.
     let fs_type = mountinfo
         .lines()
-        .rfind(is_match)
+        .rfind(|line| line.split(' ').nth(4) == Some(VOLUME))
         .and_then(|line| line.split_once(" - "));
     fs_type.is_some_and(|(_, fs_type)| !fs_type.starts_with("tmpfs ") && !fs_type.starts_with("ramfs "))
 }

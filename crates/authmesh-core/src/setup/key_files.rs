@@ -87,16 +87,23 @@ impl KeyFiles {
     }
 
     fn read(&self) -> Vec<Result<KeyFile, String>> {
-        let read = |(index, path): (usize, &PathBuf)| {
-            let describe = |fault: String| match self.paths.len() {
-                1 => format!("names a file that {fault}"),
-                count => format!("names a file (number {} of {count}) that {fault}", index + 1),
-            };
-            let mut file = self.read_one(path).map_err(describe)?;
-            file.warning = file.warning.map(describe);
-            Ok(file)
+        self.paths
+            .iter()
+            .enumerate()
+            .map(|(index, path)| self.read_numbered(index, path))
+            .collect()
+    }
+
+    /// Reads a file. If there are several, its error or warning says which one it is.
+    fn read_numbered(&self, index: usize, path: &Path) -> Result<KeyFile, String> {
+        let describe = |fault: String| match self.paths.len() {
+            1 => format!("names a file that {fault}"),
+            count => format!("names a file (number {} of {count}) that {fault}", index + 1),
         };
-        self.paths.iter().enumerate().map(read).collect()
+
+        let mut file = self.read_one(path).map_err(describe)?;
+        file.warning = file.warning.map(describe);
+        Ok(file)
     }
 
     fn read_one(&self, path: &Path) -> Result<KeyFile, String> {

@@ -21,8 +21,11 @@ pub(super) fn parse_public_keys(bytes: &[u8]) -> Result<Vec<VerificationKey>, St
 fn parse_jwks(json: &str) -> Result<Vec<VerificationKey>, String> {
     let unusable = |error: &dyn std::fmt::Display| format!("has a key that cannot be used: {error}");
     let jwks = KeySet::parse(json.as_bytes(), &KeySetLimits::default()).map_err(|error| unusable(&error))?;
-    let is_for_signatures = |reason| !matches!(reason, SkipReason::UseNotSig | SkipReason::KeyOpsWithoutVerify);
-    match jwks.skipped().iter().find(|key| is_for_signatures(key.reason)) {
+    let skipped_signing_key = jwks
+        .skipped()
+        .iter()
+        .find(|key| !matches!(key.reason, SkipReason::UseNotSig | SkipReason::KeyOpsWithoutVerify));
+    match skipped_signing_key {
         Some(key) => Err(unusable(key)),
         None => Ok(jwks.iter().map(|key| (**key).clone()).collect()),
     }
@@ -35,7 +38,9 @@ fn parse_block(block: &str) -> Result<Vec<VerificationKey>, String> {
         return Err("also has a block that is not a public key, such as a private key: remove it".to_owned());
     };
     let der = STANDARD.decode(body.replace('\n', "")).ok();
-    let jwk = der.as_deref().and_then(jwk_from_der);
-    let jwk = jwk.ok_or("has a key that is damaged, or is not for RSA, P-256, P-384 or Ed25519")?;
+    let jwk = der
+        .as_deref()
+        .and_then(jwk_from_der)
+        .ok_or("has a key that is damaged, or is not for RSA, P-256, P-384 or Ed25519")?;
     parse_jwks(&jwk.to_string())
 }

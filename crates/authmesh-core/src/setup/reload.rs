@@ -197,9 +197,10 @@ impl WatchedFiles {
         apply: impl Fn(&KeyRing) -> Result<(), E> + Send + 'static,
     ) {
         let file = WatchedFile::new(setting, path, "key ring", ComparableKeyRing(ring), |path| {
-            let ring = RingFile::read(path).map_err(|error| error.to_string());
-            let ring = ring.and_then(|file| file.ring());
-            ring.map(ComparableKeyRing)
+            RingFile::read(path)
+                .map_err(|error| error.to_string())
+                .and_then(|file| file.ring())
+                .map(ComparableKeyRing)
                 .map_err(|error| format!("cannot be used: {error}"))
         });
         self.watch(file, move |ComparableKeyRing(ring)| {

@@ -95,18 +95,23 @@ pub fn secret_warning(secret: &[u8]) -> Option<&'static str> {
 
 /// Random bytes may begin like UTF-16, but then they hardly decode to ASCII.
 fn is_utf16_or_has_byte_order_mark(bytes: &[u8]) -> bool {
-    let is_mostly_ascii = |text: &str| 2 * text.chars().filter(char::is_ascii).count() >= text.chars().count();
     bytes.starts_with("\u{feff}".as_bytes())
         || text::decode(bytes).is_ok_and(|text| text.as_bytes() != bytes && is_mostly_ascii(&text))
 }
 
+fn is_mostly_ascii(text: &str) -> bool {
+    2 * text.chars().filter(char::is_ascii).count() >= text.chars().count()
+}
+
 fn decode_base64(bytes: &[u8]) -> Option<Vec<u8>> {
-    let symbols = bytes.iter().filter(|byte| !byte.is_ascii_whitespace());
-    let standard = symbols.map(|byte| match byte {
-        b'-' => b'+',
-        b'_' => b'/',
-        byte => *byte,
-    });
+    let standard = bytes
+        .iter()
+        .filter(|byte| !byte.is_ascii_whitespace())
+        .map(|byte| match byte {
+            b'-' => b'+',
+            b'_' => b'/',
+            byte => *byte,
+        });
     BASE64.decode(standard.collect::<Vec<_>>()).ok()
 }
 

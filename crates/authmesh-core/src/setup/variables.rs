@@ -109,8 +109,11 @@ impl Variables {
 
     pub fn count(&mut self, name: &'static str, range: RangeInclusive<usize>) -> Parsed<usize> {
         self.parse(name, |value| {
-            let count = value.parse::<usize>().ok().filter(|count| range.contains(count));
-            count.ok_or_else(|| format!("must be a whole number from {} to {}", range.start(), range.end()))
+            value
+                .parse::<usize>()
+                .ok()
+                .filter(|count| range.contains(count))
+                .ok_or_else(|| format!("must be a whole number from {} to {}", range.start(), range.end()))
         })
     }
 

@@ -1,7 +1,6 @@
 //! Builds the issuers, and the state that all verifiers share, from the builder's settings.
 
 use std::collections::BTreeMap;
-use std::mem::take;
 use std::sync::Arc;
 
 use authmesh_proto::crypto::ScopeKind;
@@ -9,17 +8,18 @@ use authmesh_proto::ident::ScopeId;
 use authmesh_proto::keys::KeyPolicy;
 use authmesh_proto::time::Moment;
 
-use super::Builder;
+use super::{IssuerSettings, VerifierSettings};
 use crate::base::error::BuildError;
 use crate::base::telemetry::Latencies;
 use crate::cluster::cache::Caches;
 use crate::cluster::l1::{Pool, Store};
 use crate::cluster::node::Node;
-use crate::ports::TokenSource;
+use crate::ports::{KeySource, TokenSource};
 use crate::verify::claims::IdFormats;
-use crate::verify::introspection::Upstream;
-use crate::verify::issuer::{Issuer, Registry, Template};
+use crate::verify::introspection::{Upstream, UpstreamRules};
+use crate::verify::issuer::{Factory, Issuer, IssuerTemplate, LocalKey, Registry, Template};
 use crate::verify::misses::Misses;
+use crate::verify::policy::{Policy, Rules};
 use crate::verify::possession::ReplayCache;
 use crate::verify::recheck::Rechecker;
 use crate::verify::verifier::{TemporaryLimit, VERDICT_NAMESPACE, Verifier, VerifierState};
@@ -29,27 +29,41 @@ type ByIssuer<T> = BTreeMap<Arc<str>, Arc<T>>;
 /// The providers that validate or recheck tokens.
 pub(super) type Providers = Vec<(Arc<Upstream>, Arc<dyn TokenSource>)>;
 
-impl Builder {
-    /// Also adds each issuer's rules to the policy.
-    pub(super) fn build_verifier_state(
-        &mut self,
+impl VerifierSettings {
+    pub(super) fn build(
+        self,
         node: &Arc<Node>,
         caches: Arc<Caches>,
         registry: &Arc<Registry>,
         shared_pool: Option<Arc<Pool>>,
         now: Moment,
-    ) -> Result<(Arc<VerifierState>, Providers), BuildError> {
-        let issuers = self.build_issuers(node, registry, now)?;
-        let logout_issuers = self.build_logout_issuers(node, registry, now)?;
-        let templates = self.build_templates(registry)?;
+    ) -> Result<(Verifier, Providers), BuildError> {
+        let mut policy = self.policy;
+        let mut issuer_builder = IssuerBuilder {
+            node,
+            registry,
+            now,
+            policy: &mut policy,
+        };
+        let issuers = issuer_builder.build_issuers(self.issuers, &self.local_keys)?;
+        let logout_issuers = issuer_builder.build_logout_issuers(self.logout_keys)?;
+        let templates = issuer_builder.build_templates(self.templates)?;
 
         // Every verdict has this cache tag, so invalidating the tag clears all verdicts.
         let all_verdicts = node.codec.namer.scope(ScopeKind::Tag, VERDICT_NAMESPACE, b"");
         node.validity.invalidations.track_clears(all_verdicts);
 
-        let mut providers = Vec::new();
-        let upstreams = self.build_upstreams(node, &caches, all_verdicts, &issuers, &mut providers)?;
-        let rechecks = self.build_rechecks(node, &caches, all_verdicts, &issuers, &mut providers)?;
+        let mut provider_builder = ProviderBuilder {
+            node,
+            caches: &caches,
+            all_verdicts,
+            issuers: &issuers,
+            policy: &mut policy,
+            providers: Vec::new(),
+        };
+        let upstreams = provider_builder.build_upstreams(self.upstreams)?;
+        let rechecks = provider_builder.build_rechecks(self.rechecks)?;
+        let providers = provider_builder.providers;
 
         let verdict_pool = shared_pool.unwrap_or_else(|| Pool::new(self.verdict_bytes));
         let has_several_issuers = issuers.len() + upstreams.len() > 1 || !templates.is_empty();
@@ -69,37 +83,38 @@ impl Builder {
             temporary_limit: TemporaryLimit::default(),
             all_verdicts,
         });
-        Ok((state, providers))
-    }
 
-    pub(super) fn build_verifier(&mut self, state: &Arc<VerifierState>) -> Result<Verifier, BuildError> {
-        for (issuer, rules) in &self.policy.issuers {
+        for (issuer, rules) in &policy.issuers {
             rules.warn_of_claim_rules(issuer);
         }
-
-        let verifier = Verifier::new(Arc::clone(state), take(&mut self.policy))?;
-        if let Some(issuer) = self.sign_outs.keys().find(|issuer| !verifier.accepts_issuer(issuer)) {
-            let problem = format!("{issuer} is not one of the mesh's issuers; add it with `issuer` too");
-            return Err(BuildError::new("sign_out", problem));
-        }
-        Ok(verifier)
+        Ok((Verifier::new(state, policy)?, providers))
     }
+}
 
+/// Builds the issuers that have signing keys, and adds their rules to the policy.
+struct IssuerBuilder<'a> {
+    node: &'a Arc<Node>,
+    registry: &'a Arc<Registry>,
+    now: Moment,
+    policy: &'a mut Policy,
+}
+
+impl IssuerBuilder<'_> {
     fn build_issuers(
         &mut self,
-        node: &Arc<Node>,
-        registry: &Registry,
-        now: Moment,
+        settings: Vec<IssuerSettings>,
+        local_keys: &BTreeMap<String, Vec<LocalKey>>,
     ) -> Result<ByIssuer<Issuer>, BuildError> {
         let mut issuers = BTreeMap::new();
-        for (url, source, key_policy, rules) in take(&mut self.issuers) {
+        for (url, source, key_policy, rules) in settings {
             check_key_policy(&url, &key_policy)?;
-            let issuer = Arc::new(Issuer::new(&url, source, key_policy, now, node).with_claims(&rules.claims));
-            if let Some(keys) = self.local_keys.get(&url) {
-                issuer.set_local_keys(node, keys);
+            let issuer =
+                Arc::new(Issuer::new(&url, source, key_policy, self.now, self.node).with_claims(&rules.claims));
+            if let Some(keys) = local_keys.get(&url) {
+                issuer.set_local_keys(self.node, keys);
             }
 
-            registry.add(&issuer);
+            self.registry.add(&issuer);
             if issuers.insert(Arc::clone(&issuer.url), issuer).is_some() {
                 return Err(BuildError::new("issuers", format!("{url} is configured twice")));
             }
@@ -109,25 +124,26 @@ impl Builder {
     }
 
     fn build_logout_issuers(
-        &mut self,
-        node: &Arc<Node>,
-        registry: &Registry,
-        now: Moment,
+        &self,
+        settings: BTreeMap<String, (Arc<dyn KeySource>, KeyPolicy)>,
     ) -> Result<ByIssuer<Issuer>, BuildError> {
         let mut logout_issuers = BTreeMap::new();
-        for (url, (source, key_policy)) in take(&mut self.logout_keys) {
+        for (url, (source, key_policy)) in settings {
             check_key_policy(&url, &key_policy)?;
-            let issuer = Arc::new(Issuer::new(&url, Some(source), key_policy, now, node).for_logout_only());
-            registry.add(&issuer);
+            let issuer = Arc::new(Issuer::new(&url, Some(source), key_policy, self.now, self.node).for_logout_only());
+            self.registry.add(&issuer);
             logout_issuers.insert(Arc::clone(&issuer.url), issuer);
         }
         Ok(logout_issuers)
     }
 
-    fn build_templates(&mut self, registry: &Arc<Registry>) -> Result<Vec<Arc<Template>>, BuildError> {
+    fn build_templates(
+        &mut self,
+        settings: Vec<(IssuerTemplate, Factory, KeyPolicy, Rules)>,
+    ) -> Result<Vec<Arc<Template>>, BuildError> {
         let mut templates: Vec<Arc<Template>> = Vec::new();
-        for (template, factory, key_policy, rules) in take(&mut self.templates) {
-            let template = Template::new(&template, factory, key_policy, &rules.claims, registry)?;
+        for (template, factory, key_policy, rules) in settings {
+            let template = Template::new(&template, factory, key_policy, &rules.claims, self.registry)?;
             if let Some(other) = templates.iter().find(|other| other.overlaps(&template)) {
                 let first = other.name();
                 let second = template.name();
@@ -139,30 +155,38 @@ impl Builder {
         }
         Ok(templates)
     }
+}
 
+/// Builds the providers that validate or recheck tokens. Adds the rules of those that validate to the policy.
+struct ProviderBuilder<'a> {
+    node: &'a Arc<Node>,
+    caches: &'a Arc<Caches>,
+    all_verdicts: ScopeId,
+    issuers: &'a ByIssuer<Issuer>,
+    policy: &'a mut Policy,
+    providers: Providers,
+}
+
+impl ProviderBuilder<'_> {
     fn build_upstreams(
         &mut self,
-        node: &Arc<Node>,
-        caches: &Arc<Caches>,
-        all_verdicts: ScopeId,
-        issuers: &ByIssuer<Issuer>,
-        providers: &mut Providers,
+        settings: Vec<(String, Arc<dyn TokenSource>, UpstreamRules)>,
     ) -> Result<ByIssuer<Upstream>, BuildError> {
         let mut upstreams = BTreeMap::new();
-        for (issuer, source, rules) in take(&mut self.upstreams) {
+        for (issuer, source, rules) in settings {
             let tokens = rules.tokens.clone();
             let upstream = Arc::new(Upstream::new(
                 &issuer,
                 Arc::clone(&source),
                 rules,
-                node,
-                caches,
-                all_verdicts,
+                self.node,
+                self.caches,
+                self.all_verdicts,
             ));
-            providers.push((Arc::clone(&upstream), source));
+            self.providers.push((Arc::clone(&upstream), source));
 
             let name = Arc::clone(&upstream.provider.issuer);
-            if issuers.contains_key(&name) || upstreams.insert(name, upstream).is_some() {
+            if self.issuers.contains_key(&name) || upstreams.insert(name, upstream).is_some() {
                 return Err(BuildError::new("upstream", format!("{issuer} is configured twice")));
             }
             self.policy.issuers.insert(issuer, tokens);
@@ -172,15 +196,12 @@ impl Builder {
 
     fn build_rechecks(
         &mut self,
-        node: &Arc<Node>,
-        caches: &Arc<Caches>,
-        all_verdicts: ScopeId,
-        issuers: &ByIssuer<Issuer>,
-        providers: &mut Providers,
+        settings: BTreeMap<String, (Arc<dyn TokenSource>, UpstreamRules)>,
     ) -> Result<ByIssuer<Rechecker>, BuildError> {
         let mut rechecks = BTreeMap::new();
-        for (issuer, (source, mut rules)) in take(&mut self.rechecks) {
-            let (true, Some(token_rules)) = (issuers.contains_key(&*issuer), self.policy.issuers.get(&issuer)) else {
+        for (issuer, (source, mut rules)) in settings {
+            let has_keys = self.issuers.contains_key(&*issuer);
+            let Some(token_rules) = self.policy.issuers.get(&issuer).filter(|_| has_keys) else {
                 let problem = format!("{issuer} is not an issuer with keys; add it with `issuer` too");
                 return Err(BuildError::new("recheck", problem));
             };
@@ -191,8 +212,15 @@ impl Builder {
 
             rules.check(&issuer)?;
             rules.tokens = token_rules.clone();
-            let rechecker = Rechecker::new(&issuer, Arc::clone(&source), rules, node, caches, all_verdicts);
-            providers.push((Arc::clone(&rechecker.upstream), source));
+            let rechecker = Rechecker::new(
+                &issuer,
+                Arc::clone(&source),
+                rules,
+                self.node,
+                self.caches,
+                self.all_verdicts,
+            );
+            self.providers.push((Arc::clone(&rechecker.upstream), source));
             rechecks.insert(issuer.into(), Arc::new(rechecker));
         }
         Ok(rechecks)

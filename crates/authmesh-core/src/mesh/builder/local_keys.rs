@@ -55,8 +55,9 @@ impl Builder {
     }
 
     pub(super) fn with_local_keys(mut self, issuer: &str, keys: Vec<LocalKey>, rules: Rules) -> Self {
-        self.local_keys.insert(issuer.to_owned(), keys);
-        self.issuers
+        self.verifier.local_keys.insert(issuer.to_owned(), keys);
+        self.verifier
+            .issuers
             .push((issuer.to_owned(), None, KeyPolicy::default(), rules));
         self
     }

@@ -47,11 +47,10 @@ type RegisterMetrics = Box<dyn FnOnce(&Arc<VerifierState>, &Arc<Observer>) + Sen
 /// Builds an [`AuthMesh`]. The documentation of each setter ends with its default.
 #[must_use = "a builder does nothing until `start`"]
 pub struct Builder {
-    name: Option<String>,
-    address: String,
+    node: NodeSettings,
+    verifier: VerifierSettings,
+    mesh: MeshSettings,
     cluster: String,
-    unique_names: bool,
-    claim_revocations: bool,
     /// Set if the node must not start without the cluster's revocations. The message says why, and how to override it.
     revocation_evidence: Option<String>,
     awaited_revocations: Option<(RevocationSummary, String)>,
@@ -59,7 +58,6 @@ pub struct Builder {
     ring: Option<KeyRing>,
     /// The file from which `ring` was read.
     ring_file: Option<PathBuf>,
-    files: WatchedFiles,
     redis_note: Option<NoteSettings>,
     /// `None` for a node without Redis.
     adapters: Option<Adapters>,
@@ -67,39 +65,56 @@ pub struct Builder {
     gossip_config: GossipConfig,
     clock: Arc<dyn Clock>,
     entropy: Arc<dyn Entropy>,
+    entry_bytes: u64,
+    cache_memory: Option<CacheMemory>,
+    snapshot: Option<PathBuf>,
+    max_token_lifetime: Option<Duration>,
+    refusal_logs_per_minute: u32,
+    entries_to_warm: usize,
+    start_steps: Vec<StartStep>,
+    started_steps: Vec<StartedStep>,
+    key_store: Option<Arc<dyn KeyStore>>,
+}
+
+/// The settings that go into the cluster node.
+struct NodeSettings {
+    name: Option<String>,
+    address: String,
+    unique_names: bool,
+    log_reader: LogReaderConfig,
+    max_revocations: usize,
+}
+
+/// The settings that go into the verifier and its issuers.
+struct VerifierSettings {
     issuers: Vec<IssuerSettings>,
     /// The keys of those `issuers` that have no key source.
     local_keys: BTreeMap<String, Vec<LocalKey>>,
     templates: Vec<(IssuerTemplate, Factory, KeyPolicy, Rules)>,
     upstreams: Vec<(String, Arc<dyn TokenSource>, UpstreamRules)>,
     rechecks: BTreeMap<String, (Arc<dyn TokenSource>, UpstreamRules)>,
-    logouts: BTreeMap<String, LogoutRules>,
-    sign_outs: BTreeMap<String, Arc<dyn SignOutProvider>>,
     logout_keys: BTreeMap<String, (Arc<dyn KeySource>, KeyPolicy)>,
     policy: Policy,
-    log_reader: LogReaderConfig,
     verdict_bytes: u64,
-    entry_bytes: u64,
-    cache_memory: Option<CacheMemory>,
-    max_revocations: usize,
-    snapshot: Option<PathBuf>,
-    max_token_lifetime: Option<Duration>,
+    proof_memory: ProofMemory,
+}
+
+/// The settings for what [`AuthMesh`] adds to a running node.
+struct MeshSettings {
+    claim_revocations: bool,
+    files: WatchedFiles,
+    logouts: BTreeMap<String, LogoutRules>,
+    sign_outs: BTreeMap<String, Arc<dyn SignOutProvider>>,
     metrics: Option<RegisterMetrics>,
     observe_every: Option<Duration>,
-    refusal_logs_per_minute: u32,
-    entries_to_warm: usize,
-    start_steps: Vec<StartStep>,
-    started_steps: Vec<StartedStep>,
-    proof_memory: ProofMemory,
-    key_store: Option<Arc<dyn KeyStore>>,
 }
 
 impl std::fmt::Debug for Builder {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Builder")
-            .field("name", &self.name)
+            .field("name", &self.node.name)
             .field("cluster", &self.cluster)
-            .field("policy", &self.policy)
+            .field("policy", &self.verifier.policy)
             .finish_non_exhaustive()
     }
 }
@@ -116,59 +131,65 @@ impl Builder {
 
     fn new() -> Self {
         Self {
-            name: None,
-            address: String::new(),
+            node: NodeSettings {
+                name: None,
+                address: String::new(),
+                unique_names: false,
+                log_reader: LogReaderConfig::default(),
+                max_revocations: limits::REVOCATIONS,
+            },
+            verifier: VerifierSettings {
+                issuers: Vec::new(),
+                local_keys: BTreeMap::new(),
+                templates: Vec::new(),
+                upstreams: Vec::new(),
+                rechecks: BTreeMap::new(),
+                logout_keys: BTreeMap::new(),
+                policy: Policy::default(),
+                verdict_bytes: 64 << 20,
+                proof_memory: ProofMemory::default(),
+            },
+            mesh: MeshSettings {
+                claim_revocations: true,
+                files: WatchedFiles::default(),
+                logouts: BTreeMap::new(),
+                sign_outs: BTreeMap::new(),
+                metrics: None,
+                observe_every: None,
+            },
             cluster: Self::DEFAULT_CLUSTER.into(),
-            unique_names: false,
-            claim_revocations: true,
             revocation_evidence: None,
             awaited_revocations: None,
             former_ring_file: None,
             ring: None,
             ring_file: None,
-            files: WatchedFiles::default(),
             redis_note: None,
             adapters: None,
             gossip: None,
             gossip_config: GossipConfig::default(),
             clock: Arc::new(SystemClock),
             entropy: Arc::new(SystemEntropy),
-            issuers: Vec::new(),
-            local_keys: BTreeMap::new(),
-            templates: Vec::new(),
-            upstreams: Vec::new(),
-            rechecks: BTreeMap::new(),
-            logouts: BTreeMap::new(),
-            sign_outs: BTreeMap::new(),
-            logout_keys: BTreeMap::new(),
-            policy: Policy::default(),
-            log_reader: LogReaderConfig::default(),
-            verdict_bytes: 64 << 20,
             entry_bytes: 64 << 20,
             cache_memory: None,
-            max_revocations: limits::REVOCATIONS,
             snapshot: None,
             max_token_lifetime: None,
-            metrics: None,
-            observe_every: None,
             refusal_logs_per_minute: 0,
             entries_to_warm: 0,
             start_steps: Vec::new(),
             started_steps: Vec::new(),
-            proof_memory: ProofMemory::default(),
             key_store: None,
         }
     }
 
     /// The node's name, for logs, metrics, receipts and the list of members. Default: the host name.
     pub fn name(mut self, name: impl Into<String>) -> Self {
-        self.name = Some(name.into());
+        self.node.name = Some(name.into());
         self
     }
 
     /// The address that the list of cluster members shows for this node. Default: empty.
     pub fn address(mut self, address: impl Into<String>) -> Self {
-        self.address = address.into();
+        self.node.address = address.into();
         self
     }
 
@@ -183,7 +204,7 @@ impl Builder {
     /// process after 5 s of silence (15 s with Redis). If that process is still alive, it stays blind until it is
     /// restarted. Default: `false`.
     pub fn unique_names(mut self, unique: bool) -> Self {
-        self.unique_names = unique;
+        self.node.unique_names = unique;
         self
     }
 
@@ -195,7 +216,7 @@ impl Builder {
     /// are not ready until the last such revocation has expired. This setting does not affect which revocations a node
     /// enforces.
     pub fn claim_revocations(mut self, allowed: bool) -> Self {
-        self.claim_revocations = allowed;
+        self.mesh.claim_revocations = allowed;
         self
     }
 
@@ -240,7 +261,7 @@ impl Builder {
     /// For a program that watches files before its node starts.
     #[doc(hidden)]
     pub fn watched_files(mut self, files: WatchedFiles) -> Self {
-        self.files = files;
+        self.mesh.files = files;
         self
     }
 
@@ -320,7 +341,7 @@ impl Builder {
         keys: KeyPolicy,
         rules: Rules,
     ) -> Self {
-        self.issuers.push((url.into(), Some(source), keys, rules));
+        self.verifier.issuers.push((url.into(), Some(source), keys, rules));
         self
     }
 
@@ -340,7 +361,9 @@ impl Builder {
         keys: KeyPolicy,
         rules: Rules,
     ) -> Self {
-        self.templates.push((template.into(), Box::new(factory), keys, rules));
+        self.verifier
+            .templates
+            .push((template.into(), Box::new(factory), keys, rules));
         self
     }
 
@@ -348,7 +371,7 @@ impl Builder {
     /// `iss`, or any name if its tokens have none. The node asks the provider about each JWS with that `iss`, and about
     /// opaque tokens if the rules accept them. See `docs/providers/opaque-tokens.md`.
     pub fn upstream(mut self, issuer: impl Into<String>, source: Arc<dyn TokenSource>, rules: UpstreamRules) -> Self {
-        self.upstreams.push((issuer.into(), source, rules));
+        self.verifier.upstreams.push((issuer.into(), source, rules));
         self
     }
 
@@ -360,14 +383,14 @@ impl Builder {
     /// Start with [`UpstreamRules::recheck_every`]. The fields `tokens` and `stale_for` have no effect. Default: no
     /// rechecks. See `docs/sign-out/recheck.md`.
     pub fn recheck(mut self, issuer: impl Into<String>, source: Arc<dyn TokenSource>, rules: UpstreamRules) -> Self {
-        self.rechecks.insert(issuer.into(), (source, rules));
+        self.verifier.rechecks.insert(issuer.into(), (source, rules));
         self
     }
 
     /// Lets [`AuthMesh::sign_out_user`] and [`AuthMesh::sign_out_session`] also terminate the sessions and refresh
     /// tokens at an issuer's provider. Default: they leave the provider's refresh tokens working.
     pub fn sign_out(mut self, issuer: impl Into<String>, provider: Arc<dyn SignOutProvider>) -> Self {
-        self.sign_outs.insert(issuer.into(), provider);
+        self.mesh.sign_outs.insert(issuer.into(), provider);
         self
     }
 
@@ -375,35 +398,35 @@ impl Builder {
     /// by its pattern. An issuer that was added with [`Builder::upstream`] also needs [`Builder::logout_keys`].
     /// Default: from no issuer. See [`AuthMesh::back_channel_logout`].
     pub fn logout(mut self, issuer: impl Into<String>, rules: LogoutRules) -> Self {
-        self.logouts.insert(issuer.into(), rules);
+        self.mesh.logouts.insert(issuer.into(), rules);
         self
     }
 
     /// The JWKS for the logout tokens of an issuer that was added with [`Builder::upstream`]. The node does not verify
     /// access tokens with these keys. Default: none.
     pub fn logout_keys(mut self, issuer: impl Into<String>, source: Arc<dyn KeySource>, keys: KeyPolicy) -> Self {
-        self.logout_keys.insert(issuer.into(), (source, keys));
+        self.verifier.logout_keys.insert(issuer.into(), (source, keys));
         self
     }
 
     /// Settings of the default verification policy, which accepts all issuers that are added to this builder. Default:
     /// [`Policy::default`].
     pub fn policy(mut self, policy: Policy) -> Self {
-        self.policy = policy;
+        self.verifier.policy = policy;
         self
     }
 
     /// Timing settings for reading the revocation log. Default: [`LogReaderConfig::default`].
     #[doc(alias = "follower")]
     pub fn log_reader(mut self, log_reader: LogReaderConfig) -> Self {
-        self.log_reader = log_reader;
+        self.node.log_reader = log_reader;
         self
     }
 
     /// Memory for verdicts, in bytes, bookkeeping included. Each verdict counts as the size of its claims plus about
     /// 800 bytes. Default: 64 MiB.
     pub fn verdict_bytes(mut self, bytes: u64) -> Self {
-        self.verdict_bytes = bytes;
+        self.verifier.verdict_bytes = bytes;
         self
     }
 
@@ -425,7 +448,7 @@ impl Builder {
     /// issuers. Default: 1,000,000.
     #[doc(alias = "mark_cap")]
     pub fn max_revocations(mut self, cap: usize) -> Self {
-        self.max_revocations = cap;
+        self.node.max_revocations = cap;
         self
     }
 
@@ -467,14 +490,14 @@ impl Builder {
         mut self,
         register: impl FnOnce(&Arc<VerifierState>, &Arc<Observer>) + Send + 'static,
     ) -> Self {
-        self.metrics = Some(Box::new(register));
+        self.mesh.metrics = Some(Box::new(register));
         self
     }
 
     /// Runs the consistency check of L1 ([`AuthMesh::observe`]) with its defaults at this interval, with 25 % jitter.
     /// The minimum interval is 1 s. Default: never.
     pub fn observe_every(mut self, every: Duration) -> Self {
-        self.observe_every = Some(every);
+        self.mesh.observe_every = Some(every);
         self
     }
 
@@ -528,7 +551,7 @@ impl Builder {
 
     /// How many DPoP proofs this node remembers to detect replays. Default: [`ProofMemory::default`].
     pub fn proof_memory(mut self, memory: ProofMemory) -> Self {
-        self.proof_memory = memory;
+        self.verifier.proof_memory = memory;
         self
     }
 }

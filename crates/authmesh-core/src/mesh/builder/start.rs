@@ -1,6 +1,6 @@
 //! Checks the builder's settings, assembles the node, and starts its background tasks.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::mem::take;
 use std::path::Path;
 use std::sync::Arc;
@@ -13,15 +13,15 @@ use authmesh_proto::hot::MAX_HOT;
 use authmesh_proto::time::Moment;
 use authmesh_proto::wire;
 
-use super::Builder;
 use super::issuers::Providers;
+use super::{Builder, MeshSettings, NodeSettings, VerifierSettings};
 use crate::base::error::BuildError;
 use crate::base::keyring;
 use crate::cluster::cache::{Caches, keep_publishing_namespaces};
 use crate::cluster::capacity::{CacheMemory, resize_to_container};
 use crate::cluster::l1::Pool;
 use crate::cluster::node::{
-    Codec, Driver, Node, NodeParts, Ports, SnapshotState, gossip_node, keep_publishing_stats, keep_reporting,
+    Adapters, Codec, Driver, Node, NodeParts, Ports, SnapshotState, gossip_node, keep_publishing_stats, keep_reporting,
     reencrypt_on_key_change,
 };
 use crate::cluster::snapshot::{FormerIdentity, Snapshot};
@@ -30,10 +30,10 @@ use crate::mesh::cleanup::keep_clean;
 use crate::mesh::handle::{AuthMesh, Inner};
 use crate::mesh::observer::{Observer, ObserverResponder};
 use crate::mesh::review::keep_reviewing_problems;
-use crate::ports::{BoxFuture, Gossip, GossipStream};
+use crate::ports::{BoxFuture, Clock, Entropy, Gossip, GossipStream, KeyStore};
 use crate::revoke::follow::OnDemand;
 use crate::revoke::revoker::Revoker;
-use crate::revoke::sign_out::{CallLimits, ProviderComparison, SignOuts, announce_providers};
+use crate::revoke::sign_out::{CallLimits, ProviderComparison, SignOutProvider, SignOuts, announce_providers};
 use crate::setup::host;
 use crate::setup::redis_note::RedisNote;
 use crate::verify::issuer::{Issuer, Registry};
@@ -78,6 +78,7 @@ impl Builder {
 
     /// Waits only for the snapshot and for gossip. The dry run has neither, and polls this future just once.
     async fn assemble(mut self) -> Result<AuthMesh, BuildError> {
+        // Each step gets the whole builder, so the list cannot be moved out of it.
         for step in take(&mut self.start_steps) {
             self = step(self)?;
         }
@@ -86,18 +87,45 @@ impl Builder {
         let has_redis = self.adapters.is_some();
         let is_alone = !has_redis && self.gossip.is_none();
         let snapshot = self.snapshot.as_deref().map(Snapshot::new).transpose()?;
-        let note = self.take_redis_note();
-        let ring = self.take_ring(is_alone, snapshot.is_some())?;
+        let note = self
+            .redis_note
+            .zip(self.ring.as_ref())
+            .map(|(settings, ring)| RedisNote::new(settings, &self.cluster, ring));
+        let awaited_revocations = match &note {
+            Some(note) => note.awaited_revocations(self.snapshot.as_deref()),
+            None => self.awaited_revocations,
+        };
+        let ring = choose_ring(self.ring, &*self.entropy, is_alone, snapshot.is_some())?;
 
         let shared_pool = self.cache_memory.map(CacheMemory::pool);
         let entry_pool = shared_pool.clone().unwrap_or_else(|| Pool::new(self.entry_bytes));
-        let ports = self.take_ports(&entry_pool);
+        let ports = build_ports(self.adapters, &self.clock, &self.entropy, &entry_pool);
         let now = self.clock.boot();
-        let (node, caches, registry) = self.build_node(ports, &ring, &entry_pool, max_token_lifetime, is_alone);
-        self.warn_of_unknown_cluster_size(has_redis);
 
-        let (state, providers) = self.build_verifier_state(&node, caches, &registry, shared_pool.clone(), now)?;
-        let verifier = self.build_verifier(&state)?;
+        // The codec encrypts with the key ring, and its `namer` makes the keyed hashes of IDs and cache keys.
+        let codec = Codec::new(&ring, &self.cluster, Arc::clone(&self.entropy));
+        let caches = Arc::new(Caches::new(
+            &entry_pool,
+            self.entries_to_warm,
+            &codec.namer,
+            &*self.entropy,
+        ));
+        let sign_outs = &self.mesh.sign_outs;
+        let (node, registry) = self
+            .node
+            .build(ports, codec, &caches, sign_outs, max_token_lifetime, is_alone);
+        if self.gossip.is_some() && !has_redis && self.gossip_config.expect == 0 {
+            warn_of_unknown_cluster_size();
+        }
+
+        let (verifier, providers) = self
+            .verifier
+            .build(&node, caches, &registry, shared_pool.clone(), now)?;
+        let state = Arc::clone(&verifier.shared);
+        if let Some(issuer) = sign_outs.keys().find(|issuer| !verifier.accepts_issuer(issuer)) {
+            let problem = format!("{issuer} is not one of the mesh's issuers; add it with `issuer` too");
+            return Err(BuildError::new("sign_out", problem));
+        }
 
         let (snapshot_state, snapshot_writer) = match snapshot {
             Some(snapshot) => {
@@ -107,13 +135,13 @@ impl Builder {
             }
             None => (SnapshotState::Absent, None),
         };
-        node.decide_start(snapshot_state, self.revocation_evidence.take(), is_alone);
-        if let Some((summary, cause)) = self.awaited_revocations.take() {
+        node.decide_start(snapshot_state, self.revocation_evidence, is_alone);
+        if let Some((summary, cause)) = awaited_revocations {
             node.await_revocations(summary, cause);
         }
 
-        let gossip = match self.gossip.take() {
-            Some(port) => Some(open_gossip(&node, port, take(&mut self.gossip_config)).await?),
+        let gossip = match self.gossip {
+            Some(port) => Some(open_gossip(&node, port, self.gossip_config).await?),
             None => None,
         };
 
@@ -123,12 +151,12 @@ impl Builder {
         } else if let Some(note) = note.filter(|_| has_redis) {
             node.tasks.spawn(note.keep_updated(Arc::clone(&node)));
         }
-        self.spawn_node_tasks(&verifier, gossip);
+        spawn_node_tasks(&verifier, gossip, self.refusal_logs_per_minute);
         spawn_issuer_tasks(&state);
         spawn_provider_tasks(&state, providers);
-        self.spawn_cache_tasks(&state, shared_pool);
+        spawn_cache_tasks(&state, shared_pool, self.cache_memory, self.key_store.as_ref());
 
-        let mesh = self.build_mesh(verifier, max_token_lifetime, now);
+        let mesh = self.mesh.build(verifier, max_token_lifetime, now);
         mesh.start_reloading(self.ring_file.as_deref(), ring);
         for step in self.started_steps {
             step(&mesh);
@@ -136,49 +164,97 @@ impl Builder {
         Ok(mesh)
     }
 
-    fn take_redis_note(&mut self) -> Option<RedisNote> {
-        let note = RedisNote::new(self.redis_note.take()?, &self.cluster, self.ring.as_ref()?);
-        self.awaited_revocations = note.awaited_revocations(self.snapshot.as_deref());
-        Some(note)
-    }
+    /// Checks the settings. Returns the longest lifetime that a token may have.
+    fn check(&self) -> Result<Duration, BuildError> {
+        if self.cluster.is_empty() || self.cluster.len() > 64 {
+            return Err(BuildError::new("cluster", "its name must have 1 to 64 bytes"));
+        }
+        // Several instances of a service may share a host.
+        if self.node.unique_names && self.node.name.as_deref().is_none_or(|name| name == host::UNKNOWN_NAME) {
+            return Err(BuildError::new(
+                "unique_names",
+                "requires an explicit node name other than \"node\": set `name`, or `cluster.node` in the server's configuration",
+            ));
+        }
 
-    fn take_ports(&mut self, entry_pool: &Arc<Pool>) -> Ports {
-        let has_redis = self.adapters.is_some();
-        let adapters = self.adapters.take().unwrap_or_else(|| {
-            let entry_pool = Arc::clone(entry_pool);
-            // Without Redis, L2 is in this process. It only has to keep the values that a full L1 rejects. Its limit
-            // is a quarter of L1's current limit, so it shrinks with L1 when the container is low on memory.
-            let local = memory::Cluster::single_node(Arc::clone(&self.clock), move || entry_pool.limit() / 4);
-            let local = Arc::new(local);
-            // The same adapter serves as the log, pub/sub, L2 and the member list.
-            (local.clone() as _, local.clone() as _, local.clone() as _, local as _)
-        });
-        Ports::new(adapters, Arc::clone(&self.clock), Arc::clone(&self.entropy), has_redis)
-    }
+        let VerifierSettings {
+            issuers,
+            templates,
+            upstreams,
+            logout_keys,
+            ..
+        } = &self.verifier;
+        if issuers.is_empty() && upstreams.is_empty() && templates.is_empty() {
+            return Err(BuildError::new(
+                "issuers",
+                "none is configured, so no token could be accepted. Add an issuer",
+            ));
+        }
+        for (issuer, _, rules) in upstreams {
+            rules.check(issuer)?;
+        }
+        if self.entries_to_warm > MAX_HOT {
+            return Err(BuildError::new("warm_from_peers", "must be at most 1,000"));
+        }
+        self.verifier.proof_memory.check()?;
 
-    fn build_node(
-        &mut self,
+        let is_upstream = |issuer: &str| upstreams.iter().any(|(url, ..)| url == issuer);
+        for (issuer, rules) in &self.mesh.logouts {
+            rules.check(issuer)?;
+            let is_template = templates.iter().any(|(template, ..)| template.pattern() == issuer);
+            let has_keys = logout_keys.contains_key(issuer) || issuers.iter().any(|(url, ..)| url == issuer);
+            if !is_template && !has_keys {
+                let problem = if is_upstream(issuer) {
+                    format!("{issuer} has no JWKS to verify logout tokens with; add one with `logout_keys`")
+                } else {
+                    format!("{issuer} is not one of the mesh's issuers; add it with `issuer` too")
+                };
+                return Err(BuildError::new("logout", problem));
+            }
+        }
+        if let Some(issuer) = logout_keys.keys().find(|issuer| !is_upstream(issuer)) {
+            let problem = format!("{issuer} was not added with `upstream`; other issuers use their own JWKS");
+            return Err(BuildError::new("logout_keys", problem));
+        }
+
+        let longest = issuers
+            .iter()
+            .map(|(.., rules)| rules)
+            .chain(templates.iter().map(|(.., rules)| rules))
+            .chain(upstreams.iter().map(|(.., rules)| &rules.tokens))
+            .map(|rules| rules.max_token_lifetime)
+            .max()
+            .unwrap_or_default();
+        let max_token_lifetime = self.max_token_lifetime.unwrap_or(longest);
+        if max_token_lifetime < longest {
+            let problem = format!("is shorter than {longest:?}, the token lifetime that an issuer's rules accept");
+            return Err(BuildError::new("max_token_lifetime", problem));
+        }
+        Ok(max_token_lifetime)
+    }
+}
+
+impl NodeSettings {
+    fn build(
+        self,
         ports: Ports,
-        ring: &KeyRing,
-        entry_pool: &Arc<Pool>,
+        codec: Codec,
+        caches: &Arc<Caches>,
+        sign_outs: &BTreeMap<String, Arc<dyn SignOutProvider>>,
         max_token_lifetime: Duration,
         is_alone: bool,
-    ) -> (Arc<Node>, Arc<Caches>, Arc<Registry>) {
-        // The codec encrypts with the key ring, and its `namer` makes the keyed hashes of IDs and cache keys.
-        let codec = Codec::new(ring, &self.cluster, Arc::clone(&self.entropy));
-        let caches = Caches::new(entry_pool, self.entries_to_warm, &codec.namer, &*self.entropy);
-        let caches = Arc::new(caches);
+    ) -> (Arc<Node>, Arc<Registry>) {
         let registry = Arc::new(Registry::default());
-        let providers = announce_providers(&codec.namer, self.sign_outs.keys());
+        let providers = announce_providers(&codec.namer, sign_outs.keys());
 
         let node = Node::new(NodeParts {
-            name: self.name.take().unwrap_or_else(|| host::node_name(None)),
+            name: self.name.unwrap_or_else(|| host::node_name(None)),
             unique_names: self.unique_names,
-            address: take(&mut self.address),
+            address: self.address,
             announcements: [&providers[..], &[ISSUES_AFTER_CUTOFF]].concat(),
             ports,
             codec,
-            log_reader: take(&mut self.log_reader),
+            log_reader: self.log_reader,
             revocation_cap: self.max_revocations,
             max_skew: Duration::from_secs(authmesh_proto::clocks::MAX_SKEW_SECS),
             max_token_lifetime,
@@ -187,68 +263,17 @@ impl Builder {
             // for consistency checks.
             extensions: vec![
                 Arc::clone(&registry) as _,
-                Arc::clone(&caches) as _,
-                ObserverResponder::new(&caches),
+                Arc::clone(caches) as _,
+                ObserverResponder::new(caches),
             ],
         });
-        (node, caches, registry)
+        (node, registry)
     }
+}
 
-    fn warn_of_unknown_cluster_size(&self, has_redis: bool) {
-        if self.gossip.is_some() && !has_redis && self.gossip_config.expect == 0 {
-            tracing::warn!(
-                target: "authmesh::builder",
-                "without Redis, each node needs the initial cluster size: set `expect` in Builder::gossip_config to \
-                 the number of nodes. Without it, this node is blind until it has reached more than half of the \
-                 addresses that its seeds resolve to"
-            );
-        }
-    }
-
-    fn spawn_node_tasks(&self, verifier: &Verifier, gossip: Option<GossipStream>) {
-        let state = &verifier.shared;
-        let node = &state.node;
-
-        // Before the driver starts, so that the node's first registration has the issuer.
-        if let Some(name) = verifier.policy.implied_issuer.as_deref()
-            && let Some(issuer) = state.issuer(name)
-        {
-            issuer.start_comparing_names(node);
-        }
-        node.tasks.spawn(Driver::new(Arc::clone(node), gossip).run());
-
-        node.reports.set_refusal_log_rate(self.refusal_logs_per_minute);
-        node.tasks.spawn(keep_reviewing_problems(Arc::clone(state)));
-        node.tasks.spawn(keep_reporting(Arc::clone(node)));
-        node.tasks.spawn(reencrypt_on_key_change(Arc::clone(node)));
-    }
-
-    fn spawn_cache_tasks(&self, state: &Arc<VerifierState>, shared_pool: Option<Arc<Pool>>) {
-        let node = &state.node;
-
-        // Frees the memory of expired entries.
-        node.tasks.spawn(keep_clean(Arc::clone(state)));
-        if let (Some(pool), Some(CacheMemory::Auto)) = (shared_pool, self.cache_memory) {
-            node.tasks.spawn(resize_to_container(pool, Arc::clone(node)));
-        }
-
-        node.tasks.spawn(keep_publishing_stats(Arc::clone(node)));
-        if node.uses_redis() {
-            node.tasks
-                .spawn(keep_publishing_namespaces(Arc::clone(node), Arc::clone(&state.caches)));
-        }
-
-        // Copies each JWKS to a store that other programs read.
-        if let Some(store) = &self.key_store {
-            for issuer in state.issuers.values() {
-                let copy_keys = Issuer::copy_keys(Arc::downgrade(issuer), Arc::clone(node), Arc::clone(store));
-                node.tasks.spawn(copy_keys);
-            }
-        }
-    }
-
+impl MeshSettings {
     /// Adds the observer, the metrics and the sign-outs to a running node.
-    fn build_mesh(&mut self, verifier: Verifier, max_token_lifetime: Duration, now: Moment) -> AuthMesh {
+    fn build(self, verifier: Verifier, max_token_lifetime: Duration, now: Moment) -> AuthMesh {
         let state = Arc::clone(&verifier.shared);
         let node = &state.node;
 
@@ -258,7 +283,7 @@ impl Builder {
             let interval = interval.max(MIN_OBSERVE_PERIOD);
             node.tasks.spawn(Arc::clone(&observer).keep_observing(interval));
         }
-        if let Some(register) = self.metrics.take() {
+        if let Some(register) = self.metrics {
             register(&state, &observer);
         }
 
@@ -273,99 +298,118 @@ impl Builder {
         AuthMesh(Arc::new(Inner {
             shared: state,
             revoker,
-            sign_outs: sign_outs.with_providers(take(&mut self.sign_outs), CallLimits::default()),
+            sign_outs: sign_outs.with_providers(self.sign_outs, CallLimits::default()),
             observer,
-            logouts: take(&mut self.logouts),
+            logouts: self.logouts,
             started: now,
             fanout: OnDemand::default(),
-            files: take(&mut self.files),
+            files: self.files,
         }))
     }
+}
 
-    /// Checks the settings. Returns the longest lifetime that a token may have.
-    fn check(&self) -> Result<Duration, BuildError> {
-        if self.cluster.is_empty() || self.cluster.len() > 64 {
-            return Err(BuildError::new("cluster", "its name must have 1 to 64 bytes"));
-        }
-        // Several instances of a service may share a host.
-        if self.unique_names && self.name.as_deref().is_none_or(|name| name == host::UNKNOWN_NAME) {
-            return Err(BuildError::new(
-                "unique_names",
-                "requires an explicit node name other than \"node\": set `name`, or `cluster.node` in the server's configuration",
-            ));
-        }
+fn choose_ring(
+    ring: Option<KeyRing>,
+    entropy: &dyn Entropy,
+    is_alone: bool,
+    has_snapshot: bool,
+) -> Result<KeyRing, BuildError> {
+    let fail = |problem: &str| Err(BuildError::new("key_ring", problem));
+    match ring {
+        None if has_snapshot => fail(
+            "the revocation snapshot is encrypted, so the node needs a persistent key ring to read it after a \
+             restart: create one with `RingFile::generate()?.create(path)?` from authmesh::keyring",
+        ),
+        Some(ring) => Ok(ring),
+        None if is_alone => random_ring(entropy),
+        None => fail(
+            "the nodes of a cluster must share a key ring: create the file once, with \
+             `RingFile::generate()?.create(path)?` from authmesh::keyring or with `authmesh keyring generate \
+             FILE`, and set key_ring_file to each node's copy",
+        ),
+    }
+}
 
-        if self.issuers.is_empty() && self.upstreams.is_empty() && self.templates.is_empty() {
-            return Err(BuildError::new(
-                "issuers",
-                "none is configured, so no token could be accepted. Add an issuer",
-            ));
-        }
-        for (issuer, _, rules) in &self.upstreams {
-            rules.check(issuer)?;
-        }
-        if self.entries_to_warm > MAX_HOT {
-            return Err(BuildError::new("warm_from_peers", "must be at most 1,000"));
-        }
-        self.proof_memory.check()?;
+fn random_ring(entropy: &dyn Entropy) -> Result<KeyRing, BuildError> {
+    let mut hashing_key = [0; 32];
+    let mut encryption_key = [0; 32];
+    entropy.fill(&mut hashing_key);
+    entropy.fill(&mut encryption_key);
+    KeyRing::new(hashing_key, [encryption_key]).map_err(|error| BuildError::new("entropy", error.to_string()))
+}
 
-        let is_upstream = |issuer: &str| self.upstreams.iter().any(|(url, ..)| url == issuer);
-        for (issuer, rules) in &self.logouts {
-            rules.check(issuer)?;
-            let is_template = self.templates.iter().any(|(template, ..)| template.pattern() == issuer);
-            let has_keys = self.logout_keys.contains_key(issuer) || self.issuers.iter().any(|(url, ..)| url == issuer);
-            if !is_template && !has_keys {
-                let problem = if is_upstream(issuer) {
-                    format!("{issuer} has no JWKS to verify logout tokens with; add one with `logout_keys`")
-                } else {
-                    format!("{issuer} is not one of the mesh's issuers; add it with `issuer` too")
-                };
-                return Err(BuildError::new("logout", problem));
-            }
-        }
-        if let Some(issuer) = self.logout_keys.keys().find(|issuer| !is_upstream(issuer)) {
-            let problem = format!("{issuer} was not added with `upstream`; other issuers use their own JWKS");
-            return Err(BuildError::new("logout_keys", problem));
-        }
+fn build_ports(
+    adapters: Option<Adapters>,
+    clock: &Arc<dyn Clock>,
+    entropy: &Arc<dyn Entropy>,
+    entry_pool: &Arc<Pool>,
+) -> Ports {
+    let has_redis = adapters.is_some();
+    let adapters = adapters.unwrap_or_else(|| {
+        let entry_pool = Arc::clone(entry_pool);
+        // Without Redis, L2 is in this process. It only has to keep the values that a full L1 rejects. Its limit
+        // is a quarter of L1's current limit, so it shrinks with L1 when the container is low on memory.
+        let local = memory::Cluster::single_node(Arc::clone(clock), move || entry_pool.limit() / 4);
+        let local = Arc::new(local);
+        // The same adapter serves as the log, pub/sub, L2 and the member list.
+        (local.clone() as _, local.clone() as _, local.clone() as _, local as _)
+    });
+    Ports::new(adapters, Arc::clone(clock), Arc::clone(entropy), has_redis)
+}
 
-        let issuer_rules = self.issuers.iter().map(|(.., rules)| rules);
-        let longest = issuer_rules
-            .chain(self.templates.iter().map(|(.., rules)| rules))
-            .chain(self.upstreams.iter().map(|(.., rules)| &rules.tokens))
-            .map(|rules| rules.max_token_lifetime)
-            .max()
-            .unwrap_or_default();
-        let max_token_lifetime = self.max_token_lifetime.unwrap_or(longest);
-        if max_token_lifetime < longest {
-            let problem = format!("is shorter than {longest:?}, the token lifetime that an issuer's rules accept");
-            return Err(BuildError::new("max_token_lifetime", problem));
-        }
-        Ok(max_token_lifetime)
+fn warn_of_unknown_cluster_size() {
+    tracing::warn!(
+        target: "authmesh::builder",
+        "without Redis, each node needs the initial cluster size: set `expect` in Builder::gossip_config to \
+         the number of nodes. Without it, this node is blind until it has reached more than half of the \
+         addresses that its seeds resolve to"
+    );
+}
+
+fn spawn_node_tasks(verifier: &Verifier, gossip: Option<GossipStream>, refusal_logs_per_minute: u32) {
+    let state = &verifier.shared;
+    let node = &state.node;
+
+    // Before the driver starts, so that the node's first registration has the issuer.
+    if let Some(name) = verifier.policy.implied_issuer.as_deref()
+        && let Some(issuer) = state.issuer(name)
+    {
+        issuer.start_comparing_names(node);
+    }
+    node.tasks.spawn(Driver::new(Arc::clone(node), gossip).run());
+
+    node.reports.set_refusal_log_rate(refusal_logs_per_minute);
+    node.tasks.spawn(keep_reviewing_problems(Arc::clone(state)));
+    node.tasks.spawn(keep_reporting(Arc::clone(node)));
+    node.tasks.spawn(reencrypt_on_key_change(Arc::clone(node)));
+}
+
+fn spawn_cache_tasks(
+    state: &Arc<VerifierState>,
+    shared_pool: Option<Arc<Pool>>,
+    cache_memory: Option<CacheMemory>,
+    key_store: Option<&Arc<dyn KeyStore>>,
+) {
+    let node = &state.node;
+
+    // Frees the memory of expired entries.
+    node.tasks.spawn(keep_clean(Arc::clone(state)));
+    if let (Some(pool), Some(CacheMemory::Auto)) = (shared_pool, cache_memory) {
+        node.tasks.spawn(resize_to_container(pool, Arc::clone(node)));
     }
 
-    fn take_ring(&mut self, is_alone: bool, has_snapshot: bool) -> Result<KeyRing, BuildError> {
-        let fail = |problem: &str| Err(BuildError::new("key_ring", problem));
-        match self.ring.take() {
-            None if has_snapshot => fail(
-                "the revocation snapshot is encrypted, so the node needs a persistent key ring to read it after a \
-                 restart: create one with `RingFile::generate()?.create(path)?` from authmesh::keyring",
-            ),
-            Some(ring) => Ok(ring),
-            None if is_alone => self.random_ring(),
-            None => fail(
-                "the nodes of a cluster must share a key ring: create the file once, with \
-                 `RingFile::generate()?.create(path)?` from authmesh::keyring or with `authmesh keyring generate \
-                 FILE`, and set key_ring_file to each node's copy",
-            ),
-        }
+    node.tasks.spawn(keep_publishing_stats(Arc::clone(node)));
+    if node.uses_redis() {
+        node.tasks
+            .spawn(keep_publishing_namespaces(Arc::clone(node), Arc::clone(&state.caches)));
     }
 
-    fn random_ring(&self) -> Result<KeyRing, BuildError> {
-        let mut hashing_key = [0; 32];
-        let mut encryption_key = [0; 32];
-        self.entropy.fill(&mut hashing_key);
-        self.entropy.fill(&mut encryption_key);
-        KeyRing::new(hashing_key, [encryption_key]).map_err(|error| BuildError::new("entropy", error.to_string()))
+    // Copies each JWKS to a store that other programs read.
+    if let Some(store) = key_store {
+        for issuer in state.issuers.values() {
+            let copy_keys = Issuer::copy_keys(Arc::downgrade(issuer), Arc::clone(node), Arc::clone(store));
+            node.tasks.spawn(copy_keys);
+        }
     }
 }
 
@@ -375,16 +419,16 @@ fn former_identities(ring_file: Option<&Path>, current_ring: &KeyRing, cluster: 
     let Some((ring_file, Ok(ring))) = ring_file.map(|path| (path, keyring::load(path))) else {
         return Vec::new();
     };
-    let differs = |name: &&str| ring.naming_id() != current_ring.naming_id() || *name != cluster;
-    let names = BTreeSet::from([cluster, Builder::DEFAULT_CLUSTER])
+
+    BTreeSet::from([cluster, Builder::DEFAULT_CLUSTER])
         .into_iter()
-        .filter(differs);
-    let identities = names.map(|name| FormerIdentity {
-        ring_file: ring_file.to_owned(),
-        cluster: name.to_owned(),
-        sealer: Sealer::new(&ring, name),
-    });
-    identities.collect()
+        .filter(|name| ring.naming_id() != current_ring.naming_id() || *name != cluster)
+        .map(|name| FormerIdentity {
+            ring_file: ring_file.to_owned(),
+            cluster: name.to_owned(),
+            sealer: Sealer::new(&ring, name),
+        })
+        .collect()
 }
 
 /// A random delay for an issuer's first JWKS fetch or test call. A request that needs the keys does not wait for it.

@@ -65,7 +65,7 @@ impl Variables {
         }
         let name = self
             .string("AUTHMESH_CLUSTER_NODE", values::node_name)?
-            .or(builder.name.take());
+            .or(builder.node.name.take());
         builder = builder.name(name.unwrap_or_else(|| host::node_name(self.peek("HOSTNAME"))));
         if let Some(unique) = self.flag("AUTHMESH_CLUSTER_UNIQUE_NAMES")? {
             builder = builder.unique_names(unique);
@@ -73,11 +73,13 @@ impl Variables {
         if let Some(allowed) = self.flag("AUTHMESH_CLUSTER_CLAIM_REVOCATIONS")? {
             builder = builder.claim_revocations(allowed);
         }
-        let parse = |value: &str| values::parse_when_blind(&value.to_ascii_lowercase());
-        if let Some(when_blind) = self.parse("AUTHMESH_CLUSTER_WHEN_BLIND", parse)? {
+        let when_blind = self.parse("AUTHMESH_CLUSTER_WHEN_BLIND", |value: &str| {
+            values::parse_when_blind(&value.to_ascii_lowercase())
+        })?;
+        if let Some(when_blind) = when_blind {
             // A later call of `policy` for another field must not undo the operator's choice.
             builder = builder.at_start(move |mut builder| {
-                builder.policy.when_blind = when_blind;
+                builder.verifier.policy.when_blind = when_blind;
                 Ok(builder)
             });
         }

@@ -29,8 +29,9 @@ impl AuthMesh {
         let name = path.display().to_string();
         let read = |path: &Path| read_text(path, MAX_REFERENCED_FILE_BYTES);
         let apply = move |text: &String| apply(text.trim()).map_err(|error| format!("cannot be used: {error}"));
-        let content = read(path).and_then(|text| apply(&text).map(|()| text));
-        let content = content.map_err(|error| BuildError::new("watch_file", format!("{name} {error}")))?;
+        let content = read(path)
+            .and_then(|text| apply(&text).map(|()| text))
+            .map_err(|error| BuildError::new("watch_file", format!("{name} {error}")))?;
         self.0
             .files
             .watch(WatchedFile::new(name, path, "content", content, read), apply);

@@ -312,12 +312,17 @@ impl AuthMesh {
     #[doc(hidden)]
     #[must_use]
     pub fn example_session(&self, issuer: &str) -> Option<String> {
-        let verdicts = self.0.shared.verdicts.rows().take(MAX_SCANNED_VERDICTS);
-        let mut sessions = verdicts.filter_map(|entry| {
-            let verdict = &entry.verdict;
-            let session = verdict.session().filter(|_| verdict.issuer() == issuer);
-            session.map(str::to_owned)
-        });
+        let mut sessions = self
+            .0
+            .shared
+            .verdicts
+            .rows()
+            .take(MAX_SCANNED_VERDICTS)
+            .filter_map(|entry| {
+                let verdict = &entry.verdict;
+                let session = verdict.session().filter(|_| verdict.issuer() == issuer);
+                session.map(str::to_owned)
+            });
         sessions.next()
     }
 
@@ -483,8 +488,9 @@ impl AuthMesh {
     pub async fn refresh_keys(&self, issuer: &str) -> Option<Result<(), VerifyError>> {
         let shared = &self.0.shared;
         let logout_only = shared.logout_issuers.get(issuer).cloned();
-        let issuer = logout_only.or_else(|| shared.issuer(issuer));
-        let issuer = issuer.filter(|issuer| issuer.has_source())?;
+        let issuer = logout_only
+            .or_else(|| shared.issuer(issuer))
+            .filter(|issuer| issuer.has_source())?;
         Some(issuer.refresh(&shared.node).await)
     }
 
@@ -608,8 +614,11 @@ impl AuthMesh {
     /// learned from a template are in [`AuthMesh::health`].
     pub fn issuers(&self) -> impl Iterator<Item = &str> {
         let shared = &self.0.shared;
-        let urls = shared.issuers.keys().chain(shared.upstreams.keys());
-        urls.map(|issuer| &**issuer)
+        shared
+            .issuers
+            .keys()
+            .chain(shared.upstreams.keys())
+            .map(|issuer| &**issuer)
     }
 
     /// The named claims ([`Rules::named_claim`](crate::Rules::named_claim)) of an issuer. `issuer` is a configured URL,

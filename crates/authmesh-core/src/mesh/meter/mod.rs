@@ -32,18 +32,12 @@ impl Builder {
 
 /// Creates the latency histograms, and returns the callback that records into them.
 fn timings(meter: &Meter, node: &str) -> Timings {
-    let histogram = |(_, name): (Timing, &'static str)| {
-        let metric = Metric::named(name).filter(|metric| metric.kind == MetricKind::Histogram);
-        let (unit, meaning) = metric.map_or(("s", ""), |metric| (metric.unit, metric.meaning));
-        meter
-            .f64_histogram(name)
-            .with_unit(unit)
-            .with_description(meaning)
-            .with_boundaries(BUCKET_BOUNDS.to_vec())
-            .build()
-    };
     // `Timing::ALL` is in the order of the variants, so `timing as usize` is an index into this list.
-    let histograms: Vec<Histogram<f64>> = Timing::ALL.into_iter().map(histogram).collect();
+    let histograms: Vec<_> = Timing::ALL
+        .into_iter()
+        .map(|(_, name)| build_histogram(meter, name))
+        .collect();
+
     let node: Arc<str> = node.into();
     Timings::new(move |timing, duration, attributes| {
         let mut labels = Vec::with_capacity(1 + attributes.len());
@@ -55,6 +49,17 @@ fn timings(meter: &Meter, node: &str) -> Timings {
             histogram.record(duration.as_secs_f64(), &labels);
         }
     })
+}
+
+fn build_histogram(meter: &Meter, name: &'static str) -> Histogram<f64> {
+    let metric = Metric::named(name).filter(|metric| metric.kind == MetricKind::Histogram);
+    let (unit, meaning) = metric.map_or(("s", ""), |metric| (metric.unit, metric.meaning));
+    meter
+        .f64_histogram(name)
+        .with_unit(unit)
+        .with_description(meaning)
+        .with_boundaries(BUCKET_BOUNDS.to_vec())
+        .build()
 }
 
 fn register(meter: &Meter, shared: &Arc<VerifierState>, observer: &Arc<Observer>) {

@@ -77,8 +77,11 @@ async fn compare_member(
 ) -> Option<Vec<Difference>> {
     let node = &shared.node;
     // Only entries that this node would return to a caller.
-    let served = sample.iter().filter(|(_, entry)| is_served(node, entry));
-    let served: Vec<_> = served.take(MAX_ENTRIES).collect();
+    let served: Vec<_> = sample
+        .iter()
+        .filter(|(_, entry)| is_served(node, entry))
+        .take(MAX_ENTRIES)
+        .collect();
     let request = CheckRequest {
         roots: {
             let revocations = node.revocations();
@@ -202,9 +205,11 @@ async fn recheck_member(shared: &VerifierState, member: &GossipPeer, differences
     let Some(reply) = send_request(node, member, &request).await else {
         return Vec::new();
     };
-    let revocations = diff_buckets(node, &request, &reply).into_iter();
-    let revocations = revocations.filter(|missing| previous.contains(&(missing.element, missing.missing_at)));
-    let mut remaining: Vec<Difference> = revocations.map(Difference::Revocation).collect();
+    let mut remaining: Vec<Difference> = diff_buckets(node, &request, &reply)
+        .into_iter()
+        .filter(|missing| previous.contains(&(missing.element, missing.missing_at)))
+        .map(Difference::Revocation)
+        .collect();
     for ((name, entry), member_value) in entries.into_iter().zip(&reply.entries) {
         if let Some(member_value) = member_value
             && differs(shared, &name, &entry, member_value)

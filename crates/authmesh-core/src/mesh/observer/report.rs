@@ -175,16 +175,18 @@ pub(super) struct LastingDifference {
 }
 
 pub(super) fn by_kind(findings: &[LastingDifference]) -> Vec<Findings> {
-    let summarize = |kind| {
-        let matching: Vec<_> = findings.iter().filter(|finding| finding.kind == kind).collect();
-        Some(Findings {
-            kind,
-            count: matching.len() as u64,
-            oldest_seconds: matching.iter().map(|finding| finding.explained.age_seconds).max()?,
-            first: matching.first()?.explained.clone(),
+    Inconsistency::ALL
+        .into_iter()
+        .filter_map(|kind| {
+            let matching: Vec<_> = findings.iter().filter(|finding| finding.kind == kind).collect();
+            Some(Findings {
+                kind,
+                count: matching.len() as u64,
+                oldest_seconds: matching.iter().map(|finding| finding.explained.age_seconds).max()?,
+                first: matching.first()?.explained.clone(),
+            })
         })
-    };
-    Inconsistency::ALL.into_iter().filter_map(summarize).collect()
+        .collect()
 }
 
 pub(super) fn millis(time: Duration) -> u64 {

@@ -113,14 +113,16 @@ pub(super) fn elements(node: &Node, channel: ChannelId, bucket: usize, limit: us
         .take(limit + 1)
         .collect();
     (revocations.len() <= limit).then(|| {
-        let entries = revocations.iter().map(|revocation| BucketEntry {
-            element: Element {
-                digest: element_digest(&node.codec.namer, revocation),
-                expires: revocation.expires,
-            },
-            scope: revocation.key.scope,
-            at: revocation.note.at,
-        });
-        entries.collect()
+        revocations
+            .iter()
+            .map(|revocation| BucketEntry {
+                element: Element {
+                    digest: element_digest(&node.codec.namer, revocation),
+                    expires: revocation.expires,
+                },
+                scope: revocation.key.scope,
+                at: revocation.note.at,
+            })
+            .collect()
     })
 }

@@ -64,29 +64,29 @@ pub(super) async fn compare(
 async fn compare_channel(node: &Node, channel: ChannelId) -> Option<Vec<TableMismatch>> {
     let differences = compare_table(node, channel).await?;
     let damaged = (!differences.is_complete).then_some(TableMismatch { channel, missing: None });
-    let to_mismatch = |missing_at| {
-        move |revocation: Revocation| {
-            let missing = MissingRevocation {
-                missing_at,
-                key: revocation.key,
-                not_before: revocation.not_before,
-                expires: revocation.expires,
-            };
-            TableMismatch {
-                channel,
-                missing: Some((missing, revocation.note.at)),
-            }
-        }
-    };
+
     let only_here = differences
         .missing_in_redis
         .into_iter()
-        .map(to_mismatch(MissingAt::OtherNode));
+        .map(|revocation| to_mismatch(channel, MissingAt::OtherNode, &revocation));
     let only_in_redis = differences
         .missing_locally
         .into_iter()
-        .map(to_mismatch(MissingAt::ThisNode));
+        .map(|revocation| to_mismatch(channel, MissingAt::ThisNode, &revocation));
     Some(damaged.into_iter().chain(only_here).chain(only_in_redis).collect())
+}
+
+fn to_mismatch(channel: ChannelId, missing_at: MissingAt, revocation: &Revocation) -> TableMismatch {
+    let missing = MissingRevocation {
+        missing_at,
+        key: revocation.key,
+        not_before: revocation.not_before,
+        expires: revocation.expires,
+    };
+    TableMismatch {
+        channel,
+        missing: Some((missing, revocation.note.at)),
+    }
 }
 
 /// Compares again, and keeps only the mismatches that still differ.

@@ -47,8 +47,10 @@ impl Binding {
                 "x5t#S256" => &mut binding.x5t_s256,
                 _ => continue,
             };
-            let thumbprint = value.as_str().and_then(|text| base64url::decode(text.as_bytes()));
-            let thumbprint = thumbprint.and_then(|bytes| <[u8; 32]>::try_from(bytes).ok());
+            let thumbprint = value
+                .as_str()
+                .and_then(|text| base64url::decode(text.as_bytes()))
+                .and_then(|bytes| <[u8; 32]>::try_from(bytes).ok());
             *field = Some(thumbprint.ok_or(VerifyError::UnsupportedBinding("cnf has an invalid thumbprint"))?);
         }
         if binding.jkt.is_none() && binding.x5t_s256.is_none() {

@@ -99,13 +99,9 @@ impl IdFormat {
     fn classify(value: &str) -> Self {
         // `auth0|5f7c8ec7`, `user_2b6fcd92`, `system:serviceaccount:a:b`
         let prefix_end = value.find(['|', ':', '_']).map_or(0, |at| at + 1);
-        let is_prefix = |prefix: &str| {
-            prefix.len() <= MAX_PREFIX_BYTES
-                && prefix.starts_with(|c: char| c.is_ascii_lowercase())
-                && !prefix.contains(char::is_whitespace)
-        };
         let (prefix, rest) = value.split_at(prefix_end);
         let kind = FormatKind::classify(rest);
+
         // Split off the prefix only if the rest looks like a generated ID, or the prefix like a namespace. Otherwise
         // `john_doe` would have the prefix `john_`.
         let is_generated_id = ![FormatKind::PlainName, FormatKind::WithSpaces, FormatKind::LdapName].contains(&kind);
@@ -116,6 +112,7 @@ impl IdFormat {
             }
             whole_kind => ("", whole_kind, value),
         };
+
         let length = match kind {
             FormatKind::Digits | FormatKind::Hex | FormatKind::Random => text.chars().count(),
             _ => 0,
@@ -191,20 +188,12 @@ impl FormatKind {
             .windows(2)
             .filter(|pair| matches!(pair, [a, b] if a.is_ascii_digit() != b.is_ascii_digit()))
             .count();
-        let is_uuid = || {
-            let parts = value.split('-').map(str::len);
-            parts.eq([8, 4, 4, 4, 12]) && bytes.iter().all(|byte| *byte == b'-' || byte.is_ascii_hexdigit())
-        };
-        let is_email = || {
-            let parts = value.split_once('@');
-            parts.is_some_and(|(user, host)| !user.is_empty() && host.contains('.'))
-                && !value.contains(char::is_whitespace)
-        };
+
         if all(u8::is_ascii_digit) {
             Self::Digits
-        } else if is_uuid() {
+        } else if is_uuid(value) {
             Self::Uuid
-        } else if is_email() {
+        } else if is_email(value) {
             Self::Email
         } else if value.starts_with("https://") || value.starts_with("http://") {
             Self::Url
@@ -222,6 +211,24 @@ impl FormatKind {
     }
 }
 
+fn is_prefix(prefix: &str) -> bool {
+    prefix.len() <= MAX_PREFIX_BYTES
+        && prefix.starts_with(|c: char| c.is_ascii_lowercase())
+        && !prefix.contains(char::is_whitespace)
+}
+
+fn is_uuid(value: &str) -> bool {
+    value.split('-').map(str::len).eq([8, 4, 4, 4, 12])
+        && value.bytes().all(|byte| byte == b'-' || byte.is_ascii_hexdigit())
+}
+
+fn is_email(value: &str) -> bool {
+    value
+        .split_once('@')
+        .is_some_and(|(user, host)| !user.is_empty() && host.contains('.'))
+        && !value.contains(char::is_whitespace)
+}
+
 const fn is_id_byte(byte: u8) -> bool {
     byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_')
 }
@@ -236,8 +243,11 @@ struct ClaimFormats {
 impl ClaimFormats {
     fn add(&mut self, value: &str) {
         let format = IdFormat::classify(value);
-        let is_same_kind = |known: &IdFormat| known.prefix == format.prefix && known.kind == format.kind;
-        if let Some(known) = self.formats.iter_mut().find(|known| is_same_kind(known)) {
+        if let Some(known) = self
+            .formats
+            .iter_mut()
+            .find(|known| known.prefix == format.prefix && known.kind == format.kind)
+        {
             known.length = (known.length.0.min(format.length.0), known.length.1.max(format.length.1));
             known.cases.extend(format.cases);
         } else if let Some(known) = self.formats.iter_mut().find(|known| known.matches_value(value)) {

@@ -17,17 +17,17 @@ pub(crate) enum TokenKind {
 impl TokenKind {
     /// Applies the claim rules for this kind. A token that meets the rules of both kinds passes as neither.
     pub(super) fn check(self, rules: &Rules, claims: &Map<String, Value>) -> Result<(), VerifyError> {
-        let as_access = || {
-            if rules.own.is_some() && calls_itself_refresh_token(claims) {
-                return Err(VerifyError::WrongType);
-            }
+        let as_access = if rules.own.is_some() && calls_itself_refresh_token(claims) {
+            Err(VerifyError::WrongType)
+        } else {
             check_all(&rules.claim_rules, claims)
         };
-        let as_refresh = || match &rules.own {
+        let as_refresh = match &rules.own {
             Some(own) if !own.refresh_rules.is_empty() => check_all(&own.refresh_rules, claims),
             _ => Err(VerifyError::WrongType),
         };
-        match (self, as_access(), as_refresh()) {
+
+        match (self, as_access, as_refresh) {
             (Self::Access, _, Ok(())) | (Self::Refresh, Ok(()), _) => Err(VerifyError::WrongType),
             (Self::Access, result, _) | (Self::Refresh, _, result) => result,
         }
@@ -35,10 +35,10 @@ impl TokenKind {
 }
 
 fn calls_itself_refresh_token(claims: &Map<String, Value>) -> bool {
-    let mut kinds = ["type", "token_type"]
+    ["type", "token_type"]
         .iter()
-        .filter_map(|name| claims.get(*name)?.as_str());
-    kinds.any(|kind| kind.eq_ignore_ascii_case("refresh") || kind.eq_ignore_ascii_case("refresh_token"))
+        .filter_map(|name| claims.get(*name)?.as_str())
+        .any(|kind| kind.eq_ignore_ascii_case("refresh") || kind.eq_ignore_ascii_case("refresh_token"))
 }
 
 fn check_all(rules: &BTreeSet<String>, claims: &Map<String, Value>) -> Result<(), VerifyError> {

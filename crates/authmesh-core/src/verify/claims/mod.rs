@@ -68,11 +68,10 @@ impl Claims {
     /// All claims as JSON. `payload` has the token's own.
     pub(crate) fn json<'a>(&self, payload: &'a [u8]) -> Cow<'a, [u8]> {
         // A map of JSON values always serializes.
-        let completed = self
-            .completed
+        self.completed
             .as_ref()
-            .and_then(|claims| serde_json::to_vec(claims).ok());
-        completed.map_or(payload.into(), Cow::Owned)
+            .and_then(|claims| serde_json::to_vec(claims).ok())
+            .map_or(payload.into(), Cow::Owned)
     }
 }
 
@@ -278,8 +277,10 @@ pub(crate) fn time(claims: &Map<String, Value>, name: &'static str) -> Result<Op
     let Some(value) = claim(claims, name) else {
         return Ok(None);
     };
-    let seconds = value.as_f64().filter(|seconds| (0.0..=MAX_TIMESTAMP).contains(seconds));
-    let seconds = seconds.ok_or(VerifyError::InvalidClaim(name))?;
+    let seconds = value
+        .as_f64()
+        .filter(|seconds| (0.0..=MAX_TIMESTAMP).contains(seconds))
+        .ok_or(VerifyError::InvalidClaim(name))?;
     let rounded = if name == "nbf" { seconds.ceil() } else { seconds.floor() };
     Ok(Some(rounded as Unix))
 }

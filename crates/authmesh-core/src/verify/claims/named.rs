@@ -84,9 +84,10 @@ pub(crate) fn read_at(claims: &[u8], pointer: &str) -> Option<Value> {
 fn split_pointer(pointer: &str) -> Option<(Cow<'_, str>, &str)> {
     let path = pointer.strip_prefix('/')?;
     let (name, rest) = path.split_at(path.find('/').unwrap_or(path.len()));
-    let name = match name.contains('~') {
-        true => name.replace("~1", "/").replace("~0", "~").into(),
-        false => name.into(),
+    let name = if name.contains('~') {
+        name.replace("~1", "/").replace("~0", "~").into()
+    } else {
+        name.into()
     };
     Some((name, rest))
 }

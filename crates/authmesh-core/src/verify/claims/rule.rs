@@ -28,8 +28,9 @@ impl ClaimRule<'_> {
 
 impl Condition<'_> {
     fn holds(&self, claims: &Map<String, Value>) -> bool {
-        let is_match = |claim| self.value.is_none_or(|value| claim_has(claim, value));
-        at(claims, self.pointer).is_some_and(is_match) != self.is_negated
+        let is_match =
+            at(claims, self.pointer).is_some_and(|claim| self.value.is_none_or(|value| claim_has(claim, value)));
+        is_match != self.is_negated
     }
 }
 

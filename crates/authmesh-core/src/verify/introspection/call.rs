@@ -10,7 +10,7 @@ use authmesh_proto::time::Now;
 use tokio::sync::oneshot;
 use tracing::Instrument as _;
 
-use super::gate::{CallPermit, GateError};
+use super::gate::{CallPermit, GateError, LaneKind};
 use super::response::ProviderResponse;
 use super::{Upstream, UpstreamRules};
 use crate::base::error::{CacheError, VerifyError, upstream};
@@ -88,9 +88,7 @@ pub(crate) struct ProviderRequest {
     token: String,
     /// The cache key of the response.
     name: EntryName,
-    /// Whether this node has seen the token as active. Such requests have their own concurrency limit, so that a flood
-    /// of unknown tokens cannot delay them.
-    is_known: bool,
+    lane: LaneKind,
     /// Decides whether a response in L2 is fresh enough for the caller. `None` if the request bypasses the caches.
     l2_filter: Option<ValueFilter<ProviderResponse>>,
     /// Whether L2 had a response that the caller could not use.
@@ -103,14 +101,14 @@ impl Upstream {
         node: &Arc<Node>,
         token: &str,
         name: EntryName,
-        is_known: bool,
+        lane: LaneKind,
     ) -> ProviderRequest {
         ProviderRequest {
             upstream: Arc::clone(self),
             node: Arc::clone(node),
             token: token.to_owned(),
             name,
-            is_known,
+            lane,
             l2_filter: None,
             l2_had_response: Arc::default(),
         }
@@ -129,10 +127,11 @@ impl Upstream {
         let l2_had_response = Arc::clone(&request.l2_had_response);
         request.l2_filter = Some(Arc::new(move |response: &ProviderResponse| {
             let is_fresh = freshness.is_met_by(response, &upstream.rules, node.issuer_now(upstream.issuer()));
-            match is_fresh {
+            if is_fresh {
                 // The node warns if a provider reports every token as inactive. A response from L2 disproves that too.
-                true => upstream.record_active(&node),
-                false => l2_had_response.store(true, Ordering::Release),
+                upstream.record_active(&node);
+            } else {
+                l2_had_response.store(true, Ordering::Release);
             }
             is_fresh
         }));
@@ -178,21 +177,22 @@ impl Upstream {
         let timer = node.start_timer();
 
         let call = tokio::time::timeout(timeout, self.source.ask(token));
-        let response = call.instrument(span.clone()).await;
-        let response = response.unwrap_or_else(|_| {
-            let what = format!("no response within {timeout:?}");
-            Err(UpstreamError::new(UpstreamFault::Timeout, what))
-        });
-
-        let response = response.and_then(|state| match state {
-            TokenState::Active(token) => validate_claims(&token).map(|claims| {
-                // The packed L2 encoding may be used only if all nodes announce that they can read it.
-                let may_pack = node.machine().all_announce(sent_at, PACKED_RESPONSES);
-                Some(ProviderResponse::new(*token, claims, sent_at, may_pack))
-            }),
-            TokenState::Inactive => Ok(None),
-        });
-        let response = response.map_err(upstream::describe_token_error);
+        let response = call
+            .instrument(span.clone())
+            .await
+            .unwrap_or_else(|_| {
+                let what = format!("no response within {timeout:?}");
+                Err(UpstreamError::new(UpstreamFault::Timeout, what))
+            })
+            .and_then(|state| match state {
+                TokenState::Active(token) => validate_claims(&token).map(|claims| {
+                    // The packed L2 encoding may be used only if all nodes announce that they can read it.
+                    let may_pack = node.machine().all_announce(sent_at, PACKED_RESPONSES);
+                    Some(ProviderResponse::new(*token, claims, sent_at, may_pack))
+                }),
+                TokenState::Inactive => Ok(None),
+            })
+            .map_err(upstream::describe_token_error);
 
         let result = match &response {
             Ok(Some(_)) => "active",
@@ -271,7 +271,10 @@ impl ProviderRequest {
 
     /// Whether this node has seen the token as active, or found even a stale response for it in L2 or in L1.
     fn was_active(&self) -> bool {
-        self.is_known || self.l2_had_response.load(Ordering::Acquire) || self.upstream.responses.holds(&self.name)
+        // A recheck may use the reserved lane for a new token, but `cache_as_inactive` ignores this for rechecks.
+        self.lane == LaneKind::Reserved
+            || self.l2_had_response.load(Ordering::Acquire)
+            || self.upstream.responses.holds(&self.name)
     }
 
     /// Records that the token is inactive. The cluster gets an invalidation only if the token was once active, because
@@ -311,13 +314,14 @@ impl Loader<ProviderResponse, ProviderError> for ProviderRequest {
 
     async fn admit(&mut self) -> Result<CallPermit, ProviderError> {
         let node = &self.node;
-        let permit = self.upstream.gate.enter(self.is_known, || node.monotonic_now());
+        let admission = self.upstream.gate.enter(self.lane, || node.monotonic_now());
         // The callers give up after `hard_timeout`.
-        let permit = tokio::time::timeout(self.upstream.rules.hard_timeout, permit).await;
+        let permit = tokio::time::timeout(self.upstream.rules.hard_timeout, admission).await;
         let rejection = match permit.unwrap_or(Err(GateError::Full)) {
             Ok(permit) => return Ok(permit),
             Err(rejection) => rejection,
         };
+
         node.counters.upstream_not_asked.add();
         Err(match rejection {
             GateError::Full => ProviderError::could_not_ask("too many concurrent calls to the provider"),

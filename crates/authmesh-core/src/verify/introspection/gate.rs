@@ -1,8 +1,7 @@
 //! Protects a provider with a concurrency limit, a bounded queue and a circuit breaker.
 //!
-//! There are two *lanes*, each with its own limit, queue and breaker: one for *known* tokens, which this node has seen
-//! as active, and one for all others. So a flood of invalid tokens, and the errors that it causes, do not block
-//! requests about known tokens.
+//! There are two *lanes* ([`LaneKind`]), each with its own limit, queue and breaker. So a flood of invalid tokens, the
+//! errors that it causes, or a backlog of rechecks do not block the requests in the reserved lane.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -16,10 +15,18 @@ use super::breaker::{Breaker, BreakerConfig};
 use super::rules::UpstreamRules;
 use crate::ports::{UpstreamError, UpstreamFault};
 
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum LaneKind {
+    /// For tokens that this node has seen as active, and for the rechecks of sensitive routes.
+    Reserved,
+    /// For all other requests.
+    General,
+}
+
 #[derive(Debug)]
 pub(crate) struct Gate {
-    known_tokens: Arc<Lane>,
-    unknown_tokens: Arc<Lane>,
+    reserved: Arc<Lane>,
+    general: Arc<Lane>,
 }
 
 #[derive(Debug)]
@@ -44,7 +51,7 @@ pub(crate) enum GateError {
 pub(crate) struct CallPermit {
     lane: Arc<Lane>,
     other_lane: Arc<Lane>,
-    is_known_token: bool,
+    lane_kind: LaneKind,
     /// Whether this is the one test request that an open breaker lets through, and its result is not reported yet.
     is_probe: bool,
     _permit: OwnedSemaphorePermit,
@@ -57,29 +64,21 @@ impl Gate {
             floor: rules.backoff_floor,
             ceiling: rules.backoff_ceiling,
         };
-        let lane = |calls, max_waiting| {
-            Arc::new(Lane {
-                call_slots: Arc::new(Semaphore::new(calls)),
-                waiting: AtomicUsize::new(0),
-                max_waiting,
-                breaker: Mutex::new(Breaker::new(breaker)),
-            })
-        };
         Self {
-            known_tokens: lane(rules.reserved_calls, rules.queue),
-            unknown_tokens: lane(rules.calls, rules.queue),
+            reserved: Lane::new(rules.reserved_calls, rules.queue, breaker),
+            general: Lane::new(rules.calls, rules.queue, breaker),
         }
     }
 
     /// Waits for a permit, if there is room in the queue. `now` is called again after the wait.
     ///
     /// Cancel safety: if the future is dropped, no permit is taken.
-    pub(crate) async fn enter(&self, is_known_token: bool, now: impl Fn() -> Moment) -> Result<CallPermit, GateError> {
-        let (lane, other_lane) = if is_known_token {
-            (&self.known_tokens, &self.unknown_tokens)
-        } else {
-            (&self.unknown_tokens, &self.known_tokens)
+    pub(crate) async fn enter(&self, lane_kind: LaneKind, now: impl Fn() -> Moment) -> Result<CallPermit, GateError> {
+        let (lane, other_lane) = match lane_kind {
+            LaneKind::Reserved => (&self.reserved, &self.general),
+            LaneKind::General => (&self.general, &self.reserved),
         };
+
         let permit = match Arc::clone(&lane.call_slots).try_acquire_owned() {
             Ok(permit) => permit,
             Err(_) => {
@@ -91,39 +90,54 @@ impl Gate {
                 permit.map_err(|_| GateError::Full)?
             }
         };
+
         let admission = lane.breaker.lock().enter(now());
         let is_probe = admission.map_err(|retry_after| GateError::BreakerOpen { retry_after })?;
         Ok(CallPermit {
             lane: Arc::clone(lane),
             other_lane: Arc::clone(other_lane),
-            is_known_token,
+            lane_kind,
             is_probe,
             _permit: permit,
         })
     }
 
-    /// The number of consecutive failures, and whether the breaker is open, in the lane for unknown tokens.
+    /// The number of consecutive failures, and whether the breaker is open, in the general lane.
     pub(crate) fn breaker_state(&self) -> (u32, bool) {
-        let breaker = self.unknown_tokens.breaker.lock();
+        let breaker = self.general.breaker.lock();
         (breaker.failures(), breaker.is_open())
     }
 
     pub(crate) fn close_breakers(&self) {
-        self.known_tokens.breaker.lock().succeeded();
-        self.unknown_tokens.breaker.lock().succeeded();
+        self.reserved.breaker.lock().succeeded();
+        self.general.breaker.lock().succeeded();
     }
 
-    pub(crate) fn is_open_for_known_tokens(&self) -> bool {
-        self.known_tokens.breaker.lock().is_open()
+    pub(crate) fn is_reserved_breaker_open(&self) -> bool {
+        self.reserved.breaker.lock().is_open()
     }
 }
 
 impl Lane {
+    fn new(calls: usize, max_waiting: usize, breaker: BreakerConfig) -> Arc<Self> {
+        Arc::new(Self {
+            call_slots: Arc::new(Semaphore::new(calls)),
+            waiting: AtomicUsize::new(0),
+            max_waiting,
+            breaker: Mutex::new(Breaker::new(breaker)),
+        })
+    }
+
+    fn record_failure(&self, error: &UpstreamError, now: Moment, jitter: u32, is_probe: bool) {
+        self.breaker.lock().failed(now, error.retry_after, jitter, is_probe);
+    }
+
     /// Fails if the breaker would reject a request now. Does not use up an open breaker's probe.
     fn check_breaker(&self, now: Moment) -> Result<(), GateError> {
         let mut breaker = self.breaker.lock();
-        let admission = breaker.enter(now);
-        let is_probe = admission.map_err(|retry_after| GateError::BreakerOpen { retry_after })?;
+        let is_probe = breaker
+            .enter(now)
+            .map_err(|retry_after| GateError::BreakerOpen { retry_after })?;
         if is_probe {
             breaker.abandon_probe();
         }
@@ -131,11 +145,12 @@ impl Lane {
     }
 
     fn join_queue(self: &Arc<Self>) -> Result<QueueSlot, GateError> {
-        let add_one = |waiting| (waiting < self.max_waiting).then_some(waiting + 1);
-        match self.waiting.fetch_update(Ordering::AcqRel, Ordering::Acquire, add_one) {
-            Ok(_) => Ok(QueueSlot(Arc::clone(self))),
-            Err(_) => Err(GateError::Full),
-        }
+        self.waiting
+            .fetch_update(Ordering::AcqRel, Ordering::Acquire, |waiting| {
+                (waiting < self.max_waiting).then_some(waiting + 1)
+            })
+            .map_err(|_| GateError::Full)?;
+        Ok(QueueSlot(Arc::clone(self)))
     }
 }
 
@@ -161,11 +176,11 @@ impl CallPermit {
         if error.fault == UpstreamFault::RepeatedDenial && !is_probe {
             return;
         }
-        let record = |lane: &Lane, is_probe| lane.breaker.lock().failed(now, error.retry_after, jitter, is_probe);
-        record(&self.lane, is_probe);
-        if self.is_known_token {
-            // The token is known, so an invalid token cannot be the cause. The failure counts for both lanes.
-            record(&self.other_lane, false);
+
+        self.lane.record_failure(error, now, jitter, is_probe);
+        if self.lane_kind == LaneKind::Reserved {
+            // A made-up token never gets into this lane, so it cannot be the cause. The failure counts for both lanes.
+            self.other_lane.record_failure(error, now, jitter, false);
         }
     }
 }

@@ -32,8 +32,7 @@ impl InactiveTokens {
     /// Whether the provider reported the token as inactive within `max_age`.
     pub(crate) fn contains(&self, name: &EntryName, now: Moment, max_age: Duration, history: &History) -> bool {
         let max_age = self.lifetime.min(max_age);
-        let entry = self.tokens.get(name);
-        entry.is_some_and(|(called_at, version)| {
+        self.tokens.get(name).is_some_and(|(called_at, version)| {
             now.since(called_at) < max_age && !history.has_changed(name.into(), version)
         })
     }

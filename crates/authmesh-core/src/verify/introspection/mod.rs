@@ -40,6 +40,7 @@ use crate::verify::policy::ClaimNames;
 pub(crate) use call::{Freshness, ProviderError};
 use diagnosis::InactiveStreak;
 use gate::Gate;
+pub(crate) use gate::LaneKind;
 use inactive::InactiveTokens;
 use monitor::Monitor;
 pub(crate) use response::{ProviderResponse, ResponseTimes};

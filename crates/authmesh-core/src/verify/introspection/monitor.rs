@@ -70,18 +70,23 @@ impl Monitor {
     fn record_test(&self, error: Option<UpstreamError>, gate: &Gate) -> bool {
         let mut state = self.state.lock();
         // A provider may fail or be slow only for real tokens. A test refutes only the failures that it would share.
-        let was_unreachable = |error: &UpstreamError| error.fault == UpstreamFault::Unreachable;
-        if error.is_none() && (state.test_error.is_some() || state.call_error.as_ref().is_some_and(was_unreachable)) {
+        let was_unreachable = state
+            .call_error
+            .as_ref()
+            .is_some_and(|error| error.fault == UpstreamFault::Unreachable);
+        if error.is_none() && (state.test_error.is_some() || was_unreachable) {
             state.call_error = None;
             gate.close_breakers();
         }
+
         state.has_test_succeeded |= error.is_none();
         // Against RFC 7662 section 2.2, some providers respond to every unknown token with an error.
         let may_reject_test_tokens = state.has_call_succeeded && !state.has_test_succeeded;
-        // A flood of invalid tokens can exhaust the provider's rate limit.
-        let is_evidence =
-            |error: &UpstreamError| is_outage(error) || !(may_reject_test_tokens || error.retry_after.is_some());
-        state.test_error = error.filter(is_evidence);
+        state.test_error = error.filter(|error| {
+            // A flood of invalid tokens can exhaust the provider's rate limit.
+            let may_be_harmless = may_reject_test_tokens || error.retry_after.is_some();
+            is_outage(error) || !may_be_harmless
+        });
         state.test_error.is_some()
     }
 
@@ -134,13 +139,15 @@ impl Upstream {
         let issuer = self.issuer();
         let subject = Some(self.issuer());
         // Only tokens with a valid signature are rechecked, so a stranger cannot influence those results.
-        let (failing, all_inactive) = match self.is_for_rechecks {
-            true => (kinds::RECHECKS_FAILING, kinds::RECHECKS_REJECT_ALL),
-            false => (kinds::PROVIDER_FAILING, kinds::TOKENS_INACTIVE),
+        let (failing, all_inactive) = if self.is_for_rechecks {
+            (kinds::RECHECKS_FAILING, kinds::RECHECKS_REJECT_ALL)
+        } else {
+            (kinds::PROVIDER_FAILING, kinds::TOKENS_INACTIVE)
         };
         if !self.is_for_rechecks {
-            let discovered = || self.source.other_issuer_name();
-            self.provider.spelling.find_problem(review, issuer, discovered);
+            self.provider
+                .spelling
+                .find_problem(review, issuer, || self.source.other_issuer_name());
         }
         self.forget_old_faults(review.now.boot);
         if let Some(diagnosis) = self.diagnosis() {
@@ -148,7 +155,7 @@ impl Upstream {
         }
         let (_, is_open) = self.gate.breaker_state();
         let is_proven = |error: &UpstreamError| {
-            self.gate.is_open_for_known_tokens() || (is_open && (self.is_for_rechecks || is_outage(error)))
+            self.gate.is_reserved_breaker_open() || (is_open && (self.is_for_rechecks || is_outage(error)))
         };
         let state = self.monitor.state.lock();
         let (kind, error) = match (&state.test_error, &state.call_error) {

@@ -64,9 +64,10 @@ impl TryFrom<String> for PackedResponse {
     type Error = &'static str;
 
     fn try_from(text: String) -> Result<Self, Self::Error> {
-        let content =
-            packed::unpack(&text).and_then(|(asked_at, claims)| ResponseContent::from_claims(asked_at, claims));
-        content.map(Self).ok_or("not a packed answer")
+        packed::unpack(&text)
+            .and_then(|(asked_at, claims)| ResponseContent::from_claims(asked_at, claims))
+            .map(Self)
+            .ok_or("not a packed answer")
     }
 }
 
@@ -106,13 +107,12 @@ impl ResponseContent {
         let members = parse_object(claims.as_bytes()).ok()?;
         let text = |name: &str| members.get(name).and_then(Value::as_str).map(str::to_owned);
         let time = |name: &str| members.get(name).and_then(Value::as_u64);
-        let as_string = |value: &Value| value.as_str().map(str::to_owned);
         Some(Self {
             asked_at,
             issuer: text("iss"),
             subject: text("sub"),
             audiences: match members.get("aud") {
-                Some(Value::Array(list)) => list.iter().map(as_string).collect(),
+                Some(Value::Array(list)) => list.iter().map(|value| value.as_str().map(str::to_owned)).collect(),
                 _ => text("aud").map(|audience| vec![audience]),
             },
             client: text("client_id").or_else(|| text("azp")),

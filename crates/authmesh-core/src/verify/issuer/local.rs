@@ -22,6 +22,19 @@ pub enum LocalKey {
     Public(VerificationKey),
 }
 
+impl LocalKey {
+    fn to_verification_key(&self, node: &Node) -> VerificationKey {
+        match self {
+            Self::Public(key) => key.clone(),
+            // The digest is keyed by the key ring, so all nodes agree on it, and it reveals nothing about the secret.
+            Self::Secret(secret) => {
+                let digest = node.codec.namer.digest(&[b"signing secret", secret]);
+                VerificationKey::from_secret(secret, Sha256::digest(digest.as_bytes()).into())
+            }
+        }
+    }
+}
+
 impl std::fmt::Debug for LocalKey {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str("LocalKey(..)")
@@ -51,16 +64,10 @@ impl Issuer {
 
     /// Without any key, tokens get 503 instead of 401, because a lost volume is no verdict about them.
     pub(crate) fn set_local_keys(&self, node: &Node, keys: &[LocalKey]) {
-        let to_key = |key: &LocalKey| match key {
-            LocalKey::Public(key) => key.clone(),
-            // The digest is keyed by the key ring, so all nodes agree on it, and it reveals nothing about the secret.
-            LocalKey::Secret(secret) => {
-                let digest = node.codec.namer.digest(&[b"signing secret", secret]);
-                VerificationKey::from_secret(secret, Sha256::digest(digest.as_bytes()).into())
-            }
-        };
         let parsed = ParsedJwks {
-            jwks: Arc::new(KeySet::ignoring_kids(keys.iter().map(to_key))),
+            jwks: Arc::new(KeySet::ignoring_kids(
+                keys.iter().map(|key| key.to_verification_key(node)),
+            )),
             shared: Arc::new(JwksRecord {
                 generation: self.jwks_version() + 1,
                 requested_at: 0,
@@ -71,6 +78,7 @@ impl Issuer {
             }),
             reused_kids: Arc::default(),
         };
+
         self.install(node, &parsed, Source::Issuer);
         *self.last_error.lock() = keys.is_empty().then(no_key_error);
         let trusted_until = if keys.is_empty() { 0 } else { u64::MAX };

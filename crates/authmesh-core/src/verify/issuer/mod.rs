@@ -32,9 +32,7 @@ use tokio::sync::{Notify, Semaphore, watch};
 use crate::base::error::VerifyError;
 use crate::base::problems::kinds;
 use crate::cluster::node::Node;
-use crate::jose::{
-    Algorithm, KeyIdentity, KeySet, KeySetError, KeySetLimits, KeyType, SkipReason, SkippedKey, VerificationKey,
-};
+use crate::jose::{Algorithm, KeyIdentity, KeySet, KeySetError, KeySetLimits, KeyType, SkipReason, VerificationKey};
 use crate::ports::{KeySource, KeyStore, PortError, UpstreamError, UpstreamFault};
 use crate::verify::policy::ClaimNames;
 
@@ -276,8 +274,9 @@ impl Issuer {
     /// Refreshes the JWKS at an operator's request.
     pub(crate) async fn refresh(self: &Arc<Self>, node: &Arc<Node>) -> Result<(), VerifyError> {
         let by_operator = true;
-        let completed = self.await_new_refresh(node, MAY_QUERY_OWNERS, by_operator).await;
-        completed.map(drop)
+        self.await_new_refresh(node, MAY_QUERY_OWNERS, by_operator)
+            .await
+            .map(drop)
     }
 
     /// Waits for a refresh that begins after this call. With `by_operator`, earlier failures cause no backoff.
@@ -287,9 +286,12 @@ impl Issuer {
         may_query_owners: bool,
         by_operator: bool,
     ) -> Result<CompletedRefresh, VerifyError> {
-        let want = |machine: &mut KeyMachine, now| match by_operator {
-            true => machine.want_refresh_now(now),
-            false => machine.want_refresh(now),
+        let want = |machine: &mut KeyMachine, now| {
+            if by_operator {
+                machine.want_refresh_now(now)
+            } else {
+                machine.want_refresh(now)
+            }
         };
         let completed = self.await_refresh(node, 0, may_query_owners, want).await?;
         if completed.proves_absence {
@@ -690,8 +692,10 @@ impl Signers {
     pub(crate) fn signer(&self, key: &VerificationKey, alg: Algorithm, generation: u64) -> Option<Arc<Signer>> {
         let key = key.identity(alg)?;
         let mut signers = self.0.lock();
-        let is_same = |signer: &&Arc<Signer>| signer.key == key && signer.generation == generation;
-        if let Some(signer) = signers.iter().find(is_same) {
+        if let Some(signer) = signers
+            .iter()
+            .find(|signer| signer.key == key && signer.generation == generation)
+        {
             return Some(Arc::clone(signer));
         }
         let signer = Arc::new(Signer { key, generation });
@@ -757,8 +761,11 @@ impl Issuer {
             issuer: self.url.to_string(),
             keys: keys.as_ref().map_or(0, |keys| keys.jwks.len()),
             skipped: keys.as_ref().map_or_else(Vec::new, |keys| {
-                let describe = |key: &SkippedKey| format!("key {}: {}", key.index, key.reason);
-                keys.jwks.skipped().iter().map(describe).collect()
+                keys.jwks
+                    .skipped()
+                    .iter()
+                    .map(|key| format!("key {}: {}", key.index, key.reason))
+                    .collect()
             }),
             generation: keys.as_ref().map_or(0, |keys| keys.generation()),
             age_seconds: machine.fetched_at().map(|at| now.since(at).as_secs()),
@@ -786,8 +793,13 @@ pub struct SigningKeys(pub(crate) Arc<Keys>);
 impl SigningKeys {
     /// The public keys, ordered by `kid`. An issuer with a secret has none.
     pub fn iter(&self) -> impl ExactSizeIterator<Item = &VerificationKey> {
-        let public_keys = self.0.jwks.iter().filter(|key| key.key_type() != KeyType::Secret);
-        public_keys.map(|key| &**key).collect::<Vec<_>>().into_iter()
+        self.0
+            .jwks
+            .iter()
+            .filter(|key| key.key_type() != KeyType::Secret)
+            .map(|key| &**key)
+            .collect::<Vec<_>>()
+            .into_iter()
     }
 
     /// The key with this `kid`.

@@ -103,8 +103,11 @@ impl IssuerTemplate {
             PartKind::Label => is_label(text),
             // Empty if the pattern ends with a slash.
             PartKind::Segment => {
-                let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-._~!$&'()*+,;=:@".contains(&byte);
-                text != "." && text != ".." && text.bytes().all(is_allowed)
+                text != "."
+                    && text != ".."
+                    && text
+                        .bytes()
+                        .all(|byte| byte.is_ascii_alphanumeric() || b"-._~!$&'()*+,;=:@".contains(&byte))
             }
         };
         is_valid.then(|| Part::Fixed(text.to_owned()))
@@ -197,8 +200,9 @@ fn split_host_port_path(rest: &str) -> (&str, Option<&str>, Option<&str>) {
 
 /// Escapes a string for a regex. Letters and digits stay as they are, because `\d` or `\1` would be special.
 pub(crate) fn escape_regex(text: &str) -> String {
-    let escape = |c: char| (!c.is_ascii_alphanumeric()).then_some('\\').into_iter().chain([c]);
-    text.chars().flat_map(escape).collect()
+    text.chars()
+        .flat_map(|c| (!c.is_ascii_alphanumeric()).then_some('\\').into_iter().chain([c]))
+        .collect()
 }
 
 fn all_match<'a>(parts: &[Part], values: impl Iterator<Item = &'a str>) -> bool {
@@ -277,8 +281,12 @@ fn is_label(value: &str) -> bool {
 
 /// `.` and `..` are not segments: clients remove them from a path (RFC 3986 section 5.2.4).
 fn is_segment(value: &str) -> bool {
-    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"._-".contains(&byte);
-    (1..=MAX_SEGMENT_BYTES).contains(&value.len()) && value.bytes().all(is_allowed) && value != "." && value != ".."
+    (1..=MAX_SEGMENT_BYTES).contains(&value.len())
+        && value
+            .bytes()
+            .all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte))
+        && value != "."
+        && value != ".."
 }
 
 #[cfg(test)]

@@ -15,8 +15,8 @@ impl Issuer {
         }
         // Only a configured URL can be misspelled, not one that was learned from a token's `iss`.
         if self.learned.is_none() && !self.is_for_logout_only {
-            let discovered = || self.source.as_ref()?.other_issuer_name();
-            self.spelling.find_problem(review, &self.url, discovered);
+            self.spelling
+                .find_problem(review, &self.url, || self.source.as_ref()?.other_issuer_name());
         }
         self.find_fast_clock(review);
 

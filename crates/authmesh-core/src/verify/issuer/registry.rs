@@ -66,14 +66,18 @@ impl Extension for Registry {
         };
         let issuer = self.issuers.read().get(&request.issuer).and_then(Weak::upgrade);
         let issuer = issuer.filter(|issuer| !issuer.has_local_keys());
+
         // `have` names the requester's JWKS version. The special value `HELD` asks only for this node's cached JWKS.
         // Such a request never waits for a fetch, so it has no per-issuer limit.
-        let limited_issuer = issuer.as_ref().filter(|_| request.have != JwksRequest::HELD);
-        let slots = limited_issuer.map(|issuer| Arc::clone(&issuer.request_slots));
-        let issuer_permit = slots.map(Semaphore::try_acquire_owned);
+        let issuer_permit = issuer
+            .as_ref()
+            .filter(|_| request.have != JwksRequest::HELD)
+            .map(|issuer| Arc::clone(&issuer.request_slots))
+            .map(Semaphore::try_acquire_owned);
         if let Some(Err(_)) = issuer_permit {
             return;
         }
+
         let node = Arc::clone(node);
         node.tasks.clone().spawn(async move {
             let response = match issuer {

@@ -36,9 +36,10 @@ impl SpellingCheck {
         if self.is_confirmed.load(Ordering::Relaxed) {
             return;
         }
-        let cause = match self.is_contradicted.load(Ordering::Relaxed) {
-            true => Some(format!("a genuine token has the issuer {}", other_spelling(issuer))),
-            false => discovered().map(|name| format!("the discovery document has the issuer {name}")),
+        let cause = if self.is_contradicted.load(Ordering::Relaxed) {
+            Some(format!("a genuine token has the issuer {}", other_spelling(issuer)))
+        } else {
+            discovered().map(|name| format!("the discovery document has the issuer {name}"))
         };
         if let Some(cause) = cause {
             review.raise(kinds::ISSUER_MISMATCH, Some(issuer), &cause);

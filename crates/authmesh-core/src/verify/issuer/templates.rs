@@ -403,8 +403,11 @@ impl TemplateState {
 
     /// Removes the least recently used issuer for which `is_evictable` is true.
     fn evict(&mut self, node: &Node, is_evictable: impl Fn(&Issuer) -> bool) {
-        let candidates = self.issuers.values().filter(|entry| is_evictable(&entry.issuer));
-        let oldest = candidates.min_by_key(|entry| entry.issuer.last_used());
+        let oldest = self
+            .issuers
+            .values()
+            .filter(|entry| is_evictable(&entry.issuer))
+            .min_by_key(|entry| entry.issuer.last_used());
         if let Some(oldest) = oldest.map(|entry| Arc::clone(&entry.issuer.url)) {
             node.counters.issuers_evicted.add();
             self.remove(&oldest);

@@ -35,9 +35,10 @@ impl DistinctCounter {
         let raw = 0.7213 / (1.0 + 1.079 / registers) * registers * registers / sum;
         let empty_registers = self.0.iter().filter(|rank| **rank == 0).count() as f64;
         // For small counts, linear counting of the empty registers is more accurate.
-        let estimate = match empty_registers > 0.0 && raw <= 2.5 * registers {
-            true => registers * (registers / empty_registers).ln(),
-            false => raw,
+        let estimate = if empty_registers > 0.0 && raw <= 2.5 * registers {
+            registers * (registers / empty_registers).ln()
+        } else {
+            raw
         };
         estimate.round() as u64
     }

@@ -39,8 +39,11 @@ impl<K, T: Default> TopKeys<K, T> {
                     self.0.push(new_row);
                     self.0.len() - 1
                 } else {
-                    let rows = self.0.iter_mut().enumerate();
-                    let (index, rarest) = rows.min_by_key(|(_, row)| row.prior_count + row.count)?;
+                    let (index, rarest) = self
+                        .0
+                        .iter_mut()
+                        .enumerate()
+                        .min_by_key(|(_, row)| row.prior_count + row.count)?;
                     new_row.prior_count = rarest.prior_count + rarest.count;
                     *rarest = new_row;
                     index

@@ -46,6 +46,15 @@ struct Tally {
 }
 
 impl Tally {
+    fn add_token(&mut self, just_issued: bool, lifetime: Option<u64>, user_hash: Option<u64>) {
+        self.just_issued += u64::from(just_issued);
+        self.short_lived += u64::from(lifetime.is_some_and(|lifetime| lifetime < SHORT_LIFETIME_SECONDS));
+        self.lifetime_sum += lifetime.unwrap_or_default();
+        if let Some(user_hash) = user_hash {
+            self.users.add(user_hash);
+        }
+    }
+
     fn merge(&mut self, other: &Self) {
         self.hits += other.hits;
         self.follower_misses += other.follower_misses;
@@ -149,28 +158,29 @@ impl Misses {
     /// Records a valid token that missed L1.
     pub(crate) fn record_miss(&self, now: Now, verdict: &Verdict, token_hash: u64) {
         let lifetime = verdict.issued_at().map(|iat| verdict.expires_at().saturating_sub(iat));
-        let is_recent = |iat: Unix| now.wall <= iat.saturating_add(JUST_ISSUED_SECONDS);
-        let just_issued = verdict.issued_at().is_some_and(is_recent);
+        let just_issued = verdict
+            .issued_at()
+            .is_some_and(|iat| now.wall <= iat.saturating_add(JUST_ISSUED_SECONDS));
         let user = verdict.subject().map(|subject| self.user_hasher.hash_one(subject));
-        let add_token = |tally: Option<&mut Tally>| {
-            let Some(tally) = tally else { return };
-            tally.just_issued += u64::from(just_issued);
-            tally.short_lived += u64::from(lifetime.is_some_and(|lifetime| lifetime < SHORT_LIFETIME_SECONDS));
-            tally.lifetime_sum += lifetime.unwrap_or_default();
-            if let Some(user) = user {
-                tally.users.add(user);
-            }
-        };
         let issuer = verdict.issuer();
         let client = truncate_name(verdict.client().unwrap_or_default());
+
         let mut periods = self.periods.lock();
         let tables = Periods::current_tables(&mut periods, now.boot);
         tables.misses += 1;
         tables.tokens.add(token_hash);
-        let is_client = |key: &ClientKey| *key.0 == *client && *key.1 == *issuer;
+
         // `count` counts a miss for the key that matches, or for a new key, and returns the tally of that key.
-        add_token(tables.clients.count(is_client, || (client.into(), issuer.into())));
-        add_token(tables.issuers.count(|key| **key == *issuer, || issuer.into()));
+        let client_tally = tables.clients.count(
+            |key| *key.0 == *client && *key.1 == *issuer,
+            || (client.into(), issuer.into()),
+        );
+        if let Some(tally) = client_tally {
+            tally.add_token(just_issued, lifetime, user);
+        }
+        if let Some(tally) = tables.issuers.count(|key| **key == *issuer, || issuer.into()) {
+            tally.add_token(just_issued, lifetime, user);
+        }
     }
 
     pub(crate) fn record_user_agent(&self, now: Moment, agent: &str) {
@@ -284,9 +294,10 @@ impl Periods {
         let age = now.since(periods.started_at);
         if age >= PERIOD {
             let finished = std::mem::take(&mut periods.current);
-            (periods.started_at, periods.previous) = match age < 2 * PERIOD {
-                true => (periods.started_at.plus(PERIOD), finished),
-                false => (now, PeriodTables::default()),
+            (periods.started_at, periods.previous) = if age < 2 * PERIOD {
+                (periods.started_at.plus(PERIOD), finished)
+            } else {
+                (now, PeriodTables::default())
             };
         }
         &mut periods.current
@@ -339,6 +350,8 @@ fn top_causes(causes: impl Iterator<Item = MissCause>) -> Vec<MissCause> {
 }
 
 fn truncate_name(name: &str) -> &str {
-    let cut = name.char_indices().nth(MAX_NAME_CHARS);
-    cut.and_then(|(end, _)| name.get(..end)).unwrap_or(name)
+    name.char_indices()
+        .nth(MAX_NAME_CHARS)
+        .and_then(|(end, _)| name.get(..end))
+        .unwrap_or(name)
 }

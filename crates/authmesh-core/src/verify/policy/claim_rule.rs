@@ -28,8 +28,11 @@ impl<'a> ClaimRule<'a> {
         if text.len() > MAX_RULE_BYTES {
             return Err("is longer than 1,024 bytes");
         }
-        let conditions = text.split(" or ").map(str::trim).map(Condition::parse);
-        conditions.collect::<Result<_, _>>().map(Self)
+        text.split(" or ")
+            .map(str::trim)
+            .map(Condition::parse)
+            .collect::<Result<_, _>>()
+            .map(Self)
     }
 
     /// Why the rule probably admits what it is meant to exclude. That is no error, because a value may contain a comma,
@@ -67,7 +70,7 @@ fn looks_like_list(value: &str) -> bool {
         .iter()
         .any(|separator| value.contains(separator));
     let has_alternative_words = value.contains('|') && !value.contains(char::is_numeric);
-    has_separator && !value.contains('=') || has_alternative_words
+    (has_separator && !value.contains('=')) || has_alternative_words
 }
 
 impl<'a> Condition<'a> {

@@ -382,11 +382,17 @@ pub(crate) struct CompiledPolicy {
 impl CompiledPolicy {
     pub(crate) fn new(policy: Policy) -> Result<Self, BuildError> {
         check(&policy)?;
+
         let fingerprint = fingerprint(&policy);
-        let catch_all = policy.issuers.iter().find(|(_, rules)| rules.opaque);
-        let default_opaque_issuer = catch_all.map(|(issuer, _)| issuer.clone());
-        let issuers = policy.issuers.iter();
-        let prefixes = issuers.filter_map(|(issuer, rules)| Some((rules.opaque_prefix.clone()?, issuer.clone())));
+        let default_opaque_issuer = policy
+            .issuers
+            .iter()
+            .find(|(_, rules)| rules.opaque)
+            .map(|(issuer, _)| issuer.clone());
+        let prefixes = policy
+            .issuers
+            .iter()
+            .filter_map(|(issuer, rules)| Some((rules.opaque_prefix.clone()?, issuer.clone())));
         let without_iss = policy.issuers.iter().find(|(_, rules)| rules.omits_issuer());
         Ok(Self {
             opaque_prefixes: prefixes.collect(),
@@ -400,14 +406,18 @@ impl CompiledPolicy {
 
     /// The issuer whose provider validates this opaque token.
     pub(crate) fn opaque_issuer(&self, token: &[u8]) -> Option<&str> {
-        let mut prefixes = self.opaque_prefixes.iter();
-        let by_prefix = prefixes.find(|(prefix, _)| token.starts_with(prefix.as_bytes()));
+        let by_prefix = self
+            .opaque_prefixes
+            .iter()
+            .find(|(prefix, _)| token.starts_with(prefix.as_bytes()));
         if let Some((_, issuer)) = by_prefix {
             return Some(issuer);
         }
-        let mut issuers = self.policy.issuers.iter();
-        let by_format = issuers.find(|(_, rules)| rules.opaque_form.is_some_and(|matcher| (matcher.0)(token)));
-        by_format
+
+        self.policy
+            .issuers
+            .iter()
+            .find(|(_, rules)| rules.opaque_form.is_some_and(|matcher| (matcher.0)(token)))
             .map(|(issuer, _)| &**issuer)
             .or(self.default_opaque_issuer.as_deref())
     }
@@ -456,8 +466,10 @@ fn check_unambiguous(policy: &Policy) -> Result<(), BuildError> {
         .collect();
     prefixes.sort_unstable();
     // After sorting, a prefix is directly followed by the prefixes that start with it.
-    let is_ambiguous = |pair: &&[(&str, &String)]| matches!(pair, [(a, _), (b, _)] if b.starts_with(a));
-    if let Some([(prefix, first), (_, second)]) = prefixes.windows(2).find(is_ambiguous) {
+    let ambiguous_pair = prefixes
+        .windows(2)
+        .find(|pair| matches!(pair, [(a, _), (b, _)] if b.starts_with(a)));
+    if let Some([(prefix, first), (_, second)]) = ambiguous_pair {
         let problem =
             format!("tokens that begin with {prefix:?} could belong to {first} or {second}: use two policies");
         return Err(BuildError::new("opaque_prefix", problem));
@@ -467,8 +479,11 @@ fn check_unambiguous(policy: &Policy) -> Result<(), BuildError> {
 
 fn check_rules(issuer: &str, rules: &Rules) -> Result<(), BuildError> {
     let reject = |setting, problem: &str| Err(BuildError::new(setting, format!("{issuer}: {problem}")));
-    let is_missing = |list: &Vec<String>| list.is_empty() || list.iter().any(String::is_empty);
-    if rules.audiences.as_ref().is_some_and(is_missing) {
+    if rules
+        .audiences
+        .as_ref()
+        .is_some_and(|list| list.is_empty() || list.iter().any(String::is_empty))
+    {
         return reject(
             "audience",
             "is empty: set your service's audience, or use danger_any_audience",
@@ -484,8 +499,11 @@ fn check_rules(issuer: &str, rules: &Rules) -> Result<(), BuildError> {
         return reject("audience_claim", "is empty. Set a claim, or keep the default, aud");
     }
 
-    let is_empty = |(name, values): &(&String, &BTreeSet<String>)| name.is_empty() || values.is_empty();
-    if let Some((name, _)) = rules.exact_claims.iter().find(is_empty) {
+    if let Some((name, _)) = rules
+        .exact_claims
+        .iter()
+        .find(|(name, values)| name.is_empty() || values.is_empty())
+    {
         let problem = format!("{name:?} has no name or no value: no token could be accepted");
         return reject("claim_one_of", &problem);
     }

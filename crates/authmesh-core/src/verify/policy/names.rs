@@ -35,8 +35,9 @@ impl ClaimNames {
     /// # Errors
     /// A phrase such as "is too long", which the caller appends to the invalid input to form a message.
     pub fn parse(text: &str) -> Result<(&str, &str), &'static str> {
-        let parts = text.split_once('=');
-        let (name, pointer) = parts.ok_or("has no \"=\": write a name and a JSON pointer, as in \"tenant=/org_id\"")?;
+        let (name, pointer) = text
+            .split_once('=')
+            .ok_or("has no \"=\": write a name and a JSON pointer, as in \"tenant=/org_id\"")?;
         Self::check_entry(name, pointer).map(|()| (name, pointer))
     }
 
@@ -44,10 +45,11 @@ impl ClaimNames {
     /// most 64 bytes.
     #[must_use]
     pub fn is_name(text: &str) -> bool {
-        let is_allowed = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || b"-_".contains(&byte);
         text.starts_with(|first: char| first.is_ascii_lowercase())
             && text.len() <= Self::MAX_NAME_BYTES
-            && text.bytes().all(is_allowed)
+            && text
+                .bytes()
+                .all(|byte| byte.is_ascii_lowercase() || byte.is_ascii_digit() || b"-_".contains(&byte))
     }
 
     /// Rejects a name for a value that an application's own token loses, because its `sub` and `sid` are replaced by

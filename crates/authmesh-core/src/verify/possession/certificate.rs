@@ -55,20 +55,23 @@ fn forwarded_sha256(value: &str) -> Option<[u8; 32]> {
 fn split_outside_quotes(text: &str, separator: char) -> Option<Vec<&str>> {
     let mut in_quotes = false;
     let mut is_escaped = false;
-    let parts = text.split(|c: char| {
-        let is_literal = is_escaped;
-        is_escaped = in_quotes && !is_literal && c == '\\';
-        in_quotes ^= c == '"' && !is_literal;
-        c == separator && !in_quotes
-    });
-    let parts = parts.collect();
+    let parts = text
+        .split(|c: char| {
+            let is_literal = is_escaped;
+            is_escaped = in_quotes && !is_literal && c == '\\';
+            in_quotes ^= c == '"' && !is_literal;
+            c == separator && !in_quotes
+        })
+        .collect();
     (!in_quotes).then_some(parts)
 }
 
 /// The base64 of exactly one certificate.
 fn pem_body(pem: &str) -> Option<String> {
-    let body = pem.trim().strip_prefix("-----BEGIN CERTIFICATE-----")?;
-    let body = body.strip_suffix("-----END CERTIFICATE-----")?;
+    let body = pem
+        .trim()
+        .strip_prefix("-----BEGIN CERTIFICATE-----")?
+        .strip_suffix("-----END CERTIFICATE-----")?;
     (!body.contains('-')).then(|| body.chars().filter(|c| !c.is_ascii_whitespace()).collect())
 }
 

@@ -57,8 +57,11 @@ impl Presentation<'_> {
 
         if dpop.require_nonce {
             let nonces = node.codec.nonces();
-            let is_valid = |sent_nonce: &str| nonce::is_valid(&nonces, dpop, sent_nonce, now.wall, node.max_skew);
-            if !proof.nonce.as_deref().is_some_and(is_valid) {
+            let has_valid_nonce = proof
+                .nonce
+                .as_deref()
+                .is_some_and(|sent_nonce| nonce::is_valid(&nonces, dpop, sent_nonce, now.wall, node.max_skew));
+            if !has_valid_nonce {
                 return Err(VerifyError::UseDpopNonce {
                     nonce: nonce::make(&nonces, dpop, now.wall),
                 });

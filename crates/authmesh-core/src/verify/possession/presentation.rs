@@ -174,9 +174,10 @@ impl<'a> Presentation<'a> {
                 certificate_sha256_of_header(value).ok_or("the proxy sent an invalid one")?
             }
         };
-        match sha256 == *expected {
-            true => Ok(()),
-            false => Err("the connection has a different one"),
+        if sha256 == *expected {
+            Ok(())
+        } else {
+            Err("the connection has a different one")
         }
     }
 

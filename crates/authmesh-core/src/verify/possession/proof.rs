@@ -101,8 +101,9 @@ fn id(jkt: &[u8; 32], jti: &str) -> [u8; 16] {
 }
 
 fn issued_at(claims: &Map<String, Value>, expected: &ExpectedProof<'_>) -> Result<Unix, ProofError> {
-    let iat = claims::time(claims, "iat").map_err(|_| ProofError::InvalidClaim("iat"))?;
-    let iat = iat.ok_or(ProofError::MissingClaim("iat"))?;
+    let iat = claims::time(claims, "iat")
+        .map_err(|_| ProofError::InvalidClaim("iat"))?
+        .ok_or(ProofError::MissingClaim("iat"))?;
     let now = expected.now;
     if iat > now.saturating_add(expected.max_skew.as_secs()) {
         return Err(ProofError::Early {

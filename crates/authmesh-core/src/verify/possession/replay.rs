@@ -96,9 +96,11 @@ impl ReplayCache {
             return Err(full_error);
         }
         // Counted first, so that the shards together never exceed the limit.
-        let add_one = |count: usize| (count < self.limits.proofs).then_some(count + 1);
-        let reservation = self.total.fetch_update(Ordering::AcqRel, Ordering::Acquire, add_one);
-        reservation.map_err(|_| full_error)?;
+        self.total
+            .fetch_update(Ordering::AcqRel, Ordering::Acquire, |count| {
+                (count < self.limits.proofs).then_some(count + 1)
+            })
+            .map_err(|_| full_error)?;
         let young = &mut shard.young;
         young.by_key.entry(client_key).or_default().insert(proof);
         young.proof_count += 1;

@@ -70,6 +70,19 @@ struct InactiveRecord {
     state: RecordState,
 }
 
+impl InactiveRecord {
+    /// Whether the token was reported inactive after a call began, at `called_at` and with this `version` in Redis.
+    fn is_newer_than(&self, called_at: Moment, version: Option<i64>) -> bool {
+        // A copy from Redis can be younger than the call, and still stand for a response from before the call.
+        self.set_at > called_at
+            && match self.state {
+                RecordState::Unshared => true,
+                RecordState::Shared { .. } => self.version != version,
+                RecordState::Cleared => false,
+            }
+    }
+}
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum RecordState {
     /// The token is inactive, and Redis has not confirmed the record.
@@ -162,18 +175,10 @@ impl InactiveRecords {
     /// Removes the record on all nodes after a call found the token active. Keeps a record set during the call.
     pub(super) async fn clear(&self, token: &SignedToken<'_>, CallStart { version, called_at }: CallStart) {
         let own = self.get(&token.digest);
-        // A copy from Redis can be younger than the call, and still stand for a response from before the call.
-        let is_newer = |own: InactiveRecord| {
-            own.set_at > called_at
-                && match own.state {
-                    RecordState::Unshared => true,
-                    RecordState::Shared { .. } => own.version != version,
-                    RecordState::Cleared => false,
-                }
-        };
-        if own.map_or(version.is_none(), is_newer) {
+        if own.map_or(version.is_none(), |own| own.is_newer_than(called_at, version)) {
             return;
         }
+
         let version = version.or(own.and_then(|own| own.version));
         if let Some(cleared) = self.new_record(token, version, RecordState::Cleared)
             && self.replace(token.digest, own, Some(cleared))

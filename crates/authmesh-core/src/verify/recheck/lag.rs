@@ -30,9 +30,13 @@ impl LagGauge {
     }
 
     pub(crate) fn seconds(&self, now: Moment) -> u64 {
-        let values = self.periods.iter().map(|slot| slot.load(Ordering::Relaxed));
-        let recent = values.filter(|value| (value >> 32) + 1 >= period(now));
-        recent.map(|value| value & u64::from(u32::MAX)).max().unwrap_or(0)
+        self.periods
+            .iter()
+            .map(|slot| slot.load(Ordering::Relaxed))
+            .filter(|value| (value >> 32) + 1 >= period(now))
+            .map(|value| value & u64::from(u32::MAX))
+            .max()
+            .unwrap_or(0)
     }
 }
 

@@ -130,8 +130,9 @@ impl Schedule {
     /// `lifetime`.
     pub(crate) fn fail(&mut self, started_at: Moment, now: Moment, lifetime: Duration, jitter: u32) {
         self.discount_idle_time(started_at);
-        let backoff = FIRST_RETRY_DELAY.saturating_mul(2u32.saturating_pow(self.failures));
-        let backoff = backoff.min(lifetime - lifetime / 10);
+        let backoff = FIRST_RETRY_DELAY
+            .saturating_mul(2u32.saturating_pow(self.failures))
+            .min(lifetime - lifetime / 10);
         self.failures = self.failures.saturating_add(1);
         // Waits 50 to 100 % of the backoff, which spreads the retries of tokens that failed together.
         self.refresh_at = now.plus(backoff.mul_f64(0.5 + f64::from(jitter) / f64::from(u32::MAX) / 2.0));

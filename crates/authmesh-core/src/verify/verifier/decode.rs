@@ -10,9 +10,10 @@ use crate::verify::claims;
 impl Verifier {
     /// Reads an HMAC's header only if the policy has an issuer with a secret.
     pub(crate) fn parse_jws<'a>(&self, token: &'a [u8]) -> Result<CompactJws<'a>, JwsError> {
-        match self.policy.has_secret {
-            true => CompactJws::parse_with_hmac(token),
-            false => CompactJws::parse(token),
+        if self.policy.has_secret {
+            CompactJws::parse_with_hmac(token)
+        } else {
+            CompactJws::parse(token)
         }
     }
 

@@ -213,13 +213,13 @@ impl Verifier {
     /// verdict must not grant access, because no proof of possession was checked.
     #[doc(hidden)]
     pub async fn explain_with_verdict(&self, token: &[u8]) -> (Explanation, Option<Arc<Verdict>>) {
-        let answer = self.answer_without_proof(token).await;
-        let (decision, code, reason) = match &answer {
-            Ok(answer) => {
-                let reason = if answer.outcome == Outcome::Stale {
-                    let age = answer.age.as_secs();
+        let result = self.answer_without_proof(token).await;
+        let (decision, code, reason) = match &result {
+            Ok(verification) => {
+                let reason = if verification.outcome == Outcome::Stale {
+                    let age = verification.age.as_secs();
                     format!("accepted from a stale response that is {age} s old: the provider is unavailable")
-                } else if answer.verdict.binding().is_some() {
+                } else if verification.verdict.binding().is_some() {
                     "accepted with a proof of possession: the token is bound, and not a bearer token".to_owned()
                 } else {
                     "accepted".to_owned()
@@ -235,22 +235,22 @@ impl Verifier {
             }
         };
 
-        let accepted = answer.as_ref().ok();
-        let blind_for = match &answer {
-            Ok(answer) => answer.blind_for,
+        let accepted = result.as_ref().ok();
+        let blind_for = match &result {
+            Ok(verification) => verification.blind_for,
             Err(VerifyError::Blind { blind_for }) => *blind_for,
             Err(_) => None,
         };
-        let binding = accepted.and_then(|answer| answer.verdict.binding());
+        let binding = accepted.and_then(|verification| verification.verdict.binding());
         let encode = |thumbprint: &[u8; 32]| base64url::encode(thumbprint);
         let mut explanation = Explanation {
             decision,
             code,
             reason,
             hint: None,
-            outcome: accepted.map(|answer| answer.outcome.as_str()),
-            level: accepted.map(|answer| answer.level.as_str()),
-            age_seconds: accepted.map(|answer| answer.age.as_secs()),
+            outcome: accepted.map(|verification| verification.outcome.as_str()),
+            level: accepted.map(|verification| verification.level.as_str()),
+            age_seconds: accepted.map(|verification| verification.age.as_secs()),
             blind_for_seconds: blind_for.map(|duration| duration.as_secs()),
             issuer: None,
             accepted_issuers: Vec::new(),
@@ -268,18 +268,18 @@ impl Verifier {
 
         if self.check_size(token).is_ok() {
             if let Ok(Some(query)) = self.provider_query(token) {
-                let verdict = accepted.map(|answer| &*answer.verdict);
+                let verdict = accepted.map(|verification| &*verification.verdict);
                 self.explain_provider(&query, verdict, &mut explanation);
-                if matches!(answer, Err(VerifyError::LifetimeTooLong { limit }) if limit < query.rules.max_token_lifetime)
+                if matches!(result, Err(VerifyError::LifetimeTooLong { limit }) if limit < query.rules.max_token_lifetime)
                 {
                     explanation.hint = Some(EARLIER_LIMIT_HINT.to_owned());
                 }
             } else {
-                self.explain_jwt(token, matches!(answer, Err(VerifyError::Revoked(_))), &mut explanation);
-                self.explain_recheck(token, &answer, &mut explanation);
+                self.explain_jwt(token, matches!(result, Err(VerifyError::Revoked(_))), &mut explanation);
+                self.explain_recheck(token, &result, &mut explanation);
             }
         }
-        (explanation, answer.ok().map(|answer| answer.verdict))
+        (explanation, result.ok().map(|verification| verification.verdict))
     }
 
     fn explain_provider(&self, query: &ProviderQuery<'_>, verdict: Option<&Verdict>, explanation: &mut Explanation) {

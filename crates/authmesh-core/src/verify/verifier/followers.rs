@@ -7,15 +7,15 @@ use super::{VerdictSource, Verifier};
 use crate::verify::verdict::{Basis, Verification};
 
 impl Verifier {
-    /// The time until this verifier would start to refresh the verdict of `answer`. A service that caches the result
-    /// for this long sends its next request in time to start that refresh in the background.
-    pub(crate) fn time_until_refresh(&self, token: &[u8], answer: &Verification) -> Duration {
-        if answer.outcome.is_stale_or_blind() {
+    /// The time until this verifier would start to refresh the verdict of `verification`. A service that caches the
+    /// result for this long sends its next request in time to start that refresh in the background.
+    pub(crate) fn time_until_refresh(&self, token: &[u8], verification: &Verification) -> Duration {
+        if verification.outcome.is_stale_or_blind() {
             return Duration::ZERO;
         }
         let now = self.shared.node.monotonic_now();
-        let mut ttl = self.max_age_now().saturating_sub(answer.age);
-        if let Basis::Key { issuer, .. } = &answer.verdict.basis {
+        let mut ttl = self.max_age_now().saturating_sub(verification.age);
+        if let Basis::Key { issuer, .. } = &verification.verdict.basis {
             ttl = ttl.min(issuer.trusted_until().since(now));
             if !self.shared.rechecks.contains_key(&issuer.url) {
                 return ttl;
@@ -23,7 +23,7 @@ impl Verifier {
         }
         // Only the L1 entry has the times of the provider's response.
         let entry = self.shared.verdicts.get(&self.digest(token));
-        let Some(entry) = entry.filter(|entry| Arc::ptr_eq(&entry.verdict, &answer.verdict)) else {
+        let Some(entry) = entry.filter(|entry| Arc::ptr_eq(&entry.verdict, &verification.verdict)) else {
             return Duration::ZERO;
         };
         ttl.min(match &entry.source {
@@ -33,10 +33,10 @@ impl Verifier {
         })
     }
 
-    /// For how long `answer` stays true unless its key leaves the JWKS. `None` if it rests on more than a signature, if
-    /// its age is limited, or if only requests make the node notice a new JWKS.
-    pub(crate) fn signature_lifetime(&self, answer: &Verification) -> Option<Duration> {
-        let Basis::Key { issuer, .. } = &answer.verdict.basis else {
+    /// For how long `verification` stays true unless its key leaves the JWKS. `None` if it rests on more than a
+    /// signature, if its age is limited, or if only requests make the node notice a new JWKS.
+    pub(crate) fn signature_lifetime(&self, verification: &Verification) -> Option<Duration> {
+        let Basis::Key { issuer, .. } = &verification.verdict.basis else {
             return None;
         };
         let is_limited = self.max_age_now() < self.policy().max_verdict_age;

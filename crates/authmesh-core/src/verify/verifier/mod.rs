@@ -89,14 +89,20 @@ pub(crate) const VERDICT_NAMESPACE: &str = "authmesh/verdict";
 
 impl Verifier {
     pub(crate) fn new(shared: Arc<VerifierState>, mut policy: Policy) -> Result<Self, BuildError> {
-        let is_known = |issuer: &str| shared.is_configured(issuer) || shared.template_named(issuer).is_some();
-        if let Some(unknown) = policy.issuers.keys().find(|issuer| !is_known(issuer)) {
+        let unknown = policy
+            .issuers
+            .keys()
+            .find(|issuer| !shared.is_configured(issuer) && shared.template_named(issuer).is_none());
+        if let Some(unknown) = unknown {
             let problem = format!("{unknown} is not one of the mesh's issuers; add it to the builder first");
             return Err(BuildError::new("issuers", problem));
         }
-        let has_jwks = |issuer: &&String| !shared.upstreams.contains_key(issuer.as_str());
-        let opaque = policy.issuers.iter().filter(|(_, rules)| rules.has_opaque());
-        if let Some(issuer) = opaque.map(|(issuer, _)| issuer).find(has_jwks) {
+
+        let opaque_with_jwks = policy
+            .issuers
+            .iter()
+            .find(|(issuer, rules)| rules.has_opaque() && !shared.upstreams.contains_key(issuer.as_str()));
+        if let Some((issuer, _)) = opaque_with_jwks {
             let problem =
                 format!("{issuer} has keys, but opaque tokens have no signature; add it with `upstream` instead");
             return Err(BuildError::new("opaque", problem));
@@ -198,9 +204,10 @@ impl Verifier {
     }
 
     pub(crate) fn accepts_without_issued_at(&self, issuer: &str) -> bool {
-        let matched = self.shared.find_issuer(issuer);
-        let rules = matched.map(|matched| self.rules_for(issuer, &matched));
-        let rules = rules.unwrap_or_else(|| self.policy.policy.issuers.get(issuer));
+        let rules = match self.shared.find_issuer(issuer) {
+            Some(matched) => self.rules_for(issuer, &matched),
+            None => self.policy.policy.issuers.get(issuer),
+        };
         rules.is_some_and(|rules| rules.without_issued_at)
     }
 
@@ -220,7 +227,9 @@ impl Verifier {
     /// # Errors
     /// [`VerifyError`]. Its [`fault`](VerifyError::fault) distinguishes an invalid token from a service failure.
     pub async fn verify(&self, token: impl AsRef<[u8]>) -> Result<Arc<Verdict>, VerifyError> {
-        self.verify_detailed(token).await.map(|answer| answer.verdict)
+        self.verify_detailed(token)
+            .await
+            .map(|verification| verification.verdict)
     }
 
     /// Verifies a bearer token, and returns how the result was reached.
@@ -241,10 +250,10 @@ impl Verifier {
     /// As [`Verifier::verify`].
     #[doc(alias = "answer_presented")]
     pub async fn verify_with_proof(&self, presentation: &Presentation<'_>) -> Result<Verification, VerifyError> {
-        if let Some(answer) = self.try_hit_presented(presentation) {
-            return answer;
+        if let Some(result) = self.try_hit_presented(presentation) {
+            return result;
         }
-        self.answer_after_miss(presentation).await
+        self.verify_after_miss(presentation).await
     }
 
     /// Verifies a token, ignoring its cached verdict, but not the cached result of a recheck.
@@ -254,7 +263,7 @@ impl Verifier {
         let token = presentation.token();
         // A maximum age of zero would also discard the recheck's result, and so call the provider on every request.
         if self.is_rechecked(token) {
-            return self.answer_after_miss(presentation).await;
+            return self.verify_after_miss(presentation).await;
         }
         self.clone()
             .max_age(Duration::ZERO)
@@ -262,15 +271,15 @@ impl Verifier {
             .await
     }
 
-    async fn answer_after_miss(&self, presentation: &Presentation<'_>) -> Result<Verification, VerifyError> {
-        let verification = async {
-            let answer = self.verify_uncached(presentation.token()).await?;
-            self.check_possession(answer, presentation)
+    async fn verify_after_miss(&self, presentation: &Presentation<'_>) -> Result<Verification, VerifyError> {
+        let verifying = async {
+            let verification = self.verify_uncached(presentation.token()).await?;
+            self.check_possession(verification, presentation)
         };
-        let answer = self.instrument_miss(presentation.token(), verification).await;
-        self.record_miss(presentation.token(), &answer);
-        self.count_result(&answer);
-        answer
+        let result = self.instrument_miss(presentation.token(), verifying).await;
+        self.record_miss(presentation.token(), &result);
+        self.count_result(&result);
+        result
     }
 
     /// Checks a bearer token against L1 only, without waiting. `None` means that the token has to be verified.
@@ -295,12 +304,12 @@ impl Verifier {
 
     /// Verifies a token without a proof of possession. The result is for information only, and must not grant access.
     pub(crate) async fn answer_without_proof(&self, token: &[u8]) -> Result<Verification, VerifyError> {
-        if let Some(answer) = self.hit(token, |answer, _, _| Ok(answer)) {
-            return answer;
+        if let Some(result) = self.hit(token, |verification, _, _| Ok(verification)) {
+            return result;
         }
-        let answer = self.instrument_miss(token, self.verify_uncached(token)).await;
-        self.count_result(&answer);
-        answer
+        let result = self.instrument_miss(token, self.verify_uncached(token)).await;
+        self.count_result(&result);
+        result
     }
 
     /// Evicts a token's verdict on every node. The token stays valid, and is verified again. Returns `false` if the
@@ -331,13 +340,13 @@ impl Verifier {
     ) -> Option<Result<Verification, VerifyError>> {
         let start = should_time_next_hit().then(Instant::now);
         let result = hit();
-        if let Some(Ok(answer)) = &result {
+        if let Some(Ok(verification)) = &result {
             count_hit();
             if let Some(start) = start {
                 self.shared.latencies.hits.add(start.elapsed());
                 self.shared
                     .misses
-                    .record_hits(&answer.verdict, HIT_TIMING_INTERVAL.into());
+                    .record_hits(&verification.verdict, HIT_TIMING_INTERVAL.into());
             }
         }
         if may_log() {
@@ -358,20 +367,20 @@ impl Verifier {
         presentation: &Presentation<'_>,
     ) -> Option<Result<RetainedVerification, VerifyError>> {
         let mut lookup = None;
-        let check_sender = |answer, digest: &RowKey, now| {
+        let check_sender = |verification, digest: &RowKey, now| {
             lookup = Some((*digest, now));
-            self.check_possession(answer, presentation)
+            self.check_possession(verification, presentation)
         };
-        let answer = self.instrument_hit(|| self.hit(presentation.token(), check_sender))?;
-        Some(answer.map(|answer| match lookup {
-            Some((digest, now)) => self.keep_with_digest(digest, now, answer),
-            None => self.keep(presentation.token(), answer),
+        let result = self.instrument_hit(|| self.hit(presentation.token(), check_sender))?;
+        Some(result.map(|verification| match lookup {
+            Some((digest, now)) => self.keep_with_digest(digest, now, verification),
+            None => self.keep(presentation.token(), verification),
         }))
     }
 
     fn hit_presented(&self, presentation: &Presentation<'_>) -> Option<Result<Verification, VerifyError>> {
-        self.hit(presentation.token(), |answer, _, _| {
-            self.check_possession(answer, presentation)
+        self.hit(presentation.token(), |verification, _, _| {
+            self.check_possession(verification, presentation)
         })
     }
 
@@ -383,22 +392,22 @@ impl Verifier {
         check_sender: impl FnOnce(Verification, &RowKey, Moment) -> Result<Verification, VerifyError>,
     ) -> Option<Result<Verification, VerifyError>> {
         if let Err(error) = self.check_size(token) {
-            let answer = Err(error);
-            self.count_result(&answer);
-            return Some(answer);
+            let result = Err(error);
+            self.count_result(&result);
+            return Some(result);
         }
         // Read the clock first: it is slow, and the CPU can overlap it with the following work. This wall clock can lag
         // by milliseconds, so a hit never rejects a token as too new.
         let now = self.shared.node.ports.clock.system().now();
         let digest = self.digest(token);
         self.shared.verdicts.hit(&digest, |entry| {
-            let answer = match self.check_hit(token, entry, now) {
-                Ok(Some(answer)) => check_sender(answer, &digest, now.boot),
+            let result = match self.check_hit(token, entry, now) {
+                Ok(Some(verification)) => check_sender(verification, &digest, now.boot),
                 Ok(None) => return None,
                 Err(error) => Err(error),
             };
-            self.count_result(&answer);
-            Some(answer)
+            self.count_result(&result);
+            Some(result)
         })
     }
 
@@ -535,15 +544,15 @@ impl Verifier {
     #[inline]
     pub(crate) fn check_possession(
         &self,
-        answer: Verification,
+        verification: Verification,
         presentation: &Presentation<'_>,
     ) -> Result<Verification, VerifyError> {
-        if answer.verdict.binding.is_some() || presentation.scheme() == Scheme::Dpop {
-            let proof_result = self.check_proof(&answer.verdict, presentation);
+        if verification.verdict.binding.is_some() || presentation.scheme() == Scheme::Dpop {
+            let proof_result = self.check_proof(&verification.verdict, presentation);
             self.count_proof(&proof_result);
             proof_result?;
         }
-        Ok(answer)
+        Ok(verification)
     }
 
     /// The nonce for the client's next proofs. Send it in the `DPoP-Nonce` header of every response (RFC 9449 section
@@ -599,12 +608,14 @@ impl Verifier {
     }
 
     #[inline]
-    pub(crate) fn count_result(&self, answer: &Result<Verification, VerifyError>) {
+    pub(crate) fn count_result(&self, result: &Result<Verification, VerifyError>) {
         let counters = &self.shared.node.counters;
-        match answer {
-            Ok(answer) if answer.outcome == Outcome::Hit && answer.level == Level::L1 => counters.hits.add(),
-            Ok(answer) if answer.outcome == Outcome::Stale => counters.stale.add(),
-            Ok(answer) => match (answer.blind_for.is_some(), answer.level) {
+        match result {
+            Ok(verification) if verification.outcome == Outcome::Hit && verification.level == Level::L1 => {
+                counters.hits.add();
+            }
+            Ok(verification) if verification.outcome == Outcome::Stale => counters.stale.add(),
+            Ok(verification) => match (verification.blind_for.is_some(), verification.level) {
                 (false, Level::L2) => counters.l2.add(),
                 (false, Level::L1) => counters.hits.add(),
                 (false, _) => counters.verified.add(),
@@ -633,8 +644,10 @@ impl Verifier {
         let payload = claims::parse(&jws)?;
         // Keys are only ever fetched from the token's own issuer.
         let issuer_url = self.issuer_of(&payload)?;
-        let matched = self.shared.find_issuer(issuer_url);
-        let matched = matched.ok_or_else(|| self.reject_issuer(issuer_url, &jws, &payload))?;
+        let matched = self
+            .shared
+            .find_issuer(issuer_url)
+            .ok_or_else(|| self.reject_issuer(issuer_url, &jws, &payload))?;
         let rules = self.rules_for(issuer_url, &matched).ok_or(VerifyError::WrongIssuer)?;
         if !rules.algorithms.contains(jws.header().algorithm()) {
             return Err(JwsError::AlgorithmNotAllowed(jws.header().algorithm()).into());
@@ -720,11 +733,11 @@ impl Verifier {
             // If the verdict was invalidated meanwhile, its stamp is outdated, and no hit will use it.
             self.shared.verdicts.insert(Arc::new(entry));
         }
-        self.make_answer(verdict, outcome, Level::Source, Duration::ZERO)
+        self.make_verification(verdict, outcome, Level::Source, Duration::ZERO)
     }
 
     /// Builds the result, or fails if the node is blind for longer than allowed.
-    fn make_answer(
+    fn make_verification(
         &self,
         verdict: Arc<Verdict>,
         outcome: Outcome,
@@ -749,7 +762,7 @@ impl Verifier {
     async fn instrument_miss(
         &self,
         token: &[u8],
-        verification: impl Future<Output = Result<Verification, VerifyError>>,
+        verifying: impl Future<Output = Result<Verification, VerifyError>>,
     ) -> Result<Verification, VerifyError> {
         let span = span!(
             "authmesh.verify",
@@ -763,17 +776,19 @@ impl Verifier {
 
         let start = Instant::now();
         let timer = self.shared.node.start_timer();
-        let answer = verification.instrument(span.clone()).await;
-        let answer = answer.map_err(|error| self.unless_disputed(token, error));
+        let result = verifying
+            .instrument(span.clone())
+            .await
+            .map_err(|error| self.unless_disputed(token, error));
         self.shared.latencies.misses.add(start.elapsed());
 
-        let outcome = outcome_label(&answer);
-        let level = answer.as_ref().ok().map(|answer| answer.level.as_str());
+        let outcome = outcome_label(&result);
+        let level = result.as_ref().ok().map(|verification| verification.level.as_str());
         if !span.is_disabled() {
             span.record("authmesh.outcome", outcome);
             level.map(|level| span.record("authmesh.level", level));
-            match &answer {
-                Ok(answer) => span.record("authmesh.issuer", answer.verdict.issuer()),
+            match &result {
+                Ok(verification) => span.record("authmesh.issuer", verification.verdict.issuer()),
                 Err(error) => span.record("error.type", error.code()),
             };
         }
@@ -783,17 +798,19 @@ impl Verifier {
         if let Some(why) = why {
             tracing::debug!(
                 target: TARGET,
-                why, outcome, level, error = answer.as_ref().err().map(VerifyError::code),
+                why, outcome, level, error = result.as_ref().err().map(VerifyError::code),
                 milliseconds = start.elapsed().as_secs_f64() * 1000.0,
                 "miss"
             );
         }
-        answer
+        result
     }
 
     /// Adds a miss to the miss report. Not called when an operator explains or revokes a token.
-    fn record_miss(&self, token: &[u8], answer: &Result<Verification, VerifyError>) {
-        if let Some(miss) = answer.as_ref().ok().filter(|answer| answer.level != Level::L1) {
+    fn record_miss(&self, token: &[u8], result: &Result<Verification, VerifyError>) {
+        if let Ok(miss) = result
+            && miss.level != Level::L1
+        {
             let now = self.shared.node.issuer_now(miss.verdict.issuer());
             let token_hash = self.digest(token).word();
             self.shared.misses.record_miss(now, &miss.verdict, token_hash);
@@ -802,8 +819,8 @@ impl Verifier {
 
     /// Adds the request's user agent to the miss report, if its token missed L1. For authmesh's own crates.
     #[doc(hidden)]
-    pub fn came_from(&self, answer: &Verification, user_agent: Option<&[u8]>) {
-        if answer.level != Level::L1 {
+    pub fn came_from(&self, verification: &Verification, user_agent: Option<&[u8]>) {
+        if verification.level != Level::L1 {
             let agent = String::from_utf8_lossy(user_agent.unwrap_or_default());
             self.shared
                 .misses
@@ -876,9 +893,10 @@ fn may_log() -> bool {
 #[cold]
 fn log_hit(result: Option<&Result<Verification, VerifyError>>) {
     match result {
-        Some(Ok(answer)) => tracing::debug!(
+        Some(Ok(verification)) => tracing::debug!(
             target: TARGET,
-            outcome = answer.outcome.as_str(), issuer = answer.verdict.issuer(), age_seconds = answer.age.as_secs(),
+            outcome = verification.outcome.as_str(), issuer = verification.verdict.issuer(),
+            age_seconds = verification.age.as_secs(),
             "hit: accepted from the L1 cache"
         ),
         Some(Err(error)) => tracing::debug!(target: TARGET, why = error.code(), "hit: rejected from the L1 cache"),
@@ -887,9 +905,9 @@ fn log_hit(result: Option<&Result<Verification, VerifyError>>) {
     }
 }
 
-fn outcome_label(answer: &Result<Verification, VerifyError>) -> &'static str {
-    match answer {
-        Ok(answer) => answer.outcome.as_str(),
+fn outcome_label(result: &Result<Verification, VerifyError>) -> &'static str {
+    match result {
+        Ok(verification) => verification.outcome.as_str(),
         Err(VerifyError::Revoked(_)) => "revoked",
         Err(VerifyError::CouldNotAsk { .. } | VerifyError::ClocksDisagree) => "could_not_ask",
         Err(VerifyError::Blind { .. }) => "blind_denied",

@@ -21,7 +21,7 @@ use crate::cluster::node::{Node, Revocable, WhenBlind, other_spelling};
 use crate::jose::base64url;
 use crate::jose::json::parse_object;
 use crate::verify::claims::{self, Binding, Claims};
-use crate::verify::introspection::{Freshness, ProviderError, ProviderResponse, Upstream};
+use crate::verify::introspection::{Freshness, LaneKind, ProviderError, ProviderResponse, Upstream};
 use crate::verify::policy::Rules;
 use crate::verify::verdict::{Basis, Level, Outcome, Verdict, Verification};
 
@@ -87,15 +87,7 @@ impl Verifier {
         };
 
         // The policy may omit the issuer whose prefix the token has. No other provider may see that token.
-        let has_prefix = |rules: &Rules| {
-            rules
-                .opaque_prefix
-                .as_ref()
-                .is_some_and(|prefix| token.starts_with(prefix.as_bytes()))
-        };
-        let is_omitted_owner =
-            |other: &Arc<Upstream>| has_prefix(&other.rules.tokens) && !policy.issuers.contains_key(other.issuer());
-        if jws.is_none() && !has_prefix(rules) && self.shared.upstreams.values().any(is_omitted_owner) {
+        if jws.is_none() && !has_prefix(token, rules) && self.belongs_to_omitted_issuer(token) {
             return Err(VerifyError::WrongIssuer);
         }
 
@@ -114,25 +106,29 @@ impl Verifier {
         }))
     }
 
+    /// Whether the token has the prefix of a provider that this policy does not accept.
+    fn belongs_to_omitted_issuer(&self, token: &[u8]) -> bool {
+        let accepted = &self.policy.policy.issuers;
+        self.shared
+            .upstreams
+            .values()
+            .any(|other| has_prefix(token, &other.rules.tokens) && !accepted.contains_key(other.issuer()))
+    }
+
     /// Gets the response from L1, L2 or the provider. Serves a stale verdict if that fails or takes too long.
     pub(crate) async fn verify_by_provider(&self, query: ProviderQuery<'_>) -> Result<Verification, VerifyError> {
         let upstream = query.upstream;
         let pre_read = self.capture_state(&query);
         let digest = self.digest(query.token.as_bytes());
         let cached = self.shared.verdicts.get(&digest);
-        let since_redis_loss = || {
-            self.shared
-                .node
-                .validity
-                .invalidations
-                .since_loss(self.shared.node.monotonic_now())
-        };
-        let max_age = self.max_age_now();
+
+        let node = &self.shared.node;
+        let mut max_age = self.max_age_now();
         // Revocations may be missing if Redis lost writes, so a sensitive route needs a response newer than the loss.
-        let freshness = Freshness::YoungerThan(match self.sensitive {
-            true => max_age.min(since_redis_loss()),
-            false => max_age,
-        });
+        if self.sensitive {
+            max_age = max_age.min(node.validity.invalidations.since_loss(node.monotonic_now()));
+        }
+        let freshness = Freshness::YoungerThan(max_age);
 
         let hard_timeout = upstream.rules.hard_timeout;
         let response = self.provider_response(&query, &pre_read, freshness, cached.is_some());
@@ -239,42 +235,52 @@ impl Verifier {
         was_active: bool,
     ) -> Result<(Arc<ProviderResponse>, Level), ProviderError> {
         // A cached response also shows that the token was active, even if only another policy has a verdict for it.
-        let was_active = was_active || query.upstream.responses.holds(&pre_read.name);
-        self.upstream_response(query.upstream, query.token, pre_read.name, freshness, was_active)
+        let lane = if was_active || query.upstream.responses.holds(&pre_read.name) {
+            LaneKind::Reserved
+        } else {
+            LaneKind::General
+        };
+        self.upstream_response(query.upstream, query.token, pre_read.name, freshness, lane)
             .await
     }
 
-    /// Gets a response from L1, L2 or the provider. With `was_active`, the call may use the part of the
-    /// provider's concurrency limit that is reserved for tokens that have been valid before.
+    /// Gets a response from the negative cache, L1, L2 or the provider. A call counts against the limit of `lane`.
     pub(super) async fn upstream_response(
         &self,
         upstream: &Arc<Upstream>,
         token: &str,
         name: EntryName,
         freshness: Freshness,
-        was_active: bool,
+        lane: LaneKind,
     ) -> Result<(Arc<ProviderResponse>, Level), ProviderError> {
         let node = &self.shared.node;
-        let request = || upstream.request(node, token, name, was_active);
+        let request = || upstream.request(node, token, name, lane);
+
+        // The route or an operator turns caching off with a maximum age of zero, except for background refreshes. The
+        // age in `freshness` only decides which cached responses will do.
         let max_age = self.max_age_now();
         if max_age.is_zero() && matches!(freshness, Freshness::YoungerThan(_)) {
             return Ok((upstream.query_uncached(request()).await?, Level::Source));
         }
+
         let now = node.issuer_now(upstream.issuer());
         let negative_cache = &upstream.inactive;
         let history = &node.validity.invalidations.tokens;
         if negative_cache.contains(&name, now.boot, max_age, history) {
             return Err(ProviderError::Inactive);
         }
+
         let response = upstream.responses.cached(&name);
         if let Some(response) = response.filter(|response| freshness.is_met_by(response, &upstream.rules, now)) {
             return Ok((response, Level::L1));
         }
+
         // Reads L2, or else calls the provider once for the whole cluster (single-flight).
         let response = upstream.query_shared(request(), freshness).await?;
-        match response.is_from_provider {
-            true => Ok((response, Level::Source)),
-            false => Ok((response, Level::L2)),
+        if response.is_from_provider {
+            Ok((response, Level::Source))
+        } else {
+            Ok((response, Level::L2))
         }
     }
 
@@ -352,7 +358,7 @@ impl Verifier {
             Level::L2 => Outcome::L2,
             Level::Source => Outcome::Verified,
         };
-        self.make_answer(verdict, outcome, level, now.boot.since(times.called_at))
+        self.make_verification(verdict, outcome, level, now.boot.since(times.called_at))
     }
 
     /// Whether the route accepts a stale verdict of this age.
@@ -380,8 +386,9 @@ impl Verifier {
                 (verdict, now.boot.since(entry.verified_at))
             }
             None => {
-                let stale = upstream.stale_response(&self.shared.node, name, now, self.max_age_now());
-                let (response, age) = stale.filter(|(_, age)| self.accepts_stale(*age))?;
+                let (response, age) = upstream
+                    .stale_response(&self.shared.node, name, now, self.max_age_now())
+                    .filter(|(_, age)| self.accepts_stale(*age))?;
                 match self.judge_response(query, &response, now) {
                     Ok((verdict, _)) => (Ok(verdict), age),
                     Err(error @ VerifyError::Revoked(_)) => (Err(error), age),
@@ -390,7 +397,7 @@ impl Verifier {
                 }
             }
         };
-        Some(verdict.and_then(|verdict| self.make_answer(verdict, Outcome::Stale, Level::L1, age)))
+        Some(verdict.and_then(|verdict| self.make_verification(verdict, Outcome::Stale, Level::L1, age)))
     }
 
     fn may_serve_stale(&self, entry: &VerdictEntry, now: Now) -> bool {
@@ -399,6 +406,13 @@ impl Verifier {
             && (entry.valid_from..entry.verdict.valid_until).contains(&now.wall)
             && entry.is_current(&self.shared)
     }
+}
+
+fn has_prefix(token: &[u8], rules: &Rules) -> bool {
+    rules
+        .opaque_prefix
+        .as_ref()
+        .is_some_and(|prefix| token.starts_with(prefix.as_bytes()))
 }
 
 /// The keyed hashes by which a revocation can match the token, for the issuer's URL with and without a trailing slash.
@@ -455,19 +469,30 @@ fn check_response(
     let issuer = query.upstream.issuer();
     let rules = query.rules;
     if response.issuer.as_deref().is_some_and(|iss| iss != issuer) {
-        let is_misspelled = || response.issuer.as_deref() == Some(&*other_spelling(issuer));
-        query.upstream.provider.spelling.contradict_if(is_misspelled);
+        query
+            .upstream
+            .provider
+            .spelling
+            .contradict_if(|| response.issuer.as_deref() == Some(&*other_spelling(issuer)));
         return Err(VerifyError::WrongIssuer);
     }
+
     let mut members = parse_object(response.claims.as_bytes())
         .map_err(|_| VerifyError::Malformed("the provider's response is not a JSON object"))?;
     // Drop empty values, so that the token's own claims apply. Some providers send an empty audience for none.
-    let is_empty = |value: &Value| value.as_array().is_some_and(Vec::is_empty) || value == "";
-    let is_audience = |name: &str| name == "aud" || name == rules.audience_claim;
-    members.retain(|name, value| !(value.is_null() || is_audience(name) && is_empty(value)));
+    members.retain(|name, value| {
+        let is_audience = name == "aud" || *name == rules.audience_claim;
+        let is_empty_audience =
+            is_audience && (value.as_array().is_some_and(Vec::is_empty) || value.as_str() == Some(""));
+        !value.is_null() && !is_empty_audience
+    });
+
     let kinds = ["token_use", "token_type", "typ"].map(|name| members.get(name).and_then(Value::as_str));
-    let is_access = |kind: &str| !NON_ACCESS_TYPES.contains(&kind.to_ascii_lowercase().as_str());
-    if !kinds.into_iter().flatten().all(is_access) {
+    if kinds
+        .into_iter()
+        .flatten()
+        .any(|kind| NON_ACCESS_TYPES.contains(&kind.to_ascii_lowercase().as_str()))
+    {
         return Err(VerifyError::WrongType);
     }
 
@@ -492,14 +517,18 @@ fn check_response(
         let kind = members.get(*name).and_then(Value::as_str);
         kind.is_some_and(|kind| kind.eq_ignore_ascii_case("dpop"))
     });
+
     let mut merged = jws_claims.clone();
     merged.extend(members);
     let json = match query.jws {
         Some(_) => serde_json::to_vec(&merged).map_err(|_| VerifyError::Malformed("it cannot be written as JSON"))?,
         None => response.claims.clone().into_bytes(),
     };
-    let audiences = response.audiences.clone();
-    let audiences = audiences.filter(|list| list.iter().any(|audience| !audience.is_empty()));
+
+    let audiences = response
+        .audiences
+        .clone()
+        .filter(|list| list.iter().any(|audience| !audience.is_empty()));
     // The provider may use other names for these claims, so their parsed values are added under the standard names.
     let scope = (!response.scopes.is_empty()).then(|| json!(response.scopes.join(" ")));
     let standard_claims = [
@@ -522,9 +551,11 @@ fn check_response(
             None => drop(merged.remove(name)),
         }
     }
+
     let typ = query.jws.as_ref().and_then(|jws| jws.typ.as_deref());
     let checked = claims::check(rules, typ, now.wall, &merged)?;
     node.check_lifetime(checked.issued_at, checked.expires_at, now.wall)?;
+
     let binding = if rules.bound_as_bearer {
         checked.binding
     } else {

@@ -23,7 +23,7 @@ const SAME_REQUEST_WINDOW: Duration = Duration::from_secs(1);
 #[derive(Clone)]
 #[doc(alias = "Kept")]
 pub struct RetainedVerification {
-    answer: Verification,
+    verification: Verification,
     /// The token's key in L1.
     pub(super) digest: RowKey,
     policy: Arc<CompiledPolicy>,
@@ -35,7 +35,7 @@ pub struct RetainedVerification {
 impl fmt::Debug for RetainedVerification {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("RetainedVerification")
-            .field("answer", &self.answer)
+            .field("answer", &self.verification)
             .finish_non_exhaustive()
     }
 }
@@ -45,7 +45,7 @@ impl RetainedVerification {
     #[must_use]
     #[doc(alias = "answer")]
     pub const fn verification(&self) -> &Verification {
-        &self.answer
+        &self.verification
     }
 
     /// Checks the result again under the rules of the verifier that produced it. The token must be neither revoked nor
@@ -58,20 +58,20 @@ impl RetainedVerification {
     /// The error that [`Verifier::verify`] would return now, as far as this node knows without any I/O.
     #[doc(alias = "judge")]
     pub fn check_again(&self) -> Result<Verification, VerifyError> {
-        self.revalidate(self.answer.clone())
+        self.revalidate(self.verification.clone())
     }
 
-    fn revalidate(&self, mut answer: Verification) -> Result<Verification, VerifyError> {
-        match answer.end_reason() {
+    fn revalidate(&self, mut verification: Verification) -> Result<Verification, VerifyError> {
+        match verification.end_reason() {
             // `ShutDown` implies that all other checks passed. A stopping node serves until it becomes blind.
             None | Some(EndReason::ShutDown) => {}
             Some(EndReason::Revoked(kind)) => return Err(VerifyError::Revoked(kind)),
             Some(EndReason::Expired) => {
-                let wall = answer
+                let wall = verification
                     .verdict
                     .node()
-                    .map_or(0, |node| node.issuer_now(answer.verdict.issuer()).wall);
-                return Err(VerifyError::expired(wall, answer.verdict.expires_at()));
+                    .map_or(0, |node| node.issuer_now(verification.verdict.issuer()).wall);
+                return Err(VerifyError::expired(wall, verification.verdict.expires_at()));
             }
             Some(EndReason::KeyGone) => return Err(VerifyError::UnknownKey),
             Some(EndReason::Inactive) => return Err(VerifyError::Inactive),
@@ -84,18 +84,18 @@ impl RetainedVerification {
             Some(EndReason::Blind { blind_for }) => return Err(VerifyError::Blind { blind_for }),
         }
 
-        let Some(node) = answer.verdict.node() else {
+        let Some(node) = verification.verdict.node() else {
             // Without the node, revocations are unknown.
             return Err(VerifyError::Blind { blind_for: None });
         };
 
         let now = node.monotonic_now();
-        answer.age = answer.age.saturating_add(now.since(self.kept_at));
-        answer.blind_for = match node.coherence_at(now) {
+        verification.age = verification.age.saturating_add(now.since(self.kept_at));
+        verification.blind_for = match node.coherence_at(now) {
             Coherence::Blind(blind_for) => Some(blind_for),
             Coherence::Coherent | Coherence::NeverYet => None,
         };
-        answer.outcome = match (answer.blind_for, answer.outcome, answer.level) {
+        verification.outcome = match (verification.blind_for, verification.outcome, verification.level) {
             (Some(_), _, _) => Outcome::Blind,
             // Coherent again.
             (None, Outcome::Blind, Level::L1) => Outcome::Hit,
@@ -103,7 +103,7 @@ impl RetainedVerification {
             (None, Outcome::Blind, Level::Source) => Outcome::Verified,
             (None, outcome, _) => outcome,
         };
-        Ok(answer)
+        Ok(verification)
     }
 }
 
@@ -123,22 +123,22 @@ impl Verifier {
     /// For middleware. Hidden, but stable.
     #[doc(hidden)]
     #[must_use]
-    pub fn keep(&self, token: impl AsRef<[u8]>, answer: Verification) -> RetainedVerification {
-        self.keep_with_digest(self.digest(token.as_ref()), self.shared.now(), answer)
+    pub fn keep(&self, token: impl AsRef<[u8]>, verification: Verification) -> RetainedVerification {
+        self.keep_with_digest(self.digest(token.as_ref()), self.shared.now(), verification)
     }
 
     pub(super) fn keep_with_digest(
         &self,
         digest: RowKey,
         kept_at: Moment,
-        answer: Verification,
+        verification: Verification,
     ) -> RetainedVerification {
         RetainedVerification {
             digest,
             policy: Arc::clone(&self.policy),
             kept_at,
             max_age: self.max_age,
-            answer,
+            verification,
         }
     }
 
@@ -156,12 +156,12 @@ impl Verifier {
     pub fn recall(
         &self,
         token: impl AsRef<[u8]>,
-        kept: &RetainedVerification,
+        retained: &RetainedVerification,
     ) -> Option<Result<Verification, VerifyError>> {
-        if kept.digest != self.digest(token.as_ref()) {
+        if retained.digest != self.digest(token.as_ref()) {
             return None;
         }
-        self.recall_of_policy(kept)
+        self.recall_of_policy(retained)
     }
 
     /// Like [`Verifier::recall`], but compares only the policy. The caller must know that the token is the same.
@@ -171,33 +171,35 @@ impl Verifier {
     ///
     /// For middleware. Hidden, but stable.
     #[doc(hidden)]
-    pub fn recall_of_policy(&self, kept: &RetainedVerification) -> Option<Result<Verification, VerifyError>> {
+    pub fn recall_of_policy(&self, retained: &RetainedVerification) -> Option<Result<Verification, VerifyError>> {
         // The fingerprint is a hash of the verification rules.
-        if kept.policy.fingerprint != self.policy.fingerprint {
+        if retained.policy.fingerprint != self.policy.fingerprint {
             return None;
         }
         // The policy's fingerprint does not cover the DPoP rules.
-        let has_same_dpop_rules = || kept.policy.policy.dpop == self.policy.policy.dpop;
-        if kept.answer.verdict.binding().is_some() && !has_same_dpop_rules() {
+        if retained.verification.verdict.binding().is_some() && retained.policy.policy.dpop != self.policy.policy.dpop {
             return None;
         }
 
         // If the provider also confirms the token, `age` is only that of the signature check. The
         // confirmation may be older than this verifier allows, if the verifier that kept the result was less strict.
-        if self.max_age < kept.max_age
-            && let Some(rechecker) = self.shared.rechecks.get(kept.answer.verdict.issuer())
+        if self.max_age < retained.max_age
+            && let Some(rechecker) = self.shared.rechecks.get(retained.verification.verdict.issuer())
             && self.max_age < rechecker.lifetime()
         {
             return None;
         }
 
-        let age = kept.answer.age.saturating_add(self.shared.now().since(kept.kept_at));
-        let limit = match kept.answer.level {
+        let age = retained
+            .verification
+            .age
+            .saturating_add(self.shared.now().since(retained.kept_at));
+        let limit = match retained.verification.level {
             Level::Source => self.max_age.max(SAME_REQUEST_WINDOW),
             _ => self.max_age,
         };
         let has_stricter_age_limit = self.max_age < self.policy.policy.max_verdict_age;
-        if kept.answer.outcome == Outcome::Stale {
+        if retained.verification.outcome == Outcome::Stale {
             // The time limit for stale-serve was already checked, but not every route accepts stale results.
             if self.sensitive || self.when_blind == WhenBlind::Deny || has_stricter_age_limit {
                 return None;
@@ -206,11 +208,11 @@ impl Verifier {
             return None;
         }
 
-        let answer = Verification {
+        let verification = Verification {
             when_blind: self.when_blind,
-            ..kept.answer.clone()
+            ..retained.verification.clone()
         };
-        let result = kept.revalidate(answer);
+        let result = retained.revalidate(verification);
         if result.is_err() {
             self.count_result(&result);
         }

@@ -11,7 +11,7 @@ use serde::Serialize;
 use super::{Explanation, VerdictEntry, VerdictSource, Verifier};
 use crate::base::error::VerifyError;
 use crate::ports::BoxFuture;
-use crate::verify::introspection::{Freshness, ProviderError};
+use crate::verify::introspection::{Freshness, LaneKind, ProviderError};
 use crate::verify::issuer::Issuer;
 use crate::verify::recheck::{Confirmation, Rechecker, Schedule, SignedToken, is_unsupported};
 use crate::verify::verdict::{Level, Outcome, Verdict, Verification};
@@ -85,8 +85,9 @@ impl Verifier {
         let outcome = rechecker
             .and_then(|rechecker| self.outcome_without_waiting(token, rechecker, state, now.boot, Outcome::Hit));
         let age = now.boot.since(entry.verified_at);
-        let answer = outcome.map(|outcome| self.make_answer(Arc::clone(&entry.verdict), outcome, Level::L1, age));
-        answer.transpose()
+        outcome
+            .map(|outcome| self.make_verification(Arc::clone(&entry.verdict), outcome, Level::L1, age))
+            .transpose()
     }
 
     /// Rechecks a token whose signature was just verified. The `VerdictSource` says what later L1 hits must check.
@@ -296,11 +297,16 @@ impl Verifier {
         let text = String::from_utf8_lossy(token);
 
         // Sensitive routes have a reserved part of the concurrency limit, so a backlog of rechecks cannot fail them.
-        let call = self.upstream_response(upstream, &text, upstream.entry_name(token), freshness, self.sensitive);
+        let lane = if self.sensitive {
+            LaneKind::Reserved
+        } else {
+            LaneKind::General
+        };
+        let call = self.upstream_response(upstream, &text, upstream.entry_name(token), freshness, lane);
         let timeout = upstream.rules.hard_timeout;
-        let result = tokio::time::timeout(timeout, call).await;
-        let result =
-            result.unwrap_or_else(|_| Err(ProviderError::could_not_ask(format!("no response within {timeout:?}"))));
+        let result = tokio::time::timeout(timeout, call)
+            .await
+            .unwrap_or_else(|_| Err(ProviderError::could_not_ask(format!("no response within {timeout:?}"))));
 
         let retry_later = || {
             let jitter = u32::from_ne_bytes(node.random());
@@ -343,7 +349,7 @@ impl Verifier {
     pub(super) fn explain_recheck(
         &self,
         token: &[u8],
-        answer: &Result<Verification, VerifyError>,
+        result: &Result<Verification, VerifyError>,
         explanation: &mut Explanation,
     ) {
         let Some(rechecker) = self.rechecker_for(token) else {
@@ -355,7 +361,7 @@ impl Verifier {
         let status = upstream.status();
         let response = upstream.responses.cached(&name);
 
-        explanation.recheck = Some(match (answer, &response) {
+        explanation.recheck = Some(match (result, &response) {
             (Err(VerifyError::Inactive), _) => {
                 explanation.hint = upstream
                     .advise_on_inactive(token, now.wall)
@@ -363,18 +369,19 @@ impl Verifier {
                 ExplainedRecheck::Inactive
             }
             (Err(_), _) => return,
-            (Ok(answer), _) if answer.outcome == Outcome::Stale => {
+            (Ok(verification), _) if verification.outcome == Outcome::Stale => {
                 explanation.reason = "accepted on its signature: the provider has not answered the recheck".to_owned();
                 ExplainedRecheck::Overdue
             }
-            (Ok(answer), _) if !can_recheck(rechecker, &answer.verdict) => ExplainedRecheck::Unsupported,
+            (Ok(verification), _) if !can_recheck(rechecker, &verification.verdict) => ExplainedRecheck::Unsupported,
             (Ok(_), Some(response)) if is_unsupported(response) => ExplainedRecheck::Unsupported,
-            (Ok(answer), None) if is_young(&answer.verdict, now, rechecker) => ExplainedRecheck::NotDue,
+            (Ok(verification), None) if is_young(&verification.verdict, now, rechecker) => ExplainedRecheck::NotDue,
             (Ok(_), _) => ExplainedRecheck::Active,
         });
 
-        let called_at = response.map(|response| response.called_at(now));
-        let called_at = called_at.or_else(|| upstream.inactive.called_at(&name));
+        let called_at = response
+            .map(|response| response.called_at(now))
+            .or_else(|| upstream.inactive.called_at(&name));
         explanation.provider = Some(super::ExplainedProvider {
             asked_seconds_ago: called_at.map(|at| now.boot.since(at).as_secs()),
             failures: status.failures,

@@ -16,32 +16,33 @@ impl Verifier {
     /// As [`Verifier::verify`]. It also fails while the node is blind. It returns [`VerifyError::WrongType`] for an
     /// access token, and for every token of an issuer without refresh rules.
     pub async fn verify_refresh_token(&self, token: impl AsRef<[u8]>) -> Result<Arc<Verdict>, VerifyError> {
-        let answer = self.verify_refresh_token_detailed(token.as_ref()).await;
-        answer.map(|answer| answer.verdict)
+        self.verify_refresh_token_detailed(token.as_ref())
+            .await
+            .map(|verification| verification.verdict)
     }
 
     /// For authmesh's own crates.
     #[doc(hidden)]
     pub async fn verify_refresh_token_detailed(&self, token: &[u8]) -> Result<Verification, VerifyError> {
-        let verification = async {
-            let answer = self.verify_as_refresh_token(token).await?;
-            self.check_possession(answer, &Presentation::bearer(token))
+        let verifying = async {
+            let verification = self.verify_as_refresh_token(token).await?;
+            self.check_possession(verification, &Presentation::bearer(token))
         };
-        let answer = self.instrument_miss(token, verification).await;
-        self.count_result(&answer);
-        answer
+        let result = self.instrument_miss(token, verifying).await;
+        self.count_result(&result);
+        result
     }
 
-    /// If `answer` rejects a token for its kind, tries it as a refresh token. A sign-out takes either kind. For
+    /// If `result` rejects a token for its kind, tries it as a refresh token. A sign-out takes either kind. For
     /// authmesh's own crates.
     #[doc(hidden)]
     pub async fn or_as_refresh_token(
         &self,
         token: &[u8],
-        answer: Result<Verification, VerifyError>,
+        result: Result<Verification, VerifyError>,
     ) -> Result<Verification, VerifyError> {
-        if !matches!(answer, Err(VerifyError::WrongType)) {
-            return answer;
+        if !matches!(result, Err(VerifyError::WrongType)) {
+            return result;
         }
         self.verify_as_refresh_token(token).await
     }

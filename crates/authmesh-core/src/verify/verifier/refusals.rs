@@ -73,9 +73,12 @@ fn audience(claims: &Map<String, Value>) -> Option<String> {
 /// The path without its query and possible secrets.
 fn redact_path(path: &str) -> String {
     let path = path.split(['?', '#']).next().unwrap_or_default();
-    let segments = path.split('/').map(|segment| match segment.len() <= MAX_SEGMENT_BYTES {
-        true => segment,
-        false => "(long)",
+    let segments = path.split('/').map(|segment| {
+        if segment.len() <= MAX_SEGMENT_BYTES {
+            segment
+        } else {
+            "(long)"
+        }
     });
     redact(&segments.collect::<Vec<_>>().join("/"))
 }
@@ -97,8 +100,10 @@ impl Verifier {
         if !node.reports.admits_refusal(node.monotonic_now(), refusal.reason) {
             return;
         }
-        let parse = |token| UnverifiedClaims::parse(token, refusal.reason);
-        let claims = refusal.token.map(parse).unwrap_or_default();
+        let claims = refusal
+            .token
+            .map(|token| UnverifiedClaims::parse(token, refusal.reason))
+            .unwrap_or_default();
         // The issuer is either configured, or matches a URL pattern (an issuer template).
         let rules = claims.issuer.as_deref().and_then(|issuer| {
             if self.shared.is_configured(issuer) {

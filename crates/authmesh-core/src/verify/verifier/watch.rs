@@ -25,13 +25,13 @@ pub struct TokenWatch {
 }
 
 impl TokenWatch {
-    /// Returns `None` if `kept` is the result for another token or policy.
+    /// Returns `None` if `retained` is the result for another token or policy.
     #[must_use]
-    pub fn new(verifier: &Verifier, token: &[u8], kept: &RetainedVerification) -> Option<Self> {
-        (kept.digest == verifier.digest(token)).then(|| Self {
+    pub fn new(verifier: &Verifier, token: &[u8], retained: &RetainedVerification) -> Option<Self> {
+        (retained.digest == verifier.digest(token)).then(|| Self {
             verifier: verifier.clone(),
             token: token.into(),
-            verification: kept.verification().clone(),
+            verification: retained.verification().clone(),
         })
     }
 

@@ -51,12 +51,16 @@ impl Issuer {
     }
 
     async fn fetch(&self, node: &Node, no_cache: bool, use_etag: bool) -> Result<JwksResponse, UpstreamError> {
+        // Read before the request, because the response proves nothing about a later generation or time.
         let current = self.current_keys();
         let announced = self.announced_generation(node);
+        // `exactly` reads the time without the lag of the coarse clock that cache hits use.
         let sent_at = node.ports.clock.system().exactly();
 
-        let keys_to_revalidate = current.as_ref().filter(|_| use_etag);
-        let etag = keys_to_revalidate.and_then(|keys| keys.shared.etag.clone());
+        let etag = current
+            .as_ref()
+            .filter(|_| use_etag)
+            .and_then(|keys| keys.shared.etag.clone());
         let has_etag = etag.is_some();
         let request = KeyFetch { no_cache, etag };
         let deadline = self.machine.lock().policy().deadline;

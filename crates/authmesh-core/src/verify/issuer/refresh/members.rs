@@ -81,8 +81,11 @@ impl Issuer {
         };
 
         let call = send_request(node, &**gossip, owner, request.encode());
-        let response = tokio::time::timeout(OWNER_TIMEOUT, call).await;
-        let response = response.ok().flatten().ok_or(None)?;
+        let response = tokio::time::timeout(OWNER_TIMEOUT, call)
+            .await
+            .ok()
+            .flatten()
+            .ok_or(None)?;
 
         match JwksResponse::decode(&response) {
             Ok(JwksResponse::Jwks { jwks, proof }) => {
