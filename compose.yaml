@@ -21,7 +21,7 @@ services:
     build:
       context: .
       dockerfile_inline: |
-        FROM rust:1.90-slim-bookworm AS build
+        FROM rust:1.94-slim-bookworm AS build
         WORKDIR /authmesh
         COPY . .
         RUN cargo install --locked --path crates/authmesh-server --root /built

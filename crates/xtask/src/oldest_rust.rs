@@ -1,17 +1,33 @@
-//! Builds the SDK and the server with the oldest supported Rust: the `rust-version` of the workspace.
+//! Builds the SDK and the server with the oldest Rust that the manual promises for each.
 
 use crate::tools::Tools;
 use crate::workspace::Workspace;
 use crate::{Error, Result, shell};
 
-const RUST_VERSION: &str = env!("CARGO_PKG_RUST_VERSION");
+const SDK_VERSION: &str = env!("CARGO_PKG_RUST_VERSION");
+/// The `rust-version` of sqlx, which the databases of the token records need.
+const DATABASE_VERSION: &str = "1.94";
+
+const FEATURES_WITHOUT_DATABASES: &str = "--features=axum,actix,tonic,oidc,redis,gossip,testkit";
 
 pub(crate) fn build(workspace: &Workspace, tools: &Tools) -> Result<()> {
-    let tools = tools.with_conda_program(workspace, "rustc-oldest")?;
+    let sdk = ["--package=authmesh", FEATURES_WITHOUT_DATABASES];
+    let with_databases = [
+        "--package=authmesh-server",
+        "--package=authmesh",
+        "--features=authmesh/tokens",
+    ];
+
+    let sdk_result = build_with(workspace, tools, SDK_VERSION, &sdk);
+    sdk_result.and(build_with(workspace, tools, DATABASE_VERSION, &with_databases))
+}
+
+fn build_with(workspace: &Workspace, tools: &Tools, version: &str, selection: &[&str]) -> Result<()> {
+    let tools = tools.with_conda_program(workspace, &format!("rustc-{version}"))?;
     let rustc = shell::capture(tools.program(workspace, "rustc").arg("--version"))?;
-    if !is_version(&rustc.stdout, RUST_VERSION) {
+    if !is_version(&rustc.stdout, version) {
         return Err(Error(format!(
-            "`rustc-oldest` must be Rust {RUST_VERSION}, but it printed: {}{}",
+            "`rustc` must be Rust {version}, but it printed: {}{}",
             rustc.stdout.trim(),
             rustc.stderr.trim()
         )));
@@ -20,8 +36,8 @@ pub(crate) fn build(workspace: &Workspace, tools: &Tools) -> Result<()> {
 
     let mut cargo = tools.program(workspace, "cargo");
     cargo
-        .args(["build", "--locked", "--all-features"])
-        .args(["--package=authmesh", "--package=authmesh-server"])
+        .args(["build", "--locked"])
+        .args(selection)
         .env("CARGO_TARGET_DIR", workspace.target().join("oldest-rust"))
         .env("CARGO_INCREMENTAL", "0")
         // Otherwise, the user's settings could select another compiler than the one that was checked.
@@ -60,15 +76,16 @@ mod tests {
     #[test]
     fn the_manual_promises_the_version_that_is_built() {
         let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
-        for (file, prefix) in [
-            ("CONTRIBUTING.md", "Rust "),
-            ("README.md", "rustup.rs) "),
-            ("compose.yaml", "FROM rust:"),
-            ("docs/rust/sdk.md", "Rust "),
-            ("docs/start/install.md", "Rust "),
-            ("docs/start/quickstart.md", "Rust "),
+        for (file, prefix, version) in [
+            ("CONTRIBUTING.md", "Rust ", DATABASE_VERSION),
+            ("README.md", "rustup.rs) ", DATABASE_VERSION),
+            ("compose.yaml", "FROM rust:", DATABASE_VERSION),
+            ("docs/rust/sdk.md", "Rust ", SDK_VERSION),
+            ("docs/rust/sdk.md", "Rust ", DATABASE_VERSION),
+            ("docs/start/install.md", "Rust ", DATABASE_VERSION),
+            ("docs/start/quickstart.md", "Rust ", DATABASE_VERSION),
         ] {
-            let promise = format!("{prefix}{RUST_VERSION}");
+            let promise = format!("{prefix}{version}");
             let text = fs::read_to_string(root.join(file)).unwrap();
             assert!(text.contains(&promise), "{file} lacks `{promise}`");
         }

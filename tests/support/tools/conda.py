@@ -10,7 +10,6 @@ Debian 12 lacks these programs, and their copies on npm and PyPI come from third
 
 import fcntl
 import os
-import re
 import shutil
 import subprocess
 import sys
@@ -28,13 +27,6 @@ class Package(NamedTuple):
     executable: str
     # Further packages of the same version.
     extras: tuple[str, ...] = ()
-
-
-def oldest_rust() -> str:
-    """Returns the first release of the workspace's `rust-version`."""
-    manifest = (Path(__file__).resolve().parents[3] / "Cargo.toml").read_text(encoding="utf-8")
-    [(minor, patch)] = re.findall(r'^rust-version = "(\d+\.\d+)(\.\d+)?"', manifest, re.MULTILINE)
-    return f"{minor}{patch or '.0'}"
 
 
 PROGRAMS = {
@@ -55,7 +47,8 @@ PROGRAMS = {
     "python-newest": Package("python", "3.15.1", "python3"),
     "python-oldest": Package("python", "3.9.23", "python3"),
     "rustc": Package("rust", "1.96.0", "rustc", RUST_TARGETS),
-    "rustc-oldest": Package("rust", oldest_rust(), "rustc"),
+    "rustc-1.90": Package("rust", "1.90.0", "rustc"),
+    "rustc-1.94": Package("rust", "1.94.0", "rustc"),
     "staticcheck": Package("staticcheck", "2026.1", "staticcheck"),
     "traefik": Package("traefik", "3.7.1", "traefik"),
     "valkey-cli": Package("valkey-server", "9.1.0", "valkey-cli"),
