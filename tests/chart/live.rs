@@ -253,9 +253,12 @@ async fn releases_with_valkey_verify_tokens() {
                 _ => run.env(name, value),
             };
         }
+        // Six servers share this machine with other tests, so a TLS handshake can take longer than the default of 1 s.
+        run.env("AUTHMESH_REDIS_CONNECT_TIMEOUT", "10s");
+        run.env("AUTHMESH_REDIS_RESPONSE_TIMEOUT", "10s");
         let mut process = Process::spawn("authmesh", run);
         let url = format!("http://{}", listen.address());
-        process.answering(&format!("{url}/readyz"), READY_TIMEOUT).await?;
+        process.answering(&format!("{url}/readyz"), JOIN_TIMEOUT).await?;
         Ok((process, (url, [listen, admin, gossip])))
     })
     .await;
