@@ -1,5 +1,6 @@
 //! Builds and runs the benchmarks, and merges their figures into one report.
 
+use std::collections::BTreeSet;
 use std::env;
 use std::fs::{self, File};
 use std::io::{ErrorKind, Read};
@@ -149,12 +150,10 @@ fn print_error<T>(result: Result<T>) -> Option<T> {
 
 /// Builds a benchmark and its reference server, if it has one. Returns the command that runs the benchmark.
 fn build(workspace: &Workspace, tools: &Tools, bench: &Bench) -> Result<Command> {
+    let selection = select_all_packages(&workspace.benches());
     let cargo_bench = || {
         let mut command = tools.cargo(workspace);
-        command.args(["bench", "--package", &bench.package, "--bench", &bench.name]);
-        if !bench.features.is_empty() {
-            command.args(["--features", &bench.features.join(",")]);
-        }
+        command.args(["bench", "--bench", &bench.name]).args(&selection);
         command
     };
     println!("\n==> build {}", bench.name);
@@ -165,6 +164,17 @@ fn build(workspace: &Workspace, tools: &Tools, bench: &Bench) -> Result<Command>
         command.env(REFERENCE_VARIABLE, server);
     }
     Ok(command)
+}
+
+/// Cargo's options for the packages and features of all benchmarks. With the same options, they share one build of the
+/// libraries.
+fn select_all_packages(benches: &[Bench]) -> BTreeSet<String> {
+    let mut options = BTreeSet::new();
+    for Bench { package, features, .. } in benches {
+        options.insert(format!("--package={package}"));
+        options.extend(features.iter().map(|feature| format!("--features={package}/{feature}")));
+    }
+    options
 }
 
 /// Runs a benchmark, which writes its figures to `file`, and adds them to the report. A benchmark that fails may still

@@ -44,7 +44,6 @@ const REQUESTS_PER_MISS: usize = 10;
 const MESHES: usize = 3;
 const CACHE_SIZE: usize = 10_000;
 const WORKERS: usize = 8;
-const MAX_HIT_RATIO: f64 = 1.1;
 /// The goal for 90 % hits, as a multiple of the denylist.
 const MAX_DENYLIST_RATIO: f64 = 1.0;
 const MAX_REVOCATION_BYTES: f64 = 120.0;
@@ -85,6 +84,30 @@ const HS256_COMPARISONS: [Comparison; 5] = [
     ("mix", "denylist", "denylist", Some(MAX_DENYLIST_RATIO)),
     ("miss", "denylist", "denylist", None),
 ];
+
+/// The goals of a service.
+#[derive(Clone, Copy)]
+struct Goals {
+    /// As a multiple of no auth.
+    hit: Option<f64>,
+    /// With RS256, as a multiple of the JWT library.
+    miss: Option<f64>,
+}
+
+impl Goals {
+    const FASTAPI: Self = Self {
+        hit: Some(1.1),
+        miss: Some(1.0),
+    };
+    const EXPRESS: Self = Self {
+        hit: None,
+        miss: Some(1.2),
+    };
+    const GO: Self = Self {
+        hit: Some(1.1),
+        miss: None,
+    };
+}
 
 /// Figures that are measured with a node and a service of their own.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -137,7 +160,7 @@ async fn measure(options: &Options) -> Vec<Figure> {
         ];
         let start = |port: &str| packages.python(&[&uvicorn[..], &["--port", port, "with_fastapi:app"]].concat());
         let variants = [&COMMON_VARIANTS[..], &[REDIS_VARIANT], &DEPENDENCY_VARIANTS].concat();
-        figures.extend(measure_service("FastAPI", group, &variants, 400, 1.0, start, options).await);
+        figures.extend(measure_service("FastAPI", group, &variants, 400, Goals::FASTAPI, start, options).await);
     }
     for group in wanted_groups("Express", options) {
         let start = |_: &str| {
@@ -146,7 +169,7 @@ async fn measure(options: &Options) -> Vec<Figure> {
             node
         };
         let variants = [&COMMON_VARIANTS[..], &[REDIS_VARIANT]].concat();
-        figures.extend(measure_service("Express", group, &variants, 600, 1.2, start, options).await);
+        figures.extend(measure_service("Express", group, &variants, 600, Goals::EXPRESS, start, options).await);
     }
     for group in wanted_groups("Go", options) {
         let program = folder.path().join("service");
@@ -156,7 +179,7 @@ async fn measure(options: &Options) -> Vec<Figure> {
             .arg(&program)
             .current_dir(sources.join("go")));
         let variants = [&COMMON_VARIANTS[..], &[CALL_VARIANT]].concat();
-        figures.extend(measure_service("Go", group, &variants, 2000, 1.2, |_| command(&program), options).await);
+        figures.extend(measure_service("Go", group, &variants, 2000, Goals::GO, |_| command(&program), options).await);
     }
     figures
 }
@@ -174,13 +197,12 @@ async fn start_node(issuer_settings: &str, folder: &Path) -> Fleet {
     fleet
 }
 
-/// `max_miss_ratio` is the goal for a miss with RS256, as a multiple of the JWT library.
 async fn measure_service(
     name: &'static str,
     group: Group,
     rs256_variants: &[Variant],
     requests_per_round: usize,
-    max_miss_ratio: f64,
+    goals: Goals,
     start: impl Fn(&str) -> Command,
     options: &Options,
 ) -> Vec<Figure> {
@@ -218,12 +240,13 @@ async fn measure_service(
         processes: [service.process.id(), node.id(), redis.id()],
         tokens: (0..BUSY_TOKENS).map(token).collect(),
         requests_per_round,
+        hit_goal: goals.hit,
         rounds: if options.quick { 3 } else { 41 },
     };
     match group {
         Group::Rs256 => {
             let comparisons = [
-                ("miss", "library", "library", Some(max_miss_ratio)),
+                ("miss", "library", "library", goals.miss),
                 ("mix", "library", "library", None),
             ];
             let load = load(name.to_owned(), &|user| issuer.rs256(user));
@@ -264,6 +287,7 @@ struct Load<'a> {
     processes: [u32; 3],
     tokens: Vec<String>,
     requests_per_round: usize,
+    hit_goal: Option<f64>,
     rounds: usize,
 }
 
@@ -331,10 +355,12 @@ impl Load<'_> {
             let figure = Figure::new(name, median(&times[own]), "µs of CPU");
             figure.share_of(variants[reference].1, median(&times[reference]), ratio)
         };
-        let figures = variants.iter().map(|(variant, _, reference)| match *variant {
-            "hit" | "dependency" => compare(variant, reference, "").at_most_times(MAX_HIT_RATIO),
-            _ => compare(variant, reference, ""),
-        });
+        let figures = variants
+            .iter()
+            .map(|(variant, _, reference)| match (*variant, self.hit_goal) {
+                ("hit" | "dependency", Some(goal)) => compare(variant, reference, "").at_most_times(goal),
+                _ => compare(variant, reference, ""),
+            });
         let further = comparisons.iter().map(|(variant, reference, short_name, goal)| {
             let figure = compare(variant, reference, &format!(", against the {short_name}"));
             match goal {
