@@ -121,7 +121,12 @@ const TOOLS: &[Tool] = &[
         &["python3-pip", "python3-venv"],
         "installs those, and cargo-deny",
     ),
-    tool(&[Task::Integration, Task::Providers, Task::Soak], "jq", &["jq"], "runs commands of the manual"),
+    tool(
+        &[Task::Integration, Task::Providers, Task::Soak],
+        "jq",
+        &["jq"],
+        "runs commands of the manual",
+    ),
 ];
 
 const LINUX_TOOLS: &[Tool] = &[

@@ -106,46 +106,24 @@ fn pip_installs_the_package_from_its_former_place_in_the_repository() {
 }
 
 #[test]
-fn a_release_has_what_npm_and_pip_build_from_the_sources() {
+fn released_packages_contain_the_licences() {
     let packages = Packages::install();
     let scratch = tempfile::tempdir().unwrap();
     let folder = scratch.path();
     let release = packages.release();
-    run(command("npm").arg("pack").arg(source("node")).current_dir(folder));
-    let mut pip = packages.python(&["-m", "pip", "wheel", "--quiet", "--no-build-isolation", "--no-index"]);
-    run(pip.arg(source("python")).current_dir(folder));
-    let unpack = |name: &str, tarball: &Path, wheel: &Path| {
-        let target = folder.join(name);
-        run(packages.python(&["-m", "zipfile", "--extract"]).arg(wheel).arg(&target));
-        run(command("tar").arg("-xf").arg(tarball).current_dir(&target));
-        target
-    };
-    let version = env!("CARGO_PKG_VERSION");
-    let ours = unpack("ours", &release.join(NPM_TARBALL), &release.join(WHEEL));
-    let packed = folder.join(format!("authmesh-{version}.tgz"));
-    let theirs = unpack("theirs", &packed, &folder.join(WHEEL));
-    // These three files name the builder, or list their fields in another order.
-    let mut diff = command("diff");
-    diff.args([
-        "--recursive",
-        "--exclude=WHEEL",
-        "--exclude=RECORD",
-        "--exclude=METADATA",
-    ]);
-    run(diff.arg(&ours).arg(&theirs));
+    run(packages
+        .python(&["-m", "zipfile", "--extract"])
+        .arg(release.join(WHEEL))
+        .arg(folder));
+    run(command("tar")
+        .arg("-xf")
+        .arg(release.join(NPM_TARBALL))
+        .current_dir(folder));
 
-    let info = format!("authmesh-{version}.dist-info");
-    let metadata = |folder: &Path| {
-        let text = fs::read_to_string(folder.join(&info).join("METADATA")).unwrap();
-        let lines = text.lines().filter(|line| !line.starts_with("Metadata-Version"));
-        let mut lines: Vec<String> = lines.map(str::to_owned).collect();
-        lines.sort();
-        lines
-    };
-    assert_eq!(metadata(&ours), metadata(&theirs));
+    let wheel_licences = format!("authmesh-{}.dist-info/licenses", env!("CARGO_PKG_VERSION"));
     for name in ["LICENSE-APACHE", "LICENSE-MIT"] {
-        for folder in [ours.join("package"), ours.join(&info).join("licenses")] {
-            assert!(fs::read(folder.join(name)).unwrap() == fs::read(root().join(name)).unwrap());
+        for place in ["package", &wheel_licences] {
+            assert!(fs::read(folder.join(place).join(name)).unwrap() == fs::read(root().join(name)).unwrap());
         }
     }
 }

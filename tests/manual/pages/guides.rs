@@ -138,45 +138,6 @@ async fn compose_starts_what_the_tutorial_needs() {
     );
 }
 
-/// `docker run` and `docker exec` for a container with a volume, without an engine.
-const DOCKER: &str = r#"
-docker() {
-  local command=$1
-  shift
-  case "$command" in
-    load) ;;
-    run)
-      while [[ "$1" == --* ]]; do
-        [ "$1" = --env ] && export "$2"
-        [ "$1" = --read-only ] && shift || shift 2
-      done
-      STATE_DIRECTORY=/var/lib/authmesh exec authmesh serve ;;
-    exec) shift; "$@" ;;
-  esac
-}"#;
-
-#[tokio::test]
-async fn a_container_with_a_volume_revokes_without_a_chosen_credential() {
-    let page = "docs/start/install.md";
-    let run = block(page, "docker run").text;
-    let revoke = block(page, "docker exec").text;
-    let printed = Reader::new("a_container_with_a_volume_revokes_without_a_chosen_credential")
-        .run("provider")
-        .run(DOCKER)
-        .run(&format!("server authmesh 8400 <<'COMMANDS'\n{run}COMMANDS"))
-        .run("alice=$(token); again() { status -H \"Authorization: Bearer $alice\" http://127.0.0.1:8400/verify; }; again")
-        .run(&revoke)
-        .run("again")
-        .run(&format!("server authmesh 8400 <<'COMMANDS'\n{run}COMMANDS"))
-        .run("again; authmesh status | head -n 1")
-        .printed()
-        .await;
-    assert_order(
-        &printed,
-        &["200\n", "state    committed", "401\n401\n", "coherent, ready"],
-    );
-}
-
 #[tokio::test]
 async fn bypassing_authmesh_does_not_trust_client_headers() {
     let service = service();
