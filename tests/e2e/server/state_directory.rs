@@ -271,7 +271,11 @@ async fn a_variable_names_the_state_directory_unless_another_node_is_named() {
 
     let serve = authmesh("my state", "serve --config authmesh.toml");
     let (_node, url) = wait_until_ready(Process::spawn("authmesh", serve)).await;
-    for arguments in ["doctor", &format!("client-secret {AUDIENCE}")] {
+    for arguments in [
+        "doctor",
+        "status --config authmesh.toml",
+        &format!("client-secret {AUDIENCE}"),
+    ] {
         succeeds(&mut authmesh("my state", arguments));
     }
     let alice = http().get(format!("{url}/verify")).bearer_auth(idp.token("alice"));
@@ -284,12 +288,15 @@ async fn a_variable_names_the_state_directory_unless_another_node_is_named() {
     succeeds(authmesh("missing", "status --state-dir").arg("my state"));
 
     let other = Authmesh::start(idp.issuer()).await;
-    let bob = idp.token("bob");
+    let tokens = ["bob", "carol"].map(|user| idp.token(user));
     succeeds(authmesh("my state", "revoke --subject bob --config").arg(other.config_file()));
-    other
-        .verify_path("/", &bob)
-        .await
-        .expect(401, "the node that was named");
-    let verify = http().get(format!("{url}/verify")).bearer_auth(&bob);
-    send(verify).await.expect(200, "the node of the variable");
+    succeeds(authmesh("my state", "revoke --subject carol").env("AUTHMESH_CONFIG", other.config_file()));
+    for token in &tokens {
+        other
+            .verify_path("/", token)
+            .await
+            .expect(401, "the node that was named");
+        let verify = http().get(format!("{url}/verify")).bearer_auth(token);
+        send(verify).await.expect(200, "the node of the variable");
+    }
 }

@@ -37,15 +37,15 @@ const MAX_RESPONSE_BYTES: usize = 4 * 1024 * 1024;
 /// Options that select the node and the credential.
 #[derive(Args)]
 pub(crate) struct ClientArgs {
-    /// Base URL of the node's admin API [env: AUTHMESH_ADMIN_URL] [default: the address in the file AUTHMESH_CONFIG or
-    /// in AUTHMESH_ADMIN_LISTEN, otherwise http://127.0.0.1:8500]
+    /// Base URL of the node's admin API [env: AUTHMESH_ADMIN_URL] [default: the address in the state directory, in the
+    /// file AUTHMESH_CONFIG or in AUTHMESH_ADMIN_LISTEN, otherwise http://127.0.0.1:8500]
     #[arg(long, visible_alias = "url", value_name = "URL", conflicts_with_all = ["config", "state_dir"])]
     admin_url: Option<String>,
     /// Read the admin API's address and credential from this configuration file
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
     /// Find the node and its credential through the directory that was passed to `authmesh serve --state-dir`
-    /// [env: AUTHMESH_STATE_DIR, unless --config or an admin URL is given]
+    /// [env: AUTHMESH_STATE_DIR, unless a URL or another node's configuration file is given]
     #[arg(long, value_name = "DIR")]
     state_dir: Option<PathBuf>,
     /// Read the admin credential from this file instead of AUTHMESH_ADMIN_TOKEN
@@ -71,7 +71,10 @@ impl AdminClient {
     pub(crate) fn new(args: &ClientArgs, io: &mut Io<'_>) -> Result<Self, Failure> {
         let config = args.config.as_deref();
         let url = args.admin_url.as_deref().or_else(|| io.var(URL_VARIABLE));
-        let local_node = LocalNode::find(args.state_dir.as_deref(), config.is_some() || url.is_some(), io)?;
+        let local_node = match (url, args.state_dir.as_deref()) {
+            (Some(_), None) => None,
+            (_, state_dir) => LocalNode::find(state_dir, config, io)?,
+        };
         let (endpoint, config_credential) = match (local_node, config) {
             (Some(node), _) => state_dir_endpoint(&node)?,
             (None, Some(path)) => config_file_endpoint(path, args.token_file.is_none(), io)?,

@@ -3,7 +3,7 @@
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
-use super::args::STATE_DIR_VARIABLE;
+use super::args::{CONFIG_VARIABLE, STATE_DIR_VARIABLE};
 use super::endpoint::Endpoint;
 use super::io::{Failure, Io};
 use super::text::{path_name, sanitize};
@@ -17,19 +17,24 @@ pub(crate) struct LocalNode {
 }
 
 impl LocalNode {
-    /// Finds the node of `--state-dir`, or else that of the variable. The variable does not count if the user has named
-    /// a node in another way, because the command would then act on a node that was not meant.
-    pub(crate) fn find(option: Option<&Path>, has_other_target: bool, io: &Io<'_>) -> Result<Option<Self>, Failure> {
-        let variable = io.var(STATE_DIR_VARIABLE).filter(|_| !has_other_target);
-        let Some(state_dir) = option.or(variable.map(Path::new)) else {
+    /// Finds the node of the option `--state-dir`, or else that of the variable. The variable does not count beside the
+    /// configuration file of another node, because the command would then act on a node that was not meant.
+    pub(crate) fn find(option: Option<&Path>, config: Option<&Path>, io: &Io<'_>) -> Result<Option<Self>, Failure> {
+        if let Some(state_dir) = option {
+            return Self::read(state_dir, "the path").map(Some);
+        }
+        let Some(state_dir) = io.var(STATE_DIR_VARIABLE) else {
             return Ok(None);
         };
 
-        let source = if option.is_some() {
-            "the path"
-        } else {
-            STATE_DIR_VARIABLE
-        };
+        let node = Self::read(Path::new(state_dir), STATE_DIR_VARIABLE);
+        match config.or_else(|| io.var(CONFIG_VARIABLE).map(Path::new)) {
+            Some(config) => Ok(node.ok().filter(|node| node.was_started_with(config))),
+            None => node.map(Some),
+        }
+    }
+
+    fn read(state_dir: &Path, source: &str) -> Result<Self, Failure> {
         let file = NodeFile::read(state_dir).map_err(|error| match error.kind() {
             ErrorKind::NotFound => Failure::new(format!(
                 "no node has been started with --state-dir {}. Check {source}, or start one with `authmesh serve`",
@@ -38,7 +43,12 @@ impl LocalNode {
             _ => unreadable(state_dir, &error),
         })?;
         let state_dir = state_dir.to_owned();
-        Ok(Some(Self { state_dir, file }))
+        Ok(Self { state_dir, file })
+    }
+
+    fn was_started_with(&self, config: &Path) -> bool {
+        let own = self.file.config_file.as_ref().and_then(|own| own.canonicalize().ok());
+        own.is_some() && own == config.canonicalize().ok()
     }
 
     /// Loads the node's configuration, or the one in `file`, with the key ring that the node uses.

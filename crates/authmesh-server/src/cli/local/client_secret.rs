@@ -43,7 +43,7 @@ pub(crate) struct ClientSecretArgs {
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
     /// Find the node's key ring through the directory that was passed to `authmesh serve --state-dir`
-    /// [env: AUTHMESH_STATE_DIR, unless --config is given]
+    /// [env: AUTHMESH_STATE_DIR, unless another node's configuration file is given]
     #[arg(long, value_name = "DIR")]
     state_dir: Option<PathBuf>,
     /// Use this key ring, and read no configuration
@@ -134,7 +134,7 @@ fn find_cluster(args: &ClientSecretArgs, io: &mut Io<'_>) -> Result<Cluster, Fai
         });
     }
 
-    let (ring_file, name, config) = match LocalNode::find(args.state_dir.as_deref(), args.config.is_some(), io)? {
+    let (ring_file, name, config) = match LocalNode::find(args.state_dir.as_deref(), args.config.as_deref(), io)? {
         Some(node) => {
             // A node that is configured by variables has no configuration that this command could read.
             let config = node.load_config(args.config.as_deref(), io).ok();

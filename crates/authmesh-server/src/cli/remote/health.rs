@@ -32,7 +32,7 @@ pub(crate) struct HealthArgs {
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
     /// Find the node through the directory that was passed to `authmesh serve --state-dir`
-    /// [env: AUTHMESH_STATE_DIR, unless --config or --url is given]
+    /// [env: AUTHMESH_STATE_DIR, unless a URL or another node's configuration file is given]
     #[arg(long, value_name = "DIR")]
     state_dir: Option<PathBuf>,
     /// Base URL of the node's listener at server.listen, such as https://authmesh.internal:8400
@@ -43,8 +43,10 @@ pub(crate) struct HealthArgs {
 }
 
 pub(crate) fn run(args: &HealthArgs, io: &mut Io<'_>) -> Result<Exit, Failure> {
-    let has_other_target = args.url.is_some() || args.config.is_some();
-    let local_node = LocalNode::find(args.state_dir.as_deref(), has_other_target, io)?;
+    let local_node = match args.url {
+        Some(_) => None,
+        None => LocalNode::find(args.state_dir.as_deref(), args.config.as_deref(), io)?,
+    };
     let endpoint = match (&args.url, local_node) {
         (Some(url), _) => Endpoint::parse(url)?,
         (None, Some(node)) => Endpoint::of_listener(&node.file.url)?,

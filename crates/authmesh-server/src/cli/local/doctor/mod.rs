@@ -44,7 +44,7 @@ pub(crate) struct DoctorArgs {
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
     /// Find the node and its configuration through the directory that was passed to `authmesh serve --state-dir`
-    /// [env: AUTHMESH_STATE_DIR, unless --config is given]
+    /// [env: AUTHMESH_STATE_DIR, unless another node's configuration file is given]
     #[arg(long, value_name = "DIR")]
     state_dir: Option<PathBuf>,
     /// Print one JSON object: {"result": "ok" | "fail" | "unknown", "checks": [{"level", "topic", "what", "advice"}]}
@@ -53,7 +53,7 @@ pub(crate) struct DoctorArgs {
 }
 
 pub(crate) fn run(args: &DoctorArgs, io: &mut Io<'_>) -> Result<Exit, Failure> {
-    let local_node = LocalNode::find(args.state_dir.as_deref(), args.config.is_some(), io)?;
+    let local_node = LocalNode::find(args.state_dir.as_deref(), args.config.as_deref(), io)?;
     let loaded = match &local_node {
         Some(node) => node.load_config(args.config.as_deref(), io),
         None => io.load_config(args.config.as_deref()),
