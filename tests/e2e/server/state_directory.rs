@@ -287,7 +287,7 @@ async fn a_variable_names_the_state_directory_unless_another_node_is_named() {
     assert_has(&String::from_utf8_lossy(&error), &["Check AUTHMESH_STATE_DIR"]);
     succeeds(authmesh("missing", "status --state-dir").arg("my state"));
 
-    let other = Authmesh::start(idp.issuer()).await;
+    let other = Authmesh::start(&idp.issuer()).await;
     let tokens = ["bob", "carol"].map(|user| idp.token(user));
     succeeds(authmesh("my state", "revoke --subject bob --config").arg(other.config_file()));
     succeeds(authmesh("my state", "revoke --subject carol").env("AUTHMESH_CONFIG", other.config_file()));
