@@ -299,4 +299,10 @@ async fn a_variable_names_the_state_directory_unless_another_node_is_named() {
         let verify = http().get(format!("{url}/verify")).bearer_auth(token);
         send(verify).await.expect(200, "the node of the variable");
     }
+
+    succeeds(authmesh("missing", "health --url").arg(&url));
+    let mut status = authmesh("missing", "status --config");
+    let output = status.arg(other.config_file()).output().unwrap();
+    assert!(output.status.success(), "{output:?}");
+    assert_has(&String::from_utf8_lossy(&output.stderr), &["Check AUTHMESH_STATE_DIR"]);
 }

@@ -93,7 +93,7 @@ pub(crate) use authmesh_core::setup::values::parse_address;
 pub use authmesh_core::setup::variables::process_environment;
 pub use base::problem::{ConfigProblem, Location, Problems};
 pub(crate) use base::rules::backends::redis_url;
-pub(crate) use base::rules::conditions::{METHODS, is_every_method};
+pub(crate) use base::rules::conditions::{METHODS, is_every_method, is_host_label};
 pub(crate) use base::rules::identity::{client_name, parse_claim_header as claim_header};
 pub use base::secret::Secret;
 pub(crate) use base::source::file_content;
@@ -129,6 +129,12 @@ impl LoadedConfig {
     #[must_use]
     pub fn print(&self) -> String {
         output::print::effective(&self.effective)
+    }
+
+    /// Removes the warning that a generated admin credential has resolved, if there is one.
+    pub(crate) fn remove_admin_credential_warning(&mut self) {
+        // The only warning about a loopback address of the admin API is that it may have no credential.
+        self.warnings.retain(|warning| warning.setting != "admin.listen");
     }
 }
 

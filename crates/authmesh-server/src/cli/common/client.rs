@@ -70,11 +70,9 @@ impl AdminClient {
     /// Determines the node and the credential, without sending anything.
     pub(crate) fn new(args: &ClientArgs, io: &mut Io<'_>) -> Result<Self, Failure> {
         let config = args.config.as_deref();
-        let url = args.admin_url.as_deref().or_else(|| io.var(URL_VARIABLE));
-        let local_node = match (url, args.state_dir.as_deref()) {
-            (Some(_), None) => None,
-            (_, state_dir) => LocalNode::find(state_dir, config, io)?,
-        };
+        let url_variable = io.var(URL_VARIABLE).map(str::to_owned);
+        let url = args.admin_url.as_deref().or(url_variable.as_deref());
+        let local_node = LocalNode::find(args.state_dir.as_deref(), config, url, io)?;
         let (endpoint, config_credential) = match (local_node, config) {
             (Some(node), _) => state_dir_endpoint(&node)?,
             (None, Some(path)) => config_file_endpoint(path, args.token_file.is_none(), io)?,

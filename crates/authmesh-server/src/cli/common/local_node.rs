@@ -17,20 +17,30 @@ pub(crate) struct LocalNode {
 }
 
 impl LocalNode {
-    /// Finds the node of the option `--state-dir`, or else that of the variable. The variable does not count beside the
-    /// configuration file of another node, because the command would then act on a node that was not meant.
-    pub(crate) fn find(option: Option<&Path>, config: Option<&Path>, io: &Io<'_>) -> Result<Option<Self>, Failure> {
+    /// Finds the node of the option `--state-dir`, or else that of the variable. The variable does not count beside a
+    /// URL or the configuration file of another node, because the command would then act on a node that was not meant.
+    pub(crate) fn find(
+        option: Option<&Path>,
+        config: Option<&Path>,
+        url: Option<&str>,
+        io: &mut Io<'_>,
+    ) -> Result<Option<Self>, Failure> {
         if let Some(state_dir) = option {
             return Self::read(state_dir, "the path").map(Some);
         }
-        let Some(state_dir) = io.var(STATE_DIR_VARIABLE) else {
+        let Some(state_dir) = io.var(STATE_DIR_VARIABLE).filter(|_| url.is_none()) else {
             return Ok(None);
         };
 
         let node = Self::read(Path::new(state_dir), STATE_DIR_VARIABLE);
-        match config.or_else(|| io.var(CONFIG_VARIABLE).map(Path::new)) {
-            Some(config) => Ok(node.ok().filter(|node| node.was_started_with(config))),
-            None => node.map(Some),
+        match (node, config.or_else(|| io.var(CONFIG_VARIABLE).map(Path::new))) {
+            (Ok(node), Some(config)) => Ok(node.was_started_with(config).then_some(node)),
+            // The file may be all that the command needs, so a sign-out must not fail here.
+            (Err(Failure::Message(cause)), Some(_)) => {
+                io.note(&format!("warning: using only the configuration file: {cause}"))?;
+                Ok(None)
+            }
+            (node, _) => node.map(Some),
         }
     }
 
@@ -57,7 +67,7 @@ impl LocalNode {
         let ring = &mut loaded.config.cluster.key_ring_file;
         *ring = ring.take().or_else(|| self.file.key_ring_file.clone());
         if self.file.has_generated_credential {
-            loaded.warnings.retain(|warning| warning.setting != "admin.listen");
+            loaded.remove_admin_credential_warning();
         }
         Ok(loaded)
     }

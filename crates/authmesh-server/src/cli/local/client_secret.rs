@@ -134,7 +134,8 @@ fn find_cluster(args: &ClientSecretArgs, io: &mut Io<'_>) -> Result<Cluster, Fai
         });
     }
 
-    let (ring_file, name, config) = match LocalNode::find(args.state_dir.as_deref(), args.config.as_deref(), io)? {
+    let local_node = LocalNode::find(args.state_dir.as_deref(), args.config.as_deref(), None, io)?;
+    let (ring_file, name, config) = match local_node {
         Some(node) => {
             // A node that is configured by variables has no configuration that this command could read.
             let config = node.load_config(args.config.as_deref(), io).ok();

@@ -43,11 +43,9 @@ pub(crate) struct HealthArgs {
 }
 
 pub(crate) fn run(args: &HealthArgs, io: &mut Io<'_>) -> Result<Exit, Failure> {
-    let local_node = match args.url {
-        Some(_) => None,
-        None => LocalNode::find(args.state_dir.as_deref(), args.config.as_deref(), io)?,
-    };
-    let endpoint = match (&args.url, local_node) {
+    let url = args.url.as_deref();
+    let local_node = LocalNode::find(args.state_dir.as_deref(), args.config.as_deref(), url, io)?;
+    let endpoint = match (url, local_node) {
         (Some(url), _) => Endpoint::parse(url)?,
         (None, Some(node)) => Endpoint::of_listener(&node.file.url)?,
         (None, None) => {

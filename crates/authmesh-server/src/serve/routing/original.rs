@@ -13,6 +13,8 @@ use http::header::HOST;
 use http::request::Parts;
 use http::{HeaderMap, HeaderName, HeaderValue};
 
+use crate::config::is_host_label;
+
 /// The parts of the original request that the proxy sends. Hosts are parsed lazily, because few requests need them.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct OriginalRequest<'a> {
@@ -301,13 +303,6 @@ pub(super) fn normalize_host(authority: &str) -> Option<String> {
     let (name, port) = authority.split_at(authority.find(':').unwrap_or(authority.len()));
     let name = name.strip_suffix('.').unwrap_or(name);
     (is_optional_port(port) && name.split('.').all(is_host_label)).then(|| name.to_ascii_lowercase())
-}
-
-fn is_host_label(label: &str) -> bool {
-    !label.is_empty()
-        && label
-            .bytes()
-            .all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_'))
 }
 
 /// Whether the text is empty, or a colon and digits.

@@ -51,7 +51,7 @@ pub(crate) async fn run(
     state_dir::ensure_key_ring_beside_snapshot(&mut loaded.config)?;
     let mut dir_status = state_dir::apply_defaults(&mut loaded.config, source.state_dir.as_deref())?;
     if dir_status.has_generated_credential {
-        remove_admin_credential_warning(&mut loaded);
+        loaded.remove_admin_credential_warning();
     }
     log_config_warnings(&loaded, &exporters);
     let config = &loaded.config;
@@ -119,12 +119,6 @@ pub(crate) async fn run(
     running_node.stop().await;
     exporters.stop(&metrics).await;
     Ok(reason)
-}
-
-/// Removes the warning that a generated admin credential has resolved, if there is one.
-fn remove_admin_credential_warning(loaded: &mut LoadedConfig) {
-    // The only warning about a loopback address of the admin API is that it may have no credential.
-    loaded.warnings.retain(|warning| warning.setting != "admin.listen");
 }
 
 fn log_config_warnings(loaded: &LoadedConfig, exporters: &Exporters) {

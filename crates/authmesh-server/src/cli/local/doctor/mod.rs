@@ -53,7 +53,7 @@ pub(crate) struct DoctorArgs {
 }
 
 pub(crate) fn run(args: &DoctorArgs, io: &mut Io<'_>) -> Result<Exit, Failure> {
-    let local_node = LocalNode::find(args.state_dir.as_deref(), args.config.as_deref(), io)?;
+    let local_node = LocalNode::find(args.state_dir.as_deref(), args.config.as_deref(), None, io)?;
     let loaded = match &local_node {
         Some(node) => node.load_config(args.config.as_deref(), io),
         None => io.load_config(args.config.as_deref()),

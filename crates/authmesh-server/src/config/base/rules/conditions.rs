@@ -86,11 +86,11 @@ pub(crate) fn host(text: &str) -> ValidationResult {
     Err("is not a host name: write it without scheme, port and path, as in \"api.example.com\"".into())
 }
 
-fn is_host_label(label: &str) -> bool {
+pub(crate) fn is_host_label(label: &str) -> bool {
     !label.is_empty()
         && label
             .bytes()
-            .all(|b| b.is_ascii_lowercase() || b.is_ascii_digit() || b == b'-' || b == b'_')
+            .all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_'))
 }
 
 /// A plain path prefix. Also rejects anything that proxies and services may interpret differently.
