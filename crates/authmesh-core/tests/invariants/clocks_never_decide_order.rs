@@ -83,8 +83,12 @@ async fn a_wrong_clock_weakens_no_revocation() {
 #[tokio::test]
 async fn a_node_with_a_slow_clock_can_invalidate_newer_values() {
     let (_, [behind, _], [a, b]) = two_clocks(START).await;
-    behind.jump_to(START - HOUR);
-    for clears_all in [false, true] {
+    for mesh in [&a, &b] {
+        until_known_behind(mesh, 0).await;
+    }
+
+    for (hours, clears_all) in [(1, false), (1, true), (48, false), (48, true), (144, true)] {
+        behind.jump_to(START - hours * HOUR);
         assert_eq!(load(&b, "key", "old").await, "old");
         if clears_all {
             cache(&a).clear().await.unwrap();

@@ -22,6 +22,8 @@ const FIRST_GUARANTEE_WITHIN_SECS: u64 = 600;
 pub(super) const MIN_PLAUSIBLE_TIME: Unix = 1_500_000_000;
 /// The most seconds that a fast Redis clock may add to a lifetime of up to 7 days. Members reject over 8 days in total.
 const MAX_REDIS_CLOCK_AHEAD: u64 = 20 * 3600;
+/// The same limit for a tag invalidation, whose lifetime is one day.
+const MAX_REDIS_CLOCK_AHEAD_FOR_TAGS: u64 = 6 * 24 * 3600;
 
 /// How often expired revocations are removed: from one channel at a time, so that no request waits long for the table.
 pub(super) const EXPIRY_SWEEP_PERIOD: Duration = Duration::from_secs(1);
@@ -201,7 +203,18 @@ impl<S: SafetyRules> NodeMachine<S> {
     /// The latest possible wall-clock time, for expiries that must not come too early. This node's clock may lag Redis.
     #[must_use]
     pub fn latest_wall_time(&self, now: Now, shared: &impl SharedState) -> Unix {
-        let latest = now.wall.saturating_add(MAX_REDIS_CLOCK_AHEAD);
+        self.later_wall_time(now, MAX_REDIS_CLOCK_AHEAD, shared)
+    }
+
+    /// The time from which the lifetime of a new tag invalidation counts. By a slow clock alone, it would expire before
+    /// the entries that it invalidates, or even before it reaches the other nodes.
+    #[must_use]
+    pub fn tag_lifetime_start(&self, now: Now, shared: &impl SharedState) -> Unix {
+        self.later_wall_time(now, MAX_REDIS_CLOCK_AHEAD_FOR_TAGS, shared)
+    }
+
+    fn later_wall_time(&self, now: Now, max_secs_ahead: u64, shared: &impl SharedState) -> Unix {
+        let latest = now.wall.saturating_add(max_secs_ahead);
         let other_time = self.other_wall_time(now, shared);
         other_time.map_or(now.wall, |other_time| other_time.min(latest).max(now.wall))
     }
@@ -527,6 +540,16 @@ mod tests {
         node.read_clocks(at(7), &shared);
         node.remove_expired(at(7), &shared);
         assert_eq!(shared.held.borrow().len(), 0);
+    }
+
+    #[test]
+    fn a_second_clock_lengthens_a_tag_invalidation_by_up_to_six_days() {
+        let (node, shared) = node();
+        assert_eq!(node.tag_lifetime_start(at(0), &shared), NOON);
+        for (other_clock, added_hours) in [(NOON - HOUR, 0), (NOON + 48 * HOUR, 48), (Unix::MAX, 144)] {
+            shared.other_clock.set(Some(other_clock));
+            assert_eq!(node.tag_lifetime_start(at(0), &shared), NOON + added_hours * HOUR);
+        }
     }
 
     #[test]

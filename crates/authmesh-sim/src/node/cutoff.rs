@@ -10,6 +10,7 @@ use super::Node;
 use crate::rules::Defect;
 
 const ISSUER: &str = "issuer";
+const MAX_ENTRY_HOURS: u16 = 24;
 
 impl Node {
     /// The time that this node acts on, if its own clock shows `now` and the issuer's shows `true_time`.
@@ -95,5 +96,11 @@ impl Node {
         }
         let from = self.machine.latest_wall_time(now, &self.shared).max(not_before);
         self.machine.revocation_expires(now, from, &self.shared)
+    }
+
+    /// The expiry of a tag invalidation that is made now.
+    #[must_use]
+    pub fn tag_expires(&self, now: Now) -> Unix {
+        lifetimes::expires(self.machine.tag_lifetime_start(now, &self.shared), MAX_ENTRY_HOURS)
     }
 }

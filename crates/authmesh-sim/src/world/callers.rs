@@ -262,7 +262,7 @@ impl World {
         }
         let now = self.local_time(run.0);
         let Some(node) = &self.hosts[run.0].node else { return };
-        let revocation = bearer::scope_revocation(tag, ScopeKind::Tag, 0, now.wall, node.revocation_expires(now, 0));
+        let revocation = bearer::scope_revocation(tag, ScopeKind::Tag, 0, now.wall, node.tag_expires(now));
         self.submit_invalidation(run, StatementBody::Revocation(revocation), keys);
     }
 

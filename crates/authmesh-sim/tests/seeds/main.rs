@@ -187,6 +187,14 @@ fn wrong_clocks_are_corrected_or_excused() {
     assert_noticed(Defect::CutoffUncapped, 0, with_clock_error(-7200));
 }
 
+/// In these seeds, a node's clock is two days behind, which is more than a tag invalidation lives.
+#[test]
+fn a_node_with_a_slow_clock_invalidates_tags_on_all_nodes() {
+    for seed in [2_879_671_849, 2_879_673_026] {
+        assert_seeds_hold(seed..seed + 1, Scenario::random);
+    }
+}
+
 #[test]
 fn receipts_do_not_cover_a_running_member_that_is_removed_without_redis() {
     let tally = assert_seeds_hold(0..1, |seed| {

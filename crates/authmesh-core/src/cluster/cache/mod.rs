@@ -574,7 +574,9 @@ struct FillCapture {
 
 /// Builds the message that makes all nodes invalidate the entries with a tag.
 pub(crate) fn tag_revocation(node: &Node, tag: ScopeId) -> StatementBody {
-    scope_revocation(node, ScopeKind::Tag, tag, 0, limits::ENTRY_LIFETIME)
+    let now = node.now();
+    let clock_lag = Duration::from_secs(node.machine().tag_lifetime_start(now, node) - now.wall);
+    scope_revocation(node, ScopeKind::Tag, tag, 0, clock_lag + limits::ENTRY_LIFETIME)
 }
 
 /// A revocation of a whole scope, such as a tag or an issuer. It covers tokens issued up to the Unix time `not_before`,
