@@ -51,15 +51,15 @@ const MAX_REVOCATION_BYTES: f64 = 120.0;
 /// A way to check a token: its name in the service, its description, and the variant that it is compared with.
 type Variant = (&'static str, &'static str, &'static str);
 
-const COMMON_VARIANTS: [Variant; 6] = [
+const COMMON_VARIANTS: [Variant; 7] = [
     ("none", "no auth", "none"),
     ("hit", "authmesh, hit", "none"),
     ("local", "hand-written TTL cache", "none"),
+    ("redis", "hand-written cache in Redis", "none"),
     ("library", "JWT library alone", "none"),
     ("miss", "authmesh, miss", "none"),
     ("mix", "authmesh, 90 % hits", "none"),
 ];
-const REDIS_VARIANT: Variant = ("redis", "hand-written cache in Redis", "none");
 const CALL_VARIANT: Variant = ("call", "bare call to the node", "library");
 const DEPENDENCY_VARIANTS: [Variant; 2] = [
     ("empty-dependency", "empty dependency", "none"),
@@ -159,7 +159,7 @@ async fn measure(options: &Options) -> Vec<Figure> {
             "--http=httptools",
         ];
         let start = |port: &str| packages.python(&[&uvicorn[..], &["--port", port, "with_fastapi:app"]].concat());
-        let variants = [&COMMON_VARIANTS[..], &[REDIS_VARIANT], &DEPENDENCY_VARIANTS].concat();
+        let variants = [&COMMON_VARIANTS[..], &DEPENDENCY_VARIANTS].concat();
         figures.extend(measure_service("FastAPI", group, &variants, 400, Goals::FASTAPI, start, options).await);
     }
     for group in wanted_groups("Express", options) {
@@ -168,8 +168,7 @@ async fn measure(options: &Options) -> Vec<Figure> {
             node.env("NODE_OPTIONS", "--expose-gc").env("NODE_ENV", "production");
             node
         };
-        let variants = [&COMMON_VARIANTS[..], &[REDIS_VARIANT]].concat();
-        figures.extend(measure_service("Express", group, &variants, 600, Goals::EXPRESS, start, options).await);
+        figures.extend(measure_service("Express", group, &COMMON_VARIANTS, 600, Goals::EXPRESS, start, options).await);
     }
     for group in wanted_groups("Go", options) {
         let program = folder.path().join("service");

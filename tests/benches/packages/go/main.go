@@ -4,6 +4,7 @@ package main
 import (
 	"context"
 	"crypto/rsa"
+	"crypto/sha256"
 	"encoding/base64"
 	"encoding/json"
 	"errors"
@@ -44,7 +45,7 @@ var (
 
 	secret      = []byte(os.Getenv("JWT_SECRET"))
 	hs256Parser = jwt.NewParser(jwt.WithValidMethods([]string{"HS256"}))
-	denylist    = redis.NewClient(must(redis.ParseURL(os.Getenv("REDIS_URL"))))
+	sharedCache = redis.NewClient(must(redis.ParseURL(os.Getenv("REDIS_URL"))))
 
 	nodeTransport = &http.Transport{MaxIdleConnsPerHost: 32, DisableCompression: true}
 	nodeURL       = os.Getenv("AUTHMESH_URL") + "/follow/verify"
@@ -64,6 +65,7 @@ func main() {
 		"none":     orders,
 		"library":  protect(orders, verify),
 		"local":    protect(orders, verifyWithLocalCache),
+		"redis":    protect(orders, verifyWithRedis),
 		"hs256":    protect(orders, verifyHS256),
 		"denylist": protect(orders, verifyWithDenylist),
 		"call":     protect(orders, callNode),
@@ -120,6 +122,23 @@ func verifyWithLocalCache(token string) (jwt.Claims, error) {
 	return claims, err
 }
 
+func verifyWithRedis(token string) (jwt.Claims, error) {
+	digest := sha256.Sum256([]byte(token))
+	name := string(digest[:])
+	cached, err := sharedCache.Get(context.Background(), name).Bytes()
+	if err == nil {
+		var claims jwt.MapClaims
+		err = json.Unmarshal(cached, &claims)
+		return claims, err
+	}
+
+	claims, err := verify(token)
+	if err != nil {
+		return nil, err
+	}
+	return claims, sharedCache.Set(context.Background(), name, must(json.Marshal(claims)), ttl).Err()
+}
+
 func verifyHS256(token string) (*ownClaims, error) {
 	claims := new(ownClaims)
 	_, err := hs256Parser.ParseWithClaims(token, claims, func(*jwt.Token) (any, error) { return secret, nil })
@@ -138,7 +157,7 @@ func verifyWithDenylist(token string) (*ownClaims, error) {
 		return nil, err
 	}
 	names := []string{"denied:token:" + claims.ID, "denied:user:" + claims.Subject}
-	entries, err := denylist.MGet(context.Background(), names...).Result()
+	entries, err := sharedCache.MGet(context.Background(), names...).Result()
 	if err != nil {
 		return nil, err
 	}

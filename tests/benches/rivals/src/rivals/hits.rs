@@ -1,7 +1,6 @@
 //! Compares the repeated verification of a token. Crates without a cache check the signature again.
 
 use std::hint::black_box;
-use std::time::Instant;
 
 use authmesh_test_support::bench::issuer::{Issuer, TOKEN_BYTES, node};
 use authmesh_test_support::bench::{Figure, runtime};
@@ -9,7 +8,8 @@ use authmesh_test_support::rng::Rng;
 
 use crate::RunSize;
 use crate::verifiers::{
-    Checker, HandWrittenCache, Moka, Quick, Store, guarded, hit, hit_by_future, jwt_authorizer, measure_batch, ready,
+    Checker, HandWrittenCache, Moka, Quick, QuickByToken, Store, guarded, hit, hit_by_future, jwt_authorizer,
+    measure_batch, ready,
 };
 use crate::workers::{BATCH, Batch, Candidate, Stopwatch, figures, take_turns};
 
@@ -22,6 +22,7 @@ const OURS: &str = "authmesh, try_hit";
 const ASYNC: &str = "authmesh, verify().await";
 const MOKA: &str = "moka by SHA-256, by hand";
 const QUICK: &str = "quick_cache by SHA-256, by hand";
+const BY_TOKEN: &str = "quick_cache by token, by hand";
 const CHECK: &str = "jsonwebtoken, RS256";
 const AUTHORIZER: &str = "jwt-authorizer, RS256";
 const TOWER: &str = "tower-oauth2-resource-server, RS256";
@@ -74,19 +75,30 @@ pub(crate) fn measure(run_size: &RunSize) -> Vec<Figure> {
     let verifier = mesh.verifier();
     let moka = HandWrittenCache::new(Moka::new(capacity as u64), &keys);
     let quick = HandWrittenCache::new(Quick::new(capacity), &keys);
+    let by_token = HandWrittenCache::new(QuickByToken::new(capacity), &keys);
     let checker = Checker::new(&keys);
     runtime.block_on(async {
         for token in many.iter().chain(&hot) {
             verifier.verify(token).await.expect("the token is valid");
         }
     });
-    fill(&moka, &quick, many.iter().chain(&hot));
+    std::thread::scope(|scope| {
+        scope.spawn(|| fill(&moka, many.iter().chain(&hot)));
+        scope.spawn(|| fill(&quick, many.iter().chain(&hot)));
+        fill(&by_token, many.iter().chain(&hot));
+    });
 
-    let candidates = [
-        candidate(OURS, &hot, BATCH, |token| hit(&verifier, token)),
-        candidate(ASYNC, &hot, BATCH, |token| hit_by_future(&verifier, token)),
-        candidate(QUICK, &hot, BATCH, |token| drop(black_box(quick.verify(token)))),
-        candidate(MOKA, &hot, BATCH, |token| drop(black_box(moka.verify(token)))),
+    let [mut candidates, caches_of_many] = [&hot, &many].map(|set| {
+        vec![
+            candidate(OURS, set, BATCH, |token| hit(&verifier, token)),
+            candidate(ASYNC, set, BATCH, |token| hit_by_future(&verifier, token)),
+            candidate(BY_TOKEN, set, BATCH, |token| drop(black_box(by_token.verify(token)))),
+            candidate(QUICK, set, BATCH, |token| drop(black_box(quick.verify(token)))),
+            candidate(MOKA, set, BATCH, |token| drop(black_box(moka.verify(token)))),
+        ]
+    });
+    // The size of the working set does not matter for signature checks.
+    candidates.extend([
         candidate(CHECK, &hot, CHECKS, |token| drop(black_box(checker.check(token)))),
         candidate(AUTHORIZER, &hot, CHECKS, |token| {
             let token = std::str::from_utf8(token).expect("a token is text");
@@ -99,40 +111,16 @@ pub(crate) fn measure(run_size: &RunSize) -> Vec<Figure> {
                 spent: measure_batch(&service, &tokens),
             }
         }),
-    ];
-    let rivals = [QUICK, MOKA, CHECK, AUTHORIZER, TOWER];
+    ]);
+    let rivals = [BY_TOKEN, QUICK, MOKA, CHECK, AUTHORIZER, TOWER];
     let rates = take_turns(&candidates, run_size.cycles, run_size.slice, runtime.handle());
     let mut all = figures("Hit, 1,000 hot tokens", &rates, &rivals);
 
-    let candidates = [
-        candidate(OURS, &many, BATCH, |token| hit(&verifier, token)),
-        candidate(QUICK, &many, BATCH, |token| drop(black_box(quick.verify(token)))),
-        candidate(MOKA, &many, BATCH, |token| drop(black_box(moka.verify(token)))),
-        // The size of the working set does not matter for signature checks.
-        candidate(CHECK, &hot, CHECKS, |token| drop(black_box(checker.check(token)))),
-    ];
-    let rates = take_turns(&candidates, run_size.cycles, run_size.slice, runtime.handle());
+    let rates = take_turns(&caches_of_many, run_size.cycles, run_size.slice, runtime.handle());
     all.extend(figures("Hit, uniform over 200,000 tokens", &rates, &rivals));
     all
 }
 
-/// Fills both caches in parallel, which needs a signature check for each of 200,000 tokens.
-fn fill<'a>(
-    moka: &HandWrittenCache<Moka>,
-    quick: &HandWrittenCache<Quick>,
-    tokens: impl Iterator<Item = &'a String> + Clone + Send,
-) {
-    fn every<'a, S: Store>(cache: &HandWrittenCache<S>, tokens: impl Iterator<Item = &'a String>) {
-        tokens.for_each(|token| drop(cache.verify(token.as_bytes())));
-    }
-    let begin = Instant::now();
-    std::thread::scope(|scope| {
-        let also = tokens.clone();
-        scope.spawn(move || every(moka, also));
-        every(quick, tokens);
-    });
-    println!(
-        "rivals: filled the other caches in {:.0} s",
-        begin.elapsed().as_secs_f64()
-    );
+fn fill<'a, S: Store>(cache: &HandWrittenCache<S>, tokens: impl Iterator<Item = &'a String>) {
+    tokens.for_each(|token| drop(cache.verify(token.as_bytes())));
 }

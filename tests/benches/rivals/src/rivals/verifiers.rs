@@ -102,11 +102,11 @@ impl Checker {
 
 /// A cache for [`HandWrittenCache`].
 pub(crate) trait Store: Send + Sync {
-    fn get(&self, key: &[u8; 32]) -> Option<Arc<Claims>>;
-    fn put(&self, key: [u8; 32], claims: Arc<Claims>);
+    fn get(&self, token: &[u8]) -> Option<Arc<Claims>>;
+    fn put(&self, token: &[u8], claims: Arc<Claims>);
 }
 
-/// A careful hand-written cache: the key is the SHA-256 digest of the token, hits check `exp`, and entries expire.
+/// A hand-written cache whose hits check `exp`.
 pub(crate) struct HandWrittenCache<S> {
     store: S,
     checker: Checker,
@@ -121,17 +121,39 @@ impl<S: Store> HandWrittenCache<S> {
     }
 
     pub(crate) fn verify(&self, token: &[u8]) -> Arc<Claims> {
-        let key: [u8; 32] = digest(&SHA256, black_box(token)).as_ref().try_into().expect("32 bytes");
         let now = SystemTime::now()
             .duration_since(UNIX_EPOCH)
             .expect("after 1970")
             .as_secs();
-        if let Some(claims) = self.store.get(&key).filter(|claims| claims.exp > now) {
+        if let Some(claims) = self.store.get(black_box(token)).filter(|claims| claims.exp > now) {
             return claims;
         }
         let claims = Arc::new(self.checker.check_any(token));
-        self.store.put(key, Arc::clone(&claims));
+        self.store.put(token, Arc::clone(&claims));
         claims
+    }
+}
+
+fn sha256(token: &[u8]) -> [u8; 32] {
+    digest(&SHA256, token).as_ref().try_into().expect("32 bytes")
+}
+
+/// Needs no digest, but keeps usable tokens in memory.
+pub(crate) struct QuickByToken(quick_cache::sync::Cache<Vec<u8>, Arc<Claims>>);
+
+impl QuickByToken {
+    pub(crate) fn new(capacity: usize) -> Self {
+        Self(quick_cache::sync::Cache::new(capacity))
+    }
+}
+
+impl Store for QuickByToken {
+    fn get(&self, token: &[u8]) -> Option<Arc<Claims>> {
+        self.0.get(token)
+    }
+
+    fn put(&self, token: &[u8], claims: Arc<Claims>) {
+        self.0.insert(token.to_vec(), claims);
     }
 }
 
@@ -150,12 +172,12 @@ impl Moka {
 }
 
 impl Store for Moka {
-    fn get(&self, key: &[u8; 32]) -> Option<Arc<Claims>> {
-        self.0.get(key)
+    fn get(&self, token: &[u8]) -> Option<Arc<Claims>> {
+        self.0.get(&sha256(token))
     }
 
-    fn put(&self, key: [u8; 32], claims: Arc<Claims>) {
-        self.0.insert(key, claims);
+    fn put(&self, token: &[u8], claims: Arc<Claims>) {
+        self.0.insert(sha256(token), claims);
     }
 }
 
@@ -169,12 +191,12 @@ impl Quick {
 }
 
 impl Store for Quick {
-    fn get(&self, key: &[u8; 32]) -> Option<Arc<Claims>> {
-        self.0.get(key)
+    fn get(&self, token: &[u8]) -> Option<Arc<Claims>> {
+        self.0.get(&sha256(token))
     }
 
-    fn put(&self, key: [u8; 32], claims: Arc<Claims>) {
-        self.0.insert(key, claims);
+    fn put(&self, token: &[u8], claims: Arc<Claims>) {
+        self.0.insert(sha256(token), claims);
     }
 }
 
