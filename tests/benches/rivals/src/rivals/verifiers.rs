@@ -102,8 +102,11 @@ impl Checker {
 
 /// A cache for [`HandWrittenCache`].
 pub(crate) trait Store: Send + Sync {
-    fn get(&self, token: &[u8]) -> Option<Arc<Claims>>;
-    fn put(&self, token: &[u8], claims: Arc<Claims>);
+    type Key<'a>: Copy;
+
+    fn key(token: &[u8]) -> Self::Key<'_>;
+    fn get(&self, key: Self::Key<'_>) -> Option<Arc<Claims>>;
+    fn put(&self, key: Self::Key<'_>, claims: Arc<Claims>);
 }
 
 /// A hand-written cache whose hits check `exp`.
@@ -121,15 +124,16 @@ impl<S: Store> HandWrittenCache<S> {
     }
 
     pub(crate) fn verify(&self, token: &[u8]) -> Arc<Claims> {
+        let key = S::key(black_box(token));
         let now = SystemTime::now()
             .duration_since(UNIX_EPOCH)
             .expect("after 1970")
             .as_secs();
-        if let Some(claims) = self.store.get(black_box(token)).filter(|claims| claims.exp > now) {
+        if let Some(claims) = self.store.get(key).filter(|claims| claims.exp > now) {
             return claims;
         }
         let claims = Arc::new(self.checker.check_any(token));
-        self.store.put(token, Arc::clone(&claims));
+        self.store.put(key, Arc::clone(&claims));
         claims
     }
 }
@@ -148,12 +152,18 @@ impl QuickByToken {
 }
 
 impl Store for QuickByToken {
-    fn get(&self, token: &[u8]) -> Option<Arc<Claims>> {
-        self.0.get(token)
+    type Key<'a> = &'a [u8];
+
+    fn key(token: &[u8]) -> Self::Key<'_> {
+        token
     }
 
-    fn put(&self, token: &[u8], claims: Arc<Claims>) {
-        self.0.insert(token.to_vec(), claims);
+    fn get(&self, key: Self::Key<'_>) -> Option<Arc<Claims>> {
+        self.0.get(key)
+    }
+
+    fn put(&self, key: Self::Key<'_>, claims: Arc<Claims>) {
+        self.0.insert(key.to_vec(), claims);
     }
 }
 
@@ -172,12 +182,18 @@ impl Moka {
 }
 
 impl Store for Moka {
-    fn get(&self, token: &[u8]) -> Option<Arc<Claims>> {
-        self.0.get(&sha256(token))
+    type Key<'a> = [u8; 32];
+
+    fn key(token: &[u8]) -> Self::Key<'_> {
+        sha256(token)
     }
 
-    fn put(&self, token: &[u8], claims: Arc<Claims>) {
-        self.0.insert(sha256(token), claims);
+    fn get(&self, key: Self::Key<'_>) -> Option<Arc<Claims>> {
+        self.0.get(&key)
+    }
+
+    fn put(&self, key: Self::Key<'_>, claims: Arc<Claims>) {
+        self.0.insert(key, claims);
     }
 }
 
@@ -191,12 +207,18 @@ impl Quick {
 }
 
 impl Store for Quick {
-    fn get(&self, token: &[u8]) -> Option<Arc<Claims>> {
-        self.0.get(&sha256(token))
+    type Key<'a> = [u8; 32];
+
+    fn key(token: &[u8]) -> Self::Key<'_> {
+        sha256(token)
     }
 
-    fn put(&self, token: &[u8], claims: Arc<Claims>) {
-        self.0.insert(sha256(token), claims);
+    fn get(&self, key: Self::Key<'_>) -> Option<Arc<Claims>> {
+        self.0.get(&key)
+    }
+
+    fn put(&self, key: Self::Key<'_>, claims: Arc<Claims>) {
+        self.0.insert(key, claims);
     }
 }
 
