@@ -15,13 +15,16 @@ use axum::response::{IntoResponse as _, Response};
 use axum::routing::get;
 use serde_json::Value;
 
-use crate::verifiers::{Checker, HandWrittenCache, Moka, resource_server};
+use crate::verifiers::{Checker, HandWrittenCache, Moka, QuickByToken, Store, resource_server};
 
 pub(crate) const NONE: &str = "none";
 pub(crate) const AUTHMESH: &str = "authmesh";
-pub(crate) const BY_HAND: &str = "moka";
+pub(crate) const MOKA: &str = "moka";
+pub(crate) const BY_TOKEN: &str = "quick_cache";
 pub(crate) const CHECK: &str = "jsonwebtoken";
 pub(crate) const TOWER: &str = "tower-oauth2-resource-server";
+
+const CACHE_SIZE: usize = 10_000;
 
 /// Prints its address and serves until the process is killed.
 pub(crate) fn serve(which: &str, keys: &str) {
@@ -34,20 +37,8 @@ pub(crate) fn serve(which: &str, keys: &str) {
                 let mesh = node(&keys, 4 << 30).await;
                 hello.layer(mesh.layer())
             }
-            BY_HAND => {
-                let cache = Arc::new(HandWrittenCache::new(Moka::new(10_000), &keys));
-                hello.layer(from_fn(move |mut request: Request, next: Next| {
-                    let cache = Arc::clone(&cache);
-                    async move {
-                        let Some(token) = bearer(&request) else {
-                            return unauthorized();
-                        };
-                        let claims = cache.verify(token.as_bytes());
-                        request.extensions_mut().insert(claims);
-                        next.run(request).await
-                    }
-                }))
-            }
+            MOKA => with_cache(hello, Moka::new(CACHE_SIZE as u64), &keys),
+            BY_TOKEN => with_cache(hello, QuickByToken::new(CACHE_SIZE), &keys),
             CHECK => {
                 let checker = Arc::new(Checker::new(&keys));
                 hello.layer(from_fn(move |mut request: Request, next: Next| {
@@ -70,6 +61,21 @@ pub(crate) fn serve(which: &str, keys: &str) {
         std::io::stdout().flush().expect("could not print the address");
         axum::serve(listener, app).await.expect("the server failed");
     });
+}
+
+fn with_cache(app: Router, store: impl Store + 'static, keys: &Value) -> Router {
+    let cache = Arc::new(HandWrittenCache::new(store, keys));
+    app.layer(from_fn(move |mut request: Request, next: Next| {
+        let cache = Arc::clone(&cache);
+        async move {
+            let Some(token) = bearer(&request) else {
+                return unauthorized();
+            };
+            let claims = cache.verify(token.as_bytes());
+            request.extensions_mut().insert(claims);
+            next.run(request).await
+        }
+    }))
 }
 
 fn bearer(request: &Request) -> Option<&str> {

@@ -11,7 +11,7 @@ use authmesh_test_support::bench::{Figure, median, runtime};
 use authmesh_test_support::gateway::{Gateway, Kind};
 use authmesh_test_support::mock_provider::MockProvider;
 
-use crate::hello::{AUTHMESH, BY_HAND, CHECK, NONE, TOWER};
+use crate::hello::{AUTHMESH, BY_TOKEN, CHECK, MOKA, NONE, TOWER};
 use crate::load::{Load, load, pin_to_cpu, requests};
 use crate::{RunSize, noop};
 
@@ -85,10 +85,11 @@ fn ratio(results: &[Load], reference: &[Load], what: impl Fn(&Load) -> f64) -> f
 
 /// Measures axum with each middleware. The services and the load run on different processors.
 pub(crate) fn services(run_size: &RunSize) -> Vec<Figure> {
-    const SERVICES: [(&str, &str); 5] = [
+    const SERVICES: [(&str, &str); 6] = [
         (NONE, "no authentication"),
         (AUTHMESH, "authmesh"),
-        (BY_HAND, "moka by SHA-256, by hand"),
+        (MOKA, "moka by SHA-256, by hand"),
+        (BY_TOKEN, "quick_cache by token, by hand"),
         (CHECK, "jsonwebtoken, RS256"),
         (TOWER, "tower-oauth2-resource-server, RS256"),
     ];
@@ -122,11 +123,11 @@ pub(crate) fn services(run_size: &RunSize) -> Vec<Figure> {
         &results,
         Frontend::Axum,
     );
-    let [_, ours, by_hand, ..] = &results;
+    let [_, ours, moka, ..] = &results;
     let rate = |load: &Load| load.per_second;
     figures.push(
         Figure::new("axum hello: authmesh against moka", median_of(ours, rate), "requests/s")
-            .share_of(SERVICES[2].1, median_of(by_hand, rate), ratio(ours, by_hand, rate))
+            .share_of(SERVICES[2].1, median_of(moka, rate), ratio(ours, moka, rate))
             .at_least_times(1.05),
     );
     figures
