@@ -1,4 +1,4 @@
-//! Builds and runs the programs of `tests/benches/rivals`, which contain other crates for comparison.
+//! Builds the programs that benchmarks need, and runs those of `tests/benches/rivals`.
 #![forbid(unsafe_code)]
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
@@ -53,13 +53,23 @@ pub fn server() -> Option<PathBuf> {
 
 /// Builds `authmesh` itself in release mode.
 pub fn build_server() -> Option<PathBuf> {
+    let build = workspace_build("authmesh-server", "release");
+    run_succeeds(build).then(|| tools::target_dir().join("release/authmesh"))
+}
+
+/// Builds `authmesh-dist`, which makes the packages. It is not measured, so a debug build is enough.
+pub fn build_dist() -> bool {
+    run_succeeds(workspace_build("authmesh-dist", "dev"))
+}
+
+fn workspace_build(package: &str, profile: &str) -> Command {
     let mut build = cargo();
     build
-        .args(["build", "--release", "--locked", "--package", "authmesh-server"])
+        .args(["build", "--locked", "--package", package, "--profile", profile])
         .arg("--target-dir")
-        .arg(tools::target_dir());
-    build.current_dir(repository::root());
-    run_succeeds(build).then(|| tools::target_dir().join("release/authmesh"))
+        .arg(tools::target_dir())
+        .current_dir(repository::root());
+    build
 }
 
 fn cargo() -> Command {

@@ -142,6 +142,7 @@ fn main() -> ExitCode {
 
 async fn measure(options: &Options) -> Vec<Figure> {
     authmesh_benches::server().expect("the server builds");
+    assert!(authmesh_benches::build_dist(), "could not build authmesh-dist");
     let packages = Packages::install();
     let folder = tempfile::tempdir().unwrap();
     let sources = root().join("tests/benches/packages");
