@@ -194,12 +194,17 @@ impl World<'_> {
                     Payload::Epoch(by) => Some(by),
                     _ => None,
                 });
-                if self.is_disabled(Control::Adopt) && epoch != Some(n) {
-                    // As if the log had gone back to an older epoch.
-                    head.generation = 0;
-                }
                 let first = log.entry(entries[0]).head.position;
                 entries.retain(|at| log.entry(*at).head.position.id >= from.id);
+                if self.is_disabled(Control::Adopt) && epoch != Some(n) {
+                    // As if the log had gone back to an older epoch: the L2 generation is lower, and the node reads no
+                    // entry of the new epoch.
+                    head.generation = 0;
+                    let followed = log.find(&from).map(|at| log.entry(at).head.incarnation);
+                    if followed != Some(head.incarnation) {
+                        entries.clear();
+                    }
+                }
                 CallResult::Log(Slice {
                     head: Some(head),
                     first: Some(first),
