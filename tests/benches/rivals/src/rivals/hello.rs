@@ -40,18 +40,8 @@ pub(crate) fn serve(which: &str, keys: &str) {
             MOKA => with_cache(hello, Moka::new(CACHE_SIZE as u64), &keys),
             BY_TOKEN => with_cache(hello, QuickByToken::new(CACHE_SIZE), &keys),
             CHECK => {
-                let checker = Arc::new(Checker::new(&keys));
-                hello.layer(from_fn(move |mut request: Request, next: Next| {
-                    let checker = Arc::clone(&checker);
-                    async move {
-                        let Some(token) = bearer(&request) else {
-                            return unauthorized();
-                        };
-                        let claims = checker.check(token.as_bytes());
-                        request.extensions_mut().insert(claims);
-                        next.run(request).await
-                    }
-                }))
+                let checker = Checker::new(&keys);
+                with_check(hello, move |token| checker.check(token))
             }
             TOWER => hello.layer(resource_server(&keys).await.into_layer()),
             other => panic!("unknown middleware {other}"),
@@ -64,14 +54,22 @@ pub(crate) fn serve(which: &str, keys: &str) {
 }
 
 fn with_cache(app: Router, store: impl Store + 'static, keys: &Value) -> Router {
-    let cache = Arc::new(HandWrittenCache::new(store, keys));
+    let cache = HandWrittenCache::new(store, keys);
+    with_check(app, move |token| cache.verify(token))
+}
+
+fn with_check<C>(app: Router, check: impl Fn(&[u8]) -> C + Send + Sync + 'static) -> Router
+where
+    C: Clone + Send + Sync + 'static,
+{
+    let check = Arc::new(check);
     app.layer(from_fn(move |mut request: Request, next: Next| {
-        let cache = Arc::clone(&cache);
+        let check = Arc::clone(&check);
         async move {
             let Some(token) = bearer(&request) else {
                 return unauthorized();
             };
-            let claims = cache.verify(token.as_bytes());
+            let claims = check(token.as_bytes());
             request.extensions_mut().insert(claims);
             next.run(request).await
         }
