@@ -1,6 +1,7 @@
 package authmesh
 
 import (
+	"bufio"
 	"bytes"
 	"encoding/json"
 	"fmt"
@@ -48,8 +49,11 @@ var startCluster = sync.OnceValue(func() error {
 	if err := script.Start(); err != nil {
 		return err
 	}
+
+	// Wait for the end of the line. The garbage collector closes this pipe, and a later write would end the script.
+	line, err := bufio.NewReader(output).ReadBytes('\n')
 	var variables map[string]string
-	if json.NewDecoder(output).Decode(&variables) != nil {
+	if err != nil || json.Unmarshal(line, &variables) != nil {
 		clusterInput.Close()
 		return fmt.Errorf("the nodes did not start: %v\n%s", script.Wait(), &log)
 	}
