@@ -79,7 +79,13 @@ fn the_package_for_python_passes_its_tests() {
 
 #[test]
 fn the_package_for_go_passes_its_tests_under_the_race_detector() {
-    let output = run_in_clone("go", tools::go().args(["test", "-race", "-count=1", "-v", "./..."]));
+    let go_test =
+        |arguments: &[&str]| run_in_clone("go", tools::go().args(["test", "-race", "-count=1"]).args(arguments));
+    // With `-v`, hundreds of passed tests would hide the message of a failed one.
+    go_test(&["./..."]);
+
+    // The tests that need nodes are skipped if they do not find the script that starts them.
+    let output = go_test(&["-v", "-run=TestClusterRejectsAWrongSecret", "."]);
     assert!(output.contains("--- PASS: TestCluster"), "{output}");
 }
 
