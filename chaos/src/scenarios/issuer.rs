@@ -115,7 +115,7 @@ async fn provider_fails(scenario: &mut RunningScenario) {
         }
         scenario.wait(Duration::from_millis(500)).await;
         let fetches = idp.jwks_requests() - fetches_before;
-        scenario.end_fault(fault, evidence_if(fetches > 0, format!("{fetches} requests")));
+        scenario.end_fault(fault, evidence_if(fetches > 0, format!("fetches: {fetches}")));
     }
     // The keys were fetched up to 5 s before `began`, so they become too old 15 to 20 s after it.
     let time_until = |second| Duration::from_secs(second).saturating_sub(began.elapsed());
@@ -360,7 +360,7 @@ async fn garbage(scenario: &mut RunningScenario) {
     });
     let calls = idp.discoveries() - calls_before;
     idp.set_discovery_issuer(None);
-    scenario.end_fault(fault, format!("{calls} requests"));
+    scenario.end_fault(fault, format!("requests: {calls}"));
 }
 
 /// Asks a node to refresh its JWKS until the provider gets a request. After a failure, the node backs off first.
