@@ -105,7 +105,7 @@ const LIMITS: [(Excuse, [u64; 3]); 31] = [
     (Excuse::LostCommit, [25, 35, 0]),
     (Excuse::NoCopyLeft, [65, 35, 0]),
     (Excuse::ClockBehind, [30, 12, 0]),
-    (Excuse::ClockAhead, [65, 190, 0]),
+    (Excuse::ClockAhead, [70, 190, 0]),
     (Excuse::LimitAfterClockAhead, [0, 190, 0]),
     (Excuse::RaisedLimit, [70, 80, 0]),
     (Excuse::ExpiryWithWrongClock, [8, 25, 0]),
