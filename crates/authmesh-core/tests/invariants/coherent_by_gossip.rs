@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use authmesh_core::ports::Gossip as _;
+use authmesh_core::ports::{Gossip as _, PortError};
 use authmesh_core::proto::gossip::GossipConfig;
 use authmesh_core::{CommitState, Status, Subject, VerifyError, WhenBlind};
 use serde_json::json;
@@ -188,6 +188,10 @@ async fn a_forgotten_member_is_blind_until_it_restarts() {
         assert!(!c.is_coherent() && a.is_coherent() && b.is_coherent());
     }
     assert_eq!(c.mesh.health().status, Status::Blind);
+
+    // The other nodes would ignore this removal.
+    let removal = c.mesh.forget_member(&a.sees("b").await.unwrap().incarnation).await;
+    assert!(matches!(removal, Err(PortError::Refused(_))), "{removal:?}");
 
     c.mesh.shutdown().await;
     let again = testbed.site("c").await;

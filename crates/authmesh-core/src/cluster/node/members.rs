@@ -288,6 +288,11 @@ impl Node {
                 "a node cannot forget itself: shut it down, or send the request to another node".into(),
             ));
         }
+        if self.is_forgotten() {
+            return Err(PortError::Refused(
+                "this node is no longer a member of the cluster: send the request to another node".into(),
+            ));
+        }
 
         let members = self.list_members().await?;
         let Some(member) = members
