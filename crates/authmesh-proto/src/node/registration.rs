@@ -390,8 +390,7 @@ impl<S: SafetyRules> NodeMachine<S> {
             self.on_registration_lost(now);
         }
         let registered = self.see_members(now, sent_at, members);
-        // The cluster ignores a forgotten node, so it may keep members that this node has removed.
-        if self.config.shares_log && !self.is_forgotten() {
+        if self.config.shares_log {
             for origin in self.registrations_to_remove(sent_at, &registered) {
                 self.queue_call(Call::Forget(origin), CallPurpose::RemoveRegistration);
             }

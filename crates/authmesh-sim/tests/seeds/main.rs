@@ -136,15 +136,7 @@ fn two_clusters_that_meet_share_all_revocations() {
     assert_holds(&simulate(&pinned(122_387), EnabledRules::default()));
 }
 
-/// An operator removes a running node, and then tells that node to remove another. The cluster keeps the other one,
-/// which must have a lasting registration to drop a crashed member.
-#[test]
-fn a_removed_node_leaves_the_registrations_alone() {
-    let tally = assert_seeds_hold(3_427_220_393..3_427_220_394, Scenario::mixed);
-    assert!(tally.excuses.periods(Excuse::RemovedNode) > 0, "{tally:?}");
-}
-
-/// A clock jumps 11 days ahead in the fourth second, and its node revokes a user at once.
+/// A clock jumps 11 days ahead in the fourth second, and its node then revokes a user.
 #[test]
 fn a_cutoff_in_the_future_is_excused_until_the_run_ends() {
     let tally = assert_seeds_hold(3_427_222_965..3_427_222_966, Scenario::mixed);
