@@ -288,13 +288,13 @@ impl Node {
                 "a node cannot forget itself: shut it down, or send the request to another node".into(),
             ));
         }
+
+        let members = self.list_members().await?;
         if self.is_forgotten() {
             return Err(PortError::Refused(
                 "this node is no longer a member of the cluster: send the request to another node".into(),
             ));
         }
-
-        let members = self.list_members().await?;
         let Some(member) = members
             .iter()
             .find(|member| member.incarnation.eq_ignore_ascii_case(incarnation))

@@ -585,8 +585,8 @@ impl AuthMesh {
     /// Cancel safety: the removal continues.
     ///
     /// # Errors
-    /// [`PortError::Refused`] if the member is this node, or if this node was removed from the cluster. Without gossip,
-    /// the call also fails if the registrations cannot be read or changed.
+    /// [`PortError::Refused`] if the member is this node, or if this node is no longer a member. Without gossip, the
+    /// call also fails if the registrations cannot be read or changed.
     pub async fn forget_member(&self, incarnation: &str) -> Result<bool, PortError> {
         let node = Arc::clone(self.node());
         let member = incarnation.to_owned();
