@@ -119,5 +119,11 @@ async fn launch(port: &Port, folder: &TempDir, arguments: &[String]) -> Result<P
         .args(arguments);
     let mut process = Process::spawn("redis-server", redis);
     process.accepting(port.address(), READY_TIMEOUT).await?;
+
+    // Redis opens its TLS port after the plain one.
+    if let Some(tls_port) = arguments.iter().skip_while(|argument| *argument != "--tls-port").nth(1) {
+        let address = SocketAddr::new(port.address().ip(), tls_port.parse().expect("a port number"));
+        process.accepting(address, READY_TIMEOUT).await?;
+    }
     Ok(process)
 }
