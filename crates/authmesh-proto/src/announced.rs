@@ -10,6 +10,7 @@
 //! | `0x8000` + 1 to 168 | the longest lifetime of tokens that the member accepts, in hours |
 //! | `0x9000` | the member can read introspection responses in the packed L2 encoding |
 //! | `0x9001` | the member issues no token that a revocation covers |
+//! | `0x9002` | the member counts invalidations apart from revocations |
 //! | twice `0xa000` + 13 bits | the hash of an issuer at whose provider the member signs users out |
 //! | `0xc000` + 13 bits | wall-clock time in minutes, the lower bits |
 //! | `0xe000` + 13 bits | wall-clock time in minutes, the upper bits |
@@ -35,6 +36,10 @@ pub const PACKED_RESPONSES: u16 = 0x9000;
 /// Announces that a member waits for a revocation's cutoff before it issues a token. Older members expect the revoking
 /// call to wait.
 pub const ISSUES_AFTER_CUTOFF: u16 = 0x9001;
+
+/// Announces that a member counts invalidations apart from revocations, and that it applies the L1 rule for lost writes
+/// at an empty log-only entry. Older members count tags as revocations, and keep their L1 at such an entry.
+pub const SEPARATE_INVALIDATIONS: u16 = 0x9002;
 
 /// The longest lifetime of tokens that any node can accept, in hours: 7 days.
 pub const LONGEST_HOURS: u16 = 168;

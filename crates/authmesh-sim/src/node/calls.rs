@@ -108,7 +108,9 @@ impl Node {
 
     /// The node's registration. `statement_kinds` also carries a number that encodes the node's maximum token lifetime.
     fn member_record(&self, sequence: u64, view: &[authmesh_proto::ident::Origin]) -> MemberRecord {
-        let kinds = authmesh_proto::statement::KINDS.into_iter();
+        let kinds = authmesh_proto::statement::KINDS
+            .into_iter()
+            .chain([authmesh_proto::announced::SEPARATE_INVALIDATIONS]);
         MemberRecord {
             name: self.name.clone(),
             address: String::new(),

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use authmesh_proto::announced::SEPARATE_INVALIDATIONS;
 use authmesh_proto::gossip::{GossipConfig, Speaks};
 use authmesh_proto::node::STALE_AFTER;
 use authmesh_proto::statement::KINDS;
@@ -121,7 +122,7 @@ impl GossipScenario {
             // The wire versions and message kinds that the nodes support.
             speaks: Speaks {
                 versions: VERSIONS.to_vec(),
-                kinds: KINDS.to_vec(),
+                kinds: KINDS.into_iter().chain([SEPARATE_INVALIDATIONS]).collect(),
             },
             ..GossipConfig::default()
         }
