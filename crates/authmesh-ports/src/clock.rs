@@ -23,8 +23,12 @@ impl Clock for SystemClock {
     fn exactly(&self) -> Now {
         Now {
             boot: boot_time(),
-            wall: exact_wall_time(),
+            wall: exact_wall_time().as_secs(),
         }
+    }
+
+    fn wall_fraction(&self) -> Duration {
+        Duration::new(0, exact_wall_time().subsec_nanos())
     }
 
     fn boot(&self) -> Moment {
@@ -55,12 +59,12 @@ fn coarse_wall_time() -> u64 {
 
 #[cfg(not(target_os = "linux"))]
 fn coarse_wall_time() -> u64 {
-    exact_wall_time()
+    exact_wall_time().as_secs()
 }
 
-fn exact_wall_time() -> u64 {
+fn exact_wall_time() -> Duration {
     let since = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
-    since.map_or(0, |since| since.as_secs())
+    since.unwrap_or_default()
 }
 
 #[cfg(not(any(target_os = "linux", target_vendor = "apple")))]

@@ -95,6 +95,12 @@ impl Clock for TestClock {
             wall: wall.saturating_add(elapsed.saturating_sub(set_at).as_secs()),
         }
     }
+
+    fn wall_fraction(&self) -> Duration {
+        let state = self.0.lock();
+        let (_, set_at) = state.wall;
+        Duration::new(0, state.elapsed().saturating_sub(set_at).subsec_nanos())
+    }
 }
 
 #[cfg(test)]

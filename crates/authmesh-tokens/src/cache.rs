@@ -221,7 +221,7 @@ impl RecordCache {
             biased;
             Ok(result) = &mut result => Ok(result?),
             write_result = write => {
-                write_result?;
+                let _outcome = write_result?;
                 let result = result
                     .try_recv()
                     .map_err(|_| Error::unavailable("the change was aborted without a result"))?;
@@ -235,7 +235,7 @@ impl RecordCache {
     pub(crate) async fn suspend_caching(&self, owner: &str) -> Result<(), Error> {
         // An empty write invalidates the entry, and `linger` keeps it uncached afterwards.
         let rules = WriteOptions::default().linger(TRANSACTION_CACHE_PAUSE);
-        self.records_by_owner.write_with(rules, [owner], || async {}).await?;
+        let _outcome = self.records_by_owner.write_with(rules, [owner], || async {}).await?;
         Ok(())
     }
 

@@ -41,7 +41,7 @@ pub(crate) const ENTRY_VALUE: usize = 256 * 1024;
 pub(crate) const ENTRY_TAGS: usize = 16;
 /// The namespaces that have their own label in metrics.
 pub(crate) const COUNTED_NAMESPACES: usize = 32;
-/// The maximum number of keys in one call of `Cache::write`.
+/// The maximum number of different keys in one call of `Cache::write`.
 pub(crate) const MAX_KEYS_PER_WRITE: usize = 64;
 /// How long `Cache::write` keeps its cache keys from being cached, by default. The first time applies if the writing
 /// node dies, and the second if the write never ends.
@@ -126,7 +126,7 @@ mod tests {
             ("size of an entry", kib(ENTRY_VALUE)),
             ("namespaces with their own counters", thousands(COUNTED_NAMESPACES)),
             ("tags on an entry", thousands(ENTRY_TAGS)),
-            ("keys in one `write`", thousands(MAX_KEYS_PER_WRITE)),
+            ("different keys in one `write`", thousands(MAX_KEYS_PER_WRITE)),
             ("time that a `write` blocks caching of its keys if its node dies", held),
             ("total time that a `write` blocks caching of its keys", longest),
         ];

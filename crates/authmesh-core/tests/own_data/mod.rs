@@ -1,7 +1,9 @@
-//! The generic cache while its source is slow, fails or hangs, in virtual time.
+//! The generic cache while its source or Redis is slow, fails or hangs, in virtual time.
 
+mod calls;
 mod counters;
 mod loads;
+mod pair;
 mod stale;
 
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -1,6 +1,7 @@
 //! Time and randomness.
 
 use std::fmt;
+use std::time::Duration;
 
 use authmesh_proto::time::{Moment, Now};
 
@@ -15,6 +16,12 @@ pub trait Clock: fmt::Debug + Send + Sync {
     #[doc(alias = "now_precise")]
     fn exactly(&self) -> Now {
         self.now()
+    }
+
+    /// How much of the wall clock's current second has passed. Default: zero, with which a value from L2 can expire up
+    /// to 1 s late.
+    fn wall_fraction(&self) -> Duration {
+        Duration::ZERO
     }
 
     /// Only the monotonic clock (the time since boot), for callers that do not need the wall clock.

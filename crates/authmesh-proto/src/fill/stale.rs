@@ -43,13 +43,13 @@ impl Lifespan {
     }
 
     /// What is left of a record that `expires`, for a reader with these settings. The writer may have had others, so
-    /// the record is never stale beyond the age that the reader allows.
+    /// the record is never stale beyond the age that the reader allows. `now` counts from the Unix epoch.
     #[must_use]
-    pub fn of_record(record: &Record, expires: Unix, now: Unix, lifetime: Duration, stale_for: Duration) -> Self {
-        let between = |from: Unix, to: Unix| Duration::from_secs(to.saturating_sub(from));
-        let fresh_for = between(now, expires).min(lifetime);
-        let lifetime = between(record.filled_at, expires).min(lifetime);
-        let age = between(record.filled_at, now);
+    pub fn of_record(record: &Record, expires: Unix, now: Duration, lifetime: Duration, stale_for: Duration) -> Self {
+        let [filled_at, expires] = [record.filled_at, expires].map(Duration::from_secs);
+        let fresh_for = expires.saturating_sub(now).min(lifetime);
+        let lifetime = expires.saturating_sub(filled_at).min(lifetime);
+        let age = now.saturating_sub(filled_at);
         Self {
             refresh_in: fresh_for.saturating_sub(lifetime / 10),
             fresh_for,

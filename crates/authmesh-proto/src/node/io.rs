@@ -224,6 +224,8 @@ pub enum Message {
 pub struct CommitProgress {
     /// Set once this node has read the statement back from the log in Redis: how many replicas confirmed the write.
     pub logged: Option<u32>,
+    /// Like `logged`, but also set for an in-memory log that other nodes cannot read.
+    pub is_in_log: bool,
     /// Another member has applied it.
     pub confirmed: bool,
     /// Every coherent node has applied it.

@@ -6,7 +6,7 @@ use core::ops::Deref;
 use super::shared::SharedState;
 use super::{NodeMachine, SafetyRule, SafetyRules};
 use crate::commit::InvalidationTarget;
-use crate::ident::{EntryName, Epoch, ScopeId};
+use crate::ident::{ChannelId, EntryName, Epoch, ScopeId};
 use crate::log::Head;
 use crate::record::{Content, Record, Stored, TagPosition};
 use crate::time::{Moment, Now, Unix};
@@ -34,7 +34,12 @@ pub enum L2Validity {
     OnHold,
     /// The bytes are not an L2 value of this wire version.
     Malformed(WireError),
-    /// A miss: there is no value, or this node cannot tell whether the value is valid.
+    /// A miss for now. The node can judge the record once it has caught up with this channel's log.
+    Behind(ChannelId),
+    /// The record's writer had read further in the log of a tag's channel. Unless this node then finds that position
+    /// too, the log has lost it, and the record counts as [`Self::Outdated`].
+    BehindWriter(ChannelId),
+    /// A miss: there is no value that this node can use.
     Miss,
 }
 
@@ -50,6 +55,19 @@ impl<S: SafetyRules> NodeMachine<S> {
         (!is_blocked).then_some(L2Read { name, sent_at })
     }
 
+    /// Whether reading a channel's log is enough to use its L2 values.
+    #[must_use]
+    pub fn can_catch_up(&self, channel: ChannelId) -> bool {
+        !self.log_reader.is_dirty(channel)
+    }
+
+    /// Reads a channel's log without waiting for a notification or the next poll.
+    pub fn catch_up(&mut self, now: Now, channel: ChannelId, shared: &impl SharedState) {
+        self.log_reader.request_proof(now.boot, channel);
+        self.log_reader_step(now, None, shared);
+        self.run(now, shared);
+    }
+
     /// Whether this node has applied everything up to the head that was read with a value. The log must not have lost
     /// writes, and no invalidation of the entry may await its position. The channel must also be settled, because the
     /// head does not show a pending invalidation of the whole channel.
@@ -61,18 +79,18 @@ impl<S: SafetyRules> NodeMachine<S> {
             && !self.awaits_position(InvalidationTarget::Entry(read.name))
     }
 
-    /// Whether no tag of a record was invalidated since its writer loaded the value. `None`: this node cannot tell.
+    /// Checks that no tag of a record was invalidated since its writer loaded the value.
     ///
     /// For each tag, the record has the log position that its writer had `applied`. If the tag was ever invalidated,
     /// this node must have applied that very entry too. After a failover, the position may belong to a log that was
     /// lost, and comparing it with the surviving log would be meaningless. The tag's channel must also be settled:
     /// otherwise this node may have the new primary's invalidations, but still the old primary's positions.
-    fn are_tags_valid(&self, tags: &[TagPosition], shared: &impl SharedState) -> Option<bool> {
-        if tags
+    fn check_tags(&self, tags: &[TagPosition], shared: &impl SharedState) -> Result<(), L2Validity> {
+        if let Some(tag) = tags
             .iter()
-            .any(|tag| self.awaits_position(InvalidationTarget::Tag(tag.tag)))
+            .find(|tag| self.awaits_position(InvalidationTarget::Tag(tag.tag)))
         {
-            return None;
+            return Err(L2Validity::Behind(tag.tag.slot().channel));
         }
 
         let tag_states: Vec<(bool, bool)> = shared.read(|table| {
@@ -87,21 +105,31 @@ impl<S: SafetyRules> NodeMachine<S> {
         });
 
         let mut all_valid = true;
+        let mut behind_writer = None;
         for (TagPosition { tag, applied }, (was_invalidated, is_value_newer)) in tags.iter().zip(tag_states) {
             let channel = tag.slot().channel;
             if was_invalidated && self.rules.on(SafetyRule::SettledTags) {
-                self.log_reader.settled(channel)?;
+                self.log_reader.settled(channel).ok_or(L2Validity::Behind(channel))?;
             }
             if was_invalidated && self.rules.on(SafetyRule::KnownTags) {
-                all_valid &= applied.is_some_and(|(_, position)| self.log_reader.knows(channel, &position));
+                match (applied, self.applied(channel)) {
+                    (Some((_, writers)), Some((_, own))) if writers.id > own.id => behind_writer = Some(channel),
+                    _ => all_valid &= applied.is_some_and(|(_, position)| self.log_reader.knows(channel, &position)),
+                }
             }
             all_valid &= is_value_newer;
         }
-        Some(all_valid)
+
+        match behind_writer {
+            _ if !all_valid => Err(L2Validity::Outdated),
+            Some(channel) => Err(L2Validity::BehindWriter(channel)),
+            None => Ok(()),
+        }
     }
 
     /// Whether this node has applied an invalidation of an entry or tag (`target`), but not yet read it from the log.
-    fn awaits_position(&self, target: InvalidationTarget) -> bool {
+    #[must_use]
+    pub fn awaits_position(&self, target: InvalidationTarget) -> bool {
         self.unpositioned.contains(&target) && self.rules.on(SafetyRule::PositionBeforeRead)
     }
 }
@@ -124,7 +152,6 @@ pub fn validate_l2<S: SafetyRules, M: Deref<Target = NodeMachine<S>>>(
         Ok(stored) if (stored.epoch, stored.generation) != head.place() => return L2Validity::Miss,
         // A hold needs no check against the log, since it only delays caching.
         Ok(stored) if matches!(stored.content, Content::Hold(_)) => return L2Validity::OnHold,
-        _ if !machine().is_caught_up_for(read, head) => return L2Validity::Miss,
         Ok(Stored {
             content: Content::Record { expires, sealed },
             ..
@@ -133,16 +160,19 @@ pub fn validate_l2<S: SafetyRules, M: Deref<Target = NodeMachine<S>>>(
         Err(error) => return L2Validity::Malformed(error),
     };
 
+    if !machine().is_caught_up_for(read, head) {
+        return L2Validity::Behind(read.name.slot().channel);
+    }
     let record = match open(head.place(), expires, &sealed) {
         Ok(record) => record,
         Err(validity) => return validity,
     };
 
     let is_in_namespace = record.tags.iter().any(|tag| tag.tag == namespace_tag);
-    match machine().are_tags_valid(&record.tags, shared) {
-        None => L2Validity::Miss,
-        Some(true) if is_in_namespace && expires > now.wall => L2Validity::Valid(record, expires),
-        Some(true) if is_in_namespace => L2Validity::Expired(record, expires),
-        Some(_) => L2Validity::Outdated,
+    match machine().check_tags(&record.tags, shared) {
+        Err(validity) => validity,
+        Ok(()) if is_in_namespace && expires > now.wall => L2Validity::Valid(record, expires),
+        Ok(()) if is_in_namespace => L2Validity::Expired(record, expires),
+        Ok(()) => L2Validity::Outdated,
     }
 }

@@ -400,7 +400,8 @@ impl Node {
         let judgement = node::validate_l2(|| &self.machine, now, &read, (&head, &value), tag, open, &self.shared);
         match judgement {
             L2Validity::Valid(record, expires) | L2Validity::Expired(record, expires) => {
-                let mut lifespan = Lifespan::of_record(&record, expires, now.wall, self.value_ttl, self.stale_for);
+                let wall = Duration::from_secs(now.wall);
+                let mut lifespan = Lifespan::of_record(&record, expires, wall, self.value_ttl, self.stale_for);
                 if self.stale_for.is_zero() && expires > now.wall {
                     // A whole lifetime without a refresh, so that an early expiry hides no missed invalidation.
                     lifespan = Lifespan {
@@ -415,8 +416,8 @@ impl Node {
                     _ => L2Lookup::Invalid(value),
                 }
             }
-            L2Validity::Outdated => L2Lookup::Invalid(value),
-            L2Validity::OnHold | L2Validity::Malformed(_) | L2Validity::Miss => L2Lookup::Miss,
+            L2Validity::Outdated | L2Validity::BehindWriter(_) => L2Lookup::Invalid(value),
+            L2Validity::OnHold | L2Validity::Malformed(_) | L2Validity::Behind(_) | L2Validity::Miss => L2Lookup::Miss,
         }
     }
 

@@ -18,6 +18,7 @@ use super::fill::FILL_CONFIG;
 use super::{CacheState, FillCapture, PreparedValue};
 use crate::base::limits;
 use crate::base::reports::label_for_record_error;
+use crate::cluster::node::CatchUp;
 use crate::jose::json;
 use crate::ports::{LeaseOutcome, PortError, StoreRead};
 
@@ -74,9 +75,12 @@ impl CacheState {
     }
 
     /// Reads a record. It is valid if the node has applied the whole revocation log, and the record has the log's
-    /// current place, can be decrypted, is not too old, and has no invalidated tag.
+    /// current place, can be decrypted, is not too old, and has no invalidated tag. A node that is behind the log
+    /// briefly waits to catch up.
     pub(super) async fn read_record(&self, name: &EntryName) -> L2Lookup<(Record, Lifespan)> {
         let node = &*self.node;
+        let mut catch_up = CatchUp::begin(node);
+        catch_up.await_positions(name, &[]).await;
         let read = node.machine().begin_read(node.now(), *name);
         let Some(read) = read else { return L2Lookup::Nothing };
         let (head, value) = match node.call_l2_if_responsive("read", node.ports.store.read(*name)).await {
@@ -92,19 +96,27 @@ impl CacheState {
             Record::open(&node.codec.sealer(), name, place, expires, sealed)
                 .map_err(|error| self.on_undecryptable(&error))
         };
-        let now = node.now();
         let machine = || node.machine();
         // The node's state machine applies the rules above.
-        match node::validate_l2(machine, now, &read, (&head, &value), self.namespace_tag, open, node) {
+        let stored = (&head, &value[..]);
+        let validity = loop {
+            match node::validate_l2(machine, node.now(), &read, stored, self.namespace_tag, open, node) {
+                L2Validity::Behind(channel) | L2Validity::BehindWriter(channel) if catch_up.pause(channel).await => {}
+                validity => break validity,
+            }
+        };
+
+        match validity {
             L2Validity::Valid(record, expires) | L2Validity::Expired(record, expires) => {
-                let lifespan = self.lifespan_of(&record, expires, now.wall);
+                let lifespan = self.lifespan_of(&record, expires);
                 if lifespan.usable_for.is_zero() {
                     L2Lookup::Void(value)
                 } else {
                     L2Lookup::Valid((record, lifespan), value)
                 }
             }
-            L2Validity::Outdated => L2Lookup::Void(value),
+            L2Validity::Outdated | L2Validity::BehindWriter(_) => L2Lookup::Void(value),
+            L2Validity::Behind(_) => L2Lookup::Unknown,
             L2Validity::OnHold => L2Lookup::OnHold,
             L2Validity::Malformed(error) => {
                 node.counters.unopened.add();
@@ -145,7 +157,11 @@ impl CacheState {
         read.and_then(|read| place_of_record(&read.value?)).is_some()
     }
 
-    fn lifespan_of(&self, record: &Record, expires: Unix, now: Unix) -> Lifespan {
+    fn lifespan_of(&self, record: &Record, expires: Unix) -> Lifespan {
+        // In this order, a second that begins between the two readings can only shorten the lifespan.
+        let fraction = self.node.ports.clock.system().wall_fraction();
+        let now = Duration::from_secs(self.node.now().wall).saturating_add(fraction);
+
         let namespace = &self.namespace;
         // A provider's response needs no tag, because its content says for how long it may be stale.
         let may_be_stale = namespace.holds_provider_responses || record.tags.iter().any(|tag| tag.tag == STALE_TAG);
@@ -225,6 +241,13 @@ impl CacheState {
                 "a value may have at most {} tags",
                 limits::ENTRY_TAGS
             )));
+        }
+
+        // The late log entry would delete the value, and let a second caller succeed.
+        if !CatchUp::begin(&self.node).await_positions(name, &value.tags).await {
+            return Err(PortError::Unavailable(
+                "an invalidation of the key or of a tag has not reached the log yet".into(),
+            ));
         }
 
         let applied = |tag: ScopeId| self.node.machine().applied(tag.slot().channel);

@@ -40,7 +40,7 @@ use crate::base::error::{BuildError, CacheError, RevokeError};
 use crate::base::limits;
 use crate::base::telemetry::NamespaceCounters;
 use crate::cluster::l1::{KeyDigester, RowState};
-use crate::cluster::node::{Coherence, History, Node, WhenBlind};
+use crate::cluster::node::{CatchUp, Coherence, History, Node, WhenBlind};
 use crate::ports::LeaseOutcome;
 
 pub(crate) use caches::Caches;
@@ -106,7 +106,8 @@ impl<V> From<V> for CacheValue<V> {
 
 /// A namespace of the cache, for values of one type. Cheap to clone.
 ///
-/// Redis stores values as JSON, so that two versions of a program can share them.
+/// Redis stores values as JSON, so that two versions of a program can share them. A float can change in its last
+/// digit there, unless your program enables the feature `float_roundtrip` of `serde_json`.
 pub struct Cache<V> {
     shared: Arc<CacheState>,
     _values: PhantomData<fn() -> V>,
@@ -283,9 +284,13 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
         let invalidation = self
             .shared
             .node
-            .submit_and_wait(StatementBody::KeyInvalidation(name))
+            .invalidate_and_wait(StatementBody::KeyInvalidation(name))
             .await;
         invalidation.map_err(CacheError::Statement)?;
+        // Another node's earlier invalidation must not delete the new value either.
+        CatchUp::begin(&self.shared.node)
+            .await_positions(&name, &prepared.tags)
+            .await;
 
         let captured = self.shared.capture();
         let nonce = Nonce(self.shared.node.random());
@@ -328,7 +333,7 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
         self.forget(&name);
         self.shared
             .node
-            .submit_and_wait(StatementBody::KeyInvalidation(name))
+            .invalidate_and_wait(StatementBody::KeyInvalidation(name))
             .await
     }
 
@@ -338,7 +343,8 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
     /// When the invalidation was rejected: too many are waiting to be committed, or the node is shutting down.
     pub async fn invalidate_tag(&self, tag: &str) -> Result<bool, RevokeError> {
         let node = &self.shared.node;
-        node.submit_and_wait(tag_revocation(node, self.shared.tag(tag))).await
+        node.invalidate_and_wait(tag_revocation(node, self.shared.tag(tag)))
+            .await
     }
 
     /// Invalidates all entries of the namespace on every node. O(1). Returns as [`Cache::remove`].
@@ -347,7 +353,7 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
     /// When the invalidation was rejected: too many are waiting to be committed, or the node is shutting down.
     pub async fn clear(&self) -> Result<bool, RevokeError> {
         let node = &self.shared.node;
-        node.submit_and_wait(tag_revocation(node, self.shared.namespace_tag))
+        node.invalidate_and_wait(tag_revocation(node, self.shared.namespace_tag))
             .await
     }
 
@@ -369,8 +375,8 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
         let name = self.shared.name(key.as_ref());
         let prepared = self.shared.prepare(value.into()).map_err(CacheError::Encode)?;
         let is_stored = self.shared.store_if_absent(&name, &prepared).await?;
-        if is_stored && self.shared.namespace.serves_stale() {
-            // Otherwise this node would serve its stale value until the next refresh.
+        if is_stored {
+            // Otherwise this node would keep serving a stale value, or one that only its L1 has.
             self.forget(&name);
         }
         Ok(is_stored)

@@ -83,6 +83,7 @@ impl WriteOptions {
 /// The result of a write.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[doc(alias = "Written")]
+#[must_use = "the write may have failed: check `into_result()`"]
 pub struct WriteOutcome<T> {
     /// Hidden, but stable.
     #[doc(hidden)]
@@ -113,7 +114,7 @@ impl<T> WriteOutcome<T> {
 
 impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
     /// Writes to the source of entries: `write` changes the data that the loaders read. Afterwards no node's cache has
-    /// the old values. At most 64 keys.
+    /// the old values. At most 64 different keys.
     ///
     /// The keys are invalidated, `write` runs, and the keys are invalidated again, even after an error. Meanwhile every
     /// read loads them from the source, and no node caches them. So no old value stays even if this node dies, provided
@@ -170,8 +171,13 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
         F: Future<Output = T> + Send + 'static,
         T: Send + 'static,
     {
-        let keys = keys.into_iter().take(limits::MAX_KEYS_PER_WRITE + 1);
-        let names: BTreeSet<_> = keys.map(|key| self.shared.name(key.as_ref())).collect();
+        let mut names = BTreeSet::new();
+        for key in keys {
+            names.insert(self.shared.name(key.as_ref()));
+            if names.len() > limits::MAX_KEYS_PER_WRITE {
+                break;
+            }
+        }
         if names.is_empty() || names.len() > limits::MAX_KEYS_PER_WRITE {
             return Err(WriteError::Keys {
                 most: limits::MAX_KEYS_PER_WRITE,
@@ -237,9 +243,15 @@ impl SourceWriter {
                 () = drain_expired(&shutdown) => break Err(WriteError::StillRunning),
             }
         };
-        let committed = self.await_commits(self.invalidate_keys()).await;
+
+        let mut statements = self.invalidate_keys();
+        let deadline = Instant::now() + COMMIT_WAIT;
+        let committed = self.await_commits(&mut statements, deadline).await;
         // Leave the holds to expire if the write may still take effect, or other nodes may lack the invalidations.
         if committed && !matches!(result, Err(WriteError::StillRunning)) {
+            for submitted in statements.iter_mut().flatten() {
+                self.shared.node.await_log_entry(submitted, deadline).await;
+            }
             self.release_holds().await;
         }
         result.map(|answer| WriteOutcome {
@@ -254,14 +266,14 @@ impl SourceWriter {
     async fn protect(&self) -> bool {
         for _ in 0..MAX_HOLD_ATTEMPTS {
             let state = self.hold(self.rules.hold).await;
-            let statements = self.invalidate_keys();
+            let mut statements = self.invalidate_keys();
             // Without Redis (`has_log` is false), invalidations take effect at once, and the in-process L2 cannot lose
             // a hold.
             if !self.shared.node.ports.has_log {
                 return state != HoldState::Missing;
             }
             // Do not retry if Redis is unavailable: an outage must not delay the write.
-            if state == HoldState::Missing || !self.await_commits(statements).await {
+            if state == HoldState::Missing || !self.await_commits(&mut statements, Instant::now() + COMMIT_WAIT).await {
                 return false;
             }
             // Check that the holds still exist. A failover can lose them, and during a Redis Cluster slot migration,
@@ -310,12 +322,11 @@ impl SourceWriter {
     }
 
     /// Returns whether all of the invalidations were committed in time.
-    async fn await_commits(&self, statements: Vec<Option<SubmittedStatement>>) -> bool {
-        let deadline = Instant::now() + COMMIT_WAIT;
+    async fn await_commits(&self, statements: &mut [Option<SubmittedStatement>], deadline: Instant) -> bool {
         let mut is_committed = true;
         for submitted in statements {
             is_committed &= match submitted {
-                Some(mut submitted) => submitted.wait(deadline, |progress| progress.committed).await.committed,
+                Some(submitted) => self.shared.node.await_commit(submitted, deadline).await,
                 None => false,
             };
         }

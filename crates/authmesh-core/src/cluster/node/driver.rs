@@ -498,10 +498,13 @@ async fn read_heads(node: &Node) -> Option<CallResult> {
         })
     };
     let result = try_call_redis(node, HEADS_CALL, Box::pin(call)).await;
-    *node.ports.log_error.lock() = result.as_ref().err().cloned();
+    let last_error = std::mem::replace(&mut *node.ports.log_error.lock(), result.as_ref().err().cloned());
     let heads = result.ok();
     if heads.is_some() {
         node.ports.record_log_response(sent_at);
+        if last_error.is_some() {
+            node.commit_outages.end_all();
+        }
     }
     has_response.then_some(CallResult::Heads(heads))
 }
@@ -538,7 +541,13 @@ async fn commit(node: &Node, statement: &Statement, is_log_only: bool) -> Option
         is_in_log = matches!(result, Err(PortError::Partly(_)));
         result
     };
+    let sent_at = Instant::now();
     let result = try_call_redis(node, "commit", Box::pin(call)).await;
+    if result.is_ok() || is_in_log {
+        node.commit_outages.end(statement.id.channel);
+    } else {
+        node.commit_outages.record_failure(statement.id.channel, sent_at);
+    }
 
     match result {
         Ok(committed) => {

@@ -3,9 +3,11 @@
 //! [`NodeMachine`] makes all decisions about coherence, and the [`driver`] executes them in one task. Cache hits only
 //! read the atomics of [`Validity`].
 
+mod catch_up;
 mod changes;
 mod clock;
 mod codec;
+mod commit_waits;
 mod driver;
 mod feed;
 mod gossip;
@@ -54,6 +56,7 @@ use crate::base::telemetry::{Attribute, Counters, Empty, Timer, Timing, Timings,
 use crate::ports::{BoxFuture, Gossip, GossipRequest, LeaseOutcome, PortError};
 
 pub(crate) use authmesh_proto::node::{CommitProgress, SnapshotState};
+pub(crate) use catch_up::CatchUp;
 pub(crate) use codec::Codec;
 pub(crate) use driver::{Driver, compare_table, keep_reporting};
 pub use gossip::{GossipHealth, GossipStats};
@@ -94,6 +97,7 @@ pub(crate) struct Node {
     machine: Mutex<NodeMachine>,
     /// The statements that wait to be committed or confirmed.
     pub(crate) statements: statements::Statements,
+    commit_outages: commit_waits::CommitOutages,
     extensions: Vec<Arc<dyn Extension>>,
     pub(crate) counters: Counters,
     /// The statistics that the node publishes for operators, such as request rates.
@@ -214,6 +218,7 @@ impl Node {
             feed: feed::RevocationFeed::new(now),
             machine: Mutex::new(NodeMachine::new(config, origin, AllSafetyRules, now.boot)),
             statements: statements::Statements::default(),
+            commit_outages: commit_waits::CommitOutages::default(),
             extensions: parts.extensions,
             counters: Counters::default(),
             statistics: Mutex::default(),

@@ -1,0 +1,67 @@
+//! Lets a cache call wait briefly for log entries that this node has not read yet.
+
+use std::time::Duration;
+
+use authmesh_proto::commit::InvalidationTarget;
+use authmesh_proto::ident::{ChannelId, EntryName, ScopeId};
+use tokio::time::{Instant, sleep};
+
+use super::{L2_TIMEOUT, Node};
+
+const MIN_PAUSE: Duration = Duration::from_millis(1);
+const MAX_PAUSE: Duration = Duration::from_millis(16);
+/// After this wait, the notification may be lost, so the node reads the log.
+const NOTIFICATION_TIMEOUT: Duration = Duration::from_millis(30);
+
+/// The waits of one lookup, which share [`L2_TIMEOUT`].
+pub(crate) struct CatchUp<'a> {
+    node: &'a Node,
+    deadline: Instant,
+    waited: Duration,
+    requested_logs: Vec<ChannelId>,
+}
+
+impl<'a> CatchUp<'a> {
+    pub(crate) fn begin(node: &'a Node) -> Self {
+        Self {
+            node,
+            deadline: Instant::now() + L2_TIMEOUT,
+            waited: Duration::ZERO,
+            requested_logs: Vec::new(),
+        }
+    }
+
+    /// Gives the node time to read a channel's log. Returns whether the caller should check again.
+    pub(crate) async fn pause(&mut self, channel: ChannelId) -> bool {
+        let node = self.node;
+        let time_left = self.deadline.saturating_duration_since(Instant::now());
+        if time_left.is_zero() || !node.is_log_available(channel) || !node.machine().can_catch_up(channel) {
+            return false;
+        }
+
+        if self.waited >= NOTIFICATION_TIMEOUT && !self.requested_logs.contains(&channel) {
+            self.requested_logs.push(channel);
+            node.machine().catch_up(node.now(), channel, node);
+            node.statements.wake.notify_one();
+        }
+
+        let pause = self.waited.clamp(MIN_PAUSE, MAX_PAUSE).min(time_left);
+        self.waited += pause;
+        sleep(pause).await;
+        true
+    }
+
+    /// Waits for the log entries of all known invalidations of a key and its tags. Returns whether they have arrived.
+    pub(crate) async fn await_positions(&mut self, name: &EntryName, tags: &[ScopeId]) -> bool {
+        let key = (InvalidationTarget::Entry(*name), name.slot());
+        let tags = tags.iter().map(|tag| (InvalidationTarget::Tag(*tag), tag.slot()));
+        for (target, slot) in tags.chain([key]) {
+            while self.node.machine().awaits_position(target) {
+                if !self.pause(slot.channel).await {
+                    return false;
+                }
+            }
+        }
+        true
+    }
+}
