@@ -6,7 +6,7 @@ use std::time::Duration;
 /// The longest lifetime of a token that a policy can accept.
 pub(crate) const TOKEN_LIFETIME: Duration = Duration::from_secs(7 * 86_400);
 
-/// The default limit on the active revocations of a cluster.
+/// The default limit on the active revocations of a cluster, and separately on its invalidated tags.
 pub(crate) const REVOCATIONS: usize = 1_000_000;
 /// The share of the revocation table that followers and OAuth clients can fill. The rest is left for operators.
 pub(crate) const SERVICE_REVOCATIONS_PERCENT: usize = 95;
@@ -125,6 +125,7 @@ mod tests {
             ("lifetime of an entry", format!("{} h", ENTRY_LIFETIME.as_secs() / 3600)),
             ("size of an entry", kib(ENTRY_VALUE)),
             ("namespaces with their own counters", thousands(COUNTED_NAMESPACES)),
+            ("different tags invalidated within about a day", thousands(REVOCATIONS)),
             ("tags on an entry", thousands(ENTRY_TAGS)),
             ("different keys in one `write`", thousands(MAX_KEYS_PER_WRITE)),
             ("time that a `write` blocks caching of its keys if its node dies", held),

@@ -5,6 +5,7 @@ mod counters;
 mod loads;
 mod pair;
 mod stale;
+mod tag_limit;
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};

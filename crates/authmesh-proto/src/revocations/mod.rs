@@ -205,7 +205,7 @@ impl RevocationTable {
         self.revision
     }
 
-    /// The number of revocations, not counting lifetime guarantees.
+    /// The number of revocations and invalidated tags, not counting lifetime guarantees.
     #[must_use]
     pub const fn len(&self) -> usize {
         self.table.len().saturating_sub(self.guarantee_count)
@@ -215,6 +215,18 @@ impl RevocationTable {
     #[must_use]
     pub const fn is_empty(&self) -> bool {
         self.len() == 0
+    }
+
+    /// The number of revocations, which [`RevocationTable::cap`] limits.
+    #[must_use]
+    pub fn revocation_count(&self) -> usize {
+        self.len().saturating_sub(self.tag_count())
+    }
+
+    /// The number of invalidated tags, including those of whole namespaces.
+    #[must_use]
+    pub fn tag_count(&self) -> usize {
+        self.channels.iter().map(|channel| channel.tags.len()).sum()
     }
 
     /// The time of the newest token revocation that was made with a lifetime of less than `hours`; 0 if there was none.
@@ -227,14 +239,15 @@ impl RevocationTable {
         made_at.max().copied().unwrap_or_default().into()
     }
 
-    /// The table size at which this node stops making new revocations.
+    /// The number of revocations at which this node stops making new ones.
     #[must_use]
     pub const fn cap(&self) -> usize {
         self.cap
     }
 
     /// Checks that new revocations fit, all or none. Call it before they get their sequence numbers. If a number is
-    /// skipped, other nodes assume that they have lost a message.
+    /// skipped, other nodes assume that they have lost a message. Tags always pass, because they have
+    /// [their own limit](crate::node::TagLimit).
     ///
     /// # Errors
     /// [`Full`] if they would exceed the cap. Those of clients, signing keys and issuers may exceed it by [`RESERVE`].
@@ -245,7 +258,7 @@ impl RevocationTable {
         let mut limit = self.cap.saturating_add(RESERVE);
         for revocation in revocations
             .into_iter()
-            .filter(|new| self.table.find(&new.key).is_none())
+            .filter(|new| new.kind != ScopeKind::Tag && self.table.find(&new.key).is_none())
         {
             new_keys.insert(revocation.key);
             if !matches!(revocation.kind, Client | SigningKey | KeySet | Issuer) {
@@ -253,7 +266,7 @@ impl RevocationTable {
             }
         }
         // A revocation that merges needs no space, even if other nodes' revocations have exceeded the cap.
-        let fits = new_keys.is_empty() || self.len().saturating_add(new_keys.len()) <= limit;
+        let fits = new_keys.is_empty() || self.revocation_count().saturating_add(new_keys.len()) <= limit;
         if fits { Ok(()) } else { Err(Full { cap: self.cap }) }
     }
 

@@ -191,6 +191,14 @@ problem_kinds! {
             instead of token by token.",
         recovery: "the number of revocations is no longer near its limit",
     }
+    TAGS_AT_LIMIT {
+        name: "tags_at_limit",
+        severity: Warning,
+        log: (WARN, "authmesh::cache"),
+        summary: "too many cache tags were invalidated within a day, so each new tag clears its whole namespace",
+        remedy: "Invalidate single entries by key instead of by tag. If the cluster has older nodes, upgrade them.",
+        recovery: "new cache tags no longer clear their namespaces",
+    }
     SIGN_OUTS_FAILING {
         name: "sign_outs_failing",
         severity: Degraded,

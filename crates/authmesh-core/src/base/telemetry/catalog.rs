@@ -369,6 +369,9 @@ const METRICS: &[Metric] = &[
     metric(UpDownCounter, "authmesh.marks", "{mark}")
         .meaning("Active revocations")
         .alarm("it approaches the limit (1,000,000 by default), at which `revoke` fails"),
+    metric(UpDownCounter, "authmesh.cache.invalidated_tags", "{tag}")
+        .meaning("Cache tags and namespaces that were invalidated within about a day")
+        .alarm("it approaches the limit (1,000,000 by default), at which a new tag clears its namespace"),
     metric(Counter, "authmesh.logouts", "{token}")
         .attributes(&[enumerated("outcome", &["committed", "unconfirmed", "refused", "failed"])])
         .meaning("Back-channel logout tokens received from issuers")

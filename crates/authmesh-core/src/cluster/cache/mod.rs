@@ -339,12 +339,18 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
 
     /// Invalidates all entries of the namespace that have a tag, on every node. O(1). Returns as [`Cache::remove`].
     ///
+    /// The cluster remembers the tag for about a day. Beyond [the limit](crate::Builder::max_revocations) of such tags,
+    /// a new tag clears the whole namespace.
+    ///
     /// # Errors
     /// When the invalidation was rejected: too many are waiting to be committed, or the node is shutting down.
     pub async fn invalidate_tag(&self, tag: &str) -> Result<bool, RevokeError> {
         let node = &self.shared.node;
-        node.invalidate_and_wait(tag_revocation(node, self.shared.tag(tag)))
-            .await
+        let tag = self.shared.tag(tag);
+        if !node.machine().has_room_for_tag(node.now(), tag, &**node) {
+            return self.clear().await;
+        }
+        node.invalidate_and_wait(tag_revocation(node, tag)).await
     }
 
     /// Invalidates all entries of the namespace on every node. O(1). Returns as [`Cache::remove`].

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use authmesh_proto::ident::{CHANNELS, ChannelId};
+use authmesh_proto::node::TagLimit;
 use authmesh_proto::time::Moment;
 
 use super::{Coherence, Node};
@@ -49,19 +50,36 @@ impl Node {
 
         self.find_unreachable_members(review);
         self.find_full_table(review);
+        self.find_tag_limit(review);
         self.ports.clock.find_problems(review);
         coherence
     }
 
     fn find_full_table(&self, review: &mut Review<'_>) {
         let revocations = self.revocations();
-        let count = revocations.len();
+        let count = revocations.revocation_count();
         let limit = revocations.cap();
         if count >= limit - limit / 10 {
             // The cause omits the count, because each new cause is logged.
             let cause = format!("at least 90 % of the limit of {limit} revocations is in use");
             review.raise(kinds::REVOCATIONS_NEAR_LIMIT, None, &cause);
         }
+    }
+
+    fn find_tag_limit(&self, review: &mut Review<'_>) {
+        if self.revocations().tag_count() == 0 {
+            return;
+        }
+
+        let limit = self.revocations().cap();
+        let cause = match self.machine().reached_tag_limit(review.now, self) {
+            Some(TagLimit::Own) => format!("the limit of {limit} invalidated tags is reached"),
+            Some(TagLimit::Shared) => {
+                format!("an older node counts tags as revocations, and 90 % of the limit of {limit} is in use")
+            }
+            None => return,
+        };
+        review.raise(kinds::TAGS_AT_LIMIT, None, &cause);
     }
 
     /// Why Redis does not renew the lease. Even if reading the log works, Redis may reject another command.

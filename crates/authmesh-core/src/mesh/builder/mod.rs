@@ -445,7 +445,8 @@ impl Builder {
     }
 
     /// The node creates no more revocations once the cluster has this many, except those of clients, signing keys and
-    /// issuers. Default: 1,000,000.
+    /// issuers. [Invalidated tags](crate::Cache::invalidate_tag) have a separate limit of the same size.
+    /// Default: 1,000,000.
     #[doc(alias = "mark_cap")]
     pub fn max_revocations(mut self, cap: usize) -> Self {
         self.node.max_revocations = cap;

@@ -354,7 +354,7 @@ impl AuthMesh {
     #[must_use]
     pub fn has_room_for_services(&self) -> bool {
         let table = self.node().revocations();
-        table.len().saturating_mul(100)
+        table.revocation_count().saturating_mul(100)
             < table
                 .cap()
                 .saturating_mul(crate::base::limits::SERVICE_REVOCATIONS_PERCENT)

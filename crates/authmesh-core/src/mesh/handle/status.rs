@@ -73,6 +73,8 @@ pub struct Stats {
     /// Hidden, but stable.
     #[doc(hidden)]
     pub mark_cap: usize,
+    /// Number of cache tags and namespaces that were invalidated within about a day. They do not count as revocations.
+    pub invalidated_tags: usize,
     /// When the last revocation by a claim or by two values expires. Until then, nodes whose version does not support
     /// such revocations cannot become ready. `None` if there is no such revocation.
     pub claim_revocations_until: Option<Unix>,
@@ -232,7 +234,8 @@ impl AuthMesh {
         let uncommitted = node.machine().waiting();
         // Take the read lock only once: a second one could deadlock with a writer that waits for the first.
         let table = node.revocations();
-        let revocations = table.len();
+        let revocations = table.revocation_count();
+        let invalidated_tags = table.tag_count();
         let revocation_cap = table.cap();
         let claim_revocations_until = table.extended_until();
         drop(table);
@@ -257,6 +260,7 @@ impl AuthMesh {
             marks: revocations,
             claim_revocations_until,
             mark_cap: revocation_cap,
+            invalidated_tags,
             outbox: uncommitted,
             clock_ahead_seconds: node.clock_ahead(),
             gossip: node.gossip_stats(),

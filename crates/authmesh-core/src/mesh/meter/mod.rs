@@ -108,8 +108,15 @@ fn register(meter: &Meter, shared: &Arc<VerifierState>, observer: &Arc<Observer>
 
     // One weak reference for each of the three closures below.
     let [for_count, for_size, for_limit] = [(); 3].map(|()| Arc::downgrade(shared));
-    let up_down_counters: [(&'static str, ReadGauge); 4] = [
-        ("authmesh.marks", Box::new(|node| node.revocations().len() as u64)),
+    let up_down_counters: [(&'static str, ReadGauge); 5] = [
+        (
+            "authmesh.marks",
+            Box::new(|node| node.revocations().revocation_count() as u64),
+        ),
+        (
+            "authmesh.cache.invalidated_tags",
+            Box::new(|node| node.revocations().tag_count() as u64),
+        ),
         (
             "authmesh.l1.verdicts",
             Box::new(move |_| for_count.upgrade().map_or(0, |shared| shared.verdicts.entry_count())),

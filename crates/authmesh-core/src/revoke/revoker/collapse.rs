@@ -64,7 +64,7 @@ impl Revoker {
             .rules_by_issuer(issuer)
             .is_some_and(|rules| rules.own.is_some());
         let table = self.node().revocations();
-        !is_own || table.len() > table.cap() / 2
+        !is_own || table.revocation_count() > table.cap() / 2
     }
 }
 

@@ -228,7 +228,7 @@ impl Revoker {
         let limit = limit.min(MAX_PAGE_SIZE);
         // Read the counter before the scan, so that a change during the scan invalidates the cached list.
         let counter = self.node().validity.revocation_counter.load();
-        let key = (counter, self.node().revocations().len(), limit);
+        let key = (counter, self.node().revocations().revocation_count(), limit);
         let cache = self.newest.lock();
         if cache.key == key {
             return cache.revocations.clone();

@@ -120,6 +120,8 @@ struct Stats {
     follower_age_limit: Option<AgeLimit>,
     #[serde(default, rename = "marks")]
     revocations: u64,
+    #[serde(default)]
+    invalidated_tags: u64,
     /// The Unix time at which the last revocation by claim expires. Older nodes do not support such revocations.
     claim_revocations_until: Option<u64>,
     /// Number of revocations and cache invalidations that are waiting to be committed.
@@ -413,7 +415,7 @@ fn print_usage(out: &mut dyn Write, stats: &Stats, services: &[Service]) -> io::
         thousands(counts.blind_hits.saturating_add(counts.blind_verified)),
         thousands(counts.issuer_unavailable),
     );
-    let memory = format!(
+    let mut memory = format!(
         "{} ({}), {} ({}), {}",
         count(stats.verdicts, "cached token", "cached tokens"),
         format_size(stats.verdict_bytes),
@@ -421,6 +423,10 @@ fn print_usage(out: &mut dyn Write, stats: &Stats, services: &[Service]) -> io::
         format_size(stats.entry_bytes),
         count(stats.revocations, "revocation", "revocations"),
     );
+    if stats.invalidated_tags > 0 {
+        memory += ", ";
+        memory += &count(stats.invalidated_tags, "invalidated tag", "invalidated tags");
+    }
     let uptime = format!(
         "{}, version {}",
         format_duration(stats.uptime_seconds),

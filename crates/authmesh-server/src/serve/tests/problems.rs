@@ -58,6 +58,7 @@ struct Conditions {
     is_cache_source_down: bool,
     is_key_store_down: bool,
     is_flooded_with_revocations: bool,
+    is_flooded_with_tags: bool,
     has_config_changed: bool,
     days_until_expiry: Option<i64>,
     is_output_broken: bool,
@@ -112,6 +113,7 @@ enum Traffic {
     ApiKeys,
     CacheReads,
     TokenRevocations,
+    Tags,
     Lines,
     Spans,
     FollowerCalls,
@@ -140,6 +142,7 @@ const CASES: &[Case] = &[
     ("snapshot_failing", "No such file", Traffic::Revocations, |c| c.is_snapshot_folder_gone = true),
     ("snapshot_shared", "is locked", Traffic::NoneSinceStart, |c| c.is_snapshot_locked = true),
     ("revocations_near_limit", "limit of 10", Traffic::TokenRevocations, |c| c.is_flooded_with_revocations = true),
+    ("tags_at_limit", "limit of 10", Traffic::Tags, |c| c.is_flooded_with_tags = true),
     ("sign_outs_failing", "403", Traffic::SignOuts, |c| c.are_sign_outs_denied = true),
     ("sign_out_differs", "no `sign_out`", Traffic::NoneUntilRestart, |c| c.does_only_member_call_provider = true),
     ("clock_wrong", "10 min ahead", Traffic::None, |c| c.clock_lead_seconds = 600),
@@ -720,6 +723,15 @@ impl Fixture {
             }
             // Lets the revocations expire.
             Traffic::TokenRevocations if step == 0 && mesh.stats().marks >= 9 => {
+                advance(Duration::from_secs(48 * 3600)).await
+            }
+            Traffic::Tags if self.conditions.lock().is_flooded_with_tags => {
+                let cache = mesh.cache::<u32>(authmesh_core::Namespace::new("profiles")).unwrap();
+                cache.invalidate_tag(&name).await.unwrap();
+                let series = format!("authmesh_cache_invalidated_tags{{node=\"a\"}} {}\n", (step + 1).min(11));
+                assert!(self.metrics.text().unwrap().contains(&series), "{series}");
+            }
+            Traffic::Tags if step == 0 && mesh.stats().invalidated_tags >= 10 => {
                 advance(Duration::from_secs(48 * 3600)).await
             }
             Traffic::Lines => {

@@ -11,6 +11,7 @@ fn stats() -> Value {
         "node": "orders-5d", "version": "0.4.1", "uptime_seconds": 7_300,
         "counts": { "hits": 98_700, "verified": 1_204, "blind_hits": 2, "blind_verified": 1, "refused": 12, "revoked": 1, "could_not_ask": 0, "more": 1 },
         "hit_rate": 0.987, "verdicts": 1_000, "verdict_bytes": 1_572_864, "entries": 0, "entry_bytes": 0, "marks": 1,
+        "invalidated_tags": 2,
         "outbox": 0,
     })
 }
@@ -128,7 +129,7 @@ fn healthy_nodes_give_exit_code_0() {
          \x20 uptime   2 h, version 0.4.1\n\
          \x20 hit rate 98.7 %\n\
          \x20 requests 98,700 hits, 1,204 verified, 12 rejected, 1 revoked, 3 while blind, 0 failed (issuer unavailable)\n\
-         \x20 memory   1,000 cached tokens (1.5 MiB), 0 data entries (0 B), 1 revocation\n\
+         \x20 memory   1,000 cached tokens (1.5 MiB), 0 data entries (0 B), 1 revocation, 2 invalidated tags\n\
          \n\
          node        live   seen        version   address\n\
          orders-5d   yes    this node   0.4.1     -\n\
