@@ -12,6 +12,8 @@ pub(crate) const REVOCATIONS: usize = 1_000_000;
 pub(crate) const SERVICE_REVOCATIONS_PERCENT: usize = 95;
 /// The share of the revocation table that one node can fill with tokens that their provider has not confirmed.
 pub(crate) const UNVERIFIED_REVOCATIONS_PERCENT: usize = 1;
+/// A node lists a problem if Redis lacks this many of its revocations.
+pub(crate) const WAITING_REVOCATIONS_WARNING: usize = 1024;
 /// The maximum number of revocations in one batch.
 pub(crate) const BATCH: usize = 1000;
 /// The longest subject, session ID or other value that can be revoked, in bytes.
@@ -104,6 +106,14 @@ mod tests {
             (
                 "time that a stopping node waits for its sign-outs",
                 format!("{} s", CHANGES_DRAIN_TIMEOUT.as_secs()),
+            ),
+            (
+                "revocations of one node that wait for Redis",
+                thousands(authmesh_proto::node::NodeConfig::default().outbox),
+            ),
+            (
+                "waiting revocations from which a node lists a problem",
+                thousands(WAITING_REVOCATIONS_WARNING),
             ),
             ("revocations in an atomic batch", thousands(BATCH)),
             (

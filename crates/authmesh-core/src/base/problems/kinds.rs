@@ -191,6 +191,15 @@ problem_kinds! {
             instead of token by token.",
         recovery: "the number of revocations is no longer near its limit",
     }
+    REVOCATIONS_WAITING {
+        name: "revocations_waiting",
+        severity: Degraded,
+        delay_seconds: 2,
+        log: (WARN, "authmesh::revoke"),
+        summary: "many revocations of this node are waiting for Redis, and new ones fail once its queue is full",
+        remedy: "Restore Redis, or repair what makes its commits fail. Until then, do not restart the node.",
+        recovery: "the queue of revocations that wait for Redis is short again",
+    }
     TAGS_AT_LIMIT {
         name: "tags_at_limit",
         severity: Warning,

@@ -7,6 +7,7 @@ use authmesh_proto::node::TagLimit;
 use authmesh_proto::time::Moment;
 
 use super::{Coherence, Node};
+use crate::base::limits::WAITING_REVOCATIONS_WARNING;
 use crate::base::problems::{Review, kinds};
 
 /// A starting node is not logged as blind during this time.
@@ -50,6 +51,7 @@ impl Node {
 
         self.find_unreachable_members(review);
         self.find_full_table(review);
+        self.find_waiting_revocations(review);
         self.find_tag_limit(review);
         self.ports.clock.find_problems(review);
         coherence
@@ -63,6 +65,14 @@ impl Node {
             // The cause omits the count, because each new cause is logged.
             let cause = format!("at least 90 % of the limit of {limit} revocations is in use");
             review.raise(kinds::REVOCATIONS_NEAR_LIMIT, None, &cause);
+        }
+    }
+
+    fn find_waiting_revocations(&self, review: &mut Review<'_>) {
+        if self.machine().waiting() >= WAITING_REVOCATIONS_WARNING {
+            let limit = self.machine().config().outbox;
+            let cause = format!("at least {WAITING_REVOCATIONS_WARNING} are waiting, and the limit is {limit}");
+            review.raise(kinds::REVOCATIONS_WAITING, None, &cause);
         }
     }
 

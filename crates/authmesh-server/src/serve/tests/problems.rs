@@ -113,6 +113,7 @@ enum Traffic {
     ApiKeys,
     CacheReads,
     TokenRevocations,
+    RevocationBatches,
     Tags,
     Lines,
     Spans,
@@ -142,6 +143,7 @@ const CASES: &[Case] = &[
     ("snapshot_failing", "No such file", Traffic::Revocations, |c| c.is_snapshot_folder_gone = true),
     ("snapshot_shared", "is locked", Traffic::NoneSinceStart, |c| c.is_snapshot_locked = true),
     ("revocations_near_limit", "limit of 10", Traffic::TokenRevocations, |c| c.is_flooded_with_revocations = true),
+    ("revocations_waiting", "limit is 8192", Traffic::RevocationBatches, |c| c.are_commits_refused = true),
     ("tags_at_limit", "limit of 10", Traffic::Tags, |c| c.is_flooded_with_tags = true),
     ("sign_outs_failing", "403", Traffic::SignOuts, |c| c.are_sign_outs_denied = true),
     ("sign_out_differs", "no `sign_out`", Traffic::NoneUntilRestart, |c| c.does_only_member_call_provider = true),
@@ -714,6 +716,12 @@ impl Fixture {
                 assert_eq!(cache.get_or_load(name, || loaded).await.is_err(), is_down);
             }
             Traffic::Revocations if step == 0 => drop(mesh.revoke(Subject::new(PARTNER, name)).await),
+            Traffic::RevocationBatches if step < 2 && self.conditions.lock().are_commits_refused => {
+                drop(
+                    mesh.revoke_all((0..512).map(|_| Subject::new(PARTNER, name.clone())))
+                        .await,
+                );
+            }
             Traffic::KeyRefreshes if step == 0 => {
                 drop(send(&self.admin, "POST", "/v1/keys/refresh", "{}".into()).await)
             }
