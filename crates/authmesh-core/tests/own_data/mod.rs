@@ -3,6 +3,7 @@
 mod calls;
 mod counters;
 mod loads;
+mod model;
 mod pair;
 mod stale;
 mod tag_limit;
