@@ -23,6 +23,7 @@ const COMMIT_WITHOUT_CALLERS: &str = "3c2828bcbe358be064e77be7fc64d7901735ce1b";
 /// The first release whose packages read tags and send reports.
 pub(super) const COMMIT_WITH_TAGS: &str = "a8975bd415889e5955cc10a866e45dca99da599e";
 const COMMIT_WITH_OWN_TOKENS: &str = "e94d03e8eb269b6a94562b53d618d2243bc185ef";
+const COMMIT_OF_LAST_RELEASE: &str = "fee15939abed9df0b46bd6d8ab91fb6710f8fe2f";
 const READY_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub(super) async fn start_nodes(cluster: &Cluster<impl Provider>, count: usize, program: &Program) -> Fleet {
@@ -74,6 +75,7 @@ async fn old_packages_follow_a_new_node() {
         COMMIT_WITHOUT_CALLERS,
         COMMIT_WITH_TAGS,
         COMMIT_WITH_OWN_TOKENS,
+        COMMIT_OF_LAST_RELEASE,
     ];
     assert_compatible(&commits.map(install_from).each_ref(), &Program::authmesh()).await;
 }
