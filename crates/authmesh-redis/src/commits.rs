@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use authmesh_core::ports::{Commit, CommitResponse, Effect, PortError, StoredRevocation};
-use authmesh_proto::ident::ChannelId;
+use authmesh_proto::ident::{ChannelId, Nonce};
 use authmesh_proto::log::LogEntry;
 use redis::Value;
 use tokio::task::JoinSet;
@@ -167,7 +167,6 @@ impl RedisAdapter {
     /// Commits only to the log, by a script with one key, which Redis accepts while the slot is moving.
     async fn commit_log_only(&self, commit: &Commit) -> Outcome {
         let channel = commit.channel;
-        let keys = self.keys();
         let migrating = || PortError::Unavailable(open_slot_message(SlotId::for_channel(channel)));
         let is_revocation = matches!(commit.effect, Effect::Mark(_));
         // After a log-only entry, only a full commit can make progress.
@@ -175,18 +174,10 @@ impl RedisAdapter {
             return Err(migrating());
         }
 
-        let script = self
-            .scripts()
-            .log_only
-            .call()
-            .key(keys.log(channel))
-            .arg([channel.number()])
-            .number(self.link().config().log_entries)
-            .arg(commit.nonce.as_bytes())
-            .arg(keys.notification(channel))
-            .arg(&commit.statement);
-        let routed = self.link().commit(SlotId::for_channel(channel), &script).await?;
-        let committed = self.parse_append(channel, routed).await?.ok_or_else(migrating)?;
+        let committed = self
+            .append_log_only(channel, commit.nonce, &commit.statement)
+            .await?
+            .ok_or_else(migrating)?;
 
         if is_revocation {
             return Err(PortError::Partly(open_slot_message(SlotId::for_channel(channel))));
@@ -194,6 +185,28 @@ impl RedisAdapter {
         // A key invalidation needs nothing more, because a log-only entry invalidates all of the channel's entries in
         // L2.
         Ok(committed)
+    }
+
+    /// `None`: the channel has no log.
+    pub(crate) async fn append_log_only(
+        &self,
+        channel: ChannelId,
+        nonce: Nonce,
+        statement: &[u8],
+    ) -> Result<Option<CommitResponse>, PortError> {
+        let keys = self.keys();
+        let script = self
+            .scripts()
+            .log_only
+            .call()
+            .key(keys.log(channel))
+            .arg([channel.number()])
+            .number(self.link().config().log_entries)
+            .arg(nonce.as_bytes())
+            .arg(keys.notification(channel))
+            .arg(statement);
+        let routed = self.link().commit(SlotId::for_channel(channel), &script).await?;
+        self.parse_append(channel, routed).await
     }
 
     /// Parses the reply of a script that appends one entry. `None`: the script did nothing.

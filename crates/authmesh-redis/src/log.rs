@@ -115,6 +115,15 @@ impl Log for RedisAdapter {
         })
     }
 
+    fn flush_l2(&self, channel: ChannelId, nonce: Nonce) -> BoxFuture<'_, Result<bool, PortError>> {
+        Box::pin(async move {
+            match self.append_log_only(channel, nonce, &[]).await? {
+                Some(_) => Ok(true),
+                None => Err(PortError::Unavailable(format!("channel {channel} has no log"))),
+            }
+        })
+    }
+
     fn purge(&self, channel: ChannelId, elements: Vec<StoredRevocation>) -> BoxFuture<'_, Result<(), PortError>> {
         Box::pin(async move {
             for revocation in elements {

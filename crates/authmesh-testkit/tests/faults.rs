@@ -76,6 +76,7 @@ async fn every_call(port: &Faulty<Cluster>) -> Vec<(Op, Result<(), PortError>)> 
         (Op::IsRegistered, ended(port.is_registered(vec![1]).await)),
         (Op::Forget, ended(port.forget(vec![1]).await)),
         (Op::List, ended(port.list().await)),
+        (Op::FlushL2, ended(port.flush_l2(channel, NONCE).await)),
     ]
 }
 

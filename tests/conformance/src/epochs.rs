@@ -1,4 +1,5 @@
-//! Tests how a channel's log starts a new epoch (`Log::mint`), which is a compare-and-set on its current epoch.
+//! Tests how a channel's log starts a new epoch (`Log::mint`), which is a compare-and-set on its current epoch, and
+//! how it starts a new L2 generation (`Log::flush_l2`).
 
 use authmesh_proto::ident::{ChannelId, Digest, Epoch, Nonce};
 use authmesh_proto::log::Payload;
@@ -14,6 +15,8 @@ pub(super) async fn suite(factory: &dyn ClusterFactory) {
         epochs_only_start_after_the_expected_one,
         new_epochs_keep_the_log,
         only_one_of_concurrent_epochs_starts,
+        a_flush_changes_only_the_l2_generation,
+        a_flush_creates_no_log,
     );
 }
 
@@ -104,4 +107,27 @@ async fn only_one_of_concurrent_epochs_starts(env: TestEnv) {
         assert_eq!(env.a.head(c).await.incarnation, won[0]);
         assert_eq!(read_all(&env.b, c).await.len(), length);
     }
+}
+
+async fn a_flush_changes_only_the_l2_generation(env: TestEnv) {
+    let c = channel(24);
+    let before = env.a.create_log(c).await;
+    let nonce = nonce();
+    assert_eq!(env.a.log.flush_l2(c, nonce).await, Ok(true));
+
+    let entries = read_all(&env.b, c).await;
+    assert_chain(&entries);
+    let flush = entries.last().expect("the log has entries");
+    assert_eq!(flush.payload, Payload::Bare(Vec::new()));
+    assert_eq!(flush.head.position.nonce, nonce);
+    assert_eq!(flush.head.place(), (before.incarnation, before.generation + 1));
+    assert_eq!(flush.head.root, before.root);
+    let loaded = env.b.log.load(c, None).await.expect("the table loads");
+    assert_eq!(loaded.bare, [], "a flush carries no statement");
+}
+
+async fn a_flush_creates_no_log(env: TestEnv) {
+    let c = channel(25);
+    assert!(env.a.log.flush_l2(c, nonce()).await.is_err());
+    assert_eq!(env.a.heads().await[c.index()], None);
 }

@@ -87,6 +87,10 @@ impl<L: Log> Log for ForgetfulLog<L> {
         self.0.mint(channel, expected, epoch, nonce)
     }
 
+    fn flush_l2(&self, channel: ChannelId, nonce: Nonce) -> BoxFuture<'_, Result<bool, PortError>> {
+        self.0.flush_l2(channel, nonce)
+    }
+
     fn purge(&self, channel: ChannelId, elements: Vec<StoredRevocation>) -> BoxFuture<'_, Result<(), PortError>> {
         self.0.purge(channel, elements)
     }

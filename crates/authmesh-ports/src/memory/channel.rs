@@ -238,7 +238,7 @@ impl Channel {
             bare: self
                 .log
                 .iter()
-                .filter(|entry| matches!(entry.payload, Payload::Bare(_)))
+                .filter(|entry| matches!(&entry.payload, Payload::Bare(statement) if !statement.is_empty()))
                 .cloned()
                 .collect(),
         }

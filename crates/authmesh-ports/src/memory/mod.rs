@@ -301,6 +301,30 @@ impl Cluster {
         Ok(CommitResponse { entry, replicas: 0 })
     }
 
+    fn apply_flush(&self, channel: ChannelId, nonce: Nonce) -> Result<(), PortError> {
+        let mut state = self.writable()?;
+        let position = Position {
+            id: state.next_id(),
+            nonce,
+        };
+        let log = &mut state.channels[channel.index()];
+        let head = log
+            .head()
+            .ok_or_else(|| PortError::Unavailable(format!("channel {channel} has no log")))?;
+
+        let entry = log.append(
+            channel,
+            position,
+            head.incarnation,
+            Payload::Bare(Vec::new()),
+            self.0.limits.log_entries,
+        );
+        self.publish(&entry);
+        drop(state);
+        self.wake_lock_waiters();
+        Ok(())
+    }
+
     fn evict_to_limits(&self, state: &mut ClusterState) {
         let max_count = self.0.limits.values;
         let max_bytes = (self.0.max_value_bytes)();
@@ -408,6 +432,10 @@ impl Log for Cluster {
             self.publish(&entry);
             true
         }))
+    }
+
+    fn flush_l2(&self, channel: ChannelId, nonce: Nonce) -> BoxFuture<'_, Result<bool, PortError>> {
+        ready(self.apply_flush(channel, nonce).map(|()| true))
     }
 
     fn purge(&self, channel: ChannelId, elements: Vec<StoredRevocation>) -> BoxFuture<'_, Result<(), PortError>> {

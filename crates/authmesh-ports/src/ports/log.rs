@@ -102,6 +102,18 @@ pub trait Log: fmt::Debug + Send + Sync {
         nonce: Nonce,
     ) -> BoxFuture<'_, Result<bool, PortError>>;
 
+    /// Appends and publishes an empty log-only entry, which outdates the channel's L2 values. It replaces invalidations
+    /// that did not fit the node's queue.
+    ///
+    /// The default returns `false` for "not implemented". The node then starts an epoch, which also evicts the channel's
+    /// entries and provider responses from every L1.
+    ///
+    /// # Errors
+    /// [`PortError`], also if the channel has no log.
+    fn flush_l2(&self, _channel: ChannelId, _nonce: Nonce) -> BoxFuture<'_, Result<bool, PortError>> {
+        Box::pin(std::future::ready(Ok(false)))
+    }
+
     /// Why no new connection to the store can be opened while the open ones work, for the node's list of problems. It
     /// must not block. Default: `None`.
     fn renewal_warning(&self) -> Option<String> {

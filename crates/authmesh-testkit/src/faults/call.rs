@@ -126,6 +126,11 @@ ops! {
         /// Introspects a token: [`TokenSource::ask`](authmesh_core::ports::TokenSource::ask).
         AskToken,
     }
+    // Last, so that the other operations keep their numbers.
+    Log {
+        /// Outdates the L2 values of a channel: [`Log::flush_l2`](authmesh_core::ports::Log::flush_l2).
+        FlushL2,
+    }
 }
 
 /// The ports that support faults.
@@ -198,6 +203,7 @@ pub enum Call {
     Hear(IncomingEvent),
     Fetch(KeyFetch),
     AskToken(TokenText),
+    FlushL2 { channel: ChannelId, nonce: Nonce },
 }
 
 impl Call {
@@ -242,6 +248,7 @@ impl Call {
             | Self::ReadLog { .. }
             | Self::Load { .. }
             | Self::Mint { .. }
+            | Self::FlushL2 { .. }
             | Self::Subscribe
             | Self::Bell(_)
             | Self::List
