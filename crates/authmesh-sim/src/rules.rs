@@ -122,6 +122,30 @@ pub enum Defect {
     LaterClockIgnored,
     /// A cutoff moves to the latest known time, however far that is.
     CutoffUncapped,
+    /// Invalidations count towards the limit on waiting revocations.
+    SharedQueue,
+    /// L2 is used in a channel that waits for its flush.
+    FlaggedL2Used,
+    /// A dropped tag invalidation flags only the tag's own channel.
+    TagFlagsOneChannel,
+    /// A flush ends a flag although another invalidation was dropped after it.
+    EarlyFlushTrusted,
+    /// A node keeps its L1 when it reads a flush, although it has missed the dropped invalidations.
+    FlushKeepsL1,
+    /// A full sync does not pass the member's flags on.
+    FlagsNotInherited,
+    /// Nothing replaces the lost invalidations that their origin has forgotten.
+    ForgottenNotFlushed,
+    /// A flush that a deposed primary has accepted is not repeated.
+    LostFlushNotRepeated,
+    /// A flush is enough even if an older member has no gossip.
+    OlderMembersIgnored,
+    /// Each adoption counts as a possible loss of the forgotten invalidations.
+    EpochsCauseEpochs,
+    /// Invalidated tags take the room of revocations in the table.
+    TagsCountAsRevocations,
+    /// A tag beyond the limit invalidates nothing, instead of clearing its namespace.
+    ExcessTagsIgnored,
     /// A node waits an hour for a crashed member that has never confirmed it.
     StrangersKept,
     /// A joining node is ready as soon as it has loaded the revocations.
@@ -192,6 +216,22 @@ impl Defect {
         Self::CutoffUncapped,
     ];
 
+    /// Defects that show only when a queue, buffer or table is full.
+    pub const FOR_OVERFLOWS: [Self; 12] = [
+        Self::SharedQueue,
+        Self::FlaggedL2Used,
+        Self::TagFlagsOneChannel,
+        Self::EarlyFlushTrusted,
+        Self::FlushKeepsL1,
+        Self::FlagsNotInherited,
+        Self::ForgottenNotFlushed,
+        Self::LostFlushNotRepeated,
+        Self::OlderMembersIgnored,
+        Self::EpochsCauseEpochs,
+        Self::TagsCountAsRevocations,
+        Self::ExcessTagsIgnored,
+    ];
+
     /// Defects in stale-serve and refreshes.
     pub const FOR_STALE_VALUES: [Self; 2] = [Self::StaleCheckedEarly, Self::RefreshOverInvalidation];
 
@@ -220,6 +260,7 @@ impl Defect {
         let log = Self::FOR_LOG.into_iter().chain(Self::FOR_DEMOTION);
         log.chain(Self::FOR_CLAIMS)
             .chain(Self::FOR_STALE_VALUES)
+            .chain(Self::FOR_OVERFLOWS)
             .chain(Self::FOR_GOSSIP)
             .chain(Self::FOR_RECEIPTS)
             .chain(Self::FOR_REPLACEMENT)
@@ -268,6 +309,16 @@ impl node::SafetyRules for EnabledRules {
                 SafetyRule::HeadBesideValue => Defect::L2WithoutHead,
                 SafetyRule::SettledTags | SafetyRule::KnownTags => Defect::TagsUnsettled,
                 SafetyRule::RetryCommits => Defect::NoRetry,
+                SafetyRule::SeparateQueues => Defect::SharedQueue,
+                SafetyRule::FlagsBlockL2 => Defect::FlaggedL2Used,
+                SafetyRule::TagsFlagAllChannels => Defect::TagFlagsOneChannel,
+                SafetyRule::FlushAfterLastDrop => Defect::EarlyFlushTrusted,
+                SafetyRule::InvalidateAtFlush => Defect::FlushKeepsL1,
+                SafetyRule::InheritFlags => Defect::FlagsNotInherited,
+                SafetyRule::FlushForgotten => Defect::ForgottenNotFlushed,
+                SafetyRule::RepeatLostFlushes => Defect::LostFlushNotRepeated,
+                SafetyRule::EpochsForOlderMembers => Defect::OlderMembersIgnored,
+                SafetyRule::TrustIntactLogs => Defect::EpochsCauseEpochs,
                 SafetyRule::ApplyAgainFromLog => Defect::DedupAcrossTransports,
                 SafetyRule::HoldUnpositioned => Defect::UnpositionedForgotten,
                 SafetyRule::ChangesBeforeProof => Defect::ProvenBeforeApplied,

@@ -148,6 +148,17 @@ const STEPS: &[Step] = &[
         },
     },
     Step {
+        name: "outage",
+        description: "a busy cluster without Redis for 55 minutes, in virtual time",
+        run: |workspace, tools, _| {
+            cargo(
+                workspace,
+                tools,
+                &["test", "--release", "--package=authmesh-costs", "--test=long_outage"],
+            )
+        },
+    },
+    Step {
         name: "cluster",
         description: "a Redis Cluster under load and faults, in real time",
         run: |workspace, tools, _| {

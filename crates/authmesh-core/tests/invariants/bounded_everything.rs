@@ -10,8 +10,9 @@ use authmesh_testkit::{Op, with_deadline};
 use serde_json::json;
 
 use crate::support::{
-    HookedClock, START, TestIssuer, accepted, builder, cache, eventually, join, load, manual_clock_cluster,
-    manual_clock_node, node, node_with_faulty_wire, one_node, poll_once, refused, until, until_invalidated,
+    HookedClock, START, TestIssuer, accepted, accepted_token, builder, eventually, faulty_wire, join, load,
+    manual_clock_cluster, manual_clock_node, node, node_through, node_with_faulty_wire, one_node, outcome,
+    paused_cluster, poll_once, refused, until,
 };
 
 #[tokio::test]
@@ -240,31 +241,28 @@ async fn a_full_outbox_refuses_new_statements() {
     mesh.revoke(Subject::new(issuer.url(), "alice")).await.unwrap();
 }
 
-/// An invalidation is never refused for lack of room. A new epoch invalidates its whole channel on every node instead.
-#[tokio::test]
-async fn key_invalidation_with_a_full_outbox_invalidates_its_channel() {
-    let (cluster, issuer, wire, a) = node_with_faulty_wire().await;
+/// Nothing can replace the invalidation of a verdict but a new epoch, which invalidates its channel on every node.
+#[tokio::test(start_paused = true)]
+async fn a_verdict_invalidation_beyond_its_limit_invalidates_its_channel() {
+    let (cluster, issuer) = paused_cluster();
+    let wire = faulty_wire(&cluster);
+    let a = node_through("a", &wire, &issuer).await;
     let b = node("b", &cluster, &issuer).await;
-    let on_a = cache(&a);
-    assert_eq!(load(&b, "key", "old").await, "old");
-    eventually("L2 has it", || async { on_a.get("key").await.is_some() }).await;
+    let token = accepted_token(&b, &issuer).await;
 
-    let commits = wire.faults().on(Op::Commit).hang();
-    let mut waiting = 0;
-    while poll_once(a.revoke(Subject::new(issuer.url(), "alice"))).await.is_none() {
-        waiting += 1;
+    let _commits = wire.faults().on(Op::Commit).hang();
+    for _ in 0..8192 {
+        assert_eq!(poll_once(a.verifier().invalidate("another token")).await, None);
     }
-    assert_eq!(waiting, 8192);
-    // Accepted and applied here, but not confirmed in time.
-    assert_eq!(on_a.remove("key").await, Ok(false));
+    // Accepted and applied here, but not confirmed.
+    assert_eq!(a.verifier().invalidate(&token).await, Ok(false));
     assert_eq!(a.stats().counts.soiled, 1);
-    assert_eq!(a.stats().outbox, 8192, "the drop took no place");
-    until_invalidated(&b, "key").await;
-    eventually("both nodes share L2 again", || async {
-        assert_eq!(load(&b, "key", "new").await, "new");
-        on_a.get("key").await.is_some_and(|value| *value == "new")
+    assert_eq!(a.stats().outbox, 8192);
+    eventually("the verdict is evicted", || async {
+        outcome(&b, &token).await != "hit"
     })
     .await;
-    commits.lift();
-    until("the revocations are committed", || a.stats().outbox == 0).await;
+
+    let revocation = poll_once(a.revoke(Subject::new(issuer.url(), "alice"))).await;
+    assert!(revocation.is_none(), "it is accepted, and waits for its commit");
 }

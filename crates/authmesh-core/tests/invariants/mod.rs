@@ -14,6 +14,7 @@ mod an_outage_is_never_a_verdict;
 mod bounded_blindness;
 mod bounded_everything;
 mod bulk_leaves_room;
+mod cache_writes_cost_nothing_else;
 mod clocks_never_decide_order;
 mod coherent_by_gossip;
 mod confirmed_by_members;

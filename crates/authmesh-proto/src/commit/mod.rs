@@ -5,8 +5,8 @@
 //!
 //! A pure state machine. A statement is done when its commit has succeeded **and** this node's log reader has seen it
 //! in the log. The response alone could come from a deposed primary, and the log alone does not show how many replicas
-//! have the statement. Until then the node retries with exponential backoff. It never gives up: the statement is in
-//! effect on this node, so it must take effect everywhere.
+//! have the statement. Until then the node retries with exponential backoff. The statement is in effect on
+//! this node, so it must take effect everywhere. Only an invalidation can be *dropped*, and a flush of L2 replaces it.
 //!
 //! | situation | reaction |
 //! | --- | --- |
@@ -18,6 +18,7 @@
 //! | another node's statement, whose origin is committing its backlog | leave it to the origin, for 10 s at most |
 //! | another node's statement, which the log may have had before this node joined | look for it in the log before committing it: gossip sends a new node all recent statements, even logged ones |
 //! | a key or tag invalidation is done, and soon afterwards the log reader adopts a new epoch | commit it again: a primary that was about to be deposed may have accepted it |
+//! | too many of this node's data invalidations are not done | drop the oldest |
 //!
 //! Completed token revocations need not be remembered: a node that adopts a new epoch commits every revocation that the
 //! log's table lacks.
@@ -26,24 +27,29 @@ use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use crate::crypto::ScopeKind;
-use crate::ident::{ChannelId, EntryName, Nonce, Origin, Position, ScopeId, StatementId, StreamId};
+use crate::ident::{ChannelId, Nonce, Origin, Position, StatementId, StreamId};
 use crate::log::Head;
-use crate::log_reader::{OpenedEntry, OpenedPayload};
+use crate::log_reader::{Continuity, OpenedEntry, OpenedPayload};
 use crate::queue::take_first;
-use crate::statement::{Statement, StatementBody};
+use crate::statement::Statement;
 use crate::time::Moment;
 
+mod completed;
 mod state_hash;
+mod target;
 #[cfg(test)]
 mod tests;
+
+use completed::CompletedInvalidations;
+pub use target::{InvalidationTarget, StatementClass, Unpositioned};
 
 /// An origin whose statement appeared in the log within this time is still committing its own backlog. This node then
 /// defers that origin's statements by the same time, at most [`MAX_DEFERRALS`] times.
 const ACTIVE_WINDOW: Duration = Duration::from_secs(1);
 const MAX_DEFERRALS: u8 = 10;
 
-/// How many of this node's statements are committed at once. The last commits of a larger burst would time out.
+/// How many of this node's statements of one class are committed at once. The last commits of a larger burst would time
+/// out.
 const MAX_OWN_IN_FLIGHT: usize = 512;
 
 /// Waits and limits of [`Commits`].
@@ -56,10 +62,11 @@ pub struct CommitConfig {
     /// How long a completed key or tag invalidation is remembered, in case Redis turns out to have lost it. Longer than
     /// Redis takes to depose a primary. Default: 60 s.
     pub retention: Duration,
-    /// How many completed invalidations are remembered. If evicted ones may have been lost, all cached entries of
-    /// their channel are invalidated. Default: 4,096.
+    /// How many completed invalidations of each class are remembered. Default: 4,096.
     pub max_completed: usize,
-    /// How many commits of statements of other nodes may be in flight. Default: 64.
+    /// How many data invalidations of this node may be pending before the oldest is dropped. Default: 8,192.
+    pub max_droppable: usize,
+    /// How many commits of other nodes' statements of one class may be in flight. Default: 64.
     pub max_foreign_in_flight: usize,
     /// How far back the log is searched for statements of other nodes. Default: 20 min, twice as long as gossip keeps a
     /// statement: the sender may have received it only when it joined, and then kept it for as long again.
@@ -75,6 +82,7 @@ impl Default for CommitConfig {
             backoff_ceiling: Duration::from_secs(2),
             retention: Duration::from_secs(60),
             max_completed: 4096,
+            max_droppable: 8192,
             max_foreign_in_flight: 64,
             lookback: Duration::from_secs(1200),
             search_timeout: Duration::from_secs(2),
@@ -101,7 +109,7 @@ pub enum Attempt {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Input {
     /// This node has made a statement, which is in force here.
-    Created(Statement),
+    Created(Statement, StatementClass),
     /// This node has received a statement of another node that the log does not seem to have. It commits the statement
     /// after a wait, unless another node does so first. Nodes should use different waits.
     Received {
@@ -113,7 +121,7 @@ pub enum Input {
         /// node started less than [`CommitConfig::lookback`] ago.
         may_predate_start: bool,
     },
-    /// Stop committing this statement of another node. This node invalidates the channel's cached entries instead.
+    /// Stop committing this statement, if it is a data invalidation or another node's.
     Abandoned(StatementId),
     /// An attempt to commit a statement ended.
     AttemptEnded(StatementId, Attempt),
@@ -127,7 +135,7 @@ pub enum Input {
     /// The log reader has settled a channel.
     Settled(ChannelId),
     /// The log reader has adopted another epoch of a channel, or reloaded a trimmed log.
-    Adopted(ChannelId),
+    Adopted(ChannelId, Continuity),
 }
 
 /// Actions of [`Commits`].
@@ -145,8 +153,12 @@ pub enum Action {
     Search(ChannelId),
     /// A completed invalidation of this entry or tag is being committed again, and has no position until then.
     Unpositioned(InvalidationTarget),
-    /// More statements of this channel may be lost than are remembered: invalidate all of its cached entries.
+    /// More verdict invalidations of this channel may be lost than are remembered: invalidate all its cached entries.
     InvalidateChannel(ChannelId),
+    /// More data invalidations may be lost than are remembered: flush the L2 channels of this target, which cover all.
+    Forgotten(InvalidationTarget),
+    /// This node will not commit the statement. If it has a target, flush the target's L2 channels instead.
+    Dropped(StatementId, Option<InvalidationTarget>),
     /// An invalidation of this entry or tag now has its position, which tells whether an L2 value is older.
     Positioned(InvalidationTarget),
     /// The statement is done, with the number of Redis replicas that confirmed the write.
@@ -158,21 +170,34 @@ pub enum Action {
 pub struct Commits {
     config: CommitConfig,
     pending: BTreeMap<StatementId, PendingCommit>,
-    foreign_in_flight: usize,
-    own_in_flight: usize,
-    /// This node's statements that wait because of [`MAX_OWN_IN_FLIGHT`].
-    queued: VecDeque<StatementId>,
+    lanes: BTreeMap<LaneId, Lane>,
+    /// Dropped statements whose attempts are still in flight, and so still count towards the limits of their lanes.
+    dropped_in_flight: BTreeMap<StatementId, LaneId>,
+    /// This node's pending data invalidations, by [`PendingCommit::sequence`].
+    droppable: BTreeMap<u64, StatementId>,
+    last_sequence: u64,
     /// When the log reader last saw a statement of each origin, for those that were active recently.
     last_seen: BTreeMap<Origin, Moment>,
     /// Statements whose commit succeeded, but which the log reader has not seen.
     unseen: BTreeMap<ChannelId, BTreeSet<StatementId>>,
     /// The next attempt of each statement that waits for one, earliest first.
     due: BTreeSet<(Moment, StatementId)>,
-    /// Completed key and tag invalidations with their completion times, oldest first.
-    completed: VecDeque<(Moment, Statement)>,
-    /// Per channel, the completion time of the newest invalidation that was evicted from `completed`.
-    evicted: BTreeMap<ChannelId, Moment>,
+    completed: BTreeMap<StatementClass, CompletedInvalidations>,
     actions: VecDeque<Action>,
+}
+
+/// Statements in different lanes never wait for each other.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+enum LaneId {
+    Own(StatementClass),
+    Foreign(StatementClass),
+}
+
+#[derive(Debug, Clone, Default)]
+struct Lane {
+    in_flight: usize,
+    /// This node's statements that wait because of [`MAX_OWN_IN_FLIGHT`].
+    queued: VecDeque<StatementId>,
 }
 
 #[derive(Debug, Clone)]
@@ -185,8 +210,9 @@ struct PendingCommit {
     is_stored: bool,
     /// An attempt reached the log, but not the table or L2 ([`Attempt::LogOnly`]).
     had_log_only_attempt: bool,
-    /// Another node made the statement.
-    foreign: bool,
+    lane: LaneId,
+    /// Orders the pending statements by age.
+    sequence: u64,
     /// The statement may predate this node's start, and the log has not been searched for it yet.
     needs_search: bool,
     /// How often the commit was left to the statement's origin.
@@ -198,20 +224,30 @@ struct PendingCommit {
 }
 
 impl PendingCommit {
-    const fn new(statement: Statement, foreign: bool) -> Self {
+    const fn new(statement: Statement, lane: LaneId, sequence: u64) -> Self {
         Self {
             statement,
             replicas: None,
             is_seen_in_log: false,
             is_stored: false,
             had_log_only_attempt: false,
-            foreign,
+            lane,
+            sequence,
             needs_search: false,
             deferrals: 0,
             due: None,
             in_flight: false,
             failed_attempts: 0,
         }
+    }
+
+    const fn is_foreign(&self) -> bool {
+        matches!(self.lane, LaneId::Foreign(_))
+    }
+
+    /// A foreign revocation stays in the table, from which an audit commits it.
+    fn may_be_dropped(&self) -> bool {
+        self.is_foreign() || self.lane == LaneId::Own(StatementClass::DataInvalidation)
     }
 }
 
@@ -222,14 +258,14 @@ impl Commits {
         Self {
             config,
             pending: BTreeMap::new(),
-            foreign_in_flight: 0,
-            own_in_flight: 0,
-            queued: VecDeque::new(),
+            lanes: BTreeMap::new(),
+            dropped_in_flight: BTreeMap::new(),
+            droppable: BTreeMap::new(),
+            last_sequence: 0,
             last_seen: BTreeMap::new(),
             unseen: BTreeMap::new(),
             due: BTreeSet::new(),
-            completed: VecDeque::new(),
-            evicted: BTreeMap::new(),
+            completed: BTreeMap::new(),
             actions: VecDeque::new(),
         }
     }
@@ -250,6 +286,12 @@ impl Commits {
     #[must_use]
     pub fn len(&self) -> usize {
         self.pending.len()
+    }
+
+    /// What a statement that is not done invalidates.
+    #[must_use]
+    pub fn target_of(&self, id: &StatementId) -> Option<InvalidationTarget> {
+        InvalidationTarget::of(&self.pending.get(id)?.statement.body)
     }
 
     /// Whether a statement that is not done has reached only the log ([`Attempt::LogOnly`]).
@@ -286,9 +328,7 @@ impl Commits {
             let commit = self.pending.get(&id);
             if commit.is_some_and(|commit| commit.needs_search) {
                 self.search(now);
-            } else if commit.is_some_and(|commit| commit.foreign)
-                && self.foreign_in_flight >= self.config.max_foreign_in_flight
-            {
+            } else if commit.is_some_and(|commit| commit.is_foreign() && self.is_full(commit.lane)) {
                 // These commits pile up while Redis is unavailable, and none of them is urgent.
                 self.defer(id, now.plus(self.config.backoff_ceiling));
             } else {
@@ -300,7 +340,7 @@ impl Commits {
 
     /// Whether to defer another node's statement because its origin is still committing. Counts the deferral.
     fn defer_to_origin(&mut self, now: Moment, id: &StatementId) -> bool {
-        let Some(commit) = self.pending.get_mut(id).filter(|commit| commit.foreign) else {
+        let Some(commit) = self.pending.get_mut(id).filter(|commit| commit.is_foreign()) else {
             return false;
         };
         let should_defer = commit.deferrals < MAX_DEFERRALS
@@ -392,31 +432,44 @@ impl Commits {
     /// Handles an input.
     pub fn handle(&mut self, now: Moment, input: Input) {
         match input {
-            Input::Created(statement) => self.commit_own(statement),
+            Input::Created(statement, class) => self.commit_own(statement, class),
             Input::Received {
                 statement,
                 wait,
                 may_predate_start: needs_search,
             } => self.add_foreign(now, statement, wait, needs_search),
-            Input::Abandoned(id) => self.forget_foreign(id),
+            Input::Abandoned(id) => self.drop_statement(id),
             Input::AttemptEnded(id, attempt) => self.on_attempt_ended(now, id, attempt),
             Input::SeenInLog { id, is_stored } => self.on_seen_in_log(now, id, is_stored),
             Input::Settled(channel) => self.on_settled(channel),
-            Input::Adopted(channel) => self.on_adopted(now, channel),
+            Input::Adopted(channel, continuity) => self.on_adopted(now, channel, continuity),
         }
         self.tick(now);
     }
 
-    fn commit_own(&mut self, statement: Statement) {
+    fn commit_own(&mut self, statement: Statement, class: StatementClass) {
         let id = statement.id;
-        self.pending.insert(id, PendingCommit::new(statement, false));
+        self.last_sequence += 1;
+        let commit = PendingCommit::new(statement, LaneId::Own(class), self.last_sequence);
+        if commit.may_be_dropped() {
+            self.droppable.insert(commit.sequence, id);
+        }
+        self.pending.insert(id, commit);
         self.attempt(id);
+
+        if self.droppable.len() > self.config.max_droppable
+            && let Some((_, oldest)) = self.droppable.pop_first()
+        {
+            self.drop_statement(oldest);
+        }
     }
 
     fn add_foreign(&mut self, now: Moment, statement: Statement, wait: Duration, needs_search: bool) {
         let id = statement.id;
         if !self.pending.contains_key(&id) {
-            let mut commit = PendingCommit::new(statement, true);
+            self.last_sequence += 1;
+            let lane = LaneId::Foreign(StatementClass::of(&statement.body));
+            let mut commit = PendingCommit::new(statement, lane, self.last_sequence);
             let due = now.plus(wait);
             commit.due = Some(due);
             commit.needs_search = needs_search;
@@ -425,50 +478,58 @@ impl Commits {
         }
     }
 
-    fn forget_foreign(&mut self, id: StatementId) {
-        if let Some(commit) = self.pending.get(&id).filter(|commit| commit.foreign) {
-            // The statement will never get a position here, so stop blocking L2 reads for its entry or tag.
-            if !commit.is_seen_in_log {
-                let target = InvalidationTarget::of(&commit.statement.body);
-                self.actions.extend(target.map(Action::Positioned));
-            }
-            self.remove_pending(id);
+    fn drop_statement(&mut self, id: StatementId) {
+        let Some(commit) = self.pending.get_mut(&id).filter(|commit| commit.may_be_dropped()) else {
+            return;
+        };
+        if core::mem::take(&mut commit.in_flight) {
+            self.dropped_in_flight.insert(id, commit.lane);
         }
+
+        let target = InvalidationTarget::of(&commit.statement.body);
+        self.actions.push_back(Action::Dropped(id, target));
+        // The statement will never get a position here. The pending flush blocks the L2 reads instead.
+        if !commit.is_seen_in_log {
+            self.actions.extend(target.map(Action::Positioned));
+        }
+        self.remove_pending(id);
+    }
+
+    fn is_full(&self, id: LaneId) -> bool {
+        let limit = match id {
+            LaneId::Own(_) => MAX_OWN_IN_FLIGHT,
+            LaneId::Foreign(_) => self.config.max_foreign_in_flight,
+        };
+        self.lanes.get(&id).map_or(0, |lane| lane.in_flight) >= limit
     }
 
     fn attempt(&mut self, id: StatementId) {
-        if let Some(commit) = self.pending.get_mut(&id) {
-            commit.due = None;
-            if !commit.in_flight {
-                if !commit.foreign && self.own_in_flight >= MAX_OWN_IN_FLIGHT {
-                    self.queued.push_back(id);
-                    return;
-                }
-                commit.in_flight = true;
-                if commit.foreign {
-                    self.foreign_in_flight += 1;
-                } else {
-                    self.own_in_flight += 1;
-                }
+        let Some(commit) = self.pending.get_mut(&id) else {
+            return;
+        };
+        commit.due = None;
+        if !commit.in_flight {
+            let lane = self.lanes.entry(commit.lane).or_default();
+            if !commit.is_foreign() && lane.in_flight >= MAX_OWN_IN_FLIGHT {
+                return lane.queued.push_back(id);
             }
-            self.actions.push_back(Action::Commit {
-                statement: commit.statement.clone(),
-                has_log_only_entry: commit.had_log_only_attempt,
-            });
+            commit.in_flight = true;
+            lane.in_flight += 1;
         }
+
+        self.actions.push_back(Action::Commit {
+            statement: commit.statement.clone(),
+            has_log_only_entry: commit.had_log_only_attempt,
+        });
     }
 
     /// Counts an attempt as no longer in flight, and starts queued statements in its place.
-    fn end_attempt(&mut self, foreign: bool) {
-        if foreign {
-            self.foreign_in_flight -= 1;
-            return;
-        }
-        self.own_in_flight -= 1;
-        while self.own_in_flight < MAX_OWN_IN_FLIGHT
-            && let Some(id) = take_first(&mut self.queued)
+    fn end_attempt(&mut self, lane: LaneId) {
+        self.lanes.entry(lane).or_default().in_flight -= 1;
+        while !self.is_full(lane)
+            && let Some(id) = take_first(&mut self.lanes.entry(lane).or_default().queued)
         {
-            // The statement may have completed, or may be in flight again.
+            // The statement may have completed, may have been dropped, or may be in flight again.
             if self.pending.get(&id).is_some_and(|commit| !commit.in_flight) {
                 self.attempt(id);
             }
@@ -476,11 +537,14 @@ impl Commits {
     }
 
     fn on_attempt_ended(&mut self, now: Moment, id: StatementId, attempt: Attempt) {
+        if let Some(lane) = self.dropped_in_flight.remove(&id) {
+            return self.end_attempt(lane);
+        }
         let Some(commit) = self.pending.get_mut(&id) else {
             return;
         };
         let was_in_flight = core::mem::take(&mut commit.in_flight);
-        let foreign = commit.foreign;
+        let lane = commit.lane;
 
         match attempt {
             Attempt::Complete { replicas } => {
@@ -507,7 +571,7 @@ impl Commits {
         }
 
         if was_in_flight {
-            self.end_attempt(foreign);
+            self.end_attempt(lane);
         }
     }
 
@@ -541,39 +605,27 @@ impl Commits {
         }
     }
 
-    fn on_adopted(&mut self, now: Moment, channel: ChannelId) {
-        self.forget_old(now);
-        let (to_recommit, remaining) = core::mem::take(&mut self.completed)
-            .into_iter()
-            .partition(|(_, statement)| statement.id.channel == channel);
-        self.completed = remaining;
-        for (_, statement) in to_recommit {
-            self.actions
-                .extend(InvalidationTarget::of(&statement.body).map(Action::Unpositioned));
-            self.commit_own(statement);
-        }
-        if self.evicted.remove(&channel).is_some() {
-            self.actions.push_back(Action::InvalidateChannel(channel));
-        }
-    }
+    fn on_adopted(&mut self, now: Moment, channel: ChannelId, continuity: Continuity) {
+        for class in [StatementClass::VerdictInvalidation, StatementClass::DataInvalidation] {
+            let Some(completed) = self.completed.get_mut(&class) else {
+                continue;
+            };
+            completed.forget_old(now, &self.config);
+            // An intact log has the evicted statements. Otherwise each epoch on a busy site would cause the next.
+            let evicted = match continuity {
+                Continuity::Intact => None,
+                Continuity::Lost | Continuity::Unknown => completed.take_evicted(channel),
+            };
 
-    /// Forgets invalidations that are too old to have been accepted by a primary that was about to be deposed.
-    fn forget_old(&mut self, now: Moment) {
-        let retention = self.config.retention;
-        let is_old = |at: Moment| now.since(at) > retention;
-        while self.completed.front().is_some_and(|(at, _)| is_old(*at)) {
-            self.completed.pop_front();
-        }
-        self.evicted.retain(|_, at| !is_old(*at));
-    }
-
-    fn remember(&mut self, now: Moment, statement: Statement) {
-        self.forget_old(now);
-        self.completed.push_back((now, statement));
-        if self.completed.len() > self.config.max_completed
-            && let Some((at, oldest)) = self.completed.pop_front()
-        {
-            self.evicted.insert(oldest.id.channel, at);
+            for statement in completed.take(channel) {
+                self.actions
+                    .extend(InvalidationTarget::of(&statement.body).map(Action::Unpositioned));
+                self.commit_own(statement, class);
+            }
+            self.actions.extend(evicted.map(|target| match class {
+                StatementClass::DataInvalidation => Action::Forgotten(target),
+                _ => Action::InvalidateChannel(channel),
+            }));
         }
     }
 
@@ -588,19 +640,21 @@ impl Commits {
         // key invalidations, and does not distinguish repeated invalidations of a tag.
         if let Some(PendingCommit {
             statement,
-            foreign: false,
+            lane: LaneId::Own(class),
             ..
         }) = self.remove_pending(id)
-            && InvalidationTarget::of(&statement.body).is_some()
+            && class != StatementClass::Revocation
         {
-            self.remember(now, statement);
+            let completed = self.completed.entry(class).or_default();
+            completed.add(now, statement, &self.config);
         }
     }
 
     fn remove_pending(&mut self, id: StatementId) -> Option<PendingCommit> {
         let commit = self.pending.remove(&id)?;
+        self.droppable.remove(&commit.sequence);
         if commit.in_flight {
-            self.end_attempt(commit.foreign);
+            self.end_attempt(commit.lane);
         }
         if let Some(due) = commit.due {
             self.due.remove(&(due, id));
@@ -612,67 +666,5 @@ impl Commits {
             }
         }
         Some(commit)
-    }
-}
-
-/// What a statement invalidates in L2.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum InvalidationTarget {
-    /// One entry.
-    Entry(EntryName),
-    /// Everything that carries a tag.
-    Tag(ScopeId),
-}
-
-impl InvalidationTarget {
-    /// `None`: the statement invalidates nothing in L2.
-    #[must_use]
-    pub fn of(body: &StatementBody) -> Option<Self> {
-        match body {
-            StatementBody::KeyInvalidation(name) => Some(Self::Entry(*name)),
-            StatementBody::Revocation(revocation) => {
-                (revocation.kind == ScopeKind::Tag).then_some(Self::Tag(revocation.key.scope))
-            }
-        }
-    }
-}
-
-/// The entries and tags that were invalidated by statements without a position. L2 reads for them are misses, because
-/// nothing shows whether a value is older or newer than the statement.
-#[derive(Debug, Clone, Default, Hash)]
-pub struct Unpositioned(BTreeMap<InvalidationTarget, u32>);
-
-impl Unpositioned {
-    /// Records a statement without a position that invalidates this entry or tag.
-    pub fn add(&mut self, target: InvalidationTarget) {
-        *self.0.entry(target).or_insert(0) += 1;
-    }
-
-    /// Records that one of the statements that invalidate `target` now has its position.
-    pub fn remove(&mut self, target: &InvalidationTarget) {
-        if let Some(count) = self.0.get_mut(target) {
-            *count -= 1;
-            if *count == 0 {
-                self.0.remove(target);
-            }
-        }
-    }
-
-    /// How many entries and tags were invalidated without a position.
-    #[must_use]
-    pub fn len(&self) -> usize {
-        self.0.len()
-    }
-
-    /// Whether no entry or tag waits for a position.
-    #[must_use]
-    pub fn is_empty(&self) -> bool {
-        self.0.is_empty()
-    }
-
-    /// Whether a statement that invalidates this entry or tag has no position yet.
-    #[must_use]
-    pub fn contains(&self, target: &InvalidationTarget) -> bool {
-        self.0.contains_key(target)
     }
 }

@@ -13,18 +13,23 @@ impl Commits {
         let Self {
             config,
             pending,
-            foreign_in_flight: _,
-            own_in_flight: _,
-            queued,
+            lanes,
+            dropped_in_flight,
+            // No scenario fills the queue.
+            droppable: _,
+            last_sequence: _,
             last_seen,
             unseen,
             due,
             completed,
-            evicted,
             actions,
         } = self;
 
-        (actions.len(), pending.len(), unseen, queued).hash(hasher);
+        (actions.len(), pending.len(), unseen, dropped_in_flight).hash(hasher);
+        lanes
+            .values()
+            .flat_map(|lane| &lane.queued)
+            .for_each(|id| id.hash(hasher));
         for (id, commit) in pending {
             let PendingCommit {
                 statement: _,
@@ -32,7 +37,8 @@ impl Commits {
                 is_seen_in_log,
                 is_stored,
                 had_log_only_attempt,
-                foreign,
+                lane,
+                sequence: _,
                 needs_search,
                 deferrals,
                 due,
@@ -41,9 +47,9 @@ impl Commits {
             } = commit;
             (id, replicas, is_seen_in_log, is_stored, had_log_only_attempt).hash(hasher);
             let due_in = due.map(|due| ms_until(now, due));
-            (foreign, needs_search, due_in, in_flight, failed_attempts).hash(hasher);
+            (lane, needs_search, due_in, in_flight, failed_attempts).hash(hasher);
             // Only foreign statements are deferred.
-            if *foreign {
+            if commit.is_foreign() {
                 deferrals.hash(hasher);
             }
         }
@@ -56,13 +62,16 @@ impl Commits {
         }
 
         due.iter().for_each(|(_, id)| id.hash(hasher));
-        for (at, statement) in completed {
+        for (at, statement) in completed.values().flat_map(|completed| &completed.statements) {
             if let Some(age) = age(now, Some(*at), config.retention) {
                 (age, statement.id).hash(hasher);
             }
         }
-        for (channel, at) in evicted {
-            (channel, age(now, Some(*at), config.retention)).hash(hasher);
+        let evicted = completed
+            .values()
+            .flat_map(|completed| completed.evicted_keys.iter().chain(&completed.evicted_tags));
+        for (channel, (at, target)) in evicted {
+            (channel, target, age(now, Some(*at), config.retention)).hash(hasher);
         }
     }
 }

@@ -2,7 +2,8 @@ use alloc::vec;
 use alloc::vec::Vec;
 
 use super::*;
-use crate::ident::{Digest, Epoch, Origin};
+use crate::ident::{Digest, EntryName, Epoch, Origin};
+use crate::statement::StatementBody;
 
 fn ms(millis: u64) -> Moment {
     Moment::ORIGIN.plus(Duration::from_millis(millis))
@@ -35,13 +36,14 @@ fn commit(counter: u64, has_log_only_entry: bool) -> Action {
 /// A statement whose first attempt is in progress.
 fn started() -> (Commits, StatementId) {
     let mut commits = Commits::new(CommitConfig::default());
-    commits.handle(ms(0), Input::Created(statement(1)));
+    commits.handle(ms(0), Input::Created(statement(1), StatementClass::DataInvalidation));
     assert_eq!(drain(&mut commits), vec![commit(1, false)]);
     (commits, statement(1).id)
 }
 
 const COMPLETE: Attempt = Attempt::Complete { replicas: 2 };
-const POSITIONED: Action = Action::Positioned(InvalidationTarget::Entry(EntryName([0; 32])));
+const TARGET: InvalidationTarget = InvalidationTarget::Entry(EntryName([0; 32]));
+const POSITIONED: Action = Action::Positioned(TARGET);
 
 #[test]
 fn a_statement_is_done_once_committed_and_seen_in_the_log() {
@@ -151,7 +153,7 @@ fn late_responses_change_nothing() {
 #[test]
 fn each_statement_has_its_own_wait() {
     let (mut commits, first) = started();
-    commits.handle(ms(1), Input::Created(statement(2)));
+    commits.handle(ms(1), Input::Created(statement(2), StatementClass::DataInvalidation));
     assert_eq!(drain(&mut commits), vec![commit(2, false)]);
     commits.handle(ms(2), Input::AttemptEnded(first, Attempt::Failed));
     commits.handle(ms(3), Input::AttemptEnded(statement(2).id, COMPLETE));
@@ -185,7 +187,7 @@ fn an_invalidation_accepted_by_a_deposed_primary_is_recommitted() {
     let (mut commits, id) = started();
     finish(&mut commits, id, 1);
     drain(&mut commits);
-    commits.handle(ms(59_000), Input::Adopted(id.channel));
+    commits.handle(ms(59_000), Input::Adopted(id.channel, Continuity::Lost));
     let again = [
         Action::Unpositioned(InvalidationTarget::Entry(EntryName([0; 32]))),
         commit(1, false),
@@ -198,7 +200,7 @@ fn an_invalidation_accepted_by_a_deposed_primary_is_recommitted() {
     finish(&mut commits, id, 59_001);
     assert_eq!(drain(&mut commits), vec![POSITIONED, Action::Done(id, 2)]);
     // It is done again. Much later, no primary can have been about to be deposed then.
-    commits.handle(ms(119_002), Input::Adopted(id.channel));
+    commits.handle(ms(119_002), Input::Adopted(id.channel, Continuity::Lost));
     assert_eq!(drain(&mut commits), vec![]);
 }
 
@@ -207,40 +209,99 @@ fn adopting_a_log_repeats_no_invalidation_of_another_channel() {
     let (mut commits, id) = started();
     finish(&mut commits, id, 1);
     drain(&mut commits);
-    commits.handle(ms(2), Input::Adopted(ChannelId::new(63).unwrap()));
+    commits.handle(ms(2), Input::Adopted(ChannelId::new(63).unwrap(), Continuity::Lost));
     assert_eq!(drain(&mut commits), vec![]);
 }
 
-/// Three invalidations are done, and only the last two are remembered.
-fn after_three_invalidations() -> Commits {
+/// Three invalidations are done, and only the last two are remembered. Returns the actions of an adoption.
+fn adopt_after_three(class: StatementClass, at: u64, continuity: Continuity) -> Vec<Action> {
     let mut commits = Commits::new(CommitConfig {
         max_completed: 2,
         ..CommitConfig::default()
     });
     for n in 1..=3 {
-        commits.handle(ms(n), Input::Created(statement(n)));
+        commits.handle(ms(n), Input::Created(statement(n), class));
         finish(&mut commits, statement(n).id, n);
+    }
+    drain(&mut commits);
+
+    commits.handle(ms(at), Input::Adopted(ChannelId::FIRST, continuity));
+    let mut actions = drain(&mut commits);
+    actions.retain(|action| !matches!(action, Action::Unpositioned(_)));
+    actions
+}
+
+#[test]
+fn forgotten_data_invalidations_need_a_flush() {
+    assert_eq!(
+        adopt_after_three(StatementClass::DataInvalidation, 9, Continuity::Lost),
+        [commit(2, false), commit(3, false), Action::Forgotten(TARGET)]
+    );
+}
+
+#[test]
+fn forgotten_verdict_invalidations_invalidate_the_channel() {
+    assert_eq!(
+        adopt_after_three(StatementClass::VerdictInvalidation, 9, Continuity::Unknown),
+        [
+            commit(2, false),
+            commit(3, false),
+            Action::InvalidateChannel(ChannelId::FIRST)
+        ]
+    );
+}
+
+#[test]
+fn an_intact_log_has_the_forgotten_invalidations() {
+    assert_eq!(
+        adopt_after_three(StatementClass::VerdictInvalidation, 9, Continuity::Intact),
+        [commit(2, false), commit(3, false)]
+    );
+}
+
+#[test]
+fn invalidations_that_were_forgotten_long_ago_do_not_matter() {
+    assert_eq!(
+        adopt_after_three(StatementClass::DataInvalidation, 70_000, Continuity::Lost),
+        []
+    );
+}
+
+/// A machine whose queue is full of data invalidations, all of them in flight. Their counters begin at 1.
+fn full_of_invalidations() -> Commits {
+    let mut commits = Commits::new(CommitConfig {
+        max_droppable: MAX_OWN_IN_FLIGHT,
+        ..CommitConfig::default()
+    });
+    for counter in 1..=MAX_OWN_IN_FLIGHT as u64 {
+        commits.handle(
+            ms(0),
+            Input::Created(statement(counter), StatementClass::DataInvalidation),
+        );
     }
     drain(&mut commits);
     commits
 }
 
 #[test]
-fn too_many_lost_invalidations_invalidate_the_channel() {
-    let mut commits = after_three_invalidations();
-    let channel = statement(1).id.channel;
-    commits.handle(ms(9), Input::Adopted(channel));
-    let actions = drain(&mut commits);
-    assert!(actions.contains(&commit(2, false)) && actions.contains(&commit(3, false)));
-    assert_eq!(
-        actions.last(),
-        Some(&Action::InvalidateChannel(channel)),
-        "the first drop is no longer remembered"
-    );
-    // An invalidation that was forgotten long ago does not matter.
-    let mut commits = after_three_invalidations();
-    commits.handle(ms(70_000), Input::Adopted(channel));
-    assert_eq!(drain(&mut commits), vec![]);
+fn other_classes_neither_wait_for_data_invalidations_nor_are_dropped() {
+    for class in [StatementClass::Revocation, StatementClass::VerdictInvalidation] {
+        let mut commits = full_of_invalidations();
+        commits.handle(ms(1), Input::Created(statement(1000), class));
+        commits.handle(ms(2), Input::Abandoned(statement(1000).id));
+        assert_eq!(drain(&mut commits), [commit(1000, false)], "{class:?}");
+    }
+}
+
+#[test]
+fn a_full_queue_drops_its_oldest_invalidation_but_awaits_its_attempt() {
+    let mut commits = full_of_invalidations();
+    let oldest = statement(1).id;
+    commits.handle(ms(1), Input::Created(statement(1000), StatementClass::DataInvalidation));
+    assert_eq!(drain(&mut commits), [Action::Dropped(oldest, Some(TARGET)), POSITIONED]);
+
+    commits.handle(ms(2), Input::AttemptEnded(oldest, Attempt::Failed));
+    assert_eq!(drain(&mut commits), [commit(1000, false)]);
 }
 
 /// A node that has just joined receives a statement of another node.
@@ -364,7 +425,10 @@ fn a_burst_of_statements_is_queued() {
     let mut commits = Commits::new(CommitConfig::default());
     let all = u64::try_from(MAX_OWN_IN_FLIGHT).unwrap() + 3;
     for counter in 1..=all {
-        commits.handle(ms(0), Input::Created(statement(counter)));
+        commits.handle(
+            ms(0),
+            Input::Created(statement(counter), StatementClass::DataInvalidation),
+        );
     }
     assert_eq!(drain(&mut commits).len(), MAX_OWN_IN_FLIGHT);
     // One that another node has committed needs no turn.

@@ -5,7 +5,8 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use super::message::{InvalidationId, MemberInfo, Speaks};
-use crate::ident::{ChannelId, Origin, StatementId};
+use super::{Loss, UnloggedChannels};
+use crate::ident::{ChannelId, Epoch, Origin, StatementId};
 use crate::statement::{Revocation, Statement};
 use crate::time::Moment;
 
@@ -23,7 +24,8 @@ pub struct GossipConfig {
     pub lease: Duration,
     /// How long applied statements stay in the ring buffer from which members fetch them. Default: 10 min.
     pub ring_life: Duration,
-    /// The capacity of that ring buffer, and of the list of recent changes that members poll. Default: 32,768.
+    /// How many revocations that ring buffer holds, and as many invalidations. Also the capacity of the list of recent
+    /// changes that members poll. Default: 32,768.
     pub ring_cap: usize,
     /// For how long after the newest Redis proof a lease can be renewed by gossip alone. Default: 1 h.
     pub redis_limit: Duration,
@@ -114,12 +116,16 @@ pub enum Input {
     Confirmed(Origin, Vec<StatementId>),
     /// The log reader has applied a statement, so it has a position.
     Logged(Statement),
+    /// This node has stopped committing an invalidation, so it need not be kept until the log has it.
+    Dropped(StatementId),
+    /// This node has adopted an epoch of a log that had lost writes.
+    AdoptedAfterLoss(ChannelId, Epoch),
     /// All cached entries of a channel were invalidated on this node. The ID identifies this invalidation.
     ChannelInvalidated(ChannelId, InvalidationId),
     /// Revocations were added to this bucket (part) of the table without their statements, from Redis or a member.
     Merged(ChannelId, usize),
-    /// The channels whose cached entries must be invalidated on every node, by a new epoch that has not started yet.
-    Dirty(Vec<ChannelId>),
+    /// The channels that now wait for a new epoch or a flush.
+    Unlogged(UnloggedChannels),
     /// A message that a member has sent with [`Action::Broadcast`].
     Item(Vec<u8>),
     /// A member has sent a request to this node.
@@ -182,8 +188,12 @@ pub enum Action {
     /// Start a new epoch, to invalidate the channel's cached entries on every node. This makes up for a lost
     /// statement, which may have invalidated one of them.
     InvalidateChannel(ChannelId),
-    /// Stop committing this statement. It was evicted from the ring buffer before it had a position.
-    Forget(StatementId),
+    /// Invalidate the channel's data in L1, unless this node has every statement.
+    InvalidateIfMissed(ChannelId, Loss),
+    /// Flush the channel's L2. Its log lacks invalidations that a member could not supply.
+    Flush(ChannelId),
+    /// This statement was evicted from the ring buffer before it had a position.
+    Evicted(Statement),
     /// A member has confirmed that it applied a statement of this node.
     Confirmed {
         /// The statement.
@@ -231,8 +241,6 @@ pub enum Event {
     },
     /// Members report statements of this origin that it never made.
     PhantomStatements(Origin),
-    /// The ring buffer evicted an invalidation that had no position, so all of its channel's entries are invalidated.
-    Overflow(ChannelId),
 }
 
 /// Which members have acknowledged a statement.

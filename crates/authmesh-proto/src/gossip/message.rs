@@ -230,7 +230,7 @@ pub enum Response {
         next: Option<WireStatementId>,
         /// The buckets whose digests differ, as (channel, bucket).
         differing: Vec<(u8, u8)>,
-        /// Channels in which the member has invalidated all cached entries, which Redis does not record yet.
+        /// The member's [`UnloggedChannels`](super::UnloggedChannels).
         dirty: Vec<u8>,
     },
     /// To [`Request::Buckets`].

@@ -7,16 +7,19 @@ use core::time::Duration;
 
 use super::message::{AppliedCounters, Change, InvalidationId};
 use super::store::StatementStore;
-use crate::ident::{ChannelId, Origin, StatementId};
+use crate::ident::{CHANNELS, ChannelId, Origin, StatementId};
 use crate::statement::Statement;
 use crate::time::Moment;
 
-/// How many counters after a gap are kept, per origin and channel.
+/// How many counters after a gap are kept per origin and channel.
 const MAX_AHEAD: usize = 1024;
+/// One busy key or tag can fill a member's whole buffer. The counters must still fit one message.
+const MAX_AHEAD_IN_FULL_SYNC: usize = 1 << 17;
 /// No origin runs long enough to reach this counter, so a member that reports a higher one is faulty.
 const MAX_COUNTER: u64 = 1 << 48;
-/// How many invalidations of whole channels are remembered, in order to ignore repeats.
-const MAX_INVALIDATION_IDS: usize = 8192;
+/// How many invalidations of whole channels are remembered, in order to ignore repeats. After an outage, each of 1,024
+/// members may flush every channel.
+const MAX_INVALIDATION_IDS: usize = 1024 * CHANNELS;
 
 /// Which statements of one origin in one channel were applied.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -71,6 +74,16 @@ pub(super) struct OriginCounters {
     pub(super) has_skipped: bool,
 }
 
+/// How a statement has reached this node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Arrival {
+    Log,
+    /// By gossip, or from a caller of this node.
+    Unlogged,
+    /// In a full sync, whose end closes the gap before the statement.
+    FullSync,
+}
+
 /// The result of [`RecentStatements::offer`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum OfferOutcome {
@@ -84,7 +97,7 @@ pub(super) enum OfferOutcome {
 pub(super) struct RecentStatements {
     /// How long changes and statements are kept.
     pub(super) retention: Duration,
-    /// The maximum number of changes and, separately, of statements.
+    /// The maximum number of changes, of revocations and of invalidations.
     pub(super) cap: usize,
     pub(super) origin_cap: usize,
     /// Whether Redis is configured.
@@ -147,7 +160,7 @@ impl RecentStatements {
     }
 
     /// Counts a statement as applied, and keeps it so that other members can fetch it.
-    pub(super) fn offer(&mut self, now: Moment, statement: &Statement, positioned: bool) -> OfferOutcome {
+    pub(super) fn offer(&mut self, now: Moment, statement: &Statement, arrival: Arrival) -> OfferOutcome {
         let id = statement.id;
         // A restatement has no counter of its own.
         if id.counter == StatementId::RESTATED || self.contains(&id) {
@@ -158,12 +171,16 @@ impl RecentStatements {
         }
         let entry = self.origins.entry(id.origin).or_default();
         let set = entry.sets.entry(id.channel).or_default();
-        if set.ahead.len() >= MAX_AHEAD && id.counter != set.upto + 1 {
+        let max_ahead = match arrival {
+            Arrival::Log | Arrival::Unlogged => MAX_AHEAD,
+            Arrival::FullSync => MAX_AHEAD_IN_FULL_SYNC,
+        };
+        if set.ahead.len() >= max_ahead && id.counter != set.upto + 1 {
             return OfferOutcome::Rejected;
         }
         entry.updated_at = now;
         set.insert(now, id.counter);
-        self.store.insert(statement, positioned, now);
+        self.store.insert(statement, arrival == Arrival::Log, now);
         self.push(now, Change::Statement(id.into()));
         OfferOutcome::New
     }
@@ -182,6 +199,16 @@ impl RecentStatements {
 
     /// Records that a channel was invalidated. `false`: this invalidation was already known.
     pub(super) fn note_invalidation(&mut self, now: Moment, channel: ChannelId, id: InvalidationId) -> bool {
+        let is_new = self.remember_invalidation(id);
+        if is_new {
+            let channel = channel.number();
+            self.push(now, Change::ChannelInvalidation { channel, id });
+        }
+        is_new
+    }
+
+    /// Like [`Self::note_invalidation`], but does not pass the invalidation on.
+    pub(super) fn remember_invalidation(&mut self, id: InvalidationId) -> bool {
         if !self.invalidation_ids.insert(id) {
             return false;
         }
@@ -191,8 +218,6 @@ impl RecentStatements {
         {
             self.invalidation_ids.remove(&oldest);
         }
-        let channel = channel.number();
-        self.push(now, Change::ChannelInvalidation { channel, id });
         true
     }
 
@@ -266,7 +291,7 @@ impl RecentStatements {
                 let mut is_missing = set.upto < *upto;
                 set.upto = set.upto.max(*upto);
                 set.close_gaps(now);
-                for counter in ahead.iter().take(MAX_AHEAD) {
+                for counter in ahead.iter().take(MAX_AHEAD_IN_FULL_SYNC) {
                     if !set.contains(*counter) {
                         is_missing = true;
                         set.insert(now, *counter);
@@ -339,16 +364,10 @@ impl RecentStatements {
         let oldest = now.as_nanos().saturating_sub(self.retention.as_nanos() as u64);
         self.store.remove_older(Moment::from_nanos(oldest), !self.has_log);
 
-        let mut unpositioned = Vec::new();
-        while self.store.len() > self.cap {
-            // Unpositioned statements are kept regardless of their age, so the store can still be too large.
-            let Some((statement, positioned)) = self.store.pop_first() else {
-                break;
-            };
-            if !positioned && self.has_log {
-                unpositioned.push(statement);
-            }
-            self.discard_changes();
+        // Unpositioned statements are kept regardless of their age, so the store can still be too large.
+        let mut unpositioned = self.store.evict_oldest(self.cap);
+        if !self.has_log {
+            unpositioned.clear();
         }
         self.store.reclaim();
         self.changes.shrink_to(2 * self.changes.len());
@@ -417,31 +436,34 @@ mod tests {
     fn any_number_of_gaps_takes_two_waits() {
         let mut recent = RecentStatements::new(LIFE, 1000, 10, true);
         for counter in (2..=1000).step_by(2) {
-            recent.offer(at(1), &invalidation(counter), true);
+            recent.offer(at(1), &invalidation(counter), Arrival::Log);
         }
         assert_eq!(recent.gaps(at(4)), [(invalidation(1).id, at(1))]);
         recent.give_up(at(4), &invalidation(1).id);
         assert_eq!(recent.gaps(at(7)), [(invalidation(3).id, at(4))]);
-        recent.offer(at(6), &invalidation(1002), true);
+        recent.offer(at(6), &invalidation(1002), Arrival::Log);
         recent.give_up(at(7), &invalidation(3).id);
         assert_eq!(recent.gaps(at(7)), [(invalidation(1001).id, at(7))]);
-        assert_eq!(recent.offer(at(8), &invalidation(1001), true), OfferOutcome::New);
+        assert_eq!(
+            recent.offer(at(8), &invalidation(1001), Arrival::Log),
+            OfferOutcome::New
+        );
         assert_eq!(recent.gaps(at(8)), []);
     }
 
     #[test]
     fn a_new_gap_does_not_inherit_the_wait_of_a_closed_one() {
         let mut recent = RecentStatements::new(LIFE, 100, 10, true);
-        recent.offer(at(1), &invalidation(2), true);
-        recent.offer(at(3), &invalidation(4), true);
-        recent.offer(at(3), &invalidation(1), true);
+        recent.offer(at(1), &invalidation(2), Arrival::Log);
+        recent.offer(at(3), &invalidation(4), Arrival::Log);
+        recent.offer(at(3), &invalidation(1), Arrival::Log);
         assert_eq!(recent.gaps(at(4)), [(invalidation(3).id, at(3))]);
     }
 
     #[test]
     fn skipped_statements_are_forgotten_with_their_counters() {
         let mut recent = RecentStatements::new(LIFE, 100, 10, true);
-        recent.offer(at(1), &invalidation(2), true);
+        recent.offer(at(1), &invalidation(2), Arrival::Log);
         assert!(!recent.has_skipped());
         recent.give_up(at(4), &invalidation(1).id);
         recent.trim(at(3600), |_| false);
@@ -453,8 +475,8 @@ mod tests {
     #[test]
     fn logged_statements_are_removed_after_the_retention() {
         let mut recent = RecentStatements::new(LIFE, 100, 10, true);
-        recent.offer(at(1), &invalidation(1), true);
-        recent.offer(at(1), &invalidation(2), false);
+        recent.offer(at(1), &invalidation(1), Arrival::Log);
+        recent.offer(at(1), &invalidation(2), Arrival::Unlogged);
         recent.discard_changes();
         assert!(recent.trim(at(600), |_| true).is_empty() && recent.len() == 2);
         recent.trim(at(602), |_| true);

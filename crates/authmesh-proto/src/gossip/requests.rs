@@ -7,6 +7,7 @@ use super::message::{
     AppliedCounters, Change, MAX_CONFIRM, MemberInfo, PAGE_BYTES, Poll, PollResponse, Request, Response, State,
     WireStatementId, parse_bucket,
 };
+use super::recent::Arrival;
 use super::round::LENGTH_BYTES;
 use super::{Action, Event, Gossip};
 use crate::ident::{CHANNELS, ChannelId, Digest, Origin, StatementId};
@@ -87,7 +88,7 @@ impl Gossip {
     }
 
     fn respond_to_poll(&mut self, now: Now, from: Origin, poll: &Poll, limit: usize) -> PollResponse {
-        self.receive_all(now, Some(from), &poll.push);
+        self.receive_all(now, Some(from), &poll.push, Arrival::Unlogged);
         // A requester that wants evidence relies on gossip for its lease. This node polls more often to supply it.
         if poll.evidence {
             self.speed_up(now.boot);
@@ -248,8 +249,7 @@ impl Gossip {
             statements,
             next,
             differing,
-            // Channels in which this node has invalidated all cached values, without having committed that to Redis.
-            dirty: self.dirty.iter().map(|channel| channel.number()).collect(),
+            dirty: self.unlogged.to_wire(),
         }
     }
 
@@ -313,7 +313,7 @@ fn is_created_by(change: &Change, requester: Origin) -> bool {
 }
 
 /// The statements that a requester has applied, by origin and channel. Each value has the counter up to which the
-/// requester has all statements, and the later counters that it has.
+/// requester has all statements, and the later counters that it has, in ascending order.
 struct RequesterCounters<'a>(BTreeMap<(Origin, u8), (u64, &'a [u64])>);
 
 impl<'a> RequesterCounters<'a> {
@@ -329,6 +329,6 @@ impl<'a> RequesterCounters<'a> {
 
     fn contains(&self, id: &StatementId) -> bool {
         let range = self.0.get(&(id.origin, id.channel.number()));
-        range.is_some_and(|(upto, ahead)| id.counter <= *upto || ahead.contains(&id.counter))
+        range.is_some_and(|(upto, ahead)| id.counter <= *upto || ahead.binary_search(&id.counter).is_ok())
     }
 }

@@ -4,6 +4,7 @@ use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
 use core::ops::Bound::{Included, Unbounded};
 
+use crate::commit::StatementClass;
 use crate::ident::{ChannelId, Origin, StatementId};
 use crate::statement::Statement;
 use crate::time::Moment;
@@ -27,6 +28,8 @@ struct StatementSpan {
     counter: u64,
     offset: usize,
     length: u32,
+    class: StatementClass,
+    /// The log has the statement, or a flush replaces it.
     positioned: bool,
     added_at: Moment,
 }
@@ -48,6 +51,7 @@ impl StatementStore {
             counter: id.counter,
             offset: self.bytes.len(),
             length: encoded.len() as u32,
+            class: StatementClass::of(&statement.body),
             positioned,
             added_at: now,
         };
@@ -135,13 +139,29 @@ impl StatementStore {
         });
     }
 
-    /// Removes the first statement in the order of IDs. Returns it, and whether it is positioned.
-    pub(super) fn pop_first(&mut self) -> Option<(Statement, bool)> {
-        let (id, span) = self.spans().next()?;
-        let statement = Statement::decode(self.read(span));
-        let positioned = span.positioned;
-        self.remove(&id);
-        statement.ok().map(|statement| (statement, positioned))
+    /// Keeps the newest `cap` statements of each class. Returns the evicted ones that were not positioned.
+    pub(super) fn evict_oldest(&mut self, cap: usize) -> Vec<Statement> {
+        let mut unpositioned = Vec::new();
+        if self.count <= cap {
+            return unpositioned;
+        }
+
+        for class in [StatementClass::Revocation, StatementClass::DataInvalidation] {
+            let mut spans: Vec<_> = self
+                .spans()
+                .filter(|(_, span)| span.class == class)
+                .map(|(id, span)| (id, *span))
+                .collect();
+            let excess = spans.len().saturating_sub(cap);
+            spans.sort_by_key(|(_, span)| span.added_at);
+            for (id, span) in spans.into_iter().take(excess) {
+                if !span.positioned {
+                    unpositioned.extend(Statement::decode(self.read(&span)));
+                }
+                self.remove(&id);
+            }
+        }
+        unpositioned
     }
 
     fn spans(&self) -> impl Iterator<Item = (StatementId, &StatementSpan)> {
@@ -254,7 +274,10 @@ mod tests {
                         store.remove_origin(&one.id.origin);
                         model.retain(|id, _| id.origin != one.id.origin);
                     }
-                    6 => prop_assert_eq!(store.pop_first(), model.pop_first().map(|(_, entry)| entry)),
+                    6 => {
+                        let first = model.pop_first().and_then(|(_, (first, is_positioned))| (!is_positioned).then_some(first));
+                        prop_assert_eq!(store.evict_oldest(model.len()), Vec::from_iter(first));
+                    }
                     _ => {
                         store.reclaim();
                         let used: usize = model.values().map(|(entry, _)| entry.encode().len()).sum();

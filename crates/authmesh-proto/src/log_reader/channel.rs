@@ -3,7 +3,7 @@
 use alloc::collections::VecDeque;
 use core::time::Duration;
 
-use super::{Action, LogReaderConfig};
+use super::{Action, Continuity, LogReaderConfig};
 use crate::ident::{ChannelId, Epoch, Position};
 use crate::log::Head;
 use crate::time::Moment;
@@ -31,8 +31,8 @@ pub(super) struct ChannelState {
     pub(super) has_log: Option<bool>,
     /// The earliest time for the next read of the log or table.
     pub(super) next_repair: Moment,
-    /// When this node last requested a new epoch.
-    pub(super) last_epoch_start: Option<Moment>,
+    /// The earliest time at which this node may start another epoch.
+    pub(super) next_epoch_start: Moment,
     /// This node cannot apply the entry after the watermark. The channel renews no lease until an entry is applied.
     pub(super) has_unreadable_entry: bool,
     /// A cached value is outdated, but no invalidation will be logged for it. This node starts a new epoch, which
@@ -45,6 +45,10 @@ pub(super) struct ChannelState {
     pub(super) recommit_failed: bool,
     /// When to load the table again, because it may still lack some revocations.
     pub(super) reload_at: Option<Moment>,
+    /// The log has lost writes since the last proof. Writing back a large table can trim away the signs of that.
+    pub(super) has_lost_writes: bool,
+    /// The result of the last load.
+    pub(super) continuity: Continuity,
 }
 
 /// What the log reader is doing for a channel. A `Current` channel misses no known entry. A `Suspect` one may miss one,
@@ -69,6 +73,8 @@ pub(super) enum LoadPurpose {
     Adopt {
         /// The watermark is gone from the log: the epoch was started because entries were lost.
         has_loss: bool,
+        /// The new epoch, if the log still had the watermark.
+        successor: Option<Epoch>,
     },
     /// The log was trimmed past the watermark, or the table may still lack revocations (`reload_at`).
     Reload,
@@ -87,7 +93,7 @@ impl LoadPurpose {
     /// stay usable until they expire, except on sensitive routes.
     pub(super) const fn invalidation(self, id: ChannelId) -> Action {
         match self {
-            Self::Adopt { has_loss: true } | Self::BeforeNewEpoch { has_loss: true, .. } => {
+            Self::Adopt { has_loss: true, .. } | Self::BeforeNewEpoch { has_loss: true, .. } => {
                 Action::InvalidateAfterLoss(id)
             }
             _ => Action::InvalidateLocally(id),
@@ -106,22 +112,24 @@ impl ChannelState {
             has_read_table: false,
             has_log: None,
             next_repair: now,
-            last_epoch_start: None,
+            next_epoch_start: Moment::ORIGIN,
             has_unreadable_entry: false,
             dirty: false,
             dirty_before_new_epoch: false,
             recommits: 0,
             recommit_failed: false,
             reload_at: None,
+            has_lost_writes: false,
+            continuity: Continuity::Unknown,
         }
     }
 
     /// When the next repair begins. `None`: none is needed, or one is running.
-    pub(super) fn due(&self, config: &LogReaderConfig) -> Option<Moment> {
+    pub(super) fn due(&self) -> Option<Moment> {
         match self.phase {
             Phase::Suspect { due } => Some(due),
             Phase::Current if self.dirty => {
-                let start = self.next_epoch_start(config).max(self.next_repair);
+                let start = self.next_epoch_start.max(self.next_repair);
                 Some(self.reload_at.map_or(start, |at| at.min(start)))
             }
             Phase::Current => self.reload_at,
@@ -129,20 +137,20 @@ impl ChannelState {
         }
     }
 
-    /// The earliest time at which this node may start another epoch.
-    pub(super) fn next_epoch_start(&self, config: &LogReaderConfig) -> Moment {
-        self.last_epoch_start
-            .map_or(Moment::ORIGIN, |at| at.plus(config.mint_period))
-    }
-
     /// Reads the log again when this node may start an epoch, or earlier to see whether another node has started one.
     pub(super) fn await_next_epoch(&mut self, now: Moment, config: &LogReaderConfig) {
-        let due = self.next_epoch_start(config).min(now.plus(config.watermark_period));
+        let due = self.next_epoch_start.min(now.plus(config.watermark_period));
         self.phase = Phase::Suspect { due };
     }
 
-    pub(super) fn wants_new_epoch(&self, now: Moment, config: &LogReaderConfig) -> bool {
-        self.dirty && now >= self.next_epoch_start(config)
+    pub(super) fn end_epoch_start(&mut self, now: Moment) {
+        if self.phase == Phase::StartingEpoch {
+            self.phase = Phase::Suspect { due: now };
+        }
+    }
+
+    pub(super) fn wants_new_epoch(&self, now: Moment) -> bool {
+        self.dirty && now >= self.next_epoch_start
     }
 
     pub(super) fn is_loading(&self) -> bool {
@@ -197,6 +205,7 @@ impl ChannelState {
 
     pub(super) fn record_proof(&mut self, sent_at: Moment) {
         self.proven_at = self.proven_at.max(Some(sent_at));
+        self.has_lost_writes = false;
     }
 
     pub(super) fn advance(&mut self, now: Moment, head: Head) {
@@ -217,7 +226,14 @@ impl ChannelState {
     }
 
     /// Continues from `head` after a load of the table.
-    pub(super) fn adopt(&mut self, now: Moment, head: Head) {
+    pub(super) fn adopt(&mut self, now: Moment, head: Head, purpose: LoadPurpose) {
+        self.continuity = match purpose {
+            LoadPurpose::Adopt { has_loss: true, .. } => Continuity::Lost,
+            LoadPurpose::Adopt { successor, .. } if successor == Some(head.incarnation) => Continuity::Intact,
+            _ if self.watermark == Some(head) => Continuity::Intact,
+            _ => Continuity::Unknown,
+        };
+
         if let Some(watermark) = self
             .watermark
             .filter(|watermark| watermark.incarnation != head.incarnation)

@@ -61,7 +61,7 @@ pub enum OpenedPayload {
     LogOnly(Statement),
     /// The entry starts an epoch.
     NewEpoch,
-    /// A log-only entry without a statement.
+    /// A flush of L2: a log-only entry without a statement.
     Nothing,
     /// The entry could not be decrypted or parsed. The node's lease is then not renewed.
     Refused(Refused),
@@ -143,6 +143,8 @@ pub enum Input {
     /// This node tried to start an epoch. `true`: it is known to have succeeded. The log reader reads the log again in
     /// either case.
     EpochStarted(ChannelId, bool),
+    /// Replaces [`Input::EpochStarted`] if Redis has responded that another node was first.
+    EpochRaceLost(ChannelId),
 }
 
 /// Actions of the log reader.
@@ -170,8 +172,21 @@ pub enum Action {
     /// Invalidate the channel's cached values, except introspection responses. The log has lost entries, which may have
     /// been invalidations that this node never applied. Revocations are unaffected.
     InvalidateAfterLoss(ChannelId),
+    /// A node has flushed the channel's L2, in place of invalidations that it has not committed.
+    NoteFlush(ChannelId, Head),
     /// Report something to the operator.
     Report(Event),
+}
+
+/// How the log that a node has adopted or reloaded relates to the entries that the node had applied.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Continuity {
+    /// The log has all of them.
+    Intact,
+    /// The log has lost some.
+    Lost,
+    /// The log may have lost some, for example before it was trimmed.
+    Unknown,
 }
 
 /// Reports to the operator.

@@ -41,7 +41,7 @@ mod io;
 mod state_hash;
 
 use channel::{ChannelState, LoadPurpose, Phase};
-pub use io::{Action, Event, Input, LogReaderConfig, OpenedEntry, OpenedPayload, Refused, Slice};
+pub use io::{Action, Continuity, Event, Input, LogReaderConfig, OpenedEntry, OpenedPayload, Refused, Slice};
 
 #[cfg(test)]
 mod tests;
@@ -133,6 +133,12 @@ impl LogReader {
             .flatten()
     }
 
+    /// How the log at the channel's last [`Event::Adopted`] or [`Event::Reloaded`] related to the watermark.
+    #[must_use]
+    pub fn continuity(&self, channel: ChannelId) -> Continuity {
+        self.channels[channel.index()].continuity
+    }
+
     /// Whether a channel waits for a new epoch that invalidates all of it; see [`LogReader::invalidate_channel`].
     #[must_use]
     pub fn is_dirty(&self, channel: ChannelId) -> bool {
@@ -201,7 +207,7 @@ impl LogReader {
         } else {
             self.next_heads
         };
-        let repairs_due = self.channels.iter().filter_map(|channel| channel.due(&self.config));
+        let repairs_due = self.channels.iter().filter_map(ChannelState::due);
         repairs_due.fold(heads_due, Ord::min)
     }
 
@@ -232,7 +238,7 @@ impl LogReader {
         }
         for id in self.ids() {
             let channel = &mut self.channels[id.index()];
-            if channel.due(&self.config).is_some_and(|due| now >= due) {
+            if channel.due().is_some_and(|due| now >= due) {
                 let action = channel.start_repair(id, now, &self.config);
                 self.actions.push_back(action);
             }
@@ -253,16 +259,25 @@ impl LogReader {
             Input::Loaded(id, sent_at, head) => self.on_loaded(now, id, sent_at, head),
             Input::Damaged(id, head) => self.on_damaged(now, id, head),
             Input::Recommitted(id, has_succeeded) => self.on_recommitted(now, id, has_succeeded),
-            Input::EpochStarted(id, is_started) => {
+            Input::EpochStarted(id, true) => self.channels[id.index()].end_epoch_start(now),
+            Input::EpochStarted(id, false) => self.on_epoch_not_started(now, id),
+            Input::EpochRaceLost(id) => {
+                // Nodes with the same dirty channel would otherwise take turns, and evict it again every period.
                 let channel = &mut self.channels[id.index()];
-                // If another node was first, its epoch may predate the outdated value, so the channel is dirty again.
-                channel.dirty |= channel.dirty_before_new_epoch && !is_started;
-                if channel.phase == Phase::StartingEpoch {
-                    channel.phase = Phase::Suspect { due: now };
+                if channel.dirty_before_new_epoch {
+                    channel.next_epoch_start = now.plus(self.config.retry_period);
                 }
+                self.on_epoch_not_started(now, id);
             }
         }
         self.tick(now);
+    }
+
+    fn on_epoch_not_started(&mut self, now: Moment, id: ChannelId) {
+        let channel = &mut self.channels[id.index()];
+        // Another node's epoch may predate the outdated value, so the channel is dirty again.
+        channel.dirty |= channel.dirty_before_new_epoch;
+        channel.end_epoch_start(now);
     }
 
     fn read_heads(&mut self, now: Moment) {
@@ -377,7 +392,9 @@ impl LogReader {
             // An older log is back, for example from a backup. L2 has values that the later log invalidated.
             self.on_lost_writes(now, id, Some(head.incarnation));
         } else {
-            self.load(id, LoadPurpose::Adopt { has_loss });
+            let has_loss = has_loss || (!has_watermark && self.channels[id.index()].has_lost_writes);
+            let successor = has_watermark.then_some(head.incarnation);
+            self.load(id, LoadPurpose::Adopt { has_loss, successor });
         }
     }
 
@@ -386,7 +403,7 @@ impl LogReader {
         if channel.proves(head, sent_at) {
             channel.phase = Phase::Current;
             channel.record_proof(sent_at);
-            if channel.wants_new_epoch(now, &self.config) {
+            if channel.wants_new_epoch(now) {
                 let epoch = Some(head.incarnation);
                 let has_loss = false;
                 self.load(id, LoadPurpose::BeforeNewEpoch { epoch, has_loss });
@@ -425,11 +442,11 @@ impl LogReader {
             // The log is still in the epoch that lost writes.
             (LoadPurpose::BeforeNewEpoch { epoch, .. }, Some(head)) if epoch == Some(head.incarnation) => purpose,
             // Another node has started an epoch since the log was read, which repairs this loss too.
-            (LoadPurpose::BeforeNewEpoch { has_loss, .. } | LoadPurpose::Adopt { has_loss }, Some(head))
-                if !channel.has_followed(head.incarnation) =>
-            {
-                LoadPurpose::Adopt { has_loss }
+            (LoadPurpose::BeforeNewEpoch { has_loss, .. }, Some(head)) if !channel.has_followed(head.incarnation) => {
+                let successor = None;
+                LoadPurpose::Adopt { has_loss, successor }
             }
+            (LoadPurpose::Adopt { .. }, Some(head)) if !channel.has_followed(head.incarnation) => purpose,
             // The epoch changed again: two primaries respond, or one replaced the other. The next read decides.
             (LoadPurpose::BeforeNewEpoch { .. } | LoadPurpose::Adopt { .. }, Some(_)) => {
                 return channel.retry_after(now, self.config.retry_period);
@@ -459,7 +476,7 @@ impl LogReader {
                 self.actions.push_back(channel.recommit(id));
             }
             (purpose, Some(head)) => {
-                channel.adopt(now, head);
+                channel.adopt(now, head, purpose);
                 channel.record_proof(sent_at);
                 // Invalidates the channel again, because values may have been cached while the table was loading.
                 self.actions.push_back(purpose.invalidation(id));
@@ -504,7 +521,7 @@ impl LogReader {
         match channel.phase {
             Phase::Recommitting { expected } if has_succeeded => {
                 channel.phase = Phase::StartingEpoch;
-                channel.last_epoch_start = Some(now);
+                channel.next_epoch_start = now.plus(self.config.mint_period);
                 // The new epoch covers only the values that were invalid before it was requested.
                 channel.dirty_before_new_epoch = core::mem::take(&mut channel.dirty);
                 self.actions.push_back(Action::StartEpoch(id, expected));
@@ -524,6 +541,7 @@ impl LogReader {
 
     /// Commits the missing revocations and then starts an epoch. `epoch` is the log's current epoch.
     fn on_lost_writes(&mut self, now: Moment, id: ChannelId, epoch: Option<Epoch>) {
+        self.channels[id.index()].has_lost_writes = true;
         if self.may_start_epoch(now, id) {
             self.actions.push_back(Action::Report(Event::LostWrites(id)));
             self.load(id, LoadPurpose::BeforeNewEpoch { epoch, has_loss: true });
@@ -537,7 +555,7 @@ impl LogReader {
     /// Whether this node may start an epoch now. If not, this schedules another read: another node may start one first.
     fn may_start_epoch(&mut self, now: Moment, id: ChannelId) -> bool {
         let channel = &mut self.channels[id.index()];
-        let may_start = now >= channel.next_epoch_start(&self.config);
+        let may_start = now >= channel.next_epoch_start;
         if !may_start {
             channel.await_next_epoch(now, &self.config);
         }
@@ -581,7 +599,8 @@ impl LogReader {
                 self.push_apply(statement, &entry.head);
             }
             OpenedPayload::Statement(statement) => self.push_apply(statement, &entry.head),
-            OpenedPayload::NewEpoch | OpenedPayload::Nothing => {}
+            OpenedPayload::Nothing => self.actions.push_back(Action::NoteFlush(id, entry.head)),
+            OpenedPayload::NewEpoch => {}
         }
 
         self.channels[id.index()].advance(now, entry.head);

@@ -68,13 +68,16 @@ impl ChannelState {
             // Only matters while the node waits for others to create logs, which the model checker omits.
             has_log: _,
             next_repair,
-            last_epoch_start: _,
+            next_epoch_start,
             has_unreadable_entry,
             dirty,
             dirty_before_new_epoch,
             recommits,
             recommit_failed,
             reload_at,
+            // These only matter for provider responses and full queues, which the model checker omits.
+            has_lost_writes: _,
+            continuity: _,
         } = self;
 
         watermark.map(|head| (head.place(), head.position)).hash(hasher);
@@ -86,7 +89,7 @@ impl ChannelState {
 
         (proven_at.is_some(), age(now, *proven_at, config.lease)).hash(hasher);
         ms_until(now, *next_repair).hash(hasher);
-        ms_until(now, self.next_epoch_start(config)).hash(hasher);
+        ms_until(now, *next_epoch_start).hash(hasher);
         (
             has_unreadable_entry,
             dirty,

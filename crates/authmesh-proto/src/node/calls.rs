@@ -34,6 +34,7 @@ pub(super) enum CallPurpose {
     /// Write back what the channel's table in Redis lacks.
     Repair(ChannelId, Repair),
     StartEpoch(ChannelId),
+    Flush(ChannelId),
     Register,
     Members,
     /// Remove the registration of a member that has stopped renewing it, or that was removed from the cluster.
@@ -147,10 +148,14 @@ impl<S: SafetyRules> NodeMachine<S> {
             }
             (CallPurpose::Commit(statement_id), result) => self.on_commit_ended(now, statement_id, result),
             (CallPurpose::Repair(channel, repair), result) => self.on_repaired(channel, repair, result.as_ref()),
+            (CallPurpose::StartEpoch(channel), Some(CallResult::EpochStarted(false))) => {
+                self.notify_log_reader(log_reader::Input::EpochRaceLost(channel));
+            }
             (CallPurpose::StartEpoch(channel), result) => {
                 let is_started = matches!(result, Some(CallResult::EpochStarted(true)));
                 self.notify_log_reader(log_reader::Input::EpochStarted(channel, is_started));
             }
+            (CallPurpose::Flush(channel), result) => self.on_flush_ended(now, channel, result.as_ref(), shared),
             (CallPurpose::Register, result) => {
                 let existed = match result {
                     Some(CallResult::Registered(existed)) => Some(existed),
@@ -163,7 +168,11 @@ impl<S: SafetyRules> NodeMachine<S> {
                     Some(CallResult::Members(members)) => Some(members),
                     _ => None,
                 };
+                let has_read = members.is_some();
                 self.on_members(now, sent_at, members);
+                if has_read {
+                    self.start_epochs_for_older_members(now, shared);
+                }
             }
             (CallPurpose::PublishFlag { is_set }, result) => {
                 self.on_flag_published(shared.elapsed(now), is_set, result.is_some());
@@ -222,5 +231,8 @@ impl<S: SafetyRules> NodeMachine<S> {
         };
         self.work
             .push_back(Work::Commit(commit::Input::AttemptEnded(id, attempt)));
+        if attempt == Attempt::Failed {
+            self.drop_if_flagged(id);
+        }
     }
 }

@@ -5,7 +5,7 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use crate::gossip::{self, MemberInfo};
-use crate::ident::{ChannelId, Digest, Epoch, Origin, Position, StatementId};
+use crate::ident::{ChannelId, Digest, Epoch, Nonce, Origin, Position, StatementId};
 use crate::log::Head;
 use crate::log_reader::{self, OpenedEntry, Slice};
 use crate::member::MemberRecord;
@@ -48,7 +48,7 @@ pub enum Action {
     Notify(Origin, Notice),
     /// The progress of a statement of this node.
     Progress(StatementId, CommitProgress),
-    /// A statement needs no more commits: it is committed, or all cached entries of its channel were invalidated.
+    /// A statement needs no more commits: it is committed, or was dropped.
     Ended(StatementId),
     /// A report for operators.
     Report(Report),
@@ -77,6 +77,8 @@ pub enum Call {
     /// Start a new epoch if the log is still in this one (`None`: if there is no log). Response:
     /// [`CallResult::EpochStarted`].
     StartEpoch(ChannelId, Option<Epoch>),
+    /// Append an empty log-only entry with this nonce. Response: [`CallResult::Done`] or [`CallResult::Unsupported`].
+    Flush(ChannelId, Nonce),
     /// Write this node's registration. Response: [`CallResult::Registered`].
     Register {
         /// Grows with each write, which shows the members that this node is alive.
@@ -123,6 +125,8 @@ pub enum CallResult {
     Writers(Vec<Writer>),
     /// The call succeeded.
     Done,
+    /// The adapter does not implement the call.
+    Unsupported,
 }
 
 /// The flag of a node that has revocations that a table in Redis may lack.
@@ -253,4 +257,12 @@ pub enum Report {
     Log(log_reader::Event),
     /// From gossip.
     Gossip(gossip::Event),
+    /// This node reads no L2 value in the channel until it has flushed it.
+    Flagged(ChannelId),
+    /// This node has stopped committing a statement.
+    Dropped(StatementId),
+    /// Gossip's buffer has evicted a statement that the log lacks.
+    Evicted(StatementId),
+    /// Redis may have lost more invalidations than this node remembers.
+    Forgotten,
 }

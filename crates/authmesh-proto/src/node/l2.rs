@@ -159,6 +159,9 @@ pub fn validate_l2<S: SafetyRules, M: Deref<Target = NodeMachine<S>>>(
         Ok(_) => return L2Validity::Miss,
         Err(error) => return L2Validity::Malformed(error),
     };
+    if machine().lacks_flush(read.name.slot().channel, head) {
+        return L2Validity::Miss;
+    }
 
     if !machine().is_caught_up_for(read, head) {
         return L2Validity::Behind(read.name.slot().channel);

@@ -52,6 +52,26 @@ pub enum SafetyRule {
     FlagOpenSlots,
     /// A starting node waits for the nodes that have set their flags.
     AwaitWriters,
+    /// Invalidations do not count towards the limit on waiting revocations.
+    SeparateQueues,
+    /// No L2 value is used in a flagged channel.
+    FlagsBlockL2,
+    /// A dropped tag invalidation flags all channels.
+    TagsFlagAllChannels,
+    /// Only a flush that was sent after the last drop ends a flag.
+    FlushAfterLastDrop,
+    /// A node that reads a flush invalidates the channel's data in L1, unless it has every statement.
+    InvalidateAtFlush,
+    /// A full sync passes flags on.
+    InheritFlags,
+    /// A flush replaces the invalidations that Redis may have lost, and that their origin has forgotten.
+    FlushForgotten,
+    /// A recent flush is repeated after the log has lost writes.
+    RepeatLostFlushes,
+    /// An epoch replaces a flush if gossip does not reach an older member.
+    EpochsForOlderMembers,
+    /// Nothing is invalidated for forgotten invalidations if the adopted log still has them.
+    TrustIntactLogs,
 }
 
 /// Which rules are on.

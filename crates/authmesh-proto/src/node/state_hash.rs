@@ -24,7 +24,8 @@ impl<S: SafetyRules> NodeMachine<S> {
     /// whether an applied log entry may be delivered again. Call this only after [`NodeMachine::poll`] returns `None`.
     ///
     /// The fields that the pattern ignores are constant in the model checker's scenarios. In those, the node has
-    /// already joined the cluster, no revocation table is damaged, no caller waits, and no revocation expires.
+    /// already joined the cluster, no revocation table is damaged, no caller waits, no queue overflows, and no
+    /// revocation expires.
     #[doc(hidden)]
     pub fn hash_state(
         &self,
@@ -51,6 +52,7 @@ impl<S: SafetyRules> NodeMachine<S> {
             notices: _,
             has_left: _,
             deferred: _,
+            flushes: _,
             calls,
             outage: _,
             serving_state,
@@ -58,7 +60,7 @@ impl<S: SafetyRules> NodeMachine<S> {
             wait: _,
             writer_flag: _,
             writer_check: _,
-            forwarded_dirty_channels: _,
+            forwarded_channels: _,
             forwarded_proof_time: _,
             confirmed_time: _,
             next_guarantee: _,
@@ -70,7 +72,7 @@ impl<S: SafetyRules> NodeMachine<S> {
             actions,
         } = self;
 
-        let uncommitted_count = self.waiting();
+        let uncommitted_count = self.unlogged();
         (work.len(), actions.len(), unpositioned, uncommitted_count).hash(hasher);
         // An L2 read also returns the head of its channel's log.
         let l2_reads = reads.iter().map(|read| (Some(read.name.slot().channel), read.sent_at));

@@ -9,6 +9,7 @@ use super::calls::CallPurpose;
 use super::io::{Call, CallResult, Table};
 use super::shared::{self, SharedState};
 use super::{NodeMachine, SafetyRules, Work};
+use crate::crypto::ScopeKind;
 use crate::gossip;
 use crate::ident::{CHANNELS, ChannelId, Digest, Epoch, Position, StatementId};
 use crate::log::Head;
@@ -27,7 +28,7 @@ pub(super) struct Tables {
     repairs: BTreeMap<ChannelId, Repair>,
     /// Channels whose tables do not match the digest in the head, so that their bucket digests cannot be trusted.
     damaged: BTreeSet<ChannelId>,
-    /// Channels with a failed repair that the log reader was not waiting for. Only an audit retries such a repair.
+    /// Channels whose tables may lack a revocation that nothing but an audit will commit, as after a failed repair.
     unrepaired: BTreeSet<ChannelId>,
     /// The tables that were read and are not fully applied yet, oldest first.
     merges: VecDeque<Merge>,
@@ -42,6 +43,10 @@ impl Tables {
             audit_count,
             ..Self::default()
         }
+    }
+
+    pub(super) fn audit_soon(&mut self, channel: ChannelId) {
+        self.unrepaired.insert(channel);
     }
 
     pub(super) fn is_merging(&self) -> bool {
@@ -63,7 +68,7 @@ pub(super) struct Repair {
     /// Table entries that were not written by a node with the key ring.
     forged: Vec<StoredRevocation>,
     /// The revocations to commit, each with `true` if the log already has it. The flag keeps the commit from appending
-    /// the revocation again while a Redis Cluster slot migrates. Those that the log lacks come first.
+    /// the revocation again while a Redis Cluster slot migrates. Those that the log lacks come first, and tags last.
     missing: VecDeque<(Revocation, bool)>,
     /// Whether every call so far has succeeded.
     succeeded: bool,
@@ -80,7 +85,7 @@ impl Repair {
                 (revocation, is_in_log)
             })
             .collect();
-        missing.sort_by_key(|(_, is_in_log)| *is_in_log);
+        missing.sort_by_key(|(revocation, is_in_log)| (revocation.kind == ScopeKind::Tag, *is_in_log));
         Self {
             forged: table.forged.clone(),
             missing: missing.into(),
@@ -381,7 +386,7 @@ impl<S: SafetyRules> NodeMachine<S> {
         let has_succeeded = matches!(result, Some(CallResult::Done | CallResult::Committed { .. }));
         repair.succeeded &= has_succeeded;
         if !has_succeeded && !repair.is_awaited {
-            self.tables.unrepaired.insert(channel);
+            self.tables.audit_soon(channel);
         }
         self.repair(channel, repair);
     }

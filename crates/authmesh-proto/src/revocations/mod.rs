@@ -705,6 +705,17 @@ impl RevocationTable {
         }
     }
 
+    /// Assigns the position of a flush to the channel's tag invalidations that have none. Returns whether there were any.
+    pub fn position_dropped_tags(&mut self, channel: ChannelId, (epoch, position): (Epoch, Position)) -> bool {
+        let tags = self.channels[channel.index()].tags.values_mut();
+        let mut has_found = false;
+        for tag in tags.filter(|tag| **tag == TagInvalidation::Unpositioned) {
+            *tag = TagInvalidation::At(epoch, position);
+            has_found = true;
+        }
+        has_found
+    }
+
     /// Garbage collection: removes the revocations that expired over [`GRACE`] ago by both the wall clock and the
     /// monotonic clock. Returns their number.
     pub fn remove_expired(&mut self, now: Now, namer: &Namer) -> usize {

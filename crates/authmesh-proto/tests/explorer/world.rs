@@ -327,9 +327,9 @@ impl<'a> World<'a> {
         let node = &self.nodes[n];
         let other = &self.nodes[1 - n].machine;
         let all = node.machine.uncommitted();
-        let own = node.machine.waiting();
+        let own = node.machine.unlogged();
         let has_failed = own > 0 && node.calls.is_empty();
-        let holds = all > own && other.waiting() == 0 && !self.is_disabled(Control::HolderCommits);
+        let holds = all > own && other.unlogged() == 0 && !self.is_disabled(Control::HolderCommits);
         node.is_current(self.logs()) && (has_failed || holds)
     }
 

@@ -62,6 +62,7 @@ impl Node {
             Call::Register { sequence, view } => {
                 Op::Register(self.machine.origin(), self.member_record(sequence, &view))
             }
+            Call::Flush(channel, nonce) => Op::Flush(channel, nonce),
             Call::Forget(origin) => Op::Forget(origin),
             Call::PublishFlag => flag,
             Call::Writers => Op::Writers,
@@ -110,7 +111,7 @@ impl Node {
     fn member_record(&self, sequence: u64, view: &[authmesh_proto::ident::Origin]) -> MemberRecord {
         let kinds = authmesh_proto::statement::KINDS
             .into_iter()
-            .chain([authmesh_proto::announced::SEPARATE_INVALIDATIONS]);
+            .chain((!self.is_older()).then_some(authmesh_proto::announced::SEPARATE_INVALIDATIONS));
         MemberRecord {
             name: self.name.clone(),
             address: String::new(),
@@ -212,6 +213,9 @@ impl Node {
                 false => OpenedPayload::LogOnly(statement.clone()),
             },
             Payload::NewEpoch => OpenedPayload::NewEpoch,
+            // An older version only moves its watermark, as it would for this payload within an epoch.
+            Payload::Flush if self.is_older() => OpenedPayload::NewEpoch,
+            Payload::Flush => OpenedPayload::Nothing,
         };
         let mut head = entry.head;
         if self.rules.has_defect(Defect::GapsApplied)

@@ -6,12 +6,13 @@
 mod cache;
 mod calls;
 mod cutoff;
+mod overflows;
 mod sealing;
 mod shared;
 mod snapshot;
 
 use std::cell::Ref;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -24,7 +25,7 @@ use authmesh_proto::node::{
     Action, CallId, CommitProgress, Input, L2Read, Message, NodeConfig, NodeMachine, Rejected, Report,
 };
 use authmesh_proto::notice::Notice;
-use authmesh_proto::revocations::RevocationTable;
+use authmesh_proto::revocations::{Full, RevocationTable};
 use authmesh_proto::statement::{RevocationKey, StatementBody};
 use authmesh_proto::time::{Moment, Now, Unix};
 
@@ -42,6 +43,7 @@ use sealing::KeyRingState;
 use shared::NodeState;
 
 pub use cache::L2Lookup;
+pub use overflows::{Overflow, QueueLimits};
 
 const L2_TIMEOUT: u64 = 250 * MS;
 
@@ -77,6 +79,8 @@ pub struct Bounds {
     pub max_revocations: usize,
     /// How many departed members the node remembers. `None` selects the default.
     pub max_gone_runs: Option<usize>,
+    /// `None` selects the defaults, which no workload fills.
+    pub queues: Option<QueueLimits>,
 }
 
 impl Default for Bounds {
@@ -88,6 +92,7 @@ impl Default for Bounds {
             // More than any short simulation creates.
             max_revocations: 100_000,
             max_gone_runs: None,
+            queues: None,
         }
     }
 }
@@ -156,6 +161,9 @@ pub enum Output {
     },
     LogReaderEvent(Event),
     GossipEvent(gossip::Event),
+    Overflow(Overflow),
+    /// The node has flagged a channel.
+    Flagged(ChannelId),
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -219,6 +227,10 @@ pub struct Node {
     last_job: u64,
     /// This node's revocations that not every node has confirmed yet, each with whether it is committed.
     revoking: BTreeMap<StatementId, bool>,
+    /// How many revocations the node has made since it last had nothing to commit.
+    revocations_since_idle: usize,
+    /// The statements that the node has stopped committing, oldest first.
+    dropped: VecDeque<(Moment, StatementId)>,
     /// The number of Redis shards.
     shards: usize,
     keys: Rc<Vec<CacheKey>>,
@@ -252,7 +264,7 @@ impl Node {
             max_token_hours,
             ring,
             bounds,
-            gossip,
+            mut gossip,
         } = setup;
         let origin = Origin(rng.bytes());
         let mut config = NodeConfig {
@@ -263,6 +275,9 @@ impl Node {
             config.shares_log = gossip.config.has_log;
             config.register_period = gossip.register_period;
             config.unique_name = gossip.is_unique.then(|| gossip.name.clone());
+        }
+        if let Some(limits) = bounds.queues.filter(|_| !is_older) {
+            limits.apply(&mut config, gossip.as_mut().map(|gossip| &mut gossip.config));
         }
         // Without Redis (`shares_log` is false), the node keeps its logs in its own memory, as one shard.
         let shards = if config.shares_log { shards } else { 1 };
@@ -306,6 +321,8 @@ impl Node {
             jobs: BTreeMap::new(),
             last_job: 0,
             revoking: BTreeMap::new(),
+            revocations_since_idle: 0,
+            dropped: VecDeque::new(),
             shards,
             keys,
             max_token_hours,
@@ -376,6 +393,7 @@ impl Node {
     }
 
     pub fn tick(&mut self, now: Now) {
+        self.give_up_on_dropped(now);
         self.machine.tick(now, &self.shared);
         self.drive(now);
         self.reseal_next(now);
@@ -411,10 +429,19 @@ impl Node {
     }
 
     /// Submits a statement. The node applies it at once, and retries the commit until it succeeds.
-    /// Fails if some member may not support the statement, or if the revocation table is full.
+    /// Fails if some member may not support the statement, or if a revocation has no room.
     pub fn submit(&mut self, now: Now, body: StatementBody) -> Result<(), Rejected> {
         let is_revocation = matches!(&body, StatementBody::Revocation(revocation) if revocation.kind.is_about_tokens());
+        let cap = self.revocations().cap();
+        if is_revocation && self.rules.has_defect(Defect::TagsCountAsRevocations) && self.revocations().len() >= cap {
+            return Err(Rejected::Full(Full { cap }));
+        }
+        if self.machine.uncommitted() == 0 {
+            self.revocations_since_idle = 0;
+        }
+
         let ids = self.machine.submit(now, vec![body], &self.shared)?;
+        self.revocations_since_idle += usize::from(is_revocation);
         self.revoking
             .extend(ids.into_iter().filter(|_| is_revocation).map(|id| (id, false)));
         self.drive(now);
@@ -455,6 +482,16 @@ impl Node {
                 Action::Progress(id, progress) => self.on_progress(now, id, progress),
                 Action::Report(Report::Log(event)) => self.outputs.push(Output::LogReaderEvent(event)),
                 Action::Report(Report::Gossip(event)) => self.outputs.push(Output::GossipEvent(event)),
+                Action::Report(Report::Flagged(channel)) => self.outputs.push(Output::Flagged(channel)),
+                Action::Report(Report::Dropped(id)) if id.origin != self.machine.origin() => {}
+                Action::Report(Report::Dropped(id)) => {
+                    self.dropped.push_back((now.boot, id));
+                    self.outputs.push(Output::Overflow(Overflow::InvalidationQueue));
+                }
+                Action::Report(Report::Evicted(_)) => self.outputs.push(Output::Overflow(Overflow::GossipBuffer)),
+                Action::Report(Report::Forgotten) => {
+                    self.outputs.push(Output::Overflow(Overflow::CompletedInvalidations))
+                }
                 // A statement needs no more commits. The simulation tracks `CommitProgress` instead.
                 Action::Ended(_) => {}
             }
@@ -561,11 +598,14 @@ impl Node {
         TokenResult::Accepted
     }
 
+    const fn is_older(&self) -> bool {
+        self.machine.config().max_token_lifetime.is_none()
+    }
+
     fn is_too_long(&self, now: Now, token: &Token) -> bool {
         let lifetime = Duration::from_secs(u64::from(token.hours) * 3600);
-        let is_older = self.machine.config().max_token_lifetime.is_none();
         // A token must not outlive the lifetime guarantees.
-        let guarantees = match is_older || self.rules.has_defect(Defect::FormerLimitsForgotten) {
+        let guarantees = match self.is_older() || self.rules.has_defect(Defect::FormerLimitsForgotten) {
             true => Vec::new(),
             false => lifetimes::known(&self.revocations(), names::lifetimes_scope()),
         };

@@ -120,7 +120,7 @@ impl Node {
                 }
                 StatementBody::KeyInvalidation(_) => None,
             },
-            Payload::NewEpoch => None,
+            Payload::NewEpoch | Payload::Flush => None,
         });
 
         Some(node::Table {

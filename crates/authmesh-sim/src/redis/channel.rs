@@ -65,6 +65,8 @@ pub enum Payload {
         whole: bool,
     },
     NewEpoch,
+    /// An empty log-only entry.
+    Flush,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -277,6 +279,7 @@ impl State {
                 epoch,
                 nonce,
             } => Ok(self.start_epoch(*channel, *expected, *epoch, *nonce, script)),
+            Op::Flush(channel, nonce) => Ok((Answer::Done, vec![self.flush(*channel, *nonce, script)?])),
             // The other scripts have several keys, and Redis rejects them while the slot is migrating.
             _ if script.is_migrating => Err(CallError),
             Op::Flag(origin, version) => {
@@ -364,7 +367,7 @@ impl State {
             match entry.payload {
                 Payload::NewEpoch => oldest = oldest.max(millis.saturating_sub(LOG_ONLY_BEFORE_EPOCH_MILLIS)),
                 Payload::Statement { whole: false, .. } => entries.push(Rc::clone(entry)),
-                Payload::Statement { whole: true, .. } => {}
+                Payload::Statement { whole: true, .. } | Payload::Flush => {}
             }
         }
         entries.reverse();
@@ -447,6 +450,22 @@ impl State {
         candidates
             .filter(|((hour, _), _)| *hour < cutoff && bucket_of_hour(*hour) == bucket_of_hour(id.0))
             .collect()
+    }
+
+    /// Models `log_only.lua` without a statement.
+    fn flush(&self, channel: ChannelId, nonce: Nonce, script: ScriptContext) -> Result<Effect, CallError> {
+        let previous = self.head().ok_or(CallError)?;
+        let head = Head {
+            generation: previous.generation + 1,
+            position: Position {
+                id: self.next_id(script.millis),
+                nonce,
+            },
+            previous: Some(previous.position),
+            ..previous
+        };
+        let payload = Payload::Flush;
+        Ok(Effect::Append(Rc::new(Entry { channel, head, payload })))
     }
 
     fn start_epoch(

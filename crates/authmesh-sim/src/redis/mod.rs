@@ -63,6 +63,8 @@ pub enum Op {
         epoch: Epoch,
         nonce: Nonce,
     },
+    /// Append an empty log-only entry.
+    Flush(ChannelId, Nonce),
     /// Read an L2 value, and the head of its channel.
     Look(EntryName),
     /// Take a fill lock.
@@ -116,6 +118,7 @@ impl Op {
             }
             Self::Read(channel, _)
             | Self::Load(channel)
+            | Self::Flush(channel, _)
             | Self::Reseal { channel, .. }
             | Self::StartEpoch { channel, .. } => Some(*channel),
             Self::Commit { statement, .. } => Some(statement.id.channel),

@@ -133,10 +133,20 @@ impl Scenario {
     /// The scenario for a random seed.
     #[must_use]
     pub fn random(seed: u64) -> Self {
-        if Rng::new(seed ^ 0x0090_d5ed).per_mille(200) {
-            Self::deployments(seed)
+        let mut rng = Rng::new(seed ^ 0x0090_d5ed);
+        if rng.per_mille(200) {
+            return Self::deployments(seed);
+        }
+
+        let scenario = if rng.per_mille(250) {
+            Self::overflows(seed)
         } else {
             Self::mixed(seed)
+        };
+        if rng.per_mille(125) {
+            scenario.with_stale_values()
+        } else {
+            scenario
         }
     }
 

@@ -6,6 +6,7 @@ mod deployments;
 mod gossip;
 mod limits;
 mod month;
+mod overflows;
 mod receipts;
 mod replaced;
 mod shards;
@@ -27,6 +28,8 @@ const FAULTS_END: Nanos = 20 * SECOND;
 /// The deadline for all repairs after the last fault. A node may have to wait 10 s before it starts another epoch. It
 /// then reads the logs, loads a table, and commits with the longest back-off.
 pub const HEALED_WITHIN: Nanos = 18 * SECOND;
+/// The deadline for the last epoch after the last fault. A node may need two in a row, and waits 10 s for each.
+pub const EPOCHS_END_WITHIN: Nanos = 25 * SECOND;
 /// How long a sign-out may take in a cluster that has recovered: a lease, and the calls to Redis before and after it.
 pub const SIGNED_OUT_WITHIN: Nanos = 5 * SECOND;
 
@@ -169,6 +172,10 @@ pub struct Scenario {
     pub faults: Vec<(Nanos, Fault)>,
     /// When the faults end and all links work.
     pub faults_end: Nanos,
+    /// For how long the invalidations go on after that.
+    pub calm_write_time: Nanos,
+    /// Whether the first key stands for a verdict, whose invalidations a node may not drop.
+    pub invalidates_verdicts: bool,
     pub end: Nanos,
     /// The settings and network conditions of gossip, or `None` for a cluster without gossip.
     pub gossip: Option<GossipScenario>,
@@ -225,6 +232,8 @@ impl Scenario {
             max_load_time: *pick(&mut rng, &[5 * MS, 60 * MS, 1800 * MS]),
             faults: Vec::new(),
             faults_end: FAULTS_END,
+            calm_write_time: 0,
+            invalidates_verdicts: false,
             end: FAULTS_END + HEALED_WITHIN,
             gossip: None,
             older_nodes: 0,

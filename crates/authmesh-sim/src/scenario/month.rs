@@ -162,6 +162,7 @@ impl Scenario {
         scenario.lifetimes = vec![1, 24, 168]; // Of tokens, in hours.
         scenario.log_cap = *pick(rng, &[64, 4096]);
         scenario.bounds = Bounds {
+            queues: None,
             value_ttl: Duration::from_secs(DAY),
             stale_for: Duration::ZERO,
             overflows_history: true,

@@ -8,12 +8,15 @@ impl Scenario {
     /// The faults of [`Scenario::from_seed`], with values that are refreshed ahead and served stale.
     #[must_use]
     pub fn stale_values(seed: u64) -> Self {
-        let mut scenario = Self::from_seed(seed);
-        scenario.bounds.value_ttl = Duration::from_secs(1);
-        scenario.bounds.stale_for = Duration::from_secs(30);
-        scenario.load_failure_rate = 300;
+        Self::from_seed(seed).with_stale_values()
+    }
+
+    pub(super) fn with_stale_values(mut self) -> Self {
+        self.bounds.value_ttl = Duration::from_secs(1);
+        self.bounds.stale_for = Duration::from_secs(30);
+        self.load_failure_rate = 300;
         // Otherwise few values would live until they expire.
-        scenario.write_rate = scenario.write_rate.min(100);
-        scenario
+        self.write_rate = self.write_rate.min(100);
+        self
     }
 }

@@ -1,14 +1,15 @@
 //! The workload: cache lookups, token checks, invalidations and revocations.
 
 use authmesh_proto::crypto::ScopeKind;
-use authmesh_proto::node::Rejected;
 use authmesh_proto::statement::StatementBody;
 
 use super::{Event, World};
 use crate::bearer::{self, Bearer};
 use crate::checker::{Excuse, RevocationTime, RunId, Token};
 use crate::clock::{MS, Nanos, SECOND};
-use crate::node::TokenResult;
+use crate::names;
+use crate::node::{Overflow, TokenResult};
+use crate::rules::Defect;
 use crate::scenario::HEALED_WITHIN;
 use crate::trace::Topic;
 
@@ -59,13 +60,14 @@ impl World {
         }
         let run = (node, host.run);
         self.update_reachability(node);
-        // After the last fault there are no new statements, so that the earlier ones can reach all nodes.
+        // Near the end there are no new statements, so that the earlier ones can reach all nodes.
         let is_after_faults = self.now > self.scenario.faults_end;
+        let is_after_writes = self.now > self.scenario.faults_end.saturating_add(self.scenario.calm_write_time);
         match self.rng.below(100) {
             0..=49 => self.get(run),
             50..=74 => self.verify(run),
             75..=81 => self.issue(),
-            _ if is_after_faults || !self.rng.per_mille(self.scenario.write_rate) => {}
+            _ if is_after_writes || !self.rng.per_mille(self.scenario.write_rate) => {}
             // A write to the database, whose invalidation follows a little later.
             82..=91 => {
                 let key = self.rng.index(self.source.len());
@@ -74,6 +76,7 @@ impl World {
                 self.after(delay, Event::Invalidate { run, key });
             }
             92..=94 => self.invalidate_tag(run),
+            _ if is_after_faults => {}
             _ => self.revoke(run),
         }
     }
@@ -262,6 +265,15 @@ impl World {
         }
         let now = self.local_time(run.0);
         let Some(node) = &self.hosts[run.0].node else { return };
+        let tag = if node.has_room_for_tag(now, tag) {
+            tag
+        } else if self.has_defect(Defect::ExcessTagsIgnored) {
+            names::tag(self.tags.len(), tag.slot().channel)
+        } else {
+            self.tally.overflows.record(Overflow::Tags);
+            // The tag of the namespace.
+            self.tags[0]
+        };
         let revocation = bearer::scope_revocation(tag, ScopeKind::Tag, 0, now.wall, node.tag_expires(now));
         self.submit_invalidation(run, StatementBody::Revocation(revocation), keys);
     }
@@ -298,8 +310,13 @@ impl World {
         });
         let keys = keys.into_iter().map(|key| (key, self.source[key])).collect();
         self.checker.on_invalidate(id, elapsed, keys);
-        // This cannot fail: every member supports the statement, and the table has room.
-        let _ = node.submit(now, body);
+        let is_verdict =
+            self.scenario.invalidates_verdicts && body == StatementBody::KeyInvalidation(self.keys[0].name);
+        let is_submitted = is_verdict && node.invalidate_verdict(now, body.clone()).is_ok();
+        if !is_submitted && let Err(rejected) = node.submit(now, body) {
+            let message = format!("node {} cannot invalidate: {rejected:?}", run.0);
+            self.fail("availability: invalidations always have room", topics, message);
+        }
         self.drain_outputs(run);
     }
 
@@ -357,13 +374,7 @@ impl World {
                     self.hosts[run.0].snapshot.push(revocation);
                 }
             }
-            Err(Rejected::Full(full)) => {
-                let message = format!("node {} cannot revoke: it holds {} revocations", run.0, full.cap);
-                let topics = vec![Topic::Node(run.0)];
-                self.fail("availability: there is room for revocations", topics, message);
-            }
-            // Some member does not support the statement.
-            Err(_) => {}
+            Err(rejected) => self.check_rejected_revocation(run.0, rejected),
         }
         self.drain_outputs(run);
     }

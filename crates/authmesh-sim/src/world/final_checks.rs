@@ -28,7 +28,7 @@ impl World {
         self.check_expired();
         if self.scenario.gossip.is_some() {
             self.check_gossip();
-        } else {
+        } else if !self.scenario.overflows_start_epochs() {
             self.check_epoch_starts();
         }
         if self.has_redis() && !self.departures.lost_data {

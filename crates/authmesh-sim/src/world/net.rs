@@ -234,7 +234,7 @@ impl World {
     fn on_append(&mut self, writer: usize, shard: usize, at_deposed: bool, entry: &Rc<Entry>) {
         let mut topics = vec![Topic::Channel(entry.channel), Topic::Node(writer)];
         match &entry.payload {
-            Payload::NewEpoch => topics.push(Topic::Repair(entry.channel)),
+            Payload::NewEpoch | Payload::Flush => topics.push(Topic::Repair(entry.channel)),
             Payload::Statement { statement, .. } => {
                 topics.extend(self.checker.invalidated_keys(&statement.id).map(Topic::Key))
             }
@@ -242,6 +242,7 @@ impl World {
         self.trace.record(self.now, &topics, /* event kind */ 4, || {
             let content = match &entry.payload {
                 Payload::NewEpoch => "a new epoch".to_owned(),
+                Payload::Flush => "a flush".to_owned(),
                 Payload::Statement { statement, whole } => {
                     let suffix = if *whole { "" } else { ", only in the log" };
                     format!(
@@ -271,7 +272,9 @@ impl World {
                 self.tally.epochs += 1;
                 let (started_epochs, _allowed) = &mut self.epoch_starts[entry.channel.index()];
                 *started_epochs += 1;
+                self.check_epoch_has_cause(writer, entry.channel);
             }
+            self.tally.flushes += u64::from(entry.payload == Payload::Flush);
         }
         self.notify(shard, at_deposed, entry);
     }

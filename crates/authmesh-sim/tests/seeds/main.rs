@@ -8,6 +8,7 @@ mod clocks;
 mod crashes;
 mod issuers;
 mod months;
+mod overflows;
 mod stale;
 
 use authmesh_sim::checker::Excuse;

@@ -32,6 +32,8 @@ pub(crate) enum ChannelEvent {
     Garbage,
     /// Revocations are missing from the table.
     Incomplete,
+    /// The node has stopped committing invalidations, and flushes the channel's L2 instead.
+    Flagged,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -70,6 +72,9 @@ impl ChannelEvent {
                 "ignoring entries of the revocation table that were not written with the cluster's key ring"
             }
             Self::Incomplete => "ignoring the revocation table because revocations are missing from it",
+            Self::Flagged => {
+                "Redis lacks too many cache invalidations; this node bypasses L2 in these channels until it has flushed them"
+            }
         }
     }
 }
@@ -155,6 +160,10 @@ impl Summary {
                         "the revocation log in Redis was replaced or trimmed; this node reloaded the revocations"
                     );
                 }
+            }
+            SummaryKind::Other(event @ ChannelEvent::Flagged) => {
+                let channels = self.channel_count(event);
+                tracing::warn!(target: "authmesh::node::outbox", channels, "{}", event.text());
             }
             SummaryKind::Other(event) => {
                 let (channels, events) = self.counts.get(&event).copied().unwrap_or_default();

@@ -426,7 +426,7 @@ const METRICS: &[Metric] = &[
     metric(Counter, "authmesh.channel.events", "{event}")
         .attributes(&[enumerated("event", &["suspect", "adopted", "lost_writes", "soiled"])])
         .meaning("Repairs after lost pub/sub messages or lost writes. `soiled`: too many invalidations were queued, so a \
-             whole channel was invalidated")
+             channel's whole L2 was invalidated")
         .alarm("`lost_writes` grows: Redis has lost acknowledged writes"),
     metric(Counter, "authmesh.unopened", "{value}")
         .meaning("Values in Redis that could not be decrypted")

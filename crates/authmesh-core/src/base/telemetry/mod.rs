@@ -275,7 +275,7 @@ counters! {
     adoptions: "authmesh.channel.events", "event" = "adopted";
     /// Times that a channel's log was found to have lost writes.
     lost_writes: "authmesh.channel.events", "event" = "lost_writes";
-    /// Key invalidations that invalidated a whole channel because the commit queue was full.
+    /// Channels whose whole L2 had to be invalidated, because too many invalidations were queued.
     ///
     /// Hidden, but stable.
     #[doc(hidden)]
@@ -376,7 +376,7 @@ impl Counts {
         self.adoptions
     }
 
-    /// Key invalidations that invalidated a whole channel because the commit queue was full.
+    /// Channels whose whole L2 had to be invalidated, because too many invalidations were queued.
     #[must_use]
     #[doc(alias = "soiled")]
     pub const fn commit_queue_overflows(&self) -> u64 {

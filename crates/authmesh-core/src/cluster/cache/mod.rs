@@ -327,7 +327,7 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
     /// effect on this node, and will reach the others.
     ///
     /// # Errors
-    /// When the invalidation was rejected: too many are waiting to be committed, or the node is shutting down.
+    /// When the node is shutting down.
     pub async fn remove(&self, key: impl AsRef<[u8]>) -> Result<bool, RevokeError> {
         let name = self.shared.name(key.as_ref());
         self.forget(&name);
@@ -343,7 +343,7 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
     /// a new tag clears the whole namespace.
     ///
     /// # Errors
-    /// When the invalidation was rejected: too many are waiting to be committed, or the node is shutting down.
+    /// When the node is shutting down.
     pub async fn invalidate_tag(&self, tag: &str) -> Result<bool, RevokeError> {
         let node = &self.shared.node;
         let tag = self.shared.tag(tag);
@@ -356,7 +356,7 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
     /// Invalidates all entries of the namespace on every node. O(1). Returns as [`Cache::remove`].
     ///
     /// # Errors
-    /// When the invalidation was rejected: too many are waiting to be committed, or the node is shutting down.
+    /// When the node is shutting down.
     pub async fn clear(&self) -> Result<bool, RevokeError> {
         let node = &self.shared.node;
         node.invalidate_and_wait(tag_revocation(node, self.shared.namespace_tag))

@@ -66,7 +66,7 @@ impl CommitOutages {
 impl Node {
     /// Submits an invalidation, and waits for its commit and its log entry. `false`: it was not committed in time.
     pub(crate) async fn invalidate_and_wait(&self, body: StatementBody) -> Result<bool, RevokeError> {
-        let mut invalidation = self.submit(body)?;
+        let mut invalidation = self.submit_data_invalidation(body)?;
         let deadline = Instant::now() + COMMIT_WAIT;
         let is_committed = self.await_commit(&mut invalidation, deadline).await;
         if is_committed {

@@ -203,6 +203,7 @@ impl Driver {
             // `purge` removes forged table entries, and `mint` starts a new epoch.
             Call::Purge(channel, _) => repair_span("purge", *channel),
             Call::StartEpoch(channel, _) => repair_span("mint", *channel),
+            Call::Flush(channel, _) => repair_span("flush", *channel),
             Call::Heads
             | Call::Table(..)
             | Call::Register { .. }
@@ -442,6 +443,7 @@ async fn execute_call(node: &Node, call: Call) -> Option<CallResult> {
             call_redis(node, "purge", purge).await.map(|()| CallResult::Done)
         }
         Call::StartEpoch(channel, expected) => start_epoch(node, channel, expected).await,
+        Call::Flush(channel, nonce) => flush_l2(node, channel, nonce).await,
         Call::Register { sequence, view } => Box::pin(register(node, sequence, &view)).await,
         Call::Members => {
             let registry = call_redis(node, "list", node.ports.members.list_current()).await?;
@@ -469,6 +471,32 @@ async fn start_epoch(node: &Node, channel: ChannelId, expected: Option<Epoch>) -
         warn_of_new_cluster(node);
     }
     Some(CallResult::EpochStarted(started))
+}
+
+async fn flush_l2(node: &Node, channel: ChannelId, nonce: Nonce) -> Option<CallResult> {
+    // Stands for the dropped statements, so that the node keeps reporting a Redis that rejects their commits.
+    let id = StatementId::restatement(node.origin, channel);
+    let sent_at = Instant::now();
+    match try_call_redis(node, "commit", node.ports.log.flush_l2(channel, nonce)).await {
+        Ok(true) => {
+            node.commit_outages.end(channel);
+            node.reports.record_commit_success(id);
+            Some(CallResult::Done)
+        }
+        Ok(false) => Some(CallResult::Unsupported),
+        Err(error) => {
+            node.commit_outages.record_failure(channel, sent_at);
+            record_commit_failure(node, id, error);
+            None
+        }
+    }
+}
+
+fn record_commit_failure(node: &Node, id: StatementId, error: String) {
+    // An outage of Redis has its own report.
+    if node.log_error().is_none() {
+        node.reports.record_commit_failure(node.monotonic_now(), id, error);
+    }
 }
 
 /// If Redis is empty, a node cannot know whether the cluster is new or used another Redis until now.
@@ -558,11 +586,7 @@ async fn commit(node: &Node, statement: &Statement, is_log_only: bool) -> Option
             })
         }
         Err(error) => {
-            // An outage of Redis has its own report.
-            if node.log_error().is_none() {
-                node.reports
-                    .record_commit_failure(node.monotonic_now(), statement.id, error);
-            }
+            record_commit_failure(node, statement.id, error);
             is_in_log.then_some(CallResult::LogOnly)
         }
     }
@@ -768,6 +792,12 @@ impl Driver {
         match report {
             Report::Log(event) => self.report_log(event),
             Report::Gossip(event) => report_gossip(&self.node, &event),
+            Report::Flagged(channel) => {
+                self.node.counters.soiled.add();
+                self.record_event(ChannelEvent::Flagged, channel);
+            }
+            // These cause flags, which are reported.
+            Report::Dropped(_) | Report::Evicted(_) | Report::Forgotten => {}
         }
     }
 
@@ -887,10 +917,6 @@ fn report_gossip(node: &Node, event: &gossip::Event) {
         gossip::Event::PhantomStatements(from) => {
             counters.gossip_malformed.add();
             tracing::error!(target: "authmesh::audit", from = hex::encode(from.0), "members report statements that the originating node never made");
-        }
-        gossip::Event::Overflow(channel) => {
-            counters.soiled.add();
-            tracing::warn!(target: TARGET, %channel, "too many statements are queued for the revocation log; invalidating the whole channel instead");
         }
     }
 }

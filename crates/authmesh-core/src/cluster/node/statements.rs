@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
+use authmesh_proto::commit::StatementClass;
 use authmesh_proto::crypto::ScopeKind;
 use authmesh_proto::ident::{ChannelId, EntryName, Origin, StatementId};
 use authmesh_proto::node::{CommitProgress, NodeMachine, Rejected};
@@ -147,8 +148,8 @@ impl Statements {
 }
 
 impl Node {
-    /// Submits a statement. When this returns, it is in effect on this node, and will be committed even if the caller
-    /// drops the result.
+    /// Submits a revocation, or an invalidation of verdicts or provider responses. When this returns, it is in effect
+    /// on this node, and will be committed even if the caller drops the result.
     pub(crate) fn submit(&self, body: StatementBody) -> Result<SubmittedStatement, RevokeError> {
         let invalidated_key = match &body {
             StatementBody::KeyInvalidation(name) => Some(*name),
@@ -160,6 +161,15 @@ impl Node {
         }
     }
 
+    /// Like [`Node::submit`], for an invalidation of an application's data or of a token record. It always has room.
+    pub(crate) fn submit_data_invalidation(&self, body: StatementBody) -> Result<SubmittedStatement, RevokeError> {
+        if self.is_shutting_down() {
+            return Err(RevokeError::ShutDown);
+        }
+        let mut submitted = self.submit_as(&mut self.machine(), vec![body], StatementClass::DataInvalidation)?;
+        submitted.pop().ok_or(RevokeError::Busy)
+    }
+
     /// Submits a statement and waits for its commit. `false`: it was not committed in time.
     pub(crate) async fn submit_and_wait(&self, body: StatementBody) -> Result<bool, RevokeError> {
         let mut submitted = self.submit(body)?;
@@ -167,7 +177,7 @@ impl Node {
         Ok(submitted.wait(deadline, |progress| progress.committed).await.committed)
     }
 
-    /// Fails early if [`Node::submit_all`] has no room for `count` statements, before the caller does any work.
+    /// Fails early if [`Node::submit_all`] has no room for `count` revocations, before the caller does any work.
     pub(crate) fn check_room(&self, count: usize) -> Result<(), RevokeError> {
         if self.machine().has_room(count) {
             Ok(())
@@ -185,7 +195,7 @@ impl Node {
         }
     }
 
-    /// Like [`Node::submit_all`], but fails if more than `max_pending` statements would be uncommitted. This leaves
+    /// Like [`Node::submit_all`], but fails if more than `max_pending` revocations would be uncommitted. This leaves
     /// room for other callers.
     pub(crate) fn submit_within(
         &self,
@@ -251,6 +261,15 @@ impl Node {
         machine: &mut NodeMachine,
         bodies: Vec<StatementBody>,
     ) -> Result<Vec<SubmittedStatement>, RevokeError> {
+        self.submit_as(machine, bodies, StatementClass::VerdictInvalidation)
+    }
+
+    fn submit_as(
+        &self,
+        machine: &mut NodeMachine,
+        bodies: Vec<StatementBody>,
+        invalidation_class: StatementClass,
+    ) -> Result<Vec<SubmittedStatement>, RevokeError> {
         if self.statements.has_driver_ended.load(Ordering::Acquire) {
             return Err(RevokeError::ShutDown);
         }
@@ -258,7 +277,7 @@ impl Node {
         let kinds: Vec<&'static str> = bodies.iter().map(kind_label).collect();
         // `write_queue` selects the revocations that must be written to the snapshot, and writes them as one batch.
         let revocations = self.write_queue.select(&bodies);
-        let names = machine.submit(self.now(), bodies, self)?;
+        let names = machine.submit_as(self.now(), bodies, invalidation_class, self)?;
         let batch = self.write_queue.add(revocations);
 
         let mut awaited = self.statements.awaited.lock();
@@ -343,12 +362,9 @@ impl WriteGuard {
     /// the driver has ended, so the other nodes do not learn of it.
     pub(crate) fn invalidate_key(&self, name: EntryName) -> Option<SubmittedStatement> {
         let node = &*self.0;
-        let submitted = node.submit_to(&mut node.machine(), vec![StatementBody::KeyInvalidation(name)]);
-        match submitted {
-            Ok(mut statements) => statements.pop(),
-            Err(RevokeError::ShutDown) => None,
-            Err(_) => Some(node.invalidate_whole_channel(&name)),
-        }
+        let bodies = vec![StatementBody::KeyInvalidation(name)];
+        let submitted = node.submit_as(&mut node.machine(), bodies, StatementClass::DataInvalidation);
+        submitted.ok()?.pop()
     }
 }
 

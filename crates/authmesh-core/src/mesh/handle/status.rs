@@ -231,7 +231,7 @@ impl AuthMesh {
         let shared = &self.0.shared;
         let node = self.node();
         let counts = node.counters.read();
-        let uncommitted = node.machine().waiting();
+        let uncommitted = node.machine().unlogged();
         // Take the read lock only once: a second one could deadlock with a writer that waits for the first.
         let table = node.revocations();
         let revocations = table.revocation_count();

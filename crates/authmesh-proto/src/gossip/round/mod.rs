@@ -211,7 +211,7 @@ impl Gossip {
         // The member learns three things only by its own polls: statements that did not fit, dirty channels, and
         // removed members. Setting `evidence` makes it poll sooner.
         let member_should_poll =
-            pushed.len() < unsent.len() || !self.dirty.is_empty() || self.view.removed.is_unaware(&origin);
+            pushed.len() < unsent.len() || !self.unlogged.dirty.is_empty() || self.view.removed.is_unaware(&origin);
         let to_confirm: Vec<StatementId> = pushed.iter().map(|(id, _)| *id).collect();
         let request = Request::Poll(Poll {
             since: self.view.get(&origin)?.synced_version,

@@ -57,7 +57,7 @@ impl Gossip {
     /// Whether Redis renews this node's lease, and carries its invalidations to the members. This needs a recent proof,
     /// and a registration that all members know. The node must not be forgotten, and no channel may be dirty.
     pub(in crate::gossip) fn relies_on_redis(&self, now: Moment) -> bool {
-        now < self.proof_deadline() && self.vouched(now) && !self.view.forgotten && self.dirty.is_empty()
+        now < self.proof_deadline() && self.vouched(now) && !self.view.forgotten && self.unlogged.dirty.is_empty()
     }
 
     /// Polls when a Redis proof arrives, so that slow polling needs no wake-up of its own.

@@ -278,7 +278,7 @@ impl Net {
                         node.everywhere.insert(id);
                     }
                 }
-                Action::Forget(_) => {}
+                Action::InvalidateIfMissed(..) | Action::Flush(_) | Action::Evicted(_) => {}
                 Action::Respond { request_id, response } => {
                     // The request ID has the number of the requester and the exchange.
                     let to = (request_id >> 48) as u8;

@@ -41,7 +41,15 @@ fn another_nodes_epoch_does_not_clean_a_dirty_channel() {
     assert!(log_reader.settled(C).is_none() && log_reader.is_dirty(C));
     // It starts another one as soon as it may.
     drain(&mut log_reader);
-    assert_eq!(log_reader.channels[C.index()].due(&log_reader.config), Some(ms(10_103)));
+    assert_eq!(log_reader.channels[C.index()].due(), Some(ms(10_103)));
+}
+
+#[test]
+fn a_node_that_loses_the_race_for_an_epoch_tries_again_soon() {
+    let mut log_reader = invalidated();
+    log_reader.handle(ms(104), Input::EpochRaceLost(C));
+    adopts(&mut log_reader, 2, 200);
+    assert_eq!(log_reader.channels[C.index()].due(), Some(ms(354)));
 }
 
 #[test]

@@ -440,7 +440,7 @@ fn an_entry_that_does_not_open_stops_the_lease_until_an_epoch() {
     // The table is incomplete. The log reader asks again, but not all the time.
     log_reader.handle(ms(21), Input::Loaded(C, ms(11), None));
     assert_eq!(drain(&mut log_reader), []);
-    assert_eq!(log_reader.channels[C.index()].due(&log_reader.config), Some(ms(1_021)));
+    assert_eq!(log_reader.channels[C.index()].due(), Some(ms(1_021)));
     log_reader.tick(ms(1_021));
     drain(&mut log_reader);
     let slice = untrimmed_slice(head(1, 6), vec![entry(1, 5), refused(6, forged)]);
@@ -486,7 +486,7 @@ fn a_new_node_waits_until_a_damaged_table_is_repaired() {
     assert!(drain(&mut log_reader).contains(&Action::Load(C)));
     log_reader.handle(ms(1), Input::Damaged(C, Some(head(1, 5))));
     assert_eq!(drain(&mut log_reader), []);
-    assert_eq!(log_reader.channels[C.index()].due(&log_reader.config), Some(ms(1_001)));
+    assert_eq!(log_reader.channels[C.index()].due(), Some(ms(1_001)));
     assert!(!log_reader.loaded());
 }
 

@@ -1,0 +1,150 @@
+//! Queues, buffers and tables that fill up.
+
+use authmesh_sim::checker::Violation;
+use authmesh_sim::clock::{MS, Nanos, SECOND};
+use authmesh_sim::node::{Overflow, QueueLimits};
+use authmesh_sim::rules::{Defect, EnabledRules};
+use authmesh_sim::scenario::{Fault, LinkFault, Scenario, Trap};
+use authmesh_sim::simulate;
+
+use crate::assert_seeds_hold;
+
+/// A deposed primary that accepts writes can violate this with all rules.
+const EXTRA_EPOCH: &str = "liveness: new epochs are bounded";
+const TINY_QUEUES: QueueLimits = QueueLimits {
+    revocations: 8,
+    invalidations: 1,
+    completed: 1,
+    gossip_buffer: 2,
+};
+
+#[test]
+fn every_invariant_holds_at_every_limit() {
+    let tally = assert_seeds_hold(0..16, Scenario::overflows);
+    for overflow in Overflow::ALL {
+        assert!(tally.overflows.get(overflow) > 0, "{overflow:?}");
+    }
+}
+
+#[test]
+fn some_random_runs_have_small_limits_or_stale_values() {
+    let bounds: Vec<_> = (0..50).map(|seed| Scenario::random(seed).bounds).collect();
+    assert!(bounds.iter().any(|bounds| bounds.queues.is_some()));
+    assert!(bounds.iter().any(|bounds| !bounds.stale_for.is_zero()));
+}
+
+/// Two nodes without gossip. The writes end with the faults, so that no later invalidation hides a lost one.
+fn pair(seed: u64, faults: Vec<(Nanos, Fault)>) -> Scenario {
+    let mut scenario = Scenario::with_nodes(seed, 2);
+    scenario.bounds.queues = Some(TINY_QUEUES);
+    scenario.shards = 1;
+    scenario.keys = 12;
+    scenario.subjects = 4;
+    scenario.log_cap = 4096;
+    scenario.write_rate = 300;
+    scenario.call_interval = 10 * MS;
+    scenario.faults = faults;
+    scenario
+}
+
+fn cut_off_writer(seed: u64) -> Scenario {
+    pair(seed, vec![(18 * SECOND, Fault::Link(0, 0, LinkFault::Cut, 2 * SECOND))])
+}
+
+fn older_reader(seed: u64) -> Scenario {
+    let mut scenario = pair(seed, vec![(18 * SECOND, Fault::Link(1, 0, LinkFault::Cut, 2 * SECOND))]);
+    scenario.older_nodes = 1;
+    scenario
+}
+
+/// Commits fail while flushes succeed, and the writer reads its flushes back late.
+fn open_slots(seed: u64) -> Scenario {
+    let mut faults: Vec<_> = (0..4)
+        .map(|channel| (5 * SECOND, Fault::Move(channel, 1, 15 * SECOND)))
+        .collect();
+    faults.push((5 * SECOND, Fault::NoNotifications(0, 0, 15 * SECOND)));
+    let mut scenario = pair(seed, faults);
+    scenario.shards = 2;
+    scenario.appends_log_only = false;
+    scenario
+}
+
+/// The new primary starts an epoch while the old one still accepts writes.
+fn deposed_primary(seed: u64) -> Scenario {
+    let take_over = Fault::TakeOver {
+        shard: 0,
+        lose: 40,
+        linger: 4 * SECOND,
+        writes: true,
+    };
+    let mut scenario = pair(seed, vec![(16 * SECOND, take_over)]);
+    scenario.deposed_writes = true;
+    scenario
+}
+
+/// The writer drops every invalidation.
+fn flush_at_deposed_primary(seed: u64) -> Scenario {
+    let mut scenario = deposed_primary(seed);
+    scenario.bounds.queues = Some(QueueLimits {
+        invalidations: 0,
+        ..TINY_QUEUES
+    });
+    scenario
+}
+
+/// The nodes lose Redis, and a node joins that has it.
+fn joiner_with_redis(seed: u64) -> Scenario {
+    let mut scenario = Scenario::trap(seed, Trap::RedisAlone);
+    scenario.bounds.queues = Some(TINY_QUEUES);
+    scenario.shards = 1;
+    scenario.faults = vec![
+        (7 * SECOND, Fault::Link(0, 0, LinkFault::Cut, 30 * SECOND)),
+        (7 * SECOND, Fault::Link(1, 0, LinkFault::Cut, 30 * SECOND)),
+        (16 * SECOND, Fault::Join(2)),
+    ];
+    scenario
+}
+
+fn emptied_redis(seed: u64) -> Scenario {
+    let mut scenario = pair(seed, vec![(15 * SECOND, Fault::FlushAll)]);
+    scenario.keys = 2;
+    scenario.invalidates_verdicts = true;
+    scenario.calm_write_time = 40 * SECOND;
+    scenario.end = 65 * SECOND;
+    scenario
+}
+
+fn small_table(seed: u64) -> Scenario {
+    let mut scenario = pair(seed, Vec::new());
+    scenario.bounds.max_revocations = 2;
+    scenario
+}
+
+#[test]
+fn the_checker_notices_every_missing_rule_of_overflows() {
+    for defect in Defect::FOR_OVERFLOWS {
+        let scenario = match defect {
+            Defect::EarlyFlushTrusted => open_slots,
+            Defect::FlagsNotInherited => joiner_with_redis,
+            Defect::ForgottenNotFlushed => deposed_primary,
+            Defect::LostFlushNotRepeated => flush_at_deposed_primary,
+            Defect::OlderMembersIgnored => older_reader,
+            Defect::EpochsCauseEpochs => emptied_redis,
+            Defect::TagsCountAsRevocations | Defect::ExcessTagsIgnored => small_table,
+            _ => cut_off_writer,
+        };
+
+        let seed = (0..200).find(|seed| violation(&scenario(*seed), Some(defect)).is_some());
+        let seed = seed.unwrap_or_else(|| panic!("no seed reveals {defect:?}"));
+        assert_eq!(
+            violation(&scenario(seed), None),
+            None,
+            "with the rule that {defect:?} lacks"
+        );
+    }
+}
+
+fn violation(scenario: &Scenario, defect: Option<Defect>) -> Option<Violation> {
+    let violation = simulate(scenario, EnabledRules { defect }).violation;
+    violation.filter(|violation| !scenario.deposed_writes || violation.invariant != EXTRA_EPOCH)
+}
