@@ -12,7 +12,6 @@ use super::steps::{assert_has, coherent, log_line, revoke_subject};
 
 /// Time for the nodes to replace the former process. With Redis, they would drop it by themselves after 38 s.
 const REPLACEMENT_TIMEOUT: Duration = Duration::from_secs(30);
-const RECOVERY_TIMEOUT: Duration = Duration::from_secs(60);
 
 async fn members(node: &Authmesh) -> Vec<(String, bool)> {
     let list = node.admin_json("/v1/members").await;
@@ -105,27 +104,12 @@ async fn a_new_pod_recovers_from_a_crash_before_its_start() {
     coherent(&[&survivor, &crashed], &carol).await;
 
     crashed.process().kill();
-    let killed = Instant::now();
     let mut new = setup.node_with("new", 2, "").await;
-    eventually("the new pod waits only for the crashed one", async || {
-        let health = new.admin_json("/v1/health").await;
-        health["gossip"]["waits_for"] == json!(["crashed"]) && new.verify(&carol).await.status == 200
-    })
-    .await;
-    new.get("/readyz").await.expect(503, "the survivor can sign users out");
+    assert_has(&log_line(&mut new, "stopped waiting for members").await, &["WARN"]);
+    coherent(&[&new], &carol).await;
 
     survivor.stop().await;
-    eventually("the only pod takes the traffic", async || {
-        new.get("/readyz").await.status == 200
-    })
-    .await;
-    loop {
-        let receipt = revoke_subject(&new, "alice").await;
-        assert!(killed.elapsed() < RECOVERY_TIMEOUT, "{receipt}");
-        if receipt["state"] == "committed" && receipt["missing"] == json!([]) {
-            break;
-        }
-    }
-    coherent(&[&new], &carol).await;
-    assert_has(&log_line(&mut new, "never confirmed this node").await, &["WARN"]);
+    let receipt = revoke_subject(&new, "alice").await;
+    assert_eq!(receipt["state"], "committed", "{receipt}");
+    assert_eq!(receipt["missing"][0]["node"], "crashed", "{receipt}");
 }

@@ -107,7 +107,7 @@ async fn a_full_table_stops_bulk_and_keeps_what_was_done() {
 #[tokio::test(start_paused = true)]
 async fn members_that_did_not_confirm_are_named_once() {
     let (testbed, [a, _b, c]) = Testbed::with_sites().await;
-    testbed.cut(&a, &c, true);
+    testbed.isolate(&c, &[&a]);
     let done = a.mesh.revoke_bulk(users(&testbed.issuer, 200)).await.unwrap();
     assert_eq!((done.committed, done.everywhere), (200, 0));
     let missing: Vec<&str> = done.missing.iter().map(|member| &*member.node).collect();

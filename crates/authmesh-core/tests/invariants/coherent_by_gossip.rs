@@ -134,7 +134,7 @@ async fn a_relayed_proof_of_redis_brings_its_statements() {
 
 /// A member that does not know the joiner does not wait for it when it confirms a revocation.
 #[tokio::test(start_paused = true)]
-async fn a_joiner_holds_no_lease_before_every_member_knows_it() {
+async fn a_joiner_holds_no_lease_while_it_awaits_a_member() {
     let (testbed, [a, b]) = Testbed::with_sites().await;
     b.wire.faults().cut();
     testbed.cut(&a, &b, true);
@@ -143,7 +143,7 @@ async fn a_joiner_holds_no_lease_before_every_member_knows_it() {
     testbed.hub.cut(address, b.gossip.address().unwrap(), true);
     let joiner = testbed.site("j").await;
     assert_eq!(joiner.gossip.address(), Some(address));
-    for _ in 0..20 {
+    for _ in 0..2 {
         pass(Duration::from_secs(1)).await;
         let health = joiner.mesh.health();
         let gossip = health.gossip.unwrap();

@@ -32,7 +32,7 @@ async fn a_receipt_names_the_members_that_confirmed() {
     assert_eq!(confirmer.incarnation, a.sees("b").await.unwrap().incarnation);
     assert_eq!(confirmer.address, a.sees("b").await.unwrap().gossip);
 
-    testbed.cut(&a, &c, true);
+    testbed.isolate(&c, &[&a]);
     let began = Instant::now();
     let second = Duration::from_secs(1);
     let revocation = a.mesh.revoke(Subject::new(testbed.issuer.url(), "bob"));
@@ -84,6 +84,8 @@ async fn an_unregistered_node_cannot_confirm_by_redis_alone() {
     let b = testbed.site("b").await;
     Testbed::settled(&[&a, &b]).await;
     testbed.cut(&a, &b, true);
+    // The other node cannot confirm through Redis either.
+    b.wire.faults().cut();
     // Only its registration fails.
     a.wire.faults().cut();
     let state = async || revoke(&testbed, &a, Confirm::Committed).await.state;
@@ -93,6 +95,7 @@ async fn an_unregistered_node_cannot_confirm_by_redis_alone() {
     assert_eq!(state().await, CommitState::Unconfirmed);
 
     a.wire.faults().clear();
+    b.wire.faults().clear();
     testbed.cut(&a, &b, false);
     until("the others vouch for it again", || {
         a.mesh.health().gossip.unwrap().vouched

@@ -175,6 +175,12 @@ impl Testbed {
         self.hub.cut(address(a), address(b), cut);
     }
 
+    /// Cuts a node off from Redis and from these members, to whom it then looks crashed.
+    pub(crate) fn isolate(&self, site: &Site, members: &[&Site]) {
+        site.wire.faults().cut();
+        self.split(&[site], members, true);
+    }
+
     /// Cuts or restores every gossip link between the two sides.
     pub(crate) fn split<A: Borrow<Site>, B: Borrow<Site>>(&self, one: &[A], other: &[B], cut: bool) {
         for a in one {

@@ -112,7 +112,7 @@ pub enum Input {
     Await(StatementId),
     /// The caller does not wait any more.
     Unawait(StatementId),
-    /// A member that does not use gossip has acknowledged these statements of this node.
+    /// A member has acknowledged these statements of this node through Redis.
     Confirmed(Origin, Vec<StatementId>),
     /// The log reader has applied a statement, so it has a position.
     Logged(Statement),
@@ -201,6 +201,8 @@ pub enum Action {
         /// Whether every member of the view has confirmed it now.
         everywhere: bool,
     },
+    /// Ask a member through Redis to register again.
+    CallRoll(Origin),
     /// Report something to the operator.
     Report(Event),
 }
@@ -215,6 +217,9 @@ pub enum Event {
     Left(Origin),
     /// This node has joined the cluster, and may be coherent from now on.
     SelfJoined,
+    /// This node has stopped awaiting the confirmations of these members, because they were silent. If they still run,
+    /// they may be coherent without this node's revocations.
+    Skipped(Vec<MemberInfo>),
     /// An operator has removed this node, or a newer run has replaced it. The node stays blind until it is restarted.
     Forgotten,
     /// This member has applied statements of this node that this node does not remember. This node is therefore an old

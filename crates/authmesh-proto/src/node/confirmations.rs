@@ -61,16 +61,23 @@ impl<S: SafetyRules> NodeMachine<S> {
     }
 
     pub(super) fn on_notice(&mut self, now: Now, from: Origin, notice: &Notice) {
+        self.on_heard(now, &from);
         if *notice == Notice::Left {
             return self.on_left(from, now.boot.plus(self.config.log_reader.lease));
         }
         if *notice == Notice::LEASE_ENDED {
             return self.on_lease_ended(now, from);
         }
+        if *notice == Notice::roll_call() {
+            if self.rules.on(SafetyRule::AnswerRollCalls) {
+                self.register_soon();
+            }
+            return;
+        }
+
         let ids: Vec<StatementId> = notice.applied(self.origin).collect();
         if self.has_gossip_members() {
-            let confirmed = gossip::Input::Confirmed(from, ids);
-            return self.work.push_back(Work::Gossip(confirmed));
+            return self.confirm_after_read(from, ids);
         }
         for id in ids {
             if let Some(tracked) = self.statements.get_mut(&id) {
@@ -78,6 +85,19 @@ impl<S: SafetyRules> NodeMachine<S> {
                 tracked.progress.confirmed = true;
                 self.update_confirmations(now, id);
             }
+        }
+    }
+
+    /// Counts a member's notice after the next read of the registrations. Unlike a response by gossip, a notice does
+    /// not show the sender's view, which may have a member that has joined without this node.
+    fn confirm_after_read(&mut self, from: Origin, mut ids: Vec<StatementId>) {
+        if !self.rules.on(SafetyRule::MembersAfterNotice) {
+            return self.work.push_back(Work::Gossip(gossip::Input::Confirmed(from, ids)));
+        }
+
+        ids.retain(|id| self.statements.get(id).is_some_and(|own| !own.progress.everywhere));
+        if !ids.is_empty() {
+            self.registration.hold_confirmations(from, ids);
         }
     }
 
@@ -143,18 +163,10 @@ impl<S: SafetyRules> NodeMachine<S> {
         let mut confirmations = match self.gossip.as_ref().filter(|_| self.has_gossip_members()) {
             Some(gossip) => gossip.confirmations(id)?,
             None => {
-                let confirmers = match &tracked.confirmers {
-                    Some(members) => members.to_vec(),
-                    None => self.registration.members().collect(),
-                };
-                let member = |origin: &Origin| self.registration.member_info(*origin);
+                let member = |origin: Origin| self.registration.member_info(origin);
                 Confirmations {
-                    confirmed: tracked.applied_by.iter().map(member).collect(),
-                    missing: confirmers
-                        .iter()
-                        .filter(|origin| **origin != self.origin && !tracked.applied_by.contains(*origin))
-                        .map(member)
-                        .collect(),
+                    confirmed: tracked.applied_by.iter().copied().map(member).collect(),
+                    missing: self.missing_members(id).into_iter().map(member).collect(),
                 }
             }
         };
@@ -163,6 +175,23 @@ impl<S: SafetyRules> NodeMachine<S> {
             confirmations.missing.push(self.registration.member_info(self.origin));
         }
         Some(confirmations)
+    }
+
+    /// The known members that have not confirmed a statement of this node.
+    pub(super) fn missing_members(&self, id: &StatementId) -> Vec<Origin> {
+        if let Some(gossip) = self.gossip.as_ref().filter(|_| self.has_gossip_members()) {
+            return gossip.missing_members(id).collect();
+        }
+
+        let Some(tracked) = self.statements.get(id) else {
+            return Vec::new();
+        };
+        let mut members = match &tracked.confirmers {
+            Some(members) => members.to_vec(),
+            None => self.registration.members().collect(),
+        };
+        members.retain(|origin| *origin != self.origin && !tracked.applied_by.contains(origin));
+        members
     }
 
     pub(super) fn has_gossip_members(&self) -> bool {

@@ -240,6 +240,9 @@ pub struct CommitProgress {
     /// The statement is `committed`, or only an open hash slot keeps it from being so. Running nodes then get it from the
     /// log, but the table lacks it.
     pub distributed: bool,
+    /// The revocation is `committed`, and each member that has not confirmed it was missing from an earlier receipt and
+    /// has been silent since. Such a member may still be coherent.
+    pub awaits_only_overdue: bool,
 }
 
 impl CommitProgress {

@@ -72,7 +72,7 @@ impl<S: SafetyRules> NodeMachine<S> {
             Loss::Flush { by, .. } if by == self.origin.into() => {}
             Loss::Flush { .. } if !self.rules.on(SafetyRule::InvalidateAtFlush) => {}
             // The members' responses say nothing about a node outside of the view.
-            Loss::Flush { by, .. } if !self.gossip.as_ref().is_some_and(|gossip| gossip.has_member(by)) => {
+            Loss::Flush { by, .. } if !self.gossip.as_ref().is_some_and(|gossip| gossip.has_member_with(by)) => {
                 shared.invalidate(invalidation);
             }
             Loss::Flush { .. } | Loss::Writes => self.invalidate_if_missed(now, invalidation, shared),

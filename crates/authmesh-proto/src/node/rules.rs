@@ -33,6 +33,10 @@ pub enum SafetyRule {
     AwaitMembers,
     /// The list of members that must confirm a revocation is read from Redis after the revocation's commit.
     MembersAfterCommit,
+    /// With gossip, a confirmation through Redis counts only after a later read of the registrations.
+    MembersAfterNotice,
+    /// A node registers again when a member calls the roll, so that it is not taken for crashed.
+    AnswerRollCalls,
     /// A node whose registration Redis has lost may still be coherent. So after such a loss, one lease (3 s) must pass
     /// before a revocation is reported as being on every node.
     DoubtLostRegistry,

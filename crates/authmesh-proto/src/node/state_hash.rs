@@ -50,6 +50,7 @@ impl<S: SafetyRules> NodeMachine<S> {
             registration: _,
             next_run_removal: _,
             notices: _,
+            overdue: _,
             has_left: _,
             deferred: _,
             flushes: _,

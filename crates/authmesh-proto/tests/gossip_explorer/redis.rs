@@ -7,7 +7,6 @@ use authmesh_proto::ident::Origin;
 use authmesh_proto::statement::Statement;
 
 use crate::gossip_explorer::scenarios::Control;
-use crate::gossip_explorer::tamper;
 use crate::gossip_explorer::world::{NodeIndex, Record, STATEMENTS, Seen, StatementIndex, World, body, moment, ticks};
 
 impl World {
@@ -60,7 +59,7 @@ impl World {
             list.push(Registered {
                 info: record.member.clone(),
                 unchanged_for: ticks(tick - seen.since),
-                was_renewed: seen.was_renewed,
+                was_renewed: seen.was_renewed && control != Some(Control::AnswersIgnored),
                 knows_me: record.view.contains(&me),
             });
         }
@@ -75,9 +74,6 @@ impl World {
             .filter(has_lapsed)
             .map(|member| member.info.origin)
             .collect();
-        if control == Some(Control::SilentNotAwaited) {
-            tamper::skip_silent_members(&node.machine, &mut list);
-        }
         self.input(at, Input::Registered(moment(self.tick), list));
         lapsed
     }

@@ -1,7 +1,6 @@
 //! Controls that alter responses in transit, so that the requester accepts what it must not.
 
 use authmesh_proto::gossip::message::{Poll, Request, Response, State};
-use authmesh_proto::gossip::{Gossip, Registered};
 
 use crate::gossip_explorer::scenarios::Control;
 use crate::gossip_explorer::world::{NodeIndex, World};
@@ -42,20 +41,6 @@ pub(crate) fn alter_response(world: &World, requester: NodeIndex, responder: Nod
         }
     }
     response.encode()
-}
-
-/// Once a coherent member has confirmed a joining node, presents the members that have been silent for a lease as
-/// members without gossip. They stay in the view, but are not awaited.
-pub(crate) fn skip_silent_members(node: &Gossip, list: &mut [Registered]) {
-    let is_confirmed = node.has_coherent_member() && node.waits_for().all(|member| !node.is_up(&member.origin));
-    if node.joined() || !is_confirmed {
-        return;
-    }
-    for member in list {
-        if !node.is_up(&member.info.origin) && member.unchanged_for >= node.config().lease {
-            member.info.address.clear();
-        }
-    }
 }
 
 /// A poll that carries no statements.

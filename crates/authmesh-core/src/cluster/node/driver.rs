@@ -873,8 +873,18 @@ fn report_gossip(node: &Node, event: &gossip::Event) {
             tracing::info!(target: TARGET, origin = hex::encode(origin.0), "a member was removed from this node's member list");
             warn_of_dropped_stranger(node, origin);
         }
+        gossip::Event::Skipped(members) => {
+            let names: Vec<&str> = members.iter().map(|member| member.name.as_str()).collect();
+            tracing::warn!(
+                target: TARGET,
+                names = %names.join(", "),
+                "stopped waiting for members that respond neither by gossip nor through Redis. They have probably \
+                 crashed. If they still run, stop them or restore their connections, because they may accept revoked \
+                 tokens"
+            );
+        }
         gossip::Event::SelfJoined => {
-            tracing::info!(target: TARGET, "every member has added this node to its member list; this node can now become coherent")
+            tracing::info!(target: TARGET, "every responding member has added this node to its member list; this node can now become coherent")
         }
         gossip::Event::Forgotten => tracing::error!(
             target: "authmesh::audit",

@@ -341,6 +341,14 @@ impl Node {
         }
     }
 
+    /// Lets other callers stop waiting early for the members that have not confirmed this statement.
+    pub(crate) fn mark_missing_as_overdue(&self, statement: &SubmittedStatement) {
+        if let Some(id) = &statement.name {
+            self.machine().mark_missing_as_overdue(self.now(), id);
+            self.statements.wake.notify_one();
+        }
+    }
+
     /// Whether every member understands statements of this kind (a type number of the wire format).
     pub(crate) fn may_send(&self, kind: u16) -> bool {
         self.machine().may_send(self.now(), kind)

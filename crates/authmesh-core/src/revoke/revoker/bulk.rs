@@ -8,6 +8,7 @@ use serde::Serialize;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::combined::NewClaims;
+use super::confirm::OVERDUE_WAIT;
 use super::submission::{self, SubmittedOrder};
 use super::{Confirmer, DatedReceipt, Receipt, RevocationRequest, Revoker};
 use crate::base::error::{BatchError, RevokeError};
@@ -90,8 +91,7 @@ pub struct BulkProgress {
 #[derive(Debug)]
 struct PendingOrder {
     order: SubmittedOrder,
-    /// The deadline for the members' confirmations. `None` until the order is committed.
-    confirm_by: Option<Instant>,
+    committed_at: Option<Instant>,
 }
 
 /// A bulk revocation ([`AuthMesh::revoke_bulk`](crate::AuthMesh::revoke_bulk)). `.await` revokes all targets.
@@ -280,7 +280,7 @@ where
         self.portion.drain(..count);
         let pending = submitted.into_iter().map(|order| PendingOrder {
             order,
-            confirm_by: None,
+            committed_at: None,
         });
         self.submitted.extend(pending);
         Ok(count)
@@ -290,7 +290,10 @@ where
     async fn await_commits(&mut self, is_done: fn(&CommitProgress) -> bool) -> Result<Duration, BatchError> {
         let deadline = Instant::now() + STALL_TIMEOUT;
         let mut first_commit = None;
-        let uncounted = self.submitted.iter_mut().filter(|pending| pending.confirm_by.is_none());
+        let uncounted = self
+            .submitted
+            .iter_mut()
+            .filter(|pending| pending.committed_at.is_none());
         for (number, pending) in (self.committed + 1..).zip(uncounted) {
             let progress = pending.order.wait(deadline, is_done).await;
             if !is_done(&progress) {
@@ -309,8 +312,7 @@ where
             }
             // Callers resume after the committed revocations, so the count stops at the first gap.
             if progress.committed && number == self.committed + 1 {
-                // Members get as long to confirm as for a single revocation.
-                pending.confirm_by = Some(now + COMMIT_WAIT);
+                pending.committed_at = Some(now);
                 self.committed = number;
             }
         }
@@ -324,21 +326,29 @@ where
             let should_wait = self.submitted.len() > max_pending;
             let Some(PendingOrder {
                 order,
-                confirm_by: Some(confirm_by),
+                committed_at: Some(committed_at),
             }) = self.submitted.front_mut()
             else {
                 return;
             };
 
-            let deadline = if should_wait { *confirm_by } else { Instant::now() };
-            let progress = order.wait(deadline, |progress| progress.everywhere).await;
-            if !progress.everywhere && Instant::now() < *confirm_by {
+            // Members get as long to confirm as for a single revocation.
+            let (short_end, full_end) = (*committed_at + OVERDUE_WAIT, *committed_at + COMMIT_WAIT);
+            let deadline = if should_wait { full_end } else { Instant::now() };
+            let progress = order.wait_for_members(short_end.min(deadline), deadline).await;
+            let end = if progress.awaits_only_overdue {
+                short_end
+            } else {
+                full_end
+            };
+            if !progress.everywhere && Instant::now() < end {
                 return;
             }
 
             let (_confirmed, missing) = if progress.everywhere {
                 (Vec::new(), Vec::new())
             } else {
+                order.mark_missing_as_overdue(self.revoker.node());
                 order.confirmers(self.revoker.node())
             };
             self.everywhere += u64::from(missing.is_empty());

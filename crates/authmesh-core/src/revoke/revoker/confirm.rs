@@ -10,6 +10,9 @@ use crate::cluster::node::{COMMIT_WAIT, Node, SubmittedStatement};
 
 /// One lease (3 s), plus 1 s for the commit.
 const ALL_LIVE_WAIT: Duration = Duration::from_secs(4);
+/// How long after the commit a caller waits for members that were missing from an earlier receipt, and have been silent
+/// since. That is enough for one that has recovered.
+pub(super) const OVERDUE_WAIT: Duration = Duration::from_millis(100);
 
 /// What a call to revoke waits for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, serde::Deserialize)]
@@ -18,7 +21,7 @@ const ALL_LIVE_WAIT: Duration = Duration::from_secs(4);
 pub enum Confirm {
     /// Waits for the commit, after which every coherent node has the revocation within one lease. Then waits until the
     /// deadline for all coherent nodes to confirm. [`Receipt::missing`](super::Receipt::missing) is empty if they all
-    /// did.
+    /// did. A member that was missing from an earlier receipt, and has been silent since, gets only 100 ms.
     ///
     /// With Redis, a revocation is committed when this node has read it from the log while no member can consider this
     /// node gone. Without Redis, every member in this node's view must have applied the revocation. A majority is not
@@ -61,6 +64,15 @@ pub(crate) struct Wait {
 }
 
 impl Wait {
+    /// Until when to wait for overdue members, after a commit that has just happened.
+    pub(super) fn overdue_deadline(&self, deadline: Instant) -> Instant {
+        match self.confirm {
+            Confirm::Committed => deadline.min(Instant::now() + OVERDUE_WAIT),
+            // The caller relies on the end of their leases.
+            Confirm::AllLive => deadline,
+        }
+    }
+
     pub(super) fn deadline(&self) -> Instant {
         let now = Instant::now();
         let at_most = self.at_most.unwrap_or(match self.confirm {

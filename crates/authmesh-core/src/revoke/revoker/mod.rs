@@ -301,7 +301,7 @@ impl<'a> PendingRevocation<'a> {
         let order = self.order.prepare(self.revoker, &mut NewClaims::default()).await?;
         let mut submitted = submission::submit(node, vec![order], |bodies| node.submit_all(bodies))?;
         let order = submitted.pop().ok_or(RevokeError::Busy)?;
-        Ok(order.into_receipt(node, self.wait.deadline()).await.receipt)
+        Ok(order.into_receipt(node, &self.wait).await.receipt)
     }
 }
 
@@ -385,12 +385,7 @@ impl<'a> RevocationBatch<'a> {
         }
         let node = self.revoker.node();
         let submitted = submission::submit(node, orders, |bodies| node.submit_all(bodies)).map_err(batch_error)?;
-        let deadline = self.wait.deadline();
-        let mut receipts = Vec::with_capacity(submitted.len());
-        for order in submitted {
-            receipts.push(order.into_receipt(node, deadline).await);
-        }
-        Ok(receipts)
+        Ok(submission::into_receipts(submitted, node, &self.wait).await)
     }
 }
 
@@ -470,7 +465,7 @@ impl DraftReceipt {
                     receipt: self,
                     statements: vec![statement],
                 };
-                return order.into_receipt(node, deadline).await.receipt;
+                return order.into_receipt(node, wait).await.receipt;
             }
             Deduplication::Pending(ids) => node.statements.uncommitted.wait_committed(&ids, deadline).await,
             Deduplication::Committed => true,

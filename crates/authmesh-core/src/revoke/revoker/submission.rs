@@ -5,7 +5,7 @@ use authmesh_proto::statement::{Revocation, StatementBody};
 use tokio::time::Instant;
 use tracing::Instrument as _;
 
-use super::{Confirmer, DatedReceipt, DraftReceipt, confirm};
+use super::{Confirmer, DatedReceipt, DraftReceipt, Wait, confirm};
 use crate::base::error::RevokeError;
 use crate::base::reports::Topic;
 use crate::base::telemetry::span;
@@ -68,16 +68,59 @@ fn log_order(node: &Node, spelling_receipts: &[DraftReceipt]) {
     }
 }
 
+/// Like [`SubmittedOrder::into_receipt`], for orders that share their deadlines.
+pub(super) async fn into_receipts(mut orders: Vec<SubmittedOrder>, node: &Node, wait: &Wait) -> Vec<DatedReceipt> {
+    let confirm = async {
+        let deadline = wait.deadline();
+        for order in &mut orders {
+            order.wait(deadline, |progress| progress.committed).await;
+        }
+
+        let overdue_deadline = wait.overdue_deadline(deadline);
+        let mut receipts = Vec::with_capacity(orders.len());
+        for mut order in orders {
+            let progress = order.wait_for_members(overdue_deadline, deadline).await;
+            receipts.push(order.finish(node, progress));
+        }
+        receipts
+    };
+    confirm.instrument(span!("authmesh.confirm")).await
+}
+
+const fn has_all_responsive_members(progress: &CommitProgress) -> bool {
+    progress.everywhere || progress.awaits_only_overdue
+}
+
 impl SubmittedOrder {
-    /// Waits until every coherent node has applied the order, or until `deadline`.
-    pub(super) async fn into_receipt(mut self, node: &Node, deadline: Instant) -> DatedReceipt {
-        let confirm = span!("authmesh.confirm");
-        let progress = self
-            .wait(deadline, |progress| progress.committed && progress.everywhere)
-            .instrument(confirm)
-            .await;
+    /// Waits until every coherent node has applied the order, for as long as `wait` allows.
+    pub(super) async fn into_receipt(mut self, node: &Node, wait: &Wait) -> DatedReceipt {
+        let confirm = async {
+            let deadline = wait.deadline();
+            self.wait(deadline, |progress| progress.committed).await;
+            self.wait_for_members(wait.overdue_deadline(deadline), deadline).await
+        };
+        let progress = confirm.instrument(span!("authmesh.confirm")).await;
+        self.finish(node, progress)
+    }
+
+    fn finish(self, node: &Node, progress: CommitProgress) -> DatedReceipt {
         let (confirmed_by, missing) = self.confirmers(node);
+        if !missing.is_empty() {
+            self.mark_missing_as_overdue(node);
+        }
         self.receipt.into_receipt(progress, confirmed_by, missing)
+    }
+
+    pub(super) fn mark_missing_as_overdue(&self, node: &Node) {
+        for statement in &self.statements {
+            node.mark_missing_as_overdue(statement);
+        }
+    }
+
+    /// Waits for the confirmations of overdue members until `overdue_deadline`, and for all others until `deadline`.
+    pub(super) async fn wait_for_members(&mut self, overdue_deadline: Instant, deadline: Instant) -> CommitProgress {
+        self.wait(overdue_deadline, |progress| progress.everywhere).await;
+        self.wait(deadline, has_all_responsive_members).await
     }
 
     /// Waits until each revocation `is_done`, or until `deadline`. Returns the progress that all of them have made.
@@ -90,6 +133,7 @@ impl SubmittedOrder {
         for statement in &mut self.statements {
             let mut progress = statement.wait(deadline, &is_done).await;
             if let Some(slowest) = slowest {
+                progress.awaits_only_overdue = [progress, slowest].iter().all(has_all_responsive_members);
                 progress.committed &= slowest.committed;
                 progress.distributed &= slowest.distributed;
                 progress.everywhere &= slowest.everywhere;

@@ -1,4 +1,4 @@
-//! While Redis works, members that crashed before they confirmed a node block it only until their registrations lapse.
+//! While Redis works, crashed members delay a node only for one roll call.
 
 use core::time::Duration;
 use std::vec::Vec;
@@ -6,7 +6,7 @@ use std::vec::Vec;
 use super::net::{Net, member_info, other_run};
 use super::with_log;
 use crate::gossip::gone::MAX_GONE;
-use crate::gossip::{Input, MemberInfo, Registered};
+use crate::gossip::{Event, Input, MemberInfo, Registered};
 use crate::ident::Origin;
 
 /// A node finds the registration of a member that has crashed.
@@ -30,21 +30,123 @@ fn new_nodes_replace_a_cluster_that_has_crashed() {
     for crashed in 7..=9 {
         find_crashed(&mut net, 1, member_info(crashed));
     }
+
+    net.redis(&[1, 2], 3);
+    assert!(!net.coherent(1));
     assert!(delays_readiness(&net, 1), "the members may still respond");
 
+    net.redis(&[1, 2], 2);
+    assert!(net.coherent(1));
+    assert!(net.coherent(2));
+    let skipped = Event::Skipped((7..=9).map(member_info).collect());
+    assert!(net.node(1).events.contains(&skipped));
+
     net.redis(&[1, 2], 37);
-    assert!(!net.coherent(1) && !net.coherent(2));
-    assert!(!delays_readiness(&net, 1), "no other node could take the traffic");
-
-    net.redis(&[1, 2], 5);
-    assert!(net.coherent(1) && net.coherent(2));
     assert_eq!(net.node(1).gossip.dropped_stranger(&member_info(7).origin), Some("7"));
+}
 
-    net.secs(60);
-    assert!(
-        net.coherent(1) && net.coherent(2),
-        "these drops do not shorten the gossip lease"
-    );
+/// A new node that has called the roll for 2 s. Its only member has crashed.
+fn calling_roll() -> Net {
+    let mut net = Net::connected(1, &with_log());
+    find_crashed(&mut net, 1, member_info(9));
+    net.redis(&[1], 2);
+    net
+}
+
+/// For how many seconds node 1 needs Redis until it is coherent.
+fn secs_until_coherent(net: &mut Net) -> Option<u64> {
+    (0..30).find(|_| {
+        net.redis(&[1], 1);
+        net.coherent(1)
+    })
+}
+
+#[test]
+fn only_a_read_shows_that_a_member_is_silent() {
+    let mut net = calling_roll();
+    net.secs(1);
+    net.input(1, Input::Proven(net.now.boot));
+    assert!(!net.node(1).gossip.joined());
+
+    net.input(1, Input::Registered(net.now.boot, Vec::new()));
+    assert!(net.node(1).gossip.joined());
+}
+
+#[test]
+fn a_skip_needs_both_a_fresh_proof_and_a_fresh_read() {
+    let mut net = Net::connected(1, &with_log());
+    net.input(1, Input::Proven(net.now.boot));
+    net.input(1, Input::RegistrationWritten(net.now.boot));
+    for _ in 0..6 {
+        find_crashed(&mut net, 1, member_info(9));
+        net.secs(1);
+    }
+    assert!(!net.node(1).gossip.joined(), "the proof is old");
+
+    net.secs(3);
+    net.input(1, Input::Proven(net.now.boot));
+    assert!(!net.node(1).gossip.joined(), "the read is old");
+}
+
+#[test]
+fn a_gap_between_reads_restarts_the_wait() {
+    let mut net = calling_roll();
+    net.secs(2);
+    assert_eq!(secs_until_coherent(&mut net), Some(3));
+}
+
+#[test]
+fn a_new_registration_restarts_the_wait() {
+    let mut net = calling_roll();
+    net.input(1, Input::Unregistered);
+    assert_eq!(secs_until_coherent(&mut net), Some(3));
+}
+
+#[test]
+fn the_roll_call_ends_with_the_join() {
+    let mut net = calling_roll();
+    net.redis(&[1], 20);
+    assert_eq!(net.node(1).roll_calls, 3);
+}
+
+/// Node 2 has removed node 1, which never learns of that. For so long, it has kept deleting node 1's registration.
+fn removed_for(secs: u64) -> Net {
+    let mut net = Net::after_redis(2, 3);
+    net.partition(&[1], &[2]);
+    net.node_mut(1).roll_calls = 0;
+    for _ in 0..secs {
+        net.input(1, Input::Unregistered);
+        net.redis(&[1, 2], 1);
+    }
+    net
+}
+
+#[test]
+fn a_removed_node_calls_the_roll_ever_less_often() {
+    let net = removed_for(1200);
+    assert!(!net.coherent(1));
+    assert_eq!(net.node(1).roll_calls, 8 * 15);
+}
+
+#[test]
+fn a_pause_of_the_roll_call_is_no_silence() {
+    let mut net = removed_for(14);
+    // One more call, a pause of 5 s, and a lease of asking.
+    assert_eq!(secs_until_coherent(&mut net), Some(9));
+}
+
+#[test]
+fn a_node_drops_a_skipped_member_as_soon_as_a_coherent_member_has() {
+    let mut net = Net::after_redis(1, 3);
+    find_crashed(&mut net, 1, member_info(9));
+    net.redis(&[1], 25);
+    net.start(2, with_log());
+    net.redis(&[1, 2], 6);
+    assert!(net.coherent(2));
+    assert_eq!(net.node(2).gossip.members().count(), 2);
+
+    net.redis(&[1, 2], 12);
+    assert_eq!(net.node(2).gossip.members().count(), 1);
 }
 
 #[test]
@@ -64,7 +166,7 @@ fn a_node_joins_while_a_crash_loop_goes_on() {
     find_crashed(&mut net, 1, member_info(9));
     net.start(2, with_log());
 
-    for run in 10..55 {
+    for run in 10..16 {
         find_crashed(&mut net, 1, other_run(9, run));
         net.redis(&[1, 2], 1);
     }
@@ -74,8 +176,8 @@ fn a_node_joins_while_a_crash_loop_goes_on() {
     net.redis(&[1, 2], 1);
     let missing = net.node(2).gossip.confirmations(&revocation).unwrap().missing;
     assert!(
-        missing.contains(&other_run(9, 54)),
-        "receipts still list the latecomers"
+        missing.contains(&other_run(9, 15)),
+        "receipts still list the silent members"
     );
 }
 
@@ -90,20 +192,6 @@ fn a_node_that_cannot_join_leaves_the_traffic_to_others_for_a_minute() {
         net.redis(&[1, 2, 3], 1);
     }
     assert!(!net.coherent(3) && !delays_readiness(&net, 3));
-}
-
-#[test]
-fn a_first_registration_is_not_a_lost_one() {
-    let mut net = Net::after_redis(2, 3);
-    net.start(3, with_log());
-    net.secs(3);
-    assert!(net.coherent(3), "it has joined while Redis was down");
-
-    net.partition(&[1, 2], &[3]);
-    net.nodes.retain(|number, _| *number == 3);
-    net.input(3, Input::Unregistered);
-    net.redis(&[3], 42);
-    assert!(net.coherent(3));
 }
 
 #[test]

@@ -1,4 +1,5 @@
-//! After its registration has lapsed, a node may use its Redis proofs only once every member has confirmed it again.
+//! After its registration has lapsed, a node may use its Redis proofs only once each member has confirmed it again, or
+//! is silent.
 
 use core::time::Duration;
 use std::vec::Vec;
@@ -171,46 +172,23 @@ fn members_that_crash_in_an_outage_blind_no_one_after_it() {
 
 /// Redis has lost the registrations: no one can tell who has dropped whom.
 #[test]
-fn after_a_loss_most_members_wait_for_a_few_only_until_they_lapse() {
-    for (nodes, crash, is_soon) in [(2, 1, true), (3, 1, true), (5, 2, true), (4, 2, false), (5, 3, false)] {
+fn after_a_loss_the_survivors_wait_for_one_lease() {
+    for (nodes, crash) in [(2, 1), (3, 1), (3, 2), (4, 2), (5, 3)] {
         let (mut net, left) = after_outage(nodes, crash);
         for number in &left {
             net.input(*number, Input::Unregistered);
         }
-        net.redis(&left, 37);
+        net.redis(&left, 3);
         assert!(left.iter().all(|number| !net.coherent(*number)), "{crash} of {nodes}");
-        net.redis(&left, 5);
-        assert!(
-            left.iter().all(|number| net.coherent(*number) == is_soon),
-            "{crash} of {nodes}"
-        );
+        net.redis(&left, 1);
+        assert!(left.iter().all(|number| net.coherent(*number)), "{crash} of {nodes}");
     }
 }
 
-/// They may have been dropped by the others, which then go on without them.
 #[test]
-fn nodes_that_have_dropped_most_members_need_redis() {
+fn nodes_that_have_dropped_most_members_survive_a_redis_outage() {
     let (mut net, left) = after_outage(5, 3);
     net.redis(&left, 10);
+    net.secs(60);
     assert!(left.iter().all(|number| net.coherent(*number)));
-    net.secs(5);
-    assert!(left.iter().all(|number| net.coherent(*number)));
-    net.secs(10);
-    assert!(left.iter().all(|number| !net.coherent(*number)));
-}
-
-/// The two silent members may have dropped the node, and live on by gossip.
-#[test]
-fn a_node_that_has_lost_its_registration_waits_an_hour_for_a_larger_group() {
-    let (mut net, left) = after_outage(3, 2);
-    net.secs(10);
-    net.input(1, Input::Unregistered);
-    // A read that shows the loss arrives before the node has registered again.
-    net.input(1, Input::Proven(net.now.boot));
-    net.input(1, Input::Registered(net.now.boot, Vec::new()));
-
-    net.redis(&left, 3500);
-    assert!(!net.coherent(1));
-    net.redis(&left, 100);
-    assert!(net.coherent(1));
 }

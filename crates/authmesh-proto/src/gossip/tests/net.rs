@@ -66,6 +66,8 @@ pub(super) struct GossipNode {
     pub(super) everywhere: BTreeSet<StatementId>,
     /// How many confirmations the node has reported.
     pub(super) confirmations: usize,
+    /// How many requests to register again the node has sent.
+    pub(super) roll_calls: usize,
     counters: BTreeMap<ChannelId, u64>,
     /// Whether it is of a version that compares views by their gone runs as well.
     is_old: bool,
@@ -201,6 +203,7 @@ impl Net {
             events: Vec::new(),
             everywhere: BTreeSet::new(),
             confirmations: 0,
+            roll_calls: 0,
             counters: BTreeMap::new(),
             is_old: self.starts_old,
         };
@@ -278,6 +281,7 @@ impl Net {
                         node.everywhere.insert(id);
                     }
                 }
+                Action::CallRoll(_) => node.roll_calls += 1,
                 Action::InvalidateIfMissed(..) | Action::Flush(_) | Action::Evicted(_) => {}
                 Action::Respond { request_id, response } => {
                     // The request ID has the number of the requester and the exchange.
