@@ -150,10 +150,14 @@ pub enum Defect {
     StrangersKept,
     /// A joining node is ready as soon as it has loaded the revocations.
     ReadyBeforeJoin,
+    /// A node does not register again when a member calls the roll.
+    RollCallIgnored,
+    /// With gossip, a confirmation through Redis counts without a read of the registrations.
+    NoticesTrusted,
 }
 
 impl Defect {
-    pub const FOR_GOSSIP: [Self; 14] = [
+    pub const FOR_GOSSIP: [Self; 16] = [
         Self::NoAntiEntropy,
         Self::DedupAcrossTransports,
         Self::PlainMajority,
@@ -168,6 +172,8 @@ impl Defect {
         Self::FoundedByFew,
         Self::BlindFromBirth,
         Self::LossesForgiven,
+        Self::RollCallIgnored,
+        Self::NoticesTrusted,
     ];
 
     /// Defects for Redis primaries that are demoted while connections to them stay open.
@@ -326,6 +332,8 @@ impl node::SafetyRules for EnabledRules {
                 SafetyRule::RegisteredNodesGoOn => Defect::LapsedAsksAll,
                 SafetyRule::AwaitMembers => Defect::NoOneAwaited,
                 SafetyRule::MembersAfterCommit => Defect::MembersBeforeCommit,
+                SafetyRule::MembersAfterNotice => Defect::NoticesTrusted,
+                SafetyRule::AnswerRollCalls => Defect::RollCallIgnored,
                 SafetyRule::DoubtLostRegistry => Defect::RegistryTrusted,
                 SafetyRule::ProofsOfMembers => Defect::ProofsOfStrangers,
                 SafetyRule::AnswersAfterLoss => Defect::LossesForgiven,

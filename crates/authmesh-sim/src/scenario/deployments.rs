@@ -1,9 +1,6 @@
 //! Generates what happens to two Deployments whose pods form one cluster: rolling updates, releases that crash,
 //! rollbacks, and scaling. The nodes use the default periods, Redis keeps its data, and no operator helps.
 
-use authmesh_proto::gossip::GossipConfig;
-use authmesh_proto::node::NodeConfig;
-
 use super::{Direction, Fault, GossipScenario, SIGNED_OUT_WITHIN, Scenario, pick};
 use crate::clock::{MS, Nanos, SECOND};
 use crate::rng::Rng;
@@ -52,16 +49,12 @@ impl Scenario {
         }
         scenario.faults.sort_by_key(|(at, _)| *at);
 
-        let defaults = GossipConfig::default();
         let seeds = rng.per_mille(500);
         scenario.gossip = Some(GossipScenario {
             seeds,
             finds_unknown_nodes: seeds,
             checks_readiness: !has_network_faults,
-            register_period: NodeConfig::default().register_period,
-            registration_life: (defaults.registration_life, defaults.gone_after),
-            redis_limit: defaults.redis_limit,
-            ..GossipScenario::healthy(hosts, &mut rng)
+            ..GossipScenario::healthy(hosts, &mut rng).with_default_periods()
         });
         scenario
     }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use authmesh_proto::announced::SEPARATE_INVALIDATIONS;
 use authmesh_proto::gossip::{GossipConfig, Speaks};
-use authmesh_proto::node::STALE_AFTER;
+use authmesh_proto::node::{NodeConfig, STALE_AFTER};
 use authmesh_proto::statement::KINDS;
 use authmesh_proto::wire::VERSIONS;
 
@@ -50,7 +50,7 @@ pub struct GossipScenario {
     pub seeds: bool,
     /// Whether SWIM connects two nodes of which neither has learned of the other, from Redis or from a member.
     pub finds_unknown_nodes: bool,
-    /// Whether a ready node must be able to sign users out while a coherent node survives. That needs a sound network.
+    /// Whether nodes must become ready quickly, and then be able to sign users out. That needs a sound network.
     pub checks_readiness: bool,
     /// A node and its replacement, which has the same name but another address. All other names are then unique.
     pub replaced: Option<(usize, usize)>,
@@ -98,6 +98,17 @@ impl GossipScenario {
             registration_life: REGISTRATION_LIFE,
             redis_limit: Duration::from_secs(14),
             must_be_coherent_from: None,
+        }
+    }
+
+    /// Replaces the scaled-down periods with those of production.
+    pub(super) fn with_default_periods(self) -> Self {
+        let defaults = GossipConfig::default();
+        Self {
+            register_period: NodeConfig::default().register_period,
+            registration_life: (defaults.registration_life, defaults.gone_after),
+            redis_limit: defaults.redis_limit,
+            ..self
         }
     }
 

@@ -204,9 +204,7 @@ impl World {
             && others.any(|(other, host)| {
                 let member = host.node.as_ref();
                 member.is_some_and(|member| member.is_coherent(self.local_time(other)))
-                    && host.suspended_until <= self.now
-                    && self.can_reach(node, other)
-                    && self.can_reach(other, node)
+                    && self.gets_response(node, other)
             })
     }
 

@@ -6,11 +6,13 @@ use super::{Event, World};
 use crate::checker::RunId;
 use crate::clock::{MS, Nanos, SECOND};
 use crate::scenario::{Deployment, Fault};
-use crate::trace::Topic;
+use crate::trace::{Seconds, Topic};
 
 const RECONCILE_PERIOD: Nanos = 250 * MS;
-/// A node that has run for this long signs users out, or is not ready.
-const STARTED_WITHIN: Nanos = 10 * SECOND;
+/// While Redis and the network work, a node is ready and signs users out after this long, whichever members crash.
+const READY_WITHIN: Nanos = 8 * SECOND;
+/// A node that has joined by gossip is ready, and may need this long for its first calls to Redis.
+const REGISTERED_WITHIN: Nanos = SECOND;
 
 #[derive(Debug, Clone, Copy)]
 struct Pod {
@@ -39,7 +41,7 @@ impl World {
 
     pub(super) fn reconcile(&mut self) {
         // A rollout pauses before the final checks, which would otherwise find a node that has only just started.
-        if self.now + STARTED_WITHIN > self.scenario.end {
+        if self.now + READY_WITHIN > self.scenario.end {
             return;
         }
         self.after(RECONCILE_PERIOD, Event::Reconcile);
@@ -55,6 +57,7 @@ impl World {
             .as_ref()
             .is_some_and(|gossip| gossip.checks_readiness)
         {
+            self.check_time_to_ready();
             self.check_readiness();
         }
     }
@@ -147,6 +150,20 @@ impl World {
         gossip.is_some_and(|gossip| gossip.vouched(self.local_time(host).boot))
     }
 
+    fn check_time_to_ready(&mut self) {
+        let pods = self.controller.pods.iter();
+        let late = pods
+            .filter(|(host, pod)| self.hosts[**host].node.is_some() && pod.started_at + READY_WITHIN <= self.now)
+            .find(|(host, _)| !self.is_ready(**host) || !self.can_sign_out(**host));
+        if let Some((&host, pod)) = late {
+            let message = format!(
+                "node {host} started at {}, and is unready or cannot sign users out",
+                Seconds(pod.started_at)
+            );
+            self.fail("availability: nodes are ready within 8 s", vec![Topic::Gossip], message);
+        }
+    }
+
     /// Checks that no node takes traffic and fails its sign-outs, while a node from before its start could serve them.
     fn check_readiness(&mut self) {
         let pods = &self.controller.pods;
@@ -157,7 +174,7 @@ impl World {
 
         let failing = pods
             .iter()
-            .filter(|(_, pod)| joined_at < pod.started_at && pod.started_at + STARTED_WITHIN <= self.now)
+            .filter(|(_, pod)| joined_at < pod.started_at && pod.started_at + REGISTERED_WITHIN <= self.now)
             .find(|(host, _)| self.is_ready(**host) && !self.can_sign_out(**host));
         if let Some((&host, _)) = failing {
             let message = format!("node {host} is ready and cannot sign users out, although an older node can");

@@ -181,7 +181,7 @@ impl World {
     /// Why a node may be unable to become coherent, or to get its statements confirmed, after all repairs.
     fn excuse_for_stall(&self, node: usize) -> Option<Excuse> {
         let mut members = self.hosts[node].node.as_ref()?.machine.gossip()?.members();
-        let member_excuse = members.find_map(|(member, ..)| self.excuse_for_waiting(node, member.origin));
+        let member_excuse = members.find_map(|(member, ..)| self.excuse_for_waiting(member.origin));
         member_excuse.or_else(|| self.cannot_bootstrap().then_some(Excuse::TooFewNodes))
     }
 
@@ -224,12 +224,8 @@ impl World {
             let view: Vec<Origin> = gossip.members().map(|(member, ..)| member.origin).collect();
             let missing_run = live_runs.iter().find(|origin| **origin != me && !view.contains(origin));
             let mut dead_runs = view.iter().filter(|origin| !live_runs.contains(origin));
-            excuses.extend(
-                dead_runs
-                    .clone()
-                    .filter_map(|origin| self.excuse_for_waiting(n, *origin)),
-            );
-            let dead_run = dead_runs.find(|origin| self.excuse_for_waiting(n, **origin).is_none());
+            excuses.extend(dead_runs.clone().filter_map(|origin| self.excuse_for_waiting(*origin)));
+            let dead_run = dead_runs.find(|origin| self.excuse_for_waiting(**origin).is_none());
             if let Some(origin) = missing_run {
                 let message = format!("does not have {origin:?} in its view");
                 problems.push(("gossip: all nodes know each other", n, message));

@@ -153,6 +153,11 @@ impl World {
         !self.network.cuts.iter().any(cut)
     }
 
+    /// Whether the node on `from` would get a response from the one on `to`.
+    pub(super) fn gets_response(&self, from: usize, to: usize) -> bool {
+        self.hosts[to].suspended_until <= self.now && self.can_reach(from, to) && self.can_reach(to, from)
+    }
+
     /// Decides at random whether a datagram is lost.
     fn draw_loss(&mut self) -> bool {
         let loss = self.gossip().map_or(0, |gossip| gossip.loss);
@@ -198,6 +203,7 @@ impl World {
             self.tally.lost_statements += 1;
             self.departures.statement_lost_at = Some(self.now);
         }
+        self.record_given_up(run.0, event);
         if matches!(event, GossipEvent::SelfJoined) && self.hosts[run.0].run == run.1 {
             self.record_join(run.0);
         }

@@ -17,7 +17,7 @@ fn deployments_recover_within_a_minute() {
 #[test]
 fn the_checker_notices_deployments_that_do_not_recover() {
     for (control, invariant) in [
-        (Defect::StrangersKept, "liveness: nodes become coherent again"),
+        (Defect::StrangersKept, "availability: nodes are ready within 8 s"),
         (Defect::ReadyBeforeJoin, "availability: ready nodes sign users out"),
     ] {
         let rules = EnabledRules { defect: Some(control) };
@@ -36,16 +36,43 @@ fn a_group_that_is_cut_off_looks_crashed() {
 }
 
 #[test]
-fn nodes_wait_for_half_of_the_cluster_after_redis_was_emptied() {
-    let tally = assert_seeds_hold(0..1, |seed| Scenario {
-        faults: vec![
+fn half_of_the_cluster_recovers_after_redis_was_emptied() {
+    assert_seeds_hold(0..2, |seed| {
+        let mut scenario = Scenario::trap(seed, Trap::CrashedInOutage);
+        scenario.faults = vec![
             (8 * SECOND, Fault::Die(2)),
             (8 * SECOND, Fault::Die(3)),
             (10 * SECOND, Fault::FlushAll),
-        ],
-        ..Scenario::trap(seed, Trap::CrashedInOutage)
+        ];
+        scenario.gossip.as_mut().unwrap().must_be_coherent_from = Some(18 * SECOND);
+        scenario
     });
-    assert!(tally.excuses.periods(Excuse::SilentMajority) > 0, "{tally:?}");
+}
+
+/// A node starts at an emptied Redis, before the running nodes have registered again. They are its seeds.
+fn start_after_flush(seed: u64) -> Scenario {
+    let mut scenario = Scenario::trap(seed, Trap::ClosedPort);
+    scenario.faults = vec![(8 * SECOND, Fault::FlushAll), (8 * SECOND, Fault::Join(2))];
+    scenario.write_rate = 300;
+    scenario.gossip.as_mut().unwrap().seeds = true;
+    scenario
+}
+
+#[test]
+fn reachable_seeds_leave_no_excuse_for_a_second_cluster() {
+    let tally = assert_seeds_hold(0..SEEDS, start_after_flush);
+    assert_eq!(tally.excuses.periods(Excuse::SecondCluster), 0);
+}
+
+#[test]
+fn a_node_that_reaches_no_seed_starts_a_second_cluster_at_an_emptied_redis() {
+    let tally = assert_seeds_hold(0..2, |seed| {
+        let mut scenario = start_after_flush(seed);
+        let pauses = [0, 1].map(|node| (7900 * MS, Fault::Suspend(node, 6 * SECOND)));
+        scenario.faults.extend(pauses);
+        scenario
+    });
+    assert!(tally.excuses.periods(Excuse::SecondCluster) > 0, "{tally:?}");
 }
 
 /// The log is short, and a slot has just migrated during a failover. The faults are listed, so that they survive a

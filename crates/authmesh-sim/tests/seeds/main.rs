@@ -262,20 +262,33 @@ fn every_invariant_holds_in_every_trap() {
     }
 }
 
-/// A node that waits for members that crashed during an outage is blind for an hour after it.
+/// A node whose registration has survived an outage needs no roll call for the members that crashed meanwhile.
 #[test]
 fn the_checker_notices_nodes_that_stay_blind_after_an_outage() {
+    let scenario = |seed| {
+        let mut scenario = Scenario::trap(seed, Trap::CrashedInOutage);
+        scenario.faults = vec![
+            (7 * SECOND, Fault::RedisDown(16 * SECOND)),
+            (10 * SECOND, Fault::Die(2)),
+        ];
+        scenario.gossip.as_mut().unwrap().must_be_coherent_from = Some(26_500 * MS);
+        scenario
+    };
+    assert_seeds_hold(0..2, scenario);
+
     for control in Defect::FOR_OUTAGES {
-        let rules = EnabledRules { defect: Some(control) };
-        let mut outcomes = (0..10).map(|seed| simulate(&Scenario::trap(seed, Trap::CrashedInOutage), rules));
-        let noticed = outcomes.find_map(|outcome| outcome.violation);
-        let invariant = noticed.map(|violation| violation.invariant);
-        assert_eq!(invariant, Some("liveness: nodes become coherent again"), "{control:?}");
+        let violation = simulate(&scenario(0), EnabledRules { defect: Some(control) }).violation;
+        let invariant = violation.map(|violation| violation.invariant);
+        assert_eq!(
+            invariant,
+            Some("availability: nodes stay coherent without Redis"),
+            "{control:?}"
+        );
     }
 }
 
 /// Each gossip control, the trap that reveals it, and the first seed to try. `None`: random faults are enough.
-const TRAPS: [(Defect, Option<Trap>, u64); 14] = [
+const TRAPS: [(Defect, Option<Trap>, u64); 16] = [
     (Defect::NoAntiEntropy, None, 0),
     (Defect::DedupAcrossTransports, None, 0),
     (Defect::PlainMajority, Some(Trap::BlindMajority), 0),
@@ -290,6 +303,8 @@ const TRAPS: [(Defect, Option<Trap>, u64); 14] = [
     (Defect::FoundedByFew, Some(Trap::CutOffStart), 0),
     (Defect::BlindFromBirth, Some(Trap::LongOutage), 4),
     (Defect::LossesForgiven, Some(Trap::LostInvalidation), 1),
+    (Defect::RollCallIgnored, Some(Trap::ClosedPort), 0),
+    (Defect::NoticesTrusted, Some(Trap::SkippedOrigin), 0),
 ];
 
 /// Each rule is left out in the scenario that needs it (`--trap NAME --without RULE`). A trap depends on the timing of

@@ -218,17 +218,10 @@ impl World {
         }
     }
 
-    /// Handles two known limitations, in which operators must forget dead members. Returns whether any was forgotten.
-    ///
-    /// - After Redis is emptied or restored, nodes wait an hour for dead members in their views, unless those are a
-    ///   minority.
-    /// - Without Redis, nodes wait for a member if no running node has learned that it stopped.
-    pub(super) fn forget_silent(&mut self, waiting_node: usize) -> bool {
-        let is_majority = self.month.max_silent > 1 && self.month.max_silent >= self.running().len();
-        let excuse_member = |origin: Origin| match self.has_redis() {
-            true => is_majority.then_some((origin, Excuse::SilentMajority)),
-            false => Some((origin, self.excuse_for_waiting(waiting_node, origin)?)),
-        };
+    /// Handles a known limitation: without Redis, nodes wait for a member if no running node has learned that it
+    /// stopped. Returns whether an operator has forgotten any.
+    pub(super) fn forget_silent(&mut self) -> bool {
+        let excuse_member = |origin: Origin| Some((origin, self.excuse_for_waiting(origin)?));
         let excused: Option<Vec<_>> = self.silent_members().into_iter().map(excuse_member).collect();
         let excused = excused.unwrap_or_default();
         for (origin, excuse) in &excused {
@@ -237,14 +230,6 @@ impl World {
             self.forget_run(usize::MAX, *origin);
         }
         !excused.is_empty()
-    }
-
-    /// Tracks the peak number of dead members that are still in a view, after Redis lost data. The number falls as
-    /// nodes drop them.
-    pub(super) fn count_silent(&mut self) {
-        if self.departures.lost_data && self.has_redis() {
-            self.month.max_silent = self.month.max_silent.max(self.silent_members().len());
-        }
     }
 
     fn silent_members(&self) -> BTreeSet<Origin> {

@@ -41,8 +41,6 @@ pub(super) struct MonthState {
     pub(super) is_older: bool,
     /// When the last fault of the current window ends.
     window_end: Nanos,
-    /// The peak number of dead members that were still in a view, since Redis lost data in this window.
-    max_silent: usize,
     /// The host index and the member ID of each node that died permanently.
     dead: Vec<(usize, Origin)>,
     /// Former keys of the key ring that encrypt data in Redis again, because Redis was restored from a backup.
@@ -107,7 +105,6 @@ impl World {
         self.scenario.faults_end = Nanos::MAX;
         self.month.window_end = self.now;
         self.departures.lost_data = false;
-        self.month.max_silent = 0;
         for event in &window.events {
             let is_only_event = window.events.len() == 1;
             self.play_event(*event, is_only_event);
@@ -164,7 +161,6 @@ impl World {
         self.run_for(SECOND / 4); // Lets pending requests finish.
         while self.checker.violation.is_none() {
             self.restart_forgotten();
-            self.count_silent();
             let Some(problem) = self.find_problem() else { return };
             let is_late = self.now > since + HEALED_WITHIN;
             if is_late && self.call_operator(problem.node) {
@@ -180,7 +176,7 @@ impl World {
 
     /// Handles the known cases in which only an operator can help a node. Returns whether one of them applied.
     fn call_operator(&mut self, node: usize) -> bool {
-        self.forget_silent(node) || self.fix_late_clock(node) || self.discard_unreadable_backup()
+        self.forget_silent() || self.fix_late_clock(node) || self.discard_unreadable_backup()
     }
 
     /// Restarts the nodes that were removed from the cluster while they were running, as a process supervisor does.
