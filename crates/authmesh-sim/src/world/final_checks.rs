@@ -36,7 +36,7 @@ impl World {
         }
     }
 
-    /// Checks that a sign-out at each member gets a complete receipt. Nothing excuses a failure.
+    /// Checks that a sign-out at each member gets a complete receipt.
     fn check_sign_outs(&mut self) {
         let runs: Vec<RunId> = (0..self.hosts.len())
             .map(|n| (n, self.hosts[n].run))
@@ -50,7 +50,11 @@ impl World {
 
         for (n, _) in runs {
             let count = self.hosts[n].node.as_ref().map_or(0, Node::incomplete_receipts);
-            if count > 0 {
+            if count > 0
+                && let Some(excuse) = self.excuse_for_unregistration(n)
+            {
+                self.excuse(excuse);
+            } else if count > 0 {
                 let message = format!("after all repairs node {n} has {count} sign-outs without a complete receipt");
                 self.fail("liveness: sign-outs are complete", vec![Topic::Gossip], message);
             }
@@ -182,7 +186,9 @@ impl World {
     fn excuse_for_stall(&self, node: usize) -> Option<Excuse> {
         let mut members = self.hosts[node].node.as_ref()?.machine.gossip()?.members();
         let member_excuse = members.find_map(|(member, ..)| self.excuse_for_waiting(member.origin));
-        member_excuse.or_else(|| self.cannot_bootstrap().then_some(Excuse::TooFewNodes))
+        member_excuse
+            .or_else(|| self.excuse_for_unregistration(node))
+            .or_else(|| self.cannot_bootstrap().then_some(Excuse::TooFewNodes))
     }
 
     /// Whether there is neither Redis nor a running cluster, and fewer nodes run than a new cluster needs: `expect`, and
@@ -229,6 +235,8 @@ impl World {
             if let Some(origin) = missing_run {
                 let message = format!("does not have {origin:?} in its view");
                 problems.push(("gossip: all nodes know each other", n, message));
+            } else if let Some(excuse) = dead_run.and(self.excuse_for_unregistration(n)) {
+                excuses.push(excuse);
             } else if let Some(origin) = dead_run {
                 let message = format!("still has {origin:?} in its view");
                 problems.push(("gossip: dead members are dropped", n, message));

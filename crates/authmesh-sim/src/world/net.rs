@@ -224,6 +224,9 @@ impl World {
         for entry in entries {
             self.on_append(node, shard, at_deposed, &entry);
         }
+        if let Op::Forget(member) = op {
+            self.record_unregistration(node, *member);
+        }
         if let Some(name) = changed_entry(op) {
             self.wake_waiters(shard, &name);
         }

@@ -137,3 +137,21 @@ const fn take_over(lose: usize, linger_ms: u64) -> Fault {
         writes: false,
     }
 }
+
+/// In some seeds, the operator sends the second order to the node that the first one has removed.
+#[test]
+fn a_member_that_a_removed_node_keeps_unregistering_is_excused() {
+    let needs_excuse = (0..40).any(|seed| {
+        let tally = assert_seeds_hold(seed..seed + 1, |seed| {
+            let mut scenario = Scenario::trap(seed, Trap::Chain);
+            scenario.faults = vec![
+                (7 * SECOND, Fault::Die(3)),
+                (10 * SECOND, Fault::Forget(0)),
+                (10 * SECOND, Fault::Forget(1)),
+            ];
+            scenario
+        });
+        tally.excuses.periods(Excuse::RemovalByRemovedNode) > 0
+    });
+    assert!(needs_excuse);
+}
