@@ -204,12 +204,20 @@ async fn compare(transport: Transport, delays: [(Op, Duration); 2], steps: Vec<(
     let mut model = Model::default();
     // The pairs of a node and a key whose newest invalidation the node may not have read from the log.
     let mut lagging = BTreeSet::new();
+    let count_ungossiped = |node: usize| {
+        let made = peers[1 - node].mesh.stats().counts.statements_made;
+        made.wrapping_sub(peers[node].mesh.stats().counts.gossip_applied)
+    };
+    let mut ungossiped_before = [0, 1].map(count_ungossiped);
+
     let final_reads = (0..KEYS.len()).flat_map(|key| [(0, key, Call::Get), (1, key, Call::Get)]);
     for (step, (node, key, call)) in steps.into_iter().chain(final_reads).enumerate() {
-        // Without gossip, such a node may serve the old value. With gossip, it may only fail to cache a load.
-        if lagging.contains(&(node, key)) && (transport == Transport::Redis || matches!(call, Call::Load(_))) {
+        // Such a node may serve the old value. Once gossip has informed it, it may only fail to cache a load.
+        let is_informed = count_ungossiped(node) == ungossiped_before[node];
+        if lagging.contains(&(node, key)) && (!is_informed || matches!(call, Call::Load(_))) {
             pass(PROPAGATION).await;
             lagging.clear();
+            ungossiped_before = [0, 1].map(count_ungossiped);
         }
 
         let outcome = execute(&peers[node], &KEYS[key], &call)
