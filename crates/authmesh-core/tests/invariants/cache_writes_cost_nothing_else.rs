@@ -261,3 +261,18 @@ async fn a_shutdown_waits_for_the_flush() {
     site.mesh.shutdown().await;
     assert_eq!(site.wire.faults().calls(Op::FlushL2), failed_count + 1);
 }
+
+/// The flush would delete the value, and a second caller could then win too.
+#[tokio::test(start_paused = true)]
+async fn nobody_wins_a_key_whose_channel_awaits_its_flush() {
+    let (_testbed, site) = lone_site().await;
+    let flushes = site.wire.faults().on(Op::FlushL2).fail();
+    drop_an_invalidation(&site).await;
+    pass(SETTLED_WITHIN).await;
+    let cache = cache(&site.mesh);
+    assert!(cache.insert_if_absent("changed", String::new()).await.is_err());
+
+    flushes.lift();
+    until_drained(&site.mesh).await;
+    assert!(cache.insert_if_absent("changed", String::new()).await.unwrap());
+}

@@ -59,6 +59,12 @@ impl Flushes {
 }
 
 impl<S: SafetyRules> NodeMachine<S> {
+    /// Whether this node is about to outdate all of a channel's L2 values.
+    #[must_use]
+    pub fn awaits_flush(&self, channel: ChannelId) -> bool {
+        self.flushes.is_flagged(channel)
+    }
+
     /// Whether an L2 value that was read with `head` may have outlived a dropped invalidation.
     pub(super) fn lacks_flush(&self, channel: ChannelId, head: &Head) -> bool {
         let was_overtaken = self.flushes.flushed_at.contains_key(&channel)

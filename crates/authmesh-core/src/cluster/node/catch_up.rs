@@ -62,6 +62,13 @@ impl<'a> CatchUp<'a> {
                 }
             }
         }
+
+        let channel = name.slot().channel;
+        while self.node.machine().awaits_flush(channel) {
+            if !self.pause(channel).await {
+                return false;
+            }
+        }
         true
     }
 }
