@@ -141,7 +141,13 @@ async fn a_joiner_holds_no_lease_while_it_awaits_a_member() {
     // It reaches Redis and `a`, but `b` does not hear of it. The hub's next address will be the joiner's.
     let address = SocketAddr::from(([10, 0, 0, 3], 7946));
     testbed.hub.cut(address, b.gossip.address().unwrap(), true);
-    let joiner = testbed.site("j").await;
+    let (wire, gossip) = (faulty_wire(&testbed.cluster), Arc::new(testbed.hub.node()));
+    let builder = testbed
+        .builder("j")
+        .join(Arc::clone(&wire))
+        .gossip(Arc::clone(&gossip) as _);
+    let mesh = builder.start_without_waiting().await.unwrap();
+    let joiner = Site { mesh, wire, gossip };
     assert_eq!(joiner.gossip.address(), Some(address));
     for _ in 0..2 {
         pass(Duration::from_secs(1)).await;

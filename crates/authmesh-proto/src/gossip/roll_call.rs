@@ -18,7 +18,7 @@ const CALLS_BETWEEN_PAUSES: u32 = 15;
 const MIN_PAUSE: Duration = Duration::from_secs(5);
 const MAX_PAUSE: Duration = Duration::from_secs(600);
 
-/// The calls since this node last awaited no member. A new registration does not reset the back-off, because members
+/// The calls since this node was last admitted. A new registration does not reset the back-off, because members
 /// keep deleting the registration of a removed node.
 #[derive(Debug, Clone, Default)]
 pub(super) struct RollCall {
@@ -60,7 +60,7 @@ impl Gossip {
     /// Whether this node should write and read the registrations every second.
     pub(crate) fn is_calling_roll(&self, now: Moment) -> bool {
         let view = &self.view;
-        let is_waiting = self.config.has_log && !view.is_known_to_all && !view.forgotten;
+        let is_waiting = self.config.has_log && !view.is_admitted() && !view.forgotten;
         is_waiting && now >= view.roll_call.paused_until && view.iter().any(|(_, member)| !member.knows_me)
     }
 
@@ -77,13 +77,16 @@ impl Gossip {
 impl View {
     /// Whether a recent read of the registrations shows that a member is silent.
     ///
-    /// A member that appears during the roll call gets no lease of its own. Otherwise a crash loop would block every
-    /// join. The node could as well have learned of that member just after joining.
+    /// A member that appears during the roll call cannot prolong it, unless that member has joined. Otherwise a crash
+    /// loop would block every join. The node could as well have learned of that member just after joining.
     pub(super) fn is_silent(&self, member: &Member, now: Moment, config: &GossipConfig) -> bool {
         let (Some(asking_since), Some(read_at)) = (self.roll_call.asking_since, self.registrations_read_at) else {
             return false;
         };
-        let silent_since = asking_since.max(member.answered_at.unwrap_or_default());
+        let answered_at = member
+            .answered_at
+            .filter(|_| member.added_at <= asking_since || member.joined);
+        let silent_since = asking_since.max(answered_at.unwrap_or_default());
         read_at.since(silent_since) >= config.lease && now.since(read_at) < config.lease
     }
 }

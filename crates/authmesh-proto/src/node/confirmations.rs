@@ -1,6 +1,7 @@
 //! Tracks which members have applied a revocation. A member confirms it by gossip if SWIM reaches the revocation's
 //! origin, and otherwise through Redis.
 
+use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -166,7 +167,7 @@ impl<S: SafetyRules> NodeMachine<S> {
                 let member = |origin: Origin| self.registration.member_info(origin);
                 Confirmations {
                     confirmed: tracked.applied_by.iter().copied().map(member).collect(),
-                    missing: self.missing_members(id).into_iter().map(member).collect(),
+                    missing: self.missing_members(id).map(member).collect(),
                 }
             }
         };
@@ -178,20 +179,19 @@ impl<S: SafetyRules> NodeMachine<S> {
     }
 
     /// The known members that have not confirmed a statement of this node.
-    pub(super) fn missing_members(&self, id: &StatementId) -> Vec<Origin> {
+    pub(super) fn missing_members<'a>(&'a self, id: &'a StatementId) -> Box<dyn Iterator<Item = Origin> + 'a> {
         if let Some(gossip) = self.gossip.as_ref().filter(|_| self.has_gossip_members()) {
-            return gossip.missing_members(id).collect();
+            return Box::new(gossip.missing_members(id));
         }
 
         let Some(tracked) = self.statements.get(id) else {
-            return Vec::new();
+            return Box::new(core::iter::empty());
         };
-        let mut members = match &tracked.confirmers {
-            Some(members) => members.to_vec(),
-            None => self.registration.members().collect(),
-        };
-        members.retain(|origin| *origin != self.origin && !tracked.applied_by.contains(origin));
-        members
+        let is_missing = move |origin: &Origin| *origin != self.origin && !tracked.applied_by.contains(origin);
+        match &tracked.confirmers {
+            Some(members) => Box::new(members.iter().copied().filter(is_missing)),
+            None => Box::new(self.registration.members().filter(is_missing)),
+        }
     }
 
     pub(super) fn has_gossip_members(&self) -> bool {

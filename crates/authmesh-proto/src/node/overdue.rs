@@ -18,7 +18,8 @@ impl<S: SafetyRules> NodeMachine<S> {
         }
 
         let old_count = self.overdue.len();
-        self.overdue.extend(self.missing_members(id));
+        let missing: Vec<Origin> = self.missing_members(id).collect();
+        self.overdue.extend(missing);
         if self.overdue.len() > old_count {
             self.review_waits(now);
         }
@@ -49,8 +50,8 @@ impl<S: SafetyRules> NodeMachine<S> {
             return false;
         }
 
-        let missing = self.missing_members(id);
-        !missing.is_empty() && missing.iter().all(|origin| self.overdue.contains(origin))
+        let mut missing = self.missing_members(id).peekable();
+        missing.peek().is_some() && missing.all(|origin| self.overdue.contains(&origin))
     }
 
     fn review_waits(&mut self, now: Now) {

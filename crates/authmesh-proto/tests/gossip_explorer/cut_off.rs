@@ -16,11 +16,11 @@ impl World {
         is_in_hole && self.control != Some(Control::CutOffUnexcused)
     }
 
-    /// Whether all other running nodes are silent, for a node that has just skipped members. A cluster of one node does
-    /// not count, because it confirms nothing without Redis.
+    /// Whether all other running nodes are silent, for a node that has just become vouched for. A cluster of one node
+    /// does not count, because it confirms nothing without Redis.
     pub(crate) fn skips_whole_cluster(&self, at: NodeIndex) -> bool {
         let Some(node) = self.node(at) else { return false };
-        let skipped: Vec<Origin> = node.machine.waits_for().map(|member| member.origin).collect();
+        let skipped: Vec<Origin> = node.machine.unconfirmed_members().map(|member| member.origin).collect();
         let others = || self.running().filter(|other| other.member != node.member);
 
         let are_all_silent = others().all(|other| {

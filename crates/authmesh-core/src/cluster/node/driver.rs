@@ -848,16 +848,16 @@ fn statement_label(name: &StatementId) -> String {
     format!("{}/{}/{}", hex::encode(name.origin.0), name.channel, name.counter)
 }
 
-fn warn_of_dropped_stranger(node: &Node, origin: &Origin) {
+fn warn_of_dropped_unconfirmed(node: &Node, origin: &Origin) {
     let name = node
         .machine()
         .gossip()
-        .and_then(|gossip| gossip.dropped_stranger(origin).map(str::to_owned));
+        .and_then(|gossip| gossip.dropped_unconfirmed(origin).map(str::to_owned));
     if let Some(name) = name {
         tracing::warn!(
             target: TARGET,
             %name,
-            "removed a member that never confirmed this node and no longer registers in Redis. It has probably \
+            "removed a member that has not confirmed this node and no longer registers in Redis. It has probably \
              crashed. If it still runs, stop it or restore its connections, because it may accept revoked tokens"
         );
     }
@@ -871,7 +871,7 @@ fn report_gossip(node: &Node, event: &gossip::Event) {
         }
         gossip::Event::Left(origin) => {
             tracing::info!(target: TARGET, origin = hex::encode(origin.0), "a member was removed from this node's member list");
-            warn_of_dropped_stranger(node, origin);
+            warn_of_dropped_unconfirmed(node, origin);
         }
         gossip::Event::Skipped(members) => {
             let names: Vec<&str> = members.iter().map(|member| member.name.as_str()).collect();

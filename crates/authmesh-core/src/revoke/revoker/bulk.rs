@@ -341,7 +341,7 @@ where
             } else {
                 full_end
             };
-            if !progress.everywhere && Instant::now() < end {
+            if !should_wait && !progress.everywhere && Instant::now() < end {
                 return;
             }
 

@@ -40,9 +40,13 @@ fn new_nodes_replace_a_cluster_that_has_crashed() {
     assert!(net.coherent(2));
     let skipped = Event::Skipped((7..=9).map(member_info).collect());
     assert!(net.node(1).events.contains(&skipped));
+    assert_eq!(net.node(1).gossip.waits_for().count(), 0);
 
     net.redis(&[1, 2], 37);
-    assert_eq!(net.node(1).gossip.dropped_stranger(&member_info(7).origin), Some("7"));
+    assert_eq!(
+        net.node(1).gossip.dropped_unconfirmed(&member_info(7).origin),
+        Some("7")
+    );
 }
 
 /// A new node that has called the roll for 2 s. Its only member has crashed.
@@ -100,6 +104,28 @@ fn a_new_registration_restarts_the_wait() {
     let mut net = calling_roll();
     net.input(1, Input::Unregistered);
     assert_eq!(secs_until_coherent(&mut net), Some(3));
+}
+
+#[test]
+fn a_member_that_appears_during_the_first_load_is_skipped_too() {
+    let mut net = Net::connected(1, &with_log());
+    net.input(1, Input::RegistrationWritten(net.now.boot));
+    net.input(1, Input::Registered(net.now.boot, Vec::new()));
+    find_crashed(&mut net, 1, member_info(9));
+    assert_eq!(secs_until_coherent(&mut net), Some(3));
+}
+
+#[test]
+fn a_member_that_starts_during_the_roll_call_does_not_prolong_it() {
+    let mut net = calling_roll();
+    let answer = Registered {
+        info: member_info(8),
+        unchanged_for: Duration::ZERO,
+        was_renewed: true,
+        knows_me: false,
+    };
+    net.input(1, Input::Registered(net.now.boot, Vec::from([answer])));
+    assert_eq!(secs_until_coherent(&mut net), Some(1));
 }
 
 #[test]
