@@ -49,6 +49,32 @@ fn half_of_the_cluster_recovers_after_redis_was_emptied() {
     });
 }
 
+#[test]
+fn a_removed_node_that_alone_has_redis_takes_the_others_for_crashed() {
+    let tally = assert_seeds_hold(0..2, |seed| {
+        let mut scenario = Scenario::trap(seed, Trap::RedisAlone);
+        let cut_at = scenario.faults[0].0;
+        scenario.faults.push((cut_at - MS / 10, Fault::Forget(2)));
+        scenario.write_rate = 300;
+        scenario
+    });
+    assert!(tally.excuses.periods(Excuse::CutOffGroup) > 0, "{tally:?}");
+}
+
+#[test]
+fn revocations_are_lost_if_all_nodes_crash_during_a_redis_outage() {
+    let tally = assert_seeds_hold(0..2, |seed| Scenario {
+        faults: vec![
+            (6 * SECOND, Fault::RedisDown(5 * SECOND)),
+            (10 * SECOND, Fault::Crash(0, SECOND)),
+            (10 * SECOND, Fault::Crash(1, SECOND)),
+        ],
+        write_rate: 1000,
+        ..Scenario::trap(seed, Trap::RestartInOutage)
+    });
+    assert!(tally.excuses.periods(Excuse::NoCopyLeft) > 0, "{tally:?}");
+}
+
 /// A node starts at an emptied Redis, before the running nodes have registered again. They are its seeds.
 fn start_after_flush(seed: u64) -> Scenario {
     let mut scenario = Scenario::trap(seed, Trap::ClosedPort);

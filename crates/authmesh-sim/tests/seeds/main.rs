@@ -152,14 +152,10 @@ fn rare_holes_are_excused() {
         (4831, Excuse::JoinDuringRemoval),
         // Redis loses a confirmed statement, and a node misses it until it is written back.
         (57_200, Excuse::LostCommit),
-        // All nodes that have a revocation stop before it is written to Redis.
-        (1397, Excuse::NoCopyLeft),
         // A clock that is two days behind creates a revocation that has already expired.
         (4_031_300_231, Excuse::ExpiryWithWrongClock),
         // Two of four nodes restart in a partition.
         (1_674_500_938, Excuse::SecondCluster),
-        // A node restarts at an emptied Redis while the other one is suspended.
-        (1_674_501_237, Excuse::SecondCluster),
     ] {
         let outcome = simulate(&pinned(seed), EnabledRules::default());
         assert_holds(&outcome);
