@@ -4,6 +4,10 @@ const { Refused, invalidArgument } = require('./errors.js');
 
 /** @import { Claims } from '../types/index.js' */
 
+/** The largest `leeway` of a node, in seconds. */
+const MAX_CLOCK_SKEW = 300;
+const POSTDATED = 'iat is over 5 minutes in the future: it must be a Unix time in seconds';
+
 /**
  * A promise is recognized by `then`, because libraries such as bluebird and zone.js replace the global `Promise`.
  * @param {any} value
@@ -29,4 +33,12 @@ function rejectBound({ cnf }) {
     throw new Refused('invalid', { detail: 'it is bound to a key or certificate' });
 }
 
-module.exports = { isClaims, parseClaims, rejectBound };
+/**
+ * A sign-out covers only the tokens that were issued before it, so it would miss this one.
+ * @param {Claims} claims
+ */
+function isPostdated({ iat }) {
+  return typeof iat === 'number' && iat > Date.now() / 1000 + MAX_CLOCK_SKEW;
+}
+
+module.exports = { POSTDATED, isClaims, isPostdated, parseClaims, rejectBound };

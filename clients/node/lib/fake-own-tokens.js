@@ -69,10 +69,15 @@ class OwnIssuer {
    */
   match(claims) {
     if (typeof claims.iss !== 'string') throw new Refused('issuer', { detail: NO_ISSUER });
-    if (claims.iss !== this.#settings.issuer) return claims;
+    if (!this.hasIssued(claims)) return claims;
     const detail = findProblem(this.#rule, claims);
     if (detail) throw new Refused('invalid', { detail });
     return this.adopt(claims);
+  }
+
+  /** @param {Claims} claims */
+  hasIssued(claims) {
+    return claims.iss === this.#settings.issuer;
   }
 
   /**

@@ -20,7 +20,7 @@ const { Verifier } = require('./cache/verifier.js');
 const { Endpoint } = require('./calls/endpoint.js');
 const { Nodes } = require('./calls/nodes.js');
 const { Router } = require('./calls/router.js');
-const { isClaims } = require('./claims.js');
+const { POSTDATED, isClaims, isPostdated } = require('./claims.js');
 const { Refused, SetupError, invalidArgument } = require('./errors.js');
 const { createLocalVerifier } = require('./local.js');
 const { RefreshVerifier } = require('./refresh.js');
@@ -252,6 +252,10 @@ class Mesh {
     }
     if (reason) throw new Refused(reason);
     if (state.isSignedOutEarly(jwt, payload)) throw new Refused('revoked');
+    if (isPostdated(payload)) {
+      this.#reporter.warnRarely(POSTDATED, `a token was rejected: ${POSTDATED}`);
+      throw new Refused('invalid', { detail: POSTDATED });
+    }
 
     const blindTime = state.blindTime();
     if (blindTime < 0) return;

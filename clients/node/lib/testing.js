@@ -14,7 +14,7 @@ const {
 } = require('./arguments.js');
 const { crypto, sleep } = require('./builtins.js');
 const { isApiKey, toTarget } = require('./caller.js');
-const { rejectBound } = require('./claims.js');
+const { POSTDATED, isPostdated, rejectBound } = require('./claims.js');
 const { Refused, SignOutError, invalidArgument } = require('./errors.js');
 const { NamedClaims, checkTimes } = require('./fake-claims.js');
 const { OwnIssuer } = require('./fake-own-tokens.js');
@@ -300,6 +300,7 @@ class FakeMesh {
     if (this.#ownIssuer && !this.#issued.has(jwt)) payload = this.#ownIssuer.match(payload);
     if (!hasRevocableIds(payload)) throw new Refused('invalid');
     if (this.#isRevoked(jwt, payload)) throw new Refused('revoked');
+    if (isPostdated(payload)) throw new Refused('invalid', { detail: POSTDATED });
     if (this.#blindSince && Date.now() - this.#blindSince.getTime() >= maxBlindTime) throw new Refused('blind');
   }
 
@@ -374,8 +375,13 @@ class FakeMesh {
    * @param {Claims} claims
    */
   #isRevoked(token, claims) {
-    const filled = { ...fillMissing(claims, this.#issued.get(token) ?? parseJwtPart(token, 1)), iat: claims.iat };
-    return this.#revocations.some((covers) => covers(token, filled));
+    const payload = this.#issued.get(token) ?? parseJwtPart(token, 1);
+    const filled = { ...fillMissing(claims, payload), iat: claims.iat };
+
+    // The service may have replaced a claim of the payload.
+    let original = { ...fillMissing(payload, claims), iat: claims.iat };
+    if (this.#ownIssuer?.hasIssued(original) && !this.#issued.has(token)) original = this.#ownIssuer.adopt(original);
+    return this.#revocations.some((covers) => covers(token, filled) || covers(token, original));
   }
 
   #reviewWatches() {

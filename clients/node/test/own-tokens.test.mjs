@@ -1,20 +1,22 @@
 // Tests tokens that an application signs itself: at the fake, at a node, and in a service with jsonwebtoken.
 
 import assert from 'node:assert/strict';
-import { execFile, spawn } from 'node:child_process';
-import { once } from 'node:events';
+import { execFile } from 'node:child_process';
 import { readFileSync } from 'node:fs';
-import { createInterface } from 'node:readline';
 import { it } from 'node:test';
 import { promisify } from 'node:util';
 
 import { FakeMesh } from 'authmesh/testing';
+import express from 'express';
 import jwt from 'jsonwebtoken';
 
-import { judge, start } from './support.mjs';
+import { judge, OWN_TOKENS_SCRIPT, serve, start, startOwnNode } from './support.mjs';
+import { importTypeScript } from './typescript.mjs';
+
+const { scopeNames } = await import(new URL('stream/names.js', import.meta.resolve('authmesh')));
+const { createMiddleware } = await importTypeScript('revocation-hook.mts');
 
 const DAY = 86_400_000;
-const SCRIPT = `${process.env.MANUAL}/../tests/support/tools/own_tokens.py`;
 const FIXTURE = JSON.parse(readFileSync(`${process.env.MANUAL}/../tests/e2e/fixtures/own-tokens.json`));
 
 function createFake() {
@@ -25,9 +27,7 @@ function createFake() {
 }
 
 async function followNode(t) {
-  const script = spawn('python3', [SCRIPT, 'node', 'cases'], { stdio: ['pipe', 'pipe', 'inherit'] });
-  t.after(() => script.stdin.end());
-  const variables = JSON.parse((await once(createInterface(script.stdout), 'line'))[0]);
+  const variables = await startOwnNode(t, 'cases');
   const mesh = start(t, variables.AUTHMESH_URL, { client: 'orders-api', secret: variables.AUTHMESH_SECRET });
   assert.ok(await mesh.ready({ timeout: 60_000 }));
   return createApplication(mesh, variables.JWT_SECRET);
@@ -56,12 +56,19 @@ function createApplication(mesh, secret = 'the fake does not check signatures') 
     await codeOf('verify', access, expectedClaims),
     await codeOf('verifyRefreshToken', refresh, expectedClaims),
   ];
-  return { mesh, sign, signIn, codes };
+  return { mesh, secret, sign, signIn, codes };
+}
+
+async function serveHook(t, mesh, secret) {
+  const app = express().set('env', 'test');
+  app.use(createMiddleware(mesh, secret), (_, response) => response.end());
+  const url = await serve(t, app);
+  return async (token) => (await fetch(url, { headers: { authorization: `Bearer ${token}` } })).status;
 }
 
 for (const [name, setUp] of Object.entries({ fake: () => createApplication(createFake()), node: followNode })) {
   it(`the ${name} takes an application's own tokens`, async (t) => {
-    const { mesh, sign, signIn, codes } = await setUp(t);
+    const { mesh, secret, sign, signIn, codes } = await setUp(t);
 
     await t.test('the shared cases', async () => {
       for (const { changes, claims, access, refresh } of FIXTURE.cases) {
@@ -107,6 +114,33 @@ for (const [name, setUp] of Object.entries({ fake: () => createApplication(creat
       }
     });
 
+    await t.test('check rejects a token from the future', () => {
+      const tokens = [290, 400, Date.now()].map((ahead) => sign({ iat: ahead, exp: ahead + 600 }));
+      const reasons = tokens.map((token) => judge(mesh, token, { ...jwt.decode(token), iss: 'orders' }));
+      assert.deepEqual(reasons, ['accepted', 'invalid', 'invalid']);
+    });
+
+    await t.test('check applies both values of a replaced claim', async () => {
+      for (const target of ['subject', 'session']) {
+        for (const owner of ['token', 'service']) {
+          const ids = { token: `token-${target}-${owner}`, service: `service-${target}-${owner}` };
+          const token = sign({ user_id: ids.token, login: { id: ids.token } });
+          const claims = { ...jwt.decode(token), iss: 'orders', user_id: ids.service, login: { id: ids.service } };
+          assert.equal(judge(mesh, token, claims), 'accepted');
+          await mesh.signOut({ [target]: ids[owner] });
+          assert.equal(judge(mesh, token, claims), 'revoked', ids[owner]);
+        }
+      }
+    });
+
+    await t.test('the hook of express-jwt rejects refresh tokens and signed-out tokens', async (t) => {
+      const [statusOf, [access, refresh]] = [await serveHook(t, mesh, secret), signIn(45, 31)];
+      assert.equal(await statusOf(access), 200);
+      assert.equal(await statusOf(refresh), 401);
+      await mesh.signOut({ token: access });
+      assert.equal(await statusOf(access), 401);
+    });
+
     await t.test('claims without iss belong to the issuer that omits it', async () => {
       const tokens = signIn(44, 30);
       await assert.rejects(mesh.signOutUser({ sub: '44' }), { name: 'SignOutError' });
@@ -124,6 +158,22 @@ for (const [name, setUp] of Object.entries({ fake: () => createApplication(creat
     });
   });
 }
+
+it('the hook of express-jwt responds with 503 until the revocations have arrived', async (t) => {
+  const unavailableNode = await serve(t, (_, response) => response.writeHead(503).end());
+  const { mesh, secret, sign } = createApplication(start(t, unavailableNode));
+  const statusOf = await serveHook(t, mesh, secret);
+  assert.equal(await statusOf(sign()), 503);
+});
+
+it('a replaced claim keeps the scope names of the payload', () => {
+  const payload = { iss: 'provider', sub: 'ann', jti: '1', azp: 'web', org: { teams: ['red'] } };
+  const replaced = { iss: 'provider', sub: 7, jti: '2', client_id: 'app', org: { teams: ['blue'] } };
+  const token = jwt.sign(payload, 'unused');
+  const names = (claims) => scopeNames(Buffer.from('key'), { extraClaims: [] }, ['/org/teams'], token, claims);
+  const lost = names(payload).filter((name) => !names(replaced).includes(name));
+  assert.deepEqual(lost, []);
+});
 
 it('the fake takes own tokens only if it is told to', async () => {
   const { signIn, codes } = createApplication(new FakeMesh());
@@ -160,5 +210,11 @@ it("the fake's watches and outages apply to own tokens", async () => {
 });
 
 it('a sign-out holds on two instances of a service with jsonwebtoken', async () => {
-  await promisify(execFile)('python3', [SCRIPT, 'service', 'sub', process.execPath, 'service-jsonwebtoken.mjs']);
+  await promisify(execFile)('python3', [
+    OWN_TOKENS_SCRIPT,
+    'service',
+    'sub',
+    process.execPath,
+    'service-jsonwebtoken.mjs',
+  ]);
 });

@@ -20,7 +20,7 @@ import { send } from './scripted.mjs';
 import { issue, listen, NODES, revoke, serve, start, startRelay } from './support.mjs';
 import { importTypeScript } from './typescript.mjs';
 
-const SOURCES = ['nest-app.mts', 'mcp.mts', 'sockets.mts'];
+const SOURCES = ['nest-app.mts', 'mcp.mts', 'sockets.mts', 'revocation-hook.mts'];
 const { createApp } = await importTypeScript('mcp.mts');
 const { protectSocketIo, protectWebSockets } = await importTypeScript('sockets.mts');
 const require = createRequire(import.meta.url);

@@ -1,15 +1,18 @@
 // Helpers for the tests. The environment has the addresses and credentials of a running `authmesh serve --dev`.
 
 import assert from 'node:assert/strict';
+import { spawn } from 'node:child_process';
 import { once } from 'node:events';
 import http from 'node:http';
 import net from 'node:net';
+import { createInterface } from 'node:readline';
 import { setTimeout as sleep } from 'node:timers/promises';
 
 import { follow } from 'authmesh';
 
 /** `npm test` starts the nodes only for a file that imports this. */
 export const NODES = process.env.NODES?.split(',');
+export const OWN_TOKENS_SCRIPT = `${process.env.MANUAL}/../tests/support/tools/own_tokens.py`;
 const secret = process.env.AUTHMESH_SECRET ?? 'secret';
 
 /** A mesh that is closed after the test, with its log in `mesh.lines`. */
@@ -19,6 +22,13 @@ export function start(t, addresses, options) {
   const mesh = follow(addresses, { client: 'dev', secret, logger, ...options });
   t.after(() => mesh.close());
   return Object.assign(mesh, { lines });
+}
+
+/** Starts a node for an application's own tokens, and returns the environment of a service. */
+export async function startOwnNode(t, issuer) {
+  const script = spawn('python3', [OWN_TOKENS_SCRIPT, 'node', issuer], { stdio: ['pipe', 'pipe', 'inherit'] });
+  t.after(() => script.stdin.end());
+  return JSON.parse((await once(createInterface(script.stdout), 'line'))[0]);
 }
 
 /** A token and its claims. */

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 from collections.abc import Mapping, Sequence
 from typing import Any, NamedTuple, NoReturn
 
@@ -11,6 +12,10 @@ from ._stream.instant import Instant
 Claims = Mapping[str, Any]
 
 _CONTAINERS = frozenset((dict, list))
+
+#: The largest `leeway` of a node, in seconds.
+_MAX_CLOCK_SKEW = 300
+POSTDATED = "iat is over 5 minutes in the future: it must be a Unix time in seconds"
 
 
 def _refuse_change(*_: object, **__: object) -> NoReturn:
@@ -97,6 +102,12 @@ def granted_scopes(claims: Claims) -> Sequence[str]:
     if not all(isinstance(name, str) for name in names):
         return ()
     return str(names[0]).split(" ") if len(names) == 1 else names
+
+
+def is_postdated(claims: Claims) -> bool:
+    """A sign-out covers only the tokens that were issued before it, so it would miss this one."""
+    issued_at = claims.get("iat")
+    return isinstance(issued_at, (int, float)) and issued_at > time.time() + _MAX_CLOCK_SKEW
 
 
 def reject_bound(claims: Claims) -> None:

@@ -20,7 +20,7 @@ from ._calls.sign_out import Id, Receipt, SignOutRequest
 from ._calls.usage import Usage
 from ._calls.verifier import NoResponse, Verifier
 from ._calls.watch import Watch
-from ._claims import Claims
+from ._claims import POSTDATED, Claims, is_postdated
 from ._counters import Counters
 from ._errors import Reason, Refused, SetupError
 from ._own_verify import AsyncVerify, OwnVerify, Verify
@@ -350,6 +350,9 @@ class Mesh(MeshProtocol):
             raise Refused(Reason.INVALID, problem)
         if reason:
             raise Refused(reason, _NOT_REVOCABLE if reason is Reason.INVALID else "")
+        if is_postdated(claims):
+            state.reporter.warn(POSTDATED, f"a token was rejected: {POSTDATED}")
+            raise Refused(Reason.INVALID, POSTDATED)
 
         if blind_time >= 0:
             self._check_while_blind(table, claims, blind_time, max_blind_time)

@@ -17,7 +17,7 @@ from ._calls.caller import CallerSignOut, is_api_key
 from ._calls.refresh import parse_refresh_token
 from ._calls.sign_out import Id, Receipt, SignOutError, SignOutRequest
 from ._calls.watch import DEFAULT_LEEWAY, Watch
-from ._claims import Claims, freeze, granted_scopes, reject_bound, to_node_claims
+from ._claims import POSTDATED, Claims, freeze, granted_scopes, is_postdated, reject_bound, to_node_claims
 from ._counters import Counters
 from ._errors import Reason, Refused
 from ._fake_own_tokens import OwnIssuer, OwnTokens
@@ -275,6 +275,8 @@ class FakeMesh(_Base):
             raise Refused(Reason.INVALID)
         if self._is_revoked(jwt, claims):
             raise Refused(Reason.REVOKED)
+        if is_postdated(claims):
+            raise Refused(Reason.INVALID, POSTDATED)
         if self._blind_since is not None and time.time() - self._blind_since >= max_blind_time:
             raise Refused(Reason.BLIND)
 
@@ -362,7 +364,12 @@ class FakeMesh(_Base):
     def _is_revoked(self, token: str, claims: Claims) -> bool:
         payload = self._issued.get(token) or unverified_claims(token)
         claims = {**fill_missing(claims, payload), "iat": claims.get("iat", 0)}
-        return any(covers(token, claims) for covers in self._revocations)
+
+        # The service may have replaced a claim of the payload.
+        original = {**fill_missing(payload, claims), "iat": claims["iat"]}
+        if (own := self._own_issuer) and token not in self._issued and original.get("iss") == own.url:
+            original["sub"] = resolve_pointer(original, own.rule.user_pointer)
+        return any(covers(token, each) for covers in self._revocations for each in (claims, original))
 
     def _look_up(self, token: str, policy: Policy) -> Claims | None:
         """The claims of a token from `issue` or the application, or `None` if the outage hides them."""

@@ -6,6 +6,8 @@ import os
 import subprocess
 import sys
 import time
+from functools import partial
+from itertools import product
 from pathlib import Path
 from unittest import TestCase
 from uuid import uuid4
@@ -14,6 +16,7 @@ import jwt
 from support import judge
 
 from authmesh import Refused, SignOutError, follow
+from authmesh._stream.names import IssuerRule, scope_names
 from authmesh.testing import FakeMesh, OwnTokens
 
 DAY = 86400
@@ -102,11 +105,35 @@ class Suite:
             self.mesh.sign_out(session=session)
             self.assertEqual([judge(self.mesh, token, claims) for token in (seen, unseen)], ["revoked"] * 2)
 
+    def test_check_rejects_a_token_from_the_future(self):
+        in_milliseconds = int(time.time()) * 999
+        for ahead, expected in [(290, "accepted"), (400, "invalid"), (in_milliseconds, "invalid")]:
+            token = self.sign(iat=ahead, exp=ahead + 600)
+            claims = {**jwt.decode(token, options={"verify_signature": False}), "iss": "orders"}
+            self.assertEqual(judge(self.mesh, token, claims), expected, ahead)
+
+    def test_check_applies_both_values_of_a_replaced_claim(self):
+        for number, (target, owner) in enumerate(product(["subject", "session"], ["token", "service"])):
+            token = self.sign(user_id=f"token-{number}", login={"id": f"token-{number}"})
+            replaced = {"iss": "orders", "user_id": f"service-{number}", "login": {"id": f"service-{number}"}}
+            claims = {**jwt.decode(token, self.secret, ["HS256"]), **replaced}
+            self.assertEqual(judge(self.mesh, token, claims), "accepted")
+            self.mesh.sign_out(**{target: f"{owner}-{number}"})
+            self.assertEqual(judge(self.mesh, token, claims), "revoked", (target, owner))
+
     def test_claims_without_iss_belong_to_the_issuer_that_omits_it(self):
         tokens = self.sign_in(44, 30)
         self.assertRaises(SignOutError, self.mesh.sign_out_user, {"sub": "44"})
         self.mesh.sign_out_user(jwt.decode(tokens[0], self.secret, ["HS256"]))
         self.assertEqual(self.codes(*tokens), ["revoked"] * 2)
+
+
+class ScopeNamesTest(TestCase):
+    def test_a_replaced_claim_keeps_the_names_of_the_payload(self):
+        payload = {"iss": "provider", "sub": "ann", "jti": "1", "azp": "web", "org": {"teams": ["red"]}}
+        replaced = {"iss": "provider", "sub": 7, "jti": "2", "client_id": "app", "org": {"teams": ["blue"]}}
+        names = partial(scope_names, b"key", IssuerRule("", ()), ["/org/teams"], jwt.encode(payload, Suite.secret))
+        self.assertLess(names(payload), names(replaced))
 
 
 class FakeTest(Suite, TestCase):

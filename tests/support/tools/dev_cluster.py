@@ -21,7 +21,7 @@ ROOT = Path(__file__).resolve().parents[3]
 
 def is_needed_by(test_file: Path) -> bool:
     """Whether a file of the tests for Python or Node.js uses the nodes. The other files are the quick tests."""
-    return re.search(r"\bNODES\b|own_tokens\.py", test_file.read_text(encoding="utf-8")) is not None
+    return re.search(r"\bNODES\b|OWN_TOKENS_SCRIPT|own_tokens\.py", test_file.read_text(encoding="utf-8")) is not None
 
 
 def find_server() -> str:

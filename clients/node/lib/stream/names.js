@@ -32,7 +32,11 @@ function scopeNames(key, rule, pointers, token, verified) {
 
   // Spreading alone would lose the getters of a class.
   const { jti, sid, sub, client_id, azp } = verified;
-  const claims = fillMissing({ ...verified, jti, sid, sub, client_id, azp }, parseJwtPart(token, 1));
+  const payload = parseJwtPart(token, 1) ?? {};
+  const claims = fillMissing({ ...verified, jti, sid, sub, client_id, azp }, payload);
+  const ids = idsOf(rule, claims);
+  ids.push([Kind.KEY, header.kid]);
+  if (!ids.every(([, value]) => isIdOrMissing(value))) return undefined;
 
   const signedPart = token.slice(0, token.lastIndexOf('.'));
   /** @type {[number, string | Buffer][]} */
@@ -40,18 +44,14 @@ function scopeNames(key, rule, pointers, token, verified) {
     [Kind.TOKEN, createHash('sha256').update(signedPart).digest()],
     [Kind.ISSUER, ''],
   ];
-  const ids = standardIds(rule.isOwn ? { ...claims, sub: userIdOf(rule, claims) } : claims);
-  ids.push([Kind.KEY, header.kid]);
-  for (const [kind, pointer] of rule.extraClaims) {
-    ids.push([kind, rule.isOwn ? readOwnId(claims, kind, pointer) : resolvePointer(claims, pointer)]);
-  }
-  for (const [kind, value] of ids) {
-    if (!isIdOrMissing(value)) return undefined;
+  // A service may have replaced a claim. Operators revoke the payload's value, and the service may revoke its own.
+  for (const [kind, value] of [...ids, ...idsOf(rule, payload)]) {
     const id = toId(value);
-    if (id !== undefined) scopes.push([kind, id]);
+    if (id !== undefined && !scopes.some((scope) => scope[0] === kind && scope[1] === id)) scopes.push([kind, id]);
   }
   for (const pointer of pointers) {
-    for (const value of claimValues(resolvePointer(claims, pointer))) scopes.push([Kind.CLAIM, frame(pointer, value)]);
+    const values = [claims, payload].flatMap((source) => claimValues(resolvePointer(source, pointer)));
+    for (const value of new Set(values)) scopes.push([Kind.CLAIM, frame(pointer, value)]);
   }
 
   const issuer = String(verified.iss);
@@ -64,6 +64,18 @@ function scopeNames(key, rule, pointers, token, verified) {
     }
   }
   return [...names];
+}
+
+/**
+ * @param {IssuerRule} rule
+ * @param {Claims} claims
+ */
+function idsOf(rule, claims) {
+  const ids = standardIds(rule.isOwn ? { ...claims, sub: userIdOf(rule, claims) } : claims);
+  for (const [kind, pointer] of rule.extraClaims) {
+    ids.push([kind, rule.isOwn ? readOwnId(claims, kind, pointer) : resolvePointer(claims, pointer)]);
+  }
+  return ids;
 }
 
 /**

@@ -71,21 +71,19 @@ def scope_names(
     if not isinstance(header, dict) or rule.find_problem(claims):
         return None
 
-    claims = fill_missing(claims, unverified_claims(token))
-    ids: list[tuple[int, object]] = [
-        *_standard_ids({**claims, "sub": resolve_pointer(claims, rule.user_pointer)} if rule.is_own else claims),
-        (Kind.KEY, header.get("kid")),
-        *((kind, resolve_pointer(claims, pointer)) for kind, pointer in rule.extra_claims),
-    ]
-    scopes: list[tuple[int, str | bytes]] = []
-    for kind, value in ids:
-        if (text := to_id(value)) is not None:
-            scopes.append((kind, text))
-        elif value is not None:
-            return None
-    scopes += [(Kind.TOKEN, hashlib.sha256(_encode(signed_part)).digest()), (Kind.ISSUER, "")]
+    payload = unverified_claims(token) or {}
+    claims = fill_missing(claims, payload)
+    ids = [*_ids(rule, claims), (Kind.KEY, header.get("kid"))]
+    if any(value is not None and to_id(value) is None for _, value in ids):
+        return None
+
+    # A service may have replaced a claim. Operators revoke the payload's value, and the service may revoke its own.
+    ids += _ids(rule, payload)
+    scopes: set[tuple[int, str | bytes]] = {(kind, text) for kind, value in ids if (text := to_id(value)) is not None}
+    scopes |= {(Kind.TOKEN, hashlib.sha256(_encode(signed_part)).digest()), (Kind.ISSUER, "")}
     for pointer in pointers:
-        scopes += [(Kind.CLAIM, _frame(pointer, value)) for value in claim_values(resolve_pointer(claims, pointer))]
+        values = (value for source in (claims, payload) for value in claim_values(resolve_pointer(source, pointer)))
+        scopes |= {(Kind.CLAIM, _frame(pointer, value)) for value in values}
 
     issuer: str = claims["iss"]
     spellings = [issuer]
@@ -140,6 +138,13 @@ def claim_values(claim: object) -> list[str]:
 
 def decode_base64url(text: str) -> bytes:
     return base64.urlsafe_b64decode(text + "=" * (-len(text) % 4))
+
+
+def _ids(rule: IssuerRule, claims: Mapping[str, Any]) -> list[tuple[int, object]]:
+    return [
+        *_standard_ids({**claims, "sub": resolve_pointer(claims, rule.user_pointer)} if rule.is_own else claims),
+        *((kind, resolve_pointer(claims, pointer)) for kind, pointer in rule.extra_claims),
+    ]
 
 
 def _standard_ids(claims: Mapping[str, Any]) -> list[tuple[int, object]]:

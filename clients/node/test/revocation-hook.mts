@@ -1,0 +1,24 @@
+// The manual's recipe for express-jwt.
+
+import { findToken, type Mesh, Refused } from 'authmesh';
+import { expressjwt } from 'express-jwt';
+
+export function createMiddleware(mesh: Mesh, secret: string) {
+  const authenticate = expressjwt({
+    secret,
+    algorithms: ['HS256'],
+    getToken: findToken,
+    isRevoked(request, token) {
+      const payload = token?.payload;
+      if (typeof payload !== 'object' || payload.token_type !== 'access') return true;
+      try {
+        mesh.check(findToken(request) ?? '', { ...payload, iss: 'orders' });
+        return false;
+      } catch (error) {
+        if (error instanceof Refused && error.status === 401) return true;
+        throw error; // Express responds to an outage with 503
+      }
+    },
+  });
+  return authenticate;
+}
