@@ -141,7 +141,7 @@ def _authorize(request: Any, rules: ViewOptions) -> bool:
 def _find_simple_jwt(auth: Any) -> str | None:
     """The token as it was sent, if Simple JWT has authenticated the request."""
     tokens = sys.modules.get("rest_framework_simplejwt.tokens")
-    # Without the claims that the manual's token classes add, the node may not know these tokens.
+    # Without the claims that our token classes add, the node may not know these tokens.
     if tokens and isinstance(auth, tokens.Token) and hasattr(auth, "claims"):
         return parse_token(auth.token)
     return None

@@ -1,111 +1,106 @@
-"""Middleware for a Django project that keeps Simple JWT's own checks. It reads the setting `AUTHMESH`."""
+"""Tokens, serializers and middleware that add authmesh to Simple JWT's own checks. They read the setting `AUTHMESH`.
+
+To combine a class with your own subclass, inherit from yours first.
+"""
+
+# The serializers have no docstrings, because drf-spectacular would publish them in the project's schema.
 
 from __future__ import annotations
 
-import math
-from functools import partial
-from typing import Any, NoReturn
+from collections.abc import Callable
+from typing import Any
 
-from django.urls import Resolver404, resolve
-from django.utils.deprecation import MiddlewareMixin
-from jwt.utils import base64url_decode, base64url_encode
-from rest_framework.exceptions import APIException
-from rest_framework.views import APIView
-from rest_framework_simplejwt.authentication import JWTAuthentication
-from rest_framework_simplejwt.exceptions import InvalidToken, TokenError
+from django.core.exceptions import ImproperlyConfigured
+from rest_framework.serializers import Serializer
+from rest_framework_simplejwt import serializers, tokens
+from rest_framework_simplejwt.exceptions import TokenError
 from rest_framework_simplejwt.settings import api_settings
-from rest_framework_simplejwt.tokens import UntypedToken
 
-from ._adapters.django_cache import check_middleware_order
-from ._adapters.django_setting import load_setting
-from ._adapters.django_streams import watch_event_stream
-from ._errors import Reason, Refused
-from .rest_framework import _Rejection
+from ._adapters.simple_jwt_middleware import SignOutMiddleware, Unavailable
+from ._claims import Claims
+from ._errors import Refused
+from .django import get_mesh
 
-__all__ = ["SignOutMiddleware"]
-
-
-class SignOutMiddleware(MiddlewareMixin):
-    """Keeps a signed-out token from views and cached pages, and ends its event streams.
-
-    It authenticates nobody. A missing, expired or invalid token is left to the application.
-    """
-
-    def __init__(self, get_response: Any) -> None:
-        check_middleware_order(type(self))
-        super().__init__(get_response)
-
-    def process_request(self, request: Any) -> Any:
-        if (token := _find_valid_token(request)) is None:
-            return None
-
-        setting = load_setting()
-        if request.path_info in setting.public_paths:
-            return None
-
-        try:
-            claims = setting.mesh.verify(token)
-        except Refused as error:
-            # The application may have a use for another kind of token, such as one for a second factor.
-            return None if error.reason is Reason.INVALID else _reject_or_strip_token(request, error)
-
-        # Simple JWT lets a stream outlast its token.
-        request._authmesh_start_watch = partial(setting.guard.watch_with_grace, token, claims, math.inf)
-        return None
-
-    def process_response(self, request: Any, response: Any) -> Any:
-        if response.streaming and (start_watch := getattr(request, "_authmesh_start_watch", None)):
-            watch_event_stream(request, response, start_watch)
-        return response
+__all__ = [
+    "AccessToken",
+    "SignOutMiddleware",
+    "SlidingToken",
+    "TokenRefreshSerializer",
+    "TokenRefreshSlidingSerializer",
+    "TokenVerifySerializer",
+    "Unavailable",
+]
 
 
-def _find_valid_token(request: Any) -> bytes | None:
-    """The token in the request's header, if Simple JWT accepts its signature and its times."""
-    authentication = JWTAuthentication()
+class _VerifiedToken(tokens.Token):
+    #: The claims as the node has completed them. A new token has none.
+    claims: Claims
+
+    def verify(self, *args: Any, **kwargs: Any) -> None:
+        super().verify(*args, **kwargs)
+        self.claims = _call(get_mesh().verify, self.token or str(self))
+
+
+class AccessToken(_VerifiedToken, tokens.AccessToken):
+    """Raises `TokenError` for a signed-out token, and `Unavailable` if no node can tell."""
+
+
+# Simple JWT's own base classes disagree about the type of `for_user`.
+class SlidingToken(_VerifiedToken, tokens.SlidingToken):  # type: ignore[misc]
+    """Like `AccessToken`, for a sliding token."""
+
+
+class _RenewalSerializer(Serializer):
+    _token_field: str
+    _old_token: str | None = None
+
+    def _verify_old_token(self, token: str) -> None:
+        raise NotImplementedError
+
+    def validate(self, attrs: dict[str, Any]) -> Any:
+        self._old_token = token = attrs[self._token_field]
+        # Simple JWT's own errors take precedence.
+        self.token_class(token)
+        # Fail before a rotation blacklists the user's only refresh token.
+        self._verify_old_token(token)
+        return super().validate(attrs)
+
+    def run_validation(self, *args: Any, **kwargs: Any) -> Any:
+        data = super().run_validation(*args, **kwargs)
+        if self._old_token is None:
+            raise ImproperlyConfigured(f"{type(self).__name__}.validate skips authmesh: call super().validate(attrs)")
+
+        # A sign-out since the first check may have missed the new tokens, including those that a subclass has signed.
+        self._verify_old_token(self._old_token)
+        return data
+
+
+class TokenRefreshSerializer(_RenewalSerializer, serializers.TokenRefreshSerializer):
+    _token_field = "refresh"
+
+    def _verify_old_token(self, token: str) -> None:
+        _call(get_mesh().verify_refresh_token, token)
+
+
+class TokenRefreshSlidingSerializer(_RenewalSerializer, serializers.TokenRefreshSlidingSerializer):
+    _token_field = "token"
+
+    def _verify_old_token(self, token: str) -> None:
+        _call(get_mesh().verify, token, max_age=0, when_blind="deny")
+
+
+class TokenVerifySerializer(serializers.TokenVerifySerializer):
+    def validate(self, attrs: dict[str, Any]) -> Any:
+        data = super().validate(attrs)
+
+        mesh, token = get_mesh(), attrs["token"]
+        is_refresh = tokens.UntypedToken(token).get(api_settings.TOKEN_TYPE_CLAIM) == tokens.RefreshToken.token_type
+        _call(mesh.verify_refresh_token if is_refresh else mesh.verify, token)
+        return data
+
+
+def _call(verify: Callable[..., Claims], token: Any, **options: Any) -> Claims:
     try:
-        token: Any = authentication.get_raw_token(authentication.get_header(request) or b"")
-        if token is None:
-            return None
-        UntypedToken(token)
-    except (APIException, TokenError):
-        return None
-
-    # PyJWT accepts several spellings of one signature, such as a padded one. A node knows only the standard one.
-    signed, _, signature = bytes(token).rpartition(b".")
-    return b".".join([signed, base64url_encode(base64url_decode(signature))])
-
-
-def _reject_or_strip_token(request: Any, error: Refused) -> Any:
-    """Returns the rejection, or `None` if the request continues without its token."""
-    if not _skips_authentication(request):
-        return _RejectingView.as_view()(request, error=error).render()
-
-    # A front end may add its old token to every request, and must still be able to sign in.
-    del request.META[api_settings.AUTH_HEADER_NAME]
-    vars(request).pop("headers", None)
-    return None
-
-
-def _skips_authentication(request: Any) -> bool:
-    """Whether the request is for a view of REST framework without authentication classes, such as Simple JWT's."""
-    # `process_view` would know the view, but the per-site cache responds before that hook.
-    try:
-        view = resolve(request.path_info, getattr(request, "urlconf", None)).func
-    except Resolver404:
-        return False
-
-    classes = getattr(getattr(view, "cls", None), "authentication_classes", None)
-    return getattr(view, "initkwargs", {}).get("authentication_classes", classes) in ([], ())
-
-
-class _RejectingView(APIView):
-    """Sends a rejection through the project's exception handler and renderers."""
-
-    authentication_classes = permission_classes = ()
-    format_kwarg = None
-
-    def initial(self, request: Any, error: Refused) -> NoReturn:
-        raise _Rejection(error) if error.status == 503 else InvalidToken(error.reason.description)
-
-    def get_authenticate_header(self, request: Any) -> Any:
-        return JWTAuthentication().authenticate_header(request)
+        return verify(token, **options)
+    except Refused as error:
+        raise (Unavailable(error) if error.status == 503 else TokenError(error.reason.description)) from error

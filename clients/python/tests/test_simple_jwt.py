@@ -2,18 +2,11 @@
 
 from __future__ import annotations
 
-import json
-import os
-import subprocess
 import sys
-import tempfile
-from pathlib import Path
-from typing import Any
 from unittest import TestCase
 
+from django_project import OWN_TOKENS_SCRIPT, Project, read_script, start_node
 from support import recipe
-
-SCRIPT = [sys.executable, str(Path(os.environ["MANUAL"]).parent / "tests/support/tools/own_tokens.py")]
 
 SETTINGS = """
 import os
@@ -34,12 +27,43 @@ SIMPLE_JWT = {
 }
 """
 SLIDING_SETTINGS = """
-SIMPLE_JWT["AUTH_TOKEN_CLASSES"] += ["shop.tokens.SlidingToken"]
-SIMPLE_JWT["SLIDING_TOKEN_REFRESH_SERIALIZER"] = "shop.tokens.TokenRefreshSlidingSerializer"
+SIMPLE_JWT["AUTH_TOKEN_CLASSES"] += ["authmesh.simple_jwt.SlidingToken"]
+SIMPLE_JWT["SLIDING_TOKEN_REFRESH_SERIALIZER"] = "authmesh.simple_jwt.TokenRefreshSlidingSerializer"
+"""
+COPY_SETTINGS = """
+from shop.settings import *
+INSTALLED_APPS.remove("authmesh.apps.SimpleJwtConfig")
+SIMPLE_JWT |= {
+    "AUTH_TOKEN_CLASSES": ["shop.tokens.AccessToken", "shop.tokens.SlidingToken"],
+    "TOKEN_REFRESH_SERIALIZER": "shop.tokens.TokenRefreshSerializer",
+    "TOKEN_VERIFY_SERIALIZER": "shop.tokens.TokenVerifySerializer",
+    "SLIDING_TOKEN_REFRESH_SERIALIZER": "shop.tokens.TokenRefreshSlidingSerializer",
+}
+"""
+HALF_SETTINGS = """
+from shop.before import *
+INSTALLED_APPS += ["authmesh.apps.SimpleJwtConfig"]
+REST_FRAMEWORK["DEFAULT_AUTHENTICATION_CLASSES"] = ["shop.authentication.JWTAuthentication"]
+"""
+# REST framework imports this module while it imports its views, which must not cause a cycle.
+AUTHENTICATION = """
+from authmesh.simple_jwt import AccessToken
+from rest_framework_simplejwt.authentication import JWTAuthentication
+"""
+SERIALIZERS = """
+from rest_framework_simplejwt.serializers import TokenRefreshSerializer
+
+class ShopRefreshSerializer(TokenRefreshSerializer):
+    def validate(self, attrs):
+        return {**super().validate(attrs), "ticket": self.sign_ticket()}
+
+    def sign_ticket(self):
+        return "signed"
 """
 URLS = """
 import secrets
 from authmesh.rest_framework import has_token
+from authmesh.simple_jwt import AccessToken
 from django.http import JsonResponse, StreamingHttpResponse
 from django.views.decorators.cache import cache_page
 from rest_framework.decorators import authentication_classes
@@ -85,6 +109,7 @@ refunds = orders.cls.as_view(permission_classes=[has_token(roles_any=["admin"], 
 
 urlpatterns += [
     path("plain", plain),
+    path("download", lambda request: JsonResponse(AccessToken(request.GET["token"]).payload)),
     path("open", api_view()(plain).cls.as_view(authentication_classes=[], permission_classes=[])),
     path("events", events),
     path("cached", cache_page(600)(orders)),
@@ -105,6 +130,7 @@ TESTS = """
 import time
 from unittest import mock
 from authmesh.rest_framework import verify_refresh_token
+from authmesh.simple_jwt import AccessToken
 from authmesh.testing import FakeMesh, OwnTokens
 from django.contrib.auth.models import User
 from django.core.cache import cache
@@ -113,7 +139,7 @@ from rest_framework.exceptions import APIException
 from rest_framework.test import APITestCase
 from rest_framework_simplejwt.exceptions import TokenError
 from rest_framework_simplejwt.tokens import RefreshToken
-from shop.tokens import AccessToken
+from shop.mixed import RefreshSerializer
 
 class Test(APITestCase):
     def setUp(self):
@@ -222,6 +248,24 @@ class Test(APITestCase):
         with mock.patch.object(RefreshToken, "blacklist", lambda _: self.mesh.revoke(sub=self.user.pk)):
             self.assertEqual(self.refresh(), 401)
 
+    def test_a_subclass_keeps_its_result_unless_a_sign_out_overtakes_it(self):
+        serializer = RefreshSerializer(data={"refresh": self.token})
+        serializer.is_valid(raise_exception=True)
+        self.assertEqual(serializer.validated_data["ticket"], "signed")
+
+        serializer = RefreshSerializer(data=serializer.validated_data)
+        serializer.sign_ticket = lambda: self.mesh.revoke(sub=self.user.pk)
+        self.assertRaisesRegex(TokenError, "revoked", serializer.is_valid)
+
+    def test_a_subclass_that_skips_super_renews_nothing(self):
+        serializer = RefreshSerializer(data={"refresh": self.token})
+        serializer.validate = lambda attrs: {"access": "unchecked"}
+        self.assertRaisesRegex(ImproperlyConfigured, "call super", serializer.is_valid)
+
+    def test_a_plain_view_that_reads_a_token_reports_an_outage(self):
+        self.mesh.go_blind()
+        self.assertEqual(self.get(f"/download?token={AccessToken.for_user(self.user)}"), [503])
+
     def test_the_adapters_own_call_raises_api_exceptions(self):
         self.assertEqual(verify_refresh_token(self.token)["sub"], str(self.user.pk))
         for change, status in [(lambda: self.mesh.revoke_token(self.token), 401), (self.mesh.go_blind, 503)]:
@@ -230,53 +274,35 @@ class Test(APITestCase):
                 verify_refresh_token(self.token)
             self.assertEqual(caught.exception.status_code, status)
 """
-SET_UP = """
-from django.contrib.auth.models import User
-from django.core.management import call_command
-
-call_command("migrate", verbosity=0)
-for name in ("ann", "ben"):
-    User.objects.create_user(name, password=name)
-"""
 
 
 class SimpleJwtTest(TestCase):
     @classmethod
     def setUpClass(cls) -> None:
-        cls.folder = tempfile.TemporaryDirectory()
-        cls.addClassCleanup(cls.folder.cleanup)
-        cls.run_command(sys.executable, "-m", "django", "startproject", "shop", ".")
-
-        shop = Path(cls.folder.name, "shop")
-        (shop / "settings.py").rename(shop / "before.py")
-        for name, parts in {
-            "before": [SETTINGS],
-            "settings": ["from shop.before import *\n", recipe("SIMPLE_JWT", "django.md"), SLIDING_SETTINGS],
-            "tokens": [recipe("class AccessToken", "django.md"), recipe("class SlidingToken", "django.md")],
-            "urls": [recipe("api_view", "django.md"), URLS],
-            "tests": [TESTS],
-        }.items():
-            with (shop / f"{name}.py").open("a") as file:
-                file.writelines(parts)
-        cls.run_command(sys.executable, "manage.py", "shell", "-c", SET_UP)
-
-    @classmethod
-    def run_command(cls, *command: str, **variables: str) -> subprocess.CompletedProcess[str]:
-        variables = {**os.environ, **variables}
-        result = subprocess.run(command, cwd=cls.folder.name, env=variables, capture_output=True, text=True)
-        assert result.returncode == 0, result.stderr
-        return result
-
-    def send_requests(self, settings: str, variables: dict[str, str]) -> dict[str, Any]:
-        source = Path(__file__).with_name("simple_jwt_requests.py").read_text()
-        variables = {**variables, "DJANGO_SETTINGS_MODULE": settings, "ROTATE": "1"}
-        return json.loads(self.run_command(sys.executable, "-c", source, **variables).stdout)
+        cls.project = Project(
+            cls,
+            before=[SETTINGS],
+            settings=["from shop.before import *\n", recipe("SIMPLE_JWT", "django.md"), SLIDING_SETTINGS],
+            copied=[COPY_SETTINGS],
+            half=[HALF_SETTINGS],
+            authentication=[AUTHENTICATION],
+            serializers=[SERIALIZERS],
+            mixed=[recipe("ShopRefreshSerializer", "django.md")],
+            tokens=[read_script("simple_jwt_copy.py")],
+            urls=[recipe("api_view", "django.md"), URLS],
+            tests=[TESTS],
+            test_checks=[read_script("simple_jwt_checks.py")],
+        )
 
     def test_the_responses_differ_only_for_signed_out_tokens(self) -> None:
-        with subprocess.Popen([*SCRIPT, "node", "simple_jwt"], stdin=subprocess.PIPE, stdout=subprocess.PIPE) as node:
-            variables = json.loads(node.stdout.readline())
-            before, after = (self.send_requests(name, variables) for name in ("shop.before", "shop.settings"))
+        with start_node("simple_jwt") as variables:
+            before, after, copied = (
+                self.project.report("simple_jwt_requests.py", settings, ROTATE="1", **variables)
+                for settings in ("before", "settings", "copied")
+            )
 
+        self.assertEqual(copied, after)
+        self.assertEqual(after["valid refresh at /orders"]["status"], 401)
         self.assertEqual(after["expired access in the header of /refresh"]["status"], 200)
         self.assertEqual(after["old-password access at /orders"]["body"]["code"], "password_changed")
 
@@ -294,7 +320,23 @@ class SimpleJwtTest(TestCase):
     def test_a_sign_out_holds_on_two_instances(self) -> None:
         gunicorn = [sys.executable, "-m", "gunicorn", "-b127.0.0.1:0", "shop.wsgi"]
         # gunicorn writes into the home folder.
-        self.run_command(*SCRIPT, "service", "user_id", "env", f"HOME={self.folder.name}", *gunicorn)
+        self.project.run(*OWN_TOKENS_SCRIPT, "service", "user_id", "env", f"HOME={self.project.folder}", *gunicorn)
 
     def test_the_recipe_with_the_fake(self) -> None:
-        self.assertIn("Ran 13 tests", self.run_command(sys.executable, "manage.py", "test", ROTATE="1").stderr)
+        self.assertIn("Ran 23 tests", self.project.run(sys.executable, "manage.py", "test", ROTATE="1").stderr)
+
+    def test_the_system_checks_name_each_missing_setting(self) -> None:
+        errors = self.project.check("half")
+        for expected in (
+            'SIMPLE_JWT["TOKEN_REFRESH_SERIALIZER"] to "authmesh.simple_jwt.TokenRefreshSerializer"',
+            'SIMPLE_JWT["TOKEN_VERIFY_SERIALIZER"] to "authmesh.simple_jwt.TokenVerifySerializer"',
+            'SIMPLE_JWT["SLIDING_TOKEN_REFRESH_SERIALIZER"] to "authmesh.simple_jwt.TokenRefreshSlidingSerializer"',
+            'replace it with "authmesh.simple_jwt.AccessToken"',
+            'replace it with "authmesh.simple_jwt.SlidingToken"',
+            'Add "authmesh.simple_jwt.SignOutMiddleware"',
+            "identified 6 issues",
+        ):
+            self.assertIn(expected, errors)
+
+    def test_a_project_with_copied_classes_passes_the_system_checks(self) -> None:
+        self.assertEqual(self.project.check("copied"), "")

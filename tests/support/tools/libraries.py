@@ -18,6 +18,8 @@ ROOT = Path(__file__).resolve().parents[3]
 TOOLS = ROOT / os.environ.get("CARGO_TARGET_DIR", "target") / "tools"
 # The pinned versions lack wheels for other Pythons, which get the newest versions that they support.
 HAS_PINNED_WHEELS = (3, 11) <= sys.version_info < (3, 15)
+PIP_INSTALL = [sys.executable, "-m", "pip", "install", "--disable-pip-version-check", "--quiet", "--no-compile"]
+PIP_INSTALL += ["--target=site"]
 
 
 def for_node(project: Path = ROOT / "tests/e2e/fixtures/npm") -> Path:
@@ -27,12 +29,17 @@ def for_node(project: Path = ROOT / "tests/e2e/fixtures/npm") -> Path:
 
 def for_python() -> Path:
     files = [ROOT / "clients/python/tests/libraries.txt", ROOT / "tests/support/tools/requirements.txt"]
-    command = [sys.executable, "-m", "pip", "install", "--disable-pip-version-check", "--quiet", "--no-compile"]
     # Wheels run no scripts when they are installed.
-    command += ["--only-binary=:all:", "--no-warn-conflicts", "--target=site", "--requirement=libraries.txt"]
+    command = [*PIP_INSTALL, "--only-binary=:all:", "--no-warn-conflicts", "--requirement=libraries.txt"]
     if HAS_PINNED_WHEELS:
         command.append("--constraint=requirements.txt")
     return install(sys.implementation.cache_tag, files, command) / "site"
+
+
+def for_dj_rest_auth() -> Path:
+    """This library has no wheel, so it is kept apart from those that every test run installs."""
+    command = [*PIP_INSTALL, "--no-deps", "--require-hashes", "--requirement=dj-rest-auth.txt"]
+    return install("dj-rest-auth", [ROOT / "clients/python/tests/dj-rest-auth.txt"], command) / "site"
 
 
 def install(name: str, files: list[Path], command: list[str]) -> Path:

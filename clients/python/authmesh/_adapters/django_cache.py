@@ -35,17 +35,17 @@ def _without_caching(base: type) -> type:
     return type(base.__name__, (base,), {_WILL_CACHE: property(lambda _: False, lambda *_: None)})
 
 
-def _middleware_classes() -> list[type]:
+def middleware_classes() -> list[type]:
     return [each for each in map(import_string, settings.MIDDLEWARE) if isinstance(each, type)]
 
 
 def has_site_cache() -> bool:
-    return any(issubclass(each, FetchFromCacheMiddleware) for each in _middleware_classes())
+    return any(issubclass(each, FetchFromCacheMiddleware) for each in middleware_classes())
 
 
 def check_middleware_order(guard: type) -> None:
     """The cache must look a page up after the token is verified, and store it after it has `Vary`."""
-    chain = _middleware_classes()
+    chain = middleware_classes()
     if guard not in chain:
         return
     position = chain.index(guard)

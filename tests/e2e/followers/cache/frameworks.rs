@@ -23,9 +23,19 @@ fn the_nestjs_module_guards_every_transport_and_follows_its_page() {
     tools::require("npm");
     let mut npm = command("npm");
     npm.args(["test", "--", "test/nestjs/module.test.mjs", "test/nestjs/page.test.mjs"]);
-    npm.arg("test/nestjs/own-tokens.test.mjs");
+    npm.args(["test/nestjs/own-tokens.test.mjs", "test/nestjs/passport.test.mjs"]);
     npm.current_dir(source("node")).env_remove("NODES");
     run(npm.env("AUTHMESH_BIN", tools::authmesh_binary()));
+}
+
+#[test]
+#[ignore = "`cargo xtask frameworks` runs it"]
+fn dj_rest_auth_follows_its_recipe_with_and_without_cookies() {
+    tools::require("python3");
+    let mut python = command("python3");
+    python.args(["-m", "unittest", "tests/dj_rest_auth_recipe.py"]);
+    python.current_dir(source("python"));
+    run(python.env("AUTHMESH_BIN", tools::authmesh_binary()));
 }
 
 #[tokio::test(flavor = "multi_thread")]
