@@ -10,7 +10,7 @@ from unittest import TestCase
 from support import NODES, issue, recipe
 
 #: For each file, a string that identifies its code block.
-FILES = {"settings": "AuthmeshMiddleware", "views": "APIView", "urls": "urlpatterns", "tests": "APITestCase"}
+FILES = {"settings": "AuthmeshMiddleware", "views": "APIView", "urls": "views.health", "tests": "APITestCase"}
 VISIT = """
 import os, threading
 from django.contrib.auth.models import User
