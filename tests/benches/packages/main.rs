@@ -38,7 +38,7 @@ use serde_json::{Value, json};
 use self::load::{Connection, latencies, request, send_all};
 
 const BUSY_TOKENS: usize = 2_000;
-/// In the variant `mix`, one of this many requests is a miss.
+/// In the variants `mix` and `recipe-mix`, one of this many requests is a miss.
 const REQUESTS_PER_MISS: usize = 10;
 /// Each service has meshes for `hit`, `miss` and `fill`, and each of them holds all revocations.
 const MESHES: usize = 3;
@@ -65,24 +65,26 @@ const DEPENDENCY_VARIANTS: [Variant; 2] = [
     ("empty-dependency", "empty dependency", "none"),
     ("dependency", "authmesh as a dependency, hit", "empty-dependency"),
 ];
-const HS256_VARIANTS: [Variant; 6] = [
+/// The manual's recipes keep the application's library, and call authmesh after it.
+const HS256_VARIANTS: [Variant; 7] = [
     ("none", "no auth", "none"),
-    ("hit", "authmesh, hit", "none"),
+    ("hit", "authmesh alone, hit", "none"),
     ("hs256", "JWT library alone", "none"),
     ("denylist", "JWT library and denylist", "none"),
-    ("miss", "authmesh, miss", "none"),
-    ("mix", "authmesh, 90 % hits", "none"),
+    ("recipe-hit", "JWT library and authmesh, hit", "none"),
+    ("recipe-miss", "JWT library and authmesh, miss", "none"),
+    ("recipe-mix", "JWT library and authmesh, 90 % hits", "none"),
 ];
 
 /// A further ratio: a variant, its reference, the reference's short name, and the goal.
 type Comparison = (&'static str, &'static str, &'static str, Option<f64>);
 
 const HS256_COMPARISONS: [Comparison; 5] = [
-    ("hit", "hs256", "library", None),
-    ("mix", "hs256", "library", None),
-    ("miss", "hs256", "library", None),
-    ("mix", "denylist", "denylist", Some(MAX_DENYLIST_RATIO)),
-    ("miss", "denylist", "denylist", None),
+    ("recipe-hit", "hs256", "library", None),
+    ("recipe-mix", "hs256", "library", None),
+    ("recipe-hit", "denylist", "denylist", None),
+    ("recipe-mix", "denylist", "denylist", Some(MAX_DENYLIST_RATIO)),
+    ("recipe-miss", "denylist", "denylist", None),
 ];
 
 /// The goals of a service.
@@ -335,8 +337,8 @@ impl Load<'_> {
         let calls_before = self.calls_to_the_node().await;
         let times = Self::take_turns(variants, self.rounds, |variant, round| self.round(variant, round));
         let misses_per_round = variants.iter().map(|(variant, ..)| match *variant {
-            "miss" | "call" => self.requests_per_round,
-            "mix" => self.requests_per_round / REQUESTS_PER_MISS,
+            "miss" | "recipe-miss" | "call" => self.requests_per_round,
+            "mix" | "recipe-mix" => self.requests_per_round / REQUESTS_PER_MISS,
             _ => 0,
         });
         let misses = self.rounds * misses_per_round.sum::<usize>();
@@ -375,12 +377,9 @@ impl Load<'_> {
     fn requests(&self, variant: &str, round: usize) -> Vec<String> {
         let first = round * self.requests_per_round;
         let requests = (first..first + self.requests_per_round).map(|number| {
-            let variant = match variant {
-                "mix" if number.is_multiple_of(REQUESTS_PER_MISS) => "miss",
-                "mix" => "hit",
-                other => other,
-            };
-            request(variant, &self.tokens[number % BUSY_TOKENS])
+            let is_miss = number.is_multiple_of(REQUESTS_PER_MISS);
+            let variant = variant.replace("mix", if is_miss { "miss" } else { "hit" });
+            request(&variant, &self.tokens[number % BUSY_TOKENS])
         });
         requests.collect()
     }

@@ -66,9 +66,15 @@ async function withDenylist(request, _, next) {
   next();
 }
 
+const withRecipe = (mesh) => async (request, _, next) => {
+  verifyHs256(request);
+  request.claims = await mesh.verify(tokenOf(request));
+  next();
+};
+
 const newApp = (...middleware) => express().get('/orders', ...middleware, (_, reply) => reply.json({ orders: [] }));
 
-const unusedMesh = newMesh();
+const [hitMesh, missMesh, unusedMesh] = [newMesh(), newMesh(1), newMesh()];
 const variants = {
   none: newApp(),
   library: newApp(withLibrary),
@@ -76,8 +82,10 @@ const variants = {
   redis: newApp(withRedis),
   hs256: newApp(withHs256),
   denylist: newApp(withDenylist),
-  hit: newApp(requireToken(newMesh())),
-  miss: newApp(requireToken(newMesh(1))),
+  hit: newApp(requireToken(hitMesh)),
+  miss: newApp(requireToken(missMesh)),
+  'recipe-hit': newApp(withRecipe(hitMesh)),
+  'recipe-miss': newApp(withRecipe(missMesh)),
   fill: newApp(requireToken(unusedMesh)),
   heap: newApp((_, response) => {
     globalThis.gc();

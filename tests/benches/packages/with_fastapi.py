@@ -7,6 +7,7 @@ import os
 import time
 import tracemalloc
 from collections.abc import Awaitable, Callable
+from functools import partial
 from typing import Any
 
 import jwt
@@ -65,6 +66,11 @@ async def verify_with_denylist(token: bytes) -> object:
     return claims
 
 
+async def verify_with_recipe(mesh: Mesh, token: bytes) -> object:
+    await verify_hs256(token)
+    return await mesh.verify_async(token)
+
+
 async def empty_dependency() -> None:
     pass
 
@@ -90,7 +96,7 @@ def protect(check: Callable[[bytes], Awaitable[object]]) -> ASGIApp:
     return middleware
 
 
-mesh, unused_mesh, heap = new_mesh(), new_mesh(), FastAPI()
+mesh, miss_mesh, unused_mesh, heap = new_mesh(), new_mesh(cache_size=1), new_mesh(), FastAPI()
 
 
 @heap.get("/orders")
@@ -109,7 +115,9 @@ VARIANTS: dict[bytes, ASGIApp] = {
     b"hs256": protect(verify_hs256),
     b"denylist": protect(verify_with_denylist),
     b"hit": AuthmeshMiddleware(new_app(), mesh),
-    b"miss": AuthmeshMiddleware(new_app(), new_mesh(cache_size=1)),
+    b"miss": AuthmeshMiddleware(new_app(), miss_mesh),
+    b"recipe-hit": protect(partial(verify_with_recipe, mesh)),
+    b"recipe-miss": protect(partial(verify_with_recipe, miss_mesh)),
     b"empty-dependency": new_app(empty_dependency),
     b"dependency": new_app(require_token(mesh)),
     b"fill": AuthmeshMiddleware(new_app(), unused_mesh),

@@ -60,18 +60,22 @@ func main() {
 	orders.HandleFunc("GET /orders", func(w http.ResponseWriter, _ *http.Request) {
 		sendJSON(w, map[string][]string{"orders": {}})
 	})
+	hit := authmesh.RequireToken(newMesh(0))(orders)
+	miss := authmesh.RequireToken(newMesh(1))(orders)
 	unusedMesh := newMesh(0)
 	variants := map[string]http.Handler{
-		"none":     orders,
-		"library":  protect(orders, verify),
-		"local":    protect(orders, verifyWithLocalCache),
-		"redis":    protect(orders, verifyWithRedis),
-		"hs256":    protect(orders, verifyHS256),
-		"denylist": protect(orders, verifyWithDenylist),
-		"call":     protect(orders, callNode),
-		"hit":      authmesh.RequireToken(newMesh(0))(orders),
-		"miss":     authmesh.RequireToken(newMesh(1))(orders),
-		"fill":     authmesh.RequireToken(unusedMesh)(orders),
+		"none":        orders,
+		"library":     protect(orders, verify),
+		"local":       protect(orders, verifyWithLocalCache),
+		"redis":       protect(orders, verifyWithRedis),
+		"hs256":       protect(orders, verifyHS256),
+		"denylist":    protect(orders, verifyWithDenylist),
+		"call":        protect(orders, callNode),
+		"hit":         hit,
+		"miss":        miss,
+		"recipe-hit":  protect(hit, verifyHS256),
+		"recipe-miss": protect(miss, verifyHS256),
+		"fill":        authmesh.RequireToken(unusedMesh)(orders),
 		"heap": http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 			var stats runtime.MemStats
 			runtime.GC()
