@@ -7,6 +7,10 @@ use parking_lot::Mutex;
 
 use crate::ports::{Clock, Entropy};
 
+/// The monotonic clock's reading at boot. A `Moment` cannot be negative, and a new machine must be able to date the
+/// responses and keys that other nodes fetched before it booted.
+const SECONDS_AT_BOOT: u64 = 30 * 86_400;
+
 /// The machine's clocks: the wall clock, and a monotonic clock that also counts sleep on Linux and macOS.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct SystemClock;
@@ -45,7 +49,7 @@ fn boot_time() -> Moment {
     #[cfg(target_vendor = "apple")]
     let clock = rustix::time::ClockId::Monotonic;
     let time = rustix::time::clock_gettime(clock);
-    let seconds = u64::try_from(time.tv_sec).unwrap_or(0);
+    let seconds = SECONDS_AT_BOOT + u64::try_from(time.tv_sec).unwrap_or(0);
     let nanos = u64::try_from(time.tv_nsec).unwrap_or(0);
     Moment::from_nanos(seconds.saturating_mul(1_000_000_000).saturating_add(nanos))
 }
@@ -73,8 +77,7 @@ fn boot_time() -> Moment {
     use std::time::Instant;
     // On some systems this clock stops during suspend.
     static FIRST_READING: OnceLock<Instant> = OnceLock::new();
-    // The added second keeps all readings after the clock's zero (`ORIGIN`), which callers use to mean "never".
-    Moment::ORIGIN.plus(FIRST_READING.get_or_init(Instant::now).elapsed() + Duration::from_secs(1))
+    Moment::ORIGIN.plus(FIRST_READING.get_or_init(Instant::now).elapsed() + Duration::from_secs(SECONDS_AT_BOOT))
 }
 
 /// A clock for tests that only moves when the test moves it.
@@ -131,6 +134,12 @@ mod tests {
     use std::time::UNIX_EPOCH;
 
     use super::*;
+
+    #[test]
+    fn a_new_machine_can_date_what_is_weeks_old() {
+        let four_weeks = Duration::from_secs(28 * 86_400);
+        assert!(SystemClock.boot().since(Moment::ORIGIN) > four_weeks);
+    }
 
     #[test]
     fn the_exact_clock_has_no_delay() {
