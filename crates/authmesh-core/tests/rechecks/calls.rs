@@ -93,7 +93,7 @@ async fn a_busy_token_costs_the_cluster_one_call_per_lifetime_and_never_waits() 
     let nodes = [setup.node("a").await, setup.node("b").await, setup.node("c").await];
     let token = setup.token("alice", Duration::ZERO);
     // Slower than the soft timeout.
-    setup.provider.set(Condition::Responds(SECOND));
+    setup.provider.set(Condition::Responds(SECOND * 3 / 2));
     for mesh in &nodes {
         outcome(mesh, &token).await;
     }

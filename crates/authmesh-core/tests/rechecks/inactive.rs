@@ -143,7 +143,7 @@ async fn an_active_response_counts_even_if_no_request_waits_for_it() {
     let (mesh, wire) = setup.node_with_faulty_wire("a").await;
     let token = disabled_token(&setup, &mesh, "alice").await;
     setup.provider.enable(&token);
-    setup.provider.set(Condition::Responds(SECOND));
+    setup.provider.set(Condition::Responds(SECOND * 3 / 2));
     pass(LIFETIME).await;
     assert_eq!(
         outcome(&mesh, &token).await,

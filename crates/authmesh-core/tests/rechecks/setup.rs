@@ -14,7 +14,7 @@ use crate::support::{Wire, builder_with, faulty_wire, outcome_of, pass, paused_c
 
 pub(super) const SECOND: Duration = Duration::from_secs(1);
 pub(super) const LIFETIME: Duration = Duration::from_secs(30);
-pub(super) const SOFT_TIMEOUT: Duration = Duration::from_millis(250);
+pub(super) const SOFT_TIMEOUT: Duration = SECOND;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Condition {

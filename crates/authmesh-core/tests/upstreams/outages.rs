@@ -14,10 +14,10 @@ use crate::upstreams::provider::{
     spawn_outcome,
 };
 
-const SOFT: Duration = Duration::from_millis(250);
+const SOFT: Duration = SECOND;
 
 #[tokio::test(start_paused = true)]
-async fn with_a_stale_response_a_slow_provider_costs_250_ms() {
+async fn with_a_stale_response_a_slow_provider_costs_a_second() {
     let (setup, mesh) = UpstreamSetup::with_warm_node().await;
     pass(LIFETIME + 10 * SECOND).await;
     setup.provider.set_delay(3 * SECOND);

@@ -32,7 +32,7 @@ async fn contradictory_settings_are_refused_with_the_reason() {
             *rules = rules.clone().danger_stale_for(86_401 * SECOND)
         }),
         ("soft_timeout", |rules| rules.soft_timeout = rules.hard_timeout),
-        ("soft_timeout", |rules| rules.hard_timeout = SECOND / 10),
+        ("soft_timeout", |rules| rules.soft_timeout = 2 * rules.hard_timeout),
         ("hard_timeout", |rules| rules.hard_timeout = Duration::ZERO),
         ("hard_timeout", |rules| rules.hard_timeout = 61 * SECOND),
         ("calls", |rules| rules.calls = 0),

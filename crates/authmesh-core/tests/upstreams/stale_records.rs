@@ -49,7 +49,7 @@ async fn a_hanging_call_hides_no_record_and_no_revocation() {
     let b = setup.node("b").await;
     let began = Instant::now();
     assert_eq!(outcome(&b, "good").await, "stale");
-    assert_eq!(began.elapsed(), Duration::from_millis(250));
+    assert_eq!(began.elapsed(), SECOND);
 
     let _receipt = a.revoke(Subject::new(ISSUER, "alice")).await.unwrap();
     assert_eq!(outcome(&b, "good").await, "revoked");

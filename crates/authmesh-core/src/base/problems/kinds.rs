@@ -321,6 +321,17 @@ problem_kinds! {
             `upstream.stale_for`.",
         recovery: "the provider is responding to token checks again",
     }
+    PROVIDER_CALLS_DROPPED {
+        name: "provider_calls_dropped",
+        severity: Warning,
+        delay_seconds: 15,
+        expiry_seconds: 10,
+        log: (WARN, "authmesh::upstream::ask", issuer),
+        summary: "this node keeps dropping calls to the provider, so tokens are served stale or get 503",
+        remedy: "Look for a flood of invalid tokens, or a slow provider. Otherwise, raise `upstream.calls` or \
+            `upstream.lifetime`.",
+        recovery: "this node no longer drops calls to the provider",
+    }
     TOKEN_CHECKS_FAILING {
         name: "token_checks_failing",
         severity: Warning,

@@ -15,6 +15,7 @@ use super::response::ProviderResponse;
 use super::{Upstream, UpstreamRules};
 use crate::base::error::{CacheError, VerifyError, upstream};
 use crate::base::limits;
+use crate::base::problems::kinds;
 use crate::base::telemetry::{Empty, Timing, attr_value, span};
 use crate::cluster::cache::{CacheValue, Loader, ValueFilter};
 use crate::cluster::node::Node;
@@ -324,7 +325,13 @@ impl Loader<ProviderResponse, ProviderError> for ProviderRequest {
 
         node.counters.upstream_not_asked.add();
         Err(match rejection {
-            GateError::Full => ProviderError::could_not_ask("too many concurrent calls to the provider"),
+            GateError::Full => {
+                let cause = "too many concurrent calls to the provider";
+                let issuer = Some(self.upstream.issuer());
+                node.problems
+                    .set(node.now(), kinds::PROVIDER_CALLS_DROPPED, issuer, Some(cause));
+                ProviderError::could_not_ask(cause)
+            }
             GateError::BreakerOpen { retry_after } => {
                 let last_error = self.upstream.monitor.last_error().unwrap_or_default();
                 ProviderError::CouldNotAsk {

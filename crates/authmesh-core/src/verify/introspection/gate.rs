@@ -1,7 +1,8 @@
 //! Protects a provider with a concurrency limit, a bounded queue and a circuit breaker.
 //!
 //! There are two *lanes* ([`LaneKind`]), each with its own limit, queue and breaker. So a flood of invalid tokens, the
-//! errors that it causes, or a backlog of rechecks do not block the requests in the reserved lane.
+//! errors that it causes, or a backlog of rechecks do not block the requests in the reserved lane. Those requests can
+//! also use the slots of the general lane.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -79,15 +80,13 @@ impl Gate {
             LaneKind::General => (&self.general, &self.reserved),
         };
 
-        let permit = match Arc::clone(&lane.call_slots).try_acquire_owned() {
-            Ok(permit) => permit,
-            Err(_) => {
+        let permit = match self.try_take_slot(lane_kind) {
+            Some(permit) => permit,
+            None => {
                 // If the breaker is open, there is no use in waiting.
                 lane.check_breaker(now())?;
                 let _waiting = lane.join_queue()?;
-                // The semaphore is never closed.
-                let permit = Arc::clone(&lane.call_slots).acquire_owned().await;
-                permit.map_err(|_| GateError::Full)?
+                self.take_slot(lane_kind).await?
             }
         };
 
@@ -100,6 +99,25 @@ impl Gate {
             is_probe,
             _permit: permit,
         })
+    }
+
+    fn try_take_slot(&self, lane_kind: LaneKind) -> Option<OwnedSemaphorePermit> {
+        let try_take = |lane: &Lane| Arc::clone(&lane.call_slots).try_acquire_owned().ok();
+        match lane_kind {
+            LaneKind::Reserved => try_take(&self.reserved).or_else(|| try_take(&self.general)),
+            LaneKind::General => try_take(&self.general),
+        }
+    }
+
+    async fn take_slot(&self, lane_kind: LaneKind) -> Result<OwnedSemaphorePermit, GateError> {
+        let take = |lane: &Lane| Arc::clone(&lane.call_slots).acquire_owned();
+        let slot = tokio::select! {
+            biased;
+            slot = take(&self.reserved), if lane_kind == LaneKind::Reserved => slot,
+            slot = take(&self.general) => slot,
+        };
+        // The semaphores are never closed.
+        slot.map_err(|_| GateError::Full)
     }
 
     /// The number of consecutive failures, and whether the breaker is open, in the general lane.

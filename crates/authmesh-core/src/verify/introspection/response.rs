@@ -203,7 +203,7 @@ impl ProviderResponse {
     }
 
     /// The response's age, if it has expired or reached `max_age`, and may be served stale. Both clocks count, because
-    /// the monotonic clock of a new machine cannot express a time before its start.
+    /// a monotonic clock that the application supplies may have started after the call.
     pub(crate) fn stale_age(&self, rules: &UpstreamRules, now: Now, max_age: Duration) -> Option<Duration> {
         let by_wall_clock = Duration::from_secs(now.wall.saturating_sub(self.asked_at));
         let age = now.boot.since(self.called_at(now)).max(by_wall_clock);

@@ -5,6 +5,9 @@ use std::time::Duration;
 use crate::base::error::BuildError;
 use crate::verify::policy::Rules;
 
+/// Well above the 100 to 500 ms of a healthy provider, whose revoked tokens would otherwise be served stale.
+const DEFAULT_SOFT_TIMEOUT: Duration = Duration::from_secs(1);
+
 /// Rules for tokens that a provider validates.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
@@ -25,7 +28,8 @@ pub struct UpstreamRules {
     /// never served after `exp`, after a revocation, or on a sensitive route. 0 disables stale-serve. At most 1 h, see
     /// [`UpstreamRules::danger_stale_for`]. Default: 5 min.
     pub stale_for: Duration,
-    /// How long a caller waits for the provider if a stale response exists. The call continues. Default: 250 ms.
+    /// How long a caller waits for the provider if a stale response exists. The call continues. A shorter
+    /// `hard_timeout` also ends the wait. Default: 1 s.
     pub soft_timeout: Duration,
     /// The timeout of a call. Callers without a stale response wait this long. At most 1 min. Default: 10 s.
     pub hard_timeout: Duration,
@@ -34,7 +38,8 @@ pub struct UpstreamRules {
     pub calls: usize,
     /// How many more calls may wait in the queue. Further requests fail immediately. Default: 256.
     pub queue: usize,
-    /// Concurrent calls reserved for tokens that this node has seen active. Default: 16.
+    /// Further concurrent calls, reserved for tokens that this node has seen active. These tokens can use `calls` too.
+    /// Default: 16.
     pub reserved_calls: usize,
     /// Failures in a row that open the circuit breaker. Default: 5.
     pub failures: u32,
@@ -73,7 +78,7 @@ impl UpstreamRules {
             inactive_lifetime: Duration::from_secs(10),
             inactive_cap: 16_384,
             stale_for: Duration::from_secs(300),
-            soft_timeout: Duration::from_millis(250),
+            soft_timeout: DEFAULT_SOFT_TIMEOUT,
             hard_timeout: Duration::from_secs(10),
             calls: 64,
             queue: 256,
@@ -136,7 +141,7 @@ impl UpstreamRules {
         if self.hard_timeout.is_zero() || self.hard_timeout > Duration::from_secs(60) {
             return reject("hard_timeout", "must be more than zero and at most 1 min");
         }
-        if self.soft_timeout >= self.hard_timeout {
+        if self.soft_timeout >= self.hard_timeout && self.soft_timeout != DEFAULT_SOFT_TIMEOUT {
             return reject("soft_timeout", "is not below hard_timeout, so it has no effect");
         }
         if !(1..=4096).contains(&self.calls) || !(1..=4096).contains(&self.reserved_calls) {

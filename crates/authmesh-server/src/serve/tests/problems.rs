@@ -81,6 +81,7 @@ struct Conditions {
     is_refused_service_running: bool,
     clock_lead_seconds: u64,
     is_jwks_down: bool,
+    is_provider_slow: bool,
     has_trailing_slash_in_discovery: bool,
     introspection: Response,
     rechecks: Response,
@@ -108,6 +109,7 @@ enum Traffic {
     Signed,
     /// The same token in every step.
     OneSigned,
+    OpaquePairs,
     Revocations,
     KeyRefreshes,
     ApiKeys,
@@ -158,7 +160,8 @@ const CASES: &[Case] = &[
     ("logouts_ineffective", "no subject (sub)", Traffic::Logouts, |c| c.do_logouts_lack_sub = true),
     ("credentials_rejected", "no route", Traffic::NoneSinceStart, |c| c.rechecks = Response::Fails(UpstreamFault::Configuration)),
     ("provider_failing", "no route", Traffic::NoneSinceStart, |c| c.introspection = Response::Fails(UpstreamFault::Unreachable)),
-    // Anyone can cause these two with invalid tokens.
+    // Anyone can cause these three with invalid tokens.
+    ("provider_calls_dropped", "too many", Traffic::OpaquePairs, |c| c.is_provider_slow = true),
     ("token_checks_failing", "no route", Traffic::OpaqueSinceStart, |c| c.introspection = Response::FailsForClients(UpstreamFault::Configuration)),
     ("tokens_inactive", "every token as inactive", Traffic::OpaqueSinceStart, |c| c.introspection = Response::Inactive),
     ("rechecks_failing", "no route", Traffic::Signed, |c| c.rechecks = Response::FailsForClients(UpstreamFault::INVALID_RESPONSE)),
@@ -228,7 +231,13 @@ impl TokenSource for Mock<SelectResponse> {
             }))),
             _ => Ok(TokenState::Inactive),
         };
-        Box::pin(std::future::ready(result))
+        let delay = self.0.lock().is_provider_slow.then_some(STEP);
+        Box::pin(async move {
+            if let Some(delay) = delay {
+                sleep(delay).await;
+            }
+            result
+        })
     }
 
     fn recheck<'a>(&'a self, token: &'a str) -> BoxFuture<'a, Result<Option<TokenState>, UpstreamError>> {
@@ -509,6 +518,8 @@ impl Fixture {
         let mut recheck_rules = UpstreamRules::recheck_every(RECHECK_LIFETIME);
         // The rechecks of a single token fall behind long before they open the circuit breaker.
         recheck_rules.failures = 20;
+        let mut opaque_rules = UpstreamRules::new(rules.clone().opaque(true));
+        (opaque_rules.calls, opaque_rules.queue) = (1, 0);
         let provider = |select: SelectResponse| Arc::new(environment.mock(select));
         let table = Table::new(environment.mock(MemoryStore::default())).ring(ring());
         let table = table.clock(Arc::new(Mock(Arc::default(), environment.started)));
@@ -535,11 +546,7 @@ impl Fixture {
             )
             .logout(issuer_url, logout_rules)
             .recheck(issuer_url, provider(|c| c.rechecks), recheck_rules)
-            .upstream(
-                PARTNER,
-                provider(|c| c.introspection),
-                UpstreamRules::new(rules.clone().opaque(true)),
-            )
+            .upstream(PARTNER, provider(|c| c.introspection), opaque_rules)
             .tokens(&table, "https://own.test", "dev-api")
             .meter(metrics.meter());
         let mesh = mesh.start().await.unwrap();
@@ -708,6 +715,10 @@ impl Fixture {
         match traffic {
             Traffic::OpaqueSinceStart => drop(mesh.verifier().verify(&name).await),
             Traffic::Signed | Traffic::SignedSinceStart => drop(mesh.verifier().verify(&signed()).await),
+            Traffic::OpaquePairs if self.conditions.lock().is_provider_slow => {
+                let (verifier, other) = (mesh.verifier(), name.repeat(2));
+                drop(tokio::join!(verifier.verify(&name), verifier.verify(&other)));
+            }
             Traffic::OneSigned => drop(mesh.verifier().verify(&self.token).await),
             Traffic::CacheReads => {
                 let cache = mesh.cache::<u32>(authmesh_core::Namespace::new("profiles")).unwrap();

@@ -410,7 +410,7 @@ settings! {
         /// setting, because the signature decides instead.
         stale_for: seconds(0, HOUR);
         /// How long a request waits for a fresh response before it uses a stale response. The call to the provider
-        /// continues in the background.
+        /// continues in the background. Keep it above the provider's usual response time.
         soft_timeout: seconds(0, 60);
         /// How long a request waits for the provider if there is no stale response. It is also the timeout for the call
         /// itself.
@@ -420,7 +420,7 @@ settings! {
         /// Maximum number of queued calls for unknown tokens. If the queue is full, requests get 503 immediately.
         queue: count(0, 65_536);
         /// Number of additional concurrent calls reserved for tokens that were active when this node last checked them.
-        /// Invalid tokens cannot use these calls.
+        /// Such tokens can use `calls` too. Invalid tokens cannot use the reserved calls.
         reserved_calls: count(1, 4096);
         /// Number of consecutive failures that open the circuit breaker. While the breaker is open, the node sends only
         /// one probe call at a time.
