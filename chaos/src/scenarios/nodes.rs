@@ -10,6 +10,12 @@ use super::scenario;
 use crate::deployment::ClusterSpec;
 use crate::runner::{RunningScenario, Scenario, evidence_if};
 
+/// Socket reads. Pipelined requests count once, and so does a script.
+const READS: &str = "total_reads_processed:";
+const CONNECTIONS: &str = "total_connections_received:";
+/// For each Redis server: one sample, and the connections that the node keeps.
+const MAX_CONNECTIONS_PER_START: u64 = 16;
+
 pub(super) fn scenarios() -> Vec<Scenario> {
     vec![
         scenario!(
@@ -68,11 +74,13 @@ async fn starve_node(scenario: &mut RunningScenario) {
 async fn rolling_restart(scenario: &mut RunningScenario) {
     scenario.expect_failover();
     let began = Instant::now();
-    let reads_before = redis_reads(scenario).await;
+    let reads_before = redis_total(scenario, READS).await;
     scenario.wait(Duration::from_secs(5)).await;
-    let base_rate = per_second(redis_reads(scenario).await - reads_before, began);
+    let base_rate = per_second(redis_total(scenario, READS).await - reads_before, began);
+
     let began = Instant::now();
-    let reads_before = redis_reads(scenario).await;
+    let reads_before = redis_total(scenario, READS).await;
+    let connections_before = redis_total(scenario, CONNECTIONS).await;
     let calls_before = scenario.idp_calls();
     let nodes = scenario.deployment.spec.nodes;
     let server_count = scenario.deployment.spec.servers().len();
@@ -85,6 +93,20 @@ async fn rolling_restart(scenario: &mut RunningScenario) {
         replace(scenario, node).await;
     }
     let mut replaced = nodes as u64;
+
+    // A rate would depend on how quickly the nodes are replaced.
+    let connections = redis_total(scenario, CONNECTIONS).await - connections_before;
+    let max_connections = MAX_CONNECTIONS_PER_START * REDIS_NODES as u64;
+    scenario.record_count(
+        "connections to Redis for each start",
+        connections / replaced,
+        max_connections,
+    );
+    let extra_rate = per_second(redis_total(scenario, READS).await - reads_before, began) - base_rate;
+    let extra_reads = (extra_rate * began.elapsed().div_f64(nodes as f64).as_secs_f64()).round();
+    scenario.record_value("requests to Redis per second, before", base_rate, "", None);
+    scenario.record_value("further requests to Redis for each start", extra_reads, "", None);
+
     let mut evidence = format!("{nodes} nodes were replaced by the same version");
     if let Some(previous) = Program::previous() {
         let versions_differ = fs::read(&previous.path).ok() != fs::read(Program::authmesh().path).ok();
@@ -98,25 +120,15 @@ async fn rolling_restart(scenario: &mut RunningScenario) {
     // A new node loads both issuers' JWKS from L2, and the cluster revalidates it with one request to each issuer.
     let calls = scenario.idp_calls() - calls_before;
     scenario.record_count("requests to the providers during the fault", calls, 2 * replaced);
-    let fault_rate = per_second(redis_reads(scenario).await - reads_before, began);
-    scenario.record_value("requests to Redis per second, before", base_rate, "", None);
-    scenario.record_value(
-        "requests to Redis per second, during the fault",
-        fault_rate,
-        "",
-        Some(2.0 * base_rate),
-    );
 }
 
-/// How many socket reads the Redis Cluster has done. Pipelined requests count once, and so does a script.
-async fn redis_reads(scenario: &RunningScenario) -> u64 {
+/// The sum of a field of `INFO stats` over the Redis Cluster.
+async fn redis_total(scenario: &RunningScenario, field: &str) -> u64 {
     let redis = scenario.deployment.redis();
     let mut sum = 0;
     for n in 0..REDIS_NODES {
         let stats = redis.cli(n, &["INFO", "stats"]).await.unwrap_or_default();
-        let counts = stats
-            .lines()
-            .filter_map(|line| line.strip_prefix("total_reads_processed:"));
+        let counts = stats.lines().filter_map(|line| line.strip_prefix(field));
         sum += counts.filter_map(|count| count.trim().parse::<u64>().ok()).sum::<u64>();
     }
     sum

@@ -15,7 +15,8 @@ pub(crate) type ReplicationId = [u8; 40];
 pub(crate) struct ServerFacts {
     pub(crate) is_cluster: bool,
     pub(crate) replicas: u32,
-    /// The server keeps accepting writes when it is cut off from its replicas.
+    /// The server keeps accepting writes when it is cut off from its two or more replicas. With one replica, preventing
+    /// that would turn the replica's maintenance into an outage.
     pub(crate) accepts_isolated_writes: bool,
     /// `None` if the server reports no ID.
     pub(crate) run_id: Option<RunId>,
@@ -153,7 +154,7 @@ pub(crate) fn verify(peer: &str, info: &str, any_eviction_policy: bool) -> Resul
         is_cluster: cluster,
         replicas,
         // Redis reports this field only if `min-replicas-to-write` is set.
-        accepts_isolated_writes: !cluster && replicas > 0 && field(info, "min_slaves_good_slaves").is_none(),
+        accepts_isolated_writes: !cluster && replicas >= 2 && field(info, "min_slaves_good_slaves").is_none(),
         run_id: run_id(info),
         replication_id: replication_id(info),
     })

@@ -17,6 +17,8 @@ use crate::reply::{array, bytes, fields, number, time, unreadable};
 
 const MAX_ID_BYTES: usize = 32;
 const MAX_RECORD_BYTES: usize = 16 * 1024;
+/// For a server that reports no ID. An empty ID would promise that registrations are never lost.
+const UNKNOWN_HISTORY: &[u8] = b"unknown";
 
 impl Members for RedisAdapter {
     fn announce(&self, id: Vec<u8>, sealed: Vec<u8>) -> BoxFuture<'_, Result<Duration, PortError>> {
@@ -100,17 +102,19 @@ impl Members for RedisAdapter {
         Box::pin(async move {
             let list = self.scripts().list.call().key(self.keys().members());
             let reply = self.values().invoke(SlotId::MEMBERS, &list).await?;
-            let registry = parse_registry(reply).ok_or_else(|| unreadable(self.link().peer()))?;
-            Ok(registry.members)
+            parse_members(reply).ok_or_else(|| unreadable(self.link().peer()))
         })
     }
 
     fn list_current(&self) -> BoxFuture<'_, Result<Registry, PortError>> {
         Box::pin(async move {
             let list = self.scripts().list.call().key(self.keys().members());
+            let reply = self.link().read(SlotId::MEMBERS, &list).await?;
+            let server = reply.history_id.map_or_else(|| UNKNOWN_HISTORY.to_vec(), Vec::from);
+
             // `proven` fails unless the Redis server is still a primary. A former primary may have a stale list.
-            let reply = self.link().read(SlotId::MEMBERS, &list).await?.proven()?;
-            parse_registry(reply).ok_or_else(|| unreadable(self.link().peer()))
+            let members = parse_members(reply.proven()?).ok_or_else(|| unreadable(self.link().peer()))?;
+            Ok(Registry { members, server })
         })
     }
 }
@@ -133,12 +137,10 @@ fn parse_statistics(reply: Value) -> Option<Vec<MemberEntry>> {
     Some(current)
 }
 
-fn parse_registry(reply: Value) -> Option<Registry> {
-    let [replication_id, members] = fields(reply)?;
-    let mut members = parse_entries(members)?;
+fn parse_members(reply: Value) -> Option<Vec<MemberEntry>> {
+    let mut members = parse_entries(reply)?;
     members.sort_by(|a, b| a.id.cmp(&b.id));
-    let server = bytes(replication_id)?;
-    Some(Registry { members, server })
+    Some(members)
 }
 
 /// Scripts return a hash as a flat list, in both RESP2 and RESP3.

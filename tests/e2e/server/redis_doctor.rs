@@ -5,6 +5,8 @@ use authmesh_test_support::cluster::Cluster;
 use authmesh_test_support::eventually;
 use authmesh_test_support::redis_server::{RedisServer, SENTINEL_PRIMARY};
 
+use super::steps::log_line;
+
 fn doctor(node: &Authmesh) -> String {
     node.command(&["doctor"]).1
 }
@@ -77,7 +79,6 @@ async fn unusable_replicas_and_unlisted_sentinels_get_warnings() {
     assert_warns(&node, &[&address, "lacks permissions: xadd"]);
 
     replica.cli(&user);
-    replica.cli(&["CONFIG", "SET", "min-replicas-to-write", "1"]);
     assert!(!doctor(&node).contains(&address));
 }
 
@@ -104,4 +105,15 @@ async fn another_cluster_name_gets_a_warning() {
     let output = doctor(&node);
     let is_warning = |line: &str| line.starts_with("warn") && line.contains("with \"orders\": orders-prod");
     assert!(output.lines().any(is_warning), "{output}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_starting_node_and_doctor_warn_if_the_logs_cannot_fit() {
+    let cluster = Cluster::start().await;
+    cluster.redis.cli(&["CONFIG", "SET", "maxmemory", "25mb"]);
+    let mut node = cluster.node("a").log_level("info").start().await;
+
+    let advice = "set redis.log_entries = 512";
+    log_line(&mut node, advice).await;
+    assert_warns(&node, &[advice]);
 }

@@ -13,6 +13,7 @@ use authmesh_core::ports::PortError;
 use redis::Value;
 use tokio::task::JoinSet;
 
+use super::poll::{CONCURRENT_CONNECTIONS, UNANIMOUS_CONNECTIONS};
 use super::probe::{self, ProbeOutcome};
 use super::server::{RedisServer, SharedConnection};
 use crate::check::{self, ReplicationId, RunId};
@@ -20,9 +21,7 @@ use crate::connect::Connection;
 use crate::error::Failure;
 use crate::keys::Keys;
 
-/// How many connections a sample opens at a time.
-const CONNECTIONS_PER_ROUND: usize = 4;
-const SAMPLE_ROUNDS: usize = 2;
+const SAMPLE_ROUNDS: usize = UNANIMOUS_CONNECTIONS / CONCURRENT_CONNECTIONS;
 /// After a node has found several primaries, it samples every second. A short sample would soon pass by chance.
 const SAMPLE_ROUNDS_AFTER_CONFLICT: usize = 8;
 /// Uses `HSET` and tolerates a rejected `PEXPIRE`, because the Redis user may lack the permissions for L2.
@@ -38,8 +37,20 @@ pub(super) enum AddressSample {
         run_id: RunId,
         /// Other processes accept commits too, and have the same data.
         has_several_processes: bool,
+        /// Every connection has reached this process.
+        is_unanimous: bool,
     },
     SeveralPrimaries,
+}
+
+impl AddressSample {
+    const fn unanimous(run_id: RunId) -> Self {
+        Self::OnePrimary {
+            run_id,
+            has_several_processes: false,
+            is_unanimous: true,
+        }
+    }
 }
 
 /// How the server of one connection relates to the server of another.
@@ -66,6 +77,18 @@ impl RedisServer {
         *self.address_sample().lock() == AddressSample::SeveralPrimaries
     }
 
+    pub(super) fn leads_only_to(&self, process: RunId) -> bool {
+        *self.address_sample().lock() == AddressSample::unanimous(process)
+    }
+
+    /// Takes over the result of a poll, so that the first connection needs no sample of its own.
+    pub(super) fn record_only_process(&self, process: RunId) {
+        let mut sample = self.address_sample().lock();
+        if *sample == AddressSample::Missing {
+            *sample = AddressSample::unanimous(process);
+        }
+    }
+
     /// Fails if the address leads to several unrelated primaries. `connection` is about to become the shared
     /// connection, and leads to the process `run_id`.
     pub(super) async fn sample_address(&self, connection: &Connection, run_id: RunId) -> Result<(), PortError> {
@@ -84,9 +107,10 @@ impl RedisServer {
             SAMPLE_ROUNDS
         };
         let mut has_several_processes = false;
+        let mut is_unanimous = true;
         for _ in 0..rounds {
             let mut comparisons = JoinSet::new();
-            for _ in 0..CONNECTIONS_PER_ROUND {
+            for _ in 0..CONCURRENT_CONNECTIONS {
                 let server = self.clone();
                 let connection = connection.clone();
                 comparisons.spawn(async move {
@@ -101,6 +125,7 @@ impl RedisServer {
                 return Err(PortError::Refused(check::several_primaries_error(self.peer())));
             }
             has_several_processes |= relations.contains(&Ok(Relation::SameData));
+            is_unanimous &= relations.iter().all(|relation| *relation == Ok(Relation::SameProcess));
             // A failed connection, as near `maxclients`, neither shows a conflict nor ends one.
             if had_conflict && let Some(error) = relations.into_iter().find_map(Result::err) {
                 return Err(error);
@@ -110,6 +135,7 @@ impl RedisServer {
         *self.address_sample().lock() = AddressSample::OnePrimary {
             run_id,
             has_several_processes,
+            is_unanimous,
         };
         Ok(())
     }

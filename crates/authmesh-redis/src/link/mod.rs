@@ -11,6 +11,7 @@ mod commits;
 mod heads;
 mod identity;
 mod isolation;
+pub(crate) mod log_space;
 pub(crate) mod map;
 pub(crate) mod poll;
 mod probe;
@@ -34,6 +35,7 @@ use redis::{Cmd, Value};
 use tokio::sync::watch;
 
 use crate::address::Address;
+use crate::check::ReplicationId;
 use crate::config::RedisConfig;
 use crate::error::{CallError, ConnectError, Failure};
 use crate::reply::unreadable;
@@ -109,21 +111,15 @@ enum Request<'a> {
 impl Request<'_> {
     /// Sends the request to one server, and follows no redirection.
     async fn send_to(self, server: &RedisServer, is_importing: bool) -> Result<RoutedReply, CallError> {
-        let (value, replicas, probe_error) = match self {
-            Self::Command(command) => (server.command(command, is_importing).await?, 0, None),
-            Self::Script(call) => (server.script(call, is_importing).await?, 0, None),
-            Self::Commit(call) => {
-                let (value, replicas) = server.commit(call, is_importing).await?;
-                (value, replicas, None)
-            }
-            Self::Read(call) => {
-                let (value, probe_error) = server.read(call, is_importing).await?;
-                (value, 0, probe_error)
-            }
+        let (value, replicas) = match self {
+            Self::Command(command) => (server.command(command, is_importing).await?, 0),
+            Self::Script(call) => (server.script(call, is_importing).await?, 0),
+            Self::Commit(call) => server.commit(call, is_importing).await?,
+            Self::Read(call) => return server.read(call, is_importing).await,
             Self::ReadKey(key, command) => {
-                let commands = std::slice::from_ref(command);
-                let (value, probe_error) = server.probed_read(key, commands, is_importing).await?;
-                (value, 0, probe_error)
+                return server
+                    .probed_read(key, std::slice::from_ref(command), is_importing)
+                    .await;
             }
         };
 
@@ -131,7 +127,8 @@ impl Request<'_> {
             value,
             replicas,
             is_importing,
-            probe_error,
+            probe_error: None,
+            history_id: None,
         })
     }
 }
@@ -144,6 +141,8 @@ pub(crate) struct RoutedReply {
     pub(crate) is_importing: bool,
     /// Set if the primary probe failed. The reply then does not prove that the node is current.
     pub(crate) probe_error: Option<PortError>,
+    /// After a probe: the server's `master_replid`, or else its `run_id`. A change means that writes may have been lost.
+    pub(crate) history_id: Option<ReplicationId>,
 }
 
 impl RoutedReply {

@@ -18,8 +18,10 @@ use crate::connect::{Connector, Endpoint};
 
 /// For each address. A load balancer shows its servers only by where it sends new connections.
 const SAMPLE_CONNECTIONS: usize = 32;
-/// For each address, unless it has more DNS records.
-const CONCURRENT_CONNECTIONS: usize = 8;
+/// The sample of an address ends early if this many connections have all reached the same process.
+pub(super) const UNANIMOUS_CONNECTIONS: usize = 8;
+/// For each address, unless it has more DNS records. A small hosted Redis has few connections to spare.
+pub(super) const CONCURRENT_CONNECTIONS: usize = 4;
 /// A sample opens no connection after this time, so that it delays a failover only briefly.
 pub(super) const SAMPLE_TIME: Duration = Duration::from_millis(500);
 /// The other Sentinels usually learn of a failover within this time.
@@ -45,6 +47,14 @@ impl Poll {
         self.reports
             .iter()
             .filter(move |report| report.source.address == *address)
+    }
+
+    /// The report of the only process behind `address`, if enough connections show that there is no other.
+    pub(super) fn unanimous_report(&self, address: &Address) -> Option<&MapReport> {
+        let mut reports = self.reports.iter().filter(|report| report.source.address == *address);
+        let has_enough = reports.clone().count() >= UNANIMOUS_CONNECTIONS;
+        let first = reports.next().filter(|first| first.server_id.is_some())?;
+        (has_enough && reports.all(|report| report.repeats(first))).then_some(first)
     }
 
     /// Adds the reports of `other` for the addresses that have none, as when only an open connection still works.
@@ -215,7 +225,9 @@ impl Sampler {
             // Further attempts would only burden a full server, or count as failed logins.
             let is_refused = result.as_ref().is_err_and(QueryError::is_refusal);
             self.poll.record(result);
-            if is_refused || started_at.elapsed() >= SAMPLE_TIME {
+
+            let is_unanimous = self.poll.0.borrow().unanimous_report(&endpoint.address).is_some();
+            if is_refused || is_unanimous || started_at.elapsed() >= SAMPLE_TIME {
                 return;
             }
         }

@@ -18,6 +18,7 @@ use super::poll::{self, Poll};
 use super::probe::ProbeOutcome;
 use super::query::MapReport;
 use super::sentinel::Sentinels;
+use crate::connect::Endpoint;
 use crate::keys::Keys;
 
 /// The delay after an inconclusive attempt. It doubles up to the renewal margin.
@@ -129,7 +130,8 @@ impl Link {
             .fetch_or(check.has_reached_a_server(), Ordering::AcqRel);
 
         let is_confirmed = !attempts.is_disputed && known_map.is_some_and(|map| self.confirms(&check, map));
-        let poll = if is_confirmed || check.reports.is_empty() {
+        let is_sampled = known_map.is_none() && self.has_sampled_only_server(&check).await;
+        let poll = if is_confirmed || is_sampled || check.reports.is_empty() {
             check.clone()
         } else {
             self.sample(&check, attempts).await
@@ -162,6 +164,16 @@ impl Link {
         }
     }
 
+    /// Whether opening the shared connection for `check` has shown that there is no other server to ask.
+    async fn has_sampled_only_server(&self, check: &Poll) -> bool {
+        let (None, [seed], [report]) = (&self.0.sentinels, &self.config().seeds[..], &check.reports[..]) else {
+            return false;
+        };
+        // Those connections may all have used the same DNS record.
+        report.server_id.is_some_and(|id| self.server(seed).leads_only_to(id))
+            && Endpoint::lookup(seed, self.config().connect_timeout).await.len() == 1
+    }
+
     async fn sample(&self, check: &Poll, attempts: &mut Attempts) -> Poll {
         if let Some(sample) = &attempts.sample {
             return sample.clone();
@@ -172,6 +184,16 @@ impl Link {
             .as_ref()
             .map_or(&self.0.config, |sentinels| &sentinels.config);
         let mut sample = poll::sample(config, poll::SAMPLE_TIME).await;
+
+        for seed in &config.seeds {
+            if let Some(report) = sample.unanimous_report(seed)
+                && report.map.all_primaries.contains(seed)
+                && let Some(process) = report.server_id
+            {
+                self.server(seed).record_only_process(process);
+            }
+        }
+
         sample.fill_gaps(check);
         attempts.sample.insert(sample).clone()
     }

@@ -17,6 +17,7 @@ use super::identity::{AddressSample, setup_error};
 use super::isolation::Isolation;
 use super::probe::{self, ProbeOutcome};
 use super::tracking::TrackingState;
+use super::{RoutedReply, log_space};
 use crate::address::Address;
 use crate::check::{self, ServerFacts};
 use crate::config::RedisConfig;
@@ -303,7 +304,17 @@ impl RedisServer {
         commands: &[Cmd],
         is_importing: bool,
     ) -> Result<(ProbeOutcome, Replies), Failure> {
-        let mut shared = self.shared_connection().await?;
+        let shared = self.shared_connection().await?;
+        self.probed_send_on(shared, key, commands, is_importing).await
+    }
+
+    async fn probed_send_on(
+        &self,
+        mut shared: SharedConnection,
+        key: &str,
+        commands: &[Cmd],
+        is_importing: bool,
+    ) -> Result<(ProbeOutcome, Replies), Failure> {
         let batch = [&probe::commands(key), commands].concat();
         let mut replies = self.send_on(&mut shared, &batch, is_importing).await?;
         let command_replies = replies.split_off(probe::COMMAND_COUNT);
@@ -322,11 +333,7 @@ impl RedisServer {
     }
 
     /// Runs a read-only script after a primary probe. Also returns the probe's error, if it failed.
-    pub(super) async fn read(
-        &self,
-        call: &Call<'_>,
-        is_importing: bool,
-    ) -> Result<(Value, Option<PortError>), CallError> {
+    pub(super) async fn read(&self, call: &Call<'_>, is_importing: bool) -> Result<RoutedReply, CallError> {
         let key = call.first_key();
         let selecting = |script: Cmd| -> Vec<Cmd> { self.select_command().into_iter().chain([script]).collect() };
         match self.probed_read(key, &selecting(call.by_hash()), is_importing).await {
@@ -348,20 +355,32 @@ impl RedisServer {
         key: &str,
         commands: &[Cmd],
         is_importing: bool,
-    ) -> Result<(Value, Option<PortError>), CallError> {
+    ) -> Result<RoutedReply, CallError> {
+        let shared = self.shared_connection().await?;
+        let run_id = shared.facts.run_id;
         let (probe, mut replies) = self
-            .probed_send(key, commands, is_importing)
+            .probed_send_on(shared, key, commands, is_importing)
             .await
             .map_err(CallError::Failed)?;
         let value = replies
             .pop()
             .ok_or_else(|| PortError::Unknown(format!("{} sent no reply", self.peer())))??;
-        let probe_error = match probe {
-            ProbeOutcome::Passed { .. } => None,
-            ProbeOutcome::Refused { error, .. } => Some(error),
-            ProbeOutcome::Moved(to) => Some(PortError::Unavailable(format!("the slot is moving to {to}"))),
+
+        let (history_id, probe_error) = match probe {
+            ProbeOutcome::Passed { replication_id, .. } => (replication_id.or(run_id), None),
+            ProbeOutcome::Refused { error, .. } => (None, Some(error)),
+            ProbeOutcome::Moved(to) => (
+                None,
+                Some(PortError::Unavailable(format!("the slot is moving to {to}"))),
+            ),
         };
-        Ok((value, probe_error))
+        Ok(RoutedReply {
+            value,
+            replicas: 0,
+            is_importing,
+            probe_error,
+            history_id,
+        })
     }
 
     async fn send_on(
@@ -655,6 +674,12 @@ impl RedisServer {
 
         if let Some(run_id) = facts.run_id {
             self.sample_address(&connection.redis, run_id).await?;
+        }
+
+        if self.connection_number() == 0
+            && let Some(warning) = log_space::check(self.config(), self.address(), &mut connection.redis, &info).await
+        {
+            tracing::warn!(address = %self.address(), "{warning}");
         }
         Ok((connection, facts))
     }

@@ -5,6 +5,7 @@
 //! user's permissions ([`TestMethod::Executed`]), the survey writes and deletes more keys.
 
 mod permissions;
+mod script_commands;
 mod server;
 mod smoke_test;
 mod topology;
@@ -110,6 +111,8 @@ pub struct Server {
     pub cluster: bool,
     /// Whether it is a primary.
     pub primary: bool,
+    /// Whether it reports its role. If not, it does not count as a primary.
+    pub reports_role: bool,
     /// Whether it is still loading its data.
     pub loading: bool,
     /// The number of its replicas that are online.
@@ -120,6 +123,8 @@ pub struct Server {
     pub maxmemory: u64,
     /// Memory in use, in bytes.
     pub used_memory: u64,
+    /// Set if the revocation logs can outgrow its memory. Says what to change.
+    pub log_space_warning: Option<String>,
     /// Settings by name, without those that the user may not read or the server does not have.
     pub settings: BTreeMap<String, String>,
     /// How far its clock is ahead of this machine's, in milliseconds, plus or minus [`Server::clock_uncertainty`].
@@ -176,6 +181,8 @@ pub enum MissingPermission {
     Keys(String),
     /// The pub/sub channels with this prefix.
     Channels(String),
+    /// A command that works, except inside scripts. In lower case.
+    InScripts(String),
 }
 
 impl MissingPermission {
@@ -185,7 +192,7 @@ impl MissingPermission {
         match self {
             Self::Keys(_) => None,
             Self::Channels(_) => Some(WITHOUT_PUB_SUB),
-            Self::Command(command) | Self::Absent(command) => match command.as_str() {
+            Self::Command(command) | Self::Absent(command) | Self::InScripts(command) => match command.as_str() {
                 "wait" => Some("no replica confirms a revocation, so receipts report single_copy"),
                 "spublish" | "ssubscribe" => Some(WITHOUT_PUB_SUB),
                 "get" | "mget" | "set" | "pexpire" | "incrby" => Some(WITHOUT_L2),

@@ -8,11 +8,13 @@ use crate::reply::bytes;
 
 /// The time to live of the survey's keys if it cannot delete them.
 const SCRATCH_TTL_SECONDS: usize = 60;
+/// The keys that [`commands`] writes.
+pub(super) const KEY_SUFFIXES: [&str; 3] = ["log", "hash", "value"];
 
 /// Every command that the adapter and its scripts send, in a harmless form on the survey's own keys. This is the list
 /// in the crate's documentation, without what the survey itself needs (`hello`, `info`) and what a node can do without
 /// (`client|setinfo`). Each command comes with its name in an ACL.
-fn commands(key_prefix: &str, is_cluster: bool) -> Vec<(&'static str, Cmd)> {
+pub(super) fn commands(key_prefix: &str, is_cluster: bool) -> Vec<(&'static str, Cmd)> {
     let key = |suffix: &str| format!("{key_prefix}{suffix}");
     let stream = key("log");
     let hash = key("hash");
@@ -166,7 +168,7 @@ async fn test_by_sending(
         let _ = redis::cmd("DISCARD").exec_async(&mut client.connection).await;
         return Ok((TestMethod::Queued, refusals));
     }
-    for suffix in ["log", "hash", "value"] {
+    for suffix in KEY_SUFFIXES {
         let key = format!("{key_prefix}{suffix}");
         let result = redis::cmd("DEL").arg(&key).exec_async(&mut client.connection).await;
         if result.is_err() {

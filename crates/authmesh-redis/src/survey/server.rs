@@ -7,6 +7,7 @@ use redis::Value;
 
 use super::{FailedServer, Server, SurveyClient, permissions};
 use crate::keys::Keys;
+use crate::link::log_space;
 use crate::reply::time;
 use crate::{check, connect};
 
@@ -60,6 +61,7 @@ pub(super) async fn inspect(client: &mut SurveyClient, keys: &Keys, info: &str) 
     };
     let primary = info.field("role") == Some("master");
 
+    let log_space_warning = log_space::check(&client.config, &client.address, &mut client.connection, info.0).await;
     let permissions = permissions::inspect(client, keys, cluster).await?;
     let other_clusters = find_other_clusters(client, keys).await;
     Ok(Server {
@@ -68,11 +70,13 @@ pub(super) async fn inspect(client: &mut SurveyClient, keys: &Keys, info: &str) 
         version: version.unwrap_or_default().to_owned(),
         cluster,
         primary,
+        reports_role: info.field("role").is_some(),
         loading: info.field("loading") == Some("1"),
         replicas: info.replicas(),
         persistent,
         maxmemory: info.number("maxmemory"),
         used_memory: info.number("used_memory"),
+        log_space_warning,
         settings,
         clock_ahead_millis: clock.map(|(offset, _)| offset),
         clock_uncertainty: clock.map(|(_, uncertainty)| uncertainty).unwrap_or_default(),

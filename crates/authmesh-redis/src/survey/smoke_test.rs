@@ -10,7 +10,7 @@ use authmesh_core::ports::{Bus, BusEvent, Commit, Effect, Log, Members, PortErro
 use authmesh_proto::ident::{ChannelId, Digest, EntryName, Epoch, Nonce, Position, StreamId};
 use tokio_stream::StreamExt as _;
 
-use super::{Server, WITHOUT_L2, WITHOUT_PUB_SUB};
+use super::{Server, WITHOUT_L2, WITHOUT_PUB_SUB, script_commands};
 use crate::RedisAdapter;
 use crate::config::RedisConfig;
 use crate::error::ConnectError;
@@ -51,6 +51,12 @@ async fn try_server(adapter: &RedisAdapter, server: &mut Server) -> Result<(), P
         .filter(|channel| serves(SlotId::for_channel(*channel)))
         .collect();
     let has_member_registry = serves(SlotId::MEMBERS);
+
+    if let Some(channel) = channels.first() {
+        let forbidden = script_commands::find_forbidden(adapter, *channel).await;
+        server.permissions.missing.extend(forbidden);
+    }
+
     let mut result = Ok(Vec::new());
     // No log can be created in a migrating slot, so a second channel gets a chance.
     for channel in channels.into_iter().take(2) {

@@ -2,19 +2,21 @@
 
 use authmesh_conformance::{self as conformance, Abilities, ClusterFactory, Peer};
 use authmesh_core::ports::BoxFuture;
+use authmesh_redis::RedisConfig;
 
+use crate::hosted::Cloud;
 use crate::server::{Server, new_cluster};
 
 pub(crate) const LOG_ENTRIES: usize = 256;
 pub(crate) const MEMBERS: usize = 96;
 
 /// One server, on which each cluster has its own name.
-struct Redis(Server);
+struct Redis<'a>(&'a Server, RedisConfig);
 
-impl ClusterFactory for Redis {
+impl ClusterFactory for Redis<'_> {
     fn cluster(&self) -> BoxFuture<'_, [Peer; 2]> {
         Box::pin(async {
-            let config = self.0.config().cluster(new_cluster());
+            let config = self.1.clone().cluster(new_cluster());
             let config = config.log_entries(LOG_ENTRIES).members(MEMBERS);
             [
                 Peer::of(self.0.adapter(config.clone()).await),
@@ -34,22 +36,26 @@ impl ClusterFactory for Redis {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_log_in_redis_conforms() {
-    conformance::log::suite(&Redis(Server::start().await)).await;
+    let server = Server::start().await;
+    conformance::log::suite(&Redis(&server, server.config())).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_bus_in_redis_conforms() {
-    conformance::bus::suite(&Redis(Server::start().await)).await;
+    let server = Server::start().await;
+    conformance::bus::suite(&Redis(&server, server.config())).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_store_in_redis_conforms() {
-    conformance::store::suite(&Redis(Server::start().await)).await;
+    let server = Server::start().await;
+    conformance::store::suite(&Redis(&server, server.config())).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_members_in_redis_conform() {
-    conformance::members::suite(&Redis(Server::start().await)).await;
+    let server = Server::start().await;
+    conformance::members::suite(&Redis(&server, server.config())).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -57,4 +63,15 @@ async fn signing_keys_in_redis_conform() {
     let server = Server::start().await;
     let adapter = server.adapter(server.config().cluster(new_cluster())).await;
     conformance::key_store::suite(&*adapter).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn all_ports_conform_with_the_restrictions_of_redis_cloud() {
+    let cloud = Cloud::without(&["master_replid", "maxmemory_policy"]).await;
+    let redis = Redis(&cloud.server, cloud.config());
+    conformance::members::suite(&redis).await;
+    conformance::log::suite(&redis).await;
+    conformance::bus::suite(&redis).await;
+    conformance::store::suite(&redis).await;
+    conformance::key_store::suite(&*cloud.server.adapter(cloud.config()).await).await;
 }

@@ -10,6 +10,7 @@ mod conformance;
 mod demoted;
 mod faults;
 mod fixture;
+mod hosted;
 mod hostile;
 mod max_clients;
 mod model;

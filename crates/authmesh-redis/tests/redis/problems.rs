@@ -47,6 +47,10 @@ async fn unsafe_replication_is_reported_until_it_is_fixed() {
         })
         .await;
     };
+    commit_until("no warning").await;
+
+    let second_replica = Server::start().await;
+    second_replica.follow(&primary);
     commit_until("cut off from its replicas").await;
     primary.cli(&["CONFIG", "SET", "min-replicas-to-write", "1"]);
     for (rule, part) in [

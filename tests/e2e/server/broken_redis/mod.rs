@@ -104,7 +104,7 @@ fn other_cases() -> Vec<Case> {
         case(&[WithReplica, Renamed("WAIT".into())], Warns, "command WAIT"),
         case(&forbidden("call('XINFO'", "call('WATCH'"), FailsOnNode, "not allowed from script"),
         case(&forbidden("call('TIME'", "call('SAVE'"), FailsOnNode, "not allowed from script"),
-        case(&forbidden("call('HKEYS'", "call('WATCH'"), Fails, "not allowed from script"),
+        case(&forbidden("call('HKEYS'", "call('WATCH'"), Fails, "forbids scripts to call HKEYS"),
         case(&forbidden("call('HLEN'", "call('AUTH'"), FailsOnNode, "not allowed from script"),
         case(&forbidden("call('PEXPIRE'", "call('UNWATCH'"), Warns, "the L2 cache does not work"),
         case(&[WrongPassword], FailsOnNode, "does not accept the user name or password"),
@@ -112,6 +112,8 @@ fn other_cases() -> Vec<Case> {
         case(&[Replica], FailsOnNode, "is a replica"),
         case(&[Setting("replica-read-only", "no"), Replica], Fails, "is a replica"),
         case(&[Setting("min-replicas-to-write", "1")], FailsOnNode, "NOREPLICAS"),
+        case(&[WithReplica, Setting("min-replicas-to-write", "1")], Warns, "while its only replica is down"),
+        case(&[Rewritten("role:master", "rank:master")], Fails, "does not report its role"),
         case(&[CannotSave], FailsOnNode, "MISCONF"),
         case(&[Setting("maxmemory", "1")], Warns, "has reached maxmemory"),
         case(&[Setting("maxmemory-policy", "allkeys-lru")], Fails, "allkeys-lru may evict revocations"),
@@ -253,6 +255,22 @@ impl Nodes<'_> {
         .await;
         assert_no_debug_output(&node.process().log());
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_that_cannot_register_blames_redis() {
+    let cluster = Cluster::new(MockProvider::start().await, NoRedis);
+    let unlisted = Fault::Rewritten(
+        "return redis.call('HGETALL', KEYS[1])",
+        "return redis.call('UNKNOWN', KEYS[1])",
+    );
+    let redis = BrokenRedis::start(&[unlisted]).await;
+    let nodes = Nodes {
+        cluster: &cluster,
+        redis: redis.section() + "[gossip]\nbind = \"127.0.0.1:0\"\n",
+        has_any_policy: false,
+    };
+    nodes.assert_node_reports("cannot register in Redis").await;
 }
 
 /// The node stays coherent, so only the failing commits show that something is wrong.

@@ -152,9 +152,19 @@ problem_kinds! {
         severity: Warning,
         log: (WARN, "authmesh::reports::redis"),
         summary: "a failover of Redis can let revoked tokens pass for a time",
-        remedy: "Set `min-replicas-to-write 1` and `min-replicas-max-lag 10` outside a Redis Cluster, and allow the \
-            Redis user to run WAIT.",
+        remedy: "Allow the Redis user to run WAIT. With two or more replicas outside a Redis Cluster, set \
+            `min-replicas-to-write 1` and `min-replicas-max-lag 10`. Redis then rejects writes while it has no replica.",
         recovery: "the replication of Redis is no longer known to be unsafe",
+    }
+    REDIS_FULL {
+        name: "redis_full",
+        severity: Warning,
+        expiry_seconds: 240,
+        log: (WARN, "authmesh::reports::redis"),
+        summary: "Redis is full, so L2 stores nothing and counters fail, although revocations still work",
+        remedy: "Raise `maxmemory`, or lower `redis.log_entries`. A `volatile-*` eviction policy also makes room, but \
+            eviction resets counters and lets `insert_if_absent` succeed again.",
+        recovery: "Redis has rejected no recent write for lack of memory",
     }
     GOSSIP_UNREACHABLE {
         name: "gossip_unreachable",

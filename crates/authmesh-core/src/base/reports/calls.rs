@@ -8,7 +8,18 @@ use authmesh_proto::time::Moment;
 /// The operations that a node needs to be coherent. If several fail, the first is probably the cause.
 /// `heads` reads the newest entry of each log, `load` reads a whole revocation table, `read` reads log entries, and
 /// `mint` gives a log a new ID, so that all nodes reload its table.
-const ESSENTIAL_CALLS: [&str; 7] = ["heads", "load", "read", "mint", "register", "subscribe", "statistics"];
+const ESSENTIAL_CALLS: [&str; 8] = [
+    "heads",
+    "load",
+    "read",
+    "mint",
+    "register",
+    "list",
+    "subscribe",
+    "statistics",
+];
+/// A registration counts only after the node has also read the list of members.
+const REGISTRATION_CALLS: [&str; 2] = ["register", "list"];
 /// A node repeats a failed call within 10 s. If it has not done so after this time, it no longer needs the call.
 pub(super) const MAX_ERROR_AGE: Duration = Duration::from_secs(15);
 
@@ -31,7 +42,15 @@ impl FailingCalls {
 
     /// The error of the first failing call, in the order of [`ESSENTIAL_CALLS`].
     pub(super) fn first_error(&self, now: Moment) -> Option<String> {
-        let mut failures = ESSENTIAL_CALLS.iter().filter_map(|call| self.0.get(call));
+        self.first_error_of(&ESSENTIAL_CALLS, now)
+    }
+
+    pub(super) fn registration_error(&self, now: Moment) -> Option<String> {
+        self.first_error_of(&REGISTRATION_CALLS, now)
+    }
+
+    fn first_error_of(&self, calls: &[&'static str], now: Moment) -> Option<String> {
+        let mut failures = calls.iter().filter_map(|call| self.0.get(call));
         let (_, error) = failures.find(|(failed_at, _)| now.since(*failed_at) < MAX_ERROR_AGE)?;
         Some(error.clone())
     }

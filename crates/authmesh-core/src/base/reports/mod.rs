@@ -102,6 +102,10 @@ impl Reports {
         self.calls.lock().first_error(now)
     }
 
+    pub(crate) fn registration_error(&self, now: Moment) -> Option<String> {
+        self.calls.lock().registration_error(now)
+    }
+
     /// Logs the summaries that are due, or all pending summaries at shutdown.
     pub(crate) fn write(&self, now: Moment, is_shutdown: bool) {
         let summaries = self.repairs.lock().take_due(now, is_shutdown);

@@ -264,6 +264,7 @@ impl CacheState {
         store
             .insert_if_absent(*name, sealed, stale, value.lifespan.usable_for)
             .await
+            .inspect_err(|error| self.node.report_if_full(error))
     }
 
     /// Replaces a value without an invalidation. Only for a key that has one writer, and that no node keeps in L1.
@@ -280,6 +281,7 @@ impl CacheState {
         store
             .insert_if_absent(*name, sealed, old.value, value.lifespan.usable_for)
             .await
+            .inspect_err(|error| self.node.report_if_full(error))
     }
 
     /// Encrypts a value as a record. `applied` returns how far this node had applied the log of a tag's channel. The

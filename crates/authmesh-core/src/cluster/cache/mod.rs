@@ -395,7 +395,9 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
     /// When Redis is unavailable.
     pub async fn increment(&self, key: impl AsRef<[u8]>, by: i64, lifetime: Duration) -> Result<i64, CacheError<()>> {
         let name = self.shared.name(key.as_ref());
-        Ok(self.shared.node.ports.store.increment(name, by, lifetime).await?)
+        let node = &self.shared.node;
+        let sum = node.ports.store.increment(name, by, lifetime).await;
+        Ok(sum.inspect_err(|error| node.report_if_full(error))?)
     }
 
     /// The value of a counter. `None`: there is none.

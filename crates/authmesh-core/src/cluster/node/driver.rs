@@ -630,7 +630,11 @@ async fn register(node: &Node, sequence: u64, view: &[Origin]) -> Option<CallRes
                 .record_call(node.monotonic_now(), "register", Some(&error.to_string()));
             None
         }
-        Err(_) => None,
+        Err(_) => {
+            let error = format!("no response within {CALL_TIMEOUT:?}");
+            node.reports.record_call(node.monotonic_now(), "register", Some(&error));
+            None
+        }
     }
 }
 

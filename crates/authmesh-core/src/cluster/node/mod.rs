@@ -427,6 +427,9 @@ impl Node {
                 .l2_timed_out_at
                 .store(self.monotonic_now().as_nanos(), Ordering::Relaxed);
         }
+        if let Ok(Err(error)) = &result {
+            self.report_if_full(error);
+        }
 
         let (value, error) = split_result(result);
         self.record_call_end(Timing::L2, operation, timer, error, &span);

@@ -9,6 +9,7 @@ use authmesh_proto::time::Moment;
 use super::{Coherence, Node};
 use crate::base::limits::WAITING_REVOCATIONS_WARNING;
 use crate::base::problems::{Review, kinds};
+use crate::ports::PortError;
 
 /// A starting node is not logged as blind during this time.
 const STARTUP_GRACE: Duration = Duration::from_secs(3);
@@ -98,6 +99,13 @@ impl Node {
             .or_else(|| self.reports.call_error(now).filter(|_| !self.has_redis_lease(now)))
     }
 
+    /// Only writes to L2 show that Redis is full, because revocations are stored beyond its limit.
+    pub(crate) fn report_if_full(&self, error: &PortError) {
+        if let PortError::Full(cause) = error {
+            self.problems.set(self.now(), kinds::REDIS_FULL, None, Some(cause));
+        }
+    }
+
     fn has_redis_lease(&self, now: Moment) -> bool {
         match self.gossip_health() {
             Some(gossip) => gossip.coherent_by_redis,
@@ -131,6 +139,8 @@ impl Node {
         if let Some(gossip) = self.gossip_health() {
             if gossip.forgotten {
                 return "the other nodes have removed this node from the cluster: restart it".to_owned();
+            } else if let (None, Some(error)) = (self.log_error(), self.reports.registration_error(now)) {
+                return format!("this node cannot register in Redis: {error}");
             } else if !gossip.waits_for.is_empty() {
                 causes.push(format!(
                     "waiting for {} to add this node to the member list",

@@ -19,6 +19,7 @@ use authmesh_core::{
     LogoutRules, OwnTokens, PROBLEM_KINDS, ProblemKind, Rules, Severity, SignOutProvider, Status, Token, UpstreamRules,
 };
 use authmesh_oidc::{HttpClient, SignOut};
+use authmesh_testkit::Faulty;
 use authmesh_tokens::{MemoryStore, NewToken, Row, Store, StoreError, Sweep, Table, TokenId, Tokens, WithTokens as _};
 use parking_lot::Mutex;
 use rcgen::KeyPair;
@@ -77,6 +78,7 @@ struct Conditions {
     are_sentinels_down: bool,
     are_replicas_lost: bool,
     is_wait_denied: bool,
+    is_redis_full: bool,
     is_pubsub_denied: bool,
     is_refused_service_running: bool,
     clock_lead_seconds: u64,
@@ -141,6 +143,7 @@ const CASES: &[Case] = &[
     ("redis_unconfirmed", "no Sentinel", Traffic::None, |c| c.are_sentinels_down = true),
     ("redis_primary_isolated", "its replicas", Traffic::None, |c| c.are_replicas_lost = true),
     ("replication_unsafe", "rejects WAIT", Traffic::None, |c| c.is_wait_denied = true),
+    ("redis_full", "OOM", Traffic::CacheReads, |c| c.is_redis_full = true),
     ("gossip_unreachable", "UDP", Traffic::None, |c| c.is_gossip_cut = true),
     ("snapshot_failing", "No such file", Traffic::Revocations, |c| c.is_snapshot_folder_gone = true),
     ("snapshot_shared", "is locked", Traffic::NoneSinceStart, |c| c.is_snapshot_locked = true),
@@ -383,6 +386,7 @@ struct Environment {
     conditions: Arc<Mutex<Conditions>>,
     started: (Instant, Unix),
     redis: Arc<Cluster>,
+    l2: Arc<Faulty<Cluster>>,
     hub: Hub,
     gossip: [Arc<HubGossip>; 2],
     folder: TempDir,
@@ -396,10 +400,12 @@ impl Environment {
         let started = (Instant::now(), now() + 300);
         let hub = Hub::new();
         let redis_clock = Arc::new(Mock(Arc::default(), started));
+        let redis = Arc::new(Cluster::with(memory::Limits::default(), redis_clock));
         let this = Self {
             conditions: Arc::default(),
             started,
-            redis: Arc::new(Cluster::with(memory::Limits::default(), redis_clock)),
+            l2: Faulty::new(Arc::clone(&redis)),
+            redis,
             gossip: [(); 2].map(|()| Arc::new(hub.node())),
             hub,
             folder: tempfile::tempdir().unwrap(),
@@ -430,6 +436,10 @@ impl Environment {
         change(&mut new);
         let old = std::mem::replace(&mut *self.conditions.lock(), new.clone());
         self.redis.set_available(!new.is_redis_down);
+        self.l2.faults().clear();
+        if new.is_redis_full {
+            self.l2.faults().all().fail_with(PortError::Full("OOM".into()));
+        }
         if let [Some(a), Some(b)] = self.gossip.each_ref().map(|gossip| gossip.address()) {
             self.hub.cut(a, b, new.is_gossip_cut);
         }
@@ -508,7 +518,7 @@ impl Fixture {
                 .join_with_adapters(
                     Arc::new(environment.mock(redis())),
                     Arc::new(environment.mock(redis())),
-                    redis(),
+                    Arc::clone(&environment.l2) as _,
                     redis(),
                 )
                 .gossip(Arc::clone(&environment.gossip[index]) as _)

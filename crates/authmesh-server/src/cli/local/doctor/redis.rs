@@ -147,6 +147,9 @@ fn report_survey(survey: &Survey, config: &Config, report: &mut Findings) {
         let mut findings = Findings::new(TOPIC);
         check_role(server, &mut findings);
         check_memory(server, config.danger.any_eviction_policy, &mut findings);
+        if let Some(warning) = &server.log_space_warning {
+            findings.warn(warning.clone(), "");
+        }
         check_durability(server, config, &mut findings);
         check_permissions(server, &mut findings);
         check_cluster_name(server, &config.cluster.name, &mut findings);
@@ -160,12 +163,12 @@ fn report_survey(survey: &Survey, config: &Config, report: &mut Findings) {
     report.append_servers(server_findings.collect());
 
     for replica in &survey.replicas {
-        check_replica(replica, config, report);
+        check_replica(replica, first.replicas, config, report);
     }
 }
 
 /// Redis replicates neither users nor settings. A fault is only a warning, because nodes work until the next failover.
-fn check_replica(replica: &Server, config: &Config, report: &mut Findings) {
+fn check_replica(replica: &Server, replicas: u32, config: &Config, report: &mut Findings) {
     let mut findings = Findings::new(TOPIC);
     if !is_supported_version(replica) {
         findings.fail(
@@ -175,7 +178,7 @@ fn check_replica(replica: &Server, config: &Config, report: &mut Findings) {
     }
     check_memory(replica, config.danger.any_eviction_policy, &mut findings);
     check_permissions(replica, &mut findings);
-    if !replica.cluster {
+    if !replica.cluster && replicas >= 2 {
         check_isolated_writes(replica, &mut findings);
     }
     report.append_as_warnings(&format!("replica {}", replica.address), findings);
@@ -208,7 +211,12 @@ fn is_supported_version(server: &Server) -> bool {
 }
 
 fn check_role(server: &Server, report: &mut Findings) {
-    if !server.primary {
+    if !server.reports_role {
+        report.fail(
+            "the server does not report its role in INFO, so nodes reject it",
+            "Connect directly to the primary, or use another service.",
+        );
+    } else if !server.primary {
         report.fail(
             "the server is a replica and accepts no writes",
             "Use the primary in redis.url.",
@@ -277,6 +285,8 @@ fn check_durability(server: &Server, config: &Config, report: &mut Findings) {
             "no replica: receipts report single_copy, and nodes without gossip cannot share revocations while \
              Redis is down",
         );
+    } else if server.replicas == 1 {
+        check_only_replica(server, report);
     } else {
         check_isolated_writes(server, report);
     }
@@ -322,6 +332,19 @@ fn check_failover(server: &Server, report: &mut Findings) {
     }
 }
 
+fn check_only_replica(server: &Server, report: &mut Findings) {
+    match server.settings.get("min-replicas-to-write").map(String::as_str) {
+        None | Some("0") => report.info(
+            "one replica: after a failover, the old primary may keep accepting writes. Preventing that safely needs a \
+             second replica",
+        ),
+        Some(count) => report.warn(
+            format!("min-replicas-to-write {count}: Redis rejects all writes while its only replica is down"),
+            "Add a second replica. Or set it to 0, and accept that a replaced primary may keep accepting writes.",
+        ),
+    }
+}
+
 fn check_isolated_writes(server: &Server, report: &mut Findings) {
     if server
         .settings
@@ -331,7 +354,7 @@ fn check_isolated_writes(server: &Server, report: &mut Findings) {
         report.warn(
             "min-replicas-to-write 0: after a failover, the old primary may keep accepting writes, and nodes \
              connected to it cannot detect the failover",
-            "Set it to 1, with min-replicas-max-lag 10 or less.",
+            "Set it to 1, with min-replicas-max-lag 10 or less. Redis then rejects all writes while it has no replica.",
         );
     }
 }
@@ -378,15 +401,20 @@ fn check_permissions(server: &Server, report: &mut Findings) {
     }
 }
 
-/// Returns up to two (problem, advice) pairs: for commands that the server lacks, and for the user's ACL rules.
+/// Returns (problem, advice) pairs: for commands that the server lacks or forbids, and for the user's ACL rules.
 fn describe_missing(user: &str, missing: &[&MissingPermission]) -> Vec<(String, String)> {
     let mut absent = Vec::new();
+    let mut forbidden = Vec::new();
     let mut denied = Vec::new();
     let mut rules = Vec::new();
     for missing in missing {
         let (description, rule) = match missing {
             MissingPermission::Absent(command) => {
                 absent.push(command.to_ascii_uppercase());
+                continue;
+            }
+            MissingPermission::InScripts(command) => {
+                forbidden.push(command.to_ascii_uppercase().replace('|', " "));
                 continue;
             }
             MissingPermission::Command(command) => (command.clone(), format!("+{command}")),
@@ -403,6 +431,12 @@ fn describe_missing(user: &str, missing: &[&MissingPermission]) -> Vec<(String, 
         problems.push((
             format!("this Redis lacks the command {}", absent.join(", ")),
             "If redis.conf has a rename-command line for it, remove that line.".to_owned(),
+        ));
+    }
+    if !forbidden.is_empty() {
+        problems.push((
+            format!("this Redis forbids scripts to call {}", forbidden.join(", ")),
+            "Use a service or a version without this restriction.".to_owned(),
         ));
     }
     if !denied.is_empty() {

@@ -267,7 +267,7 @@ settings! {
         pub response_timeout: Duration = Fixed("1s"),
             ValueKind::Duration { min: RedisConfig::MIN_RESPONSE_TIMEOUT, max: *RedisConfig::TIMEOUTS.end() };
         /// Number of entries kept in the revocation log of each of the 64 channels. A node that falls further behind
-        /// reloads the revocations from the revocation table.
+        /// reloads the revocations from the revocation table. An entry takes about 280 bytes in Redis.
         pub log_entries: usize = Fixed("4096"),
             count(*RedisConfig::LOG_ENTRIES.start() as u64, *RedisConfig::LOG_ENTRIES.end() as u64);
     }
