@@ -36,7 +36,7 @@ async fn with_a_stale_response_a_slow_provider_costs_a_second() {
     pass(3 * SECOND).await;
     let fresh = answer(&mesh, "good").await;
     assert_eq!(fresh.outcome, Outcome::Hit);
-    assert!(fresh.age < 4 * SECOND);
+    assert_eq!(fresh.age, 2 * SOFT + 3 * SECOND);
     assert_eq!(setup.provider.calls(), 2);
 }
 
