@@ -59,10 +59,10 @@
 //! the address leads to another process. At `maxclients`, the open connections stay in use.
 //!
 //! The adapter uses the Redis that most servers at the configured addresses name. To find those servers, it briefly
-//! opens about 32 connections to each address, 8 at a time, at the start and before it changes to another Redis.
+//! opens 8 to 32 connections to each address, 4 at a time, at the start and before it changes to another Redis.
 //!
-//! Before it first uses a Redis process at a configured address, the adapter briefly opens 8 more connections, 4 at a
-//! time. It rejects an address that leads to several unrelated primaries, until 32 connections in a row lead to one.
+//! Before it first uses a Redis process at a configured address, the adapter compares 8 connections, which can be the
+//! same. It rejects an address that leads to several unrelated primaries, until 32 connections in a row lead to one.
 //!
 //! # Permissions
 //!

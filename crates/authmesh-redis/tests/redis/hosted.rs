@@ -66,6 +66,7 @@ async fn the_registry_changes_its_id_at_a_restart_if_redis_reports_one() {
         assert!(!id.is_empty(), "{hidden:?}");
         assert_eq!(read_id().await.unwrap(), id, "{hidden:?}");
 
+        cloud.server.kill();
         cloud.server.restart().await;
         eventually("the adapter reconnects", async || read_id().await.is_ok()).await;
         assert_eq!(read_id().await.unwrap() != id, shows_restart, "{hidden:?}");
@@ -114,7 +115,7 @@ async fn the_memory_that_the_logs_already_use_is_theirs() {
     let (server, adapter) = Server::connected().await;
     commit_ok(&adapter, invalidation(1)).await;
     let log = server.cli(&["KEYS", "*:log"]);
-    let fill = "for _ = 1, 20000 do redis.call('XADD', KEYS[1], '*', 'e', 'x') end";
+    let fill = "for _ = 1, 20000 do redis.call('XADD', KEYS[1], '*', 'e', string.rep('x', 250)) end";
     server.cli(&["EVAL", fill, "1", log.trim()]);
 
     // Logs of 512 entries need 9 MB.
