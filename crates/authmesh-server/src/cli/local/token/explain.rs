@@ -6,14 +6,14 @@ use authmesh_core::jose::{CompactJws, json};
 use authmesh_core::proto::time::Unix;
 use clap::Args;
 use serde::Deserialize;
-use serde_json::Value;
+use serde_json::{Map, Value};
 
 use super::proposal::Proposal;
 use super::rules::RuleArgs;
 use super::{describe_binding, jwks, key_name, offline, print_rejection};
 use crate::cli::common::args::FromStdin;
 use crate::cli::common::client::{AdminClient, ClientArgs};
-use crate::cli::common::io::{Exit, Failure, Io};
+use crate::cli::common::io::{Exit, Failure, Io, TokenRejection};
 use crate::cli::common::text::{format_duration, format_time, format_validity, row, sanitize};
 
 const AFTER_HELP: &str = "\
@@ -59,6 +59,10 @@ pub(crate) struct TokenExplainArgs {
     host: Option<String>,
     #[command(flatten)]
     rules: RuleArgs,
+    /// Print the response of `POST /v1/explain` as JSON, with any proposal as text in `proposal`. With --jwks, it has
+    /// only `decision`, `code` and `reason`
+    #[arg(long)]
+    json: bool,
     #[command(flatten)]
     source: FromStdin,
 }
@@ -70,11 +74,15 @@ pub(super) fn run(args: &TokenExplainArgs, io: &mut Io<'_>) -> Result<Exit, Fail
     if let Some(path) = &args.jwks {
         let keys = jwks::load(path, io)?;
         return match io.read_token()? {
+            Ok(token) if args.json => match args.rules.check(&token, &keys, io)? {
+                Ok(_) => {
+                    writeln!(io.stdout, "{}", serde_json::json!({ "decision": "accepted" }))?;
+                    Ok(Exit::Success)
+                }
+                Err(rejection) => reject(args, &rejection, io),
+            },
             Ok(token) => offline::explain(&args.rules, &token, &keys, io),
-            Err(rejection) => {
-                print_rejection(io.stdout, &rejection)?;
-                Ok(Exit::CheckFailed)
-            }
+            Err(rejection) => reject(args, &rejection, io),
         };
     }
 
@@ -82,34 +90,62 @@ pub(super) fn run(args: &TokenExplainArgs, io: &mut Io<'_>) -> Result<Exit, Fail
     let admin = AdminClient::new(&args.client, io);
     let token = match io.read_token() {
         Ok(Ok(token)) => token,
-        Ok(Err(rejection)) => {
-            admin?;
-            print_rejection(io.stdout, &rejection)?;
-            return Ok(Exit::CheckFailed);
-        }
+        Ok(Err(rejection)) => return admin.and_then(|_| reject(args, &rejection, io)),
         Err(failure) => return admin.and(Err(failure)),
     };
 
     let token = token.as_text();
-    let explanation = admin.and_then(|admin| request_explanation(&admin, args, token));
-    let exit = match &explanation {
-        Ok(explanation) => explanation.print(UnverifiedClaims::parse(token).as_ref(), io)?,
-        Err(_) => Exit::Error,
+    let (explanation, fields) = match admin.and_then(|admin| request_explanation(&admin, args, token)) {
+        Ok((explanation, fields)) => (Ok(explanation), fields),
+        Err(failure) => (Err(failure), Map::new()),
     };
-
     let issuer = explanation
         .as_ref()
         .ok()
         .and_then(|explanation| explanation.issuer.as_ref());
-    if !issuer.is_some_and(|issuer| issuer.known)
-        && let Some(proposal) = Proposal::for_token(token)
-    {
-        proposal.print(io.stdout)?;
+    let proposal = Proposal::for_token(token).filter(|_| !issuer.is_some_and(|issuer| issuer.known));
+
+    if args.json {
+        print_json(fields, proposal.as_ref(), io)?;
+    } else {
+        if let Ok(explanation) = &explanation {
+            explanation.print(UnverifiedClaims::parse(token).as_ref(), io)?;
+        }
+        if let Some(proposal) = proposal {
+            proposal.print(io.stdout)?;
+        }
     }
-    explanation.map(|_| exit)
+    explanation.map(|explanation| explanation.decision.exit())
 }
 
-fn request_explanation(admin: &AdminClient, args: &TokenExplainArgs, token: &str) -> Result<Explanation, Failure> {
+fn reject(args: &TokenExplainArgs, rejection: &TokenRejection, io: &mut Io<'_>) -> Result<Exit, Failure> {
+    if args.json {
+        let output = serde_json::json!({ "decision": "refused", "code": rejection.code, "reason": rejection.reason });
+        writeln!(io.stdout, "{output}")?;
+    } else {
+        print_rejection(io.stdout, rejection)?;
+    }
+    Ok(Exit::CheckFailed)
+}
+
+fn print_json(mut fields: Map<String, Value>, proposal: Option<&Proposal>, io: &mut Io<'_>) -> Result<(), Failure> {
+    if let Some(proposal) = proposal {
+        let mut text = Vec::new();
+        proposal.print(&mut text)?;
+        fields.insert("proposal".to_owned(), String::from_utf8_lossy(&text).trim().into());
+    }
+    if !fields.is_empty() {
+        writeln!(io.stdout, "{}", Value::Object(fields))?;
+    }
+    Ok(())
+}
+
+/// Also returns all fields of the response, including those that this version does not know.
+fn request_explanation(
+    admin: &AdminClient,
+    args: &TokenExplainArgs,
+    token: &str,
+) -> Result<(Explanation, Map<String, Value>), Failure> {
     let method = args.method.as_deref().map(str::to_ascii_uppercase);
     let mut request = serde_json::json!({ "token": token });
     // Omit the fields that are not set, because older nodes reject them even if they are null.
@@ -120,7 +156,8 @@ fn request_explanation(admin: &AdminClient, args: &TokenExplainArgs, token: &str
     }
     let response = admin.post("v1/explain", &request)?;
     // `check_status` hides the token if an error message echoes it.
-    response.check_status(&[token])?.parse()
+    let response = response.check_status(&[token])?;
+    Ok((response.parse()?, response.parse()?))
 }
 
 /// Claims that are read from the token itself and may be forged. The node's response does not include claims.
@@ -247,12 +284,22 @@ struct RevocationDetails {
     not_before: Option<Unix>,
 }
 
+impl Decision {
+    const fn exit(self) -> Exit {
+        match self {
+            Self::Accepted => Exit::Success,
+            Self::Rejected => Exit::CheckFailed,
+            Self::Undecided => Exit::Error,
+        }
+    }
+}
+
 impl Explanation {
-    fn print(&self, claims: Option<&UnverifiedClaims>, io: &mut Io<'_>) -> Result<Exit, Failure> {
-        let (headline, exit) = match self.decision {
-            Decision::Accepted => ("accepted", Exit::Success),
-            Decision::Rejected => ("rejected", Exit::CheckFailed),
-            Decision::Undecided => ("could not decide", Exit::Error),
+    fn print(&self, claims: Option<&UnverifiedClaims>, io: &mut Io<'_>) -> Result<(), Failure> {
+        let headline = match self.decision {
+            Decision::Accepted => "accepted",
+            Decision::Rejected => "rejected",
+            Decision::Undecided => "could not decide",
         };
         match self.code.as_ref().or(self.outcome.as_ref()) {
             Some(detail) => writeln!(io.stdout, "{headline}: {}", sanitize(detail))?,
@@ -311,13 +358,13 @@ impl Explanation {
 
         if let Some(revoked) = &self.revoked {
             row(io.stdout, "revoked", &revoked.describe(now))?;
-        } else if exit != Exit::Success && !self.reason.is_empty() {
+        } else if self.decision.exit() != Exit::Success && !self.reason.is_empty() {
             row(io.stdout, "reason", &sanitize(&self.reason))?;
         }
         if let Some(hint) = &self.hint {
             row(io.stdout, "hint", &sanitize(hint))?;
         }
-        Ok(exit)
+        Ok(())
     }
 
     /// The `served` row, such as `from l1, verified 12 s ago, while the node was blind for 5 s`.

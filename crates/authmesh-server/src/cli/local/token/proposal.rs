@@ -12,13 +12,14 @@ use serde_json::{Value, json};
 use crate::cli::common::text::sanitize;
 
 /// In the order of preference. An application that has `user_id` may have the same `sub` in all tokens.
-const USER_POINTERS: [&str; 11] = [
+const USER_POINTERS: [&str; 12] = [
     "/user_id",
     "/userId",
     "/sub",
     "/uid",
     "/id",
     "/user/id",
+    "/user",
     "/nameid",
     "/http:~1~1schemas.xmlsoap.org~1ws~12005~105~1identity~1claims~1nameidentifier",
     "/email",
@@ -33,6 +34,8 @@ const SERVICE_NAME: &str = "orders-api";
 const HOUR: f64 = 3600.0;
 const DEFAULT_LIFETIME_HOURS: f64 = 24.0;
 const MAX_LIFETIME_HOURS: f64 = 168.0;
+/// As seconds, this is after the year 5000. As milliseconds, it is in 1973.
+const MIN_MILLISECONDS: f64 = 1e11;
 
 const REFRESH_TOKEN_REQUEST: &str = "\
 If it has refresh tokens that are JWTs, run this command with one of them too. They usually last
@@ -125,7 +128,14 @@ impl Proposal {
     }
 
     fn add_times(&mut self, claims: &Value) {
-        let [issued_at, not_before, expires_at] = ["iat", "nbf", "exp"].map(|name| claims[name].as_f64());
+        let times = ["iat", "nbf", "exp"].map(|name| claims[name].as_f64());
+        if times.iter().flatten().any(|time| *time >= MIN_MILLISECONDS) {
+            return self
+                .changes
+                .push("write `iat`, `nbf` and `exp` in seconds, not in milliseconds. Then run this command again");
+        }
+
+        let [issued_at, not_before, expires_at] = times;
         match (issued_at, not_before) {
             (Some(_), _) => {}
             _ if !claims["iat"].is_null() => self.changes.push("write `iat` as a number of seconds since 1970"),

@@ -367,3 +367,18 @@ fn offline_explanations_name_the_failed_check() {
          \x20 revoked  not checked: revocations are not available offline\n",
     );
 }
+
+#[test]
+fn json_works_offline() {
+    let (_folder, keys) = key_file();
+    let valid = token(&claims());
+    for (token, exit, decision) in [
+        (tampered(&valid), Exit::CheckFailed, "refused"),
+        (valid, Exit::Success, "accepted"),
+    ] {
+        let output = authmesh(&["token", "explain", "--json", "--jwks", &keys])
+            .stdin(token)
+            .run();
+        assert_eq!(output.assert_exit(exit).json()["decision"], decision);
+    }
+}

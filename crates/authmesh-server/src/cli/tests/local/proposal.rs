@@ -92,6 +92,11 @@ fn the_proposal_needs_no_node_and_does_not_guess_what_else_the_key_signs() {
 fn the_proposal_notices_what_would_go_wrong() {
     for (claims, advice) in [
         (json!({"nameid": "7", "name": "Ann"}), "subject=/nameid"),
+        (json!({"user": 7, "name": "Ann"}), "subject=/user"),
+        (
+            json!({"iat": NOW * 1000, "exp": NOW * 1000 + 900}),
+            "not in milliseconds",
+        ),
         (json!({"iat": NOW.to_string(), "nbf": NOW}), "write `iat` as a number"),
         (json!({"type": "refresh"}), "is a refresh token"),
     ] {
@@ -105,4 +110,15 @@ fn tokens_of_providers_and_of_known_issuers_get_no_proposal() {
         let output = explain(token, json!({"url": "a", "known": is_known}));
         assert!(!output.stdout.contains("[[issuers]]"), "{}", output.stdout);
     }
+}
+
+#[test]
+fn json_has_the_response_and_the_proposal() {
+    let response = json!({"decision": "refused", "code": "unsupported"});
+    let stub = Stub::start(&[("/v1/explain", 200, response.to_string())]);
+    let command = authmesh(&["token", "explain", "--json"]).stdin(hs256(&claims()));
+
+    let output = command.at(&stub.url).run().assert_exit(Exit::CheckFailed).json();
+    assert_eq!(output["code"], "unsupported");
+    assert!(output["proposal"].as_str().unwrap().contains("[issuers.own]"));
 }
