@@ -107,6 +107,10 @@ pub(crate) fn refused() -> Vec<(Value, &'static [&'static str])> {
             json!({"config": {"redis": {"log_entries": 1}}}),
             &["log_entries", "128"],
         ),
+        (
+            json!({"redis": {"url": "rediss://r"}, "config": {"redis": {"response_timeout": "100ms"}}}),
+            &["response_timeout", "200ms"],
+        ),
         (json!({"issuers": [{"url": "https://x", "adience": "y"}]}), &["adience"]),
         (json!({"routes": [{"scopes": ["admin"]}]}), &["routes", "path"]),
         (json!({"redis": {"url": "http://redis.example.com"}}), &["redis"]),

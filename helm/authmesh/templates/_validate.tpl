@@ -31,6 +31,10 @@
 {{- fail "redis.url contains a user name or password: use redis.username and redis.existingSecret instead" -}}
 {{- end -}}
 {{- end -}}
+{{- $responseMillis := include "authmesh.amount" (toString (default dict (default dict $v.config).redis).response_timeout) -}}
+{{- if and $redis $responseMillis (lt (float64 $responseMillis) 200.0) -}}
+{{- fail "config.redis.response_timeout must be at least 200ms, because a write also waits for a replica" -}}
+{{- end -}}
 {{- $sentinel := default dict $v.redis.sentinel -}}
 {{- if and $v.redis.url (not $sentinel.primary) (or $sentinel.username $sentinel.existingSecret) -}}
 {{- fail "redis.sentinel has credentials, but no primary: set redis.sentinel.primary, or remove the credentials" -}}

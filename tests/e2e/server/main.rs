@@ -31,6 +31,7 @@ mod redis_records;
 mod reloading;
 mod replaced;
 mod revocation;
+mod root_certificates;
 mod rotation;
 mod round_trips;
 mod signals;

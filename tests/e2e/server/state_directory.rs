@@ -273,6 +273,9 @@ async fn a_variable_names_the_state_directory_unless_another_node_is_named() {
     let (_node, url) = wait_until_ready(Process::spawn("authmesh", serve)).await;
     for arguments in [
         "doctor",
+        "config check",
+        "config print",
+        "keyring status",
         "status --config authmesh.toml",
         &format!("client-secret {AUDIENCE}"),
     ] {
@@ -282,6 +285,17 @@ async fn a_variable_names_the_state_directory_unless_another_node_is_named() {
     send(alice.try_clone().unwrap()).await.expect(200, "a valid token");
     succeeds(&mut authmesh("my state", "revoke --subject alice"));
     send(alice).await.expect(401, "a revoked token");
+
+    let credential_file = folder.path().join("my state/admin-token");
+    let credential = std::fs::read_to_string(&credential_file).unwrap();
+    std::fs::write(&credential_file, ADMIN_TOKEN).unwrap();
+    succeeds(authmesh("my state", "status").env("AUTHMESH_ADMIN_TOKEN", credential.trim()));
+    let error = authmesh("my state", "status").output().unwrap().stderr;
+    assert_has(
+        &String::from_utf8_lossy(&error),
+        &["credential in the node's state directory"],
+    );
+    std::fs::write(&credential_file, credential).unwrap();
 
     let error = authmesh("missing", "health").output().unwrap().stderr;
     assert_has(&String::from_utf8_lossy(&error), &["Check AUTHMESH_STATE_DIR"]);

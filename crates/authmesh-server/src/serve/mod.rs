@@ -107,6 +107,8 @@ pub(crate) use node::node_file::NodeFile;
 pub(crate) use node::sign_out::SignOutService;
 pub(crate) use node::state_dir::{GENERATED_CREDENTIAL_FILE, GENERATED_CREDENTIAL_PATH, generated_ring_path};
 pub(crate) use observe::logging;
+#[cfg(test)]
+pub(crate) use observe::telemetry::Exporters;
 pub(crate) use observe::telemetry::Metrics;
 pub use routing::interpretations::results as path_interpretations;
 pub(crate) use run::dry_run::dry_run;

@@ -28,6 +28,7 @@ const TOKEN_VARIABLE: &str = "AUTHMESH_ADMIN_TOKEN";
 /// This variable and the next configure the node. A command that runs in its environment uses them as defaults.
 const LISTEN_VARIABLE: &str = "AUTHMESH_ADMIN_LISTEN";
 const TOKEN_FILE_VARIABLE: &str = "AUTHMESH_ADMIN_TOKEN_FILE";
+const CREDENTIAL_OF_NODE: &str = "the node's state directory or admin.token_file, or pass another with --token-file";
 
 /// Timeout for a whole request, including the response body.
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -62,6 +63,7 @@ pub(crate) struct AdminClient {
     bearer_header: HeaderValue,
     /// Kept to redact it from error messages.
     credential: String,
+    credential_source: &'static str,
     client: Client,
     runtime: Runtime,
 }
@@ -74,7 +76,7 @@ impl AdminClient {
         let url = args.admin_url.as_deref().or(url_variable.as_deref());
         let local_node = LocalNode::find(args.state_dir.as_deref(), config, url, io)?;
         let (endpoint, config_credential) = match (local_node, config) {
-            (Some(node), _) => state_dir_endpoint(&node)?,
+            (Some(node), _) => state_dir_endpoint(&node, io)?,
             (None, Some(path)) => config_file_endpoint(path, args.token_file.is_none(), io)?,
             (None, None) => match url {
                 Some(url) => (Endpoint::parse(url)?, None),
@@ -93,7 +95,12 @@ impl AdminClient {
                 }
             },
         };
-        Self::with_endpoint(endpoint, credential, &args.tls, io)
+        let source = match &args.token_file {
+            Some(_) => "--token-file",
+            None if io.var(TOKEN_VARIABLE) == Some(credential.as_str()) => TOKEN_VARIABLE,
+            None => CREDENTIAL_OF_NODE,
+        };
+        Self::with_endpoint(endpoint, credential, source, &args.tls, io)
     }
 
     /// Says how to supply a credential. `read_error` is why the generated one cannot be used.
@@ -124,7 +131,7 @@ impl AdminClient {
         let api = match node {
             Some(node) if node.file.admin_url.is_none() => None,
             Some(node) => {
-                let (endpoint, credential) = state_dir_endpoint(node)?;
+                let (endpoint, credential) = state_dir_endpoint(node, io)?;
                 let configured = loaded
                     .config
                     .admin
@@ -135,11 +142,19 @@ impl AdminClient {
             }
             None => config_endpoint(&loaded.config)?,
         };
-        api.map(|(endpoint, credential)| Self::with_endpoint(endpoint, credential, &TlsArgs::NONE, io))
-            .transpose()
+        api.map(|(endpoint, credential)| {
+            Self::with_endpoint(endpoint, credential, CREDENTIAL_OF_NODE, &TlsArgs::NONE, io)
+        })
+        .transpose()
     }
 
-    fn with_endpoint(endpoint: Endpoint, credential: String, tls: &TlsArgs, io: &mut Io<'_>) -> Result<Self, Failure> {
+    fn with_endpoint(
+        endpoint: Endpoint,
+        credential: String,
+        credential_source: &'static str,
+        tls: &TlsArgs,
+        io: &mut Io<'_>,
+    ) -> Result<Self, Failure> {
         let bearer_header = bearer_header(&credential)?;
         if endpoint.url.scheme() == "http" && !endpoint.is_loopback() {
             io.note(&format!(
@@ -154,6 +169,7 @@ impl AdminClient {
             base_url: endpoint.url,
             bearer_header,
             credential,
+            credential_source,
             runtime: runtime()?,
         })
     }
@@ -233,6 +249,7 @@ impl AdminClient {
             body,
             base_url: sanitize(self.base_url.as_str()),
             credential: self.credential.clone(),
+            credential_source: self.credential_source,
         })
     }
 
@@ -262,6 +279,7 @@ pub(crate) struct AdminResponse {
     base_url: String,
     /// Kept to redact it from error messages.
     credential: String,
+    credential_source: &'static str,
 }
 
 /// Problem details (RFC 9457).
@@ -322,7 +340,7 @@ impl AdminResponse {
             .filter(|secret| !secret.is_empty())
             .fold(text, |text, secret| text.replace(secret, HIDDEN));
         let advice = match self.status {
-            401 | 403 => format!(". Check the credential in {TOKEN_VARIABLE} or --token-file"),
+            401 | 403 => format!(". Check the credential in {}", self.credential_source),
             404 | 405 if self.is_unknown_route() => ". Check that the URL points to the admin API".to_owned(),
             _ => String::new(),
         };
@@ -340,8 +358,14 @@ impl AdminResponse {
 }
 
 /// Returns the admin API of a node with a state directory, and its credential if this user can read it from a file.
-fn state_dir_endpoint(node: &LocalNode) -> Result<(Endpoint, Option<String>), Failure> {
-    let (endpoint, generated) = node.admin_api()?;
+/// The variables for the credential override the variable for the directory.
+fn state_dir_endpoint(node: &LocalNode, io: &Io<'_>) -> Result<(Endpoint, Option<String>), Failure> {
+    let endpoint = node.admin_api()?;
+    if node.is_from_variable && io.var(TOKEN_VARIABLE).or(io.var(TOKEN_FILE_VARIABLE)).is_some() {
+        return Ok((endpoint, None));
+    }
+
+    let generated = node.generated_credential()?;
     let credential = generated.or_else(|| read_credential(node.file.token_file.as_deref()?, "admin.token_file").ok());
     Ok((endpoint, credential))
 }

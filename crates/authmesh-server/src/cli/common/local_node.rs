@@ -14,6 +14,8 @@ use crate::serve::{GENERATED_CREDENTIAL_FILE, NodeFile};
 pub(crate) struct LocalNode {
     state_dir: PathBuf,
     pub(crate) file: NodeFile,
+    /// The variable has named the directory, and not the option.
+    pub(crate) is_from_variable: bool,
 }
 
 impl LocalNode {
@@ -44,6 +46,14 @@ impl LocalNode {
         }
     }
 
+    /// The node of the variable, for commands that also work before its first start.
+    pub(crate) fn find_if_started(config: Option<&Path>, io: &Io<'_>) -> Option<Self> {
+        let node = Self::read(Path::new(io.var(STATE_DIR_VARIABLE)?), STATE_DIR_VARIABLE).ok()?;
+        config
+            .is_none_or(|config| node.was_started_with(config))
+            .then_some(node)
+    }
+
     fn read(state_dir: &Path, source: &str) -> Result<Self, Failure> {
         let file = NodeFile::read(state_dir).map_err(|error| match error.kind() {
             ErrorKind::NotFound => Failure::new(format!(
@@ -53,7 +63,11 @@ impl LocalNode {
             _ => unreadable(state_dir, &error),
         })?;
         let state_dir = state_dir.to_owned();
-        Ok(Self { state_dir, file })
+        Ok(Self {
+            state_dir,
+            file,
+            is_from_variable: source == STATE_DIR_VARIABLE,
+        })
     }
 
     fn was_started_with(&self, config: &Path) -> bool {
@@ -72,15 +86,17 @@ impl LocalNode {
         Ok(loaded)
     }
 
-    /// Returns the admin API, and its credential if the node has generated one.
-    pub(crate) fn admin_api(&self) -> Result<(Endpoint, Option<String>), Failure> {
+    pub(crate) fn admin_api(&self) -> Result<Endpoint, Failure> {
         let Some(url) = &self.file.admin_url else {
             return Err(Failure::new(format!(
                 "the node with --state-dir {} has no admin API. Check admin.listen, and the node's log of its start",
                 path_name(&self.state_dir)
             )));
         };
+        Endpoint::of_listener(url)
+    }
 
+    pub(crate) fn generated_credential(&self) -> Result<Option<String>, Failure> {
         let credential = self
             .file
             .has_generated_credential
@@ -88,7 +104,7 @@ impl LocalNode {
             .transpose()
             .map_err(|error| unreadable(&self.state_dir, &error))?
             .map(|text| text.trim().to_owned());
-        Ok((Endpoint::of_listener(url)?, credential))
+        Ok(credential)
     }
 }
 

@@ -6,8 +6,9 @@ use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
 
-use crate::cli::common::args::CONFIG_VARIABLE;
+use crate::cli::common::args::{CONFIG_VARIABLE, STATE_DIR_VARIABLE};
 use crate::cli::common::io::{Exit, Failure, Io};
+use crate::cli::common::local_node::LocalNode;
 use crate::config::{Config, LoadedConfig, Source, default_file, settings_as_json};
 use crate::serve::dry_run;
 
@@ -43,7 +44,8 @@ pub(crate) enum ConfigCommand {
 #[derive(Args)]
 #[command(after_help = EXIT_CODES)]
 pub(crate) struct FileArgs {
-    /// Configuration file [env: AUTHMESH_CONFIG] [default: use environment variables only]
+    /// Configuration file [env: AUTHMESH_CONFIG] [default: the file of the node in AUTHMESH_STATE_DIR, otherwise only
+    /// environment variables]
     #[arg(value_name = "FILE")]
     file: Option<PathBuf>,
     /// The same as FILE
@@ -79,7 +81,9 @@ fn check(loaded: &LoadedConfig, io: &mut Io<'_>) -> Result<Exit, Failure> {
     }
 
     // Without a key ring file, a node generates a key ring beside its snapshot of revocations.
-    let has_ring = loaded.config.cluster.key_ring_file.is_some() || loaded.config.revocations.snapshot.is_some();
+    let has_ring = loaded.config.cluster.key_ring_file.is_some()
+        || loaded.config.revocations.snapshot.is_some()
+        || io.var(STATE_DIR_VARIABLE).is_some();
     // The secrets of `server.clients` and `server.followers` are derived from the key ring.
     if !has_ring && loaded.config.server.has_secrets() {
         io.note(
@@ -113,8 +117,14 @@ fn with_valid_config(
 ) -> Result<Exit, Failure> {
     let env_path = io.var(CONFIG_VARIABLE).map(PathBuf::from);
     let file = args.file.clone().or_else(|| args.config.clone()).or(env_path);
+    let node = LocalNode::find_if_started(file.as_deref(), io);
+    let file = file.or_else(|| node.as_ref()?.file.config_file.clone());
+
     match Config::load(file.as_deref(), io.env.iter().cloned()) {
-        Ok(loaded) => {
+        Ok(mut loaded) => {
+            if node.is_some_and(|node| node.file.has_generated_credential) {
+                loaded.remove_admin_credential_warning();
+            }
             for warning in &loaded.warnings {
                 io.note(&format!("warning: {warning}"))?;
             }

@@ -34,6 +34,7 @@ pub(crate) fn check(settings: &ValueMap, problems: &mut Diagnostics, warnings: &
     };
 
     check_sentinel(settings, problems);
+    check_response_timeout(settings, problems);
     let uses_tls = is_tls(first);
     if urls.iter().any(|url| is_tls(url) != uses_tls) {
         let message = "mixes URLs with and without TLS: use rediss:// for all of them.";
@@ -50,6 +51,15 @@ pub(crate) fn check(settings: &ValueMap, problems: &mut Diagnostics, warnings: &
     if settings.flag("danger.any_eviction_policy") {
         let message = "is on: Redis may evict revocations, and nodes that start later do not learn about them.";
         warnings.report(settings, "danger.any_eviction_policy", message);
+    }
+}
+
+fn check_response_timeout(settings: &ValueMap, problems: &mut Diagnostics) {
+    let setting = "redis.response_timeout";
+    let min = RedisConfig::MIN_RESPONSE_TIMEOUT;
+    if settings.duration(setting).is_some_and(|timeout| timeout < min) {
+        let message = format!("must be at least {min:?}, because a write also waits for a replica.");
+        problems.report(settings, setting, message);
     }
 }
 

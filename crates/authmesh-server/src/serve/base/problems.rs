@@ -104,6 +104,15 @@ authmesh_core::problem_kinds! {
             loses the revocations that it could not store, so repeat them afterwards.",
         recovery: "this node uses its state directory",
     }
+    SNAPSHOT_UNUSED {
+        name: "snapshot_unused",
+        severity: Warning,
+        log: (WARN, "authmesh::serve::state"),
+        summary: "the state directory has a snapshot that this node does not read, so revoked tokens may pass",
+        remedy: "Remove the setting `revocations.snapshot`, or delete the old snapshot if the cluster has its \
+            revocations. Then restart the node.",
+        recovery: "the state directory has no unused snapshot",
+    }
     ADMIN_API_DISABLED {
         name: "admin_api_disabled",
         severity: Degraded,

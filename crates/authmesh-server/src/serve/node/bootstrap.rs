@@ -44,10 +44,11 @@ impl<'a> NodeBuilder<'a> {
     ) -> Result<Self, ServeError> {
         mesh::require_ring_for_secrets(config)?;
         let table = match &config.tokens {
-            Some(settings) => Some(database::open(settings).await?),
+            Some(settings) => Some(token_table::load_ring(database::open(settings).await?, settings)?),
             None => None,
         };
-        let (mut builder, table) = configure(config, address, table, metrics, files)?;
+        let issuers = IssuerClients::for_node(config, files)?;
+        let (mut builder, table) = configure(config, address, &issuers, table, metrics, files)?;
 
         // If there is evidence of revocations that the node cannot load yet, it stays unready until it has them.
         if let Some(cause) = snapshot_error {
@@ -87,12 +88,25 @@ impl<'a> NodeBuilder<'a> {
 }
 
 /// Builds a node without yielding to the runtime, and with its token records in memory. `config` must have neither
-/// gossip nor a snapshot, for which the builder would wait.
-pub(crate) fn build_for_dry_run(config: &Config) -> Result<AuthMesh, ServeError> {
-    let table = Some(Table::new(MemoryStore::default()));
+/// gossip nor a snapshot, for which the builder would wait. Adds the secrets and certificates that this machine
+/// lacks to `missing`, and continues without them.
+pub(crate) fn build_for_dry_run(config: &Config, missing: &mut Vec<ServeError>) -> Result<AuthMesh, ServeError> {
+    let new_table = || Table::new(MemoryStore::default());
+    let table = config.tokens.as_ref().map(|settings| {
+        token_table::load_ring(new_table(), settings).unwrap_or_else(|error| {
+            missing.push(error);
+            new_table()
+        })
+    });
+
+    let mut issuers = Vec::new();
+    for issuer in &config.issuers {
+        issuers.push(IssuerClients::for_dry_run(issuer, config.danger.allow_http, missing)?);
+    }
     let (builder, _) = configure(
         config,
         config.server.listen,
+        &issuers,
         table,
         &Metrics::new()?,
         &WatchedFiles::default(),
@@ -111,13 +125,13 @@ pub(crate) fn build_for_dry_run(config: &Config) -> Result<AuthMesh, ServeError>
 fn configure(
     config: &Config,
     address: SocketAddr,
+    issuers: &[IssuerClients],
     table: Option<Table>,
     metrics: &Metrics,
     files: &WatchedFiles,
 ) -> Result<(Builder, Option<Table>), ServeError> {
-    let issuers = IssuerClients::for_node(config, files)?;
-    let mut builder = mesh::builder(config, &issuers, address, metrics)?.watched_files(files.clone());
-    for clients in &issuers {
+    let mut builder = mesh::builder(config, issuers, address, metrics)?.watched_files(files.clone());
+    for clients in issuers {
         if let Some(settings) = &clients.issuer.sign_out {
             builder = builder.sign_out(&clients.issuer.url, clients.sign_out(settings)?);
         }

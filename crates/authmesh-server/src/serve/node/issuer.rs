@@ -9,8 +9,8 @@ use authmesh_core::ports::TokenSource;
 use authmesh_core::{OwnTokens, Rules, SignOutProvider, UpstreamRules};
 use authmesh_oidc::presets::Provider;
 use authmesh_oidc::{
-    AssertionAudience, ClientAuth, CredentialError, HttpClient, HttpKeySource, Introspection, PrivateKeyJwt, SignOut,
-    SignedResponses, SigningKey, UserInfo,
+    AssertionAudience, ClientAuth, CredentialError, HttpClient, HttpClientError, HttpKeySource, Introspection,
+    PrivateKeyJwt, SignOut, SignedResponses, SigningKey, UserInfo,
 };
 
 use crate::config::{
@@ -22,6 +22,8 @@ use crate::serve::base::reload::{FileContent, ReadFn, WatchedFile, WatchedFiles}
 
 /// The provider chooses client secrets and bearer tokens, so any length is accepted.
 const MIN_SECRET_BYTES: usize = 1;
+const ROOTS_ADVICE: &str =
+    "Install the system's root certificates (package ca-certificates), or set the issuer's http.ca_file";
 
 /// Creates the clients for one issuer. They share a connection pool.
 #[derive(Debug)]
@@ -72,6 +74,44 @@ impl IssuerClients {
             .collect()
     }
 
+    /// For clients that never send a request. Adds what this machine lacks to `missing`, and does without it, so that
+    /// the issuer's other settings are still checked.
+    pub(crate) fn for_dry_run(
+        issuer: &Issuer,
+        allow_http: bool,
+        missing: &mut Vec<ServeError>,
+    ) -> Result<Self, ServeError> {
+        let mut clients = match Self::new(issuer, allow_http) {
+            Err(error) if issuer.http.ca_file.is_none() && HttpClient::new().is_err() => {
+                missing.push(error);
+                // Only a client that allows plain HTTP may have no root certificates.
+                let http = HttpClient::builder()
+                    .system_roots(false)
+                    .danger_allow_http(true)
+                    .build();
+                Self {
+                    issuer: issuer.clone(),
+                    http: http.map_err(ServeError::new)?,
+                    files: None,
+                }
+            }
+            clients => clients?,
+        };
+
+        if let Some(sign_out) = &mut clients.issuer.sign_out
+            && sign_out.client_id.is_some()
+            && let (None, None, None) = (
+                &sign_out.client_secret,
+                &sign_out.private_key_file,
+                &sign_out.token_file,
+            )
+        {
+            missing.push(issuer_error(issuer, &"sign_out has no client secret"));
+            sign_out.client_secret = Some(Secret::password("never-sent").map_err(ServeError::new)?);
+        }
+        Ok(clients)
+    }
+
     fn build(issuer: &Issuer, allow_http: bool, files: Option<(WatchedFiles, String)>) -> Result<Self, ServeError> {
         let mut http = HttpClient::builder()
             .connect_timeout(issuer.http.connect_timeout)
@@ -88,7 +128,13 @@ impl IssuerClients {
         if let Some(path) = &issuer.http.token_file {
             http = http.key_token_file(path);
         }
-        let http = http.build().map_err(|error| issuer_error(issuer, &error))?;
+        let http = http.build().map_err(|error| match error {
+            // The library's advice names its own options.
+            HttpClientError::Tls { reason } => {
+                issuer_error(issuer, &format!("TLS could not be set up: {reason}. {ROOTS_ADVICE}"))
+            }
+            error => issuer_error(issuer, &error),
+        })?;
         if let (Some((files, section)), Some((path, pem))) = (&files, ca_certificates) {
             let file = WatchedFile::new(
                 format!("{section}.http.ca_file"),

@@ -13,7 +13,7 @@ use authmesh_core::setup::host::{self, SNAPSHOT_FILE, VOLUME, find_state_dir};
 use crate::config::{Config, Secret};
 use crate::random;
 use crate::serve::ServeError;
-use crate::serve::base::problems::{ADMIN_API_DISABLED, STATE_DIR_UNUSABLE, StartupProblems};
+use crate::serve::base::problems::{ADMIN_API_DISABLED, SNAPSHOT_UNUSED, STATE_DIR_UNUSABLE, StartupProblems};
 
 /// Where CLI commands on the same machine find the admin credential that a node generated.
 pub(crate) const GENERATED_CREDENTIAL_PATH: &str = "/var/lib/authmesh/admin-token";
@@ -145,7 +145,13 @@ pub(crate) fn apply_defaults_in(
     folder: Option<&Path>,
     problems: &mut StartupProblems,
 ) -> Result<(), String> {
-    if config.revocations.snapshot.is_some() {
+    if let Some(configured) = &config.revocations.snapshot {
+        if let Some(Ok(default)) = folder.map(|folder| folder.join(SNAPSHOT_FILE).canonicalize())
+            && !configured.canonicalize().is_ok_and(|configured| configured == default)
+        {
+            let cause = format!("revocations.snapshot names another file than {}", default.display());
+            problems.add(SNAPSHOT_UNUSED, cause);
+        }
         return Ok(());
     }
     let Some(folder) = folder else {

@@ -32,7 +32,12 @@ pub(crate) fn dry_run(config: &Config, env: impl Fn(&str) -> Option<String>) -> 
     gossip::adapter(config).map_err(ServeError::new)?;
 
     let mut warnings = check_output_files(config);
-    warnings.extend_from_slice(Exporters::new(config, env)?.warnings());
+    // The node's machine may have the variables, secrets and certificates that this one lacks.
+    let mut missing = Vec::new();
+    match Exporters::new(config, env) {
+        Ok(exporters) => warnings.extend_from_slice(exporters.warnings()),
+        Err(error) => missing.push(error),
+    }
     if let Some(tokens) = &config.tokens {
         warnings.extend(database::check_url(tokens)?);
     }
@@ -40,8 +45,12 @@ pub(crate) fn dry_run(config: &Config, env: impl Fn(&str) -> Option<String>) -> 
     let mut offline = config.clone();
     offline.gossip = None;
     offline.revocations.snapshot = None;
-    let mesh = bootstrap::build_for_dry_run(&offline)?;
+    let mesh = bootstrap::build_for_dry_run(&offline, &mut missing)?;
     ForwardSettings::from_config(config, &mesh)?;
+
+    for error in missing {
+        warnings.push(format!("{error}. The node cannot start on this machine"));
+    }
     Ok(warnings)
 }
 

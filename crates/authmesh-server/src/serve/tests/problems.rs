@@ -68,6 +68,7 @@ struct Conditions {
     are_connections_too_many: bool,
     is_admin_port_taken: bool,
     is_state_dir_missing: bool,
+    is_snapshot_moved: bool,
     are_sign_outs_denied: bool,
     does_only_member_call_provider: bool,
     do_logouts_lack_sub: bool,
@@ -181,6 +182,7 @@ const CASES: &[Case] = &[
     ("log_lines_dropped", "no space", Traffic::Lines, |c| c.is_output_broken = true),
     ("telemetry_failing", "HTTP 401", Traffic::Spans, |c| c.is_collector_down = true),
     ("state_dir_unusable", "No such file", Traffic::NoneUntilRestart, |c| c.is_state_dir_missing = true),
+    ("snapshot_unused", "another file", Traffic::NoneUntilRestart, |c| c.is_snapshot_moved = true),
     ("admin_api_disabled", "cannot listen", Traffic::NoneUntilRestart, |c| c.is_admin_port_taken = true),
     ("connections_refused", "open files", Traffic::Connections, |c| c.are_connections_too_many = true),
     ("proxy_headers_missing", "one method", Traffic::ProxyRequests, |c| c.does_proxy_omit_method = true),
@@ -681,6 +683,15 @@ impl Fixture {
                 });
                 let mut problems = StartupProblems::default();
                 state_dir::apply_defaults_in(&mut config_with(&[]), Some(&folder), &mut problems).unwrap();
+                problems.report_to(&mesh);
+            }
+            "snapshot_unused" => {
+                environment.write("marks", "");
+                let is_moved = self.conditions.lock().is_snapshot_moved;
+                let mut config = started_with.config;
+                config.revocations.snapshot = Some(environment.path(if is_moved { "moved" } else { "state/../marks" }));
+                let mut problems = StartupProblems::default();
+                state_dir::apply_defaults_in(&mut config, Some(&environment.path("")), &mut problems).unwrap();
                 problems.report_to(&mesh);
             }
             "admin_api_disabled" => {

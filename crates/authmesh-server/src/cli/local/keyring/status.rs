@@ -12,6 +12,7 @@ use super::count::{KeyCounts, KeyUsage, count_by_key};
 use super::table;
 use crate::cli::common::args::CONFIG_VARIABLE;
 use crate::cli::common::io::{Exit, Failure, Io, runtime};
+use crate::cli::common::local_node::LocalNode;
 use crate::cli::common::text::{TextTable, format_time, path_name, sanitize, thousands};
 use crate::config::Config;
 use crate::redis;
@@ -34,7 +35,8 @@ Examples:
 #[derive(Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct KeyringStatusArgs {
-    /// Key ring file [default: cluster.key_ring_file of the configuration]
+    /// Key ring file [default: cluster.key_ring_file of the configuration, or the key ring of the node in
+    /// AUTHMESH_STATE_DIR]
     #[arg(value_name = "FILE")]
     file: Option<PathBuf>,
     /// Configuration file with the Redis or database settings [env: AUTHMESH_CONFIG]
@@ -47,10 +49,13 @@ pub(super) fn run(args: &KeyringStatusArgs, io: &mut Io<'_>) -> Result<Exit, Fai
         .config
         .clone()
         .or_else(|| io.var(CONFIG_VARIABLE).map(PathBuf::from));
-    let config = match (&config_path, &args.file) {
+    let config = match (config_path.as_deref(), &args.file) {
         // A key ring file alone needs no configuration.
         (None, Some(_)) => None,
-        (config_path, _) => Some(io.load_config(config_path.as_deref())?.config),
+        (path, _) => Some(match LocalNode::find_if_started(path, io) {
+            Some(node) => node.load_config(path, io)?.config,
+            None => io.load_config(path)?.config,
+        }),
     };
 
     let cluster_ring = config.as_ref().and_then(|config| config.cluster.key_ring_file.clone());

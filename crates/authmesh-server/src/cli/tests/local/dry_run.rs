@@ -11,7 +11,9 @@ use tempfile::TempDir;
 use crate::cli::common::io::{Exit, runtime};
 use crate::cli::tests::{Cmd, CommandOutput, authmesh};
 use crate::config::{Config, settings_as_json};
-use crate::serve::{ForwardSettings, Limits, Metrics, NodeBuilder, RunningNode, ServeError, Sockets, WatchedFiles};
+use crate::serve::{
+    Exporters, ForwardSettings, Limits, Metrics, NodeBuilder, RunningNode, ServeError, Sockets, WatchedFiles,
+};
 
 /// Variables without their prefix, which replace those of the [`Site`].
 type Changes<'a> = &'a [(&'a str, &'a str)];
@@ -86,6 +88,7 @@ impl Site {
 
 /// The steps of `serve`, except for those that change the whole process.
 async fn start(config: &Config) -> Result<RunningNode, ServeError> {
+    Exporters::new(config, |_| None)?;
     let files = WatchedFiles::default();
     let metrics = Metrics::new()?;
     let sockets = Sockets::bind(config, false, &files).await?;
@@ -177,6 +180,41 @@ fn what_prevents_the_start_is_a_problem() {
             "AUTHMESH_CLUSTER_UNIQUE_NAMES: cluster.unique_names",
         ),
         (&[("REDIS_RESPONSE_TIMEOUT", "100ms")], "redis.response_timeout"),
+        // A warning hides no problem.
+        (
+            &[
+                ("ISSUERS_0_SIGN_OUT_CLIENT_ID", "a"),
+                ("CLUSTER_UNIQUE_NAMES", "true"),
+                ("CLUSTER_NODE", "node"),
+            ],
+            "cluster.unique_names",
+        ),
+    ];
+    for (changes, problem) in cases {
+        site.check(changes)
+            .assert_output(Exit::CheckFailed, "")
+            .assert_stderr_has(problem);
+    }
+}
+
+#[test]
+fn a_short_response_timeout_does_not_matter_without_redis() {
+    authmesh(&["config", "check"])
+        .env("AUTHMESH_ISSUERS_0_URL", "https://idp.test")
+        .env("AUTHMESH_ISSUERS_0_AUDIENCE", "api")
+        .env("AUTHMESH_REDIS_RESPONSE_TIMEOUT", "100ms")
+        .run()
+        .assert_exit(Exit::Success);
+}
+
+#[test]
+fn what_another_machine_may_have_is_a_warning_but_prevents_the_start() {
+    let site = Site::new();
+    if cfg!(feature = "tokens") {
+        site.run(&["tokens", "migrate"], &[]).assert_exit(Exit::Success);
+    }
+
+    let cases: &[(Changes<'_>, &str)] = &[
         (
             &[("ISSUERS_0_SIGN_OUT_CLIENT_ID", "a")],
             "sign_out has no client secret",
@@ -191,10 +229,14 @@ fn what_prevents_the_start_is_a_problem() {
             "tokens.key_ring_file cannot be used",
         ),
     ];
-    for (changes, problem) in cases {
+    for (changes, warning) in cases {
         site.check(changes)
-            .assert_output(Exit::CheckFailed, "")
-            .assert_stderr_has(problem);
+            .assert_exit(Exit::Success)
+            .assert_stderr_has(warning);
+
+        let config = Config::load(None, site.variables(changes).into_iter()).unwrap().config;
+        let error = runtime().unwrap().block_on(async { start(&config).await.err() });
+        assert!(error.is_some(), "{changes:?}");
     }
 }
 

@@ -263,9 +263,9 @@ settings! {
         /// Timeout for connecting to Redis, including the TLS handshake and the initial check of the server.
         pub connect_timeout: Duration = Fixed("1s"),
             ValueKind::Duration { min: *RedisConfig::TIMEOUTS.start(), max: *RedisConfig::TIMEOUTS.end() };
-        /// Timeout for a response from Redis.
+        /// Timeout for a response from Redis. If `url` is set, it must be at least 200 ms.
         pub response_timeout: Duration = Fixed("1s"),
-            ValueKind::Duration { min: RedisConfig::MIN_RESPONSE_TIMEOUT, max: *RedisConfig::TIMEOUTS.end() };
+            ValueKind::Duration { min: *RedisConfig::TIMEOUTS.start(), max: *RedisConfig::TIMEOUTS.end() };
         /// Number of entries kept in the revocation log of each of the 64 channels. A node that falls further behind
         /// reloads the revocations from the revocation table. An entry takes about 280 bytes in Redis.
         pub log_entries: usize = Fixed("4096"),
