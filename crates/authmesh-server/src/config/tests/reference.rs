@@ -36,7 +36,7 @@ bind = "0.0.0.0:7946"
 | command | purpose |
 | --- | --- |
 | `authmesh config default` | Prints this reference as a commented configuration file. |
-| `authmesh config check FILE` | Reports errors with their line numbers, and runs the checks of a start. It opens no connection and writes no file. A missing directory for output is only a warning. |
+| `authmesh config check FILE` | Reports errors with their line numbers, and runs the checks of a start. It opens no connection and writes no file. What only this machine may lack is a warning: a directory for output, root certificates, a collector, a `sign_out` secret, or a usable `tokens.key_ring_file`. |
 | `authmesh config print FILE` | Shows the effective value of each setting and where that value comes from. |
 
 Some defaults adjust to related settings. For example, if you set `soft_lifetime = "2h"`, the default of `lifetime_ceiling` rises to 2h.
