@@ -96,11 +96,13 @@ async fn rolling_restart(scenario: &mut RunningScenario) {
 
     // A rate would depend on how quickly the nodes are replaced.
     let connections = redis_total(scenario, CONNECTIONS).await - connections_before;
-    let max_connections = MAX_CONNECTIONS_PER_START * REDIS_NODES as u64;
-    scenario.record_count(
+    // Only a goal, because the count includes the connections that running nodes renew meanwhile.
+    let goal = (MAX_CONNECTIONS_PER_START * REDIS_NODES as u64) as f64;
+    scenario.record_value(
         "connections to Redis for each start",
-        connections / replaced,
-        max_connections,
+        (connections / replaced) as f64,
+        "",
+        Some(goal),
     );
     let extra_rate = per_second(redis_total(scenario, READS).await - reads_before, began) - base_rate;
     let extra_reads = (extra_rate * began.elapsed().div_f64(nodes as f64).as_secs_f64()).round();
