@@ -67,6 +67,7 @@ impl Commands {
                 self.start_epoch(expected)
             }
             34..38 => Op::Read(channel(), self.position),
+            38..40 if model.head().is_some() => Op::Flush(channel(), nonce),
             38..46 => Op::Load(channel()),
             46..51 => Op::Reseal {
                 channel: channel(),

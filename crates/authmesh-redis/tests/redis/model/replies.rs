@@ -118,6 +118,10 @@ async fn send(adapter: &RedisAdapter, op: Op) -> Result<Reply, PortError> {
             epoch,
             nonce,
         } => Reply::EpochStarted(adapter.mint(channel, expected, epoch, nonce).await?),
+        Op::Flush(channel, nonce) => {
+            assert!(adapter.flush_l2(channel, nonce).await?);
+            Reply::Done
+        }
         Op::Read(channel, from) => Reply::Slice(Log::read(adapter, channel, from, READ_LIMIT).await?),
         Op::Load(channel) => {
             let mut table = adapter.load(channel, None).await?;
@@ -223,6 +227,7 @@ fn to_log_entry(entry: &model::Entry) -> LogEntry {
             model::Payload::Statement { statement, whole: true } => Payload::Statement(statement.encode()),
             model::Payload::Statement { statement, .. } => Payload::Bare(statement.encode()),
             model::Payload::NewEpoch => Payload::Mint,
+            model::Payload::Flush => Payload::Bare(Vec::new()),
         },
     }
 }
