@@ -169,7 +169,7 @@ const fn take_over(lose: usize, linger_ms: u64) -> Fault {
 fn a_member_that_a_removed_node_keeps_unregistering_is_excused() {
     let needs_excuse = (0..40).any(|seed| {
         let tally = assert_seeds_hold(seed..seed + 1, |seed| {
-            let mut scenario = Scenario::trap(seed, Trap::Chain);
+            let mut scenario = Scenario::trap(seed, Trap::CrashedInOutage);
             scenario.faults = vec![
                 (7 * SECOND, Fault::Die(3)),
                 (10 * SECOND, Fault::Forget(0)),

@@ -20,7 +20,13 @@ const TINY_QUEUES: QueueLimits = QueueLimits {
 
 #[test]
 fn every_invariant_holds_at_every_limit() {
-    let tally = assert_seeds_hold(0..16, Scenario::overflows);
+    let mut tally = assert_seeds_hold(0..16, Scenario::overflows);
+    // Few random runs fall behind a short log.
+    tally.add(&assert_seeds_hold(0..4, |seed| Scenario {
+        log_cap: 2,
+        write_rate: 1000,
+        ..cut_off_writer(seed)
+    }));
     for overflow in Overflow::ALL {
         assert!(tally.overflows.get(overflow) > 0, "{overflow:?}");
     }
