@@ -17,7 +17,7 @@
 //! | the log has the statement, but the table or L2 lacks its effect | commit it again after a wait, without a second log entry |
 //! | another node's statement, whose origin is committing its backlog | leave it to the origin, for 10 s at most |
 //! | another node's statement, which the log may have had before this node joined | look for it in the log before committing it: gossip sends a new node all recent statements, even logged ones |
-//! | a key or tag invalidation is done, and soon afterwards the log reader adopts a new epoch | commit it again: a primary that was about to be deposed may have accepted it |
+//! | a key or tag invalidation is done, and soon afterwards the log reader adopts a log that may lack the watermark | commit it again: a primary that was about to be deposed may have accepted it |
 //! | too many of this node's data invalidations are not done | drop the oldest |
 //!
 //! Completed token revocations need not be remembered: a node that adopts a new epoch commits every revocation that the
@@ -442,7 +442,9 @@ impl Commits {
             Input::AttemptEnded(id, attempt) => self.on_attempt_ended(now, id, attempt),
             Input::SeenInLog { id, is_stored } => self.on_seen_in_log(now, id, is_stored),
             Input::Settled(channel) => self.on_settled(channel),
-            Input::Adopted(channel, continuity) => self.on_adopted(now, channel, continuity),
+            // The log has every completed statement. Repeating them could make each epoch cause the next.
+            Input::Adopted(_, Continuity::Intact) => {}
+            Input::Adopted(channel, Continuity::Lost | Continuity::Unknown) => self.on_adopted(now, channel),
         }
         self.tick(now);
     }
@@ -605,17 +607,13 @@ impl Commits {
         }
     }
 
-    fn on_adopted(&mut self, now: Moment, channel: ChannelId, continuity: Continuity) {
+    fn on_adopted(&mut self, now: Moment, channel: ChannelId) {
         for class in [StatementClass::VerdictInvalidation, StatementClass::DataInvalidation] {
             let Some(completed) = self.completed.get_mut(&class) else {
                 continue;
             };
             completed.forget_old(now, &self.config);
-            // An intact log has the evicted statements. Otherwise each epoch on a busy site would cause the next.
-            let evicted = match continuity {
-                Continuity::Intact => None,
-                Continuity::Lost | Continuity::Unknown => completed.take_evicted(channel),
-            };
+            let evicted = completed.take_evicted(channel);
 
             for statement in completed.take(channel) {
                 self.actions

@@ -252,10 +252,10 @@ fn forgotten_verdict_invalidations_invalidate_the_channel() {
 }
 
 #[test]
-fn an_intact_log_has_the_forgotten_invalidations() {
+fn an_intact_log_needs_nothing_again() {
     assert_eq!(
         adopt_after_three(StatementClass::VerdictInvalidation, 9, Continuity::Intact),
-        [commit(2, false), commit(3, false)]
+        []
     );
 }
 

@@ -74,7 +74,7 @@ pub enum SafetyRule {
     RepeatLostFlushes,
     /// An epoch replaces a flush if gossip does not reach an older member.
     EpochsForOlderMembers,
-    /// Nothing is invalidated for forgotten invalidations if the adopted log still has them.
+    /// No invalidation is repeated if the adopted log still has the watermark.
     TrustIntactLogs,
 }
 
