@@ -12,7 +12,6 @@ use super::io::{Action, Call, CallResult, Report};
 use super::shared::SharedState;
 use super::tables::ReadPurpose;
 use super::{NodeMachine, SafetyRule, SafetyRules, Work};
-use crate::announced::SEPARATE_INVALIDATIONS;
 use crate::commit::{self, InvalidationTarget};
 use crate::gossip::{self, InvalidationId, Loss};
 use crate::ident::{ChannelId, Nonce, StatementId};
@@ -23,7 +22,7 @@ use crate::time::{Moment, Now};
 /// The shortest time between two attempts to flush a channel.
 const FLUSH_INTERVAL: Duration = Duration::from_secs(1);
 /// No entry stays in L1 for longer.
-const MAX_ENTRY_LIFETIME: Duration = Duration::from_secs(86_400);
+pub(super) const MAX_ENTRY_LIFETIME: Duration = Duration::from_secs(86_400);
 
 /// Its times use the clock of [`SharedState::elapsed`].
 #[derive(Debug, Clone, Default)]
@@ -210,18 +209,17 @@ impl<S: SafetyRules> NodeMachine<S> {
     }
 
     /// An older version keeps its L1 at a flush, so it needs an epoch unless gossip brings it the statements. Past
-    /// flushes count too, because the member may have been cut off and unregistered at that time.
+    /// flushes count too, because the member may have been cut off since before this node started.
     pub(super) fn start_epochs_for_older_members(&mut self, now: Now, shared: &impl SharedState) {
         let at = shared.elapsed(now);
         self.flushes
             .flushed_at
             .retain(|_, flushed_at| at.since(*flushed_at) < MAX_ENTRY_LIFETIME);
 
-        let has_older_member = self.registration.members().any(|member| {
-            member != self.origin
-                && !self.registration.knows_kind(&member, SEPARATE_INVALIDATIONS)
-                && !self.gossip.as_ref().is_some_and(|gossip| gossip.is_up(&member))
-        });
+        let has_older_member = self
+            .registration
+            .older_members()
+            .any(|member| member != self.origin && !self.gossip.as_ref().is_some_and(|gossip| gossip.is_up(&member)));
         if !has_older_member || !self.rules.on(SafetyRule::EpochsForOlderMembers) {
             return;
         }
