@@ -2,8 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use authmesh_proto::node::WRITER_TIMEOUT;
+
 use super::{Event, World};
-use crate::checker::RunId;
+use crate::checker::{Excuse, RunId};
 use crate::clock::{MS, Nanos, SECOND};
 use crate::scenario::{Deployment, Fault};
 use crate::trace::{Seconds, Topic};
@@ -20,6 +22,7 @@ struct Pod {
     /// The Deployment as it was when it created the pod.
     template: Deployment,
     started_at: Nanos,
+    ready_by: Nanos,
     /// When the controller last saw its process run.
     seen_at: Nanos,
 }
@@ -114,6 +117,7 @@ impl World {
             deployment,
             template,
             started_at: self.now,
+            ready_by: self.now + READY_WITHIN,
             seen_at: self.now,
         };
         self.controller.pods.insert(host, pod);
@@ -151,16 +155,24 @@ impl World {
     }
 
     fn check_time_to_ready(&mut self) {
-        let pods = self.controller.pods.iter();
-        let late = pods
-            .filter(|(host, pod)| self.hosts[**host].node.is_some() && pod.started_at + READY_WITHIN <= self.now)
-            .find(|(host, _)| !self.is_ready(**host) || !self.can_sign_out(**host));
-        if let Some((&host, pod)) = late {
+        for (host, pod) in self.controller.pods.clone() {
+            let is_due = self.hosts[host].node.is_some() && pod.ready_by <= self.now;
+            if !is_due || (self.is_ready(host) && self.can_sign_out(host)) {
+                continue;
+            }
+
+            if self.awaits_dead_writer(host) {
+                self.excuse(Excuse::DeadWriter);
+                let ready_by = pod.ready_by + WRITER_TIMEOUT.as_secs() * SECOND;
+                self.controller.pods.insert(host, Pod { ready_by, ..pod });
+                continue;
+            }
+
             let message = format!(
                 "node {host} started at {}, and is unready or cannot sign users out",
                 Seconds(pod.started_at)
             );
-            self.fail("availability: nodes are ready within 8 s", vec![Topic::Gossip], message);
+            return self.fail("availability: nodes are ready within 8 s", vec![Topic::Gossip], message);
         }
     }
 
