@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use authmesh_core::proto::log_reader::LogReaderConfig;
-use authmesh_core::{AuthMesh, Cache, CacheValue, CommitState, Namespace, Subject, UpstreamRules, VerifyError};
+use authmesh_core::{AuthMesh, Cache, CacheValue, CommitState, Namespace, Policy, Subject, UpstreamRules, VerifyError};
 use authmesh_testkit::{Op, TestClock, TestIssuer, TestMesh};
 use stats_alloc::{INSTRUMENTED_SYSTEM, StatsAlloc};
 use tokio::task::JoinSet;
@@ -57,8 +57,16 @@ impl Site {
         let source = provider.introspection();
         let builder = TestMesh::builder().nodes(FIRST_NODES + 1).clock(clock);
         let builder = builder.customize(move |_, node| {
-            node.log_reader(LogReaderConfig::default())
-                .upstream(&url, Arc::clone(&source), rules.clone())
+            // Otherwise the verifier asks the provider again after five minutes.
+            let policy = Policy {
+                max_verdict_age: LIFETIME,
+                ..Policy::default()
+            };
+            node.log_reader(LogReaderConfig::default()).policy(policy).upstream(
+                &url,
+                Arc::clone(&source),
+                rules.clone(),
+            )
         });
         let mut mesh = builder.start().await;
         mesh.stop(FIRST_NODES).await;
@@ -178,6 +186,7 @@ async fn a_busy_cluster_outlasts_an_outage_of_redis() {
         }
         site.run_load(60).await;
         site.check_caches().await;
+        assert_eq!(site.provider_calls(), provider_calls, "minute {minute}");
         heap_by_minute.push(heap_bytes());
         println!("minute {minute}: {} MiB", heap_bytes() >> 20);
     }
