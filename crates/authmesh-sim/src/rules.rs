@@ -134,6 +134,8 @@ pub enum Defect {
     FlushKeepsL1,
     /// A full sync does not pass the member's flags on.
     FlagsNotInherited,
+    /// A node without Redis keeps its own L2, although it has missed statements.
+    PrivateL2Kept,
     /// Nothing replaces the lost invalidations that their origin has forgotten.
     ForgottenNotFlushed,
     /// A flush that a deposed primary has accepted is not repeated.
@@ -223,13 +225,14 @@ impl Defect {
     ];
 
     /// Defects that show only when a queue, buffer or table is full.
-    pub const FOR_OVERFLOWS: [Self; 12] = [
+    pub const FOR_OVERFLOWS: [Self; 13] = [
         Self::SharedQueue,
         Self::FlaggedL2Used,
         Self::TagFlagsOneChannel,
         Self::EarlyFlushTrusted,
         Self::FlushKeepsL1,
         Self::FlagsNotInherited,
+        Self::PrivateL2Kept,
         Self::ForgottenNotFlushed,
         Self::LostFlushNotRepeated,
         Self::OlderMembersIgnored,
@@ -321,6 +324,7 @@ impl node::SafetyRules for EnabledRules {
                 SafetyRule::FlushAfterLastDrop => Defect::EarlyFlushTrusted,
                 SafetyRule::InvalidateAtFlush => Defect::FlushKeepsL1,
                 SafetyRule::InheritFlags => Defect::FlagsNotInherited,
+                SafetyRule::FlushPrivateL2 => Defect::PrivateL2Kept,
                 SafetyRule::FlushForgotten => Defect::ForgottenNotFlushed,
                 SafetyRule::RepeatLostFlushes => Defect::LostFlushNotRepeated,
                 SafetyRule::EpochsForOlderMembers => Defect::OlderMembersIgnored,

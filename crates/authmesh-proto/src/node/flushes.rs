@@ -9,7 +9,7 @@ use core::time::Duration;
 
 use super::calls::CallPurpose;
 use super::io::{Action, Call, CallResult, Report};
-use super::shared::SharedState;
+use super::shared::{Invalidation, SharedState};
 use super::tables::ReadPurpose;
 use super::{NodeMachine, SafetyRule, SafetyRules, Work};
 use crate::commit::{self, InvalidationTarget};
@@ -89,7 +89,9 @@ impl<S: SafetyRules> NodeMachine<S> {
                         next_attempt,
                     },
                 );
-                self.actions.push_back(Action::Report(Report::Flagged(channel)));
+                if self.config.shares_log {
+                    self.actions.push_back(Action::Report(Report::Flagged(channel)));
+                }
             }
         }
     }
@@ -100,6 +102,14 @@ impl<S: SafetyRules> NodeMachine<S> {
                 self.flag_channel(tag.slot().channel);
             }
             _ => target.l2_channels().for_each(|channel| self.flag_channel(channel)),
+        }
+    }
+
+    /// Makes up for statements that gossip cannot supply. Without Redis, they have not reached this node's L2 either.
+    pub(super) fn invalidate_local_values(&mut self, channel: ChannelId, shared: &impl SharedState) {
+        shared.invalidate(Invalidation::Channel(channel));
+        if !self.config.shares_log && self.rules.on(SafetyRule::FlushPrivateL2) {
+            self.flag_channel(channel);
         }
     }
 

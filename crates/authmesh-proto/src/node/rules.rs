@@ -68,6 +68,8 @@ pub enum SafetyRule {
     InvalidateAtFlush,
     /// A full sync passes flags on.
     InheritFlags,
+    /// A node without Redis flushes its own L2 when it has missed statements.
+    FlushPrivateL2,
     /// A flush replaces the invalidations that Redis may have lost, and that their origin has forgotten.
     FlushForgotten,
     /// A recent flush is repeated after the log has lost writes.

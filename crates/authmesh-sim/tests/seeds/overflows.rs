@@ -4,7 +4,7 @@ use authmesh_sim::checker::Violation;
 use authmesh_sim::clock::{MS, Nanos, SECOND};
 use authmesh_sim::node::{Overflow, QueueLimits};
 use authmesh_sim::rules::{Defect, EnabledRules};
-use authmesh_sim::scenario::{Fault, LinkFault, Scenario, Trap};
+use authmesh_sim::scenario::{Direction, Fault, LinkFault, Scenario, Transports, Trap};
 use authmesh_sim::simulate;
 
 use crate::assert_seeds_hold;
@@ -111,6 +111,27 @@ fn joiner_with_redis(seed: u64) -> Scenario {
     scenario
 }
 
+/// One node misses more statements than gossip keeps.
+fn split_without_redis(seed: u64) -> Scenario {
+    let split = Fault::Split {
+        sides: 1,
+        direction: Direction::Both,
+        bridge: None,
+        duration: 6 * SECOND,
+    };
+    let mut scenario = Scenario::with_transports(seed, Transports::Gossip);
+    scenario.bounds.queues = Some(QueueLimits {
+        invalidations: 16,
+        gossip_buffer: 1,
+        ..TINY_QUEUES
+    });
+    scenario.faults = vec![(7 * SECOND, split)];
+    scenario.keys = 12;
+    scenario.write_rate = 300;
+    scenario.gossip.as_mut().unwrap().must_be_coherent_from = None;
+    scenario
+}
+
 fn emptied_redis(seed: u64) -> Scenario {
     let mut scenario = pair(seed, vec![(15 * SECOND, Fault::FlushAll)]);
     scenario.keys = 2;
@@ -132,6 +153,7 @@ fn the_checker_notices_every_missing_rule_of_overflows() {
         let scenario = match defect {
             Defect::EarlyFlushTrusted => open_slots,
             Defect::FlagsNotInherited => joiner_with_redis,
+            Defect::PrivateL2Kept => split_without_redis,
             Defect::ForgottenNotFlushed => deposed_primary,
             Defect::LostFlushNotRepeated => flush_at_deposed_primary,
             Defect::OlderMembersIgnored => older_reader,
