@@ -40,6 +40,8 @@ struct Flag {
     last_insufficient: u64,
     /// [`Moment::NEVER`] while an attempt is in flight.
     next_attempt: Moment,
+    /// The channel's table may lack a tag, even if another node's invalidation has positioned that tag since.
+    has_dropped_tag: bool,
 }
 
 impl Flushes {
@@ -87,6 +89,7 @@ impl<S: SafetyRules> NodeMachine<S> {
                     Flag {
                         last_insufficient,
                         next_attempt,
+                        has_dropped_tag: false,
                     },
                 );
                 if self.config.shares_log {
@@ -102,6 +105,12 @@ impl<S: SafetyRules> NodeMachine<S> {
                 self.flag_channel(tag.slot().channel);
             }
             _ => target.l2_channels().for_each(|channel| self.flag_channel(channel)),
+        }
+
+        if let InvalidationTarget::Tag(tag) = target
+            && let Some(flag) = self.flushes.flags.get_mut(&tag.slot().channel)
+        {
+            flag.has_dropped_tag = true;
         }
     }
 
@@ -197,10 +206,12 @@ impl<S: SafetyRules> NodeMachine<S> {
     }
 
     fn clear_flag(&mut self, now: Now, channel: ChannelId, head: &Head, shared: &impl SharedState) {
-        self.flushes.flags.remove(&channel);
+        let flag = self.flushes.flags.remove(&channel);
         self.flushes.flushed_at.insert(channel, shared.elapsed(now));
 
-        if shared.change(|table| table.position_dropped_tags(channel, (head.incarnation, head.position))) {
+        let position = (head.incarnation, head.position);
+        let has_positioned_tag = shared.change(|table| table.position_dropped_tags(channel, position));
+        if has_positioned_tag || flag.is_some_and(|flag| flag.has_dropped_tag) {
             // Adds the tags to the table in Redis, so that all tables have the same digests again.
             self.read_table(channel, ReadPurpose::Audit, shared);
         }

@@ -39,6 +39,12 @@ fn some_random_runs_have_small_limits_or_stale_values() {
     assert!(bounds.iter().any(|bounds| !bounds.stale_for.is_zero()));
 }
 
+/// In this run, another node invalidates the dropped tag too, with an earlier expiry.
+#[test]
+fn a_dropped_tag_reaches_the_table_although_it_has_a_position() {
+    assert_seeds_hold(2_219_025_097..2_219_025_098, Scenario::random);
+}
+
 /// Two nodes without gossip. The writes end with the faults, so that no later invalidation hides a lost one.
 fn pair(seed: u64, faults: Vec<(Nanos, Fault)>) -> Scenario {
     let mut scenario = Scenario::with_nodes(seed, 2);
