@@ -20,7 +20,7 @@ const { parseJwtPart } = require('../stream/names.js');
 
 const UPGRADE = 'upgrade the node, which is too old for routes that require roles or claims';
 
-/** Decides between the cache, a node and the fallback. docs/reference/follower-api.md has the rules. */
+/** Decides between the cache, a node and the fallback. docs/design/protocol/followers.md has the rules. */
 class Verifier {
   #store;
   #loader;

@@ -1,6 +1,7 @@
 'use strict';
 
-// What a call does after each attempt. docs/reference/follower-api.md has the rules, and clients/vectors.json tests them.
+// What a call does after each attempt. docs/design/protocol/followers.md has the rules, and
+// clients/vectors.json tests them.
 
 /** @typedef {'verify' | 'sign_out'} CallKind */
 /** @typedef {typeof RANKS[number]} Outcome */

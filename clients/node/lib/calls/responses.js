@@ -1,6 +1,6 @@
 'use strict';
 
-// Interprets the responses of a node. docs/reference/follower-api.md specifies them.
+// Interprets the responses of a node. docs/design/protocol/followers.md specifies them.
 
 const { isClaims } = require('../claims.js');
 const { printable } = require('../errors.js');

@@ -1,7 +1,7 @@
 'use strict';
 
 // Computes the scope names of a token: the keyed hashes under which it can be revoked.
-// See docs/reference/follower-api.md.
+// See docs/design/protocol/followers.md.
 
 const { createHash, createHmac } = require('../builtins.js').crypto;
 

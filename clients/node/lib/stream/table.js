@@ -9,7 +9,7 @@ const { Tags } = require('./tags.js');
 /** @import { IssuerRule } from './names.js' */
 
 /**
- * A message of the stream. docs/reference/follower-api.md describes the fields.
+ * A message of the stream. docs/design/protocol/followers.md describes the fields.
  * @typedef {object} Message
  * @property {string} [key]
  * @property {[pattern: string, extraClaims: [number, string][], ignoresSlash?: boolean, isOwn?: boolean][]} [issuers]

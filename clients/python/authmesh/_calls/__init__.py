@@ -1,1 +1,1 @@
-"""Calls to the nodes, and the cache of their results. docs/reference/follower-api.md specifies the protocol."""
+"""Calls to the nodes, and the cache of their results. docs/design/protocol/followers.md specifies the protocol."""

@@ -1,1 +1,1 @@
-"""The client for a node's stream of revocations. docs/reference/follower-api.md specifies the protocol."""
+"""The client for a node's stream of revocations. docs/design/protocol/followers.md specifies the protocol."""

@@ -16,7 +16,7 @@ _NAME_BYTES = 16
 
 
 class Kind(enum.IntEnum):
-    """What a revocation identifies its tokens by. docs/reference/follower-api.md specifies the numbers."""
+    """What a revocation identifies its tokens by. docs/design/protocol/followers.md specifies the numbers."""
 
     TOKEN = 1
     JWT_ID = 2

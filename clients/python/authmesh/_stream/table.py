@@ -76,7 +76,7 @@ class Table:
         return (len(self._newer_cache) + len(self._older_cache)) * _CACHE_ENTRY_BYTES
 
     def apply(self, message: Mapping[str, Any]) -> bool:
-        """Applies a message of the stream (docs/reference/follower-api.md). Returns whether it can affect a token."""
+        """Applies a stream message (docs/design/protocol/followers.md). Returns whether it can affect a token."""
         issuers, pointers = self._rules
         if "issuers" in message:
             issuers = tuple(IssuerRule(*row[: len(IssuerRule._fields)]) for row in message["issuers"])

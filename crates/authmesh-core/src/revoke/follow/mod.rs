@@ -1,5 +1,5 @@
 //! The revocation stream for *followers*: services that check tokens in their own process. It carries revocations and
-//! leases, in the messages of `docs/reference/follower-api.md`.
+//! leases, in the messages of `docs/design/protocol/followers.md`.
 //!
 //! The stream sends the whole table first, and then the *feed*, the node's list of newly applied revocations. A
 //! *cursor* lets a follower resume later. It encodes the root digest of each channel at one moment.

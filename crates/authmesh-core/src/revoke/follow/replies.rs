@@ -1,4 +1,4 @@
-//! What a follower needs to check its cached tokens against the stream. See `docs/reference/follower-api.md`.
+//! What a follower needs to check its cached tokens against the stream. See `docs/design/protocol/followers.md`.
 
 use std::sync::Arc;
 use std::time::Duration;

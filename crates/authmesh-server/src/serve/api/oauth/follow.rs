@@ -1,4 +1,4 @@
-//! `GET /follow`: streams all revocations to a follower. `docs/reference/follower-api.md` describes the protocol.
+//! `GET /follow`: streams all revocations to a follower. `docs/design/protocol/followers.md` describes the protocol.
 
 use std::convert::Infallible;
 use std::sync::Arc;

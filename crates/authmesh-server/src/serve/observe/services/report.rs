@@ -1,4 +1,4 @@
-//! What a worker reports about itself. `docs/reference/follower-api.md` describes the fields.
+//! What a worker reports about itself. `docs/design/protocol/followers.md` describes the fields.
 
 use std::collections::BTreeMap;
 

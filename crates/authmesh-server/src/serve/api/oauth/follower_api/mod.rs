@@ -1,5 +1,5 @@
 //! The endpoints with which a follower verifies tokens, signs users out and reports its counters.
-//! `docs/reference/follower-api.md` describes them.
+//! `docs/design/protocol/followers.md` describes them.
 
 pub(super) mod report;
 pub(super) mod sign_out;
