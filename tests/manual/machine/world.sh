@@ -19,18 +19,39 @@ stop() {
   unset "servers[$1]"
 }
 
-# server NAME PORT: runs the commands on standard input in another terminal, until something listens on the port. The server
-# that had this name stops first.
+# server NAME PORT [ADDRESS]: runs the commands on standard input in another terminal, until something listens on the port.
+# The server that had this name stops first.
 server() {
   local commands
   commands=$(cat)
   stop "$1"
   (eval "$commands") >> "$WORLD/servers.log" 2>&1 < /dev/null &
   servers[$1]=$!
-  until (: < "/dev/tcp/127.0.0.1/$2") 2> /dev/null; do
+  until (: < "/dev/tcp/${3:-127.0.0.1}/$2") 2> /dev/null; do
     kill -0 "$!" 2> /dev/null || { echo "$1 has ended" >&2; exit 1; }
     sleep 0.1
   done
+}
+
+# neighbors N...: connects this machine, as 10.0.0.11, to new machines at 10.0.0.N. It keeps serving the example hosts.
+neighbors() {
+  local host
+  # A bridge would otherwise change its MAC address when it gets a port.
+  ip link add lan address 02:00:00:00:00:11 type bridge
+  ip address add 10.0.0.11/24 dev lan
+  ip link set lan up
+  sed -i '/example\.com$/s/^127.0.0.1/10.0.0.11/' /etc/hosts
+  for host; do
+    mkdir "$WORLD/host-$host"
+    ip netns add "host-$host"
+    ip link add "to-$host" up master lan type veth peer name eth0 netns "host-$host"
+    on_neighbor "$host" "ip address add 10.0.0.$host/24 dev eth0; ip link set eth0 up; ip link set lo up"
+  done
+}
+
+# on_neighbor N COMMANDS: runs the commands on that machine, in its folder $WORLD/host-N.
+on_neighbor() {
+  env -C "$WORLD/host-$1" HOME="$WORLD/host-$1" nsenter --net="/run/netns/host-$1" unshare --uts bash -ec "hostname host-$1; $2"
 }
 
 # The program is built already. Other tests run what `cargo install` and `cargo xtask` do.

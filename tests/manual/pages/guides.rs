@@ -27,37 +27,6 @@ async fn one_node_signs_a_user_out() {
     assert_order(&printed, &files);
 }
 
-#[tokio::test]
-async fn a_signed_out_user_stays_out_when_one_node_becomes_a_cluster() {
-    let settings = block("docs/run/cluster.md", "orders-prod").text;
-    let steps = r#"
-cp state/key-ring.toml /run/secrets/authmesh-keyring
-grep -v '^name =' cluster.toml >> authmesh.toml
-start() {
-  server "node-$1" "840$1" <<< "AUTHMESH_CLUSTER_NODE=node-$1 AUTHMESH_GOSSIP_BIND=127.0.0.1:794$1 \
-    AUTHMESH_SERVER_LISTEN=127.0.0.1:840$1 AUTHMESH_ADMIN_LISTEN=127.0.0.1:850$1 \
-    exec authmesh serve --config authmesh.toml --state-dir $2"
-  until authmesh status --state-dir "$2" 2> /dev/null | grep 'coherent, ready'; do sleep 0.1; done
-  echo "$2: $(status -H "Authorization: Bearer $alice" "http://127.0.0.1:840$1/verify")"
-}
-start 6 state
-start 7 new-state"#;
-    let printed = Reader::new("one_node_signs_a_user_out")
-        .run("provider\nshared_redis\nalice=$(token)")
-        .follow_with(
-            "docs/run/one-node.md",
-            &[(
-                "authmesh revoke",
-                "status -H \"Authorization: Bearer $alice\" http://127.0.0.1:8400/verify",
-            )],
-        )
-        .run(&format!("stop authmesh\ncat > cluster.toml <<'TOML'\n{settings}TOML"))
-        .run(steps)
-        .printed()
-        .await;
-    assert_order(&printed, &["200\n", "committed", "\nstate: 401", "new-state: 401"]);
-}
-
 /// The tests' Python already has the libraries from PyPI, so `pip` installs only the package.
 const PYTHON: &str = r#"
 export PYTHONPATH=$WORLD/site SSL_CERT_FILE=$WORLD/authority.pem

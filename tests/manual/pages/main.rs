@@ -2,6 +2,7 @@
 #![forbid(unsafe_code)]
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
+mod cluster;
 mod guides;
 mod keycloak;
 mod kubernetes;
@@ -99,38 +100,6 @@ async fn doctor_accepts_the_documented_provider() {
     assert_order(
         &reader.follow("docs/providers/overview.md").printed().await,
         &["An Auth0 tenant", found],
-    );
-}
-
-#[tokio::test]
-async fn a_crashed_node_is_forgotten_as_documented() {
-    // Three nodes with the configuration before the commands. The second answers nothing more.
-    let crash = r#"
-cp key-ring.toml /run/secrets/authmesh-keyring
-printf '127.0.0.%s authmesh.prod.svc\n' 2 3 >> /etc/hosts
-node() {
-  server "orders-5$1" 7946 <<< "AUTHMESH_CLUSTER_NODE=orders-5$1 AUTHMESH_GOSSIP_BIND=127.0.0.$2:7946 \
-    AUTHMESH_SERVER_LISTEN=127.0.0.$2:8400 AUTHMESH_ADMIN_LISTEN=127.0.0.$2:8500 exec authmesh serve --config authmesh.toml"
-}
-node b 1; node c 2; node d 3
-until_it_is() { until command authmesh status 2> /dev/null | grep "^node.* $1"; do sleep 0.1; done; }
-until_it_is coherent
-kill -KILL -- "-${servers[orders-5d]}"
-until_it_is blind
-until authmesh members list | awk '$1 == "orders-5d" && $3 != "yes" { gone = 1 } END { exit !gone }'; do sleep 0.1; done
-# In a terminal, the command asks.
-authmesh() { script -qec "$(printf '%q ' command authmesh "$@")" /dev/null <<< yes; }
-"#;
-    let printed = Reader::new("a_crashed_node_is_forgotten_as_documented")
-        .run("provider\nexport AUTHMESH_ADMIN_TOKEN=only-for-this-test")
-        .run("export AUTHMESH_ISSUERS_0_URL=https://login.example.com AUTHMESH_ISSUERS_0_AUDIENCE=orders-api")
-        .follow_with("docs/run/cluster.md", &[("members forget", crash)])
-        .run("until_it_is coherent")
-        .printed()
-        .await;
-    assert_order(
-        &printed,
-        &["coherent", "blind", "orders-5d", "removed: orders-5d", "coherent"],
     );
 }
 

@@ -114,7 +114,8 @@ class Cluster:
         redis_port = pick_port()
         command = [programs.find("redis-server"), "--bind", "127.0.0.1", "--port", str(redis_port), "--save", ""]
         sandbox.start("redis", command).wait_until(lambda: is_listening(redis_port))
-        config = merge(config, read_config("run/cluster.md", "[gossip]"))
+        documented = read_config("run/cluster.md", "[gossip]")
+        config = merge(config, {section: documented[section] for section in ("cluster", "gossip")})
         gossip = [f"127.0.0.1:{pick_port()}" for _ in range(2)]
         config = merge(config, {"redis": {"url": f"redis://127.0.0.1:{redis_port}"}, "gossip": {"seeds": gossip}})
         self.first = Node(sandbox, merge(config, {"gossip": {"bind": gossip[0]}}))
