@@ -9,6 +9,8 @@ import (
 
 // members yields the name and the JSON text of each member of an object, which must be valid JSON. It takes a fraction
 // of the time of decoding into a map. Decoding into a struct would not do, because that takes "SCOPE" for "scope".
+//
+// A parser for whole responses would take about 200 lines, and save only 7 to 8 % of the CPU time of a miss.
 func members(object string) iter.Seq2[string, string] {
 	return func(yield func(name, value string) bool) {
 		var depth, start, colon int

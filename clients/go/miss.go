@@ -16,6 +16,9 @@ const (
 var errStillPending = fmt.Errorf("%w: the node is still waiting for the issuer", ErrUnavailable)
 
 // A miss verifies one token at the nodes.
+//
+// Running it on the request's goroutine would save less than 3 % of its CPU time. An aborted request would then have to
+// close its connection to the node, so anyone could make the service reconnect at a high rate.
 type miss struct {
 	mesh    *Mesh
 	call    *call

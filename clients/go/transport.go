@@ -94,6 +94,9 @@ type pool struct {
 }
 
 // A transport has the connections of one pool to one address.
+//
+// It uses net/http, although that is most of the cost of a miss. A client of our own would need its own pool, timeouts
+// and retries.
 type transport struct {
 	*http.Transport
 	// slot is the place in the pool, which holds this transport until it is retired.

@@ -61,7 +61,8 @@ func (c *Client) Refresh(ctx context.Context, refreshToken string, changes *Acce
 }
 
 // PeekSession returns the session of a refresh token without exchanging the token, so that you can look up its user
-// first. As in [Client.Refresh], a reused token revokes its session. Scope: tokens:issue.
+// first. As in [Client.Refresh], a reused token revokes its session. Otherwise a service that peeks first would never
+// detect a theft. Scope: tokens:issue.
 func (c *Client) PeekSession(ctx context.Context, refreshToken string) (Record, error) {
 	return c.peek(ctx, wire.Use{Token: &refreshToken})
 }

@@ -1,6 +1,8 @@
 'use strict';
 
 // An ES module that a bundler has built has no `require`. `process.getBuiltinModule` needs Node.js 20.16.
+//
+// A second build of the package as an ES module would need a build step, and a process could then load both builds.
 
 module.exports = {
   crypto: process.getBuiltinModule?.('node:crypto') ?? require('node:crypto'),

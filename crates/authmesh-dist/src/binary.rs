@@ -1,4 +1,8 @@
 //! Builds the static `authmesh` binary, or reads a prebuilt one.
+//!
+//! A static binary needs no base image, which would give an intruder tools and need its own updates. It uses glibc,
+//! because musl's allocator takes a lock on every call, and because we develop and benchmark with glibc. The linker
+//! warns about `getaddrinfo`, but glibc has the `files` and `dns` resolvers built in since version 2.34.
 
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
@@ -41,7 +45,7 @@ impl Architecture {
     }
 }
 
-/// Builds the binary for this machine from a checkout, linked statically to glibc (docs/design/decisions/0021).
+/// Builds the binary for this machine from a checkout, linked statically to glibc.
 pub(crate) fn build(source: &Source) -> Result<Binary> {
     let host = match (env::consts::OS, env::consts::ARCH) {
         ("linux", "x86_64") => Architecture::X86_64,

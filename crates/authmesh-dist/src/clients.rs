@@ -1,4 +1,8 @@
-//! The packages for Node.js and Python, which `npm pack` and `pip wheel` build (docs/design/decisions/0134).
+//! The packages for Node.js and Python, which `npm pack` and `pip wheel` build.
+//!
+//! Users who install from the sources must get the same files, and archives of our own would have to follow every
+//! change of two formats. The wheel's build backend is pinned in `build-backend.txt`. A pin in `pyproject.toml` would
+//! apply to those users too, and the pinned version does not run on Python 3.9.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;

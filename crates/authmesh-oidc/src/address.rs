@@ -1,4 +1,9 @@
 //! Classifies IP addresses, and resolves names to public addresses only.
+//!
+//! An issuer that only matches a template comes from a token, so an attacker could point it at cloud metadata or an
+//! admin port (SSRF). Many deployments have no firewall against that. Such requests never use an HTTP proxy, because a
+//! proxy resolves names itself. A configured issuer may have any address, or most company-internal issuers would not
+//! work.
 
 use std::fmt;
 use std::future::Future;

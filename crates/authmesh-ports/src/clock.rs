@@ -1,4 +1,9 @@
 //! Implementations of [`Clock`] and [`Entropy`]: the operating system's, and a clock for tests.
+//!
+//! Two precise clock reads would be a noticeable part of a cache hit, so a hit reads the coarse wall clock. Other code
+//! reads the precise one, because the leeway may be zero. The monotonic clock is always precise, because Linux has no
+//! coarse clock that counts sleep. A time that a background task stores would lag under load, so an expired lease could
+//! look valid.
 
 use std::time::Duration;
 

@@ -1,4 +1,7 @@
 //! Ends a stream or a socket when its token becomes invalid.
+//!
+//! The handler asks for a watch. If the middleware ended event streams, every request would have to keep its token and
+//! inspect its response, and the type of the body would change.
 
 use std::fmt;
 use std::pin::Pin;

@@ -1,4 +1,8 @@
 //! Joins the cluster that the server's environment variables describe.
+//!
+//! The SDK shares only the server's parsers for values, because most of its configuration engine concerns listeners and
+//! routes. No other call of the SDK enables the note about Redis. A library should not write to the home directory
+//! unasked, and tests with a fresh Redis would stay unready.
 
 use authmesh_core::setup::variables::{Variables, process_environment};
 use authmesh_core::{BuildError, Builder};

@@ -1,4 +1,12 @@
 //! Lints the Rust code and its documentation. The tools must [compile with clippy](Tools::compile_with_clippy).
+//!
+//! Compiling takes more than half of CI's time, and `cargo clippy` reuses nothing of a test build. With clippy as the
+//! compiler, each crate is type-checked only once. That build is a little slower, because clippy turns off the
+//! optimizations of MIR. Rustdoc cannot reuse it, so CI leaves the API documentation to `soak`.
+//!
+//! Moving slow tests to `soak` instead would reveal their faults only after a merge. An `unsafe impl` of `Send` and
+//! `Sync` for a node's state would save about a sixth of the compile time of the core and the server, which is not
+//! worth `unsafe` code.
 
 use std::process::Command;
 

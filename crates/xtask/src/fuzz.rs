@@ -1,4 +1,9 @@
 //! Runs each fuzz target for a short time. The corpora stay on disk, so that each run continues the last one.
+//!
+//! Targets include private parsers with `#[path]`, because public entry points would widen the SDK's API. They sign or
+//! encrypt their input, so that mutations reach the parser. They depend on libFuzzer only under `cfg(fuzzing)`, so CI
+//! can lint them without a C++ compiler. Sanitizers are off, because they need a nightly compiler and our code has no
+//! `unsafe`.
 
 use std::process::Command;
 

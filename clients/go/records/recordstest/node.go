@@ -1,7 +1,7 @@
 // Package recordstest provides a fake node for unit tests of code that uses package records.
 //
 // The fake runs in the test's process, as an [httptest.Server] does, and needs no database. Your code keeps its real
-// [records.Client].
+// [records.Client], because an interface for both could never gain a method.
 package recordstest
 
 import (

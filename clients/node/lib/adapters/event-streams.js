@@ -1,6 +1,9 @@
 'use strict';
 
 // Aborts a response of Server-Sent Events when the watch of its token ends.
+//
+// Wrapping `writeHead` adds about 2 % to the CPU time of an empty Express route. The request's `Accept` would be
+// cheaper to check, but the holder of a stolen token could omit it.
 
 const { abortResponse, rawResponseOf, toPairs } = require('./responses.js');
 

@@ -1,6 +1,8 @@
 'use strict';
 
 // Checks the handshakes of gateways. NestJS guards only their messages, so anybody could listen to their broadcasts.
+//
+// This is not a WebSocket adapter, because a service has only one, and forgetting ours would leave the gateways open.
 
 const { http } = require('../builtins.js');
 const { Refused, invalidArgument } = require('../errors.js');

@@ -1,6 +1,10 @@
 'use strict';
 
 // Stops the start of an application with a handler that NestJS would run without the guard.
+//
+// NestJS skips a global guard in the microservices of a hybrid application, in GraphQL's field resolvers, and in
+// gateways before version 12. Rejecting such messages at run time would go unnoticed, because an event has no reply.
+// NestJS does not document the metadata keys, so `cargo xtask frameworks` tests them with the real packages.
 
 const { invalidArgument } = require('../errors.js');
 const { loadCore, metadata } = require('./framework.js');

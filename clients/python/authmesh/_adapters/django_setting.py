@@ -1,4 +1,10 @@
-"""Builds the mesh and the guards for Django and REST framework from the setting `AUTHMESH`."""
+"""Builds the mesh and the guards for Django and REST framework from the setting `AUTHMESH`.
+
+The mesh starts when a server loads the middleware. In a module variable or `AppConfig.ready`, it would start in every
+`manage.py` command. A change of the setting closes the mesh that it has started, so that a stale reference cannot sign
+a real user out during a test. A missing address never selects the fake, or a misconfigured service would report that it
+is ready.
+"""
 
 from __future__ import annotations
 

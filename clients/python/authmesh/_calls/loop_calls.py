@@ -2,6 +2,10 @@
 
 Threads do the rest: they connect, try other nodes, and wait for providers. Only coroutines of the same loop share a
 call here, because a loop can stop or be blocked while a thread or another loop would be waiting.
+
+A miss through a thread and `http.client` costs more CPU time than verifying the signature with PyJWT. A second client
+on asyncio's transports would duplicate connecting, TLS and pools. Its name lookups would wait in the service's own
+executor, and its connections would end with each short-lived loop.
 """
 
 from __future__ import annotations

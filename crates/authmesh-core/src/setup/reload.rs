@@ -1,4 +1,7 @@
 //! Reloads files when they change, so that keys, credentials, certificates and routes change without a restart.
+//!
+//! The crate that takes a file's path also watches the file, and the server adds only SIGHUP. If only the server ran
+//! such a task, an embedded node would silently lose a guarantee.
 
 use std::collections::BTreeMap;
 use std::fmt;

@@ -1,4 +1,6 @@
 //! Token introspection (RFC 7662).
+//!
+//! Only an explicit "inactive" rejects a token, because wrong credentials of the node must not sign everyone out.
 
 mod response;
 mod signed;

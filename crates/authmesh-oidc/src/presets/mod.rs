@@ -1,5 +1,7 @@
 //! A *preset* holds the built-in settings for a common provider, so that you supply only your tenant and audience.
 //!
+//! Presets are data, so that people who know a provider can review them without knowing Rust.
+//!
 //! ```
 //! use authmesh_oidc::{HttpClient, presets};
 //!

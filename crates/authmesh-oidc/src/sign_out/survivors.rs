@@ -1,7 +1,11 @@
 //! Confirms that terminated sessions stay terminated.
 //!
 //! A refresh in flight can restore a session that Keycloak has just deleted. No list has such a *survivor*, so only
-//! another deletion by its ID finds it. See `docs/design/decisions/0133-keycloak-sessions-are-deleted-until-gone.md`.
+//! another deletion by its ID finds it.
+//!
+//! This was observed with Keycloak 26.7.3. A follow-up revocation would not help: it would revoke every user's next
+//! sign-in, and leave the session alive. Requests that replace the preset's are sent only once, because they may always
+//! report success.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeSet, VecDeque};

@@ -3,6 +3,9 @@
 //! A table lacks revocations after Redis has lost data, and while its hash slot is open. Its digest does not show that.
 //! A *writer*, which is a node that has such revocations, therefore sets a flag in Redis until it has written them. A
 //! starting node counts its load as complete only once no writer is left, and it has then read the logs again.
+//!
+//! Waiting for every open slot instead would also block starts while no revocation is pending. Committing to an open
+//! slot with two single-key scripts would let the table differ from the log's digest, which nodes treat as damage.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;

@@ -4,6 +4,8 @@
 //! up to date follows a script that declares writes but makes none. Redis runs that script only if it would accept a
 //! commit. The script must come first: otherwise a lagging replica could serve the read and be promoted before the
 //! script runs.
+//!
+//! `ROLE` or `INFO` alone would not detect a primary that rejects writes, and a real write would be replicated.
 
 use authmesh_core::ports::PortError;
 use redis::{Cmd, Value};

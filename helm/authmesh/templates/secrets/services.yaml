@@ -1,6 +1,9 @@
 {{- $services := include "authmesh.services" . | fromJsonArray }}
 {{- if $services }}
-{{- /* A service's secret is derived from the key ring, which a GitOps tool cannot read. So a Job writes the Secrets. */}}
+{{- /* A service's secret is derived from the key ring, which a GitOps tool cannot read. So a Job writes the Secrets.
+A template would also need its own HKDF, and random secrets would be a second kind of credential for the nodes. A
+service's audience is not added to the issuers, or forward auth would accept more tokens than the operator has listed.
+*/}}
 {{- $name := printf "%s-services" (include "authmesh.fullname" .) }}
 {{- $pod := include "authmesh.servicesJobPod" (dict "root" . "name" $name "services" $services) }}
 {{- include "authmesh.job.scriptAndAccount" (dict "root" . "name" $name "script" "write-service-secrets.sh") }}

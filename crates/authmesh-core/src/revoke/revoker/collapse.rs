@@ -2,8 +2,11 @@
 //!
 //! The node counts its active revocations of single tokens per subject. After [`MAX_REVOKED_TOKENS_PER_SUBJECT`] of
 //! them, the next one revokes the subject instead, up to the newest `iat` of those tokens, so that later tokens stay
-//! valid. Only tokens that were verified here count, since a `sid` or a `jti` alone does not identify the subject. See
-//! `docs/design/decisions/0012-token-revocations-collapse-per-subject.md`.
+//! valid. Only tokens that were verified here count, since a `sid` or a `jti` alone does not identify the subject.
+//!
+//! Revocations are never evicted, so one user could otherwise fill the table. Each node has its own counters, which use
+//! at most 10 MB. A shared count would need the subject in every revocation. That would make each a quarter larger, and
+//! let anyone with the cluster's keys link sessions to subjects.
 
 use std::collections::BTreeMap;
 

@@ -2,7 +2,11 @@
 //!
 //! A follow-up must happen even if the node that planned it has stopped. The plan is therefore stored as a reminder,
 //! whose made-up scope matches no token. Nodes commit, distribute and save a reminder like any revocation, and every
-//! node executes the reminders that are due. See `docs/design/decisions/0067-follow-up-revocations-are-stored.md`.
+//! node executes the reminders that are due.
+//!
+//! One revocation with a future `not_before` would keep the user from signing in until then. A file would not help if
+//! the node never returns. A new kind of statement would be unusable until the last older node has left, whereas older
+//! nodes store a reminder without executing it.
 
 use std::sync::Arc;
 use std::time::Duration;

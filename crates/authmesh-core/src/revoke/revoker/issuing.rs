@@ -1,4 +1,9 @@
 //! Lets token records date a new token past the revocations that would cover it.
+//!
+//! A cutoff covers its whole second, but a user who signs in right after a password reset needs a valid token. The
+//! issuing call waits first, and only then dates the token ahead. Some JWT libraries reject a future `iat`, and each
+//! such token moves the issuer's next cutoff by a second. Waiting only in the revocation would slow every deletion, and
+//! would not help a concurrent sign-in.
 
 use authmesh_proto::crypto::ScopeKind;
 use authmesh_proto::revocations::TokenScopes;

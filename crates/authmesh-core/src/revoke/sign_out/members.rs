@@ -1,5 +1,9 @@
 //! Finds the issuers whose provider another member calls for a sign-out, and this node does not. Sign-outs at this node
 //! succeed, although they leave the refresh tokens working.
+//!
+//! Failing them would break sign-outs during each rollout of the setting. An embedded node compares only after its
+//! first sign-out, because a service that only verifies tokens needs no credentials for the provider. Other settings
+//! are not compared, because services differ in their audiences and claim rules on purpose.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

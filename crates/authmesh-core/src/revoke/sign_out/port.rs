@@ -1,4 +1,7 @@
 //! What a sign-out needs from an identity provider.
+//!
+//! The core takes the steps of a sign-out, so that the SDK, the API and the CLI agree on its success. Providers and
+//! token records are traits, because their crates depend on the core.
 
 use std::fmt;
 use std::time::Duration;

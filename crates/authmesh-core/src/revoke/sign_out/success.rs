@@ -1,4 +1,6 @@
 //! The one rule for whether a sign-out has succeeded: it is committed, and every configured step has done its job.
+//!
+//! The result is not a field of `Receipt`, because that struct is exhaustive and a new field would break its users.
 
 use serde::Serialize;
 

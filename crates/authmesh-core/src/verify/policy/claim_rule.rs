@@ -1,4 +1,11 @@
 //! Parses claim rules, such as `/scp or /roles`.
+//!
+//! Providers' checks need only presence, equality and alternatives, so there is no expression language. Stray spaces,
+//! quotation marks and unknown operators are errors, because a mistyped negation would hold for every token.
+//!
+//! Rules add to those of a preset, because an operator who requires one more claim expects fewer tokens to pass. A
+//! preset's rule is skipped by name, so a rule that the preset gains later still applies. Presets do not copy their
+//! providers' clock tolerance: most allow none, and a slightly slow node would then reject new tokens.
 
 use std::collections::BTreeSet;
 

@@ -3,6 +3,11 @@
 //! If the proxy does not send enough to rule out a route ([`Match::Maybe`]), that route applies. Matches are ordered
 //! `No < Maybe < Yes`, so `min` means "and". How the service matches paths is unknown, so the rules of all
 //! [`MatchModes`] apply.
+//!
+//! Matching fails closed, because a route that silently fails to match leaves its path unprotected. Many proxies send
+//! no method or host, so that is no error. Unusual spellings are not all rejected, because RabbitMQ, GitLab and Argo CD
+//! use encoded slashes in ordinary paths. No setting names the service's type of server, because one cluster serves
+//! many, and a wrong value would allow a bypass.
 
 use std::iter;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -1,5 +1,9 @@
 //! Takes the steps of a start that need no port, connection or new file. `authmesh config check` therefore finds what
 //! the libraries reject, without a copy of their checks.
+//!
+//! A copy would drift, and then pass a file that cannot start. The server still has its own checks for common mistakes,
+//! because the libraries stop at the first error, and know neither the line nor the name of the setting. What only this
+//! machine may lack is a warning, because the node may run on another one.
 
 use authmesh_core::keyring::RingFile;
 use authmesh_core::setup::file::folder_for_file;
