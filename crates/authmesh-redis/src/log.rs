@@ -72,6 +72,29 @@ impl Log for RedisAdapter {
         })
     }
 
+    fn read_until(
+        &self,
+        channel: ChannelId,
+        until: Position,
+        limit: usize,
+    ) -> BoxFuture<'_, Result<Vec<LogEntry>, PortError>> {
+        Box::pin(async move {
+            let mut range = redis::cmd("XREVRANGE");
+            let until = format!("{}-{}", until.id.millis, until.id.sequence);
+            range
+                .arg(self.keys().log(channel))
+                .arg(until)
+                .arg("-")
+                .arg("COUNT")
+                .arg(limit);
+            let mut replies = self.values().commands(SlotId::for_channel(channel), &[range]).await?;
+
+            let newest_first = replies.pop().and_then(|reply| stream(channel, reply));
+            let newest_first = newest_first.ok_or_else(|| unreadable(self.link().peer()))?;
+            Ok(newest_first.into_iter().rev().filter_map(|item| item.entry).collect())
+        })
+    }
+
     fn load(&self, channel: ChannelId, digests: Option<Digests>) -> BoxFuture<'_, Result<StoredTable, PortError>> {
         Box::pin(async move {
             let (table, probe_error) = self.load_table(channel, digests).await?;

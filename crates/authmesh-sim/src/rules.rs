@@ -134,6 +134,8 @@ pub enum Defect {
     FlushKeepsL1,
     /// A full sync does not pass the member's flags on.
     FlagsNotInherited,
+    /// A new node takes the positions of tags from a stretch of the log with missing or unreadable entries.
+    BrokenHistoryTrusted,
     /// A node without Redis keeps its own L2, although it has missed statements.
     PrivateL2Kept,
     /// Nothing replaces the lost invalidations that their origin has forgotten.
@@ -241,6 +243,9 @@ impl Defect {
         Self::ExcessTagsIgnored,
     ];
 
+    /// Defects in what a new node learns about tags.
+    pub const FOR_TAGS: [Self; 1] = [Self::BrokenHistoryTrusted];
+
     /// Defects in stale-serve and refreshes.
     pub const FOR_STALE_VALUES: [Self; 2] = [Self::StaleCheckedEarly, Self::RefreshOverInvalidation];
 
@@ -269,6 +274,7 @@ impl Defect {
         let log = Self::FOR_LOG.into_iter().chain(Self::FOR_DEMOTION);
         log.chain(Self::FOR_CLAIMS)
             .chain(Self::FOR_STALE_VALUES)
+            .chain(Self::FOR_TAGS)
             .chain(Self::FOR_OVERFLOWS)
             .chain(Self::FOR_GOSSIP)
             .chain(Self::FOR_RECEIPTS)
@@ -324,6 +330,7 @@ impl node::SafetyRules for EnabledRules {
                 SafetyRule::FlushAfterLastDrop => Defect::EarlyFlushTrusted,
                 SafetyRule::InvalidateAtFlush => Defect::FlushKeepsL1,
                 SafetyRule::InheritFlags => Defect::FlagsNotInherited,
+                SafetyRule::UnbrokenHistory => Defect::BrokenHistoryTrusted,
                 SafetyRule::FlushPrivateL2 => Defect::PrivateL2Kept,
                 SafetyRule::FlushForgotten => Defect::ForgottenNotFlushed,
                 SafetyRule::RepeatLostFlushes => Defect::LostFlushNotRepeated,

@@ -77,6 +77,7 @@ async fn every_call(port: &Faulty<Cluster>) -> Vec<(Op, Result<(), PortError>)> 
         (Op::Forget, ended(port.forget(vec![1]).await)),
         (Op::List, ended(port.list().await)),
         (Op::FlushL2, ended(port.flush_l2(channel, NONCE).await)),
+        (Op::ReadLogUntil, ended(port.read_until(channel, start, 10).await)),
     ]
 }
 

@@ -20,6 +20,7 @@ pub async fn suite(factory: &dyn ClusterFactory) {
         empty_and_long_statements_are_refused,
         reads_include_their_start,
         reads_return_at_most_their_limit,
+        reads_until_a_position_return_the_newest_entries,
         invalidations_only_delete_their_entry,
         invalidations_do_not_affect_counters,
         revocations_merge_by_rank_within_hour_and_field,
@@ -208,6 +209,20 @@ async fn empty_and_long_statements_are_refused(env: TestEnv) {
     );
     assert_eq!(table(&env.a, existing).await.marks, []);
     assert_eq!(table(&env.a, missing).await.marks, []);
+}
+
+async fn reads_until_a_position_return_the_newest_entries(env: TestEnv) {
+    let c = channel(47);
+    assert_eq!(env.b.log.read_until(c, BEGINNING, 10).await, Ok(Vec::new()));
+    for _ in 0..5 {
+        let commit = invalidation_commit(entry_name(c, 1));
+        env.a.log.commit(commit).await.expect("could not commit");
+    }
+
+    let entries = read_all(&env.a, c).await;
+    let until = entries[3].head.position;
+    assert_eq!(env.b.log.read_until(c, until, 2).await, Ok(entries[2..4].to_vec()));
+    assert_eq!(env.b.log.read_until(c, until, 10).await, Ok(entries[..4].to_vec()));
 }
 
 async fn reads_include_their_start(env: TestEnv) {

@@ -45,6 +45,9 @@ pub(crate) const ENTRY_TAGS: usize = 16;
 pub(crate) const COUNTED_NAMESPACES: usize = 32;
 /// The maximum number of different keys in one call of `Cache::write`.
 pub(crate) const MAX_KEYS_PER_WRITE: usize = 64;
+pub(crate) const MAX_TAGS_PER_WRITE: usize = 64;
+/// Bounds the fills that one `Cache::get_or_load_many` runs at a time, and the size of its queries.
+pub(crate) const MAX_KEYS_PER_LOAD: usize = 256;
 /// How long `Cache::write` keeps its cache keys from being cached, by default. The first time applies if the writing
 /// node dies, and the second if the write never ends.
 pub(crate) const WRITE_TIMES: [Duration; 2] = [Duration::from_secs(10), Duration::from_secs(60)];
@@ -138,6 +141,8 @@ mod tests {
             ("different tags invalidated within about a day", thousands(REVOCATIONS)),
             ("tags on an entry", thousands(ENTRY_TAGS)),
             ("different keys in one `write`", thousands(MAX_KEYS_PER_WRITE)),
+            ("different tags in one `write_tagged`", thousands(MAX_TAGS_PER_WRITE)),
+            ("keys in one call of a loader", thousands(MAX_KEYS_PER_LOAD)),
             ("time that a `write` blocks caching of its keys if its node dies", held),
             ("total time that a `write` blocks caching of its keys", longest),
         ];

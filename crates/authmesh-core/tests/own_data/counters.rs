@@ -1,5 +1,6 @@
 //! What operators see of each namespace.
 
+use authmesh_core::NamespaceStats;
 use serde_json::json;
 
 use super::*;
@@ -24,10 +25,11 @@ async fn each_event_is_counted() {
         pass(11 * SECOND).await;
     }
     node.cache.insert("large", "x".repeat(300_000)).await.unwrap();
+    node.cache.get("unknown").await;
 
     let expected = json!([{
         "name": SPACE, "hits": 1, "l2": 0, "loads": 1, "failures": 1, "timeouts": 1, "stale": 2, "uncacheable": 1,
-        "failing": false,
+        "misses": 1, "failing": false,
     }]);
     assert_eq!(json!(node.mesh.stats().namespaces), expected);
 }
@@ -64,4 +66,12 @@ async fn namespaces_beyond_the_limit_share_their_counters() {
     let stats = mesh.stats();
     assert_eq!((stats.namespaces.len(), stats.counts.cache_loads), (33, 40));
     assert_eq!((&*stats.namespaces[0].name, stats.namespaces[0].loads), ("(other)", 8));
+}
+
+#[test]
+fn the_counters_of_an_older_node_have_no_misses() {
+    let stats = NamespaceStats::default();
+    let mut older = json!(stats);
+    older.as_object_mut().unwrap().remove("misses").unwrap();
+    assert_eq!(serde_json::from_value::<NamespaceStats>(older).unwrap(), stats);
 }

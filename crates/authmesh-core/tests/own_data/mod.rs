@@ -1,12 +1,16 @@
 //! The generic cache while its source or Redis is slow, fails or hangs, in virtual time.
 
+mod batches;
 mod calls;
 mod counters;
+mod deploys;
 mod loads;
 mod model;
 mod pair;
+mod spans;
 mod stale;
 mod tag_limit;
+mod tagged_writes;
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
@@ -71,8 +75,11 @@ impl Setup {
     }
 
     async fn node(&self, namespace: Namespace) -> Reader {
+        self.node_with(faulty_wire(&self.cluster), namespace).await
+    }
+
+    async fn node_with(&self, wire: Arc<Faulty<Cluster>>, namespace: Namespace) -> Reader {
         let builder = builder_with(&self.issuer, TestIssuer::eager_keys(), self.issuer.rules());
-        let wire = faulty_wire(&self.cluster);
         let mesh = builder.join(Arc::clone(&wire)).start().await.unwrap();
         Reader {
             wire,

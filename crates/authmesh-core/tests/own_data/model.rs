@@ -7,12 +7,14 @@ use std::sync::LazyLock;
 use authmesh_testkit::Op;
 use proptest::prelude::*;
 
-use super::pair::{Peer, Transport, channel_of, keys_in, pair_with};
+use super::pair::{Peer, Transport, channel_of, keys_in, pair_of};
 use super::*;
 
 const MAX_TAGS: usize = 16;
 const MAX_BYTES: usize = 256 * 1024;
 const MAX_WRITE_KEYS: usize = 64;
+const MAX_WRITE_TAGS: usize = 64;
+const MAX_LOAD_KEYS: usize = 256;
 const MAX_INVALIDATED_TAGS: usize = 2;
 /// Longer than the period in which the nodes poll the logs.
 const PROPAGATION: Duration = Duration::from_millis(300);
@@ -28,26 +30,47 @@ struct Value {
 }
 
 impl Value {
-    fn build(&self) -> CacheValue<String> {
+    fn build<V: From<String>>(&self) -> CacheValue<V> {
         let id = self.id.to_string();
         let padding = " ".repeat(self.json_bytes - id.len() - "\"\"".len());
         let repeated_tags = self.tags.clone().chain(self.tags.clone()).map(|tag| tag.to_string());
-        repeated_tags.fold(CacheValue::new(id + &padding), CacheValue::tag)
+        repeated_tags.fold(CacheValue::new((id + &padding).into()), CacheValue::tag)
     }
 }
 
-fn id_of(text: &str) -> u32 {
-    text.split(' ').next().unwrap().parse().unwrap()
+/// What the cache has for a key that a loader has omitted.
+const OMITTED: Value = Value {
+    id: 0,
+    tags: 0..0,
+    json_bytes: "null".len(),
+};
+
+fn id_of(text: Arc<Option<String>>) -> u32 {
+    text.as_deref()
+        .map_or(OMITTED.id, |text| text.split(' ').next().unwrap().parse().unwrap())
 }
 
 #[derive(Debug, Clone)]
 enum Call {
     Get,
     Load(Value),
+    /// Reads `other_keys` keys without rows, and then `keys`. `rows` has the source's value for each of [`KEYS`].
+    LoadMany {
+        other_keys: usize,
+        keys: Vec<usize>,
+        rows: [Option<Value>; 3],
+    },
     Insert(Value),
     InsertIfAbsent(Value),
     Remove,
-    Write { distinct_keys: usize, copies: usize },
+    Write {
+        distinct_keys: usize,
+        copies: usize,
+    },
+    WriteTagged {
+        has_key: bool,
+        tags: Range<usize>,
+    },
     InvalidateTag(usize),
     Clear,
     Expire,
@@ -65,6 +88,13 @@ fn values() -> impl Strategy<Value = Value> {
 
 fn calls() -> impl Strategy<Value = Call> {
     let distinct_keys = prop_oneof![2 => 0..3_usize, 1 => MAX_WRITE_KEYS..=MAX_WRITE_KEYS + 1];
+    let other_keys = prop_oneof![20 => Just(0), 1 => MAX_LOAD_KEYS - 1..=MAX_LOAD_KEYS];
+    let rows = prop::array::uniform3(prop::option::weighted(0.8, values()));
+    let pages = (other_keys, prop::collection::vec(0..KEYS.len(), 0..6), rows);
+    let tags = prop_oneof![
+        6 => (0..4_usize, 0..2_usize).prop_map(|(first, count)| first..first + count),
+        1 => Just(0..MAX_WRITE_TAGS + 1),
+    ];
     prop_oneof![
         16 => Just(Call::Get),
         6 => values().prop_map(Call::Load),
@@ -73,6 +103,8 @@ fn calls() -> impl Strategy<Value = Call> {
         4 => Just(Call::Remove),
         4 => (distinct_keys, 1..3_usize).prop_map(|(distinct_keys, copies)| Call::Write { distinct_keys, copies }),
         8 => (0..4_usize).prop_map(Call::InvalidateTag),
+        6 => pages.prop_map(|(other_keys, keys, rows)| Call::LoadMany { other_keys, keys, rows }),
+        6 => (any::<bool>(), tags).prop_map(|(has_key, tags)| Call::WriteTagged { has_key, tags }),
         1 => Just(Call::Clear),
         1 => Just(Call::Expire),
     ]
@@ -81,6 +113,7 @@ fn calls() -> impl Strategy<Value = Call> {
 #[derive(Debug, PartialEq, Eq)]
 enum Outcome {
     Value(Option<u32>),
+    Page(Vec<u32>),
     Done(bool),
     Refused,
 }
@@ -117,6 +150,10 @@ impl Model {
         value.id
     }
 
+    fn load(&mut self, node: usize, key: usize, value: &Value) -> u32 {
+        self.get(node, key).unwrap_or_else(|| self.store(node, key, value))
+    }
+
     fn remove(&mut self, key: usize) {
         self.values.retain(|(other, _), _| *other != key);
     }
@@ -128,8 +165,12 @@ impl Model {
     fn execute(&mut self, node: usize, key: usize, call: &Call) -> Outcome {
         match call {
             Call::Get => return Outcome::Value(self.get(node, key)),
-            Call::Load(value) => {
-                return Outcome::Value(self.get(node, key).or_else(|| Some(self.store(node, key, value))));
+            Call::Load(value) => return Outcome::Value(Some(self.load(node, key, value))),
+            Call::LoadMany { keys, rows, .. } => {
+                let ids = keys
+                    .iter()
+                    .map(|key| self.load(node, *key, rows[*key].as_ref().unwrap_or(&OMITTED)));
+                return Outcome::Page(ids.collect());
             }
             Call::Insert(value) => {
                 self.remove(key);
@@ -151,6 +192,18 @@ impl Model {
                 ..
             } => self.remove(key),
             Call::Write { .. } => return Outcome::Refused,
+            Call::WriteTagged { has_key, tags } => {
+                if tags.len() > MAX_WRITE_TAGS || (tags.is_empty() && !has_key) {
+                    return Outcome::Refused;
+                }
+                for call in tags
+                    .clone()
+                    .map(Call::InvalidateTag)
+                    .chain(has_key.then_some(Call::Remove))
+                {
+                    self.execute(node, key, &call);
+                }
+            }
             Call::InvalidateTag(tag) if self.has_room_for(*tag) => {
                 self.invalidated_tags.insert(Some(*tag));
                 self.values.retain(|_, value| !value.tags.contains(tag));
@@ -166,23 +219,54 @@ impl Model {
 }
 
 /// `None`: the call has returned an error.
-async fn execute(Peer { cache, .. }: &Peer, key: &str, call: &Call) -> Option<Outcome> {
+async fn execute(Peer { cache, .. }: &Peer<Option<String>>, key: &str, call: &Call) -> Option<Outcome> {
     Some(match call {
-        Call::Get => Outcome::Value(cache.get(key).await.map(|text| id_of(&text))),
+        Call::Get => Outcome::Value(cache.get(key).await.map(id_of)),
         Call::Load(value) => {
-            let value = value.build();
+            let value = value.build::<Option<String>>();
             let text = cache.get_or_load(key, || async { Ok::<_, ()>(value) }).await.ok()?;
             // A fill writes to L2 in the background.
             pass(MS).await;
-            Outcome::Value(Some(id_of(&text)))
+            Outcome::Value(Some(id_of(text)))
         }
-        Call::Insert(value) => Outcome::Done(cache.insert(key, value.build()).await.is_ok()),
-        Call::InsertIfAbsent(value) => Outcome::Done(cache.insert_if_absent(key, value.build()).await.ok()?),
+        Call::LoadMany { other_keys, keys, rows } => {
+            let keys = (0..*other_keys)
+                .map(|n| n.to_string())
+                .chain(keys.iter().map(|key| KEYS[*key].clone()));
+            // The loader also returns rows that were not requested.
+            let rows = KEYS
+                .iter()
+                .zip(rows)
+                .filter_map(|(key, row)| Some((key.clone(), row.as_ref()?.build::<String>())));
+            let rows = Ok::<Vec<_>, ()>(rows.collect());
+            let page = cache
+                .get_or_load_many(keys, move |_| std::future::ready(rows.clone()))
+                .await;
+            pass(MS).await;
+            Outcome::Page(
+                page.into_iter()
+                    .skip(*other_keys)
+                    .map(|text| id_of(text.unwrap()))
+                    .collect(),
+            )
+        }
+        Call::Insert(value) => Outcome::Done(cache.insert(key, value.build::<Option<String>>()).await.is_ok()),
+        Call::InsertIfAbsent(value) => Outcome::Done(
+            cache
+                .insert_if_absent(key, value.build::<Option<String>>())
+                .await
+                .ok()?,
+        ),
         Call::Remove => Outcome::Done(cache.remove(key).await.ok()?),
         Call::Write { distinct_keys, copies } => {
             // The key that matters comes last.
             let keys = (1..=*distinct_keys).rev().flat_map(|n| vec![key.repeat(n); *copies]);
             Outcome::Done(cache.write(keys, || async {}).await.ok()?.committed)
+        }
+        Call::WriteTagged { has_key, tags } => {
+            let repeated_tags = tags.clone().chain(tags.clone()).map(|tag| tag.to_string());
+            let written = cache.write_tagged(has_key.then(|| key.to_owned()), repeated_tags, || async {});
+            Outcome::Done(written.await.ok()?.committed)
         }
         Call::InvalidateTag(tag) => Outcome::Done(cache.invalidate_tag(&tag.to_string()).await.ok()?),
         Call::Clear => Outcome::Done(cache.clear().await.ok()?),
@@ -194,7 +278,7 @@ async fn execute(Peer { cache, .. }: &Peer, key: &str, call: &Call) -> Option<Ou
 }
 
 async fn compare(transport: Transport, delays: [(Op, Duration); 2], steps: Vec<(usize, usize, Call)>) {
-    let (_testbed, peers) = pair_with(transport, |builder| builder.max_revocations(MAX_INVALIDATED_TAGS)).await;
+    let (_testbed, peers) = pair_of(transport, |builder| builder.max_revocations(MAX_INVALIDATED_TAGS)).await;
     for peer in &peers {
         for (op, delay) in delays {
             peer.wire.faults().on(op).delay(delay);
@@ -214,7 +298,12 @@ async fn compare(transport: Transport, delays: [(Op, Duration); 2], steps: Vec<(
     for (step, (node, key, call)) in steps.into_iter().chain(final_reads).enumerate() {
         // Such a node may serve the old value. Once gossip has informed it, it may only fail to cache a load.
         let is_informed = count_ungossiped(node) == ungossiped_before[node];
-        if lagging.contains(&(node, key)) && (!is_informed || matches!(call, Call::Load(_))) {
+        let must_wait = match &call {
+            Call::Load(_) => lagging.contains(&(node, key)),
+            Call::LoadMany { keys, .. } => keys.iter().any(|key| lagging.contains(&(node, *key))),
+            _ => lagging.contains(&(node, key)) && !is_informed,
+        };
+        if must_wait {
             pass(PROPAGATION).await;
             lagging.clear();
             ungossiped_before = [0, 1].map(count_ungossiped);
@@ -227,7 +316,7 @@ async fn compare(transport: Transport, delays: [(Op, Duration); 2], steps: Vec<(
 
         let invalidated_keys = match call {
             Call::Insert(_) | Call::Remove | Call::Write { .. } => key..key + 1,
-            Call::InvalidateTag(_) | Call::Clear => 0..KEYS.len(),
+            Call::InvalidateTag(_) | Call::Clear | Call::WriteTagged { .. } => 0..KEYS.len(),
             _ => 0..0,
         };
         lagging.extend(invalidated_keys.map(|key| (1 - node, key)));

@@ -12,10 +12,10 @@ pub(super) enum Transport {
     RedisAndGossip,
 }
 
-pub(super) struct Peer {
+pub(super) struct Peer<V = String> {
     pub(super) mesh: AuthMesh,
     pub(super) wire: Arc<Wire>,
-    pub(super) cache: Cache<String>,
+    pub(super) cache: Cache<V>,
 }
 
 impl Peer {
@@ -29,6 +29,13 @@ pub(super) async fn pair(transport: Transport) -> (Testbed, [Peer; 2]) {
 }
 
 pub(super) async fn pair_with(transport: Transport, change: fn(Builder) -> Builder) -> (Testbed, [Peer; 2]) {
+    pair_of(transport, change).await
+}
+
+pub(super) async fn pair_of<V>(transport: Transport, change: fn(Builder) -> Builder) -> (Testbed, [Peer<V>; 2])
+where
+    V: serde::Serialize + serde::de::DeserializeOwned + Send + Sync + 'static,
+{
     let testbed = Testbed::new();
     let start = async |name| {
         let wire = faulty_wire(&testbed.cluster);
@@ -42,7 +49,7 @@ pub(super) async fn pair_with(transport: Transport, change: fn(Builder) -> Build
     };
     let peers = [start("a").await, start("b").await];
 
-    let is_settled = |peer: &Peer| {
+    let is_settled = |peer: &Peer<V>| {
         let gossip = peer.mesh.health().gossip;
         gossip.is_none_or(|gossip| gossip.members == 1 && gossip.coherent_by_gossip && gossip.coherent_by_redis)
     };

@@ -144,3 +144,15 @@ async fn a_new_node_serves_a_response_that_is_too_old_only_for_the_policy() {
         );
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn inactive_ends_a_record_that_fails_on_its_tags() {
+    let (setup, a) = expired().await;
+    assert!(a.clear().await.unwrap());
+    setup.provider.set_all_responses(Response::Inactive);
+
+    let b = setup.node("b").await;
+    let statements = b.stats().counts.statements_made;
+    assert_eq!(outcome(&b, "good").await, "inactive");
+    assert_eq!(b.stats().counts.statements_made, statements + 1);
+}

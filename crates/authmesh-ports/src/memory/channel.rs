@@ -192,6 +192,11 @@ impl Channel {
         }
     }
 
+    pub(super) fn entries_until(&self, until: Position, limit: usize) -> Vec<LogEntry> {
+        let end = self.log.partition_point(|entry| entry.head.position.id <= until.id);
+        self.log.range(end.saturating_sub(limit)..end).cloned().collect()
+    }
+
     /// Reports that every bucket has the digest that the caller has, so that a single node loads nothing.
     fn single_node_table(&self, known: Option<&Digests>) -> StoredTable {
         let mut same_buckets = Buckets::NONE;

@@ -397,6 +397,16 @@ impl Log for Cluster {
         ready(state.map(|state| state.channels[channel.index()].slice(from, limit)))
     }
 
+    fn read_until(
+        &self,
+        channel: ChannelId,
+        until: Position,
+        limit: usize,
+    ) -> BoxFuture<'_, Result<Vec<LogEntry>, PortError>> {
+        let state = self.available();
+        ready(state.map(|state| state.channels[channel.index()].entries_until(until, limit)))
+    }
+
     /// Omits the parts of the table that the caller already has, according to the hashes in `cached`.
     fn load(&self, channel: ChannelId, cached: Option<Digests>) -> BoxFuture<'_, Result<StoredTable, PortError>> {
         let state = self.writable();

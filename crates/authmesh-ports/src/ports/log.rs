@@ -67,6 +67,21 @@ pub trait Log: fmt::Debug + Send + Sync {
     /// When the log could not be read.
     fn read(&self, channel: ChannelId, from: Position, limit: usize) -> BoxFuture<'_, Result<LogSlice, PortError>>;
 
+    /// The last `limit` entries whose stream ID is not greater than that of `until`, oldest first. They prove no coherence.
+    ///
+    /// The default returns none. A new node then loads most values again whose tags were invalidated in the last day.
+    ///
+    /// # Errors
+    /// When the log could not be read.
+    fn read_until(
+        &self,
+        _channel: ChannelId,
+        _until: Position,
+        _limit: usize,
+    ) -> BoxFuture<'_, Result<Vec<LogEntry>, PortError>> {
+        Box::pin(std::future::ready(Ok(Vec::new())))
+    }
+
     /// An atomic read of a channel's head and revocations. Buckets whose digest matches `known` are omitted, and listed
     /// in [`StoredTable::same`]. With `None`, nothing is omitted.
     ///

@@ -400,8 +400,8 @@ impl Commits {
     /// the position at which the search continues, unless it has ended.
     ///
     /// Entries after the watermark are ignored. So are entries from before the newest epoch, because the new epoch has
-    /// invalidated the channel's cache. The caller must treat the watermark as the position of each statement, because
-    /// the statement may have been committed again between the entry that was found and the watermark.
+    /// invalidated the channel's cache. The positions of the entries are of no use, because the same tag may have been
+    /// invalidated again before the watermark.
     #[must_use]
     pub fn find_pending(
         &self,

@@ -125,7 +125,7 @@ impl HoldOutcome {
 pub enum L2Lookup {
     /// A valid value: a cache hit. The fill ends.
     Hit,
-    /// A record that was not invalidated, but is due for a refresh or too old for the caller.
+    /// A record that other nodes may use. It is due for a refresh, too old for the caller, or fails on its tags.
     Aging {
         /// The record as it is stored.
         bytes: Vec<u8>,
@@ -361,6 +361,14 @@ impl Fill {
         }
     }
 
+    /// For a loader that begins later than its [`Action::Load`].
+    pub fn restart_load_timeout(&mut self, now: Moment) {
+        self.load_deadline = self
+            .config
+            .load_timeout
+            .map_or(Moment::NEVER, |timeout| now.plus(timeout));
+    }
+
     fn read_l2(&mut self) {
         self.state = FillState::ReadingL2;
         self.actions.push_back(Action::ReadL2);
@@ -370,10 +378,7 @@ impl Fill {
         self.state = FillState::Loading {
             renew_at: now.plus(self.config.lock_ttl / 3),
         };
-        self.load_deadline = self
-            .config
-            .load_timeout
-            .map_or(Moment::NEVER, |timeout| now.plus(timeout));
+        self.restart_load_timeout(now);
         self.actions.push_back(Action::Load);
     }
 

@@ -217,6 +217,20 @@ impl ChannelState {
         self.recent.push_back((head.position, now));
     }
 
+    pub(super) fn remember_history(&mut self, mut newest_first: impl Iterator<Item = Position>) -> bool {
+        let Some(&(oldest_known, loaded_at)) = self.recent.front() else {
+            return false;
+        };
+        if newest_first.next() != Some(oldest_known) {
+            return false;
+        }
+
+        for position in newest_first.take(MAX_RECENT_POSITIONS - self.recent.len()) {
+            self.recent.push_front((position, loaded_at));
+        }
+        true
+    }
+
     pub(super) fn follows(&self, epoch: Epoch) -> bool {
         self.watermark.is_some_and(|watermark| watermark.incarnation == epoch)
     }

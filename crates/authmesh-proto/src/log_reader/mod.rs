@@ -175,6 +175,13 @@ impl LogReader {
         self.channels[channel.index()].knows(position)
     }
 
+    /// Makes the log reader [know](Self::knows) the entries that lead to the head of its last load. Returns `false` if
+    /// they end elsewhere.
+    pub(crate) fn remember_history(&mut self, channel: ChannelId, entries: &[OpenedEntry]) -> bool {
+        let newest_first = entries.iter().rev().map(|entry| entry.head.position);
+        self.channels[channel.index()].remember_history(newest_first)
+    }
+
     /// Until when the node is coherent, measured from before the reads that prove it. [`Moment::ORIGIN`]: it never was.
     #[must_use]
     pub fn coherent_until(&self) -> Moment {

@@ -7,7 +7,7 @@ use super::shared::SharedState;
 use super::tables::{ReadPurpose, Repair};
 use super::{NodeMachine, SafetyRule, SafetyRules, Work};
 use crate::commit::{self, Attempt};
-use crate::ident::{ChannelId, Origin, Position, StatementId};
+use crate::ident::{ChannelId, Epoch, Origin, Position, StatementId};
 use crate::log_reader;
 use crate::queue::take_first;
 use crate::time::{Moment, Now};
@@ -30,6 +30,8 @@ pub(super) enum CallPurpose {
     },
     /// Search for statements that were logged before this node began to follow the log.
     Search(ChannelId),
+    /// Read the entries up to this head, with which the channel's table was loaded.
+    History(ChannelId, (Epoch, Position)),
     Commit(StatementId),
     /// Write back what the channel's table in Redis lacks.
     Repair(ChannelId, Repair),
@@ -49,7 +51,7 @@ pub(super) enum CallPurpose {
 
 impl CallPurpose {
     const fn needs_read_slot(&self) -> bool {
-        matches!(self, Self::Table { .. } | Self::Search(_))
+        matches!(self, Self::Table { .. } | Self::Search(_) | Self::History(..))
     }
 }
 
@@ -146,6 +148,10 @@ impl<S: SafetyRules> NodeMachine<S> {
             (CallPurpose::Search(channel), Some(CallResult::Log(slice))) => {
                 self.on_searched(now, channel, slice.entries, shared);
             }
+            (CallPurpose::History(channel, head), Some(CallResult::History(entries))) => {
+                self.on_history(channel, head, &entries, shared);
+            }
+            (CallPurpose::History(channel, head), _) => self.on_history(channel, head, &[], shared),
             (CallPurpose::Commit(statement_id), result) => self.on_commit_ended(now, statement_id, result),
             (CallPurpose::Repair(channel, repair), result) => self.on_repaired(channel, repair, result.as_ref()),
             (CallPurpose::StartEpoch(channel), Some(CallResult::EpochStarted(false))) => {

@@ -61,6 +61,8 @@ pub enum Call {
     Heads,
     /// Read a log from a position on. Response: [`CallResult::Log`].
     Log(ChannelId, Position),
+    /// Read the last [`HISTORY_ENTRIES`](super::HISTORY_ENTRIES) up to a position. Response: [`CallResult::History`].
+    History(ChannelId, Position),
     /// Read the head and the revocation table at the same time. Skip the buckets whose digests equal the given ones,
     /// because this node already has them. Response: [`CallResult::Table`].
     Table(ChannelId, Option<Box<Digests>>),
@@ -104,6 +106,8 @@ pub enum CallResult {
     Heads(Option<Heads>),
     /// A part of a log.
     Log(Slice),
+    /// Entries of a log, oldest first.
+    History(Vec<OpenedEntry>),
     /// A revocation table.
     Table(Table),
     /// The statement was committed.

@@ -1,6 +1,5 @@
 //! Decides which L2 values are valid.
 
-use alloc::vec::Vec;
 use core::ops::Deref;
 
 use super::shared::SharedState;
@@ -28,8 +27,11 @@ pub enum L2Validity {
     Valid(Record, Unix),
     /// The record is valid except for its age. It expired at this Unix time.
     Expired(Record, Unix),
-    /// The value was invalidated, so a fill may replace it.
+    /// No node can use the value, so a lock may replace it.
     Outdated,
+    /// This node cannot prove that the record is newer than the invalidations of its tags. Other nodes may remember more
+    /// of the log, so only a new value may replace it.
+    Unproven,
     /// A writer is changing the key's data in the database, so nothing may be cached.
     OnHold,
     /// The bytes are not an L2 value of this wire version.
@@ -37,7 +39,7 @@ pub enum L2Validity {
     /// A miss for now. The node can judge the record once it has caught up with this channel's log.
     Behind(ChannelId),
     /// The record's writer had read further in the log of a tag's channel. Unless this node then finds that position
-    /// too, the log has lost it, and the record counts as [`Self::Outdated`].
+    /// too, the log has lost it, and the record counts as [`Self::Unproven`].
     BehindWriter(ChannelId),
     /// A miss: there is no value that this node can use.
     Miss,
@@ -93,24 +95,19 @@ impl<S: SafetyRules> NodeMachine<S> {
             return Err(L2Validity::Behind(tag.tag.slot().channel));
         }
 
-        let tag_states: Vec<(bool, bool)> = shared.read(|table| {
-            tags.iter()
-                .map(|tag| {
-                    (
-                        table.has_tag_invalidation(tag.tag),
-                        table.tag_allows(tag.tag, tag.applied),
-                    )
-                })
-                .collect()
-        });
-
         let mut all_valid = true;
         let mut behind_writer = None;
-        for (TagPosition { tag, applied }, (was_invalidated, is_value_newer)) in tags.iter().zip(tag_states) {
+        for TagPosition { tag, applied } in tags {
             let channel = tag.slot().channel;
+            let (was_invalidated, is_value_newer) =
+                shared.read(|table| (table.has_tag_invalidation(*tag), table.tag_allows(*tag, *applied)));
             if was_invalidated && self.rules.on(SafetyRule::SettledTags) {
                 self.log_reader.settled(channel).ok_or(L2Validity::Behind(channel))?;
             }
+            if !is_value_newer && self.tables.awaited_histories.contains(&channel) {
+                return Err(L2Validity::Behind(channel));
+            }
+
             if was_invalidated && self.rules.on(SafetyRule::KnownTags) {
                 match (applied, self.applied(channel)) {
                     (Some((_, writers)), Some((_, own))) if writers.id > own.id => behind_writer = Some(channel),
@@ -121,7 +118,7 @@ impl<S: SafetyRules> NodeMachine<S> {
         }
 
         match behind_writer {
-            _ if !all_valid => Err(L2Validity::Outdated),
+            _ if !all_valid => Err(L2Validity::Unproven),
             Some(channel) => Err(L2Validity::BehindWriter(channel)),
             None => Ok(()),
         }

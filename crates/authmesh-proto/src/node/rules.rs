@@ -13,6 +13,8 @@ pub enum SafetyRule {
     SettledTags,
     /// A tagged L2 value is only valid if this node has applied the same log entries as the node that wrote it.
     KnownTags,
+    /// A new node learns the positions of tags only from readable entries that lead to the loaded head without a gap.
+    UnbrokenHistory,
     /// A failed commit is retried until the log has the statement.
     RetryCommits,
     /// A statement from gossip is applied again when it is read from the log, which gives it its position.

@@ -30,6 +30,8 @@ pub(super) struct Tables {
     damaged: BTreeSet<ChannelId>,
     /// Channels whose tables may lack a revocation that nothing but an audit will commit, as after a failed repair.
     unrepaired: BTreeSet<ChannelId>,
+    /// Channels whose tags may soon get an earlier position than that of the loaded head.
+    pub(super) awaited_histories: BTreeSet<ChannelId>,
     /// The tables that were read and are not fully applied yet, oldest first.
     merges: VecDeque<Merge>,
     /// The number of audits so far, plus a start offset. It selects the next channel.
@@ -290,6 +292,7 @@ impl<S: SafetyRules> NodeMachine<S> {
         {
             // The tag invalidations in the omitted buckets get the head's position too.
             shared.change(|local_table| local_table.position_tags(channel, position, merge.equal_buckets));
+            self.read_history(channel, position, shared);
         }
 
         // Gossip passes the changed buckets on to other nodes.

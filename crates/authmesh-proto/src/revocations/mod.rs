@@ -24,8 +24,10 @@ use crate::time::{Moment, Now, Unix};
 mod extensions;
 mod scopes;
 mod table;
+mod tags;
 
 use table::{RevocationStore, RevocationValue, saturate};
+use tags::TagInvalidation;
 
 pub use scopes::TokenScopes;
 
@@ -130,14 +132,6 @@ impl ChannelSummary {
         let digest = &mut self.digests[bucket_of(expires)];
         *digest = digest.toggled(element);
     }
-}
-
-/// Where in the channel's log the newest known invalidation of a cache tag is.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum TagInvalidation {
-    At(Epoch, Position),
-    /// Received by gossip, which has no positions, so no L2 value can prove that it is newer.
-    Unpositioned,
 }
 
 /// The revocation table is full. `revoke` fails with this error, because revocations are never dropped for new ones.
@@ -320,7 +314,7 @@ impl RevocationTable {
         let is_tag = revocation.kind == ScopeKind::Tag;
         let channel = &mut self.channels[revocation.key.scope.slot().channel.index()];
         if is_tag {
-            Self::record_tag(channel, revocation.key.scope, position);
+            channel.tags.entry(revocation.key.scope).or_default().record(position);
         }
 
         let keep_until = Self::keep_until(now, &revocation, from_snapshot);
@@ -364,25 +358,6 @@ impl RevocationTable {
 
         self.revision += u64::from(changed && !is_tag);
         changed || is_tag
-    }
-
-    /// Records the log position of a tag's invalidation, unless a later one is known.
-    fn record_tag(channel: &mut ChannelSummary, tag: ScopeId, position: Option<(Epoch, Position)>) {
-        let new = position.map_or(TagInvalidation::Unpositioned, |(epoch, position)| {
-            TagInvalidation::At(epoch, position)
-        });
-        let current = channel.tags.entry(tag).or_insert(new);
-
-        // A log that lost writes may show an older invalidation than this node knows.
-        let is_older = match (*current, new) {
-            (TagInvalidation::At(epoch, at), TagInvalidation::At(new_epoch, new_at)) => {
-                epoch == new_epoch && new_at.id < at.id
-            }
-            _ => false,
-        };
-        if !is_older {
-            *current = new;
-        }
     }
 
     /// Until when the table keeps `revocation`, by the monotonic clock.
@@ -492,39 +467,6 @@ impl RevocationTable {
             .map(|claim| &*claim.pointer)
             .collect();
         pointers.into_iter().collect()
-    }
-
-    /// Whether this node knows of an invalidation of the cache tag.
-    #[must_use]
-    pub fn has_tag_invalidation(&self, tag: ScopeId) -> bool {
-        self.channel(tag).tags.contains_key(&tag)
-    }
-
-    /// The invalidated tags of a channel, each with the log position of its newest invalidation, if that is known.
-    #[doc(hidden)]
-    pub fn tags_of(&self, channel: ChannelId) -> impl Iterator<Item = (ScopeId, Option<(Epoch, Position)>)> + '_ {
-        self.channels[channel.index()]
-            .tags
-            .iter()
-            .map(|(tag, newest)| match newest {
-                TagInvalidation::At(epoch, position) => (*tag, Some((*epoch, *position))),
-                TagInvalidation::Unpositioned => (*tag, None),
-            })
-    }
-
-    /// Whether an L2 value with this tag is newer than every invalidation of the tag that this node knows.
-    /// `fill_position` is how far the node that loaded the value had read the log of the tag's channel before it read
-    /// the source. This node must have read that log at least as far
-    /// ([`LogReader::knows`](crate::log_reader::LogReader::knows)).
-    #[must_use]
-    pub fn tag_allows(&self, tag: ScopeId, fill_position: Option<(Epoch, Position)>) -> bool {
-        match (self.channel(tag).tags.get(&tag), fill_position) {
-            (None, Some(_)) => true,
-            (Some(TagInvalidation::At(epoch, position)), Some((fill_epoch, read_up_to))) => {
-                *epoch == fill_epoch && position.id <= read_up_to.id
-            }
-            (Some(TagInvalidation::Unpositioned), _) | (_, None) => false,
-        }
     }
 
     /// The root digest of a channel's revocations.
@@ -692,28 +634,6 @@ impl RevocationTable {
             })
             .map(|(key, revocation)| self.table.revocation(key, revocation))
             .collect()
-    }
-
-    /// Assigns the log position `at` to the tag invalidations in these buckets, because the table in Redis had them at
-    /// that position. L2 values that were filled at this position or later already reflect them.
-    pub fn position_tags(&mut self, channel: ChannelId, at: (Epoch, Position), buckets: Buckets) {
-        for (scope, tag) in &mut self.channels[channel.index()].tags {
-            let mut revocations = self.table.in_scope(*scope);
-            if revocations.any(|(revocation, _)| buckets.contains(bucket_of(revocation.expires()))) {
-                *tag = TagInvalidation::At(at.0, at.1);
-            }
-        }
-    }
-
-    /// Assigns the position of a flush to the channel's tag invalidations that have none. Returns whether there were any.
-    pub fn position_dropped_tags(&mut self, channel: ChannelId, (epoch, position): (Epoch, Position)) -> bool {
-        let tags = self.channels[channel.index()].tags.values_mut();
-        let mut has_found = false;
-        for tag in tags.filter(|tag| **tag == TagInvalidation::Unpositioned) {
-            *tag = TagInvalidation::At(epoch, position);
-            has_found = true;
-        }
-        has_found
     }
 
     /// Garbage collection: removes the revocations that expired over [`GRACE`] ago by both the wall clock and the

@@ -186,7 +186,7 @@ impl World<'_> {
         };
         match self.validate_l2(flight.node, read, head, value) {
             L2Validity::Valid(record, _) if in_time => return self.store_in_l1(&flight, record.value[0]),
-            L2Validity::Outdated | L2Validity::BehindWriter(_) if in_time => {
+            L2Validity::Outdated | L2Validity::Unproven | L2Validity::BehindWriter(_) if in_time => {
                 flight.record_lookup(fill::L2Lookup::Outdated(Vec::new()))
             }
             _ => flight.record_lookup(fill::L2Lookup::Miss),

@@ -238,6 +238,8 @@ impl<'a> World<'a> {
             node::Call::Register { .. } => {
                 return self.handle(n, Input::CallEnded(id, Some(CallResult::Registered(true))));
             }
+            // Only the simulator checks what a node learns from earlier entries.
+            node::Call::History(..) => return self.handle(n, Input::CallEnded(id, None)),
             // This log has no log-only entries, so the node starts an epoch instead.
             node::Call::Flush(..) => return self.handle(n, Input::CallEnded(id, Some(CallResult::Unsupported))),
             node::Call::Forget(_) | node::Call::Purge(..) | node::Call::PublishFlag | node::Call::Writers => {

@@ -55,8 +55,10 @@ impl Flight {
 pub enum L2Lookup {
     /// A valid value, which is just its version number.
     Valid(u64, Lifespan),
-    /// An invalid record, for example one from before an invalidation. A fill may overwrite it.
+    /// An invalid record, for example an expired one. A lock may overwrite it.
     Invalid(Vec<u8>),
+    /// A record that fails on its tags. Only a new value may replace it.
+    Unproven(Vec<u8>),
     /// No record, or a record that this node cannot validate.
     Miss,
 }
@@ -416,7 +418,8 @@ impl Node {
                     _ => L2Lookup::Invalid(value),
                 }
             }
-            L2Validity::Outdated | L2Validity::BehindWriter(_) => L2Lookup::Invalid(value),
+            L2Validity::Unproven | L2Validity::BehindWriter(_) if !self.is_older() => L2Lookup::Unproven(value),
+            L2Validity::Outdated | L2Validity::Unproven | L2Validity::BehindWriter(_) => L2Lookup::Invalid(value),
             L2Validity::OnHold | L2Validity::Malformed(_) | L2Validity::Behind(_) | L2Validity::Miss => L2Lookup::Miss,
         }
     }
@@ -443,6 +446,10 @@ impl Node {
                     is_served: true,
                 }
             }
+            L2Lookup::Unproven(bytes) => fill::L2Lookup::Aging {
+                bytes,
+                is_served: false,
+            },
             L2Lookup::Invalid(bytes) => fill::L2Lookup::Outdated(bytes),
             L2Lookup::Miss if head.is_none() || stored.is_some() => fill::L2Lookup::Unknown,
             L2Lookup::Miss => fill::L2Lookup::Miss,

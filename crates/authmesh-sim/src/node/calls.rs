@@ -1,13 +1,14 @@
 //! Executes the calls of a node's state machine against the model of Redis.
 
+use std::rc::Rc;
 use std::time::Duration;
 
 use authmesh_proto::clocks::Reading;
 use authmesh_proto::ident::{CHANNELS, ChannelId, Epoch, Nonce, StatementId};
-use authmesh_proto::log_reader::{OpenedEntry, OpenedPayload, Slice};
+use authmesh_proto::log_reader::{OpenedEntry, OpenedPayload, Refused, Slice};
 use authmesh_proto::member::MemberRecord;
 use authmesh_proto::node::{self, CALL_TIMEOUT, Call, CallId, CallResult, Input, Members};
-use authmesh_proto::statement::StatementBody;
+use authmesh_proto::statement::{StatementBody, StatementError};
 use authmesh_proto::time::{Moment, Now};
 
 use super::{Job, Node, Output};
@@ -41,6 +42,7 @@ impl Node {
         let op = match call {
             Call::Heads => Op::Heads,
             Call::Log(channel, from) => Op::Read(channel, from),
+            Call::History(channel, until) => Op::History(channel, until),
             Call::Table(channel, _) => Op::Load(channel),
             Call::Commit {
                 statement,
@@ -101,6 +103,7 @@ impl Node {
                 let is_recommit = statement.id.counter == StatementId::RESTATED;
                 (is_recommit && self.rules.has_defect(Defect::NoRecommit)).then_some(CallResult::Done)
             }
+            Call::History(..) if self.is_older() => Some(CallResult::Unsupported),
             // `Purge` removes forged revocations, and nothing forges any in the simulation.
             Call::Purge(..) => Some(CallResult::Done),
             _ => None,
@@ -163,6 +166,7 @@ impl Node {
                 first: slice.first,
                 entries: slice.entries.iter().map(|entry| self.open(entry)).collect(),
             }),
+            redis::Answer::History(entries) => CallResult::History(self.open_history(&entries)),
             redis::Answer::Table(table) => CallResult::Table(self.read_table(now, table)?),
             redis::Answer::Committed(entry) => match &entry.payload {
                 // A key invalidation is complete even if it is log-only.
@@ -205,6 +209,19 @@ impl Node {
         })
     }
 
+    /// Every second read has entries that are missing or unreadable, as after the removal of an encryption key.
+    fn open_history(&self, entries: &[Rc<Entry>]) -> Vec<OpenedEntry> {
+        let mut opened: Vec<_> = entries.iter().map(|entry| self.open(entry)).collect();
+        let mut rng = self.shared.rng.borrow_mut();
+        if rng.below(2) == 0 {
+            opened.retain(|_| rng.below(8) != 0);
+            for entry in opened.iter_mut().filter(|_| rng.below(8) == 0) {
+                entry.payload = OpenedPayload::Refused(Refused::Statement(StatementError::UnknownKind(0)));
+            }
+        }
+        opened
+    }
+
     /// Stands in for the decryption of a log entry. The defect `GapsApplied` hides missed entries before this one.
     pub(super) fn open(&self, entry: &Entry) -> OpenedEntry {
         let payload = match &entry.payload {
@@ -213,8 +230,8 @@ impl Node {
                 false => OpenedPayload::LogOnly(statement.clone()),
             },
             Payload::NewEpoch => OpenedPayload::NewEpoch,
-            // An older version only moves its watermark, as it would for this payload within an epoch.
-            Payload::Flush if self.is_older() => OpenedPayload::NewEpoch,
+            // At another node's flush, an older version only moves its watermark, as it would for this payload.
+            Payload::Flush if self.is_older() && self.machine.config().shares_log => OpenedPayload::NewEpoch,
             Payload::Flush => OpenedPayload::Nothing,
         };
         let mut head = entry.head;

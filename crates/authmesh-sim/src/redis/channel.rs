@@ -10,6 +10,7 @@ use authmesh_proto::fill::LeaseOutcome;
 use authmesh_proto::ident::{ChannelId, Digest, EntryName, Epoch, Nonce, Origin, Position, StreamId};
 use authmesh_proto::log::Head;
 use authmesh_proto::member::MemberRecord;
+use authmesh_proto::node::HISTORY_ENTRIES;
 use authmesh_proto::node::Writer;
 use authmesh_proto::record::{Content, Stored};
 use authmesh_proto::revocations::bucket_of_hour;
@@ -223,6 +224,7 @@ impl State {
             // This call covers all channels of a primary, so the primary handles it.
             Op::Heads => Err(CallError),
             Op::Read(_, from) => Ok((Answer::Slice(self.slice(*from)), Vec::new())),
+            Op::History(_, until) => Ok((Answer::History(self.history(*until)), Vec::new())),
             // Reads an L2 value together with the head.
             Op::Look(name) => {
                 let value = self.value(name, script.elapsed).cloned();
@@ -350,6 +352,14 @@ impl State {
             first: self.log.front().map(|entry| entry.head.position),
             entries: entries.take(super::READ_LIMIT).cloned().collect(),
         }
+    }
+
+    fn history(&self, until: Position) -> Vec<Rc<Entry>> {
+        let end = self.log.partition_point(|entry| entry.head.position.id <= until.id);
+        self.log
+            .range(end.saturating_sub(HISTORY_ENTRIES)..end)
+            .cloned()
+            .collect()
     }
 
     fn log_only_entries(&self, now_millis: u64) -> Vec<Rc<Entry>> {

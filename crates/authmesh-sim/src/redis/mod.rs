@@ -32,6 +32,8 @@ pub enum Op {
     Heads,
     /// Read a part of a log.
     Read(ChannelId, Position),
+    /// Read the newest entries up to a position.
+    History(ChannelId, Position),
     /// Read the head and the revocation table atomically.
     Load(ChannelId),
     /// Append a statement to the log, and apply it to the revocation table or L2.
@@ -117,6 +119,7 @@ impl Op {
                 ChannelId::new(0)
             }
             Self::Read(channel, _)
+            | Self::History(channel, _)
             | Self::Load(channel)
             | Self::Flush(channel, _)
             | Self::Reseal { channel, .. }
@@ -158,6 +161,7 @@ pub enum Answer {
     /// The head of each channel of the primary.
     Heads(Vec<(ChannelId, Option<Head>)>),
     Slice(LogSlice),
+    History(Vec<Rc<Entry>>),
     Table(Table),
     /// The log entry that the commit appended.
     Committed(Rc<Entry>),

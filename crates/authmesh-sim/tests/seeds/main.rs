@@ -10,6 +10,7 @@ mod issuers;
 mod months;
 mod overflows;
 mod stale;
+mod tags;
 
 use authmesh_sim::checker::Excuse;
 use authmesh_sim::clock::{MS, SECOND};

@@ -130,6 +130,8 @@ ops! {
     Log {
         /// Outdates the L2 values of a channel: [`Log::flush_l2`](authmesh_core::ports::Log::flush_l2).
         FlushL2,
+        /// Reads the entries before a position: [`Log::read_until`](authmesh_core::ports::Log::read_until).
+        ReadLogUntil,
     }
 }
 
@@ -204,6 +206,7 @@ pub enum Call {
     Fetch(KeyFetch),
     AskToken(TokenText),
     FlushL2 { channel: ChannelId, nonce: Nonce },
+    ReadLogUntil { channel: ChannelId, until: Position, limit: usize },
 }
 
 impl Call {
@@ -246,6 +249,7 @@ impl Call {
             Self::Ask { request, .. } | Self::Pull { request, .. } => vec![request],
             Self::Heads
             | Self::ReadLog { .. }
+            | Self::ReadLogUntil { .. }
             | Self::Load { .. }
             | Self::Mint { .. }
             | Self::FlushL2 { .. }

@@ -6,7 +6,7 @@ use authmesh_core::ports::{
     BusStream, CommitResponse, FetchedJwks, GossipStream, HoldOutcome, LeaseOutcome, LogSlice, MemberEntry, PortError,
     StoreRead, StoredTable, TokenState, UpstreamError, UpstreamFault,
 };
-use authmesh_core::proto::log::Head;
+use authmesh_core::proto::log::{Head, LogEntry};
 
 /// The result of a call, which a fault can change.
 #[derive(Debug)]
@@ -47,6 +47,8 @@ pub enum Reply<'a> {
     Token(&'a mut Result<TokenState, UpstreamError>),
     /// A stream of notifications or gossip events was opened. Its events are separate [`Op`](super::Op)s.
     Opened,
+    /// The entries of a log before a position.
+    Entries(&'a mut Result<Vec<LogEntry>, PortError>),
 }
 
 /// A result that a fault can change.
@@ -68,6 +70,7 @@ outcomes!(
     Committed(CommitResponse, PortError),
     Heads(Vec<Option<Head>>, PortError),
     Slice(LogSlice, PortError),
+    Entries(Vec<LogEntry>, PortError),
     Table(StoredTable, PortError),
     Flag(bool, PortError),
     Done((), PortError),

@@ -389,6 +389,12 @@ pub enum WriteError {
     /// The write panicked, or the runtime is shutting down. It may have taken effect; its keys were invalidated.
     #[error("the write was aborted without a result")]
     NoAnswer,
+    /// The call named too many tags. The write has not run.
+    #[error("a write may have at most {most} tags")]
+    Tags {
+        /// The maximum number of tags.
+        most: usize,
+    },
 }
 
 impl From<JwsError> for VerifyError {

@@ -286,9 +286,9 @@ const METRICS: &[Metric] = &[
     metric(Counter, "authmesh.cache.events", "{event}")
         .attributes(&[
             described("cache", &[], "a namespace, or `(other)` beyond the limit"),
-            enumerated("event", &["hit", "l2", "loaded", "load_failed", "timed_out", "stale", "uncacheable"]),
+            enumerated("event", &["hit", "l2", "miss", "loaded", "load_failed", "timed_out", "stale", "uncacheable"]),
         ])
-        .meaning("Reads and loads of your own data, by namespace. `uncacheable`: a value had too many tags, or was too large for L2")
+        .meaning("Reads and loads of your own data, by namespace. `miss`: `get` or the cache API found no value. `uncacheable`: a value had too many tags, or was too large for L2")
         .alarm("`load_failed`, `timed_out`, `stale` or `uncacheable` grows"),
     metric(Counter, "authmesh.keys.fetches", "{fetch}")
         .attributes(&[enumerated("result", &["ok", "failed", "shared", "refused"])])

@@ -31,6 +31,9 @@ pub struct NamespaceStats {
     pub hits: u64,
     /// Values that were read from L2.
     pub l2: u64,
+    /// Reads without a loader that found no value in L1 or L2.
+    #[serde(default)]
+    pub misses: u64,
     /// Loads that returned a value.
     pub loads: u64,
     /// Loads that returned an error.
@@ -49,6 +52,7 @@ impl NamespaceStats {
     pub(crate) const fn add(&mut self, other: &Self) {
         self.hits = self.hits.saturating_add(other.hits);
         self.l2 = self.l2.saturating_add(other.l2);
+        self.misses = self.misses.saturating_add(other.misses);
         self.loads = self.loads.saturating_add(other.loads);
         self.failures = self.failures.saturating_add(other.failures);
         self.timeouts = self.timeouts.saturating_add(other.timeouts);
@@ -62,6 +66,7 @@ impl NamespaceStats {
 pub(crate) struct NamespaceCounters {
     pub(crate) hits: HotCounter,
     pub(crate) l2: Counter,
+    pub(crate) misses: Counter,
     pub(crate) stale: Counter,
     pub(crate) uncacheable: Counter,
     loads: Counter,
@@ -109,6 +114,7 @@ impl NamespaceCounters {
             name: name.to_owned(),
             hits: self.hits.get(),
             l2: self.l2.get(),
+            misses: self.misses.get(),
             loads: self.loads.get(),
             failures: self.failures.get(),
             timeouts: self.timeouts.get(),

@@ -17,9 +17,6 @@ use super::loader::passes_filter;
 use super::{Cache, CacheState, CacheValue, Entry, FillCapture, Loader, PreparedValue, ValueFilter};
 use crate::base::error::CacheError;
 
-/// The lifetime of the loading node's lock on an L2 entry, and how long to wait for another node's lock.
-pub(super) const FILL_CONFIG: FillConfig = FillConfig::DEFAULT;
-
 impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
     pub(super) async fn fill<T: Loader<V, E>, E: Send>(
         &self,
@@ -80,13 +77,12 @@ impl FillRun<'_> {
         V: Serialize + DeserializeOwned + Send + Sync + 'static,
         T: Loader<V, E>,
     {
-        let filter = loader.value_filter();
         let mut permit = None;
         let mut l2_hit = None;
         while let Some(action) = self.machine.poll() {
             let lock_name = self.machine.lock_name(self.name);
             match action {
-                Action::ReadL2 => l2_hit = self.read_l2(filter.as_ref()).await,
+                Action::ReadL2 => l2_hit = self.read_l2(&mut loader).await,
                 Action::AcquireLock(outdated) => {
                     // Get the loader's concurrency permit first, so that the lock is not held during that wait.
                     if permit.is_none() {
@@ -102,11 +98,13 @@ impl FillRun<'_> {
                     self.handle(Input::LockAttempted(outcome));
                 }
                 Action::WaitForLock(holder) => {
+                    loader.on_wait();
                     let lock_end = self.shared.node.ports.store.gone(lock_name, holder);
                     let _ = tokio::time::timeout(self.time_to_next_tick(), lock_end).await;
                     self.handle(Input::LockEnded);
                 }
                 Action::Pause => {
+                    loader.on_wait();
                     tokio::time::sleep(self.time_to_next_tick()).await;
                     self.handle(Input::LockEnded);
                 }
@@ -115,6 +113,9 @@ impl FillRun<'_> {
                         Some(permit) => permit,
                         None => self.admit(&mut loader).await?,
                     };
+                    loader.await_start().await;
+                    self.machine.restart_load_timeout(self.now());
+
                     let loaded = self.load(loader.load(permit)).await;
                     self.handle(match &loaded {
                         Ok(_) => Input::Loaded(true),
@@ -154,7 +155,7 @@ impl FillRun<'_> {
     }
 
     /// Tells the machine what L2 has. Returns the entry if that ends the fill.
-    async fn read_l2<V>(&mut self, filter: Option<&ValueFilter<V>>) -> Option<Arc<Entry>>
+    async fn read_l2<V, E>(&mut self, loader: &mut impl Loader<V, E>) -> Option<Arc<Entry>>
     where
         V: DeserializeOwned + Send + Sync + 'static,
     {
@@ -162,7 +163,7 @@ impl FillRun<'_> {
         self.captured = shared.capture();
         let mut hit = None;
         let lookup = match shared.read_l2::<V>(&self.name).await {
-            L2Lookup::Valid(value, _) if self.is_sufficient(&value, filter) => {
+            L2Lookup::Valid(value, _) if self.is_sufficient(&value, loader.value_filter().as_ref()) => {
                 shared.counters.l2.add();
                 hit = Some(shared.keep_in_l1(&self.name, self.captured.version, &value));
                 fill::L2Lookup::Hit
@@ -172,6 +173,13 @@ impl FillRun<'_> {
                 self.offer_as_fallback(&value, self.captured.version);
                 let is_served = shared.namespace.serves_stale();
                 fill::L2Lookup::Aging { bytes, is_served }
+            }
+            L2Lookup::Unproven(bytes) => {
+                loader.on_record_in_l2();
+                fill::L2Lookup::Aging {
+                    bytes,
+                    is_served: false,
+                }
             }
             L2Lookup::Void(bytes) => fill::L2Lookup::Outdated(bytes),
             L2Lookup::Nothing => fill::L2Lookup::Miss,
@@ -226,7 +234,7 @@ impl FillRun<'_> {
                 false
             }
             L2Lookup::Valid(..) | L2Lookup::Unknown => true,
-            L2Lookup::Void(_) | L2Lookup::Nothing | L2Lookup::OnHold => false,
+            L2Lookup::Void(_) | L2Lookup::Unproven(_) | L2Lookup::Nothing | L2Lookup::OnHold => false,
         };
         self.handle(Input::FallbackRead { is_unknown });
     }
@@ -245,7 +253,7 @@ impl FillRun<'_> {
     /// Runs the loader, and renews the lock meanwhile.
     async fn load<V, E>(
         &mut self,
-        loading: impl Future<Output = Result<CacheValue<V>, E>>,
+        loading: impl Future<Output = Result<CacheValue<V>, CacheError<E>>>,
     ) -> Result<PreparedValue, CacheError<E>>
     where
         V: Serialize + DeserializeOwned + Send + Sync + 'static,
@@ -253,10 +261,7 @@ impl FillRun<'_> {
         let mut loading = std::pin::pin!(loading);
         loop {
             if let Ok(loaded) = tokio::time::timeout(self.time_to_next_tick(), &mut loading).await {
-                return self
-                    .shared
-                    .prepare(loaded.map_err(CacheError::Load)?)
-                    .map_err(CacheError::Encode);
+                return self.shared.prepare(loaded?).map_err(CacheError::Encode);
             }
 
             self.machine.tick(self.now());
@@ -267,7 +272,7 @@ impl FillRun<'_> {
                     let lock_name = self.machine.lock_name(self.name);
                     self.shared
                         .node
-                        .renew_lock(lock_name, self.machine.nonce(), FILL_CONFIG.lock_ttl)
+                        .renew_lock(lock_name, self.machine.nonce(), FillConfig::DEFAULT.lock_ttl)
                         .await;
                 }
                 Some(Action::FindFallback) => self.find_fallback::<V>().await,

@@ -149,7 +149,7 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
     pub(super) fn join_or_start<T: Loader<V, E>, E: Clone + Send + Sync + 'static>(
         &self,
         name: EntryName,
-        loader: T,
+        mut loader: T,
     ) -> (Waiter, Option<T>) {
         let (progress, role) = self.shared.enter_flight(name);
         let hedge = (role == Role::Hedge).then(|| watch::Sender::new(Progress::Started));
@@ -157,6 +157,7 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
             progress: hedge.as_ref().unwrap_or(&progress).subscribe(),
         };
         if role == Role::Wait {
+            loader.on_wait();
             return (waiter, Some(loader));
         }
 
@@ -185,7 +186,8 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
             flight.finish(end);
         };
         let span = span!("authmesh.fill", authmesh.namespace = %self.shared.namespace.name);
-        self.shared.node.tasks.spawn(task.instrument(span));
+        // The loader's logs belong to the request, even if this span is disabled.
+        self.shared.node.tasks.spawn(task.instrument(span.or_current()));
         (waiter, None)
     }
 }

@@ -7,14 +7,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use authmesh_proto::crypto::OpenError;
-use authmesh_proto::fill::{Lifespan, Place, STALE_TAG, refresh_lock_name};
+use authmesh_proto::fill::{FillConfig, Lifespan, Place, STALE_TAG, refresh_lock_name};
 use authmesh_proto::ident::{EntryName, Epoch, Nonce, ScopeId};
 use authmesh_proto::node::{self, L2Validity};
 use authmesh_proto::record::{Content, Record, RecordError, Stored, TagPosition};
 use authmesh_proto::time::Unix;
 use serde::de::DeserializeOwned;
 
-use super::fill::FILL_CONFIG;
 use super::{CacheState, FillCapture, PreparedValue};
 use crate::base::limits;
 use crate::base::reports::label_for_record_error;
@@ -25,8 +24,10 @@ use crate::ports::{LeaseOutcome, PortError, StoreRead};
 pub(super) enum L2Lookup<T> {
     /// A value that is fresh or may be served stale, and its stored bytes.
     Valid(T, Vec<u8>),
-    /// The bytes of an invalid value, which a fill may replace.
+    /// The bytes of an invalid value, which a lock may replace.
     Void(Vec<u8>),
+    /// The bytes of a record that fails on its tags. Other nodes may be able to use it.
+    Unproven(Vec<u8>),
     /// There is no value that this node can use, or Redis is down.
     Nothing,
     /// The read has failed although Redis is up, or this node cannot tell yet whether the record is valid.
@@ -50,6 +51,7 @@ impl CacheState {
         let ((record, lifespan), bytes) = match self.read_record(name).await {
             L2Lookup::Valid(record, bytes) => (record, bytes),
             L2Lookup::Void(bytes) => return L2Lookup::Void(bytes),
+            L2Lookup::Unproven(bytes) => return L2Lookup::Unproven(bytes),
             L2Lookup::OnHold => return L2Lookup::OnHold,
             L2Lookup::Nothing => return L2Lookup::Nothing,
             L2Lookup::Unknown => return L2Lookup::Unknown,
@@ -115,7 +117,8 @@ impl CacheState {
                     L2Lookup::Valid((record, lifespan), value)
                 }
             }
-            L2Validity::Outdated | L2Validity::BehindWriter(_) => L2Lookup::Void(value),
+            L2Validity::Outdated => L2Lookup::Void(value),
+            L2Validity::Unproven | L2Validity::BehindWriter(_) => L2Lookup::Unproven(value),
             L2Validity::Behind(_) => L2Lookup::Unknown,
             L2Validity::OnHold => L2Lookup::OnHold,
             L2Validity::Malformed(error) => {
@@ -180,7 +183,9 @@ impl CacheState {
         if !self.namespace.l2 {
             return None;
         }
-        self.node.acquire_lock(*name, nonce, stale, FILL_CONFIG.lock_ttl).await
+        self.node
+            .acquire_lock(*name, nonce, stale, FillConfig::DEFAULT.lock_ttl)
+            .await
     }
 
     /// The record of a loaded value, or `None` if the value does not fit L2. `captured` is from before the load.
@@ -257,7 +262,7 @@ impl CacheState {
         let stale = match self.read_record(name).await {
             L2Lookup::Valid((_, lifespan), bytes) if lifespan.fresh_for.is_zero() => Some(bytes),
             L2Lookup::Valid(..) | L2Lookup::OnHold => return Ok(false),
-            L2Lookup::Void(bytes) => Some(bytes),
+            L2Lookup::Void(bytes) | L2Lookup::Unproven(bytes) => Some(bytes),
             L2Lookup::Nothing | L2Lookup::Unknown => None,
         };
         let sealed = self.seal(name, head.place(), applied, value);

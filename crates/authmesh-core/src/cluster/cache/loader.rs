@@ -5,8 +5,10 @@ use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
+use authmesh_proto::fill::FillConfig;
+
 use super::CacheValue;
-use super::fill::FILL_CONFIG;
+use crate::base::error::CacheError;
 
 /// Decides whether a value from L2, or from another caller's concurrent load, is acceptable.
 pub(crate) type ValueFilter<V> = Arc<dyn Fn(&V) -> bool + Send + Sync>;
@@ -28,11 +30,14 @@ pub(crate) trait Loader<V, E>: Send + 'static {
 
     /// How long to wait for the load of another node before this loader runs too.
     fn wait_timeout(&self) -> Duration {
-        FILL_CONFIG.wait
+        FillConfig::DEFAULT.wait
     }
 
     /// Called if L2 has a record that this node could not read or validate. Other nodes may serve that record.
     fn on_record_in_l2(&self) {}
+
+    /// Called before the key waits for another fill, on this node or on another.
+    fn on_wait(&mut self) {}
 
     /// Whether the error is the source's own response, for which no stale value may stand in.
     fn is_rejection(_error: &E) -> bool {
@@ -42,8 +47,13 @@ pub(crate) trait Loader<V, E>: Send + 'static {
     /// Waits for a permit. This runs before the node takes the single-flight lock, so a long wait blocks no other node.
     fn admit(&mut self) -> impl Future<Output = Result<Self::Permit, E>> + Send;
 
+    /// Waits briefly until the load begins. The node may have the lock, but the load's timeout does not run yet.
+    fn await_start(&mut self) -> impl Future<Output = ()> + Send {
+        async {}
+    }
+
     /// Returns the value, with its lifetime and tags.
-    fn load(self, permit: Self::Permit) -> impl Future<Output = Result<CacheValue<V>, E>> + Send;
+    fn load(self, permit: Self::Permit) -> impl Future<Output = Result<CacheValue<V>, CacheError<E>>> + Send;
 }
 
 /// Wraps a closure as a loader that accepts every cached value and needs no permit.
@@ -61,7 +71,7 @@ where
         Ok(())
     }
 
-    async fn load(self, (): ()) -> Result<CacheValue<V>, E> {
-        (self.0)().await.map(Into::into)
+    async fn load(self, (): ()) -> Result<CacheValue<V>, CacheError<E>> {
+        (self.0)().await.map(Into::into).map_err(CacheError::Load)
     }
 }

@@ -3,7 +3,9 @@
 //! A read tries L1, L2, then the loader. If an entry is invalidated during its load, neither level caches it, and only
 //! callers that arrived before the invalidation get it. If L2 fails, the loader runs.
 
+mod batch;
 mod caches;
+mod collector;
 mod entry;
 mod fill;
 mod flight;
@@ -95,6 +97,15 @@ impl<V> CacheValue<V> {
     pub fn tag(mut self, tag: impl Into<String>) -> Self {
         self.tags.push(tag.into());
         self
+    }
+
+    fn into_present(self) -> CacheValue<Option<V>> {
+        CacheValue {
+            value: Some(self.value),
+            lifetime: self.lifetime,
+            stale_for: self.stale_for,
+            tags: self.tags,
+        }
     }
 }
 
@@ -266,13 +277,26 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
                 self.shared.counters.l2.add();
                 self.shared.keep_in_l1(name, version, &value).value()
             }
-            _ => None,
+            _ => {
+                self.shared.counters.misses.add();
+                None
+            }
         }
     }
 
     /// Replaces the value under a key on every node: invalidates the old one, then shares the new one. The new value is
     /// not kept while the key's source is being written ([`Cache::write`]), if another insert came first, or if it has
     /// [too many tags](CacheValue::tag).
+    ///
+    /// A value from your own query can overwrite a newer change. Query inside [`Cache::get_or_load`] instead.
+    ///
+    /// The error does not implement `Display`, because `()` does not. Convert it like this:
+    ///
+    /// ```
+    /// # async fn doc(visits: authmesh_core::Cache<u32>) -> Result<(), Box<dyn std::error::Error>> {
+    /// visits.insert("alice", 1).await.map_err(|error| format!("{error:?}"))?;
+    /// # Ok(()) }
+    /// ```
     ///
     /// Cancel safety: the old value is invalidated, and the new one may not be kept.
     ///
@@ -345,12 +369,8 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
     /// # Errors
     /// When the node is shutting down.
     pub async fn invalidate_tag(&self, tag: &str) -> Result<bool, RevokeError> {
-        let node = &self.shared.node;
-        let tag = self.shared.tag(tag);
-        if !node.machine().has_room_for_tag(node.now(), tag, &**node) {
-            return self.clear().await;
-        }
-        node.invalidate_and_wait(tag_revocation(node, tag)).await
+        let invalidation = self.shared.tag_invalidation(self.shared.tag(tag));
+        self.shared.node.invalidate_and_wait(invalidation).await
     }
 
     /// Invalidates all entries of the namespace on every node. O(1). Returns as [`Cache::remove`].
@@ -441,13 +461,20 @@ impl CacheState {
         self.node.codec.namer.entry(&self.namespace.name, key)
     }
 
-    fn tag(&self, tag: &str) -> ScopeId {
+    fn tag(&self, tag: impl AsRef<[u8]>) -> ScopeId {
         // The `=` keeps an empty tag apart from the tag of the whole namespace, whose value is empty.
-        let value = format!("={tag}");
+        let value = [b"=", tag.as_ref()].concat();
         self.node
             .codec
             .namer
-            .scope(ScopeKind::Tag, &self.namespace.name, value.as_bytes())
+            .scope(ScopeKind::Tag, &self.namespace.name, &value)
+    }
+
+    /// The statement that invalidates a tag, or the whole namespace if the table has no room for the tag.
+    fn tag_invalidation(&self, tag: ScopeId) -> StatementBody {
+        let node = &*self.node;
+        let has_room = node.machine().has_room_for_tag(node.now(), tag, node);
+        tag_revocation(node, if has_room { tag } else { self.namespace_tag })
     }
 
     fn history(&self) -> &History {

@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use authmesh_proto::fill::FillConfig;
 
-use super::fill::FILL_CONFIG;
 use crate::base::error::BuildError;
 use crate::base::limits;
 use crate::cluster::node::WhenBlind;
@@ -141,7 +140,7 @@ impl Namespace {
             load_timeout: self
                 .load_timeout
                 .or(self.serves_stale().then_some(DEFAULT_REFRESH_TIMEOUT)),
-            ..FILL_CONFIG
+            ..FillConfig::DEFAULT
         }
     }
 }

@@ -68,13 +68,18 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
         R: Into<CacheValue<V>> + Send,
         E: Clone + Send + Sync + 'static,
     {
-        match self.shared.lookup_l1(key.as_ref(), |entry, now| {
-            entry.value().filter(|_| !entry.is_aging(now))
-        }) {
+        match self.young_value(key.as_ref()) {
             Ok(value) => Ok(value),
             // Boxed, so that the future stays small for hits.
             Err(name) => Box::pin(self.load_with(name, ClosureLoader(load))).await,
         }
+    }
+
+    /// Returns the value in L1 unless it is due for a refresh, or else the entry name to read.
+    #[inline]
+    pub(super) fn young_value(&self, key: &[u8]) -> Result<Arc<V>, EntryName> {
+        self.shared
+            .lookup_l1(key, |entry, now| entry.value().filter(|_| !entry.is_aging(now)))
     }
 
     /// Like [`Cache::get_or_load`], and also returns the value's age and whether it is stale.

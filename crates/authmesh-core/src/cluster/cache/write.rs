@@ -14,13 +14,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use authmesh_proto::fill::HoldOutcome;
-use authmesh_proto::ident::{EntryName, Nonce};
+use authmesh_proto::ident::{EntryName, Nonce, ScopeId};
+use authmesh_proto::statement::StatementBody;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use tokio::sync::oneshot;
-use tokio::task::JoinSet;
+use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
+use tracing::Instrument as _;
 
 use super::{Cache, CacheState};
 use crate::base::error::WriteError;
@@ -90,9 +91,9 @@ pub struct WriteOutcome<T> {
     pub answer: T,
     /// Whether the keys stayed uncached on all nodes during the write. If not, and this node dies just after the write,
     /// other nodes can keep old values until they expire. `false` if Redis is unavailable, if the write took longer
-    /// than [`WriteOptions::max_hold`], or if this cache does not use Redis.
+    /// than [`WriteOptions::max_hold`] or has no keys, or if this cache does not use Redis.
     pub held: bool,
-    /// Whether every key's invalidation is committed, so that all nodes will apply it. If not, the invalidations are in
+    /// Whether every invalidation is committed, so that all nodes will apply it. If not, the invalidations are in
     /// effect on this node, and are committed as soon as possible.
     pub committed: bool,
 }
@@ -171,39 +172,86 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
         F: Future<Output = T> + Send + 'static,
         T: Send + 'static,
     {
-        let mut names = BTreeSet::new();
-        for key in keys {
-            names.insert(self.shared.name(key.as_ref()));
-            if names.len() > limits::MAX_KEYS_PER_WRITE {
-                break;
-            }
-        }
-        if names.is_empty() || names.len() > limits::MAX_KEYS_PER_WRITE {
-            return Err(WriteError::Keys {
-                most: limits::MAX_KEYS_PER_WRITE,
-            });
-        }
+        let task = self.start_write(rules, keys, [], write)?;
+        task.await.unwrap_or(Err(WriteError::NoAnswer))
+    }
+
+    /// Like [`Cache::write`], and also invalidates these tags of the namespace after `write`, even after an error or a
+    /// panic. At most 64 different tags. With a tag, `keys` may be empty.
+    ///
+    /// Tags have no hold, so their entries are served until `write` has ended. If this node dies or shuts down before
+    /// that, they can stay until they expire.
+    ///
+    /// Cancel safety: as [`Cache::write`].
+    ///
+    /// # Errors
+    /// As [`Cache::write`].
+    pub async fn write_tagged<K, L, F, T>(
+        &self,
+        keys: impl IntoIterator<Item = K>,
+        tags: impl IntoIterator<Item = K>,
+        write: L,
+    ) -> Result<WriteOutcome<T>, WriteError>
+    where
+        K: AsRef<[u8]>,
+        L: FnOnce() -> F + Send + 'static,
+        F: Future<Output = T> + Send + 'static,
+        T: Send + 'static,
+    {
+        let task = self.start_write(WriteOptions::default(), keys, tags, write)?;
+        task.await.unwrap_or(Err(WriteError::NoAnswer))
+    }
+
+    fn start_write<K, L, F, T>(
+        &self,
+        rules: WriteOptions,
+        keys: impl IntoIterator<Item = K>,
+        tags: impl IntoIterator<Item = K>,
+        write: L,
+    ) -> Result<JoinHandle<Result<WriteOutcome<T>, WriteError>>, WriteError>
+    where
+        K: AsRef<[u8]>,
+        L: FnOnce() -> F + Send + 'static,
+        F: Future<Output = T> + Send + 'static,
+        T: Send + 'static,
+    {
+        let most = limits::MAX_TAGS_PER_WRITE;
+        let tags = distinct(tags.into_iter().map(|tag| self.shared.tag(tag)), most).ok_or(WriteError::Tags { most })?;
+        let most = limits::MAX_KEYS_PER_WRITE;
+        let names = distinct(keys.into_iter().map(|key| self.shared.name(key.as_ref())), most)
+            .filter(|names| !names.is_empty() || !tags.is_empty())
+            .ok_or(WriteError::Keys { most })?;
+
         let node = &self.shared.node;
         let writer = SourceWriter {
             shared: Arc::clone(&self.shared),
             names,
+            tags,
             nonce: Nonce(node.random()),
             rules,
             guard: node.begin_writing().map_err(|_| WriteError::ShutDown)?,
         };
-        let (sender, receiver) = oneshot::channel();
-        node.tasks.spawn(async move {
-            // The caller may have gone.
-            let _ = sender.send(writer.run(write).await);
-        });
-        receiver.await.unwrap_or(Err(WriteError::NoAnswer))
+        Ok(node.tasks.spawn(writer.run(write).in_current_span()))
     }
+}
+
+/// Returns `None` as soon as there are more than `limit` different items.
+fn distinct<T: Ord>(items: impl Iterator<Item = T>, limit: usize) -> Option<BTreeSet<T>> {
+    let mut set = BTreeSet::new();
+    for item in items {
+        set.insert(item);
+        if set.len() > limit {
+            return None;
+        }
+    }
+    Some(set)
 }
 
 struct SourceWriter {
     shared: Arc<CacheState>,
     /// The hashed cache keys, under which L1 and L2 store the entries.
     names: BTreeSet<EntryName>,
+    tags: BTreeSet<ScopeId>,
     /// Identifies this write's holds among those of concurrent writes.
     nonce: Nonce,
     rules: WriteOptions,
@@ -235,7 +283,7 @@ impl SourceWriter {
         let mut is_protected = self.protect().await;
         let began = Instant::now();
         // The write has its own task, so that the keys are invalidated even if it panics (`NoAnswer`).
-        let mut task = tokio::spawn(async move { write().await });
+        let mut task = tokio::spawn(async move { write().await }.in_current_span());
         let result = loop {
             tokio::select! {
                 result = &mut task => break result.map_err(|_| WriteError::NoAnswer),
@@ -245,6 +293,9 @@ impl SourceWriter {
         };
 
         let mut statements = self.invalidate_keys();
+        for tag in &self.tags {
+            statements.push(self.guard.invalidate(self.shared.tag_invalidation(*tag)));
+        }
         let deadline = Instant::now() + COMMIT_WAIT;
         let committed = self.await_commits(&mut statements, deadline).await;
         // Leave the holds to expire if the write may still take effect, or other nodes may lack the invalidations.
@@ -300,7 +351,7 @@ impl SourceWriter {
 
     /// Takes or renews the hold of each key.
     async fn hold(&self, ttl: Duration) -> HoldState {
-        if !self.shared.namespace.l2 {
+        if !self.shared.namespace.l2 || self.names.is_empty() {
             return HoldState::Missing;
         }
         let mut state = HoldState::Renewed;
@@ -318,7 +369,10 @@ impl SourceWriter {
 
     /// Returns the statement for each key, to wait for its commit. `None` if the invalidation was rejected.
     fn invalidate_keys(&self) -> Vec<Option<SubmittedStatement>> {
-        self.names.iter().map(|name| self.guard.invalidate_key(*name)).collect()
+        self.names
+            .iter()
+            .map(|name| self.guard.invalidate(StatementBody::KeyInvalidation(*name)))
+            .collect()
     }
 
     /// Returns whether all of the invalidations were committed in time.

@@ -16,7 +16,8 @@ use authmesh_proto::log::LogEntry;
 use authmesh_proto::log_reader::{self, OpenedPayload, Refused, Slice};
 use authmesh_proto::member::MemberRecord;
 use authmesh_proto::node::{
-    Action, CALL_TIMEOUT, Call, CallId, CallResult, Heads, Input, Members, Message, Report, SharedState as _, Table,
+    Action, CALL_TIMEOUT, Call, CallId, CallResult, HISTORY_ENTRIES, Heads, Input, Members, Message, Report,
+    SharedState as _, Table,
 };
 use authmesh_proto::notice::{self, Notice};
 use authmesh_proto::revocations::Digests;
@@ -195,7 +196,7 @@ impl Driver {
         match call {
             // The span of the call that submitted the statement, if that was on this node.
             Call::Commit { statement, .. } => self.node.statements.span_for(&statement.id),
-            Call::Log(channel, _) => repair_span("read", *channel),
+            Call::Log(channel, _) | Call::History(channel, _) => repair_span("read", *channel),
             // If the channel is settled, reading its table is a routine check, not a repair.
             Call::Table(channel, _) if self.node.machine().log_reader().settled(*channel).is_none() => {
                 repair_span("load", *channel)
@@ -427,6 +428,7 @@ async fn execute_call(node: &Node, call: Call) -> Option<CallResult> {
     match call {
         Call::Heads => read_heads(node).await,
         Call::Log(channel, from) => read_log(node, channel, from).await.map(CallResult::Log),
+        Call::History(channel, until) => read_history(node, channel, until).await,
         Call::Table(channel, digests) => {
             let digests = digests.map(|digests| *digests);
             // Boxed, since only this arm is large and thousands of commits can run at once.
@@ -545,6 +547,14 @@ async fn read_log(node: &Node, channel: ChannelId, from: Position) -> Option<Sli
         first: slice.first,
         entries: entries.map(|entry| node.codec.open_entry(entry)).collect(),
     })
+}
+
+async fn read_history(node: &Node, channel: ChannelId, until: Position) -> Option<CallResult> {
+    let entries = call_redis(node, "read", node.ports.log.read_until(channel, until, HISTORY_ENTRIES)).await?;
+    let entries = entries.into_iter().filter(|entry| entry.channel == channel);
+    Some(CallResult::History(
+        entries.map(|entry| node.codec.open_entry(entry)).collect(),
+    ))
 }
 
 async fn commit(node: &Node, statement: &Statement, is_log_only: bool) -> Option<CallResult> {

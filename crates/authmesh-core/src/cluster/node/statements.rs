@@ -366,12 +366,11 @@ const fn kind_label(body: &StatementBody) -> &'static str {
 pub(crate) struct WriteGuard(Arc<Node>);
 
 impl WriteGuard {
-    /// Invalidates a key that was written, also while the node shuts down, since the write may have happened. `None`:
+    /// Invalidates what was written, also while the node shuts down, since the write may have happened. `None`:
     /// the driver has ended, so the other nodes do not learn of it.
-    pub(crate) fn invalidate_key(&self, name: EntryName) -> Option<SubmittedStatement> {
+    pub(crate) fn invalidate(&self, body: StatementBody) -> Option<SubmittedStatement> {
         let node = &*self.0;
-        let bodies = vec![StatementBody::KeyInvalidation(name)];
-        let submitted = node.submit_as(&mut node.machine(), bodies, StatementClass::DataInvalidation);
+        let submitted = node.submit_as(&mut node.machine(), vec![body], StatementClass::DataInvalidation);
         submitted.ok()?.pop()
     }
 }

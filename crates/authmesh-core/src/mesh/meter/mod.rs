@@ -209,6 +209,7 @@ fn register_namespaces(meter: &Meter, node: &Arc<Node>) {
                 let events = [
                     ("hit", namespace.hits),
                     ("l2", namespace.l2),
+                    ("miss", namespace.misses),
                     ("loaded", namespace.loads),
                     ("load_failed", namespace.failures),
                     ("timed_out", namespace.timeouts),

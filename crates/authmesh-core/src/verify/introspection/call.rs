@@ -342,12 +342,12 @@ impl Loader<ProviderResponse, ProviderError> for ProviderRequest {
         })
     }
 
-    async fn load(self, permit: CallPermit) -> Result<CacheValue<ProviderResponse>, ProviderError> {
+    async fn load(self, permit: CallPermit) -> Result<CacheValue<ProviderResponse>, CacheError<ProviderError>> {
         let response = self.upstream.call_provider(&self.node, &self.token, permit).await;
         if let Err(ProviderError::Inactive) = response {
             self.cache_as_inactive(self.was_active());
         }
-        let response = response?;
+        let response = response.map_err(CacheError::Load)?;
         self.upstream.inactive.remove(&self.name);
         let lifetime = response.lifetime(&self.upstream.rules);
         let stale_for = response.max_stale_age(&self.upstream.rules).saturating_sub(lifetime);

@@ -6,7 +6,7 @@ use authmesh_core::ports::{
     BoxFuture, Commit, CommitResponse, Log, LogSlice, PortError, StoredRevocation, StoredTable,
 };
 use authmesh_core::proto::ident::{ChannelId, Epoch, Nonce, Position};
-use authmesh_core::proto::log::Head;
+use authmesh_core::proto::log::{Head, LogEntry};
 use authmesh_core::proto::revocations::Digests;
 
 use crate::faults::{Call, Faulty};
@@ -50,6 +50,17 @@ impl<T: Log + ?Sized> Log for Faulty<T> {
     fn read(&self, channel: ChannelId, from: Position, limit: usize) -> BoxFuture<'_, Result<LogSlice, PortError>> {
         let call = Call::ReadLog { channel, from, limit };
         let forward = move || self.inner.read(channel, from, limit);
+        Box::pin(self.faults.request(call, forward))
+    }
+
+    fn read_until(
+        &self,
+        channel: ChannelId,
+        until: Position,
+        limit: usize,
+    ) -> BoxFuture<'_, Result<Vec<LogEntry>, PortError>> {
+        let call = Call::ReadLogUntil { channel, until, limit };
+        let forward = move || self.inner.read_until(channel, until, limit);
         Box::pin(self.faults.request(call, forward))
     }
 

@@ -4,6 +4,7 @@ import { h, note, number, numberCell, table } from "./dom.js";
 const COUNTERS = {
   hits: "L1 hits",
   l2: "L2 hits",
+  misses: "Misses",
   loads: "Loads",
   failures: "Failures",
   timeouts: "Timeouts",

@@ -1,0 +1,94 @@
+//! Lets a new node learn from the log when its tags were invalidated.
+//!
+//! The table in Redis stores no positions, so a loaded tag counts as invalidated at the head. Without the entries before
+//! that head, a deploy would load every value with such a tag again.
+
+use alloc::collections::BTreeMap;
+
+use super::calls::CallPurpose;
+use super::io::Call;
+use super::{NodeMachine, SafetyRule, SafetyRules, SharedState};
+use crate::commit::InvalidationTarget;
+use crate::ident::{ChannelId, Epoch, Position, ScopeId};
+use crate::log::Head;
+use crate::log_reader::{OpenedEntry, OpenedPayload};
+use crate::statement::Statement;
+
+/// How many entries [`Call::History`] reads.
+pub const HISTORY_ENTRIES: usize = 512;
+
+impl<S: SafetyRules> NodeMachine<S> {
+    /// Reads the entries up to the `head` of a loaded table, unless no record could become valid by them.
+    pub(super) fn read_history(&mut self, channel: ChannelId, head: (Epoch, Position), shared: &impl SharedState) {
+        let (epoch, position) = head;
+        let has_tags = shared.read(|table| table.tags_of(channel).next().is_some());
+        let is_new_epoch = self.applied(channel).is_some_and(|(followed, _)| followed != epoch);
+        if self.config.shares_log && has_tags && !is_new_epoch {
+            self.tables.awaited_histories.insert(channel);
+            self.queue_call(Call::History(channel, position), CallPurpose::History(channel, head));
+        }
+    }
+
+    /// `entries` is empty if the read has failed. The tags then keep the position of the `head`.
+    pub(super) fn on_history(
+        &mut self,
+        channel: ChannelId,
+        head: (Epoch, Position),
+        entries: &[OpenedEntry],
+        shared: &impl SharedState,
+    ) {
+        self.tables.awaited_histories.remove(&channel);
+        let stretch = if self.rules.on(SafetyRule::UnbrokenHistory) {
+            unbroken_stretch(entries, head)
+        } else {
+            entries
+        };
+        let Some(start) = stretch.first() else { return };
+        if !self.log_reader.remember_history(channel, stretch) {
+            return;
+        }
+
+        // A later entry replaces an earlier one.
+        let mut invalidated_at = BTreeMap::new();
+        for entry in stretch {
+            if let OpenedPayload::Statement(statement) | OpenedPayload::LogOnly(statement) = &entry.payload {
+                invalidated_at.extend(tag_of(statement).map(|tag| (tag, entry.head.position)));
+            }
+        }
+        let position_of = |tag| invalidated_at.get(&tag).copied().unwrap_or(start.head.position);
+        shared.change(|table| table.backdate_tags(channel, head, position_of));
+    }
+}
+
+/// The position of a tag whose invalidation the table in Redis had by the `watermark`. The node has loaded or read that
+/// invalidation, so the position already covers it.
+pub(super) fn known_position(
+    statement: &Statement,
+    watermark: &Head,
+    shared: &impl SharedState,
+) -> Option<(Epoch, Position)> {
+    let tag = tag_of(statement)?;
+    shared
+        .read(|table| table.logged_position(tag))
+        .filter(|(epoch, _)| *epoch == watermark.incarnation)
+}
+
+fn tag_of(statement: &Statement) -> Option<ScopeId> {
+    match InvalidationTarget::of(&statement.body)? {
+        InvalidationTarget::Tag(tag) => Some(tag),
+        InvalidationTarget::Entry(_) => None,
+    }
+}
+
+/// The readable entries of the epoch that lead to the head without a gap. Any other entry may hide an invalidation.
+fn unbroken_stretch(entries: &[OpenedEntry], (epoch, head): (Epoch, Position)) -> &[OpenedEntry] {
+    let mut expected = Some(head);
+    for (index, entry) in entries.iter().enumerate().rev() {
+        let is_readable = !matches!(entry.payload, OpenedPayload::Refused(_));
+        if !is_readable || entry.head.incarnation != epoch || Some(entry.head.position) != expected {
+            return &entries[index + 1..];
+        }
+        expected = entry.head.previous;
+    }
+    entries
+}
