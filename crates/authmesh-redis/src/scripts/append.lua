@@ -36,23 +36,27 @@ local function restore_field(key, field, value)
   if value then redis.pcall('HSET', key, field, value) else redis.pcall('HDEL', key, field) end
 end
 
+local function info_field(info, name)
+  for n = 1, #info, 2 do
+    if info[n] == name then return info[n + 1] end
+  end
+end
+
 -- The ID of the next entry. XADD cannot choose it, because the entry's bytes contain it. It is always above the
 -- stream's last ID, even if the clock has gone back or the newest entry was deleted.
-local function next_id(log, head)
+-- `info` is the reply to XINFO, if the caller has it.
+local function next_id(log, head, info)
   local time = redis.call('TIME')
   local now = tonumber(time[1]) * 1000 + math.floor(tonumber(time[2]) / 1000)
   if not head and redis.call('EXISTS', log) == 0 then return now, 0 end
-  local info = redis.call('XINFO', 'STREAM', log)
-  for n = 1, #info, 2 do
-    if info[n] == 'last-generated-id' then
-      local millis, sequence = split_id(info[n + 1])
-      if millis < now then return now, 0 end
-      -- Above this, Lua numbers are not exact.
-      if millis >= 9007199254740991 or sequence >= 9007199254740991 then return nil end
-      return millis, sequence + 1
-    end
-  end
-  return nil
+  local last_id = info_field(info or redis.call('XINFO', 'STREAM', log), 'last-generated-id')
+  if not last_id then return nil end
+
+  local millis, sequence = split_id(last_id)
+  if millis < now then return now, 0 end
+  -- Above this, Lua numbers are not exact.
+  if millis >= 9007199254740991 or sequence >= 9007199254740991 then return nil end
+  return millis, sequence + 1
 end
 
 local function encode_entry(channel, kind, place, millis, sequence, nonce, head, root, payload)

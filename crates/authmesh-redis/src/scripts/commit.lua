@@ -11,9 +11,15 @@ local FIXED_ARGS, STATEMENT_ARGS = 5, 4
 local log = KEYS[1]
 local channel, cap, first_epoch, notification, hour = unpack(ARGV, 1, FIXED_ARGS)
 local count = (#ARGV - FIXED_ARGS) / STATEMENT_ARGS
-if not has_type(log, 'stream') then return redis.error_reply(BAD_LOG) end
 
-local head = read_head(log, channel)
+-- If the log exists, this one call has its type, its head and its last ID.
+local info = redis.pcall('XINFO', 'STREAM', log)
+if is_error(info) then
+  if not has_type(log, 'stream') then return redis.error_reply(BAD_LOG) end
+  info = nil
+end
+
+local head = info and parse_head(info_field(info, 'last-entry'), channel) or read_head(log, channel)
 local place, root
 if head then
   place, root = head:sub(4, 27), head:sub(93, 108)
@@ -26,7 +32,7 @@ else
   end
   place, root = first_epoch .. ZEROS:sub(1, 8), compute_root(buckets)
 end
-local millis, sequence = next_id(log, head)
+local millis, sequence = next_id(log, head, info)
 if not millis then return redis.error_reply(BAD_ID) end
 
 local function add(nonce, statement, new_root)

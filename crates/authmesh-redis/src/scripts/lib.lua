@@ -1,6 +1,6 @@
 -- Shared by most scripts. Offsets are those of `authmesh_proto::log` and `authmesh_proto::record`, counted from 1.
 local HEADER_BYTES = 112
-local ZEROS = string.rep('\0', 32)
+local ZEROS = '\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0'
 
 -- A whole number below 2^53 as 8 bytes, big-endian.
 local function u64(n)
@@ -37,23 +37,31 @@ end
 -- Whether these bytes are a log entry of this channel and ID. Must accept exactly what the nodes accept: a channel
 -- whose head only one side can read would never recover.
 local function is_entry(id, entry, channel)
-  if #entry < HEADER_BYTES or entry:sub(1, 2) ~= '\1' .. channel then return false end
-  local kind, length = entry:byte(3), #entry - HEADER_BYTES
-  if length > 4096 or entry:sub(109, 112) ~= struct.pack('>I4', length) then return false end
+  if #entry < HEADER_BYTES then return false end
+  -- Compares numbers, because Lua allocates and hashes each substring.
+  local version, number, kind = entry:byte(1, 3)
+  if version ~= 1 or number ~= channel:byte() then return false end
+  local length = #entry - HEADER_BYTES
+  if length > 4096 or struct.unpack('>I4', entry, 109) ~= length then return false end
   if not ((kind == 1 and length > 0) or kind == 2 or (kind == 3 and length == 0)) then return false end
+
+  local millis_high, millis_low, sequence_high, sequence_low = struct.unpack('>I4I4I4I4', entry, 28)
   local previous_flag = entry:byte(60)
   if previous_flag ~= 1 and not (previous_flag == 0 and entry:sub(61, 92) == ZEROS) then return false end
   local millis, sequence = split_id(id)
-  return entry:sub(28, 43) == u64(millis) .. u64(sequence)
+  return millis - millis_high * 4294967296 == millis_low and sequence - sequence_high * 4294967296 == sequence_low
 end
 
 -- The bytes of a log's last entry, or nil if there is no log or its last entry is invalid.
-local function read_head(log, channel)
-  local last = redis.call('XREVRANGE', log, '+', '-', 'COUNT', 1)[1]
+local function parse_head(last, channel)
   if not last then return nil end
   local fields = last[2]
   if #fields ~= 2 or fields[1] ~= 'e' or not is_entry(last[1], fields[2], channel) then return nil end
   return fields[2]
+end
+
+local function read_head(log, channel)
+  return parse_head(redis.call('XREVRANGE', log, '+', '-', 'COUNT', 1)[1], channel)
 end
 
 -- The value of a cache entry. A key of another type counts as absent, and may be overwritten.
