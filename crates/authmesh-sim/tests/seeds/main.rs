@@ -15,7 +15,7 @@ mod tags;
 use authmesh_sim::checker::Excuse;
 use authmesh_sim::clock::{MS, SECOND};
 use authmesh_sim::rules::{Defect, EnabledRules};
-use authmesh_sim::scenario::{Fault, Scenario, Transports, Trap};
+use authmesh_sim::scenario::{Fault, LinkFault, Scenario, Transports, Trap};
 use authmesh_sim::simulate;
 use authmesh_sim::trace::Seconds;
 use authmesh_sim::world::{Outcome, Tally};
@@ -151,10 +151,6 @@ fn rare_holes_are_excused() {
     for (seed, excuse) in [
         // A node joins just as an operator removes a member.
         (4831, Excuse::JoinDuringRemoval),
-        // Redis loses a confirmed statement, and a node misses it until it is written back.
-        (57_200, Excuse::LostCommit),
-        // A clock that is two days behind creates a revocation that has already expired.
-        (4_031_300_231, Excuse::ExpiryWithWrongClock),
         // Two of four nodes restart in a partition.
         (1_674_500_938, Excuse::SecondCluster),
     ] {
@@ -162,6 +158,37 @@ fn rare_holes_are_excused() {
         assert_holds(&outcome);
         assert!(outcome.tally.excuses.periods(excuse) > 0, "{seed}: {:?}", outcome.tally);
     }
+}
+
+/// A clock that is two days behind creates a revocation that has already expired.
+#[test]
+fn an_expired_revocation_of_a_slow_clock_is_excused() {
+    let tally = assert_seeds_hold(0..4, |seed| {
+        let mut scenario = Scenario::with_transports(seed, Transports::Gossip);
+        scenario.faults = vec![
+            (5 * SECOND, Fault::ClockJump(0, -48 * 3600)),
+            (10 * SECOND, Fault::Burst(0)),
+        ];
+        scenario
+    });
+    assert_ne!(tally.excuses.periods(Excuse::ExpiryWithWrongClock), 0, "{tally:?}");
+}
+
+/// Redis loses confirmed statements that only a cut-off node has, and the other node misses them until the write-back.
+#[test]
+fn a_lost_commit_is_excused() {
+    let tally = assert_seeds_hold(0..4, |seed| Scenario {
+        shards: 1,
+        write_rate: 0,
+        faults: vec![
+            (9 * SECOND, Fault::Link(1, 0, LinkFault::Cut, 2 * SECOND)),
+            (10 * SECOND, Fault::Burst(0)),
+            (10_500 * MS, Fault::Link(0, 0, LinkFault::Cut, 9 * SECOND)),
+            (10_600 * MS, Fault::FlushAll),
+        ],
+        ..Scenario::with_nodes(seed, 2)
+    });
+    assert_ne!(tally.excuses.periods(Excuse::LostCommit), 0, "{tally:?}");
 }
 
 /// A sign-out by a node whose clock is wrong is judged by the true time.
