@@ -1,4 +1,4 @@
-//! Caches names from PostgreSQL, and keeps serving them while the database is down.
+//! Caches names and lists of them from PostgreSQL, and keeps serving them while the database is down.
 //!
 //! `DATABASE_URL=postgres://... cargo run -p authmesh-examples --example postgres_cache`. It creates the table
 //! `example_names`. The guide is `docs/cache-data.md`.
@@ -8,9 +8,9 @@ use std::time::Duration;
 
 use authmesh::axum::Auth;
 use authmesh::prelude::*;
-use authmesh::{AuthMesh, Cache, Namespace};
+use authmesh::{AuthMesh, Cache, CacheValue, Namespace};
 use authmesh_examples::{Error, Login, listen, stop, try_this};
-use axum::extract::State;
+use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use axum::routing::get;
 use axum::{Json, Router};
@@ -18,9 +18,14 @@ use serde_json::{Value, json};
 use sqlx::PgPool;
 use tokio::net::TcpListener;
 
+/// The tag of every list, because a new name can move a user to any page.
+const ALL_LISTS: &str = "by-name";
+
 #[derive(Clone)]
 struct App {
     names: Cache<Option<String>>,
+    /// The IDs on each page of the directory.
+    lists: Cache<Vec<String>>,
     pool: PgPool,
 }
 
@@ -30,10 +35,26 @@ async fn load_name(pool: PgPool, user: String) -> Result<Option<String>, Arc<sql
     Ok(query.fetch_optional(&pool).await?)
 }
 
-async fn save_name(pool: PgPool, user: String, name: String) -> Result<(), sqlx::Error> {
+async fn load_names(pool: PgPool, users: Vec<String>) -> Result<Vec<(String, String)>, Arc<sqlx::Error>> {
+    let query = sqlx::query_as("SELECT id, name FROM example_names WHERE id = ANY($1)").bind(users);
+    Ok(query.fetch_all(&pool).await?)
+}
+
+async fn load_list(pool: PgPool, page: u32) -> Result<CacheValue<Vec<String>>, Arc<sqlx::Error>> {
+    let query = sqlx::query_scalar("SELECT id FROM example_names ORDER BY name, id LIMIT 50 OFFSET 50 * $1");
+    let users = query.bind(i64::from(page)).fetch_all(&pool).await?;
+    Ok(CacheValue::new(users).tag(ALL_LISTS))
+}
+
+/// Other readers see the change only at the commit, so only the commit runs inside the writes.
+async fn save_name(App { names, lists, pool }: App, user: String, name: String) -> Result<(), Error> {
     let query = sqlx::query("INSERT INTO example_names VALUES ($1, $2) ON CONFLICT (id) DO UPDATE SET name = $2");
-    query.bind(user).bind(name).execute(&pool).await?;
-    Ok(())
+    let mut transaction = pool.begin().await?;
+    query.bind(&user).bind(name).execute(&mut *transaction).await?;
+
+    let write_row = || async move { names.write([user], || transaction.commit()).await };
+    let row_written = lists.write_tagged([], [ALL_LISTS], write_row).await?.into_result()?;
+    Ok(row_written.into_result()?)
 }
 
 fn unavailable(error: impl std::fmt::Display) -> StatusCode {
@@ -41,7 +62,7 @@ fn unavailable(error: impl std::fmt::Display) -> StatusCode {
     StatusCode::SERVICE_UNAVAILABLE
 }
 
-async fn read(State(App { names, pool }): State<App>, auth: Auth) -> Result<Json<Value>, StatusCode> {
+async fn read(State(App { names, pool, .. }): State<App>, auth: Auth) -> Result<Json<Value>, StatusCode> {
     let user = auth.subject().ok_or(StatusCode::FORBIDDEN)?.to_owned();
 
     let read = names
@@ -54,15 +75,30 @@ async fn read(State(App { names, pool }): State<App>, auth: Auth) -> Result<Json
     ))
 }
 
-async fn rename(State(App { names, pool }): State<App>, auth: Auth, name: String) -> Result<StatusCode, StatusCode> {
-    let user = auth.subject().ok_or(StatusCode::FORBIDDEN)?.to_owned();
-
-    let written = names
-        .write([user.clone()], || save_name(pool, user, name))
+/// Takes at most two queries: one for the list, and one for all of its names that are not cached.
+async fn directory(
+    State(App { names, lists, pool }): State<App>,
+    Path(page): Path<u32>,
+) -> Result<Json<Vec<String>>, StatusCode> {
+    let list_pool = pool.clone();
+    let users = lists
+        .get_or_load(page.to_string(), move || load_list(list_pool, page))
         .await
         .map_err(unavailable)?;
-    written.into_result().map_err(unavailable)?;
 
+    let results = names
+        .get_or_load_many(users.to_vec(), move |missing| load_names(pool.clone(), missing))
+        .await;
+    let mut found = Vec::new();
+    for name in results {
+        found.extend(Arc::unwrap_or_clone(name.map_err(unavailable)?));
+    }
+    Ok(Json(found))
+}
+
+async fn rename(State(app): State<App>, auth: Auth, name: String) -> Result<StatusCode, StatusCode> {
+    let user = auth.subject().ok_or(StatusCode::FORBIDDEN)?.to_owned();
+    save_name(app, user, name).await.map_err(unavailable)?;
     Ok(StatusCode::NO_CONTENT)
 }
 
@@ -79,11 +115,17 @@ pub async fn run(login: Login, listener: TcpListener, database_url: String, life
         .stale_for(Duration::from_secs(3600))
         .load_timeout(Duration::from_secs(2));
     let names = mesh.cache(namespace)?;
+    let lists = mesh.cache(
+        Namespace::new("lists")
+            .lifetime(lifetime)
+            .stale_for(Duration::from_secs(3600)),
+    )?;
 
     let app = Router::new()
         .route("/name", get(read).put(rename))
+        .route("/directory/{page}", get(directory))
         .layer(mesh.layer())
-        .with_state(App { names, pool });
+        .with_state(App { names, lists, pool });
     axum::serve(listener, app).with_graceful_shutdown(stop()).await?;
     mesh.shutdown().await;
     Ok(())
@@ -97,6 +139,7 @@ async fn main() -> Result<(), Error> {
 
     let token = login.token("alice", "profile", "s1");
     try_this(&listener, "204: stores a name", "-X PUT -d 'Alice L.'", &token, "/name");
+    try_this(&listener, "the first 50 names", "", &token, "/directory/0");
     try_this(
         &listener,
         "the name. Stop PostgreSQL and repeat this: after 10 s, it is stale",

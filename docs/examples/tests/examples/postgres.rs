@@ -6,6 +6,7 @@ use authmesh::testkit::{TestIssuer, eventually};
 use authmesh_examples::Login;
 use authmesh_test_support::postgres::Postgres;
 use axum::http::Method;
+use serde_json::json;
 
 use crate::{Example, postgres_cache};
 
@@ -31,4 +32,33 @@ async fn a_name_outlasts_an_outage_but_not_its_row() {
     database.restart().await;
     database.sql("postgres", "DELETE FROM example_names");
     eventually("the name is gone", || async { read().await["name"].is_null() }).await;
+}
+
+#[tokio::test]
+async fn a_new_name_changes_its_row_and_the_lists() {
+    let mut database = Postgres::start().await;
+    let login = Login::Embedded(TestIssuer::new());
+    let [alice, bob] = ["alice", "bob"].map(|user| login.token(user, "profile", "s1"));
+    let app =
+        Example::start(|listener| postgres_cache::run(login, listener, database.url(), Duration::from_secs(600))).await;
+    let directory = || async {
+        app.get("/directory/0", &alice)
+            .await
+            .expect(200, "it is available")
+            .json()
+    };
+
+    for (token, name, expected) in [
+        (&bob, "Bob", json!(["Bob"])),
+        (&alice, "Alice", json!(["Alice", "Bob"])),
+        (&alice, "Zoe", json!(["Bob", "Zoe"])),
+    ] {
+        app.ask(Method::PUT, "/name", token, name)
+            .await
+            .expect(204, "the database is up");
+        assert_eq!(directory().await, expected);
+    }
+
+    database.stop().await;
+    assert_eq!(directory().await, json!(["Bob", "Zoe"]));
 }
