@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use authmesh_core::{AuthMesh, Cache, KeyRing, Namespace};
+use authmesh_core::{AuthMesh, Builder, Cache, KeyRing, Namespace};
 use authmesh_redis::{RedisAdapter, RedisConfig};
 use authmesh_test_support::bench::issuer::{NO_KEYS, builder};
 use authmesh_test_support::bench::{Figure, median, quantile, runtime};
@@ -29,10 +29,14 @@ fn key(n: usize) -> String {
 
 /// Starts a coherent node whose L1 has room for all keys of a run.
 pub(crate) async fn start_node(server: &RedisServer) -> AuthMesh {
-    let adapter = RedisAdapter::connect(RedisConfig::new(&server.url()).expect("a URL")).await;
+    start_node_with(&server.url(), |builder| builder).await
+}
+
+pub(crate) async fn start_node_with(redis_url: &str, change: impl FnOnce(Builder) -> Builder) -> AuthMesh {
+    let adapter = RedisAdapter::connect(RedisConfig::new(redis_url).expect("a URL")).await;
     let builder = builder(NO_KEYS).key_ring(KeyRing::new([1; 32], [[2; 32]]).expect("a key ring"));
     let builder = builder.join(Arc::new(adapter.expect("the server is up")));
-    let mesh = builder
+    let mesh = change(builder)
         .entry_bytes(1 << 30)
         .start()
         .await

@@ -6,25 +6,26 @@ use std::time::Duration;
 
 use amalgam::provider::{JsonSerializer, RedisBackplane, RedisDistributedCache, RedisDistributedLocker};
 use authmesh_core::{AuthMesh, Cache, CacheValue, Namespace};
+use authmesh_gossip::{GossipConfig, WithSwim as _};
 use authmesh_test_support::redis_server::RedisServer;
 use redis::AsyncTypedCommands as _;
 use redis::aio::MultiplexedConnection;
 use serde::{Deserialize, Serialize};
 
 use super::trace::{keys_of, tag_of};
-use crate::l2::start_node;
+use crate::l2::start_node_with;
 
 const LIFETIME: Duration = Duration::from_secs(3_600);
 
 /// About 200 bytes of JSON.
 #[derive(Clone, Serialize, Deserialize)]
-pub(super) struct Profile {
+pub(crate) struct Profile {
     version: u64,
     text: String,
 }
 
 impl Profile {
-    fn load(version: u64) -> Self {
+    pub(crate) fn load(version: u64) -> Self {
         Self {
             version,
             text: "x".repeat(180),
@@ -43,6 +44,7 @@ fn tag_name(tag: usize) -> String {
 #[derive(Clone, Copy)]
 pub(super) enum Library {
     Authmesh,
+    AuthmeshWithGossip,
     Amalgam,
     /// Like authmesh, this loads a key on only one node at a time.
     AmalgamWithLock,
@@ -54,6 +56,7 @@ impl Library {
     pub(super) const fn name(self) -> &'static str {
         match self {
             Self::Authmesh => "authmesh",
+            Self::AuthmeshWithGossip => "authmesh with gossip",
             Self::Amalgam => "amalgam-cache",
             Self::AmalgamWithLock => "amalgam-cache with its lock",
             Self::Redis => "plain Redis",
@@ -69,11 +72,15 @@ pub(super) enum Client {
 }
 
 impl Client {
-    pub(super) async fn connect(library: Library, server: &RedisServer) -> Self {
+    pub(super) async fn connect(library: Library, server: &RedisServer, gossip: GossipConfig) -> Self {
         let url = server.url();
         match library {
-            Library::Authmesh => {
-                let mesh = start_node(server).await;
+            Library::Authmesh | Library::AuthmeshWithGossip => {
+                let mesh = start_node_with(&url, |builder| match library {
+                    Library::AuthmeshWithGossip => builder.swim_with(gossip),
+                    _ => builder,
+                })
+                .await;
                 let cache = mesh.cache(Namespace::new("profiles").lifetime(LIFETIME)).unwrap();
                 Self::Authmesh(mesh, cache)
             }
