@@ -63,7 +63,7 @@ impl fmt::Display for ChannelId {
 }
 
 macro_rules! byte_id {
-    ($(#[$meta:meta])* $name:ident, $len:literal) => {
+    ($(#[$meta:meta])* pub struct $name:ident(pub [u8; $len:literal]);) => {
         $(#[$meta])*
         #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Encode, Decode)]
         pub struct $name(pub [u8; $len]);
@@ -89,34 +89,34 @@ macro_rules! byte_id {
     };
 }
 
-byte_id!(
+byte_id! {
     /// The epoch of a log: a random ID that the log's first entry sets, and that changes whenever Redis has lost
     /// writes. A log that was emptied or lost writes therefore cannot be mistaken for the original log.
-    Epoch, 16
-);
-byte_id!(
+    pub struct Epoch(pub [u8; 16]);
+}
+byte_id! {
     /// The random ID of one run of a node, from its start to its exit. Statements are numbered per origin and channel.
-    Origin, 16
-);
-byte_id!(
+    pub struct Origin(pub [u8; 16]);
+}
+byte_id! {
     /// The random ID of one attempt to commit, or of the holder of a lock in L2. Two Redis primaries may give the same
     /// stream ID to different log entries, but these entries never have the same nonce.
-    Nonce, 16
-);
-byte_id!(
+    pub struct Nonce(pub [u8; 16]);
+}
+byte_id! {
     /// The cluster-wide name of a cache entry: a keyed 256-bit pseudo-random function of its namespace and key, so
     /// Redis does not reveal them.
-    EntryName, 32
-);
-byte_id!(
+    pub struct EntryName(pub [u8; 32]);
+}
+byte_id! {
     /// The cluster-wide name of a scope, such as one `sub` or `jti` of one issuer, or of a tag that groups cache
     /// entries. It is a keyed 128-bit hash.
-    ScopeId, 16
-);
-byte_id!(
+    pub struct ScopeId(pub [u8; 16]);
+}
+byte_id! {
     /// A keyed 128-bit digest of a set of revocations: the XOR of the digests of its elements.
-    Digest, 16
-);
+    pub struct Digest(pub [u8; 16]);
+}
 
 impl Default for Digest {
     fn default() -> Self {

@@ -120,7 +120,7 @@ enum Command {
     /// The first run compiles cargo-semver-checks into the target directory.
     ///
     /// Exit codes: 0 nothing is missing or incompatible, 1 something is.
-    Api,
+    Api(api::ApiOptions),
     /// Run everything that takes hours or needs an idle machine: searches, long simulations, several nodes under load,
     /// the chaos suite.
     ///
@@ -211,7 +211,7 @@ fn main() -> ExitCode {
         Command::Integration(selection) => integration::run(&workspace, &selection),
         Command::Providers(options) => providers::run(&workspace, &options),
         Command::Lint(options) => lint::run(&workspace, &options),
-        Command::Api => api::run(&workspace),
+        Command::Api(options) => api::run(&workspace, &options),
         Command::Soak(options) => soak::run(&workspace, &options),
         Command::Frameworks => frameworks::run(&workspace),
         Command::Bench(options) => bench::run(&workspace, &options),

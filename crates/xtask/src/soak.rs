@@ -76,7 +76,7 @@ const STEPS: &[Step] = &[
     Step {
         name: "api",
         description: "the public API has everything of the last release",
-        run: |workspace, _, _| to_outcome(api::run(workspace)),
+        run: |workspace, _, _| to_outcome(api::run(workspace, &api::ApiOptions::default())),
     },
     Step {
         name: "features",

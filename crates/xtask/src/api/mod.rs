@@ -1,13 +1,17 @@
 //! `cargo xtask api`: checks that programs that compile with the last release also compile with the working tree.
 //!
 //! cargo-semver-checks compares the items that each crate defines. It does not follow a re-export into another crate,
-//! so [`paths`] checks those.
+//! so [`paths`] checks those. [`list`] detects additions.
 
 mod hidden;
+pub(crate) mod list;
 mod paths;
+mod sources;
 
 use std::fs;
 use std::path::{Path, PathBuf};
+
+use clap::Args;
 
 use crate::shell::{self, run as run_command};
 use crate::steps::Steps;
@@ -23,7 +27,20 @@ const SEMVER_TOOL_VERSION: &str = "0.51.0";
 /// `tests/compat` names them. [`paths`] still checks the re-exports of other crates.
 const UNSTABLE_CRATE: &str = "authmesh_proto";
 
-pub(crate) fn run(workspace: &Workspace) -> Result<Exit> {
+/// Arguments of `cargo xtask api`.
+#[derive(Debug, Default, Args)]
+pub(crate) struct ApiOptions {
+    /// Only rewrite the list of public items, tests/compat/public-api.txt.
+    #[arg(long)]
+    update_list: bool,
+}
+
+pub(crate) fn run(workspace: &Workspace, options: &ApiOptions) -> Result<Exit> {
+    if options.update_list {
+        list::update(workspace)?;
+        return Ok(Exit::Passed);
+    }
+
     let tools = Tools::installed()?;
     let tool = tools.install_crate(workspace, SEMVER_TOOL, SEMVER_TOOL_VERSION)?;
     let old_folder = document_last_release(workspace, &tools)?;
@@ -43,14 +60,21 @@ pub(crate) fn run(workspace: &Workspace) -> Result<Exit> {
         }
         .into()
     });
-    steps.run("paths", "every public path exists, including re-exports", || {
-        let mut missing = old.paths_missing_from(&new);
-        missing.retain(|path| path.split("::").next() != Some(UNSTABLE_CRATE));
-        match missing.as_slice() {
-            [] => Ok(()),
-            missing => Err(Error(format!("these paths are gone: {}", missing.join(", ")))),
-        }
-        .into()
+    steps.run(
+        "paths",
+        "every public path exists, including hidden ones and re-exports",
+        || {
+            let mut missing = old.paths_missing_from(&new);
+            missing.retain(|path| is_promised(path));
+            match missing.as_slice() {
+                [] => Ok(()),
+                missing => Err(Error(format!("these paths are gone: {}", missing.join(", ")))),
+            }
+            .into()
+        },
+    );
+    steps.run("list", "the list of public items has every path", || {
+        list::check_contains(workspace, new.paths(paths::Selection::All)).into()
     });
     steps.run("items", "the items of each crate are compatible", || {
         let is_incompatible = |name: &&str| {
@@ -70,6 +94,15 @@ pub(crate) fn run(workspace: &Workspace) -> Result<Exit> {
     });
     println!("\n{}", steps.summary("api"));
     Ok(if steps.any_failed() { Exit::Failed } else { Exit::Passed })
+}
+
+/// Whether users may rely on a public path. The module `internal` of a crate is only for our other crates.
+fn is_promised(path: &str) -> bool {
+    match path.split("::").collect::<Vec<_>>()[..] {
+        ["authmesh", ..] => true,
+        [UNSTABLE_CRATE, ..] | [_, "internal", ..] => false,
+        _ => true,
+    }
 }
 
 fn reveal_stable_items(folder: &Path, docs: &paths::Docs) -> Result<()> {

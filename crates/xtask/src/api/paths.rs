@@ -56,6 +56,12 @@ struct Import {
     is_glob: bool,
 }
 
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Selection {
+    Documented,
+    All,
+}
+
 impl Docs {
     /// Reads the JSON files in a folder.
     pub(super) fn read(folder: &Path) -> Result<Self> {
@@ -82,17 +88,17 @@ impl Docs {
         self.0.keys().map(String::as_str)
     }
 
-    /// The documented paths that `newer` lacks, without those inside a missing module. `newer` may hide a path.
+    /// The paths that `newer` lacks, without those inside a missing module. `newer` may hide a path.
     pub(super) fn paths_missing_from(&self, newer: &Self) -> Vec<String> {
-        let old = self.paths(false);
-        let new = newer.paths(true);
+        let old = self.paths(Selection::All);
+        let new = newer.paths(Selection::All);
         let has_parent = |path: &&String| path.rsplit_once("::").is_none_or(|(parent, _)| new.contains(parent));
         old.difference(&new).filter(has_parent).cloned().collect()
     }
 
     /// The paths in the crate `authmesh` that are hidden or missing, although the item's own crate shows the item.
     pub(super) fn paths_hidden_by_facade(&self) -> Vec<String> {
-        let shown = self.paths(false);
+        let shown = self.paths(Selection::Documented);
         let in_facade = |path: &String| match path.split_once("::") {
             Some(("authmesh_core" | "authmesh_ports", rest)) => format!("authmesh::{rest}"),
             _ => path
@@ -105,22 +111,22 @@ impl Docs {
         members.map(in_facade).filter(is_hidden).collect()
     }
 
-    fn paths(&self, includes_hidden: bool) -> BTreeSet<String> {
+    pub(super) fn paths(&self, selection: Selection) -> BTreeSet<String> {
         let mut paths: BTreeSet<String> = self.0.keys().cloned().collect();
         for (name, docs) in &self.0 {
-            self.add_members(docs, docs.root, name, includes_hidden, &mut paths);
+            self.add_members(docs, docs.root, name, selection, &mut paths);
         }
         paths
     }
 
     /// Adds the paths below `prefix`, if the item `id` is a module of one of our crates.
-    fn add_members(&self, docs: &Crate, id: u32, prefix: &str, includes_hidden: bool, paths: &mut BTreeSet<String>) {
+    fn add_members(&self, docs: &Crate, id: u32, prefix: &str, selection: Selection, paths: &mut BTreeSet<String>) {
         let Some((docs, module)) = self.find_module(docs, id) else {
             return;
         };
         for (&id, item) in module.items.iter().filter_map(|id| docs.index.get_key_value(id)) {
             let is_hidden = item.attrs.iter().any(is_doc_hidden);
-            if item.visibility != "public" || (is_hidden && !includes_hidden) {
+            if item.visibility != "public" || (is_hidden && selection == Selection::Documented) {
                 continue;
             }
             let (path, target) = match (&item.inner.import, &item.name) {
@@ -136,7 +142,7 @@ impl Docs {
                 (None, None) => continue,
             };
             if let Some(target) = target {
-                self.add_members(docs, target, &path, includes_hidden, paths);
+                self.add_members(docs, target, &path, selection, paths);
             }
             paths.insert(path);
         }
@@ -164,11 +170,10 @@ mod tests {
         json!({"name": name, "visibility": "public", "attrs": [], "inner": inner})
     }
 
-    /// The crate `inner` with some of the types `A` (1) and `B` (2), and a facade that may re-export them with a glob.
-    fn docs(types: &[u32], has_glob: bool) -> Docs {
+    /// The crate `inner` with some of the types `A` (1) and `B` (2), and a facade that re-exports them with a glob.
+    fn docs(types: &[u32]) -> Docs {
         let inner_root = json!({"path": ["inner"], "kind": "module"});
         let glob = json!({"use": {"source": "inner", "name": "inner", "id": 7, "is_glob": true}});
-        let facade_items: &[u32] = if has_glob { &[1] } else { &[] };
         let docs = json!({
             "inner": {"root": 0, "paths": {"0": inner_root}, "index": {
                 "0": item(Some("inner"), json!({"module": {"items": types}})),
@@ -176,7 +181,7 @@ mod tests {
                 "2": item(Some("B"), json!({"struct": {}})),
             }},
             "facade": {"root": 0, "paths": {"7": inner_root}, "index": {
-                "0": item(Some("facade"), json!({"module": {"items": facade_items}})),
+                "0": item(Some("facade"), json!({"module": {"items": [1]}})),
                 "1": item(None, glob),
             }},
         });
@@ -185,18 +190,25 @@ mod tests {
 
     #[test]
     fn re_exports_are_followed_into_other_crates() {
-        let old = docs(&[1, 2], true);
-        assert_eq!(docs(&[1], true).paths_missing_from(&old), [""; 0]);
-        assert_eq!(old.paths_missing_from(&docs(&[1], true)), ["facade::B", "inner::B"]);
-        assert_eq!(
-            old.paths_missing_from(&docs(&[1, 2], false)),
-            ["facade::A", "facade::B"]
-        );
+        let old = docs(&[1, 2]);
+        assert_eq!(docs(&[1]).paths_missing_from(&old), [""; 0]);
+        assert_eq!(old.paths_missing_from(&docs(&[1])), ["facade::B", "inner::B"]);
+    }
+
+    #[test]
+    fn a_hidden_path_must_stay() {
+        let mut old = docs(&[1, 2]);
+        let glob = old.0.get_mut("facade").unwrap().index.get_mut(&1).unwrap();
+        glob.attrs.push(json!({"other": "#[doc(hidden)]"}));
+
+        let mut new = docs(&[1, 2]);
+        new.0.get_mut("facade").unwrap().index.remove(&1);
+        assert_eq!(old.paths_missing_from(&new), ["facade::A", "facade::B"]);
     }
 
     #[test]
     fn an_item_that_the_facade_hides_is_reported() {
-        let mut docs = docs(&[1], true);
+        let mut docs = docs(&[1]);
         let mut facade = docs.0.remove("facade").unwrap();
         let mut core = docs.0.remove("inner").unwrap();
         for definition in facade.paths.values_mut().chain(core.paths.values_mut()) {
@@ -213,8 +225,8 @@ mod tests {
 
     #[test]
     fn a_removed_crate_is_reported_once() {
-        let mut new = docs(&[1, 2], true);
+        let mut new = docs(&[1, 2]);
         new.0.remove("facade");
-        assert_eq!(docs(&[1, 2], true).paths_missing_from(&new), ["facade"]);
+        assert_eq!(docs(&[1, 2]).paths_missing_from(&new), ["facade"]);
     }
 }
