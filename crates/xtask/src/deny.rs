@@ -78,7 +78,7 @@ impl Deny {
         .into()
     }
 
-    /// Checks for known vulnerabilities. If the database cannot be downloaded, the outcome is a warning.
+    /// Checks the RustSec advisories. If the database cannot be downloaded, the outcome is a warning.
     pub(crate) fn check_advisories(&self, workspace: &Workspace, tools: &Tools) -> Outcome {
         // A separate call, because a failed download is a warning and a failed check is an error.
         if let Err(error) = run_with_timeout(self.command(workspace, tools).args(["fetch", "db"]), FETCH_TIMEOUT) {

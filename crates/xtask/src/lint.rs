@@ -100,7 +100,7 @@ fn check_dependencies(workspace: &Workspace, tools: &Tools, steps: &mut Steps) {
             steps.run("dependencies", "import rules, licences, sources", || {
                 deny.check_rules(workspace, tools)
             });
-            steps.run("advisories", "no known vulnerability", || {
+            steps.run("advisories", "nothing vulnerable, unsound or abandoned", || {
                 deny.check_advisories(workspace, tools)
             });
         }
