@@ -6,7 +6,7 @@
 //!          miss -> issuer -> JWKS -> signature -> claims -> revocations -> recheck -> fill L1 --> proof of possession
 //! ```
 //!
-//! To follow a cache hit, start at [`Verifier::try_hit_presented`], which finds a [`VerdictEntry`] in L1.
+//! [`hit`] checks a [`VerdictEntry`] from L1. After a miss, [`jwt`] or [`provider`] creates one.
 
 mod age_limit;
 mod clocks;
@@ -15,6 +15,9 @@ mod entry;
 mod explain;
 mod followers;
 mod hints;
+mod hit;
+mod jwt;
+mod proof;
 mod provider;
 mod recall;
 mod recheck;
@@ -22,30 +25,26 @@ mod refresh_tokens;
 mod refusals;
 mod shared;
 mod spelling;
+mod telemetry;
 mod watch;
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use authmesh_proto::crypto::ScopeKind;
 use authmesh_proto::revocations::TokenScopes;
 use authmesh_proto::statement::StatementBody;
-use authmesh_proto::time::{Moment, Now};
-use tracing::Instrument as _;
-use tracing::level_filters::LevelFilter;
+use authmesh_proto::time::Now;
 
-use crate::base::error::{BuildError, ProofError, RevokeError, VerifyError};
-use crate::base::telemetry::{Empty, RolloutCounters, Timing, attr_value, span};
-use crate::base::thread::{HIT_TIMING_INTERVAL, count_hit, should_time_next_hit};
-use crate::cluster::l1::{Digester, Row as _, RowKey, RowState};
+use crate::base::error::{BuildError, RevokeError, VerifyError};
+use crate::base::telemetry::RolloutCounters;
+use crate::cluster::l1::{Digester, RowKey};
 use crate::cluster::node::{Coherence, Node, Revocable, WhenBlind};
-use crate::jose::{AlgorithmSet, CompactJws, JwsError, VerificationKey};
-use crate::verify::claims::{self, Claims, TokenKind};
-use crate::verify::issuer::{Issuer, Keys, time_for_new_issuer};
+use crate::jose::VerificationKey;
+use crate::verify::claims::{Claims, TokenKind};
 use crate::verify::policy::{CompiledPolicy, Policy, Rules};
-use crate::verify::possession::{Presentation, Scheme, next_nonce};
-use crate::verify::verdict::{Basis, Level, Outcome, Verdict, Verification};
+use crate::verify::possession::Presentation;
+use crate::verify::verdict::{Level, Outcome, Verdict, Verification};
 
 pub use age_limit::AgeLimit;
 pub(crate) use age_limit::TemporaryLimit;
@@ -54,6 +53,7 @@ pub use explain::{
     Decision, ExplainedBinding, ExplainedIssuer, ExplainedKey, ExplainedProvider, ExplainedRevocation, ExplainedTime,
     Explanation,
 };
+pub(crate) use jwt::check_signature;
 pub(crate) use provider::ProviderQuery;
 pub use recall::RetainedVerification;
 pub use recheck::ExplainedRecheck;
@@ -282,6 +282,13 @@ impl Verifier {
         result
     }
 
+    async fn verify_uncached(&self, token: &[u8]) -> Result<Verification, VerifyError> {
+        if let Some(query) = self.provider_query(token)? {
+            return self.verify_by_provider(query).await;
+        }
+        self.verify_jwt(token, TokenKind::Access).await
+    }
+
     /// Checks a bearer token against L1 only, without waiting. `None` means that the token has to be verified.
     ///
     /// # Errors
@@ -330,191 +337,8 @@ impl Verifier {
     }
 }
 
-// The L1 hit path.
+// The checks that hits and misses share.
 impl Verifier {
-    /// Runs an L1 lookup, with timing and logging.
-    #[inline]
-    fn instrument_hit(
-        &self,
-        hit: impl FnOnce() -> Option<Result<Verification, VerifyError>>,
-    ) -> Option<Result<Verification, VerifyError>> {
-        let start = should_time_next_hit().then(Instant::now);
-        let result = hit();
-        if let Some(Ok(verification)) = &result {
-            count_hit();
-            if let Some(start) = start {
-                self.shared.latencies.hits.add(start.elapsed());
-                self.shared
-                    .misses
-                    .record_hits(&verification.verdict, HIT_TIMING_INTERVAL.into());
-            }
-        }
-        if may_log() {
-            log_hit(result.as_ref());
-        }
-        result
-    }
-
-    /// Like [`Verifier::try_hit_presented`], and [keeps](Verifier::keep) the result for reuse in the same request.
-    ///
-    /// # Errors
-    /// As [`Verifier::try_hit_presented`].
-    ///
-    /// For middleware. Hidden, but stable.
-    #[doc(hidden)]
-    pub fn try_keep_presented(
-        &self,
-        presentation: &Presentation<'_>,
-    ) -> Option<Result<RetainedVerification, VerifyError>> {
-        let mut lookup = None;
-        let check_sender = |verification, digest: &RowKey, now| {
-            lookup = Some((*digest, now));
-            self.check_possession(verification, presentation)
-        };
-        let result = self.instrument_hit(|| self.hit(presentation.token(), check_sender))?;
-        Some(result.map(|verification| match lookup {
-            Some((digest, now)) => self.keep_with_digest(digest, now, verification),
-            None => self.keep(presentation.token(), verification),
-        }))
-    }
-
-    fn hit_presented(&self, presentation: &Presentation<'_>) -> Option<Result<Verification, VerifyError>> {
-        self.hit(presentation.token(), |verification, _, _| {
-            self.check_possession(verification, presentation)
-        })
-    }
-
-    /// Looks a token up in L1, and counts the result. `check_sender` checks the proof of possession of a valid hit. It
-    /// also gets the L1 key and the time of the lookup.
-    fn hit(
-        &self,
-        token: &[u8],
-        check_sender: impl FnOnce(Verification, &RowKey, Moment) -> Result<Verification, VerifyError>,
-    ) -> Option<Result<Verification, VerifyError>> {
-        if let Err(error) = self.check_size(token) {
-            let result = Err(error);
-            self.count_result(&result);
-            return Some(result);
-        }
-        // Read the clock first: it is slow, and the CPU can overlap it with the following work. This wall clock can lag
-        // by milliseconds, so a hit never rejects a token as too new.
-        let now = self.shared.node.ports.clock.system().now();
-        let digest = self.digest(token);
-        self.shared.verdicts.hit(&digest, |entry| {
-            let result = match self.check_hit(token, entry, now) {
-                Ok(Some(verification)) => check_sender(verification, &digest, now.boot),
-                Ok(None) => return None,
-                Err(error) => Err(error),
-            };
-            self.count_result(&result);
-            Some(result)
-        })
-    }
-
-    /// Runs all checks of a hit. Returns `None` if the entry cannot be used. Inlined into its only caller, to save two
-    /// moves of the result.
-    #[inline]
-    fn check_hit(
-        &self,
-        token: &[u8],
-        entry: &Arc<VerdictEntry>,
-        now: Now,
-    ) -> Result<Option<Verification>, VerifyError> {
-        let node = &self.shared.node;
-        let age = now.boot.since(entry.verified_at);
-        if age >= self.max_age {
-            // Evict only if the verdict is too old for every route. A provider's response is kept for stale-serve.
-            if age >= self.policy.policy.max_verdict_age && !matches!(entry.source, VerdictSource::Provider(_)) {
-                self.evict_invalid(entry, "it is older than max_verdict_age");
-            }
-            return Ok(None);
-        }
-
-        let now = node.ports.clock.correct_for(now, || entry.verdict.issuer());
-        if now.wall < entry.valid_from {
-            return Ok(None);
-        }
-        if now.wall >= entry.valid_until {
-            return match &entry.source {
-                // A response is never fresh beyond the token's expiry, so the wall clock has jumped. Verify again.
-                VerdictSource::Provider(state) if state.is_fresh(now.boot) => Ok(None),
-                _ => {
-                    let error = VerifyError::expired(now.wall, entry.verdict.expires_at);
-                    Err(node.ports.clock.unless_disputed(entry.verdict.issuer(), error))
-                }
-            };
-        }
-
-        let is_current = entry.is_current(&self.shared)
-            && match &entry.source {
-                VerdictSource::Keys(issuer) => issuer.is_trusted(now.boot) && self.has_key(issuer, entry),
-                VerdictSource::Rechecked(state) => {
-                    let has_key = state.issuer.is_trusted(now.boot) && self.has_key(&state.issuer, entry);
-                    let has_stricter_age_limit = self.max_age < self.policy.policy.max_verdict_age;
-                    // The slower path, if the recheck's schedule has work due, or the route wants a younger result.
-                    if has_key && (!state.needs_no_action(now.boot) || has_stricter_age_limit) {
-                        return self.finish_rechecked_hit(token, entry, state, now);
-                    }
-                    has_key
-                }
-                // Redis has lost writes since this response was cached. One of them may have invalidated the response.
-                VerdictSource::Provider(_)
-                    if self.sensitive && age >= node.validity.invalidations.since_loss(now.boot) =>
-                {
-                    return Ok(None);
-                }
-                VerdictSource::Provider(state) if state.is_fresh(now.boot) => {
-                    // True for only one caller, once a background refresh is due.
-                    if state.claim_refresh(now.boot) {
-                        self.refresh_ahead(token, entry);
-                    }
-                    true
-                }
-                VerdictSource::Provider(_) => return Ok(None),
-            };
-        if !is_current {
-            self.evict_invalid(entry, "it was invalidated, or its signing key is not trusted any more");
-            return Ok(None);
-        }
-
-        // Read the counter first: if a revocation arrives during the check, the next hit checks again.
-        let revocation_counter = node.validity.revocation_counter.load();
-        if entry.revocation_counter.load(Ordering::Acquire) != revocation_counter {
-            self.check_revocations(&entry.verdict.revocable())?;
-            entry.revocation_counter.store(revocation_counter, Ordering::Release);
-        }
-
-        let blind_for = self.check_coherence(now)?;
-        Ok(Some(Verification {
-            verdict: Arc::clone(&entry.verdict),
-            outcome: blind_for.map_or(Outcome::Hit, |_| Outcome::Blind),
-            level: Level::L1,
-            age,
-            blind_for,
-            when_blind: self.when_blind,
-        }))
-    }
-
-    /// Whether the issuer's JWKS still has the signing key. Searches the JWKS only if it has changed since the key was
-    /// last found.
-    fn has_key(&self, issuer: &Issuer, entry: &VerdictEntry) -> bool {
-        let jwks_version = issuer.jwks_version();
-        if entry.jwks_version.load(Ordering::Acquire) == jwks_version {
-            return true;
-        }
-        let (Some(keys), Some(key)) = (
-            issuer.trusted_keys(self.shared.node.monotonic_now()),
-            entry.verdict.key(),
-        ) else {
-            return false;
-        };
-        let has_key = keys.jwks.contains(key);
-        if has_key {
-            entry.jwks_version.store(keys.jwks_version, Ordering::Release);
-        }
-        has_key
-    }
-
     pub(crate) fn check_revocations(&self, token: &Revocable<'_>) -> Result<(), VerifyError> {
         match self.shared.node.find_revocation(token) {
             Some(revocation) => Err(VerifyError::Revoked(revocation.kind)),
@@ -533,64 +357,6 @@ impl Verifier {
         }
     }
 
-    #[cold]
-    fn evict_invalid(&self, entry: &Arc<VerdictEntry>, why: &'static str) {
-        self.shared.node.counters.voided.add();
-        self.shared.verdicts.invalidate(entry.state().key());
-        tracing::debug!(target: TARGET, issuer = entry.verdict.issuer(), why, "a cached verdict is no longer valid");
-    }
-
-    /// Passes the result through if the sender may use the token. For an unbound bearer token, this is one comparison.
-    #[inline]
-    pub(crate) fn check_possession(
-        &self,
-        verification: Verification,
-        presentation: &Presentation<'_>,
-    ) -> Result<Verification, VerifyError> {
-        if verification.verdict.binding.is_some() || presentation.scheme() == Scheme::Dpop {
-            let proof_result = self.check_proof(&verification.verdict, presentation);
-            self.count_proof(&proof_result);
-            proof_result?;
-        }
-        Ok(verification)
-    }
-
-    /// The nonce for the client's next proofs. Send it in the `DPoP-Nonce` header of every response (RFC 9449 section
-    /// 8.2). `None` if no nonce is required
-    /// ([`DpopRules::require_nonce`](crate::possession::DpopRules::require_nonce)).
-    #[must_use]
-    pub fn dpop_nonce(&self) -> Option<Box<str>> {
-        next_nonce(&self.shared.node, &self.policy().dpop)
-    }
-
-    /// Checks the proof of possession for a bound token, or for a token that came with the scheme `DPoP`.
-    fn check_proof(&self, verdict: &Verdict, presentation: &Presentation<'_>) -> Result<(), VerifyError> {
-        let Some(binding) = verdict.binding() else {
-            // RFC 9449 section 7.1: the scheme DPoP is only for bound tokens.
-            return Err(VerifyError::NotBound);
-        };
-        if presentation.scheme() != Scheme::Dpop
-            && self
-                .rules_by_issuer(verdict.issuer())
-                .is_some_and(|rules| rules.bound_as_bearer)
-        {
-            return Ok(());
-        }
-        let shared = &self.shared;
-        presentation.prove(binding, &shared.node, &self.policy().dpop, &shared.replays)
-    }
-
-    fn count_proof(&self, proof_result: &Result<(), VerifyError>) {
-        let counters = &self.shared.node.counters;
-        match proof_result {
-            Ok(()) => counters.possession_proven.add(),
-            Err(VerifyError::InvalidDpopProof(ProofError::Replayed)) => counters.possession_replayed.add(),
-            Err(VerifyError::UseDpopNonce { .. }) => counters.possession_nonces.add(),
-            Err(VerifyError::TooManyProofs { .. }) => counters.possession_full.add(),
-            Err(_) => counters.possession_refused.add(),
-        }
-    }
-
     /// The token's key in L1.
     pub(crate) fn digest(&self, token: &[u8]) -> RowKey {
         self.digester.digest(token)
@@ -605,135 +371,6 @@ impl Verifier {
             });
         }
         Ok(())
-    }
-
-    #[inline]
-    pub(crate) fn count_result(&self, result: &Result<Verification, VerifyError>) {
-        let counters = &self.shared.node.counters;
-        match result {
-            Ok(verification) if verification.outcome == Outcome::Hit && verification.level == Level::L1 => {
-                counters.hits.add();
-            }
-            Ok(verification) if verification.outcome == Outcome::Stale => counters.stale.add(),
-            Ok(verification) => match (verification.blind_for.is_some(), verification.level) {
-                (false, Level::L2) => counters.l2.add(),
-                (false, Level::L1) => counters.hits.add(),
-                (false, _) => counters.verified.add(),
-                (true, Level::L1) => counters.blind_hits.add(),
-                (true, _) => counters.blind_verified.add(),
-            },
-            Err(VerifyError::Revoked(_)) => counters.revoked.add(),
-            Err(VerifyError::CouldNotAsk { .. } | VerifyError::ClocksDisagree) => counters.could_not_ask.add(),
-            Err(VerifyError::Blind { .. }) => counters.blind_denied.add(),
-            Err(_) => counters.refused.add(),
-        }
-    }
-}
-
-// The miss path: verify the signature, or call the provider.
-impl Verifier {
-    async fn verify_uncached(&self, token: &[u8]) -> Result<Verification, VerifyError> {
-        if let Some(query) = self.provider_query(token)? {
-            return self.verify_by_provider(query).await;
-        }
-        self.verify_jwt(token, TokenKind::Access).await
-    }
-
-    async fn verify_jwt(&self, token: &[u8], kind: TokenKind) -> Result<Verification, VerifyError> {
-        let jws = self.parse_jws(token)?;
-        let payload = claims::parse(&jws)?;
-        // Keys are only ever fetched from the token's own issuer.
-        let issuer_url = self.issuer_of(&payload)?;
-        let matched = self
-            .shared
-            .find_issuer(issuer_url)
-            .ok_or_else(|| self.reject_issuer(issuer_url, &jws, &payload))?;
-        let rules = self.rules_for(issuer_url, &matched).ok_or(VerifyError::WrongIssuer)?;
-        if !rules.algorithms.contains(jws.header().algorithm()) {
-            return Err(JwsError::AlgorithmNotAllowed(jws.header().algorithm()).into());
-        }
-
-        let node = &self.shared.node;
-        let issuer = &self.shared.get_or_learn_issuer(&matched, issuer_url, || {
-            // Do not add a new issuer (from a template) for a token whose claims are invalid anyway.
-            claims::check(rules, jws.header().typ(), time_for_new_issuer(node, &payload), &payload).map(drop)
-        })?;
-        let keys = self.shared.keys_for(issuer, &jws).await.inspect_err(|_| {
-            // Issuers that a template added are removed when idle. During an outage, valid tokens still count as use.
-            let now = node.issuer_now(issuer_url);
-            issuer.record_use_if_genuine(now.boot, |old_keys| {
-                claims::check(rules, jws.header().typ(), now.wall, &payload).is_ok()
-                    && check_signature(old_keys, &jws, rules.algorithms).is_ok()
-            });
-        })?;
-        let rechecker = self.shared.rechecks.get(&issuer.url);
-        // The verdict gets the same `EntryName` as its recheck's response, so that one invalidation covers both.
-        let name = match rechecker {
-            Some(rechecker) => rechecker.upstream.entry_name(token),
-            None => node.codec.namer.entry(VERDICT_NAMESPACE, token),
-        };
-        // Captured before the checks, so that a hit notices any invalidation or revocation that arrives during them.
-        let version = node.validity.invalidations.tokens.version();
-        let revocation_counter = node.validity.revocation_counter.load();
-
-        let key = check_signature(&keys, &jws, rules.algorithms)
-            .inspect_err(|_| issuer.signature_failed(node.monotonic_now()))?;
-        let now = issuer.time_for_signed(node);
-        let claims = claims::check_as(kind, rules, jws.header().typ(), now.wall, &payload)?;
-        let json = claims.json(jws.payload());
-        node.check_lifetime(claims.issued_at, claims.expires_at, now.wall)?;
-        // Verdicts with the same key, algorithm and JWKS generation share one `signer`.
-        let signer = keys
-            .signers
-            .signer(&key, jws.header().algorithm(), keys.generation())
-            .ok_or(JwsError::KeyMismatch)?;
-
-        let scopes = token_scopes(node, &issuer.url, &jws.signing_input_sha256(), Some(&key), &claims);
-        self.check_revocations(&Revocable {
-            scopes: &scopes,
-            issuer: &issuer.url,
-            claims: &json,
-        })?;
-
-        if let Some(iat) = claims.issued_at {
-            issuer.record_issued_at(iat);
-            // Sign-outs already allow for a provider's clock, which the node reads with its JWKS.
-            if rules.own.is_some() || !issuer.has_source() {
-                issuer.compare_issued_at(iat, now);
-            }
-        }
-        issuer.record_valid_token(node);
-        // Learns what this issuer's IDs look like, to warn of revocations that probably match no token.
-        self.shared
-            .id_formats
-            .record(&issuer.url, &claims, &issuer.claims, &payload);
-        let basis = Basis::Key {
-            issuer: Arc::clone(issuer),
-            signer,
-        };
-        let verdict = Arc::new(Verdict::new(basis, &claims, scopes, &json)?);
-        let (source, outcome) = match rechecker {
-            // Boxed, so that the future stays small for all other issuers.
-            Some(rechecker) => Box::pin(self.recheck(token, &verdict, issuer, rechecker)).await?,
-            None => (VerdictSource::Keys(Arc::clone(issuer)), Outcome::Verified),
-        };
-        let entry = VerdictEntry {
-            state: RowState::new(self.digest(token)),
-            verdict: Arc::clone(&verdict),
-            source,
-            name: (&name).into(),
-            stamp: version.into(),
-            revocation_counter: AtomicU64::new(revocation_counter),
-            jwks_version: AtomicU64::new(keys.jwks_version),
-            verified_at: now.boot,
-            valid_from: claims.valid_from,
-            valid_until: claims.valid_until,
-        };
-        if self.shared.keeps_verdicts() && kind == TokenKind::Access {
-            // If the verdict was invalidated meanwhile, its stamp is outdated, and no hit will use it.
-            self.shared.verdicts.insert(Arc::new(entry));
-        }
-        self.make_verification(verdict, outcome, Level::Source, Duration::ZERO)
     }
 
     /// Builds the result, or fails if the node is blind for longer than allowed.
@@ -757,105 +394,6 @@ impl Verifier {
             when_blind: self.when_blind,
         })
     }
-
-    /// Awaits the verification after an L1 miss, with tracing, timing and logging.
-    async fn instrument_miss(
-        &self,
-        token: &[u8],
-        verifying: impl Future<Output = Result<Verification, VerifyError>>,
-    ) -> Result<Verification, VerifyError> {
-        let span = span!(
-            "authmesh.verify",
-            authmesh.outcome = Empty,
-            authmesh.level = Empty,
-            authmesh.issuer = Empty,
-            error.type = Empty
-        );
-        let why = may_log().then(|| self.miss_reason(token));
-        let node = &self.shared.node;
-
-        let start = Instant::now();
-        let timer = self.shared.node.start_timer();
-        let result = verifying
-            .instrument(span.clone())
-            .await
-            .map_err(|error| self.unless_disputed(token, error));
-        self.shared.latencies.misses.add(start.elapsed());
-
-        let outcome = outcome_label(&result);
-        let level = result.as_ref().ok().map(|verification| verification.level.as_str());
-        if !span.is_disabled() {
-            span.record("authmesh.outcome", outcome);
-            level.map(|level| span.record("authmesh.level", level));
-            match &result {
-                Ok(verification) => span.record("authmesh.issuer", verification.verdict.issuer()),
-                Err(error) => span.record("error.type", error.code()),
-            };
-        }
-        let attributes = [("outcome", attr_value(outcome)), ("level", level.and_then(attr_value))];
-        node.record_timing(Timing::Verify, timer, &attributes);
-
-        if let Some(why) = why {
-            tracing::debug!(
-                target: TARGET,
-                why, outcome, level, error = result.as_ref().err().map(VerifyError::code),
-                milliseconds = start.elapsed().as_secs_f64() * 1000.0,
-                "miss"
-            );
-        }
-        result
-    }
-
-    /// Adds a miss to the miss report. Not called when an operator explains or revokes a token.
-    fn record_miss(&self, token: &[u8], result: &Result<Verification, VerifyError>) {
-        if let Ok(miss) = result
-            && miss.level != Level::L1
-        {
-            let now = self.shared.node.issuer_now(miss.verdict.issuer());
-            let token_hash = self.digest(token).word();
-            self.shared.misses.record_miss(now, &miss.verdict, token_hash);
-        }
-    }
-
-    /// Adds the request's user agent to the miss report, if its token missed L1. For authmesh's own crates.
-    #[doc(hidden)]
-    pub fn came_from(&self, verification: &Verification, user_agent: Option<&[u8]>) {
-        if verification.level != Level::L1 {
-            let agent = String::from_utf8_lossy(user_agent.unwrap_or_default());
-            self.shared
-                .misses
-                .record_user_agent(self.shared.node.monotonic_now(), &agent);
-        }
-    }
-
-    fn miss_reason(&self, token: &[u8]) -> &'static str {
-        match self.shared.verdicts.get(&self.digest(token)) {
-            None => "no cached verdict",
-            Some(entry) if self.shared.node.issuer_now(entry.verdict.issuer()).wall < entry.valid_from => {
-                "the token is not valid yet"
-            }
-            Some(entry) if matches!(entry.source, VerdictSource::Provider(_)) => {
-                "the cached provider response has expired"
-            }
-            Some(entry) if matches!(entry.source, VerdictSource::Rechecked(_)) => "the token needs a recheck",
-            Some(_) => "this route requires a more recent check",
-        }
-    }
-}
-
-pub(crate) fn check_signature(
-    keys: &Keys,
-    jws: &CompactJws<'_>,
-    algorithms: AlgorithmSet,
-) -> Result<Arc<VerificationKey>, VerifyError> {
-    let mut last_error = JwsError::UnknownKey;
-    for key in keys.jwks.candidates(jws.header())? {
-        match key.verify(jws, algorithms) {
-            Ok(_) => return Ok(Arc::clone(key)),
-            Err(error) => last_error = error,
-        }
-    }
-    Err(last_error.into())
 }
 
 /// The scopes by which a revocation can match a verified token. The hash is the SHA-256 of a JWT's signing input, or of
@@ -882,35 +420,4 @@ fn token_scopes(
         .filter_map(|(kind, value)| Some((kind, value?)))
         .chain(other_ids);
     TokenScopes::new(&node.codec.namer, issuer, claims.issued_at, values)
-}
-
-/// Whether any subscriber may want `debug` events. `tracing::enabled!` would be exact, but it leaves state behind that
-/// hides the next span from layers with filters.
-fn may_log() -> bool {
-    LevelFilter::current() >= LevelFilter::DEBUG
-}
-
-#[cold]
-fn log_hit(result: Option<&Result<Verification, VerifyError>>) {
-    match result {
-        Some(Ok(verification)) => tracing::debug!(
-            target: TARGET,
-            outcome = verification.outcome.as_str(), issuer = verification.verdict.issuer(),
-            age_seconds = verification.age.as_secs(),
-            "hit: accepted from the L1 cache"
-        ),
-        Some(Err(error)) => tracing::debug!(target: TARGET, why = error.code(), "hit: rejected from the L1 cache"),
-        // The miss is logged later.
-        None => {}
-    }
-}
-
-fn outcome_label(result: &Result<Verification, VerifyError>) -> &'static str {
-    match result {
-        Ok(verification) => verification.outcome.as_str(),
-        Err(VerifyError::Revoked(_)) => "revoked",
-        Err(VerifyError::CouldNotAsk { .. } | VerifyError::ClocksDisagree) => "could_not_ask",
-        Err(VerifyError::Blind { .. }) => "blind_denied",
-        Err(_) => "refused",
-    }
 }
