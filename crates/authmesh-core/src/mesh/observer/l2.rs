@@ -8,8 +8,7 @@ use authmesh_proto::ident::EntryName;
 use authmesh_proto::observe::ValueSummary;
 use tokio::task::JoinSet;
 
-use super::report::{ComparisonCounts, Inconsistency, InconsistencyDetail, LastingDifference};
-use super::round::MAX_TRACKED;
+use super::report::{ComparisonCounts, Inconsistency, InconsistencyDetail, LastingDifference, MAX_TRACKED};
 use crate::cluster::cache::{self, Entry};
 use crate::cluster::node::Node;
 use crate::verify::verifier::VerifierState;

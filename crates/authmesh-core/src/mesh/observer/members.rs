@@ -14,9 +14,8 @@ use authmesh_proto::observe::{
 use authmesh_proto::time::Unix;
 
 use super::l2::{is_served, is_still_served, seconds_different};
-use super::report::{ComparisonCounts, Inconsistency, InconsistencyDetail, LastingDifference};
+use super::report::{ComparisonCounts, Inconsistency, InconsistencyDetail, LastingDifference, MAX_TRACKED};
 use super::responder::{BucketEntry, elements};
-use super::round::MAX_TRACKED;
 use crate::base::random::reservoir;
 use crate::cluster::cache::Entry;
 use crate::cluster::node::Node;

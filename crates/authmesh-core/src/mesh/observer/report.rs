@@ -7,6 +7,9 @@ use std::time::Duration;
 use authmesh_proto::time::Unix;
 use serde::Serialize;
 
+/// How many differences each comparison tracks.
+pub(super) const MAX_TRACKED: usize = 200;
+
 /// A kind of inconsistency.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize)]
 #[serde(rename_all = "snake_case")]

@@ -19,8 +19,6 @@ const MAX_COUNTER_DELAY: Duration = Duration::from_secs(1);
 const MAX_COMMIT_DELAY: Duration = Duration::from_secs(8);
 /// How many times a difference is checked again during the settle time.
 const CHECKS_PER_SETTLE_TIME: u32 = 4;
-/// How many differences each comparison tracks.
-pub(super) const MAX_TRACKED: usize = 200;
 
 /// The differences that have not disappeared yet.
 #[derive(Default)]

@@ -9,8 +9,7 @@ use authmesh_proto::observe::MissingAt;
 use authmesh_proto::statement::{Revocation, RevocationKey};
 use authmesh_proto::time::Unix;
 
-use super::report::{ComparisonCounts, Inconsistency, InconsistencyDetail, LastingDifference};
-use super::round::MAX_TRACKED;
+use super::report::{ComparisonCounts, Inconsistency, InconsistencyDetail, LastingDifference, MAX_TRACKED};
 use crate::base::random::reservoir;
 use crate::cluster::node::{Node, compare_table};
 
