@@ -1,9 +1,13 @@
-//! The protocol crate, which has no stable API, and aliases for those of its types that public signatures name.
+//! The protocol crate without its module `internal`, and the former names of its types. These paths stay importable,
+//! but only the types that public signatures name have stable members.
 //!
 //! This is a module, because rustdoc would show a re-exported crate in the documentation of `authmesh` despite
 //! `doc(hidden)`.
 
-pub use authmesh_proto::*;
+pub use authmesh_proto::{
+    announced, clocks, commit, crypto, fill, freshness, hot, keys, lifetimes, log, log_reader, member, node, notice,
+    observe, outage, record, revocations, snapshot, time, token_bucket, wire,
+};
 
 #[doc(hidden)]
 pub mod ident {

@@ -50,6 +50,7 @@ pub mod freshness;
 pub mod gossip;
 pub mod hot;
 pub mod ident;
+pub mod internal;
 pub mod keys;
 pub mod lifetimes;
 pub mod log;

@@ -29,6 +29,7 @@ mod policy;
 mod refresh;
 #[cfg(test)]
 mod tests;
+pub(crate) mod wait;
 
 pub use generation::{AssignedGeneration, KnownGenerations};
 pub use machine::{CallerAction, KeyMachine, RefreshOutcome, RefreshReason, RefreshRequest};

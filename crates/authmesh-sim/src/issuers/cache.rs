@@ -4,6 +4,7 @@ use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet};
 
 use authmesh_proto::ident::{Nonce, Origin};
+use authmesh_proto::internal::Fetcher;
 use authmesh_proto::keys::{
     Action, AssignedGeneration, FetchOutcome, FetchRecord, FetchState, Input, JwksRecord, KeyMachine, KeyPolicy,
     KeyRefresh, KnownGenerations, REPLACED_KID, RefreshConfig, RefreshReason, RefreshRequest, SharedJwks, Source,
@@ -186,10 +187,9 @@ impl KeyWorld {
         })
     }
 
-    /// Starts a refresh. With `asks_owners`, it may delegate the fetch to the owners that outrank this node.
-    pub(super) fn begin_refresh(&mut self, id: CacheId, request: RefreshRequest, asks_owners: bool) {
+    pub(super) fn begin_refresh(&mut self, id: CacheId, request: RefreshRequest, fetcher: Fetcher) {
         let now = self.local_time(id.node);
-        let owners = match asks_owners && self.has_gossip {
+        let owners = match fetcher == Fetcher::Owners && self.has_gossip {
             true => self.owners_before(id),
             false => Vec::new(),
         };
@@ -510,7 +510,7 @@ impl KeyWorld {
         let cache = self.cache_mut(id);
         cache.machine.record_announcement(now, announced);
         if let Some(request) = cache.machine.tick(now) {
-            self.begin_refresh(id, request, true);
+            self.begin_refresh(id, request, Fetcher::Owners);
         }
         let cache = self.cache(id);
         let active = cache.refreshes.values().map(|active| active.refresh.poll_timeout());

@@ -1,8 +1,8 @@
-//! The simulated users, operators and members that need a node's JWKS. They wait for refreshes as in the SDK. Only a
-//! fetch that began after a caller arrived proves that the caller's key does not exist.
+//! The simulated users, operators and members that need a node's JWKS. Like the SDK, they wait with a [`KeyWait`].
 
 use core::time::Duration;
 
+use authmesh_proto::internal::{Fetcher, KeyWait};
 use authmesh_proto::keys::{CallerAction, REPLACED_KID, RefreshOutcome, RefreshRequest};
 use authmesh_proto::time::{Moment, Unix};
 
@@ -12,9 +12,6 @@ use super::limits::MAX_CALLER_WAIT;
 use super::rules::KeyControl;
 use super::{KeyEvent, KeyWorld};
 use crate::clock::Nanos;
-
-/// How many refreshes a caller waits for before it is told that the issuer is unavailable.
-const MAX_ROUNDS: u8 = 2;
 
 /// A member's request to an owner.
 #[derive(Debug, Clone)]
@@ -78,14 +75,9 @@ pub(super) struct Caller {
     pub(super) goal: Goal,
     /// When the caller arrived.
     pub(super) since: Nanos,
-    /// The number of the awaited refresh.
-    waits_for: u64,
-    /// Whether the awaited refresh begins after the caller arrived, so that it can be a proof.
-    can_prove: bool,
-    /// The number of the last refresh that ended while the caller waited, or 0. Later ones began after it arrived.
-    last_refresh: u64,
-    /// How many refreshes it has waited for.
-    rounds: u8,
+    wait: KeyWait,
+    /// Whether the JWKS that the caller gets was fetched after it arrived.
+    has_proof: bool,
     /// Whether the node has no trusted JWKS, so that the caller waits for any JWKS.
     is_cold: bool,
 }
@@ -96,10 +88,8 @@ impl KeyWorld {
         let caller = Caller {
             goal,
             since: self.now,
-            waits_for: 0,
-            can_prove: false,
-            last_refresh: 0,
-            rounds: 0,
+            wait: KeyWait::default(),
+            has_proof: false,
             is_cold: false,
         };
         self.serve(id, caller);
@@ -118,17 +108,17 @@ impl KeyWorld {
     /// Responds to a caller, or makes it wait for a refresh.
     fn serve(&mut self, id: CacheId, mut caller: Caller) {
         if self.is_goal_met(id, &caller.goal) {
-            return self.respond(id, &caller, KeyOutcome::Accepted, false);
+            return self.respond(id, &caller, KeyOutcome::Accepted);
         }
         let now = self.local_time(id.node).boot;
         let cache = self.cache_mut(id);
         caller.is_cold = cache.trusted(now).is_none();
-        if caller.rounds == MAX_ROUNDS {
+        if caller.wait.is_exhausted() {
             let outcome = match caller.goal {
                 Goal::Verify(_) => KeyOutcome::Unavailable,
                 Goal::Warm | Goal::Member(..) => KeyOutcome::Accepted,
             };
-            return self.respond(id, &caller, outcome, false);
+            return self.respond(id, &caller, outcome);
         }
         let kid = match &caller.goal {
             Goal::Verify(key) => Some(key.kid.to_string()),
@@ -141,23 +131,25 @@ impl KeyWorld {
             (None, Goal::Member(_, MemberRequest { force_fetch: false, .. })) => cache.machine.want_refresh(now),
             (None, _) => cache.machine.want_refresh_now(now),
         };
-        // Waiting for the first JWKS does not count towards `MAX_ROUNDS`, which limits the waits for a key.
-        caller.rounds += u8::from(!caller.is_cold);
-        // A node that is serving a member's request is the owner, so it does not pass the request on.
-        let asks_owners = !matches!(caller.goal, Goal::Member(..));
+
+        // Waiting for the first JWKS is not an attempt to get a certain key.
+        if !caller.is_cold {
+            caller.wait.count_attempt();
+        }
+        caller.wait.begin(need);
+
+        let fetcher = match caller.goal {
+            Goal::Member(..) => Fetcher::ThisNode,
+            Goal::Verify(_) | Goal::Warm => Fetcher::Owners,
+        };
         match need {
-            CallerAction::Absent => self.respond(id, &caller, KeyOutcome::UnknownKey { is_remembered: true }, true),
-            CallerAction::RetryLater { .. } => self.respond(id, &caller, KeyOutcome::Unavailable, false),
+            CallerAction::Absent => self.respond(id, &caller, KeyOutcome::UnknownKey { is_remembered: true }),
+            CallerAction::RetryLater { .. } => self.respond(id, &caller, KeyOutcome::Unavailable),
             CallerAction::Fetch(refresh) => {
-                (caller.waits_for, caller.can_prove) = (refresh.number, true);
                 cache.callers.push(caller);
-                self.begin_refresh(id, refresh, asks_owners);
+                self.begin_refresh(id, refresh, fetcher);
             }
-            CallerAction::Wait { refresh, proves } => {
-                caller.waits_for = refresh;
-                caller.can_prove = proves || (caller.last_refresh > 0 && refresh > caller.last_refresh);
-                cache.callers.push(caller);
-            }
+            CallerAction::Wait { .. } => cache.callers.push(caller),
         }
     }
 
@@ -192,21 +184,21 @@ impl KeyWorld {
         let callers = core::mem::take(&mut cache.callers);
         let (finished_callers, waiting_callers): (Vec<_>, Vec<_>) = callers
             .into_iter()
-            .partition(|caller| caller.waits_for <= refresh.number);
+            .partition(|caller| caller.wait.is_ended_by(refresh.number));
         cache.callers = waiting_callers;
         self.note(id, || {
             format!("node {}: {:?} ends with {end:?}", id.node, refresh.reason)
         });
-        for caller in finished_callers {
-            let began_later = caller.can_prove || refresh.number > caller.waits_for;
+        for mut caller in finished_callers {
+            let began_later = caller.wait.end(refresh.number);
             let proof = proof && (began_later || self.rules.has_defect(KeyControl::EarlierFetchesProve));
-            self.resume_caller(id, caller, refresh.number, has_succeeded, proof);
+            self.resume_caller(id, caller, has_succeeded, proof);
         }
         retry_at
     }
 
     /// Responds to a caller after its refresh, or makes it wait for another one.
-    fn resume_caller(&mut self, id: CacheId, mut caller: Caller, refresh: u64, has_succeeded: bool, proof: bool) {
+    fn resume_caller(&mut self, id: CacheId, mut caller: Caller, has_succeeded: bool, proof: bool) {
         let is_served = self.is_goal_met(id, &caller.goal)
             || match caller.goal {
                 Goal::Verify(_) => false,
@@ -214,19 +206,19 @@ impl KeyWorld {
                 Goal::Member(..) => has_succeeded && caller.is_cold,
             };
         if is_served && self.now <= caller.since + MAX_CALLER_WAIT {
-            return self.respond(id, &caller, KeyOutcome::Accepted, proof);
+            caller.has_proof = proof;
+            return self.respond(id, &caller, KeyOutcome::Accepted);
         }
         if !has_succeeded || self.now > caller.since + MAX_CALLER_WAIT {
-            return self.respond(id, &caller, KeyOutcome::Unavailable, false);
+            return self.respond(id, &caller, KeyOutcome::Unavailable);
         }
         if proof && !caller.is_cold {
             let now = self.local_time(id.node).boot;
             if let Goal::Verify(key) = caller.goal {
                 self.cache_mut(id).machine.record_absent(now, &key.kid.to_string());
             }
-            return self.respond(id, &caller, KeyOutcome::UnknownKey { is_remembered: false }, true);
+            return self.respond(id, &caller, KeyOutcome::UnknownKey { is_remembered: false });
         }
-        caller.last_refresh = refresh;
         self.serve(id, caller);
     }
 
@@ -242,7 +234,7 @@ impl KeyWorld {
             Some(KeyControl::BadSignaturesIgnored) => {}
             Some(KeyControl::BadSignaturesUnlimited) => {
                 if let CallerAction::Fetch(refresh) = cache.machine.want_refresh(now) {
-                    self.begin_refresh(id, refresh, true);
+                    self.begin_refresh(id, refresh, Fetcher::Owners);
                 }
             }
             _ => {
@@ -252,7 +244,7 @@ impl KeyWorld {
         KeyOutcome::BadSignature
     }
 
-    fn respond(&mut self, id: CacheId, caller: &Caller, outcome: KeyOutcome, proof: bool) {
+    fn respond(&mut self, id: CacheId, caller: &Caller, outcome: KeyOutcome) {
         match &caller.goal {
             Goal::Verify(key) => {
                 let outcome = match outcome {
@@ -271,6 +263,7 @@ impl KeyWorld {
                 let now = self.local_time(id.node).boot;
                 let cache = self.cache(id);
                 let jwks = cache.trusted(now).cloned();
+                let proof = caller.has_proof || matches!(outcome, KeyOutcome::UnknownKey { .. });
                 let response = match (jwks, outcome) {
                     (Some(jwks), KeyOutcome::Unavailable) if request.is_satisfied_by(&jwks) => {
                         MemberResponse::Jwks(jwks, false)

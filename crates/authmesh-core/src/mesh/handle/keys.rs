@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use authmesh_proto::internal::Fetcher;
+
 use super::AuthMesh;
 use crate::base::error::VerifyError;
 use crate::base::keyring::secret_text;
@@ -43,9 +45,8 @@ impl AuthMesh {
         let issuer = shared.issuer(issuer).ok_or(VerifyError::WrongIssuer)?;
         let mut keys = issuer.use_keys(&shared.node).await?;
         if !keys.jwks.contains_kid(kid) {
-            let may_query_owners = true;
             keys = issuer
-                .await_key(&shared.node, kid, may_query_owners, |jwks| jwks.contains_kid(kid))
+                .await_key(&shared.node, kid, Fetcher::Owners, |jwks| jwks.contains_kid(kid))
                 .await?;
         }
         keys.jwks.by_kid(kid).first().cloned().ok_or(VerifyError::UnknownKey)

@@ -3,10 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use authmesh_proto::internal::{Fetcher, KeyWait};
 use authmesh_proto::keys::{CallerAction, KeyMachine};
 use authmesh_proto::time::Moment;
 
-use super::{CompletedRefresh, Issuer, Keys, MAY_QUERY_OWNERS};
+use super::{CompletedRefresh, Issuer, Keys};
 use crate::base::error::VerifyError;
 use crate::cluster::node::Node;
 use crate::jose::KeySet;
@@ -28,14 +29,14 @@ impl Issuer {
         }
         let due_refresh = self.machine.lock().record_use(now);
         if let Some(refresh) = due_refresh {
-            self.spawn_refresh(node, refresh, MAY_QUERY_OWNERS);
+            self.spawn_refresh(node, refresh, Fetcher::Owners);
         }
         Ok(keys)
     }
 
     pub(crate) async fn await_keys(self: &Arc<Self>, node: &Arc<Node>) -> Result<Arc<Keys>, VerifyError> {
         let completed = self
-            .await_refresh(node, 0, MAY_QUERY_OWNERS, |machine, now| machine.want_jwks(now))
+            .await_refresh(node, &mut KeyWait::default(), Fetcher::Owners, KeyMachine::want_jwks)
             .await;
         match self.trusted_keys(node.monotonic_now()) {
             Some(keys) => Ok(keys),
@@ -46,28 +47,26 @@ impl Issuer {
     }
 
     /// Waits for a trusted JWKS for which `has_key` is true, meaning that it contains the key `kid`.
-    ///
-    /// Only a fetch that begins after this call proves that the issuer does not have the key. An earlier fetch may have
-    /// read the JWKS before a rotation.
     pub(crate) async fn await_key(
         self: &Arc<Self>,
         node: &Arc<Node>,
         kid: &str,
-        may_query_owners: bool,
+        fetcher: Fetcher,
         has_key: impl Fn(&KeySet) -> bool,
     ) -> Result<Arc<Keys>, VerifyError> {
         let matching_keys = || {
             self.trusted_keys(node.monotonic_now())
                 .filter(|keys| has_key(&keys.jwks))
         };
-        let mut last_seen = 0;
-        // Two attempts suffice: if the first joins a refresh that began before this call, the second gets a later one.
-        for _ in 0..2 {
+        let mut wait = KeyWait::default();
+        while !wait.is_exhausted() {
             if let Some(keys) = matching_keys() {
                 return Ok(keys);
             }
+
+            wait.count_attempt();
             let want = |machine: &mut KeyMachine, now| self.want_kid(machine, now, kid);
-            let completed = self.await_refresh(node, last_seen, may_query_owners, want).await;
+            let completed = self.await_refresh(node, &mut wait, fetcher, want).await;
             match (matching_keys(), completed) {
                 (Some(keys), _) => return Ok(keys),
                 (None, Err(error)) => return Err(error),
@@ -75,48 +74,40 @@ impl Issuer {
                     self.machine.lock().record_absent(node.monotonic_now(), kid);
                     return Err(VerifyError::UnknownKey);
                 }
-                (None, Ok(next)) => last_seen = next.number,
+                (None, Ok(_)) => {}
             }
         }
         Err(self.unavailable_error(node, Duration::ZERO))
     }
 
-    /// Refreshes the JWKS at an operator's request.
+    /// Refreshes the JWKS at an operator's request, without the backoff after failures.
     pub(crate) async fn refresh(self: &Arc<Self>, node: &Arc<Node>) -> Result<(), VerifyError> {
-        let by_operator = true;
-        self.await_new_refresh(node, MAY_QUERY_OWNERS, by_operator)
+        self.await_new_refresh(node, Fetcher::Owners, KeyMachine::want_refresh_now)
             .await
             .map(drop)
     }
 
-    /// Waits for a refresh that begins after this call. With `by_operator`, earlier failures cause no backoff.
+    /// Waits for a refresh that begins after this call.
     pub(super) async fn await_new_refresh(
         self: &Arc<Self>,
         node: &Arc<Node>,
-        may_query_owners: bool,
-        by_operator: bool,
+        fetcher: Fetcher,
+        want: fn(&mut KeyMachine, Moment) -> CallerAction,
     ) -> Result<CompletedRefresh, VerifyError> {
-        let want = |machine: &mut KeyMachine, now| {
-            if by_operator {
-                machine.want_refresh_now(now)
-            } else {
-                machine.want_refresh(now)
-            }
-        };
-        let completed = self.await_refresh(node, 0, may_query_owners, want).await?;
+        let mut wait = KeyWait::default();
+        let completed = self.await_refresh(node, &mut wait, fetcher, want).await?;
         if completed.proves_absence {
             return Ok(completed);
         }
-        self.await_refresh(node, completed.number, may_query_owners, want).await
+        self.await_refresh(node, &mut wait, fetcher, want).await
     }
 
-    /// Starts or joins a refresh, as `want` decides, and waits for it to complete. `last_seen` is the number of a
-    /// refresh that the caller has already waited for, or 0. Any later refresh has begun after the caller arrived.
+    /// Starts or joins a refresh, as `want` decides, and waits for it to complete.
     pub(super) async fn await_refresh(
         self: &Arc<Self>,
         node: &Arc<Node>,
-        last_seen: u64,
-        may_query_owners: bool,
+        wait: &mut KeyWait,
+        fetcher: Fetcher,
         want: impl FnOnce(&mut KeyMachine, Moment) -> CallerAction,
     ) -> Result<CompletedRefresh, VerifyError> {
         if !self.has_source() {
@@ -135,31 +126,31 @@ impl Issuer {
             )
         };
 
-        let (number, begins_after_call) = match need {
+        match need {
             CallerAction::Absent => return Err(VerifyError::UnknownKey),
             CallerAction::RetryLater { retry_after } => return Err(self.unavailable_error(node, retry_after)),
-            CallerAction::Fetch(refresh) => {
-                self.spawn_refresh(node, refresh, may_query_owners);
-                (refresh.number, true)
-            }
-            // Only a refresh that has not begun yet proves that a missing key does not exist.
-            CallerAction::Wait { refresh, proves } => {
-                // The machine may have rescheduled a planned refresh to an earlier time.
-                self.schedule_changed.notify_one();
-                (refresh, proves || (last_seen > 0 && refresh > last_seen))
-            }
-        };
+            CallerAction::Fetch(refresh) => self.spawn_refresh(node, refresh, fetcher),
+            // The machine may have rescheduled a planned refresh to an earlier time.
+            CallerAction::Wait { .. } => self.schedule_changed.notify_one(),
+        }
+        wait.begin(need);
 
-        let result = tokio::time::timeout(timeout, completed.wait_for(|completed| completed.number >= number)).await;
+        let result = tokio::time::timeout(
+            timeout,
+            completed.wait_for(|completed| wait.is_ended_by(completed.number)),
+        )
+        .await;
         let Ok(Ok(completed)) = result.map(|completed| completed.map(|completed| *completed)) else {
             return Err(self.unavailable_error(node, Duration::ZERO));
         };
         if self.last_error.lock().is_some() {
             return Err(self.unavailable_error(node, Duration::ZERO));
         }
+
+        let began_after_arrival = wait.end(completed.number);
         Ok(CompletedRefresh {
             number: completed.number,
-            proves_absence: completed.proves_absence && (begins_after_call || completed.number > number),
+            proves_absence: completed.proves_absence && began_after_arrival,
         })
     }
 

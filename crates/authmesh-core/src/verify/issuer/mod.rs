@@ -2,7 +2,7 @@
 //!
 //! [`authmesh_proto::keys`] decides when and how to refresh, and this module executes those decisions. A refresh runs
 //! in its own task, and continues if the waiting callers give up. Nodes announce a new JWKS generation by storing it in
-//! an entry of the revocation table, in the field `not_before`.
+//! an entry of the revocation table.
 
 mod callers;
 mod clock;
@@ -25,6 +25,7 @@ use std::time::Duration;
 use arc_swap::ArcSwapOption;
 use authmesh_proto::crypto::ScopeKind;
 use authmesh_proto::ident::ScopeId;
+use authmesh_proto::internal::Fetcher;
 use authmesh_proto::keys::{KeyMachine, KeyPolicy, RefreshOutcome, RefreshRequest};
 use authmesh_proto::revocations::TokenScopes;
 use authmesh_proto::time::Moment;
@@ -52,8 +53,6 @@ pub(crate) use templates::{Factory, Template};
 
 /// The background task wakes at least this often, because the node's clock can run differently from tokio's timers.
 const MAX_SLEEP: Duration = Duration::from_secs(1);
-/// For the argument `may_query_owners`: the refresh may request the JWKS from the issuer's owners.
-const MAY_QUERY_OWNERS: bool = true;
 
 /// An issuer that is configured, or learned through an [`IssuerTemplate`].
 #[derive(Debug)]
@@ -207,8 +206,8 @@ impl Issuer {
     }
 
     /// Runs a refresh in its own task. The machine already considers it started.
-    fn spawn_refresh(self: &Arc<Self>, node: &Arc<Node>, refresh: RefreshRequest, may_query_owners: bool) {
-        let refresh = Refresh::new(self, node, refresh, may_query_owners);
+    fn spawn_refresh(self: &Arc<Self>, node: &Arc<Node>, refresh: RefreshRequest, fetcher: Fetcher) {
+        let refresh = Refresh::new(self, node, refresh, fetcher);
         node.tasks.spawn(refresh.run());
     }
 
@@ -268,7 +267,7 @@ impl Issuer {
                 (machine.tick(now), machine.poll_timeout())
             };
             if let Some(refresh) = refresh {
-                this.spawn_refresh(&node, refresh, MAY_QUERY_OWNERS);
+                this.spawn_refresh(&node, refresh, Fetcher::Owners);
             }
             let sleep = next_tick.since(now).min(MAX_SLEEP);
             tokio::select! {

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use authmesh_proto::ident::ScopeId;
+use authmesh_proto::internal::Fetcher;
 use authmesh_proto::time::Moment;
 
 use super::{TemporaryLimit, VerdictEntry};
@@ -161,8 +162,7 @@ impl VerifierState {
             return Ok(keys);
         }
         let kid = jws.header().kid().map_or("", |kid| kid);
-        let may_query_owners = true;
-        issuer.await_key(node, kid, may_query_owners, has_key).await
+        issuer.await_key(node, kid, Fetcher::Owners, has_key).await
     }
 
     pub(crate) fn now(&self) -> Moment {

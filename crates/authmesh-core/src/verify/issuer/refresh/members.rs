@@ -4,7 +4,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use authmesh_proto::ident::{Digest, Origin};
-use authmesh_proto::keys::{JwksRequest, JwksResponse, REPLACED_KID, RefreshConfig, RefreshReason, SharedJwks};
+use authmesh_proto::internal::{Fetcher, KeyWait};
+use authmesh_proto::keys::{
+    JwksRequest, JwksResponse, KeyMachine, REPLACED_KID, RefreshConfig, RefreshReason, SharedJwks,
+};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
@@ -230,24 +233,28 @@ impl Issuer {
     /// Waits for the refresh that `request` needs. Returns `Ok(true)` if the JWKS was fetched after the request
     /// arrived, so a key that it lacks does not exist.
     async fn refresh_for(self: &Arc<Self>, node: &Arc<Node>, request: &JwksRequest) -> Result<bool, VerifyError> {
-        let may_query_owners = false;
         match request.kid.as_deref() {
             _ if !self.is_trusted(node.monotonic_now()) => self
-                .await_refresh(node, 0, may_query_owners, |machine, now| machine.want_jwks(now))
+                .await_refresh(node, &mut KeyWait::default(), Fetcher::ThisNode, KeyMachine::want_jwks)
                 .await
                 .map(|completed| completed.proves_absence),
             Some(kid) => match self
-                .await_key(node, kid, may_query_owners, |jwks| jwks.contains_kid(kid))
+                .await_key(node, kid, Fetcher::ThisNode, |jwks| jwks.contains_kid(kid))
                 .await
             {
                 Ok(_) => Ok(false),
                 Err(VerifyError::UnknownKey) => Ok(true),
                 Err(error) => Err(error),
             },
-            None => self
-                .await_new_refresh(node, may_query_owners, request.afresh)
-                .await
-                .map(|completed| completed.proves_absence),
+            None => {
+                let want = if request.afresh {
+                    KeyMachine::want_refresh_now
+                } else {
+                    KeyMachine::want_refresh
+                };
+                let completed = self.await_new_refresh(node, Fetcher::ThisNode, want).await?;
+                Ok(completed.proves_absence)
+            }
         }
     }
 }

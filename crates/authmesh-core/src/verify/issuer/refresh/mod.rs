@@ -21,6 +21,7 @@ use std::time::Duration;
 
 use authmesh_proto::fill::Place;
 use authmesh_proto::ident::Nonce;
+use authmesh_proto::internal::Fetcher;
 use authmesh_proto::keys::{
     self, Action, FetchOutcome, Input, KeyRefresh, KnownGenerations, LockOutcome, RefreshConfig, RefreshOutcome,
     RefreshRequest, SharedJwks, Source,
@@ -52,7 +53,7 @@ pub(super) struct Refresh {
     request: RefreshRequest,
     config: RefreshConfig,
     machine: KeyRefresh,
-    may_query_owners: bool,
+    fetcher: Fetcher,
     owners: Vec<GossipPeer>,
     began: Instant,
     has_ended: bool,
@@ -89,16 +90,16 @@ enum ActionResult {
 }
 
 impl Refresh {
-    pub(super) fn new(issuer: &Arc<Issuer>, node: &Arc<Node>, request: RefreshRequest, may_query_owners: bool) -> Self {
+    pub(super) fn new(issuer: &Arc<Issuer>, node: &Arc<Node>, request: RefreshRequest, fetcher: Fetcher) -> Self {
         let config = RefreshConfig::for_policy(issuer.machine.lock().policy());
-        let (owners, machine) = plan(issuer, node, request, may_query_owners);
+        let (owners, machine) = plan(issuer, node, request, fetcher);
         Self {
             issuer: Arc::clone(issuer),
             node: Arc::clone(node),
             request,
             config,
             machine,
-            may_query_owners,
+            fetcher,
             owners,
             began: Instant::now(),
             has_ended: false,
@@ -142,7 +143,7 @@ impl Refresh {
         let mut coherent = self.node.validity.wakes.coherence();
         // After the wait, the refresh continues as in an outage.
         let _ = tokio::time::timeout(COHERENCE_TIMEOUT, coherent.wait_for(|coherent| *coherent)).await;
-        (self.owners, self.machine) = plan(&self.issuer, &self.node, self.request, self.may_query_owners);
+        (self.owners, self.machine) = plan(&self.issuer, &self.node, self.request, self.fetcher);
         self.began = Instant::now();
     }
 
@@ -451,15 +452,10 @@ impl Refresh {
 }
 
 /// Returns the owners that a refresh may ask, and its state machine.
-fn plan(
-    issuer: &Issuer,
-    node: &Node,
-    request: RefreshRequest,
-    may_query_owners: bool,
-) -> (Vec<GossipPeer>, KeyRefresh) {
+fn plan(issuer: &Issuer, node: &Node, request: RefreshRequest, fetcher: Fetcher) -> (Vec<GossipPeer>, KeyRefresh) {
     let config = RefreshConfig::for_policy(issuer.machine.lock().policy());
     let is_shared = !issuer.has_local_keys();
-    let owners = if is_shared && may_query_owners {
+    let owners = if is_shared && fetcher == Fetcher::Owners {
         issuer.owners(node)
     } else {
         Vec::new()
@@ -478,7 +474,8 @@ impl Drop for Refresh {
         if !self.has_ended {
             let error = UpstreamError::new(UpstreamFault::Unreachable, "the fetch was aborted");
             self.error = Some(error);
-            self.finish(RefreshOutcome::Failed { retry_after: None }, false);
+            let proves_absence = false;
+            self.finish(RefreshOutcome::Failed { retry_after: None }, proves_absence);
         }
     }
 }
