@@ -162,10 +162,7 @@ pub(crate) fn check_as(
     if issued_at.is_none() && !rules.without_issued_at {
         return Err(VerifyError::MissingClaim("iat".into()));
     }
-    let limit = rules.max_token_lifetime;
-    if expires_at.saturating_sub(issued_at.unwrap_or(now)) > limit.as_secs() {
-        return Err(VerifyError::LifetimeTooLong { limit });
-    }
+    check_lifetime(rules, issued_at, expires_at, now)?;
 
     let audiences = audiences(rules, claims)?;
     match (&rules.audiences, &audiences) {
@@ -230,6 +227,19 @@ pub(crate) fn check_as(
         binding,
         completed,
     })
+}
+
+pub(crate) fn check_lifetime(
+    rules: &Rules,
+    issued_at: Option<Unix>,
+    expires_at: Unix,
+    now: Unix,
+) -> Result<(), VerifyError> {
+    let limit = rules.max_token_lifetime;
+    if expires_at.saturating_sub(issued_at.unwrap_or(now)) > limit.as_secs() {
+        return Err(VerifyError::LifetimeTooLong { limit });
+    }
+    Ok(())
 }
 
 /// Rejects a token that is not valid yet, or was issued in the future.

@@ -6,7 +6,7 @@ use authmesh_proto::revocations::RevocationMatch;
 use authmesh_proto::time::Unix;
 use serde::Serialize;
 
-use super::hints::{EARLIER_LIMIT_HINT, WRONG_SECRET_HINT, find_hint};
+use super::hints::{WRONG_SECRET_HINT, find_hint, lifetime_hint};
 use super::{ExplainedRecheck, ProviderQuery, Verifier, check_signature, token_scopes};
 use crate::base::error::{Fault, VerifyError};
 use crate::cluster::node::Revocable;
@@ -270,9 +270,10 @@ impl Verifier {
             if let Ok(Some(query)) = self.provider_query(token) {
                 let verdict = accepted.map(|verification| &*verification.verdict);
                 self.explain_provider(&query, verdict, &mut explanation);
-                if matches!(result, Err(VerifyError::LifetimeTooLong { limit }) if limit < query.rules.max_token_lifetime)
+                if let Err(error) = &result
+                    && let Some(hint) = lifetime_hint(error, query.rules)
                 {
-                    explanation.hint = Some(EARLIER_LIMIT_HINT.to_owned());
+                    explanation.hint = Some(hint.to_owned());
                 }
             } else {
                 self.explain_jwt(token, matches!(result, Err(VerifyError::Revoked(_))), &mut explanation);

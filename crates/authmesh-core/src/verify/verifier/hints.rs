@@ -5,7 +5,9 @@
 use serde_json::{Map, Value};
 
 use super::Verifier;
+use crate::base::error::VerifyError;
 use crate::verify::claims;
+use crate::verify::policy::Rules;
 
 /// The values of `aud` in tokens for Microsoft Graph: its application ID, and its URL.
 const GRAPH_AUDIENCES: [&str; 2] = ["00000003-0000-0000-c000-000000000000", "https://graph.microsoft.com"];
@@ -19,12 +21,12 @@ const OKTA_HINT: &str = "the token is from Okta's org authorization server, whic
 pub(super) const WRONG_SECRET_HINT: &str = "if your application has signed this token, its secret differs from the \
     node's. Check whether the application decodes the secret as base64, and whether its copy ends with a line break";
 
-pub(super) const EARLIER_LIMIT_HINT: &str = "max_token_lifetime allows this lifetime, but the token was issued before the \
+const EARLIER_LIMIT_HINT: &str = "max_token_lifetime allows this lifetime, but the token was issued before the \
     cluster's limit was raised. The earlier limit applies to it, because revocations from that time may have expired. A \
     new token will pass";
 
 impl Verifier {
-    /// A hint for a JWT that was rejected for a lifetime which its issuer's rules allow.
+    /// The [`lifetime_hint`] for a rejected JWT. Only the error's code is known, so this repeats the checks.
     pub(super) fn find_lifetime_hint(&self, code: &str, token: &[u8]) -> Option<&'static str> {
         if code.replace('-', "_") != "lifetime_too_long" {
             return None;
@@ -35,9 +37,19 @@ impl Verifier {
         let payload = claims::complete(rules, &payload).ok()?.unwrap_or(payload);
 
         let issued_at = claims::time(&payload, "iat").ok()??;
-        let lifetime = claims::time(&payload, "exp").ok()??.saturating_sub(issued_at);
-        (lifetime <= rules.max_token_lifetime.as_secs()).then_some(EARLIER_LIMIT_HINT)
+        let expires_at = claims::time(&payload, "exp").ok()??;
+        let node = &self.shared.node;
+        let now = node.now().wall;
+        let result = claims::check_lifetime(rules, Some(issued_at), expires_at, now)
+            .and_then(|()| node.check_lifetime(Some(issued_at), expires_at, now));
+        lifetime_hint(&result.err()?, rules)
     }
+}
+
+/// A hint for a token that was rejected for a lifetime which its issuer's rules allow.
+pub(super) fn lifetime_hint(error: &VerifyError, rules: &Rules) -> Option<&'static str> {
+    matches!(error, VerifyError::LifetimeTooLong { limit } if *limit < rules.max_token_lifetime)
+        .then_some(EARLIER_LIMIT_HINT)
 }
 
 /// A hint for a rejection, if the token is meant for its provider's own API. `code` is the error code, with `_` or `-`.
