@@ -145,6 +145,24 @@ impl Drop for FlightHandle {
 }
 
 impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
+    /// Resolves when the current flight of a key finds a stale value or ends. Never resolves if there is no flight.
+    pub(crate) fn next_progress(&self, name: &EntryName) -> impl Future<Output = ()> + use<V> {
+        let progress = self
+            .shared
+            .caches
+            .flights
+            .lock()
+            .get(name)
+            .map(|flight| flight.progress.subscribe());
+        async move {
+            let Some(mut progress) = progress else {
+                return std::future::pending().await;
+            };
+            // An error also means that the flight has ended.
+            let _ = progress.changed().await;
+        }
+    }
+
     /// Joins the flight of a key, or starts one. Returns the loader if it was not needed.
     pub(super) fn join_or_start<T: Loader<V, E>, E: Clone + Send + Sync + 'static>(
         &self,

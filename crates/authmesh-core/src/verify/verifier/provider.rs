@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use authmesh_proto::fill::STALE_WAIT;
 use authmesh_proto::freshness::Version;
 use authmesh_proto::ident::EntryName;
 use authmesh_proto::revocations::{RevocationMatch, TokenScopes};
@@ -133,16 +132,20 @@ impl Verifier {
         let hard_timeout = upstream.rules.hard_timeout;
         let response = self.provider_response(&query, &pre_read, freshness, cached.is_some());
         let mut response = std::pin::pin!(tokio::time::timeout(hard_timeout, response));
-        let mut wait = upstream.rules.soft_timeout;
-        let response = loop {
-            if let Ok(response) = tokio::time::timeout(wait, &mut response).await {
-                break response;
-            }
-            if let Some(stale) = self.serve_stale(&query, &pre_read.name, cached.as_deref()) {
-                return stale;
-            }
-            // The fill may still find a stale response in L2.
-            wait = STALE_WAIT;
+        let response = match tokio::time::timeout(upstream.rules.soft_timeout, &mut response).await {
+            Ok(response) => response,
+            Err(_) => loop {
+                // The fill may still find a stale response in L2. Subscribe first, so that it is not missed.
+                let progress = upstream.responses.next_progress(&pre_read.name);
+                if let Some(stale) = self.serve_stale(&query, &pre_read.name, cached.as_deref()) {
+                    return stale;
+                }
+                tokio::select! {
+                    biased;
+                    response = &mut response => break response,
+                    () = progress => {}
+                }
+            },
         };
 
         let error = match response {
