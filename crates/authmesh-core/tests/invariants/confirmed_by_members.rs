@@ -3,10 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use authmesh_core::memory::Cluster;
 use authmesh_core::{Builder, CommitState, Confirm, Confirmer, Receipt, RevokeError, Subject};
 use tokio::time::Instant;
 
-use crate::support::{Site, Testbed, Wire, builder, eventually, faulty_wire, pass, until};
+use crate::support::{Site, TestIssuer, Testbed, Wire, builder, eventually, faulty_wire, node_through, pass, until};
 
 fn names(confirmers: &[Confirmer]) -> Vec<&str> {
     confirmers.iter().map(|confirmer| confirmer.node.as_str()).collect()
@@ -47,6 +48,20 @@ async fn a_receipt_names_the_members_that_confirmed() {
     let receipt = revoke(&testbed, &b, Confirm::Committed).await;
     assert_eq!(receipt.state, CommitState::Committed);
     assert!(began.elapsed() < second, "it waited for no other member");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_that_cannot_list_the_members_says_so() {
+    let issuer = TestIssuer::new();
+    let wire = faulty_wire(&Cluster::new());
+    let a = node_through("a", &wire, &issuer).await;
+    wire.faults().cut();
+
+    let sign_out = a.sign_out_subject_at(issuer.url(), "alice");
+    let error = sign_out.await.unwrap_err();
+    let receipt = serde_json::to_value(error.receipt().unwrap()).unwrap();
+    assert_eq!(receipt["members_unknown"], true, "{receipt}");
+    assert_eq!(receipt["missing"][0]["node"], "a");
 }
 
 /// A majority is not enough: the missing member may renew its lease by Redis for ever.

@@ -255,4 +255,6 @@ pub struct Confirmations {
     pub confirmed: Vec<MemberInfo>,
     /// The other members of the view.
     pub missing: Vec<MemberInfo>,
+    /// No member is known to lack it, but this node cannot tell yet whether it knows all members.
+    pub are_members_unknown: bool,
 }

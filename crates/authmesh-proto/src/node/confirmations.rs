@@ -155,9 +155,7 @@ impl<S: SafetyRules> NodeMachine<S> {
         self.on_confirmed(now, id, is_everywhere);
     }
 
-    /// Which members have applied a revocation of this node that a caller waits for. An empty `missing` list means
-    /// that every coherent node has it. If that is not certain yet, but no member is known to lack it, this node lists
-    /// itself as a placeholder.
+    /// Which members have applied a revocation of this node that a caller waits for.
     #[must_use]
     pub fn confirmations(&self, id: &StatementId) -> Option<Confirmations> {
         let tracked = self.statements.get(id)?;
@@ -168,13 +166,12 @@ impl<S: SafetyRules> NodeMachine<S> {
                 Confirmations {
                     confirmed: tracked.applied_by.iter().copied().map(member).collect(),
                     missing: self.missing_members(id).map(member).collect(),
+                    are_members_unknown: false,
                 }
             }
         };
 
-        if confirmations.missing.is_empty() && !tracked.progress.everywhere {
-            confirmations.missing.push(self.registration.member_info(self.origin));
-        }
+        confirmations.are_members_unknown = confirmations.missing.is_empty() && !tracked.progress.everywhere;
         Some(confirmations)
     }
 

@@ -8,7 +8,7 @@ use serde::Serialize;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::combined::NewClaims;
-use super::confirm::OVERDUE_WAIT;
+use super::confirm::{Missing, OVERDUE_WAIT};
 use super::submission::{self, SubmittedOrder};
 use super::{Confirmer, DatedReceipt, Receipt, RevocationRequest, Revoker};
 use crate::base::error::{BatchError, RevokeError};
@@ -345,18 +345,19 @@ where
                 return;
             }
 
+            let node = self.revoker.node();
             let (_confirmed, missing) = if progress.everywhere {
-                (Vec::new(), Vec::new())
+                (Vec::new(), Missing::NONE)
             } else {
-                order.mark_missing_as_overdue(self.revoker.node());
-                order.confirmers(self.revoker.node())
+                order.mark_missing_as_overdue(node);
+                order.confirmers(node)
             };
-            self.everywhere += u64::from(missing.is_empty());
-            for member in &missing {
-                self.missing.insert(member.incarnation.clone(), member.clone());
+            self.everywhere += u64::from(missing.is_none());
+            for member in missing.to_list(node) {
+                self.missing.insert(member.incarnation.clone(), member);
             }
             if let (Some(pending), Some(receipts)) = (self.submitted.pop_front(), &mut self.receipts) {
-                receipts.push(pending.order.receipt.into_receipt(progress, Vec::new(), missing));
+                receipts.push(pending.order.receipt.into_receipt(node, progress, Vec::new(), &missing));
             }
         }
     }

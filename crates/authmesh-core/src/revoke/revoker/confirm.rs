@@ -84,9 +84,32 @@ impl Wait {
     }
 }
 
-/// This node as a confirmer. If the node cannot tell which members have confirmed, its receipt lists the node itself as
-/// missing, because an empty list would claim that all have.
-pub(super) fn this_node(node: &Node) -> Confirmer {
+/// The members that have not confirmed a revocation.
+#[derive(Debug)]
+pub(super) enum Missing {
+    /// Sorted by name. If there are none, every coherent node has the revocation.
+    Members(Vec<Confirmer>),
+    /// This node cannot tell which members lack the revocation.
+    Unknown,
+}
+
+impl Missing {
+    pub(super) const NONE: Self = Self::Members(Vec::new());
+
+    pub(super) fn is_none(&self) -> bool {
+        matches!(self, Self::Members(members) if members.is_empty())
+    }
+
+    /// The list in a receipt. `Unknown` lists this node, because an empty list would claim that all have confirmed.
+    pub(super) fn to_list(&self, node: &Node) -> Vec<Confirmer> {
+        match self {
+            Self::Members(members) => members.clone(),
+            Self::Unknown => vec![this_node(node)],
+        }
+    }
+}
+
+fn this_node(node: &Node) -> Confirmer {
     let address = node.gossip().and_then(|gossip| gossip.address());
     Confirmer {
         node: node.name.clone(),
@@ -96,15 +119,17 @@ pub(super) fn this_node(node: &Node) -> Confirmer {
 }
 
 /// The members that have confirmed a statement, and those that have not, sorted by name.
-pub(super) fn split_confirmers(node: &Node, statement: &SubmittedStatement) -> (Vec<Confirmer>, Vec<Confirmer>) {
+pub(super) fn split_confirmers(node: &Node, statement: &SubmittedStatement) -> (Vec<Confirmer>, Missing) {
     let confirmations = statement
         .name
         .and_then(|name| node.machine().confirmations(&name))
         .unwrap_or_default();
-    (
-        sorted_confirmers(confirmations.confirmed),
-        sorted_confirmers(confirmations.missing),
-    )
+    let missing = if confirmations.are_members_unknown {
+        Missing::Unknown
+    } else {
+        Missing::Members(sorted_confirmers(confirmations.missing))
+    };
+    (sorted_confirmers(confirmations.confirmed), missing)
 }
 
 fn sorted_confirmers(members: Vec<MemberInfo>) -> Vec<Confirmer> {

@@ -47,6 +47,7 @@ pub use collapse::API_KEYS_SUFFIX;
 use collapse::SubjectCounts;
 pub use combined::Claim;
 use combined::NewClaims;
+use confirm::Missing;
 pub(crate) use confirm::Wait;
 pub use confirm::{Confirm, Confirmer};
 use follow_up::Reminders;
@@ -175,12 +176,13 @@ pub struct Receipt {
     pub missing: Vec<Confirmer>,
 }
 
-/// A receipt, and how certain its cutoff is.
+/// A receipt, and how certain its cutoff and its members are.
 #[derive(Debug)]
 pub(crate) struct DatedReceipt {
     pub(crate) receipt: Receipt,
     /// `None` if the revocation has no cutoff, or no clock has decided it.
     pub(crate) cutoff: Option<Cutoff>,
+    pub(crate) are_members_unknown: bool,
 }
 
 /// Parses `Receipt::scope`. That field's type is spelled `std::primitive::str`, because serde's derive would otherwise
@@ -472,21 +474,20 @@ impl DraftReceipt {
         };
         // A node with a snapshot and no Redis must also have written the revocation to its disk.
         let committed = committed && node.write_queue.last_write().wait(deadline).await;
-        // Only the first submitter learns which members have applied the revocation. An empty `missing` would claim
-        // that all have, so this node lists itself.
+        // Only the first submitter learns which members have applied the revocation.
         let progress = CommitProgress {
             committed,
             ..CommitProgress::default()
         };
-        self.into_receipt(progress, Vec::new(), vec![confirm::this_node(node)])
-            .receipt
+        self.into_receipt(node, progress, Vec::new(), &Missing::Unknown).receipt
     }
 
     fn into_receipt(
         self,
+        node: &Node,
         progress: CommitProgress,
         confirmed_by: Vec<Confirmer>,
-        missing: Vec<Confirmer>,
+        missing: &Missing,
     ) -> DatedReceipt {
         let receipt = Receipt {
             state: if progress.committed {
@@ -500,11 +501,12 @@ impl DraftReceipt {
             collapsed: self.collapsed,
             expires: self.expires,
             confirmed_by,
-            missing,
+            missing: missing.to_list(node),
         };
         DatedReceipt {
             receipt,
             cutoff: self.cutoff,
+            are_members_unknown: matches!(missing, Missing::Unknown),
         }
     }
 }

@@ -5,6 +5,7 @@ use authmesh_proto::statement::{Revocation, StatementBody};
 use tokio::time::Instant;
 use tracing::Instrument as _;
 
+use super::confirm::Missing;
 use super::{Confirmer, DatedReceipt, DraftReceipt, Wait, confirm};
 use crate::base::error::RevokeError;
 use crate::base::reports::Topic;
@@ -105,10 +106,10 @@ impl SubmittedOrder {
 
     fn finish(self, node: &Node, progress: CommitProgress) -> DatedReceipt {
         let (confirmed_by, missing) = self.confirmers(node);
-        if !missing.is_empty() {
+        if !missing.is_none() {
             self.mark_missing_as_overdue(node);
         }
-        self.receipt.into_receipt(progress, confirmed_by, missing)
+        self.receipt.into_receipt(node, progress, confirmed_by, &missing)
     }
 
     pub(super) fn mark_missing_as_overdue(&self, node: &Node) {
@@ -146,11 +147,13 @@ impl SubmittedOrder {
     }
 
     /// The members that have and have not confirmed the order, based on its revocation with the fewest confirmations.
-    pub(super) fn confirmers(&self, node: &Node) -> (Vec<Confirmer>, Vec<Confirmer>) {
+    pub(super) fn confirmers(&self, node: &Node) -> (Vec<Confirmer>, Missing) {
         let lists = self
             .statements
             .iter()
             .map(|statement| confirm::split_confirmers(node, statement));
-        lists.max_by_key(|(_, missing)| missing.len()).unwrap_or_default()
+        lists
+            .max_by_key(|(_, missing)| missing.to_list(node).len())
+            .unwrap_or((Vec::new(), Missing::NONE))
     }
 }

@@ -278,9 +278,14 @@ impl SignOuts {
 
     /// The result before sessions and records are handled.
     fn new_result(&self, request: &SignOutRequest, dated: DatedReceipt) -> SignOutReceipt {
-        let DatedReceipt { receipt, cutoff } = dated;
+        let DatedReceipt {
+            receipt,
+            cutoff,
+            are_members_unknown,
+        } = dated;
         SignOutReceipt {
             receipt,
+            members_unknown: are_members_unknown,
             at: request.entry_index,
             issuer: request.issuer.clone(),
             issuers: Vec::new(),

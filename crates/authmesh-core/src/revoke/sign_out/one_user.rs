@@ -98,7 +98,12 @@ impl SignOuts {
             confirmed_by: Vec::new(),
             missing: Vec::new(),
         };
-        let mut result = self.new_result(request, DatedReceipt { receipt, cutoff: None });
+        let dated = DatedReceipt {
+            receipt,
+            cutoff: None,
+            are_members_unknown: false,
+        };
+        let mut result = self.new_result(request, dated);
         result.forgotten_at_restart = false;
         result.conclude()
     }
@@ -115,6 +120,7 @@ fn merge(mut first: SignOutReceipt, next: SignOutReceipt) -> SignOutReceipt {
     first.receipt.single_copy |= next.receipt.single_copy;
     if next.receipt.missing.len() > first.receipt.missing.len() {
         first.receipt.missing = next.receipt.missing;
+        first.members_unknown = next.members_unknown;
         first.receipt.confirmed_by = next.receipt.confirmed_by;
     }
     first.clock_behind_seconds = first.clock_behind_seconds.max(next.clock_behind_seconds);

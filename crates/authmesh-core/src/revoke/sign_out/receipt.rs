@@ -19,6 +19,9 @@ pub struct SignOutReceipt {
     pub(super) success: Success,
     #[serde(flatten)]
     pub(super) receipt: Receipt,
+    /// Present if the node cannot tell which members lack the revocation. `missing` then lists the node itself.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) members_unknown: bool,
     /// The index of the revocation in the request's list. With `all_issuers`, several receipts have the same index.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub at: Option<usize>,
@@ -208,6 +211,7 @@ impl SignOutReceipt {
         // The patterns in this file list every field, so that a new field does not compile until it is described.
         let Self {
             receipt,
+            members_unknown,
             at: _,
             issuer: _,
             issuers,
@@ -251,7 +255,12 @@ impl SignOutReceipt {
         effects.push(Effect::new("kept", Info, "until").with_time(*expires));
         effects.push(describe_commit(*state, *single_copy, *forgotten_at_restart));
         effects.extend(describe_nodes("acked by", Info, confirmed_by));
-        effects.extend(describe_nodes(Effect::MISSING_NODES, Warning, missing));
+        if *members_unknown {
+            let text = "unknown: this node cannot tell yet which other nodes have the revocation";
+            effects.push(Effect::new(Effect::MISSING_NODES, Warning, text));
+        } else {
+            effects.extend(describe_nodes(Effect::MISSING_NODES, Warning, missing));
+        }
 
         effects.extend(describe_records(records));
         effects.extend(provider.as_ref().map(describe_provider));

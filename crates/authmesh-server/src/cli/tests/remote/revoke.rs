@@ -175,6 +175,13 @@ fn receipts_list_confirmed_and_missing_members() {
         let end = "  state    committed\n  acked by b, c?\n  missing  d\n";
         assert!(output.stdout.ends_with(end), "{output:?}");
     }
+
+    let unknown = node(json!({ "missing": [member("a")], "members_unknown": true }));
+    let output = unknown.run(&["revoke", "--subject", "alice", "--confirm", "all-live"]);
+    output
+        .assert_exit(Exit::Error)
+        .assert_stdout_has("  missing  unknown: this node cannot tell");
+
     let everywhere = node(json!({ "confirmed_by": [member("b")], "missing": [] }));
     let output = everywhere.run(&["revoke", "--subject", "alice", "--confirm", "all-live"]);
     output.assert_exit(Exit::Success);

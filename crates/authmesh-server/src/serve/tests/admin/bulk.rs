@@ -54,6 +54,7 @@ async fn a_bulk_request_has_the_same_receipts_as_a_batch() {
         let mut receipts = response["receipts"].as_array().unwrap().clone();
         for receipt in &mut receipts {
             (receipt["expires"], receipt["missing"]) = (Value::Null, Value::Null);
+            receipt["members_unknown"] = Value::Null;
             let effects = receipt["effects"].as_array_mut().unwrap();
             effects.retain(|effect| effect["name"] != "kept" && effect["name"] != "missing");
         }
