@@ -21,6 +21,10 @@ use crate::serve::admin_api;
 
 const BULK: &str = "/v1/revocations/bulk";
 
+/// A node commits as much of a batch as it can in a few seconds. A [`TestNode`] gets only this many entries of each
+/// request, so that the speed of the machine does not decide where the next request begins.
+const ENTRIES_PER_REQUEST: usize = 10;
+
 /// A request number (from 1), and the status and body that replace the node's response to that request.
 type CannedResponse = (usize, u16, &'static str);
 
@@ -51,6 +55,7 @@ impl TestNode {
                         let status = StatusCode::from_u16(status).unwrap();
                         (status, [("Retry-After", "3")], body).into_response()
                     }
+                    None if is_bulk => next.run(truncate_batch(request).await).await,
                     None => next.run(request).await,
                 }
             }
@@ -95,15 +100,25 @@ impl TestNode {
     }
 }
 
+async fn truncate_batch(request: Request) -> Request {
+    let (mut head, body) = request.into_parts();
+    let body = axum::body::to_bytes(body, 1 << 21).await.unwrap();
+    let mut entries: Vec<Value> = serde_json::from_slice(&body).unwrap();
+
+    entries.truncate(ENTRIES_PER_REQUEST);
+    head.headers.remove(http::header::CONTENT_LENGTH);
+    Request::from_parts(head, Value::from(entries).to_string().into())
+}
+
 fn users(count: usize) -> String {
     (0..count).map(|n| format!("user-{n}\n")).collect()
 }
 
-/// The output for 2,500 users that begin in this line.
+/// The output for 25 users that begin in this line.
 fn summary(line: usize) -> String {
     format!(
-        "revoked: 2,500 of 2,500 subjects\n  in effect on all nodes: 2,500\n  warning  2,500 subjects, first in line \
-         {line}: ID not checked: no tokens seen yet\n  provider 2,500 subjects, first in line {line}: not \
+        "revoked: 25 of 25 subjects\n  in effect on all nodes: 25\n  warning  25 subjects, first in line \
+         {line}: ID not checked: no tokens seen yet\n  provider 25 subjects, first in line {line}: not \
          configured: refresh tokens still work\n"
     )
 }
@@ -111,14 +126,14 @@ fn summary(line: usize) -> String {
 #[test]
 fn list_is_revoked_after_one_prompt() {
     let node = TestNode::start(10_000, []);
-    let (_folder, list) = file("leavers.txt", format!("# left in May\n\n{}user-7\n", users(2_500)));
+    let (_folder, list) = file("leavers.txt", format!("# left in May\n\n{}user-7\n", users(25)));
     let revoke = node.revoke(&[&list, "--why", "left", "--by", "jo"]);
 
     let output = revoke.run();
     output
-        .assert_error("every token of 2,500 subjects (user-0 to user-2499)")
+        .assert_error("every token of 25 subjects (user-0 to user-24)")
         .assert_error("add --yes");
-    for reply in ["no\n", "2500\n", ""] {
+    for reply in ["no\n", "25\n", ""] {
         let output = node.revoke(&[&list]).terminal_input(reply).run();
         output
             .assert_output(Exit::CheckFailed, "")
@@ -128,7 +143,7 @@ fn list_is_revoked_after_one_prompt() {
 
     let output = revoke.terminal_input("yes\n").run();
     output.assert_output(Exit::Success, &summary(3));
-    assert_eq!(node.revocations(), 2_500);
+    assert_eq!(node.revocations(), 25);
     let revocation = node.mesh.revocations(RevocationQuery::default()).marks.remove(0);
     assert_eq!(
         (revocation.kind, &*revocation.why, &*revocation.by),
@@ -173,32 +188,30 @@ fn values_of_a_table_are_revoked_as_the_given_kind_of_id() {
 fn an_interrupted_list_continues_where_it_stopped() {
     // The credential was changed after the first request.
     let node = TestNode::start(10_000, [(2, 401, "")]);
-    let (_folder, list) = file("leavers.txt", users(2_500));
+    let (_folder, list) = file("leavers.txt", users(25));
     let progress = format!("{list}.progress");
     let revoke = || node.revoke(&[&list, "--yes"]).run();
 
     let output = revoke();
-    assert_eq!((output.exit, node.revocations()), (Exit::Error, 1_000), "{output:?}");
-    assert!(
-        output.stdout.starts_with("revoked: 1,000 of 2,500 subjects\n"),
-        "{output:?}"
-    );
+    assert_eq!((output.exit, node.revocations()), (Exit::Error, 10), "{output:?}");
+    assert!(output.stdout.starts_with("revoked: 10 of 25 subjects\n"), "{output:?}");
     output.assert_stderr_has("run the same command again");
     let saved = std::fs::read_to_string(&progress).unwrap();
-    assert!(saved.contains("1000") && !saved.contains("user"), "{saved}");
+    assert_eq!(serde_json::from_str::<Value>(&saved).unwrap()["finished"], 10);
+    assert!(!saved.contains("user"), "{saved}");
 
-    std::fs::write(&list, users(2_501)).unwrap();
-    revoke().assert_error("the list has changed since 1000 of its values were revoked");
-    std::fs::write(&list, users(2_500)).unwrap();
+    std::fs::write(&list, users(26)).unwrap();
+    revoke().assert_error("the list has changed since 10 of its values were revoked");
+    std::fs::write(&list, users(25)).unwrap();
     let declined = node.revoke(&[&list]).terminal_input("no\n").run();
     assert!(
-        declined.stderr.contains("1,000 of them are already revoked"),
+        declined.stderr.contains("10 of them are already revoked"),
         "{declined:?}"
     );
 
     let output = revoke();
     output.assert_output(Exit::Success, &summary(1));
-    assert_eq!(node.mesh.stats().counts.statements_made, 2_500, "each of them once");
+    assert_eq!(node.mesh.stats().counts.statements_made, 25, "each of them once");
     assert!(!Path::new(&progress).exists());
 }
 
@@ -206,15 +219,15 @@ fn an_interrupted_list_continues_where_it_stopped() {
 fn a_list_with_rejected_entries_continues_after_a_comment_was_added() {
     let rejection = r#"{"type":"https://authmesh.dev/problems/bad-value","title":"Bad Request","detail":"odd","at":1}"#;
     let node = TestNode::start(10_000, [(2, 400, rejection), (3, 401, "")]);
-    let (_folder, list) = file("leavers.txt", users(1_003));
+    let (_folder, list) = file("leavers.txt", users(13));
     assert_eq!(node.revoke(&[&list, "--yes"]).run().exit, Exit::Error);
-    std::fs::write(&list, format!("# left in May\n{}", users(1_003))).unwrap();
+    std::fs::write(&list, format!("# left in May\n{}", users(13))).unwrap();
     let output = node.revoke(&[&list, "--yes"]).run();
     output
         .assert_exit(Exit::CheckFailed)
-        .assert_stdout_has("failed   line 1003: ");
+        .assert_stdout_has("failed   line 13: ");
     assert_eq!(
-        ["user-1000", "user-1001", "user-1002"].map(|user| node.is_revoked(user)),
+        ["user-10", "user-11", "user-12"].map(|user| node.is_revoked(user)),
         [true, false, true]
     );
 }
@@ -266,14 +279,14 @@ fn a_failed_effect_of_one_entry_is_reported_with_its_line() {
 /// The same file may be for another cluster, or the revocations may have expired since.
 #[test]
 fn progress_of_another_cluster_does_not_count() {
-    let (_folder, list) = file("leavers.txt", users(1_500));
+    let (_folder, list) = file("leavers.txt", users(15));
     let staging = TestNode::start(10_000, [(2, 401, "")]);
     assert_eq!(staging.revoke(&[&list, "--yes"]).run().exit, Exit::Error);
     let production = TestNode::start(10_000, []);
     let output = production.revoke(&[&list, "--yes"]).run();
     assert_eq!(
         (output.exit, production.revocations()),
-        (Exit::Success, 1_500),
+        (Exit::Success, 15),
         "{output:?}"
     );
     output.assert_stderr_has("starts from the beginning");
@@ -283,10 +296,10 @@ fn progress_of_another_cluster_does_not_count() {
 fn outages_are_retried_until_the_timeout() {
     let busy = r#"{"title":"Service Unavailable","detail":"too many statements wait"}"#;
     let node = TestNode::start(10_000, [(1, 503, busy), (3, 502, ""), (4, 503, busy)]);
-    let output = node.revoke(&["-", "--yes"]).stdin(users(2_000)).run();
+    let output = node.revoke(&["-", "--yes"]).stdin(users(20)).run();
     assert_eq!(
         (output.exit, node.revocations(), node.requests()),
-        (Exit::Success, 2_000, 5),
+        (Exit::Success, 20, 5),
         "{output:?}"
     );
     assert_eq!(output.stderr.matches("Retrying").count(), 2, "{output:?}");

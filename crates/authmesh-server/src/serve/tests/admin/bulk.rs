@@ -10,7 +10,8 @@ use crate::serve::tests::{CREDENTIAL, ISSUER, TestServer, header, now};
 
 const BULK: &str = "/v1/revocations/bulk";
 
-#[tokio::test]
+/// Time is virtual, because the node stops after a few seconds.
+#[tokio::test(start_paused = true)]
 async fn bulk_revocations_report_how_many_are_committed() {
     let setup = TestServer::new(&[]).await;
     let token = setup.token("user-299", "read");
