@@ -22,7 +22,7 @@ async fn with_operators() -> (TestServer, Router) {
 
 #[tokio::test]
 async fn an_operator_may_do_what_the_role_allows() {
-    let (setup, router) = with_operators().await;
+    let (_setup, router) = with_operators().await;
     let order = r#"{"subject":"alice","by":"jane"}"#;
     for (credential, reads, revokes, clears) in [
         (READER, 200, 403, 403),
@@ -41,10 +41,18 @@ async fn an_operator_may_do_what_the_role_allows() {
         assert_eq!(status("POST", "/v1/revocations", order).await, revokes, "{credential}");
         assert_eq!(status("POST", "/v1/clear", "").await, clears, "{credential}");
     }
-    // The newest author stands: a named operator cannot hide behind another name.
+}
+
+#[tokio::test]
+async fn a_named_operator_cannot_hide_behind_another_name() {
+    let (setup, router) = with_operators().await;
+    let bearer = format!("Bearer {SUPPORT}");
+    let order = r#"{"subject":"alice","by":"jane"}"#;
+    let response = call(&router, "POST", "/v1/revocations", &[("Authorization", &bearer)], order).await;
+    assert_eq!(response.status(), 200);
+
     let (_, found) = setup.post("/v1/marks/explain", json!({"subject": "alice"})).await;
-    let by = found["marks"][0]["by"].as_str().unwrap().to_owned();
-    assert!(["support: jane", "jane"].contains(&by.as_str()), "{by}");
+    assert_eq!(found["marks"][0]["by"], "support: jane");
 }
 
 #[tokio::test]
