@@ -100,12 +100,18 @@ mod off; // Placeholders for the methods of disabled features, so that the compi
 
 pub use environment::WithEnvironment;
 
-// When rustdoc inlines a glob or a module of another crate, it also shows the hidden re-exports. So this file lists
-// what to show, and `cargo xtask api` checks that the lists are complete.
+// Every export is a promise, so this file lists them and has no globs. `cargo xtask api` checks that it shows every
+// documented item of the other crates.
 
-/// Includes the former names. Hidden, but stable.
+/// Former names and helpers. Hidden, but stable.
 #[doc(hidden)]
-pub use authmesh_core::*;
+pub use authmesh_core::{
+    API_KEYS_SUFFIX, Answer, BadMarkId, CacheTerms, Checked, Cleaned, Doubt, Durations, Ended, Explained,
+    ExplainedMark, Follower, FollowerCall, FollowerConfig, FollowerRules, Kept, Load, MarkId, MarkInfo, MarkPage,
+    MarkQuery, Observation, Outage, PROBLEM_KINDS, ProblemKind, ProblemLine, Refusal, Report, RetainedVerification,
+    Revocation, RevocationOrder, RolloutCounters, RolloutResult, TokenWatch, Topic, VouchedBy, WriteRules, Written,
+    claim_text, client_address, problem_kinds, proto, replace_file, setup, sign_out, text, without_tokens,
+};
 #[doc(inline)]
 pub use authmesh_core::{
     AgeLimit, AuthMesh, BatchError, BuildError, Builder, BulkProgress, BulkRevocation, Cache, CacheError, CacheMemory,
@@ -134,7 +140,11 @@ pub use authmesh_core::{
 #[cfg(feature = "actix")]
 pub mod actix {
     #[doc(inline)]
-    pub use authmesh_actix::*;
+    pub use authmesh_actix::{
+        Auth, AuthError, CertificateThumbprint, Fresh, FreshWithin, Guard, MapRejection, NoClaims, OptionalAuth,
+        PolicyError, Protect, Protection, ProtectionService, Rejection, RequestHead, RequestScope, RequireScope,
+        RoutePolicy, StreamError, TokenSource, Watch, WatchedStream, scope,
+    };
 }
 
 /// Clustering through SWIM gossip between the nodes.
@@ -142,11 +152,11 @@ pub mod actix {
 /// Overview: [`authmesh_gossip`].
 #[cfg(feature = "gossip")]
 pub mod gossip {
-    /// Includes the former names. Hidden, but stable.
-    #[doc(hidden)]
-    pub use authmesh_gossip::*;
     #[doc(inline)]
     pub use authmesh_gossip::{ConfigError, GossipConfig, PacketFilter, SwimGossip, WithSwim};
+    /// Former names and helpers. Hidden, but stable.
+    #[doc(hidden)]
+    pub use authmesh_gossip::{SeedError, Sieve};
 }
 
 /// Identity providers: discovery, JWKS, opaque tokens, presets.
@@ -154,15 +164,15 @@ pub mod gossip {
 /// Overview: [`authmesh_oidc`].
 #[cfg(feature = "oidc")]
 pub mod oidc {
-    /// Includes the former names. Hidden, but stable.
-    #[doc(hidden)]
-    pub use authmesh_oidc::*;
     #[doc(inline)]
     pub use authmesh_oidc::{
         AssertionAudience, ClientAuth, CredentialError, HttpClient, HttpClientBuilder, HttpClientError, HttpKeySource,
         Introspection, PrivateKeyJwt, SignOut, SignOutOutcome, SignedResponses, SigningKey, UserInfo, WithOidc,
         presets,
     };
+    /// Former names and helpers. Hidden, but stable.
+    #[doc(hidden)]
+    pub use authmesh_oidc::{FailureCause, SignedAnswers, SignedOut};
 }
 
 /// Clustering through Redis: revocation log, pub/sub and the L2 cache.
@@ -183,15 +193,15 @@ pub mod redis {
 pub mod testkit {
     #[doc(no_inline)]
     pub use authmesh_testkit::faults;
-    /// Includes the former names. Hidden, but stable.
-    #[doc(hidden)]
-    pub use authmesh_testkit::*;
     #[doc(inline)]
     pub use authmesh_testkit::{
         AUDIENCE, Action, Call, DEADLINE, Failure, Fault, FaultBuilder, Faults, Faulty, ISSUER, IncomingEvent,
         IssuerBuilder, JwksEndpoint, MeshBuilder, Op, OpaqueTokens, Port, Reply, SignOutStep, TestClock, TestIssuer,
         TestMesh, TestNode, TokenBuilder, eventually, fast_log_reader, forge, key_ring, with_deadline,
     };
+    /// Former names and helpers. Hidden, but stable.
+    #[doc(hidden)]
+    pub use authmesh_testkit::{Heard, Mint, Published, When, quick, soon};
 }
 
 /// API keys, single-use links, sessions and signing keys in PostgreSQL or SQLite.
@@ -199,9 +209,13 @@ pub mod testkit {
 /// Overview: [`authmesh_tokens`].
 #[cfg(feature = "tokens")]
 pub mod tokens {
-    /// Includes the former names. Hidden, but stable.
+    /// Former names and helpers. Hidden, but stable.
     #[doc(hidden)]
-    pub use authmesh_tokens::*;
+    pub use authmesh_tokens::{
+        Access, BadId, Consumption, Done, Elsewhere, Ended, EndedEarlier, ImportOutcome, Imported, Issued,
+        MAX_PREFIX_BYTES, New, PostgresUrl, RemoteRecords, Restored, Revoked, Rotated, SERVICE_SCOPE_PREFIX,
+        ScanReport, Signature, Unused, is_valid_prefix,
+    };
     #[doc(inline)]
     pub use authmesh_tokens::{
         Audiences, Claims, Connection, EarlierRevocation, Error, ImportedKey, IssuedToken, KeyUse, KeyUses,
@@ -216,8 +230,18 @@ pub mod tokens {
 /// Overview: [`authmesh_tower`].
 #[cfg(any(feature = "actix", feature = "axum", feature = "tonic"))]
 pub mod tower {
+    #[cfg(feature = "axum")]
     #[doc(inline)]
-    pub use authmesh_tower::*;
+    pub use authmesh_tower::axum;
+    #[doc(inline)]
+    pub use authmesh_tower::{
+        Auth, AuthExt, CertificateThumbprint, Guard, MapRejection, NoClaims, PolicyError, Rejection, RequestHead,
+        RequestScope, RequestStats, RolloutStats, RoutePolicy, TokenSource, Watch, bearer, explain, ext, guard, head,
+        identity, policy, possession, proxied, rejection, respond, rollout, scope, scopes, trace, watch,
+    };
+    #[cfg(any(feature = "axum", feature = "tonic"))]
+    #[doc(inline)]
+    pub use authmesh_tower::{AuthLayer, Protect, layer};
 }
 
 #[cfg(feature = "axum")]
