@@ -14,7 +14,8 @@ use crate::server::Server;
 
 #[tokio::test]
 async fn the_outcome_of_a_commit_to_a_frozen_server_is_unknown() {
-    let (server, adapter) = Server::connected().await;
+    let server = Server::start().await;
+    let adapter = server.adapter(server.config_with_default_timeouts()).await;
     commit_ok(&adapter, invalidation(1)).await;
     server.freeze();
     let since = Instant::now();
@@ -82,7 +83,7 @@ async fn a_node_can_start_while_the_server_is_unavailable() {
 async fn a_server_that_pauses_writes_rules_out_an_outage() {
     let server = Server::start().await;
     server.cli(&["CLIENT", "PAUSE", "600000", "WRITE"]);
-    let adapter = RedisAdapter::lazy(server.config()).unwrap();
+    let adapter = RedisAdapter::lazy(server.config_with_default_timeouts()).unwrap();
     assert!(!adapter.has_replied());
     eventually("the handshake counts as a reply", async || {
         adapter.heads().await.unwrap_err();

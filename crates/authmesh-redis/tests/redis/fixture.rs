@@ -6,9 +6,11 @@ use std::time::Duration;
 use authmesh_core::ports::{Bus, BusEvent, BusStream, Commit, Effect, Log, PortError, StoredRevocation};
 use authmesh_proto::ident::{ChannelId, Digest, EntryName, Epoch, Nonce};
 use authmesh_proto::log::{Head, LogEntry};
-use authmesh_redis::{RedisAdapter, RedisConfig};
+use authmesh_redis::RedisAdapter;
 pub(crate) use authmesh_test_support::eventually;
 use tokio_stream::StreamExt;
+
+pub(crate) use crate::server::patient;
 
 /// Far more than any step needs, even on a busy machine.
 const DEADLINE: Duration = Duration::from_secs(30);
@@ -21,11 +23,6 @@ pub(crate) async fn soon<T>(what: &str, future: impl Future<Output = T>) -> T {
         Ok(value) => value,
         Err(_) => panic!("not within {DEADLINE:?}: {what}"),
     }
-}
-
-/// Keeps a busy machine from looking like a silent server.
-pub(crate) fn patient(config: RedisConfig) -> RedisConfig {
-    config.connect_timeout(2 * DEADLINE).response_timeout(2 * DEADLINE)
 }
 
 /// Bytes that this process has not used before.

@@ -5,7 +5,7 @@ use authmesh_redis::RedisConfig;
 use authmesh_redis::survey::survey;
 use authmesh_test_support::relay::{Chunk, Relay};
 
-use crate::fixture::{commit_ok, eventually, invalidation};
+use crate::fixture::{commit_ok, eventually, invalidation, patient};
 use crate::server::Server;
 
 /// A real Redis with the restrictions of Redis Cloud: scripts cannot call `INFO`, `INFO` has other fields, and some
@@ -45,9 +45,7 @@ impl Cloud {
     }
 
     pub(crate) fn config(&self) -> RedisConfig {
-        RedisConfig::new(&self.proxy.url("redis"))
-            .unwrap()
-            .danger_any_eviction_policy(true)
+        patient(RedisConfig::new(&self.proxy.url("redis")).unwrap()).danger_any_eviction_policy(true)
     }
 }
 

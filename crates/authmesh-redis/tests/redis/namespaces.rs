@@ -5,6 +5,7 @@ use authmesh_redis::{RedisAdapter, RedisConfig};
 use authmesh_test_support::redis_server::RedisServer;
 use authmesh_testkit::{TestIssuer, eventually};
 
+use crate::fixture::patient;
 use crate::nodes::node;
 
 #[tokio::test]
@@ -13,7 +14,7 @@ async fn a_node_adds_up_the_counters_of_running_members() {
     let issuer = TestIssuer::new();
     let mut nodes = Vec::new();
     for name in ["a", "b"] {
-        let adapter = RedisAdapter::connect(RedisConfig::new(&server.url()).unwrap())
+        let adapter = RedisAdapter::connect(patient(RedisConfig::new(&server.url()).unwrap()))
             .await
             .unwrap();
         let mesh = node(name, adapter, &issuer).await;

@@ -7,6 +7,7 @@ use authmesh_test_support::relay::{Chunk, Direction, Relay};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
+use crate::fixture::patient;
 use crate::server::Server;
 
 /// An address that can switch new connections to another server, as a Kubernetes Service does. Open ones stay.
@@ -64,7 +65,7 @@ impl Proxy {
     }
 
     pub(crate) fn config(&self) -> RedisConfig {
-        RedisConfig::new(&self.url()).unwrap()
+        patient(RedisConfig::new(&self.url()).unwrap())
     }
 }
 

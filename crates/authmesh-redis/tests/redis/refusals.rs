@@ -11,7 +11,7 @@ use authmesh_test_support::ports::Port;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpListener;
 
-use crate::fixture::{commit_ok, eventually, invalidation, subscribe, wait_until_notified};
+use crate::fixture::{commit_ok, eventually, invalidation, patient, subscribe, wait_until_notified};
 use crate::server::Server;
 
 /// Checks that connecting fails with these words, and not as in an outage, during which a new node would serve.
@@ -68,7 +68,7 @@ async fn banner_server(text: &'static str) -> SocketAddr {
 }
 
 async fn banner_config(text: &'static str) -> RedisConfig {
-    RedisConfig::new(&format!("redis://{}", banner_server(text).await)).unwrap()
+    patient(RedisConfig::new(&format!("redis://{}", banner_server(text).await)).unwrap())
 }
 
 #[tokio::test]
@@ -97,7 +97,7 @@ async fn resp2_proxy(reply: &'static str) -> RedisConfig {
             });
         }
     });
-    RedisConfig::new(&format!("redis://{address}")).unwrap()
+    patient(RedisConfig::new(&format!("redis://{address}")).unwrap())
 }
 
 #[tokio::test]

@@ -4,7 +4,7 @@ use authmesh_core::ports::{Log, Members};
 use authmesh_redis::RedisConfig;
 
 use crate::demoted::pair;
-use crate::fixture::{commit_ok, eventually, head, invalidation};
+use crate::fixture::{commit_ok, eventually, head, invalidation, patient};
 use crate::proxy::Proxy;
 use crate::server::Server;
 use crate::tracking::{create_logs, wait_until_cached};
@@ -70,7 +70,7 @@ async fn the_heads_come_from_the_configured_database() {
     // With keys in another database, the heads are not cached.
     server.cli(&["SET", "other", "1"]);
     let proxy = Proxy::to(&server).await;
-    let config = |url: String| RedisConfig::new(&format!("{url}/3")).unwrap();
+    let config = |url: String| patient(RedisConfig::new(&format!("{url}/3")).unwrap());
     let reader = server.adapter(config(proxy.url())).await;
     reader.is_registered(vec![1]).await.unwrap();
     let shared = find_client(&server, " cmd=hexists ").await;

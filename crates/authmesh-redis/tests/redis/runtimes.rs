@@ -4,7 +4,7 @@ use authmesh_core::ports::Store as _;
 use authmesh_redis::RedisAdapter;
 use tokio::runtime::{Builder, Runtime};
 
-use crate::fixture::{commit_ok, entry, eventually, invalidation, patient};
+use crate::fixture::{commit_ok, entry, eventually, invalidation};
 use crate::server::Server;
 
 /// It runs its tasks only during `block_on`, and is blocked otherwise.
@@ -20,7 +20,7 @@ async fn wait_until_connected(adapter: &RedisAdapter) {
 fn a_blocked_worker_holds_up_no_other_runtime() {
     let node = Runtime::new().unwrap();
     let server = node.block_on(Server::start());
-    let adapter = node.block_on(server.adapter(patient(server.config())));
+    let adapter = node.block_on(server.adapter(server.config()));
 
     let worker = worker();
     server.cli(&["CLIENT", "KILL", "TYPE", "normal"]);
@@ -36,6 +36,6 @@ fn a_blocked_worker_holds_up_no_other_runtime() {
 fn an_adapter_outlives_its_first_runtime() {
     let second = worker();
     let server = second.block_on(Server::start());
-    let adapter = worker().block_on(server.adapter(patient(server.config())));
+    let adapter = worker().block_on(server.adapter(server.config()));
     second.block_on(wait_until_connected(&adapter));
 }

@@ -3,6 +3,7 @@
 use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
 use authmesh_redis::{RedisAdapter, RedisConfig};
 use authmesh_test_support::redis_server::RedisServer;
@@ -44,6 +45,11 @@ impl Server {
     }
 
     pub(crate) fn config(&self) -> RedisConfig {
+        patient(self.config_with_default_timeouts())
+    }
+
+    /// For tests that wait for a timeout.
+    pub(crate) fn config_with_default_timeouts(&self) -> RedisConfig {
         RedisConfig::new(&self.url()).unwrap()
     }
 
@@ -63,6 +69,12 @@ impl Server {
         let connected = client.get_multiplexed_async_connection().await;
         connected.expect("the server is up")
     }
+}
+
+/// Keeps a busy machine from looking like a silent server.
+pub(crate) fn patient(config: RedisConfig) -> RedisConfig {
+    let timeout = Duration::from_secs(60);
+    config.connect_timeout(timeout).response_timeout(timeout)
 }
 
 /// The permissions that the documentation of the crate lists.

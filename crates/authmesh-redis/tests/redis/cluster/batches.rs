@@ -5,12 +5,12 @@ use authmesh_proto::log::Payload;
 
 use super::{adapter, config, shared};
 use crate::batches::commit_batch;
-use crate::fixture::{SLOT, commit_ok, eventually, invalidation, revocation, revocation_commit, table};
+use crate::fixture::{SLOT, commit_ok, eventually, invalidation, patient, revocation, revocation_commit, table};
 
 #[tokio::test]
 async fn commits_in_one_call_wait_for_one_replica_together() {
     let cluster = shared().await;
-    let adapter = adapter(config(&cluster)).await;
+    let adapter = adapter(patient(config(&cluster))).await;
     let first = commit_ok(&adapter, invalidation(0)).await;
     let primary = cluster.primary_of(SLOT).await;
     let batch = (1..20).map(invalidation).collect();
@@ -27,7 +27,7 @@ async fn commits_in_one_call_wait_for_one_replica_together() {
 #[tokio::test]
 async fn each_statement_has_its_own_result_during_a_migration() {
     let cluster = shared().await;
-    let adapter = adapter(config(&cluster)).await;
+    let adapter = adapter(patient(config(&cluster))).await;
     let kept: Vec<_> = [1, 2, 3, 4].map(revocation).to_vec();
     commit_ok(&adapter, revocation_commit(&kept[0])).await;
     let from = cluster.primary_of(SLOT).await;

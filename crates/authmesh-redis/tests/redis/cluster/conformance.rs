@@ -5,13 +5,14 @@ use authmesh_core::ports::BoxFuture;
 
 use super::{ClusterLoan, adapter, config, shared};
 use crate::conformance::{LOG_ENTRIES, MEMBERS};
+use crate::fixture::patient;
 
 struct Cluster(ClusterLoan);
 
 impl ClusterFactory for Cluster {
     fn cluster(&self) -> BoxFuture<'_, [Peer; 2]> {
         Box::pin(async {
-            let config = config(&self.0).log_entries(LOG_ENTRIES).members(MEMBERS);
+            let config = patient(config(&self.0)).log_entries(LOG_ENTRIES).members(MEMBERS);
             [Peer::of(adapter(config.clone()).await), Peer::of(adapter(config).await)]
         })
     }

@@ -9,7 +9,7 @@ use authmesh_redis::{RedisAdapter, RedisConfig};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{TcpListener, TcpStream};
 
-use crate::fixture::{eventually, invalidation, soon};
+use crate::fixture::{eventually, invalidation, patient, soon};
 
 const INFO: &str =
     "redis_version:7.0.15\r\nrole:master\r\nmaxmemory_policy:noeviction\r\ncluster_enabled:1\r\nconnected_slaves:0";
@@ -81,7 +81,7 @@ impl FakeNode {
     }
 
     pub(super) fn config(&self) -> RedisConfig {
-        RedisConfig::new(&format!("redis://{}", self.address)).unwrap()
+        patient(RedisConfig::new(&format!("redis://{}", self.address)).unwrap())
     }
 
     pub(super) fn command_count(&self, command: &str) -> usize {
@@ -124,7 +124,7 @@ async fn listener() -> (TcpListener, SocketAddr) {
 
 fn adapter(seeds: &[SocketAddr]) -> RedisAdapter {
     let url = |address: &SocketAddr| format!("redis://{address}");
-    let config = RedisConfig::new(&url(&seeds[0])).unwrap();
+    let config = patient(RedisConfig::new(&url(&seeds[0])).unwrap());
     RedisAdapter::lazy(config.seeds(seeds[1..].iter().map(url)).unwrap()).unwrap()
 }
 

@@ -69,7 +69,7 @@ async fn the_first_read_after_a_pause_follows_the_address() {
     let new = Server::start().await;
     let there = commit_ok(&*adapter(new.config()).await, invalidation(1)).await;
     let proxy = Proxy::to(&old).await;
-    let follower = adapter(patient(proxy.config()).reconnect_after(MAX_AGE)).await;
+    let follower = adapter(proxy.config().reconnect_after(MAX_AGE)).await;
     proxy.route_to(&new);
     tokio::time::sleep(MAX_AGE).await;
     assert_eq!(head(&follower).await, Some(there.head));
@@ -84,7 +84,7 @@ async fn an_address_that_rejects_the_node_only_warns_while_the_known_cluster_run
         let mut set = redis::cmd("CONFIG");
         set.arg(&["SET", setting, "1"]).exec_async(&mut admin).await.unwrap();
         let proxy = Proxy::to(&old).await;
-        let follower = adapter(patient(proxy.config()).reconnect_after(MAX_AGE)).await;
+        let follower = adapter(proxy.config().reconnect_after(MAX_AGE)).await;
 
         proxy.route_to(&new);
         for _ in 0..2 {
@@ -214,7 +214,7 @@ async fn the_known_cluster_is_kept_while_any_address_may_lead_to_it() {
 async fn a_server_without_slots_rules_out_an_outage() {
     let bus = Port::reserve();
     let server = Server::with(&["--cluster-enabled", "yes", "--cluster-port", &bus.number().to_string()]).await;
-    let adapter = RedisAdapter::lazy(patient(server.config())).unwrap();
+    let adapter = RedisAdapter::lazy(server.config()).unwrap();
     assert!(!adapter.has_replied());
     adapter.heads().await.unwrap_err();
     assert!(adapter.has_replied());
