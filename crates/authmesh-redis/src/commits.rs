@@ -36,6 +36,13 @@ enum Reply {
     Failed(String),
 }
 
+/// The buckets of the revocation table whose Redis keys a script gets.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum BucketKeys {
+    Changed,
+    All,
+}
+
 impl RedisAdapter {
     /// Commits statements of one channel in order, in one script call. A failed statement does not affect the others.
     /// If Redis does not reply, the outcome of every statement is unknown.
@@ -90,18 +97,18 @@ impl RedisAdapter {
     }
 
     async fn commit_full(&self, commits: &[Commit]) -> Result<Vec<Outcome>, RouteError> {
-        if let Some(outcomes) = self.commit_once(commits, false).await? {
+        if let Some(outcomes) = self.commit_once(commits, BucketKeys::Changed).await? {
             return Ok(outcomes);
         }
         // Each log entry carries a digest of the table, which is normally derived from that of the previous entry. The
         // log is empty, so the script has to compute the digest from the whole table.
-        let outcomes = self.commit_once(commits, true).await?;
+        let outcomes = self.commit_once(commits, BucketKeys::All).await?;
         Ok(outcomes.ok_or_else(|| unreadable(self.link().peer()))?)
     }
 
-    /// Calls the script once. With `with_buckets`, it gets the Redis keys of the whole table. It needs them if the log
-    /// is empty; without them it then does nothing, and this returns `None`.
-    async fn commit_once(&self, commits: &[Commit], with_buckets: bool) -> Result<Option<Vec<Outcome>>, RouteError> {
+    /// Calls the script once. If the log is empty, it needs all buckets. Without them it does nothing, and this
+    /// returns `None`.
+    async fn commit_once(&self, commits: &[Commit], buckets: BucketKeys) -> Result<Option<Vec<Outcome>>, RouteError> {
         let Some(Commit {
             channel,
             birth: first_epoch,
@@ -119,7 +126,7 @@ impl RedisAdapter {
             Effect::Drop(name) => keys.entry(name),
             Effect::Mark(revocation) => keys.bucket(channel, revocation.hour),
         }));
-        if with_buckets {
+        if buckets == BucketKeys::All {
             script = script.keys(keys.buckets(channel));
         }
         let now = commits.iter().map(|commit| commit.now).min().unwrap_or_default();
@@ -280,7 +287,7 @@ pub(crate) fn bucket_field(revocation: &StoredRevocation) -> Vec<u8> {
     [&revocation.hour.to_be_bytes()[..], &revocation.field].concat()
 }
 
-/// The value of that hash field. Of two revocations for one field, the higher `rank` stays.
+/// The value of that hash field. Of two revocations for one field, the later cutoff stays.
 pub(crate) fn bucket_value(revocation: &StoredRevocation) -> Vec<u8> {
     [
         &revocation.rank.to_be_bytes()[..],

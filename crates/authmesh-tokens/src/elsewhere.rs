@@ -22,6 +22,9 @@ pub enum Elsewhere {
 }
 
 impl Elsewhere {
+    /// Other nodes will revoke the records.
+    pub(crate) const REVOKES: Self = Self::Ends;
+
     /// Finds out who updates the records of `target`. Returns `None` if there is no sign that `issuer`, the
     /// revocation's issuer, has token records.
     pub async fn of(mesh: &AuthMesh, issuer: Option<&str>, target: RevocationTarget<'_>, now: Unix) -> Option<Self> {
@@ -41,7 +44,7 @@ impl Elsewhere {
         for issuer in issuers.filter(|name| !name.is_empty()) {
             // Nodes that have an issuer's table announce this in L2.
             if is_announced(mesh, issuer, now).await {
-                return Some(Self::Ends);
+                return Some(Self::REVOKES);
             }
         }
 
@@ -65,9 +68,10 @@ impl Elsewhere {
 }
 
 fn has_record_sessions(mesh: &AuthMesh, issuer: &str, now: Unix) -> bool {
+    let is_api_key = false;
     mesh.example_session(issuer)
         .and_then(|id| id.parse::<TokenId>().ok())
-        .is_some_and(|id| id.may_be_record_id(now, false))
+        .is_some_and(|id| id.may_be_record_id(now, is_api_key))
 }
 
 impl TokenId {

@@ -208,7 +208,8 @@ impl Guard {
     #[must_use]
     pub fn shadow(self) -> Self {
         let (share, _) = self.rollout_settings();
-        let rollout = Arc::new(Rollout::with(share, true));
+        let is_shadow = true;
+        let rollout = Arc::new(Rollout::with(share, is_shadow));
         self.with(|settings| settings.rollout = Some(rollout))
     }
 

@@ -133,8 +133,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Frames<S> {
     }
 
     async fn read_rest(&mut self, direction: Direction, message: &mut Message) -> Result<(), StreamError> {
+        let adopt_requester_nonce = false;
         while !message.is_complete {
-            self.read_frame(direction, message, false).await?;
+            self.read_frame(direction, message, adopt_requester_nonce).await?;
         }
         Ok(())
     }

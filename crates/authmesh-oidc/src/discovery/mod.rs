@@ -90,19 +90,19 @@ impl Discovery {
             // With `no_cache`, rediscover: the endpoint may have moved even though the old one still responds.
             let is_recent = cached.fetched_at.elapsed() < NO_CACHE_MAX_AGE;
             if !no_cache || is_recent {
-                return resolve_endpoint(cached.metadata, kind, false);
+                return cached_endpoint(cached.metadata, kind);
             }
-            return match self.discover(http, true, attempts).await {
-                Ok(metadata) => resolve_endpoint(metadata, kind, true),
+            return match self.discover(http, no_cache, attempts).await {
+                Ok(metadata) => fresh_endpoint(metadata, kind),
                 Err(_) => {
                     // The failure may have cleared the cache. The metadata has not expired, so put it back.
                     self.cache.lock().cached.get_or_insert_with(|| cached.clone());
-                    resolve_endpoint(cached.metadata, kind, false)
+                    cached_endpoint(cached.metadata, kind)
                 }
             };
         }
         let metadata = self.discover(http, no_cache, attempts).await?;
-        resolve_endpoint(metadata, kind, true)
+        fresh_endpoint(metadata, kind)
     }
 
     /// Runs discovery again after a response suggested that the endpoint `old` has moved. Returns `None` if it has not.
@@ -123,8 +123,7 @@ impl Discovery {
         }
 
         let no_cache = true;
-        let is_fresh = true;
-        let new = resolve_endpoint(self.discover(http, no_cache, attempts).await?, kind, is_fresh)?;
+        let new = fresh_endpoint(self.discover(http, no_cache, attempts).await?, kind)?;
         if new.endpoint == old.endpoint {
             return Ok(None);
         }
@@ -209,15 +208,18 @@ impl Discovery {
     }
 }
 
-/// `is_fresh`: whether discovery ran for this request.
-fn resolve_endpoint(
-    metadata: Arc<Metadata>,
-    kind: EndpointKind,
-    is_fresh: bool,
-) -> Result<ResolvedEndpoint, UpstreamError> {
+/// The endpoint from a discovery that ran for this request.
+fn fresh_endpoint(metadata: Arc<Metadata>, kind: EndpointKind) -> Result<ResolvedEndpoint, UpstreamError> {
+    Ok(ResolvedEndpoint {
+        is_fresh: true,
+        ..cached_endpoint(metadata, kind)?
+    })
+}
+
+fn cached_endpoint(metadata: Arc<Metadata>, kind: EndpointKind) -> Result<ResolvedEndpoint, UpstreamError> {
     Ok(ResolvedEndpoint {
         endpoint: metadata.endpoint(kind)?,
         metadata: Some(metadata),
-        is_fresh,
+        is_fresh: false,
     })
 }

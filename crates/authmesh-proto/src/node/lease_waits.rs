@@ -70,7 +70,8 @@ impl<S: SafetyRules> NodeMachine<S> {
 
         for wait in proven {
             if wait.epoch == self.epoch_of(wait.id.channel) {
-                self.on_confirmed(now, wait.id, true);
+                let is_everywhere = true;
+                self.on_confirmed(now, wait.id, is_everywhere);
             } else {
                 // The revocation may have been lost, and written back only now.
                 self.start_lease_wait(now, wait.id);

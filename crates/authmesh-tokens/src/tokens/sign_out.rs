@@ -123,7 +123,7 @@ impl TokenRecords for RemoteRecords {
             }
             let now = self.0.verifier().unix_time();
             Some(match Elsewhere::of(&self.0, issuer, to_target(selector), now).await? {
-                Elsewhere::Ends => RecordsResponse::Pending(None),
+                Elsewhere::REVOKES => RecordsResponse::Pending(None),
                 Elsewhere::Lacks(arguments) => RecordsResponse::still_valid(NO_TABLE, &arguments),
             })
         })

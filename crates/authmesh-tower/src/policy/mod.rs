@@ -105,6 +105,12 @@ pub enum PolicyError {
     NotAShare(String),
 }
 
+/// How many of a requirement's names a token must have.
+enum Needs {
+    All,
+    Any,
+}
+
 impl RoutePolicy {
     const fn new(public: bool) -> Self {
         Self {
@@ -126,24 +132,24 @@ impl RoutePolicy {
 
     /// The token must have all of these scopes.
     pub fn scopes_all<S: Into<String>>(self, scopes: impl IntoIterator<Item = S>) -> Self {
-        self.add(RequirementKind::Scopes, true, scopes)
+        self.add(RequirementKind::Scopes, Needs::All, scopes)
     }
 
     /// The token must have at least one of these scopes.
     pub fn scopes_any<S: Into<String>>(self, scopes: impl IntoIterator<Item = S>) -> Self {
-        self.add(RequirementKind::Scopes, false, scopes)
+        self.add(RequirementKind::Scopes, Needs::Any, scopes)
     }
 
     /// The caller must have all of these roles.
     pub fn roles_all<S: Into<String>>(self, roles: impl IntoIterator<Item = S>) -> Self {
         let kind = RequirementKind::Roles(self.roles_at.clone());
-        self.add(kind, true, roles)
+        self.add(kind, Needs::All, roles)
     }
 
     /// The caller must have at least one of these roles.
     pub fn roles_any<S: Into<String>>(self, roles: impl IntoIterator<Item = S>) -> Self {
         let kind = RequirementKind::Roles(self.roles_at.clone());
-        self.add(kind, false, roles)
+        self.add(kind, Needs::Any, roles)
     }
 
     /// Named claims must have these values: `tenant=acme`. Values of the same claim are alternatives, and different
@@ -220,13 +226,9 @@ impl RoutePolicy {
         }
     }
 
-    fn add<S: Into<String>>(
-        mut self,
-        kind: RequirementKind,
-        needs_all: bool,
-        names: impl IntoIterator<Item = S>,
-    ) -> Self {
+    fn add<S: Into<String>>(mut self, kind: RequirementKind, needs: Needs, names: impl IntoIterator<Item = S>) -> Self {
         let names = names.into_iter().map(Into::into).collect();
+        let needs_all = matches!(needs, Needs::All);
         self.demands.requirements.push(Requirement { kind, needs_all, names });
         self
     }

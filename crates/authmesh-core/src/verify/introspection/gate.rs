@@ -198,7 +198,8 @@ impl CallPermit {
         self.lane.record_failure(error, now, jitter, is_probe);
         if self.lane_kind == LaneKind::Reserved {
             // A made-up token never gets into this lane, so it cannot be the cause. The failure counts for both lanes.
-            self.other_lane.record_failure(error, now, jitter, false);
+            let is_its_probe = false;
+            self.other_lane.record_failure(error, now, jitter, is_its_probe);
         }
     }
 }

@@ -113,7 +113,8 @@ impl KeyRefresh {
         has_l2: bool,
         now: Moment,
     ) -> Self {
-        Self::with_search(config, request, nonce, preceding_owners, false, has_l2, now)
+        let can_search = false;
+        Self::with_search(config, request, nonce, preceding_owners, can_search, has_l2, now)
     }
 
     /// [`KeyRefresh::new`] with one more argument, `can_search`: whether this node has no trusted JWKS, and may ask
@@ -229,7 +230,7 @@ impl KeyRefresh {
             (RefreshState::CheckingRateLimit, Input::BudgetCharged(None)) => self.search_or_fetch(now),
             (RefreshState::CheckingRateLimit, Input::BudgetCharged(Some(retry_after))) => {
                 let by_budget = true;
-                self.end(RefreshOutcome::Skipped { retry_after, by_budget }, false);
+                self.give_up(RefreshOutcome::Skipped { retry_after, by_budget });
                 if self.has_lock {
                     // The rate limit applies only to unknown kids. Scheduled refreshes must be able to take the lock.
                     self.actions.push_back(Action::ReleaseLock);
@@ -255,7 +256,8 @@ impl KeyRefresh {
             (RefreshState::Publishing { is_own_fetch }, Input::Published(is_stored)) => {
                 self.state = RefreshState::Finished;
                 if is_stored && is_own_fetch {
-                    self.leave_fetch_record(false);
+                    let failed = false;
+                    self.leave_fetch_record(failed);
                 } else if self.has_lock {
                     // A fetch record would claim that the JWKS in L2 was fetched under this lock.
                     self.actions.push_back(Action::ReleaseLock);
@@ -403,6 +405,12 @@ impl KeyRefresh {
         self.end(end, proof);
     }
 
+    /// Ends without a JWKS.
+    fn give_up(&mut self, outcome: RefreshOutcome) {
+        let proof = false;
+        self.end(outcome, proof);
+    }
+
     /// Reports the result. `proof`: the JWKS was fetched after this refresh began.
     fn end(&mut self, outcome: RefreshOutcome, proof: bool) {
         self.state = RefreshState::Finished;
@@ -468,11 +476,12 @@ impl KeyRefresh {
         match fallback {
             Fallback::Fetch => self.begin_fetch(now),
             Fallback::Refuse { retry_after, by_budget } => {
-                self.end(RefreshOutcome::Skipped { retry_after, by_budget }, false)
+                self.give_up(RefreshOutcome::Skipped { retry_after, by_budget })
             }
             Fallback::Fail(retry_after) => {
-                self.end(RefreshOutcome::Failed { retry_after }, false);
-                self.leave_fetch_record(true);
+                self.give_up(RefreshOutcome::Failed { retry_after });
+                let failed = true;
+                self.leave_fetch_record(failed);
             }
         }
     }
@@ -480,7 +489,8 @@ impl KeyRefresh {
     /// Uses a member's JWKS, and stores it in L2 for other nodes. Leaves no fetch record, since the issuer was not
     /// called.
     fn use_search_result(&mut self, now: Moment, jwks: &SharedJwks) {
-        self.use_shared_jwks(now, Source::Member, jwks, false);
+        let proof = false;
+        self.use_shared_jwks(now, Source::Member, jwks, proof);
         if self.has_l2 {
             self.state = RefreshState::Publishing { is_own_fetch: false };
             self.actions.push_back(Action::PublishJwks { changed: false });

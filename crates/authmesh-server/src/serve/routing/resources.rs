@@ -40,25 +40,22 @@ impl Resources {
     /// Adds the route's resource, if it has one. Several routes may share a resource.
     pub(crate) fn add<'a>(&mut self, route: &Route, issuers: impl Iterator<Item = &'a String>) {
         let Some(resource) = &route.resource else { return };
-        let index = self
-            .0
-            .iter()
-            .position(|entry| entry.metadata.resource == *resource)
-            .unwrap_or_else(|| {
-                let (_, authority, path) = split_url(resource);
-                self.0.push(Resource {
-                    host: normalize_host(authority),
-                    path: format!("{PATH}{path}"),
-                    metadata: Metadata {
-                        resource: resource.clone(),
-                        authorization_servers: Vec::new(),
-                        scopes_supported: BTreeSet::new(),
-                        bearer_methods_supported: ["header"],
-                    },
-                });
-                self.0.len() - 1
+        if !self.0.iter().any(|entry| entry.metadata.resource == *resource) {
+            let (_, authority, path) = split_url(resource);
+            self.0.push(Resource {
+                host: normalize_host(authority),
+                path: format!("{PATH}{path}"),
+                metadata: Metadata {
+                    resource: resource.clone(),
+                    authorization_servers: Vec::new(),
+                    scopes_supported: BTreeSet::new(),
+                    bearer_methods_supported: ["header"],
+                },
             });
-        let Some(Resource { metadata, .. }) = self.0.get_mut(index) else {
+        }
+
+        let Some(Resource { metadata, .. }) = self.0.iter_mut().find(|entry| entry.metadata.resource == *resource)
+        else {
             return;
         };
         for issuer in issuers {
