@@ -184,7 +184,8 @@ func (m *Mesh) runCall(c *call, token string, key callKey) (*verdict, error) {
 
 // isCutOff reports whether both the stream and the last call have failed. It needs the lock of the calls.
 func (m *Mesh) isCutOff() bool {
-	return m.calls.isDown && m.state.view.Load().blindTime(m.timing.now()) >= 0
+	_, isBlind := m.state.view.Load().blindTime(m.timing.now())
+	return m.calls.isDown && isBlind
 }
 
 func (m *Mesh) maySend(c *call) bool {

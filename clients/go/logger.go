@@ -66,8 +66,8 @@ func (l *logger) warn(message string, args ...any) {
 func (l *logger) logState() {
 	l.readLevel()
 	view, now := l.state.view.Load(), l.state.now()
-	blindTime := view.blindTime(now)
-	if blindTime < 0 {
+	blindTime, isBlind := view.blindTime(now)
+	if !isBlind {
 		if l.blindCause != "" {
 			l.log().Info("authmesh: revocations are complete again")
 		}

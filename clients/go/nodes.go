@@ -152,7 +152,8 @@ func (m *Mesh) callNodes(ctx context.Context, c nodeCall) (*response, error) {
 		}
 
 		r.discardIfIncomplete(c.kind)
-		expectsCoherent := m.state.view.Load().blindTime(m.timing.now()) < maxMoveTime
+		blindTime, _ := m.state.view.Load().blindTime(m.timing.now())
+		expectsCoherent := blindTime < maxMoveTime
 		hasNext := m.nodes.hasNext(len(a.tried), classify(c.kind, r), expectsCoherent)
 		o, action := decide(c.kind, r, bestOutcome, hasNext, expectsCoherent)
 		m.nodes.learn(r, o, expectsCoherent)

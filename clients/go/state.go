@@ -108,7 +108,7 @@ func (s *state) apply(t *table, msg *message, sentAt instant, hasTags bool) {
 
 // extendLease ignores a lease that ends before the current one.
 func (w *view) extendLease(end, now instant) {
-	if now.since(end) < w.blindTime(now) {
+	if now.since(end) < now.since(w.leaseEnd) {
 		w.pastBlindTime = w.totalBlindTime(now)
 		w.hasHadLease = true
 		w.leaseEnd = end

@@ -47,9 +47,10 @@ type Status struct {
 // Status returns the current status. It makes no network call.
 func (m *Mesh) Status() Status {
 	view, now := m.state.view.Load(), m.timing.now()
+	blindTime, isBlind := view.blindTime(now)
 	status := Status{
 		Loaded:      view.table != nil,
-		Coherent:    view.blindTime(now) < 0,
+		Coherent:    !isBlind,
 		Revocations: m.state.revocationCount(),
 		Hits:        m.hits.total(),
 		Misses:      m.misses.total(),
@@ -67,8 +68,8 @@ func (m *Mesh) Status() Status {
 	}
 	status.Ready = status.Loaded && status.SetupError == "" && !m.isClosed.Load()
 
-	if !status.Coherent {
-		status.BlindSince = now.time().Add(-view.blindTime(now))
+	if isBlind {
+		status.BlindSince = now.time().Add(-blindTime)
 		if status.Cause, _ = m.state.cause(); m.isClosed.Load() {
 			status.Cause = ErrClosed.Error()
 		}

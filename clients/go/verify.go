@@ -73,13 +73,14 @@ func (m *Mesh) lookUp(ctx context.Context, token string, p *policy.Policy) (*ver
 	key := cacheKey{digest: hashToken(token), maxAge: p.MaxAge}
 	if v := m.cache.get(key); v != nil {
 		if view, now := m.state.view.Load(), m.timing.now(); view.overdue(v, now) < 0 {
-			switch standing, blindTime := view.check(v), view.blindTime(now); {
+			blindTime, isBlind := view.blindTime(now)
+			switch standing := view.check(v); {
 			case standing == revoked:
 				m.countHit(ctx, ErrRevoked)
 				return nil, ErrRevoked
-			case standing == current && p.MaxBlind.Allows(blindTime):
+			case standing == current && (!isBlind || p.MaxBlind.Allows(blindTime)):
 				m.countHit(ctx, nil)
-				if blindTime >= 0 {
+				if isBlind {
 					m.stale.increment()
 				}
 				return v, nil
@@ -167,7 +168,8 @@ func (m *Mesh) lookUpAfterFailure(key cacheKey, maxBlind policy.Limit, failure e
 }
 
 func (m *Mesh) isTooBlind(maxBlind policy.Limit) bool {
-	return !maxBlind.Allows(m.state.view.Load().blindTime(m.timing.now()))
+	blindTime, isBlind := m.state.view.Load().blindTime(m.timing.now())
+	return isBlind && !maxBlind.Allows(blindTime)
 }
 
 // overdueVerdict returns the cached verdict that may be served if no node responds, or nil.
@@ -178,8 +180,8 @@ func (m *Mesh) overdueVerdict(key cacheKey, maxBlind policy.Limit) *verdict {
 	}
 	view, now := m.state.view.Load(), m.timing.now()
 	overdue := view.overdue(v, now)
-	isRecent := overdue <= maxOverdue && now.before(v.expiry) && maxBlind.Allows(max(overdue, view.blindTime(now)))
-	if !isRecent || view.check(v) != current {
+	isRecent := overdue <= maxOverdue && now.before(v.expiry) && maxBlind.Allows(overdue)
+	if !isRecent || m.isTooBlind(maxBlind) || view.check(v) != current {
 		return nil
 	}
 	return v

@@ -90,9 +90,10 @@ func (w *view) isDead(v *verdict, now instant) bool {
 		w.table.key != v.clusterKey || w.tags.withdraws(v)
 }
 
-// blindTime returns for how long revocations may have been missing. It is negative while the lease lasts.
-func (w *view) blindTime(now instant) time.Duration {
-	return now.since(w.leaseEnd)
+// blindTime returns for how long revocations may have been missing.
+func (w *view) blindTime(now instant) (blindFor time.Duration, isBlind bool) {
+	sinceLeaseEnd := now.since(w.leaseEnd)
+	return max(sinceLeaseEnd, 0), sinceLeaseEnd >= 0
 }
 
 // totalBlindTime uses only the monotonic clock, so that it never falls.
