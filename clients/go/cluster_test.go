@@ -35,8 +35,11 @@ func readBody(t *testing.T, response *http.Response, err error) []byte {
 	}
 	defer response.Body.Close()
 	body, err := io.ReadAll(response.Body)
-	if err != nil || response.StatusCode >= 300 {
-		t.Fatalf("%s: %s, %s, %v", response.Request.URL, response.Status, body, err)
+	if err != nil {
+		t.Fatalf("%s: %v", response.Request.URL, err)
+	}
+	if response.StatusCode >= 300 {
+		t.Fatalf("%s: %s, %s", response.Request.URL, response.Status, body)
 	}
 	return body
 }

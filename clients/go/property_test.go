@@ -213,7 +213,13 @@ func runRandomSteps(t *testing.T, random *rand.Rand) {
 		m.locked(func() { isDone = finished == started })
 		return isDone
 	})
-	if accepted == 0 || accepted == finished || f.Status().Hits == 0 {
-		t.Errorf("the run proves little: %d of %d lookups accepted, with %+v", accepted, finished, f.Status())
+	if accepted == 0 {
+		t.Error("the run proves little: no lookup was accepted")
+	}
+	if accepted == finished {
+		t.Error("the run proves little: no lookup was rejected")
+	}
+	if f.Status().Hits == 0 {
+		t.Error("the run proves little: no lookup was a hit")
 	}
 }

@@ -68,7 +68,8 @@ func TestReportsAreCumulativeAndFollowTheStream(t *testing.T) {
 	expectEqual(t, "closing reports", len(closing), 1)
 	expectEqual(t, "acknowledged", closing[0].Acknowledged, want)
 	expectEqual(t, "hits", closing[0].Counts.Hits, 2)
-	expectEqual(t, "continues", closing[0].Process == before.Process && closing[0].Sequence > before.Sequence, true)
+	expectEqual(t, "process", closing[0].Process, before.Process)
+	expectEqual(t, "the sequence continues", closing[0].Sequence > before.Sequence, true)
 	expectEqual(t, "ready", f.Status().Ready, false)
 }
 

@@ -107,9 +107,11 @@ type signOutVectors struct {
 func expectFailure(t *testing.T, err error, hasReceipt, isRetryable bool) {
 	t.Helper()
 	var failure *SignOutError
-	if !errors.As(err, &failure) || (failure.Receipt != nil) != hasReceipt || failure.Retryable != isRetryable {
-		t.Fatalf("got %v (%#v), want a receipt: %v, retryable: %v", err, failure, hasReceipt, isRetryable)
+	if !errors.As(err, &failure) {
+		t.Fatalf("got %v, want a SignOutError", err)
 	}
+	expectEqual(t, "has a receipt", failure.Receipt != nil, hasReceipt)
+	expectEqual(t, "retryable", failure.Retryable, isRetryable)
 }
 
 func TestTheSignOutOfACallerAppliesItsMarksAndFailsUnlessItHasSucceeded(t *testing.T) {

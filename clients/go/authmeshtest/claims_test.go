@@ -19,8 +19,10 @@ func TestScopesAgreeWithTheVectors(t *testing.T) {
 		}
 	}
 	data, err := os.ReadFile("../../vectors.json")
-	if err != nil || json.Unmarshal(data, &vectors) != nil || len(vectors.Scopes) == 0 {
-		t.Fatal("the vectors cannot be read:", err)
+	check(t, err)
+	check(t, json.Unmarshal(data, &vectors))
+	if len(vectors.Scopes) == 0 {
+		t.Fatal("the vectors have no scopes")
 	}
 	mesh := new(authmeshtest.Mesh)
 	for _, v := range vectors.Scopes {
@@ -29,8 +31,11 @@ func TestScopesAgreeWithTheVectors(t *testing.T) {
 			t.Fatal(err)
 		}
 		_, err := mesh.Verify(t.Context(), mesh.Issue(payload), authmesh.Scopes(v.Required))
-		if inResponse := v.Claims.HasScope(v.Required); inResponse != v.InResponse || (err == nil) != v.InToken {
-			t.Errorf("%v: HasScope = %v, and Verify = %v", payload, inResponse, err)
+		if got := v.Claims.HasScope(v.Required); got != v.InResponse {
+			t.Errorf("%v: HasScope = %v, want %v", payload, got, v.InResponse)
+		}
+		if (err == nil) != v.InToken {
+			t.Errorf("%v: Verify = %v, want success: %v", payload, err, v.InToken)
 		}
 	}
 }

@@ -78,8 +78,14 @@ func (s suite) checkNamedClaims() {
 	s.expect(s.issue(admin), "insufficient_claims", forAdmins)
 	s.expect(s.issue(object{"realm_access": admin, "roles": "guest"}), "", forAdmins)
 	claims := s.expect(s.issue(object{"realm_access": admin, "sub": nil, "user_id": "7", "azp": "web"}), "", forAdmins)
-	if claims.Get("roles") == nil || claims.Subject() != "7" || claims.Get("client_id") != "web" {
-		s.Errorf("the claims have %v, %v and %v", claims.Get("roles"), claims.Subject(), claims.Get("client_id"))
+	if claims.Get("roles") == nil {
+		s.Error("the claims have no roles")
+	}
+	if got := claims.Subject(); got != "7" {
+		s.Errorf("got the subject %q, want 7", got)
+	}
+	if got := claims.Get("client_id"); got != "web" {
+		s.Errorf("got the client %v, want web", got)
 	}
 }
 
@@ -93,8 +99,10 @@ func (s suite) checkRejectionVectors() {
 		}
 	}
 	data, err := os.ReadFile("../../vectors.json")
-	if err != nil || json.Unmarshal(data, &vectors) != nil || len(vectors.Rejections) == 0 {
-		s.Fatal("the vectors cannot be read:", err)
+	check(s.T, err)
+	check(s.T, json.Unmarshal(data, &vectors))
+	if len(vectors.Rejections) == 0 {
+		s.Fatal("the vectors have no rejections")
 	}
 	for _, v := range vectors.Rejections {
 		want := s.mesh.Status().Rejections.ByCode()

@@ -53,8 +53,11 @@ func TestVerifyAcceptsOnlyIssuedTokens(t *testing.T) {
 func TestRevocationsCoverTheirTargetOnly(t *testing.T) {
 	signOut := func(request authmesh.SignOutRequest) func(*authmeshtest.Mesh, string) {
 		return func(mesh *authmeshtest.Mesh, _ string) {
-			if _, err := mesh.SignOut(t.Context(), request); err != nil || !slices.Contains(mesh.SignOuts(), request) {
-				t.Errorf("SignOut(%+v) = %v, and recorded %+v", request, err, mesh.SignOuts())
+			if _, err := mesh.SignOut(t.Context(), request); err != nil {
+				t.Errorf("SignOut(%+v) = %v", request, err)
+			}
+			if !slices.Contains(mesh.SignOuts(), request) {
+				t.Errorf("recorded %+v, want %+v", mesh.SignOuts(), request)
 			}
 		}
 	}
@@ -86,8 +89,11 @@ func TestAnOutageFollowsThePolicy(t *testing.T) {
 	expect(t, mesh, token, nil, authmesh.WhenBlind(authmesh.Serve()))
 	expect(t, mesh, token, authmesh.ErrUnavailable, authmesh.WhenBlind(authmesh.Serve()), authmesh.MaxAge(0))
 	_, err := mesh.SignOut(t.Context(), authmesh.SignOutRequest{Token: token})
-	if err == nil || mesh.Status().Coherent {
-		t.Errorf("SignOut() = %v with the status %+v, want an error during the outage", err, mesh.Status())
+	if err == nil {
+		t.Error("SignOut succeeded during the outage")
+	}
+	if mesh.Status().Coherent {
+		t.Error("the mesh is coherent during the outage")
 	}
 	mesh.Recover()
 	expect(t, mesh, token, nil)
@@ -105,9 +111,11 @@ func TestWatchesEndWithExpiryAndClose(t *testing.T) {
 	case <-time.After(time.Minute):
 	}
 	mesh.Close()
-	if first, second := context.Cause(expiring), context.Cause(lasting); !errors.Is(first, authmesh.ErrInvalid) ||
-		!errors.Is(second, authmesh.ErrClosed) {
-		t.Errorf("the causes are %v and %v, want ErrInvalid and ErrClosed", first, second)
+	if cause := context.Cause(expiring); !errors.Is(cause, authmesh.ErrInvalid) {
+		t.Errorf("the expiring watch ended with %v, want %v", cause, authmesh.ErrInvalid)
+	}
+	if cause := context.Cause(lasting); !errors.Is(cause, authmesh.ErrClosed) {
+		t.Errorf("the lasting watch ended with %v, want %v", cause, authmesh.ErrClosed)
 	}
 }
 
@@ -117,16 +125,21 @@ func TestCallersAreSignedOutButNotTheirKeys(t *testing.T) {
 	phone := mesh.Issue(map[string]any{"iss": "own", "sub": "alice", "sid": "b"})
 	key := mesh.Issue(map[string]any{"iss": "own/api-keys", "sub": "alice"})
 	claims, _ := mesh.Verify(t.Context(), laptop)
-	if receipt, err := mesh.SignOutSession(t.Context(), claims, ""); err != nil || !receipt.Succeeded {
-		t.Fatal(receipt, err)
+	receipt, err := mesh.SignOutSession(t.Context(), claims, "")
+	check(t, err)
+	if !receipt.Succeeded {
+		t.Fatalf("the sign-out has not succeeded: %+v", receipt)
 	}
 	expect(t, mesh, laptop, authmesh.ErrRevoked)
 	expect(t, mesh, phone, nil)
 
 	var failure *authmesh.SignOutError
 	claims, _ = mesh.Verify(t.Context(), key)
-	if _, err := mesh.SignOutSession(t.Context(), claims, ""); !errors.As(err, &failure) || failure.Retryable {
-		t.Errorf("the session of a key: %v", err)
+	if _, err := mesh.SignOutSession(t.Context(), claims, ""); !errors.As(err, &failure) {
+		t.Fatalf("the session of a key: got %v, want a SignOutError", err)
+	}
+	if failure.Retryable {
+		t.Error("the sign-out of a key's session is retryable")
 	}
 	if _, err := mesh.SignOutUser(t.Context(), claims, ""); err != nil {
 		t.Fatal(err)
@@ -134,8 +147,11 @@ func TestCallersAreSignedOutButNotTheirKeys(t *testing.T) {
 	expect(t, mesh, phone, authmesh.ErrRevoked)
 	expect(t, mesh, key, nil)
 	mesh.GoBlind(0)
-	if _, err := mesh.SignOutUser(t.Context(), claims, ""); !errors.As(err, &failure) || !failure.Retryable {
-		t.Errorf("during an outage: %v", err)
+	if _, err := mesh.SignOutUser(t.Context(), claims, ""); !errors.As(err, &failure) {
+		t.Fatalf("during an outage: got %v, want a SignOutError", err)
+	}
+	if !failure.Retryable {
+		t.Error("a sign-out during an outage is not retryable")
 	}
 }
 

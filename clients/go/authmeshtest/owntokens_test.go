@@ -140,8 +140,11 @@ func (s ownSuite) expect(token, asAccess, asRefresh string) authmesh.Claims {
 	s.Helper()
 	claims, accessErr := s.mesh.Verify(s.Context(), token)
 	refreshClaims, refreshErr := s.mesh.VerifyRefreshToken(s.Context(), token)
-	if authmesh.CodeOf(accessErr) != asAccess || authmesh.CodeOf(refreshErr) != asRefresh {
-		s.Errorf("%s: got %v and %v, want %q and %q", token, accessErr, refreshErr, asAccess, asRefresh)
+	if authmesh.CodeOf(accessErr) != asAccess {
+		s.Errorf("%s as an access token: got %v, want %q", token, accessErr, asAccess)
+	}
+	if authmesh.CodeOf(refreshErr) != asRefresh {
+		s.Errorf("%s as a refresh token: got %v, want %q", token, refreshErr, asRefresh)
 	}
 	if accessErr != nil {
 		return refreshClaims

@@ -104,7 +104,8 @@ func TestARequestThatWasNotSentGoesToTheNextNode(t *testing.T) {
 
 	alone := try(records.New(records.Config{Nodes: []string{unreachable}, APIKey: "key"})).ok(t)
 	_, err := alone.ConsumeLink(ctx, "x", link.Value)
-	equal(t, errors.Is(err, records.ErrUnavailable) && !errors.Is(err, records.ErrOutcomeUnknown), true)
+	equal(t, errors.Is(err, records.ErrUnavailable), true)
+	equal(t, errors.Is(err, records.ErrOutcomeUnknown), false)
 	try(startingAt(t, b, unreachable).ConsumeLink(ctx, "x", link.Value)).ok(t)
 }
 
@@ -166,8 +167,11 @@ func TestOnlyANodesResponseCounts(t *testing.T) {
 			errorOf(client.List(ctx, "secret", "")),
 			errorOf(client.DeleteOwner(ctx, "secret")),
 		} {
-			if records.HTTPStatus(err) != http.StatusServiceUnavailable || strings.Contains(err.Error(), "secret") {
-				t.Errorf("%d %s: %v", status, body, err)
+			if got := records.HTTPStatus(err); got != http.StatusServiceUnavailable {
+				t.Fatalf("%d %s: got %d (%v), want 503", status, body, got, err)
+			}
+			if strings.Contains(err.Error(), "secret") {
+				t.Errorf("%d %s: the error shows the secret: %v", status, body, err)
 			}
 		}
 	}
@@ -253,8 +257,11 @@ func TestNewNamesTheWrongSetting(t *testing.T) {
 		"Timeout":  {APIKey: "secret", Nodes: []string{node}, Timeout: -1},
 	} {
 		message := fmt.Sprint(errorOf(records.New(config)))
-		if !strings.Contains(message, "Config."+setting) || strings.Contains(message, "secret") {
-			t.Errorf("%s: %s", setting, message)
+		if !strings.Contains(message, "Config."+setting) {
+			t.Errorf("the error does not name %s: %s", setting, message)
+		}
+		if strings.Contains(message, "secret") {
+			t.Errorf("the error for %s shows the secret: %s", setting, message)
 		}
 	}
 }

@@ -178,7 +178,9 @@ it('reports a sign-out that is incomplete, unconfirmed or refused', async (t) =>
   node.onCall = (call) => call.respond(404);
   await assert.rejects(signOut, { name: 'SignOutError', message: /upgrade/ });
   node.onCall = (call) => call.signOut([mark('alice')], { state: 'unconfirmed' });
-  await assert.rejects(signOut, (error) => error instanceof SignOutError && error.receipt.state === 'unconfirmed');
+  const unconfirmed = signOut();
+  await assert.rejects(unconfirmed, SignOutError);
+  assert.equal(await unconfirmed.catch((error) => error.receipt.state), 'unconfirmed');
   assert.equal(await ask('alice'), 'revoked');
 });
 

@@ -112,6 +112,9 @@ for (const seed of SEEDS) {
       return pending.size === 0;
     });
     assert.deepEqual(violations, []);
-    assert.ok(seen.has('accepted') && seen.has('revoked') && withdrawn.length > 0 && mesh.status().hits > 0);
+    assert.ok(seen.has('accepted'));
+    assert.ok(seen.has('revoked'));
+    assert.ok(withdrawn.length > 0);
+    assert.ok(mesh.status().hits > 0);
   });
 }

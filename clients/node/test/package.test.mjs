@@ -70,7 +70,9 @@ describe('the package', { concurrency: true }, () => {
     for (const [mesh, message] of wrong) {
       // On a busy machine, an attempt can time out, which counts as an outage until the next one.
       await eventually(() => judge(mesh, token, claims) === 'blind');
-      await assert.rejects(mesh.ready(), (error) => error instanceof SetupError && message.test(error.message));
+      const ready = mesh.ready();
+      await assert.rejects(ready, SetupError);
+      await assert.rejects(ready, { message });
     }
   });
 
@@ -82,14 +84,17 @@ describe('the package', { concurrency: true }, () => {
     const counters = { hits: 0, misses: 0, stale: 0, cached: 0, cacheBytes: 0, missTime: 0, rejections: {} };
     const health = { ready: true, setupError: null, loaded: true, coherent: true, cause: null, blindSince: null };
     assert.deepEqual(status, { ...health, ...counters });
-    assert.ok(revocations >= 2000 && revocationBytes > revocations);
+    assert.ok(revocations >= 2000);
+    assert.ok(revocationBytes > revocations);
 
     relay.target = null;
     relay.cut();
     // The log can already have such a warning, from a slow start.
     await eventually(() => !mesh.status().coherent);
     await eventually(() => mesh.lines.some((line) => line.includes(`may be missing: ${new URL(relay.url).host}`)));
-    assert.ok(mesh.status().ready && mesh.status().cause && mesh.status().blindSince <= new Date());
+    assert.ok(mesh.status().ready);
+    assert.ok(mesh.status().cause);
+    assert.ok(mesh.status().blindSince <= new Date());
     assert.deepEqual(
       ['serve', 'serve 1h', 'serve 0ms', 'deny'].map((whenBlind) => judge(mesh, token, claims, whenBlind)),
       ['accepted', 'accepted', 'blind', 'blind'],

@@ -378,7 +378,8 @@ class OptionTest(NodeTestCase):
         node, mesh = self.scripted()
         with asgi_client(mesh):
             pass
-        self.assertTrue(mesh.status().ready and any(report["closing"] for report in node.reports))
+        self.assertTrue(mesh.status().ready)
+        self.assertTrue(any(report["closing"] for report in node.reports))
 
 
 class EventStreamTest(NodeTestCase):

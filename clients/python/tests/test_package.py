@@ -94,7 +94,9 @@ class StreamTest(TestCase):
             eventually(lambda: not mesh.status().coherent)
             eventually(lambda: any("may be missing: 127.0.0.1" in line for line in log.output))
             status = mesh.status()
-            self.assertTrue(status.loaded and status.cause and status.blind_since <= datetime.now(timezone.utc))
+            self.assertTrue(status.loaded)
+            self.assertTrue(status.cause)
+            self.assertLessEqual(status.blind_since, datetime.now(timezone.utc))
             results = [judge(mesh, *token, when_blind) for when_blind in ("serve", "serve 1h", "serve 0ms", "deny")]
             self.assertEqual(results, ["accepted", "accepted", "blind", "blind"])
             revoke("python-outage")
@@ -215,10 +217,13 @@ class OfflineTest(TestCase):
         endings = [line.partition("missing")[2] for line in log.output]
         self.assertEqual(endings, [": a", " (blind for 60 s): a", " (blind for 65 s): b"])
 
-    def test_the_fake(self):
+    def test_the_fake_has_the_interface_of_a_mesh(self):
         public = {name for name in vars(Mesh) if not name.startswith("_")}
         self.assertLessEqual(public, vars(FakeMesh).keys() & dir(MeshProtocol))
-        self.assertTrue(isinstance(FakeMesh(), Mesh) and Mesh not in FakeMesh.__mro__)
+        self.assertIsInstance(FakeMesh(), Mesh)
+        self.assertNotIn(Mesh, FakeMesh.__mro__)
+
+    def test_the_fake_rejects_revoked_tokens_and_all_tokens_when_too_blind(self):
         with FakeMesh("serve 1m") as mesh:
             mesh.revoke(sub="alice", roles="admin")
             mesh.revoke_token("stolen")

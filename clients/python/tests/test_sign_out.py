@@ -149,7 +149,7 @@ class CallerTest(NodeTestCase):
                 self.assertFalse(self.failure(call, claims).retryable)
             self.assertEqual(node.requests[-1], vector["request"] or {"claims": claims})
 
-    def test_the_fake(self):
+    def test_the_fake_signs_out_sessions_and_users_but_no_api_keys(self):
         mesh, key = FakeMesh(), {**ALICE, "iss": ALICE["iss"] + "/api-keys"}
         tokens = [mesh.issue(**ALICE, sid="a"), mesh.issue(**ALICE, sid="b"), mesh.issue(**key)]
         self.assertTrue(asyncio.run(mesh.sign_out_session_async(mesh.verify(tokens[0]))).succeeded)
@@ -160,6 +160,9 @@ class CallerTest(NodeTestCase):
         mesh.sign_out(subject="alice")
         self.assertEqual(outcome(mesh, tokens[2]), "accepted")
         self.assertEqual(mesh.sign_outs[1], {"subject": "alice", "issuer": ALICE["iss"], "why": "left"})
+
+    def test_a_failed_sign_out_of_the_fake_is_retryable_until_it_is_closed(self):
+        mesh = FakeMesh()
         mesh.go_blind()
         self.assertTrue(self.failure(mesh.sign_out_user, ALICE).retryable)
         mesh.close()

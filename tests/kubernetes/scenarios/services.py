@@ -71,7 +71,8 @@ def check_sign_out(release: Release, signer: Service, other: Service) -> None:
     assert statuses == [200, 200, 401], statuses
     deadline = time.monotonic() + SIGN_OUT_SECONDS
     while (status := other.call(token)) != 401:
-        assert status == 200 and time.monotonic() < deadline, f"the other service responds with {status}"
+        assert status == 200, f"the other service responds with {status}"
+        assert time.monotonic() < deadline, "the other service still accepts the token"
 
 
 def services_come_and_go(release: Release) -> None:

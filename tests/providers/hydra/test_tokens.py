@@ -74,7 +74,8 @@ def test_keys_rotate_to_other_algorithms(hydra: Hydra, sandbox: Sandbox) -> None
         wait_for_next_second()
         hydra.rotate_key(key_set, algorithm)
         new = hydra.issue_client_token(client)
-        assert read_header(new)["alg"] == algorithm and read_header(new)["kid"] != old_key
+        assert read_header(new)["alg"] == algorithm
+        assert read_header(new)["kid"] != old_key
         assert [node.verdict(new), node.verdict(old)] == ["200", "200"]
     hydra.call_admin("DELETE", f"/keys/{key_set}/{old_key}")
     wait_for_next_second()

@@ -31,7 +31,8 @@ def test_doctor_accepts_the_configuration(server: ApiServer, sandbox: Sandbox) -
 @pytest.mark.parametrize("setting", ["ca_file", "token_file"])
 def test_doctor_names_a_missing_setting(server: ApiServer, sandbox: Sandbox, setting: str) -> None:
     result = Node(sandbox, read_guide(server, without=setting)).run("doctor")
-    assert result.returncode == 1 and setting in result.stdout
+    assert result.returncode == 1
+    assert setting in result.stdout
 
 
 def test_projected_tokens_are_accepted(server: ApiServer, sandbox: Sandbox) -> None:

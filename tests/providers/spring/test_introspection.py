@@ -78,7 +78,8 @@ def test_invalid_and_revoked_tokens_get_401(realm: Realm, service: Service, node
     assert node.revoke("--subject", device.user.id).exit_code == 0
     for token in (device.token, "made-up"):
         response = service.get_orders(token)
-        assert response.status_code == 401 and "invalid_token" in response.headers["WWW-Authenticate"]
+        assert response.status_code == 401
+        assert "invalid_token" in response.headers["WWW-Authenticate"]
     assert Client().get(f"{service.url}/orders").status_code == 401
 
 

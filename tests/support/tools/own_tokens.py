@@ -77,7 +77,8 @@ def start(command: list[str], variables: dict[str, str], announcement: str) -> I
             try:
                 deadline = time.monotonic() + START_TIMEOUT
                 while not (found := re.search(rf"{announcement}(127\.0\.0\.1:\d+)\D", Path(log.name).read_text())):
-                    assert process.poll() is None and time.monotonic() < deadline, f"{command[0]} did not start"
+                    assert process.poll() is None, f"{command[0]} has exited"
+                    assert time.monotonic() < deadline, f"{command[0]} did not start"
                     time.sleep(POLL_INTERVAL)
                 yield f"http://{found[1]}"
             except BaseException:

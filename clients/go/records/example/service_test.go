@@ -83,8 +83,11 @@ func TestUsersManageOnlyTheirOwnKeys(t *testing.T) {
 	alice, bob := s.signUp(b.Alice, "old").AccessToken, s.signUp(b.Bob, "old").AccessToken
 	key := s.issue("POST /keys", alice, input{Label: "CI"})
 	seesKey := func(user string) bool { return strings.Contains(s.expect(200, "GET /keys", user, input{}), key.ID) }
-	if !seesKey(alice) || seesKey(bob) {
-		t.Error("only the owner must see the key")
+	if !seesKey(alice) {
+		t.Error("the owner does not see the key")
+	}
+	if seesKey(bob) {
+		t.Error("another user sees the key")
 	}
 	s.expect(404, "DELETE /keys/"+key.ID, bob, input{})
 	s.expect(403, "DELETE /account", key.Value, input{})
@@ -161,8 +164,14 @@ func TestASlowRequestGetsNoKeyAfterAResetOrADeletion(t *testing.T) {
 			response := httptest.NewRecorder()
 			s.service.ServeHTTP(response, request)
 			keys, err := b.List(t.Context(), b.Alice, records.KindAPIKey)
-			if response.Code == 200 || len(keys) > 0 || err != nil {
-				t.Errorf("got the status %d, %d keys and the error %v", response.Code, len(keys), err)
+			if err != nil {
+				t.Fatal(err)
+			}
+			if response.Code == 200 {
+				t.Error("the request succeeded")
+			}
+			if len(keys) > 0 {
+				t.Errorf("got %d keys, want none", len(keys))
 			}
 		})
 	}
@@ -186,8 +195,11 @@ func TestTheLimitOnLinksRevealsNoAccount(t *testing.T) {
 	s := newSite(t, node.Client, node.Mesh)
 	s.signUp("alice", "old")
 	for range 6 {
-		if s.resetToken("alice") == "" || s.resetToken("stranger") != "" {
-			t.Error("only a user must get a link")
+		if s.resetToken("alice") == "" {
+			t.Error("the user got no link")
+		}
+		if s.resetToken("stranger") != "" {
+			t.Error("a stranger got a link")
 		}
 	}
 }
