@@ -94,7 +94,7 @@ fn names(list: &Value) -> Vec<&str> {
     list.iter().map(|member| member["node"].as_str().unwrap()).collect()
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn receipts_list_confirming_and_missing_members() {
     let nodes = Nodes::start(3).await;
     let order = json!({ "subject": "alice", "wait_for": "all_live", "deadline_seconds": 20 });
