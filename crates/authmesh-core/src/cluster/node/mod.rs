@@ -15,6 +15,7 @@ mod invalidations;
 mod members;
 mod ports;
 mod problems;
+mod redis_call;
 mod revocable;
 mod rotation;
 mod startup;

@@ -20,7 +20,7 @@ use tokio::sync::Notify;
 
 use super::Node;
 use super::codec::UnreadableRevocation;
-use super::driver::call_redis;
+use super::redis_call::call_redis;
 use crate::ports::StoredRevocation;
 
 const RESEAL_BATCH_SIZE: usize = 128;

@@ -1,0 +1,242 @@
+//! Executes the state machine's calls to Redis.
+
+use authmesh_proto::announced::PACKED_RESPONSES;
+use authmesh_proto::crypto::{Context, Kind};
+use authmesh_proto::ident::{ChannelId, Epoch, Nonce, Origin, Position, StatementId};
+use authmesh_proto::log_reader::Slice;
+use authmesh_proto::member::MemberRecord;
+use authmesh_proto::node::{CALL_TIMEOUT, Call, CallResult, HISTORY_ENTRIES, Heads, Members};
+use authmesh_proto::statement::{Statement, StatementBody};
+use authmesh_proto::wire;
+use tokio::time::Instant;
+
+use super::tables::load_table;
+use crate::cluster::node::Node;
+use crate::cluster::node::redis_call::{HEADS_CALL, call_redis, try_call_redis};
+use crate::ports::{self, Effect, PortError};
+
+const MAX_ENTRIES_PER_READ: usize = 512;
+
+pub(super) async fn execute_call(node: &Node, call: Call) -> Option<CallResult> {
+    match call {
+        Call::Heads => read_heads(node).await,
+        Call::Log(channel, from) => read_log(node, channel, from).await.map(CallResult::Log),
+        Call::History(channel, until) => read_history(node, channel, until).await,
+        Call::Table(channel, digests) => {
+            let digests = digests.map(|digests| *digests);
+            // Boxed, since only this arm is large and thousands of commits can run at once.
+            Box::pin(load_table(node, channel, digests))
+                .await
+                .map(CallResult::Table)
+        }
+        Call::Commit {
+            statement,
+            has_log_only_entry: is_log_only,
+        } => commit(node, &statement, is_log_only).await,
+        Call::Purge(channel, elements) => {
+            let purge = node.ports.log.purge(channel, elements);
+            call_redis(node, "purge", purge).await.map(|()| CallResult::Done)
+        }
+        Call::StartEpoch(channel, expected) => start_epoch(node, channel, expected).await,
+        Call::Flush(channel, nonce) => flush_l2(node, channel, nonce).await,
+        Call::Register { sequence, view } => Box::pin(register(node, sequence, &view)).await,
+        Call::Members => {
+            let registry = call_redis(node, "list", node.ports.members.list_current()).await?;
+            let members = node.open_members(&registry.members);
+            let server = registry.server;
+            Some(CallResult::Members(Members { server, ..members }))
+        }
+        Call::PublishFlag => node.publish_stats().await.then_some(CallResult::Done),
+        Call::Writers => node.read_writers().await.map(CallResult::Writers),
+        Call::Forget(member) => {
+            let forget = node.ports.members.forget(member.0.to_vec());
+            call_redis(node, "forget", forget).await.map(|()| CallResult::Done)
+        }
+    }
+}
+
+async fn start_epoch(node: &Node, channel: ChannelId, expected: Option<Epoch>) -> Option<CallResult> {
+    let epoch = Epoch(node.random());
+    let nonce = Nonce(node.random());
+    let start = node.ports.log.mint(channel, expected, epoch, nonce);
+    let started = call_redis(node, "mint", start).await?;
+
+    // Warn once, not for each channel.
+    if started && expected.is_none() && channel.index() == 0 {
+        warn_of_new_cluster(node);
+    }
+    Some(CallResult::EpochStarted(started))
+}
+
+async fn flush_l2(node: &Node, channel: ChannelId, nonce: Nonce) -> Option<CallResult> {
+    // Stands for the dropped statements, so that the node keeps reporting a Redis that rejects their commits.
+    let id = StatementId::restatement(node.origin, channel);
+    let sent_at = Instant::now();
+    match try_call_redis(node, "commit", node.ports.log.flush_l2(channel, nonce)).await {
+        Ok(true) => {
+            node.commit_outages.end(channel);
+            node.reports.record_commit_success(id);
+            Some(CallResult::Done)
+        }
+        Ok(false) => Some(CallResult::Unsupported),
+        Err(error) => {
+            node.commit_outages.record_failure(channel, sent_at);
+            record_commit_failure(node, id, error);
+            None
+        }
+    }
+}
+
+fn record_commit_failure(node: &Node, id: StatementId, error: String) {
+    // An outage of Redis has its own report.
+    if node.log_error().is_none() {
+        node.reports.record_commit_failure(node.monotonic_now(), id, error);
+    }
+}
+
+/// If Redis is empty, a node cannot know whether the cluster is new or used another Redis until now.
+fn warn_of_new_cluster(node: &Node) {
+    let has_no_cluster_data = !node.was_coherent() && node.uses_redis() && node.revocations().is_empty();
+    if has_no_cluster_data {
+        tracing::warn!(
+            target: "authmesh::node",
+            "Redis has no data for this cluster, so this node starts a new cluster without revocations. If the \
+             cluster was using a different Redis, change the address back before the last old node stops, and see \
+             docs/run/procedures.md"
+        );
+    }
+}
+
+/// `None`: Redis did not respond. `Heads(None)`: it rejected the call.
+async fn read_heads(node: &Node) -> Option<CallResult> {
+    let mut has_response = false;
+    let sent_at = node.monotonic_now();
+    let call = async {
+        let registered = node.ports.members.is_registered(node.origin.0.to_vec());
+        let (heads, registered) = tokio::join!(node.ports.log.heads(), registered);
+        has_response = !matches!(heads, Err(PortError::Unavailable(_) | PortError::Unknown(_)));
+        Ok(Heads {
+            heads: heads?,
+            registered: registered?,
+        })
+    };
+    let result = try_call_redis(node, HEADS_CALL, Box::pin(call)).await;
+    let last_error = std::mem::replace(&mut *node.ports.log_error.lock(), result.as_ref().err().cloned());
+    let heads = result.ok();
+    if heads.is_some() {
+        node.ports.record_log_response(sent_at);
+        if last_error.is_some() {
+            node.commit_outages.end_all();
+        }
+    }
+    has_response.then_some(CallResult::Heads(heads))
+}
+
+async fn read_log(node: &Node, channel: ChannelId, from: Position) -> Option<Slice> {
+    let slice = call_redis(node, "read", node.ports.log.read(channel, from, MAX_ENTRIES_PER_READ)).await?;
+    let entries = slice.entries.into_iter().filter(|entry| entry.channel == channel);
+    Some(Slice {
+        head: slice.head,
+        first: slice.first,
+        entries: entries.map(|entry| node.codec.open_entry(entry)).collect(),
+    })
+}
+
+async fn read_history(node: &Node, channel: ChannelId, until: Position) -> Option<CallResult> {
+    let entries = call_redis(node, "read", node.ports.log.read_until(channel, until, HISTORY_ENTRIES)).await?;
+    let entries = entries.into_iter().filter(|entry| entry.channel == channel);
+    Some(CallResult::History(
+        entries.map(|entry| node.codec.open_entry(entry)).collect(),
+    ))
+}
+
+async fn commit(node: &Node, statement: &Statement, is_log_only: bool) -> Option<CallResult> {
+    let effect = match &statement.body {
+        StatementBody::KeyInvalidation(name) => Effect::Drop(*name),
+        StatementBody::Revocation(revocation) => Effect::Mark(node.codec.seal_revocation(revocation)),
+    };
+    let call = node.ports.log.commit(ports::Commit {
+        channel: statement.id.channel,
+        nonce: Nonce(node.random()),
+        // The epoch to start if the log does not exist yet.
+        birth: Epoch(node.random()),
+        now: node.now().wall,
+        effect,
+        statement: node.codec.seal_statement(statement),
+        bare_done: is_log_only,
+    });
+
+    let mut is_in_log = false;
+    let call = async {
+        let result = call.await;
+        is_in_log = matches!(result, Err(PortError::Partly(_)));
+        result
+    };
+    let sent_at = Instant::now();
+    let result = try_call_redis(node, "commit", Box::pin(call)).await;
+    if result.is_ok() || is_in_log {
+        node.commit_outages.end(statement.id.channel);
+    } else {
+        node.commit_outages.record_failure(statement.id.channel, sent_at);
+    }
+
+    match result {
+        Ok(committed) => {
+            node.reports.record_commit_success(statement.id);
+            Some(CallResult::Committed {
+                entry: node.codec.open_entry(committed.entry),
+                replicas: committed.replicas,
+            })
+        }
+        Err(error) => {
+            record_commit_failure(node, statement.id, error);
+            is_in_log.then_some(CallResult::LogOnly)
+        }
+    }
+}
+
+/// Writes this node's registration to Redis.
+async fn register(node: &Node, sequence: u64, view: &[Origin]) -> Option<CallResult> {
+    let gossip_address = node.gossip().and_then(|gossip| gossip.address());
+    let kinds = node.announced_kinds().into_iter();
+    let lifetime = node.machine().announced_lifetime();
+    // `statement_kinds` lists the kinds of statements that this node supports. Two more values encode its maximum
+    // token lifetime, and that it reads the packed format of introspection responses in L2.
+    let record = MemberRecord {
+        name: node.name.clone(),
+        address: node.address.clone(),
+        version: env!("CARGO_PKG_VERSION").into(),
+        wire_versions: wire::VERSIONS.to_vec(),
+        statement_kinds: kinds.chain(lifetime).chain([PACKED_RESPONSES]).collect(),
+        sequence,
+        gossip: gossip_address.map(|address| address.to_string()).unwrap_or_default(),
+        view: view.iter().map(MemberRecord::short_id).collect(),
+    };
+
+    let context = Context::new().name(&node.origin.0);
+    let sealed = node
+        .codec
+        .sealer()
+        .seal(Kind::Member, &context, node.codec.nonce(), &wire::encode(&record));
+
+    let sent_at = node.monotonic_now();
+    let call = node.ports.members.register(node.origin.0.to_vec(), sealed);
+    match tokio::time::timeout(CALL_TIMEOUT, call).await {
+        Ok(Ok((time, was_registered))) => {
+            node.reports.record_call(node.monotonic_now(), "register", None);
+            node.compare_clocks(time, sent_at);
+            Some(CallResult::Registered(was_registered))
+        }
+        Ok(Err(error)) => {
+            tracing::debug!(target: "authmesh::node::members", %error, "this node could not register");
+            node.reports
+                .record_call(node.monotonic_now(), "register", Some(&error.to_string()));
+            None
+        }
+        Err(_) => {
+            let error = format!("no response within {CALL_TIMEOUT:?}");
+            node.reports.record_call(node.monotonic_now(), "register", Some(&error));
+            None
+        }
+    }
+}

@@ -1,0 +1,84 @@
+//! Runs the commits, which retry each statement until the log has it.
+
+use alloc::vec::Vec;
+
+use super::calls::CallPurpose;
+use super::{Action, Call, NodeMachine, Report, SafetyRule, SafetyRules, SharedState, Work, tag_history};
+use crate::commit;
+use crate::ident::ChannelId;
+use crate::log_reader::OpenedEntry;
+use crate::time::Now;
+
+impl<S: SafetyRules> NodeMachine<S> {
+    /// Gives the commits an input, or with `None` runs their timers, and executes their actions.
+    pub(super) fn commit_step(&mut self, now: Now, input: Option<commit::Input>, shared: &impl SharedState) {
+        let at = shared.elapsed(now);
+        match input {
+            Some(input) => self.commits.handle(at, input),
+            None => self.commits.tick(at),
+        }
+
+        while let Some(action) = self.commits.poll() {
+            match action {
+                // Redis has no log yet, and the commit would create one without the cluster's revocations. Retry later.
+                commit::Action::Commit { statement, .. } if self.log_reader.awaits_log(statement.id.channel) => {
+                    let failed = commit::Input::AttemptEnded(statement.id, commit::Attempt::Failed);
+                    self.work.push_back(Work::Commit(failed));
+                    self.drop_if_flagged(statement.id);
+                }
+                commit::Action::Commit {
+                    statement,
+                    has_log_only_entry,
+                } => {
+                    let purpose = CallPurpose::Commit(statement.id);
+                    self.queue_call(
+                        Call::Commit {
+                            statement,
+                            has_log_only_entry,
+                        },
+                        purpose,
+                    );
+                }
+                // Looks for pending statements in the part of the log that precedes the watermark.
+                commit::Action::Search(channel) => {
+                    if let Some(watermark) = self.log_reader.watermark(channel) {
+                        self.search(channel, self.commits.search_start(&watermark));
+                    }
+                }
+                commit::Action::Positioned(target) => self.unpositioned.remove(&target),
+                commit::Action::Unpositioned(target) => self.unpositioned.add(target),
+                commit::Action::InvalidateChannel(channel) => self.invalidate_channel(channel, shared),
+                commit::Action::Forgotten(_) if !self.rules.on(SafetyRule::FlushForgotten) => {}
+                commit::Action::Forgotten(target) => {
+                    self.flag_target(target);
+                    self.actions.push_back(Action::Report(Report::Forgotten));
+                }
+                commit::Action::Dropped(id, target) => self.on_dropped(id, target),
+                commit::Action::Done(id, replicas) => self.on_logged(now, id, replicas),
+            }
+        }
+    }
+
+    /// Applies pending statements of other nodes that were logged before this node began to follow the log.
+    pub(super) fn on_searched(
+        &mut self,
+        now: Now,
+        channel: ChannelId,
+        entries: Vec<OpenedEntry>,
+        shared: &impl SharedState,
+    ) {
+        let Some(watermark) = self.log_reader.watermark(channel) else {
+            return;
+        };
+        let (statements, next) = self.commits.find_pending(entries, &watermark);
+        for (statement, is_stored) in statements {
+            let log_position = tag_history::known_position(&statement, &watermark, shared)
+                .filter(|_| is_stored)
+                .unwrap_or((watermark.incarnation, watermark.position));
+            self.apply_from_log(now, &statement, is_stored, log_position, shared);
+        }
+        if let Some(next) = next {
+            self.search(channel, next);
+        }
+    }
+}

@@ -1,0 +1,140 @@
+//! Runs gossip: sends its messages, and applies the statements and revocations that members deliver.
+
+use alloc::vec::Vec;
+use core::time::Duration;
+
+use super::{
+    Action, Message, NodeMachine, Report, SafetyRule, SafetyRules, SharedState, StatementSource, Work, revocation_of,
+    shared,
+};
+use crate::commit::{self, InvalidationTarget};
+use crate::gossip::{self, Gossip};
+use crate::notice::Notice;
+use crate::statement::{Revocation, Statement};
+use crate::time::Now;
+
+impl<S: SafetyRules> NodeMachine<S> {
+    /// Gives gossip an input, or with `None` runs its timers. Executes its actions at once, since leases rely on them.
+    pub(super) fn gossip_step(&mut self, now: Now, input: Option<gossip::Input>, shared: &impl SharedState) {
+        let Some(gossip) = &mut self.gossip else { return };
+        match input {
+            Some(input) => shared.read(|revocations| gossip.handle(now, input, revocations)),
+            None => gossip.tick(now),
+        }
+        self.drain_gossip(now, shared);
+    }
+
+    pub(super) fn drain_gossip(&mut self, now: Now, shared: &impl SharedState) {
+        while let Some(action) = self.gossip.as_mut().and_then(Gossip::poll) {
+            let by_stream = matches!(action, gossip::Action::RequestByTcp { .. });
+            match action {
+                gossip::Action::Broadcast(item) => self.send(Message::Broadcast(item)),
+                gossip::Action::RequestByUdp { exchange, to, request }
+                | gossip::Action::RequestByTcp { exchange, to, request } => {
+                    self.send(Message::Request {
+                        exchange,
+                        to,
+                        request,
+                        by_stream,
+                    });
+                }
+                gossip::Action::Respond { request_id, response } => {
+                    self.send(Message::Response { request_id, response })
+                }
+                gossip::Action::Apply(statement) => self.apply_from_gossip(now, statement, shared),
+                gossip::Action::Merge(revocations) => self.merge_from_gossip(now, revocations, shared),
+                gossip::Action::InvalidateLocally(channel) => self.invalidate_local_values(channel, shared),
+                gossip::Action::InvalidateChannel(channel) => self.invalidate_channel(channel, shared),
+                gossip::Action::InvalidateIfMissed(channel, loss) => self.on_loss(now, channel, loss, shared),
+                gossip::Action::Flush(_) if !self.rules.on(SafetyRule::InheritFlags) => {}
+                gossip::Action::Flush(channel) => self.flag_channel(channel),
+                gossip::Action::Evicted(statement) => self.on_evicted(&statement),
+                gossip::Action::Confirmed { id, everywhere } => self.on_confirmed(now, id, everywhere),
+                gossip::Action::CallRoll(member) => self.actions.push_back(Action::Notify(member, Notice::roll_call())),
+                gossip::Action::Report(event) => {
+                    if matches!(event, gossip::Event::Joined(_) | gossip::Event::Left(_)) {
+                        self.registration.register_soon();
+                        self.on_members_changed(now);
+                    }
+                    self.actions.push_back(Action::Report(Report::Gossip(event)));
+                }
+            }
+        }
+    }
+
+    fn merge_from_gossip(&mut self, now: Now, mut revocations: Vec<Revocation>, shared: &impl SharedState) {
+        self.read_members_clocks(now, shared);
+        // If no second clock confirms the time, this schedules a later check for expired revocations.
+        self.note_unchecked_revocations();
+        self.note_received(&revocations, shared);
+        let expiry_cutoff = self.expiry_cutoff(now);
+        revocations.retain(|revocation| revocation.expires >= expiry_cutoff);
+
+        let mut new_buckets = Vec::new();
+        let mut revocations = shared::filter_new(&revocations, shared).into_iter();
+        // Without their statements, only an audit commits these revocations if their origin stops.
+        for (revocation, _) in revocations.as_slice() {
+            if self.config.shares_log && revocation.kind.is_about_tokens() {
+                self.tables.audit_soon(revocation.key.scope.slot().channel);
+            }
+        }
+        while !revocations.as_slice().is_empty() {
+            let invalidations = shared::merge(now, &mut revocations, None, shared, |channel, bucket| {
+                if !new_buckets.contains(&(channel, bucket)) {
+                    new_buckets.push((channel, bucket));
+                }
+            });
+            for invalidation in invalidations {
+                self.invalidate_if_missed(now, invalidation, shared);
+            }
+        }
+
+        // Gossip must learn which buckets have changed.
+        for (channel, bucket) in new_buckets {
+            self.work
+                .push_back(Work::Gossip(gossip::Input::Merged(channel, bucket)));
+        }
+    }
+
+    fn send(&mut self, message: Message) {
+        self.actions.push_back(Action::Send(message));
+    }
+
+    /// Applies a statement from gossip. The log may not have it yet. If no other node commits it, this one does.
+    pub(super) fn apply_from_gossip(&mut self, now: Now, statement: Statement, shared: &impl SharedState) {
+        let may_commit = self.rules.on(SafetyRule::HoldUnpositioned);
+        if let Some(entry_or_tag) = InvalidationTarget::of(&statement.body)
+            .filter(|_| may_commit && self.rules.on(SafetyRule::ApplyAgainFromLog))
+        {
+            self.unpositioned.add(entry_or_tag);
+        }
+        if !self.is_expired(now, &statement) {
+            self.note_received(revocation_of(&statement), shared);
+            shared.applies(&statement, StatementSource::Gossip);
+            let log_position = None;
+            let is_restated = false;
+            let _ = shared::apply(now, &statement.body, log_position, is_restated, shared);
+        }
+        if !may_commit {
+            return self.forward_to_gossip(gossip::Input::Logged(statement));
+        }
+        let wait = if self.config.shares_log {
+            commit_wait(shared.random())
+        } else {
+            Duration::ZERO
+        };
+        let may_predate_start = self.config.shares_log && now.boot.since(self.started) < self.config.commit.lookback;
+        self.work.push_back(Work::Commit(commit::Input::Received {
+            statement,
+            wait,
+            may_predate_start,
+        }));
+    }
+}
+
+/// How long a node waits before it commits another node's statement: 2 to 6 s. The statement's origin gets time to
+/// commit first, and the jitter keeps the other members from committing all at once.
+fn commit_wait(random: [u8; 16]) -> Duration {
+    let random = u64::from(u16::from_le_bytes([random[0], random[1]]));
+    Duration::from_millis(2000 + random * 4000 / 65_536)
+}
