@@ -195,7 +195,7 @@ impl Guarantee {
         let hours = u16::from_be_bytes([high, low]);
         (1..=LONGEST_HOURS).contains(&hours).then_some(Self {
             hours,
-            since: revocation.not_before,
+            since: revocation.guaranteed_since(),
             until: revocation.expires,
         })
     }

@@ -41,6 +41,12 @@ pub struct Head {
 }
 
 impl Head {
+    /// The log's epoch, which the field `incarnation` holds.
+    #[must_use]
+    pub const fn epoch(&self) -> Epoch {
+        self.incarnation
+    }
+
     /// The pair (epoch, L2 generation). Each L2 value records the pair with which it was written, and is valid only
     /// while the head of its channel's log has the same pair.
     #[must_use]
@@ -84,7 +90,7 @@ impl LogEntry {
         };
         let mut out = Vec::with_capacity(HEADER_BYTES + payload.len());
         out.extend_from_slice(&[VERSION, self.channel.number(), kind]);
-        out.extend_from_slice(self.head.incarnation.as_bytes());
+        out.extend_from_slice(self.head.epoch().as_bytes());
         out.extend_from_slice(&self.head.generation.to_be_bytes());
         put_position(&mut out, &self.head.position);
         out.push(u8::from(self.head.previous.is_some()));

@@ -290,7 +290,7 @@ pub(crate) fn bucket_field(revocation: &StoredRevocation) -> Vec<u8> {
 /// The value of that hash field. Of two revocations for one field, the later cutoff stays.
 pub(crate) fn bucket_value(revocation: &StoredRevocation) -> Vec<u8> {
     [
-        &revocation.rank.to_be_bytes()[..],
+        &revocation.not_before().to_be_bytes()[..],
         revocation.digest.as_bytes(),
         &revocation.sealed,
     ]

@@ -222,7 +222,7 @@ impl RedisAdapter {
         // A node without any revocations loads the whole table. Plain commands do that at a fifth of the cost of the
         // script, which converts every revocation to a Lua value and blocks the server meanwhile.
         let has_revocations = digests.is_some_and(|digests| digests.iter().any(|digest| *digest != Digest::EMPTY));
-        if !has_revocations && let Ok(table) = self.load_by_key(channel, true).await {
+        if !has_revocations && let Ok(table) = self.load_by_key(channel, BucketReads::IfAnyExists).await {
             return Ok(table);
         }
 
@@ -243,22 +243,19 @@ impl RedisAdapter {
                 let table = parse_table(channel, reply.value).ok_or_else(|| unreadable(self.link().peer()))?;
                 Ok((table, reply.probe_error))
             }
-            Err(RouteError::Migrating) => self.load_by_key(channel, false).await,
+            Err(RouteError::Migrating) => self.load_by_key(channel, BucketReads::Always).await,
             Err(RouteError::Error(error)) => Err(error),
         }
     }
 
     /// Loads the whole table with one command per key. Fails if the log has grown meanwhile, because every change of
     /// the table appends an entry.
-    ///
-    /// `skips_empty_table`: count the buckets first, and read none if none exists. Pass `false` while the slot
-    /// migrates, because counting then fails.
-    async fn load_by_key(&self, channel: ChannelId, skips_empty_table: bool) -> Result<TableRead, PortError> {
+    async fn load_by_key(&self, channel: ChannelId, reads: BucketReads) -> Result<TableRead, PortError> {
         let slot = SlotId::for_channel(channel);
         let keys = self.keys();
         let unreadable = || unreadable(self.link().peer());
         let mut script = self.scripts().head.call().key(keys.log(channel));
-        if skips_empty_table {
+        if reads == BucketReads::IfAnyExists {
             script = script.keys(keys.buckets(channel));
         }
 
@@ -282,6 +279,13 @@ impl RedisAdapter {
         }
         Ok((table, probe_error))
     }
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum BucketReads {
+    /// Counts the buckets first, which fails while the slot migrates.
+    IfAnyExists,
+    Always,
 }
 
 fn hgetall(key: String) -> Cmd {
@@ -369,15 +373,15 @@ fn parse_table(channel: ChannelId, reply: Value) -> Option<StoredTable> {
     })
 }
 
-/// Sizes in bytes. `field`: expiry hour (8), revocation's key (33). `value`: rank (8), digest (16), ciphertext.
+/// Sizes in bytes. `field`: expiry hour (8), revocation's key (33). `value`: cutoff (8), digest (16), ciphertext.
 fn parse_revocation(field: &[u8], value: &[u8]) -> Option<StoredRevocation> {
     let (hour, field) = field.split_first_chunk()?;
     let (header, sealed) = value.split_first_chunk::<VALUE_HEADER_BYTES>()?;
-    let (rank, digest) = header.split_first_chunk()?;
+    let (cutoff, digest) = header.split_first_chunk()?;
     Some(StoredRevocation {
         hour: u64::from_be_bytes(*hour),
         field: field.try_into().ok()?,
-        rank: u64::from_be_bytes(*rank),
+        rank: u64::from_be_bytes(*cutoff),
         digest: Digest(digest.try_into().ok()?),
         sealed: sealed.to_vec(),
     })

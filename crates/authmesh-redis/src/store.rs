@@ -248,8 +248,7 @@ fn is_locked(read: &StoreRead, nonce: Nonce) -> bool {
         return false;
     };
     Stored::decode(value).is_ok_and(|stored| {
-        (stored.epoch, stored.generation) == (head.incarnation, head.generation)
-            && stored.content == Content::Lock(nonce)
+        (stored.epoch, stored.generation) == (head.epoch(), head.generation) && stored.content == Content::Lock(nonce)
     })
 }
 

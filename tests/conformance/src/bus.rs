@@ -97,12 +97,12 @@ async fn new_epochs_notify(env: TestEnv) {
             let new = epoch();
             let nonce = nonce();
             // If the connection broke, the previous epoch started anyway.
-            expected = env.a.heads().await[c.index()].map(|head| head.incarnation);
+            expected = env.a.heads().await[c.index()].map(|head| head.epoch());
             assert_eq!(env.a.log.mint(c, expected, new, nonce).await, Ok(true));
             (nonce, new)
         })
         .await;
-        assert_eq!((notification.channel, notification.head.incarnation), (c, new));
+        assert_eq!((notification.channel, notification.head.epoch()), (c, new));
         assert_eq!(notification.payload, Payload::Mint);
         assert_eq!(read_all(&env.a, c).await.last(), Some(&notification));
     }

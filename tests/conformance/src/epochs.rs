@@ -40,7 +40,7 @@ async fn epochs_create_missing_logs(env: TestEnv) {
     assert_eq!(entries.len(), 1);
     let head = entries[0].head;
     let payload = &entries[0].payload;
-    assert_eq!((head.incarnation, head.position.nonce), (epoch, nonce));
+    assert_eq!((head.epoch(), head.position.nonce), (epoch, nonce));
     assert_eq!((head.previous, head.root), (None, Digest::EMPTY));
     assert_eq!(*payload, Payload::Mint);
     assert_eq!(env.b.head(c).await, head);
@@ -67,7 +67,7 @@ async fn new_epochs_keep_the_log(env: TestEnv) {
         env.a.commit(revocation_commit(c, &revocation)).await.entry,
         env.a.commit(invalidation_commit(entry_name(c, 1))).await.entry,
     ];
-    let (started, new, _) = start_epoch(&env.b, c, Some(old[0].head.incarnation)).await;
+    let (started, new, _) = start_epoch(&env.b, c, Some(old[0].head.epoch())).await;
     assert!(started);
     let after = env.a.commit(invalidation_commit(entry_name(c, 2))).await.entry;
 
@@ -76,14 +76,14 @@ async fn new_epochs_keep_the_log(env: TestEnv) {
     assert_eq!(entries[..2], old);
     assert_chain(&entries);
     let head = entries[2].head;
-    assert_eq!((head.incarnation, &entries[2].payload), (new, &Payload::Mint));
+    assert_eq!((head.epoch(), &entries[2].payload), (new, &Payload::Mint));
     assert!(head.generation >= old[1].head.generation, "generations never decrease");
     assert_eq!(head.root, root([&revocation]), "revocations remain");
     assert_eq!(entries[3], after);
-    assert_eq!((after.head.incarnation, after.head.generation), (new, head.generation));
+    assert_eq!((after.head.epoch(), after.head.generation), (new, head.generation));
     assert_eq!(table(&env.a, c).await.marks, [revocation]);
 
-    let (started, ..) = start_epoch(&env.b, c, Some(old[0].head.incarnation)).await;
+    let (started, ..) = start_epoch(&env.b, c, Some(old[0].head.epoch())).await;
     assert!(!started, "an outdated epoch is refused");
 }
 

@@ -88,7 +88,7 @@ pub(super) fn root<'a>(revocations: impl IntoIterator<Item = &'a StoredRevocatio
 /// Encodes a cached value for a channel with this head. The store reads only its unencrypted part.
 pub(super) fn record(head: &Head, content: impl Into<Vec<u8>>) -> Vec<u8> {
     let stored = Stored {
-        epoch: head.incarnation,
+        epoch: head.epoch(),
         generation: head.generation,
         content: Content::Record {
             expires: 4_000_000_000,

@@ -60,7 +60,7 @@ async fn locks_can_replace_a_value_found_invalid(env: TestEnv) {
         outcome.expect("could not request a lock")
     };
     assert_eq!(lock(Some(record(&head, "something else"))).await, LeaseOutcome::Present);
-    let taken = LeaseOutcome::Taken(head.incarnation, head.generation);
+    let taken = LeaseOutcome::Taken(head.epoch(), head.generation);
     assert_eq!(lock(found.clone()).await, taken);
     let again = lock(found).await;
     assert!(
@@ -77,10 +77,10 @@ async fn locks_contain_the_epoch_and_generation(env: TestEnv) {
         let nonce = nonce();
         let head = env.a.head(c).await;
         let outcome = env.a.request_lock(name, nonce, LONG_TTL).await;
-        assert_eq!(outcome, LeaseOutcome::Taken(head.incarnation, head.generation));
+        assert_eq!(outcome, LeaseOutcome::Taken(head.epoch(), head.generation));
         let bytes = env.b.value(name).await.expect("the lock is stored as the value");
         let lock = Stored {
-            epoch: head.incarnation,
+            epoch: head.epoch(),
             generation: head.generation,
             content: Content::Lock(nonce),
         };
@@ -98,7 +98,7 @@ async fn locks_are_exclusive_and_idempotent(env: TestEnv) {
     );
     // A client that sends a request again must not wait for its own lock.
     let again = env.b.request_lock(name, holder, LONG_TTL).await;
-    assert_eq!(again, LeaseOutcome::Taken(head.incarnation, head.generation));
+    assert_eq!(again, LeaseOutcome::Taken(head.epoch(), head.generation));
     assert!(env.a.store_value(name, holder, record(&head, "v")).await);
     env.b.take_lock(entry_name(c, 2)).await;
 }
@@ -163,7 +163,7 @@ async fn locks_replace_outdated_values(env: TestEnv) {
     let head = env.a.start_epoch(c).await;
     let new = nonce();
     let outcome = env.b.request_lock(name, new, LONG_TTL).await;
-    assert_eq!(outcome, LeaseOutcome::Taken(head.incarnation, head.generation));
+    assert_eq!(outcome, LeaseOutcome::Taken(head.epoch(), head.generation));
     let value = record(&head, "of the new epoch");
     assert!(env.b.store_value(name, new, value.clone()).await);
     assert_eq!(env.a.value(name).await, Some(value));

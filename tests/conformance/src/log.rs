@@ -100,7 +100,8 @@ async fn the_first_commit_creates_the_log(env: TestEnv) {
     let CommitResponse { entry, replicas } = env.a.commit(first.clone()).await;
     assert_eq!(entry.channel, channel(7));
     assert_eq!(
-        entry.head.incarnation, first.birth,
+        entry.head.epoch(),
+        first.birth,
         "the log must start with the epoch of the commit"
     );
     assert_eq!(entry.head.generation, 0);
@@ -132,7 +133,7 @@ async fn later_commits_continue_the_log(env: TestEnv) {
     assert!(
         entries
             .iter()
-            .all(|entry| entry.head.incarnation == entries[0].head.incarnation)
+            .all(|entry| entry.head.epoch() == entries[0].head.epoch())
     );
     assert_eq!(read_all(&env.a, c).await, entries);
     let last = entries.last().map(|entry| entry.head);
@@ -405,10 +406,7 @@ async fn concurrent_commits_form_one_chain(env: TestEnv) {
     assert_eq!(read_all(&env.a, c).await, done, "the log must contain each commit once");
     assert_chain(&done);
     assert_eq!(done[0].head.previous, None, "only one commit may create the log");
-    assert!(
-        done.iter()
-            .all(|entry| entry.head.incarnation == done[0].head.incarnation)
-    );
+    assert!(done.iter().all(|entry| entry.head.epoch() == done[0].head.epoch()));
     assert_eq!(env.b.head(c).await.root, root(&revocations));
 }
 

@@ -21,7 +21,7 @@ type ElementId = (u64, [u8; 33]);
 
 fn encode_value(head: Head, content: Content) -> Vec<u8> {
     Stored {
-        epoch: head.incarnation,
+        epoch: head.epoch(),
         generation: head.generation,
         content,
     }
@@ -88,14 +88,13 @@ impl Channel {
         self.undo.push_back(undo);
     }
 
-    /// Adds a revocation, unless the table has one with the same [`ElementId`] and an equal or later cutoff time
-    /// (`rank`).
+    /// Adds a revocation, unless the table has one with the same [`ElementId`] and an equal or later cutoff time.
     fn merge(&mut self, revocation: StoredRevocation) -> Undo {
         let id = (revocation.hour, revocation.field);
         let previous = self.revocations.get(&id).cloned();
         if previous
             .as_ref()
-            .is_some_and(|existing| existing.rank >= revocation.rank)
+            .is_some_and(|existing| existing.not_before() >= revocation.not_before())
         {
             return Undo::Nothing;
         }
@@ -118,7 +117,7 @@ impl Channel {
     ) -> LogEntry {
         let previous = self.head();
         let head = Head {
-            incarnation: previous.map_or(first_epoch, |head| head.incarnation),
+            incarnation: previous.map_or(first_epoch, |head| head.epoch()),
             generation: previous.map_or(0, |head| {
                 head.generation + u64::from(matches!(payload, Payload::Bare(_)))
             }),
@@ -301,7 +300,7 @@ impl Channel {
     fn current_value(&self, name: &EntryName, now: Moment) -> Option<Stored> {
         let stored = Stored::decode(self.value(name, now)?).ok()?;
         let head = self.head()?;
-        (stored.epoch == head.incarnation && stored.generation == head.generation).then_some(stored)
+        (stored.epoch == head.epoch() && stored.generation == head.generation).then_some(stored)
     }
 
     pub(super) fn has_fill_lock(&self, name: &EntryName, nonce: Nonce, now: Moment) -> bool {
@@ -330,7 +329,7 @@ impl Channel {
         }
         let lock = encode_value(head, Content::Lock(nonce));
         self.values.insert(name, (lock, now.plus(ttl)));
-        LeaseOutcome::Taken(head.incarnation, head.generation)
+        LeaseOutcome::Taken(head.epoch(), head.generation)
     }
 
     pub(super) fn renew_lock(&mut self, name: &EntryName, nonce: Nonce, now: Moment, ttl: Duration) -> bool {
@@ -346,7 +345,7 @@ impl Channel {
         let stored = Stored::decode(&self.values.get(name)?.0).ok()?;
         let head = self.head()?;
         match stored.content {
-            Content::Hold(holders) if (stored.epoch, stored.generation) == (head.incarnation, head.generation) => {
+            Content::Hold(holders) if (stored.epoch, stored.generation) == (head.epoch(), head.generation) => {
                 Some(holders)
             }
             _ => None,

@@ -315,7 +315,7 @@ impl Cluster {
         let entry = log.append(
             channel,
             position,
-            head.incarnation,
+            head.epoch(),
             Payload::Bare(Vec::new()),
             self.0.limits.log_entries,
         );
@@ -435,7 +435,7 @@ impl Log for Cluster {
         ready(self.writable().map(|mut state| {
             let id = state.next_id();
             let log = &mut state.channels[channel.index()];
-            if log.head().map(|head| head.incarnation) != expected {
+            if log.head().map(|head| head.epoch()) != expected {
                 return false;
             }
             let entry = log.start_epoch(channel, Position { id, nonce }, epoch, self.0.limits.log_entries);

@@ -419,7 +419,7 @@ impl Commits {
         });
         let in_range = entries
             .into_iter()
-            .filter(|entry| entry.head.incarnation == watermark.incarnation && entry.head.position.id <= end);
+            .filter(|entry| entry.head.epoch() == watermark.epoch() && entry.head.position.id <= end);
         let statements = in_range.filter_map(|entry| match entry.payload {
             OpenedPayload::Statement(statement) => Some((statement, true)),
             OpenedPayload::LogOnly(statement) => Some((statement, false)),

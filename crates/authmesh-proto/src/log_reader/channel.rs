@@ -175,9 +175,8 @@ impl ChannelState {
 
     /// Whether the entry that `head` describes directly follows the watermark.
     pub(super) fn is_next(&self, head: &Head) -> bool {
-        self.watermark.is_some_and(|watermark| {
-            watermark.incarnation == head.incarnation && head.previous == Some(watermark.position)
-        })
+        self.watermark
+            .is_some_and(|watermark| watermark.epoch() == head.epoch() && head.previous == Some(watermark.position))
     }
 
     /// Whether a head that was read proves that nothing is missing: it is the watermark, or newer entries arrived by
@@ -186,10 +185,7 @@ impl ChannelState {
     /// An older head proves nothing if its successor was applied before the read was sent: the log went back, so it
     /// lost writes.
     pub(super) fn proves(&self, head: &Head, sent_at: Moment) -> bool {
-        if self
-            .watermark
-            .is_none_or(|watermark| watermark.incarnation != head.incarnation)
-        {
+        if self.watermark.is_none_or(|watermark| watermark.epoch() != head.epoch()) {
             return false;
         }
         let Some(index) = self.find_recent(&head.position) else {
@@ -232,7 +228,7 @@ impl ChannelState {
     }
 
     pub(super) fn follows(&self, epoch: Epoch) -> bool {
-        self.watermark.is_some_and(|watermark| watermark.incarnation == epoch)
+        self.watermark.is_some_and(|watermark| watermark.epoch() == epoch)
     }
 
     pub(super) fn has_followed(&self, epoch: Epoch) -> bool {
@@ -243,19 +239,16 @@ impl ChannelState {
     pub(super) fn adopt(&mut self, now: Moment, head: Head, purpose: LoadPurpose) {
         self.continuity = match purpose {
             LoadPurpose::Adopt { has_loss: true, .. } => Continuity::Lost,
-            LoadPurpose::Adopt { successor, .. } if successor == Some(head.incarnation) => Continuity::Intact,
+            LoadPurpose::Adopt { successor, .. } if successor == Some(head.epoch()) => Continuity::Intact,
             _ if self.watermark == Some(head) => Continuity::Intact,
             _ => Continuity::Unknown,
         };
 
-        if let Some(watermark) = self
-            .watermark
-            .filter(|watermark| watermark.incarnation != head.incarnation)
-        {
+        if let Some(watermark) = self.watermark.filter(|watermark| watermark.epoch() != head.epoch()) {
             if self.past_epochs.len() == MAX_PAST_EPOCHS {
                 self.past_epochs.pop_front();
             }
-            self.past_epochs.push_back(watermark.incarnation);
+            self.past_epochs.push_back(watermark.epoch());
         }
         self.recent.clear();
         self.dirty_before_new_epoch = false;

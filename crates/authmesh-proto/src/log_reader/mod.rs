@@ -340,7 +340,7 @@ impl LogReader {
             return;
         };
 
-        if head.incarnation != watermark.incarnation {
+        if head.epoch() != watermark.epoch() {
             self.on_other_epoch(now, id, &slice, &head, &watermark);
             return;
         }
@@ -354,7 +354,7 @@ impl LogReader {
                 for entry in slice.entries.into_iter().skip(index + 1) {
                     // A gap inside the log is indistinguishable from lost writes.
                     if !self.channels[id.index()].is_next(&entry.head) {
-                        self.on_lost_writes(now, id, Some(head.incarnation));
+                        self.on_lost_writes(now, id, Some(head.epoch()));
                         return;
                     }
                     if !self.apply(now, entry) {
@@ -370,7 +370,7 @@ impl LogReader {
             None if slice.first.is_some_and(|first| first.id > watermark.position.id) => {
                 self.load(id, LoadPurpose::Reload)
             }
-            None => self.on_lost_writes(now, id, Some(head.incarnation)),
+            None => self.on_lost_writes(now, id, Some(head.epoch())),
         }
     }
 
@@ -382,8 +382,8 @@ impl LogReader {
         // raised the L2 generation further.
         let begins_by_watermark = slice.first.is_some_and(|first| first.id <= watermark.position.id);
         let is_rolled_back = head.generation < watermark.generation && begins_by_watermark && !slice.starts_epoch();
-        if is_rolled_back || self.channels[id.index()].has_followed(head.incarnation) {
-            self.on_lost_writes(now, id, Some(head.incarnation));
+        if is_rolled_back || self.channels[id.index()].has_followed(head.epoch()) {
+            self.on_lost_writes(now, id, Some(head.epoch()));
             return;
         }
 
@@ -397,10 +397,10 @@ impl LogReader {
         let has_loss = !has_watermark && (is_new_log || begins_by_watermark);
         if has_loss && slice.is_from_restored_log(&watermark.position) {
             // An older log is back, for example from a backup. L2 has values that the later log invalidated.
-            self.on_lost_writes(now, id, Some(head.incarnation));
+            self.on_lost_writes(now, id, Some(head.epoch()));
         } else {
             let has_loss = has_loss || (!has_watermark && self.channels[id.index()].has_lost_writes);
-            let successor = has_watermark.then_some(head.incarnation);
+            let successor = has_watermark.then_some(head.epoch());
             self.load(id, LoadPurpose::Adopt { has_loss, successor });
         }
     }
@@ -411,7 +411,7 @@ impl LogReader {
             channel.phase = Phase::Current;
             channel.record_proof(sent_at);
             if channel.wants_new_epoch(now) {
-                let epoch = Some(head.incarnation);
+                let epoch = Some(head.epoch());
                 let has_loss = false;
                 self.load(id, LoadPurpose::BeforeNewEpoch { epoch, has_loss });
             } else if channel.wants_reload(now) {
@@ -447,18 +447,18 @@ impl LogReader {
 
         let purpose = match (purpose, head) {
             // The log is still in the epoch that lost writes.
-            (LoadPurpose::BeforeNewEpoch { epoch, .. }, Some(head)) if epoch == Some(head.incarnation) => purpose,
+            (LoadPurpose::BeforeNewEpoch { epoch, .. }, Some(head)) if epoch == Some(head.epoch()) => purpose,
             // Another node has started an epoch since the log was read, which repairs this loss too.
-            (LoadPurpose::BeforeNewEpoch { has_loss, .. }, Some(head)) if !channel.has_followed(head.incarnation) => {
+            (LoadPurpose::BeforeNewEpoch { has_loss, .. }, Some(head)) if !channel.has_followed(head.epoch()) => {
                 let successor = None;
                 LoadPurpose::Adopt { has_loss, successor }
             }
-            (LoadPurpose::Adopt { .. }, Some(head)) if !channel.has_followed(head.incarnation) => purpose,
+            (LoadPurpose::Adopt { .. }, Some(head)) if !channel.has_followed(head.epoch()) => purpose,
             // The epoch changed again: two primaries respond, or one replaced the other. The next read decides.
             (LoadPurpose::BeforeNewEpoch { .. } | LoadPurpose::Adopt { .. }, Some(_)) => {
                 return channel.retry_after(now, self.config.retry_period);
             }
-            (LoadPurpose::Reload, Some(head)) if !channel.follows(head.incarnation) => {
+            (LoadPurpose::Reload, Some(head)) if !channel.follows(head.epoch()) => {
                 return channel.retry_after(now, self.config.retry_period);
             }
             (purpose, _) => purpose,
@@ -478,7 +478,7 @@ impl LogReader {
             }
             (LoadPurpose::BeforeNewEpoch { .. }, _) | (_, None) => {
                 channel.phase = Phase::Recommitting {
-                    expected: head.map(|head| head.incarnation),
+                    expected: head.map(|head| head.epoch()),
                 };
                 self.actions.push_back(channel.recommit(id));
             }
@@ -513,7 +513,7 @@ impl LogReader {
             self.actions.push_back(Action::Report(Event::Damaged(id)));
             let channel = &mut self.channels[id.index()];
             channel.phase = Phase::Recommitting {
-                expected: head.map(|head| head.incarnation),
+                expected: head.map(|head| head.epoch()),
             };
             self.actions.push_back(channel.recommit(id));
         }
@@ -590,7 +590,7 @@ impl LogReader {
                 // A new epoch lets the log reader skip an unreadable entry. An unknown kind needs an upgrade instead.
                 let is_unknown_kind = matches!(reason, Refused::Statement(StatementError::UnknownKind(_)));
                 if !is_unknown_kind && self.may_start_epoch(now, id) {
-                    let epoch = Some(entry.head.incarnation);
+                    let epoch = Some(entry.head.epoch());
                     let has_loss = false;
                     self.load(id, LoadPurpose::BeforeNewEpoch { epoch, has_loss });
                 }
@@ -615,7 +615,7 @@ impl LogReader {
     }
 
     fn push_apply(&mut self, statement: Statement, head: &Head) {
-        let epoch = head.incarnation;
+        let epoch = head.epoch();
         let position = head.position;
         self.actions.push_back(Action::Apply(statement, epoch, position));
     }

@@ -74,7 +74,7 @@ impl<S: SafetyRules> NodeMachine<S> {
         for (statement, is_stored) in statements {
             let log_position = tag_history::known_position(&statement, &watermark, shared)
                 .filter(|_| is_stored)
-                .unwrap_or((watermark.incarnation, watermark.position));
+                .unwrap_or((watermark.epoch(), watermark.position));
             self.apply_from_log(now, &statement, is_stored, log_position, shared);
         }
         if let Some(next) = next {

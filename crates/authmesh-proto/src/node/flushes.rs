@@ -209,7 +209,7 @@ impl<S: SafetyRules> NodeMachine<S> {
         let flag = self.flushes.flags.remove(&channel);
         self.flushes.flushed_at.insert(channel, shared.elapsed(now));
 
-        let position = (head.incarnation, head.position);
+        let position = (head.epoch(), head.position);
         let has_positioned_tag = shared.change(|table| table.position_dropped_tags(channel, position));
         if has_positioned_tag || flag.is_some_and(|flag| flag.has_dropped_tag) {
             // Adds the tags to the table in Redis, so that all tables have the same digests again.

@@ -80,6 +80,6 @@ impl<S: SafetyRules> NodeMachine<S> {
     }
 
     fn epoch_of(&self, channel: ChannelId) -> Option<Epoch> {
-        self.log_reader.watermark(channel).map(|head| head.incarnation)
+        self.log_reader.watermark(channel).map(|head| head.epoch())
     }
 }

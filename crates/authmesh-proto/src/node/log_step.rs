@@ -65,10 +65,8 @@ impl<S: SafetyRules> NodeMachine<S> {
         };
 
         self.forward_to_gossip(match event {
-            _ if continuity == Continuity::Lost => gossip::Input::AdoptedAfterLoss(channel, head.incarnation),
-            log_reader::Event::Adopted(_) => {
-                gossip::Input::ChannelInvalidated(channel, InvalidationId(head.incarnation.0))
-            }
+            _ if continuity == Continuity::Lost => gossip::Input::AdoptedAfterLoss(channel, head.epoch()),
+            log_reader::Event::Adopted(_) => gossip::Input::ChannelInvalidated(channel, InvalidationId(head.epoch().0)),
             _ => gossip::Input::ChannelInvalidated(channel, InvalidationId(head.position.nonce.0)),
         });
 

@@ -123,7 +123,7 @@ impl Merge {
     /// table stores no positions, so this is the head's, which is at least as new.
     fn position(&self) -> Option<(Epoch, Position)> {
         let head = self.head.filter(|_| self.is_fresh)?;
-        Some((head.incarnation, head.position))
+        Some((head.epoch(), head.position))
     }
 }
 

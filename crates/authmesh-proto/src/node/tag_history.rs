@@ -70,7 +70,7 @@ pub(super) fn known_position(
     let tag = tag_of(statement)?;
     shared
         .read(|table| table.logged_position(tag))
-        .filter(|(epoch, _)| *epoch == watermark.incarnation)
+        .filter(|(epoch, _)| *epoch == watermark.epoch())
 }
 
 fn tag_of(statement: &Statement) -> Option<ScopeId> {
@@ -85,7 +85,7 @@ fn unbroken_stretch(entries: &[OpenedEntry], (epoch, head): (Epoch, Position)) -
     let mut expected = Some(head);
     for (index, entry) in entries.iter().enumerate().rev() {
         let is_readable = !matches!(entry.payload, OpenedPayload::Refused(_));
-        if !is_readable || entry.head.incarnation != epoch || Some(entry.head.position) != expected {
+        if !is_readable || entry.head.epoch() != epoch || Some(entry.head.position) != expected {
             return &entries[index + 1..];
         }
         expected = entry.head.previous;

@@ -103,6 +103,14 @@ pub struct StoredRevocation {
     pub sealed: Vec<u8>,
 }
 
+impl StoredRevocation {
+    /// The revocation's `not_before`, which the field `rank` holds.
+    #[must_use]
+    pub const fn not_before(&self) -> Unix {
+        self.rank
+    }
+}
+
 /// The revocations that a node knows.
 #[derive(Debug)]
 pub struct RevocationTable {

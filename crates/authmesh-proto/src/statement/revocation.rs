@@ -149,8 +149,8 @@ pub struct Revocation {
     /// The kind of the scope.
     pub kind: ScopeKind,
     /// The latest revoked `iat`, in whole seconds of the issuer's clock. A token issued in that second is revoked too.
-    /// [`ScopeKind::KeySet`] reuses this field. In a JWKS announcement, it holds the generation. In a [lifetime
-    /// guarantee](crate::lifetimes), it holds the start time.
+    /// Entries that revoke no tokens store another number here, of which the higher one wins too. Read it with
+    /// [`Self::generation`], [`Self::guaranteed_since`] or [`Self::due_at`].
     pub not_before: Unix,
     /// When all covered tokens have expired. Always a full hour, because tables group revocations by expiry hour.
     pub expires: Unix,
@@ -178,6 +178,34 @@ pub const fn to_full_hour(at: Unix) -> Unix {
 }
 
 impl Revocation {
+    /// The latest revoked `iat`. `None` if the time of issue does not matter for this kind.
+    #[must_use]
+    pub const fn cutoff(&self) -> Option<Unix> {
+        if self.kind.compares_time() {
+            Some(self.not_before)
+        } else {
+            None
+        }
+    }
+
+    /// For an announcement: the generation of the JWKS, or of an operator's setting for the caches.
+    #[must_use]
+    pub const fn generation(&self) -> u64 {
+        self.not_before
+    }
+
+    /// For a [lifetime guarantee](crate::lifetimes): when it starts.
+    #[must_use]
+    pub const fn guaranteed_since(&self) -> Unix {
+        self.not_before
+    }
+
+    /// For a reminder to repeat a revocation: when to repeat it.
+    #[must_use]
+    pub const fn due_at(&self) -> Unix {
+        self.not_before
+    }
+
     /// The lowest wire version that can express this revocation.
     #[must_use]
     pub const fn version(&self) -> u8 {

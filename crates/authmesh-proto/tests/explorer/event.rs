@@ -81,7 +81,7 @@ impl World<'_> {
             for (at, entry) in log.entries.iter().enumerate() {
                 let follows = entry.head.previous == Some(watermark.position)
                     || self.is_disabled(Control::Link) && entry.head.position.id > watermark.position.id;
-                if follows && entry.head.incarnation == watermark.incarnation {
+                if follows && entry.head.epoch() == watermark.epoch() {
                     out.push(Event::Notify { n, c, at: at as u8 });
                 }
             }

@@ -200,8 +200,8 @@ impl World<'_> {
                     // As if the log had gone back to an older epoch: the L2 generation is lower, and the node reads no
                     // entry of the new epoch.
                     head.generation = 0;
-                    let followed = log.find(&from).map(|at| log.entry(at).head.incarnation);
-                    if followed != Some(head.incarnation) {
+                    let followed = log.find(&from).map(|at| log.entry(at).head.epoch());
+                    if followed != Some(head.epoch()) {
                         entries.clear();
                     }
                 }

@@ -96,7 +96,7 @@ async fn commits_that_wait_for_the_first_of_a_channel_share_its_epoch() {
         .into_iter()
         .map(|outcome| outcome.unwrap().entry.head)
         .collect();
-    assert!(heads.iter().all(|head| head.incarnation == heads[0].incarnation));
+    assert!(heads.iter().all(|head| head.epoch() == heads[0].incarnation));
     assert_eq!(table(&adapter).await.len(), 2);
 }
 

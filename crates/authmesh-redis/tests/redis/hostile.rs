@@ -95,7 +95,7 @@ async fn garbage_at_the_end_of_a_log_never_blocks_the_channel() {
         assert_eq!(late, Ok(false), "the scripts agree with the nodes");
         let first_commit = commit_ok(&adapter, invalidation(1)).await;
         assert_eq!(first_commit.head.previous, None);
-        assert_ne!(first_commit.head.incarnation, epoch, "nodes notice the new log");
+        assert_ne!(first_commit.head.epoch(), epoch, "nodes notice the new log");
         assert_eq!(table(&adapter).await, std::slice::from_ref(&kept));
     }
     forge(&mut raw, "x", b"another field").await;
@@ -341,7 +341,7 @@ async fn the_permissions_that_are_listed_are_enough() {
     adapter.forget(b"m".to_vec()).await.unwrap();
     let head = head(&adapter).await.unwrap();
     Log::read(&*adapter, channel(), head.position, 10).await.unwrap();
-    assert_eq!(start_epoch(&adapter, Some(head.incarnation)).await, Ok(true));
+    assert_eq!(start_epoch(&adapter, Some(head.epoch())).await, Ok(true));
     assert!(adapter.load(channel(), None).await.is_ok(), "with a raised generation");
 }
 

@@ -237,7 +237,7 @@ impl Node {
         let mut head = entry.head;
         if self.rules.has_defect(Defect::GapsApplied)
             && let Some(watermark) = self.machine.log_reader().watermark(entry.channel)
-            && watermark.incarnation == head.incarnation
+            && watermark.epoch() == head.epoch()
             && head.position.id > watermark.position.id
         {
             head.previous = Some(watermark.position);

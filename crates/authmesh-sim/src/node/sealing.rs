@@ -116,7 +116,7 @@ impl Node {
         let log_only = table.log_only.iter().filter_map(|entry| match &entry.payload {
             Payload::Statement { statement, .. } => match &statement.body {
                 StatementBody::Revocation(revocation) => {
-                    Some((revocation.clone(), entry.head.incarnation, entry.head.position))
+                    Some((revocation.clone(), entry.head.epoch(), entry.head.position))
                 }
                 StatementBody::KeyInvalidation(_) => None,
             },

@@ -199,7 +199,7 @@ impl State {
     fn current_value(&self, name: &EntryName, now: Nanos) -> Option<Stored> {
         let stored = Stored::decode(self.value(name, now)?).ok()?;
         let head = self.head()?;
-        (stored.epoch == head.incarnation && stored.generation == head.generation).then_some(stored)
+        (stored.epoch == head.epoch() && stored.generation == head.generation).then_some(stored)
     }
 
     /// Whether `nonce` holds the single-flight lock of a cache entry.
@@ -395,7 +395,7 @@ impl State {
     ) -> Result<(Answer, Vec<Effect>), CallError> {
         let previous = self.head();
         let mut root = previous.map_or_else(|| self.root(), |head| head.root);
-        let (epoch, mut l2_generation) = previous.map_or((first_epoch, 0), |head| (head.incarnation, head.generation));
+        let (epoch, mut l2_generation) = previous.map_or((first_epoch, 0), |head| (head.epoch(), head.generation));
         let mut effects = Vec::new();
         if script.is_migrating {
             let is_repeated = has_log_only_entry && matches!(statement.body, StatementBody::Revocation(_));
@@ -487,7 +487,7 @@ impl State {
         script: ScriptContext,
     ) -> (Answer, Vec<Effect>) {
         let previous = self.head();
-        if previous.map(|head| head.incarnation) != expected {
+        if previous.map(|head| head.epoch()) != expected {
             return (Answer::EpochStarted(false), Vec::new());
         }
         let entry = Entry {
@@ -526,12 +526,12 @@ impl State {
             Some(_) | None => {}
         }
         let lock = Stored {
-            epoch: head.incarnation,
+            epoch: head.epoch(),
             generation: head.generation,
             content: Content::Lock(nonce),
         };
         (
-            LeaseOutcome::Taken(head.incarnation, head.generation),
+            LeaseOutcome::Taken(head.epoch(), head.generation),
             vec![Effect::Put(name, lock.encode(), now + ttl)],
         )
     }

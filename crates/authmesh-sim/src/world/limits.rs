@@ -111,7 +111,7 @@ impl World {
     pub(super) fn is_delayed_by_clock_ahead(&self, node: usize, guarantee: &Revocation) -> bool {
         let history = self.lifetimes.get(&self.hosts[node].max_token_hours);
         let cutoff = history.map_or(0, |history| history.cutoff_ahead);
-        (guarantee.note.at + 1..=cutoff + 1).contains(&guarantee.not_before)
+        (guarantee.note.at + 1..=cutoff + 1).contains(&guarantee.guaranteed_since())
     }
 
     /// Checks the token with this index, which a node rejected because its lifetime is too long.

@@ -258,7 +258,10 @@ impl World {
             let head = &entry.head;
             format!(
                 "log {:?}{location} gets {:?} ({:?} generation {}) from node {writer}: {content}",
-                entry.channel, head.position, head.incarnation, head.generation
+                entry.channel,
+                head.position,
+                head.epoch(),
+                head.generation
             )
         });
         if !at_deposed {

@@ -107,7 +107,7 @@ impl Codec {
     }
 
     /// Encrypts a revocation for a table in Redis. Redis needs some plaintext to merge revocations: the `hour` of the
-    /// expiry, the `field` of the Redis hash, and the `rank` (`not_before`), of which the higher one wins.
+    /// expiry, the `field` of the Redis hash, and `not_before`, of which the higher one wins.
     pub(crate) fn seal_revocation(&self, revocation: &Revocation) -> StoredRevocation {
         let field = revocation.key.field();
         let channel = revocation.key.scope.slot().channel;
@@ -146,7 +146,7 @@ impl Codec {
         channel: ChannelId,
         stored: &StoredRevocation,
     ) -> Result<Revocation, UnreadableRevocation> {
-        let context = revocation_context(channel, &stored.field, stored.rank);
+        let context = revocation_context(channel, &stored.field, stored.not_before());
         let bytes = match self.sealer().open(Kind::Revocation, &context, &stored.sealed) {
             Ok(bytes) => bytes,
             // Written by a newer version or with a newer key, so it may be valid.
@@ -158,7 +158,7 @@ impl Codec {
         let version = stored.sealed.first().copied().unwrap_or_default();
         let revocation = Revocation::unpack(version, &bytes).map_err(|_| UnreadableRevocation::Garbage)?;
         let is_valid = revocation.key.field() == stored.field
-            && revocation.not_before == stored.rank
+            && revocation.not_before == stored.not_before()
             && Some(revocation.expires) == stored.hour.checked_mul(3600)
             && revocation.key.scope.slot().channel == channel
             && element_digest(&self.namer, &revocation) == stored.digest;
@@ -174,7 +174,7 @@ pub(crate) enum UnreadableRevocation {
     Garbage,
 }
 
-/// The associated data of a revocation. `Context` has no field for a rank, so the rank goes into its `expires`.
-fn revocation_context(channel: ChannelId, field: &[u8; 33], rank: u64) -> Context {
-    Context::new().channel(channel).name(field).expires(rank)
+/// The associated data of a revocation. `Context` has no field for `not_before`, so it goes into its `expires`.
+fn revocation_context(channel: ChannelId, field: &[u8; 33], not_before: u64) -> Context {
+    Context::new().channel(channel).name(field).expires(not_before)
 }

@@ -132,7 +132,7 @@ impl Node {
     /// Reconstructs an undecryptable element from a local revocation that covers it. The element's digest, which only
     /// needs the naming key, confirms everything but the note of who revoked and why.
     fn reconstruct_revocation(&self, channel: ChannelId, stored: &StoredRevocation) -> Option<Revocation> {
-        // The revocation's key, cutoff (`rank`) and hour of expiry are not encrypted.
+        // The revocation's key, cutoff and hour of expiry are not encrypted.
         let id = RevocationKey::from_field(&stored.field).filter(|id| id.scope.slot().channel == channel)?;
         let expires = stored.hour.checked_mul(3600)?;
         let local_revocation = self
@@ -140,9 +140,9 @@ impl Node {
             .of_scope(id.scope)
             .find(|revocation| revocation.key == id)?;
 
-        let covers = local_revocation.not_before >= stored.rank && local_revocation.expires >= expires;
+        let covers = local_revocation.not_before >= stored.not_before() && local_revocation.expires >= expires;
         let revocation = Revocation {
-            not_before: stored.rank,
+            not_before: stored.not_before(),
             expires,
             ..local_revocation
         };

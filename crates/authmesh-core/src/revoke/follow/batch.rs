@@ -74,7 +74,7 @@ impl Batch {
 /// tokens that are outside (`-`) or inside (`+`) a second scope.
 pub(super) fn row(revocation: &Revocation, scope: ScopeId) -> Value {
     // `None` if the revocation covers its tokens regardless of when they were issued.
-    let issued_up_to = revocation.kind.compares_time().then_some(revocation.not_before);
+    let issued_up_to = revocation.cutoff();
     let condition = match revocation.key.condition {
         Condition::None => return json!([encode_scope(scope), issued_up_to, revocation.expires]),
         Condition::Except(other) => format!("-{}", encode_scope(other)),

@@ -1,7 +1,7 @@
 //! Carries `cache clear`, `cache off` and `cache limit` to the followers of all nodes.
 //!
 //! Each is stored like the announcement of a JWKS, under a name that no issuer has. It therefore reaches Redis and the
-//! snapshots, and nodes of older releases forward it. The version is in `not_before`, so the newest one wins.
+//! snapshots, and nodes of older releases forward it. The highest generation wins.
 
 use std::time::Duration;
 
@@ -47,7 +47,7 @@ impl ControlScopes {
         let clear = table.of_scope(self.clear).find(|entry| now < entry.expires);
         let limit = self.find_age_limit(&table, now);
         CacheControls {
-            last_clear: clear.map_or(0, |entry| entry.not_before),
+            last_clear: clear.map_or(0, |entry| entry.generation()),
             max_age: limit.map(|limit| Duration::from_secs(limit.max_age_seconds)),
         }
     }
@@ -86,9 +86,9 @@ fn announce(node: &Node, scope: ScopeId, value: String) -> StatementBody {
         .revocations()
         .of_scope(scope)
         .next()
-        .map_or(0, |entry| entry.not_before);
-    let version = node.now().wall.max(previous + 1);
-    let mut body = scope_revocation(node, ScopeKind::KeySet, scope, version, limits::TOKEN_LIFETIME);
+        .map_or(0, |entry| entry.generation());
+    let generation = node.now().wall.max(previous + 1);
+    let mut body = scope_revocation(node, ScopeKind::KeySet, scope, generation, limits::TOKEN_LIFETIME);
     if let StatementBody::Revocation(entry) = &mut body {
         entry.note.why = value;
     }

@@ -114,12 +114,12 @@ impl Reminders {
             }
 
             let start = Instant::now();
-            let (due, later): (Vec<_>, Vec<_>) = self.scan(&node).partition(|revocation| revocation.not_before <= now);
+            let (due, later): (Vec<_>, Vec<_>) = self.scan(&node).partition(|reminder| reminder.due_at() <= now);
             pause = POLL_INTERVAL.max(start.elapsed() * SCAN_PAUSE_FACTOR);
             scanned_revision = revision;
             next_due = later
                 .iter()
-                .map(|revocation| revocation.not_before)
+                .map(|reminder| reminder.due_at())
                 .min()
                 .unwrap_or(Unix::MAX);
 
@@ -153,11 +153,11 @@ impl Reminders {
 fn build_follow_up(table: &RevocationTable, reminder: &Revocation) -> Option<Revocation> {
     let RevocationId(key) = reminder.note.why.parse().ok()?;
     let mut revocation = table.of_scope(key.scope).find(|revocation| revocation.key == key)?;
-    if revocation.not_before >= reminder.not_before {
+    if revocation.not_before >= reminder.due_at() {
         return None;
     }
-    revocation.not_before = reminder.not_before;
-    revocation.note.at = reminder.not_before;
+    revocation.not_before = reminder.due_at();
+    revocation.note.at = reminder.due_at();
     revocation.expires = revocation.expires.max(reminder.expires);
     Some(revocation)
 }

@@ -440,7 +440,7 @@ impl DraftReceipt {
             client_address: None,
             cutoff: None,
             scope: revocation.kind.as_str(),
-            not_before: revocation.kind.compares_time().then_some(revocation.not_before),
+            not_before: revocation.cutoff(),
             collapsed,
             expires: revocation.expires,
         }

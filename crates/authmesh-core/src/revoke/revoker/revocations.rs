@@ -175,9 +175,10 @@ impl From<Revocation> for RevocationInfo {
             except,
             only,
             only_kind: only_kind.map(ScopeKind::as_str),
-            // The announcement of a JWKS (`KeySet`) stores the JWKS generation in `not_before`.
-            not_before: (revocation.kind.compares_time() || revocation.kind == ScopeKind::KeySet)
-                .then_some(revocation.not_before),
+            not_before: match revocation.kind {
+                ScopeKind::KeySet => Some(revocation.generation()),
+                _ => revocation.cutoff(),
+            },
             expires: revocation.expires,
             at: revocation.note.at,
             by: revocation.note.by,

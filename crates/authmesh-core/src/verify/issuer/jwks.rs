@@ -156,7 +156,7 @@ impl Issuer {
         let revocations = node.revocations();
         let generations = revocations
             .of_scope(self.names.scope)
-            .map(|revocation| revocation.not_before);
+            .map(|announcement| announcement.generation());
         generations.max().unwrap_or(0)
     }
 

@@ -62,7 +62,7 @@ impl Commands {
             }
             24..30 => self.commit(StatementBody::KeyInvalidation(name)),
             30..34 => {
-                let current = model.head().map(|head| head.incarnation);
+                let current = model.head().map(|head| head.epoch());
                 let expected = self.choose(&[current, current, None, Some(Epoch([9; 16]))]);
                 self.start_epoch(expected)
             }

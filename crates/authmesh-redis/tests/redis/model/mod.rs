@@ -138,7 +138,7 @@ async fn compare_during_a_migration(seed: u64, count: usize) {
     comparison.is_moving = true;
     comparison.run(count).await;
     // A short run may have drawn neither.
-    for expected in [None, comparison.model.head().map(|head| head.incarnation)] {
+    for expected in [None, comparison.model.head().map(|head| head.epoch())] {
         let op = comparison.commands.start_epoch(expected);
         comparison.compare(&op).await;
     }

@@ -77,7 +77,7 @@ pub(super) async fn load_table(node: &Node, channel: ChannelId, known_digests: O
     // `bare` holds the log-only entries.
     for entry in table.bare {
         other_keys.extend(key_of_log_only(&entry).filter(|key| Some(*key) != current_key));
-        let epoch = entry.head.incarnation;
+        let epoch = entry.head.epoch();
         let position = entry.head.position;
         match node.codec.open_entry(entry).payload {
             OpenedPayload::LogOnly(statement) => {
@@ -88,7 +88,7 @@ pub(super) async fn load_table(node: &Node, channel: ChannelId, known_digests: O
             OpenedPayload::Refused(Refused::Sealed(OpenError::Truncated | OpenError::Kind(_) | OpenError::Forged)) => {
                 node.counters.unopened.add();
                 // An entry of an earlier epoch does not matter: the current epoch has replaced it.
-                is_complete &= table.head.is_none_or(|head| head.incarnation != epoch);
+                is_complete &= table.head.is_none_or(|head| head.epoch() != epoch);
             }
             OpenedPayload::Refused(Refused::Sealed(OpenError::UnknownKey(key))) => {
                 report_foreign(node, channel, Some(key));

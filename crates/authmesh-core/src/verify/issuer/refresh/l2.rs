@@ -306,7 +306,7 @@ impl Issuer {
         let revocations = node.revocations();
         !revocations
             .of_scope(self.names.scope)
-            .any(|revocation| revocation.not_before >= generation && revocation.expires >= trusted_until)
+            .any(|announcement| announcement.generation() >= generation && announcement.expires >= trusted_until)
     }
 
     /// Announces a new generation, so that no node accepts an older JWKS.
