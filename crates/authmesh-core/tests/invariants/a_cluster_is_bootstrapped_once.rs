@@ -45,7 +45,7 @@ async fn start_cut_off(group: &[&str]) {
     revoked.await.unwrap();
 
     let cut = sites.split_off(5 - group.len());
-    testbed.split(&sites, &cut, true);
+    testbed.split(&sites, &cut);
     for site in cut {
         site.mesh.shutdown().await;
     }
@@ -67,7 +67,7 @@ async fn start_cut_off(group: &[&str]) {
         assert!(matches!(sensitive, Err(VerifyError::Blind { .. })));
     }
 
-    testbed.split(&sites, &again, false);
+    testbed.heal(&sites, &again);
     until("those that were cut off are members again", || {
         again.iter().all(Site::is_coherent)
     })

@@ -62,7 +62,7 @@ async fn a_node_starts_beside_a_dead_member() {
 async fn members_confirm_through_redis_while_gossip_is_blocked() {
     let (testbed, [a, b, c]) = Testbed::with_sites().await;
     let token = accepted_token(&c.mesh, &testbed.issuer).await;
-    testbed.split(&[&a], &[&b, &c], true);
+    testbed.split(&[&a], &[&b, &c]);
     pass(LEASE).await;
 
     let (took, receipt) = timed_revoke(&testbed, &a.mesh, "alice").await;
@@ -107,10 +107,10 @@ async fn without_gossip_a_member_is_overdue_until_it_confirms_again() {
 #[tokio::test(start_paused = true)]
 async fn a_member_that_gossips_again_gets_the_full_wait() {
     let (testbed, [a, _b, c]) = with_overdue_member().await;
-    testbed.cut(&a, &c, false);
+    testbed.reconnect(&a, &c);
     pass(LEASE).await;
 
-    testbed.cut(&a, &c, true);
+    testbed.cut(&a, &c);
     assert_eq!(timed_revoke(&testbed, &a.mesh, "alice").await.0, FULL_WAIT);
 }
 

@@ -94,7 +94,7 @@ async fn a_full_queue_of_invalidations_leaves_room_for_revocations() {
     let token = testbed.issuer.token("alice");
     let _invalidations = a.wire.faults().when(is_key_invalidation).hang();
     remove_unused_keys(&a.mesh, QUEUE_LIMIT + 1).await;
-    testbed.cut(&a, &b, true);
+    testbed.cut(&a, &b);
 
     let user = |name| Subject::new(testbed.issuer.url(), name);
     let receipt = a.mesh.revoke(user("alice")).await.unwrap();

@@ -54,7 +54,7 @@ async fn a_node_that_is_cut_off_is_blind_after_its_lease() {
     let (testbed, [a, b, c]) = Testbed::with_sites().await;
     let token = accepted_token(&c.mesh, &testbed.issuer).await;
     c.wire.faults().cut();
-    testbed.split(&[&a, &b], &[&c], true);
+    testbed.split(&[&a, &b], &[&c]);
 
     pass(LEASE + Duration::from_millis(10)).await;
     let health = c.mesh.health();
@@ -77,7 +77,7 @@ async fn a_node_that_is_cut_off_is_blind_after_its_lease() {
     assert!(seen.in_view && seen.found == Some(false) && seen.evidence_age_ms.unwrap() >= 3000);
 
     c.wire.faults().clear();
-    testbed.split(&[&a, &b], &[&c], false);
+    testbed.heal(&[&a, &b], &[&c]);
     eventually("it is coherent again", || async {
         let revoked = is_revoked(&c.mesh, &token).await;
         assert!(revoked || !c.is_coherent(), "coherent again without the revocation");
@@ -94,13 +94,13 @@ async fn a_majority_gives_a_lease_only_with_proof_of_redis() {
         site.wire.faults().cut();
     }
     // The control: a majority is enough while one of them has Redis.
-    testbed.split(&[&r], &[&b, &c, &d], true);
+    testbed.split(&[&r], &[&b, &c, &d]);
     pass(PAST_LEASE).await;
     for site in [&r, &a, &b, &c, &d] {
         assert!(site.is_coherent());
     }
 
-    testbed.split(&[&a], &[&b, &c, &d], true);
+    testbed.split(&[&a], &[&b, &c, &d]);
     pass(PAST_LEASE).await;
     // A majority, but none of them knows what Redis holds.
     for site in [&b, &c, &d] {
@@ -117,7 +117,7 @@ async fn a_relayed_proof_of_redis_brings_its_statements() {
     let (testbed, [r, a, c]) = Testbed::with_sites().await;
     let token = accepted_token(&c.mesh, &testbed.issuer).await;
     c.wire.faults().cut();
-    testbed.split(&[&r], &[&a, &c], true);
+    testbed.split(&[&r], &[&a, &c]);
     pass(PAST_LEASE).await;
     assert!(c.is_coherent(), "a majority, with a proof of Redis through a");
 
@@ -137,7 +137,7 @@ async fn a_relayed_proof_of_redis_brings_its_statements() {
 async fn a_joiner_holds_no_lease_while_it_awaits_a_member() {
     let (testbed, [a, b]) = Testbed::with_sites().await;
     b.wire.faults().cut();
-    testbed.cut(&a, &b, true);
+    testbed.cut(&a, &b);
     // It reaches Redis and `a`, but `b` does not hear of it. The hub's next address will be the joiner's.
     let address = SocketAddr::from(([10, 0, 0, 3], 7946));
     testbed.hub.cut(address, b.gossip.address().unwrap(), true);
@@ -159,7 +159,7 @@ async fn a_joiner_holds_no_lease_while_it_awaits_a_member() {
     }
     assert!(joiner.sees("b").await.unwrap().waited_for);
 
-    testbed.split(&[&a, &joiner], &[&b], false);
+    testbed.heal(&[&a, &joiner], &[&b]);
     until("b knows it", || joiner.is_coherent()).await;
     assert!(joiner.mesh.health().gossip.unwrap().joined);
 }
@@ -169,7 +169,7 @@ async fn a_joiner_holds_no_lease_while_it_awaits_a_member() {
 async fn a_forgotten_member_is_blind_until_it_restarts() {
     let (testbed, [a, b, c]) = Testbed::with_sites().await;
     testbed.cluster.set_available(false);
-    testbed.split(&[&a, &b], &[&c], true);
+    testbed.split(&[&a, &b], &[&c]);
     pass(PAST_LEASE).await;
     // `c` may have revocations that they lack.
     assert!(!a.is_coherent() && !b.is_coherent());
@@ -184,7 +184,7 @@ async fn a_forgotten_member_is_blind_until_it_restarts() {
     .await;
 
     testbed.cluster.set_available(true);
-    testbed.split(&[&a, &b], &[&c], false);
+    testbed.heal(&[&a, &b], &[&c]);
     until("c learns that it was forgotten", || {
         c.mesh.health().gossip.unwrap().forgotten
     })
@@ -236,7 +236,7 @@ async fn a_run_at_another_address_replaces_the_former_one() {
         accepted_token(&former.mesh, &testbed.issuer).await;
 
         former.wire.faults().cut();
-        testbed.split(&[&a, &b], &[&former], true);
+        testbed.split(&[&a, &b], &[&former]);
         let c = start("c", Some(&former)).await;
         let began = Instant::now();
         Testbed::settled(&[&a, &b, &c]).await;
@@ -250,7 +250,7 @@ async fn a_run_at_another_address_replaces_the_former_one() {
         assert!(!former.is_coherent(), "it lacks the revocation");
 
         former.wire.faults().clear();
-        testbed.split(&[&a, &b, &c], &[&former], false);
+        testbed.heal(&[&a, &b, &c], &[&former]);
         eventually("the former start learns that it was replaced", || async {
             assert!(!former.is_coherent());
             former.mesh.health().gossip.unwrap().forgotten
@@ -317,7 +317,7 @@ async fn without_any_log_nodes_keep_each_other_coherent() {
     })
     .await;
 
-    testbed.split(&[&a, &b], &[&c], true);
+    testbed.split(&[&a, &b], &[&c]);
     pass(PAST_LEASE).await;
     for site in [&a, &b, &c] {
         assert!(!site.is_coherent(), "no node can tell a cut link from a dead node");

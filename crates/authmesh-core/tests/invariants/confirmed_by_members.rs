@@ -70,14 +70,14 @@ async fn without_redis_every_member_has_to_confirm() {
     let (testbed, [a, b, c]) = Testbed::with_sites().await;
     a.wire.faults().cut();
     b.wire.faults().cut();
-    testbed.split(&[&a, &b], &[&c], true);
+    testbed.split(&[&a, &b], &[&c]);
     let receipt = revoke(&testbed, &a, Confirm::Committed).await;
     assert_eq!(receipt.state, CommitState::Unconfirmed, "a majority is not enough");
     assert!(!receipt.single_copy);
     assert_eq!(names(&receipt.confirmed_by), ["b"]);
     assert_eq!(names(&receipt.missing), ["c"]);
 
-    testbed.split(&[&a, &b], &[&c], false);
+    testbed.heal(&[&a, &b], &[&c]);
     let batch = a.mesh.revoke_all([Subject::new(testbed.issuer.url(), "bob")]);
     let receipt = batch.await.unwrap().remove(0);
     assert_eq!(receipt.state, CommitState::Committed, "every member has it");
@@ -98,7 +98,7 @@ async fn an_unregistered_node_cannot_confirm_by_redis_alone() {
     let a = testbed.site_with("a", only_members_fail).await;
     let b = testbed.site("b").await;
     Testbed::settled(&[&a, &b]).await;
-    testbed.cut(&a, &b, true);
+    testbed.cut(&a, &b);
     // The other node cannot confirm through Redis either.
     b.wire.faults().cut();
     // Only its registration fails.
@@ -111,7 +111,7 @@ async fn an_unregistered_node_cannot_confirm_by_redis_alone() {
 
     a.wire.faults().clear();
     b.wire.faults().clear();
-    testbed.cut(&a, &b, false);
+    testbed.reconnect(&a, &b);
     until("the others vouch for it again", || {
         a.mesh.health().gossip.unwrap().vouched
     })

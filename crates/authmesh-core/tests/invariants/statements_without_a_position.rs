@@ -62,7 +62,7 @@ async fn a_statement_outlives_its_origin_and_an_outage_of_redis() {
     assert!(cache(&a.mesh).remove(KEY).await.unwrap());
     // It is dead: no other node can reach it.
     a.wire.faults().cut();
-    testbed.split(&[&a], &[&b, &c], true);
+    testbed.split(&[&a], &[&b, &c]);
     // Longer than gossip remembers statements that have a position.
     pass(Duration::from_secs(700)).await;
     assert_eq!(unpositioned(&b), 1, "it does not expire");

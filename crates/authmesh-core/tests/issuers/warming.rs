@@ -119,7 +119,7 @@ async fn a_silent_member_delays_no_caller() {
     let a = testbed.site("a").await;
     let b = joiner(&testbed, 10).await;
     Testbed::settled(&[&a, &b]).await;
-    testbed.cut(&a, &b, true);
+    testbed.cut(&a, &b);
     let before = tokio::time::Instant::now();
     let of_b = cache(&b.mesh);
     of_b.insert("k", "v".to_owned()).await.unwrap();

@@ -296,7 +296,7 @@ async fn a_blind_node_is_not_compared() {
     load(&a.mesh, KEY, "one").await;
     // `b` has lost Redis and `a`, and loads another value meanwhile.
     b.wire.faults().cut();
-    testbed.cut(&a, &b, true);
+    testbed.cut(&a, &b);
     until("b is blind", || !b.is_coherent()).await;
     load(&b.mesh, KEY, "two").await;
     let report = observe(&b.mesh).await;

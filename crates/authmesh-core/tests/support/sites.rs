@@ -169,23 +169,40 @@ impl Testbed {
         eventually("its record is read", || async { seen_by.sees("old").await.is_some() }).await;
     }
 
-    /// Cuts the gossip link between two nodes, or restores it.
-    pub(crate) fn cut(&self, a: &Site, b: &Site, cut: bool) {
-        let address = |site: &Site| site.gossip.address().unwrap();
-        self.hub.cut(address(a), address(b), cut);
+    /// Cuts the gossip link between two nodes.
+    pub(crate) fn cut(&self, a: &Site, b: &Site) {
+        let is_cut = true;
+        self.hub
+            .cut(a.gossip.address().unwrap(), b.gossip.address().unwrap(), is_cut);
+    }
+
+    /// Restores the gossip link between two nodes.
+    pub(crate) fn reconnect(&self, a: &Site, b: &Site) {
+        let is_cut = false;
+        self.hub
+            .cut(a.gossip.address().unwrap(), b.gossip.address().unwrap(), is_cut);
     }
 
     /// Cuts a node off from Redis and from these members, to whom it then looks crashed.
     pub(crate) fn isolate(&self, site: &Site, members: &[&Site]) {
         site.wire.faults().cut();
-        self.split(&[site], members, true);
+        self.split(&[site], members);
     }
 
-    /// Cuts or restores every gossip link between the two sides.
-    pub(crate) fn split<A: Borrow<Site>, B: Borrow<Site>>(&self, one: &[A], other: &[B], cut: bool) {
+    /// Cuts every gossip link between the two sides.
+    pub(crate) fn split<A: Borrow<Site>, B: Borrow<Site>>(&self, one: &[A], other: &[B]) {
         for a in one {
             for b in other {
-                self.cut(a.borrow(), b.borrow(), cut);
+                self.cut(a.borrow(), b.borrow());
+            }
+        }
+    }
+
+    /// Restores every gossip link between the two sides.
+    pub(crate) fn heal<A: Borrow<Site>, B: Borrow<Site>>(&self, one: &[A], other: &[B]) {
+        for a in one {
+            for b in other {
+                self.reconnect(a.borrow(), b.borrow());
             }
         }
     }
