@@ -218,10 +218,8 @@ fn values_appear_in_the_configuration() {
 #[test]
 fn snapshot_is_rendered_under_the_alias() {
     let config = rendered().shapes["minimal"].config();
-    assert!(
-        config.contains("\n[marks]\nsnapshot = ") && !config.contains("[revocations]"),
-        "{config}"
-    );
+    assert!(config.contains("\n[marks]\nsnapshot = "), "{config}");
+    assert!(!config.contains("[revocations]"), "{config}");
 }
 
 #[test]

@@ -92,10 +92,8 @@ fn notes_contain_the_right_commands() {
     for (name, shape) in &rendered().shapes {
         let notes = &shape.notes;
         assert!(notes.contains("-- authmesh doctor"), "{name}: {notes}");
-        assert!(
-            !notes.contains("%!") && !notes.contains("<no value>"),
-            "{name}: {notes}"
-        );
+        assert!(!notes.contains("%!"), "{name}: {notes}");
+        assert!(!notes.contains("<no value>"), "{name}: {notes}");
         let sidecar = shape.patch.is_some();
         let needs_patch = sidecar || name == "members";
         assert_eq!(notes.contains("--patch-file"), needs_patch, "{name}: {notes}");

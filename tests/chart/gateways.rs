@@ -70,10 +70,8 @@ async fn protects_the_service(kind: Kind) {
     // Refusals have a reason.
     let anonymous = send(stack.request("/orders")).await;
     let challenge = anonymous.expect(401, "no token").header("www-authenticate");
-    assert!(
-        challenge.starts_with("Bearer") && !challenge.contains("error="),
-        "{kind:?}: {challenge:?}"
-    );
+    assert!(challenge.starts_with("Bearer"), "{kind:?}: {challenge:?}");
+    assert!(!challenge.contains("error="), "{kind:?}: {challenge:?}");
     for bad in [
         forge::with_broken_signature(&reader),
         forge::unsigned(&reader, "none"),

@@ -281,25 +281,32 @@ async fn releases_with_valkey_verify_tokens() {
         ("TOKEN_RESOURCE", "urn:orders-api"),
     ];
     let (good, text) = test(url, &client);
-    assert!(good && text.contains("verified twice"), "{text}");
+    assert!(good, "{text}");
+    assert!(text.contains("verified twice"), "{text}");
     assert!(
-        !text.contains("alice-test-secret") && !text.contains("eyJ"),
+        !text.contains("alice-test-secret"),
         "the output contains a secret: {text}"
     );
+    assert!(!text.contains("eyJ"), "the output contains a secret: {text}");
 
     let nothing = [("TOKEN_URL", ""), ("TOKEN", "/nowhere")];
     let (good, text) = test(url, &nothing);
-    assert!(good && text.contains("no token was given"), "{text}");
+    assert!(good, "{text}");
+    assert!(text.contains("no token was given"), "{text}");
 
     let token = given("token", &idp.token(Order::default()).await);
     let (good, text) = test(url, &[("TOKEN_URL", ""), ("TOKEN", &*token)]);
-    assert!(good && text.contains("verified twice"), "{text}");
+    assert!(good, "{text}");
+    assert!(text.contains("verified twice"), "{text}");
 
     let token = given("other", &idp.token(Order::audience("billing-api")).await);
     let (good, text) = test(url, &[("TOKEN_URL", ""), ("TOKEN", &*token)]);
-    assert!(!good && text.contains("FAILED") && text.contains("401"), "{text}");
+    assert!(!good, "{text}");
+    assert!(text.contains("FAILED"), "{text}");
+    assert!(text.contains("401"), "{text}");
     let (good, text) = test(&Port::reserve().url(""), &[("READY_SECONDS", "0")]);
-    assert!(!good && text.contains("no node is ready"), "{text}");
+    assert!(!good, "{text}");
+    assert!(text.contains("no node is ready"), "{text}");
 
     // A Valkey pod moves to another machine and loses its emptyDir.
     servers[4].kill();
@@ -312,7 +319,8 @@ async fn releases_with_valkey_verify_tokens() {
         .args(["status", "--config"])
         .arg(root.path("/etc/authmesh/authmesh.toml"));
     let (good, text) = output(&mut status);
-    assert!(good && text.contains("orders-authmesh-0"), "{text}");
+    assert!(good, "{text}");
+    assert!(text.contains("orders-authmesh-0"), "{text}");
 
     // Stop the node like the kubelet.
     node.signal("TERM");

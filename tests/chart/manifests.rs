@@ -127,10 +127,8 @@ fn pods_are_restricted() {
                 assert!(container["resources"]["limits"]["memory"].is_string(), "{at}");
                 assert!(container["resources"]["requests"]["cpu"].is_string(), "{at}");
                 let image = text(&container["image"]);
-                assert!(
-                    image.contains([':', '@']) && !image.ends_with(":latest"),
-                    "{at}: {image}"
-                );
+                assert!(image.contains([':', '@']), "{at}: {image}");
+                assert!(!image.ends_with(":latest"), "{at}: {image}");
             }
             assert!(count > 0, "{at}: no container");
         }
@@ -169,10 +167,8 @@ fn selectors_only_match_the_intended_pods() {
             let found = found(selector);
             assert_eq!(found.len(), 1, "{at} selects {found:?}");
             assert_eq!(found[0].contains("valkey"), valkey, "{at} selects {found:?}");
-            assert!(
-                !found[0].starts_with("Pod ") && !found[0].starts_with("Job "),
-                "{at} selects {found:?}"
-            );
+            assert!(!found[0].starts_with("Pod "), "{at} selects {found:?}");
+            assert!(!found[0].starts_with("Job "), "{at} selects {found:?}");
         }
     }
 }
@@ -270,7 +266,8 @@ fn only_pods_of_a_statefulset_have_unique_names() {
         assert!(!shape.config().contains("unique_names"), "{shape_name}");
         unique += usize::from(expected);
     }
-    assert!(unique > 0 && unique < rendered().shapes.len(), "{unique}");
+    assert!(unique > 0, "{unique}");
+    assert!(unique < rendered().shapes.len(), "{unique}");
 }
 
 #[test]
@@ -359,7 +356,8 @@ fn policies_restrict_the_gossip_and_admin_ports() {
     let mtls = egress_ports(&shapes["redis-mtls"]);
     assert!(mtls.contains(&6380), "the port of Redis' URL: {mtls:?}");
     let sentinel = egress_ports(&shapes["redis-client-secret"]);
-    assert!(sentinel.contains(&26379) && sentinel.contains(&6379), "{sentinel:?}");
+    assert!(sentinel.contains(&26379), "{sentinel:?}");
+    assert!(sentinel.contains(&6379), "{sentinel:?}");
     let hpa = policy(&shapes["deployment-hpa"], NAME);
     let askers: Vec<&Value> = list(&hpa["ingress"][0]["from"]).collect();
     assert_eq!(

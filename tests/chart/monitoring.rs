@@ -59,7 +59,8 @@ fn alerts_only_fire_when_they_should() {
     let needed: Vec<&str> = cases.split(next_case).filter(is_needed).collect();
     fs::write(folder.path().join("test.yaml"), needed.join(next_case)).unwrap();
     let (good, text) = promtool(folder.path(), &["test", "rules", "test.yaml"]);
-    assert!(!good && text.contains("AuthmeshNodeBlind"), "{text}");
+    assert!(!good, "{text}");
+    assert!(text.contains("AuthmeshNodeBlind"), "{text}");
 }
 
 #[test]
@@ -80,7 +81,12 @@ fn alerts_are_tested_and_documented() {
             })
             .count();
         assert!(
-            silent > 0 && cases.len() > silent,
+            silent > 0,
+            "{name}: {} cases, {silent} of them without an alert",
+            cases.len()
+        );
+        assert!(
+            cases.len() > silent,
             "{name}: {} cases, {silent} of them without an alert",
             cases.len()
         );

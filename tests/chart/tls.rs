@@ -98,7 +98,8 @@ fn prometheus_verifies_the_certificate() {
 
     let endpoint = &shape("tls-logout").one("ServiceMonitor", NAME)["spec"]["endpoints"][0];
     assert_eq!(endpoint["port"], "http");
-    assert!(endpoint["scheme"].is_null() && endpoint["tlsConfig"].is_null());
+    assert!(endpoint["scheme"].is_null());
+    assert!(endpoint["tlsConfig"].is_null());
 }
 
 #[test]

@@ -86,10 +86,8 @@ fn existing_nodes_determine_the_storage() {
     );
     for case in [4, 5] {
         let error = rendered().beside[case].1.as_ref().expect("a refusal");
-        assert!(
-            error.contains("Kubernetes does not allow changing") && error.contains("README"),
-            "{error}"
-        );
+        assert!(error.contains("Kubernetes does not allow changing"), "{error}");
+        assert!(error.contains("README"), "{error}");
     }
 }
 

@@ -98,10 +98,8 @@ async fn programs_of_the_guide_serve_signed_in_users() {
         .printed()
         .await;
     assert!(printed.starts_with("401\nhello, alice"), "{printed}");
-    assert!(
-        printed.contains("200 OK") && printed.ends_with("hello, alice"),
-        "{printed}"
-    );
+    assert!(printed.contains("200 OK"), "{printed}");
+    assert!(printed.ends_with("hello, alice"), "{printed}");
 }
 
 /// The service and a node of the server, which share a Redis.

@@ -203,7 +203,8 @@ mod tests {
         source.check_tag(&format!("v{version}")).unwrap();
         for tag in [version, "v999.0.0", &format!("v{version}-rc.1")] {
             let error = source.check_tag(tag).unwrap_err().to_string();
-            assert!(error.contains(tag) && error.contains("Cargo.toml"), "{error}");
+            assert!(error.contains(tag), "{error}");
+            assert!(error.contains("Cargo.toml"), "{error}");
         }
     }
 }

@@ -265,10 +265,12 @@ mod tests {
         let set = AlgorithmSet::of(&[Algorithm::EdDSA, Algorithm::RS256, Algorithm::EdDSA]);
         assert_eq!(set.len(), 2);
         assert_eq!(set.iter().collect::<Vec<_>>(), [Algorithm::RS256, Algorithm::EdDSA]);
-        assert!(set.contains(Algorithm::RS256) && !set.contains(Algorithm::RS384));
+        assert!(set.contains(Algorithm::RS256));
+        assert!(!set.contains(Algorithm::RS384));
         assert!(set.intersects(AlgorithmSet::from(Algorithm::EdDSA)));
         assert!(!set.intersects(AlgorithmSet::from(Algorithm::ES256)));
-        assert!(AlgorithmSet::EMPTY.is_empty() && !set.is_empty());
+        assert!(AlgorithmSet::EMPTY.is_empty());
+        assert!(!set.is_empty());
         assert_eq!(AlgorithmSet::ALL.len(), Algorithm::ALL.len());
         assert_eq!(AlgorithmSet::from_iter(set.iter()), set);
         assert_eq!(format!("{set:?}"), "{RS256, EdDSA}");

@@ -281,7 +281,8 @@ mod tests {
             assert!(!header(other).typ_is("at+jwt"), "{other}");
         }
         // A name with a second slash is not an abbreviation.
-        assert!(!header("application/a/b").typ_is("a/b") && header("a/b").typ_is("A/B"));
+        assert!(!header("application/a/b").typ_is("a/b"));
+        assert!(header("a/b").typ_is("A/B"));
         assert!(!Header::parse(br#"{"alg":"ES256"}"#).unwrap().typ_is(""));
     }
 
@@ -290,6 +291,7 @@ mod tests {
         let header = Header::parse(br#"{"alg":"ES256","kid":"topsecret","typ":"topsecret"}"#).unwrap();
         let shown = format!("{header:?}");
         assert!(!shown.contains("topsecret"), "{shown}");
-        assert!(shown.contains("ES256") && shown.contains('9'), "{shown}");
+        assert!(shown.contains("ES256"), "{shown}");
+        assert!(shown.contains('9'), "{shown}");
     }
 }

@@ -447,10 +447,9 @@ fn an_identity_contains_endpoint_and_client_but_no_secret() {
     assert_eq!(names.len(), all.len(), "{names:?}");
     for source in &all {
         let shown = format!("{source:?} {}", source.identity()).replace("client_secret_", "");
-        assert!(
-            !shown.contains("secret") && !shown.contains("hunter2") && !shown.contains("other"),
-            "{shown}"
-        );
+        assert!(!shown.contains("secret"), "{shown}");
+        assert!(!shown.contains("hunter2"), "{shown}");
+        assert!(!shown.contains("other"), "{shown}");
     }
     let again = at(url, ClientAuth::client_secret_basic("orders", "rotated").unwrap());
     assert_eq!(

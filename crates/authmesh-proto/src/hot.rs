@@ -116,7 +116,8 @@ mod tests {
     #[test]
     fn requests_of_different_kinds_are_told_apart() {
         let hot = REQUEST.encode();
-        assert!(HotEntriesRequest::matches(&hot) && !JwksRequest::matches(&hot));
+        assert!(HotEntriesRequest::matches(&hot));
+        assert!(!JwksRequest::matches(&hot));
         assert!(CheckRequest::decode(&hot).is_err());
         let keys = JwksRequest {
             issuer: ScopeId([1; 16]),

@@ -233,7 +233,8 @@ mod tests {
         for lifetime in [1, 24, 168] {
             for from in [NOW, NOW + 1, NOW + 3599] {
                 let ends = expires(from, lifetime);
-                assert!(ends.is_multiple_of(HOUR) && ends >= from + u64::from(lifetime) * HOUR + CLOCK_SKEW_SECS);
+                assert!(ends.is_multiple_of(HOUR));
+                assert!(ends >= from + u64::from(lifetime) * HOUR + CLOCK_SKEW_SECS);
                 let revocation = Revocation {
                     not_before: from,
                     ..Guarantee {
@@ -256,7 +257,8 @@ mod tests {
     fn the_first_limit_restricts_no_one() {
         let mut known = vec![];
         assert_eq!(limit(&known, Some(NOW), NOW), hours(168));
-        assert!(publish_due(&mut known, 24, NOW, 0) && !publish_due(&mut known, 24, NOW + HOUR, 0));
+        assert!(publish_due(&mut known, 24, NOW, 0));
+        assert!(!publish_due(&mut known, 24, NOW + HOUR, 0));
         assert_eq!(limit(&known, Some(NOW - 9 * HOUR), NOW), hours(24));
         assert!(
             !publish_due(&mut known, 24, NOW + HOUR, NOW),
@@ -296,7 +298,8 @@ mod tests {
         publish_due(&mut known, 168, NOW, 0);
         publish_due(&mut known, 24, NOW, 0);
         let soon = NOW + 100 * HOUR;
-        assert!(!publish_due(&mut known, 168, NOW + HOUR, 0) && publish_due(&mut known, 168, soon, 0));
+        assert!(!publish_due(&mut known, 168, NOW + HOUR, 0));
+        assert!(publish_due(&mut known, 168, soon, 0));
         assert_eq!(limit(&known, Some(NOW - HOUR), soon), hours(168));
         // After 8 days, the guarantee has expired on every node.
         let late = soon + 9 * DAY;

@@ -80,7 +80,8 @@ mod tests {
         assert_eq!(bucket.take(at(8)), Err(PERIOD / 2));
         assert!(bucket.take(Moment::from_nanos(at(13).as_nanos() - 1)).is_err());
         assert_eq!(take_all(&mut bucket, 0, at(13)), 1);
-        assert!(!bucket.is_full(at(42)) && bucket.is_full(at(43)));
+        assert!(!bucket.is_full(at(42)));
+        assert!(bucket.is_full(at(43)));
     }
 
     #[test]

@@ -442,13 +442,13 @@ mod tests {
     #[test]
     fn a_password_is_never_shown() {
         let config = RedisConfig::new("rediss://node:s3cret@redis.example.com:6380/2").unwrap();
-        assert!(config.tls && config.seeds == [Address::new("redis.example.com", 6380)] && config.database == 2);
+        assert!(config.tls);
+        assert_eq!(config.seeds, [Address::new("redis.example.com", 6380)]);
+        assert_eq!(config.database, 2);
         let config = config.password(Secret::new("s3cret too"));
         let shown = format!("{config:?} {}", config.peer());
-        assert!(
-            shown.contains("redis.example.com") && !shown.contains("s3cret"),
-            "{shown}"
-        );
+        assert!(shown.contains("redis.example.com"), "{shown}");
+        assert!(!shown.contains("s3cret"), "{shown}");
     }
 
     #[test]
@@ -510,10 +510,8 @@ mod tests {
         );
         for url in ["redis://:s3cret@b", "redis://b/3", "rediss://b", "b:6379"] {
             let error = config().seeds([url]).unwrap_err().to_string();
-            assert!(
-                error.starts_with("redis.seeds: ") && !error.contains("s3cret"),
-                "{error}"
-            );
+            assert!(error.starts_with("redis.seeds: "), "{error}");
+            assert!(!error.contains("s3cret"), "{error}");
         }
     }
 }

@@ -86,7 +86,8 @@ mod tests {
             for at in [1, SECOND, 12_345_678_901] {
                 let moment = clock.at(at).boot;
                 let when = clock.true_time_at(moment).unwrap();
-                assert!(clock.at(when).boot >= moment && when <= at + 1);
+                assert!(clock.at(when).boot >= moment);
+                assert!(when <= at + 1);
             }
         }
     }

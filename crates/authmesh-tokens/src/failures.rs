@@ -81,7 +81,8 @@ mod tests {
         let failures = Failures::default();
         let error = |n: usize| StoreError::Refused(n.to_string());
         for _ in 0..2 {
-            assert!(failures.try_reserve_log(&error(0)) && !failures.try_reserve_log(&error(0)));
+            assert!(failures.try_reserve_log(&error(0)));
+            assert!(!failures.try_reserve_log(&error(0)));
             let others = (1..100).filter(|n| failures.try_reserve_log(&error(*n)));
             assert_eq!(others.count(), MAX_LOGS_PER_INTERVAL - 1);
             tokio::time::advance(LOG_INTERVAL).await;

@@ -306,10 +306,8 @@ mod tests {
     #[test]
     fn missing_report_error_says_what_to_do() {
         let error = read_report(Path::new("no/such/figures.json")).unwrap_err().to_string();
-        assert!(
-            error.contains("no/such/figures.json") && error.contains("--json FILE"),
-            "{error}"
-        );
+        assert!(error.contains("no/such/figures.json"), "{error}");
+        assert!(error.contains("--json FILE"), "{error}");
     }
 
     #[test]

@@ -144,7 +144,11 @@ mod tests {
             Outcome::Passed
         );
         let outcome = compare_with_limits(&parse_counts("hit 2001\nverify 1").unwrap(), &limits);
-        assert!(matches!(outcome, Outcome::Failed(why) if why.contains("hit takes 2001") && why.contains(LIMITS_FILE)));
+        let Outcome::Failed(why) = outcome else {
+            panic!("{outcome:?}")
+        };
+        assert!(why.contains("hit takes 2001"), "{why}");
+        assert!(why.contains(LIMITS_FILE), "{why}");
         assert!(
             matches!(
                 compare_with_limits(&parse_counts("hit 1").unwrap(), &limits),

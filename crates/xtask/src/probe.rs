@@ -103,10 +103,8 @@ mod tests {
         let error = check_build(false, "error[E0433]: cannot find module")
             .unwrap_err()
             .to_string();
-        assert!(
-            error.contains("not because of std") && error.contains("E0433"),
-            "{error}"
-        );
+        assert!(error.contains("not because of std"), "{error}");
+        assert!(error.contains("E0433"), "{error}");
     }
 
     #[test]

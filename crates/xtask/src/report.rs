@@ -291,7 +291,8 @@ mod tests {
         ];
         for (json, why) in cases {
             let error = report.add("bad", json).unwrap_err().to_string();
-            assert!(error.contains(why) && error.contains("`bad`"), "{error}");
+            assert!(error.contains(why), "{error}");
+            assert!(error.contains("`bad`"), "{error}");
         }
         assert_eq!(report.figures.len(), 1);
     }

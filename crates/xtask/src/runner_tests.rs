@@ -45,15 +45,18 @@ fn cargo_test_skips_a_test_that_lacks_a_program_and_nothing_else() {
     let skipped = "test runner_tests::first ... ignored, `redis-server` is not installed";
     for option in ["--test-threads=1", "--test-threads=2", "--quiet", "--color=always"] {
         let (is_success, output) = run("pass,pass", option);
-        assert!(is_success && output.contains("2 passed; 0 failed"), "{output}");
+        assert!(is_success, "{output}");
+        assert!(output.contains("2 passed; 0 failed"), "{output}");
 
         let (is_success, output) = run("skip,pass", option);
-        assert!(is_success && output.contains(skipped), "{output}");
+        assert!(is_success, "{output}");
+        assert!(output.contains(skipped), "{output}");
         assert!(output.contains("ok. 1 passed; 0 failed; 1 ignored"), "{output}");
         assert!(!output.contains("FAILED"), "{output}");
 
         let (is_success, output) = run("skip,fail", option);
-        assert!(!is_success && output.contains(skipped), "{output}");
+        assert!(!is_success, "{output}");
+        assert!(output.contains(skipped), "{output}");
         assert!(output.contains("FAILED. 0 passed; 1 failed; 1 ignored"), "{output}");
         assert!(output.contains("left is 1"), "{output}");
 

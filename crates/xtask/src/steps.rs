@@ -143,7 +143,9 @@ mod tests {
         steps.run("advisories", "check", || Outcome::Warned("out of reach".into()));
         assert!(!steps.any_failed());
         let summary = steps.summary("x");
-        assert!(summary.contains("warn") && summary.contains("out of reach") && summary.contains("x: passed in "));
+        assert!(summary.contains("warn"));
+        assert!(summary.contains("out of reach"));
+        assert!(summary.contains("x: passed in "));
     }
 
     #[test]

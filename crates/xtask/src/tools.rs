@@ -520,11 +520,8 @@ mod tests {
         let missing: Vec<&Tool> = required_tools(Task::Soak).collect();
         let text = advice(&missing);
         for tool in missing {
-            assert!(
-                text.contains(tool.name) && text.contains(tool.purpose),
-                "{} in {text}",
-                tool.name
-            );
+            assert!(text.contains(tool.name), "{} in {text}", tool.name);
+            assert!(text.contains(tool.purpose), "{} in {text}", tool.name);
             assert!(
                 tool.packages.iter().all(|package| text.contains(package)),
                 "{} in {text}",

@@ -120,6 +120,7 @@ mod tests {
         // The loop ends when it can no longer write, or after a minute.
         shell.args(["-c", "echo done; (for i in $(seq 20); do sleep 3; echo late; done) &"]);
         let captured = capture(&mut shell, Duration::from_secs(30), |_| {}).unwrap();
-        assert!(captured.ok && captured.stdout.starts_with("done\n"), "{captured:?}");
+        assert!(captured.ok, "{captured:?}");
+        assert!(captured.stdout.starts_with("done\n"), "{captured:?}");
     }
 }

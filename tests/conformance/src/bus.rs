@@ -164,10 +164,8 @@ async fn failed_commits_do_not_notify(env: TestEnv) {
     let last = env.a.create_log(c).await.position.nonce;
     while let Some(notification) = next_notification(&env, &mut notifications).await {
         let nonce = notification.head.position.nonce;
-        assert!(
-            nonce != lost && nonce != refused.nonce,
-            "a failed commit sent a notification"
-        );
+        assert_ne!(nonce, lost, "a failed commit sent a notification");
+        assert_ne!(nonce, refused.nonce, "a failed commit sent a notification");
         if nonce == last {
             break;
         }

@@ -125,7 +125,8 @@ async fn outages_are_temporary_errors(upstream: &dyn KeyServer, _: SourceAbiliti
         UpstreamFault::Configuration,
         "an outage is not a configuration error: {error}"
     );
-    assert!(!error.what.is_empty() && error.to_string() == error.what);
+    assert!(!error.what.is_empty());
+    assert_eq!(error.to_string(), error.what);
     upstream.publish(SECOND_JWKS);
     assert_eq!(fetch_document(upstream).await, SECOND_JWKS);
 }
@@ -208,5 +209,6 @@ async fn fetches_return_the_lifetime_and_the_time(upstream: &dyn KeyServer, abil
 async fn debug_output_contains_no_document(upstream: &dyn KeyServer, _: SourceAbilities) {
     let fetched = fetch(upstream).await.expect("the upstream is up");
     let text = format!("{fetched:?} {:?}", upstream.source());
-    assert!(!text.contains("11qYAYKx") && !text.contains("kty"), "{text}");
+    assert!(!text.contains("11qYAYKx"), "{text}");
+    assert!(!text.contains("kty"), "{text}");
 }

@@ -420,7 +420,8 @@ async fn full_logs_only_lose_their_oldest_entries(env: TestEnv) {
         last = env.a.commit(invalidation_commit(entry_name(c, 1))).await.entry;
     }
     let entries = read_all(&env.a, c).await;
-    assert!(!entries.is_empty() && entries.len() <= cap);
+    assert!(!entries.is_empty());
+    assert!(entries.len() <= cap);
     assert_chain(&entries);
     assert_eq!(entries.last(), Some(&last));
     let slice = read(&env.b, c, first.head.position, 1).await;

@@ -128,7 +128,10 @@ async fn outages_extend_cached_introspection_to_a_limit() {
                     assert!(age >= LIFETIME.as_secs(), "stale after {age} s");
                     assert!(age <= (LIFETIME + STALE_FOR).as_secs(), "older than the limit: {age} s");
                 }
-                outcome => assert!(outcome == "hit" && age <= LIFETIME.as_secs(), "{outcome} after {age} s"),
+                outcome => {
+                    assert_eq!(outcome, "hit", "{outcome} after {age} s");
+                    assert!(age <= LIFETIME.as_secs(), "{outcome} after {age} s");
+                }
             }
         })
         .await;

@@ -96,7 +96,8 @@ async fn logouts_apply_to_all_nodes() {
         2
     );
     let log = a.process().log();
-    assert!(log.contains("back-channel logout") && !log.contains(forge::signature(&out.token)));
+    assert!(log.contains("back-channel logout"));
+    assert!(!log.contains(forge::signature(&out.token)));
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -34,8 +34,6 @@ async fn a_revoked_token_is_soon_rejected_behind_nginx() {
     let result = output.lines().last().unwrap();
     let rest = result.strip_prefix("Revoked tokens worked for at most ").unwrap();
     let longest: u64 = rest.split(' ').next().unwrap().parse().unwrap();
-    assert!(
-        longest < MAX_REVOCATION_DELAY && result.contains("in 2 runs"),
-        "{output}"
-    );
+    assert!(longest < MAX_REVOCATION_DELAY, "{output}");
+    assert!(result.contains("in 2 runs"), "{output}");
 }

@@ -59,7 +59,8 @@ async fn disable_a_user(mode: &'static str) {
         node.verify(&leaver).await.expect(200, mode);
     }
     let (code, report, _) = a.command(&["doctor"]);
-    assert!(code == 0 && report.contains(&format!("{mode} works")), "{report}");
+    assert_eq!(code, 0, "{report}");
+    assert!(report.contains(&format!("{mode} works")), "{report}");
     assert_has(&report, &["the node reports no problems"]);
 
     cluster.idp.disable("leaver");
@@ -80,7 +81,8 @@ async fn disable_a_user(mode: &'static str) {
     let status = b.command(&["status"]).1;
     assert_has(&status, &["issuer (rechecks)", "open"]);
     let (code, report, _) = b.command(&["doctor"]);
-    assert!(code != 0 && report.contains("signatures decide"), "{report}");
+    assert_ne!(code, 0, "{report}");
+    assert!(report.contains("signatures decide"), "{report}");
     let metrics = b.get("/metrics").await.body;
     for name in ["authmesh_recheck_lag_seconds{", "result=\"failed\""] {
         let mut lines = metrics.lines().filter(|line| line.starts_with("authmesh_recheck"));
@@ -104,7 +106,8 @@ async fn tokens_that_userinfo_cannot_check_pass_with_one_warning() {
     eventually("the warning is logged", async || warnings(&mut node) > 0).await;
     assert!(explain(&node, &old_token(&cluster, "dave", ""), "recheck").contains("cannot check"));
     let (code, report, _) = node.command(&["doctor"]);
-    assert!(code == 0 && report.contains("without a recheck"), "{report}");
+    assert_eq!(code, 0, "{report}");
+    assert!(report.contains("without a recheck"), "{report}");
     assert_eq!(warnings(&mut node), 1);
 }
 
@@ -130,5 +133,6 @@ async fn the_cause_is_named_if_the_provider_reports_every_token_as_inactive() {
         node.verify(&token(n)).await.expect(401, "inactive");
     }
     let (code, report, _) = node.command(&["doctor"]);
-    assert!(code != 0 && report.contains("every token as inactive"), "{report}");
+    assert_ne!(code, 0, "{report}");
+    assert!(report.contains("every token as inactive"), "{report}");
 }

@@ -32,10 +32,8 @@ async fn a_node_and_doctor_find_the_primary_through_sentinel() {
         .await;
     let output = doctor(&node);
     let finding = format!("1 Sentinel names {} as the primary", cluster.redis.address());
-    assert!(
-        output.contains(&finding) && output.contains("the node is connected to Redis"),
-        "{output}"
-    );
+    assert!(output.contains(&finding), "{output}");
+    assert!(output.contains("the node is connected to Redis"), "{output}");
     assert!(sentinel.cli(&["CLIENT", "LIST"]).contains(" sub=1 "));
 }
 

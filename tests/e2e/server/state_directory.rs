@@ -67,7 +67,8 @@ impl Machine {
         .await;
         is_not_ready(&node, &self.carol, &self.alice).await;
         let (code, status, _) = node.command(&["status"]);
-        assert!(code == 1 && status.contains(cause), "{status}");
+        assert_eq!(code, 1, "{status}");
+        assert!(status.contains(cause), "{status}");
         assert!(node.process().log().contains(cause));
         stop(node).await;
     }
@@ -233,7 +234,8 @@ async fn commands_find_a_node_on_free_ports_by_its_state_directory() {
     node.kill();
 
     let (_node, url) = start_with_flag(folder.path()).await;
-    assert!(!is_active(&url, &alice).await && is_active(&url, &bob).await);
+    assert!(!is_active(&url, &alice).await);
+    assert!(is_active(&url, &bob).await);
     assert_has(&run(0, "health"), &["ready"]);
     assert_has(&run(0, "status"), &["coherent, ready", "1 revocation"]);
     assert_has(&run(0, "doctor"), &["the node reports no problems"]);

@@ -83,7 +83,8 @@ async fn services_use_token_records_over_http() {
     let config = write_config(&cluster, &tokens);
     let file = config.to_str().unwrap();
     let (code, refused) = authmesh(&["serve", "--config", file]);
-    assert!(code == 2 && refused.contains("authmesh tokens migrate"), "{refused}");
+    assert_eq!(code, 2, "{refused}");
+    assert!(refused.contains("authmesh tokens migrate"), "{refused}");
     for _ in 0..2 {
         let (code, output) = authmesh(&["tokens", "migrate", "--config", file]);
         assert_eq!((code, &*output), (0, "the table for token records is ready\n"));

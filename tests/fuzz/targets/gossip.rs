@@ -112,10 +112,8 @@ fn send(mesh: &mut Mesh, plaintext: &mut [u8], session: &mut [u8; 16]) -> bool {
     if plaintext[KIND] != Kind::Challenge as u8
         && let Some(challenge) = mesh.recorded.pop()
     {
-        assert!(
-            mesh.recorded.is_empty() && challenge.bytes.len() <= packet.bytes.len(),
-            "traffic is amplified"
-        );
+        assert!(mesh.recorded.is_empty(), "traffic is amplified");
+        assert!(challenge.bytes.len() <= packet.bytes.len(), "traffic is amplified");
         session.copy_from_slice(&SEAL.open(&challenge.bytes).unwrap()[BODY..][..SESSION.len()]);
     }
     false

@@ -113,7 +113,8 @@ fn parse(token: &[u8]) -> Option<Value> {
         assert_eq!(jws.header().cty(), expected.cty.as_deref());
     }
     let header: Value = serde_json::from_slice(&header_bytes).unwrap();
-    assert!(header.get("crit").is_none() && header["b64"] != false);
+    assert!(header.get("crit").is_none());
+    assert_ne!(header["b64"], false);
     if let Ok(key) = embedded_key(token) {
         assert_eq!(
             key.thumbprint(),

@@ -69,10 +69,8 @@ fn check_dpop_uri(uri: &str) {
     };
     let authority = &url[Position::BeforeHost..Position::AfterPort];
     let parts = RequestUri::from_parts(url.scheme(), authority, url.path());
-    assert!(
-        is_same(url.as_str()) && parts.is_same(RequestUri::absolute(uri)),
-        "{uri} is not {url}"
-    );
+    assert!(is_same(url.as_str()), "{uri} is not {url}");
+    assert!(parts.is_same(RequestUri::absolute(uri)), "{uri} is not {url}");
 
     let normal_form = &url[..Position::AfterPath];
     let resource = |url: &Url| (url.origin(), url.path().split('/').map(decode).collect::<Vec<_>>());

@@ -99,8 +99,6 @@ async fn registries_and_helm_take_the_release() {
         .run(&format!("status https://registry.example.com/v2/authmesh/manifests/{digest} -H 'Accept: application/vnd.oci.image.index.v1+json'"))
         .run("kubectl -n auth get pod authmesh-0 -o 'jsonpath={.spec.containers[0].image}'");
     let printed = reader.printed().await;
-    assert!(
-        printed.contains("\n200\n") && printed.ends_with(&digest),
-        "{digest} {printed}"
-    );
+    assert!(printed.contains("\n200\n"), "{digest} {printed}");
+    assert!(printed.ends_with(&digest), "{digest} {printed}");
 }

@@ -84,7 +84,8 @@ fn readme_example_runs_with_packages_alone() {
         .filter(|package| package["publish"].is_null())
         .map(|package| package["name"].as_str().unwrap())
         .collect();
-    assert!(published.contains(&"authmesh") && published.contains(&"authmesh-server"));
+    assert!(published.contains(&"authmesh"));
+    assert!(published.contains(&"authmesh-server"));
     // The packages contain what is committed or would be.
     let mut package = cargo(&root());
     package

@@ -108,10 +108,9 @@ async fn errors_about_ended_programs_contain_the_log() {
         .await
         .unwrap_err();
     let text = error.to_string();
-    assert!(
-        text.contains("bash ended") && text.contains("exit status: 3") && text.contains("the reason"),
-        "{text}"
-    );
+    assert!(text.contains("bash ended"), "{text}");
+    assert!(text.contains("exit status: 3"), "{text}");
+    assert!(text.contains("the reason"), "{text}");
     assert!(!error.is_port_conflict());
 }
 

@@ -332,7 +332,8 @@ mod tests {
         ring.add(Place::Last).unwrap();
         ring.replace(&path).unwrap();
         let read = RingFile::read(&path).unwrap();
-        assert!(read == ring && is_open_to_others(&path), "the mode stays");
+        assert_eq!(read, ring);
+        assert!(is_open_to_others(&path), "the mode stays");
         let read = read.ring().unwrap();
         assert_eq!(read.naming_id(), naming);
         assert_eq!(read.key_ids().position(|id| id.to_string() == first), Some(1));
@@ -368,7 +369,8 @@ mod tests {
         assert!(ring.promote(&before[2]).unwrap());
         assert_eq!(ids(&ring), [&*before[2], &before[0], &before[1]]);
         assert!(!ring.promote("0000000000000000").unwrap());
-        assert!(ring.remove(&before[0]).unwrap() && !ring.remove(&before[0]).unwrap());
+        assert!(ring.remove(&before[0]).unwrap());
+        assert!(!ring.remove(&before[0]).unwrap());
         assert_eq!(ids(&ring), [&*before[2], &before[1]]);
     }
 
@@ -398,7 +400,8 @@ mod tests {
         ] {
             fs::write(&path, &text).unwrap();
             let refused = RingFile::read(&path).map(drop).unwrap_err().to_string();
-            assert!(refused.contains(part) && refused.contains("/ring: "), "{refused}");
+            assert!(refused.contains(part), "{refused}");
+            assert!(refused.contains("/ring: "), "{refused}");
             assert!(!refused.contains("s3cret"), "{refused}");
         }
         let refused = RingFile::read(folder.path()).map(drop).unwrap_err().to_string();

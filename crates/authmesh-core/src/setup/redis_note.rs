@@ -359,7 +359,8 @@ mod tests {
         let long_ago = SystemTime::now() - MAX_NOTE_AGE - Duration::from_secs(1);
         File::open(&forgotten).unwrap().set_modified(long_ago).unwrap();
         node.write(&summary()).unwrap();
-        assert!(!forgotten.exists() && node.path.exists());
+        assert!(!forgotten.exists());
+        assert!(node.path.exists());
     }
 
     #[test]

@@ -173,7 +173,8 @@ mod tests {
             (Algorithm::EdDSA, Some("k1"))
         );
         let shown = format!("{parsed:?}");
-        assert!(!shown.contains("alice") && shown.contains("k1"), "{shown}");
+        assert!(!shown.contains("alice"), "{shown}");
+        assert!(shown.contains("k1"), "{shown}");
     }
 
     #[test]

@@ -144,10 +144,8 @@ async fn an_unusable_pem_file_fails_the_start() {
         (good.clone() + RSA_1024, "cannot be used"),
     ] {
         let error = with_pem(&issuer, file.path(), &pem).start().await.unwrap_err();
-        assert!(
-            error.setting == "public_key_file" && error.problem.contains(part),
-            "{error}"
-        );
+        assert_eq!(error.setting, "public_key_file", "{error}");
+        assert!(error.problem.contains(part), "{error}");
     }
 }
 

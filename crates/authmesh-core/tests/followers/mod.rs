@@ -75,11 +75,13 @@ async fn a_tag_is_listed_by_every_node_until_its_key_leaves() {
     issuer.rotate();
     let new_tag = service.terms(&issuer.token("ann")).await["tag"].take();
     let list = service.last_list().await;
-    assert!(list.contains(&old_tag) && list.contains(&new_tag));
+    assert!(list.contains(&old_tag));
+    assert!(list.contains(&new_tag));
     issuer.retire_old_keys();
     first.refresh_keys(issuer.url()).await.unwrap().unwrap();
     let list = service.last_list().await;
-    assert!(!list.contains(&old_tag) && list.contains(&new_tag));
+    assert!(!list.contains(&old_tag));
+    assert!(list.contains(&new_tag));
 }
 
 #[tokio::test(start_paused = true)]

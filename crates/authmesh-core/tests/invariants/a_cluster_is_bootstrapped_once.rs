@@ -97,10 +97,8 @@ async fn a_node_at_an_empty_redis_waits_for_a_member() {
             "{answer:?}"
         );
         let trouble = alone.health().trouble.unwrap();
-        assert!(
-            !alone.is_ready() && trouble.contains("no data for this cluster"),
-            "{trouble}"
-        );
+        assert!(!alone.is_ready(), "{trouble}");
+        assert!(trouble.contains("no data for this cluster"), "{trouble}");
     }
 
     testbed.hub.set_seeds([&*a.gossip, &*b.gossip]);

@@ -351,7 +351,8 @@ async fn an_outage_of_the_issuer_is_no_verdict_on_a_logout() {
     let logout = a.back_channel_logout(logout_token(&issuer, json!({})));
     let error = logout.await.unwrap_err();
     let could_not_ask = matches!(error, LogoutError::Token(VerifyError::CouldNotAsk { .. }));
-    assert!(could_not_ask && error.fault() == Fault::Service, "{error:?}");
+    assert!(could_not_ask, "{error:?}");
+    assert_eq!(error.fault(), Fault::Service, "{error:?}");
     assert!(error.retry_after().is_some());
     assert_eq!(a.stats().counts.logouts_failed, 1);
 }

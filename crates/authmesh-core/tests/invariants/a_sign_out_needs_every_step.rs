@@ -27,7 +27,8 @@ async fn a_caller_is_signed_out_of_one_session_or_of_all() {
         .await
         .unwrap();
     let error = mesh[0].sign_out_session(&caller).await.unwrap_err();
-    assert!(matches!(error, SignOutError::Rejected(RevokeError::BadValue(_))) && !error.is_retryable());
+    assert!(matches!(error, SignOutError::Rejected(RevokeError::BadValue(_))));
+    assert!(!error.is_retryable());
 }
 
 #[tokio::test(start_paused = true)]
@@ -56,7 +57,8 @@ async fn each_failed_step_fails_the_sign_out_and_only_the_provider_can_be_skippe
         let caller = mesh.verify(0, &token).await.unwrap();
         mesh.fail_sign_outs(step);
         let error = mesh[0].sign_out_user(&caller).await.unwrap_err();
-        assert!(error.to_string().contains(name) && error.is_retryable(), "{error}");
+        assert!(error.to_string().contains(name), "{error}");
+        assert!(error.is_retryable(), "{error}");
         assert!(is_revoked(&mesh[0], &token).await);
         assert_eq!(
             mesh[0].sign_out_user(&caller).tokens_only().await.is_ok(),
@@ -77,10 +79,8 @@ async fn a_sign_out_fails_on_a_slow_clock() {
     let token = testbed.issuer.token_with(json!({"iat": START - 900}));
     let caller = site.mesh.verifier().verify(token).await.unwrap();
     let error = site.mesh.sign_out_user(&caller).await.unwrap_err();
-    assert!(
-        error.receipt().unwrap().is_committed() && error.to_string().contains("clock: "),
-        "{error}"
-    );
+    assert!(error.receipt().unwrap().is_committed(), "{error}");
+    assert!(error.to_string().contains("clock: "), "{error}");
 }
 
 #[tokio::test(start_paused = true)]

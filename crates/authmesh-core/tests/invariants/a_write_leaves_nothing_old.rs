@@ -272,7 +272,8 @@ async fn writes_work_in_an_outage_and_are_committed_later() {
     let source = scene.source.clone();
     let users = cache(&scene.writer);
     let written = users.write([KEY], || async move { source.set("new") }).await.unwrap();
-    assert!(!written.held && !written.committed);
+    assert!(!written.held);
+    assert!(!written.committed);
     assert_eq!(scene.source.read(&scene.writer).await, "new", "the drop applies here");
     scene.wire.faults().clear();
     scene.nothing_old_is_left("after the outage").await;
@@ -316,7 +317,8 @@ async fn a_lingering_hold_keeps_out_values_of_a_lagging_replica() {
     // The write is done, but the replica that loaders read does not have it yet.
     let users = cache(&scene.writer);
     let written = users.write_with(rules, [KEY], || async {}).await.unwrap();
-    assert!(written.held && written.committed);
+    assert!(written.held);
+    assert!(written.committed);
     assert_eq!(scene.source.read(&scene.reader).await, "old");
     scene.source.set("new");
     // The old value was not cached.
@@ -363,6 +365,7 @@ async fn shutdown_waits_for_the_last_invalidation_of_a_write() {
     with_deadline("it writes", begun).await.unwrap();
     scene.writer.shutdown().await;
     let written = writing.await.unwrap().unwrap();
-    assert!(written.held && written.committed);
+    assert!(written.held);
+    assert!(written.committed);
     scene.nothing_old_is_left("after the shutdown").await;
 }

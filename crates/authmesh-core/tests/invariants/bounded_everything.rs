@@ -87,7 +87,8 @@ async fn concurrent_revocations_cannot_exceed_the_cap() {
         std::thread::sleep(Duration::from_millis(300));
     });
     let first = mesh.revoke(Subject::new(issuer.url(), "alice")).await;
-    assert!(first.is_ok() && !clock.is_armed());
+    assert!(first.is_ok());
+    assert!(!clock.is_armed());
     let second = tokio::task::spawn_blocking(move || second.recv()).await.unwrap();
     assert_eq!(second.unwrap().unwrap_err(), RevokeError::Full { cap: 1 });
     assert_eq!(mesh.stats().revocations(), 1);

@@ -34,7 +34,8 @@ async fn gossip_keeps_nodes_coherent_without_redis() {
     }
     for site in &sites {
         let gossip = site.mesh.health().gossip.unwrap();
-        assert!(gossip.coherent_by_gossip && !gossip.coherent_by_redis);
+        assert!(gossip.coherent_by_gossip);
+        assert!(!gossip.coherent_by_redis);
         site.mesh.verifier().sensitive().verify(&token).await.unwrap();
     }
 
@@ -58,9 +59,11 @@ async fn a_node_that_is_cut_off_is_blind_after_its_lease() {
 
     pass(LEASE + Duration::from_millis(10)).await;
     let health = c.mesh.health();
-    assert!(!health.coherent && health.status == Status::Blind);
+    assert!(!health.coherent);
+    assert_eq!(health.status, Status::Blind);
     let gossip = health.gossip.unwrap();
-    assert!(!gossip.coherent_by_gossip && !gossip.coherent_by_redis);
+    assert!(!gossip.coherent_by_gossip);
+    assert!(!gossip.coherent_by_redis);
     assert!(gossip.evidence_age_ms.unwrap() >= 3000);
     let deny = c.mesh.verifier().when_blind(WhenBlind::Deny);
     let blind = deny.verify(&token).await;
@@ -74,7 +77,9 @@ async fn a_node_that_is_cut_off_is_blind_after_its_lease() {
         assert!(site.is_coherent(), "by Redis");
     }
     let seen = a.sees("c").await.unwrap();
-    assert!(seen.in_view && seen.found == Some(false) && seen.evidence_age_ms.unwrap() >= 3000);
+    assert!(seen.in_view);
+    assert_eq!(seen.found, Some(false));
+    assert!(seen.evidence_age_ms.unwrap() >= 3000);
 
     c.wire.faults().clear();
     testbed.heal(&[&a, &b], &[&c]);
@@ -129,7 +134,8 @@ async fn a_relayed_proof_of_redis_brings_its_statements() {
     assert_eq!(receipt.state, CommitState::Committed);
     pass(LEASE).await;
     // It must not be coherent a lease later without the revocation.
-    assert!(c.is_coherent() && is_revoked(&c.mesh, &token).await);
+    assert!(c.is_coherent());
+    assert!(is_revoked(&c.mesh, &token).await);
 }
 
 /// A member that does not know the joiner does not wait for it when it confirms a revocation.
@@ -153,7 +159,8 @@ async fn a_joiner_holds_no_lease_while_it_awaits_a_member() {
         pass(Duration::from_secs(1)).await;
         let health = joiner.mesh.health();
         let gossip = health.gossip.unwrap();
-        assert!(!health.coherent && !gossip.joined);
+        assert!(!health.coherent);
+        assert!(!gossip.joined);
         assert!(!health.ready, "`a` can take the traffic");
         assert_eq!(gossip.waits_for, ["b"]);
     }
@@ -172,7 +179,8 @@ async fn a_forgotten_member_is_blind_until_it_restarts() {
     testbed.split(&[&a, &b], &[&c]);
     pass(PAST_LEASE).await;
     // `c` may have revocations that they lack.
-    assert!(!a.is_coherent() && !b.is_coherent());
+    assert!(!a.is_coherent());
+    assert!(!b.is_coherent());
 
     let incarnation = a.sees("c").await.unwrap().incarnation;
     assert!(!a.mesh.forget_member("00112233445566778899aabbccddeeff").await.unwrap());
@@ -191,7 +199,9 @@ async fn a_forgotten_member_is_blind_until_it_restarts() {
     .await;
     for _ in 0..20 {
         pass(Duration::from_secs(1)).await;
-        assert!(!c.is_coherent() && a.is_coherent() && b.is_coherent());
+        assert!(!c.is_coherent());
+        assert!(a.is_coherent());
+        assert!(b.is_coherent());
     }
     assert_eq!(c.mesh.health().status, Status::Blind);
 
@@ -256,7 +266,10 @@ async fn a_run_at_another_address_replaces_the_former_one() {
             former.mesh.health().gossip.unwrap().forgotten
         })
         .await;
-        assert!(!former.mesh.is_ready() && a.is_coherent() && b.is_coherent() && c.is_coherent());
+        assert!(!former.mesh.is_ready());
+        assert!(a.is_coherent());
+        assert!(b.is_coherent());
+        assert!(c.is_coherent());
     }
 }
 
@@ -266,10 +279,8 @@ async fn the_default_name_is_not_unique() {
     let testbed = Testbed::new();
     let refused = builder("node", &testbed.issuer).unique_names(true).start().await;
     let error = refused.err().unwrap().to_string();
-    assert!(
-        error.contains("unique_names") && error.contains("set `name`"),
-        "{error}"
-    );
+    assert!(error.contains("unique_names"), "{error}");
+    assert!(error.contains("set `name`"), "{error}");
 }
 
 /// A node says goodbye when it shuts down. Only silence may hide a node that still serves.
@@ -281,7 +292,8 @@ async fn no_node_waits_for_one_that_has_shut_down() {
     c.mesh.shutdown().await;
     for _ in 0..20 {
         pass(LEASE / 4).await;
-        assert!(a.is_coherent() && b.is_coherent());
+        assert!(a.is_coherent());
+        assert!(b.is_coherent());
     }
     assert_eq!(a.mesh.health().gossip.unwrap().members, 1);
 }
@@ -292,7 +304,8 @@ async fn without_any_log_nodes_keep_each_other_coherent() {
     let testbed = Testbed::new();
     let a = testbed.without_redis("a", 2).await;
     // A log of its own proves nothing.
-    assert!(!a.is_coherent() && !a.mesh.is_ready());
+    assert!(!a.is_coherent());
+    assert!(!a.mesh.is_ready());
     let b = testbed.without_redis("b", 2).await;
     Testbed::settled(&[&a, &b]).await;
     let token = testbed.issuer.token_with(json!({}));

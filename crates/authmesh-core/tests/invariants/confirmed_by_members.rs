@@ -126,14 +126,13 @@ async fn no_statement_is_made_that_a_member_does_not_know() {
     const REVOCATION: u16 = 2;
     const NEW: u16 = 5;
     let (testbed, [a, _b]) = Testbed::with_sites().await;
-    assert!(
-        a.mesh.cluster_supports(KEY_INVALIDATION)
-            && a.mesh.cluster_supports(REVOCATION)
-            && !a.mesh.cluster_supports(NEW)
-    );
+    assert!(a.mesh.cluster_supports(KEY_INVALIDATION));
+    assert!(a.mesh.cluster_supports(REVOCATION));
+    assert!(!a.mesh.cluster_supports(NEW));
 
     testbed.announce_old_member(&a, "0.0.9", vec![KEY_INVALIDATION]).await;
-    assert!(a.mesh.cluster_supports(KEY_INVALIDATION) && !a.mesh.cluster_supports(REVOCATION));
+    assert!(a.mesh.cluster_supports(KEY_INVALIDATION));
+    assert!(!a.mesh.cluster_supports(REVOCATION));
     let refused = a.mesh.revoke(Subject::new(testbed.issuer.url(), "alice")).await;
     assert_eq!(refused.unwrap_err(), RevokeError::UnknownKind { kind: REVOCATION });
     assert_eq!(a.mesh.stats().revocations(), 0, "nothing was revoked");

@@ -30,7 +30,8 @@ async fn shutdown_commits_pending_statements_and_takes_no_more() {
     commits.lift();
     with_deadline("the shutdown", ending).await;
     let left = tokio::runtime::Handle::current().metrics().num_alive_tasks();
-    assert!(tasks > 0 && left == 0, "{left} tasks are left of {tasks}");
+    assert!(tasks > 0, "the node had no tasks");
+    assert_eq!(left, 0, "{left} tasks are left of {tasks}");
 
     let b = node("b", &cluster, &issuer).await;
     let bob = issuer.token("bob");

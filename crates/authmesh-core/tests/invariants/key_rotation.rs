@@ -211,7 +211,8 @@ async fn a_node_that_lacks_a_key_says_so_until_it_is_back() {
         b.health().trouble.is_some_and(|trouble| trouble.contains(&missing))
     })
     .await;
-    assert!(!b.health().coherent && !b.is_ready());
+    assert!(!b.health().coherent);
+    assert!(!b.is_ready());
 
     b.set_key_ring(&ring_of(&[NEW, OLD])).unwrap();
     assert_knows_all(&b, &revoked, &issuer.token("bystander")).await;

@@ -159,7 +159,8 @@ async fn a_restart_does_not_extend_the_trust_in_a_jwks() {
     second.verifier().verify(&token).await.unwrap();
     let status = second.health().issuers[0].clone();
     assert_eq!(status.source, Some("l2"));
-    assert!(status.trusted && status.age_seconds >= Some(500), "{status:?}");
+    assert!(status.trusted, "{status:?}");
+    assert!(status.age_seconds >= Some(500), "{status:?}");
 
     // Counted from the fetch, not from the restart.
     pass(Duration::from_secs(101)).await;

@@ -87,7 +87,8 @@ impl SnapshotNodes {
         let mesh = self.builder(name).start().await.unwrap();
         self.sign_out(&mesh).await;
         let (summary, is_final) = mesh.revocation_summary();
-        assert!(is_final && summary.samples.len() == 1);
+        assert!(is_final);
+        assert_eq!(summary.samples.len(), 1);
         mesh.shutdown().await;
         summary
     }
@@ -101,7 +102,8 @@ impl SnapshotNodes {
         for _ in 0..OUTAGE_SECONDS {
             let answer = mesh.verifier().verify(&valid).await;
             assert!(matches!(answer, Err(VerifyError::Blind { .. })), "{answer:?}");
-            assert!(!mesh.is_ready() && !mesh.health().coherent);
+            assert!(!mesh.is_ready());
+            assert!(!mesh.health().coherent);
             pass(Duration::from_secs(1)).await;
         }
         let trouble = mesh.health().trouble.unwrap_or_default();
@@ -110,7 +112,8 @@ impl SnapshotNodes {
 
     async fn assert_rejects_once_ready(&self, mesh: &AuthMesh) {
         until("the node is coherent", || mesh.health().coherent).await;
-        assert!(mesh.is_ready() && is_revoked(mesh, &self.token).await);
+        assert!(mesh.is_ready());
+        assert!(is_revoked(mesh, &self.token).await);
         assert_eq!(mesh.health().trouble, None);
     }
 }
@@ -408,7 +411,9 @@ async fn a_revocation_becomes_a_sample_only_after_its_commit() {
     let failing = wire.faults().on(Op::Commit).fail();
     setup.sign_out(&mesh).await;
     let (pending, is_final) = mesh.revocation_summary();
-    assert!(pending.until > START && pending.samples.is_empty() && !is_final);
+    assert!(pending.until > START);
+    assert!(pending.samples.is_empty());
+    assert!(!is_final);
     failing.lift();
     until("the summary is final", || mesh.revocation_summary().1).await;
     assert_eq!(mesh.revocation_summary().0.samples.len(), 1);

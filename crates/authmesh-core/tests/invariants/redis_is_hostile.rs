@@ -193,7 +193,8 @@ async fn a_forged_statement_costs_only_its_channel() {
     let late = node("late", &cluster, &issuer).await;
     until("a new node can join", || late.health().coherent).await;
     for mesh in [&a, &b, &late] {
-        assert!(mesh.health().coherent && mesh.is_ready());
+        assert!(mesh.health().coherent);
+        assert!(mesh.is_ready());
         let deny = mesh.verifier().sensitive();
         deny.verify(&alice).await.unwrap();
         let revoked = deny.verify(&bob).await.unwrap_err();

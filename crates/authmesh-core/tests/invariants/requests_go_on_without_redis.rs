@@ -70,11 +70,13 @@ async fn hours_without_redis_stop_no_ordinary_request() {
         for mesh in [&a, &b] {
             let answer = mesh.verifier().verify_detailed(bob).await.unwrap();
             assert_eq!(answer.outcome, Outcome::Blind);
-            assert!(mesh.is_ready() && !mesh.health().coherent);
+            assert!(mesh.is_ready());
+            assert!(!mesh.health().coherent);
             let sensitive = mesh.verifier().sensitive().verify_detailed(bob).await;
             assert!(matches!(sensitive, Err(VerifyError::Blind { .. })));
         }
-        assert!(is_revoked(&a, alice).await && is_revoked(&a, carol).await);
+        assert!(is_revoked(&a, alice).await);
+        assert!(is_revoked(&a, carol).await);
         later(HOUR / 2).await;
     }
 
@@ -128,7 +130,9 @@ async fn a_route_can_override_the_rule_for_blindness() {
     let serves = start(&testbed, "c", &wire, WhenBlind::Serve { at_most }).await;
     pass(Duration::from_secs(30)).await;
     // `known` stays ready though it denies: with no node ready, a load balancer could serve no request at all.
-    assert!(known.is_ready() && !denies.is_ready() && serves.is_ready());
+    assert!(known.is_ready());
+    assert!(!denies.is_ready());
+    assert!(serves.is_ready());
     for mesh in [&known, &denies] {
         assert!(mesh.verifier().verify_detailed(&token).await.is_err());
         let route = mesh.verifier().when_blind(WhenBlind::default());
@@ -137,11 +141,13 @@ async fn a_route_can_override_the_rule_for_blindness() {
     assert!(serves.verifier().verify_detailed(&token).await.is_ok());
     // Counted from the start of the node, since it was never coherent.
     later(at_most).await;
-    assert!(serves.verifier().verify_detailed(&token).await.is_err() && !serves.is_ready());
+    assert!(serves.verifier().verify_detailed(&token).await.is_err());
+    assert!(!serves.is_ready());
 
     testbed.cluster.set_available(true);
     until("its first lease makes it ready", || denies.is_ready()).await;
     testbed.cluster.set_available(false);
     later(HOUR).await;
-    assert!(denies.is_ready() && denies.verifier().verify_detailed(&token).await.is_err());
+    assert!(denies.is_ready());
+    assert!(denies.verifier().verify_detailed(&token).await.is_err());
 }

@@ -73,7 +73,8 @@ async fn a_batch_returns_a_receipt_for_each_in_order() {
             .collect();
         let of_alice = ("subject", "jo".into(), "lost phone".into(), true);
         let of_bob = ("jti", "security".into(), "leak".into(), false);
-        assert!(notes.contains(&of_alice) && notes.contains(&of_bob), "{notes:?}");
+        assert!(notes.contains(&of_alice), "{notes:?}");
+        assert!(notes.contains(&of_bob), "{notes:?}");
     }
 }
 
@@ -202,7 +203,8 @@ async fn a_signing_key_is_revoked_by_kid_or_thumbprint() {
     }
     let receipt = mesh.revoke(SigningKey::kid(issuer.url(), "k1")).await.unwrap();
     assert_eq!((receipt.scope, receipt.not_before.is_some()), ("key", true));
-    assert!(is_revoked(&mesh, &old).await && !is_revoked(&mesh, &new).await);
+    assert!(is_revoked(&mesh, &old).await);
+    assert!(!is_revoked(&mesh, &new).await);
 
     let thumbprint = accepted(&mesh, &new).await.key().unwrap().thumbprint;
     let thumbprint = URL_SAFE_NO_PAD.encode(thumbprint);

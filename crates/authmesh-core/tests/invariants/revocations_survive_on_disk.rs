@@ -152,7 +152,8 @@ async fn a_file_does_not_make_a_node_coherent() {
     wire.faults().cut();
     let a = builder("a", &issuer).join(Arc::clone(&wire)).snapshot(&path);
     let a = a.start().await.unwrap();
-    assert!(!a.is_ready() && !a.health().coherent);
+    assert!(!a.is_ready());
+    assert!(!a.health().coherent);
     assert_eq!(a.stats().revocations(), 1);
     for token in [&tokens[0], &issuer.token_with(json!({}))] {
         let answer = a.verifier().verify(token).await;
@@ -175,7 +176,8 @@ async fn a_node_serves_while_it_writes_its_file_into_an_empty_redis() {
     wire.faults().on(Op::Commit).hang();
     let a = builder("a", &issuer).join(Arc::clone(&wire)).snapshot(&path);
     let a = a.start().await.unwrap();
-    assert!(a.is_ready() && !a.health().coherent, "others may have revoked more");
+    assert!(a.is_ready(), "others may have revoked more");
+    assert!(!a.health().coherent, "others may have revoked more");
     assert!(is_revoked(&a, &tokens[0]).await);
     a.verifier().verify(issuer.token("bob")).await.unwrap();
     wire.faults().clear();
@@ -199,7 +201,8 @@ async fn a_joiner_waits_for_what_another_node_still_writes() {
     let a = builder("a", &issuer).log_reader(log_reader).join(Arc::clone(&wire));
     let _a = a.snapshot(&path).start().await.unwrap();
     let b = join(builder("b", &issuer), &cluster).await;
-    assert!(!b.is_ready() && !b.health().coherent);
+    assert!(!b.is_ready());
+    assert!(!b.health().coherent);
     let answer = b.verifier().verify(&tokens[0]).await;
     assert!(matches!(answer, Err(VerifyError::Blind { .. })), "{answer:?}");
     wire.faults().clear();
@@ -325,7 +328,8 @@ async fn one_node_writes_a_file_and_its_successor_takes_it_over() {
     old.revoke(Subject::new(issuer.url(), "alice")).await.unwrap();
     let new = alone().await.unwrap();
     new.revoke(Subject::new(issuer.url(), "bob")).await.unwrap();
-    assert!(!old.loses_revocations_on_restart() && new.loses_revocations_on_restart());
+    assert!(!old.loses_revocations_on_restart());
+    assert!(new.loses_revocations_on_restart());
     old.revoke(Subject::new(issuer.url(), "carol")).await.unwrap();
     old.shutdown().await;
     until("the heir owns the file", || !new.loses_revocations_on_restart()).await;
@@ -375,11 +379,13 @@ async fn revocations_are_appended_and_the_file_is_compacted_later() {
     };
     let first = revoke("ann").await;
     let second = revoke("ben").await;
-    assert!(second.len() > first.len() && second.starts_with(&first));
+    assert!(second.len() > first.len());
+    assert!(second.starts_with(&first));
 
     // A crash in the middle of an append loses only the revocation that has no receipt yet.
     let again = after_a_crash(&path, &issuer, second.len() - first.len() - 40).await;
-    assert!(again.is_ready() && is_revoked(&again, &issuer.token("ann")).await);
+    assert!(again.is_ready());
+    assert!(is_revoked(&again, &issuer.token("ann")).await);
     assert_eq!(revocations_and_unopened(&again), (1, 0));
 
     eventually("the file is one snapshot again", || async {

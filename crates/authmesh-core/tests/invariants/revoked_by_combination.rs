@@ -315,10 +315,8 @@ async fn values_match_only_themselves() {
             of(Value::Null),
         ];
         a.mesh.revoke(Claim::new(issuer, "/org", value)).await.unwrap();
-        assert!(
-            is_revoked(&a.mesh, &own).await && is_revoked(&a.mesh, &list).await,
-            "{value}"
-        );
+        assert!(is_revoked(&a.mesh, &own).await, "{value}");
+        assert!(is_revoked(&a.mesh, &list).await, "{value}");
         assert!(is_revoked(&a.mesh, &of(json!({ value: {} }))).await, "{value} as a key");
         for other in others {
             assert!(!is_revoked(&a.mesh, &other).await, "{value}");

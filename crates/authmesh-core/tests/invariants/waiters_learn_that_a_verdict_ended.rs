@@ -239,7 +239,8 @@ async fn blindness_beyond_the_rule_wakes_waiters() {
     let over = matches!(ended, EndReason::Blind { blind_for: Some(since) } if since > at_most);
     assert!(over, "{ended:?}");
     assert_eq!(poll_once(for_ever.as_mut()).await, None);
-    assert!(!ended.is_token_invalid() && ended.code() == "blind");
+    assert!(!ended.is_token_invalid());
+    assert_eq!(ended.code(), "blind");
 }
 
 #[tokio::test(start_paused = true)]

@@ -112,7 +112,8 @@ async fn the_least_recently_used_tenant_makes_room() {
     let again = mesh.verifier().verify_detailed(&tokens[0]).await.unwrap();
     assert_eq!(again.outcome, Outcome::Verified);
     assert_eq!(provider.made(), made + 1);
-    assert!(learned(&mesh, false).contains(&url("t0")) && learned(&mesh, false).len() == 7);
+    assert!(learned(&mesh, false).contains(&url("t0")));
+    assert_eq!(learned(&mesh, false).len(), 7);
 }
 
 #[tokio::test(start_paused = true)]

@@ -32,7 +32,9 @@ async fn a_tenant_is_learned_from_its_first_token() {
     let status = mesh.health().issuers;
     assert_eq!(status.len(), 1);
     assert_eq!(status[0].template.as_deref(), Some(PATTERN));
-    assert!(status[0].trusted && !status[0].on_trial && status[0].keys == 1);
+    assert!(status[0].trusted);
+    assert!(!status[0].on_trial);
+    assert_eq!(status[0].keys, 1);
 
     // Signed by another tenant, whose keys do not count here.
     let crossed = globex.sign(json!({}), acme.claims(json!({})));
@@ -210,7 +212,8 @@ async fn a_learned_issuer_can_rotate_keys_and_have_an_outage() {
     pass(Duration::from_secs(3600)).await;
     accepted(&mesh, acme.token("carol")).await;
     let issuer = &mesh.health().issuers[0];
-    assert!(issuer.failures > 0 && issuer.trusted, "{issuer:?}");
+    assert!(issuer.failures > 0, "{issuer:?}");
+    assert!(issuer.trusted, "{issuer:?}");
 }
 
 /// Its keys would fail for ever, and so would the alerts about them.

@@ -105,7 +105,8 @@ async fn is_quiet_under_load(testbed: &Testbed, sites: &[Site]) {
     for _ in 0..5 {
         for site in sites {
             let report = observe(&site.mesh).await;
-            assert!(report.coherent && is_consistent(&report), "{report:#?}");
+            assert!(report.coherent, "{report:#?}");
+            assert!(is_consistent(&report), "{report:#?}");
             checked.verdicts += report.checked.verdicts;
             checked.entries += report.checked.entries;
             checked.in_l2 += report.checked.in_l2;

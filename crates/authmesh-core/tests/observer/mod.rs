@@ -41,7 +41,8 @@ fn only_finding(report: &ConsistencyReport, kind: Inconsistency) -> Inconsistenc
     let [found] = &*report.found else {
         panic!("{report:#?}");
     };
-    assert!(found.kind == kind && found.count == 1, "{report:#?}");
+    assert_eq!(found.kind, kind, "{report:#?}");
+    assert_eq!(found.count, 1, "{report:#?}");
     assert_eq!(report.inconsistent, 1, "{report:#?}");
     assert!(found.first.age_seconds <= found.oldest_seconds);
     assert_eq!(report.oldest_seconds, Some(found.oldest_seconds));
@@ -93,9 +94,11 @@ async fn an_old_value_that_came_back_in_l2_is_found() {
     assert_eq!((report.checked.entries, report.checked.in_l2), (1, 1));
     assert_eq!(first.name.len(), 64);
     assert!(first.age_seconds >= 3, "it has lasted for the bound");
-    assert!(report.took_ms >= 3000 && report.settle_ms >= 3000);
+    assert!(report.took_ms >= 3000);
+    assert!(report.settle_ms >= 3000);
     let json = serde_json::to_string(&report).unwrap();
-    assert!(!json.contains(KEY) && !json.contains("new"), "{json}");
+    assert!(!json.contains(KEY), "{json}");
+    assert!(!json.contains("new"), "{json}");
     assert_eq!(a.mesh.stats().counts.inconsistent_level2, 1);
 
     // A node that reads the old value from L2 serves it, and sees that its members disagree.
@@ -117,7 +120,8 @@ async fn two_inserts_at_once_leave_one_value() {
         let one = "one".to_owned();
         let other = "other".to_owned();
         let (one, other) = tokio::join!(of_a.insert(&key, one), of_b.insert(&key, other));
-        assert!(one.is_ok() && other.is_ok());
+        assert!(one.is_ok());
+        assert!(other.is_ok());
     }
     for site in [&a, &b] {
         let report = observe(&site.mesh).await;
@@ -160,7 +164,8 @@ async fn a_revocation_that_the_table_lacks_is_found() {
     let a = single_node(&testbed).await;
     a.mesh.revoke(Subject::new(testbed.issuer.url(), "bob")).await.unwrap();
     let report = observe(&a.mesh).await;
-    assert!(is_consistent(&report) && report.checked.channels == 64, "{report:#?}");
+    assert!(is_consistent(&report), "{report:#?}");
+    assert_eq!(report.checked.channels, 64, "{report:#?}");
 
     let refused = a.wire.faults().on(Op::Commit).fail();
     let receipt = a
@@ -260,7 +265,8 @@ async fn a_member_that_serves_another_value_is_found() {
     load(&a.mesh, "bob", "same").await;
     load(&b.mesh, "bob", "same").await;
     let report = observe(&a.mesh).await;
-    assert!(is_consistent(&report) && report.checked.at_peers == 1, "{report:#?}");
+    assert!(is_consistent(&report), "{report:#?}");
+    assert_eq!(report.checked.at_peers, 1, "{report:#?}");
     assert_eq!(report.checked.channels, 0, "there is no table");
 
     load(&a.mesh, KEY, "one").await;
@@ -300,6 +306,7 @@ async fn a_blind_node_is_not_compared() {
     until("b is blind", || !b.is_coherent()).await;
     load(&b.mesh, KEY, "two").await;
     let report = observe(&b.mesh).await;
-    assert!(!report.coherent && is_consistent(&report), "{report:#?}");
+    assert!(!report.coherent, "{report:#?}");
+    assert!(is_consistent(&report), "{report:#?}");
     assert_eq!((report.checked.peers, report.checked.channels), (0, 0));
 }

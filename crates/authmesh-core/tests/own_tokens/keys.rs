@@ -154,9 +154,7 @@ async fn a_start_needs_one_to_four_usable_secrets() {
     ] {
         assert!(!format!("{tokens:?}").contains(SECRET));
         let error = builder().own_tokens(NAME, tokens, rules()).start().await.unwrap_err();
-        assert!(
-            error.problem.contains(cause) && !error.problem.contains(SECRET),
-            "{error}"
-        );
+        assert!(error.problem.contains(cause), "{error}");
+        assert!(!error.problem.contains(SECRET), "{error}");
     }
 }

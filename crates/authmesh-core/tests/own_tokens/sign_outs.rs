@@ -40,7 +40,8 @@ async fn a_sign_out_covers_both_tokens_and_the_next_sign_in_works() {
 
     let receipt = here.sign_out_user(&*accepted(here, &access).await).await.unwrap();
     assert_eq!(warnings(&receipt), [""; 0]);
-    assert!(is_revoked(there, &access).await && is_revoked(there, &other_device).await);
+    assert!(is_revoked(there, &access).await);
+    assert!(is_revoked(there, &other_device).await);
     assert_eq!(refresh(there, &refresh_token).await, "revoked");
     accepted(there, &bystander).await;
     accepted(there, issue("access", json!(41))).await;

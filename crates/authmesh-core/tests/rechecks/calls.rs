@@ -132,7 +132,8 @@ async fn a_kept_answer_does_not_satisfy_a_stricter_age_limit() {
     let ordinary = mesh.verifier();
     let strict = mesh.verifier().max_age(5 * SECOND);
     let kept = ordinary.keep(&token, ordinary.verify_detailed(&token).await.unwrap());
-    assert!(ordinary.recall(&token, &kept).is_some() && strict.recall(&token, &kept).is_none());
+    assert!(ordinary.recall(&token, &kept).is_some());
+    assert!(strict.recall(&token, &kept).is_none());
     let kept = strict.keep(&token, strict.verify_detailed(&token).await.unwrap());
     assert!(strict.recall(&token, &kept).is_some());
 }

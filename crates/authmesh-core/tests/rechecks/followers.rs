@@ -58,7 +58,8 @@ async fn a_follower_returns_in_time_for_a_recheck_in_the_background() {
         "no tag reports the result of a recheck"
     );
     let strict = ttl(&verifier.clone().max_age(2 * SECOND), &token).await;
-    assert!(!strict.is_zero() && strict <= 2 * SECOND, "{strict:?}");
+    assert!(!strict.is_zero(), "{strict:?}");
+    assert!(strict <= 2 * SECOND, "{strict:?}");
 }
 
 #[tokio::test(start_paused = true)]

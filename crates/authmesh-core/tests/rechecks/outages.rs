@@ -16,10 +16,8 @@ async fn the_signature_decides_except_on_sensitive_routes() {
         let token = setup.old_token("alice");
         setup.provider.set(condition);
         let (first, wait) = timed(&mesh.verifier(), &token).await;
-        assert!(
-            first == "stale" && wait <= SOFT_TIMEOUT,
-            "{condition:?}: {first} after {wait:?}"
-        );
+        assert_eq!(first, "stale", "{condition:?}: {first} after {wait:?}");
+        assert!(wait <= SOFT_TIMEOUT, "{condition:?}: {first} after {wait:?}");
         for _ in 0..100 {
             pass(SECOND / 2).await;
             assert_eq!(timed(&mesh.verifier(), &token).await, ("stale", Duration::ZERO));

@@ -159,11 +159,13 @@ async fn after_five_failures_there_is_one_probe_at_a_time() {
         assert_eq!(outcome(&mesh, &format!("new-{n}")).await, "could_not_ask");
     }
     assert_eq!(mesh.health().status, Status::Degraded);
-    assert!(mesh.health().upstreams[0].open && mesh.health().upstreams[0].failures == 5);
+    assert!(mesh.health().upstreams[0].open);
+    assert_eq!(mesh.health().upstreams[0].failures, 5);
     let asked = Instant::now();
     for n in 0..100 {
         let error = refused(&mesh, &format!("more-{n}")).await;
-        assert!(error.retry_after() >= Some(SECOND) && error.code() == "could_not_ask");
+        assert!(error.retry_after() >= Some(SECOND));
+        assert_eq!(error.code(), "could_not_ask");
     }
     assert_eq!((setup.provider.calls(), asked.elapsed()), (5, Duration::ZERO));
 

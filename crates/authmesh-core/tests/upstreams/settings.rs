@@ -45,10 +45,8 @@ async fn contradictory_settings_are_refused_with_the_reason() {
     for (n, (setting, change)) in bad.into_iter().enumerate() {
         let error = refusal(rules_with(change)).await.unwrap();
         assert_eq!(error.setting, setting, "{n}: {error}");
-        assert!(
-            error.problem.contains(ISSUER) && error.problem.len() > ISSUER.len() + 10,
-            "{error}"
-        );
+        assert!(error.problem.contains(ISSUER), "{error}");
+        assert!(error.problem.len() > ISSUER.len() + 10, "{error}");
     }
 }
 
@@ -64,7 +62,8 @@ async fn a_policy_sends_opaque_tokens_to_one_issuer() {
     };
     let error = both(rules_with(|rules| rules.stale_for = SECOND)).await.unwrap_err();
     let names_both = error.problem.contains(ISSUER) && error.problem.contains(second);
-    assert!(error.setting == "opaque" && names_both, "{error}");
+    assert_eq!(error.setting, "opaque", "{error}");
+    assert!(names_both, "{error}");
 
     let keys = Arc::new(FixedKeys::new("{\"keys\":[]}"));
     let api = Rules::for_audiences(["api"]);

@@ -177,7 +177,8 @@ fn silent_addresses_make_room_in_a_full_table_after_a_minute() {
         links.outgoing(to, Kind::Hello, &[], now, &mut random).is_some()
     };
     assert!((1..=4096).all(|port| send(port, second(0))));
-    assert!(!send(4097, second(59)) && send(4097, second(61)));
+    assert!(!send(4097, second(59)));
+    assert!(send(4097, second(61)));
 }
 
 #[test]

@@ -174,7 +174,9 @@ fn a_restarted_node_replaces_its_predecessor() {
         let gone = Event::Down(node_origin(3));
         let down = events.iter().position(|(_, event)| *event == gone);
         let up = events.iter().position(|(_, event)| found(3, 1)(event));
-        assert!(down.is_some() && up.is_some() && down < up, "node {n}: {events:?}");
+        assert!(down.is_some(), "node {n}: {events:?}");
+        assert!(up.is_some(), "node {n}: {events:?}");
+        assert!(down < up, "node {n}: {events:?}");
         assert_eq!(mesh.members(n), 4);
     }
 }
@@ -209,7 +211,8 @@ fn leaving_node_is_removed_immediately_and_permanently() {
         assert_eq!(down_events.count(), 1, "{events:?}");
         let leave_events = events.iter().filter(|(_, event)| *event == Event::Left(node_origin(2)));
         let leave_events = leave_events.count();
-        assert!(leave_events > 0 && leave_events == events.len() - 1, "{events:?}");
+        assert!(leave_events > 0, "{events:?}");
+        assert_eq!(leave_events, events.len() - 1, "{events:?}");
         let after = events[0].0.since(left_at);
         assert!(after < Duration::from_millis(5), "{after:?}");
     }

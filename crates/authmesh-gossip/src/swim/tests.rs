@@ -109,7 +109,8 @@ fn a_seed_accepts_announcements_to_any_of_its_addresses() {
 fn a_later_start_wins_and_renewals_overcome_a_wrong_clock() {
     let old = identity(1, 0);
     let new = identity(1, 1);
-    assert!(new.win_addr_conflict(&old) && !old.win_addr_conflict(&new));
+    assert!(new.win_addr_conflict(&old));
+    assert!(!old.win_addr_conflict(&new));
     let mut behind = Identity {
         rank: old.rank - 10 * 365 * 86_400,
         ..new

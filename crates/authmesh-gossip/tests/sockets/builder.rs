@@ -24,7 +24,8 @@ async fn an_invalid_address_or_seed_fails_the_start() {
         ("127.0.0.1:0", "a", "\"a\" is not host:port"),
     ] {
         let refused = builder().swim(bind, [seed]).start().await.unwrap_err();
-        assert!(refused.setting == "swim" && refused.problem.contains(part), "{refused}");
+        assert_eq!(refused.setting, "swim", "{refused}");
+        assert!(refused.problem.contains(part), "{refused}");
     }
 }
 

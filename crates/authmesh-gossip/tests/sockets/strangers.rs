@@ -45,7 +45,8 @@ async fn flood_gets_no_response_and_disturbs_no_member() {
     let answered = timeout(Duration::from_millis(200), stranger.recv_from(&mut [0; 2000])).await;
     assert!(answered.is_err(), "{answered:?}");
     let counts = b.gossip.counts();
-    assert!(counts.limited > 1000 && counts.unopened < 100, "{counts:?}");
+    assert!(counts.limited > 1000, "{counts:?}");
+    assert!(counts.unopened < 100, "{counts:?}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -127,10 +128,8 @@ async fn errors_for_invalid_settings_say_what_to_do() {
     let error = refused(&|config| config.advertise = Some(([0, 0, 0, 0, 0, 0, 0, 1], 1).into()));
     assert!(error.contains("two IPv4 or two IPv6"), "{error}");
     let error = refused(&|config| config.probe_rtt = config.probe_period);
-    assert!(
-        error.contains("gossip.probe_rtt") && error.contains("less than"),
-        "{error}"
-    );
+    assert!(error.contains("gossip.probe_rtt"), "{error}");
+    assert!(error.contains("less than"), "{error}");
     for seed in [
         "authmesh.prod.svc:7946",
         "10.0.0.7:7946",

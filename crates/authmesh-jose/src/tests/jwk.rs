@@ -66,7 +66,8 @@ fn valid_keys_are_parsed_with_their_metadata() {
         // The thumbprint is that of the key alone.
         assert_eq!(full.thumbprint(), key.thumbprint());
         let identity = full.identity(alg).unwrap();
-        assert!(identity.use_sig && identity.key_ops.unwrap().verifies());
+        assert!(identity.use_sig);
+        assert!(identity.key_ops.unwrap().verifies());
         assert_ne!(full, key);
     }
 }
@@ -132,7 +133,8 @@ fn a_public_key_with_empty_private_members_is_a_public_key() {
                 jwk[name] = empty.clone();
             }
             let found = set(std::slice::from_ref(&jwk));
-            assert!(found.skipped().is_empty() && found == set(&[minimal]), "{jwk}");
+            assert!(found.skipped().is_empty(), "{jwk}");
+            assert_eq!(found, set(&[minimal]), "{jwk}");
         }
     }
 }
@@ -384,12 +386,14 @@ fn messages_name_the_key_and_the_fault_but_no_material() {
     let shown = error.to_string();
     let first =
         r#"none of the 6 keys in the JWKS is usable: keys[0] (kid "k0\n"): the JWKS publishes private key material"#;
-    assert!(shown.starts_with(first) && shown.ends_with("; and 2 more"), "{shown}");
+    assert!(shown.starts_with(first), "{shown}");
+    assert!(shown.ends_with("; and 2 more"), "{shown}");
     assert!(!format!("{shown}{error:?}").contains(secret));
     let good = RSA.jwk(json!({"kid": "k"}));
     let debug = format!("{:?}", set(std::slice::from_ref(&good)));
     let n = good["n"].as_str().unwrap();
-    assert!(!debug.contains(&n[..20]) && debug.contains("Rsa"), "{debug}");
+    assert!(!debug.contains(&n[..20]), "{debug}");
+    assert!(debug.contains("Rsa"), "{debug}");
 }
 
 #[test]

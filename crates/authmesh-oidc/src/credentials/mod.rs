@@ -313,7 +313,8 @@ mod tests {
             ClientAuth::bearer("app", "hunter2").unwrap(),
         ] {
             let shown = format!("{auth:?} {:?}", auth.credentials(None, None, 0).unwrap().authorization);
-            assert!(shown.contains("app") && !shown.contains("hunter2"), "{shown}");
+            assert!(shown.contains("app"), "{shown}");
+            assert!(!shown.contains("hunter2"), "{shown}");
             assert!(!shown.contains(&STANDARD.encode("app:hunter2")), "{shown}");
         }
     }

@@ -247,14 +247,14 @@ mod tests {
     fn without_a_list_every_method_counts_as_supported() {
         let with = |more: &str| metadata(&format!(r#"{{"issuer":"https://a.example"{more}}}"#));
         let silent = with("").unwrap();
-        assert!(silent.supports_auth_method("private_key_jwt") && silent.supports_signed_introspection());
+        assert!(silent.supports_auth_method("private_key_jwt"));
+        assert!(silent.supports_signed_introspection());
         let explicit = with(
             r#","introspection_endpoint_auth_methods_supported":["client_secret_basic"],"introspection_signing_alg_values_supported":[]"#,
         )
         .unwrap();
-        assert!(
-            explicit.supports_auth_method("client_secret_basic") && !explicit.supports_auth_method("private_key_jwt")
-        );
+        assert!(explicit.supports_auth_method("client_secret_basic"));
+        assert!(!explicit.supports_auth_method("private_key_jwt"));
         assert!(!explicit.supports_signed_introspection());
         with(r#","other":{"twice":1,"twice":2}"#).unwrap_err();
     }

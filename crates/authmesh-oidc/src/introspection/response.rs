@@ -187,7 +187,8 @@ mod tests {
         for name in ["iss", "sub", "client_id", "azp", "sid", "jti", "scope", "aud"] {
             for value in [json!(7.5), json!({"secret": 1}), json!(true), json!(["secret", 1])] {
                 let error = read(json!({"active": true, name: value})).unwrap_err();
-                assert!(error.starts_with(name) && !error.contains("secret"), "{name}: {error}");
+                assert!(error.starts_with(name), "{name}: {error}");
+                assert!(!error.contains("secret"), "{name}: {error}");
             }
         }
         for name in ["exp", "iat", "nbf"] {

@@ -285,10 +285,12 @@ mod tests {
         ] {
             let pattern = regex_lite::Regex::new(kind.pattern()).unwrap();
             for value in good {
-                assert!(kind.accepts(value) && pattern.is_match(value), "{kind:?} {value}");
+                assert!(kind.accepts(value), "{kind:?} {value}");
+                assert!(pattern.is_match(value), "{kind:?} {value}");
             }
             for value in bad.iter().chain(&["", "\n", "a\u{0}"]) {
-                assert!(!kind.accepts(value) && !pattern.is_match(value), "{kind:?} {value}");
+                assert!(!kind.accepts(value), "{kind:?} {value}");
+                assert!(!pattern.is_match(value), "{kind:?} {value}");
             }
         }
     }

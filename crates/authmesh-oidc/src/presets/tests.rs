@@ -19,14 +19,10 @@ fn all_presets_are_complete_and_build_with_their_examples() {
         let provider = preset.build().unwrap();
         assert!(provider.issuer.starts_with("https://"), "{name}");
         assert!(provider.key_source(&HttpClient::new().unwrap()).is_ok(), "{name}");
-        assert!(
-            preset.docs().len() > 0 && preset.docs().all(|url| url.starts_with("https://")),
-            "{name}"
-        );
-        assert!(
-            !preset.rationale().is_empty() && !preset.audience_description().is_empty(),
-            "{name}"
-        );
+        assert!(preset.docs().len() > 0, "{name}");
+        assert!(preset.docs().all(|url| url.starts_with("https://")), "{name}");
+        assert!(!preset.rationale().is_empty(), "{name}");
+        assert!(!preset.audience_description().is_empty(), "{name}");
         assert_eq!(provider.rules.audiences(), Some(&["api".to_owned()][..]), "{name}");
         let keys = &preset.data.keys;
         assert!(keys.url.is_none() || keys.metadata.is_none(), "{name}");

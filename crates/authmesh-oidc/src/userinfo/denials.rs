@@ -121,6 +121,7 @@ mod tests {
             denials.record_confirmation(&number.to_string(), now);
             denials.record_denial(&number.to_string(), now);
         }
-        assert!(denials.denied.len() <= MAX_TOKENS && denials.confirmed.len() <= MAX_TOKENS);
+        assert!(denials.denied.len() <= MAX_TOKENS);
+        assert!(denials.confirmed.len() <= MAX_TOKENS);
     }
 }

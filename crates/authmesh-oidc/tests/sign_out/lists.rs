@@ -248,6 +248,7 @@ async fn a_response_that_is_no_list_is_a_failure() {
         let body = body.to_owned();
         let provider = MockProvider::scripted(move |_| answer("200 OK", "text/plain", "", &body)).await;
         let error = at_clerk(&provider).end_subject("ann").await.unwrap_err();
-        assert!(error.what.contains(problem) && !error.what.contains("ann"), "{error}");
+        assert!(error.what.contains(problem), "{error}");
+        assert!(!error.what.contains("ann"), "{error}");
     }
 }

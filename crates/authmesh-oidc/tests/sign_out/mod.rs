@@ -147,14 +147,14 @@ async fn a_404_means_unknown_only_if_it_is_about_the_user() {
     for body in of_providers.into_iter().chain(of_others) {
         let provider = provider(move |_| json_error(404, &body.replace("<ID>", ID))).await;
         match client(&provider).end_subject(ID).await {
-            Ok(result) => assert!(
-                result == SignOutOutcome::Unknown && of_providers.contains(&body),
-                "{body}"
-            ),
-            Err(error) => assert!(
-                error.what.contains("A proxy may hide") && of_others.contains(&body),
-                "{body}"
-            ),
+            Ok(result) => {
+                assert_eq!(result, SignOutOutcome::Unknown, "{body}");
+                assert!(of_providers.contains(&body), "{body}");
+            }
+            Err(error) => {
+                assert!(error.what.contains("A proxy may hide"), "{body}");
+                assert!(of_others.contains(&body), "{body}");
+            }
         }
     }
 }
@@ -214,8 +214,14 @@ async fn a_retry_waits_for_the_reset_of_the_rate_limit_if_that_is_near() {
         let result = client(&provider).end_subject("ann").await;
         let times = times.lock().unwrap();
         match result {
-            Ok(_) => assert!(seconds == 2 && (times[1] - times[0]).as_secs() >= 2),
-            Err(error) => assert!(error.what.contains("Try again in 40 s") && times.len() == 1, "{error}"),
+            Ok(_) => {
+                assert_eq!(seconds, 2);
+                assert!((times[1] - times[0]).as_secs() >= 2);
+            }
+            Err(error) => {
+                assert!(error.what.contains("Try again in 40 s"), "{error}");
+                assert_eq!(times.len(), 1, "{error}");
+            }
         }
     }
 }

@@ -107,7 +107,8 @@ async fn a_single_node_has_no_second_copy_of_its_revocations() {
     let known = [Digest([3; 16]); BUCKETS];
     for known in [None, Some(known)] {
         let table = cluster.load(channel, known).await.unwrap();
-        assert!(table.marks.is_empty() && (0..BUCKETS).all(|bucket| table.same.contains(bucket)));
+        assert!(table.marks.is_empty());
+        assert!((0..BUCKETS).all(|bucket| table.same.contains(bucket)));
     }
     let from = Position {
         id: Default::default(),

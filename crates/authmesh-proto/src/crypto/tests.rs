@@ -107,7 +107,8 @@ fn a_ring_without_keys_or_with_a_repeated_one_is_rejected() {
 #[test]
 fn debug_output_shows_no_secret() {
     let text = std::format!("{:?} {:?}", ring(0x5a, &[]), Sealer::new(&ring(0x5a, &[]), "c"));
-    assert!(!text.contains("90, 90") && !text.contains("5a5a"));
+    assert!(!text.contains("90, 90"));
+    assert!(!text.contains("5a5a"));
 }
 
 #[test]

@@ -478,12 +478,14 @@ mod tests {
         recent.offer(at(1), &invalidation(1), Arrival::Log);
         recent.offer(at(1), &invalidation(2), Arrival::Unlogged);
         recent.discard_changes();
-        assert!(recent.trim(at(600), |_| true).is_empty() && recent.len() == 2);
+        assert!(recent.trim(at(600), |_| true).is_empty());
+        assert_eq!(recent.len(), 2);
         recent.trim(at(602), |_| true);
         assert_eq!(recent.len(), 1, "one is not in the log yet");
         recent.store.mark_positioned(&invalidation(2).id);
         recent.trim(at(603), |_| true);
         assert_eq!(recent.len(), 0);
-        assert!(recent.contains(&invalidation(1).id) && recent.contains(&invalidation(2).id));
+        assert!(recent.contains(&invalidation(1).id));
+        assert!(recent.contains(&invalidation(2).id));
     }
 }

@@ -567,12 +567,14 @@ mod tests {
             boot: at(0).boot.plus(Duration::from_secs(secs)),
             wall: NOON + secs,
         };
-        assert!(node.wait_for_guarantee(after(0), true) && node.wait_for_guarantee(after(9), true));
+        assert!(node.wait_for_guarantee(after(0), true));
+        assert!(node.wait_for_guarantee(after(9), true));
         assert!(
             !node.wait_for_guarantee(after(9), false),
             "a member has written it back"
         );
-        assert!(node.wait_for_guarantee(after(10), true) && !node.wait_for_guarantee(after(20), true));
+        assert!(node.wait_for_guarantee(after(10), true));
+        assert!(!node.wait_for_guarantee(after(20), true));
     }
 
     /// A node that accepts tokens of 168 h. Its logs guarantee 24 h, and were written `written_before` seconds ago.

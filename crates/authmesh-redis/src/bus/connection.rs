@@ -376,7 +376,8 @@ mod tests {
         let state = SubscriptionState::new(notifications);
         let ended = AtomicBool::new(false);
         receive(message(vec![0; MAX_NOTIFICATION_BYTES + 1]), &state, &ended);
-        assert!(state.has_loss.load(Ordering::Acquire) && stream.try_recv().is_err());
+        assert!(state.has_loss.load(Ordering::Acquire));
+        assert!(stream.try_recv().is_err());
     }
 
     #[tokio::test]

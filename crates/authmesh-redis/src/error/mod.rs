@@ -243,10 +243,8 @@ mod tests {
             io::ErrorKind::ConnectionReset,
         ] {
             let failure = from_no_reply("r", &RedisError::from(io::Error::from(kind)));
-            assert!(
-                matches!(failure.error, PortError::Unknown(_)) && failure.is_connection_broken,
-                "{failure:?}"
-            );
+            assert!(matches!(failure.error, PortError::Unknown(_)), "{failure:?}");
+            assert!(failure.is_connection_broken, "{failure:?}");
         }
     }
 

@@ -23,10 +23,8 @@ async fn invalid_url_fails_the_start_and_is_not_echoed() {
         .start();
     let refused = start.await.unwrap_err();
     assert_eq!(refused.setting, "redis");
-    assert!(
-        refused.problem.contains("redis://") && !refused.problem.contains("s3cret"),
-        "{refused}"
-    );
+    assert!(refused.problem.contains("redis://"), "{refused}");
+    assert!(!refused.problem.contains("s3cret"), "{refused}");
 }
 
 /// The cluster name of the builder replaces that of the settings, in any order of the calls.

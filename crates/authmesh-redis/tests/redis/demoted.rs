@@ -51,7 +51,8 @@ async fn after_a_demotion_the_address_is_followed() {
     let refused = adapter.heads().await;
     assert!(matches!(refused, Err(PortError::Unavailable(_))), "{refused:?}");
     // The address still leads to the old one.
-    assert!(adapter.heads().await.is_err() && adapter.commit(invalidation(2)).await.is_err());
+    assert!(adapter.heads().await.is_err());
+    assert!(adapter.commit(invalidation(2)).await.is_err());
 
     let newest = commit_ok(&*new.adapter(direct).await, invalidation(3)).await;
     proxy.route_to(&new);

@@ -202,7 +202,8 @@ async fn an_eviction_policy_that_removes_revocations_is_refused() {
     let ConnectError::Refused(text) = &refused else {
         panic!("{refused:?}")
     };
-    assert!(text.contains("allkeys-lru") && text.contains("volatile-lru"), "{text}");
+    assert!(text.contains("allkeys-lru"), "{text}");
+    assert!(text.contains("volatile-lru"), "{text}");
     let lazy = RedisAdapter::lazy(server.config()).unwrap();
     assert_refused(&lazy.commit(invalidation(1)).await);
     let danger = server.adapter(server.config().danger_any_eviction_policy(true)).await;

@@ -14,7 +14,8 @@ async fn denied_pubsub_is_reported_until_it_is_allowed() {
     let set_rule = |rule| assert_eq!(server.cli(&["ACL", "SETUSER", "default", rule]), "OK");
     let has_error = |part| adapter.current_error().is_some_and(|error| error.contains(part));
     set_rule("resetchannels");
-    assert!(adapter.subscribe().await.is_err() && has_error("cannot subscribe"));
+    assert!(adapter.subscribe().await.is_err());
+    assert!(has_error("cannot subscribe"));
     set_rule("allchannels");
     let _notifications = subscribe(&adapter).await;
     assert_eq!(adapter.current_error(), None);

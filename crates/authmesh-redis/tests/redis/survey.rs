@@ -22,18 +22,17 @@ async fn survey_as_user(server: &Server, rules: &[&str]) -> Survey {
 async fn a_server_is_described_and_nothing_is_left_in_it() {
     let server = Server::with(&["--maxmemory-policy", "allkeys-lru", "--maxmemory", "100mb"]).await;
     let found = run_survey(server.config()).await;
-    assert!(
-        found.silent.is_empty() && found.slots.is_none() && found.topology.is_none(),
-        "{found:?}"
-    );
+    assert!(found.silent.is_empty(), "{found:?}");
+    assert!(found.slots.is_none(), "{found:?}");
+    assert!(found.topology.is_none(), "{found:?}");
     let [one] = &found.servers[..] else {
         panic!("{found:?}");
     };
     assert_eq!(one.address, server.address().to_string());
-    assert!(
-        one.primary && !one.cluster && !one.loading && one.persistent == Some(false),
-        "{one:?}"
-    );
+    assert!(one.primary, "{one:?}");
+    assert!(!one.cluster, "{one:?}");
+    assert!(!one.loading, "{one:?}");
+    assert_eq!(one.persistent, Some(false), "{one:?}");
     assert!(one.version.split('.').count() >= 2, "{one:?}");
     assert_eq!((one.replicas, one.maxmemory), (0, 100 << 20));
     assert!(one.used_memory > 0);
@@ -138,15 +137,14 @@ async fn a_silent_server_is_listed_with_the_reason() {
     let mut server = Server::start().await;
     let wrong = run_survey(server.config().username("unknown").password(Secret::new("s3cret"))).await;
     assert!(wrong.servers.is_empty());
-    assert!(
-        wrong.silent[0].refused && wrong.silent[0].why.contains("redis.username"),
-        "{wrong:?}"
-    );
+    assert!(wrong.silent[0].refused, "{wrong:?}");
+    assert!(wrong.silent[0].why.contains("redis.username"), "{wrong:?}");
     assert!(!format!("{wrong:?}").contains("s3cret"));
 
     server.freeze();
     let frozen = run_survey(server.config().connect_timeout(Duration::from_millis(200))).await;
-    assert!(frozen.servers.is_empty() && !frozen.silent[0].refused, "{frozen:?}");
+    assert!(frozen.servers.is_empty(), "{frozen:?}");
+    assert!(!frozen.silent[0].refused, "{frozen:?}");
     server.thaw();
 
     server.kill();

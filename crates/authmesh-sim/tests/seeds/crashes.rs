@@ -11,7 +11,8 @@ use crate::{SEEDS, assert_seeds_hold};
 #[test]
 fn deployments_recover_within_a_minute() {
     let tally = assert_seeds_hold(0..SEEDS, Scenario::deployments);
-    assert!(tally.blind > SEEDS && tally.confirmed_by_all > SEEDS, "{tally:?}");
+    assert!(tally.blind > SEEDS, "{tally:?}");
+    assert!(tally.confirmed_by_all > SEEDS, "{tally:?}");
 }
 
 #[test]

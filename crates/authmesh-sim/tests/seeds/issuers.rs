@@ -45,7 +45,8 @@ fn every_promise_about_keys_holds_for_a_month() {
     ] {
         assert!(often > 50 * SEEDS, "{tally:?}");
     }
-    assert!(changes > 5 * SEEDS && warmed > 0, "{tally:?}");
+    assert!(changes > 5 * SEEDS, "{tally:?}");
+    assert!(warmed > 0, "{tally:?}");
     assert!(excuses.periods(Excuse::IssuerOutage) > 0, "{tally:?}");
 }
 

@@ -208,10 +208,8 @@ fn wrong_clocks_are_corrected_or_excused() {
     let small = tally_of(-40);
     let large = tally_of(-7200);
     let ahead = tally_of(7200);
-    assert!(
-        small.corrected_cutoffs > 0 && large.corrected_cutoffs > 0,
-        "{small:?} {large:?}"
-    );
+    assert!(small.corrected_cutoffs > 0, "{small:?} {large:?}");
+    assert!(large.corrected_cutoffs > 0, "{small:?} {large:?}");
     assert!(ahead.excuses.periods(Excuse::ClockAhead) > 0, "{ahead:?}");
     assert_noticed(Defect::ClockUncorrected, 0, with_clock_error(-40));
     assert_noticed(Defect::ClockUncorrected, 0, with_clock_error(7200));
@@ -362,7 +360,8 @@ fn statements_that_are_given_up_late_get_their_epoch() {
 #[test]
 fn demoted_primaries_are_noticed_on_open_connections() {
     let tally = assert_seeds_hold(0..SEEDS / 2, Scenario::demoted);
-    assert!(tally.accepted > 25 * SEEDS && tally.revoked > 5 * SEEDS, "{tally:?}");
+    assert!(tally.accepted > 25 * SEEDS, "{tally:?}");
+    assert!(tally.revoked > 5 * SEEDS, "{tally:?}");
 }
 
 #[test]
@@ -392,10 +391,8 @@ fn assert_noticed(control: Defect, first_seed: u64, scenario: impl Fn(u64) -> Sc
 #[test]
 fn a_receipt_means_that_every_node_rejects_the_token() {
     let tally = assert_seeds_hold(0..SEEDS, Scenario::receipts);
-    assert!(
-        tally.confirmed_by_all > 10 * SEEDS && tally.revoked > 10 * SEEDS,
-        "{tally:?}"
-    );
+    assert!(tally.confirmed_by_all > 10 * SEEDS, "{tally:?}");
+    assert!(tally.revoked > 10 * SEEDS, "{tally:?}");
 }
 
 #[test]
@@ -409,10 +406,8 @@ fn the_checker_notices_every_missing_rule_of_receipts() {
 #[test]
 fn removed_nodes_that_still_run_are_not_coherent() {
     let tally = assert_seeds_hold(0..SEEDS / 2, Scenario::replaced);
-    assert!(
-        tally.confirmed_by_all > 10 * SEEDS && tally.revoked > 10 * SEEDS,
-        "{tally:?}"
-    );
+    assert!(tally.confirmed_by_all > 10 * SEEDS, "{tally:?}");
+    assert!(tally.revoked > 10 * SEEDS, "{tally:?}");
 }
 
 #[test]
@@ -523,11 +518,8 @@ fn expired_revocations_stay_expired() {
             Scenario::aged(seed, transports)
         }) {
             assert_holds(outcome);
-            assert!(
-                outcome.tally.revocations > 20 && outcome.tally.revoked > 20,
-                "{:?}",
-                outcome.tally
-            );
+            assert!(outcome.tally.revocations > 20, "{:?}", outcome.tally);
+            assert!(outcome.tally.revoked > 20, "{:?}", outcome.tally);
         }
         let rules = EnabledRules {
             defect: Some(Defect::ExpiredReturn),

@@ -44,7 +44,8 @@ fn assert_all_hold(scenarios: &[Scenario]) {
     for often in [accepted, revoked, revocations, invalidations, too_long, starts] {
         assert!(often > windows, "{tally:?}");
     }
-    assert!(snapshots_loaded > 0 && corrected_cutoffs > 0, "{tally:?}");
+    assert!(snapshots_loaded > 0, "{tally:?}");
+    assert!(corrected_cutoffs > 0, "{tally:?}");
     // Clocks are wrong for one day of each month. Excusing checks in many more windows would hide faults.
     assert!(
         excuses.periods(Excuse::ExpiryWithWrongClock) < windows / 10,

@@ -133,7 +133,9 @@ async fn times_in_milliseconds_are_refused() {
         match result {
             Ok(_) => assert!(is_right, "{name} {at}"),
             Err(Error::Invalid(why)) => {
-                assert!(!is_right && why.contains(name) && why.contains("milliseconds"), "{why}")
+                assert!(!is_right, "{why}");
+                assert!(why.contains(name), "{why}");
+                assert!(why.contains("milliseconds"), "{why}")
             }
             Err(error) => panic!("{error}"),
         }
@@ -150,7 +152,8 @@ async fn an_owner_that_a_revocation_would_miss_is_refused() {
     };
     for owner in ["ben     ", "\tben", "ben\r", "ben\u{a0}", "b\u{200b}en", "\"ben\""] {
         let error = import(owner).await.unwrap_err().to_string();
-        assert!(error.contains("`owner`") && !error.contains("ben"), "{error}");
+        assert!(error.contains("`owner`"), "{error}");
+        assert!(!error.contains("ben"), "{error}");
     }
     assert!(import("CN=Ben O'Neil,OU=sales").await.unwrap());
     setup.mesh.shutdown().await;
@@ -173,7 +176,8 @@ fn import_error_names_the_field_but_not_its_value() {
         let mut key = import_json("a key", "alice");
         key[name] = value;
         let why = ImportedKey::from_json(key).unwrap_err().to_string();
-        assert!(why.contains(&format!("`{name}`")) && !why.contains("s3cret"), "{why}");
+        assert!(why.contains(&format!("`{name}`")), "{why}");
+        assert!(!why.contains("s3cret"), "{why}");
     }
     let why = ImportedKey::from_json(json!({ "sha256": "00" }))
         .unwrap_err()

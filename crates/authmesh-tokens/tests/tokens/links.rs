@@ -37,7 +37,8 @@ async fn codes_are_limited_to_five_guesses_and_five_per_hour() {
             .create(NewToken::code("phone", "alice"))
             .await
             .unwrap();
-        assert!(code.value.len() == 6 && code.value.parse::<u32>().is_ok());
+        assert_eq!(code.value.len(), 6);
+        assert!(code.value.parse::<u32>().is_ok());
         let wrong = if &*code.value == "000000" { "000001" } else { "000000" };
         let mut guesses = JoinSet::new();
         for guess in 0..100 {

@@ -13,14 +13,17 @@ use crate::setup::ISSUER;
 async fn a_subject_is_signed_out_by_its_exact_id_and_keeps_its_api_keys() {
     let it = Fixture::start().await;
     it.node.sign_out_subject("%61lice").tokens_only().await.unwrap();
-    assert!(!it.rejects(&it.jwt).await && !it.has_ended(&it.session).await);
+    assert!(!it.rejects(&it.jwt).await);
+    assert!(!it.has_ended(&it.session).await);
 
     it.node.sign_out_subject_at(ISSUER, "alice").await.unwrap();
-    assert!(it.has_ended(&it.session).await && it.rejects(&it.signed).await);
+    assert!(it.has_ended(&it.session).await);
+    assert!(it.rejects(&it.signed).await);
     assert!(!it.rejects(&it.jwt).await);
 
     it.node.sign_out_subject("alice").tokens_only().await.unwrap();
-    assert!(it.rejects(&it.jwt).await && !it.is_signed_out_at_provider().await);
+    assert!(it.rejects(&it.jwt).await);
+    assert!(!it.is_signed_out_at_provider().await);
 
     it.node.sign_out_subject("alice").await.unwrap();
     assert!(it.is_signed_out_at_provider().await);
@@ -32,12 +35,14 @@ async fn only_the_callers_token_is_signed_out() {
     let it = Fixture::start().await;
     let other = it.cluster.issuer().token("alice");
     it.node.sign_out_token(&it.caller).await.unwrap();
-    assert!(it.rejects(&it.jwt).await && !it.rejects(&other).await);
+    assert!(it.rejects(&it.jwt).await);
+    assert!(!it.rejects(&other).await);
 
     let caller = it.cluster.verify(0, &it.key.value).await.unwrap();
     let receipt = it.node.sign_out_token(&caller).await.unwrap();
     assert_eq!(serde_json::to_value(receipt).unwrap()["records"], "ended");
-    assert!(it.has_ended(&it.key).await && !it.has_ended(&it.session).await);
+    assert!(it.has_ended(&it.key).await);
+    assert!(!it.has_ended(&it.session).await);
 }
 
 #[tokio::test(start_paused = true)]

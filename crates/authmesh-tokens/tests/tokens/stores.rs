@@ -106,10 +106,8 @@ async fn an_invalid_address_is_named_without_its_password() {
         "sqlite:///no/such/folder/t.db",
     ] {
         let refused = Table::read_only(url).await.unwrap_err().to_string();
-        assert!(
-            refused.contains("invalid") && !refused.contains("s3cret"),
-            "{url}: {refused}"
-        );
+        assert!(refused.contains("invalid"), "{url}: {refused}");
+        assert!(!refused.contains("s3cret"), "{url}: {refused}");
     }
 }
 

@@ -133,7 +133,8 @@ fn problem_types_lists_exactly_the_types_in_use() {
         let name = problem.name;
         let title = problem.title;
         assert!(name.bytes().all(|b| b.is_ascii_lowercase() || b == b'-'), "{name}");
-        assert!(!title.is_empty() && !title.ends_with('.'), "{name}");
+        assert!(!title.is_empty(), "{name}");
+        assert!(!title.ends_with('.'), "{name}");
         assert!(problem.meaning.ends_with('.'), "{name}");
         assert_eq!(problem.uri(), format!("https://authmesh.dev/problems/{name}"));
     }
@@ -207,7 +208,8 @@ fn dpop_challenges_follow_rfc_9449() {
     let nonce = rejection(VerifyError::UseDpopNonce { nonce: "abc".into() }).into_response();
     assert_eq!(nonce.headers()["dpop-nonce"], "abc");
     let bearer = rejection(VerifyError::BadSignature);
-    assert!(bearer.dpop_nonce().is_none() && !bearer.challenge().unwrap().contains("algs"));
+    assert!(bearer.dpop_nonce().is_none());
+    assert!(!bearer.challenge().unwrap().contains("algs"));
 }
 
 #[test]
@@ -288,7 +290,8 @@ fn long_details_and_scopes_are_truncated() {
         .challenge()
         .unwrap();
     let (_, list) = challenge.trim_end_matches('"').rsplit_once('"').unwrap();
-    assert!(list.starts_with("scope-0000 scope-0001 ") && list.len() <= MAX_SCOPES_BYTES);
+    assert!(list.starts_with("scope-0000 scope-0001 "));
+    assert!(list.len() <= MAX_SCOPES_BYTES);
     assert!(list.split(' ').all(|scope| scope.len() == 10), "whole scopes only");
 }
 
@@ -301,7 +304,8 @@ proptest! {
             let response = rejection.into_response();
             let challenge = response.headers()[WWW_AUTHENTICATE].to_str().unwrap();
             prop_assert_eq!(challenge.matches('"').count(), quotes, "{}", challenge);
-            prop_assert!(!challenge.contains('\\') && challenge.is_ascii());
+            prop_assert!(!challenge.contains('\\'));
+            prop_assert!(challenge.is_ascii());
             prop_assert_eq!(parsed(response.body())["status"].as_u64(), Some(u64::from(response.status().as_u16())));
         }
     }

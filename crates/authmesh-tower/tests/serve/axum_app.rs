@@ -148,7 +148,10 @@ async fn layers_and_handlers_can_require_scopes_and_roles() {
         let reply = server.get(path, &reader).await;
         assert_eq!((reply.status, &*reply.problem()), (403, problem), "{path}");
         let challenge = reply.header("www-authenticate").unwrap();
-        assert!(challenge.contains("error=\"insufficient_scope\"") && challenge.ends_with(scope) || scope.is_empty());
+        if !scope.is_empty() {
+            assert!(challenge.contains("error=\"insufficient_scope\""), "{challenge}");
+            assert!(challenge.ends_with(scope), "{challenge}");
+        }
     }
     assert_eq!(server.get("/any", &reader).await.status, 200);
     let poor = setup.token(json!({"roles": "night"}));

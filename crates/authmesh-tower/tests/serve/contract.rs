@@ -145,7 +145,8 @@ async fn debug_output_behind_the_layer_hides_the_token() {
         let reply = server.request("GET /", &[(name, &value)]).await;
         assert_eq!(reply.status, 200);
         let shown = reply.body;
-        assert!(shown.contains("Sensitive") && !shown.contains(&token), "{shown}");
+        assert!(shown.contains("Sensitive"), "{shown}");
+        assert!(!shown.contains(&token), "{shown}");
     }
 }
 

@@ -55,7 +55,8 @@ async fn routes_that_require_freshness_refuse_on_a_blind_node() {
     for path in ["/fresh", "/within", "/sensitive"] {
         let reply = server.get(path, &token).await;
         assert_eq!((reply.status, &*reply.problem()), (503, "blind"), "{path}");
-        assert!(reply.header("retry-after").is_some() && reply.header("www-authenticate").is_none());
+        assert!(reply.header("retry-after").is_some());
+        assert!(reply.header("www-authenticate").is_none());
     }
 }
 

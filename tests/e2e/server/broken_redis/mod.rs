@@ -185,7 +185,8 @@ async fn check(case: &Case, cluster: &Cluster<MockProvider, NoRedis>) {
     };
     let mut lines = output.lines();
     let has_line = lines.any(|line| line.starts_with(level) && line.contains(&case.text));
-    assert!(code == expected_code && has_line, "{case:?}\n{output}");
+    assert_eq!(code, expected_code, "{case:?}\n{output}");
+    assert!(has_line, "{case:?}\n{output}");
     assert_no_debug_output(&output);
     match case.outcome {
         Outcome::Works | Outcome::Warns => {

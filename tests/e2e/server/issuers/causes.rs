@@ -79,10 +79,8 @@ async fn the_log_of_a_403_names_the_role_and_the_claim_that_was_read() {
     }));
     let answer = node.verify_path("/reports", &token).await;
     let response = format!("{:?}", answer.expect(403, "a client role"));
-    assert!(
-        !response.contains("auditor") && !response.contains("realm_access"),
-        "{response}"
-    );
+    assert!(!response.contains("auditor"), "{response}");
+    assert!(!response.contains("realm_access"), "{response}");
     let line = log_line(&mut node, "a request was rejected").await;
     assert_has(&line, &["claim /realm_access/roles", r#"requires "auditor" or "boss""#]);
     assert!(!line.contains("offline_access"), "{line}");
@@ -114,13 +112,12 @@ async fn explain_applies_the_routes_for_a_request() {
         ("--method GET", 2, "--path"),
     ] {
         let (exit, text) = explain(&node, &options.split(' ').collect::<Vec<_>>(), &token);
-        assert!(
-            exit == code && text.contains(expected),
-            "{options}: exit {exit}\n{text}"
-        );
+        assert_eq!(exit, code, "{options}: exit {exit}\n{text}");
+        assert!(text.contains(expected), "{options}: exit {exit}\n{text}");
     }
     let (exit, text) = explain(&node, &["--path", "/open"], "garbage");
-    assert!(exit == 0 && text.contains("the route is public"), "{text}");
+    assert_eq!(exit, 0, "{text}");
+    assert!(text.contains("the route is public"), "{text}");
 
     node.reconfigure("[[routes]]\npath = \"/\"\nhost = \"staff.example.com\"\nroles_any = [\"staff\"]\n")
         .await;
@@ -146,7 +143,8 @@ async fn tokens_for_the_api_of_their_provider_are_recognized() {
     assert_has(&line, &["org authorization server"]);
     assert_has(&explain(&node, &[], &okta).1, &["custom authorization server"]);
     let (code, report) = run(&node, &["doctor"], "");
-    assert!(code == 1 && report.contains("custom authorization server"), "{report}");
+    assert_eq!(code, 1, "{report}");
+    assert!(report.contains("custom authorization server"), "{report}");
 
     let forged = |audience: &str| unpublished.token_with(json!({ "iss": idp.issuer(), "aud": audience }));
     let graph = forged("00000003-0000-0000-c000-000000000000");

@@ -38,7 +38,8 @@ async fn the_configuration_file_needs_no_option() {
         let mut program = command(tools::authmesh_binary());
         program.args(line.split(' ')).current_dir(folder);
         let result = run(program, &key).await;
-        assert!(result.0 == code && result.1.contains(message), "{line}: {result:?}");
+        assert_eq!(result.0, code, "{line}: {result:?}");
+        assert!(result.1.contains(message), "{line}: {result:?}");
     }
 }
 
@@ -59,10 +60,8 @@ async fn a_snapshot_needs_no_other_setting() {
     records.node.process().kill();
     std::fs::remove_file(folder.join("key-ring.toml")).unwrap();
     let (code, output) = authmesh(&["serve"], &records.node.config_file(), "").await;
-    assert!(
-        code == 2 && output.contains("cannot be read without its key ring"),
-        "{output}"
-    );
+    assert_eq!(code, 2, "{output}");
+    assert!(output.contains("cannot be read without its key ring"), "{output}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -73,8 +72,9 @@ async fn gossip_and_the_token_api_need_different_ports() {
     program.args(["config", "check"]).arg(config);
     program.envs(["AUTHMESH_TOKENS_LISTEN", "AUTHMESH_GOSSIP_BIND"].map(|name| (name, "127.0.0.1:7946")));
     let (code, output) = run(program, "").await;
+    assert_eq!(code, 1, "{output}");
     assert!(
-        code == 1 && output.contains("gossip.bind is the same port as tokens.listen"),
+        output.contains("gossip.bind is the same port as tokens.listen"),
         "{output}"
     );
 }

@@ -300,15 +300,18 @@ async fn check(database: &mut Database<'_>, idp: &MockProvider, case: (Route, Fa
     assert!(rows().is_none_or(|count| count == "0"), "{case:?}: doctor left a row");
     match (expectation, node) {
         (NoStart(cause), _) => {
-            assert!(code == 1 && has(&findings, "fail", cause), "{case:?}: {findings}");
+            assert_eq!(code, 1, "{case:?}: {findings}");
+            assert!(has(&findings, "fail", cause), "{case:?}: {findings}");
             if let File(name, None) = fault {
                 assert!(!database.folder.path().join(name).exists(), "doctor created {name}");
             }
             let (code, output) = authmesh(&["serve"], &database.config, "").await;
-            assert!(code == 2 && output.contains(cause), "{case:?}: {output}");
+            assert_eq!(code, 2, "{case:?}: {output}");
+            assert!(output.contains(cause), "{case:?}: {output}");
         }
         (Fails(cause), Some(mut node)) => {
-            assert!(code == 1 && has(&findings, "fail", cause), "{case:?}: {findings}");
+            assert_eq!(code, 1, "{case:?}: {findings}");
+            assert!(has(&findings, "fail", cause), "{case:?}: {findings}");
             assert!(!records_work(&node).await, "{case:?}");
             let config = node.config_file();
             eventually(&format!("{case:?}: status and the log name the cause"), async || {
@@ -324,7 +327,8 @@ async fn check(database: &mut Database<'_>, idp: &MockProvider, case: (Route, Fa
                 Warns(cause) => has(&findings, "warn", cause),
                 _ => has(&findings, "ok", "database") && !has(&findings, "warn", ""),
             };
-            assert!(code == 0 && is_expected, "{case:?}: {findings}");
+            assert_eq!(code, 0, "{case:?}: {findings}");
+            assert!(is_expected, "{case:?}: {findings}");
             let node = node.unwrap();
             assert!(records_work(&node).await, "{case:?}");
             let (code, status) = authmesh(&["status"], &node.config_file(), "").await;
@@ -372,7 +376,8 @@ async fn doctor_fails_as_long_as_the_node_fails() {
     database.change("REVOKE INSERT ON authmesh_tokens FROM NAME");
     assert!(!records_work(&node).await);
     let (code, output) = doctor().await;
-    assert!(code == 1 && output.contains("permission denied"), "{output}");
+    assert_eq!(code, 1, "{output}");
+    assert!(output.contains("permission denied"), "{output}");
     database.change("GRANT INSERT ON authmesh_tokens TO NAME");
     eventually("doctor passes without another request", async || doctor().await.0 == 0).await;
 }

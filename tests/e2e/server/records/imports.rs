@@ -30,7 +30,8 @@ async fn a_key_that_differs_from_its_record_is_reported() {
     }
     let corrected = json!({ "scopes": ["read"], "expires_at": 4_102_444_800_u64 });
     let (code, output) = import(corrected.clone(), "second-key").await;
-    assert!(code == 1 && output.contains("line 2 differs"), "{output}");
+    assert_eq!(code, 1, "{output}");
+    assert!(output.contains("line 2 differs"), "{output}");
     assert!(output.contains("in scopes, expires_at"), "{output}");
     let id = output.split("the record ").nth(1).unwrap().split(' ').next().unwrap();
     assert_eq!(records.command(&["tokens", "end", id], "").await.0, 0);
@@ -50,10 +51,8 @@ async fn a_key_that_would_not_work_is_reported() {
     ] {
         let line = entry(&format!("{name}-{at}"), &json!({ name: at })).to_string();
         let result = records.command(IMPORT, &line).await;
-        assert!(
-            result.0 == code && result.1.contains(message),
-            "{name} {at}: {result:?}"
-        );
+        assert_eq!(result.0, code, "{name} {at}: {result:?}");
+        assert!(result.1.contains(message), "{name} {at}: {result:?}");
     }
 }
 
@@ -79,7 +78,8 @@ async fn keys_may_be_in_a_json_array() {
         (format!("{a}\n{{\"owner\":\n{b}\n"), 2, "line 2 is not a JSON object"),
     ] {
         let result = records.command(IMPORT, &input).await;
-        assert!(result.0 == code && result.1.contains(message), "{input}: {result:?}");
+        assert_eq!(result.0, code, "{input}: {result:?}");
+        assert!(result.1.contains(message), "{input}: {result:?}");
     }
     records.node.verify("key-c").await.expect(200, "an imported key");
 }

@@ -98,7 +98,8 @@ async fn a_restored_table_is_safe_when_the_command_returns() {
     let (code, output) = records.command(&arguments, "").await;
     records.restart().await;
     assert!(!records.works(&session).await, "{output}");
-    assert!(code == 0 && output.contains("revoked 1 API key"), "{output}");
+    assert_eq!(code, 0, "{output}");
+    assert!(output.contains("revoked 1 API key"), "{output}");
     assert_eq!(
         (records.works(&key).await, records.works(&other_key).await),
         (false, true)
@@ -121,10 +122,8 @@ async fn revoking_an_owners_tokens_succeeds_only_if_the_owner_and_kind_exist() {
         let result = records
             .command(&["tokens", "end", "--owner", owner, "--kind", kind], "")
             .await;
-        assert!(
-            result.0 == code && result.1.contains(message),
-            "{owner:?} {kind}: {result:?}"
-        );
+        assert_eq!(result.0, code, "{owner:?} {kind}: {result:?}");
+        assert!(result.1.contains(message), "{owner:?} {kind}: {result:?}");
         assert_eq!(records.works(&plain).await, is_plain_live, "{owner:?} {kind}");
         assert!(!records.works(&spaced).await);
     }

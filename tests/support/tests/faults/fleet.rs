@@ -24,10 +24,9 @@ fn timeouts_show_the_responses_and_save_the_logs() {
     });
     let failed = test.join().unwrap_err();
     let text = failed.downcast_ref::<String>().unwrap();
-    assert!(
-        text.contains("the impossible") && text.contains("node 1: Ok(") && !text.contains("node 0:"),
-        "{text}"
-    );
+    assert!(text.contains("the impossible"), "{text}");
+    assert!(text.contains("node 1: Ok("), "{text}");
+    assert!(!text.contains("node 0:"), "{text}");
 
     // Fleets of failed tests save their logs. Delete these, because this failure was intended.
     let prefix = format!("fleet-{}-", std::process::id());

@@ -25,8 +25,10 @@ fn unknown_arguments_are_refused_except_those_of_cargo() {
 fn goals_are_minima_or_maxima() {
     let met = |figure: Figure| serde_json::json!(figure)["met"].as_bool().unwrap();
     let ten = || Figure::new("a", 10.0, "ns");
-    assert!(met(ten().at_most(10.0)) && !met(ten().at_most(9.9)));
-    assert!(met(ten().at_least(10.0)) && !met(ten().at_least(10.1)));
+    assert!(met(ten().at_most(10.0)));
+    assert!(!met(ten().at_most(9.9)));
+    assert!(met(ten().at_least(10.0)));
+    assert!(!met(ten().at_least(10.1)));
     assert!(met(ten().beside("b", 5.0).at_most_times(2.0)));
     assert!(!met(ten().beside("b", 4.9).at_most_times(2.0)));
     assert!(met(ten().faster_than("b", 20.0).at_least_times(2.0)));

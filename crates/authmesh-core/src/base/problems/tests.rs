@@ -92,7 +92,8 @@ fn a_problem_that_keeps_returning_is_logged_or_counted() {
     assert_eq!(review(&problems, 600..640, |_| {}).len(), 1, "a review keeps it");
     let lines = LINES.take();
     let starts: Vec<_> = lines.iter().filter(|(cause, ..)| cause.is_some()).collect();
-    assert!(starts.len() < 40 && lines.len() == 2 * starts.len() - 1, "{lines:?}");
+    assert!(starts.len() < 40, "{lines:?}");
+    assert_eq!(lines.len(), 2 * starts.len() - 1, "{lines:?}");
     assert_eq!(starts.iter().map(|(.., left_out)| 1 + left_out).sum::<u64>(), 301);
 }
 

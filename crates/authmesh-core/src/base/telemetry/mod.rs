@@ -449,11 +449,13 @@ mod tests {
             let name = metric.name;
             let has_unit = ["_total", "_seconds", "_bytes"].iter().any(|unit| name.ends_with(unit));
             let is_allowed = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || b"._".contains(&byte);
-            assert!(!has_unit && name.bytes().all(is_allowed), "{name}");
+            assert!(!has_unit, "{name}");
+            assert!(name.bytes().all(is_allowed), "{name}");
             let below = format!("{name}.");
             let namespace = metrics().iter().find(|other| other.name.starts_with(&below));
             assert_eq!(namespace, None, "{name} is a name and a namespace");
-            assert!(!metric.meaning.ends_with('.') && !metric.unit.is_empty(), "{name}");
+            assert!(!metric.meaning.ends_with('.'), "{name}");
+            assert!(!metric.unit.is_empty(), "{name}");
         }
     }
 

@@ -370,7 +370,8 @@ mod tests {
             ("\"orders\"", "remove the inner ones"),
         ] {
             let found = unfit(text).expect(text);
-            assert!(found.contains(part) && !found.contains("orders"), "{text:?}: {found}");
+            assert!(found.contains(part), "{text:?}: {found}");
+            assert!(!found.contains("orders"), "{text:?}: {found}");
         }
         for text in [
             "",

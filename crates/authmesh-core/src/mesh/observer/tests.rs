@@ -147,7 +147,8 @@ async fn a_served_verdict_that_is_revoked_is_found() {
     let report = site.observe(full_observation().channels(0)).await.unwrap();
     let first = only_finding(&report, Inconsistency::REVOKED_VERDICT);
     assert_eq!(report.checked.verdicts, 1);
-    assert!(first.age_seconds >= 30 && first.what.contains("subject"));
+    assert!(first.age_seconds >= 30);
+    assert!(first.what.contains("subject"));
     assert_eq!(first.name.len(), 32);
     let json = serde_json::to_string(&report).unwrap();
     for secret in ["alice", "somebody", "something", token.as_str()] {
@@ -222,7 +223,8 @@ async fn the_settings_of_a_round_are_limited() {
 fn only_the_first_of_each_kind_is_logged() {
     let logged = LoggedKinds::default();
     for kind in Inconsistency::ALL {
-        assert!(logged.is_first(kind) && !logged.is_first(kind));
+        assert!(logged.is_first(kind));
+        assert!(!logged.is_first(kind));
     }
 }
 

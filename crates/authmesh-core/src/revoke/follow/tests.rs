@@ -81,7 +81,8 @@ async fn an_old_stream_ends_with_a_lease() {
     mesh.revoke(Subject::new(ISSUER, "ann")).await.unwrap();
     follower.ends_at = Instant::now();
     let (count, cursor) = read_to_lease(&mut follower).await;
-    assert!(count >= 1 && cursor.is_some());
+    assert!(count >= 1);
+    assert!(cursor.is_some());
     assert_eq!(follower.next().await, None);
 }
 

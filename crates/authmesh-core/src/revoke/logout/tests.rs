@@ -206,7 +206,8 @@ fn a_token_without_expiry_is_valid_for_two_minutes_if_allowed() {
         let claims = claims(json!({ "exp": null, "iat": iat }));
         check(&lax, &rules(), None, NOW, claims.as_object().unwrap())
     };
-    assert!(at(NOW).is_ok() && at(NOW - 149).is_ok());
+    assert!(at(NOW).is_ok());
+    assert!(at(NOW - 149).is_ok());
     assert_eq!(at(NOW - 150).unwrap_err().code(), "expired");
 }
 

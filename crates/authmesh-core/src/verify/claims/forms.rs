@@ -482,10 +482,8 @@ mod tests {
         ] {
             let found = doubt(&seen(tokens), given).unwrap();
             assert!(found.contains(says), "{given}: {found}");
-            assert!(
-                !found.contains(given) && tokens.iter().all(|token| !found.contains(token)),
-                "{found}"
-            );
+            assert!(!found.contains(given), "{found}");
+            assert!(tokens.iter().all(|token| !found.contains(token)), "{found}");
         }
     }
 

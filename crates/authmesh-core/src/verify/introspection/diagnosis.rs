@@ -116,7 +116,8 @@ mod tests {
         let mut streak = InactiveStreak::default();
         assert!(add_all(&mut streak, [1; 50], 0).is_empty());
         assert_eq!(add_all(&mut streak, 2..=200, 0), [10]);
-        assert!(streak.is_suspect && streak.tokens.len() == MIN_TOKENS);
+        assert!(streak.is_suspect);
+        assert_eq!(streak.tokens.len(), MIN_TOKENS);
     }
 
     #[test]
@@ -124,7 +125,8 @@ mod tests {
         let mut streak = InactiveStreak::default();
         add_all(&mut streak, 1..=10, 0);
         streak.reset(Moment::ORIGIN);
-        assert!(add_all(&mut streak, 1..=100, 299).is_empty() && !streak.is_suspect);
+        assert!(add_all(&mut streak, 1..=100, 299).is_empty());
+        assert!(!streak.is_suspect);
         assert_eq!(add_all(&mut streak, 101..=110, 300), [101]);
     }
 }

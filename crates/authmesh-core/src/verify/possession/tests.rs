@@ -305,8 +305,10 @@ fn a_nonce_is_valid_in_its_period_and_the_next() {
     let start = 1_800_000_000;
     let nonce = super::nonce::make(&ours, &rules, start);
     let is_valid = |now| super::nonce::is_valid(&ours, &rules, &nonce, now, skew);
-    assert!(is_valid(start) && is_valid(start + 119), "for two periods");
-    assert!(!is_valid(start + 120) && !is_valid(start + 1000));
+    assert!(is_valid(start), "for two periods");
+    assert!(is_valid(start + 119), "for two periods");
+    assert!(!is_valid(start + 120));
+    assert!(!is_valid(start + 1000));
     assert!(is_valid(start - 5), "a member's clock was ahead");
     assert!(!is_valid(start - 6));
     let elsewhere = super::nonce::is_valid(&nonces(3), &rules, &nonce, start, skew);

@@ -63,7 +63,8 @@ fn nodes_that_outnumber_a_running_cluster_wait_for_it() {
         [0, 9, 10].map(|secs| may_bootstrap(&[3, 4, 5], &all, secs)),
         [false, false, true]
     );
-    assert!(may_bootstrap(&all, &all, 0) && !may_bootstrap(&[4, 5], &all, 60));
+    assert!(may_bootstrap(&all, &all, 0));
+    assert!(!may_bootstrap(&[4, 5], &all, 60));
 }
 
 #[test]
@@ -72,7 +73,8 @@ fn a_node_whose_seed_is_dead_is_never_coherent() {
     net.start(1, expecting(1));
     net.node_mut(1).gossip.set_seeds(seeds(&[2], &[]));
     net.secs(60);
-    assert!(!net.coherent(1) && !net.node(1).gossip.loaded());
+    assert!(!net.coherent(1));
+    assert!(!net.node(1).gossip.loaded());
 }
 
 #[test]
@@ -87,17 +89,17 @@ fn bootstrap_needs_most_seeds_and_all_names_resolved() {
         net.node_mut(number).gossip.set_seeds(unresolved);
     }
     net.secs(5);
-    assert!(
-        !net.coherent(1) && !net.coherent(2),
-        "the third seed may belong to a cluster"
-    );
+    assert!(!net.coherent(1), "the third seed may belong to a cluster");
+    assert!(!net.coherent(2), "the third seed may belong to a cluster");
     for number in [1, 2] {
         net.node_mut(number).gossip.set_seeds(seeds(&[1, 2, 3], &[1, 2]));
     }
     net.secs(3);
-    assert!(!net.coherent(1) && !net.coherent(2), "the third seed may answer");
+    assert!(!net.coherent(1), "the third seed may answer");
+    assert!(!net.coherent(2), "the third seed may answer");
     net.secs(4);
-    assert!(net.coherent(1) && net.coherent(2));
+    assert!(net.coherent(1));
+    assert!(net.coherent(2));
 }
 
 /// A member that has left the view does not count, even if it was the last to respond at its address.

@@ -217,7 +217,8 @@ fn a_node_that_cannot_join_leaves_the_traffic_to_others_for_a_minute() {
         assert!(delays_readiness(&net, 3));
         net.redis(&[1, 2, 3], 1);
     }
-    assert!(!net.coherent(3) && !delays_readiness(&net, 3));
+    assert!(!net.coherent(3));
+    assert!(!delays_readiness(&net, 3));
 }
 
 #[test]

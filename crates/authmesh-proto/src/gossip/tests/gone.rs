@@ -88,5 +88,6 @@ fn a_member_that_missed_a_leave_message_learns_of_it_from_the_others() {
     net.input(2, Input::Down(left));
     net.secs(2);
     assert_eq!(net.node(2).gossip.members().count(), 1);
-    assert!(net.coherent(1) && net.coherent(2));
+    assert!(net.coherent(1));
+    assert!(net.coherent(2));
 }

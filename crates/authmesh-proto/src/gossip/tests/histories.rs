@@ -31,7 +31,8 @@ fn an_unchanged_record_does_not_restore_a_dropped_member() {
         net.start(number, config.clone());
     }
     net.redis(&[1, 2], 2);
-    assert!(net.coherent(1) && net.coherent(2));
+    assert!(net.coherent(1));
+    assert!(net.coherent(2));
     // A member that died has left their views, but its registration still exists.
     net.start(3, config);
     net.prove(3, net.now.boot);
@@ -64,7 +65,8 @@ fn a_restarted_node_does_not_wait_for_its_former_run() {
     let at = net.now.boot;
     announce_and_list(&mut net, 1, std::vec![record]);
     net.input(1, Input::Proven(at));
-    assert!(net.node(1).gossip.joined() && net.node(1).gossip.members().count() == 0);
+    assert!(net.node(1).gossip.joined());
+    assert_eq!(net.node(1).gossip.members().count(), 0);
     assert!(net.node(1).gossip.coherent_until(at, at.plus(Duration::from_secs(3))) > Moment::ORIGIN);
 }
 
@@ -88,7 +90,8 @@ fn a_new_node_joins_only_with_all_confirmed_statements() {
     );
     net.streams = true;
     net.redis(&[1, 2, 3], 5);
-    assert!(net.coherent(3) && net.node(3).applied.contains(&id));
+    assert!(net.coherent(3));
+    assert!(net.node(3).applied.contains(&id));
 }
 
 #[test]
@@ -99,10 +102,8 @@ fn only_members_that_know_a_node_confirm_its_statements() {
     }
     let id = net.revoke(1, "alice");
     net.run(Duration::from_millis(20));
-    assert!(
-        net.has(2, "alice") && net.has(3, "alice"),
-        "the others apply it nevertheless"
-    );
+    assert!(net.has(2, "alice"), "the others apply it nevertheless");
+    assert!(net.has(3, "alice"), "the others apply it nevertheless");
     assert!(!net.node(1).everywhere.contains(&id));
 }
 
@@ -160,7 +161,8 @@ fn joining_needs_fewer_nodes_than_bootstrap() {
     }
     net.start_as(2, other_run(2, 99), expecting(3));
     net.secs(3);
-    assert!(net.coherent(1) && net.coherent(2));
+    assert!(net.coherent(1));
+    assert!(net.coherent(2));
 }
 
 /// A member that polls while SWIM does not reach it is known only by its origin.
@@ -227,8 +229,10 @@ fn an_old_copy_of_a_node_leaves_the_cluster() {
     net.node_mut(1).gossip = copy;
     net.secs(1);
     let outdated = |event: &Event| matches!(event, Event::Outdated(_));
-    assert!(net.node(1).events.iter().any(outdated) && net.node(1).gossip.forgotten());
+    assert!(net.node(1).events.iter().any(outdated));
+    assert!(net.node(1).gossip.forgotten());
     assert!(!net.coherent(1));
     net.secs(5);
-    assert!(net.coherent(2) && net.coherent(3), "they know that it is gone");
+    assert!(net.coherent(2), "they know that it is gone");
+    assert!(net.coherent(3), "they know that it is gone");
 }

@@ -13,7 +13,8 @@ use crate::time::Moment;
 /// removed.
 fn lapsed() -> Net {
     let mut net = Net::after_redis(2, 2);
-    assert!(net.coherent(1) && net.coherent(2));
+    assert!(net.coherent(1));
+    assert!(net.coherent(2));
     net.partition(&[1], &[2]);
     net.secs(60);
     net.input(1, Input::Unregistered);

@@ -51,7 +51,8 @@ fn nodes_that_find_each_other_bootstrap_a_cluster() {
 fn too_few_nodes_do_not_bootstrap_a_cluster() {
     let mut net = Net::connected(2, &expecting(3));
     net.secs(10);
-    assert!(!net.coherent(1) && !net.coherent(2));
+    assert!(!net.coherent(1));
+    assert!(!net.coherent(2));
 }
 
 #[test]
@@ -79,7 +80,8 @@ fn polls_deliver_statements_without_broadcasts() {
     net.secs(3);
     for number in 1..=8 {
         assert!(net.has(number, "alice"), "node {number}");
-        assert!(net.node(number).applied.contains(&revocation) && net.node(number).applied.contains(&invalidation));
+        assert!(net.node(number).applied.contains(&revocation));
+        assert!(net.node(number).applied.contains(&invalidation));
     }
 }
 
@@ -113,7 +115,10 @@ fn a_cut_off_member_ends_all_leases() {
     assert_eq!(net.node(1).gossip.confirmations(&id).unwrap().missing, [member_info(4)]);
     net.heal();
     net.secs(2);
-    assert!((1..=4).all(|number| net.coherent(number) && net.has(number, "alice")));
+    for number in 1..=4 {
+        assert!(net.coherent(number), "node {number}");
+        assert!(net.has(number, "alice"), "node {number}");
+    }
     assert!(net.node(1).everywhere.contains(&id));
 }
 
@@ -139,15 +144,14 @@ fn removing_the_missing_member_makes_others_coherent() {
     assert!(!net.coherent(1));
     net.input(1, Input::Gone(member_info(3).origin));
     net.secs(2);
-    assert!(
-        net.coherent(1) && net.coherent(2),
-        "all members learn that a member was removed"
-    );
+    assert!(net.coherent(1), "all members learn that a member was removed");
+    assert!(net.coherent(2), "all members learn that a member was removed");
     net.heal();
     net.secs(3);
     assert!(net.node(3).gossip.forgotten(), "the removed node learns it too");
     assert!(!net.coherent(3));
-    assert!(net.coherent(1) && net.coherent(2));
+    assert!(net.coherent(1));
+    assert!(net.coherent(2));
 }
 
 /// Node 3 dies, without which the others are not coherent, and starts again with the same name and address.
@@ -176,7 +180,8 @@ fn leases_do_not_need_a_member_that_has_left() {
     // Only one of the others hears that it leaves.
     net.input(1, Input::Gone(member_info(3).origin));
     net.secs(4);
-    assert!(net.coherent(1) && net.coherent(2));
+    assert!(net.coherent(1));
+    assert!(net.coherent(2));
 }
 
 #[test]
@@ -207,7 +212,8 @@ fn a_node_cut_off_for_long_invalidates_what_it_missed() {
     net.secs(60);
     net.heal();
     net.secs(8);
-    assert!(net.node(3).gossip.has_applied(&invalidation) && !net.node(3).applied.contains(&invalidation));
+    assert!(net.node(3).gossip.has_applied(&invalidation));
+    assert!(!net.node(3).applied.contains(&invalidation));
     assert!(net.node(3).invalidated_locally.contains(&invalidation.channel));
     assert!((1..=3).all(|number| net.coherent(number)));
 }
@@ -256,7 +262,8 @@ fn a_lost_statement_invalidates_its_channel() {
         );
         assert!(net.node(number).invalidated.contains(&lost.channel));
     }
-    assert!(net.coherent(1) && net.coherent(2));
+    assert!(net.coherent(1));
+    assert!(net.coherent(2));
 }
 
 /// Node 1 is one cluster. In a second one, node 2 gives up on a revocation of node 1, and node 3 adopts its counters.
@@ -279,12 +286,14 @@ fn a_lost_revocation_is_fetched_from_a_new_member() {
         net.secs(3);
         net.nodes.remove(&stopped);
         net.input(survivor, Input::Gone(member_info(stopped).origin));
-        assert!(net.node(survivor).gossip.has_applied(&lost) && !net.has(survivor, "bob"));
+        assert!(net.node(survivor).gossip.has_applied(&lost));
+        assert!(!net.has(survivor, "bob"));
 
         net.nodes.extend(first_cluster);
         net.input(survivor, Input::Up(member_info(1)));
         net.secs(3);
-        assert!(net.coherent(survivor) && net.has(survivor, "bob"), "node {survivor}");
+        assert!(net.coherent(survivor), "node {survivor}");
+        assert!(net.has(survivor, "bob"), "node {survivor}");
     }
 }
 
@@ -330,11 +339,10 @@ fn a_majority_gives_a_lease_only_with_a_redis_proof() {
         "neither side hears the other, and Redis is unavailable"
     );
     net.redis(&[1, 4, 5], 5);
-    assert!(net.coherent(1) && net.coherent(4), "by Redis");
-    assert!(
-        net.coherent(2) && net.coherent(3),
-        "by a majority in which node 1 has Redis"
-    );
+    assert!(net.coherent(1), "by Redis");
+    assert!(net.coherent(4), "by Redis");
+    assert!(net.coherent(2), "by a majority in which node 1 has Redis");
+    assert!(net.coherent(3), "by a majority in which node 1 has Redis");
 }
 
 #[test]
@@ -370,7 +378,8 @@ fn a_crashed_member_is_dropped_when_its_record_lapses() {
     }
     assert_eq!(net.node(1).gossip.members().count(), 1);
     net.secs(30);
-    assert!(net.coherent(1) && net.coherent(2), "the two need no other member");
+    assert!(net.coherent(1), "the two need no other member");
+    assert!(net.coherent(2), "the two need no other member");
 }
 
 #[test]
@@ -419,7 +428,8 @@ fn a_clock_that_is_ahead_makes_no_member_blind() {
         for _ in 0..10 {
             net.secs(1);
             for node in 1..=3 {
-                assert!(net.coherent(node) && net.has(node, "alice"), "node {node}");
+                assert!(net.coherent(node), "node {node}");
+                assert!(net.has(node, "alice"), "node {node}");
             }
         }
         let is_ahead = |event: &&Event| matches!(event, Event::ClockAhead { origin, seconds, .. } if *origin == member_info(1).origin && ahead - seconds < 5);
@@ -438,7 +448,8 @@ fn a_cutoff_that_is_ahead_of_all_clocks_makes_no_member_blind() {
         net.state(1, StatementBody::Revocation(revocation));
         net.secs(10);
         for node in 1..=3 {
-            assert!(net.coherent(node) && net.has(node, "alice"), "node {node}");
+            assert!(net.coherent(node), "node {node}");
+            assert!(net.has(node, "alice"), "node {node}");
         }
     }
 }

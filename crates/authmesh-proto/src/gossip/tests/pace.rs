@@ -117,7 +117,8 @@ fn a_revocation_takes_one_round_trip_and_one_poll_for_each_member() {
     net.polls = 0;
     let id = net.revoke(1, "alice");
     net.run(Duration::from_millis(2));
-    assert!(net.node(1).everywhere.contains(&id) && all.iter().all(|number| net.has(*number, "alice")));
+    assert!(net.node(1).everywhere.contains(&id));
+    assert!(all.iter().all(|number| net.has(*number, "alice")));
     net.run(Duration::from_millis(900));
     assert_eq!((net.polls, net.items, net.pulls), (79, 0, 0));
 }

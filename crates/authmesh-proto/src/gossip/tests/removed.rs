@@ -18,11 +18,13 @@ fn statements_are_everywhere_once_a_removed_member_has_no_lease() {
     net.input(1, Input::Forget(member_info(3).origin));
     let id = net.revoke(1, "alice");
     while net.coherent(3) {
-        assert!(!net.has(3, "alice") && !net.node(1).everywhere.contains(&id));
+        assert!(!net.has(3, "alice"));
+        assert!(!net.node(1).everywhere.contains(&id));
         net.run(Duration::from_millis(100));
     }
     net.secs(1);
-    assert!(net.has(2, "alice") && net.node(1).everywhere.contains(&id));
+    assert!(net.has(2, "alice"));
+    assert!(net.node(1).everywhere.contains(&id));
 }
 
 #[test]

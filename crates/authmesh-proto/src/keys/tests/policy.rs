@@ -54,7 +54,8 @@ fn every_contradiction_is_rejected_with_its_reason() {
         let conflict = policy.check().expect_err(setting);
         assert_eq!(conflict.setting, setting, "{conflict}");
         let text = conflict.to_string();
-        assert!(text.starts_with(setting) && text.contains(reason), "{text}");
+        assert!(text.starts_with(setting), "{text}");
+        assert!(text.contains(reason), "{text}");
     }
 }
 

@@ -6,7 +6,8 @@ use super::*;
 fn invalidated() -> LogReader {
     let mut log_reader = joined();
     log_reader.invalidate_channel(C);
-    assert!(log_reader.settled(C).is_none() && log_reader.is_dirty(C));
+    assert!(log_reader.settled(C).is_none());
+    assert!(log_reader.is_dirty(C));
     assert_eq!(drain(&mut log_reader), [Action::InvalidateLocally(C)]);
     log_reader.tick(ms(100));
     let last = joined().watermark(C).unwrap();
@@ -30,7 +31,8 @@ fn only_an_epoch_of_its_own_cleans_a_dirty_channel() {
     let mut log_reader = invalidated();
     log_reader.handle(ms(104), Input::EpochStarted(C, true));
     adopts(&mut log_reader, 2, 200);
-    assert!(log_reader.settled(C).is_some() && !log_reader.is_dirty(C));
+    assert!(log_reader.settled(C).is_some());
+    assert!(!log_reader.is_dirty(C));
 }
 
 #[test]
@@ -38,7 +40,8 @@ fn another_nodes_epoch_does_not_clean_a_dirty_channel() {
     let mut log_reader = invalidated();
     log_reader.handle(ms(104), Input::EpochStarted(C, false));
     adopts(&mut log_reader, 2, 200);
-    assert!(log_reader.settled(C).is_none() && log_reader.is_dirty(C));
+    assert!(log_reader.settled(C).is_none());
+    assert!(log_reader.is_dirty(C));
     // It starts another one as soon as it may.
     drain(&mut log_reader);
     assert_eq!(log_reader.channels[C.index()].due(), Some(ms(10_103)));
@@ -59,7 +62,8 @@ fn a_channel_invalidated_again_needs_another_epoch() {
     log_reader.handle(ms(104), Input::EpochStarted(C, true));
     drain(&mut log_reader);
     adopts(&mut log_reader, 2, 200);
-    assert!(log_reader.settled(C).is_none() && log_reader.is_dirty(C));
+    assert!(log_reader.settled(C).is_none());
+    assert!(log_reader.is_dirty(C));
 }
 
 /// Each new epoch invalidates L2, so nodes that found the same loss must not start one each.
@@ -73,7 +77,8 @@ fn a_loss_that_another_node_repaired_starts_no_epoch() {
     assert!(drain(&mut log_reader).contains(&Action::Report(Event::LostWrites(C))));
     log_reader.handle(ms(102), Input::Loaded(C, ms(101), Some(Some(head(2, 4)))));
     let actions = drain(&mut log_reader);
-    assert!(actions.contains(&Action::InvalidateAfterLoss(C)) && actions.contains(&Action::Recommit(C)));
+    assert!(actions.contains(&Action::InvalidateAfterLoss(C)));
+    assert!(actions.contains(&Action::Recommit(C)));
     log_reader.handle(ms(103), Input::Recommitted(C, true));
     assert_eq!(drain(&mut log_reader), [], "no second epoch");
     assert_eq!(log_reader.settled(C).unwrap().incarnation, Epoch([2; 16]));

@@ -149,7 +149,8 @@ fn an_expired_revocation_is_not_missing_anywhere() {
     let mut revocations = RevocationTable::new(10);
     let revocation = subject(&namer, 100, None);
     revocations.apply(NOW, revocation.clone(), None, &namer);
-    assert!(revocations.covers(&revocation) && !revocations.covers(&subject(&namer, 101, None)));
+    assert!(revocations.covers(&revocation));
+    assert!(!revocations.covers(&subject(&namer, 101, None)));
     let channel = revocation.key.scope.slot().channel;
     let lacking = |boot, wall| {
         let now = after(boot, wall);

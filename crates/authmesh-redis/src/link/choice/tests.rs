@@ -171,6 +171,10 @@ proptest! {
         prop_assert_eq!(describe(choose(&reports, silent, None)), "10");
         prop_assert_eq!(describe(choose(&reports, silent, current(&named, node_epoch, is_working))), "stay");
         let from_other = describe(choose(&reports, silent, current(&other, node_epoch, is_working)));
-        prop_assert!(from_other == "10" || (from_other == "wait" && is_working && silent > 0));
+        if from_other != "10" {
+            prop_assert_eq!(from_other, "wait");
+            prop_assert!(is_working);
+            prop_assert!(silent > 0);
+        }
     }
 }

@@ -147,7 +147,8 @@ async fn compare_during_a_migration(seed: u64, count: usize) {
     cluster.end_move(SLOT, from, to).await;
     comparison.is_moving = false;
     comparison.run(60).await;
-    assert!(comparison.seen.contains("log-only") && comparison.seen.contains("rejected"));
+    assert!(comparison.seen.contains("log-only"));
+    assert!(comparison.seen.contains("rejected"));
 }
 
 #[tokio::test]

@@ -135,9 +135,12 @@ mod tests {
 
     #[test]
     fn limits_match_those_of_a_policy() {
-        assert!(leeway("0s").is_ok() && leeway("5m").is_ok());
+        assert!(leeway("0s").is_ok());
+        assert!(leeway("5m").is_ok());
         assert!(leeway("301s").unwrap_err().contains("5m"));
-        assert!(token_lifetime("1m").is_ok() && token_lifetime("168h").is_ok());
-        assert!(token_lifetime("59s").is_err() && token_lifetime("169h").unwrap_err().contains("168h"));
+        assert!(token_lifetime("1m").is_ok());
+        assert!(token_lifetime("168h").is_ok());
+        assert!(token_lifetime("59s").is_err());
+        assert!(token_lifetime("169h").unwrap_err().contains("168h"));
     }
 }

@@ -213,10 +213,8 @@ impl CommandOutput {
     /// Checks that neither stream contains the secret.
     #[track_caller]
     fn assert_hidden(&self, secret: &str) -> &Self {
-        assert!(
-            !self.stdout.contains(secret) && !self.stderr.contains(secret),
-            "{self:#?}"
-        );
+        assert!(!self.stdout.contains(secret), "{self:#?}");
+        assert!(!self.stderr.contains(secret), "{self:#?}");
         self
     }
 }

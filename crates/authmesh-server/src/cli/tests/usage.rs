@@ -66,10 +66,8 @@ fn help_lists_every_command_under_one_task() {
     use clap::CommandFactory as _;
     let short = authmesh(&["-h"]).run().stdout;
     let long = authmesh(&["--help"]).run().stdout;
-    assert!(
-        short.lines().count() <= 24 && short.lines().all(|line| line.len() <= 80),
-        "{short}"
-    );
+    assert!(short.lines().count() <= 24, "{short}");
+    assert!(short.lines().all(|line| line.len() <= 80), "{short}");
     let tasks: Vec<_> = long.lines().filter_map(|line| line.strip_suffix(':')).collect();
     assert_eq!(tasks, ["Run", "Sign out", "Diagnose", "More", "Options", "Examples"]);
     for command in crate::cli::Cli::command().get_subcommands() {

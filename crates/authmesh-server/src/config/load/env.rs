@@ -417,7 +417,8 @@ mod tests {
         for setting in SETTINGS.iter() {
             let name = setting.variable(0);
             let is_link = is_kubernetes_service_variable(&name, "tcp://10.0.0.9:80");
-            assert!(!is_link && !NON_SETTING_VARIABLES.contains(&name.as_str()), "{name}");
+            assert!(!is_link, "{name}");
+            assert!(!NON_SETTING_VARIABLES.contains(&name.as_str()), "{name}");
         }
     }
 }

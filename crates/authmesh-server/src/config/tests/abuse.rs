@@ -13,7 +13,8 @@ fn truncated_files_do_not_panic() {
     for end in 0..text.len() {
         std::fs::write(complete.file(), &text[..end]).unwrap();
         if let Err(problems) = complete.load(&[]) {
-            assert!(problems.iter().count() > 0 && !problems.to_string().is_empty());
+            assert!(problems.iter().count() > 0);
+            assert!(!problems.to_string().is_empty());
         }
     }
 }
@@ -98,5 +99,6 @@ fn messages_contain_no_values_or_control_characters() {
 fn long_names_are_cut() {
     let name = "n".repeat(100_000);
     let found = Setup::new(format!("{name} = 1\n{MINIMAL}")).problems(&[]);
-    assert!(found.len() == 1 && found[0].len() < 400, "{}", found[0].len());
+    assert_eq!(found.len(), 1, "{}", found[0].len());
+    assert!(found[0].len() < 400, "{}", found[0].len());
 }

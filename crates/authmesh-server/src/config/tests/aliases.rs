@@ -110,10 +110,8 @@ fn suggestions_and_printed_files_use_the_preferred_name() {
         .assert_rejected("6: cluster.snapshot is not a setting: did you mean revocations.snapshot?");
     let printed = with_snapshot("marks", "/file").loaded(&[]).print();
     for text in [printed, default_file()] {
-        assert!(
-            text.contains("\n[revocations]\n") && !text.contains("\n[marks]\n"),
-            "{text}"
-        );
+        assert!(text.contains("\n[revocations]\n"), "{text}");
+        assert!(!text.contains("\n[marks]\n"), "{text}");
     }
 }
 

@@ -88,7 +88,8 @@ fn defaults_match_the_documentation() {
         config.possession.dpop_rules(),
         authmesh_core::possession::DpopRules::default()
     );
-    assert!(config.possession.origins.is_empty() && config.possession.client_cert_header.is_none());
+    assert!(config.possession.origins.is_empty());
+    assert!(config.possession.client_cert_header.is_none());
     assert_eq!(config.admin.listen.unwrap().to_string(), "127.0.0.1:8500");
     assert_eq!(config.admin.token, None);
     assert_eq!(config.cache.verdict_bytes, 64 << 20);
@@ -98,12 +99,15 @@ fn defaults_match_the_documentation() {
     let issuer = &config.issuers[0];
     assert_eq!(issuer.audience, ["orders-api"]);
     assert_eq!(issuer.algorithms.len(), 9);
-    assert!(issuer.typ.is_empty() && issuer.required_claims.is_empty() && issuer.jwks_url.is_none());
+    assert!(issuer.typ.is_empty());
+    assert!(issuer.required_claims.is_empty());
+    assert!(issuer.jwks_url.is_none());
     assert!(!issuer.require_bound);
     assert_eq!(issuer.leeway, Duration::from_secs(30));
     assert_eq!(issuer.max_token_lifetime, Duration::from_secs(24 * 3600));
     assert_eq!(issuer.keys.policy(), authmesh_core::KeyPolicy::DEFAULT);
-    assert!(issuer.preset.is_none() && issuer.upstream.is_none());
+    assert!(issuer.preset.is_none());
+    assert!(issuer.upstream.is_none());
     assert_eq!(issuer.http.connect_timeout, Duration::from_secs(2));
     assert_eq!(issuer.http.total_timeout, Duration::from_secs(5));
     assert_eq!(issuer.http.ca_file, None);
@@ -111,15 +115,19 @@ fn defaults_match_the_documentation() {
     assert_eq!((route.access, route.sensitive), (Access::Authenticated, false));
     assert_eq!(config.cluster.when_blind, WhenBlind::Serve(Duration::MAX));
     assert_eq!(route.when_blind, WhenBlind::Serve(Duration::MAX));
-    assert!(route.methods.is_empty() && route.scopes.is_empty() && route.any_scope.is_empty());
-    assert!(route.audience.is_empty() && route.host.is_none() && route.max_age.is_none());
+    assert!(route.methods.is_empty());
+    assert!(route.scopes.is_empty());
+    assert!(route.any_scope.is_empty());
+    assert!(route.audience.is_empty());
+    assert!(route.host.is_none());
+    assert!(route.max_age.is_none());
     assert_eq!((config.log.level, config.log.format), (Level::Info, LogFormat::Text));
     assert_eq!(config.log.refusals, 1);
-    assert!(!config.danger.any_audience && !config.danger.allow_http && !config.danger.any_eviction_policy);
-    assert!(
-        config.redis.is_none() && config.gossip.is_none(),
-        "a node runs alone by default"
-    );
+    assert!(!config.danger.any_audience);
+    assert!(!config.danger.allow_http);
+    assert!(!config.danger.any_eviction_policy);
+    assert!(config.redis.is_none(), "a node runs alone by default");
+    assert!(config.gossip.is_none(), "a node runs alone by default");
 }
 
 #[test]

@@ -149,7 +149,8 @@ fn the_sdk_names_a_wrong_variable_and_hides_its_value() {
         ("STATE_DIRECTORY", "/dev/null"),
     ] {
         let error = sdk(with(&env, name, value)).unwrap_err().to_string();
-        assert!(error.contains(name) && !error.contains("s3cret"), "{error}");
+        assert!(error.contains(name), "{error}");
+        assert!(!error.contains("s3cret"), "{error}");
     }
 }
 

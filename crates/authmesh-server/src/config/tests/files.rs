@@ -39,10 +39,8 @@ fn syntax_errors_have_a_position_but_no_content() {
     let found = Setup::new("a = \nb = 1\nb = 2\n[x\n").problems(&[]);
     assert!(found.len() >= 3, "{found:?}");
     assert!(found.iter().all(|line| line.contains("is not valid TOML")), "{found:?}");
-    assert!(
-        found[0].starts_with("authmesh.toml:1:") && found[1].starts_with("authmesh.toml:3:1: "),
-        "{found:?}"
-    );
+    assert!(found[0].starts_with("authmesh.toml:1:"), "{found:?}");
+    assert!(found[1].starts_with("authmesh.toml:3:1: "), "{found:?}");
 }
 
 #[test]

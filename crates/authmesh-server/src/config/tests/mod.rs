@@ -164,10 +164,8 @@ fn assert_print_loads_the_same(loaded: &LoadedConfig) {
 #[track_caller]
 fn assert_each(found: &[String], parts: &[&str]) {
     let all_match = found.iter().zip(parts).all(|(line, part)| line.contains(part));
-    assert!(
-        found.len() == parts.len() && all_match,
-        "{found:#?}\nexpected: {parts:#?}"
-    );
+    assert_eq!(found.len(), parts.len(), "{found:#?}\nexpected: {parts:#?}");
+    assert!(all_match, "{found:#?}\nexpected: {parts:#?}");
 }
 
 /// Checks that there is exactly one problem or warning, and that it contains `part`.

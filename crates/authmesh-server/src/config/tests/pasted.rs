@@ -75,7 +75,9 @@ fn variables_can_disable_features_of_the_file() {
         ("AUTHMESH_LOGOUT_LISTEN", "off"),
     ];
     let config = setup.loaded(&env).config;
-    assert!(config.redis.is_none() && config.gossip.is_none() && config.logout.listen.is_none());
+    assert!(config.redis.is_none());
+    assert!(config.gossip.is_none());
+    assert!(config.logout.listen.is_none());
 }
 
 #[test]
@@ -171,7 +173,8 @@ fn comments_in_variables_are_rejected() {
     ] {
         let found = file("").problems(&[(name, value)]);
         assert_one(&found, "ends with a comment");
-        assert!(found[0].starts_with(name) && !found[0].contains("ours"), "{found:?}");
+        assert!(found[0].starts_with(name), "{found:?}");
+        assert!(!found[0].contains("ours"), "{found:?}");
     }
     assert_eq!(audience("[\"Orders # 1\"]").unwrap(), ["Orders # 1"]);
     let word = file("").warnings(&[("AUTHMESH_ISSUERS_0_AUDIENCE", "a, b #ours")]);
@@ -272,10 +275,8 @@ fn typographic_characters_are_explained() {
     ] {
         let found = file(&format!("[server]\n{line}\n")).problems(&[]);
         for problem in found {
-            assert!(
-                problem.starts_with("authmesh.toml:5:") && problem.contains(part),
-                "{problem}"
-            );
+            assert!(problem.starts_with("authmesh.toml:5:"), "{problem}");
+            assert!(problem.contains(part), "{problem}");
         }
     }
 }

@@ -356,7 +356,8 @@ fn issuer_url_must_be_an_origin() {
 fn debug_output_has_no_claims_or_keys() {
     let issuer = issuer();
     let text = format!("{issuer:?} {:?}", DevClaims::default());
-    assert!(text.contains(BASE) && !text.contains("alice"), "{text}");
+    assert!(text.contains(BASE), "{text}");
+    assert!(!text.contains("alice"), "{text}");
     assert!(text.len() < 300, "too short for a key: {text}");
 }
 

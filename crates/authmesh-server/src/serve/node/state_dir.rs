@@ -315,7 +315,8 @@ mod tests {
             (is_own, config.admin.token)
         };
         let (is_own, first) = credential(&[]);
-        assert!(is_own && first.is_some());
+        assert!(is_own);
+        assert!(first.is_some());
         assert_eq!(credential(&[]), (true, first), "it outlives a restart");
         let mode = fs::metadata(folder.path().join("admin-token")).unwrap().permissions();
         assert_eq!(mode.mode() & 0o777, 0o600);

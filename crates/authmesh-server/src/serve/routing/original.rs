@@ -450,7 +450,8 @@ mod tests {
             let complete = original(list).unwrap();
             for origins in [&[][..], &own] {
                 let (method, uri) = complete.proof_target(origins).unwrap();
-                assert!(method == "GET" && uri.is_same(wanted));
+                assert_eq!(method, "GET");
+                assert!(uri.is_same(wanted));
             }
             let (_, uri) = complete.proof_target(&own[..1]).unwrap();
             assert!(!uri.is_same(wanted), "another origin");

@@ -113,10 +113,9 @@ async fn a_removed_operator_loses_all_rights() {
         .await;
     assert_eq!(all().await, [200, 401, 401, 401], "a wrong file changes nothing");
     let shown = trouble().await.as_str().unwrap().to_owned();
-    assert!(
-        shown.starts_with("admin.operators_file ") && shown.contains("entry 2") && !shown.contains("carl"),
-        "{shown}"
-    );
+    assert!(shown.starts_with("admin.operators_file "), "{shown}");
+    assert!(shown.contains("entry 2"), "{shown}");
+    assert!(!shown.contains("carl"), "{shown}");
 
     operators
         .replace(&format!("{ANN}\ncarl:read:the-credential-of-carl"))

@@ -96,7 +96,8 @@ async fn debug_lines_say_hit_or_miss_and_why() {
     ];
     assert_eq!(lines.len(), expected.len(), "{lines:#?}");
     for (line, (what, why)) in lines.iter().zip(expected) {
-        assert!(line.contains(what) && line.contains(why), "{line}");
+        assert!(line.contains(what), "{line}");
+        assert!(line.contains(why), "{line}");
     }
     assert!(!log.text().contains(&token));
 }
@@ -130,7 +131,8 @@ async fn redis_outages_log_one_line_at_start_and_end() {
     changes.retain(|line| !(line.contains(" WARN ") && line.contains("seconds=")));
     for (n, line) in changes.iter().enumerate() {
         let (level, text) = [(" WARN ", "is blind"), (" INFO ", "is coherent again")][n % 2];
-        assert!(line.contains(level) && line.contains(text), "line {n}:\n{}", log.text());
+        assert!(line.contains(level), "line {n}:\n{}", log.text());
+        assert!(line.contains(text), "line {n}:\n{}", log.text());
     }
     assert!(
         log.with("channel").len() <= 3,
@@ -164,16 +166,15 @@ async fn audit_lines_are_complete_and_cannot_be_forged() {
 
     setup.admin("POST", "/v1/clear", "").await;
     let clear = log.line("POST /v1/clear").await;
-    assert!(
-        clear.contains("admin action") && clear.contains("status=200"),
-        "{clear}"
-    );
+    assert!(clear.contains("admin action"), "{clear}");
+    assert!(clear.contains("status=200"), "{clear}");
     setup.admin("POST", "/v1/revocations", "{}").await;
     let refused = log.line("problem=\"revocation\"").await;
     assert!(refused.contains("status=400"), "{refused}");
     setup.admin("GET", "/v1/stats", "").await;
     assert_eq!(log.with("/v1/stats"), Vec::<String>::new(), "reads are not logged");
-    assert!(!log.text().contains(LEAKED) && !log.text().contains(CREDENTIAL));
+    assert!(!log.text().contains(LEAKED));
+    assert!(!log.text().contains(CREDENTIAL));
 }
 
 #[tokio::test]
@@ -187,11 +188,8 @@ async fn wrong_admin_credentials_are_logged_with_a_limit() {
     }
     let lines = log.with("rejected a request to the admin API");
     assert_eq!(lines.len(), 10);
-    assert!(
-        lines[0].contains("wrong credential") && lines[0].contains("GET /v1/stats"),
-        "{}",
-        lines[0]
-    );
+    assert!(lines[0].contains("wrong credential"), "{}", lines[0]);
+    assert!(lines[0].contains("GET /v1/stats"), "{}", lines[0]);
     setup.mesh.shutdown().await;
     let left_out = log.line("left_out=40").await;
     assert!(left_out.contains("authmesh::audit"), "{left_out}");
@@ -232,5 +230,6 @@ async fn rejected_tokens_are_logged_by_reason_but_not_shown() {
     assert_eq!(log.with("reason=\"no-credential\"").len(), 1, "the limit is per reason");
     setup.mesh.shutdown().await;
     log.line("left_out=4").await;
-    assert!(!log.text().contains(&token) && !log.text().contains("secret"));
+    assert!(!log.text().contains(&token));
+    assert!(!log.text().contains("secret"));
 }

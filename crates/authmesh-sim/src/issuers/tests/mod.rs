@@ -293,10 +293,8 @@ impl Script {
     fn assert_responses(&self, key: Key, outcome: KeyOutcome, max_wait: Nanos) -> usize {
         let mut count = 0;
         for response in self.responses().iter().filter(|response| response.key == key) {
-            assert!(
-                response.outcome == outcome && response.waited <= max_wait,
-                "{response:?}"
-            );
+            assert_eq!(response.outcome, outcome, "{response:?}");
+            assert!(response.waited <= max_wait, "{response:?}");
             count += 1;
         }
         assert!(count > 0, "no response for {key:?}");

@@ -196,8 +196,14 @@ async fn waiters_share_one_load_and_its_error() {
         release.notify_one();
         for waiter in waiting {
             match with_deadline("a waiter", waiter).await.unwrap() {
-                Ok(value) => assert!(!fails && *value == "value"),
-                Err(error) => assert!(fails && error == CacheError::Load("no database")),
+                Ok(value) => {
+                    assert!(!fails);
+                    assert_eq!(*value, "value");
+                }
+                Err(error) => {
+                    assert!(fails);
+                    assert_eq!(error, CacheError::Load("no database"));
+                }
             }
         }
         assert_eq!(runs.swap(0, Ordering::SeqCst), 1);

@@ -725,9 +725,7 @@ mod tests {
             assert!(found.contains(problem), "{text:?}: {found}");
         }
         let latin = read(b"alice\nZo\xeb\n", None, false).unwrap_err();
-        assert!(
-            latin.contains("line 2 is not text") && latin.contains("CSV UTF-8"),
-            "{latin}"
-        );
+        assert!(latin.contains("line 2 is not text"), "{latin}");
+        assert!(latin.contains("CSV UTF-8"), "{latin}");
     }
 }

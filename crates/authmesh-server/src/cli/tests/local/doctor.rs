@@ -62,7 +62,8 @@ fn doctor_fails_if_a_proxy_hides_a_sign_out_request() {
 fn rejected_admin_credentials_are_a_warning() {
     let refused = json!({ "title": "admin-credential", "detail": "wrong" });
     let found = findings(401, &refused);
-    assert!(found[0].starts_with("warn ") && found[0].contains("wrong"), "{found:?}");
+    assert!(found[0].starts_with("warn "), "{found:?}");
+    assert!(found[0].contains("wrong"), "{found:?}");
 }
 
 #[test]

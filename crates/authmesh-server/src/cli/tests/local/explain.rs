@@ -333,10 +333,8 @@ fn offline_explanations_name_the_failed_check() {
     );
     let expired = token(&claims_with(json!({ "exp": NOW - 120 })));
     let output = explain(&expired, &[]);
-    assert!(
-        output.stdout.starts_with("rejected: expired\n") && output.stdout.contains("12:28:40 UTC (2 min ago)"),
-        "{output:?}"
-    );
+    assert!(output.stdout.starts_with("rejected: expired\n"), "{output:?}");
+    assert!(output.stdout.contains("12:28:40 UTC (2 min ago)"), "{output:?}");
     assert!(!output.stdout.contains("claims are unverified"), "{output:?}");
 
     let payload = claims().to_string();

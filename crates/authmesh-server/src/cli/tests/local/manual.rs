@@ -59,10 +59,10 @@ fn every_command_has_a_manual_page() {
         "authmesh-keyring-generate",
     ] {
         let page = std::fs::read_to_string(path.join(format!("{name}.1"))).unwrap();
-        assert!(
-            page.contains(".SH SYNOPSIS") && page.contains("Exit codes") || name == "authmesh",
-            "{name}: {page}"
-        );
+        if name != "authmesh" {
+            assert!(page.contains(".SH SYNOPSIS"), "{name}: {page}");
+            assert!(page.contains("Exit codes"), "{name}: {page}");
+        }
     }
     let file = path.join("authmesh.1");
     authmesh(&["man", file.to_str().unwrap()])

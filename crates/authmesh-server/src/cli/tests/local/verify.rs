@@ -237,10 +237,8 @@ fn ignored_keys_are_listed() {
     let output = strict(&keys, &[]).stdin(token(&claims())).run();
     output.assert_exit(Exit::Success);
     output.assert_stderr_has("keys[1] (kid \"s0\"): the JWKS publishes a symmetric key");
-    assert!(
-        output.stderr.contains("2 more keys are ignored") && !output.stderr.contains("keys[9]"),
-        "{output:?}"
-    );
+    assert!(output.stderr.contains("2 more keys are ignored"), "{output:?}");
+    assert!(!output.stderr.contains("keys[9]"), "{output:?}");
     output.assert_hidden("c2VjcmV0");
 }
 

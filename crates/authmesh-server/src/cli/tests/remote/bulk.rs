@@ -342,10 +342,8 @@ fn rejected_lines_are_named_and_the_others_revoked() {
         .stdin(users(2))
         .run();
     output.assert_exit(Exit::CheckFailed);
-    assert!(
-        output.stdout.starts_with("revoked: 0 of 2") && output.stderr.contains("not configured here"),
-        "{output:?}"
-    );
+    assert!(output.stdout.starts_with("revoked: 0 of 2"), "{output:?}");
+    assert!(output.stderr.contains("not configured here"), "{output:?}");
 }
 
 #[test]
@@ -449,14 +447,14 @@ fn a_thousand_values_take_one_request() {
         assert_eq!(std::mem::take(&mut *seen.lock().unwrap()), (count / 1_000, count));
         let lines = output.stderr.lines().count();
         match live {
-            true => assert!(
-                output.stderr.contains(&format!("\r{line}\x1b[K")) && lines == 1,
-                "{output:?}"
-            ),
-            false => assert!(
-                output.stderr.contains(&format!("authmesh: {line}\n")) && lines == progress_lines,
-                "{output:?}"
-            ),
+            true => {
+                assert!(output.stderr.contains(&format!("\r{line}\x1b[K")), "{output:?}");
+                assert_eq!(lines, 1, "{output:?}");
+            }
+            false => {
+                assert!(output.stderr.contains(&format!("authmesh: {line}\n")), "{output:?}");
+                assert_eq!(lines, progress_lines, "{output:?}");
+            }
         }
     }
 }
@@ -488,7 +486,8 @@ fn a_failure_of_the_second_revocation_is_reported_once() {
         let output = node.revoke(&[&list, "--yes", "--json"]).run();
         output.assert_exit(Exit::Error);
         let effect = &serde_json::from_str::<Value>(&output.stdout).unwrap()["effects"][0];
-        assert!(effect["name"] == "clock" && effect["count"] == 2, "{output:?}");
+        assert_eq!(effect["name"], "clock", "{output:?}");
+        assert_eq!(effect["count"], 2, "{output:?}");
     }
 }
 
@@ -540,10 +539,8 @@ fn rejected_lines_are_not_sent_to_the_provider() {
     let revoke = authmesh(&["revoke", "--from", &list, "--yes"]).at(&node.url);
     let output = revoke.run();
     assert_eq!(*processed.lock().unwrap(), ["ann", "stranger", "ben"], "{output:?}");
-    assert!(
-        output.exit == Exit::CheckFailed && !output.stderr.contains("Retrying"),
-        "{output:?}"
-    );
+    assert_eq!(output.exit, Exit::CheckFailed, "{output:?}");
+    assert!(!output.stderr.contains("Retrying"), "{output:?}");
     output.assert_stdout_has("sessions of 2 subjects (1 not found)");
 
     // The progress file has the position in the list, which includes the skipped line.

@@ -62,10 +62,8 @@ fn a_receipt_names_the_other_issuer_until_the_user_is_revoked_there() {
     assert_eq!(is_revoked(&mesh, "ann"), [true, false]);
     for (subject, issuer) in [("ann", DESKTOP), ("eve@example.com", WEB)] {
         let output = revoke(&server, &["--subject", subject, "--issuer", issuer]).run();
-        assert!(
-            output.exit == Exit::Success && !output.stdout.contains("issuers"),
-            "{output:?}"
-        );
+        assert_eq!(output.exit, Exit::Success, "{output:?}");
+        assert!(!output.stdout.contains("issuers"), "{output:?}");
     }
     let output = revoke(&server, &["--from", "-", "--issuer", WEB])
         .stdin("ann\nben\n")

@@ -107,7 +107,8 @@ fn entries_revoked_plus_entries_reported_equal_entries_given() {
         let (intact, faulty): (BTreeSet<_>, BTreeSet<_>) = given.partition(|index| entries[*index] == Intact);
         prop_assert!(!node.is_revoked(&manager), "{output:?}");
         if output.exit == Exit::Error {
-            prop_assert!(revoked.is_empty() && output.stderr.contains("Nothing was revoked"));
+            prop_assert!(revoked.is_empty());
+            prop_assert!(output.stderr.contains("Nothing was revoked"));
             prop_assert!(faulty.len() > intact.len(), "a usable file was refused: {output:?}");
             return Ok(());
         }
@@ -220,7 +221,8 @@ fn any_number_of_failed_lines_is_named_and_stops_no_other() {
         .assert_exit(Exit::CheckFailed)
         .assert_stdout_has("failed   line 100: ");
     output.assert_stdout_has("failed   lines 101-150, 152: the row is longer than 1,024 bytes\n");
-    assert!(node.is_revoked("ann") && node.is_revoked("ben"));
+    assert!(node.is_revoked("ann"));
+    assert!(node.is_revoked("ben"));
 }
 
 #[test]

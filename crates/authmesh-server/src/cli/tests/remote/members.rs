@@ -107,9 +107,10 @@ fn live_members_and_the_node_itself_are_kept() {
         let output = forget(&[name, "--yes"]).at(&stub.url).run();
         output.assert_exit(Exit::CheckFailed);
         assert!(
-            output.stdout.starts_with("rejected: no member was removed\n") && output.stdout.contains(why),
+            output.stdout.starts_with("rejected: no member was removed\n"),
             "{output:?}"
         );
+        assert!(output.stdout.contains(why), "{output:?}");
     }
     assert!(delete_requests(&stub).is_empty());
     forget(&["a", "--yes", "--force"])

@@ -165,8 +165,7 @@ fn marks_is_an_alias() {
     }
     let help = authmesh(&["--help"]).run().stdout;
     let mentions: Vec<&str> = help.lines().filter(|line| line.contains("marks")).collect();
-    assert!(
-        matches!(mentions[..], [line] if line.starts_with("  revocations ") && line.contains("[alias")),
-        "{help}"
-    );
+    assert_eq!(mentions.len(), 1, "{help}");
+    assert!(mentions[0].starts_with("  revocations "), "{help}");
+    assert!(mentions[0].contains("[alias"), "{help}");
 }

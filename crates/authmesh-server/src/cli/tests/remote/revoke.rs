@@ -54,9 +54,9 @@ fn receipts_are_printed_as_text() {
     }
     let output = node(json!({ "state": "unconfirmed" })).run(&["revoke", "--subject", "alice"]);
     output.assert_exit(Exit::Error);
+    assert!(output.stdout.starts_with("unconfirmed: subject alice\n"), "{output:?}");
     assert!(
-        output.stdout.starts_with("unconfirmed: subject alice\n")
-            && output.stdout.contains("The node keeps distributing the revocation"),
+        output.stdout.contains("The node keeps distributing the revocation"),
         "{output:?}"
     );
 }

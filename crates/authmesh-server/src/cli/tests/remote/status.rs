@@ -238,10 +238,8 @@ fn status_explains_coherence_by_gossip() {
     let mut in_development = gossip(json!({ "coherent_by_redis": true }));
     in_development["redis"] = "not_used".into();
     let text = output(&in_development);
-    assert!(
-        text.contains("shared memory and gossip") && !text.contains("Redis"),
-        "{text}"
-    );
+    assert!(text.contains("shared memory and gossip"), "{text}");
+    assert!(!text.contains("Redis"), "{text}");
 }
 
 #[test]

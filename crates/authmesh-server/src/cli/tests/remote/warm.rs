@@ -126,8 +126,6 @@ fn presets_are_listed_with_parameters_and_docs() {
 
     let none = authmesh(&["presets", "auth1"]).run();
     assert_eq!(none.exit, Exit::CheckFailed, "{none:?}");
-    assert!(
-        none.stderr.contains("Available: oidc, auth0, ") && !none.stderr.contains("auth1"),
-        "{none:?}"
-    );
+    assert!(none.stderr.contains("Available: oidc, auth0, "), "{none:?}");
+    assert!(!none.stderr.contains("auth1"), "{none:?}");
 }

@@ -38,7 +38,8 @@ fn gossip_defaults_match_the_adapter() {
         (adapter.probe_period, adapter.probe_rtt, adapter.suspicion)
     );
     assert_eq!((gossip.bind, gossip.advertise), (adapter.bind, adapter.advertise));
-    assert!(gossip.seeds.is_empty() && gossip.expect.is_none());
+    assert!(gossip.seeds.is_empty());
+    assert!(gossip.expect.is_none());
 }
 
 #[test]

@@ -126,7 +126,8 @@ fn preset_problems_are_reported_once() {
     let found = preset("[issuers.preset]\nname = \"auth0\"\nteant = \"x\"\n").problems(&[]);
     let missing = "tenant is missing: the preset auth0 needs it";
     let unknown = "preset.teant is not a setting: did you mean \"tenant\"";
-    assert!(found[0].contains(missing) && found[1].contains(unknown), "{found:#?}");
+    assert!(found[0].contains(missing), "{found:#?}");
+    assert!(found[1].contains(unknown), "{found:#?}");
     file("[issuers.preset]\ntenant = \"a.b\"")
         .assert_rejected("5: issuers[0].preset.tenant is a parameter of a preset, but there is no preset");
 }
@@ -135,7 +136,9 @@ fn preset_problems_are_reported_once() {
 fn upstream_defaults_match_the_sdk() {
     let loaded = file(INTROSPECTION).loaded(&[SECRET]);
     let upstream = loaded.config.issuers[0].upstream.as_ref().unwrap();
-    assert!(!upstream.signed && upstream.opaque && upstream.endpoint.is_none());
+    assert!(!upstream.signed);
+    assert!(upstream.opaque);
+    assert!(upstream.endpoint.is_none());
     assert_eq!(upstream.client_id.as_deref(), Some("orders"));
     assert_eq!(upstream.auth_method, AuthMethod::Basic);
     assert_eq!(upstream.client_secret.as_ref().unwrap().expose(), SECRET.1);
@@ -144,7 +147,8 @@ fn upstream_defaults_match_the_sdk() {
     sdk.tokens = Rules::for_audiences([""]);
     assert_eq!(upstream.rules, sdk);
     assert!(!format!("{loaded:?}").contains(SECRET.1));
-    assert!(!loaded.print().contains(SECRET.1) && loaded.print().contains("#client_secret = (redacted)"));
+    assert!(!loaded.print().contains(SECRET.1));
+    assert!(loaded.print().contains("#client_secret = (redacted)"));
 
     let more =
         format!("{INTROSPECTION}lifetime = \"1m\"\nstale_for = \"0s\"\ncalls = 3\nclient_secret_file = \"secret\"\n");

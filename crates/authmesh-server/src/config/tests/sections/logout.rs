@@ -12,7 +12,9 @@ fn logout_is_disabled_by_default() {
     assert_eq!((logout.max_connections, logout.max_concurrent), (256, 64));
     assert_eq!((logout.per_second, logout.burst), (100, 200));
     let issuer = &config.issuers[0].logout;
-    assert!(issuer.client_ids.is_empty() && !issuer.require_typ && issuer.require_exp);
+    assert!(issuer.client_ids.is_empty());
+    assert!(!issuer.require_typ);
+    assert!(issuer.require_exp);
 }
 
 #[test]

@@ -25,7 +25,8 @@ fn files_are_relative_to_the_configuration_and_may_be_missing() {
 fn a_variable_replaces_the_file_and_is_never_printed() {
     let setup = setup(RULES, "");
     let loaded = setup.loaded(&[(VARIABLE, SECRET)]);
-    assert!(loaded.warnings.is_empty() && loaded.config.issuers[0].own.is_some());
+    assert!(loaded.warnings.is_empty());
+    assert!(loaded.config.issuers[0].own.is_some());
     assert!(!format!("{}{:?}", loaded.print(), loaded.config).contains(SECRET));
     assert!(setup.warnings(&[(VARIABLE, &SECRET[..16])])[0].contains("under 32 bytes"));
     setup.assert_rejected_with(&[(VARIABLE, &SECRET[..15])], "under 16 bytes");

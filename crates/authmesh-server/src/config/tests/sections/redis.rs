@@ -69,8 +69,12 @@ fn redis_can_be_configured_by_variables() {
     ]);
     let redis = config.redis.unwrap();
     assert_eq!(redis.url, ["rediss://a", "rediss://b"]);
-    assert!(redis.username.is_some() && redis.password_file.is_some() && redis.ca_file.is_some());
-    assert!(redis.client_cert_file.is_some() && redis.client_key_file.is_some() && config.danger.any_eviction_policy);
+    assert!(redis.username.is_some());
+    assert!(redis.password_file.is_some());
+    assert!(redis.ca_file.is_some());
+    assert!(redis.client_cert_file.is_some());
+    assert!(redis.client_key_file.is_some());
+    assert!(config.danger.any_eviction_policy);
     assert_eq!((redis.prefix.as_str(), redis.log_entries), ("p", 200));
     assert_eq!(redis.connect_timeout, Duration::from_secs(3));
     assert_eq!(redis.response_timeout, Duration::from_secs(4));
@@ -81,7 +85,8 @@ fn credentials_in_urls_are_rejected_and_hidden() {
     for url in ["redis://:s3cret@h", "rediss://node:s3cret@h:1/0", "redis://s3cret@h"] {
         let found = setup(&format!("url = \"{url}\"\n")).problems(&[]);
         assert_one(&found, "authmesh.toml:7: redis.url[0] has a user name or password");
-        assert!(found[0].contains("redis.password_file") && !found[0].contains("s3cret"));
+        assert!(found[0].contains("redis.password_file"));
+        assert!(!found[0].contains("s3cret"));
     }
 }
 

@@ -23,7 +23,8 @@ fn token_records_can_replace_issuers() {
     assert!(loaded.warnings.is_empty(), "{:?}", loaded.warnings);
     let tokens = loaded.config.tokens.as_ref().unwrap();
     // Each connection reads the file, which may have another password by then.
-    assert!(tokens.password.is_none() && tokens.password_file.as_ref().unwrap().ends_with("password"));
+    assert!(tokens.password.is_none());
+    assert!(tokens.password_file.as_ref().unwrap().ends_with("password"));
     assert_eq!(tokens.connections, 8);
     assert_eq!((&*tokens.prefix, tokens.imported), ("authmesh", false));
     assert_eq!(tokens.listen.unwrap().port(), 8450);

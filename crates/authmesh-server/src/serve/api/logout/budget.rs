@@ -77,7 +77,9 @@ mod tests {
         let limiter = Limiter::new(budget);
         let first = limiter.acquire();
         let second = limiter.acquire();
-        assert!(first.is_some() && second.is_some() && limiter.acquire().is_none());
+        assert!(first.is_some());
+        assert!(second.is_some());
+        assert!(limiter.acquire().is_none());
         drop(first);
         assert!(limiter.acquire().is_some());
     }

@@ -114,7 +114,8 @@ impl LogoutFixture {
         };
         assert_eq!(response.headers[CACHE_CONTROL], "no-store", "{}", response.body);
         if response.status != 200 {
-            assert!(response.body["error"].is_string() && response.body["error_description"].is_string());
+            assert!(response.body["error"].is_string());
+            assert!(response.body["error_description"].is_string());
         }
         response
     }

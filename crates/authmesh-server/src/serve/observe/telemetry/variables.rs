@@ -268,9 +268,7 @@ mod tests {
         assert!(!all.is_disabled());
         let warnings = all.into_warnings();
         assert_eq!(warnings.len(), 3);
-        assert!(
-            warnings[0].starts_with("OTEL_EXPORTER_OTLP_PROTOCOL is \"grpc\"")
-                && warnings[0].contains("no metrics are exported")
-        );
+        assert!(warnings[0].starts_with("OTEL_EXPORTER_OTLP_PROTOCOL is \"grpc\""));
+        assert!(warnings[0].contains("no metrics are exported"));
     }
 }

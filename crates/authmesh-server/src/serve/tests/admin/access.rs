@@ -68,10 +68,8 @@ async fn a_session_counts_only_for_the_status_page() {
     let signed_in = call(&router, "POST", "/v1/session", &[page], &sign_in).await;
     assert_eq!(signed_in.status(), 200);
     let cookie = signed_in.headers()["set-cookie"].to_str().unwrap().to_owned();
-    assert!(
-        cookie.contains("HttpOnly") && cookie.contains("SameSite=Strict"),
-        "{cookie}"
-    );
+    assert!(cookie.contains("HttpOnly"), "{cookie}");
+    assert!(cookie.contains("SameSite=Strict"), "{cookie}");
     let cookie = ("Cookie", cookie.split(';').next().unwrap());
     let status = async |method, path, headers: &[_]| call(&router, method, path, headers, "").await.status().as_u16();
     assert_eq!(status("GET", "/v1/stats", &[cookie, page]).await, 200);

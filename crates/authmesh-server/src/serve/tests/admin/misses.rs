@@ -55,7 +55,8 @@ async fn a_client_that_fetches_a_token_for_every_call_gets_advice() {
         "the first hit of a thread is timed: {latency}"
     );
     let p99 = |kind: &str| latency[kind]["p99_microseconds"].as_f64().unwrap();
-    assert!(p99("hits") > 0.0 && p99("misses") > p99("hits"), "{latency}");
+    assert!(p99("hits") > 0.0, "{latency}");
+    assert!(p99("misses") > p99("hits"), "{latency}");
     let health = setup.get("/v1/health").await.1;
     assert_eq!(health["redis"], "not_used", "the cluster is in memory");
     assert_eq!(

@@ -46,10 +46,8 @@ async fn batches_succeed_or_fail_as_a_whole() {
             "{problem}"
         );
     }
-    assert!(
-        setup.accepts(&alice).await && setup.accepts(&bob).await,
-        "nothing was revoked"
-    );
+    assert!(setup.accepts(&alice).await, "nothing was revoked");
+    assert!(setup.accepts(&bob).await, "nothing was revoked");
     assert_eq!(setup.get("/v1/stats").await.1["marks"], 0);
 
     let (status, done) = setup
@@ -64,7 +62,8 @@ async fn batches_succeed_or_fail_as_a_whole() {
             (&json!("committed"), &json!("subject"))
         );
     }
-    assert!(!setup.accepts(&alice).await && !setup.accepts(&bob).await);
+    assert!(!setup.accepts(&alice).await);
+    assert!(!setup.accepts(&bob).await);
     assert_eq!(setup.revoke(json!([])).await, (200, json!({ "receipts": [] })));
 }
 
@@ -193,7 +192,8 @@ async fn revocations_can_exclude_a_token() {
     let lost = setup.token("alice", "read write");
     let (status, receipt) = setup.revoke(json!({ "subject": "alice", "except_token": kept })).await;
     assert_eq!((status, &receipt["scope"]), (200, &json!("subject")), "{receipt}");
-    assert!(setup.accepts(&kept).await && !setup.accepts(&lost).await);
+    assert!(setup.accepts(&kept).await);
+    assert!(!setup.accepts(&lost).await);
     for body in [
         json!({ "subject": "alice", "except_token": "garbage" }),
         json!({ "subject": "alice", "except_token": kept, "except_session": "s1" }),
@@ -201,7 +201,8 @@ async fn revocations_can_exclude_a_token() {
         let (status, problem) = setup.revoke(body).await;
         assert!(matches!(status, 400 | 422), "{problem}");
         let text = problem.to_string();
-        assert!(!text.contains("garbage") && !text.contains(&kept), "{text}");
+        assert!(!text.contains("garbage"), "{text}");
+        assert!(!text.contains(&kept), "{text}");
     }
 }
 

@@ -213,7 +213,8 @@ async fn an_id_that_entra_cannot_know_is_no_deleted_user() {
         ("AAAAAAAAAAAAAAAAAAAAAIkzqFVrSaSaFHy782bbtaQ", "Ok(WrongId("),
     ] {
         let result = format!("{:?}", provider.terminate(ProviderSessions::User(id)).await);
-        assert!(result.starts_with(error) && result.contains("`oid`"), "{result}");
+        assert!(result.starts_with(error), "{result}");
+        assert!(result.contains("`oid`"), "{result}");
     }
 }
 

@@ -96,7 +96,8 @@ async fn other_programs_read_signing_keys() {
     let setup = TestServer::new(&[]).await;
     let (status, all) = setup.get("/v1/keys").await;
     let keys = all["keys"].as_array().unwrap();
-    assert!(status == 200 && keys.len() > 1, "{all}");
+    assert_eq!(status, 200, "{all}");
+    assert!(keys.len() > 1, "{all}");
     let kid = keys[0]["kid"].as_str().unwrap();
     let one = setup.get(&format!("/v1/keys?issuer={ISSUER}&kid={kid}")).await;
     assert_eq!(one, (200, json!({ "keys": [keys[0]] })));

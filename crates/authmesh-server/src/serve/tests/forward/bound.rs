@@ -142,10 +142,8 @@ async fn proofs_must_match_the_request_that_the_proxy_sends() {
         assert_eq!(problem(setup.send(&without_headers).await).await, "invalid-dpop-proof");
         let bearer = setup.send(&[("authorization", &*format!("Bearer {token}"))]).await;
         let challenge = bearer.headers()["www-authenticate"].to_str().unwrap().to_owned();
-        assert!(
-            challenge.starts_with("DPoP ") && challenge.contains("algs=\""),
-            "{challenge}"
-        );
+        assert!(challenge.starts_with("DPoP "), "{challenge}");
+        assert!(challenge.contains("algs=\""), "{challenge}");
         assert_eq!(problem(bearer).await, "bound");
         let traefik = [
             ("authorization", &*format!("DPoP {token}")),
@@ -189,7 +187,8 @@ async fn nonces_can_be_required() {
     let nonce = refused.headers()["dpop-nonce"].to_str().unwrap().to_owned();
     assert_eq!(problem(refused).await, "use-dpop-nonce");
     let passed = send(Some(&nonce)).await;
-    assert!(passed.status() == 200 && passed.headers().contains_key("dpop-nonce"));
+    assert_eq!(passed.status(), 200);
+    assert!(passed.headers().contains_key("dpop-nonce"));
 }
 
 #[tokio::test]

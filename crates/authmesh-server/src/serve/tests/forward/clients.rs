@@ -151,7 +151,8 @@ async fn active_tokens_have_their_claims_for_a_minute() {
     assert_eq!(body["tenant"], "acme", "a named claim");
     let exp = body["exp"].as_u64().unwrap();
     let end = body["token_exp"].as_u64().unwrap();
-    assert!((now + 55..=now + 60).contains(&exp) && end > exp, "{body}");
+    assert!((now + 55..=now + 60).contains(&exp), "{body}");
+    assert!(end > exp, "{body}");
     assert!(exp > body["iat"].as_u64().unwrap());
 
     service

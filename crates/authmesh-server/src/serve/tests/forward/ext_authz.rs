@@ -79,11 +79,13 @@ pub(super) fn status(response: &CheckResponse) -> i32 {
     let code = response.status.as_ref().unwrap().code;
     match &response.denied_response {
         Some(denied) => {
-            assert!(code != 0 && response.ok_response.is_none());
+            assert_ne!(code, 0);
+            assert!(response.ok_response.is_none());
             denied.status.as_ref().unwrap().code
         }
         None => {
-            assert!(code == 0 && response.ok_response.is_some());
+            assert_eq!(code, 0);
+            assert!(response.ok_response.is_some());
             200
         }
     }

@@ -195,7 +195,8 @@ async fn problems_with_a_provider_end_without_further_tokens() {
         sleep(Duration::from_secs(30)).await;
         let health = mesh.health();
         let is_open = health.upstreams.iter().any(|upstream| upstream.open);
-        assert!(health.problems.is_empty() && !is_open, "{kind}: {health:#?}");
+        assert!(health.problems.is_empty(), "{kind}: {health:#?}");
+        assert!(!is_open, "{kind}: {health:#?}");
         fixture.stop().await;
     }
 }

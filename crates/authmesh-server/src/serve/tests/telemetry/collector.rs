@@ -183,7 +183,8 @@ async fn unusable_variables_are_warnings() {
         let [warning] = exporters.warnings() else {
             panic!("{endpoint}: {:?}", exporters.warnings());
         };
-        assert!(warning.starts_with("OTEL_EXPORTER_OTLP_ENDPOINT is not an HTTP URL") && !warning.contains("s3cret"));
+        assert!(warning.starts_with("OTEL_EXPORTER_OTLP_ENDPOINT is not an HTTP URL"));
+        assert!(!warning.contains("s3cret"));
     }
     for name in [
         "OTEL_EXPORTER_OTLP_CERTIFICATE",

@@ -106,10 +106,8 @@ impl FollowerFixture {
     /// Returns the response to a sign-out that must succeed.
     async fn sign_out(&self, path: &str, body: Value) -> Value {
         let (status, response) = self.post(&format!("sign-out{path}"), body).await;
-        assert!(
-            status == 200 && response["receipt"]["succeeded"] != false,
-            "{status} {response}"
-        );
+        assert_eq!(status, 200, "{status} {response}");
+        assert_ne!(response["receipt"]["succeeded"], false, "{status} {response}");
         response
     }
 

@@ -133,10 +133,8 @@ async fn a_link_is_shown_and_then_used_once() {
         assert_eq!(call("/v1/tokens", &order).await.0, 201);
     }
     let (status, many) = call("/v1/tokens", &order).await;
-    assert!(
-        status == 429 && many["retry_after_seconds"].as_u64().unwrap() > 3500,
-        "{many}"
-    );
+    assert_eq!(status, 429, "{many}");
+    assert!(many["retry_after_seconds"].as_u64().unwrap() > 3500, "{many}");
     apis.mesh.shutdown().await;
 }
 
@@ -277,7 +275,8 @@ async fn an_import_names_the_key_and_the_member_that_is_wrong() {
     let rejected = problem["rejected"].as_array().unwrap().iter();
     assert_eq!(rejected.map(|key| &key["at"]).collect::<Vec<_>>(), [1, 2]);
     let detail = problem["detail"].as_str().unwrap();
-    assert!(detail.contains("`expires_at`") && !detail.contains("2027"), "{detail}");
+    assert!(detail.contains("`expires_at`"), "{detail}");
+    assert!(!detail.contains("2027"), "{detail}");
     apis.mesh.shutdown().await;
 }
 
@@ -364,10 +363,8 @@ async fn the_document_describes_the_api() {
                 assert!(!detail.contains("unknown field"), "{method} {path}: {problem}");
             }
             let (status, response) = apis.call(&key, &method.to_uppercase(), path, &json!(1)).await;
-            assert!(
-                status != 405 && !response["type"].to_string().contains("/not-found"),
-                "{method} {path}"
-            );
+            assert_ne!(status, 405, "{method} {path}");
+            assert!(!response["type"].to_string().contains("/not-found"), "{method} {path}");
             assert!(
                 operation["responses"].get(status.to_string()).is_some(),
                 "{method} {path}: {status}"

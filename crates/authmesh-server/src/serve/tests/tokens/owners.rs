@@ -128,9 +128,12 @@ async fn the_kinds_link_and_code_select_every_purpose() {
         .await;
     assert_eq!(listed["tokens"].as_array().unwrap().len(), 2);
     assert_eq!(apis.delete(&key, "?owner=ann&kind=link").await.1["rows"], 2);
-    assert!(!apis.is_live(&links[0]).await && !apis.is_live(&links[1]).await && apis.is_live(&code).await);
+    assert!(!apis.is_live(&links[0]).await);
+    assert!(!apis.is_live(&links[1]).await);
+    assert!(apis.is_live(&code).await);
     assert_eq!(apis.consume_link(&key, "ann", "code").await, 200);
-    assert!(!apis.is_live(&code).await && apis.is_live(&api_key).await);
+    assert!(!apis.is_live(&code).await);
+    assert!(apis.is_live(&api_key).await);
 }
 
 /// A user may have registered under the name of a service.
@@ -141,18 +144,18 @@ async fn only_an_operator_revokes_the_keys_of_a_service_by_their_owner() {
     let session = apis.session("a-service").await;
     for query in [Some("?owner=a-service&kind=api-key"), None, Some("?owner=a-service")] {
         let ordinary = apis.create(json!({ "kind": "api-key", "owner": "a-service" })).await;
-        assert!(apis.accepts(&ordinary["value"]).await && apis.is_live(&session).await);
+        assert!(apis.accepts(&ordinary["value"]).await);
+        assert!(apis.is_live(&session).await);
         match query {
             Some(query) => assert_eq!(apis.delete(&key, query).await.1["spared"], 1),
             None => assert_eq!(apis.consume_link(&key, "a-service", "api-key").await, 200),
         }
-        assert!(
-            !apis.accepts(&ordinary["value"]).await && !apis.is_live(&ordinary).await,
-            "{query:?}"
-        );
+        assert!(!apis.accepts(&ordinary["value"]).await, "{query:?}");
+        assert!(!apis.is_live(&ordinary).await, "{query:?}");
         assert!(apis.accepts(&json!(key)).await, "{query:?}");
     }
-    assert!(!apis.accepts(&session["access_token"]).await && !apis.is_live(&session).await);
+    assert!(!apis.accepts(&session["access_token"]).await);
+    assert!(!apis.is_live(&session).await);
     send(&apis.operators, "DELETE", "/v1/tokens?owner=a-service", String::new()).await;
     assert!(!apis.accepts(&json!(key)).await);
 }
@@ -170,7 +173,8 @@ async fn a_plus_sign_selects_only_one_owner() {
     };
     let [with_space, with_plus] = ["a b", "a+b"].map(sign);
     apis.delete(&key, "?owner=a+b&kind=session").await;
-    assert!(!apis.accepts(&with_space).await && apis.accepts(&with_plus).await);
+    assert!(!apis.accepts(&with_space).await);
+    assert!(apis.accepts(&with_plus).await);
 }
 
 #[tokio::test]
