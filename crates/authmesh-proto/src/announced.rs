@@ -39,7 +39,7 @@ pub const ISSUES_AFTER_CUTOFF: u16 = 0x9001;
 
 /// Announces that a member counts invalidations apart from revocations, and that it applies the L1 rule for lost writes
 /// at an empty log-only entry. Older members count tags as revocations, and keep their L1 at such an entry.
-pub const SEPARATE_INVALIDATIONS: u16 = 0x9002;
+pub(crate) const SEPARATE_INVALIDATIONS: u16 = 0x9002;
 
 /// The longest lifetime of tokens that any node can accept, in hours: 7 days.
 pub const LONGEST_HOURS: u16 = 168;

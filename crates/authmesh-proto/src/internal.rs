@@ -1,3 +1,12 @@
 //! Items that only authmesh's own crates share. The SDK does not export them, and any release may change them.
 
+pub use crate::commit::target::StatementClass;
+pub use crate::gossip::loss::{Loss, OriginPrefix};
+pub use crate::gossip::unlogged::UnloggedChannels;
 pub use crate::keys::wait::{Fetcher, KeyWait};
+pub use crate::log_reader::io::Continuity;
+pub use crate::node::tag_history::HISTORY_ENTRIES;
+pub use crate::node::tag_limit::TagLimit;
+
+/// A member [announces](crate::announced) this if it counts invalidations apart from revocations.
+pub const SEPARATE_INVALIDATIONS: u16 = crate::announced::SEPARATE_INVALIDATIONS;

@@ -1,6 +1,6 @@
 //! A new node uses the values in L2 that are newer than the invalidations of their tags.
 
-use authmesh_core::proto::node::HISTORY_ENTRIES;
+use authmesh_proto::internal::HISTORY_ENTRIES;
 use authmesh_testkit::{Call, Op};
 
 use super::pair::{Transport, keys_in, pair};

@@ -36,12 +36,13 @@ use crate::time::Moment;
 
 mod completed;
 mod state_hash;
-mod target;
+pub(crate) mod target;
 #[cfg(test)]
 mod tests;
 
 use completed::CompletedInvalidations;
-pub use target::{InvalidationTarget, StatementClass, Unpositioned};
+pub(crate) use target::StatementClass;
+pub use target::{InvalidationTarget, Unpositioned};
 
 /// An origin whose statement appeared in the log within this time is still committing its own backlog. This node then
 /// defers that origin's statements by the same time, at most [`MAX_DEFERRALS`] times.

@@ -37,11 +37,12 @@ use crate::statement::{Statement, StatementBody, StatementError};
 use crate::time::Moment;
 
 mod channel;
-mod io;
+pub(crate) mod io;
 mod state_hash;
 
 use channel::{ChannelState, LoadPurpose, Phase};
-pub use io::{Action, Continuity, Event, Input, LogReaderConfig, OpenedEntry, OpenedPayload, Refused, Slice};
+pub(crate) use io::Continuity;
+pub use io::{Action, Event, Input, LogReaderConfig, OpenedEntry, OpenedPayload, Refused, Slice};
 
 #[cfg(test)]
 mod tests;

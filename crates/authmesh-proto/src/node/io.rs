@@ -61,7 +61,8 @@ pub enum Call {
     Heads,
     /// Read a log from a position on. Response: [`CallResult::Log`].
     Log(ChannelId, Position),
-    /// Read the last [`HISTORY_ENTRIES`](super::HISTORY_ENTRIES) up to a position. Response: [`CallResult::History`].
+    /// Read the last [`HISTORY_ENTRIES`](crate::internal::HISTORY_ENTRIES) up to a position.
+    /// Response: [`CallResult::History`].
     History(ChannelId, Position),
     /// Read the head and the revocation table at the same time. Skip the buckets whose digests equal the given ones,
     /// because this node already has them. Response: [`CallResult::Table`].

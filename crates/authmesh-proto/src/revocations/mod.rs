@@ -249,7 +249,7 @@ impl RevocationTable {
 
     /// Checks that new revocations fit, all or none. Call it before they get their sequence numbers. If a number is
     /// skipped, other nodes assume that they have lost a message. Tags always pass, because they have
-    /// [their own limit](crate::node::TagLimit).
+    /// [their own limit](crate::internal::TagLimit).
     ///
     /// # Errors
     /// [`Full`] if they would exceed the cap. Those of clients, signing keys and issuers may exceed it by [`RESERVE`].

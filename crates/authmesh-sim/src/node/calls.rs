@@ -114,7 +114,7 @@ impl Node {
     fn member_record(&self, sequence: u64, view: &[authmesh_proto::ident::Origin]) -> MemberRecord {
         let kinds = authmesh_proto::statement::KINDS
             .into_iter()
-            .chain((!self.is_older()).then_some(authmesh_proto::announced::SEPARATE_INVALIDATIONS));
+            .chain((!self.is_older()).then_some(authmesh_proto::internal::SEPARATE_INVALIDATIONS));
         MemberRecord {
             name: self.name.clone(),
             address: String::new(),

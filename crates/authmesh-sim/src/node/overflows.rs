@@ -1,9 +1,9 @@
 //! The limits of a node's queues, and what a caller does when they are full.
 
-use authmesh_proto::commit::StatementClass;
 use authmesh_proto::crypto::ScopeKind;
 use authmesh_proto::gossip::GossipConfig;
 use authmesh_proto::ident::{ChannelId, ScopeId};
+use authmesh_proto::internal::StatementClass;
 use authmesh_proto::node::{CALL_TIMEOUT, Input, NodeConfig, Rejected};
 use authmesh_proto::statement::StatementBody;
 use authmesh_proto::time::Now;

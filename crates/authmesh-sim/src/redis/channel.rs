@@ -8,9 +8,9 @@ use std::rc::Rc;
 
 use authmesh_proto::fill::LeaseOutcome;
 use authmesh_proto::ident::{ChannelId, Digest, EntryName, Epoch, Nonce, Origin, Position, StreamId};
+use authmesh_proto::internal::HISTORY_ENTRIES;
 use authmesh_proto::log::Head;
 use authmesh_proto::member::MemberRecord;
-use authmesh_proto::node::HISTORY_ENTRIES;
 use authmesh_proto::node::Writer;
 use authmesh_proto::record::{Content, Stored};
 use authmesh_proto::revocations::bucket_of_hour;

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use authmesh_proto::announced::SEPARATE_INVALIDATIONS;
 use authmesh_proto::gossip::{GossipConfig, Speaks};
+use authmesh_proto::internal::SEPARATE_INVALIDATIONS;
 use authmesh_proto::node::{NodeConfig, STALE_AFTER};
 use authmesh_proto::statement::KINDS;
 use authmesh_proto::wire::VERSIONS;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use authmesh_proto::ident::{CHANNELS, ChannelId};
-use authmesh_proto::node::TagLimit;
+use authmesh_proto::internal::TagLimit;
 use authmesh_proto::time::Moment;
 
 use super::{Coherence, Node};

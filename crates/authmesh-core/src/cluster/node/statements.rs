@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
-use authmesh_proto::commit::StatementClass;
 use authmesh_proto::crypto::ScopeKind;
 use authmesh_proto::ident::{ChannelId, EntryName, Origin, StatementId};
+use authmesh_proto::internal::StatementClass;
 use authmesh_proto::node::{CommitProgress, NodeMachine, Rejected};
 use authmesh_proto::statement::{Revocation, RevocationKey, StatementBody};
 use parking_lot::Mutex;

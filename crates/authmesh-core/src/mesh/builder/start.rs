@@ -6,10 +6,11 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use authmesh_proto::announced::{ISSUES_AFTER_CUTOFF, SEPARATE_INVALIDATIONS};
+use authmesh_proto::announced::ISSUES_AFTER_CUTOFF;
 use authmesh_proto::crypto::{KeyRing, Sealer};
 use authmesh_proto::gossip::{GossipConfig, MemberInfo, Speaks};
 use authmesh_proto::hot::MAX_HOT;
+use authmesh_proto::internal::SEPARATE_INVALIDATIONS;
 use authmesh_proto::time::Moment;
 use authmesh_proto::wire;
 

@@ -3,9 +3,10 @@
 use authmesh_proto::announced::PACKED_RESPONSES;
 use authmesh_proto::crypto::{Context, Kind};
 use authmesh_proto::ident::{ChannelId, Epoch, Nonce, Origin, Position, StatementId};
+use authmesh_proto::internal::HISTORY_ENTRIES;
 use authmesh_proto::log_reader::Slice;
 use authmesh_proto::member::MemberRecord;
-use authmesh_proto::node::{CALL_TIMEOUT, Call, CallResult, HISTORY_ENTRIES, Heads, Members};
+use authmesh_proto::node::{CALL_TIMEOUT, Call, CallResult, Heads, Members};
 use authmesh_proto::statement::{Statement, StatementBody};
 use authmesh_proto::wire;
 use tokio::time::Instant;
