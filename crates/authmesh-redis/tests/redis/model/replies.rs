@@ -7,6 +7,7 @@ use authmesh_core::ports::{
     Commit, Effect, LeaseOutcome, Log, LogSlice, MemberEntry, Members, PortError, Store, StoreRead, StoredRevocation,
     StoredTable,
 };
+use authmesh_proto::internal::HISTORY_ENTRIES;
 use authmesh_proto::log::{LogEntry, Payload};
 use authmesh_proto::member::MemberRecord;
 use authmesh_proto::revocations::Buckets;
@@ -21,6 +22,7 @@ pub(super) enum Reply {
     /// A revocation is in the log, but not in the table.
     LogOnly,
     Slice(LogSlice),
+    Entries(Vec<LogEntry>),
     Table(StoredTable),
     Value(StoreRead),
     Lock(LeaseOutcome),
@@ -122,6 +124,7 @@ async fn send(adapter: &RedisAdapter, op: Op) -> Result<Reply, PortError> {
             assert!(adapter.flush_l2(channel, nonce).await?);
             Reply::Done
         }
+        Op::History(channel, until) => Reply::Entries(adapter.read_until(channel, until, HISTORY_ENTRIES).await?),
         Op::Read(channel, from) => Reply::Slice(Log::read(adapter, channel, from, READ_LIMIT).await?),
         Op::Load(channel) => {
             let mut table = adapter.load(channel, None).await?;
@@ -193,6 +196,7 @@ pub(super) fn model_reply(op: &Op, answer: Answer, has_effect: bool) -> Reply {
             first: slice.first,
             entries: to_log_entries(&slice.entries),
         }),
+        Answer::History(entries) => Reply::Entries(to_log_entries(&entries)),
         Answer::Table(table) => Reply::Table(StoredTable {
             head: table.head,
             marks: table.revocations.iter().map(to_stored_revocation).collect(),
