@@ -15,6 +15,7 @@ use crate::certificates::{Authority, CertifiedKey};
 use crate::netns::Namespaces;
 use crate::ports::Port;
 use crate::process::{NotReady, Process, command, started};
+use crate::relay::{Chunk, Direction, Relay};
 use crate::tools;
 
 /// Number of nodes. The first half starts as primaries, and node `n + 3` as the replica of node `n`.
@@ -48,6 +49,8 @@ struct NodeAddresses {
     /// The port for connections between the nodes.
     bus_port: u16,
     reservation: Reservation,
+    /// If set, the node announces this address to clients and replicas.
+    relay: Option<Relay>,
 }
 
 /// What keeps a node's addresses free: reserved loopback ports, or a network namespace with its index.
@@ -64,7 +67,23 @@ impl NodeAddresses {
             address: both[0].address(),
             bus_port: both[1].number(),
             reservation: Reservation::Ports { _both: both },
+            relay: None,
         }
+    }
+
+    async fn behind_relay(delay: Duration) -> Self {
+        let mut addresses = Self::on_loopback();
+        let delay_responses = move |chunk: &mut Chunk| {
+            if chunk.direction == Direction::Response {
+                chunk.delay = delay;
+            }
+        };
+        addresses.relay = Some(Relay::filtered(addresses.address, delay_responses).await);
+        addresses
+    }
+
+    fn announced(&self) -> SocketAddr {
+        self.relay.as_ref().map_or(self.address, Relay::address)
     }
 
     /// The addresses of node `n` in the namespace `index`. The ports are fixed, because nothing else listens there.
@@ -75,6 +94,7 @@ impl NodeAddresses {
             address: SocketAddr::from((namespaces.address(index), port)),
             bus_port: port + 10_000,
             reservation: Reservation::Namespace(Arc::clone(namespaces), index),
+            relay: None,
         }
     }
 
@@ -114,12 +134,18 @@ struct ClusterNodesLine {
 impl RedisCluster {
     /// Starts a cluster, and waits until all nodes are ready and all replicas are synchronized.
     pub async fn start() -> Self {
-        Self::start_with(None, |_| NodeAddresses::on_loopback()).await
+        Self::start_with(None, async |_| NodeAddresses::on_loopback()).await
     }
 
     /// Like [`start`](Self::start), with node `n` in the network namespace `first + n`.
     pub async fn start_in(namespaces: &Arc<Namespaces>, first: usize) -> Self {
-        Self::start_with(None, |n| NodeAddresses::in_namespace(namespaces, first + n, n)).await
+        Self::start_with(None, async |n| NodeAddresses::in_namespace(namespaces, first + n, n)).await
+    }
+
+    /// Like [`start`](Self::start), with a relay in front of each node that delays its responses. The node timeout is
+    /// 5 s, as in production, so that a burst of work causes no failover.
+    pub async fn start_behind_relays(delay: Duration) -> Self {
+        Self::start_with(None, async |_| NodeAddresses::behind_relay(delay).await).await
     }
 
     /// Like [`start`](Self::start), with mandatory TLS, also between the nodes. Clients need a certificate of the same
@@ -129,10 +155,10 @@ impl RedisCluster {
             authority: authority.certificate().to_owned(),
             signed: authority.sign("node"),
         };
-        Self::start_with(Some(tls), |_| NodeAddresses::on_loopback()).await
+        Self::start_with(Some(tls), async |_| NodeAddresses::on_loopback()).await
     }
 
-    async fn start_with(tls: Option<Tls>, make_addresses: impl Fn(usize) -> NodeAddresses) -> Self {
+    async fn start_with(tls: Option<Tls>, make_addresses: impl AsyncFn(usize) -> NodeAddresses) -> Self {
         tools::require("redis-server");
         tools::require("redis-cli");
         let cluster = started(async || {
@@ -141,7 +167,7 @@ impl RedisCluster {
             for n in 0..NODES {
                 let node_folder = folder.path().join(n.to_string());
                 std::fs::create_dir(&node_folder).expect("a fresh folder for a node");
-                let addresses = make_addresses(n);
+                let addresses = make_addresses(n).await;
                 let process = launch(&addresses, &node_folder, tls.as_ref()).await?;
                 let state = Mutex::new(ProcessState { process, paused: false });
                 nodes.push(RedisNode {
@@ -275,13 +301,18 @@ impl RedisCluster {
     pub fn urls(&self) -> Vec<String> {
         let scheme = if self.tls.is_some() { "rediss" } else { "redis" };
         (0..NODES)
-            .map(|n| format!("{scheme}://{}", self.nodes[n].addresses.address))
+            .map(|n| format!("{scheme}://{}", self.nodes[n].addresses.announced()))
             .collect()
     }
 
     /// Address of a node.
     pub fn address(&self, n: usize) -> SocketAddr {
         self.nodes[n].addresses.address
+    }
+
+    /// The relay in front of a node, after [`start_behind_relays`](Self::start_behind_relays).
+    pub fn relay(&self, n: usize) -> &Relay {
+        self.nodes[n].addresses.relay.as_ref().expect("the node has a relay")
     }
 
     /// Port of a node.
@@ -501,7 +532,7 @@ impl RedisCluster {
 
     fn node_at_port(&self, port: u16) -> usize {
         (0..NODES)
-            .find(|n| self.port(*n) == port)
+            .find(|n| self.nodes[*n].addresses.announced().port() == port)
             .expect("the port belongs to a node")
     }
 
@@ -563,6 +594,10 @@ async fn launch(addresses: &NodeAddresses, folder: &PathBuf, tls: Option<&Tls>) 
     redis.args(["--cluster-port", &addresses.bus_port.to_string()]);
     redis.args(["--appendonly", "no", "--save", "", "--repl-diskless-sync-delay", "0"]);
     redis.args(["--enable-debug-command", "yes"]);
+    if let Some(relay) = &addresses.relay {
+        redis.args(["--cluster-announce-port", &relay.address().port().to_string()]);
+        redis.args(["--cluster-node-timeout", "5000"]);
+    }
     match tls {
         None => {
             redis.args(["--port", &port]);

@@ -62,6 +62,7 @@ struct RelayState {
 enum Command {
     ReplaceUpstream(TcpStream),
     Stall,
+    Close,
 }
 
 impl Relay {
@@ -126,6 +127,16 @@ impl Relay {
         }
     }
 
+    /// Closes the open connections, and each new one until [`route_to`](Self::route_to) names a server.
+    pub fn disconnect(&self) {
+        let mut state = self.state.lock();
+        state.servers.clear();
+        for connection in state.connections.values() {
+            // This fails for a connection that has just ended.
+            let _ = connection.send(Command::Close);
+        }
+    }
+
     /// Replaces the idle connection that a server knows by the address `old`, and keeps its client connected.
     pub fn replace_upstream(&self, old: SocketAddr, new: TcpStream) {
         let sent = self.state.lock().connections[&old].send(Command::ReplaceUpstream(new));
@@ -149,6 +160,10 @@ async fn serve(number: usize, mut client: TcpStream, state: Arc<Mutex<RelayState
     let (sender, mut commands) = mpsc::unbounded_channel();
     state.lock().connections.retain(|_, other| !other.is_closed());
     state.lock().connections.insert(upstream.local_addr()?, sender);
+    // `disconnect` misses a connection that was being opened.
+    if state.lock().servers.is_empty() {
+        return Ok(());
+    }
     let filter = Mutex::new(filter);
     loop {
         client.set_nodelay(true).and(upstream.set_nodelay(true))?;
@@ -164,6 +179,7 @@ async fn serve(number: usize, mut client: TcpStream, state: Arc<Mutex<RelayState
         match command {
             Command::ReplaceUpstream(new) => upstream = new,
             Command::Stall => std::future::pending().await,
+            Command::Close => return Ok(()),
         }
     }
 }
@@ -172,7 +188,7 @@ async fn connect(state: &Mutex<RelayState>) -> io::Result<TcpStream> {
     let (servers, delay) = {
         let mut state = state.lock();
         let servers = state.servers.clone();
-        state.servers.rotate_left(1);
+        state.servers.rotate_left(servers.len().min(1));
         (servers, state.connect_delay)
     };
     if !delay.is_zero() {

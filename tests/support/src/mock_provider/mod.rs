@@ -15,6 +15,7 @@ mod serve;
 use std::collections::HashMap;
 use std::fmt;
 use std::net::SocketAddr;
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -83,6 +84,7 @@ struct MockState {
     active_tokens: HashMap<String, Value>,
     /// The subjects whose tokens are inactive.
     disabled_subjects: Vec<Value>,
+    latency: Option<Range<Duration>>,
     requests: Vec<Request>,
     connections: usize,
     /// Number of requests for the JWKS.
@@ -134,6 +136,7 @@ impl MockProvider {
                 issuer_override: None,
                 active_tokens: HashMap::new(),
                 disabled_subjects: Vec::new(),
+                latency: None,
                 requests: Vec::new(),
                 connections: 0,
                 jwks_requests: 0,
@@ -199,6 +202,11 @@ impl MockProvider {
     /// Sets the behavior for requests for the JWKS and for introspection. Discovery always works.
     pub fn behave(&self, behavior: MockBehavior) {
         self.server.behavior.send_replace(behavior);
+    }
+
+    /// Delays each response by a random time in this range.
+    pub fn set_latency(&self, latency: Range<Duration>) {
+        self.server.state.lock().latency = Some(latency);
     }
 
     /// Adds an edge cache with the current JWKS, or removes it.

@@ -13,6 +13,7 @@ use tokio_rustls::rustls::pki_types::pem::PemObject as _;
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
 use super::{ListenerState, MockServer, Request, oidc};
+use crate::rng::Rng;
 
 /// Length of the queue of unaccepted connections, enough for 64 nodes that connect at once.
 const BACKLOG: u32 = 4_096;
@@ -85,6 +86,11 @@ async fn serve_requests(
         let request = Request::read(&mut stream, client_ip, is_used).await?;
         is_used = true;
         let number = server.record(request.clone());
+        let latency = server.state.lock().latency.clone();
+        if let Some(range) = latency {
+            let share = Rng::new(number as u64, &[]).sample();
+            tokio::time::sleep(range.start + (range.end - range.start).mul_f64(share)).await;
+        }
         let reply = match &server.script {
             Some(script) => script(&request),
             None => oidc::respond(server, &request).await,
