@@ -59,7 +59,7 @@ async fn clocks(scenario: &mut RunningScenario) {
         for (index, node) in (1..scenario.deployment.spec.nodes).enumerate() {
             let shift = shifts[(index + round) % shifts.len()];
             let node_time = scenario.load.client(node).set_clock(shift).await;
-            evidence.extend(node_time.map(|node_time| format!("node {node}: {shift} s, it shows {node_time}")));
+            evidence.extend(node_time.map(|_| format!("node {node}: {shift} s")));
             let tokens = timed_tokens(scenario);
             watchers.spawn(check_lifetimes(scenario.load.client(node).clone(), tokens));
         }

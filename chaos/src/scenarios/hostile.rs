@@ -113,7 +113,7 @@ async fn forge_packets(scenario: &mut RunningScenario) {
     for datagram in links.captured().iter().take(50) {
         links.inject(datagram);
     }
-    scenario.end_fault(fault, format!("{new_id} seals now, {} only opens", old_ids.join(", ")));
+    scenario.end_fault(fault, "a new key was added and promoted");
 }
 
 fn run_keyring_command(arguments: &[&str]) -> String {

@@ -121,11 +121,12 @@ async fn provider_fails(scenario: &mut RunningScenario) {
     let time_until = |second| Duration::from_secs(second).saturating_sub(began.elapsed());
     scenario.wait(time_until(12)).await;
     let errors = scenario.findings().errors - errors_before;
-    scenario.check(
-        errors == 0 && began.elapsed() < Duration::from_secs(15),
-        "served",
-        || format!("{errors} errors before the keys were too old"),
-    );
+    scenario.check(errors == 0, "served", || {
+        format!("{errors} errors before the keys were too old")
+    });
+    scenario.check(began.elapsed() < Duration::from_secs(15), "served", || {
+        "the errors were counted too late, when the keys may have been too old".to_owned()
+    });
     scenario.tolerate_errors();
     let fault = scenario.begin_fault("every connection is refused until the keys are too old");
     idp.down().await;

@@ -177,7 +177,7 @@ async fn reuse_address(scenario: &mut RunningScenario) {
     let is_new = old_id != new_id && !old_id.is_empty();
     scenario.end_fault(
         fault,
-        evidence_if(is_new, format!("incarnation {old_id} became {new_id}")),
+        evidence_if(is_new, "the address has a new incarnation".to_owned()),
     );
     // Each node renews its registration in Redis every 10 s.
     let limit = Duration::from_secs(10);
