@@ -25,14 +25,18 @@ use authmesh_test_support::servers::NAME;
 use authmesh_test_support::tools;
 use tempfile::TempDir;
 
-use crate::database::{Database, STALE_LIFETIME};
+use crate::database::Database;
 use crate::history::{EventKind, Recorder};
 use crate::sentinels::SentinelGroup;
+use crate::token_database::TokenDatabase;
 use crate::workers::Workers;
 
+pub const CACHE_API_TOKEN: &str = "credential-of-the-cache-api";
 /// How long the cluster may take to become healthy on a busy machine.
 const HEALTHY_TIMEOUT: Duration = Duration::from_secs(90);
 const NAMESPACE_GOSSIP_PORT: u16 = 7_946;
+/// Timers round up to the next millisecond, so a round trip takes about twice as long.
+const DISTANT_REDIS_DELAY: Duration = Duration::from_millis(1);
 
 /// The network between the processes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -53,6 +57,8 @@ pub enum Network {
 pub enum RedisAccess {
     /// The servers of the Redis Cluster.
     Direct,
+    /// Those servers, about 2 ms away.
+    Distant,
     /// A relay to the Redis Cluster, which stands for a DNS name.
     Relay,
     /// The Sentinels of a [`SentinelGroup`].
@@ -89,8 +95,14 @@ pub struct ClusterSpec {
     pub issuers: usize,
     /// Whether a real provider, the npm package `oidc-provider`, is an additional issuer.
     pub real_issuer: bool,
-    /// Whether a simulated provider of opaque tokens is an additional issuer. Embedded nodes do not support it.
+    /// Whether a simulated provider of opaque tokens is an additional issuer.
     pub opaque_issuer: bool,
+    /// Replaces the default time for which that provider's responses are cached.
+    pub opaque_lifetime: Option<Duration>,
+    /// Whether the nodes have token records in PostgreSQL. Needs [`Network::Loopback`].
+    pub token_records: bool,
+    /// Whether the servers offer the cache API. Needs [`Network::Loopback`].
+    pub cache_api: bool,
     /// The clock skew that nodes tolerate for `exp` and `nbf`, in seconds.
     pub leeway: u64,
     /// Additional lines of TOML for the first `[[issuers]]` section of each node's configuration.
@@ -112,6 +124,9 @@ impl Default for ClusterSpec {
             issuers: 2,
             real_issuer: false,
             opaque_issuer: false,
+            opaque_lifetime: None,
+            token_records: false,
+            cache_api: false,
             leeway: 0,
             issuer_settings: String::new(),
         }
@@ -151,6 +166,9 @@ pub struct Deployment {
     pub opaque_idp: Option<Arc<MockProvider>>,
     /// The database whose records the embedded nodes cache.
     pub database: Database,
+    pub token_database: Option<TokenDatabase>,
+    /// The port of each server's cache API, if it has one.
+    pub cache_api_ports: Vec<Port>,
     pub spec: ClusterSpec,
     recorder: Recorder,
     /// For each node that is down: since when, and whether its process has ended (`true`) or is frozen.
@@ -161,7 +179,7 @@ pub struct Deployment {
     pub proxy_addresses: Vec<ProxiedNode>,
     /// The gossip address that each node advertises.
     gossip_addresses: Vec<SocketAddr>,
-    _reserved_ports: Vec<Port>,
+    reserved_ports: Vec<Port>,
     folder: TempDir,
     /// Keeps other test clusters from running at the same time.
     _cluster_lock: File,
@@ -182,6 +200,9 @@ impl Deployment {
         let redis = match (&namespaces, spec.redis) {
             (_, false) => None,
             (Some(namespaces), true) => Some(RedisCluster::start_in(namespaces, spec.nodes).await),
+            (None, true) if spec.redis_access == RedisAccess::Distant => {
+                Some(RedisCluster::start_behind_relays(DISTANT_REDIS_DELAY).await)
+            }
             (None, true) => Some(RedisCluster::start().await),
         };
         let host = namespaces.as_ref().map_or(Ipv4Addr::LOCALHOST, |all| all.host());
@@ -200,6 +221,16 @@ impl Deployment {
             None
         };
         let database = Database::start(host.into()).await;
+        let token_database = if spec.token_records {
+            Some(TokenDatabase::start(folder.path()).await)
+        } else {
+            None
+        };
+        let cache_api_ports: Vec<Port> = spec
+            .servers()
+            .filter(|_| spec.cache_api)
+            .map(|_| Port::reserve())
+            .collect();
         let proxy = (spec.network == Network::Proxy).then(|| GossipProxy::new(seed));
         let proxy_addresses: Vec<ProxiedNode> = proxy
             .iter()
@@ -236,7 +267,13 @@ impl Deployment {
         let ring = ring.to_string_lossy();
         let config = |node_site: &NodeSite| {
             let mut config = node_config(&spec, node_site, &issuers, urls.as_deref(), &gossip, &ring);
-            config.extend(opaque_idp.iter().map(|idp| opaque_issuer_config(idp, node_site)));
+            config.extend(opaque_idp.iter().map(|idp| opaque_issuer_config(&spec, idp, node_site)));
+            config.extend(token_database.iter().map(TokenDatabase::config));
+            config.extend(
+                cache_api_ports
+                    .get(node_site.index)
+                    .map(|port| cache_api_config(port, node_site)),
+            );
             config
         };
         let placement = match &namespaces {
@@ -255,6 +292,8 @@ impl Deployment {
             real_idp,
             opaque_idp,
             database,
+            token_database,
+            cache_api_ports,
             down: vec![None; spec.nodes],
             spec,
             recorder: recorder.clone(),
@@ -262,7 +301,7 @@ impl Deployment {
             gossip_proxy: proxy,
             proxy_addresses,
             gossip_addresses: gossip.iter().map(|(_, advertised)| *advertised).collect(),
-            _reserved_ports: ports,
+            reserved_ports: ports,
             folder,
             _cluster_lock: cluster_lock,
         };
@@ -364,9 +403,16 @@ impl Deployment {
     }
 
     /// Gives a stopped node a new name and gossip address, as a new pod has. Its seeds are the current addresses of all
-    /// nodes, or none. Needs [`Network::Kernel`], in which all ports are free.
+    /// nodes, or none.
     pub fn renew_identity(&mut self, node: usize, has_seeds: bool) {
-        let port = self.gossip_addresses[node].port() + 1;
+        let port = if self.namespaces.is_some() {
+            self.gossip_addresses[node].port() + 1
+        } else {
+            let port = Port::reserve();
+            let number = port.number();
+            self.reserved_ports.push(port);
+            number
+        };
         self.gossip_addresses[node].set_port(port);
         let address = self.gossip_addresses[node];
         let seeds: Vec<String> = self
@@ -388,6 +434,17 @@ impl Deployment {
             })
             .collect();
         std::fs::write(file, lines.join("\n")).expect("the node's configuration");
+    }
+
+    /// Sets `cluster.existing` for the next starts of a stopped node.
+    pub fn declare_existing(&self, node: usize) {
+        const SETTING: &str = "existing = true\n";
+        let file = self.fleet.node(node).config_file();
+        let config = std::fs::read_to_string(&file).expect("the node's configuration");
+        let config = config
+            .replace(SETTING, "")
+            .replace("[cluster]\n", &format!("[cluster]\n{SETTING}"));
+        std::fs::write(file, config).expect("the node's configuration");
     }
 
     fn record_up(&mut self, node: usize) {
@@ -458,14 +515,26 @@ fn node_program(spec: &ClusterSpec, index: usize, database: &Database) -> Progra
     Program { path, environment }
 }
 
-fn opaque_issuer_config(idp: &MockProvider, node_site: &NodeSite) -> String {
+fn cache_api_config(port: &Port, node_site: &NodeSite) -> String {
+    let token_file = node_site.folder().join("cache-token");
+    std::fs::write(&token_file, CACHE_API_TOKEN).expect("the credential of the cache API");
+    format!(
+        "\n[cache_api]\nlisten = \"{}\"\ntoken_file = {token_file:?}\n",
+        port.address()
+    )
+}
+
+fn opaque_issuer_config(spec: &ClusterSpec, idp: &MockProvider, node_site: &NodeSite) -> String {
     // The mock accepts any secret.
     let secret_file = node_site.folder().join("admin-token");
+    let lifetime = spec
+        .opaque_lifetime
+        .map(|lifetime| format!("lifetime = \"{}s\"\n", lifetime.as_secs()));
     format!(
         "\n[[issuers]]\nurl = {:?}\naudience = \"orders-api\"\nvalidate = \"introspection\"\n\
-         [issuers.upstream]\nclient_id = \"orders-api\"\nclient_secret_file = {secret_file:?}\nlifetime = \"{}s\"\n",
+         [issuers.upstream]\nclient_id = \"orders-api\"\nclient_secret_file = {secret_file:?}\n{}",
         idp.issuer(),
-        STALE_LIFETIME.as_secs()
+        lifetime.unwrap_or_default()
     )
 }
 

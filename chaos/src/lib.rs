@@ -8,12 +8,13 @@
 //! | module | contains |
 //! | --- | --- |
 //! | [`scenarios`] | the faults |
+//! | [`busy`] | the scenario with heavy traffic, and its budgets |
 //! | [`runner`] | runs one scenario, and takes its measurements |
 //! | [`deployment`] | the processes and the network of one scenario |
 //! | [`sentinels`] | a primary with replicas and Sentinels, in place of the Redis Cluster |
 //! | [`workers`] | services that use the packages for Python, Node.js and Go |
 //! | [`load`], [`tokens`] | requests, revocations, users |
-//! | [`database`] | the records that services cache |
+//! | [`database`], [`token_database`] | the records that services cache, and the token records |
 //! | [`history`], [`checker`] | all events, and the rules that they must obey |
 //! | [`shift`] | shifts the clocks of processes, to simulate clock skew |
 //! | [`lossy_relay`] | a relay in front of Redis that drops pub/sub messages |
@@ -23,6 +24,7 @@
 // In a test harness, an error can only fail the scenario.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
+pub mod busy;
 pub mod checker;
 pub mod database;
 pub mod deployment;
@@ -34,5 +36,6 @@ pub mod runner;
 pub mod scenarios;
 pub mod sentinels;
 pub mod shift;
+pub mod token_database;
 pub mod tokens;
 pub mod workers;

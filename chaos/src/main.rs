@@ -11,16 +11,19 @@ use std::time::{Duration, Instant};
 
 use authmesh_chaos::checker::Violation;
 use authmesh_chaos::history::Recorder;
-use authmesh_chaos::report::{Report, Row};
+use authmesh_chaos::report::{Report, Row, phase_table};
 use authmesh_chaos::runner::{Outcome, RunningScenario, Scenario, Status, panic_message, run_until_staged};
-use authmesh_chaos::scenarios;
+use authmesh_chaos::{busy, scenarios};
 use authmesh_test_support::servers::Servers;
 use clap::Parser;
 
 const AFTER_HELP: &str = "\
 Environment:
   AUTHMESH_PREVIOUS_BIN  Path of `authmesh` in the previous version. Scenario 29 starts with it, upgrades node by
-                         node, and downgrades one node. Without it, all nodes run the same version.";
+                         node, and downgrades one node. Without it, all nodes run the same version.
+  AUTHMESH_BUSY_PHASES   The phases of the scenario `busy`, such as `deploy,no-redis=30`. A number is the length of an
+                         outage in seconds. Default: all phases, in random order.
+  AUTHMESH_BUSY_READS    Its cache reads per second. Default: 1000.";
 
 /// Inject faults into a cluster of real processes and check its history.
 ///
@@ -32,7 +35,7 @@ struct Options {
     /// List the scenarios without running them.
     #[arg(long)]
     list: bool,
-    /// Run only this scenario, by name or number. Can be repeated.
+    /// Run only this scenario, by name or number. Can be repeated. Default: all but `busy`.
     #[arg(long, value_name = "NAME")]
     only: Vec<String>,
     /// Seed for random choices: load, victims, order of random faults.
@@ -79,8 +82,14 @@ fn main() -> ExitCode {
         eprintln!("cargo xtask chaos: unknown scenario {unknown:?}; `--list` shows all");
         return ExitCode::from(2);
     }
-    let is_selected =
-        |scenario: &&Scenario| options.only.is_empty() || options.only.iter().any(|name| has_name(scenario, name));
+    if let Err(error) = busy::Plan::from_env() {
+        eprintln!("cargo xtask chaos: {error}");
+        return ExitCode::from(2);
+    }
+    let is_selected = |scenario: &&Scenario| match options.only.as_slice() {
+        [] => scenario.name != busy::SCENARIO.name,
+        names => names.iter().any(|name| has_name(scenario, name)),
+    };
     let selected: Vec<&Scenario> = all_scenarios.iter().filter(is_selected).collect();
     // All scenarios share this installation.
     let _packages = Servers::install_all();
@@ -212,5 +221,5 @@ fn summary(label: &str, outcome: &Outcome, duration: Duration) -> String {
     for violation in &findings.violations {
         text += &format!("      BROKE   {}: {}\n", violation.rule, violation.what);
     }
-    text
+    text + &phase_table(&outcome.phases)
 }

@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 use authmesh_test_support::rng::Rng;
 use serde::{Deserialize, Serialize};
 
+use crate::busy::PhaseRow;
 use crate::checker::{self, Bounds, Findings};
 use crate::deployment::{ClusterSpec, Deployment};
 use crate::history::{Decision, Event, EventKind, Recorder};
@@ -107,6 +108,9 @@ pub struct Outcome {
     pub faults: Vec<FaultEvidence>,
     #[serde(rename = "figures")]
     pub measurements: Vec<Measurement>,
+    /// Empty unless this is the scenario [`busy`](crate::busy).
+    #[serde(default)]
+    pub phases: Vec<PhaseRow>,
     /// JWKS and discovery requests that reached the identity providers.
     pub idp_calls: u64,
     /// Milliseconds from the end of the last fault until the cluster was healthy.
@@ -326,6 +330,10 @@ impl RunningScenario {
     #[allow(clippy::cast_precision_loss)]
     pub fn record_count(&mut self, name: &str, value: u64, limit: u64) {
         self.add_measurement(name, value as f64, "", Some(limit as f64), true);
+    }
+
+    pub fn record_phase(&mut self, row: PhaseRow) {
+        self.outcome.phases.push(row);
     }
 
     fn add_measurement(&mut self, name: &str, value: f64, unit: &str, limit: Option<f64>, is_guaranteed: bool) {

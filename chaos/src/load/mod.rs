@@ -25,6 +25,7 @@ use crate::tokens::Tokens;
 
 pub use self::storm::StormCounts;
 use self::workers::WorkerClient;
+pub(crate) use self::workers::parse_worker_decision;
 
 /// After this timeout, the outcome of a request is unknown.
 const VERIFY_TIMEOUT: Duration = Duration::from_secs(5);
@@ -41,7 +42,7 @@ const POLL_TIMEOUT: Duration = Duration::from_secs(20);
 const FIRST_POLL_PAUSE: Duration = Duration::from_millis(2);
 const MAX_POLL_PAUSE: Duration = Duration::from_millis(500);
 /// The share of verifications that use a sensitive route.
-const SENSITIVE_SHARE: f64 = 0.15;
+pub(crate) const SENSITIVE_SHARE: f64 = 0.15;
 /// The limit on revocations in one request.
 const MAX_BATCH: usize = 1_000;
 /// If the final check ([`Load::sweep`]) needs more requests than this, each token is verified at only one node.
@@ -155,7 +156,7 @@ fn is_busy(response: &Answer) -> bool {
     problem["type"].as_str().is_some_and(|kind| kind.ends_with("/busy"))
 }
 
-fn parse_receipt(receipt: &Value) -> ReceiptState {
+pub(crate) fn parse_receipt(receipt: &Value) -> ReceiptState {
     match (receipt["state"].as_str(), receipt["single_copy"].as_bool()) {
         // No Redis replica has confirmed the commit, so a failover may lose it.
         (Some("committed"), Some(true)) => ReceiptState::SingleCopy,
@@ -164,7 +165,7 @@ fn parse_receipt(receipt: &Value) -> ReceiptState {
     }
 }
 
-fn parse_decision(response: &Answer) -> Decision {
+pub(crate) fn parse_decision(response: &Answer) -> Decision {
     let is_revoked = |problem_type: &str| problem_type.ends_with("/revoked");
     match response.status {
         200 if response.has("x-authmesh-blind-for") => Decision::AcceptedBlind,

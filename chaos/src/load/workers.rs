@@ -57,7 +57,7 @@ impl WorkerClient {
         let event = EventKind::Verify {
             token,
             sensitive,
-            decision: response.as_ref().map_or(Decision::Unknown, parse_decision),
+            decision: response.as_ref().map_or(Decision::Unknown, parse_worker_decision),
         };
         shared.recorder.record_since(began, Some(self.number), event);
     }
@@ -78,7 +78,7 @@ impl WorkerClient {
     }
 }
 
-fn parse_decision(response: &Answer) -> Decision {
+pub(crate) fn parse_worker_decision(response: &Answer) -> Decision {
     match response.status {
         200 => Decision::Accepted,
         401 if response.header("www-authenticate").contains("is revoked") => Decision::Revoked,

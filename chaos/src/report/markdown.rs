@@ -2,12 +2,13 @@
 
 use std::fmt::Write as _;
 
-use super::{Report, Row, format_duration};
+use super::{Report, Row, format_duration, phase_table};
 use crate::runner::{Measurement, Status};
 
 pub(super) fn page(report: &Report) -> String {
+    let phases: String = report.rows.iter().map(|row| phase_table(&row.outcome.phases)).collect();
     let mut page = format!(
-        "{}; seed {}.\n\n| | fault | evidence | result | requests without a verdict: at nodes; at workers | revocations: number; median and worst time to the last node | figures |\n\
+        "{}; seed {}.\n{phases}\n| | fault | evidence | result | requests without a verdict: at nodes; at workers | revocations: number; median and worst time to the last node | figures |\n\
          | --- | --- | --- | --- | --- | --- | --- |\n",
         report.machine, report.seed
     );

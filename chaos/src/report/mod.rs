@@ -1,6 +1,7 @@
 //! Writes the results as `report.json` and `report.md`.
 
 mod markdown;
+mod phases;
 
 use std::fs;
 use std::io;
@@ -8,6 +9,7 @@ use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 
+pub use self::phases::phase_table;
 use crate::runner::{Outcome, Scenario, Status};
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]

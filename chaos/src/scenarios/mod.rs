@@ -31,6 +31,7 @@ mod rollouts;
 mod stale;
 mod topology;
 
+pub(crate) use self::redis::await_failover;
 use crate::runner::Scenario;
 
 /// Declares a scenario: its number in the report, its name, the fault, the expected behaviour, a function that returns
@@ -65,6 +66,7 @@ pub fn all() -> Vec<Scenario> {
         nodes::scenarios(),
         failover::scenarios(),
         random::scenarios(),
+        vec![crate::busy::SCENARIO],
     ]
     .into_iter()
     .flatten()

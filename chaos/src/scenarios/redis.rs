@@ -125,7 +125,7 @@ async fn control(scenario: &mut RunningScenario) {
 
 /// Waits until another Redis node becomes the primary of a hash slot, and returns it. After a timeout, the scenario is
 /// not staged.
-pub(super) async fn await_failover(scenario: &mut RunningScenario, slot: u16, old_primary: usize) -> Option<usize> {
+pub(crate) async fn await_failover(scenario: &mut RunningScenario, slot: u16, old_primary: usize) -> Option<usize> {
     let began = Instant::now();
     while began.elapsed() < FAILOVER_TIMEOUT {
         let primary = scenario.deployment.redis().primary_of(slot).await;

@@ -41,6 +41,7 @@ pub(super) fn scenarios() -> Vec<Scenario> {
                 nodes: 3,
                 embedded: 0,
                 opaque_issuer: true,
+                opaque_lifetime: Some(STALE_LIFETIME),
                 ..ClusterSpec::default()
             },
             introspection_outage
@@ -130,7 +131,7 @@ async fn database_outage(scenario: &mut RunningScenario) {
         .zip(INVALIDATED)
     {
         let fault = scenario.begin_fault(&format!("the database is {availability:?}").to_lowercase());
-        scenario.deployment.database.set_replica(availability);
+        scenario.deployment.database.set_availability(availability);
         outlast_lifetime(scenario, source).await;
         check_items(scenario, source, invalidated..invalidated + 1, true).await;
 
@@ -154,7 +155,7 @@ async fn database_outage(scenario: &mut RunningScenario) {
         )
         .await;
 
-    scenario.deployment.database.set_replica(Availability::Up);
+    scenario.deployment.database.set_availability(Availability::Up);
     let has_recovered = async || source.is_served(scenario, writer, INVALIDATED.end - 1).await;
     scenario
         .until(

@@ -1,5 +1,7 @@
 //! Runs the chaos suite, which injects faults into a cluster of real processes.
 
+use std::hash::{BuildHasher as _, RandomState};
+
 use clap::Args;
 
 use crate::shell;
@@ -18,6 +20,21 @@ pub(crate) struct ChaosOptions {
 
 /// Flags with which the suite runs no scenario, so that it needs no server build. `--from` converts an old report.
 const NO_SCENARIO_FLAGS: [&str; 4] = ["--help", "-h", "--list", "--from"];
+
+impl ChaosOptions {
+    /// Whether `--only` has the name or the number of the scenario `busy`.
+    fn selects_busy(&self) -> bool {
+        let words: Vec<&str> = self.arguments.iter().flat_map(|argument| argument.split('=')).collect();
+        words.windows(2).any(|pair| matches!(pair, ["--only", "busy" | "46"]))
+    }
+}
+
+pub(crate) fn run_busy(workspace: &Workspace) -> Result<Exit> {
+    let seed = RandomState::new().hash_one(());
+    let arguments = vec!["--only=busy".to_owned(), format!("--seed={seed}")];
+    println!("    to repeat it: cargo xtask chaos {}", arguments.join(" "));
+    run(workspace, &ChaosOptions { arguments })
+}
 
 pub(crate) fn run_all(workspace: &Workspace) -> Result<Exit> {
     run(workspace, &ChaosOptions { arguments: Vec::new() })
@@ -38,13 +55,24 @@ pub(crate) fn run(workspace: &Workspace, options: &ChaosOptions) -> Result<Exit>
     if runs_scenarios && tools.lacks(Task::Soak) {
         return Ok(Exit::Unusable);
     }
-    // The server is tested as it is shipped: in a release build. For the suite itself, a debug build is enough.
+    // The server is tested as it is shipped: in a release build.
     if runs_scenarios {
         let build_server = ["build", "--release", "--package", "authmesh-server"];
         shell::run(tools.cargo(workspace).args(build_server))?;
     }
     shell::run(tools.cargo(workspace).args(["build", "--workspace", "--bins"]))?;
-    let mut suite = tools.program(workspace, workspace.target().join("debug/chaos"));
+    // Only the traffic of `busy` is too heavy for a debug build of the suite and its service.
+    let program = if options.selects_busy() {
+        shell::run(
+            tools
+                .cargo(workspace)
+                .args(["build", "--release", "--package=authmesh-chaos"]),
+        )?;
+        "release/chaos"
+    } else {
+        "debug/chaos"
+    };
+    let mut suite = tools.program(workspace, workspace.target().join(program));
     suite.env("AUTHMESH_BIN", workspace.target().join("release/authmesh"));
     let status = suite.args(&options.arguments).status();
     let status = status.map_err(|error| Error(format!("could not start the chaos suite: {error}")))?;

@@ -159,6 +159,17 @@ const STEPS: &[Step] = &[
         },
     },
     Step {
+        name: "heap",
+        description: "the heap levels off in three days of new tokens, keys and tags, in virtual time",
+        run: |workspace, tools, _| {
+            cargo(
+                workspace,
+                tools,
+                &["test", "--release", "--package=authmesh-costs", "--test=steady_heap"],
+            )
+        },
+    },
+    Step {
         name: "cluster",
         description: "a Redis Cluster under load and faults, in real time",
         run: |workspace, tools, _| {
@@ -271,8 +282,13 @@ const STEPS: &[Step] = &[
     },
     Step {
         name: "chaos",
-        description: "every scenario",
+        description: "every scenario with a light load",
         run: |workspace, _, _| to_outcome(chaos::run_all(workspace)),
+    },
+    Step {
+        name: "busy",
+        description: "faults on a busy site, in a fresh random order",
+        run: |workspace, _, _| to_outcome(chaos::run_busy(workspace)),
     },
 ];
 

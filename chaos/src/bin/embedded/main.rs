@@ -9,7 +9,7 @@
 //! | [`settings`] | the part of the configuration file that applies to the SDK |
 //! | [`node`], [`clock`] | the node, and a clock that can be shifted |
 //! | [`defences`], [`forgetful`] | deliberate bugs, to show that the suite detects a broken node |
-//! | [`service`], [`admin`], [`records`] | the HTTP routes |
+//! | [`service`], [`admin`], [`records`], [`site`] | the HTTP routes |
 
 #![forbid(unsafe_code)]
 
@@ -21,6 +21,7 @@ mod node;
 mod records;
 mod service;
 mod settings;
+mod site;
 
 use std::error::Error;
 use std::path::PathBuf;
@@ -72,7 +73,9 @@ async fn serve(config: PathBuf) -> Result<ExitCode, Box<dyn Error>> {
     let admin_listener = TcpListener::bind(settings.admin.listen).await?;
     let clock = Arc::new(ShiftedClock::default());
     let mesh = node::start(&settings, Arc::clone(&clock)).await?;
-    let service = service::router(&mesh, &settings)?.merge(records::router(&mesh)?);
+    let service = service::router(&mesh, &settings)?
+        .merge(records::router(&mesh)?)
+        .merge(site::router(&mesh)?);
     let admin_api = admin::router(mesh.clone(), clock, credential.trim());
     let mut sigterm = signal(SignalKind::terminate())?;
     let code = tokio::select! {

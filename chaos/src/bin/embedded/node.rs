@@ -6,10 +6,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use authmesh_core::proto::gossip;
-use authmesh_core::{AuthMesh, Rules, keyring};
+use authmesh_core::{AuthMesh, Builder, Rules, UpstreamRules, keyring};
 use authmesh_gossip::{GossipConfig, SwimGossip, WithSwim as _};
-use authmesh_oidc::{HttpClient, WithOidc as _};
+use authmesh_oidc::{ClientAuth, HttpClient, Introspection, WithOidc as _};
 use authmesh_redis::{RedisAdapter, RedisConfig, WithRedis as _};
+use authmesh_tokens::{Table, WithTokens as _};
 
 use crate::clock::ShiftedClock;
 use crate::defences::DisabledDefences;
@@ -32,7 +33,10 @@ pub(crate) async fn start(settings: &Settings, clock: Arc<ShiftedClock>) -> Resu
         .danger_allow_http(settings.danger.allow_http)
         .build()?;
     for issuer in &settings.issuers {
-        builder = builder.oidc_through(&http, &issuer.url, parse_rules(issuer)?);
+        builder = add_issuer(builder, issuer, &http)?;
+    }
+    if let Some(existing) = settings.cluster.existing {
+        builder = builder.existing_cluster(existing);
     }
     if let Some(redis) = &settings.redis
         && let Some((first_url, other_urls)) = redis.url.split_first()
@@ -70,19 +74,45 @@ pub(crate) async fn start(settings: &Settings, clock: Arc<ShiftedClock>) -> Resu
     if let Some(path) = &settings.marks.snapshot {
         builder = builder.snapshot(path);
     }
-    let mesh = builder.start().await?;
+    let mesh = match &settings.tokens {
+        None => builder.start().await?,
+        Some(records) => {
+            let table = Table::open(&records.database, &records.key_ring_file).await?;
+            let mesh = builder
+                .tokens(&table, &records.issuer, records.audience.clone())
+                .start()
+                .await?;
+            table.tokens(&mesh).await?;
+            mesh
+        }
+    };
     mesh.wait_for_keys(JWKS_TIMEOUT).await;
     tokio::spawn(watch_key_ring(mesh.clone(), settings.cluster.key_ring_file.clone()));
     Ok(mesh)
 }
 
+fn add_issuer(builder: Builder, issuer: &Issuer, http: &HttpClient) -> Result<Builder, Box<dyn Error>> {
+    let rules = parse_rules(issuer)?;
+    match (issuer.validate.as_deref(), &issuer.upstream) {
+        (None, None) => Ok(builder.oidc_through(http, &issuer.url, rules)),
+        (Some("introspection"), Some(upstream)) => {
+            let secret = std::fs::read_to_string(&upstream.client_secret_file)?;
+            let auth = ClientAuth::client_secret_basic(&upstream.client_id, secret)?;
+            let source = Introspection::discover(&issuer.url, auth, http)?;
+            Ok(builder.upstream(&issuer.url, Arc::new(source), UpstreamRules::new(rules.opaque(true))))
+        }
+        _ => Err("only signatures and introspection are supported".into()),
+    }
+}
+
 fn parse_rules(issuer: &Issuer) -> Result<Rules, Box<dyn Error>> {
-    let leeway = issuer
-        .leeway
-        .strip_suffix('s')
-        .ok_or("leeway must be in seconds, such as \"30s\"")?;
     let mut rules = Rules::for_audiences([&issuer.audience]);
-    rules.leeway = Duration::from_secs(leeway.parse()?);
+    if let Some(leeway) = &issuer.leeway {
+        let seconds = leeway
+            .strip_suffix('s')
+            .ok_or("leeway must be in seconds, such as \"30s\"")?;
+        rules.leeway = Duration::from_secs(seconds.parse()?);
+    }
     for claim in &issuer.claims {
         let (name, pointer) = claim.split_once('=').ok_or("a claim needs a name and a pointer")?;
         rules = rules.named_claim(name, pointer);

@@ -15,6 +15,10 @@ use serde_json::{Value, json};
 /// The environment variable with the address of the database.
 const DATABASE_VAR: &str = "AUTHMESH_CHAOS_DATABASE";
 
+pub(crate) fn database_address() -> Result<String, String> {
+    std::env::var(DATABASE_VAR).map_err(|error| format!("{DATABASE_VAR}: {error}"))
+}
+
 #[derive(Clone)]
 struct Records {
     versions: Cache<u64>,
@@ -30,7 +34,7 @@ pub(crate) fn router(mesh: &AuthMesh) -> Result<Router, Box<dyn Error>> {
     let namespace = Namespace::new("records").when_blind(WhenBlind::Deny);
     let records = Records {
         versions: mesh.cache(namespace)?,
-        database_address: std::env::var(DATABASE_VAR).map_err(|error| format!("{DATABASE_VAR}: {error}"))?,
+        database_address: database_address()?,
         http: http(),
     };
 

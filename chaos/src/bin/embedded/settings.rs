@@ -20,6 +20,7 @@ pub(crate) struct Settings {
     pub(crate) cluster: Cluster,
     pub(crate) redis: Option<Redis>,
     pub(crate) gossip: Option<Gossip>,
+    pub(crate) tokens: Option<TokenRecords>,
     #[serde(default)]
     pub(crate) marks: Revocations,
 }
@@ -49,10 +50,28 @@ pub(crate) struct Issuer {
     pub(crate) url: String,
     pub(crate) audience: String,
     /// The tolerance for a token's `exp` and `nbf`, in whole seconds, such as `"30s"`.
-    pub(crate) leeway: String,
+    pub(crate) leeway: Option<String>,
     /// Custom claims, each as a name and a JSON pointer, such as `tenant=/org_id`.
     #[serde(default)]
     pub(crate) claims: Vec<String>,
+    pub(crate) validate: Option<String>,
+    pub(crate) upstream: Option<Upstream>,
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Upstream {
+    pub(crate) client_id: String,
+    pub(crate) client_secret_file: PathBuf,
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct TokenRecords {
+    pub(crate) database: String,
+    pub(crate) key_ring_file: PathBuf,
+    pub(crate) issuer: String,
+    pub(crate) audience: Vec<String>,
 }
 
 #[derive(Debug, Deserialize)]
@@ -84,6 +103,7 @@ pub(crate) struct Danger {
 #[serde(deny_unknown_fields)]
 pub(crate) struct Cluster {
     pub(crate) node: String,
+    pub(crate) existing: Option<bool>,
     pub(crate) key_ring_file: PathBuf,
 }
 

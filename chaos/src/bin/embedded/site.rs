@@ -1,0 +1,123 @@
+//! The routes of a busy site: rows, pages of rows, tagged lists and sign-outs. An error's body says what went wrong.
+
+use std::error::Error;
+use std::fmt::Debug;
+use std::sync::Arc;
+use std::time::Duration;
+
+use authmesh_core::{AuthMesh, Cache, CacheValue, Namespace};
+use authmesh_test_support::client::{Client, Method, http, try_send};
+use axum::extract::{Path, State};
+use axum::http::StatusCode;
+use axum::routing::{get, post};
+use axum::{Json, Router};
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use crate::records::database_address;
+
+const STALE_FOR: Duration = Duration::from_secs(3_600);
+
+type Response = Result<Json<Value>, (StatusCode, String)>;
+
+#[derive(Clone)]
+struct Site {
+    versions: Cache<Option<u64>>,
+    database: Database,
+}
+
+#[derive(Clone)]
+struct Database {
+    address: Arc<str>,
+    http: Client,
+}
+
+impl Database {
+    /// Returns the version of each record. Commas separate the records.
+    async fn query(self, method: Method, records: String) -> Result<Vec<u64>, String> {
+        let request = self
+            .http
+            .request(method, format!("http://{}/batch/{records}", self.address));
+        let response = try_send(request).await.map_err(|error| error.to_string())?;
+        serde_json::from_str(&response.body).map_err(|_| format!("the database returned {}", response.status))
+    }
+}
+
+/// `GET /site/A,B` returns the versions of records. `POST /site/ROW` changes a row, and `POST /site/ROW,LIST` also a
+/// list.
+pub(crate) fn router(mesh: &AuthMesh) -> Result<Router, Box<dyn Error>> {
+    let site = Site {
+        versions: mesh.cache(Namespace::new("site").stale_for(STALE_FOR))?,
+        database: Database {
+            address: database_address()?.into(),
+            http: http(),
+        },
+    };
+    Ok(Router::new()
+        .route("/site/{records}", get(read).post(write).with_state(site))
+        .route("/sign-out", post(sign_out).with_state(mesh.clone())))
+}
+
+async fn read(State(site): State<Site>, Path(records): Path<String>) -> Response {
+    if records.contains(',') {
+        read_page(site, records.split(',').map(str::to_owned).collect()).await
+    } else {
+        read_one(site, records).await
+    }
+}
+
+async fn read_one(Site { versions, database }: Site, record: String) -> Response {
+    let version = versions.get_or_load(record.clone(), move || async move {
+        let tag = tag_of(&record);
+        let version = database.query(Method::GET, record).await?.pop();
+        Ok::<_, String>(CacheValue::new(version).tag(&tag))
+    });
+    Ok(Json(json!([*version.await.map_err(unavailable)?])))
+}
+
+async fn read_page(Site { versions, database }: Site, rows: Vec<String>) -> Response {
+    let results = versions.get_or_load_many(rows, move |missing: Vec<String>| {
+        let query = database.clone().query(Method::GET, missing.join(","));
+        async move { Ok::<_, String>(missing.into_iter().zip(query.await?)) }
+    });
+    let page: Result<Vec<Option<u64>>, _> = results
+        .await
+        .into_iter()
+        .map(|row| row.map(|version| *version))
+        .collect();
+    Ok(Json(json!(page.map_err(unavailable)?)))
+}
+
+async fn write(State(Site { versions, database }): State<Site>, Path(records): Path<String>) -> Response {
+    let change = database.query(Method::POST, records.clone());
+    let outcome = match records.split_once(',') {
+        Some((row, list)) => versions.write_tagged([row], [tag_of(list).as_str()], || change).await,
+        None => versions.write([&records], || change).await,
+    };
+
+    let outcome = outcome.map_err(unavailable)?;
+    let committed = outcome.committed;
+    let new_versions = outcome.into_result().map_err(unavailable)?;
+    Ok(Json(json!({ "versions": new_versions, "committed": committed })))
+}
+
+fn tag_of(record: &str) -> String {
+    format!("record:{record}")
+}
+
+#[derive(Deserialize)]
+struct User {
+    issuer: String,
+    subject: String,
+}
+
+async fn sign_out(State(mesh): State<AuthMesh>, Json(user): Json<User>) -> Response {
+    match mesh.sign_out_subject_at(user.issuer, user.subject).await {
+        Ok(receipt) => Ok(Json(json!(receipt))),
+        Err(error) => Ok(Json(json!(error.receipt().ok_or_else(|| unavailable(&error))?))),
+    }
+}
+
+fn unavailable(error: impl Debug) -> (StatusCode, String) {
+    (StatusCode::SERVICE_UNAVAILABLE, format!("{error:?}"))
+}

@@ -1,0 +1,240 @@
+//! What a fault may cost. [`PastFault::allows`] is the outage table of `docs/guarantees.md`, so change both together.
+
+use std::ops::Range;
+use std::time::{Duration, Instant};
+
+use super::auth::Route;
+use super::plan::FaultKind;
+use super::users::TokenKind;
+
+/// The time after a fault from which [`MAX_RATE_FACTOR`] applies.
+pub(super) const RECOVERY_TIME: Duration = Duration::from_secs(30);
+/// The limit on calls and loads, as a multiple of the calm rate.
+pub(super) const MAX_RATE_FACTOR: f64 = 1.5;
+/// The goal for a start. Crashed members delay it by about 4 s.
+pub const READY_GOAL: Duration = Duration::from_secs(6);
+/// The goal for the p99 of sign-outs. The first ones after a crash wait for 2 s.
+pub const SIGN_OUT_GOAL: Duration = Duration::from_millis(2_500);
+
+/// What a target has served this shortly before an outage is certainly cached. An earlier fault may have evicted the rest.
+const CERTAINLY_CACHED_FOR: Duration = Duration::from_secs(30);
+/// The default of `upstream.backoff_ceiling`, and the time of the probe call.
+const PROVIDER_RETRY_TIME: Duration = Duration::from_secs(31);
+const REDIS_RETRY_TIME: Duration = Duration::from_secs(5);
+const DATABASE_RETRY_TIME: Duration = Duration::from_secs(5);
+
+/// A node keeps failing if it fails requests for this long, without a pause of [`MAX_FAILURE_GAP`].
+const FAILING_TIME: Duration = Duration::from_secs(20);
+const MAX_FAILURE_GAP: Duration = Duration::from_secs(3);
+
+/// `served_at` is when the same target last served the same token or unchanged records.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Operation {
+    SignIn,
+    SignOut(TokenKind),
+    Verify {
+        kind: TokenKind,
+        route: Route,
+        served_at: Option<Instant>,
+    },
+    Read {
+        served_at: Option<Instant>,
+    },
+    Write,
+    Store,
+    Fetch,
+    /// A fetch from the cache API that did not find a stored value.
+    MissedFetch,
+}
+
+impl Operation {
+    pub(super) fn is_sign_out(self) -> bool {
+        matches!(self, Self::SignOut(_))
+    }
+
+    pub(super) fn name(self) -> String {
+        match self {
+            Self::Verify { kind, route, .. } => format!("Verify({kind:?}, {route:?})"),
+            Self::Read { .. } => "Read".to_owned(),
+            other => format!("{other:?}"),
+        }
+    }
+}
+
+#[derive(Clone, Debug)]
+pub(super) struct Failure {
+    pub(super) during: Range<Instant>,
+    pub(super) target: usize,
+    pub(super) operation: Operation,
+    pub(super) reason: String,
+}
+
+#[derive(Debug)]
+pub(super) struct HealthSample {
+    pub(super) at: Instant,
+    pub(super) target: usize,
+    pub(super) problems: Vec<String>,
+}
+
+#[derive(Debug)]
+pub(super) struct PastFault {
+    pub(super) kind: FaultKind,
+    pub(super) during: Range<Instant>,
+    /// The nodes that were killed while they got traffic, at the start of the fault.
+    pub(super) crashed: Vec<usize>,
+    /// The longest time that a new node took.
+    pub(super) time_to_ready: Option<Duration>,
+}
+
+impl PastFault {
+    pub(super) fn allows(&self, failure: &Failure) -> bool {
+        if failure.during.end < self.during.start {
+            return false;
+        }
+
+        let since_end = failure.during.start.saturating_duration_since(self.during.end);
+        match self.kind {
+            FaultKind::Deploy => false,
+            FaultKind::CrashLoop => self.crashed.contains(&failure.target) && since_end.is_zero(),
+            FaultKind::Failover | FaultKind::EmptiedRedis | FaultKind::NoRedis => {
+                matches!(failure.operation, Operation::MissedFetch) && since_end < REDIS_RETRY_TIME
+            }
+            FaultKind::NoProvider => self.needs_provider(failure.operation) && since_end < PROVIDER_RETRY_TIME,
+            FaultKind::NoDatabase => self.needs_database(failure.operation) && since_end < DATABASE_RETRY_TIME,
+        }
+    }
+
+    fn needs_provider(&self, operation: Operation) -> bool {
+        match operation {
+            Operation::Verify {
+                kind: TokenKind::Opaque,
+                route,
+                served_at,
+            } => route == Route::Sensitive || !self.is_cached(served_at),
+            _ => false,
+        }
+    }
+
+    fn needs_database(&self, operation: Operation) -> bool {
+        match operation {
+            Operation::SignIn | Operation::Write | Operation::SignOut(TokenKind::Session | TokenKind::ApiKey) => true,
+            Operation::Read { served_at }
+            | Operation::Verify {
+                kind: TokenKind::ApiKey,
+                served_at,
+                ..
+            } => !self.is_cached(served_at),
+            _ => false,
+        }
+    }
+
+    fn is_cached(&self, served_at: Option<Instant>) -> bool {
+        served_at.is_some_and(|served_at| served_at + CERTAINLY_CACHED_FOR > self.during.start)
+    }
+}
+
+/// Finds a time at which a node kept failing requests, and listed no problem. `failures` are in the order of their ends.
+pub(super) fn find_silent_failing(node: usize, failures: &[Failure], health: &[HealthSample]) -> Option<Instant> {
+    let at_node = failures.iter().filter(|failure| failure.target == node);
+    let times: Vec<Instant> = at_node.map(|failure| failure.during.end).collect();
+    let mut streaks = times.chunk_by(|earlier, later| *later - *earlier < MAX_FAILURE_GAP);
+
+    streaks.find_map(|streak| {
+        // The problem may end a moment before the last failure.
+        let period = streak[0] + FAILING_TIME..streak[streak.len() - 1] - MAX_FAILURE_GAP;
+        let silent = health
+            .iter()
+            .filter(|sample| sample.target == node && sample.problems.is_empty());
+        silent.map(|sample| sample.at).find(|at| period.contains(at))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::LazyLock;
+
+    use super::*;
+
+    fn at(second: u64) -> Instant {
+        static ORIGIN: LazyLock<Instant> = LazyLock::new(Instant::now);
+        *ORIGIN + Duration::from_secs(second)
+    }
+
+    fn failure(operation: Operation, second: u64) -> Failure {
+        Failure {
+            during: at(second)..at(second),
+            target: 0,
+            operation,
+            reason: String::new(),
+        }
+    }
+
+    /// The faults that allow a failure at node 0, if they last from second 100 to 200, and only node 1 crashes.
+    fn faults_that_allow(operation: Operation, second: u64) -> Vec<FaultKind> {
+        let faults = FaultKind::ALL.map(|kind| PastFault {
+            kind,
+            during: at(100)..at(200),
+            crashed: vec![1],
+            time_to_ready: None,
+        });
+        let allowing = faults.iter().filter(|fault| fault.allows(&failure(operation, second)));
+        allowing.map(|fault| fault.kind).collect()
+    }
+
+    fn verify(kind: TokenKind, served_at: Option<Instant>) -> Operation {
+        Operation::Verify {
+            kind,
+            route: Route::Ordinary,
+            served_at,
+        }
+    }
+
+    #[test]
+    fn no_fault_may_cost_a_signed_token_a_cached_value_or_a_sign_out_without_records() {
+        for operation in [
+            verify(TokenKind::Jwt, None),
+            verify(TokenKind::Session, None),
+            verify(TokenKind::Opaque, Some(at(90))),
+            verify(TokenKind::ApiKey, Some(at(90))),
+            Operation::Read {
+                served_at: Some(at(90)),
+            },
+            Operation::SignOut(TokenKind::Jwt),
+            Operation::SignOut(TokenKind::Opaque),
+        ] {
+            assert_eq!(faults_that_allow(operation, 150), [], "{operation:?}");
+        }
+    }
+
+    #[test]
+    fn a_miss_may_fail_only_while_its_source_is_unavailable() {
+        for (operation, fault) in [
+            (verify(TokenKind::Opaque, None), FaultKind::NoProvider),
+            (verify(TokenKind::ApiKey, None), FaultKind::NoDatabase),
+            (Operation::Read { served_at: None }, FaultKind::NoDatabase),
+        ] {
+            assert_eq!(faults_that_allow(operation, 99), [], "{operation:?}");
+            assert_eq!(faults_that_allow(operation, 150), [fault], "{operation:?}");
+            assert_eq!(faults_that_allow(operation, 231), [], "{operation:?}");
+        }
+    }
+
+    #[test]
+    fn a_node_that_keeps_failing_must_list_a_problem() {
+        for (seconds_between_failures, sampled_at, problem, expected) in [
+            (1, 30, None, Some(at(30))),
+            (1, 30, Some("database_failing"), None),
+            (1, 10, None, None),
+            (10, 30, None, None),
+        ] {
+            let seconds = (0..60).step_by(seconds_between_failures);
+            let failures: Vec<Failure> = seconds.map(|second| failure(Operation::Write, second)).collect();
+            let sample = HealthSample {
+                at: at(sampled_at),
+                target: 0,
+                problems: problem.into_iter().map(str::to_owned).collect(),
+            };
+            assert_eq!(find_silent_failing(0, &failures, &[sample]), expected);
+        }
+    }
+}

@@ -1,0 +1,321 @@
+//! The scenario `busy`: all features at once under heavy traffic, judged by what each fault costs an operator.
+//!
+//! A calm phase comes first. Each further phase injects one fault, ends it, and waits for the site to recover.
+//!
+//! | module | contains |
+//! | --- | --- |
+//! | `plan`, `faults` | the phases |
+//! | `traffic`, `site` | when requests start, and where they go |
+//! | `auth`, `users`, `data` | the requests |
+//! | `budgets` | what a fault may cost |
+//! | `diagnostics` | the files that explain a run |
+
+mod auth;
+mod budgets;
+mod data;
+mod diagnostics;
+mod faults;
+mod plan;
+mod site;
+mod traffic;
+mod users;
+
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use serde::{Deserialize, Serialize};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::TcpStream;
+use tokio::time::sleep;
+
+use self::budgets::{Failure, MAX_RATE_FACTOR, PastFault, RECOVERY_TIME, find_silent_failing};
+pub use self::budgets::{READY_GOAL, SIGN_OUT_GOAL};
+use self::diagnostics::Diagnostics;
+use self::faults::providers;
+use self::plan::Phase;
+pub use self::plan::Plan;
+use self::site::Site;
+use self::traffic::Traffic;
+use crate::checker::quantile;
+use crate::deployment::{ClusterSpec, Network, RedisAccess};
+use crate::history::EventKind;
+use crate::runner::{LEASE, RunningScenario, Scenario};
+use crate::scenarios::scenario;
+use crate::token_database::TokenDatabase;
+
+pub const SCENARIO: Scenario = scenario!(
+    "46",
+    "busy",
+    "seven faults in turn on a busy site",
+    "only what the outage table names fails",
+    spec,
+    run
+);
+
+const PROVIDER_LATENCY: Range<Duration> = Duration::from_millis(100)..Duration::from_millis(500);
+/// Long enough to cache almost all records, and the tokens of the active users.
+const WARM_UP: Duration = Duration::from_secs(15);
+const CALM_TIME: Duration = Duration::from_secs(20);
+/// How long the rates are measured after [`RECOVERY_TIME`].
+const MEASURING_TIME: Duration = Duration::from_secs(10);
+const MEMBER_REMOVAL_TIMEOUT: Duration = Duration::from_secs(60);
+const REDIS_PINGS: usize = 101;
+
+const SOURCES: [&str; 3] = ["provider calls", "database loads", "requests for token records"];
+
+/// Provider calls, database loads and requests for token records, per second.
+pub type Rates = [f64; SOURCES.len()];
+
+/// One phase in the report.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct PhaseRow {
+    pub name: String,
+    pub requests: Counts,
+    pub sign_outs: Counts,
+    pub sign_out_p99: Duration,
+    /// During the fault and the recovery. `None` in the calm phase.
+    pub rates_during: Option<Rates>,
+    pub rates_after: Rates,
+    pub time_to_ready: Option<Duration>,
+    /// The memory of the largest node, at the end of the fault or of the phase.
+    pub resident_kib: u64,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Counts {
+    pub sent: usize,
+    pub failed: usize,
+    /// The failures that the outage table does not allow.
+    pub over_budget: usize,
+}
+
+fn spec() -> ClusterSpec {
+    ClusterSpec {
+        network: Network::Loopback,
+        redis_access: RedisAccess::Distant,
+        snapshot: true,
+        issuers: 1,
+        opaque_issuer: true,
+        token_records: true,
+        cache_api: true,
+        ..ClusterSpec::default()
+    }
+}
+
+async fn run(scenario: &mut RunningScenario) {
+    // The traffic replaces the steady load, and the budgets replace the limit on its errors.
+    scenario.load.stop().await;
+    scenario.tolerate_errors();
+    providers(&scenario.deployment).for_each(|provider| provider.set_latency(PROVIDER_LATENCY));
+
+    let plan = Plan::from_env().expect("valid environment variables");
+    let phases = plan.phases(&mut scenario.rng);
+    let site = Arc::new(Site::new(&scenario.deployment, &scenario.recorder));
+    let seed = scenario.rng.next_u64();
+    let traffic = Traffic::start(&site, &scenario.deployment, plan.reads_per_second, seed).await;
+    scenario.record_value("cache reads per second", plan.reads_per_second.into(), "", None);
+
+    let diagnostics = Diagnostics::new();
+    eprintln!("failed requests and logs: {}", diagnostics.folder.display());
+    let mut run = Run {
+        scenario,
+        site,
+        diagnostics,
+    };
+    let calm_rates = run.run_calm_phase().await;
+    for phase in phases {
+        run.run_phase(phase, calm_rates).await;
+    }
+    run.finish(traffic).await;
+}
+
+struct Run<'a> {
+    scenario: &'a mut RunningScenario,
+    site: Arc<Site>,
+    diagnostics: Diagnostics,
+}
+
+/// How many requests each source had received at one time.
+struct Reading {
+    at: Instant,
+    counts: [u64; SOURCES.len()],
+}
+
+impl Run<'_> {
+    async fn run_calm_phase(&mut self) -> Rates {
+        self.diagnostics.begin_phase("calm");
+        sleep(WARM_UP).await;
+        self.measure_redis_round_trip().await;
+        let rates_after = self.measure_rates(CALM_TIME).await;
+
+        let row = PhaseRow {
+            rates_after,
+            resident_kib: self.resident_kib(),
+            ..self.judge_requests("calm", None)
+        };
+        self.record(row);
+        rates_after
+    }
+
+    async fn run_phase(&mut self, phase: Phase, calm_rates: Rates) {
+        let name = phase.fault.name();
+        self.diagnostics.begin_phase(name);
+        let start = self.read_counters();
+        let fault = self.inject(phase).await;
+        let resident_kib = self.resident_kib();
+        let ended_at = self.diagnostics.seconds(fault.during.end);
+        self.diagnostics
+            .save("fault.txt", &format!("the fault ended at {ended_at:.1} s\n"));
+
+        sleep(RECOVERY_TIME).await;
+        let rates_during = self.rates_since(&start);
+        let rates_after = self.measure_rates(MEASURING_TIME).await;
+        for ((source, rate), calm_rate) in SOURCES.into_iter().zip(rates_after).zip(calm_rates) {
+            self.scenario.check(rate <= calm_rate * MAX_RATE_FACTOR, "budget", || {
+                format!("{name}: {rate:.1} {source} per second afterwards, but {calm_rate:.1} in the calm phase")
+            });
+        }
+        self.await_removal_of_dead_members().await;
+
+        let row = PhaseRow {
+            rates_during: Some(rates_during),
+            rates_after,
+            time_to_ready: fault.time_to_ready,
+            resident_kib: resident_kib.max(self.resident_kib()),
+            ..self.judge_requests(name, Some(&fault))
+        };
+        self.record(row);
+    }
+
+    /// Gives the checker its last look at the tokens and records.
+    async fn finish(&mut self, mut traffic: Traffic) {
+        self.diagnostics.begin_phase("end");
+        let lag = traffic.stop().await;
+        self.scenario
+            .record_duration("longest delay of the load generator", lag, None);
+
+        sleep(LEASE).await;
+        self.scenario
+            .recorder
+            .record_since(Instant::now(), None, EventKind::Recovered);
+        traffic.sweep().await;
+        self.judge_requests("end", None);
+    }
+
+    /// A crashed member would make the nodes blind in an outage of Redis, which is a double fault.
+    async fn await_removal_of_dead_members(&self) {
+        let nodes = self.site.nodes();
+        for node in nodes.clone() {
+            let goal = "the crashed members are removed";
+            let is_removed = async || self.scenario.members(node).await.len() == nodes.len();
+            self.scenario.until(goal, MEMBER_REMOVAL_TIMEOUT, is_removed).await;
+        }
+    }
+
+    /// Applies the budgets to the requests since the last call. Returns a row with only their figures.
+    fn judge_requests(&mut self, name: &str, fault: Option<&PastFault>) -> PhaseRow {
+        let mut tally = self.site.take_tally();
+        let (allowed, over_budget): (Vec<&Failure>, Vec<&Failure>) = tally
+            .failures
+            .iter()
+            .partition(|failure| fault.is_some_and(|fault| fault.allows(failure)));
+        self.diagnostics.save_failures("allowed.txt", &allowed);
+        self.diagnostics.save_failures("over-budget.txt", &over_budget);
+        self.diagnostics.save_problems(&tally.health);
+
+        for line in self.diagnostics.summarize(&over_budget) {
+            self.scenario.report_violation("budget", format!("{name}: {line}"));
+        }
+        for node in self.site.nodes() {
+            self.diagnostics.save_log(&mut self.scenario.deployment.fleet, node);
+            if let Some(at) = find_silent_failing(node, &tally.failures, &tally.health) {
+                let at = self.diagnostics.seconds(at);
+                let what = format!("{name}: node {node} kept failing requests, but listed no problem at {at:.0} s");
+                self.scenario.report_violation("silent", what);
+            }
+        }
+
+        let sign_outs = Counts {
+            sent: tally.sign_out_times.len(),
+            failed: count_sign_outs(&allowed) + count_sign_outs(&over_budget),
+            over_budget: count_sign_outs(&over_budget),
+        };
+        tally.sign_out_times.sort_unstable();
+        PhaseRow {
+            name: name.to_owned(),
+            requests: Counts {
+                sent: tally.requests,
+                failed: tally.failures.len() - sign_outs.failed,
+                over_budget: over_budget.len() - sign_outs.over_budget,
+            },
+            sign_outs,
+            sign_out_p99: quantile(&tally.sign_out_times, 0.99).unwrap_or_default(),
+            ..PhaseRow::default()
+        }
+    }
+
+    fn record(&mut self, row: PhaseRow) {
+        self.diagnostics.save("figures.txt", &format!("{row:.1?}\n"));
+        self.scenario.record_phase(row);
+    }
+
+    fn read_counters(&self) -> Reading {
+        let deployment = &self.scenario.deployment;
+        let provider_calls = providers(deployment)
+            .map(|provider| provider.token_checks() as u64 + provider.jwks_requests() + provider.discoveries());
+        let token_requests = deployment.token_database.as_ref().map_or(0, TokenDatabase::requests);
+        Reading {
+            at: Instant::now(),
+            counts: [provider_calls.sum(), deployment.database.batch_loads(), token_requests],
+        }
+    }
+
+    fn rates_since(&self, start: &Reading) -> Rates {
+        let end = self.read_counters();
+        std::array::from_fn(|source| {
+            (end.counts[source] - start.counts[source]) as f64 / (end.at - start.at).as_secs_f64()
+        })
+    }
+
+    async fn measure_rates(&self, time: Duration) -> Rates {
+        let start = self.read_counters();
+        sleep(time).await;
+        self.rates_since(&start)
+    }
+
+    fn resident_kib(&mut self) -> u64 {
+        let fleet = &mut self.scenario.deployment.fleet;
+        let sizes = self
+            .site
+            .nodes()
+            .map(|node| fleet.node_mut(node).process().resident_kib());
+        sizes.max().unwrap_or_default()
+    }
+
+    async fn measure_redis_round_trip(&mut self) {
+        let address = self.scenario.deployment.redis().relay(0).address();
+        let mut redis = TcpStream::connect(address).await.expect("a connection to Redis");
+        let mut times = Vec::new();
+        for _ in 0..REDIS_PINGS {
+            let began = Instant::now();
+            redis.write_all(b"PING\r\n").await.expect("a request to Redis");
+            redis
+                .read_exact(&mut [0; b"+PONG\r\n".len()])
+                .await
+                .expect("a response from Redis");
+            times.push(began.elapsed());
+        }
+
+        times.sort_unstable();
+        self.scenario
+            .record_duration("round trip to Redis, median", times[REDIS_PINGS / 2], None);
+    }
+}
+
+fn count_sign_outs(failures: &[&Failure]) -> usize {
+    failures
+        .iter()
+        .filter(|failure| failure.operation.is_sign_out())
+        .count()
+}
