@@ -2,6 +2,7 @@
 
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use authmesh_core::clock::SystemClock;
 use authmesh_core::keyring;
@@ -24,6 +25,9 @@ use crate::store::Store;
 use crate::tokens::{Tokens, TokensHandle};
 use crate::uses::KeyUses;
 use crate::value::{Brand, ValueKind, api_key_id};
+
+/// The longest pause between lookups of API keys while the database fails. Uncached keys get 503 until the next one.
+const MAX_LOOKUP_BACKOFF: Duration = Duration::from_secs(2);
 
 /// The table of token records, with its settings. Cheap to clone.
 #[derive(Debug, Clone)]
@@ -300,6 +304,7 @@ impl WithTokens for Builder {
                 .opaque_form(|token: &[u8]| std::str::from_utf8(token).is_ok_and(|token| api_key_id(token).is_some()));
             let mut upstream = UpstreamRules::new(api_key_rules);
             upstream.lifetime = HOUR;
+            upstream.backoff_ceiling = MAX_LOOKUP_BACKOFF;
 
             let source = ApiKeys {
                 store: Arc::clone(&table.store),

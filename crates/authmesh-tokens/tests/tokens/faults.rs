@@ -1,6 +1,7 @@
 //! Databases that are down, restart, are full or only read.
 
 use std::str::FromStr as _;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use authmesh_test_support::eventually;
@@ -9,8 +10,9 @@ use authmesh_tokens::{Claims, Error, NewToken, PartialEffect, Row, SqlStore, Sto
 use sqlx::PgPool;
 use sqlx::sqlite::{SqliteConnectOptions, SqlitePoolOptions};
 use tokio::task::JoinSet;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 
+use crate::faulty_store::FaultyStore;
 use crate::setup::{AUDIENCE, TokenCluster, row};
 
 async fn store_of(server: &Postgres, timeout: Duration) -> SqlStore {
@@ -46,6 +48,27 @@ async fn calls_wait_for_a_failover_but_not_for_a_database_that_is_down() {
     assert!(began.elapsed() < timeout, "a call waited for a database that is down");
     server.restart().await;
     eventually("the database is used again", async || store.get(first.id).await.is_ok()).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn uncached_api_keys_work_two_seconds_after_an_outage() {
+    let store = FaultyStore::default();
+    let setup = TokenCluster::on(1, store.clone()).await;
+    let verifier = setup.node(0).verifier();
+
+    // The backoff is random, so one round could pass by luck.
+    for _ in 0..4 {
+        let key = setup.tokens[0].create(NewToken::api_key("alice")).await.unwrap();
+        store.is_down.store(true, Ordering::SeqCst);
+        for _ in 0..30 {
+            sleep(Duration::from_secs(1)).await;
+            verifier.verify(&key.value).await.unwrap_err();
+        }
+
+        store.is_down.store(false, Ordering::SeqCst);
+        sleep(Duration::from_secs(2)).await;
+        verifier.verify(&key.value).await.unwrap();
+    }
 }
 
 /// As a server does that restarts or hands over to another one.
