@@ -215,11 +215,22 @@ fn adopting_a_log_repeats_no_invalidation_of_another_channel() {
 
 /// Three invalidations are done, and only the last two are remembered. Returns the actions of an adoption.
 fn adopt_after_three(class: StatementClass, at: u64, continuity: Continuity) -> Vec<Action> {
-    let mut commits = Commits::new(CommitConfig {
+    let config = CommitConfig {
         max_completed: 2,
         ..CommitConfig::default()
-    });
-    for n in 1..=3 {
+    };
+    adopt_after(3, config, class, at, continuity)
+}
+
+fn adopt_after(
+    count: u64,
+    config: CommitConfig,
+    class: StatementClass,
+    at: u64,
+    continuity: Continuity,
+) -> Vec<Action> {
+    let mut commits = Commits::new(config);
+    for n in 1..=count {
         commits.handle(ms(n), Input::Created(statement(n), class));
         finish(&mut commits, statement(n).id, n);
     }
@@ -237,6 +248,16 @@ fn forgotten_data_invalidations_need_a_flush() {
         adopt_after_three(StatementClass::DataInvalidation, 9, Continuity::Lost),
         [commit(2, false), commit(3, false), Action::Forgotten(TARGET)]
     );
+}
+
+#[test]
+fn one_flush_replaces_many_lost_invalidations_of_data() {
+    let adopt = |count, class| adopt_after(count, CommitConfig::default(), class, 99, Continuity::Lost);
+    let repeats = |count| (1..=count).map(|n| commit(n, false)).collect::<Vec<_>>();
+
+    assert_eq!(adopt(8, StatementClass::DataInvalidation), repeats(8));
+    assert_eq!(adopt(9, StatementClass::DataInvalidation), [Action::Forgotten(TARGET)]);
+    assert_eq!(adopt(9, StatementClass::VerdictInvalidation), repeats(9));
 }
 
 #[test]
@@ -363,7 +384,8 @@ fn a_search_covers_the_newest_epoch_up_to_the_watermark() {
     };
     let logged = |counter| OpenedPayload::Statement(statement(counter));
     let watermark = entry(1, 5_000_000, OpenedPayload::Nothing).head;
-    assert_eq!(commits.search_start(&watermark).id.millis, 5_000_000 - 1_200_000);
+    let start = Commits::position_before(&watermark, CommitConfig::default().lookback);
+    assert_eq!(start.id.millis, 5_000_000 - 1_200_000);
 
     let page = vec![
         entry(0, 4_000_000, logged(1)),
