@@ -20,6 +20,8 @@ pub const SIGN_OUT_GOAL: Duration = Duration::from_millis(2_500);
 const CERTAINLY_CACHED_FOR: Duration = Duration::from_secs(30);
 /// The default of `upstream.backoff_ceiling`, and the time of the probe call.
 const PROVIDER_RETRY_TIME: Duration = Duration::from_secs(31);
+/// A new node searches the log 2 s after its full sync. Until it has, it misses the keys of that sync in L2.
+const LOG_SEARCH_TIME: Duration = Duration::from_secs(5);
 const REDIS_RETRY_TIME: Duration = Duration::from_secs(5);
 const DATABASE_RETRY_TIME: Duration = Duration::from_secs(5);
 
@@ -82,11 +84,15 @@ pub(super) struct PastFault {
     pub(super) during: Range<Instant>,
     /// The nodes that were killed while they got traffic, at the start of the fault.
     pub(super) crashed: Vec<usize>,
-    /// The longest time that a new node took.
-    pub(super) time_to_ready: Option<Duration>,
+    /// Each new node, from its start until it was ready.
+    pub(super) starts: Vec<(usize, Range<Instant>)>,
 }
 
 impl PastFault {
+    pub(super) fn time_to_ready(&self) -> Option<Duration> {
+        self.starts.iter().map(|(_, start)| start.end - start.start).max()
+    }
+
     pub(super) fn allows(&self, failure: &Failure) -> bool {
         if failure.during.end < self.during.start {
             return false;
@@ -94,14 +100,23 @@ impl PastFault {
 
         let since_end = failure.during.start.saturating_duration_since(self.during.end);
         match self.kind {
-            FaultKind::Deploy => false,
-            FaultKind::CrashLoop => self.crashed.contains(&failure.target) && since_end.is_zero(),
+            FaultKind::Deploy => self.is_miss_at_new_node(failure),
+            FaultKind::CrashLoop => {
+                (self.crashed.contains(&failure.target) && since_end.is_zero()) || self.is_miss_at_new_node(failure)
+            }
             FaultKind::Failover | FaultKind::EmptiedRedis | FaultKind::NoRedis => {
                 matches!(failure.operation, Operation::MissedFetch) && since_end < REDIS_RETRY_TIME
             }
             FaultKind::NoProvider => self.needs_provider(failure.operation) && since_end < PROVIDER_RETRY_TIME,
             FaultKind::NoDatabase => self.needs_database(failure.operation) && since_end < DATABASE_RETRY_TIME,
         }
+    }
+
+    fn is_miss_at_new_node(&self, failure: &Failure) -> bool {
+        let is_new = self.starts.iter().any(|(node, start)| {
+            *node == failure.target && (start.start..start.end + LOG_SEARCH_TIME).contains(&failure.during.start)
+        });
+        is_new && matches!(failure.operation, Operation::MissedFetch)
     }
 
     fn needs_provider(&self, operation: Operation) -> bool {
@@ -175,7 +190,7 @@ mod tests {
             kind,
             during: at(100)..at(200),
             crashed: vec![1],
-            time_to_ready: None,
+            starts: Vec::new(),
         });
         let allowing = faults.iter().filter(|fault| fault.allows(&failure(operation, second)));
         allowing.map(|fault| fault.kind).collect()

@@ -15,8 +15,8 @@ use crate::deployment::Deployment;
 use crate::runner::evidence_if;
 use crate::scenarios::await_failover;
 
-/// The time between a node's last new request and its SIGTERM, as in a pod's `preStop` hook.
-const PRE_STOP: Duration = Duration::from_secs(3);
+/// The time between a node's last new request and its SIGTERM: the chart's `preStopSeconds`.
+const PRE_STOP: Duration = Duration::from_secs(5);
 const FAILED_STARTS: usize = 4;
 const MAX_LIFE_IN_CRASH_LOOP: Duration = Duration::from_secs(3);
 
@@ -28,7 +28,7 @@ impl Run<'_> {
             kind,
             during: began..began,
             crashed: Vec::new(),
-            time_to_ready: None,
+            starts: Vec::new(),
         };
 
         let evidence = match kind {
@@ -98,7 +98,7 @@ impl Run<'_> {
         self.prepare_new_pod(node);
         let began = Instant::now();
         self.scenario.deployment.restart(node).await;
-        fault.time_to_ready = fault.time_to_ready.max(Some(began.elapsed()));
+        fault.starts.push((node, began..Instant::now()));
     }
 
     async fn fail_over(&mut self) -> String {

@@ -181,7 +181,7 @@ impl Run<'_> {
         let row = PhaseRow {
             rates_during: Some(rates_during),
             rates_after,
-            time_to_ready: fault.time_to_ready,
+            time_to_ready: fault.time_to_ready(),
             resident_kib: resident_kib.max(self.resident_kib()),
             ..self.judge_requests(name, Some(&fault))
         };
