@@ -176,7 +176,6 @@ impl Run<'_> {
                 format!("{name}: {rate:.1} {source} per second afterwards, but {calm_rate:.1} in the calm phase")
             });
         }
-        self.await_removal_of_dead_members().await;
 
         let row = PhaseRow {
             rates_during: Some(rates_during),
@@ -186,6 +185,7 @@ impl Run<'_> {
             ..self.judge_requests(name, Some(&fault))
         };
         self.record(row);
+        self.await_removal_of_dead_members().await;
     }
 
     /// Gives the checker its last look at the tokens and records.
