@@ -7,7 +7,7 @@ use authmesh_core::ports::{
     BoxFuture, Commit, CommitResponse, Effect, Log, LogSlice, PortError, StoredRevocation, StoredTable,
 };
 use authmesh_core::proto::ident::{ChannelId, EntryName, Epoch, Nonce, Position};
-use authmesh_core::proto::log::Head;
+use authmesh_core::proto::log::{Head, LogEntry};
 use authmesh_core::proto::revocations::Digests;
 
 /// A commit of a revocation older than this must be a recommit, because the first commit happens at once.
@@ -85,6 +85,15 @@ impl<L: Log> Log for ForgetfulLog<L> {
         nonce: Nonce,
     ) -> BoxFuture<'_, Result<bool, PortError>> {
         self.0.mint(channel, expected, epoch, nonce)
+    }
+
+    fn read_until(
+        &self,
+        channel: ChannelId,
+        until: Position,
+        limit: usize,
+    ) -> BoxFuture<'_, Result<Vec<LogEntry>, PortError>> {
+        self.0.read_until(channel, until, limit)
     }
 
     fn flush_l2(&self, channel: ChannelId, nonce: Nonce) -> BoxFuture<'_, Result<bool, PortError>> {
