@@ -387,6 +387,12 @@ impl Commits {
         }
     }
 
+    /// Where the widest search of a channel's log begins: [`CommitConfig::lookback`] before the `watermark`.
+    #[must_use]
+    pub fn search_start(&self, watermark: &Head) -> Position {
+        Self::position_before(watermark, self.config.lookback)
+    }
+
     /// Whether the searches of a channel's log have not yet found a statement of another node.
     pub(crate) fn has_unfound(&self, channel: ChannelId) -> bool {
         let mut in_channel = self.pending.iter().filter(|(id, _)| id.channel == channel);

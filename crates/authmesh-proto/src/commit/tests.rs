@@ -384,8 +384,7 @@ fn a_search_covers_the_newest_epoch_up_to_the_watermark() {
     };
     let logged = |counter| OpenedPayload::Statement(statement(counter));
     let watermark = entry(1, 5_000_000, OpenedPayload::Nothing).head;
-    let start = Commits::position_before(&watermark, CommitConfig::default().lookback);
-    assert_eq!(start.id.millis, 5_000_000 - 1_200_000);
+    assert_eq!(commits.search_start(&watermark).id.millis, 5_000_000 - 1_200_000);
 
     let page = vec![
         entry(0, 4_000_000, logged(1)),

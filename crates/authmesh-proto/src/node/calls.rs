@@ -119,7 +119,11 @@ impl<S: SafetyRules> NodeMachine<S> {
 
     fn search_back(&mut self, channel: ChannelId, lookback: Duration) {
         if let Some(watermark) = self.log_reader.watermark(channel) {
-            let from = Commits::position_before(&watermark, lookback.min(self.config.commit.lookback));
+            let from = if lookback < self.config.commit.lookback {
+                Commits::position_before(&watermark, lookback)
+            } else {
+                self.commits.search_start(&watermark)
+            };
             self.queue_call(Call::Log(channel, from), CallPurpose::Search(channel, lookback));
         }
     }
