@@ -8,7 +8,7 @@ use std::alloc::System;
 use std::sync::Arc;
 use std::time::Duration;
 
-use authmesh_core::proto::ident::ChannelId;
+use authmesh_core::memory::{Cluster, Limits};
 use authmesh_core::proto::log_reader::LogReaderConfig;
 use authmesh_core::{Cache, CacheValue, Namespace, UpstreamRules, VerifyError};
 use authmesh_testkit::{TestClock, TestIssuer, TestMesh};
@@ -20,12 +20,16 @@ static ALLOCATOR: &StatsAlloc<System> = &INSTRUMENTED_SYSTEM;
 
 const DAYS: usize = 3;
 /// Enough to fill each set that only its size limits within two days.
-const VISITS_PER_HOUR: usize = 3_600;
+const VISITS_PER_HOUR: usize = 2_400;
 const VISITS_PER_SIGN_OUT: usize = 5;
 /// Less than one digest, so that no set can keep something of each visit.
 const MAX_BYTES_PER_VISIT: usize = 12;
-/// The logs in Redis would take days to reach their limit, and would hide the node's share of the heap.
-const KEPT_LOG_ENTRIES: usize = 16;
+/// The in-memory Redis frees nothing below its limits. With the defaults, it would hide the node's share of the heap.
+const REDIS_LIMITS: Limits = Limits {
+    log_entries: 64,
+    values: 1_024,
+    members: 16,
+};
 
 fn heap_bytes() -> usize {
     let stats = ALLOCATOR.stats();
@@ -43,9 +47,12 @@ impl Site {
         let clock = Arc::new(TestClock::default());
         let provider = TestIssuer::named("https://opaque.test", Arc::clone(&clock) as _);
         let upstream = provider.clone();
-        let builder = TestMesh::builder().nodes(1).clock(clock).customize(move |_, node| {
+        let redis = Arc::new(Cluster::with(REDIS_LIMITS, Arc::clone(&clock) as _));
+        let builder = TestMesh::builder().nodes(1).redis(false).clock(clock);
+        let builder = builder.customize(move |_, node| {
             let rules = UpstreamRules::for_audiences([upstream.audience()]);
-            node.log_reader(LogReaderConfig::default())
+            node.join(Arc::clone(&redis))
+                .log_reader(LogReaderConfig::default())
                 .upstream(upstream.url(), upstream.introspection(), rules)
         });
 
@@ -90,7 +97,7 @@ impl Site {
 async fn the_heap_levels_off_under_ever_new_tokens_keys_and_tags() {
     let site = Site::start().await;
     let mut pace = interval(Duration::from_secs(3_600) / VISITS_PER_HOUR as u32);
-    let mut peak_by_day = [0; DAYS];
+    let mut heap_by_hour = Vec::new();
     for hour in 0..DAYS * 24 {
         for visit in hour * VISITS_PER_HOUR..(hour + 1) * VISITS_PER_HOUR {
             pace.tick().await;
@@ -98,15 +105,12 @@ async fn the_heap_levels_off_under_ever_new_tokens_keys_and_tags() {
             site.use_new_key_and_tag(visit).await;
         }
 
-        ChannelId::all().for_each(|channel| site.mesh.cluster().trim(channel, KEPT_LOG_ENTRIES));
-        peak_by_day[hour / 24] = heap_bytes().max(peak_by_day[hour / 24]);
+        heap_by_hour.push(heap_bytes());
         println!("hour {}: {} KiB", hour + 1, heap_bytes() >> 10);
     }
 
-    // Revocations and invalidated tags last for a little over a day.
-    let [_, second_day, third_day] = peak_by_day;
-    assert!(
-        third_day <= second_day + 24 * VISITS_PER_HOUR * MAX_BYTES_PER_VISIT,
-        "{peak_by_day:?}"
-    );
+    // Revocations and invalidated tags last for a little over a day, so the third day shows the steady state.
+    let last_day = &heap_by_hour[(DAYS - 1) * 24 - 1..];
+    let growth = last_day.iter().max().unwrap() - last_day[0];
+    assert!(growth <= 24 * VISITS_PER_HOUR * MAX_BYTES_PER_VISIT, "{last_day:?}");
 }
