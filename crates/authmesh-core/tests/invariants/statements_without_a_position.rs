@@ -103,18 +103,18 @@ async fn a_joiner_commits_nothing_that_the_log_has() {
 #[tokio::test(start_paused = true)]
 async fn a_joiner_searches_the_log_only_as_far_back_as_it_must() {
     for (age, expected_reads) in [(1, 1), (100, 2), (500, 3)] {
-        let (testbed, [a]) = Testbed::with_sites().await;
+        let (testbed, [a, _b]) = Testbed::with_sites().await;
         assert!(cache(&a.mesh).remove(KEY).await.unwrap());
         pass(Duration::from_secs(age)).await;
         assert!(cache(&a.mesh).remove(KEY).await.unwrap());
 
-        let b = testbed.site("b").await;
-        let reads_before = b.wire.faults().calls(Op::ReadLog);
+        let c = testbed.site("c").await;
+        let reads_before = c.wire.faults().calls(Op::ReadLog);
         pass(Duration::from_secs(10)).await;
-        assert_eq!(unpositioned(&b), 0, "{age} s");
-        assert_eq!(b.wire.faults().calls(Op::Commit), 0, "{age} s");
+        assert_eq!(unpositioned(&c), 0, "{age} s");
+        assert_eq!(c.wire.faults().calls(Op::Commit), 0, "{age} s");
         assert_eq!(
-            b.wire.faults().calls(Op::ReadLog) - reads_before,
+            c.wire.faults().calls(Op::ReadLog) - reads_before,
             expected_reads,
             "{age} s"
         );
