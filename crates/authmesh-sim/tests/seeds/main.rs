@@ -138,10 +138,17 @@ fn two_clusters_that_meet_share_all_revocations() {
     assert_holds(&simulate(&pinned(122_387), EnabledRules::default()));
 }
 
-/// A clock jumps 11 days ahead in the fourth second, and its node then revokes a user.
+/// A clock jumps 11 days ahead in the fourth second, and its node then revokes users.
 #[test]
 fn a_cutoff_in_the_future_is_excused_until_the_run_ends() {
-    let tally = assert_seeds_hold(3_427_222_965..3_427_222_966, Scenario::mixed);
+    let tally = assert_seeds_hold(3_427_222_965..3_427_222_966, |seed| {
+        let mut scenario = Scenario::mixed(seed);
+        scenario.faults = vec![(3 * SECOND, Fault::ClockJump(0, 1_000_000))];
+        scenario
+            .faults
+            .extend((4..12).map(|second| (second * SECOND, Fault::Burst(0))));
+        scenario
+    });
     assert!(tally.excuses.periods(Excuse::ClockAhead) > 60, "{tally:?}");
 }
 
