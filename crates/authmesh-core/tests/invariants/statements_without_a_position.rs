@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use authmesh_core::{CommitState, Subject};
-use authmesh_testkit::Op;
+use authmesh_testkit::{Op, Reply};
 use serde_json::json;
 
 use crate::support::{Site, Testbed, cache, eventually, is_revoked, load, node, pass, until, until_cached};
@@ -102,22 +102,23 @@ async fn a_joiner_commits_nothing_that_the_log_has() {
 
 #[tokio::test(start_paused = true)]
 async fn a_joiner_searches_the_log_only_as_far_back_as_it_must() {
-    for (age, expected_reads) in [(1, 1), (100, 2), (500, 3)] {
+    for empty_reads in 0..3 {
         let (testbed, [a, _b]) = Testbed::with_sites().await;
-        assert!(cache(&a.mesh).remove(KEY).await.unwrap());
-        pass(Duration::from_secs(age)).await;
         assert!(cache(&a.mesh).remove(KEY).await.unwrap());
 
         let c = testbed.site("c").await;
         let reads_before = c.wire.faults().calls(Op::ReadLog);
+        // The IDs of this log do not follow the time, so an empty read stands for a statement that is further back.
+        c.wire.faults().on(Op::ReadLog).times(empty_reads).alter(|_, reply| {
+            if let Reply::Slice(Ok(slice)) = reply {
+                slice.entries.clear();
+            }
+        });
+
         pass(Duration::from_secs(10)).await;
-        assert_eq!(unpositioned(&c), 0, "{age} s");
-        assert_eq!(c.wire.faults().calls(Op::Commit), 0, "{age} s");
-        assert_eq!(
-            c.wire.faults().calls(Op::ReadLog) - reads_before,
-            expected_reads,
-            "{age} s"
-        );
+        assert_eq!(unpositioned(&c), 0, "{empty_reads}");
+        assert_eq!(c.wire.faults().calls(Op::Commit), 0, "{empty_reads}");
+        assert_eq!(c.wire.faults().calls(Op::ReadLog) - reads_before, empty_reads + 1);
     }
 }
 
