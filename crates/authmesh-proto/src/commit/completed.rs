@@ -53,20 +53,6 @@ impl CompletedInvalidations {
         }
     }
 
-    /// Evicts all key invalidations of a channel if it has more than `limit`. Tags stay, because an evicted tag costs a
-    /// flush of every channel.
-    pub(super) fn evict_keys_if_over(&mut self, channel: ChannelId, limit: usize) {
-        let keys = self
-            .statements
-            .iter()
-            .filter_map(|(at, statement)| Some((*at, key_in(channel, statement)?)));
-        if let Some(newest) = keys.skip(limit).last() {
-            self.evicted_keys.insert(channel, newest);
-            self.statements
-                .retain(|(_, statement)| key_in(channel, statement).is_none());
-        }
-    }
-
     pub(super) fn take(&mut self, channel: ChannelId) -> Vec<Statement> {
         let (taken, remaining) = core::mem::take(&mut self.statements)
             .into_iter()
@@ -81,9 +67,4 @@ impl CompletedInvalidations {
         let tag = self.evicted_tags.remove(&channel);
         tag.or(key).map(|(_, target)| target)
     }
-}
-
-fn key_in(channel: ChannelId, statement: &Statement) -> Option<InvalidationTarget> {
-    let target = InvalidationTarget::of(&statement.body)?;
-    (statement.id.channel == channel && matches!(target, InvalidationTarget::Entry(_))).then_some(target)
 }

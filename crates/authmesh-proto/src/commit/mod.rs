@@ -27,7 +27,7 @@ use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use crate::ident::{CHANNELS, ChannelId, Nonce, Origin, Position, StatementId, StreamId};
+use crate::ident::{ChannelId, Nonce, Origin, Position, StatementId, StreamId};
 use crate::log::Head;
 use crate::log_reader::{Continuity, OpenedEntry, OpenedPayload};
 use crate::queue::take_first;
@@ -52,9 +52,6 @@ const MAX_DEFERRALS: u8 = 10;
 /// How many of this node's statements of one class are committed at once. The last commits of a larger burst would time
 /// out.
 const MAX_OWN_IN_FLIGHT: usize = 512;
-/// A flush replaces more of a channel's key invalidations than this after a loss, so that those of all channels fit into
-/// [`MAX_OWN_IN_FLIGHT`].
-const MAX_REPEATED_KEYS: usize = MAX_OWN_IN_FLIGHT / CHANNELS;
 
 /// Waits and limits of [`Commits`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -152,7 +149,7 @@ pub enum Action {
         /// Whether an attempt ended with [`Attempt::LogOnly`]. If so, do not append again while the slot migrates.
         has_log_only_entry: bool,
     },
-    /// Read this channel's log from before the watermark, and give [`Input::SeenInLog`] for each statement that
+    /// Read this channel's log from [`Commits::search_start`] on, and give [`Input::SeenInLog`] for each statement that
     /// [`Commits::find_pending`] returns.
     Search(ChannelId),
     /// A completed invalidation of this entry or tag is being committed again, and has no position until then.
@@ -387,20 +384,10 @@ impl Commits {
         }
     }
 
-    /// Where the widest search of a channel's log begins: [`CommitConfig::lookback`] before the `watermark`.
+    /// Where a search of a channel's log begins: [`CommitConfig::lookback`] before the `watermark`.
     #[must_use]
     pub fn search_start(&self, watermark: &Head) -> Position {
-        Self::position_before(watermark, self.config.lookback)
-    }
-
-    /// Whether the searches of a channel's log have not yet found a statement of another node.
-    pub(crate) fn has_unfound(&self, channel: ChannelId) -> bool {
-        let mut in_channel = self.pending.iter().filter(|(id, _)| id.channel == channel);
-        in_channel.any(|(_, commit)| commit.is_foreign() && !commit.needs_search && !commit.is_stored)
-    }
-
-    pub(crate) fn position_before(watermark: &Head, lookback: Duration) -> Position {
-        let lookback_ms = u64::try_from(lookback.as_millis()).unwrap_or(u64::MAX);
+        let lookback_ms = u64::try_from(self.config.lookback.as_millis()).unwrap_or(u64::MAX);
         Position {
             id: StreamId {
                 millis: watermark.position.id.millis.saturating_sub(lookback_ms),
@@ -627,9 +614,6 @@ impl Commits {
                 continue;
             };
             completed.forget_old(now, &self.config);
-            if class == StatementClass::DataInvalidation {
-                completed.evict_keys_if_over(channel, MAX_REPEATED_KEYS);
-            }
             let evicted = completed.take_evicted(channel);
 
             for statement in completed.take(channel) {

@@ -215,22 +215,11 @@ fn adopting_a_log_repeats_no_invalidation_of_another_channel() {
 
 /// Three invalidations are done, and only the last two are remembered. Returns the actions of an adoption.
 fn adopt_after_three(class: StatementClass, at: u64, continuity: Continuity) -> Vec<Action> {
-    let config = CommitConfig {
+    let mut commits = Commits::new(CommitConfig {
         max_completed: 2,
         ..CommitConfig::default()
-    };
-    adopt_after(3, config, class, at, continuity)
-}
-
-fn adopt_after(
-    count: u64,
-    config: CommitConfig,
-    class: StatementClass,
-    at: u64,
-    continuity: Continuity,
-) -> Vec<Action> {
-    let mut commits = Commits::new(config);
-    for n in 1..=count {
+    });
+    for n in 1..=3 {
         commits.handle(ms(n), Input::Created(statement(n), class));
         finish(&mut commits, statement(n).id, n);
     }
@@ -248,16 +237,6 @@ fn forgotten_data_invalidations_need_a_flush() {
         adopt_after_three(StatementClass::DataInvalidation, 9, Continuity::Lost),
         [commit(2, false), commit(3, false), Action::Forgotten(TARGET)]
     );
-}
-
-#[test]
-fn one_flush_replaces_many_lost_invalidations_of_data() {
-    let adopt = |count, class| adopt_after(count, CommitConfig::default(), class, 99, Continuity::Lost);
-    let repeats = |count| (1..=count).map(|n| commit(n, false)).collect::<Vec<_>>();
-
-    assert_eq!(adopt(8, StatementClass::DataInvalidation), repeats(8));
-    assert_eq!(adopt(9, StatementClass::DataInvalidation), [Action::Forgotten(TARGET)]);
-    assert_eq!(adopt(9, StatementClass::VerdictInvalidation), repeats(9));
 }
 
 #[test]

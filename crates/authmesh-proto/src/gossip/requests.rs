@@ -2,7 +2,6 @@
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
-use core::time::Duration;
 
 use super::message::{
     AppliedCounters, Change, MAX_CONFIRM, MemberInfo, PAGE_BYTES, Poll, PollResponse, Request, Response, State,
@@ -22,10 +21,6 @@ const MAX_CHANGE_BYTES: usize = 28;
 const RESPONSE_OVERHEAD_BYTES: usize = 120;
 /// The most revocations in one page. Each takes at most 640 bytes, of which up to 512 are its author and reason.
 const MAX_PAGE_REVOCATIONS: usize = PAGE_BYTES / 640;
-/// A buffer is large from this fraction of its capacity on.
-const LARGE_BUFFER_DIVISOR: usize = 16;
-/// A member that follows the log has every logged statement of this age.
-const MAX_LOG_LAG: Duration = Duration::from_secs(10);
 
 impl Gossip {
     pub(super) fn on_request(
@@ -237,7 +232,7 @@ impl Gossip {
         let mut next = None;
         let mut last = after;
         for (id, statement) in self.recent.store.after(after.and_then(WireStatementId::parse)) {
-            if !applied.contains(&id) && !self.is_omitted_from_full_sync(now, &id) {
+            if !applied.contains(&id) {
                 if statement.len() + LENGTH_BYTES > space {
                     next = last.or(Some(WireStatementId::FIRST));
                     break;
@@ -256,15 +251,6 @@ impl Gossip {
             differing,
             dirty: self.unlogged.to_wire(),
         }
-    }
-
-    /// A starting node has nothing to invalidate, but would search the log for each invalidation, and commit those that
-    /// a flush or an epoch has replaced. Without one, it invalidates the channel, as for a discarded statement.
-    fn is_omitted_from_full_sync(&self, now: Now, id: &StatementId) -> bool {
-        let store = &self.recent.store;
-        let is_large = store.len() > self.config.ring_cap / LARGE_BUFFER_DIVISOR;
-        let added_at = store.positioned_invalidation_added_at(id);
-        self.config.has_log && is_large && added_at.is_some_and(|at| now.boot.since(at) > MAX_LOG_LAG)
     }
 
     /// The buckets (channel, bucket) whose digest differs from the requester's.

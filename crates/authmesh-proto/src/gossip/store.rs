@@ -81,12 +81,6 @@ impl StatementStore {
         self.span(id).map(|span| span.positioned)
     }
 
-    /// When a statement was added, if it is a positioned invalidation.
-    pub(super) fn positioned_invalidation_added_at(&self, id: &StatementId) -> Option<Moment> {
-        let span = self.span(id)?;
-        (span.positioned && span.class != StatementClass::Revocation).then_some(span.added_at)
-    }
-
     pub(super) fn mark_positioned(&mut self, id: &StatementId) {
         if let Some(queue) = self.queues.get_mut(&(id.origin, id.channel))
             && let Ok(index) = search(queue, id.counter)

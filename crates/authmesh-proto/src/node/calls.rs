@@ -1,13 +1,12 @@
 //! Tracks the calls to Redis that are queued or in flight, and dispatches their results.
 
 use alloc::collections::{BTreeMap, VecDeque};
-use core::time::Duration;
 
 use super::io::{Action, Call, CallId, CallResult, Heads};
 use super::shared::SharedState;
 use super::tables::{ReadPurpose, Repair};
 use super::{NodeMachine, SafetyRule, SafetyRules, Work};
-use crate::commit::{self, Attempt, Commits};
+use crate::commit::{self, Attempt};
 use crate::ident::{ChannelId, Epoch, Origin, Position, StatementId};
 use crate::log_reader;
 use crate::queue::take_first;
@@ -16,13 +15,6 @@ use crate::time::{Moment, Now};
 /// Limits reads of tables and log searches. A joining node needs all channels, and if it requested all of them at once,
 /// the last read would time out.
 const MAX_CONCURRENT_READS: usize = 8;
-/// The statements that a busy cluster gossips are all near the end of its long logs. So a search begins this far back,
-/// and then goes [`LOOKBACK_GROWTH`] times as far while it lacks a statement.
-const FIRST_LOOKBACK: Duration = Duration::from_secs(20);
-const LOOKBACK_GROWTH: u32 = 8;
-/// Old statements arrive at the start or in a full sync. This much later, a missing statement is just not logged yet,
-/// and a search would add load to a Redis that is already slow.
-const SEARCH_PERIOD: Duration = Duration::from_secs(15);
 
 /// Why a call was made, which decides what happens with its response.
 #[derive(Debug, Clone, Hash)]
@@ -36,8 +28,8 @@ pub(super) enum CallPurpose {
         /// Whether Redis omits the buckets whose digests equal this node's.
         skips_buckets: bool,
     },
-    /// Search for statements that were logged before this node began to follow the log, this far back.
-    Search(ChannelId, Duration),
+    /// Search for statements that were logged before this node began to follow the log.
+    Search(ChannelId),
     /// Read the entries up to this head, with which the channel's table was loaded.
     History(ChannelId, (Epoch, Position)),
     Commit(StatementId),
@@ -59,7 +51,7 @@ pub(super) enum CallPurpose {
 
 impl CallPurpose {
     const fn needs_read_slot(&self) -> bool {
-        matches!(self, Self::Table { .. } | Self::Search(..) | Self::History(..))
+        matches!(self, Self::Table { .. } | Self::Search(_) | Self::History(..))
     }
 }
 
@@ -73,7 +65,6 @@ pub(super) struct Calls {
     /// Reads that wait until fewer than [`MAX_CONCURRENT_READS`] are in flight.
     pub(super) waiting_reads: VecDeque<(Call, CallPurpose)>,
     pub(super) reads_in_flight: usize,
-    pub(super) last_full_sync: Option<Moment>,
 }
 
 impl<S: SafetyRules> NodeMachine<S> {
@@ -110,32 +101,8 @@ impl<S: SafetyRules> NodeMachine<S> {
         self.queue_call(Call::Log(channel, from), CallPurpose::ReadLog(channel));
     }
 
-    pub(super) fn start_search(&mut self, now: Now, channel: ChannelId) {
-        let synced_at = self.calls.last_full_sync.unwrap_or(self.started);
-        if now.boot.since(synced_at) < SEARCH_PERIOD {
-            self.search_back(channel, FIRST_LOOKBACK);
-        }
-    }
-
-    fn search_back(&mut self, channel: ChannelId, lookback: Duration) {
-        if let Some(watermark) = self.log_reader.watermark(channel) {
-            let from = if lookback < self.config.commit.lookback {
-                Commits::position_before(&watermark, lookback)
-            } else {
-                self.commits.search_start(&watermark)
-            };
-            self.queue_call(Call::Log(channel, from), CallPurpose::Search(channel, lookback));
-        }
-    }
-
-    /// `next` is `None` if the search has reached the watermark.
-    fn continue_search(&mut self, channel: ChannelId, lookback: Duration, next: Option<Position>) {
-        match next {
-            _ if !self.commits.has_unfound(channel) => {}
-            Some(next) => self.queue_call(Call::Log(channel, next), CallPurpose::Search(channel, lookback)),
-            None if lookback < self.config.commit.lookback => self.search_back(channel, lookback * LOOKBACK_GROWTH),
-            None => {}
-        }
+    pub(super) fn search(&mut self, channel: ChannelId, from: Position) {
+        self.queue_call(Call::Log(channel, from), CallPurpose::Search(channel));
     }
 
     /// `result` is `None` if the call failed.
@@ -178,11 +145,8 @@ impl<S: SafetyRules> NodeMachine<S> {
                 };
                 self.on_table(now, sent_at, (channel, read_purpose, skips_buckets), table, shared);
             }
-            (CallPurpose::Search(channel, lookback), Some(CallResult::Log(slice))) => {
-                let next = self.on_searched(now, channel, slice.entries, shared);
-                // The statements that were found reach the commit machine through the queue of work.
-                self.drain_work(now, shared);
-                self.continue_search(channel, lookback, next);
+            (CallPurpose::Search(channel), Some(CallResult::Log(slice))) => {
+                self.on_searched(now, channel, slice.entries, shared);
             }
             (CallPurpose::History(channel, head), Some(CallResult::History(entries))) => {
                 self.on_history(channel, head, &entries, shared);
@@ -229,7 +193,7 @@ impl<S: SafetyRules> NodeMachine<S> {
             (CallPurpose::RemoveOldRun(origin), result) => self.on_run_removed(now, origin, result.is_some()),
             // Read the registrations again, so that gossip sees the removal and drops the member.
             (CallPurpose::RemoveRegistration, Some(_)) => self.request_members(None),
-            (CallPurpose::Search(..) | CallPurpose::RemoveRegistration, _) => {}
+            (CallPurpose::Search(_) | CallPurpose::RemoveRegistration, _) => {}
         }
     }
 

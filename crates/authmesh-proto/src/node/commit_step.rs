@@ -5,7 +5,7 @@ use alloc::vec::Vec;
 use super::calls::CallPurpose;
 use super::{Action, Call, NodeMachine, Report, SafetyRule, SafetyRules, SharedState, Work, tag_history};
 use crate::commit;
-use crate::ident::{ChannelId, Position};
+use crate::ident::ChannelId;
 use crate::log_reader::OpenedEntry;
 use crate::time::Now;
 
@@ -40,7 +40,11 @@ impl<S: SafetyRules> NodeMachine<S> {
                     );
                 }
                 // Looks for pending statements in the part of the log that precedes the watermark.
-                commit::Action::Search(channel) => self.start_search(now, channel),
+                commit::Action::Search(channel) => {
+                    if let Some(watermark) = self.log_reader.watermark(channel) {
+                        self.search(channel, self.commits.search_start(&watermark));
+                    }
+                }
                 commit::Action::Positioned(target) => self.unpositioned.remove(&target),
                 commit::Action::Unpositioned(target) => self.unpositioned.add(target),
                 commit::Action::InvalidateChannel(channel) => self.invalidate_channel(channel, shared),
@@ -56,15 +60,16 @@ impl<S: SafetyRules> NodeMachine<S> {
     }
 
     /// Applies pending statements of other nodes that were logged before this node began to follow the log.
-    /// Returns the position at which the search continues.
     pub(super) fn on_searched(
         &mut self,
         now: Now,
         channel: ChannelId,
         entries: Vec<OpenedEntry>,
         shared: &impl SharedState,
-    ) -> Option<Position> {
-        let watermark = self.log_reader.watermark(channel)?;
+    ) {
+        let Some(watermark) = self.log_reader.watermark(channel) else {
+            return;
+        };
         let (statements, next) = self.commits.find_pending(entries, &watermark);
         for (statement, is_stored) in statements {
             let log_position = tag_history::known_position(&statement, &watermark, shared)
@@ -72,6 +77,8 @@ impl<S: SafetyRules> NodeMachine<S> {
                 .unwrap_or((watermark.epoch(), watermark.position));
             self.apply_from_log(now, &statement, is_stored, log_position, shared);
         }
-        next
+        if let Some(next) = next {
+            self.search(channel, next);
+        }
     }
 }

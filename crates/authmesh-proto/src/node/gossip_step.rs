@@ -52,9 +52,6 @@ impl<S: SafetyRules> NodeMachine<S> {
                 gossip::Action::Confirmed { id, everywhere } => self.on_confirmed(now, id, everywhere),
                 gossip::Action::CallRoll(member) => self.actions.push_back(Action::Notify(member, Notice::roll_call())),
                 gossip::Action::Report(event) => {
-                    if matches!(event, gossip::Event::FullSyncCompleted(_)) {
-                        self.calls.last_full_sync = Some(now.boot);
-                    }
                     if matches!(event, gossip::Event::Joined(_) | gossip::Event::Left(_)) {
                         self.registration.register_soon();
                         self.on_members_changed(now);

@@ -106,7 +106,6 @@ impl Calls {
             queue,
             waiting_reads,
             reads_in_flight,
-            last_full_sync: _,
         } = self;
         (pending.len(), queue.len(), waiting_reads.len(), reads_in_flight).hash(hasher);
         for (purpose, _) in pending.values() {

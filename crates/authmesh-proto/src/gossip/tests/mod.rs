@@ -185,36 +185,6 @@ fn leases_do_not_need_a_member_that_has_left() {
 }
 
 #[test]
-fn a_full_sync_omits_only_the_old_logged_invalidations_of_a_large_buffer() {
-    fn log(net: &mut Net, body: StatementBody) -> StatementId {
-        let id = net.state(1, body.clone());
-        net.input(1, Input::Logged(Statement { id, body }));
-        id
-    }
-    let invalidation = |byte| StatementBody::KeyInvalidation(EntryName([byte; 32]));
-
-    for (count, is_sent) in [(1_000, true), (2_100, false)] {
-        let mut net = Net::after_redis(1, 5);
-        let old: Vec<_> = (0..count).map(|_| log(&mut net, invalidation(1))).collect();
-        let revocation = StatementBody::Revocation(net.revocation("alice"));
-        let revocation = log(&mut net, revocation);
-        let unlogged = net.invalidate_entry(1, 2);
-        net.redis(&[1], 11);
-        let recent = log(&mut net, invalidation(3));
-
-        net.node_mut(1).gossip.awaited.clear();
-        net.start(2, with_log());
-        net.redis(&[1, 2], 3);
-        let joiner = net.node(2);
-        assert_eq!(joiner.applied.contains(&old[count / 2]), is_sent);
-        assert_eq!(joiner.invalidated_locally.contains(&old[0].channel), !is_sent);
-        for id in [revocation, unlogged, recent] {
-            assert!(joiner.applied.contains(&id), "{id:?}");
-        }
-    }
-}
-
-#[test]
 fn a_new_node_gets_discarded_changes_by_a_full_sync() {
     let mut net = Net::connected(3, &short_memory());
     net.secs(3);
