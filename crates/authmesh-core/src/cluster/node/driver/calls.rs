@@ -4,7 +4,8 @@ use authmesh_proto::announced::PACKED_RESPONSES;
 use authmesh_proto::crypto::{Context, Kind};
 use authmesh_proto::ident::{ChannelId, Epoch, Nonce, Origin, Position, StatementId};
 use authmesh_proto::internal::HISTORY_ENTRIES;
-use authmesh_proto::log_reader::Slice;
+use authmesh_proto::log::LogEntry;
+use authmesh_proto::log_reader::{OpenedEntry, Slice};
 use authmesh_proto::member::MemberRecord;
 use authmesh_proto::node::{CALL_TIMEOUT, Call, CallResult, Heads, Members};
 use authmesh_proto::statement::{Statement, StatementBody};
@@ -135,20 +136,21 @@ async fn read_heads(node: &Node) -> Option<CallResult> {
 
 async fn read_log(node: &Node, channel: ChannelId, from: Position) -> Option<Slice> {
     let slice = call_redis(node, "read", node.ports.log.read(channel, from, MAX_ENTRIES_PER_READ)).await?;
-    let entries = slice.entries.into_iter().filter(|entry| entry.channel == channel);
     Some(Slice {
         head: slice.head,
         first: slice.first,
-        entries: entries.map(|entry| node.codec.open_entry(entry)).collect(),
+        entries: open_entries(node, channel, slice.entries),
     })
 }
 
 async fn read_history(node: &Node, channel: ChannelId, until: Position) -> Option<CallResult> {
     let entries = call_redis(node, "read", node.ports.log.read_until(channel, until, HISTORY_ENTRIES)).await?;
-    let entries = entries.into_iter().filter(|entry| entry.channel == channel);
-    Some(CallResult::History(
-        entries.map(|entry| node.codec.open_entry(entry)).collect(),
-    ))
+    Some(CallResult::History(open_entries(node, channel, entries)))
+}
+
+fn open_entries(node: &Node, channel: ChannelId, entries: Vec<LogEntry>) -> Vec<OpenedEntry> {
+    let in_channel = entries.into_iter().filter(|entry| entry.channel == channel);
+    in_channel.map(|entry| node.codec.open_entry(entry)).collect()
 }
 
 async fn commit(node: &Node, statement: &Statement, is_log_only: bool) -> Option<CallResult> {
