@@ -23,7 +23,7 @@ pub(super) struct Tally {
     pub(super) health: Vec<HealthSample>,
 }
 
-/// Nodes and workers are *targets*, and have their numbers from the history.
+/// Nodes and workers have the same numbers as in the history.
 #[derive(Debug)]
 pub(super) struct Site {
     pub(super) servers: Range<usize>,
