@@ -201,6 +201,7 @@ impl RedisCluster {
             self.meet(n).await;
         }
         self.wait_until("know each other", async || {
+            let mut is_complete = true;
             for n in 0..NODES {
                 let lines = self.cluster_nodes(n).await.unwrap_or_default();
                 if lines.len() == 1 {
@@ -208,11 +209,9 @@ impl RedisCluster {
                     // repeat it.
                     self.meet(n).await;
                 }
-                if lines.len() != NODES || lines.iter().any(|line| line.failed) {
-                    return false;
-                }
+                is_complete &= lines.len() == NODES && lines.iter().all(|line| !line.failed);
             }
-            true
+            is_complete
         })
         .await;
         for n in PRIMARIES..NODES {
