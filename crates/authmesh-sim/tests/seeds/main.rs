@@ -152,18 +152,20 @@ fn a_cutoff_in_the_future_is_excused_until_the_run_ends() {
     assert!(tally.excuses.periods(Excuse::ClockAhead) > 60, "{tally:?}");
 }
 
-/// Each seed runs into a documented hole that few seeds reach.
+/// The faults of each seed open a documented hole that few seeds reach. Most timings then run into it.
 #[test]
 fn rare_holes_are_excused() {
-    for (seed, excuse) in [
+    for (fault_seed, excuse) in [
         // A node joins just as an operator removes a member.
         (4831, Excuse::JoinDuringRemoval),
         // Two of four nodes restart in a partition.
         (1_674_500_938, Excuse::SecondCluster),
     ] {
-        let outcome = simulate(&pinned(seed), EnabledRules::default());
-        assert_holds(&outcome);
-        assert!(outcome.tally.excuses.periods(excuse) > 0, "{seed}: {:?}", outcome.tally);
+        let tally = assert_seeds_hold(0..4, move |seed| Scenario {
+            seed,
+            ..pinned(fault_seed)
+        });
+        assert!(tally.excuses.periods(excuse) > 0, "{fault_seed}: {tally:?}");
     }
 }
 
