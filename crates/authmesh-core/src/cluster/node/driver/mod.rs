@@ -85,8 +85,14 @@ impl Driver {
         self.tick();
 
         let mut shutdown_deadline: Option<Instant> = None;
+        // No event postpones the timer, or else a busy node would never tick.
+        let mut timer = std::pin::pin!(tokio::time::sleep(MAX_SLEEP));
         while !shutdown_deadline.is_some_and(|deadline| node.statements.try_end(&node.machine(), deadline)) {
-            let sleep = self.sleep_duration();
+            let next_tick = Instant::now() + self.sleep_duration();
+            if next_tick < timer.deadline() {
+                timer.as_mut().reset(next_tick);
+            }
+
             tokio::select! {
                 () = node.tasks.shutdown.cancelled(), if shutdown_deadline.is_none() => shutdown_deadline = Some(Instant::now() + SHUTDOWN_TIMEOUT),
                 () = node.statements.wake.notified() => {}
@@ -102,7 +108,10 @@ impl Driver {
                 }
                 event = next(&mut self.notifications), if self.notifications.is_some() => self.on_bus(event),
                 event = next(&mut self.gossip), if self.gossip.is_some() => self.on_gossip(event),
-                () = tokio::time::sleep(sleep) => self.tick(),
+                () = &mut timer => {
+                    self.tick();
+                    timer.as_mut().reset(Instant::now() + MAX_SLEEP);
+                }
             }
             self.execute_actions();
         }
