@@ -81,6 +81,11 @@ impl StatementStore {
         self.span(id).map(|span| span.positioned)
     }
 
+    pub(super) fn is_invalidation(&self, id: &StatementId) -> bool {
+        self.span(id)
+            .is_some_and(|span| span.class != StatementClass::Revocation)
+    }
+
     pub(super) fn mark_positioned(&mut self, id: &StatementId) {
         if let Some(queue) = self.queues.get_mut(&(id.origin, id.channel))
             && let Ok(index) = search(queue, id.counter)

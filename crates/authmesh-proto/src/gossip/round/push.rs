@@ -2,7 +2,8 @@
 //!
 //! Pushing them inside polls costs two datagrams per member. A SWIM broadcast costs about sixteen per member, because
 //! every member relays it, but it also gets around lost datagrams and broken links. A node that polls slowly pushes
-//! first, and broadcasts only if a member does not respond.
+//! first, and broadcasts only if a member does not respond. Invalidations are too frequent for broadcasts, so they
+//! always take that way.
 
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
@@ -35,7 +36,7 @@ pub(in crate::gossip) struct DeferredBroadcast {
     unanswered: BTreeSet<u64>,
     /// When to broadcast, unless the statements are positioned, so that the log delivers them.
     due: Moment,
-    /// When to broadcast in any case.
+    /// When to broadcast positioned revocations.
     deadline: Moment,
 }
 
@@ -59,7 +60,8 @@ impl Gossip {
             targets = self.choose_some(self.view.reachable(), self.config.push_to);
         }
 
-        let defers = reaches_all && self.is_polling_slowly() && !self.has_left && self.fits_one_datagram(&ids);
+        let may_wait = self.is_polling_slowly() || self.are_invalidations(&ids);
+        let defers = reaches_all && may_wait && !self.has_left && self.fits_one_datagram(&ids);
         if !defers {
             self.broadcast(&ids);
         }
@@ -81,6 +83,10 @@ impl Gossip {
 
         // The next round repeats the pushes that were not confirmed.
         self.next_round = self.next_round.min(now.plus(self.config.period));
+    }
+
+    fn are_invalidations(&self, ids: &[StatementId]) -> bool {
+        ids.iter().all(|id| self.recent.store.is_invalidation(id))
     }
 
     fn fits_one_datagram(&self, ids: &[StatementId]) -> bool {
@@ -122,6 +128,10 @@ impl Gossip {
     pub(in crate::gossip) fn send_due_broadcasts(&mut self, now: Moment) {
         for mut deferred in core::mem::take(&mut self.deferred_broadcasts) {
             if now >= deferred.due && deferred.ids.iter().all(|id| self.recent.is_positioned(id)) {
+                // A member without Redis polls for them. One that is only slow would become slower.
+                if self.are_invalidations(&deferred.ids) {
+                    continue;
+                }
                 deferred.due = deferred.deadline;
             }
             if now >= deferred.due {

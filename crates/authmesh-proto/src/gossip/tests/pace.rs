@@ -167,6 +167,22 @@ fn without_a_fresh_redis_proof_a_revocation_is_broadcast_at_once() {
 }
 
 #[test]
+fn an_invalidation_is_broadcast_only_if_both_its_push_and_the_log_fail() {
+    for (is_cut, is_logged, broadcasts) in [(false, false, 0), (true, true, 0), (true, false, 1)] {
+        let (mut net, _) = slowly_polling_cluster(4);
+        net.run(4 * STEP);
+        net.cut.extend(is_cut.then_some((1, 2)));
+        let id = net.invalidate_entry(1, 0);
+        if is_logged {
+            log(&mut net, 1, &id);
+        }
+
+        net.run(8 * STEP);
+        assert_eq!(net.items, broadcasts, "cut: {is_cut}, logged: {is_logged}");
+    }
+}
+
+#[test]
 fn a_leaving_node_sends_its_deferred_broadcast() {
     let (mut net, _) = slowly_polling_cluster(4);
     net.revoke(1, "alice");
