@@ -139,6 +139,19 @@ async fn with_gossip_an_overflow_evicts_only_what_was_invalidated() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn an_overflow_late_in_an_outage_leaves_no_backlog() {
+    let (testbed, _provider, [a, _b]) = warm_pair(64).await;
+    testbed.cluster.set_available(false);
+    for count in [60, 10] {
+        for _ in 0..count {
+            assert_eq!(cache(&a.mesh).remove("changed").await, Ok(true));
+        }
+        pass(SETTLED_WITHIN).await;
+    }
+    assert_eq!(a.mesh.stats().outbox, 1, "only the flush is left");
+}
+
+#[tokio::test(start_paused = true)]
 async fn without_gossip_a_flush_evicts_values_but_no_provider_responses() {
     let testbed = Testbed::new();
     let provider = Provider::new(&testbed);

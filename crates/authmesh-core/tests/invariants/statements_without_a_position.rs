@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use authmesh_core::{CommitState, Subject};
-use authmesh_testkit::Op;
+use authmesh_testkit::{Op, Reply};
 use serde_json::json;
 
 use crate::support::{Site, Testbed, cache, eventually, is_revoked, load, node, pass, until, until_cached};
@@ -98,4 +98,39 @@ async fn a_joiner_commits_nothing_that_the_log_has() {
     pass(Duration::from_secs(30)).await;
     assert_eq!(c.wire.faults().calls(Op::Commit), 0);
     assert_eq!(*cache(&c.mesh).get(KEY).await.unwrap(), "stored since");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_joiner_searches_the_log_only_as_far_back_as_it_must() {
+    for empty_reads in 0..3 {
+        let (testbed, [a, _b]) = Testbed::with_sites().await;
+        assert!(cache(&a.mesh).remove(KEY).await.unwrap());
+
+        let c = testbed.site("c").await;
+        let reads_before = c.wire.faults().calls(Op::ReadLog);
+        // The IDs of this log do not follow the time, so an empty read stands for a statement that is further back.
+        c.wire.faults().on(Op::ReadLog).times(empty_reads).alter(|_, reply| {
+            if let Reply::Slice(Ok(slice)) = reply {
+                slice.entries.clear();
+            }
+        });
+
+        pass(Duration::from_secs(10)).await;
+        assert_eq!(unpositioned(&c), 0, "{empty_reads}");
+        assert_eq!(c.wire.faults().calls(Op::Commit), 0, "{empty_reads}");
+        assert_eq!(c.wire.faults().calls(Op::ReadLog) - reads_before, empty_reads + 1);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_late_commit_makes_no_running_node_search_the_log() {
+    let (_testbed, [a, b]) = Testbed::with_sites().await;
+    pass(Duration::from_secs(20)).await;
+    let reads_before = b.wire.faults().calls(Op::ReadLog);
+
+    a.wire.faults().on(Op::Commit).fail();
+    cache(&a.mesh).remove(KEY).await.unwrap();
+    pass(Duration::from_secs(10)).await;
+    assert_eq!(unpositioned(&b), 0);
+    assert_eq!(b.wire.faults().calls(Op::ReadLog), reads_before);
 }

@@ -14,6 +14,7 @@
 //! | the commit succeeded, and the log reader has read the whole log without seeing the statement | the statement was lost, or the log reader skipped it by loading the revocation table: commit it again |
 //! | the commit failed, but the log reader has seen the statement | done: only the response was lost |
 //! | the commit failed | commit again after a wait |
+//! | commits of data invalidations keep failing in a channel | retry one of them at a time, until one succeeds |
 //! | the log has the statement, but the table or L2 lacks its effect | commit it again after a wait, without a second log entry |
 //! | another node's statement, whose origin is committing its backlog | leave it to the origin, for 10 s at most |
 //! | another node's statement, which the log may have had before this node joined | look for it in the log before committing it: gossip sends a new node all recent statements, even logged ones |
@@ -24,23 +25,25 @@
 //! log's table lacks.
 
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
-use alloc::vec::Vec;
 use core::time::Duration;
 
-use crate::ident::{ChannelId, Nonce, Origin, Position, StatementId, StreamId};
-use crate::log::Head;
-use crate::log_reader::{Continuity, OpenedEntry, OpenedPayload};
+use crate::ident::{ChannelId, Origin, StatementId};
+use crate::log_reader::Continuity;
 use crate::queue::take_first;
 use crate::statement::Statement;
 use crate::time::Moment;
 
 mod completed;
+mod search;
+mod stalls;
 mod state_hash;
 pub(crate) mod target;
 #[cfg(test)]
 mod tests;
 
 use completed::CompletedInvalidations;
+use search::Search;
+use stalls::Stalls;
 pub(crate) use target::StatementClass;
 pub use target::{InvalidationTarget, Unpositioned};
 
@@ -52,6 +55,8 @@ const MAX_DEFERRALS: u8 = 10;
 /// How many of this node's statements of one class are committed at once. The last commits of a larger burst would time
 /// out.
 const MAX_OWN_IN_FLIGHT: usize = 512;
+/// The same for a backlog. All nodes commit theirs at the same time, and Redis must still serve requests.
+const MAX_BACKLOG_IN_FLIGHT: usize = 128;
 
 /// Waits and limits of [`Commits`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -116,10 +121,9 @@ pub enum Input {
     Received {
         /// The statement.
         statement: Statement,
-        /// How long to wait before the first commit.
+        /// How long the origin gets to commit the statement itself. Zero if it cannot, because the log is not shared.
         wait: Duration,
-        /// Whether the statement may have been logged before this node began to follow the log. That is possible if the
-        /// node started less than [`CommitConfig::lookback`] ago.
+        /// Whether the statement may have been logged before this node began to follow the log.
         may_predate_start: bool,
     },
     /// Stop committing this statement, if it is a data invalidation or another node's.
@@ -149,7 +153,7 @@ pub enum Action {
         /// Whether an attempt ended with [`Attempt::LogOnly`]. If so, do not append again while the slot migrates.
         has_log_only_entry: bool,
     },
-    /// Read this channel's log from [`Commits::search_start`] on, and give [`Input::SeenInLog`] for each statement that
+    /// Read this channel's log from before the watermark, and give [`Input::SeenInLog`] for each statement that
     /// [`Commits::find_pending`] returns.
     Search(ChannelId),
     /// A completed invalidation of this entry or tag is being committed again, and has no position until then.
@@ -172,6 +176,7 @@ pub struct Commits {
     config: CommitConfig,
     pending: BTreeMap<StatementId, PendingCommit>,
     lanes: BTreeMap<LaneId, Lane>,
+    stalls: Stalls,
     /// Dropped statements whose attempts are still in flight, and so still count towards the limits of their lanes.
     dropped_in_flight: BTreeMap<StatementId, LaneId>,
     /// This node's pending data invalidations, by [`PendingCommit::sequence`].
@@ -191,13 +196,22 @@ pub struct Commits {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 enum LaneId {
     Own(StatementClass),
+    /// This node's invalidations that an outage has held up, or that Redis may have lost.
+    Backlog(StatementClass),
     Foreign(StatementClass),
+}
+
+impl LaneId {
+    const fn class(self) -> StatementClass {
+        let (Self::Own(class) | Self::Backlog(class) | Self::Foreign(class)) = self;
+        class
+    }
 }
 
 #[derive(Debug, Clone, Default)]
 struct Lane {
     in_flight: usize,
-    /// This node's statements that wait because of [`MAX_OWN_IN_FLIGHT`].
+    /// This node's statements that wait because the lane is full.
     queued: VecDeque<StatementId>,
 }
 
@@ -214,11 +228,13 @@ struct PendingCommit {
     lane: LaneId,
     /// Orders the pending statements by age.
     sequence: u64,
-    /// The statement may predate this node's start, and the log has not been searched for it yet.
-    needs_search: bool,
-    /// How often the commit was left to the statement's origin.
-    deferrals: u8,
-    /// When the next attempt is due. `None`: an attempt is queued, in flight or has succeeded.
+    search: Search,
+    /// The time that the statement's origin gets to commit it first. Zero for this node's statements.
+    head_start: Duration,
+    /// How often the commit may still be left to the statement's origin.
+    deferrals_left: u8,
+    /// When the next attempt is due: never while the statement is parked. `None`: an attempt is queued, in flight or
+    /// has succeeded.
     due: Option<Moment>,
     in_flight: bool,
     failed_attempts: u32,
@@ -234,8 +250,9 @@ impl PendingCommit {
             had_log_only_attempt: false,
             lane,
             sequence,
-            needs_search: false,
-            deferrals: 0,
+            search: Search::Needless,
+            head_start: Duration::ZERO,
+            deferrals_left: 0,
             due: None,
             in_flight: false,
             failed_attempts: 0,
@@ -248,7 +265,7 @@ impl PendingCommit {
 
     /// A foreign revocation stays in the table, from which an audit commits it.
     fn may_be_dropped(&self) -> bool {
-        self.is_foreign() || self.lane == LaneId::Own(StatementClass::DataInvalidation)
+        self.is_foreign() || self.lane.class() == StatementClass::DataInvalidation
     }
 }
 
@@ -260,6 +277,7 @@ impl Commits {
             config,
             pending: BTreeMap::new(),
             lanes: BTreeMap::new(),
+            stalls: Stalls::new(),
             dropped_in_flight: BTreeMap::new(),
             droppable: BTreeMap::new(),
             last_sequence: 0,
@@ -295,6 +313,11 @@ impl Commits {
         InvalidationTarget::of(&self.pending.get(id)?.statement.body)
     }
 
+    /// The statements that wait until another attempt in their channel succeeds.
+    pub(crate) fn parked(&self, channel: ChannelId) -> impl Iterator<Item = StatementId> {
+        self.stalls.parked(channel)
+    }
+
     /// Whether a statement that is not done has reached only the log ([`Attempt::LogOnly`]).
     #[must_use]
     pub fn has_log_only(&self) -> bool {
@@ -322,14 +345,15 @@ impl Commits {
         while let Some((at, id)) = self.due.first().copied()
             && now >= at
         {
-            if self.defer_to_origin(now, &id) {
-                self.defer(id, now.plus(ACTIVE_WINDOW));
-                continue;
-            }
             let commit = self.pending.get(&id);
-            if commit.is_some_and(|commit| commit.needs_search) {
+            let is_lane_full = commit.is_some_and(|commit| commit.is_foreign() && self.is_full(commit.lane));
+            if commit.is_some_and(|commit| commit.search == Search::Needed) {
                 self.search(now);
-            } else if commit.is_some_and(|commit| commit.is_foreign() && self.is_full(commit.lane)) {
+            } else if commit.is_some_and(|commit| self.stalls.try_park(commit.lane, id)) {
+                self.defer(id, Moment::NEVER);
+            } else if self.defer_to_origin(now, &id) {
+                self.defer(id, now.plus(ACTIVE_WINDOW));
+            } else if is_lane_full {
                 // These commits pile up while Redis is unavailable, and none of them is urgent.
                 self.defer(id, now.plus(self.config.backoff_ceiling));
             } else {
@@ -341,15 +365,15 @@ impl Commits {
 
     /// Whether to defer another node's statement because its origin is still committing. Counts the deferral.
     fn defer_to_origin(&mut self, now: Moment, id: &StatementId) -> bool {
-        let Some(commit) = self.pending.get_mut(id).filter(|commit| commit.is_foreign()) else {
+        let Some(commit) = self.pending.get_mut(id) else {
             return false;
         };
-        let should_defer = commit.deferrals < MAX_DEFERRALS
+        let should_defer = commit.deferrals_left > 0
             && self
                 .last_seen
                 .get(&id.origin)
                 .is_some_and(|at| now.since(*at) < ACTIVE_WINDOW);
-        commit.deferrals += u8::from(should_defer);
+        commit.deferrals_left -= u8::from(should_defer);
         should_defer
     }
 
@@ -368,78 +392,16 @@ impl Commits {
         }
     }
 
-    /// Starts one search per channel for all statements that need one. Those not found in time are committed.
-    fn search(&mut self, now: Moment) {
-        let deadline = now.plus(self.config.search_timeout);
-        let mut ids = BTreeSet::new();
-        for (id, commit) in &mut self.pending {
-            if core::mem::take(&mut commit.needs_search) {
-                ids.insert(*id);
-            }
-        }
-        let channels: BTreeSet<ChannelId> = ids.iter().map(|id| id.channel).collect();
-        self.actions.extend(channels.into_iter().map(Action::Search));
-        for id in ids {
-            self.defer(id, deadline);
-        }
-    }
-
-    /// Where a search of a channel's log begins: [`CommitConfig::lookback`] before the `watermark`.
-    #[must_use]
-    pub fn search_start(&self, watermark: &Head) -> Position {
-        let lookback_ms = u64::try_from(self.config.lookback.as_millis()).unwrap_or(u64::MAX);
-        Position {
-            id: StreamId {
-                millis: watermark.position.id.millis.saturating_sub(lookback_ms),
-                sequence: 0,
-            },
-            nonce: Nonce([0; 16]),
-        }
-    }
-
-    /// Returns the pending statements among `entries`, each with whether the table or L2 has its effect. Also returns
-    /// the position at which the search continues, unless it has ended.
-    ///
-    /// Entries after the watermark are ignored. So are entries from before the newest epoch, because the new epoch has
-    /// invalidated the channel's cache. The positions of the entries are of no use, because the same tag may have been
-    /// invalidated again before the watermark.
-    #[must_use]
-    pub fn find_pending(
-        &self,
-        entries: Vec<OpenedEntry>,
-        watermark: &Head,
-    ) -> (Vec<(Statement, bool)>, Option<Position>) {
-        let end = watermark.position.id;
-        let last = entries.last().map(|entry| entry.head.position);
-        let next = last.filter(|last| last.id < end).map(|last| Position {
-            id: StreamId {
-                sequence: last.id.sequence.saturating_add(1),
-                ..last.id
-            },
-            ..last
-        });
-        let in_range = entries
-            .into_iter()
-            .filter(|entry| entry.head.epoch() == watermark.epoch() && entry.head.position.id <= end);
-        let statements = in_range.filter_map(|entry| match entry.payload {
-            OpenedPayload::Statement(statement) => Some((statement, true)),
-            OpenedPayload::LogOnly(statement) => Some((statement, false)),
-            OpenedPayload::NewEpoch | OpenedPayload::Nothing | OpenedPayload::Refused(_) => None,
-        });
-        let matches = statements.filter(|(statement, _)| self.pending.contains_key(&statement.id));
-        (matches.collect(), next)
-    }
-
     /// Handles an input.
     pub fn handle(&mut self, now: Moment, input: Input) {
         match input {
-            Input::Created(statement, class) => self.commit_own(statement, class),
+            Input::Created(statement, class) => self.commit_own(now, statement, LaneId::Own(class)),
             Input::Received {
                 statement,
                 wait,
                 may_predate_start: needs_search,
             } => self.add_foreign(now, statement, wait, needs_search),
-            Input::Abandoned(id) => self.drop_statement(id),
+            Input::Abandoned(id) => self.drop_statement(now, id),
             Input::AttemptEnded(id, attempt) => self.on_attempt_ended(now, id, attempt),
             Input::SeenInLog { id, is_stored } => self.on_seen_in_log(now, id, is_stored),
             Input::Settled(channel) => self.on_settled(channel),
@@ -450,10 +412,10 @@ impl Commits {
         self.tick(now);
     }
 
-    fn commit_own(&mut self, statement: Statement, class: StatementClass) {
+    fn commit_own(&mut self, now: Moment, statement: Statement, lane: LaneId) {
         let id = statement.id;
         self.last_sequence += 1;
-        let commit = PendingCommit::new(statement, LaneId::Own(class), self.last_sequence);
+        let commit = PendingCommit::new(statement, lane, self.last_sequence);
         if commit.may_be_dropped() {
             self.droppable.insert(commit.sequence, id);
         }
@@ -463,7 +425,7 @@ impl Commits {
         if self.droppable.len() > self.config.max_droppable
             && let Some((_, oldest)) = self.droppable.pop_first()
         {
-            self.drop_statement(oldest);
+            self.drop_statement(now, oldest);
         }
     }
 
@@ -475,13 +437,15 @@ impl Commits {
             let mut commit = PendingCommit::new(statement, lane, self.last_sequence);
             let due = now.plus(wait);
             commit.due = Some(due);
-            commit.needs_search = needs_search;
+            commit.search = if needs_search { Search::Needed } else { Search::Needless };
+            commit.head_start = wait;
+            commit.deferrals_left = if wait.is_zero() { 0 } else { MAX_DEFERRALS };
             self.due.insert((due, id));
             self.pending.insert(id, commit);
         }
     }
 
-    fn drop_statement(&mut self, id: StatementId) {
+    fn drop_statement(&mut self, now: Moment, id: StatementId) {
         let Some(commit) = self.pending.get_mut(&id).filter(|commit| commit.may_be_dropped()) else {
             return;
         };
@@ -495,25 +459,27 @@ impl Commits {
         if !commit.is_seen_in_log {
             self.actions.extend(target.map(Action::Positioned));
         }
-        self.remove_pending(id);
+        self.remove_pending(now, id);
     }
 
     fn is_full(&self, id: LaneId) -> bool {
         let limit = match id {
             LaneId::Own(_) => MAX_OWN_IN_FLIGHT,
+            LaneId::Backlog(_) => MAX_BACKLOG_IN_FLIGHT,
             LaneId::Foreign(_) => self.config.max_foreign_in_flight,
         };
         self.lanes.get(&id).map_or(0, |lane| lane.in_flight) >= limit
     }
 
     fn attempt(&mut self, id: StatementId) {
+        let is_lane_full = self.pending.get(&id).is_some_and(|commit| self.is_full(commit.lane));
         let Some(commit) = self.pending.get_mut(&id) else {
             return;
         };
         commit.due = None;
         if !commit.in_flight {
             let lane = self.lanes.entry(commit.lane).or_default();
-            if !commit.is_foreign() && lane.in_flight >= MAX_OWN_IN_FLIGHT {
+            if !commit.is_foreign() && is_lane_full {
                 return lane.queued.push_back(id);
             }
             commit.in_flight = true;
@@ -532,8 +498,12 @@ impl Commits {
         while !self.is_full(lane)
             && let Some(id) = take_first(&mut self.lanes.entry(lane).or_default().queued)
         {
-            // The statement may have completed, may have been dropped, or may be in flight again.
-            if self.pending.get(&id).is_some_and(|commit| !commit.in_flight) {
+            // The statement may have completed, may have been dropped, or may be pending again for another reason.
+            if self
+                .pending
+                .get(&id)
+                .is_some_and(|commit| !commit.in_flight && commit.due.is_none())
+            {
                 self.attempt(id);
             }
         }
@@ -562,19 +532,52 @@ impl Commits {
             }
             Attempt::LogOnly | Attempt::Failed => {
                 commit.had_log_only_attempt |= attempt == Attempt::LogOnly;
-                let backoff = self
-                    .config
-                    .backoff_floor
-                    .saturating_mul(1 << commit.failed_attempts.min(16));
-                commit.failed_attempts += 1;
-                let due = now.plus(backoff.min(self.config.backoff_ceiling));
-                commit.due = Some(due);
-                self.due.insert((due, id));
+                self.schedule_retry(now, id);
             }
         }
 
+        if attempt != Attempt::Failed {
+            self.end_stall(now, lane, id.channel);
+        }
         if was_in_flight {
             self.end_attempt(lane);
+        }
+    }
+
+    fn schedule_retry(&mut self, now: Moment, id: StatementId) {
+        let Some(commit) = self.pending.get_mut(&id) else {
+            return;
+        };
+        let ceiling = self.config.backoff_ceiling;
+        let backoff = self
+            .config
+            .backoff_floor
+            .saturating_mul(1 << commit.failed_attempts.min(16));
+        commit.failed_attempts += 1;
+        let due = now.plus(backoff.min(ceiling));
+        commit.due = Some(due);
+        self.due.insert((due, id));
+
+        // A migrating slot rejects only the statements that its log already has.
+        let keeps_failing = backoff >= ceiling && !commit.had_log_only_attempt;
+        if keeps_failing && commit.lane.class() == StatementClass::DataInvalidation {
+            self.stalls.begin(commit.lane, id);
+        }
+        if let Some(probe) = self.stalls.replace_probe(commit.lane, id) {
+            self.defer(probe, now.plus(ceiling));
+        }
+    }
+
+    fn end_stall(&mut self, now: Moment, lane: LaneId, channel: ChannelId) {
+        for id in self.stalls.end(lane, channel) {
+            let Some(commit) = self.pending.get_mut(&id) else {
+                continue;
+            };
+            if let LaneId::Own(class) = lane {
+                commit.lane = LaneId::Backlog(class);
+            }
+            let due = now.plus(commit.head_start);
+            self.defer(id, due);
         }
     }
 
@@ -619,7 +622,7 @@ impl Commits {
             for statement in completed.take(channel) {
                 self.actions
                     .extend(InvalidationTarget::of(&statement.body).map(Action::Unpositioned));
-                self.commit_own(statement, class);
+                self.commit_own(now, statement, LaneId::Backlog(class));
             }
             self.actions.extend(evicted.map(|target| match class {
                 StatementClass::DataInvalidation => Action::Forgotten(target),
@@ -639,9 +642,9 @@ impl Commits {
         // key invalidations, and does not distinguish repeated invalidations of a tag.
         if let Some(PendingCommit {
             statement,
-            lane: LaneId::Own(class),
+            lane: LaneId::Own(class) | LaneId::Backlog(class),
             ..
-        }) = self.remove_pending(id)
+        }) = self.remove_pending(now, id)
             && class != StatementClass::Revocation
         {
             let completed = self.completed.entry(class).or_default();
@@ -649,9 +652,12 @@ impl Commits {
         }
     }
 
-    fn remove_pending(&mut self, id: StatementId) -> Option<PendingCommit> {
+    fn remove_pending(&mut self, now: Moment, id: StatementId) -> Option<PendingCommit> {
         let commit = self.pending.remove(&id)?;
         self.droppable.remove(&commit.sequence);
+        if self.stalls.remove(commit.lane, id) {
+            self.end_stall(now, commit.lane, id.channel);
+        }
         if commit.in_flight {
             self.end_attempt(commit.lane);
         }

@@ -14,6 +14,7 @@ impl Commits {
             config,
             pending,
             lanes,
+            stalls,
             dropped_in_flight,
             // No scenario fills the queue.
             droppable: _,
@@ -25,7 +26,7 @@ impl Commits {
             actions,
         } = self;
 
-        (actions.len(), pending.len(), unseen, dropped_in_flight).hash(hasher);
+        (actions.len(), pending.len(), unseen, dropped_in_flight, stalls).hash(hasher);
         lanes
             .values()
             .flat_map(|lane| &lane.queued)
@@ -39,19 +40,25 @@ impl Commits {
                 had_log_only_attempt,
                 lane,
                 sequence: _,
-                needs_search,
-                deferrals,
+                search,
+                head_start,
+                deferrals_left,
                 due,
                 in_flight,
                 failed_attempts,
             } = commit;
             (id, replicas, is_seen_in_log, is_stored, had_log_only_attempt).hash(hasher);
             let due_in = due.map(|due| ms_until(now, due));
-            (lane, needs_search, due_in, in_flight, failed_attempts).hash(hasher);
-            // Only foreign statements are deferred.
-            if commit.is_foreign() {
-                deferrals.hash(hasher);
-            }
+            (
+                lane,
+                search,
+                head_start,
+                deferrals_left,
+                due_in,
+                in_flight,
+                failed_attempts,
+            )
+                .hash(hasher);
         }
 
         // These times also defer statements that have yet to arrive.

@@ -1,8 +1,11 @@
 use alloc::vec;
 use alloc::vec::Vec;
+use core::ops::Range;
 
 use super::*;
-use crate::ident::{Digest, EntryName, Epoch, Origin};
+use crate::ident::{Digest, EntryName, Epoch, Nonce, Origin, Position, StreamId};
+use crate::log::Head;
+use crate::log_reader::{OpenedEntry, OpenedPayload};
 use crate::statement::StatementBody;
 
 fn ms(millis: u64) -> Moment {
@@ -409,15 +412,39 @@ fn a_statement_is_left_to_its_origin_while_that_commits_others() {
     // Its origin has ended.
     commits.tick(ms(5_999));
     assert_eq!(drain(&mut commits), vec![commit(1_000, false)]);
+}
 
-    // Or lives on, but does not commit this one.
+/// The time of the first action for a statement whose origin keeps committing others.
+fn first_action_with_a_busy_origin(wait_ms: u64, may_predate_start: bool) -> Option<u64> {
     let mut commits = Commits::new(CommitConfig::default());
-    received(&mut commits, 0, 1_000, 2_000);
-    let begins = (1..).map(|n| n * 500).find(|at| {
-        passes(&mut commits, *at);
+    let id = statement(1).id;
+    commits.handle(ms(0), Input::SeenInLog { id, is_stored: true });
+    let input = Input::Received {
+        statement: statement(2),
+        wait: Duration::from_millis(wait_ms),
+        may_predate_start,
+    };
+    commits.handle(ms(0), input);
+
+    (0..20_000).step_by(500).find(|at| {
+        commits.handle(ms(*at), Input::SeenInLog { id, is_stored: true });
         !drain(&mut commits).is_empty()
-    });
-    assert_eq!(begins, Some(12_000));
+    })
+}
+
+#[test]
+fn a_busy_origin_gets_ten_more_seconds() {
+    assert_eq!(first_action_with_a_busy_origin(2_000, false), Some(12_000));
+}
+
+#[test]
+fn a_busy_origin_delays_no_search() {
+    assert_eq!(first_action_with_a_busy_origin(2_000, true), Some(2_000));
+}
+
+#[test]
+fn a_commit_to_a_private_log_is_not_left_to_the_origin() {
+    assert_eq!(first_action_with_a_busy_origin(0, false), Some(0));
 }
 
 #[test]
@@ -439,4 +466,117 @@ fn a_burst_of_statements_is_queued() {
     commits.handle(ms(1), Input::AttemptEnded(statement(2).id, Attempt::Failed));
     let next = drain(&mut commits);
     assert_eq!(next, vec![commit(all - 1, false), commit(all, false)]);
+}
+
+#[test]
+fn a_new_invalidation_does_not_wait_for_repeated_ones() {
+    let mut commits = Commits::new(CommitConfig::default());
+    for counter in 1..1_000 {
+        commits.handle(
+            ms(0),
+            Input::Created(statement(counter), StatementClass::DataInvalidation),
+        );
+        finish(&mut commits, statement(counter).id, 0);
+    }
+    commits.handle(ms(1), Input::Adopted(ChannelId::FIRST, Continuity::Lost));
+    drain(&mut commits);
+
+    commits.handle(
+        ms(2),
+        Input::Created(statement(1_000), StatementClass::DataInvalidation),
+    );
+    assert_eq!(drain(&mut commits), [commit(1_000, false)]);
+}
+
+const BACKLOG: u64 = 50;
+
+/// Responds to each attempt at once, and returns the counters of the attempts.
+fn run(commits: &mut Commits, seconds: Range<u64>, succeeds: impl Fn(u64) -> bool) -> Vec<u64> {
+    let mut attempts = Vec::new();
+    for at in (seconds.start * 1_000..seconds.end * 1_000).step_by(50) {
+        commits.tick(ms(at));
+        while let Some(action) = commits.poll() {
+            let Action::Commit { statement, .. } = action else {
+                continue;
+            };
+            attempts.push(statement.id.counter);
+            if succeeds(statement.id.counter) {
+                finish(commits, statement.id, at);
+            } else {
+                commits.handle(ms(at), Input::AttemptEnded(statement.id, Attempt::Failed));
+            }
+        }
+    }
+    attempts
+}
+
+/// [`BACKLOG`] statements, whose commits have failed for 10 s.
+fn in_outage(input: impl Fn(Statement) -> Input) -> Commits {
+    let mut commits = Commits::new(CommitConfig::default());
+    for counter in 1..=BACKLOG {
+        commits.handle(ms(0), input(statement(counter)));
+    }
+    run(&mut commits, 0..10, |_| false);
+    commits
+}
+
+fn own_data(statement: Statement) -> Input {
+    Input::Created(statement, StatementClass::DataInvalidation)
+}
+
+fn foreign(statement: Statement) -> Input {
+    Input::Received {
+        statement,
+        wait: Duration::from_secs(3),
+        may_predate_start: false,
+    }
+}
+
+#[test]
+fn an_outage_costs_one_retry_of_data_every_two_seconds() {
+    for input in [own_data, foreign] {
+        assert_eq!(run(&mut in_outage(input), 10..30, |_| false).len(), 10);
+    }
+}
+
+#[test]
+fn revocations_and_verdict_invalidations_are_never_parked() {
+    for class in [StatementClass::Revocation, StatementClass::VerdictInvalidation] {
+        let mut commits = in_outage(|statement| Input::Created(statement, class));
+        assert_eq!(run(&mut commits, 10..12, |_| false).len() as u64, BACKLOG, "{class:?}");
+    }
+}
+
+#[test]
+fn the_whole_backlog_is_committed_two_seconds_after_an_outage() {
+    let mut commits = in_outage(own_data);
+    run(&mut commits, 10..12, |_| true);
+    assert_eq!(commits.len(), 0);
+}
+
+#[test]
+fn after_an_outage_the_origin_may_commit_its_backlog_first() {
+    let mut commits = in_outage(foreign);
+    assert_eq!(run(&mut commits, 10..13, |_| true).len(), 1);
+    run(&mut commits, 13..15, |_| true);
+    assert_eq!(commits.len(), 0);
+}
+
+#[test]
+fn a_statement_that_always_fails_blocks_no_other() {
+    for failing in 1..=BACKLOG {
+        let mut commits = in_outage(own_data);
+        run(&mut commits, 10..14, |counter| counter != failing);
+        assert_eq!(commits.len(), 1, "{failing}");
+    }
+}
+
+#[test]
+fn a_dropped_probe_leaves_nothing_parked() {
+    for dropped in 1..=BACKLOG {
+        let mut commits = in_outage(own_data);
+        commits.handle(ms(10_000), Input::Abandoned(statement(dropped).id));
+        run(&mut commits, 10..12, |_| true);
+        assert_eq!(commits.len(), 0, "{dropped}");
+    }
 }

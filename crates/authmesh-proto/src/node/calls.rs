@@ -1,6 +1,7 @@
 //! Tracks the calls to Redis that are queued or in flight, and dispatches their results.
 
 use alloc::collections::{BTreeMap, VecDeque};
+use core::time::Duration;
 
 use super::io::{Action, Call, CallId, CallResult, Heads};
 use super::shared::SharedState;
@@ -28,8 +29,8 @@ pub(super) enum CallPurpose {
         /// Whether Redis omits the buckets whose digests equal this node's.
         skips_buckets: bool,
     },
-    /// Search for statements that were logged before this node began to follow the log.
-    Search(ChannelId),
+    /// Search for statements that were logged before this node began to follow the log, this far back.
+    Search(ChannelId, Duration),
     /// Read the entries up to this head, with which the channel's table was loaded.
     History(ChannelId, (Epoch, Position)),
     Commit(StatementId),
@@ -51,7 +52,7 @@ pub(super) enum CallPurpose {
 
 impl CallPurpose {
     const fn needs_read_slot(&self) -> bool {
-        matches!(self, Self::Table { .. } | Self::Search(_) | Self::History(..))
+        matches!(self, Self::Table { .. } | Self::Search(..) | Self::History(..))
     }
 }
 
@@ -101,10 +102,6 @@ impl<S: SafetyRules> NodeMachine<S> {
         self.queue_call(Call::Log(channel, from), CallPurpose::ReadLog(channel));
     }
 
-    pub(super) fn search(&mut self, channel: ChannelId, from: Position) {
-        self.queue_call(Call::Log(channel, from), CallPurpose::Search(channel));
-    }
-
     /// `result` is `None` if the call failed.
     pub(super) fn on_call_ended(
         &mut self,
@@ -145,8 +142,8 @@ impl<S: SafetyRules> NodeMachine<S> {
                 };
                 self.on_table(now, sent_at, (channel, read_purpose, skips_buckets), table, shared);
             }
-            (CallPurpose::Search(channel), Some(CallResult::Log(slice))) => {
-                self.on_searched(now, channel, slice.entries, shared);
+            (CallPurpose::Search(channel, lookback), Some(CallResult::Log(slice))) => {
+                self.on_searched(now, (channel, lookback), slice.entries, shared);
             }
             (CallPurpose::History(channel, head), Some(CallResult::History(entries))) => {
                 self.on_history(channel, head, &entries, shared);
@@ -193,7 +190,7 @@ impl<S: SafetyRules> NodeMachine<S> {
             (CallPurpose::RemoveOldRun(origin), result) => self.on_run_removed(now, origin, result.is_some()),
             // Read the registrations again, so that gossip sees the removal and drops the member.
             (CallPurpose::RemoveRegistration, Some(_)) => self.request_members(None),
-            (CallPurpose::Search(_) | CallPurpose::RemoveRegistration, _) => {}
+            (CallPurpose::Search(..) | CallPurpose::RemoveRegistration, _) => {}
         }
     }
 

@@ -1,12 +1,8 @@
 //! Runs the commits, which retry each statement until the log has it.
 
-use alloc::vec::Vec;
-
 use super::calls::CallPurpose;
-use super::{Action, Call, NodeMachine, Report, SafetyRule, SafetyRules, SharedState, Work, tag_history};
+use super::{Action, Call, NodeMachine, Report, SafetyRule, SafetyRules, SharedState, Work};
 use crate::commit;
-use crate::ident::ChannelId;
-use crate::log_reader::OpenedEntry;
 use crate::time::Now;
 
 impl<S: SafetyRules> NodeMachine<S> {
@@ -39,12 +35,7 @@ impl<S: SafetyRules> NodeMachine<S> {
                         purpose,
                     );
                 }
-                // Looks for pending statements in the part of the log that precedes the watermark.
-                commit::Action::Search(channel) => {
-                    if let Some(watermark) = self.log_reader.watermark(channel) {
-                        self.search(channel, self.commits.search_start(&watermark));
-                    }
-                }
+                commit::Action::Search(channel) => self.start_search(channel),
                 commit::Action::Positioned(target) => self.unpositioned.remove(&target),
                 commit::Action::Unpositioned(target) => self.unpositioned.add(target),
                 commit::Action::InvalidateChannel(channel) => self.invalidate_channel(channel, shared),
@@ -56,29 +47,6 @@ impl<S: SafetyRules> NodeMachine<S> {
                 commit::Action::Dropped(id, target) => self.on_dropped(id, target),
                 commit::Action::Done(id, replicas) => self.on_logged(now, id, replicas),
             }
-        }
-    }
-
-    /// Applies pending statements of other nodes that were logged before this node began to follow the log.
-    pub(super) fn on_searched(
-        &mut self,
-        now: Now,
-        channel: ChannelId,
-        entries: Vec<OpenedEntry>,
-        shared: &impl SharedState,
-    ) {
-        let Some(watermark) = self.log_reader.watermark(channel) else {
-            return;
-        };
-        let (statements, next) = self.commits.find_pending(entries, &watermark);
-        for (statement, is_stored) in statements {
-            let log_position = tag_history::known_position(&statement, &watermark, shared)
-                .filter(|_| is_stored)
-                .unwrap_or((watermark.epoch(), watermark.position));
-            self.apply_from_log(now, &statement, is_stored, log_position, shared);
-        }
-        if let Some(next) = next {
-            self.search(channel, next);
         }
     }
 }

@@ -144,11 +144,18 @@ impl<S: SafetyRules> NodeMachine<S> {
             .push_back(Work::Commit(commit::Input::Abandoned(statement.id)));
     }
 
-    /// Stops retrying an invalidation that the pending flushes replace anyway. A long outage then leaves no backlog.
-    pub(super) fn drop_if_flagged(&mut self, id: StatementId) {
-        let target = self.commits.target_of(&id);
-        if target.is_some_and(|target| target.l2_channels().all(|channel| self.flushes.is_flagged(channel))) {
-            self.work.push_back(Work::Commit(commit::Input::Abandoned(id)));
+    /// Stops retrying a failed invalidation, and those that are parked in its channel, if the pending flushes replace
+    /// them anyway. A long outage then leaves no backlog.
+    pub(super) fn drop_if_flagged(&mut self, failed: StatementId) {
+        if !self.flushes.is_flagged(failed.channel) {
+            return;
+        }
+
+        for id in self.commits.parked(failed.channel).chain([failed]) {
+            let target = self.commits.target_of(&id);
+            if target.is_some_and(|target| target.l2_channels().all(|channel| self.flushes.is_flagged(channel))) {
+                self.work.push_back(Work::Commit(commit::Input::Abandoned(id)));
+            }
         }
     }
 

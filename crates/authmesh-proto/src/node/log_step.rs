@@ -47,6 +47,10 @@ impl<S: SafetyRules> NodeMachine<S> {
                 }
             }
         }
+
+        if self.logs_loaded_at.is_none() && self.log_reader.loaded() {
+            self.logs_loaded_at = Some(now.boot);
+        }
         self.forward_proof(now);
     }
 

@@ -41,6 +41,7 @@ impl<S: SafetyRules> NodeMachine<S> {
             origin: _,
             started: _,
             log_reader,
+            logs_loaded_at: _,
             commits,
             gossip,
             unpositioned,
