@@ -17,13 +17,19 @@ use authmesh_chaos::{busy, scenarios};
 use authmesh_test_support::servers::Servers;
 use clap::Parser;
 
+/// Leaves more CPU time to the nodes than the system allocator.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 const AFTER_HELP: &str = "\
 Environment:
   AUTHMESH_PREVIOUS_BIN  Path of `authmesh` in the previous version. Scenario 29 starts with it, upgrades node by
                          node, and downgrades one node. Without it, all nodes run the same version.
   AUTHMESH_BUSY_PHASES   The phases of the scenario `busy`, such as `deploy,no-redis=30`. A number is the length of an
                          outage in seconds. Default: all phases, in random order.
-  AUTHMESH_BUSY_READS    Its cache reads per second. Default: 1000.";
+  AUTHMESH_BUSY_READS    Its cache reads per second. Default: 1000.
+  AUTHMESH_BUSY_WRITES   Its cache writes per second. Default: 200.
+  AUTHMESH_BUSY_TOKENS   Its requests with tokens per second. Default: 400.";
 
 /// Inject faults into a cluster of real processes and check its history.
 ///

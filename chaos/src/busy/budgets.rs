@@ -20,7 +20,7 @@ pub const SIGN_OUT_GOAL: Duration = Duration::from_millis(2_500);
 const CERTAINLY_CACHED_FOR: Duration = Duration::from_secs(30);
 /// The default of `upstream.backoff_ceiling`, and the time of the probe call.
 const PROVIDER_RETRY_TIME: Duration = Duration::from_secs(31);
-/// A new node searches the log 2 s after its full sync. Until it has, it misses the keys of that sync in L2.
+/// Gossip makes a new node ready before it has loaded and searched the logs, which it needs for L2.
 const LOG_SEARCH_TIME: Duration = Duration::from_secs(5);
 const REDIS_RETRY_TIME: Duration = Duration::from_secs(5);
 const DATABASE_RETRY_TIME: Duration = Duration::from_secs(5);
@@ -46,7 +46,9 @@ pub(super) enum Operation {
     Store,
     Fetch,
     /// A fetch from the cache API that did not find a stored value.
-    MissedFetch,
+    MissedFetch {
+        stored_at: usize,
+    },
 }
 
 impl Operation {
@@ -58,6 +60,7 @@ impl Operation {
         match self {
             Self::Verify { kind, route, .. } => format!("Verify({kind:?}, {route:?})"),
             Self::Read { .. } => "Read".to_owned(),
+            Self::MissedFetch { .. } => "MissedFetch".to_owned(),
             other => format!("{other:?}"),
         }
     }
@@ -105,7 +108,7 @@ impl PastFault {
                 (self.crashed.contains(&failure.target) && since_end.is_zero()) || self.is_miss_at_new_node(failure)
             }
             FaultKind::Failover | FaultKind::EmptiedRedis | FaultKind::NoRedis => {
-                matches!(failure.operation, Operation::MissedFetch) && since_end < REDIS_RETRY_TIME
+                matches!(failure.operation, Operation::MissedFetch { .. }) && since_end < REDIS_RETRY_TIME
             }
             FaultKind::NoProvider => self.needs_provider(failure.operation) && since_end < PROVIDER_RETRY_TIME,
             FaultKind::NoDatabase => self.needs_database(failure.operation) && since_end < DATABASE_RETRY_TIME,
@@ -113,10 +116,13 @@ impl PastFault {
     }
 
     fn is_miss_at_new_node(&self, failure: &Failure) -> bool {
-        let is_new = self.starts.iter().any(|(node, start)| {
-            *node == failure.target && (start.start..start.end + LOG_SEARCH_TIME).contains(&failure.during.start)
-        });
-        is_new && matches!(failure.operation, Operation::MissedFetch)
+        let Operation::MissedFetch { stored_at } = failure.operation else {
+            return false;
+        };
+        self.starts.iter().any(|(node, start)| {
+            [stored_at, failure.target].contains(node)
+                && (start.start..start.end + LOG_SEARCH_TIME).contains(&failure.during.start)
+        })
     }
 
     fn needs_provider(&self, operation: Operation) -> bool {

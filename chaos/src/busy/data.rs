@@ -157,9 +157,10 @@ impl DataClient {
         tokio::time::sleep(FETCH_DELAY).await;
         let server = self.site.pick(&self.site.servers, &mut rng);
         let (operation, failure) = match send(self.cache_request(server, Method::GET, &number.to_string())).await {
-            Ok(response) if response.status == 404 => {
-                (Operation::MissedFetch, Some(format!("stored at node {origin}")))
-            }
+            Ok(response) if response.status == 404 => (
+                Operation::MissedFetch { stored_at: origin },
+                Some(format!("stored at node {origin}")),
+            ),
             Ok(response) if response.body.trim() == number.to_string() => (Operation::Fetch, None),
             Ok(response) => (
                 Operation::Fetch,

@@ -113,8 +113,15 @@ async fn run(scenario: &mut RunningScenario) {
     let phases = plan.phases(&mut scenario.rng);
     let site = Arc::new(Site::new(&scenario.deployment, &scenario.recorder));
     let seed = scenario.rng.next_u64();
-    let traffic = Traffic::start(&site, &scenario.deployment, plan.reads_per_second, seed).await;
+    let traffic = Traffic::start(&site, &scenario.deployment, &plan, seed).await;
     scenario.record_value("cache reads per second", plan.reads_per_second.into(), "", None);
+    scenario.record_value("cache writes per second", plan.writes_per_second.into(), "", None);
+    scenario.record_value(
+        "requests with tokens per second",
+        plan.verifications_per_second.into(),
+        "",
+        None,
+    );
 
     let diagnostics = Diagnostics::new();
     eprintln!("failed requests and logs: {}", diagnostics.folder.display());

@@ -1,4 +1,4 @@
-//! The phases of a run, and the environment variables that shorten it.
+//! The phases of a run, and the environment variables that shorten or lighten it.
 
 use std::time::Duration;
 
@@ -6,8 +6,12 @@ use authmesh_test_support::rng::Rng;
 
 const PHASES_VAR: &str = "AUTHMESH_BUSY_PHASES";
 const READS_VAR: &str = "AUTHMESH_BUSY_READS";
+const WRITES_VAR: &str = "AUTHMESH_BUSY_WRITES";
+const VERIFICATIONS_VAR: &str = "AUTHMESH_BUSY_TOKENS";
 const DEFAULT_OUTAGE: Duration = Duration::from_secs(180);
 const DEFAULT_READS_PER_SECOND: u32 = 1_000;
+const DEFAULT_WRITES_PER_SECOND: u32 = 200;
+const DEFAULT_VERIFICATIONS_PER_SECOND: u32 = 400;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum FaultKind {
@@ -55,17 +59,20 @@ pub(super) struct Phase {
 pub struct Plan {
     chosen_phases: Option<Vec<Phase>>,
     pub(super) reads_per_second: u32,
+    pub(super) writes_per_second: u32,
+    pub(super) verifications_per_second: u32,
 }
 
 impl Plan {
     pub fn from_env() -> Result<Self, String> {
         let phases = std::env::var(PHASES_VAR).ok();
-        let reads = std::env::var(READS_VAR).map_or(Ok(DEFAULT_READS_PER_SECOND), |reads| reads.parse());
         Ok(Self {
             chosen_phases: phases
                 .map(|list| list.split(',').map(parse_phase).collect())
                 .transpose()?,
-            reads_per_second: reads.map_err(|error| format!("{READS_VAR}: {error}"))?,
+            reads_per_second: rate_from_env(READS_VAR, DEFAULT_READS_PER_SECOND)?,
+            writes_per_second: rate_from_env(WRITES_VAR, DEFAULT_WRITES_PER_SECOND)?,
+            verifications_per_second: rate_from_env(VERIFICATIONS_VAR, DEFAULT_VERIFICATIONS_PER_SECOND)?,
         })
     }
 
@@ -80,6 +87,11 @@ impl Plan {
             all.into()
         })
     }
+}
+
+fn rate_from_env(variable: &str, default: u32) -> Result<u32, String> {
+    let rate = std::env::var(variable).map_or(Ok(default), |rate| rate.parse());
+    rate.map_err(|error| format!("{variable}: {error}"))
 }
 
 fn parse_phase(text: &str) -> Result<Phase, String> {

@@ -9,6 +9,7 @@ use tokio::task::JoinSet;
 
 use super::auth::AuthClient;
 use super::data::DataClient;
+use super::plan::Plan;
 use super::site::Site;
 use super::users::{FIRST_ID, USERS};
 use crate::database::{LISTS, ROWS};
@@ -16,10 +17,6 @@ use crate::deployment::Deployment;
 
 const SIGN_INS_PER_SECOND: u32 = 10;
 const SIGN_OUTS_PER_SECOND: u32 = 2;
-const VERIFICATIONS_PER_SECOND: u32 = 400;
-const SDK_WRITES_PER_SECOND: u32 = 100;
-/// Each of them is followed by a read.
-const API_WRITES_PER_SECOND: u32 = 100;
 /// The requests of one tick start together, which saves CPU time.
 const TICK: Duration = Duration::from_millis(20);
 /// The limit on concurrent requests before and after the traffic.
@@ -38,7 +35,7 @@ pub(super) struct Traffic {
 
 impl Traffic {
     /// Signs all users in, and starts the traffic.
-    pub(super) async fn start(site: &Arc<Site>, deployment: &Deployment, reads_per_second: u32, seed: u64) -> Self {
+    pub(super) async fn start(site: &Arc<Site>, deployment: &Deployment, plan: &Plan, seed: u64) -> Self {
         let auth = Arc::new(AuthClient::new(site, deployment));
         let data = Arc::new(DataClient::new(site, deployment));
         let users = FIRST_ID..FIRST_ID + USERS;
@@ -54,11 +51,14 @@ impl Traffic {
         };
         traffic.schedule(SIGN_INS_PER_SECOND, &auth, AuthClient::sign_in);
         traffic.schedule(SIGN_OUTS_PER_SECOND, &auth, AuthClient::sign_out);
-        traffic.schedule(VERIFICATIONS_PER_SECOND, &auth, AuthClient::verify_any);
-        traffic.schedule(SDK_WRITES_PER_SECOND, &data, DataClient::write);
-        traffic.schedule(API_WRITES_PER_SECOND, &data, DataClient::store_and_fetch);
+        traffic.schedule(plan.verifications_per_second, &auth, AuthClient::verify_any);
+
+        // Each write through the cache API is followed by a read.
+        let api_writes = plan.writes_per_second / 2;
+        traffic.schedule(plan.writes_per_second - api_writes, &data, DataClient::write);
+        traffic.schedule(api_writes, &data, DataClient::store_and_fetch);
         traffic.schedule(
-            reads_per_second.saturating_sub(API_WRITES_PER_SECOND),
+            plan.reads_per_second.saturating_sub(api_writes),
             &data,
             DataClient::read_any,
         );

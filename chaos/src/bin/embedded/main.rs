@@ -38,6 +38,10 @@ use tracing_subscriber::EnvFilter;
 use crate::clock::ShiftedClock;
 use crate::settings::Settings;
 
+/// As in the server.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 /// Runs a service with authmesh inside, for the chaos suite.
 #[derive(Debug, Parser)]
 #[command(name = "authmesh-embedded")]
