@@ -8,6 +8,8 @@ use crate::node::Node;
 /// For how many seconds a wrong clock has effects after its correction. A node remembers two hours of clock readings.
 /// This is longer, because the simulation can skip hours at once, and the node takes no new readings in skipped time.
 const AFTEREFFECT_SECS: u64 = 6 * 3600;
+/// Members announce their clocks rounded down to a minute.
+const ANNOUNCED_CLOCK_LAG_SECS: u64 = 60;
 
 /// The error of a host's wall clock.
 #[derive(Debug, Default)]
@@ -41,17 +43,27 @@ impl World {
     /// The errors of the clocks that a node relies on, if they are wrong or were corrected in the last hours. A node
     /// relies on its own clock, and on all members' clocks if it gossiped before it had read the clock of Redis.
     fn misleading_clocks(&self, node: usize) -> impl Iterator<Item = &ClockError> {
-        let uses_all = self.hosts[node]
-            .node
-            .as_ref()
-            .is_some_and(Node::has_used_members_clocks);
-        let hosts = if uses_all {
+        let hosts = if self.has_used_members_clocks(node) {
             &self.hosts[..]
         } else {
             &self.hosts[node..=node]
         };
         let errors = hosts.iter().map(|host| &host.clock_error);
         errors.filter(|error| error.ahead_secs != 0 || self.wall_time() < error.jumped_at + AFTEREFFECT_SECS)
+    }
+
+    fn has_used_members_clocks(&self, node: usize) -> bool {
+        let node = self.hosts[node].node.as_ref();
+        node.is_some_and(Node::has_used_members_clocks)
+    }
+
+    /// By how many seconds a node's reading of its second clock may lag, even if that clock is right.
+    pub(super) fn rounding_lag(&self, node: usize) -> u64 {
+        if self.has_used_members_clocks(node) {
+            ANNOUNCED_CLOCK_LAG_SECS
+        } else {
+            0
+        }
     }
 
     pub(super) fn has_misleading_clock(&self, node: usize) -> bool {

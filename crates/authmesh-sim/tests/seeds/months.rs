@@ -75,6 +75,13 @@ fn every_invariant_holds_for_a_month() {
     assert_all_hold(&[0, 1, 2, 3, 4, 23, 29].map(Scenario::month));
 }
 
+/// On day 28, a node starts without Redis. Later, it fills an emptied Redis 36 s after a revocation has expired.
+#[test]
+#[cfg_attr(debug_assertions, ignore = "needs an optimized build: cargo xtask soak")]
+fn the_rounded_clocks_of_members_may_delay_an_expiry() {
+    assert_holds(&simulate(&Scenario::month(35_836_958), EnabledRules::default()));
+}
+
 /// The restart loses the tag invalidations that the backup has. In some seeds, no later invalidation replaces them.
 #[test]
 fn emptying_redis_repairs_a_backup_that_no_node_can_decrypt() {
