@@ -1,5 +1,7 @@
 //! Tests holds, which keep nodes from storing a stale value in L2 during a write.
 
+use std::time::Instant;
+
 use authmesh_core::ports::{HoldOutcome, LeaseOutcome};
 use authmesh_proto::ident::{EntryName, Nonce};
 use authmesh_proto::record::MAX_HOLDERS;
@@ -15,7 +17,8 @@ pub(super) async fn suite(factory: &dyn ClusterFactory) {
         holds_prevent_locks_stores_and_inserts,
         holds_survive_invalidations,
         holds_expire,
-        holders_can_extend_and_shorten_their_hold,
+        holders_can_extend_their_hold,
+        holders_can_shorten_their_hold,
         holds_end_with_their_last_holder,
         expired_holders_do_not_affect_others,
         number_of_holders_is_limited,
@@ -119,27 +122,39 @@ async fn holds_expire(env: TestEnv) {
     env.until("the end of the hold", has_expired).await;
 }
 
-async fn holders_can_extend_and_shorten_their_hold(env: TestEnv) {
+async fn holders_can_extend_their_hold(env: TestEnv) {
     let c = channel(25);
     env.a.create_log(c).await;
-    let extended = entry_name(c, 1);
-    let shortened = entry_name(c, 2);
-    let holder = nonce();
-    let holding = |name, ttl| env.a.store.hold(name, holder, ttl);
-    for (name, first, second) in [(extended, SHORT_TTL, LONG_TTL), (shortened, LONG_TTL, SHORT_TTL)] {
-        assert_eq!(
-            holding(name, first).await.expect("the store answers"),
-            HoldOutcome::Taken
-        );
-        assert_eq!(
-            holding(name, second).await.expect("the store answers"),
-            HoldOutcome::Renewed
-        );
+    for n in 0..10 {
+        let name = entry_name(c, n);
+        let holder = nonce();
+        let since = Instant::now();
+        let first = env.a.store.hold(name, holder, SHORT_TTL * 4).await;
+        assert_eq!(first, Ok(HoldOutcome::Taken));
+
+        let second = hold(&env.a, name, holder).await;
+        // On a busy machine, the hold may expire before the renewal.
+        if second == HoldOutcome::Taken && since.elapsed() >= SHORT_TTL * 4 {
+            continue;
+        }
+        assert_eq!(second, HoldOutcome::Renewed);
+
+        tokio::time::sleep(SHORT_TTL * 5).await;
+        assert!(is_on_hold(&env.b, name).await);
+        return;
     }
-    let has_expired = async || !is_on_hold(&env.b, shortened).await;
+    panic!("ten holds expired before their renewal");
+}
+
+async fn holders_can_shorten_their_hold(env: TestEnv) {
+    let (_, _, name) = env.channel_with_log(25).await;
+    let holder = nonce();
+    assert_eq!(hold(&env.a, name, holder).await, HoldOutcome::Taken);
+    let shortened = env.a.store.hold(name, holder, SHORT_TTL).await;
+    assert_eq!(shortened, Ok(HoldOutcome::Renewed));
+
+    let has_expired = async || !is_on_hold(&env.b, name).await;
     env.until("the end of the shortened hold", has_expired).await;
-    // The extended hold remains.
-    assert!(is_on_hold(&env.b, extended).await);
 }
 
 async fn holds_end_with_their_last_holder(env: TestEnv) {
