@@ -1,7 +1,7 @@
 //! Names, commits and values for the suites. All nonces and digests are unique.
 
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use authmesh_core::ports::{Commit, CommitResponse, Effect, LeaseOutcome, StoredRevocation};
 use authmesh_proto::ident::{ChannelId, Digest, EntryName, Epoch, Nonce};
@@ -168,4 +168,26 @@ impl Peer {
         assert_eq!(started, Ok(true), "could not start an epoch after the current one");
         self.head(channel).await
     }
+}
+
+/// Calls `take_and_renew` with an entry and a short lifetime. Returns that entry once the short lifetime has passed.
+pub(super) async fn outlast_first_ttl(
+    channel: ChannelId,
+    take_and_renew: impl AsyncFn(EntryName, Duration) -> bool,
+) -> EntryName {
+    let first_ttl = SHORT_TTL * 4;
+    for n in 0..10 {
+        let name = entry_name(channel, n);
+        let since = Instant::now();
+        let is_renewed = take_and_renew(name, first_ttl).await;
+        // On a busy machine, the lifetime may end before the renewal.
+        if !is_renewed && since.elapsed() >= first_ttl {
+            continue;
+        }
+        assert!(is_renewed, "holders must be able to renew");
+
+        tokio::time::sleep(first_ttl + SHORT_TTL).await;
+        return name;
+    }
+    panic!("ten lifetimes ended before their renewal");
 }

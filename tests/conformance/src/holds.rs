@@ -1,12 +1,10 @@
 //! Tests holds, which keep nodes from storing a stale value in L2 during a write.
 
-use std::time::Instant;
-
 use authmesh_core::ports::{HoldOutcome, LeaseOutcome};
 use authmesh_proto::ident::{EntryName, Nonce};
 use authmesh_proto::record::MAX_HOLDERS;
 
-use super::fixture::{LONG_TTL, SHORT_TTL, channel, entry_name, invalidation_commit, nonce, record};
+use super::fixture::{LONG_TTL, SHORT_TTL, channel, entry_name, invalidation_commit, nonce, outlast_first_ttl, record};
 use super::{ClusterFactory, Peer, TestEnv, checks};
 
 pub(super) async fn suite(factory: &dyn ClusterFactory) {
@@ -125,25 +123,17 @@ async fn holds_expire(env: TestEnv) {
 async fn holders_can_extend_their_hold(env: TestEnv) {
     let c = channel(25);
     env.a.create_log(c).await;
-    for n in 0..10 {
-        let name = entry_name(c, n);
-        let holder = nonce();
-        let since = Instant::now();
-        let first = env.a.store.hold(name, holder, SHORT_TTL * 4).await;
-        assert_eq!(first, Ok(HoldOutcome::Taken));
-
-        let second = hold(&env.a, name, holder).await;
-        // On a busy machine, the hold may expire before the renewal.
-        if second == HoldOutcome::Taken && since.elapsed() >= SHORT_TTL * 4 {
-            continue;
+    let holder = nonce();
+    let name = outlast_first_ttl(c, async |name, ttl| {
+        assert_eq!(env.a.store.hold(name, holder, ttl).await, Ok(HoldOutcome::Taken));
+        match hold(&env.a, name, holder).await {
+            HoldOutcome::Renewed => true,
+            HoldOutcome::Taken => false,
+            outcome => panic!("the renewal gave {outcome:?}"),
         }
-        assert_eq!(second, HoldOutcome::Renewed);
-
-        tokio::time::sleep(SHORT_TTL * 5).await;
-        assert!(is_on_hold(&env.b, name).await);
-        return;
-    }
-    panic!("ten holds expired before their renewal");
+    })
+    .await;
+    assert!(is_on_hold(&env.b, name).await);
 }
 
 async fn holders_can_shorten_their_hold(env: TestEnv) {

@@ -1,13 +1,11 @@
 //! Tests single-flight locks. A node needs the lock to store a value in L2. An invalidation or a new epoch of the
 //! entry's channel ends the lock.
 
-use std::time::Instant;
-
 use authmesh_core::ports::LeaseOutcome;
 use authmesh_proto::ident::{EntryName, Nonce};
 use authmesh_proto::record::{Content, Stored};
 
-use super::fixture::{LONG_TTL, SHORT_TTL, channel, entry_name, invalidation_commit, nonce, record};
+use super::fixture::{LONG_TTL, SHORT_TTL, channel, entry_name, invalidation_commit, nonce, outlast_first_ttl, record};
 use super::{ClusterFactory, Peer, TestEnv, checks};
 
 pub(super) async fn suite(factory: &dyn ClusterFactory) {
@@ -254,25 +252,16 @@ async fn locks_expire(env: TestEnv) {
 async fn renewed_locks_last_longer(env: TestEnv) {
     let c = channel(11);
     let head = env.a.create_log(c).await;
-    for n in 0..10 {
-        let name = entry_name(c, n);
-        let nonce = nonce();
-        let since = Instant::now();
-        env.a.request_lock(name, nonce, SHORT_TTL * 4).await;
-        let renewed = renew(&env.b, name, nonce).await;
-        // On a busy machine, the lock may expire before the renewal.
-        if !renewed && since.elapsed() >= SHORT_TTL * 4 {
-            continue;
-        }
-        assert!(renewed, "holders must be able to renew their lock");
-        tokio::time::sleep(SHORT_TTL * 5).await;
-        assert!(
-            env.a.store_value(name, nonce, record(&head, "v")).await,
-            "the renewed lock must still be valid"
-        );
-        return;
-    }
-    panic!("ten locks expired before their renewal");
+    let nonce = nonce();
+    let name = outlast_first_ttl(c, async |name, ttl| {
+        env.a.request_lock(name, nonce, ttl).await;
+        renew(&env.b, name, nonce).await
+    })
+    .await;
+    assert!(
+        env.a.store_value(name, nonce, record(&head, "v")).await,
+        "the renewed lock must still be valid"
+    );
 }
 
 async fn only_the_holder_can_renew_a_lock(env: TestEnv) {
