@@ -69,6 +69,8 @@ type timing struct {
 	now func() instant
 	// firstNode chooses one of n nodes. A random start spreads the followers over the nodes.
 	firstNode func(n int) int
+	// connect starts after the name lookup.
+	connect time.Duration
 	// silence ends a stream without data.
 	silence time.Duration
 	// longCall applies if the node may be waiting for a provider, and shortCall otherwise.
@@ -85,6 +87,7 @@ type timing struct {
 var defaultTiming = timing{
 	now:       systemNow,
 	firstNode: rand.IntN,
+	connect:   time.Second,
 	silence:   3 * time.Second,
 	shortCall: 3 * time.Second,
 	// A node may wait 10 s for its provider.

@@ -62,7 +62,7 @@ func follow(config Config, timing timing) (*Mesh, error) {
 		return nil, errors.New("authmesh: Config.CacheSize is negative")
 	}
 
-	nodes := &nodeList{all: addresses, tls: config.TLS.Clone(), now: timing.now}
+	nodes := &nodeList{all: addresses, tls: config.TLS.Clone(), connectTimeout: timing.connect, now: timing.now}
 	nodes.lastCoherent.Store(addresses[timing.firstNode(len(addresses))])
 	nodes.lastStream.Store(nodes.lastCoherent.Load())
 
@@ -90,7 +90,7 @@ func follow(config Config, timing timing) (*Mesh, error) {
 
 	m.follower = &follower{
 		nodes:          nodes,
-		transport:      newTransport(config.TLS),
+		transport:      newTransport(config.TLS, timing.connect),
 		state:          m.state,
 		silenceTimeout: timing.silence,
 		onFirstLease:   m.reporter.onNewStream,

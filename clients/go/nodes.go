@@ -45,9 +45,10 @@ func newAddress(index int, baseURL, host, authorization string) *node {
 
 // A nodeList knows in which order to call the nodes.
 type nodeList struct {
-	all []*node
-	tls *tls.Config
-	now func() instant
+	all            []*node
+	tls            *tls.Config
+	connectTimeout time.Duration
+	now            func() instant
 	// streaming is the node whose stream grants leases, or nil. lastCoherent is never nil.
 	streaming, lastCoherent atomic.Pointer[node]
 	// lastStream is the last node that has sent all revocations, even if it is blind. It is never nil.

@@ -264,7 +264,7 @@ func answerSlowly(connection net.Conn) {
 	binary.Read(connection, binary.BigEndian, &length)
 	query := make([]byte, length)
 	io.ReadFull(connection, query)
-	time.Sleep(connectTimeout + 100*time.Millisecond)
+	time.Sleep(defaultTiming.connect + 100*time.Millisecond)
 	question := query[12 : 12+slices.Index(query[12:], 0)+5]
 	record := []byte{0xc0, 12, 0, 1, 0, 1, 0, 0, 0, 0, 0, 4, 127, 0, 0, 1}
 	answer := slices.Concat(query[:2], []byte{0x81, 0x80, 0, 1, 0, 1, 0, 0, 0, 0}, question, record)
@@ -279,7 +279,7 @@ func TestTheConnectTimeoutExcludesTheNameLookup(t *testing.T) {
 		return client, nil
 	}}
 	_, port, _ := net.SplitHostPort(newNode(t).Listener.Addr().String())
-	connection, err := dial(t.Context(), resolver, "authmesh.test.:"+port)
+	connection, err := dial(t.Context(), resolver, "authmesh.test.:"+port, defaultTiming.connect)
 	expectEqual(t, "error", err, nil)
 	connection.Close()
 }

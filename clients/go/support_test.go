@@ -286,7 +286,7 @@ func startMesh(t testing.TB, addresses []string, settings ...setting) *fixture {
 	config := Config{Nodes: addresses, Client: "dev", Secret: "secret", Logger: slog.New(slog.NewTextHandler(f, nil))}
 	timing := timing{
 		now: f.now, firstNode: func(int) int { return 0 }, firstRetry: time.Millisecond,
-		silence: never, shortCall: never, longCall: never, signOut: never, sweep: never,
+		connect: never, silence: never, shortCall: never, longCall: never, signOut: never, sweep: never,
 		firstReport: never, report: never, lastReport: patience,
 	}
 	for _, s := range settings {

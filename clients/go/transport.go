@@ -16,8 +16,7 @@ import (
 )
 
 const (
-	// connectTimeout starts after the name lookup, and dialTimeout before it.
-	connectTimeout   = time.Second
+	// dialTimeout includes the name lookup.
 	dialTimeout      = 20 * time.Second
 	handshakeTimeout = 3 * time.Second
 	idleTimeout      = time.Minute
@@ -34,7 +33,7 @@ var (
 )
 
 // newTransport returns a transport without a proxy. It is used without an [http.Client], which would follow redirects.
-func newTransport(config *tls.Config) *http.Transport {
+func newTransport(config *tls.Config, connectTimeout time.Duration) *http.Transport {
 	if config != nil {
 		config = config.Clone()
 		// A configuration that the service also uses elsewhere may offer HTTP/2, which this transport does not speak.
@@ -42,7 +41,7 @@ func newTransport(config *tls.Config) *http.Transport {
 	}
 	return &http.Transport{
 		DialContext: func(ctx context.Context, _, address string) (net.Conn, error) {
-			return dial(ctx, net.DefaultResolver, address)
+			return dial(ctx, net.DefaultResolver, address, connectTimeout)
 		},
 		TLSClientConfig:        config,
 		TLSHandshakeTimeout:    handshakeTimeout,
@@ -54,7 +53,7 @@ func newTransport(config *tls.Config) *http.Transport {
 	}
 }
 
-func dial(ctx context.Context, resolver *net.Resolver, address string) (net.Conn, error) {
+func dial(ctx context.Context, resolver *net.Resolver, address string, connectTimeout time.Duration) (net.Conn, error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	timer := time.AfterFunc(dialTimeout, func() { cancel(errConnectTimeout) })
@@ -112,7 +111,7 @@ func (p *pool) transportTo(n *node) *transport {
 		if t := slot.Load(); t != nil {
 			return t
 		}
-		slot.CompareAndSwap(nil, &transport{newTransport(p.nodes.tls), slot})
+		slot.CompareAndSwap(nil, &transport{newTransport(p.nodes.tls, p.nodes.connectTimeout), slot})
 	}
 }
 
