@@ -9,6 +9,8 @@ use super::users::TokenKind;
 
 /// The time after a fault from which [`MAX_RATE_FACTOR`] applies.
 pub(super) const RECOVERY_TIME: Duration = Duration::from_secs(30);
+/// How long the rates are measured after [`RECOVERY_TIME`].
+pub(super) const MEASURING_TIME: Duration = Duration::from_secs(10);
 /// The limit on calls and loads, as a multiple of the calm rate.
 pub(super) const MAX_RATE_FACTOR: f64 = 1.5;
 /// The goal for a start. Crashed members delay it by about 4 s.
@@ -18,6 +20,8 @@ pub const SIGN_OUT_GOAL: Duration = Duration::from_millis(2_500);
 
 /// What a target has served this shortly before an outage is certainly cached. An earlier fault may have evicted the rest.
 const CERTAINLY_CACHED_FOR: Duration = Duration::from_secs(30);
+/// The same for rows. Nodes may repeat invalidations until they have recovered from the earlier fault.
+const ROW_CERTAINLY_CACHED_FOR: Duration = MEASURING_TIME;
 /// The default of `upstream.backoff_ceiling`, and the time of the probe call.
 const PROVIDER_RETRY_TIME: Duration = Duration::from_secs(31);
 /// Gossip makes a new node ready before it has loaded and searched the logs, which it needs for L2.
@@ -89,6 +93,8 @@ pub(super) struct PastFault {
     pub(super) crashed: Vec<usize>,
     /// Each new node, from its start until it was ready.
     pub(super) starts: Vec<(usize, Range<Instant>)>,
+    /// Whether an earlier fault may have made Redis lose writes.
+    pub(super) follows_lost_writes: bool,
 }
 
 impl PastFault {
@@ -131,7 +137,7 @@ impl PastFault {
                 kind: TokenKind::Opaque,
                 route,
                 served_at,
-            } => route == Route::Sensitive || !self.is_cached(served_at),
+            } => route == Route::Sensitive || !self.was_served_within(CERTAINLY_CACHED_FOR, served_at),
             _ => false,
         }
     }
@@ -139,18 +145,23 @@ impl PastFault {
     fn needs_database(&self, operation: Operation) -> bool {
         match operation {
             Operation::SignIn | Operation::Write | Operation::SignOut(TokenKind::Session | TokenKind::ApiKey) => true,
-            Operation::Read { served_at }
-            | Operation::Verify {
+            Operation::Verify {
+                kind: TokenKind::ApiKey,
+                route: Route::Sensitive,
+                ..
+            } if self.follows_lost_writes => true,
+            Operation::Read { served_at } => !self.was_served_within(ROW_CERTAINLY_CACHED_FOR, served_at),
+            Operation::Verify {
                 kind: TokenKind::ApiKey,
                 served_at,
                 ..
-            } => !self.is_cached(served_at),
+            } => !self.was_served_within(CERTAINLY_CACHED_FOR, served_at),
             _ => false,
         }
     }
 
-    fn is_cached(&self, served_at: Option<Instant>) -> bool {
-        served_at.is_some_and(|served_at| served_at + CERTAINLY_CACHED_FOR > self.during.start)
+    fn was_served_within(&self, time_before: Duration, served_at: Option<Instant>) -> bool {
+        served_at.is_some_and(|served_at| served_at + time_before > self.during.start)
     }
 }
 
@@ -190,14 +201,20 @@ mod tests {
         }
     }
 
-    /// The faults that allow a failure at node 0, if they last from second 100 to 200, and only node 1 crashes.
-    fn faults_that_allow(operation: Operation, second: u64) -> Vec<FaultKind> {
-        let faults = FaultKind::ALL.map(|kind| PastFault {
+    /// A fault from second 100 to 200, in which only node 1 crashes.
+    fn fault(kind: FaultKind) -> PastFault {
+        PastFault {
             kind,
             during: at(100)..at(200),
             crashed: vec![1],
             starts: Vec::new(),
-        });
+            follows_lost_writes: false,
+        }
+    }
+
+    /// The faults that allow a failure at node 0.
+    fn faults_that_allow(operation: Operation, second: u64) -> Vec<FaultKind> {
+        let faults = FaultKind::ALL.map(fault);
         let allowing = faults.iter().filter(|fault| fault.allows(&failure(operation, second)));
         allowing.map(|fault| fault.kind).collect()
     }
@@ -218,7 +235,7 @@ mod tests {
             verify(TokenKind::Opaque, Some(at(90))),
             verify(TokenKind::ApiKey, Some(at(90))),
             Operation::Read {
-                served_at: Some(at(90)),
+                served_at: Some(at(95)),
             },
             Operation::SignOut(TokenKind::Jwt),
             Operation::SignOut(TokenKind::Opaque),
@@ -237,6 +254,26 @@ mod tests {
             assert_eq!(faults_that_allow(operation, 99), [], "{operation:?}");
             assert_eq!(faults_that_allow(operation, 150), [fault], "{operation:?}");
             assert_eq!(faults_that_allow(operation, 231), [], "{operation:?}");
+        }
+    }
+
+    #[test]
+    fn a_cached_api_key_needs_the_database_only_on_a_sensitive_route_after_lost_writes() {
+        for (route, follows_lost_writes, is_allowed) in [
+            (Route::Sensitive, true, true),
+            (Route::Sensitive, false, false),
+            (Route::Ordinary, true, false),
+        ] {
+            let outage = PastFault {
+                follows_lost_writes,
+                ..fault(FaultKind::NoDatabase)
+            };
+            let operation = Operation::Verify {
+                kind: TokenKind::ApiKey,
+                route,
+                served_at: Some(at(90)),
+            };
+            assert_eq!(outage.allows(&failure(operation, 150)), is_allowed, "{operation:?}");
         }
     }
 

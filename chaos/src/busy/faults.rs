@@ -29,7 +29,9 @@ impl Run<'_> {
             during: began..began,
             crashed: Vec::new(),
             starts: Vec::new(),
+            follows_lost_writes: self.may_have_lost_writes,
         };
+        self.may_have_lost_writes |= matches!(kind, FaultKind::Failover | FaultKind::EmptiedRedis);
 
         let evidence = match kind {
             FaultKind::Deploy => self.deploy(&mut fault).await,

@@ -29,7 +29,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::time::sleep;
 
-use self::budgets::{Failure, MAX_RATE_FACTOR, PastFault, RECOVERY_TIME, find_silent_failing};
+use self::budgets::{Failure, MAX_RATE_FACTOR, MEASURING_TIME, PastFault, RECOVERY_TIME, find_silent_failing};
 pub use self::budgets::{READY_GOAL, SIGN_OUT_GOAL};
 use self::diagnostics::Diagnostics;
 use self::faults::providers;
@@ -57,8 +57,6 @@ const PROVIDER_LATENCY: Range<Duration> = Duration::from_millis(100)..Duration::
 /// Long enough to cache almost all records, and the tokens of the active users.
 const WARM_UP: Duration = Duration::from_secs(15);
 const CALM_TIME: Duration = Duration::from_secs(20);
-/// How long the rates are measured after [`RECOVERY_TIME`].
-const MEASURING_TIME: Duration = Duration::from_secs(10);
 const MEMBER_REMOVAL_TIMEOUT: Duration = Duration::from_secs(60);
 const REDIS_PINGS: usize = 101;
 
@@ -129,6 +127,7 @@ async fn run(scenario: &mut RunningScenario) {
         scenario,
         site,
         diagnostics,
+        may_have_lost_writes: false,
     };
     let calm_rates = run.run_calm_phase().await;
     for phase in phases {
@@ -141,6 +140,7 @@ struct Run<'a> {
     scenario: &'a mut RunningScenario,
     site: Arc<Site>,
     diagnostics: Diagnostics,
+    may_have_lost_writes: bool,
 }
 
 /// How many requests each source had received at one time.
