@@ -209,6 +209,26 @@ async fn an_emptied_redis_costs_a_busy_cluster_one_epoch_and_no_provider_respons
     assert_eq!(provider.calls_from(&b.mesh).await, 0);
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_node_that_joins_a_busy_cluster_after_an_emptied_redis_flushes_nothing() {
+    let ring_cap = 500;
+    let (testbed, provider, [a, _b]) = warm_pair(ring_cap).await;
+    remove_unused_keys(&a.mesh, ring_cap).await;
+    // The origin repeats only the invalidations of the last minute.
+    pass(Duration::from_secs(70)).await;
+    testbed.cluster.wipe();
+    pass(SETTLED_WITHIN).await;
+
+    let c = site_with_buffer(&testbed, &provider, "c", ring_cap).await;
+    let unpositioned = || c.mesh.stats().gossip.unwrap().unpositioned;
+    until("c has what the log lacks", || unpositioned() > ring_cap / 2).await;
+    remove_unused_keys(&a.mesh, ring_cap / 2).await;
+    pass(SETTLED_WITHIN).await;
+
+    assert_eq!(c.wire.faults().calls(Op::FlushL2), 0);
+    assert_eq!(unpositioned(), 0);
+}
+
 /// Lets a node with a buffer of one statement drop an invalidation, and returns the invalidation's channel.
 async fn drop_an_invalidation(site: &Site) -> ChannelId {
     let commits = site.wire.faults().on(Op::Commit).fail();

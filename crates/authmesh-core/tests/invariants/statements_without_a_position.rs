@@ -123,6 +123,36 @@ async fn a_joiner_searches_the_log_only_as_far_back_as_it_must() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_joiner_repeats_a_failed_search() {
+    let (testbed, [a, _b]) = Testbed::with_sites().await;
+    assert!(cache(&a.mesh).remove(KEY).await.unwrap());
+
+    let c = testbed.site("c").await;
+    c.wire.faults().on(Op::ReadLog).times(1).fail();
+    pass(Duration::from_secs(10)).await;
+    assert_eq!(unpositioned(&c), 0);
+    assert_eq!(c.wire.faults().calls(Op::Commit), 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_that_joined_during_an_outage_searches_the_log_afterwards() {
+    let (testbed, [a, _b]) = Testbed::with_sites().await;
+    for _ in 0..20 {
+        assert!(cache(&a.mesh).remove(KEY).await.unwrap());
+    }
+
+    testbed.cluster.set_available(false);
+    let c = testbed.site("c").await;
+    pass(Duration::from_secs(30)).await;
+    let failed_commits = c.wire.faults().calls(Op::Commit);
+    testbed.cluster.set_available(true);
+
+    until("the log has all of it", || unpositioned(&c) == 0).await;
+    // One retry may come before the search.
+    assert!(c.wire.faults().calls(Op::Commit) - failed_commits <= 1);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_late_commit_makes_no_running_node_search_the_log() {
     let (_testbed, [a, b]) = Testbed::with_sites().await;
     pass(Duration::from_secs(20)).await;

@@ -77,7 +77,7 @@ pub struct CommitConfig {
     /// How far back the log is searched for statements of other nodes. Default: 20 min, twice as long as gossip keeps a
     /// statement: the sender may have received it only when it joined, and then kept it for as long again.
     pub lookback: Duration,
-    /// How long a search of the log may take. Default: 2 s.
+    /// How long a search of the log may take without progress. Default: 2 s.
     pub search_timeout: Duration,
 }
 
@@ -177,6 +177,8 @@ pub struct Commits {
     pending: BTreeMap<StatementId, PendingCommit>,
     lanes: BTreeMap<LaneId, Lane>,
     stalls: Stalls,
+    /// No statement that a search may still find is committed before this.
+    searching_until: Moment,
     /// Dropped statements whose attempts are still in flight, and so still count towards the limits of their lanes.
     dropped_in_flight: BTreeMap<StatementId, LaneId>,
     /// This node's pending data invalidations, by [`PendingCommit::sequence`].
@@ -259,6 +261,10 @@ impl PendingCommit {
         }
     }
 
+    const fn reset_deferrals(&mut self) {
+        self.deferrals_left = if self.head_start.is_zero() { 0 } else { MAX_DEFERRALS };
+    }
+
     const fn is_foreign(&self) -> bool {
         matches!(self.lane, LaneId::Foreign(_))
     }
@@ -278,6 +284,7 @@ impl Commits {
             pending: BTreeMap::new(),
             lanes: BTreeMap::new(),
             stalls: Stalls::new(),
+            searching_until: Moment::ORIGIN,
             dropped_in_flight: BTreeMap::new(),
             droppable: BTreeMap::new(),
             last_sequence: 0,
@@ -349,6 +356,8 @@ impl Commits {
             let is_lane_full = commit.is_some_and(|commit| commit.is_foreign() && self.is_full(commit.lane));
             if commit.is_some_and(|commit| commit.search == Search::Needed) {
                 self.search(now);
+            } else if now < self.searching_until && commit.is_some_and(|commit| commit.search == Search::Started) {
+                self.defer(id, now.plus(self.config.search_timeout));
             } else if commit.is_some_and(|commit| self.stalls.try_park(commit.lane, id)) {
                 self.defer(id, Moment::NEVER);
             } else if self.defer_to_origin(now, &id) {
@@ -439,7 +448,7 @@ impl Commits {
             commit.due = Some(due);
             commit.search = if needs_search { Search::Needed } else { Search::Needless };
             commit.head_start = wait;
-            commit.deferrals_left = if wait.is_zero() { 0 } else { MAX_DEFERRALS };
+            commit.reset_deferrals();
             self.due.insert((due, id));
             self.pending.insert(id, commit);
         }
@@ -576,6 +585,7 @@ impl Commits {
             if let LaneId::Own(class) = lane {
                 commit.lane = LaneId::Backlog(class);
             }
+            commit.reset_deferrals();
             let due = now.plus(commit.head_start);
             self.defer(id, due);
         }

@@ -1,6 +1,6 @@
 //! Matches the pending statements of other nodes with the part of a log that precedes the watermark.
 
-use alloc::collections::BTreeSet;
+use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::time::Duration;
 
@@ -21,20 +21,32 @@ pub(super) enum Search {
 
 impl Commits {
     /// Starts one search per channel for all statements that need one. Those not found in time are committed.
+    ///
+    /// The statements of a channel share a deadline, so that Redis gets them in batches. It keeps the random wait of
+    /// the first one, because channels that are due together would all find their lane full.
     pub(super) fn search(&mut self, now: Moment) {
-        let deadline = now.plus(self.config.search_timeout);
-        let mut ids = BTreeSet::new();
+        let mut deadlines = BTreeMap::new();
+        let mut ids = Vec::new();
         for (id, commit) in &mut self.pending {
             if commit.search == Search::Needed {
                 commit.search = Search::Started;
-                ids.insert(*id);
+                // The search gives the origin its time. A busy origin always seems to be committing its backlog.
+                commit.deferrals_left = 0;
+                let deadline = commit.due.unwrap_or(now).max(now).plus(self.config.search_timeout);
+                deadlines.entry(id.channel).or_insert(deadline);
+                ids.push(*id);
             }
         }
-        let channels: BTreeSet<ChannelId> = ids.iter().map(|id| id.channel).collect();
-        self.actions.extend(channels.into_iter().map(Action::Search));
+
+        self.actions.extend(deadlines.keys().copied().map(Action::Search));
         for id in ids {
-            self.defer(id, deadline);
+            self.defer(id, deadlines[&id.channel]);
         }
+    }
+
+    /// Restarts the timeout, because the searches make progress.
+    pub(crate) fn extend_searches(&mut self, now: Moment) {
+        self.searching_until = now.plus(self.config.search_timeout);
     }
 
     /// Where the widest search of a channel's log begins: [`lookback`](super::CommitConfig::lookback) before the `watermark`.

@@ -15,6 +15,7 @@ impl Commits {
             pending,
             lanes,
             stalls,
+            searching_until,
             dropped_in_flight,
             // No scenario fills the queue.
             droppable: _,
@@ -27,6 +28,7 @@ impl Commits {
         } = self;
 
         (actions.len(), pending.len(), unseen, dropped_in_flight, stalls).hash(hasher);
+        ms_until(now, *searching_until).hash(hasher);
         lanes
             .values()
             .flat_map(|lane| &lane.queued)

@@ -345,6 +345,41 @@ fn a_joiner_searches_the_log_before_it_commits_for_others() {
 }
 
 #[test]
+fn a_joiner_commits_nothing_while_its_search_makes_progress() {
+    let mut commits = Commits::new(CommitConfig::default());
+    received(&mut commits, 0, 1, 2_000);
+    commits.tick(ms(2_000));
+    drain(&mut commits);
+
+    commits.extend_searches(ms(3_000));
+    commits.tick(ms(4_000));
+    assert_eq!(drain(&mut commits), vec![]);
+    commits.tick(ms(6_000));
+    assert_eq!(drain(&mut commits), vec![commit(1, false)]);
+}
+
+#[test]
+fn a_joiner_commits_what_the_log_lacks_channel_by_channel() {
+    let mut commits = Commits::new(CommitConfig::default());
+    received(&mut commits, 0, 1, 2_000);
+    received(&mut commits, 0, 2, 5_000);
+    let mut in_other_channel = statement(3);
+    in_other_channel.id.channel = ChannelId::new(1).unwrap();
+    let input = Input::Received {
+        statement: in_other_channel,
+        wait: Duration::from_secs(3),
+        may_predate_start: true,
+    };
+    commits.handle(ms(0), input);
+    commits.tick(ms(2_000));
+    drain(&mut commits);
+
+    commits.tick(ms(4_000));
+    assert_eq!(drain(&mut commits), vec![commit(1, false), commit(2, false)]);
+    assert_eq!(commits.poll_timeout(), ms(5_000));
+}
+
+#[test]
 fn a_search_covers_the_newest_epoch_up_to_the_watermark() {
     let mut commits = Commits::new(CommitConfig::default());
     for counter in 1..=4 {

@@ -180,7 +180,7 @@ impl RecentStatements {
         }
         entry.updated_at = now;
         set.insert(now, id.counter);
-        self.store.insert(statement, arrival == Arrival::Log, now);
+        self.store.insert(statement, arrival, now);
         self.push(now, Change::Statement(id.into()));
         OfferOutcome::New
     }

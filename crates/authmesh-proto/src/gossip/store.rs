@@ -4,6 +4,7 @@ use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
 use core::ops::Bound::{Included, Unbounded};
 
+use super::recent::Arrival;
 use crate::commit::StatementClass;
 use crate::ident::{ChannelId, Origin, StatementId};
 use crate::statement::Statement;
@@ -20,6 +21,8 @@ pub(super) struct StatementStore {
     /// How much of `bytes` belongs to removed statements.
     unused_bytes: usize,
     count: usize,
+    /// When a full sync last added a statement.
+    synced_at: Option<Moment>,
 }
 
 /// Where a statement is in the buffer.
@@ -40,7 +43,7 @@ impl StatementStore {
     }
 
     /// Adds a statement unless it is already stored.
-    pub(super) fn insert(&mut self, statement: &Statement, positioned: bool, now: Moment) {
+    pub(super) fn insert(&mut self, statement: &Statement, arrival: Arrival, now: Moment) {
         let id = statement.id;
         let encoded = statement.encode();
         let queue = self.queues.entry((id.origin, id.channel)).or_default();
@@ -52,12 +55,15 @@ impl StatementStore {
             offset: self.bytes.len(),
             length: encoded.len() as u32,
             class: StatementClass::of(&statement.body),
-            positioned,
+            positioned: arrival == Arrival::Log,
             added_at: now,
         };
         queue.insert(index, span);
         self.bytes.extend_from_slice(&encoded);
         self.count += 1;
+        if arrival == Arrival::FullSync {
+            self.synced_at = Some(now);
+        }
     }
 
     fn span(&self, id: &StatementId) -> Option<&StatementSpan> {
@@ -145,6 +151,9 @@ impl StatementStore {
     }
 
     /// Keeps the newest `cap` statements of each class. Returns the evicted ones that were not positioned.
+    ///
+    /// Up to `cap` older ones stay too if they had arrived by the last full sync, and have no position yet. A busy
+    /// member's buffer is always full, so a new node would otherwise overflow before it has searched the log.
     pub(super) fn evict_oldest(&mut self, cap: usize) -> Vec<Statement> {
         let mut unpositioned = Vec::new();
         if self.count <= cap {
@@ -159,7 +168,12 @@ impl StatementStore {
                 .collect();
             let excess = spans.len().saturating_sub(cap);
             spans.sort_by_key(|(_, span)| span.added_at);
+            let mut spared = 0;
             for (id, span) in spans.into_iter().take(excess) {
+                if !span.positioned && Some(span.added_at) <= self.synced_at && spared < cap {
+                    spared += 1;
+                    continue;
+                }
                 if !span.positioned {
                     unpositioned.extend(Statement::decode(self.read(&span)));
                 }
@@ -248,6 +262,25 @@ mod tests {
         }
     }
 
+    #[test]
+    fn a_full_sync_may_double_the_store_until_its_statements_have_positions() {
+        let cap = 2;
+        let mut store = StatementStore::default();
+        // A member has pushed one statement before the full sync.
+        store.insert(&statement(0, 0, 1), Arrival::Unlogged, Moment::ORIGIN);
+        for counter in 2..=5 {
+            store.insert(&statement(0, 0, counter), Arrival::FullSync, Moment::ORIGIN);
+        }
+        assert_eq!(store.evict_oldest(cap), [statement(0, 0, 3)]);
+        assert_eq!(store.len(), 2 * cap);
+
+        for counter in 1..=5 {
+            store.mark_positioned(&statement(0, 0, counter).id);
+        }
+        assert_eq!(store.evict_oldest(cap), []);
+        assert_eq!(store.len(), cap);
+    }
+
     proptest! {
         #![proptest_config(ProptestConfig::with_cases(64))]
 
@@ -262,7 +295,7 @@ mod tests {
                 let one = statement(origin, channel, counter);
                 match step {
                     0..4 => {
-                        store.insert(&one, false, Moment::ORIGIN);
+                        store.insert(&one, Arrival::Unlogged, Moment::ORIGIN);
                         model.entry(one.id).or_insert((one.clone(), false));
                     }
                     4 => {

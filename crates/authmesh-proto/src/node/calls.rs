@@ -1,9 +1,9 @@
 //! Tracks the calls to Redis that are queued or in flight, and dispatches their results.
 
 use alloc::collections::{BTreeMap, VecDeque};
-use core::time::Duration;
 
 use super::io::{Action, Call, CallId, CallResult, Heads};
+use super::search::Window;
 use super::shared::SharedState;
 use super::tables::{ReadPurpose, Repair};
 use super::{NodeMachine, SafetyRule, SafetyRules, Work};
@@ -29,8 +29,8 @@ pub(super) enum CallPurpose {
         /// Whether Redis omits the buckets whose digests equal this node's.
         skips_buckets: bool,
     },
-    /// Search for statements that were logged before this node began to follow the log, this far back.
-    Search(ChannelId, Duration),
+    /// Search for statements that were logged before this node began to follow the log.
+    Search(Window),
     /// Read the entries up to this head, with which the channel's table was loaded.
     History(ChannelId, (Epoch, Position)),
     Commit(StatementId),
@@ -142,9 +142,10 @@ impl<S: SafetyRules> NodeMachine<S> {
                 };
                 self.on_table(now, sent_at, (channel, read_purpose, skips_buckets), table, shared);
             }
-            (CallPurpose::Search(channel, lookback), Some(CallResult::Log(slice))) => {
-                self.on_searched(now, (channel, lookback), slice.entries, shared);
+            (CallPurpose::Search(window), Some(CallResult::Log(slice))) => {
+                self.on_searched(now, window, slice.entries, shared);
             }
+            (CallPurpose::Search(window), _) => self.on_search_failed(window),
             (CallPurpose::History(channel, head), Some(CallResult::History(entries))) => {
                 self.on_history(channel, head, &entries, shared);
             }
@@ -190,7 +191,7 @@ impl<S: SafetyRules> NodeMachine<S> {
             (CallPurpose::RemoveOldRun(origin), result) => self.on_run_removed(now, origin, result.is_some()),
             // Read the registrations again, so that gossip sees the removal and drops the member.
             (CallPurpose::RemoveRegistration, Some(_)) => self.request_members(None),
-            (CallPurpose::Search(..) | CallPurpose::RemoveRegistration, _) => {}
+            (CallPurpose::RemoveRegistration, None) => {}
         }
     }
 
@@ -206,6 +207,7 @@ impl<S: SafetyRules> NodeMachine<S> {
             Some(CallResult::Heads(Some(Heads { heads, registered }))) => {
                 // The same call also reports whether this node's registration exists.
                 self.on_registration_checked(now, sent_at, registered);
+                self.resume_searches();
                 Some(heads)
             }
             _ => None,

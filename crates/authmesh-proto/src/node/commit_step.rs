@@ -35,7 +35,7 @@ impl<S: SafetyRules> NodeMachine<S> {
                         purpose,
                     );
                 }
-                commit::Action::Search(channel) => self.start_search(channel),
+                commit::Action::Search(channel) => self.queue_search(channel),
                 commit::Action::Positioned(target) => self.unpositioned.remove(&target),
                 commit::Action::Unpositioned(target) => self.unpositioned.add(target),
                 commit::Action::InvalidateChannel(channel) => self.invalidate_channel(channel, shared),

@@ -1,20 +1,42 @@
 //! Lets a new node find the statements from gossip that were logged before it began to follow the log. It would
 //! otherwise commit them again, and so delete newer values from L2.
 
+use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use core::time::Duration;
 
 use super::calls::CallPurpose;
 use super::{Call, NodeMachine, SafetyRules, SharedState, tag_history};
 use crate::commit::Commits;
-use crate::ident::{ChannelId, Origin};
+use crate::ident::{ChannelId, Origin, Position, StreamId};
+use crate::log::Head;
 use crate::log_reader::OpenedEntry;
 use crate::time::Now;
 
-/// The statements that a busy cluster gossips are all near the end of its long logs. So a search begins this far back,
-/// and then goes [`LOOKBACK_GROWTH`] times as far while it lacks a statement.
-const FIRST_LOOKBACK: Duration = Duration::from_secs(20);
-const LOOKBACK_GROWTH: u32 = 8;
+/// The statements that a busy cluster gossips are all near the end of its long logs. So a search goes back in steps, for
+/// as long as it lacks a statement. The last step reaches [`lookback`](crate::commit::CommitConfig::lookback).
+const LOOKBACK_SECONDS: [u64; 4] = [20, 160, 320, 640];
+/// Each page keeps Redis and this node busy for milliseconds, and requests wait behind it.
+const MAX_RUNNING_SEARCHES: usize = 2;
+
+#[derive(Debug, Clone, Default, Hash)]
+pub(super) struct Searches {
+    running: usize,
+    queued: BTreeSet<ChannelId>,
+    /// The channels that wait for Redis, because they are not loaded yet or a read has failed.
+    postponed: BTreeSet<ChannelId>,
+}
+
+/// The part of a log that one step of a search reads.
+#[derive(Debug, Clone, Copy, Hash)]
+pub(super) struct Window {
+    channel: ChannelId,
+    step: usize,
+    start: StreamId,
+    /// The start of the previous step. `None`: the window ends at the watermark.
+    end: Option<StreamId>,
+    is_last: bool,
+}
 
 impl<S: SafetyRules> NodeMachine<S> {
     /// Whether a statement that arrives now may precede the part of the log that this node has read. It cannot if the
@@ -26,33 +48,88 @@ impl<S: SafetyRules> NodeMachine<S> {
         self.config.shares_log && is_new_node && !has_older_statements
     }
 
-    pub(super) fn start_search(&mut self, channel: ChannelId) {
-        self.search_back(channel, FIRST_LOOKBACK);
+    pub(super) fn queue_search(&mut self, channel: ChannelId) {
+        self.searches.queued.insert(channel);
+        self.start_searches();
     }
 
-    fn search_back(&mut self, channel: ChannelId, lookback: Duration) {
-        let Some(watermark) = self.log_reader.watermark(channel) else {
-            return;
-        };
-        let from = if lookback < self.config.commit.lookback {
-            Commits::position_before(&watermark, lookback)
-        } else {
-            self.commits.search_start(&watermark)
-        };
-        self.queue_call(Call::Log(channel, from), CallPurpose::Search(channel, lookback));
+    /// Call this when Redis has responded.
+    pub(super) fn resume_searches(&mut self) {
+        self.searches.queued.append(&mut self.searches.postponed);
+        self.start_searches();
     }
 
-    /// Applies the pending statements among a page of entries, and goes on while one is missing.
+    fn start_searches(&mut self) {
+        while self.searches.running < MAX_RUNNING_SEARCHES
+            && let Some(channel) = self.searches.queued.pop_first()
+        {
+            match self.log_reader.watermark(channel) {
+                None => {
+                    self.searches.postponed.insert(channel);
+                }
+                Some(watermark) if self.commits.has_unfound(channel) => self.read_window(channel, &watermark, None),
+                Some(_) => {}
+            }
+        }
+    }
+
+    fn read_window(&mut self, channel: ChannelId, watermark: &Head, previous: Option<Window>) {
+        let step = previous.map_or(0, |previous| previous.step + 1);
+        let lookback = LOOKBACK_SECONDS
+            .get(step)
+            .map(|seconds| Duration::from_secs(*seconds))
+            .filter(|lookback| *lookback < self.config.commit.lookback);
+        let start = match lookback {
+            Some(lookback) => Commits::position_before(watermark, lookback),
+            None => self.commits.search_start(watermark),
+        };
+
+        let window = Window {
+            channel,
+            step,
+            start: start.id,
+            end: previous.map(|previous| previous.start),
+            is_last: lookback.is_none(),
+        };
+        self.read_page(window, start);
+    }
+
+    fn read_page(&mut self, window: Window, from: Position) {
+        self.searches.running += 1;
+        self.queue_call(Call::Log(window.channel, from), CallPurpose::Search(window));
+    }
+
+    pub(super) fn on_search_failed(&mut self, window: Window) {
+        self.searches.running -= 1;
+        self.searches.postponed.insert(window.channel);
+        self.start_searches();
+    }
+
     pub(super) fn on_searched(
         &mut self,
         now: Now,
-        (channel, lookback): (ChannelId, Duration),
+        window: Window,
         entries: Vec<OpenedEntry>,
         shared: &impl SharedState,
     ) {
-        let Some(watermark) = self.log_reader.watermark(channel) else {
+        self.apply_page(now, window, entries, shared);
+        self.searches.running -= 1;
+        self.start_searches();
+        if self.searches.running > 0 {
+            self.commits.extend_searches(shared.elapsed(now));
+        }
+    }
+
+    /// Applies the pending statements among a page of entries, and goes on while one is missing.
+    fn apply_page(&mut self, now: Now, mut window: Window, entries: Vec<OpenedEntry>, shared: &impl SharedState) {
+        let Some(watermark) = self.log_reader.watermark(window.channel) else {
             return;
         };
+        // Nothing precedes the log's first entry, and earlier epochs do not count.
+        window.is_last |= entries
+            .first()
+            .is_some_and(|entry| entry.head.previous.is_none() || entry.head.epoch() != watermark.epoch());
+
         let (statements, next_page) = self.commits.find_pending(entries, &watermark);
         for (statement, is_stored) in statements {
             let log_position = tag_history::known_position(&statement, &watermark, shared)
@@ -63,11 +140,11 @@ impl<S: SafetyRules> NodeMachine<S> {
         // The commits learn of these statements through the queue of work.
         self.drain_work(now, shared);
 
-        match next_page {
-            _ if !self.commits.has_unfound(channel) => {}
-            Some(from) => self.queue_call(Call::Log(channel, from), CallPurpose::Search(channel, lookback)),
-            None if lookback < self.config.commit.lookback => self.search_back(channel, lookback * LOOKBACK_GROWTH),
-            None => {}
+        match next_page.filter(|from| window.end.is_none_or(|end| from.id < end)) {
+            _ if !self.commits.has_unfound(window.channel) => {}
+            Some(from) => self.read_page(window, from),
+            None if window.is_last => {}
+            None => self.read_window(window.channel, &watermark, Some(window)),
         }
     }
 }

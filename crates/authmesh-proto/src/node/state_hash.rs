@@ -42,6 +42,7 @@ impl<S: SafetyRules> NodeMachine<S> {
             started: _,
             log_reader,
             logs_loaded_at: _,
+            searches,
             commits,
             gossip,
             unpositioned,
@@ -82,6 +83,7 @@ impl<S: SafetyRules> NodeMachine<S> {
 
         log_reader.hash_state(now, &reads, may_recur, hasher);
         commits.hash_state(now, hasher);
+        searches.hash(hasher);
         if let Some(gossip) = gossip {
             gossip.hash_state(now, hasher);
         }
