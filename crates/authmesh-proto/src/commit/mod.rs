@@ -16,7 +16,7 @@
 //! | the commit failed | commit again after a wait |
 //! | commits of data invalidations keep failing in a channel | retry one of them at a time, until one succeeds |
 //! | the log has the statement, but the table or L2 lacks its effect | commit it again after a wait, without a second log entry |
-//! | another node's statement, whose origin is committing its backlog | leave it to the origin, for 10 s at most |
+//! | another node's statement, whose origin is committing its backlog | leave it to the origin, for 10 s at most, or until the origin flushes the channel |
 //! | another node's statement, which the log may have had before this node joined | look for it in the log before committing it: gossip sends a new node all recent statements, even logged ones |
 //! | a key or tag invalidation is done, and soon afterwards the log reader adopts a log that may lack the watermark | commit it again: a primary that was about to be deposed may have accepted it |
 //! | too many of this node's data invalidations are not done | drop the oldest |
@@ -261,10 +261,6 @@ impl PendingCommit {
         }
     }
 
-    const fn reset_deferrals(&mut self) {
-        self.deferrals_left = if self.head_start.is_zero() { 0 } else { MAX_DEFERRALS };
-    }
-
     const fn is_foreign(&self) -> bool {
         matches!(self.lane, LaneId::Foreign(_))
     }
@@ -386,6 +382,18 @@ impl Commits {
         should_defer
     }
 
+    /// Stops leaving a channel's statements to their origin, which has flushed the channel instead of committing them.
+    pub(crate) fn stop_deferring(&mut self, origin: Origin, channel: ChannelId) {
+        let [first, last] = [0, u64::MAX].map(|counter| StatementId {
+            origin,
+            channel,
+            counter,
+        });
+        for (_, commit) in self.pending.range_mut(first..=last) {
+            commit.deferrals_left = 0;
+        }
+    }
+
     fn record_origin_activity(&mut self, now: Moment, origin: Origin) {
         if self.last_seen.insert(origin, now).is_none() {
             self.last_seen.retain(|_, at| now.since(*at) < ACTIVE_WINDOW);
@@ -448,7 +456,7 @@ impl Commits {
             commit.due = Some(due);
             commit.search = if needs_search { Search::Needed } else { Search::Needless };
             commit.head_start = wait;
-            commit.reset_deferrals();
+            commit.deferrals_left = if wait.is_zero() { 0 } else { MAX_DEFERRALS };
             self.due.insert((due, id));
             self.pending.insert(id, commit);
         }
@@ -578,6 +586,8 @@ impl Commits {
     }
 
     fn end_stall(&mut self, now: Moment, lane: LaneId, channel: ChannelId) {
+        // Statements that are due together reach Redis in batches.
+        let mut shared_due = None;
         for id in self.stalls.end(lane, channel) {
             let Some(commit) = self.pending.get_mut(&id) else {
                 continue;
@@ -585,8 +595,7 @@ impl Commits {
             if let LaneId::Own(class) = lane {
                 commit.lane = LaneId::Backlog(class);
             }
-            commit.reset_deferrals();
-            let due = now.plus(commit.head_start);
+            let due = *shared_due.get_or_insert(now.plus(commit.head_start));
             self.defer(id, due);
         }
     }

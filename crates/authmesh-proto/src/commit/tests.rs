@@ -473,6 +473,17 @@ fn a_busy_origin_gets_ten_more_seconds() {
 }
 
 #[test]
+fn a_busy_origin_that_has_flushed_the_channel_gets_no_more_time() {
+    let mut commits = Commits::new(CommitConfig::default());
+    let id = statement(1).id;
+    commits.handle(ms(0), foreign(statement(2)));
+    commits.stop_deferring(id.origin, id.channel);
+
+    commits.handle(ms(3_000), Input::SeenInLog { id, is_stored: true });
+    assert_eq!(drain(&mut commits), [commit(2, false)]);
+}
+
+#[test]
 fn a_busy_origin_delays_no_search() {
     assert_eq!(first_action_with_a_busy_origin(2_000, true), Some(2_000));
 }

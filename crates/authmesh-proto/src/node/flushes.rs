@@ -206,6 +206,11 @@ impl<S: SafetyRules> NodeMachine<S> {
                 }
             }
             loss => {
+                if let Loss::Flush { by, .. } = loss
+                    && let Some(member) = self.gossip.as_ref().and_then(|gossip| gossip.member_with(by))
+                {
+                    self.commits.stop_deferring(member, channel);
+                }
                 self.on_loss(now, channel, loss, shared);
                 self.forward_to_gossip(gossip::Input::ChannelInvalidated(channel, id));
             }
