@@ -586,16 +586,19 @@ impl Commits {
     }
 
     fn end_stall(&mut self, now: Moment, lane: LaneId, channel: ChannelId) {
-        // Statements that are due together reach Redis in batches.
-        let mut shared_due = None;
-        for id in self.stalls.end(lane, channel) {
+        // Statements that are due together reach Redis in batches. More than fit the lane would be deferred.
+        let batch_size = self.config.max_foreign_in_flight;
+        let mut due = now;
+        for (index, id) in self.stalls.end(lane, channel).into_iter().enumerate() {
             let Some(commit) = self.pending.get_mut(&id) else {
                 continue;
             };
             if let LaneId::Own(class) = lane {
                 commit.lane = LaneId::Backlog(class);
             }
-            let due = *shared_due.get_or_insert(now.plus(commit.head_start));
+            if index.is_multiple_of(batch_size) {
+                due = now.plus(commit.head_start);
+            }
             self.defer(id, due);
         }
     }

@@ -609,6 +609,23 @@ fn after_an_outage_the_origin_may_commit_its_backlog_first() {
 }
 
 #[test]
+fn a_dead_origins_backlog_in_one_channel_takes_only_seconds() {
+    let mut commits = Commits::new(CommitConfig::default());
+    for counter in 1..=2_000 {
+        let input = Input::Received {
+            statement: statement(counter),
+            wait: Duration::from_millis(2_000 + 2 * counter),
+            may_predate_start: false,
+        };
+        commits.handle(ms(0), input);
+    }
+    run(&mut commits, 0..20, |_| false);
+
+    run(&mut commits, 20..45, |_| true);
+    assert_eq!(commits.len(), 0);
+}
+
+#[test]
 fn a_statement_that_always_fails_blocks_no_other() {
     for failing in 1..=BACKLOG {
         let mut commits = in_outage(own_data);
