@@ -7,10 +7,10 @@ local MAX_AGE = 9 * 24 * 3600 * 1000
 -- many ms old. The table may still lack entries that were appended after that load.
 local SINCE_LOAD = 600 * 1000
 
--- The epoch and L2 generation of a stream item, or false if it is no log entry.
+-- The epoch and L2 generation of a stream item, or nil if it is no log entry.
 local function place_of_item(item, channel)
-  local fields = item[2]
-  return #fields == 2 and fields[1] == 'e' and is_entry(item[1], fields[2], channel) and fields[2]:sub(4, 27)
+  local entry = parse_head(item, channel)
+  return entry and entry:sub(4, 27)
 end
 
 -- Where a backward scan goes on after a page. A log-only entry and a new epoch both change the place, so the scan can
@@ -51,7 +51,7 @@ local function log_only_entries(log, channel)
       local fields = page[i][2]
       local millis = split_id(page[i][1])
       if millis < from then return found end
-      if place_of_item(page[i], channel) and fields[2]:byte(3) == 3 then
+      if parse_head(page[i], channel) and fields[2]:byte(3) == 3 then
         from = math.max(from, millis - SINCE_LOAD)
       end
       if #fields == 2 and fields[1] == 'e' and #fields[2] > HEADER_BYTES and fields[2]:byte(3) == 2 then

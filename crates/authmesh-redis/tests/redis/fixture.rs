@@ -45,6 +45,8 @@ pub(crate) fn channel() -> ChannelId {
 
 /// The slot of [`channel`] in a Redis Cluster, from the tag `14`.
 pub(crate) const SLOT: u16 = 115;
+/// The key of the log of [`channel`].
+pub(crate) const LOG: &str = "authmesh:1:authmesh:{14}:log";
 
 /// The entry `n` of [`channel`].
 pub(crate) fn entry(n: u8) -> EntryName {

@@ -8,13 +8,12 @@ use authmesh_redis::{ConnectError, RedisAdapter, RedisConfig, Secret};
 use redis::aio::MultiplexedConnection;
 
 use crate::fixture::{
-    LONG_TTL, channel, commit_ok, entry, eventually, head, invalidation, nonce, revocation, revocation_commit,
+    LOG, LONG_TTL, channel, commit_ok, entry, eventually, head, invalidation, nonce, revocation, revocation_commit,
     start_epoch, subscribe, table, wait_until_notified,
 };
 use crate::server::{Server, listed_permissions};
 
 /// The keys of channel 0 of the cluster `authmesh`, spelled out because they are part of the wire format.
-const LOG: &str = "authmesh:1:authmesh:{14}:log";
 const BUCKET: &str = "authmesh:1:authmesh:{14}:marks:8";
 const ENTRY: &str = "authmesh:1:authmesh:{14}:e:";
 

@@ -6,11 +6,10 @@ use authmesh_core::ports::Log;
 use authmesh_proto::ident::{Digest, Epoch, Position, StreamId};
 use authmesh_proto::log::{Head, LogEntry, Payload};
 
-use crate::fixture::{channel, nonce, unique};
+use crate::fixture::{LOG, channel, nonce, unique};
 use crate::server::Server;
 use crate::tracking::count_calls;
 
-const LOG: &str = "authmesh:1:authmesh:{14}:log";
 const LOG_ENTRIES: u64 = 4096;
 /// The entries of a batch share a millisecond.
 const BATCH_ENTRIES: u64 = 3;

@@ -12,7 +12,7 @@ use authmesh_proto::statement::{Statement, StatementBody};
 use authmesh_redis::RedisAdapter;
 use authmesh_testkit::TestIssuer;
 
-use crate::fixture::{channel, entry, eventually, nonce, unique};
+use crate::fixture::{LOG, channel, entry, eventually, nonce, unique};
 use crate::nodes::{accepts, refuses};
 use crate::server::Server;
 
@@ -127,7 +127,7 @@ async fn log_only_entries_do_not_keep_a_key_in_the_ring() {
         payload: Payload::Bare(sealed),
     };
     let mut append = redis::cmd("XADD");
-    append.arg("authmesh:1:authmesh:{14}:log").arg(format!("{millis}-0"));
+    append.arg(LOG).arg(format!("{millis}-0"));
     append.arg("e").arg(log_only.encode());
     append.exec_async(&mut server.raw().await).await.unwrap();
     let log_only = async || adapter.load(channel(), None).await.unwrap().bare.len();

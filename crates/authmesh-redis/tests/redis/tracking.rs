@@ -8,13 +8,10 @@ use authmesh_proto::ident::{CHANNELS, ChannelId, Digest, Epoch};
 use authmesh_redis::{RedisAdapter, Secret};
 
 use crate::fixture::{
-    channel, commit_ok, eventually, head, invalidation, nonce, revocation, revocation_commit, subscribe, unique,
+    LOG, channel, commit_ok, eventually, head, invalidation, nonce, revocation, revocation_commit, subscribe, unique,
 };
 use crate::proxy::{Proxy, find};
 use crate::server::{Server, listed_permissions};
-
-/// The log of [`channel`].
-const LOG: &str = "authmesh:1:authmesh:{14}:log";
 
 pub(crate) async fn create_logs(adapter: &RedisAdapter) {
     for channel in ChannelId::all() {
