@@ -77,6 +77,28 @@ async fn a_statement_outlives_its_origin_and_an_outage_of_redis() {
     assert_eq!(cache(&other).get(KEY).await, None, "the old value came back with Redis");
 }
 
+/// The members' own commits must not make the origin seem busy with its backlog.
+#[tokio::test(start_paused = true)]
+async fn members_do_not_wait_for_a_dead_origins_backlog() {
+    const BACKLOG: usize = 200;
+    let (testbed, [a, b, c]) = Testbed::with_sites().await;
+    pass(Duration::from_secs(20)).await;
+    testbed.cluster.set_available(false);
+    for key in 0..BACKLOG {
+        assert!(cache(&a.mesh).remove(key.to_string()).await.unwrap());
+    }
+
+    a.wire.faults().cut();
+    testbed.split(&[&a], &[&b, &c]);
+    pass(Duration::from_secs(20)).await;
+    assert_eq!(unpositioned(&b), BACKLOG);
+
+    testbed.cluster.set_available(true);
+    // The next retry takes up to 2 s, and the members' random wait up to 6 s.
+    pass(Duration::from_secs(10)).await;
+    assert_eq!([&b, &c].map(unpositioned), [0, 0]);
+}
+
 /// A joiner receives every recent statement. If it committed them once more, each would invalidate on every node what
 /// was stored since.
 #[tokio::test(start_paused = true)]

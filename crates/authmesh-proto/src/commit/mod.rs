@@ -16,7 +16,7 @@
 //! | the commit failed | commit again after a wait |
 //! | commits of data invalidations keep failing in a channel | retry one of them at a time, until one succeeds |
 //! | the log has the statement, but the table or L2 lacks its effect | commit it again after a wait, without a second log entry |
-//! | another node's statement, whose origin is committing its backlog | leave it to the origin, for 10 s at most, or until the origin flushes the channel |
+//! | another node's statement, whose origin is committing its backlog | leave it to the origin, for 10 s at most, or until the origin flushes the channel or is down |
 //! | another node's statement, which the log may have had before this node joined | look for it in the log before committing it: gossip sends a new node all recent statements, even logged ones |
 //! | a key or tag invalidation is done, and soon afterwards the log reader adopts a log that may lack the watermark | commit it again: a primary that was about to be deposed may have accepted it |
 //! | too many of this node's data invalidations are not done | drop the oldest |
@@ -420,12 +420,21 @@ impl Commits {
             } => self.add_foreign(now, statement, wait, needs_search),
             Input::Abandoned(id) => self.drop_statement(now, id),
             Input::AttemptEnded(id, attempt) => self.on_attempt_ended(now, id, attempt),
-            Input::SeenInLog { id, is_stored } => self.on_seen_in_log(now, id, is_stored),
+            Input::SeenInLog { id, is_stored } => {
+                self.record_origin_activity(now, id.origin);
+                self.on_seen_in_log(now, id, is_stored);
+            }
             Input::Settled(channel) => self.on_settled(channel),
             // The log has every completed statement. Repeating them could make each epoch cause the next.
             Input::Adopted(_, Continuity::Intact) => {}
             Input::Adopted(channel, Continuity::Lost | Continuity::Unknown) => self.on_adopted(now, channel),
         }
+        self.tick(now);
+    }
+
+    /// Like [`Input::SeenInLog`], for a statement whose origin is down. Such an origin must not count as busy.
+    pub(crate) fn handle_takeover(&mut self, now: Moment, id: StatementId, is_stored: bool) {
+        self.on_seen_in_log(now, id, is_stored);
         self.tick(now);
     }
 
@@ -586,7 +595,7 @@ impl Commits {
     }
 
     fn end_stall(&mut self, now: Moment, lane: LaneId, channel: ChannelId) {
-        // Statements that are due together reach Redis in batches. More than fit the lane would be deferred.
+        // Statements that are due together reach Redis in one batch. `tick` defers those that exceed the lane.
         let batch_size = self.config.max_foreign_in_flight;
         let mut due = now;
         for (index, id) in self.stalls.end(lane, channel).into_iter().enumerate() {
@@ -604,7 +613,6 @@ impl Commits {
     }
 
     fn on_seen_in_log(&mut self, now: Moment, id: StatementId, is_stored: bool) {
-        self.record_origin_activity(now, id.origin);
         let Some(commit) = self.pending.get_mut(&id) else {
             return;
         };

@@ -22,8 +22,8 @@ pub(super) enum Search {
 impl Commits {
     /// Starts one search per channel for all statements that need one. Those not found in time are committed.
     ///
-    /// The statements of a channel share a deadline, so that Redis gets them in batches. It keeps the random wait of
-    /// the first one, because channels that are due together would all find their lane full.
+    /// The statements of a channel share a deadline, so that Redis gets them in batches. Each deadline includes a
+    /// random wait, because all channels share a lane, which would be full if they were due together.
     pub(super) fn search(&mut self, now: Moment) {
         let mut deadlines = BTreeMap::new();
         let mut ids = Vec::new();

@@ -108,6 +108,12 @@ impl Gossip {
         self.view.get(origin).is_some_and(|member| member.is_up)
     }
 
+    /// Whether another node is no member, or SWIM does not reach its address. A member without gossip is never down.
+    pub(crate) fn is_down(&self, origin: &Origin) -> bool {
+        let member = self.view.get(origin);
+        *origin != self.me.origin && member.is_none_or(|member| !member.address.is_empty() && !member.is_up)
+    }
+
     /// Whether a member was removed permanently.
     #[must_use]
     pub fn has_removed(&self, origin: &Origin) -> bool {

@@ -10,6 +10,11 @@ impl<S: SafetyRules> NodeMachine<S> {
     pub(super) fn commit_step(&mut self, now: Now, input: Option<commit::Input>, shared: &impl SharedState) {
         let at = shared.elapsed(now);
         match input {
+            Some(commit::Input::SeenInLog { id, is_stored })
+                if self.gossip.as_ref().is_some_and(|gossip| gossip.is_down(&id.origin)) =>
+            {
+                self.commits.handle_takeover(at, id, is_stored);
+            }
             Some(input) => self.commits.handle(at, input),
             None => self.commits.tick(at),
         }
