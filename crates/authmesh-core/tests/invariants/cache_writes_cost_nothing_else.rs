@@ -10,8 +10,8 @@ use authmesh_core::{AuthMesh, Builder, CacheValue, CommitState, Subject, Upstrea
 use authmesh_testkit::{Call, Op, Reply};
 
 use crate::support::{
-    SPACE, Site, TestIssuer, Testbed, all_accepted, cache, entry, faulty_wire, is_revoked, join, load, pass, poll_once,
-    until, until_cached, until_invalidated,
+    SPACE, Site, TestIssuer, Testbed, Wire, all_accepted, cache, entry, faulty_wire, is_revoked, join, load, pass,
+    poll_once, until, until_cached, until_invalidated,
 };
 
 const QUEUE_LIMIT: usize = 8192;
@@ -44,6 +44,13 @@ impl Provider {
         all_accepted(mesh, &self.tokens).await;
         faults.calls(Op::AskToken) - before
     }
+
+    async fn is_called_by_sensitive_route(&self, mesh: &AuthMesh) -> bool {
+        let faults = self.issuer.introspection_faults();
+        let before = faults.calls(Op::AskToken);
+        mesh.verifier().sensitive().verify(&self.tokens[0]).await.unwrap();
+        faults.calls(Op::AskToken) > before
+    }
 }
 
 async fn site_with_buffer(testbed: &Testbed, provider: &Provider, name: &str, ring_cap: usize) -> Site {
@@ -75,6 +82,12 @@ async fn remove_unused_keys(mesh: &AuthMesh, count: usize) {
     let cache = cache(mesh);
     for number in 0..count {
         poll_once(cache.remove(format!("unused-{number}"))).await;
+    }
+}
+
+async fn invalidate_many_tags(mesh: &AuthMesh, prefix: &str) {
+    for number in 0..CHANNELS {
+        cache(mesh).invalidate_tag(&format!("{prefix}-{number}")).await.unwrap();
     }
 }
 
@@ -320,4 +333,37 @@ async fn nobody_wins_a_key_whose_channel_awaits_its_flush() {
     flushes.lift();
     until_drained(&site.mesh).await;
     assert!(cache.insert_if_absent("changed", String::new()).await.unwrap());
+}
+
+/// A node that knows a tag from gossip, and then finds it in Redis, may have missed a newer invalidation of that tag.
+#[tokio::test(start_paused = true)]
+async fn a_data_tag_sends_no_sensitive_route_of_a_new_node_to_the_provider() {
+    let (testbed, provider, [a, b]) = warm_pair(64).await;
+    invalidate_many_tags(&a.mesh, "known").await;
+    let without_redis = |builder, wire: &Arc<Wire>| {
+        wire.faults().cut();
+        provider.add_to(builder)
+    };
+    let c = testbed.site_with("c", without_redis).await;
+    Testbed::settled(&[&a, &b, &c]).await;
+
+    // The node reads only those parts of the table that differ from its own.
+    testbed.split(&[&c], &[&a, &b]);
+    invalidate_many_tags(&a.mesh, "unknown").await;
+    c.wire.faults().clear();
+    pass(SETTLED_WITHIN).await;
+
+    assert_eq!(provider.calls_from(&c.mesh).await, 0);
+    assert!(!provider.is_called_by_sensitive_route(&c.mesh).await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn lost_writes_send_a_sensitive_route_to_the_provider() {
+    let (testbed, provider, [a, b]) = warm_pair(64).await;
+    testbed.cut(&a, &b);
+    testbed.cluster.wipe();
+    pass(SETTLED_WITHIN).await;
+
+    assert_eq!(provider.calls_from(&a.mesh).await, 0);
+    assert!(provider.is_called_by_sensitive_route(&a.mesh).await);
 }

@@ -56,7 +56,10 @@ impl Invalidations {
                 self.data.invalidate_channel(channel);
             }
             Invalidation::LostTag(tag) => {
-                self.lost_at.store(now.as_nanos(), Ordering::Release);
+                // Provider responses have no other tag.
+                if self.all_verdicts.get() == Some(&tag) {
+                    self.lost_at.store(now.as_nanos(), Ordering::Release);
+                }
                 self.record(&[&self.data], Dependency::from(&tag));
             }
             Invalidation::LostChannel(channel) => {
