@@ -39,17 +39,19 @@ impl Provider {
 
     /// Uses every token at a node, and counts the calls that this causes.
     async fn calls_from(&self, mesh: &AuthMesh) -> u64 {
-        let faults = self.issuer.introspection_faults();
-        let before = faults.calls(Op::AskToken);
+        let before = self.calls();
         all_accepted(mesh, &self.tokens).await;
-        faults.calls(Op::AskToken) - before
+        self.calls() - before
     }
 
     async fn is_called_by_sensitive_route(&self, mesh: &AuthMesh) -> bool {
-        let faults = self.issuer.introspection_faults();
-        let before = faults.calls(Op::AskToken);
+        let before = self.calls();
         mesh.verifier().sensitive().verify(&self.tokens[0]).await.unwrap();
-        faults.calls(Op::AskToken) > before
+        self.calls() > before
+    }
+
+    fn calls(&self) -> u64 {
+        self.issuer.introspection_faults().calls(Op::AskToken)
     }
 }
 

@@ -61,8 +61,7 @@ async fn a_statement_outlives_its_origin_and_an_outage_of_redis() {
     assert_eq!(receipt.state, CommitState::Committed);
     assert!(cache(&a.mesh).remove(KEY).await.unwrap());
     // It is dead: no other node can reach it.
-    a.wire.faults().cut();
-    testbed.split(&[&a], &[&b, &c]);
+    testbed.isolate(&a, &[&b, &c]);
     // Longer than gossip remembers statements that have a position.
     pass(Duration::from_secs(700)).await;
     assert_eq!(unpositioned(&b), 1, "it does not expire");
@@ -88,8 +87,7 @@ async fn members_do_not_wait_for_a_dead_origins_backlog() {
         assert!(cache(&a.mesh).remove(key.to_string()).await.unwrap());
     }
 
-    a.wire.faults().cut();
-    testbed.split(&[&a], &[&b, &c]);
+    testbed.isolate(&a, &[&b, &c]);
     pass(Duration::from_secs(20)).await;
     assert_eq!(unpositioned(&b), BACKLOG);
 
