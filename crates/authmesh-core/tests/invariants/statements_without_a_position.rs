@@ -172,6 +172,38 @@ async fn a_node_that_joined_during_an_outage_searches_the_log_afterwards() {
     assert!(c.wire.faults().calls(Op::Commit) - failed_commits <= 1);
 }
 
+/// A node misses a loss of all data, and an invalidation in the new epoch. Returns whether it then commits anything.
+async fn commits_after_a_missed_epoch(is_gossip_first: bool) -> bool {
+    let (testbed, [a, b]) = Testbed::with_sites().await;
+    pass(Duration::from_secs(20)).await;
+    testbed.isolate(&b, &[&a]);
+    testbed.cluster.wipe();
+    pass(Duration::from_secs(10)).await;
+    cache(&a.mesh).remove(KEY).await.unwrap();
+
+    if !is_gossip_first {
+        b.wire.faults().clear();
+        pass(Duration::from_secs(3)).await;
+    }
+    testbed.heal(&[&a], &[&b]);
+    until("b has the invalidation", || unpositioned(&b) == 1).await;
+    b.wire.faults().clear();
+    until("b has found it in the log", || unpositioned(&b) == 0).await;
+    b.wire.faults().calls(Op::Commit) > 0
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_returning_node_searches_a_new_epoch_for_the_statements_that_it_holds() {
+    let is_gossip_first = true;
+    assert!(!commits_after_a_missed_epoch(is_gossip_first).await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_returning_node_searches_a_new_epoch_for_statements_that_arrive_later() {
+    let is_gossip_first = false;
+    assert!(!commits_after_a_missed_epoch(is_gossip_first).await);
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_late_commit_makes_no_running_node_search_the_log() {
     let (_testbed, [a, b]) = Testbed::with_sites().await;

@@ -17,7 +17,7 @@
 //! | commits of data invalidations keep failing in a channel | retry one of them at a time, until one succeeds |
 //! | the log has the statement, but the table or L2 lacks its effect | commit it again after a wait, without a second log entry |
 //! | another node's statement, whose origin is committing its backlog | leave it to the origin, for 10 s at most, or until the origin flushes the channel or is down |
-//! | another node's statement, which the log may have had before this node joined | look for it in the log before committing it: gossip sends a new node all recent statements, even logged ones |
+//! | another node's statement, which the log may have had before this node loaded the table | look for it in the log before committing it: gossip sends a new node all recent statements, even logged ones |
 //! | a key or tag invalidation is done, and soon afterwards the log reader adopts a log that may lack the watermark | commit it again: a primary that was about to be deposed may have accepted it |
 //! | too many of this node's data invalidations are not done | drop the oldest |
 //!
@@ -57,6 +57,8 @@ const MAX_DEFERRALS: u8 = 10;
 const MAX_OWN_IN_FLIGHT: usize = 512;
 /// The same for a backlog. All nodes commit theirs at the same time, and Redis must still serve requests.
 const MAX_BACKLOG_IN_FLIGHT: usize = 128;
+/// The same for repeated invalidations. Other channels are still being repaired, and each step of that waits behind them.
+const MAX_REPEATS_IN_FLIGHT: usize = 32;
 
 /// Waits and limits of [`Commits`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -198,14 +200,16 @@ pub struct Commits {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 enum LaneId {
     Own(StatementClass),
-    /// This node's invalidations that an outage has held up, or that Redis may have lost.
+    /// This node's invalidations that an outage has held up.
     Backlog(StatementClass),
+    /// This node's completed invalidations that Redis may have lost.
+    Repeats(StatementClass),
     Foreign(StatementClass),
 }
 
 impl LaneId {
     const fn class(self) -> StatementClass {
-        let (Self::Own(class) | Self::Backlog(class) | Self::Foreign(class)) = self;
+        let (Self::Own(class) | Self::Backlog(class) | Self::Repeats(class) | Self::Foreign(class)) = self;
         class
     }
 }
@@ -355,6 +359,7 @@ impl Commits {
             } else if now < self.searching_until && commit.is_some_and(|commit| commit.search == Search::Started) {
                 self.defer(id, now.plus(self.config.search_timeout));
             } else if commit.is_some_and(|commit| self.stalls.try_park(commit.lane, id)) {
+                self.rule_out_search(&id);
                 self.defer(id, Moment::NEVER);
             } else if self.defer_to_origin(now, &id) {
                 self.defer(id, now.plus(ACTIVE_WINDOW));
@@ -362,6 +367,7 @@ impl Commits {
                 // These commits pile up while Redis is unavailable, and none of them is urgent.
                 self.defer(id, now.plus(self.config.backoff_ceiling));
             } else {
+                self.rule_out_search(&id);
                 self.due.remove(&(at, id));
                 self.attempt(id);
             }
@@ -463,7 +469,11 @@ impl Commits {
             let mut commit = PendingCommit::new(statement, lane, self.last_sequence);
             let due = now.plus(wait);
             commit.due = Some(due);
-            commit.search = if needs_search { Search::Needed } else { Search::Needless };
+            commit.search = if needs_search {
+                Search::Needed
+            } else {
+                Search::Undecided
+            };
             commit.head_start = wait;
             commit.deferrals_left = if wait.is_zero() { 0 } else { MAX_DEFERRALS };
             self.due.insert((due, id));
@@ -492,6 +502,7 @@ impl Commits {
         let limit = match id {
             LaneId::Own(_) => MAX_OWN_IN_FLIGHT,
             LaneId::Backlog(_) => MAX_BACKLOG_IN_FLIGHT,
+            LaneId::Repeats(_) => MAX_REPEATS_IN_FLIGHT,
             LaneId::Foreign(_) => self.config.max_foreign_in_flight,
         };
         self.lanes.get(&id).map_or(0, |lane| lane.in_flight) >= limit
@@ -652,7 +663,7 @@ impl Commits {
             for statement in completed.take(channel) {
                 self.actions
                     .extend(InvalidationTarget::of(&statement.body).map(Action::Unpositioned));
-                self.commit_own(now, statement, LaneId::Backlog(class));
+                self.commit_own(now, statement, LaneId::Repeats(class));
             }
             self.actions.extend(evicted.map(|target| match class {
                 StatementClass::DataInvalidation => Action::Forgotten(target),
@@ -672,7 +683,7 @@ impl Commits {
         // key invalidations, and does not distinguish repeated invalidations of a tag.
         if let Some(PendingCommit {
             statement,
-            lane: LaneId::Own(class) | LaneId::Backlog(class),
+            lane: LaneId::Own(class) | LaneId::Backlog(class) | LaneId::Repeats(class),
             ..
         }) = self.remove_pending(now, id)
             && class != StatementClass::Revocation

@@ -5,21 +5,41 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use super::{Action, Commits};
-use crate::ident::{ChannelId, Nonce, Position, StreamId};
+use crate::ident::{ChannelId, Nonce, Position, StatementId, StreamId};
 use crate::log::Head;
 use crate::log_reader::{OpenedEntry, OpenedPayload};
 use crate::statement::Statement;
 use crate::time::Moment;
 
-/// The search of the log for a statement that may predate this node's start.
+/// The search of the log for a statement that the log reader may have skipped.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(super) enum Search {
     Needless,
+    /// Needed only if the log reader skips entries while the statement is left to its origin.
+    Undecided,
     Needed,
     Started,
 }
 
 impl Commits {
+    /// Asks for a search before a channel's foreign statements are committed.
+    pub(crate) fn require_search(&mut self, channel: ChannelId) {
+        for (id, commit) in &mut self.pending {
+            if id.channel == channel && commit.search == Search::Undecided {
+                commit.search = Search::Needed;
+            }
+        }
+    }
+
+    /// Call this when a statement is attempted or parked. The backlog of an outage would only be delayed by a search.
+    pub(super) fn rule_out_search(&mut self, id: &StatementId) {
+        if let Some(commit) = self.pending.get_mut(id)
+            && commit.search == Search::Undecided
+        {
+            commit.search = Search::Needless;
+        }
+    }
+
     /// Starts one search per channel for all statements that need one. Those not found in time are committed.
     ///
     /// The statements of a channel share a deadline, so that Redis gets them in batches. Each deadline includes a

@@ -514,8 +514,7 @@ fn a_burst_of_statements_is_queued() {
     assert_eq!(next, vec![commit(all - 1, false), commit(all, false)]);
 }
 
-#[test]
-fn a_new_invalidation_does_not_wait_for_repeated_ones() {
+fn repeating_many() -> Commits {
     let mut commits = Commits::new(CommitConfig::default());
     for counter in 1..1_000 {
         commits.handle(
@@ -524,7 +523,22 @@ fn a_new_invalidation_does_not_wait_for_repeated_ones() {
         );
         finish(&mut commits, statement(counter).id, 0);
     }
+    drain(&mut commits);
+
     commits.handle(ms(1), Input::Adopted(ChannelId::FIRST, Continuity::Lost));
+    commits
+}
+
+#[test]
+fn few_invalidations_are_repeated_at_once() {
+    let mut actions = drain(&mut repeating_many());
+    actions.retain(|action| matches!(action, Action::Commit { .. }));
+    assert_eq!(actions.len(), 32);
+}
+
+#[test]
+fn a_new_invalidation_does_not_wait_for_repeated_ones() {
+    let mut commits = repeating_many();
     drain(&mut commits);
 
     commits.handle(
@@ -605,6 +619,17 @@ fn after_an_outage_the_origin_may_commit_its_backlog_first() {
     let mut commits = in_outage(foreign);
     assert_eq!(run(&mut commits, 10..13, |_| true).len(), 1);
     run(&mut commits, 13..15, |_| true);
+    assert_eq!(commits.len(), 0);
+}
+
+#[test]
+fn no_search_delays_the_backlog_of_an_outage() {
+    let mut commits = in_outage(foreign);
+    commits.handle(ms(10_000), foreign(statement(BACKLOG + 1)));
+    run(&mut commits, 10..14, |_| false);
+
+    commits.require_search(ChannelId::FIRST);
+    run(&mut commits, 14..19, |_| true);
     assert_eq!(commits.len(), 0);
 }
 

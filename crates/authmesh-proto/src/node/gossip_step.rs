@@ -123,7 +123,7 @@ impl<S: SafetyRules> NodeMachine<S> {
         } else {
             Duration::ZERO
         };
-        let may_predate_start = self.may_predate_start(now, &statement.id.origin);
+        let may_predate_start = self.may_have_skipped(now, &statement.id.origin);
         self.work.push_back(Work::Commit(commit::Input::Received {
             statement,
             wait,

@@ -11,7 +11,7 @@ use crate::ident::{ChannelId, Epoch, Position, StatementId};
 use crate::log_reader::{self, Continuity};
 use crate::revocations::bucket_of;
 use crate::statement::{Statement, StatementBody};
-use crate::time::{Moment, Now};
+use crate::time::Now;
 
 impl<S: SafetyRules> NodeMachine<S> {
     /// Gives the log reader an input, or with `None` runs its timers, and executes its actions.
@@ -42,7 +42,7 @@ impl<S: SafetyRules> NodeMachine<S> {
                     self.queue_call(Call::StartEpoch(channel, expected), CallPurpose::StartEpoch(channel));
                 }
                 log_reader::Action::Report(event) => {
-                    self.on_log_reader_event(shared.elapsed(now), event);
+                    self.on_log_reader_event(now, event, shared);
                     self.actions.push_back(Action::Report(Report::Log(event)));
                 }
             }
@@ -56,7 +56,7 @@ impl<S: SafetyRules> NodeMachine<S> {
 
     /// If the log reader has adopted an epoch or reloaded a channel, it has invalidated the channel's cached entries.
     /// Members must do so too, and this node must repeat what the log may have lost.
-    fn on_log_reader_event(&mut self, at: Moment, event: log_reader::Event) {
+    fn on_log_reader_event(&mut self, now: Now, event: log_reader::Event, shared: &impl SharedState) {
         let (log_reader::Event::Adopted(channel) | log_reader::Event::Reloaded(channel)) = event else {
             return;
         };
@@ -74,10 +74,11 @@ impl<S: SafetyRules> NodeMachine<S> {
             _ => gossip::Input::ChannelInvalidated(channel, InvalidationId(head.position.nonce.0)),
         });
 
+        self.on_entries_skipped(now, channel);
         self.work
             .push_back(Work::Commit(commit::Input::Adopted(channel, continuity)));
         if continuity == Continuity::Lost && self.rules.on(SafetyRule::RepeatLostFlushes) {
-            self.flush_again(at, channel);
+            self.flush_again(shared.elapsed(now), channel);
         }
     }
 

@@ -1,5 +1,6 @@
-//! Lets a new node find the statements from gossip that were logged before it began to follow the log. It would
-//! otherwise commit them again, and so delete newer values from L2.
+//! A node skips log entries whenever it loads a table: at its start, in a new epoch, and after a trim. A search finds
+//! the statements from gossip among those entries. The node would otherwise commit them again, and so delete newer
+//! values from L2.
 
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
@@ -41,11 +42,23 @@ pub(super) struct Window {
 impl<S: SafetyRules> NodeMachine<S> {
     /// Whether a statement that arrives now may precede the part of the log that this node has read. It cannot if the
     /// node has caught up with the statement's origin since it loaded the logs.
-    pub(super) fn may_predate_start(&self, now: Now, origin: &Origin) -> bool {
-        let is_new_node = now.boot.since(self.started) < self.config.commit.lookback;
+    pub(super) fn may_have_skipped(&self, now: Now, origin: &Origin) -> bool {
         let caught_up_at = self.gossip.as_ref().and_then(|gossip| gossip.caught_up_at(origin));
         let has_older_statements = self.logs_loaded_at.is_some() && caught_up_at > self.logs_loaded_at;
-        self.config.shares_log && is_new_node && !has_older_statements
+        self.may_search(now) && !has_older_statements
+    }
+
+    /// Call this when the log reader has loaded a channel's table again.
+    pub(super) fn on_entries_skipped(&mut self, now: Now, channel: ChannelId) {
+        self.logs_loaded_at = self.logs_loaded_at.and(Some(now.boot));
+        if self.may_search(now) {
+            self.commits.require_search(channel);
+        }
+    }
+
+    fn may_search(&self, now: Now) -> bool {
+        let since_load = now.boot.since(self.logs_loaded_at.unwrap_or(self.started));
+        self.config.shares_log && since_load < self.config.commit.lookback
     }
 
     pub(super) fn queue_search(&mut self, channel: ChannelId) {
