@@ -22,6 +22,8 @@ pub const SIGN_OUT_GOAL: Duration = Duration::from_millis(2_500);
 const CERTAINLY_CACHED_FOR: Duration = Duration::from_secs(30);
 /// The same for rows. Nodes may repeat invalidations until they have recovered from the earlier fault.
 const ROW_CERTAINLY_CACHED_FOR: Duration = MEASURING_TIME;
+/// The default of `cache.max_verdict_age`.
+pub(super) const MAX_VERDICT_AGE: Duration = Duration::from_secs(300);
 /// The default of `upstream.backoff_ceiling`, and the time of the probe call.
 const PROVIDER_RETRY_TIME: Duration = Duration::from_secs(31);
 /// Gossip makes a new node ready before it has loaded and searched the logs, which it needs for L2.
@@ -93,8 +95,8 @@ pub(super) struct PastFault {
     pub(super) crashed: Vec<usize>,
     /// Each new node, from its start until it was ready.
     pub(super) starts: Vec<(usize, Range<Instant>)>,
-    /// Whether an earlier fault may have made Redis lose writes.
-    pub(super) follows_lost_writes: bool,
+    /// From this time on, a cached response may be too old for a sensitive route, or predate a loss of writes.
+    pub(super) responses_fresh_until: Instant,
 }
 
 impl PastFault {
@@ -117,7 +119,7 @@ impl PastFault {
                 matches!(failure.operation, Operation::MissedFetch { .. }) && since_end < REDIS_RETRY_TIME
             }
             FaultKind::NoProvider => self.needs_provider(failure.operation) && since_end < PROVIDER_RETRY_TIME,
-            FaultKind::NoDatabase => self.needs_database(failure.operation) && since_end < DATABASE_RETRY_TIME,
+            FaultKind::NoDatabase => self.needs_database(failure) && since_end < DATABASE_RETRY_TIME,
         }
     }
 
@@ -142,14 +144,14 @@ impl PastFault {
         }
     }
 
-    fn needs_database(&self, operation: Operation) -> bool {
-        match operation {
+    fn needs_database(&self, failure: &Failure) -> bool {
+        match failure.operation {
             Operation::SignIn | Operation::Write | Operation::SignOut(TokenKind::Session | TokenKind::ApiKey) => true,
             Operation::Verify {
                 kind: TokenKind::ApiKey,
                 route: Route::Sensitive,
                 ..
-            } if self.follows_lost_writes => true,
+            } if failure.during.end >= self.responses_fresh_until => true,
             Operation::Read { served_at } => !self.was_served_within(ROW_CERTAINLY_CACHED_FOR, served_at),
             Operation::Verify {
                 kind: TokenKind::ApiKey,
@@ -208,7 +210,7 @@ mod tests {
             during: at(100)..at(200),
             crashed: vec![1],
             starts: Vec::new(),
-            follows_lost_writes: false,
+            responses_fresh_until: at(160),
         }
     }
 
@@ -258,22 +260,19 @@ mod tests {
     }
 
     #[test]
-    fn a_cached_api_key_needs_the_database_only_on_a_sensitive_route_after_lost_writes() {
-        for (route, follows_lost_writes, is_allowed) in [
-            (Route::Sensitive, true, true),
-            (Route::Sensitive, false, false),
-            (Route::Ordinary, true, false),
+    fn a_cached_api_key_needs_the_database_only_on_a_sensitive_route_once_it_is_stale() {
+        let outage = fault(FaultKind::NoDatabase);
+        for (route, second, is_allowed) in [
+            (Route::Sensitive, 160, true),
+            (Route::Sensitive, 159, false),
+            (Route::Ordinary, 160, false),
         ] {
-            let outage = PastFault {
-                follows_lost_writes,
-                ..fault(FaultKind::NoDatabase)
-            };
             let operation = Operation::Verify {
                 kind: TokenKind::ApiKey,
                 route,
                 served_at: Some(at(90)),
             };
-            assert_eq!(outage.allows(&failure(operation, 150)), is_allowed, "{operation:?}");
+            assert_eq!(outage.allows(&failure(operation, second)), is_allowed, "{operation:?}");
         }
     }
 

@@ -29,9 +29,11 @@ impl Run<'_> {
             during: began..began,
             crashed: Vec::new(),
             starts: Vec::new(),
-            follows_lost_writes: self.may_have_lost_writes,
+            responses_fresh_until: self.responses_fresh_until,
         };
-        self.may_have_lost_writes |= matches!(kind, FaultKind::Failover | FaultKind::EmptiedRedis);
+        if matches!(kind, FaultKind::Failover | FaultKind::EmptiedRedis) {
+            self.responses_fresh_until = self.responses_fresh_until.min(began);
+        }
 
         let evidence = match kind {
             FaultKind::Deploy => self.deploy(&mut fault).await,

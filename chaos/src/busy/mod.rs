@@ -111,6 +111,7 @@ async fn run(scenario: &mut RunningScenario) {
     let phases = plan.phases(&mut scenario.rng);
     let site = Arc::new(Site::new(&scenario.deployment, &scenario.recorder));
     let seed = scenario.rng.next_u64();
+    let responses_fresh_until = Instant::now() + budgets::MAX_VERDICT_AGE;
     let traffic = Traffic::start(&site, &scenario.deployment, &plan, seed).await;
     scenario.record_value("cache reads per second", plan.reads_per_second.into(), "", None);
     scenario.record_value("cache writes per second", plan.writes_per_second.into(), "", None);
@@ -127,7 +128,7 @@ async fn run(scenario: &mut RunningScenario) {
         scenario,
         site,
         diagnostics,
-        may_have_lost_writes: false,
+        responses_fresh_until,
     };
     let calm_rates = run.run_calm_phase().await;
     for phase in phases {
@@ -140,7 +141,7 @@ struct Run<'a> {
     scenario: &'a mut RunningScenario,
     site: Arc<Site>,
     diagnostics: Diagnostics,
-    may_have_lost_writes: bool,
+    responses_fresh_until: Instant,
 }
 
 /// How many requests each source had received at one time.

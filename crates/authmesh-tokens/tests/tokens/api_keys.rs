@@ -1,5 +1,6 @@
 //! API keys, as any other token.
 
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use authmesh_core::{Subject, VerifyError};
@@ -237,4 +238,23 @@ async fn every_node_knows_the_owner_of_a_key_for_as_long_as_it_may_be_cached() {
         setup.mesh.clock().advance(Duration::from_secs(10)).await;
         assert_eq!(owner().await.as_deref(), expected);
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn without_the_database_a_cached_key_lasts_five_minutes_on_a_sensitive_route() {
+    let store = FaultyStore::default();
+    let setup = TokenCluster::on(1, store.clone()).await;
+    let key = setup.tokens[0].create(NewToken::api_key("ann")).await.unwrap();
+    let ordinary = setup.node(0).verifier();
+    let sensitive = setup.node(0).verifier().sensitive();
+    ordinary.verify(&key.value).await.unwrap();
+    store.is_down.store(true, Ordering::SeqCst);
+
+    setup.mesh.clock().advance(Duration::from_secs(295)).await;
+    sensitive.verify(&key.value).await.unwrap();
+
+    setup.mesh.clock().advance(Duration::from_secs(10)).await;
+    let error = sensitive.verify(&key.value).await.unwrap_err();
+    assert!(matches!(error, VerifyError::CouldNotAsk { .. }), "{error}");
+    ordinary.verify(&key.value).await.unwrap();
 }
