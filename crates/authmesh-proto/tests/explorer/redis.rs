@@ -140,8 +140,11 @@ impl Log {
     /// Feeds a hasher with what can still be read where every node has applied the entry `from` or a newer one.
     pub(crate) fn hash_state(&self, from: u8, hasher: &mut impl Hasher) {
         (self.head().position, self.statements(self.end), self.statements(from)).hash(hasher);
-        for entry in self.entries.iter().skip(usize::from(from) + 1) {
+        for at in from + 1..self.entries.len() as u8 {
+            let entry = self.entry(at);
             (entry.head.position, entry.head.previous, entry.payload).hash(hasher);
+            // If a failover has lost `from`, its statements do not determine those of a later entry.
+            self.statements(at).hash(hasher);
         }
     }
 }
