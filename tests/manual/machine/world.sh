@@ -94,6 +94,8 @@ status() { curl -s -o /dev/null -w '%{http_code}\n' "$@"; }
 
 # Starts a Redis at rediss://redis.example.com:6379.
 shared_redis() {
+  # On a busy machine, the TLS handshake of `doctor` takes longer than the default allows.
+  export AUTHMESH_REDIS_CONNECT_TIMEOUT=10s
   server shared-redis 6379 <<< 'exec redis-server --port 0 --tls-port 6379 --tls-auth-clients no --save "" \
     --tls-cert-file "$WORLD/world.pem" --tls-key-file "$WORLD/world.key" --tls-ca-cert-file "$WORLD/authority.pem"'
 }

@@ -25,8 +25,6 @@ async fn operators_follow_the_pages_about_kubernetes() {
     let printed = Reader::new("operators_follow_the_pages_about_kubernetes")
         .install("helm3")
         .install("kubectl")
-        // Pods inherit it. On a busy machine, the TLS handshake of `doctor` takes longer than the default allows.
-        .run("export AUTHMESH_REDIS_CONNECT_TIMEOUT=10s")
         .run("provider\nshared_redis\nkubernetes")
         .follow_with("docs/run/kubernetes.md", &[("--values values.yaml", &values), ("port-forward", lenient)])
         .run("unset -f kubectl")
