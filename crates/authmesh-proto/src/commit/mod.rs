@@ -17,6 +17,7 @@
 //! | commits of data invalidations keep failing in a channel | retry one of them at a time, until one succeeds |
 //! | the log has the statement, but the table or L2 lacks its effect | commit it again after a wait, without a second log entry |
 //! | another node's statement, whose origin is committing its backlog | leave it to the origin, for 10 s at most, or until the origin flushes the channel or is down |
+//! | the same for a revocation, while few other revocations wait | commit it anyway: a second commit is harmless, and the origin may be busy only with invalidations, or dead |
 //! | another node's statement, which the log may have had before this node loaded the table | look for it in the log before committing it: gossip sends a new node all recent statements, even logged ones |
 //! | a key or tag invalidation is done, and soon afterwards the log reader adopts a log that may lack the watermark | commit it again: a primary that was about to be deposed may have accepted it |
 //! | too many of this node's data invalidations are not done | drop the oldest |
@@ -186,6 +187,8 @@ pub struct Commits {
     /// This node's pending data invalidations, by [`PendingCommit::sequence`].
     droppable: BTreeMap<u64, StatementId>,
     last_sequence: u64,
+    /// How many of the pending statements are revocations of other nodes.
+    foreign_revocations: usize,
     /// When the log reader last saw a statement of each origin, for those that were active recently.
     last_seen: BTreeMap<Origin, Moment>,
     /// Statements whose commit succeeded, but which the log reader has not seen.
@@ -288,6 +291,7 @@ impl Commits {
             dropped_in_flight: BTreeMap::new(),
             droppable: BTreeMap::new(),
             last_sequence: 0,
+            foreign_revocations: 0,
             last_seen: BTreeMap::new(),
             unseen: BTreeMap::new(),
             due: BTreeSet::new(),
@@ -475,7 +479,12 @@ impl Commits {
                 Search::Undecided
             };
             commit.head_start = wait;
-            commit.deferrals_left = if wait.is_zero() { 0 } else { MAX_DEFERRALS };
+
+            let is_revocation = lane.class() == StatementClass::Revocation;
+            self.foreign_revocations += usize::from(is_revocation);
+            let is_urgent = is_revocation && self.foreign_revocations <= self.config.max_foreign_in_flight;
+            commit.deferrals_left = if wait.is_zero() || is_urgent { 0 } else { MAX_DEFERRALS };
+
             self.due.insert((due, id));
             self.pending.insert(id, commit);
         }
@@ -696,6 +705,7 @@ impl Commits {
     fn remove_pending(&mut self, now: Moment, id: StatementId) -> Option<PendingCommit> {
         let commit = self.pending.remove(&id)?;
         self.droppable.remove(&commit.sequence);
+        self.foreign_revocations -= usize::from(commit.lane == LaneId::Foreign(StatementClass::Revocation));
         if self.stalls.remove(commit.lane, id) {
             self.end_stall(now, commit.lane, id.channel);
         }

@@ -20,6 +20,7 @@ impl Commits {
             // No scenario fills the queue.
             droppable: _,
             last_sequence: _,
+            foreign_revocations: _,
             last_seen,
             unseen,
             due,

@@ -3,10 +3,11 @@ use alloc::vec::Vec;
 use core::ops::Range;
 
 use super::*;
-use crate::ident::{Digest, EntryName, Epoch, Nonce, Origin, Position, StreamId};
+use crate::crypto::ScopeKind;
+use crate::ident::{Digest, EntryName, Epoch, Nonce, Origin, Position, ScopeId, StreamId};
 use crate::log::Head;
 use crate::log_reader::{OpenedEntry, OpenedPayload};
-use crate::statement::StatementBody;
+use crate::statement::{Note, Revocation, RevocationKey, StatementBody};
 
 fn ms(millis: u64) -> Moment {
     Moment::ORIGIN.plus(Duration::from_millis(millis))
@@ -481,6 +482,67 @@ fn a_busy_origin_that_has_flushed_the_channel_gets_no_more_time() {
 
     commits.handle(ms(3_000), Input::SeenInLog { id, is_stored: true });
     assert_eq!(drain(&mut commits), [commit(2, false)]);
+}
+
+fn foreign_revocation(counter: u64) -> Input {
+    let body = StatementBody::Revocation(Revocation {
+        key: RevocationKey::from(ScopeId([0; 16])),
+        kind: ScopeKind::Subject,
+        not_before: 1,
+        expires: 3600,
+        note: Note::default(),
+        extension: None,
+    });
+    let id = statement(counter).id;
+    foreign(Statement { id, body })
+}
+
+/// The counters of the attempts during these seconds, in which the origin keeps committing invalidations.
+fn attempts_beside_a_busy_origin(commits: &mut Commits, seconds: Range<u64>) -> Vec<u64> {
+    let id = statement(0).id;
+    let mut attempts = Vec::new();
+    for second in seconds {
+        commits.handle(ms(second * 1_000 - 1), Input::SeenInLog { id, is_stored: true });
+        attempts.extend(run(commits, second..second + 1, |_| true));
+    }
+    attempts
+}
+
+#[test]
+fn a_revocation_does_not_wait_for_its_origins_invalidations() {
+    let mut commits = Commits::new(CommitConfig::default());
+    for counter in 1..=100 {
+        commits.handle(ms(0), foreign(statement(counter)));
+    }
+    commits.handle(ms(0), foreign_revocation(101));
+
+    assert_eq!(attempts_beside_a_busy_origin(&mut commits, 1..4), [101]);
+}
+
+fn with_a_backlog_of_revocations() -> Commits {
+    let mut commits = Commits::new(CommitConfig::default());
+    for counter in 1..=1_000 {
+        commits.handle(ms(0), foreign_revocation(counter));
+    }
+    commits
+}
+
+#[test]
+fn most_of_a_backlog_of_revocations_is_left_to_a_busy_origin() {
+    let mut commits = with_a_backlog_of_revocations();
+    assert_eq!(attempts_beside_a_busy_origin(&mut commits, 1..10).len(), 64);
+}
+
+#[test]
+fn a_finished_backlog_delays_no_later_revocation() {
+    let mut commits = with_a_backlog_of_revocations();
+    for counter in 1..=1_000 {
+        let id = statement(counter).id;
+        commits.handle(ms(0), Input::SeenInLog { id, is_stored: true });
+    }
+    commits.handle(ms(0), foreign_revocation(1_001));
+
+    assert_eq!(attempts_beside_a_busy_origin(&mut commits, 1..4), [1_001]);
 }
 
 #[test]
