@@ -17,7 +17,7 @@
 //! | commits of data invalidations keep failing in a channel | retry one of them at a time, until one succeeds |
 //! | the log has the statement, but the table or L2 lacks its effect | commit it again after a wait, without a second log entry |
 //! | another node's statement, whose origin is committing its backlog | leave it to the origin, for 10 s at most, or until the origin flushes the channel or is down |
-//! | the same for a revocation, while few other revocations wait | commit it anyway: a second commit is harmless, and the origin may be busy only with invalidations, or dead |
+//! | the same for a revocation, unless more are pending than an origin commits at once | commit it anyway: a second commit is harmless, and the origin may be busy only with invalidations, be dead or lack Redis |
 //! | another node's statement, which the log may have had before this node loaded the table | look for it in the log before committing it: gossip sends a new node all recent statements, even logged ones |
 //! | a key or tag invalidation is done, and soon afterwards the log reader adopts a log that may lack the watermark | commit it again: a primary that was about to be deposed may have accepted it |
 //! | too many of this node's data invalidations are not done | drop the oldest |
@@ -480,9 +480,10 @@ impl Commits {
             };
             commit.head_start = wait;
 
+            // An origin commits this many revocations at once, so they are no backlog, however busy it seems.
             let is_revocation = lane.class() == StatementClass::Revocation;
             self.foreign_revocations += usize::from(is_revocation);
-            let is_urgent = is_revocation && self.foreign_revocations <= self.config.max_foreign_in_flight;
+            let is_urgent = is_revocation && self.foreign_revocations <= MAX_OWN_IN_FLIGHT;
             commit.deferrals_left = if wait.is_zero() || is_urgent { 0 } else { MAX_DEFERRALS };
 
             self.due.insert((due, id));

@@ -3,11 +3,11 @@ use alloc::vec::Vec;
 use core::ops::Range;
 
 use super::*;
-use crate::crypto::ScopeKind;
-use crate::ident::{Digest, EntryName, Epoch, Nonce, Origin, Position, ScopeId, StreamId};
+use crate::ident::{Digest, EntryName, Epoch, Nonce, Origin, Position, StreamId};
 use crate::log::Head;
+use crate::log_reader::tests::revocation;
 use crate::log_reader::{OpenedEntry, OpenedPayload};
-use crate::statement::{Note, Revocation, RevocationKey, StatementBody};
+use crate::statement::StatementBody;
 
 fn ms(millis: u64) -> Moment {
     Moment::ORIGIN.plus(Duration::from_millis(millis))
@@ -485,14 +485,7 @@ fn a_busy_origin_that_has_flushed_the_channel_gets_no_more_time() {
 }
 
 fn foreign_revocation(counter: u64) -> Input {
-    let body = StatementBody::Revocation(Revocation {
-        key: RevocationKey::from(ScopeId([0; 16])),
-        kind: ScopeKind::Subject,
-        not_before: 1,
-        expires: 3600,
-        note: Note::default(),
-        extension: None,
-    });
+    let body = StatementBody::Revocation(revocation());
     let id = statement(counter).id;
     foreign(Statement { id, body })
 }
@@ -519,30 +512,38 @@ fn a_revocation_does_not_wait_for_its_origins_invalidations() {
     assert_eq!(attempts_beside_a_busy_origin(&mut commits, 1..4), [101]);
 }
 
-fn with_a_backlog_of_revocations() -> Commits {
+/// A member's revocations, which arrive 2 ms apart.
+fn with_foreign_revocations(count: u64) -> Commits {
     let mut commits = Commits::new(CommitConfig::default());
-    for counter in 1..=1_000 {
-        commits.handle(ms(0), foreign_revocation(counter));
+    for counter in 1..=count {
+        commits.handle(ms(2 * counter), foreign_revocation(counter));
     }
     commits
 }
 
+/// Members that commit the revocations of an origin without Redis make that origin seem busy.
 #[test]
-fn most_of_a_backlog_of_revocations_is_left_to_a_busy_origin() {
-    let mut commits = with_a_backlog_of_revocations();
-    assert_eq!(attempts_beside_a_busy_origin(&mut commits, 1..10).len(), 64);
+fn revocations_that_an_origin_could_commit_at_once_are_no_backlog() {
+    let mut commits = with_foreign_revocations(500);
+    assert_eq!(attempts_beside_a_busy_origin(&mut commits, 3..5).len(), 500);
+}
+
+#[test]
+fn further_revocations_are_left_to_a_busy_origin() {
+    let mut commits = with_foreign_revocations(1_000);
+    assert_eq!(attempts_beside_a_busy_origin(&mut commits, 3..10).len(), 512);
 }
 
 #[test]
 fn a_finished_backlog_delays_no_later_revocation() {
-    let mut commits = with_a_backlog_of_revocations();
+    let mut commits = with_foreign_revocations(1_000);
     for counter in 1..=1_000 {
         let id = statement(counter).id;
-        commits.handle(ms(0), Input::SeenInLog { id, is_stored: true });
+        commits.handle(ms(2_000), Input::SeenInLog { id, is_stored: true });
     }
-    commits.handle(ms(0), foreign_revocation(1_001));
+    commits.handle(ms(2_000), foreign_revocation(1_001));
 
-    assert_eq!(attempts_beside_a_busy_origin(&mut commits, 1..4), [1_001]);
+    assert_eq!(attempts_beside_a_busy_origin(&mut commits, 3..6), [1_001]);
 }
 
 #[test]

@@ -45,7 +45,7 @@ pub(crate) use io::Continuity;
 pub use io::{Action, Event, Input, LogReaderConfig, OpenedEntry, OpenedPayload, Refused, Slice};
 
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;
 
 /// Follows the logs of all channels.
 #[derive(Debug, Clone)]

@@ -53,7 +53,7 @@ fn entry(epoch: u8, n: u64) -> OpenedEntry {
     }
 }
 
-fn revocation() -> Revocation {
+pub(crate) fn revocation() -> Revocation {
     Revocation {
         key: RevocationKey::from(ScopeId([0; 16])),
         kind: ScopeKind::Subject,
