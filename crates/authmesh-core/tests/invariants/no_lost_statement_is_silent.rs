@@ -12,7 +12,7 @@ use serde_json::json;
 
 use crate::support::{
     SPACE, TestIssuer, accepted, accepted_token, cache, entry, eventually, faulty_wire, is_revoked, load, node,
-    node_through, one_node, subject, two_nodes, until, until_cached, until_invalidated, with_deadline,
+    node_through, one_node, paused_cluster, subject, two_nodes, until, until_cached, until_invalidated, with_deadline,
 };
 
 fn user(n: usize) -> String {
@@ -137,6 +137,25 @@ async fn a_failover_restores_no_invalidated_value() {
         })
         .await;
     }
+}
+
+/// A deposed primary accepts `a`'s invalidation, and `b` stores the old value at the new primary. The read that finds this
+/// value waits until `a` has adopted the new epoch, which makes `a` repeat the invalidation.
+#[tokio::test(start_paused = true)]
+async fn a_read_during_an_adoption_returns_no_value_that_its_node_invalidated() {
+    let (cluster, issuer) = paused_cluster();
+    let wire = faulty_wire(&cluster);
+    let a = node_through("a", &wire, &issuer).await;
+    let b = node("b", &cluster, &issuer).await;
+    share_and_invalidate(&a, &b).await;
+
+    let _behind = wire.faults().on([Op::Heads, Op::Bell]).hang();
+    cluster.lose_newest(entry(SPACE, "key").slot().channel, 1);
+    until("b adopts a new epoch", || b.stats().counts.adoptions > 0).await;
+    load(&b, "key", "old").await;
+    until_cached(&node("c", &cluster, &issuer).await, "key").await;
+
+    assert_eq!(cache(&a).get("key").await, None);
 }
 
 /// The newest entry does not show the loss: another node committed into the channel after the failover.

@@ -42,7 +42,7 @@ impl<S: SafetyRules> NodeMachine<S> {
                 }
                 commit::Action::Search(channel) => self.queue_search(channel),
                 commit::Action::Positioned(target) => self.unpositioned.remove(&target),
-                commit::Action::Unpositioned(target) => self.unpositioned.add(target),
+                commit::Action::Unpositioned(target) => self.on_repeat(now, target),
                 commit::Action::InvalidateChannel(channel) => self.invalidate_channel(channel, shared),
                 commit::Action::Forgotten(_) if !self.rules.on(SafetyRule::FlushForgotten) => {}
                 commit::Action::Forgotten(target) => {

@@ -81,6 +81,26 @@ impl<S: SafetyRules> NodeMachine<S> {
             && !self.awaits_position(InvalidationTarget::Entry(read.name))
     }
 
+    /// Call this when this node commits an invalidation again, because the log may have lost it.
+    pub(super) fn on_repeat(&mut self, now: Now, target: InvalidationTarget) {
+        self.unpositioned.add(target);
+        if let InvalidationTarget::Entry(name) = target {
+            self.repeated_at.insert(name.slot().channel, now.boot);
+        }
+    }
+
+    /// Whether this node has begun to repeat a key invalidation in a read's channel since it sent the read.
+    pub(super) fn precedes_repeat(&self, read: &L2Read) -> bool {
+        let repeated_at = self.repeated_at.get(&read.name.slot().channel);
+        repeated_at.is_some_and(|at| read.sent_at <= *at)
+    }
+
+    /// Whether a repeated invalidation may have overtaken a read. Other log entries may do so, because their writes
+    /// ran at the same time as the read. A repeat stands for a write that had ended before.
+    fn lacks_repeat(&self, read: &L2Read, head: &Head) -> bool {
+        self.precedes_repeat(read) && self.log_reader.watermark(read.name.slot().channel) != Some(*head)
+    }
+
     /// Checks that no tag of a record was invalidated since its writer loaded the value.
     ///
     /// For each tag, the record has the log position that its writer had `applied`. If the tag was ever invalidated,
@@ -163,6 +183,11 @@ pub fn validate_l2<S: SafetyRules, M: Deref<Target = NodeMachine<S>>>(
     if !machine().is_caught_up_for(read, head) {
         return L2Validity::Behind(read.name.slot().channel);
     }
+    // This check comes second, because a repeat can begin and end between the two.
+    if machine().lacks_repeat(read, head) {
+        return L2Validity::Miss;
+    }
+
     let record = match open(head.place(), expires, &sealed) {
         Ok(record) => record,
         Err(validity) => return validity,

@@ -46,6 +46,8 @@ impl<S: SafetyRules> NodeMachine<S> {
             commits,
             gossip,
             unpositioned,
+            // Only matters to the L2 reads in flight, which are hashed below.
+            repeated_at: _,
             statements: _,
             lease_waits: _,
             tables: _,
@@ -77,6 +79,10 @@ impl<S: SafetyRules> NodeMachine<S> {
 
         let uncommitted_count = self.unlogged();
         (work.len(), actions.len(), unpositioned, uncommitted_count).hash(hasher);
+        for read in reads {
+            self.precedes_repeat(read).hash(hasher);
+        }
+
         // An L2 read also returns the head of its channel's log.
         let l2_reads = reads.iter().map(|read| (Some(read.name.slot().channel), read.sent_at));
         let reads: Vec<(Option<ChannelId>, Moment)> = calls.reads().chain(l2_reads).collect();
