@@ -480,9 +480,9 @@ impl Commits {
             };
             commit.head_start = wait;
 
-            // An origin commits this many revocations at once, so they are no backlog, however busy it seems.
             let is_revocation = lane.class() == StatementClass::Revocation;
             self.foreign_revocations += usize::from(is_revocation);
+            // An origin commits this many revocations at once, so they are no backlog, however busy it seems.
             let is_urgent = is_revocation && self.foreign_revocations <= MAX_OWN_IN_FLIGHT;
             commit.deferrals_left = if wait.is_zero() || is_urgent { 0 } else { MAX_DEFERRALS };
 
