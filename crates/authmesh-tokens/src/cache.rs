@@ -7,10 +7,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-#[cfg(feature = "sql")]
-use authmesh_core::WriteOptions;
 use authmesh_core::jose::base64url;
-use authmesh_core::{AuthMesh, BuildError, Cache, CacheError, CacheValue, Namespace};
+use authmesh_core::{AuthMesh, BuildError, Cache, CacheError, CacheValue, Namespace, WriteOptions};
 use authmesh_proto::time::Unix;
 use serde::{Deserialize, Serialize};
 use tokio::sync::oneshot;
@@ -210,9 +208,24 @@ impl RecordCache {
         T: Send + 'static,
         F: Future<Output = Result<T, StoreError>> + Send + 'static,
     {
+        self.write_and_invalidate_with(WriteOptions::default(), owner, change)
+            .await
+    }
+
+    /// [`RecordCache::write_and_invalidate`] with these rules.
+    pub(crate) async fn write_and_invalidate_with<T, F>(
+        &self,
+        rules: WriteOptions,
+        owner: &str,
+        change: F,
+    ) -> Result<T, Error>
+    where
+        T: Send + 'static,
+        F: Future<Output = Result<T, StoreError>> + Send + 'static,
+    {
         let (sender, mut result) = oneshot::channel();
         // `Cache::write` runs the closure, then waits for the invalidation. The channel delivers the result earlier.
-        let write = self.records_by_owner.write([owner], || async move {
+        let write = self.records_by_owner.write_with(rules, [owner], || async move {
             // The caller may have been cancelled.
             let _ = sender.send(change.await);
         });

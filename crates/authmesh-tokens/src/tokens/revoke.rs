@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use authmesh_core::{CommitState, JwtId, RevocationRequest, Session};
+use authmesh_core::{CommitState, JwtId, RevocationRequest, Session, WriteOptions};
 use authmesh_proto::crypto::ScopeKind;
 use authmesh_proto::time::Unix;
 
@@ -118,6 +118,11 @@ impl Tokens {
 
     /// Sets `ended_at` in the table. Returns `false` if the row had already ended, or is gone.
     pub(super) async fn set_ended_at(&self, row: Row) -> Result<bool, Error> {
+        self.set_ended_at_with(WriteOptions::default(), row).await
+    }
+
+    /// [`Tokens::set_ended_at`] with these rules for the cache.
+    pub(super) async fn set_ended_at_with(&self, rules: WriteOptions, row: Row) -> Result<bool, Error> {
         let store = Arc::clone(self.store());
         let now = self.now();
         let owner = row.owner.clone();
@@ -141,7 +146,7 @@ impl Tokens {
             }
             Err(StoreError::Unavailable("too many concurrent changes to the row".into()))
         };
-        self.0.cache.write_and_invalidate(&owner, end_row).await
+        self.0.cache.write_and_invalidate_with(rules, &owner, end_row).await
     }
 
     /// Revokes API keys and sessions in the mesh, and returns whether the cluster confirmed. Links and codes have no

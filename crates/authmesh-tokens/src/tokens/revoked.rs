@@ -6,6 +6,7 @@
 use std::fmt;
 use std::time::Duration;
 
+use authmesh_core::WriteOptions;
 use authmesh_proto::crypto::ScopeKind;
 use authmesh_proto::time::Unix;
 use serde_json::Value as Json;
@@ -96,6 +97,15 @@ impl Tokens {
     /// As [`Tokens::apply_revocations`].
     #[doc(hidden)]
     pub async fn scan_revoked(&self, target: RevocationTarget<'_>) -> Result<ScanReport, Error> {
+        self.scan_revoked_with(WriteOptions::default(), target).await
+    }
+
+    /// [`Tokens::scan_revoked`] with these rules for the cache.
+    pub(super) async fn scan_revoked_with(
+        &self,
+        rules: WriteOptions,
+        target: RevocationTarget<'_>,
+    ) -> Result<ScanReport, Error> {
         let store = self.store();
         let rows = match target {
             RevocationTarget::Value(value) => {
@@ -121,13 +131,13 @@ impl Tokens {
                 rows.extend(store.list(owner, Some(SESSION), MAX_ROWS as u32).await?);
                 // A list that has reached the limit may be incomplete.
                 if rows.len() >= MAX_ROWS {
-                    return self.scan_table(Some(owner)).await;
+                    return self.scan_table(rules, Some(owner)).await;
                 }
                 rows
             }
-            RevocationTarget::All => return self.scan_table(None).await,
+            RevocationTarget::All => return self.scan_table(rules, None).await,
         };
-        self.revoke_covered(rows).await
+        self.revoke_covered(rules, rows).await
     }
 
     /// Returns the session ID of a refresh token from this table, even if the session has ended.
@@ -188,7 +198,7 @@ impl Tokens {
     }
 
     /// Ends those of `rows` that an active revocation covers.
-    async fn revoke_covered(&self, rows: Vec<Row>) -> Result<ScanReport, Error> {
+    async fn revoke_covered(&self, rules: WriteOptions, rows: Vec<Row>) -> Result<ScanReport, Error> {
         let now = self.now();
         let mut report = ScanReport::default();
         let mut covered_rows = Vec::new();
@@ -218,7 +228,7 @@ impl Tokens {
         for (kind, row) in covered_rows {
             let id = row.id;
             let row_kind = row.kind.clone();
-            if self.set_ended_at(row).await? {
+            if self.set_ended_at_with(rules, row).await? {
                 report.ended += 1;
                 // Revoking a whole issuer can end millions of sessions, so they share one log line.
                 if kind == ScopeKind::Issuer && row_kind == SESSION {
@@ -249,7 +259,7 @@ impl Tokens {
                 continue;
             }
             let started_at = Instant::now();
-            match self.scan_table(None).await {
+            match self.scan_table(WriteOptions::default(), None).await {
                 Ok(_) => scanned_revision = revision,
                 Err(error) => {
                     tracing::debug!(target: "authmesh::tokens", %error, "could not update the records of revoked tokens; retrying later");
@@ -261,7 +271,7 @@ impl Tokens {
 
     /// Scans the whole table, because a revocation has only a keyed hash of its target, which cannot be looked up. With
     /// `owner`, skips the rows of other users.
-    async fn scan_table(&self, owner: Option<&str>) -> Result<ScanReport, Error> {
+    async fn scan_table(&self, rules: WriteOptions, owner: Option<&str>) -> Result<ScanReport, Error> {
         // An ID starts with its row's deletion time, so this skips the rows that are due for deletion.
         let mut after = TokenId::lower_bound(self.now());
         let mut total = ScanReport::default();
@@ -270,7 +280,7 @@ impl Tokens {
             let mut rows = self.store().page(after, MAX_ROWS as u32).await?;
             let next = rows.last().filter(|_| rows.len() >= MAX_ROWS).map(|row| row.id);
             rows.retain(|row| owner.is_none_or(|owner| row.owner == owner));
-            let report = self.revoke_covered(rows).await?;
+            let report = self.revoke_covered(rules, rows).await?;
             total.ended += report.ended;
             total.unknown_sessions += report.unknown_sessions;
             let Some(next) = next else { return Ok(total) };

@@ -1,15 +1,19 @@
 //! The step of a sign-out that revokes the token records.
 
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use authmesh_core::ports::BoxFuture;
 use authmesh_core::sign_out::{RecordSelector, RecordsResponse, TokenRecords};
-use authmesh_core::{API_KEYS_SUFFIX, AuthMesh};
+use authmesh_core::{API_KEYS_SUFFIX, AuthMesh, WriteOptions};
 use tokio::time::{Instant, timeout_at};
 
 use super::{Inner, RevocationTarget, Tokens};
 use crate::elsewhere::Elsewhere;
 use crate::error::{Error, Refusal};
+
+/// In this last part of a sign-out's time, writes no longer wait for Redis. A slow Redis must not fail the sign-out.
+const TIME_RESERVED_FOR_DATABASE: Duration = Duration::from_secs(1);
 
 const NO_TABLE: &str = "no node of this cluster has the token table, so the tokens become valid again when this \
     revocation expires. Repeat it on a node that has the table";
@@ -76,9 +80,10 @@ impl LocalRecords {
 
         let target = to_target(selector);
         let filters_sessions = !is_api_key(issuer) && matches!(selector, RecordSelector::Filtered { .. });
-        // `scan_revoked` revokes the records that an active revocation covers. `unknown_sessions` counts the sessions
+        let rules = WriteOptions::default().start_by(deadline - TIME_RESERVED_FOR_DATABASE);
+        // The scan revokes the records that an active revocation covers. `unknown_sessions` counts the sessions
         // that no condition can match, because their claims and client are not recorded.
-        match timeout_at(deadline, tokens.scan_revoked(target)).await {
+        match timeout_at(deadline, tokens.scan_revoked_with(rules, target)).await {
             Ok(Ok(report)) if filters_sessions && report.unknown_sessions > 0 => {
                 let reason = format!(
                     "the Rust SDK or an older version created sessions whose claims and client are not recorded, so \

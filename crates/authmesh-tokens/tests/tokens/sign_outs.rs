@@ -3,8 +3,9 @@
 use std::time::Duration;
 
 use authmesh_core::{AuthMesh, KeyRing, RevokeError, SignOutError};
-use authmesh_testkit::TestIssuer;
-use tokio::time::timeout;
+use authmesh_testkit::{Op, TestIssuer};
+use authmesh_tokens::{IssuedToken, NewToken};
+use tokio::time::{sleep, timeout};
 
 use crate::dropped_calls::Fixture;
 use crate::setup::ISSUER;
@@ -66,6 +67,62 @@ async fn a_sign_out_that_could_miss_its_target_is_rejected() {
             "{error}"
         );
     }
+}
+
+/// Gives alice so many sessions that a wait for Redis in each of them would outlast a sign-out.
+async fn create_sessions(it: &Fixture) -> Vec<IssuedToken> {
+    let mut sessions = Vec::new();
+    for _ in 0..20 {
+        sessions.push(it.tokens.create(NewToken::session("alice")).await.unwrap());
+    }
+    sessions
+}
+
+async fn assert_sign_out_ends(it: &Fixture, sessions: &[IssuedToken]) {
+    let receipt = it.node.sign_out_subject_at(ISSUER, "alice").await.unwrap();
+    assert_eq!(serde_json::to_value(receipt).unwrap()["records"], "ended");
+    for session in sessions {
+        assert!(it.has_ended(session).await);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn slow_commits_do_not_keep_a_sign_out_from_ending_records() {
+    let it = Fixture::start().await;
+    let sessions = create_sessions(&it).await;
+    let redis = it.cluster.node(0).redis_faults();
+    redis.clear();
+    redis.on(Op::Commit).delay(Duration::from_millis(400));
+
+    assert_sign_out_ends(&it, &sessions).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn holds_without_a_response_do_not_keep_a_sign_out_from_ending_records() {
+    let it = Fixture::start().await;
+    let sessions = create_sessions(&it).await;
+    let redis = it.cluster.node(0).redis_faults();
+    redis.clear();
+    redis.on(Op::Hold).hang();
+
+    assert_sign_out_ends(&it, &sessions).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn records_that_ended_without_a_hold_leave_the_cache_of_another_node() {
+    let it = Fixture::start().await;
+    let sessions = create_sessions(&it).await;
+    it.cluster.node(0).redis_faults().on(Op::Hold).hang();
+    let live_sessions = async || it.other_tokens.list_live("alice", Some("session")).await.unwrap();
+
+    // The other node keeps refilling its cache while the records end.
+    let read_until_none_is_live = async {
+        while !live_sessions().await.is_empty() {
+            sleep(Duration::from_millis(1)).await;
+        }
+    };
+    let both = async { tokio::join!(assert_sign_out_ends(&it, &sessions), read_until_none_is_live) };
+    timeout(Duration::from_secs(3), both).await.unwrap();
 }
 
 #[tokio::test(start_paused = true)]

@@ -19,7 +19,7 @@ use authmesh_proto::statement::StatementBody;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::task::{JoinHandle, JoinSet};
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout_at};
 use tokio_util::sync::CancellationToken;
 use tracing::Instrument as _;
 
@@ -41,6 +41,7 @@ pub struct WriteOptions {
     hold: Duration,
     longest: Duration,
     linger: Duration,
+    start_by: Option<Instant>,
 }
 
 impl Default for WriteOptions {
@@ -50,6 +51,7 @@ impl Default for WriteOptions {
             hold,
             longest,
             linger: Duration::ZERO,
+            start_by: None,
         }
     }
 }
@@ -77,6 +79,14 @@ impl WriteOptions {
     #[must_use]
     pub fn linger(mut self, linger: Duration) -> Self {
         self.linger = linger.min(Duration::from_secs(60));
+        self
+    }
+
+    /// If the keys are not on hold by `deadline`, the write runs without waiting longer, as during a Redis outage.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn start_by(mut self, deadline: Instant) -> Self {
+        self.start_by = Some(deadline);
         self
     }
 }
@@ -280,7 +290,7 @@ impl SourceWriter {
         if shutdown.is_cancelled() {
             return Err(WriteError::ShutDown);
         }
-        let mut is_protected = self.protect().await;
+        let mut is_protected = self.protect_in_time().await;
         let began = Instant::now();
         // The write has its own task, so that the keys are invalidated even if it panics (`NoAnswer`).
         let mut task = tokio::spawn(async move { write().await }.in_current_span());
@@ -309,6 +319,18 @@ impl SourceWriter {
             answer,
             held: is_protected,
             committed,
+        })
+    }
+
+    /// [`Self::protect`], until [`WriteOptions::start_by`].
+    async fn protect_in_time(&self) -> bool {
+        let Some(deadline) = self.rules.start_by else {
+            return self.protect().await;
+        };
+        timeout_at(deadline, self.protect()).await.unwrap_or_else(|_| {
+            // The time may have run out before the first invalidation.
+            self.invalidate_keys();
+            false
         })
     }
 

@@ -59,7 +59,7 @@ pub(crate) struct Fixture {
     pub(crate) node: AuthMesh,
     pub(crate) tokens: Tokens,
     /// Node 1 can verify API keys only while this exists.
-    pub(super) other_tokens: Tokens,
+    pub(crate) other_tokens: Tokens,
     pub(super) store: FaultyStore,
     provider: Arc<Provider>,
     /// From the provider.
