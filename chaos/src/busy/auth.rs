@@ -108,6 +108,7 @@ impl AuthClient {
             id,
             user,
             encoded: encoded.into(),
+            issued_at: Instant::now(),
             is_revoked: false,
         })
     }
@@ -173,9 +174,13 @@ impl AuthClient {
         if failure.is_none() {
             self.served_at.lock().insert((target, token.id), began);
         }
-        let kind = TokenKind::of_user(token.user);
-        self.site
-            .count(began, target, Operation::Verify { kind, route, served_at }, failure);
+        let operation = Operation::Verify {
+            kind: TokenKind::of_user(token.user),
+            route,
+            token_age: token.issued_at.elapsed(),
+            served_at,
+        };
+        self.site.count(began, target, operation, failure);
     }
 
     pub(super) async fn sign_out(self: Arc<Self>, mut rng: Rng) {

@@ -24,6 +24,10 @@ const CERTAINLY_CACHED_FOR: Duration = Duration::from_secs(30);
 const ROW_CERTAINLY_CACHED_FOR: Duration = MEASURING_TIME;
 /// The default of `cache.max_verdict_age`.
 pub(super) const MAX_VERDICT_AGE: Duration = Duration::from_secs(300);
+/// The defaults of `upstream.lifetime` and `upstream.stale_for` together, less a second because L2 rounds times down.
+const MAX_STALE_AGE: Duration = Duration::from_secs(599);
+/// The default of `upstream.soft_timeout`.
+const SOFT_TIMEOUT: Duration = Duration::from_secs(1);
 /// The default of `upstream.backoff_ceiling`, and the time of the probe call.
 const PROVIDER_RETRY_TIME: Duration = Duration::from_secs(31);
 /// Gossip makes a new node ready before it has loaded and searched the logs, which it needs for L2.
@@ -43,6 +47,7 @@ pub(super) enum Operation {
     Verify {
         kind: TokenKind,
         route: Route,
+        token_age: Duration,
         served_at: Option<Instant>,
     },
     Read {
@@ -138,8 +143,15 @@ impl PastFault {
             Operation::Verify {
                 kind: TokenKind::Opaque,
                 route,
+                token_age,
                 served_at,
-            } => route == Route::Sensitive || !self.was_served_within(CERTAINLY_CACHED_FOR, served_at),
+            } => {
+                // A node must stop serving a stale response at its maximum age, however recently it has served it.
+                let may_have_been_stale = served_at.is_some_and(|at| at + SOFT_TIMEOUT > self.during.start);
+                let may_have_expired = may_have_been_stale && token_age >= MAX_STALE_AGE;
+                let is_cached = self.was_served_within(CERTAINLY_CACHED_FOR, served_at) && !may_have_expired;
+                route == Route::Sensitive || !is_cached
+            }
             _ => false,
         }
     }
@@ -225,6 +237,7 @@ mod tests {
         Operation::Verify {
             kind,
             route: Route::Ordinary,
+            token_age: Duration::ZERO,
             served_at,
         }
     }
@@ -270,9 +283,24 @@ mod tests {
             let operation = Operation::Verify {
                 kind: TokenKind::ApiKey,
                 route,
+                token_age: Duration::ZERO,
                 served_at: Some(at(90)),
             };
             assert_eq!(outage.allows(&failure(operation, second)), is_allowed, "{operation:?}");
+        }
+    }
+
+    #[test]
+    fn a_served_opaque_token_may_fail_only_if_its_stale_response_can_have_expired() {
+        let outage = fault(FaultKind::NoProvider);
+        for (age_in_seconds, served_second, is_allowed) in [(650, 110, true), (590, 110, false), (650, 90, false)] {
+            let operation = Operation::Verify {
+                kind: TokenKind::Opaque,
+                route: Route::Ordinary,
+                token_age: Duration::from_secs(age_in_seconds),
+                served_at: Some(at(served_second)),
+            };
+            assert_eq!(outage.allows(&failure(operation, 150)), is_allowed, "{operation:?}");
         }
     }
 

@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
+use std::time::Instant;
 
 use authmesh_test_support::rng::Rng;
 
@@ -45,6 +46,7 @@ pub(super) struct Token {
     pub(super) id: TokenId,
     pub(super) user: u32,
     pub(super) encoded: Arc<str>,
+    pub(super) issued_at: Instant,
     pub(super) is_revoked: bool,
 }
 
