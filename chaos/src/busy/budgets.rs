@@ -33,6 +33,8 @@ const PROVIDER_RETRY_TIME: Duration = Duration::from_secs(31);
 /// Gossip makes a new node ready before it has loaded and searched the logs, which it needs for L2.
 const LOG_SEARCH_TIME: Duration = Duration::from_secs(5);
 const REDIS_RETRY_TIME: Duration = Duration::from_secs(5);
+/// Each node repairs every log, and repeats its recent invalidations and flushes. Each new epoch or flush outdates L2.
+const LOG_REPAIR_TIME: Duration = Duration::from_secs(10);
 const DATABASE_RETRY_TIME: Duration = Duration::from_secs(5);
 
 /// A node keeps failing if it fails requests for this long, without a pause of [`MAX_FAILURE_GAP`].
@@ -115,14 +117,14 @@ impl PastFault {
         }
 
         let since_end = failure.during.start.saturating_duration_since(self.during.end);
+        let is_miss = matches!(failure.operation, Operation::MissedFetch { .. });
         match self.kind {
             FaultKind::Deploy => self.is_miss_at_new_node(failure),
             FaultKind::CrashLoop => {
                 (self.crashed.contains(&failure.target) && since_end.is_zero()) || self.is_miss_at_new_node(failure)
             }
-            FaultKind::Failover | FaultKind::EmptiedRedis | FaultKind::NoRedis => {
-                matches!(failure.operation, Operation::MissedFetch { .. }) && since_end < REDIS_RETRY_TIME
-            }
+            FaultKind::Failover | FaultKind::NoRedis => is_miss && since_end < REDIS_RETRY_TIME,
+            FaultKind::EmptiedRedis => is_miss && since_end < LOG_REPAIR_TIME,
             FaultKind::NoProvider => self.needs_provider(failure.operation) && since_end < PROVIDER_RETRY_TIME,
             FaultKind::NoDatabase => self.needs_database(failure) && since_end < DATABASE_RETRY_TIME,
         }
@@ -269,6 +271,20 @@ mod tests {
             assert_eq!(faults_that_allow(operation, 99), [], "{operation:?}");
             assert_eq!(faults_that_allow(operation, 150), [fault], "{operation:?}");
             assert_eq!(faults_that_allow(operation, 231), [], "{operation:?}");
+        }
+    }
+
+    #[test]
+    fn a_stored_value_may_be_missing_only_until_redis_has_recovered() {
+        use FaultKind::{EmptiedRedis, Failover, NoRedis};
+
+        let miss = Operation::MissedFetch { stored_at: 0 };
+        for (second, faults) in [
+            (204, &[Failover, EmptiedRedis, NoRedis][..]),
+            (209, &[EmptiedRedis]),
+            (210, &[]),
+        ] {
+            assert_eq!(faults_that_allow(miss, second), faults, "at {second} s");
         }
     }
 
