@@ -208,6 +208,10 @@ impl Store for TimedStore {
         self.timed("end", self.inner.end(owner, kinds, now))
     }
 
+    fn end_each<'a>(&'a self, rows: &'a [Row], now: Unix) -> BoxFuture<'a, Result<Vec<TokenId>, StoreError>> {
+        self.timed("end", self.inner.end_each(rows, now))
+    }
+
     fn touch(&self, id: TokenId, used_at: Unix) -> BoxFuture<'_, Result<(), StoreError>> {
         self.timed("touch", self.inner.touch(id, used_at))
     }

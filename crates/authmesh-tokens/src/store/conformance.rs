@@ -52,6 +52,7 @@ pub async fn suite(store: Arc<dyn Store>) -> Result<(), ConformanceError> {
     pages_follow_each_other(&*store).await?;
     one_swap_of_a_version_succeeds(&store).await?;
     a_row_is_ended_once(&store).await?;
+    only_the_given_rows_are_ended(&store).await?;
     old_rows_are_swept(&*store).await
 }
 
@@ -271,6 +272,60 @@ async fn a_row_is_ended_once(store: &Arc<dyn Store>) -> Result<(), ConformanceEr
     }
     delete_owner(&**store, &format!("{}.", first.owner)).await?;
     delete_owner(&**store, &first.owner).await
+}
+
+async fn only_the_given_rows_are_ended(store: &Arc<dyn Store>) -> Result<(), ConformanceError> {
+    let spared = new_row("end each")?;
+    let ended_before = Row {
+        ended_at: Some(NOW - 1),
+        ..with_new_id(&spared)?
+    };
+    let live_rows: Vec<_> = (0..20).map(|_| with_new_id(&spared)).collect::<Result<_, _>>()?;
+    for row in live_rows.iter().chain([&spared, &ended_before]) {
+        store.insert(row).await?;
+    }
+    let changed = Row {
+        version: 2,
+        data: "{}".into(),
+        ..live_rows[0].clone()
+    };
+    store.swap(&changed).await?;
+
+    // The callers have read these two rows before one of them ended, and the other was deleted.
+    let outdated_rows = [ended_before.id, random_id(NOW)?].map(|id| Row {
+        id,
+        version: 0,
+        ..spared.clone()
+    });
+    let rows: Arc<[Row]> = live_rows.iter().cloned().chain(outdated_rows).collect();
+    let mut tasks = JoinSet::new();
+    for _ in 0..CONCURRENT_CALLERS {
+        let (store, rows) = (Arc::clone(store), Arc::clone(&rows));
+        tasks.spawn(async move { store.end_each(&rows, NOW).await });
+    }
+    let mut ended_ids = Vec::new();
+    while let Some(result) = tasks.join_next().await {
+        ended_ids.extend(result.map_err(|error| ConformanceError(error.to_string()))??);
+    }
+
+    let mut live_ids: Vec<_> = live_rows.iter().map(|row| row.id).collect();
+    live_ids.sort();
+    ended_ids.sort();
+    check(ended_ids == live_ids, "end_each returns each live row to one caller")?;
+    let expected = Row {
+        version: 3,
+        ended_at: Some(NOW),
+        ..changed
+    };
+    let stored = store.get(expected.id).await?;
+    check(stored == Some(expected), "end_each keeps a concurrent change")?;
+    for row in [&spared, &ended_before] {
+        let stored = store.get(row.id).await?;
+        check(stored.as_ref() == Some(row), "end_each changes no other row")?;
+    }
+    let ended_ids = store.end_each(&[], NOW).await?;
+    check(ended_ids.is_empty(), "end_each accepts an empty list")?;
+    delete_owner(&**store, &spared.owner).await
 }
 
 async fn old_rows_are_swept(store: &dyn Store) -> Result<(), ConformanceError> {

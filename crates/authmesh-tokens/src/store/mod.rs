@@ -42,6 +42,8 @@ pub use url::PostgresUrl;
 /// The expiry of a row that never expires.
 pub const NEVER: Unix = i64::MAX as Unix;
 pub(crate) const MAX_OWNER_BYTES: usize = 256;
+/// How many times to try a compare-and-swap that races with other writers.
+pub(crate) const MAX_SWAP_ATTEMPTS: usize = 16;
 
 /// A row of the table. `Debug` shows neither its secret nor its data.
 #[derive(Clone, PartialEq, Eq)]
@@ -103,8 +105,8 @@ pub enum Sweep<'a> {
 
 /// Storage for the table. [`conformance::suite`] tests an implementation.
 ///
-/// Every method except [`Store::sweep`] is atomic. If a method's future is dropped, or it returns
-/// [`StoreError::Unavailable`], its change may still take effect.
+/// Every method except [`Store::end_each`] and [`Store::sweep`] is atomic. If a method's future is dropped, or it
+/// returns [`StoreError::Unavailable`], its change may still take effect.
 pub trait Store: fmt::Debug + Send + Sync {
     /// Inserts a row. Returns `false`, and changes nothing, if a row with this ID exists.
     fn insert<'a>(&'a self, row: &'a Row) -> BoxFuture<'a, Result<bool, StoreError>>;
@@ -136,6 +138,22 @@ pub trait Store: fmt::Debug + Send + Sync {
         now: Unix,
     ) -> BoxFuture<'a, Result<Vec<TokenId>, StoreError>>;
 
+    /// Sets `ended_at` on each of these rows that has not ended, even if it has changed since it was read. Returns
+    /// their IDs. With concurrent calls, each ID is returned to exactly one caller. Gets at most 1,000 rows.
+    ///
+    /// The default calls [`Store::swap`] for each row. With one query instead, a sign-out can end many more rows.
+    fn end_each<'a>(&'a self, rows: &'a [Row], now: Unix) -> BoxFuture<'a, Result<Vec<TokenId>, StoreError>> {
+        Box::pin(async move {
+            let mut ended_ids = Vec::new();
+            for row in rows {
+                if end_by_swap(self, row.clone(), now).await? {
+                    ended_ids.push(row.id);
+                }
+            }
+            Ok(ended_ids)
+        })
+    }
+
     /// Sets [`Row::used_at`], without changing the version.
     fn touch(&self, id: TokenId, used_at: Unix) -> BoxFuture<'_, Result<(), StoreError>>;
 
@@ -152,6 +170,27 @@ pub trait Store: fmt::Debug + Send + Sync {
     fn probe(&self) -> BoxFuture<'_, Result<(), StoreError>> {
         Box::pin(async move { self.get(TokenId::lower_bound(0)).await.map(drop) })
     }
+}
+
+/// Returns `false` if the row had already ended, or is gone.
+async fn end_by_swap(store: &(impl Store + ?Sized), mut row: Row, now: Unix) -> Result<bool, StoreError> {
+    for _ in 0..MAX_SWAP_ATTEMPTS {
+        if row.ended_at.is_some() {
+            return Ok(false);
+        }
+        row.version += 1;
+        row.ended_at = Some(now);
+        if store.swap(&row).await? {
+            return Ok(true);
+        }
+
+        // Another call, such as a refresh of the session, has changed the row.
+        let Some(current_row) = store.get(row.id).await? else {
+            return Ok(false);
+        };
+        row = current_row;
+    }
+    Err(StoreError::Unavailable("too many concurrent changes to the row".into()))
 }
 
 /// Why a [`Store`] call failed. Never contains a secret.

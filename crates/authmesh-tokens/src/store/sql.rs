@@ -463,6 +463,10 @@ impl Store for SqlStore {
         run_statement!(self, end(owner, kinds, now), |ended: &Vec<_>| !ended.is_empty())
     }
 
+    fn end_each<'a>(&'a self, rows: &'a [Row], now: Unix) -> BoxFuture<'a, Result<Vec<TokenId>, StoreError>> {
+        run_statement!(self, end_each(rows, now), |ended: &Vec<_>| !ended.is_empty())
+    }
+
     fn touch(&self, id: TokenId, used_at: Unix) -> BoxFuture<'_, Result<(), StoreError>> {
         run_statement!(self, touch(id, used_at), |(): &()| true)
     }

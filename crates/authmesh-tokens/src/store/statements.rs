@@ -46,6 +46,17 @@ const END_POSTGRES: &str = "WITH live AS (\
 const END_SQLITE: &str = "UPDATE authmesh_tokens SET ended_at = $4, version = version + 1 \
     WHERE owner = $1 AND kind IN ($2, $3) AND ended_at IS NULL AND expires_at > $4 RETURNING id";
 
+/// Sets `ended_at` on the rows whose IDs are in the array `$1`. Locks them in the same order as [`END_POSTGRES`].
+const END_EACH_POSTGRES: &str = "WITH live AS (\
+        SELECT id FROM authmesh_tokens WHERE id = ANY($1) AND ended_at IS NULL ORDER BY id FOR NO KEY UPDATE) \
+    UPDATE authmesh_tokens AS token SET ended_at = $2, version = version + 1 \
+    FROM live WHERE token.id = live.id AND token.ended_at IS NULL RETURNING token.id";
+/// SQLite has no arrays, so `$1` is one blob with 16 bytes for each ID.
+const END_EACH_SQLITE: &str = "WITH RECURSIVE offsets(at) AS (\
+        SELECT 1 UNION ALL SELECT at + 16 FROM offsets WHERE at + 16 <= length($1)) \
+    UPDATE authmesh_tokens SET ended_at = $2, version = version + 1 \
+    WHERE id IN (SELECT substr($1, at, 16) FROM offsets) AND ended_at IS NULL RETURNING id";
+
 /// A `DELETE` of at most `$2` rows that match `$condition`. `$lock` is the locking clause, which SQLite lacks.
 macro_rules! sweep {
     ($condition:literal, $lock:literal) => {
@@ -69,6 +80,7 @@ pub(super) trait Statements {
     fn page(&mut self, after: TokenId, limit: u32) -> SqlFuture<'_, Vec<Row>>;
     fn swap<'a>(&'a mut self, row: &'a Row) -> SqlFuture<'a, bool>;
     fn end<'a>(&'a mut self, owner: &'a str, kinds: [&'a str; 2], now: Unix) -> SqlFuture<'a, Vec<TokenId>>;
+    fn end_each<'a>(&'a mut self, rows: &'a [Row], now: Unix) -> SqlFuture<'a, Vec<TokenId>>;
     fn touch(&mut self, id: TokenId, used_at: Unix) -> SqlFuture<'_, ()>;
     fn sweep<'a>(&'a mut self, filter: Sweep<'a>, limit: u32) -> SqlFuture<'a, u64>;
     fn now(&mut self) -> SqlFuture<'_, i64>;
@@ -127,7 +139,8 @@ impl<'c> PgSession<'c> {
 macro_rules! statements {
     (
         $session:ty, $row:ty, |$this:ident| $connection:expr, $named:expr,
-        $end:expr, $now:literal, $writers:expr, $sweep_expired:expr, $sweep_ended:expr, $sweep_owner:expr
+        $end:expr, $end_each:expr, $encode_ids:expr, $now:literal, $writers:expr,
+        $sweep_expired:expr, $sweep_ended:expr, $sweep_owner:expr
     ) => {
         impl Statements for $session {
             fn insert<'a>(&'a mut self, row: &'a Row) -> SqlFuture<'a, bool> {
@@ -185,11 +198,17 @@ macro_rules! statements {
                 let $this = self;
                 let query = prepare($end, $named).bind(owner).bind(kinds[0]).bind(kinds[1]);
                 let query = query.bind(now.cast_signed());
-                let id = |row: $row| {
-                    row.try_get(0)
-                        .map(|id: Uuid| TokenId::from_bytes(id.into_bytes()))
-                };
-                Box::pin(async move { query.fetch_all($connection).await?.into_iter().map(id).collect() })
+                let query = query.try_map(|row: $row| row.try_get(0).map(token_id));
+                Box::pin(query.fetch_all($connection))
+            }
+
+            fn end_each<'a>(&'a mut self, rows: &'a [Row], now: Unix) -> SqlFuture<'a, Vec<TokenId>> {
+                let $this = self;
+                let query = prepare($end_each, $named)
+                    .bind($encode_ids(rows))
+                    .bind(now.cast_signed());
+                let query = query.try_map(|row: $row| row.try_get(0).map(token_id));
+                Box::pin(query.fetch_all($connection))
             }
 
             fn touch(&mut self, id: TokenId, used_at: Unix) -> SqlFuture<'_, ()> {
@@ -247,7 +266,7 @@ macro_rules! statements {
             fn try_from(row: $row) -> Result<Self, sqlx::Error> {
                 let time = |column: usize| row.try_get(column).map(i64::cast_unsigned);
                 Ok(Self {
-                    id: TokenId::from_bytes(row.try_get::<Uuid, _>(0)?.into_bytes()),
+                    id: token_id(row.try_get(0)?),
                     owner: row.try_get(1)?,
                     kind: row.try_get(2)?,
                     version: row.try_get(3).map(i32::cast_unsigned)?,
@@ -269,6 +288,8 @@ statements!(
     |this| &mut *this.connection,
     this.is_named,
     END_POSTGRES,
+    END_EACH_POSTGRES,
+    id_array,
     "SELECT extract(epoch FROM clock_timestamp())::bigint",
     LIST_OTHER_WRITERS,
     sweep!("id < $1 ORDER BY id", " FOR UPDATE SKIP LOCKED"),
@@ -281,6 +302,8 @@ statements!(
     |this| &mut *this,
     true,
     END_SQLITE,
+    END_EACH_SQLITE,
+    id_blob,
     "SELECT unixepoch()",
     "SELECT NULL",
     sweep!("id < $1 ORDER BY id", ""),
@@ -290,6 +313,18 @@ statements!(
 
 const fn uuid(id: TokenId) -> Uuid {
     Uuid::from_bytes(*id.as_bytes())
+}
+
+const fn token_id(id: Uuid) -> TokenId {
+    TokenId::from_bytes(id.into_bytes())
+}
+
+fn id_array(rows: &[Row]) -> Vec<Uuid> {
+    rows.iter().map(|row| uuid(row.id)).collect()
+}
+
+fn id_blob(rows: &[Row]) -> Vec<u8> {
+    rows.iter().flat_map(|row| *row.id.as_bytes()).collect()
 }
 
 fn prepare<D: Database + HasStatementCache>(statement: &'static str, named: bool) -> Query<'static, D, D::Arguments> {
