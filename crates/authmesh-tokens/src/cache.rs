@@ -21,6 +21,8 @@ use crate::value::{TokenId, constant_time_eq};
 
 /// Limit on the rows that one query returns: an owner's list, or a page of the table.
 pub(crate) const MAX_ROWS: usize = 1000;
+/// The limit on the keys of [`Cache::write`].
+pub(crate) const MAX_OWNERS_PER_WRITE: usize = 64;
 /// How long an owner's records stay out of the caches while the application's own transaction may change them.
 #[cfg(feature = "sql")]
 const TRANSACTION_CACHE_PAUSE: Duration = Duration::from_secs(10);
@@ -208,15 +210,15 @@ impl RecordCache {
         T: Send + 'static,
         F: Future<Output = Result<T, StoreError>> + Send + 'static,
     {
-        self.write_and_invalidate_with(WriteOptions::default(), owner, change)
+        self.write_and_invalidate_with(WriteOptions::default(), &[owner], change)
             .await
     }
 
-    /// [`RecordCache::write_and_invalidate`] with these rules.
+    /// [`RecordCache::write_and_invalidate`] with these rules, for at most [`MAX_OWNERS_PER_WRITE`] owners.
     pub(crate) async fn write_and_invalidate_with<T, F>(
         &self,
         rules: WriteOptions,
-        owner: &str,
+        owners: &[&str],
         change: F,
     ) -> Result<T, Error>
     where
@@ -225,7 +227,7 @@ impl RecordCache {
     {
         let (sender, mut result) = oneshot::channel();
         // `Cache::write` runs the closure, then waits for the invalidation. The channel delivers the result earlier.
-        let write = self.records_by_owner.write_with(rules, [owner], || async move {
+        let write = self.records_by_owner.write_with(rules, owners, || async move {
             // The caller may have been cancelled.
             let _ = sender.send(change.await);
         });

@@ -74,7 +74,9 @@ impl ApiKeys {
 
     async fn introspect(&self, token: &str) -> Result<TokenState, StoreError> {
         let digest = digest(token);
+        // Take the times before reading the row, so that a revocation after the row's end covers the response.
         let now = self.clock.now().wall;
+        let issued_at = self.clock.node_time().wall;
         let Some(row) = self.find_row(token, &digest).await? else {
             return Ok(TokenState::Inactive);
         };
@@ -98,16 +100,15 @@ impl ApiKeys {
             // No caller waits for this write, and the next lookup retries it if it fails.
             tokio::spawn(async move { drop(store.touch(id, now).await) });
         }
-        Ok(TokenState::Active(Box::new(self.to_active_token(row, now))))
+        Ok(TokenState::Active(Box::new(self.to_active_token(row, now, issued_at))))
     }
 
     /// Builds the introspection response. An API key may live for years, but the response expires within a day.
     /// `iat` and `exp` use the node's time, as the verifier does. The row's times and `corrected_now` use the
     /// table's clock, which is corrected for this node's clock skew.
-    fn to_active_token(&self, row: Row, corrected_now: Unix) -> ActiveToken {
+    fn to_active_token(&self, row: Row, corrected_now: Unix, issued_at: Unix) -> ActiveToken {
         let row_data = RowData::from_row(&row);
         let remaining = row.expires_at.saturating_sub(corrected_now).min(DAY.as_secs());
-        let issued_at = self.clock.node_time().wall;
         let expires_at = issued_at + remaining;
         let mut claims = key_claims(&row, &row_data, &self.audiences);
         claims["iat"] = issued_at.into();

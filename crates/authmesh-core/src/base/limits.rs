@@ -14,6 +14,11 @@ pub(crate) const SERVICE_REVOCATIONS_PERCENT: usize = 95;
 pub(crate) const UNVERIFIED_REVOCATIONS_PERCENT: usize = 1;
 /// A node lists a problem if Redis lacks this many of its revocations.
 pub(crate) const WAITING_REVOCATIONS_WARNING: usize = 1024;
+/// The share of the revocation table that further revocations can fill, which nobody has asked for directly.
+pub(crate) const FURTHER_REVOCATIONS_PERCENT: usize = 50;
+/// A node makes no further revocation while Redis lacks this many of its revocations. That is more than a bulk
+/// revocation takes, and leaves room for the largest batch.
+pub(crate) const MAX_WAITING_FOR_FURTHER_REVOCATIONS: usize = 2048;
 /// The maximum number of revocations in one batch.
 pub(crate) const BATCH: usize = 1000;
 /// The longest subject, session ID or other value that can be revoked, in bytes.
@@ -117,6 +122,14 @@ mod tests {
             (
                 "waiting revocations from which a node lists a problem",
                 thousands(WAITING_REVOCATIONS_WARNING),
+            ),
+            (
+                "share of the revocations that can be filled for late tokens",
+                format!("{FURTHER_REVOCATIONS_PERCENT} %"),
+            ),
+            (
+                "waiting revocations from which a node makes none for late tokens",
+                thousands(MAX_WAITING_FOR_FURTHER_REVOCATIONS),
             ),
             ("revocations in an atomic batch", thousands(BATCH)),
             (

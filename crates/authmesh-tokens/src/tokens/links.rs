@@ -7,16 +7,16 @@ use std::sync::Arc;
 use authmesh_proto::crypto::SealKeyId;
 use authmesh_proto::time::Unix;
 
+use super::Tokens;
 use super::revoke::audit_key_revocation;
-use super::{MAX_SWAP_ATTEMPTS, Tokens};
 use crate::cache::MAX_ROWS;
 use crate::error::{Error, Refusal};
 use crate::new::check_owner;
 use crate::record::{API_KEY, CODE, LINK, Record, RowData, SESSION, Secret};
 use crate::ring::Ring;
-use crate::store::Row;
 #[cfg(feature = "sql")]
 use crate::store::{Connection, to_store_error};
+use crate::store::{MAX_SWAP_ATTEMPTS, Row};
 use crate::value::{Brand, TokenId, Value, ValueKind, constant_time_eq, digest, random};
 
 /// How many times a user may try to enter a code.

@@ -2,9 +2,11 @@
 //! single-use links and one-time codes.
 
 mod background;
+mod end;
 mod import;
 mod issue_time;
 mod keys;
+mod late_tokens;
 mod links;
 mod owners;
 mod restored;
@@ -54,8 +56,6 @@ const REVOCATION_LEAD_SECS: Unix = 240;
 const MAX_REVOCATION_LEAD_SECS: Unix = 299;
 /// Limit on new single-use links and one-time codes for one owner (a user) and purpose (such as `reset`).
 const MAX_LINKS_PER_HOUR: u32 = 5;
-/// How many times to try a compare-and-swap that races with other writers.
-const MAX_SWAP_ATTEMPTS: usize = 16;
 const DELETE_BATCH_ROWS: u32 = 5000;
 
 /// Creates, verifies and revokes the tokens of a table on one node. Cheap to clone.

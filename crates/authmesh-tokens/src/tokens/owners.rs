@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use authmesh_core::{CommitState, RevocationRequest, Subject};
+use authmesh_core::{CommitState, RevocationRequest, Subject, WriteOptions};
 use authmesh_proto::time::Unix;
 
 use super::revoke::{CONFIRM_TIMEOUT, RevokeOutcome, audit_key_revocation};
@@ -255,8 +255,8 @@ impl Tokens {
             .count() as u64)
     }
 
-    /// Revokes an owner's tokens of one kind or of all kinds, except the keys of services. It goes row by row, because
-    /// the store can select only by the `kind` column.
+    /// Revokes an owner's tokens of one kind or of all kinds, except the keys of services. It lists the rows first,
+    /// because the store can select only by the `kind` column.
     pub(super) async fn revoke_each(&self, owner: &str, kind: Option<&str>) -> Result<RevokeOutcome, Error> {
         let mut rows = self.list_all(owner, None).await?;
         rows.retain(|row: &Row| {
@@ -270,18 +270,16 @@ impl Tokens {
             .await?;
 
         rows.retain(|row| row.is_live(self.now()));
-        let ended = RevokeOutcome {
+        for key in rows.iter().filter(|row| row.kind == API_KEY) {
+            audit_key_revocation(key.id, "all keys of its owner were revoked");
+        }
+        let outcome = RevokeOutcome {
             rows: rows.len() as u64,
             confirmed,
             spared: None,
         };
-        for row in rows {
-            if row.kind == API_KEY {
-                audit_key_revocation(row.id, "all keys of its owner were revoked");
-            }
-            self.set_ended_at(row).await?;
-        }
-        Ok(ended)
+        self.end_rows(WriteOptions::default(), rows, |_| {}).await?;
+        Ok(outcome)
     }
 
     /// Revokes an owner's access tokens while `records` runs, so that a database that hangs cannot keep them valid.

@@ -1,17 +1,15 @@
 //! Revokes tokens: first on all nodes, then in the token table.
 
-use std::sync::Arc;
 use std::time::Duration;
 
-use authmesh_core::{CommitState, JwtId, RevocationRequest, Session, WriteOptions};
+use authmesh_core::{CommitState, JwtId, RevocationRequest, Session};
 use authmesh_proto::crypto::ScopeKind;
 use authmesh_proto::time::Unix;
 
-use super::{MAX_SWAP_ATTEMPTS, Tokens};
+use super::Tokens;
 use crate::cache::MAX_ROWS;
 use crate::error::{Error, Refusal};
 use crate::record::{API_KEY, SESSION, SIGNING_KEY};
-use crate::store::{Row, StoreError};
 use crate::value::TokenId;
 
 /// How long to wait for the cluster to confirm a revocation. On this node it takes effect immediately.
@@ -116,62 +114,36 @@ impl Tokens {
             .collect()
     }
 
-    /// Sets `ended_at` in the table. Returns `false` if the row had already ended, or is gone.
-    pub(super) async fn set_ended_at(&self, row: Row) -> Result<bool, Error> {
-        self.set_ended_at_with(WriteOptions::default(), row).await
+    /// Covers an API key, or all access tokens of a session. Links and codes have no cached verdicts, and need no
+    /// revocation. A token of unknown kind (`None`) is revoked both as a key and as a session.
+    pub(super) fn revocations_by_id(
+        &self,
+        id: TokenId,
+        kind: Option<&str>,
+    ) -> impl Iterator<Item = RevocationRequest> + use<> {
+        let may_be = |other| kind.is_none_or(|kind| kind == other);
+        let key = may_be(API_KEY).then(|| RevocationRequest::new(JwtId::new(&self.0.api_key_issuer, id.to_string())));
+        let session = may_be(SESSION).then(|| {
+            RevocationRequest::new(Session::new(self.issuer(), id.to_string())).not_before(self.revocation_cutoff())
+        });
+        key.into_iter()
+            .chain(session)
+            .map(|order| order.why("the token was ended"))
     }
 
-    /// [`Tokens::set_ended_at`] with these rules for the cache.
-    pub(super) async fn set_ended_at_with(&self, rules: WriteOptions, row: Row) -> Result<bool, Error> {
-        let store = Arc::clone(self.store());
-        let now = self.now();
-        let owner = row.owner.clone();
-        let end_row = async move {
-            let mut row = row;
-            for _ in 0..MAX_SWAP_ATTEMPTS {
-                if row.ended_at.is_some() {
-                    return Ok(false);
-                }
-                row.version += 1;
-                row.ended_at = Some(now);
-                // A compare-and-swap on `version`.
-                if store.swap(&row).await? {
-                    return Ok(true);
-                }
-                // Another call, such as a refresh of the session, has changed the row.
-                let Some(current_row) = store.get(row.id).await? else {
-                    return Ok(false);
-                };
-                row = current_row;
-            }
-            Err(StoreError::Unavailable("too many concurrent changes to the row".into()))
-        };
-        self.0.cache.write_and_invalidate_with(rules, &owner, end_row).await
-    }
-
-    /// Revokes API keys and sessions in the mesh, and returns whether the cluster confirmed. Links and codes have no
-    /// cached verdicts, and are skipped. A token of unknown kind (`None`) is revoked both as a key and as a session.
+    /// Makes the [`Tokens::revocations_by_id`] of each token, and returns whether the cluster confirmed.
     pub(super) async fn revoke_in_mesh<'a>(
         &self,
         tokens: impl IntoIterator<Item = (TokenId, Option<&'a str>)>,
     ) -> Result<bool, Error> {
-        let inner = &self.0;
-        let cutoff = self.revocation_cutoff();
-        let mut revocations = Vec::new();
-        for (id, kind) in tokens {
-            if kind.is_none_or(|kind| kind == API_KEY) {
-                let key = JwtId::new(&inner.api_key_issuer, id.to_string());
-                revocations.push(RevocationRequest::new(key));
-            }
-            if kind.is_none_or(|kind| kind == SESSION) {
-                let session = Session::new(inner.signing.issuer(), id.to_string());
-                revocations.push(RevocationRequest::new(session).not_before(cutoff));
-            }
-        }
+        let revocations: Vec<_> = tokens
+            .into_iter()
+            .flat_map(|(id, kind)| self.revocations_by_id(id, kind))
+            .collect();
 
         let mut confirmed = true;
         for batch in revocations.chunks(MAX_ROWS) {
-            let batch = inner.mesh.revoke_all(batch.iter().cloned()).why("the token was ended");
+            let batch = self.0.mesh.revoke_all(batch.iter().cloned());
             let receipts = batch
                 .deadline(CONFIRM_TIMEOUT)
                 .await

@@ -3,7 +3,9 @@
 //! A record has every value that a revocation can match. So each node with the token table scans for rows that a
 //! revocation covers, and needs no message from the node that revoked them.
 
+use std::collections::HashMap;
 use std::fmt;
+use std::sync::Arc;
 use std::time::Duration;
 
 use authmesh_core::WriteOptions;
@@ -28,6 +30,7 @@ const MIN_SCAN_PAUSE: Duration = Duration::from_secs(2);
 const MAX_SCAN_PAUSE: Duration = Duration::from_secs(1800);
 /// The pause between scans, as a multiple of the scan's duration.
 const SCAN_PAUSE_FACTOR: u32 = 20;
+const MAX_WAIT_FOR_ROOM: Duration = Duration::from_secs(2);
 
 /// The target of a revocation, for [`Tokens::apply_revocations`].
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -52,6 +55,21 @@ pub struct ScanReport {
     pub ended: u64,
     /// Number of live sessions that a revocation by claim or client cannot match, because their rows lack those values.
     pub unknown_sessions: u64,
+}
+
+/// How long a scan waits for the cluster before it ends a page of rows.
+#[derive(Clone, Copy)]
+pub(super) struct ScanWaits {
+    pub(super) for_cache: WriteOptions,
+    /// For room in the queue of revocations.
+    pub(super) for_room: Duration,
+}
+
+/// One page of the rows that a revocation can cover.
+pub(super) struct Candidates {
+    pub(super) rows: Vec<Row>,
+    /// `None` on the last page.
+    pub(super) next: Option<TokenId>,
 }
 
 impl fmt::Debug for RevocationTarget<'_> {
@@ -97,16 +115,46 @@ impl Tokens {
     /// As [`Tokens::apply_revocations`].
     #[doc(hidden)]
     pub async fn scan_revoked(&self, target: RevocationTarget<'_>) -> Result<ScanReport, Error> {
-        self.scan_revoked_with(WriteOptions::default(), target).await
+        let waits = ScanWaits {
+            for_cache: WriteOptions::default(),
+            for_room: MAX_WAIT_FOR_ROOM,
+        };
+        self.scan_revoked_with(waits, target).await
     }
 
-    /// [`Tokens::scan_revoked`] with these rules for the cache.
+    /// [`Tokens::scan_revoked`] with other waits.
     pub(super) async fn scan_revoked_with(
         &self,
-        rules: WriteOptions,
+        waits: ScanWaits,
         target: RevocationTarget<'_>,
     ) -> Result<ScanReport, Error> {
+        let mut total = ScanReport::default();
+        let mut after = None;
+        loop {
+            let started_at = Instant::now();
+            let page = self.read_candidates(target, after).await?;
+            let report = self.revoke_covered(waits, page.rows).await?;
+            total.ended += report.ended;
+            total.unknown_sessions += report.unknown_sessions;
+
+            after = page.next;
+            if after.is_none() {
+                return Ok(total);
+            }
+            // Leave the database idle for as long as this page took.
+            sleep(started_at.elapsed()).await;
+        }
+    }
+
+    /// Reads the rows that a revocation of `target` can cover, even if they have ended. `after` is the previous page's
+    /// [`Candidates::next`].
+    pub(super) async fn read_candidates(
+        &self,
+        target: RevocationTarget<'_>,
+        after: Option<TokenId>,
+    ) -> Result<Candidates, Error> {
         let store = self.store();
+        let mut next = None;
         let rows = match target {
             RevocationTarget::Value(value) => {
                 let value = value.trim();
@@ -127,17 +175,20 @@ impl Tokens {
                 Err(_) => Vec::new(),
             },
             RevocationTarget::Owner(owner) => {
-                let mut rows = store.list(owner, Some(API_KEY), MAX_ROWS as u32).await?;
-                rows.extend(store.list(owner, Some(SESSION), MAX_ROWS as u32).await?);
-                // A list that has reached the limit may be incomplete.
-                if rows.len() >= MAX_ROWS {
-                    return self.scan_table(rules, Some(owner)).await;
-                }
+                let mut rows = self.list_all(owner, Some(API_KEY)).await?;
+                rows.extend(self.list_all(owner, Some(SESSION)).await?);
                 rows
             }
-            RevocationTarget::All => return self.scan_table(rules, None).await,
+            // A revocation has only a keyed hash of its target, which cannot be looked up.
+            RevocationTarget::All => {
+                // An ID starts with its row's deletion time, so this skips the rows that are due for deletion.
+                let after = after.unwrap_or_else(|| TokenId::lower_bound(self.now()));
+                let rows = store.page(after, MAX_ROWS as u32).await?;
+                next = rows.last().filter(|_| rows.len() >= MAX_ROWS).map(|row| row.id);
+                rows
+            }
         };
-        self.revoke_covered(rules, rows).await
+        Ok(Candidates { rows, next })
     }
 
     /// Returns the session ID of a refresh token from this table, even if the session has ended.
@@ -148,9 +199,11 @@ impl Tokens {
 
     /// If an active revocation covers this row, returns the kind of ID that was revoked. `None` if the row is not live.
     pub(crate) fn covering_revocation(&self, row: &Row) -> Option<ScopeKind> {
-        if !row.is_live(self.now()) {
-            return None;
-        }
+        row.is_live(self.now()).then(|| self.record_revocation(row))?
+    }
+
+    /// Like [`Tokens::covering_revocation`], even if the row is not live.
+    pub(super) fn record_revocation(&self, row: &Row) -> Option<ScopeKind> {
         match &*row.kind {
             API_KEY => self.key_revocation(row, row.created_at),
             SESSION => self.session_revocation(row, RowData::from_row(row).access.as_ref()),
@@ -198,7 +251,7 @@ impl Tokens {
     }
 
     /// Ends those of `rows` that an active revocation covers.
-    async fn revoke_covered(&self, rules: WriteOptions, rows: Vec<Row>) -> Result<ScanReport, Error> {
+    async fn revoke_covered(&self, waits: ScanWaits, rows: Vec<Row>) -> Result<ScanReport, Error> {
         let now = self.now();
         let mut report = ScanReport::default();
         let mut covered_rows = Vec::new();
@@ -215,32 +268,21 @@ impl Tokens {
         // The `iat` of a cached API key is the time of its database query. A node that received the revocation late may
         // have cached the key after the revocation's cutoff, so also revoke the key by its ID, which ignores `iat`.
         // `compares_time` is true for the kinds of revocation that have a cutoff.
-        let keys_to_revoke_by_id: Vec<_> = covered_rows
+        let key_revocations: Vec<_> = covered_rows
             .iter()
             .filter(|(kind, row)| row.kind == API_KEY && kind.compares_time())
-            .map(|(_, row)| (row.id, Some(API_KEY)))
+            .flat_map(|(_, row)| self.revocations_by_id(row.id, Some(API_KEY)))
             .collect();
-        if !keys_to_revoke_by_id.is_empty() {
-            self.revoke_in_mesh(keys_to_revoke_by_id).await?;
+        let sign_outs = self.0.mesh.sign_outs();
+        if let Err(error) = sign_outs.revoke_in_spare_room(&key_revocations, waits.for_room).await {
+            tracing::warn!(target: "authmesh::tokens", %error, "could not revoke API keys by their IDs; their records are terminated anyway");
         }
 
-        let mut sessions = 0;
-        for (kind, row) in covered_rows {
-            let id = row.id;
-            let row_kind = row.kind.clone();
-            if self.set_ended_at_with(rules, row).await? {
-                report.ended += 1;
-                // Revoking a whole issuer can end millions of sessions, so they share one log line.
-                if kind == ScopeKind::Issuer && row_kind == SESSION {
-                    sessions += 1;
-                    continue;
-                }
-                tracing::info!(target: "authmesh::audit", %id, of = row_kind, by = kind.as_str(), "terminated the record of a revoked token");
-            }
-        }
-        if sessions > 0 {
-            tracing::info!(target: "authmesh::audit", sessions, "terminated all sessions of a revoked issuer");
-        }
+        let kinds: Arc<HashMap<_, _>> = Arc::new(covered_rows.iter().map(|(kind, row)| (row.id, *kind)).collect());
+        let rows = covered_rows.into_iter().map(|(_, row)| row).collect();
+        report.ended = self
+            .end_rows(waits.for_cache, rows, move |rows| audit_ended(rows, &kinds))
+            .await?;
         Ok(report)
     }
 
@@ -259,7 +301,7 @@ impl Tokens {
                 continue;
             }
             let started_at = Instant::now();
-            match self.scan_table(WriteOptions::default(), None).await {
+            match self.scan_revoked(RevocationTarget::All).await {
                 Ok(_) => scanned_revision = revision,
                 Err(error) => {
                     tracing::debug!(target: "authmesh::tokens", %error, "could not update the records of revoked tokens; retrying later");
@@ -268,25 +310,23 @@ impl Tokens {
             pause = (started_at.elapsed() * SCAN_PAUSE_FACTOR).clamp(MIN_SCAN_PAUSE, MAX_SCAN_PAUSE);
         }
     }
+}
 
-    /// Scans the whole table, because a revocation has only a keyed hash of its target, which cannot be looked up. With
-    /// `owner`, skips the rows of other users.
-    async fn scan_table(&self, rules: WriteOptions, owner: Option<&str>) -> Result<ScanReport, Error> {
-        // An ID starts with its row's deletion time, so this skips the rows that are due for deletion.
-        let mut after = TokenId::lower_bound(self.now());
-        let mut total = ScanReport::default();
-        loop {
-            let started_at = Instant::now();
-            let mut rows = self.store().page(after, MAX_ROWS as u32).await?;
-            let next = rows.last().filter(|_| rows.len() >= MAX_ROWS).map(|row| row.id);
-            rows.retain(|row| owner.is_none_or(|owner| row.owner == owner));
-            let report = self.revoke_covered(rules, rows).await?;
-            total.ended += report.ended;
-            total.unknown_sessions += report.unknown_sessions;
-            let Some(next) = next else { return Ok(total) };
-            after = next;
-            // Leave the database idle for as long as this page took.
-            sleep(started_at.elapsed()).await;
+/// `kinds` has the kind of revocation that covers each row.
+fn audit_ended(rows: &[&Row], kinds: &HashMap<TokenId, ScopeKind>) {
+    let mut sessions = 0;
+    for row in rows {
+        match kinds.get(&row.id) {
+            // Revoking a whole issuer can end millions of sessions, so they share log lines.
+            Some(ScopeKind::Issuer) if row.kind == SESSION => sessions += 1,
+            kind => tracing::info!(
+                target: "authmesh::audit",
+                id = %row.id, of = row.kind, by = kind.map(|kind| kind.as_str()),
+                "terminated the record of a revoked token"
+            ),
         }
+    }
+    if sessions > 0 {
+        tracing::info!(target: "authmesh::audit", sessions, "terminated all sessions of a revoked issuer");
     }
 }

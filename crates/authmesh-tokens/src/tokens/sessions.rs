@@ -5,13 +5,13 @@ use authmesh_proto::time::Unix;
 use tokio::time::Instant;
 
 use super::issue_time::MAX_CUTOFF_WAIT;
-use super::{IssuedToken, MAX_SWAP_ATTEMPTS, Tokens};
+use super::{IssuedToken, Tokens};
 use crate::access::{ACCESS_FIELD, Access};
 use crate::error::{Error, Refusal};
 use crate::new::{DAY, SESSION_IDLE_TIMEOUT, session_deadline};
 use crate::record::{REPLACED_TOKENS_FIELD, Record, RowData, SESSION, Secret, recently_replaced, with_json_field};
 use crate::refresh::{Chain, ReplacedTokens, Tags};
-use crate::store::Row;
+use crate::store::{MAX_SWAP_ATTEMPTS, Row};
 use crate::uses::{MAC_KEYS_FIELD, MacKeys};
 use crate::value::{Brand, TokenId, Value, ValueKind, random};
 
@@ -161,8 +161,10 @@ impl Tokens {
 
             let (value, next_mac_key) = self.build_refresh_token(id, new_chain.successor())?;
             // The row lists the ring keys that its tokens' MACs depend on. A retry that changes neither that list, the
-            // chain nor the settings needs no write.
-            let row = if new_chain == chain && access == old_access && MacKeys::contains(&row, next_mac_key) {
+            // chain nor the settings needs no write. If its time is later than the read, only a write shows that the
+            // session was still live then.
+            let is_unchanged = new_chain == chain && access == old_access && MacKeys::contains(&row, next_mac_key);
+            let row = if is_unchanged && issued_at == now {
                 row
             } else {
                 let mac_keys = MacKeys::new(row.version + 1, &[presented_mac_key, next_mac_key]);

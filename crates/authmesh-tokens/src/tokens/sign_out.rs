@@ -5,16 +5,21 @@ use std::time::Duration;
 
 use authmesh_core::ports::BoxFuture;
 use authmesh_core::sign_out::{RecordSelector, RecordsResponse, TokenRecords};
-use authmesh_core::{API_KEYS_SUFFIX, AuthMesh, WriteOptions};
+use authmesh_core::{API_KEYS_SUFFIX, AuthMesh, RevocationRequest, WriteOptions};
+use authmesh_proto::time::Unix;
 use tokio::time::{Instant, timeout_at};
 
+use super::revoked::ScanWaits;
 use super::{Inner, RevocationTarget, Tokens};
 use crate::elsewhere::Elsewhere;
 use crate::error::{Error, Refusal};
+use crate::record::{API_KEY, SESSION};
 
 /// In this last part of a sign-out's time, writes no longer wait for Redis. A slow Redis must not fail the sign-out.
 const TIME_RESERVED_FOR_DATABASE: Duration = Duration::from_secs(1);
 
+const SHUTTING_DOWN: &str = "the node is shutting down";
+const DATABASE_TOO_SLOW: &str = "the database has not finished in time";
 const NO_TABLE: &str = "no node of this cluster has the token table, so the tokens become valid again when this \
     revocation expires. Repeat it on a node that has the table";
 
@@ -55,6 +60,22 @@ impl TokenRecords for LocalRecords {
             self.scan(issuer, selector, deadline).await
         })
     }
+
+    fn revocations_of_late_tokens<'a>(
+        &'a self,
+        issuer: &'a str,
+        selector: &'a RecordSelector,
+        cutoff: Unix,
+        deadline: Instant,
+    ) -> BoxFuture<'a, Result<Vec<RevocationRequest>, String>> {
+        Box::pin(async move {
+            let tokens = self.tokens.upgrade().map(Tokens).ok_or(SHUTTING_DOWN)?;
+            let kind = if is_api_key(Some(issuer)) { API_KEY } else { SESSION };
+            let search = tokens.revocations_of_late_tokens(to_target(selector), kind, cutoff);
+            let result = timeout_at(deadline, search).await.map_err(|_| DATABASE_TOO_SLOW)?;
+            result.map_err(|error| error.to_string())
+        })
+    }
 }
 
 impl LocalRecords {
@@ -75,15 +96,19 @@ impl LocalRecords {
         }
 
         let Some(tokens) = self.tokens.upgrade().map(Tokens) else {
-            return Some(RecordsResponse::Pending(Some("the node is shutting down".to_owned())));
+            return Some(RecordsResponse::Pending(Some(SHUTTING_DOWN.to_owned())));
         };
 
         let target = to_target(selector);
         let filters_sessions = !is_api_key(issuer) && matches!(selector, RecordSelector::Filtered { .. });
-        let rules = WriteOptions::default().start_by(deadline - TIME_RESERVED_FOR_DATABASE);
+        let waits = ScanWaits {
+            for_cache: WriteOptions::default().start_by(deadline - TIME_RESERVED_FOR_DATABASE),
+            // The sign-out's next step covers late tokens, and waits for the cluster.
+            for_room: Duration::ZERO,
+        };
         // The scan revokes the records that an active revocation covers. `unknown_sessions` counts the sessions
         // that no condition can match, because their claims and client are not recorded.
-        match timeout_at(deadline, tokens.scan_revoked_with(rules, target)).await {
+        match timeout_at(deadline, tokens.scan_revoked_with(waits, target)).await {
             Ok(Ok(report)) if filters_sessions && report.unknown_sessions > 0 => {
                 let reason = format!(
                     "the Rust SDK or an older version created sessions whose claims and client are not recorded, so \
@@ -96,9 +121,7 @@ impl LocalRecords {
             // An access token, or a token of another issuer.
             Ok(Err(Error::Refused(Refusal::Unknown))) => None,
             Ok(Err(error)) => Some(RecordsResponse::Pending(Some(error.to_string()))),
-            Err(_) => Some(RecordsResponse::Pending(Some(
-                "the database has not finished in time".to_owned(),
-            ))),
+            Err(_) => Some(RecordsResponse::Pending(Some(DATABASE_TOO_SLOW.to_owned()))),
         }
     }
 }

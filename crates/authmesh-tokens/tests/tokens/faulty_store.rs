@@ -48,6 +48,8 @@ pub(crate) struct FaultyStore {
     latency: Option<Duration>,
     /// Whether the database is down for this node.
     pub(crate) is_down: Arc<AtomicBool>,
+    /// Number of calls, without those of background tasks.
+    pub(crate) calls: Arc<AtomicUsize>,
 }
 
 impl FaultyStore {
@@ -72,6 +74,14 @@ impl FaultyStore {
         Self {
             table: Arc::clone(&self.table),
             ..Self::default()
+        }
+    }
+
+    /// The same table, for a node that is this far from it.
+    pub(crate) fn at_distance(&self, latency: Duration) -> Self {
+        Self {
+            latency: Some(latency),
+            ..self.for_another_node()
         }
     }
 
@@ -108,6 +118,7 @@ impl FaultyStore {
             if is_background {
                 return call(&self.table).await;
             }
+            self.calls.fetch_add(1, Ordering::SeqCst);
             self.step().await;
             let result = call(&self.table).await;
             self.step().await;
@@ -149,6 +160,10 @@ impl Store for FaultyStore {
         now: u64,
     ) -> BoxFuture<'a, Result<Vec<TokenId>, StoreError>> {
         self.update(move |table| table.end(owner, kinds, now))
+    }
+
+    fn end_each<'a>(&'a self, rows: &'a [Row], now: u64) -> BoxFuture<'a, Result<Vec<TokenId>, StoreError>> {
+        self.update(move |table| table.end_each(rows, now))
     }
 
     fn touch(&self, id: TokenId, used_at: u64) -> BoxFuture<'_, Result<(), StoreError>> {

@@ -17,8 +17,10 @@ mod faulty_store;
 #[cfg(feature = "sql")]
 mod imports;
 mod issue_times;
+mod late_tokens;
 mod links;
 mod lists;
+mod many_records;
 mod memory;
 mod month;
 #[cfg(feature = "sql")]

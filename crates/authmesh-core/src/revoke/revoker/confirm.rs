@@ -58,9 +58,9 @@ impl From<MemberInfo> for Confirmer {
 /// What one call to revoke waits for, and for how long.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Wait {
-    pub(super) confirm: Confirm,
+    pub(crate) confirm: Confirm,
     /// `None` uses the default for the [`Confirm`] mode.
-    pub(super) at_most: Option<Duration>,
+    pub(crate) at_most: Option<Duration>,
 }
 
 impl Wait {
@@ -109,7 +109,7 @@ impl Missing {
     }
 }
 
-fn this_node(node: &Node) -> Confirmer {
+pub(crate) fn this_node(node: &Node) -> Confirmer {
     let address = node.gossip().and_then(|gossip| gossip.address());
     Confirmer {
         node: node.name.clone(),

@@ -13,6 +13,7 @@ mod collapse;
 mod combined;
 mod confirm;
 mod follow_up;
+mod further;
 mod issuing;
 mod order;
 mod revocations;
@@ -48,8 +49,8 @@ use collapse::SubjectCounts;
 pub use combined::Claim;
 use combined::NewClaims;
 use confirm::Missing;
-pub(crate) use confirm::Wait;
 pub use confirm::{Confirm, Confirmer};
+pub(crate) use confirm::{Wait, this_node};
 use follow_up::Reminders;
 pub use order::RevocationRequest;
 use revocations::NewestCache;
@@ -114,6 +115,11 @@ impl Revoker {
             known.accepted = shared.issuer(issuer).map(|issuer| issuer.highest_iat());
         }
         Some(known)
+    }
+
+    /// The cutoff that a revocation would get now. `None` if the issuer is unknown.
+    pub(crate) fn current_cutoff(&self, issuer: &str) -> Option<Unix> {
+        Some(self.known_times(issuer)?.cutoff().time)
     }
 
     pub(crate) fn has_tokens_without_user(&self, issuer: &str) -> bool {

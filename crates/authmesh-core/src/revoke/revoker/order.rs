@@ -134,6 +134,11 @@ impl RevocationRequest {
         self
     }
 
+    /// The cutoff that the caller has chosen, if any.
+    pub(crate) const fn own_cutoff(&self) -> Option<Unix> {
+        self.not_before
+    }
+
     pub(crate) fn audit_id(&self) -> Option<&str> {
         self.target.audit_id()
     }

@@ -7,9 +7,10 @@ use std::time::Duration;
 use serde::Serialize;
 use tokio::time::Instant;
 
+use super::late_tokens::add_members;
 use super::receipt::{ProviderOutcome, ProviderState};
 use super::records::{RECORDS_TIMEOUT, RecordsOutcome, RecordsState};
-use super::{SignOutReceipt, SignOutRequest, SignOuts, locate_error};
+use super::{SignOutReceipt, SignOutRequest, SignOuts, Wait, locate_error};
 use crate::base::error::BatchError;
 use crate::base::reports::ChangeReport;
 use crate::revoke::revoker::{BulkProgress, BulkRevocation};
@@ -102,6 +103,10 @@ impl SignOuts {
                 })
             });
             results.push(result);
+        }
+        self.revoke_late_tokens(&requests, &mut results, Wait::default()).await;
+        for result in &results {
+            add_members(&mut progress.missing, &result.receipt.missing);
         }
         let results = self.complete_listed(&requests, results);
 

@@ -1,5 +1,6 @@
-//! Signs users out. A *sign-out* checks the ID, revokes the tokens, terminates the sessions at the provider, and
-//! revokes the token records. [`SignOuts`] takes the steps in order.
+//! Signs users out. A *sign-out* checks the ID, revokes the tokens, terminates the sessions at the provider,
+//! revokes the token records, and then the tokens that they have issued meanwhile. [`SignOuts`] takes the steps in
+//! order.
 //!
 //! Only the items that the crate's root exports are stable. The others serve the batches and lists of the server.
 
@@ -7,6 +8,7 @@ mod bulk;
 mod call;
 mod caller;
 mod id_check;
+mod late_tokens;
 mod members;
 mod next_sign_in;
 mod one_user;
@@ -234,6 +236,7 @@ impl SignOuts {
         for (result, records) in results.iter_mut().zip(records) {
             result.records = records;
         }
+        self.revoke_late_tokens(&requests, &mut results, wait).await;
         Ok(self.complete_all(&requests, results))
     }
 
@@ -294,6 +297,7 @@ impl SignOuts {
             clock_behind_seconds: cutoff.and_then(|cutoff| cutoff.missed_secs),
             clock_ahead_seconds: cutoff.and_then(|cutoff| cutoff.skew_secs),
             records: RecordsOutcome::default(),
+            late_tokens_reason: None,
             id_check: request.id_check.clone(),
             provider: None,
             other_issuers: Vec::new(),

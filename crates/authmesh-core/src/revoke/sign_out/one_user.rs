@@ -117,6 +117,7 @@ fn merge(mut first: SignOutReceipt, next: SignOutReceipt) -> SignOutReceipt {
     first.tokens_without_user |= next.tokens_without_user;
     first.tokens_without_iat |= next.tokens_without_iat;
     first.sign_in_blocked_until = first.sign_in_blocked_until.max(next.sign_in_blocked_until);
+    first.late_tokens_reason = first.late_tokens_reason.or(next.late_tokens_reason);
     first.receipt.single_copy |= next.receipt.single_copy;
     if next.receipt.missing.len() > first.receipt.missing.len() {
         first.receipt.missing = next.receipt.missing;

@@ -45,6 +45,10 @@ pub struct SignOutReceipt {
     pub(super) clock_ahead_seconds: Option<u64>,
     #[serde(flatten)]
     pub(super) records: RecordsOutcome,
+    /// Present if tokens that a node issued from the token records after the cutoff may stay valid. Says why. `missing`
+    /// then lists the node itself.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) late_tokens_reason: Option<String>,
     #[serde(flatten)]
     pub(super) id_check: IdCheck,
     /// The result of terminating the sessions and refresh tokens at the provider. Present only for revocations of a
@@ -220,6 +224,7 @@ impl SignOutReceipt {
             clock_behind_seconds,
             clock_ahead_seconds,
             records,
+            late_tokens_reason,
             id_check,
             provider,
             other_issuers,
@@ -263,6 +268,7 @@ impl SignOutReceipt {
         }
 
         effects.extend(describe_records(records));
+        effects.extend(late_tokens_reason.as_deref().map(describe_late_tokens));
         effects.extend(provider.as_ref().map(describe_provider));
         effects.extend(describe_other_issuers(other_issuers));
         effects.extend(tokens_without_user.then(describe_tokens_without_user));
@@ -368,6 +374,11 @@ fn describe_records(outcome: &RecordsOutcome) -> Option<Effect> {
         text += &format!(". On a node with the token table, `{command}` revokes the records");
     }
     Some(Effect::new(Effect::RECORDS, status, text))
+}
+
+fn describe_late_tokens(reason: &str) -> Effect {
+    let text = format!("tokens that were issued after the cutoff may stay valid, so revoke again later: {reason}");
+    Effect::new("late", Warning, text)
 }
 
 fn describe_provider(outcome: &ProviderOutcome) -> Effect {

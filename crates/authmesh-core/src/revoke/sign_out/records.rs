@@ -3,11 +3,13 @@
 
 use std::time::Duration;
 
+use authmesh_proto::time::Unix;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use super::SignOuts;
 use crate::ports::BoxFuture;
+use crate::revoke::revoker::RevocationRequest;
 
 /// How long a response waits for the database. After that, the nodes revoke the records in the background.
 pub(super) const RECORDS_TIMEOUT: Duration = Duration::from_secs(2);
@@ -57,6 +59,18 @@ pub trait TokenRecords: std::fmt::Debug + Send + Sync {
         selector: &'a RecordSelector,
         deadline: Instant,
     ) -> BoxFuture<'a, Option<RecordsResponse>>;
+
+    /// The revocations by ID of those selected records that are revoked, but may have a token that is newer than
+    /// `cutoff`. The default has none. An error is a reason for the receipt.
+    fn revocations_of_late_tokens<'a>(
+        &'a self,
+        _issuer: &'a str,
+        _selector: &'a RecordSelector,
+        _cutoff: Unix,
+        _deadline: Instant,
+    ) -> BoxFuture<'a, Result<Vec<RevocationRequest>, String>> {
+        Box::pin(std::future::ready(Ok(Vec::new())))
+    }
 }
 
 /// What became of the selected records.

@@ -54,7 +54,7 @@ fn play(seed: u64, without: Option<Safeguard>) -> Result<Counters, Violation> {
 }
 
 /// A number from the environment.
-fn setting(name: &str, default: u64) -> u64 {
+pub(crate) fn setting(name: &str, default: u64) -> u64 {
     std::env::var(name).map_or(default, |value| value.parse().unwrap())
 }
 
