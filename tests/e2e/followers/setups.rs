@@ -23,7 +23,7 @@ const COMMIT_WITHOUT_CALLERS: &str = "3c2828bcbe358be064e77be7fc64d7901735ce1b";
 /// The first release whose packages read tags and send reports.
 pub(super) const COMMIT_WITH_TAGS: &str = "a8975bd415889e5955cc10a866e45dca99da599e";
 const COMMIT_WITH_OWN_TOKENS: &str = "e94d03e8eb269b6a94562b53d618d2243bc185ef";
-const COMMIT_OF_LAST_RELEASE: &str = "fee15939abed9df0b46bd6d8ab91fb6710f8fe2f";
+const COMMIT_OF_LAST_RELEASE: &str = "4ad729b32b51a64c9aab5bc810a3c16bb94cf348";
 const READY_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub(super) async fn start_nodes(cluster: &Cluster<impl Provider>, count: usize, program: &Program) -> Fleet {
