@@ -68,19 +68,20 @@ class AuthmeshMiddleware:
         if guard.cookie:
             send = vary_asgi(send)
 
+        scope = {**scope}
         token: str | bytes
         token = header = find_authorization(scope["headers"])
         try:
-            claims = guard.find_cached(header)
+            claims = guard.find_known(header, scope)
             if claims is None and (
-                caller := await guard.authenticate_async(guard.to_environ(header, scope["headers"]))
+                caller := await guard.authenticate_async(guard.to_environ(header, scope["headers"]), scope)
             ):
                 claims = caller.claims
                 token = caller.token
         except Refused as error:
             return await _reject(protocol, error, send)
 
-        scope = {**scope, CLAIMS_KEY: claims}
+        scope[CLAIMS_KEY] = claims
         if claims is None:
             return await self._app(scope, receive, send)
         if protocol == "websocket" and self._watches_websockets:

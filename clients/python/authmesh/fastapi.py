@@ -47,6 +47,8 @@ def require_token(
 
     In `Security(dependency, scopes=[...])`, the token must have those scopes as well as `scopes`.
 
+    The dependencies of one request share a verification, unless a later one is stricter.
+
     It checks a WebSocket or an event stream only when it opens. To close it later, use the middleware of
     `authmesh.asgi`, or await `mesh.until_revoked`.
 
@@ -70,19 +72,19 @@ class _Dependency(HTTPBearer):
     async def __call__(  # type: ignore[override]
         self, request: HTTPConnection, security_scopes: SecurityScopes = _NO_SCOPES
     ) -> Optional[Claims]:
-        guard = self._guard
-        headers = request.scope["headers"]
+        guard, scope = self._guard, request.scope
+        headers = scope["headers"]
         header = find_authorization(headers)
 
         try:
-            claims = guard.find_cached(header)
-            if claims is None and (caller := await guard.authenticate_async(guard.to_environ(header, headers))):
+            claims = guard.find_known(header, scope)
+            if claims is None and (caller := await guard.authenticate_async(guard.to_environ(header, headers), scope)):
                 claims = caller.claims
             if security_scopes.scopes:
                 guard.authorize(claims, Requirements(tuple(security_scopes.scopes)))
             return claims
         except Refused as error:
-            if request.scope["type"] == "websocket":
+            if scope["type"] == "websocket":
                 raise WebSocketException(status.WS_1008_POLICY_VIOLATION, error.reason.description) from error
             if guard.cookie:
                 error.headers["Vary"] = VARY_WITH_COOKIE

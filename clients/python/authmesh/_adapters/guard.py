@@ -16,6 +16,7 @@ from .._own_verify import AsyncVerify, OwnVerify, Verify
 from .._protocol import AdapterMesh
 from .._stream.reporter import Reporter
 from .options import DEFAULT_STREAM_GRACE, Options, check_options
+from .request_results import RESULTS_KEY, RequestResults, Scope
 from .requirements import Requirements
 from .tokens import Caller, Environ, choose, find_browser_headers, find_callers, require_valid
 from .vary import VARY_WITH_COOKIE
@@ -51,6 +52,8 @@ class Guard:
         self._max_age_ms = parse_policy("serve", self._max_age).max_age_ms
         self._own_verify = None if verify is None else OwnVerify(verify, self._reporter)
         self._reads_browser_headers = bool(self.cookie or self._reads_subprotocol)
+        # Only a real mesh tells whether the revocations have changed since an earlier guard.
+        self._results = RequestResults(mesh, verify, options) if type(mesh) is Mesh else None
 
         self._shortcut: Mesh | None = None
         self._browser_shortcut: Mesh | None = None
@@ -94,6 +97,19 @@ class Guard:
             return claims
         return None
 
+    def find_known(self, header: bytes, scope: Scope) -> Claims | None:
+        """Like `find_cached`, but shares the result with the other guards of an ASGI request."""
+        if not (self._shortcut and (results := self._results)):
+            return None
+
+        token, version = header[7:], results.state.version
+        if RESULTS_KEY in scope and header[:7] == b"Bearer " and (claims := results.recall(scope, token)):
+            if self.requirements is not None:
+                self.authorize(claims, self.requirements)
+        elif claims := self.find_cached(header):
+            results.keep(scope, token, claims, version)
+        return claims
+
     def authenticate(self, environ: Environ) -> Caller | None:
         header = environ.get("HTTP_AUTHORIZATION", "")
         if claims := self.find_cached(header.encode("utf-8", "surrogatepass")):
@@ -117,17 +133,16 @@ class Guard:
                 errors[caller] = self._add_metadata(error)
         return self._decide(callers, errors)
 
-    async def authenticate_async(self, environ: Environ) -> Caller | None:
+    async def authenticate_async(self, environ: Environ, scope: Scope | None = None) -> Caller | None:
+        """With the `scope` of an ASGI request, it shares the result with the request's other guards."""
         callers = self._find_callers(environ)
         errors = {}
         for caller in callers:
             try:
-                if self._own_verify:
-                    caller.claims = await self._call_own_verify_async(self._own_verify, caller.token)
+                if scope is None or self._results is None:
+                    caller.claims = await self._verify_async(caller)
                 else:
-                    caller.claims = self._find_unchanged(caller) or await self._mesh.verify_async(
-                        caller.token, max_age=self._max_age, when_blind=self._when_blind, fallback=self._fallback
-                    )
+                    caller.claims = await self._verify_once(caller, self._results, scope)
             except Refused as error:
                 errors[caller] = self._add_metadata(error)
         return self._decide(callers, errors)
@@ -164,6 +179,21 @@ class Guard:
             watch = self._mesh.watch(token)
         watch._disown()
         return watch
+
+    async def _verify_once(self, caller: Caller, results: RequestResults, scope: Scope) -> Claims:
+        token, version = caller.token.encode("utf-8", "surrogatepass"), results.state.version
+        claims = results.recall(scope, token)
+        if claims is None:
+            claims = await self._verify_async(caller)
+            results.keep(scope, token, claims, version)
+        return claims
+
+    async def _verify_async(self, caller: Caller) -> Claims:
+        if self._own_verify:
+            return await self._call_own_verify_async(self._own_verify, caller.token)
+        return self._find_unchanged(caller) or await self._mesh.verify_async(
+            caller.token, max_age=self._max_age, when_blind=self._when_blind, fallback=self._fallback
+        )
 
     def _find_unchanged(self, caller: Caller) -> Claims | None:
         """The shortcut for a guard that cannot use `find_cached`, because it must look for several tokens."""
