@@ -43,6 +43,10 @@ class CheckTest(SimpleTestCase):
             (error,) = self.check(path("renew", view))
             self.assertIn(".ShopRefreshSerializer, authmesh.simple_jwt.TokenRefreshSerializer)", error.hint)
 
+    def test_the_hint_for_a_subclass_says_what_a_cookie_needs(self) -> None:
+        (error,) = self.check(path("renew", refresh_view(ShopRefreshSerializer)))
+        self.assertRegex(error.hint, "cookie.*TokenError")
+
     def test_a_view_that_needs_a_request_counts_with_its_declared_serializer(self) -> None:
         class Versioned(views.TokenRefreshView):
             def get_serializer_class(self) -> type:

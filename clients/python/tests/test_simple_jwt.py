@@ -67,9 +67,11 @@ from authmesh.simple_jwt import AccessToken
 from django.http import JsonResponse, StreamingHttpResponse
 from django.views.decorators.cache import cache_page
 from rest_framework.decorators import authentication_classes
+from rest_framework.views import APIView
 from rest_framework_simplejwt import exceptions, tokens, views
 from rest_framework_simplejwt.authentication import JWTStatelessUserAuthentication
 from rest_framework_simplejwt.serializers import TokenObtainPairSerializer
+from shop.cookies import CookieRefreshSerializer
 
 class SignInSerializer(TokenObtainPairSerializer):
     @classmethod
@@ -105,6 +107,14 @@ def plain(request):
 def events(request):
     return StreamingHttpResponse(iter(lambda: "data: tick", None), content_type="text/event-stream")
 
+class OwnRefreshView(APIView):
+    permission_classes = []
+
+    def post(self, request):
+        serializer = CookieRefreshSerializer(data=request.data, context={"request": request})
+        serializer.is_valid(raise_exception=True)
+        return Response(serializer.validated_data)
+
 refunds = orders.cls.as_view(permission_classes=[has_token(roles_any=["admin"], when_blind="deny")])
 
 urlpatterns += [
@@ -116,6 +126,8 @@ urlpatterns += [
     path("refunds", cache_page(600)(refunds)),
     path("sign-in", views.TokenObtainPairView.as_view(serializer_class=SignInSerializer)),
     path("refresh", views.token_refresh),
+    path("cookie", views.TokenRefreshView.as_view(serializer_class=CookieRefreshSerializer)),
+    path("own-cookie", OwnRefreshView.as_view()),
     path("verify", views.token_verify),
     path("blacklist", views.token_blacklist),
     path("sliding", views.token_obtain_sliding),
@@ -257,6 +269,31 @@ class Test(APITestCase):
         serializer.sign_ticket = lambda: self.mesh.revoke(sub=self.user.pk)
         self.assertRaisesRegex(TokenError, "revoked", serializer.is_valid)
 
+    def refresh_by_cookie(self, make_token):
+        statuses = []
+        for path in ("/cookie", "/own-cookie"):
+            self.client.cookies["refresh"] = make_token()
+            statuses.append(self.client.post(path).status_code)
+        return statuses
+
+    def test_a_refresh_token_in_a_cookie_works_until_a_sign_out(self):
+        self.assertEqual(self.refresh_by_cookie(lambda: RefreshToken.for_user(self.user)), [200, 200])
+        self.mesh.revoke_token(self.token)
+        self.assertEqual(self.refresh_by_cookie(lambda: self.token), [401, 401])
+
+    def test_a_missing_or_malformed_cookie_is_rejected(self):
+        self.assertEqual(self.refresh_by_cookie(lambda: ""), [401, 401])
+        self.assertEqual(self.refresh_by_cookie(lambda: "malformed"), [401, 401])
+
+    def test_a_sign_out_during_a_refresh_by_cookie_is_no_server_error(self):
+        self.client.cookies["refresh"] = self.token
+        with mock.patch.object(RefreshToken, "blacklist", lambda _: self.mesh.revoke(sub=self.user.pk)):
+            self.assertEqual(self.client.post("/own-cookie").status_code, 401)
+
+    def test_a_refresh_by_cookie_reports_an_outage(self):
+        self.mesh.go_blind()
+        self.assertEqual(self.refresh_by_cookie(lambda: self.token), [503, 503])
+
     def test_a_subclass_that_skips_super_renews_nothing(self):
         serializer = RefreshSerializer(data={"refresh": self.token})
         serializer.validate = lambda attrs: {"access": "unchecked"}
@@ -288,6 +325,7 @@ class SimpleJwtTest(TestCase):
             authentication=[AUTHENTICATION],
             serializers=[SERIALIZERS],
             mixed=[recipe("ShopRefreshSerializer", "django.md")],
+            cookies=[recipe("CookieRefreshSerializer", "django.md")],
             tokens=[read_script("simple_jwt_copy.py")],
             urls=[recipe("api_view", "django.md"), URLS],
             tests=[TESTS],
@@ -323,7 +361,7 @@ class SimpleJwtTest(TestCase):
         self.project.run(*OWN_TOKENS_SCRIPT, "service", "user_id", "env", f"HOME={self.project.folder}", *gunicorn)
 
     def test_the_recipe_with_the_fake(self) -> None:
-        self.assertIn("Ran 23 tests", self.project.run(sys.executable, "manage.py", "test", ROTATE="1").stderr)
+        self.assertIn("Ran 28 tests", self.project.run(sys.executable, "manage.py", "test", ROTATE="1").stderr)
 
     def test_the_system_checks_name_each_missing_setting(self) -> None:
         errors = self.project.check("half")

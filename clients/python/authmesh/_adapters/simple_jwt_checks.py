@@ -21,6 +21,10 @@ _DJ_REST_AUTH_HINT = (
     'Include "authmesh.dj_rest_auth" instead of "dj_rest_auth.urls". If you route this view yourself, pass '
     "serializer_class=authmesh.dj_rest_auth.CookieTokenRefreshSerializer to as_view()."
 )
+_SUBCLASS_HINT = (
+    "Make sure that validate passes the token to super().validate(attrs), also if it comes from a cookie, and that "
+    "TokenError is converted to InvalidToken."
+)
 
 
 class _Replacement(NamedTuple):
@@ -114,7 +118,8 @@ def _find_fix(view: Any) -> str | None:
     if path_of(serializer) == "dj_rest_auth.jwt_auth.CookieTokenRefreshSerializer":
         return _DJ_REST_AUTH_HINT
     if serializer is not theirs:
-        return f"Replace its serializer with: class Serializer({path_of(serializer)}, {path_of(ours)}): pass"
+        replacement = f"class Serializer({path_of(serializer)}, {path_of(ours)}): pass"
+        return f"{_SUBCLASS_HINT} Then replace its serializer with: {replacement}"
     if attribute_of(view, "serializer_class"):
         return f"Set its serializer_class to {path_of(ours)}."
     return f'Set SIMPLE_JWT["{setting}"] to "{path_of(ours)}".'
