@@ -7,11 +7,13 @@ import { readFileSync, writeFileSync } from 'node:fs';
 import http from 'node:http';
 import { createRequire } from 'node:module';
 import { it } from 'node:test';
+import { pathToFileURL } from 'node:url';
 import { promisify } from 'node:util';
 
 import { Client, StreamableHTTPClientTransport } from '@modelcontextprotocol/client';
 import { Refused, SetupError, SignOutError } from 'authmesh';
 import { build } from 'esbuild';
+import { exportJWK, generateKeyPair, SignJWT } from 'jose';
 import { Server } from 'socket.io';
 import { io } from 'socket.io-client';
 import { WebSocket, WebSocketServer } from 'ws';
@@ -49,6 +51,35 @@ it("has the manual's TypeScript in files that compile", async () => {
   const files = ['typed-claims.cts', 'own-mesh.mts', ...SOURCES];
   const compiled = run(require.resolve('typescript/bin/tsc'), ...flags.split(' '), ...files);
   await compiled.catch(({ stdout }) => assert.fail(stdout));
+});
+
+it("verifies the audience of any provider in the manual's own function", async (t) => {
+  const { publicKey, privateKey } = await generateKeyPair('RS256');
+  const jwks = JSON.stringify({ keys: [await exportJWK(publicKey)] });
+  process.env.JWKS_URL = await serve(t, (_, response) => response.end(jwks));
+
+  const page = readFileSync(`${process.env.MANUAL}/services/node.md`, 'utf8');
+  const [definitions] = page.match(/import \{ createRemoteJWKSet.*?(?=const app)/s);
+  const program = definitions.replace(/const mesh.*/, '');
+  writeFileSync('own-function.mjs', program.replace('const authenticate = requireToken(mesh, ', 'export default ('));
+  const { verify } = (await import(pathToFileURL('own-function.mjs'))).default;
+
+  for (const [claims, expected] of [
+    [{ aud: 'orders-api', azp: 'web' }, 'accepted'],
+    [{ aud: ['billing', 'orders-api'] }, 'accepted'],
+    [{ azp: 'orders-api' }, 'accepted'],
+    [{ client_id: 'orders-api', token_use: 'access' }, 'accepted'],
+    [{ aud: 'billing', azp: 'orders-api' }, 'ERR_JWT_INVALID'],
+    [{ aud: 'orders-api', token_use: 'id' }, 'ERR_JWT_INVALID'],
+    [{}, 'no verdict'],
+  ]) {
+    const unsigned = new SignJWT({ iss: 'https://login.example.com', ...claims }).setProtectedHeader({ alg: 'RS256' });
+    const outcome = await verify(await unsigned.sign(privateKey)).then(
+      () => 'accepted',
+      (error) => error.code ?? 'no verdict',
+    );
+    assert.equal(outcome, expected, JSON.stringify(claims));
+  }
 });
 
 it('runs in a bundle of either format', async (t) => {

@@ -45,10 +45,10 @@ def revoke(subject):
     ).close()
 
 
-def recipe(marker, name="python.md"):
+def recipe(marker, name="python.md", language="py"):
     """The code block of the manual that contains the marker."""
     page = Path(os.environ["MANUAL"], "services", name).read_text()
-    (block,) = (block for block in re.findall(r"```py\n(.*?)```", page, re.DOTALL) if marker in block)
+    (block,) = (block for block in re.findall(rf"```{language}\n(.*?)```", page, re.DOTALL) if marker in block)
     return block
 
 
