@@ -38,6 +38,17 @@ pub(crate) const ORDER: &[(&str, &str, bool)] = &[
     ("gossip.probe_period", "gossip.suspicion", true),
 ];
 
+/// Caps an issuer's default `soft_timeout` at half of `server.request_timeout`. Otherwise a request would time out
+/// before it is served stale.
+pub(crate) fn cap_soft_timeout(settings: &mut ValueMap, issuer: usize) {
+    let path = numbered("issuers[].upstream.soft_timeout", issuer);
+    if let (Some(soft), Some(request)) = (settings.amount(&path), settings.amount("server.request_timeout"))
+        && settings.is_default(&path)
+    {
+        settings.replace_defaults(&BTreeMap::from([(path, soft.min(request / 2))]));
+    }
+}
+
 /// Adjusts defaults to keep [`ORDER`], in instance `index` of the section `repeated`. `None` selects the sections that
 /// are not repeated. If no adjustment can keep the order, nothing changes, and the checks report the conflict.
 pub(crate) fn adjust_defaults(settings: &mut ValueMap, repeated: Option<&str>, index: usize) {

@@ -117,6 +117,10 @@ pub(crate) fn resolve(
             order::adjust_defaults(&mut resolver.resolved, Some(repeated.name), index);
         }
     }
+
+    for issuer in 0..resolver.resolved.count("issuers") {
+        order::cap_soft_timeout(&mut resolver.resolved, issuer);
+    }
     resolver.resolved
 }
 

@@ -410,7 +410,8 @@ settings! {
         /// setting, because the signature decides instead.
         stale_for: seconds(0, HOUR);
         /// How long a request waits for a fresh response before it uses a stale response. The call to the provider
-        /// continues in the background. Keep it above the provider's usual response time.
+        /// continues in the background. Keep it above the provider's usual response time, and below
+        /// server.request_timeout and your proxy's timeout. The default is at most half of server.request_timeout.
         soft_timeout: seconds(0, 60);
         /// How long a request waits for the provider if there is no stale response. It is also the timeout for the call
         /// itself.

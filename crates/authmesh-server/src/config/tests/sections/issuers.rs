@@ -241,6 +241,26 @@ fn sign_out_settings_that_cannot_work_cause_a_warning() {
 }
 
 #[test]
+fn the_default_soft_timeout_leaves_time_to_serve_a_stale_response() {
+    for (request_timeout, upstream, expected_millis) in [
+        ("500ms", "", 250),
+        ("1s", "", 500),
+        ("10s", "", 1000),
+        ("500ms", "hard_timeout = \"200ms\"", 100),
+        ("500ms", "soft_timeout = \"400ms\"", 400),
+    ] {
+        let env = [SECRET, ("AUTHMESH_SERVER_REQUEST_TIMEOUT", request_timeout)];
+        let config = file(&format!("{INTROSPECTION}{upstream}")).loaded(&env).config;
+        let soft_timeout = config.issuers[0].upstream.as_ref().unwrap().rules.soft_timeout;
+        assert_eq!(
+            soft_timeout.as_millis(),
+            expected_millis,
+            "{request_timeout} {upstream}"
+        );
+    }
+}
+
+#[test]
 fn contradicting_upstream_settings_are_rejected() {
     for (more, expected) in [
         (
