@@ -205,6 +205,8 @@ impl Guard {
 
     /// Verifies the requests that would use the cache ([share](Self::cache_fraction)) both with and without it. The
     /// result without the cache is used, and differences are counted ([`Guard::rollout`]) and logged. Default: no.
+    ///
+    /// A request is verified only once, so set this and the share on its outermost guard. An inner guard logs a warning.
     #[must_use]
     pub fn shadow(self) -> Self {
         let (share, _) = self.rollout_settings();
@@ -218,6 +220,19 @@ impl Guard {
     pub fn label_rollout(&self, route: &str) {
         if let Some(rollout) = &self.0.rollout {
             rollout.export(&self.0.verifier, Some(route));
+        }
+    }
+
+    /// Notes that this guard reuses the result of the `earlier` one, and so does not apply its own rollout.
+    pub(crate) fn note_reuse(&self, earlier: &Self) {
+        if let Some(rollout) = &self.0.rollout
+            && !earlier
+                .0
+                .rollout
+                .as_ref()
+                .is_some_and(|other| Arc::ptr_eq(other, rollout))
+        {
+            rollout.warn_of_skip();
         }
     }
 

@@ -247,7 +247,7 @@ impl RequestScope {
         verifier: &Verifier,
         credentials: &RequestCredentials<'_>,
     ) -> Option<Result<Verification, VerifyError>> {
-        let result = match self.recall(verifier, credentials) {
+        let result = match self.recall(guard, verifier, credentials) {
             Some(result) => result,
             None => {
                 let retained = guard.try_hit_retained(verifier, credentials, &self.0.used_proof)?;
@@ -274,7 +274,7 @@ impl RequestScope {
     ) -> Result<Verification, VerifyError> {
         let _lock = self.0.verify_lock.lock().await;
         self.0.lookups.fetch_add(1, Ordering::Relaxed);
-        if let Some(result) = self.recall(verifier, credentials) {
+        if let Some(result) = self.recall(guard, verifier, credentials) {
             return result;
         }
         self.0.verifications.fetch_add(1, Ordering::Relaxed);
@@ -348,9 +348,10 @@ impl RequestScope {
 
     /// The result of an outer guard with the same policy, for a guard that finds no token where it looks for one.
     pub(crate) fn recall_without_token(&self, guard: &Guard) -> Option<Result<Verification, VerifyError>> {
-        let result = guard
-            .policy_verifier()
-            .recall_of_policy(&self.0.state.lock().current.as_ref()?.retained)?;
+        let state = self.0.state.lock();
+        let current = state.current.as_ref()?;
+        let result = guard.policy_verifier().recall_of_policy(&current.retained)?;
+        guard.note_reuse(&current.guard);
         self.0.lookups.fetch_add(1, Ordering::Relaxed);
         Some(result)
     }
@@ -376,6 +377,7 @@ impl RequestScope {
     /// The remembered result for this token and policy, which becomes the current one.
     fn recall(
         &self,
+        guard: &Guard,
         verifier: &Verifier,
         credentials: &RequestCredentials<'_>,
     ) -> Option<Result<Verification, VerifyError>> {
@@ -383,10 +385,12 @@ impl RequestScope {
         let state = &mut *state;
         let current = state.current.as_mut()?;
         if let Some(result) = verifier.recall(credentials.token(), &current.retained) {
+            guard.note_reuse(&current.guard);
             return Some(result);
         }
         for cached in &mut state.older {
             if let Some(result) = verifier.recall(credentials.token(), &cached.retained) {
+                guard.note_reuse(&cached.guard);
                 std::mem::swap(current, cached);
                 return Some(result);
             }

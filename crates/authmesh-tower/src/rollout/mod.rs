@@ -7,7 +7,7 @@
 mod tests;
 
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Once, OnceLock};
 
 use authmesh_core::possession::Presentation;
 use authmesh_core::{RolloutCounters, RolloutResult, Verification, Verifier, VerifyError};
@@ -74,6 +74,7 @@ pub struct Rollout {
     counters: RolloutCounters,
     /// The node's counters for its metrics, which several rollouts can share.
     exported: OnceLock<Arc<RolloutCounters>>,
+    skip_warning: Once,
 }
 
 impl Rollout {
@@ -93,6 +94,7 @@ impl Rollout {
             next_request: AtomicU64::new(1),
             counters: RolloutCounters::default(),
             exported: OnceLock::new(),
+            skip_warning: Once::new(),
         }
     }
 
@@ -103,6 +105,16 @@ impl Rollout {
     /// The first call decides under which route the counts are exported.
     pub(crate) fn export(&self, verifier: &Verifier, route: Option<&str>) {
         self.exported.get_or_init(|| verifier.rollout_counters(route));
+    }
+
+    /// Warns once that a request has skipped this rollout, because another guard had verified its token.
+    pub(crate) fn warn_of_skip(&self) {
+        self.skip_warning.call_once(|| {
+            tracing::warn!(
+                "shadow mode or a cache fraction has no effect on an inner authmesh layer, because an outer layer has \
+                 already verified the token. Set it on the outermost layer, or move the route out of that layer"
+            );
+        });
     }
 
     fn count(&self, result: RolloutResult) {

@@ -2,7 +2,7 @@
 
 use authmesh_testkit::ISSUER;
 use authmesh_tower::axum::Auth;
-use authmesh_tower::{AuthLayer, Protect as _};
+use authmesh_tower::{AuthLayer, Protect as _, TokenSource};
 use axum::routing::get;
 use serde_json::json;
 
@@ -69,4 +69,37 @@ async fn shadow_mode_refuses_tokens_of_a_removed_key() {
     setup.mesh.refresh_keys(ISSUER).await.unwrap().unwrap();
     assert_eq!(server.get("/", &token).await.status, 401, "`share` keeps shadow mode");
     assert_eq!(layer.guard().rollout().unwrap().drawn, 2);
+}
+
+/// The number of warnings about shadow mode after three requests through both layers. The token is in a cookie.
+async fn count_warnings(setup: &TestNode, outer: AuthLayer, inner: AuthLayer) -> usize {
+    let log = tempfile::NamedTempFile::new().unwrap();
+    let subscriber = tracing_subscriber::fmt().with_writer(log.reopen().unwrap()).finish();
+    let _logging = tracing::subscriber::set_default(subscriber);
+
+    let server = Server::behind(outer, get(async |_: Auth| "in").layer(inner)).await;
+    let cookie = format!("session={}", setup.token(json!({})));
+    for _ in 0..3 {
+        assert_eq!(server.request("GET /", &[("cookie", &cookie)]).await.status, 200);
+    }
+
+    std::fs::read_to_string(log).unwrap().matches("shadow mode").count()
+}
+
+#[tokio::test]
+async fn a_rollout_that_an_outer_layer_preempts_warns_once() {
+    let setup = TestNode::new().await;
+    let header_only = || setup.mesh.layer();
+    let layer = || header_only().token_source(TokenSource::header().or_cookie("session"));
+    let shadow = layer().shadow();
+
+    for (case, outer, inner, warnings) in [
+        ("inner shadow", layer(), layer().shadow(), 1),
+        ("inner fraction", layer(), layer().cache_fraction(0.1).unwrap(), 1),
+        ("inner shadow that finds no token", layer(), header_only().shadow(), 1),
+        ("outer shadow", layer().shadow(), layer(), 0),
+        ("one shadow for both", shadow.clone(), shadow, 0),
+    ] {
+        assert_eq!(count_warnings(&setup, outer, inner).await, warnings, "{case}");
+    }
 }
