@@ -152,6 +152,16 @@ async fn the_direct_verification_of_a_rollout_adds_no_calls() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn the_direct_verification_of_a_rollout_is_no_cache_miss() {
+    let setup = RecheckSetup::new();
+    let mesh = setup.node("a").await;
+    let token = setup.old_token("alice");
+    let presentation = authmesh_core::possession::Presentation::bearer(&token);
+    mesh.verifier().answer_directly(&presentation).await.unwrap();
+    assert_eq!(mesh.misses().misses, 0);
+}
+
+#[tokio::test(start_paused = true)]
 async fn an_invalidation_makes_the_next_request_call_the_provider() {
     let setup = RecheckSetup::new();
     let a = setup.node("a").await;

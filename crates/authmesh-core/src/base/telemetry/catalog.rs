@@ -167,8 +167,12 @@ use MetricKind::{Counter, Gauge, Histogram, UpDownCounter};
 
 const METRICS: &[Metric] = &[
     metric(Counter, "authmesh.verify.answers", "{answer}")
-        .attributes(&[enumerated("outcome", OUTCOMES), LEVEL])
-        .meaning("Token verifications, by outcome")
+        .attributes(&[
+            enumerated("outcome", OUTCOMES),
+            described("level", &["l1", "l2", "source", "bypass"], "accepted tokens only"),
+        ])
+        .meaning("Token verifications, by outcome. `source`: a cache miss. `bypass`: a rollout or a maximum age of zero \
+             has ruled the cache out")
         .alarm("`could_not_ask` or `blind_denied` grows: users get 503. `refused` jumps: an audience or key is \
              misconfigured, or the service is under attack"),
     metric(Histogram, "authmesh.verify.duration", "s")

@@ -114,6 +114,12 @@ macro_rules! counters {
 
         impl Counters {
             pub(crate) fn read(&self) -> Counts {
+                let counts = self.read_series();
+                Counts { verified: counts.verified + counts.bypassed, ..counts }
+            }
+
+            /// The series of a metric must not overlap, so `verified` excludes `bypassed` here.
+            pub(crate) fn read_series(&self) -> Counts {
                 let counts = Counts { $($field: self.$field.get(),)* follower_hits: self.follower_hits.get() };
                 self.namespaces.add_totals(counts)
             }
@@ -146,6 +152,8 @@ counters! {
     hits (hot): "authmesh.verify.answers", "outcome" = "hit", "level" = "l1";
     /// Tokens accepted after a signature check or a call to the provider.
     verified: "authmesh.verify.answers", "outcome" = "verified", "level" = "source";
+    /// The part of `verified` that bypassed the cache, in a rollout or with a maximum age of zero.
+    bypassed: "authmesh.verify.answers", "outcome" = "verified", "level" = "bypass";
     /// Tokens accepted from L1 while the node was blind, as `when_blind` allowed.
     blind_hits (hot): "authmesh.verify.answers", "outcome" = "blind", "level" = "l1";
     /// Tokens verified and accepted while the node was blind, as `when_blind` allowed.

@@ -168,7 +168,7 @@ fn register_counters(meter: &Meter, node: &Arc<Node>) {
         with_description(meter.u64_observable_counter(name))
             .with_callback(move |observer| {
                 let Some(node) = node.upgrade() else { return };
-                for (metric, metric_labels, count) in node.counters.read().rows() {
+                for (metric, metric_labels, count) in node.counters.read_series().rows() {
                     if metric == name {
                         let mut labels = vec![KeyValue::new("node", node.name.clone())];
                         labels.extend(metric_labels.iter().map(|(key, value)| KeyValue::new(*key, *value)));

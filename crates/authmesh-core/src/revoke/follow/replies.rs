@@ -13,7 +13,7 @@ use super::controls::CacheControls;
 use super::tags::FollowerRules;
 use super::{encode_key, encode_scope};
 use crate::cluster::node::{Node, WhenBlind};
-use crate::verify::verdict::{Basis, Level, Verification};
+use crate::verify::verdict::{Basis, Verification};
 use crate::verify::verifier::Verifier;
 
 /// Bounds how long a follower misses a change that no tag on its stream reports.
@@ -103,7 +103,7 @@ impl<'a> FollowerCall<'a> {
     pub fn cache_terms(&self, verification: &Verification, claim_pointers: &[&str]) -> CacheTerms {
         let node = &self.verifier.shared.node;
         let verdict = &verification.verdict;
-        if verification.level != Level::L1 {
+        if verification.is_miss() {
             self.verifier.shared.misses.record_follower_miss(verdict);
         }
 

@@ -363,6 +363,15 @@ pub struct Verification {
     pub blind_for: Option<Duration>,
     /// Whether, and for how long, the verifier that produced this result may serve while the node is blind.
     pub(crate) when_blind: WhenBlind,
+    /// Whether the caller has ruled out a cached verdict, in a rollout or with a maximum age of zero.
+    pub(crate) bypassed_cache: bool,
+}
+
+impl Verification {
+    /// Whether L1 lacked a verdict that the caller would have used.
+    pub(crate) fn is_miss(&self) -> bool {
+        self.level != Level::L1 && !self.bypassed_cache
+    }
 }
 
 /// The cache level that a result came from.

@@ -150,6 +150,7 @@ impl Verifier {
             age,
             blind_for,
             when_blind: self.when_blind,
+            bypassed_cache: false,
         }))
     }
 

@@ -81,6 +81,8 @@ pub struct Verifier {
     pub(crate) sensitive: bool,
     /// A cached verdict is only used while it is younger than this.
     pub(crate) max_age: Duration,
+    /// Whether a rollout bypasses the cache with this verifier ([`Verifier::answer_directly`]).
+    is_direct: bool,
 }
 
 const TARGET: &str = "authmesh::verify";
@@ -130,6 +132,7 @@ impl Verifier {
             when_blind,
             sensitive: false,
             max_age,
+            is_direct: false,
         })
     }
 
@@ -260,15 +263,15 @@ impl Verifier {
     /// For authmesh's own crates.
     #[doc(hidden)]
     pub async fn answer_directly(&self, presentation: &Presentation<'_>) -> Result<Verification, VerifyError> {
-        let token = presentation.token();
+        let direct = Self {
+            is_direct: true,
+            ..self.clone()
+        };
         // A maximum age of zero would also discard the recheck's result, and so call the provider on every request.
-        if self.is_rechecked(token) {
-            return self.verify_after_miss(presentation).await;
+        if self.is_rechecked(presentation.token()) {
+            return direct.verify_after_miss(presentation).await;
         }
-        self.clone()
-            .max_age(Duration::ZERO)
-            .verify_with_proof(presentation)
-            .await
+        direct.max_age(Duration::ZERO).verify_with_proof(presentation).await
     }
 
     async fn verify_after_miss(&self, presentation: &Presentation<'_>) -> Result<Verification, VerifyError> {
@@ -392,6 +395,7 @@ impl Verifier {
             age,
             blind_for,
             when_blind: self.when_blind,
+            bypassed_cache: self.is_direct || self.max_age_now().is_zero(),
         })
     }
 }

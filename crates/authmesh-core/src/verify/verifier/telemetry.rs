@@ -46,6 +46,7 @@ impl Verifier {
             Ok(verification) => match (verification.blind_for.is_some(), verification.level) {
                 (false, Level::L2) => counters.l2.add(),
                 (false, Level::L1) => counters.hits.add(),
+                (false, _) if verification.bypassed_cache => counters.bypassed.add(),
                 (false, _) => counters.verified.add(),
                 (true, Level::L1) => counters.blind_hits.add(),
                 (true, _) => counters.blind_verified.add(),
@@ -108,7 +109,7 @@ impl Verifier {
     /// Adds a miss to the miss report. Not called when an operator explains or revokes a token.
     pub(super) fn record_miss(&self, token: &[u8], result: &Result<Verification, VerifyError>) {
         if let Ok(miss) = result
-            && miss.level != Level::L1
+            && miss.is_miss()
         {
             let now = self.shared.node.issuer_now(miss.verdict.issuer());
             let token_hash = self.digest(token).word();
@@ -119,7 +120,7 @@ impl Verifier {
     /// Adds the request's user agent to the miss report, if its token missed L1. For authmesh's own crates.
     #[doc(hidden)]
     pub fn came_from(&self, verification: &Verification, user_agent: Option<&[u8]>) {
-        if verification.level != Level::L1 {
+        if verification.is_miss() {
             let agent = String::from_utf8_lossy(user_agent.unwrap_or_default());
             self.shared
                 .misses

@@ -70,3 +70,46 @@ async fn a_client_that_fetches_a_token_for_every_call_gets_advice() {
     assert_eq!(explained["decision"], "accepted");
     assert_eq!(setup.get("/v1/misses").await.1["misses"], 90);
 }
+
+/// A node with this setting on its only route, to which one client has sent one token 100 times.
+async fn after_one_token(setting: (&str, &str)) -> TestServer {
+    let setup = TestServer::new(&[("ROUTES_0_PATH", "/"), setting]).await;
+    let token = setup.token("alice", "read");
+    for _ in 0..100 {
+        assert_eq!(setup.code(Some(&token), &[("X-Forwarded-Uri", "/")]).await, 200);
+    }
+    setup
+}
+
+const BYPASSES: [(&str, &str); 3] = [
+    ("ROUTES_0_SHARE", "0.1"),
+    ("ROUTES_0_SHADOW", "true"),
+    ("ROUTES_0_MAX_AGE", "0s"),
+];
+
+#[tokio::test]
+async fn requests_that_bypass_the_cache_are_not_in_the_report() {
+    for setting in BYPASSES {
+        let report = after_one_token(setting).await.mesh.misses();
+        assert_eq!(report.misses, 0, "{setting:?}");
+        assert_eq!(report.clients, [], "{setting:?}");
+        assert_eq!(report.user_agents, [], "{setting:?}");
+    }
+}
+
+/// The alerts about misses count the level `source`.
+#[tokio::test]
+async fn requests_that_bypass_the_cache_have_their_own_level_in_the_metrics() {
+    for setting in BYPASSES {
+        let setup = after_one_token(setting).await;
+        let verified = setup.mesh.stats().counts.verified;
+        assert!(verified >= 89, "{setting:?}: {verified}");
+
+        let text = setup.metrics().await;
+        for (level, count) in [("source", 0), ("bypass", verified)] {
+            let labels = format!("level=\"{level}\",node=\"n1\",outcome=\"verified\"");
+            let line = format!("authmesh_verify_answers_total{{{labels}}} {count}\n");
+            assert!(text.contains(&line), "{setting:?}: {line} is not in\n{text}");
+        }
+    }
+}
