@@ -24,6 +24,7 @@ mod service;
 mod tonic_example;
 
 mod grpc;
+mod key_store;
 mod manual;
 mod postgres;
 mod production;
