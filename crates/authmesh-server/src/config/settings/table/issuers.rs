@@ -298,7 +298,7 @@ settings! {
         /// How long a JWKS is used before it is refreshed in the background. It applies if the provider sends no
         /// Cache-Control: max-age.
         soft_lifetime: KEY_DURATION;
-        /// Lower bound for the max-age that the provider sends.
+        /// Lower bound for the max-age that the provider sends. no-cache and no-store count as a max-age of zero.
         lifetime_floor: NONZERO_KEY_DURATION;
         /// Upper bound for the max-age that the provider sends. It limits how long a key stays in use after the
         /// provider removes the key.
