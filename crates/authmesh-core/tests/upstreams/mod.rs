@@ -5,6 +5,7 @@ mod budget;
 mod cluster;
 mod credentials;
 mod invariants;
+mod issued_at;
 mod lifetimes;
 mod outages;
 mod provider;

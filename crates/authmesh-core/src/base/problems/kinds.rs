@@ -361,6 +361,17 @@ problem_kinds! {
             sending made-up tokens to an idle node.",
         recovery: "the provider has confirmed a token",
     }
+    TOKEN_LIFETIME_EXCEEDED {
+        name: "token_lifetime_exceeded",
+        severity: Warning,
+        expiry_seconds: 3600,
+        log: (WARN, "authmesh::upstream::ask", issuer),
+        summary: "tokens live longer than `danger.issued_at_from_exp` assumes, so they get 401 at first, and can escape \
+            a sign-out later",
+        remedy: "Set `max_token_lifetime` to the lifetime of the provider's tokens, and give all its clients that \
+            lifetime. The problem ends an hour after the last such rejection.",
+        recovery: "no recent token was rejected for living longer than assumed",
+    }
     RECHECKS_FAILING {
         name: "rechecks_failing",
         severity: Degraded,

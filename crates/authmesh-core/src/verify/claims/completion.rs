@@ -1,5 +1,6 @@
 //! Gives a token the standard claims that its issuer omits or keeps elsewhere. Later steps see an ordinary token.
 
+use authmesh_proto::time::Unix;
 use serde_json::{Map, Value};
 
 use super::{claim, ids, named};
@@ -26,6 +27,14 @@ pub(crate) fn complete(
         add_ids(rules, original, &mut claims)?;
     }
     Ok(Some(claims))
+}
+
+/// The time of issue that the rules derive from `exp`. `None` if they do not, or if a claim has that time.
+pub(crate) fn issued_at_from_exp(rules: &Rules, claims: &Map<String, Value>, expires_at: Unix) -> Option<Unix> {
+    let substitute = rules.issued_at_claim.as_deref();
+    let stated = claim(claims, "iat").or_else(|| named::at(claims, substitute?));
+    (rules.issued_at_from_exp && stated.is_none())
+        .then(|| expires_at.saturating_sub(rules.max_token_lifetime.as_secs()))
 }
 
 /// A token that has such a claim is of another kind, or for another service.

@@ -26,7 +26,7 @@ use crate::verify::policy::{AUDIENCE, Rules};
 
 pub use binding::Binding;
 pub(crate) use caller::CallerIds;
-pub(crate) use completion::complete;
+pub(crate) use completion::{complete, issued_at_from_exp};
 pub(crate) use forms::IdFormats;
 pub use forms::RevocationWarning;
 pub(crate) use ids::user;

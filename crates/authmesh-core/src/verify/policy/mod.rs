@@ -105,6 +105,8 @@ pub struct Rules {
     pub(crate) bound_as_bearer: bool,
     /// Whether tokens without `iat` are accepted.
     pub(crate) without_issued_at: bool,
+    /// Whether a provider's response without `iat` counts as issued `max_token_lifetime` before its `exp`.
+    pub(crate) issued_at_from_exp: bool,
     /// Whether tokens without an audience are accepted.
     pub(crate) without_audience: bool,
     /// A JSON pointer to the time of issue of tokens without `iat`.
@@ -145,6 +147,7 @@ impl Rules {
             require_bound: false,
             bound_as_bearer: false,
             without_issued_at: false,
+            issued_at_from_exp: false,
             without_audience: false,
             issued_at_claim: None,
             own: None,
@@ -291,6 +294,19 @@ impl Rules {
     #[must_use]
     pub fn danger_without_issued_at(mut self) -> Self {
         self.without_issued_at = true;
+        self
+    }
+
+    /// Counts a token as issued `lifetime` before its `exp`, if its provider's response has `exp` but no `iat`. Also sets
+    /// [`Rules::max_token_lifetime`]. A token is rejected while that time lies in the future by more than the leeway.
+    /// Tokens that are verified by their signature are not affected. Default: such tokens are rejected.
+    ///
+    /// `lifetime` must be exactly that of the provider's tokens. **A token that lives longer can be accepted again after
+    /// a sign-out.** If tokens live shorter, a sign-out also rejects the user's new tokens, for the difference.
+    #[must_use]
+    pub fn danger_issued_at_from_exp(mut self, lifetime: Duration) -> Self {
+        self.issued_at_from_exp = true;
+        self.max_token_lifetime = lifetime;
         self
     }
 
@@ -601,6 +617,9 @@ fn fingerprint(policy: &Policy) -> [u8; 32] {
             hash("issued at");
             hash(pointer);
         }
+        if rules.issued_at_from_exp {
+            hash("issued at from exp");
+        }
         if let Some(own) = &rules.own {
             let implied_audiences = own.implied_audiences.as_ref().map(BTreeSet::from_iter);
             hash(&json!(["own", own.implied_issuer, implied_audiences, own.refresh_rules]).to_string());
@@ -646,6 +665,7 @@ mod tests {
             plain().danger_bound_as_bearer(),
             plain().opaque_prefix("acme_"),
             plain().issued_at_claim("/nbf"),
+            plain().danger_issued_at_from_exp(plain().max_token_lifetime),
         ];
         let prints: BTreeSet<_> = all
             .iter()

@@ -15,6 +15,7 @@ use sha2::{Digest as _, Sha256};
 use super::entry::ProviderState;
 use super::{TARGET, VerdictEntry, VerdictSource, Verifier, token_scopes};
 use crate::base::error::VerifyError;
+use crate::base::problems::kinds;
 use crate::cluster::l1::RowState;
 use crate::cluster::node::{Node, Revocable, WhenBlind, other_spelling};
 use crate::jose::base64url;
@@ -504,8 +505,9 @@ fn check_response(
     let earliest = |a: Option<Unix>, b: Option<Unix>| a.into_iter().chain(b).min();
     let issued_at = earliest(response.issued_at, claims::time(jws_claims, "iat")?);
     let not_before = response.not_before.max(claims::time(jws_claims, "nbf")?);
+    let stated_expiry = earliest(response.expires_at, claims::time(jws_claims, "exp")?);
     // Without `exp`, assume the maximum token lifetime, so that the token cannot outlive a revocation.
-    let expires_at = earliest(response.expires_at, claims::time(jws_claims, "exp")?).unwrap_or_else(|| {
+    let expires_at = stated_expiry.unwrap_or_else(|| {
         let since = issued_at.unwrap_or(response.asked_at);
         let limit = node.lifetime_limit(issued_at).min(rules.max_token_lifetime);
         since.saturating_add(limit.as_secs())
@@ -556,6 +558,14 @@ fn check_response(
     }
 
     let typ = query.jws.as_ref().and_then(|jws| jws.typ.as_deref());
+    let assumed_issued_at = stated_expiry.and_then(|exp| claims::issued_at_from_exp(rules, &merged, exp));
+    merged.extend(assumed_issued_at.map(|at| ("iat".to_owned(), at.into())));
+    if let Some(at) = assumed_issued_at.filter(|at| *at > now.wall.saturating_add(rules.leeway.as_secs())) {
+        // A token that would never pass, such as one for another audience, says nothing about the setting.
+        claims::check(rules, typ, at, &merged)?;
+        return Err(report_long_lifetime(node, issuer, rules));
+    }
+
     let checked = claims::check(rules, typ, now.wall, &merged)?;
     node.check_lifetime(checked.issued_at, checked.expires_at, now.wall)?;
 
@@ -579,4 +589,13 @@ fn check_response(
         },
         json: json.into(),
     })
+}
+
+/// Lists the problem that a token lives longer than [`Rules::danger_issued_at_from_exp`] assumes.
+fn report_long_lifetime(node: &Node, issuer: &str, rules: &Rules) -> VerifyError {
+    let limit = rules.max_token_lifetime;
+    let cause = format!("a token without iat expires in more than {} s", limit.as_secs());
+    node.problems
+        .set(node.now(), kinds::TOKEN_LIFETIME_EXCEEDED, Some(issuer), Some(&cause));
+    VerifyError::LifetimeTooLong { limit }
 }

@@ -234,6 +234,16 @@ fn warn_about_dangers(settings: &ValueMap, warnings: &mut Diagnostics) {
                        issued_at_claim instead.";
         warnings.report(settings, "danger.without_issued_at", message);
     }
+    if settings.flag("danger.issued_at_from_exp") {
+        let is_introspected = |index| settings.text(&format!("issuers[{index}].validate")) == Some("introspection");
+        let message = if (0..settings.count("issuers")).any(is_introspected) {
+            "is on: a token without iat that lives longer than max_token_lifetime can be accepted again after a sign-out. \
+             If such tokens live shorter, a sign-out blocks sign-ins for the difference."
+        } else {
+            "has no effect, because no issuer has validate = \"introspection\": remove it."
+        };
+        warnings.report(settings, "danger.issued_at_from_exp", message);
+    }
     for index in 0..settings.count("issuers") {
         let audience = format!("issuers[{index}].audience");
         if settings.flag("danger.any_audience") && settings.list(&audience).is_empty() {

@@ -48,6 +48,14 @@ pub(crate) fn check(index: usize, settings: &ValueMap, problems: &mut Diagnostic
         report_conflict(settings, &path("upstream"), conflict.setting, problem, problems);
     }
 
+    let is_introspected = settings.text(&path("validate")) == Some("introspection");
+    let lifetime = path("max_token_lifetime");
+    if is_introspected && settings.flag("danger.issued_at_from_exp") && !settings.is_set(&lifetime) {
+        let message =
+            "is missing: with danger.issued_at_from_exp, set it to the exact lifetime of the provider's tokens.";
+        problems.push(settings.location(&path("validate")), lifetime, message);
+    }
+
     check_sign_out(index, &path, settings, problems, warnings);
     let is_recheck_ignored = mode_path(&path, settings) == path("validate") && has_recheck(&path, settings);
     if is_recheck_ignored {

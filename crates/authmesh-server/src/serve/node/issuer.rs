@@ -436,6 +436,9 @@ pub(crate) fn rules(issuer: &Issuer, danger: &Danger) -> Result<Rules, ServeErro
     if danger.without_issued_at {
         rules = rules.danger_without_issued_at();
     }
+    if danger.issued_at_from_exp && issuer.validate == Validate::Introspection {
+        rules = rules.danger_issued_at_from_exp(issuer.max_token_lifetime);
+    }
     Ok(rules)
 }
 

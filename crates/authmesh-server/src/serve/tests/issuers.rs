@@ -158,6 +158,23 @@ fn hydra_needs_no_client_but_an_audience() {
 }
 
 #[test]
+fn issued_at_from_exp_applies_the_lifetime_of_an_introspected_issuer() {
+    let more = [
+        ("ISSUERS_0_UPSTREAM_CLIENT_SECRET", "s3cr3t"),
+        ("ISSUERS_0_MAX_TOKEN_LIFETIME", "1h"),
+        ("DANGER_ISSUED_AT_FROM_EXP", "true"),
+    ];
+    let config = config(&[&INTROSPECTION[..], &more].concat());
+    let issuer = &config.issuers[0];
+    let made = upstream_rules(issuer, issuer.upstream.as_ref().unwrap(), &config.danger).unwrap();
+    let expected = made
+        .tokens
+        .clone()
+        .danger_issued_at_from_exp(std::time::Duration::from_secs(3600));
+    assert_eq!(made.tokens, expected);
+}
+
+#[test]
 fn introspection_applies_the_rules_of_signed_tokens() {
     let secret = ("ISSUERS_0_UPSTREAM_CLIENT_SECRET", "s3cr3t");
     for (more, opaque) in [

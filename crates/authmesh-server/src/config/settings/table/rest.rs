@@ -147,6 +147,11 @@ settings! {
         /// max_token_lifetime can outlive its revocation. A sign-out also covers new tokens without iat, so it locks
         /// their user out for at least max_token_lifetime.
         pub without_issued_at: bool = Fixed("false"), ValueKind::Bool;
+        /// Counts a token as issued max_token_lifetime before its exp, if its introspection response has exp but no
+        /// iat. Each issuer with validate = "introspection" must then set max_token_lifetime. A token that lives longer
+        /// can be accepted again after a sign-out. If tokens live shorter, a sign-out blocks sign-ins for the
+        /// difference.
+        pub issued_at_from_exp: bool = Fixed("false"), ValueKind::Bool;
         /// Allows plain HTTP for requests to issuers. An attacker on the network can then forge tokens.
         pub allow_http: bool = Fixed("false"), ValueKind::Bool;
         /// Allows a Redis whose maxmemory-policy can evict any key. Redis may then lose revocations, and nodes that

@@ -260,6 +260,23 @@ fn the_default_soft_timeout_leaves_time_to_serve_a_stale_response() {
     }
 }
 
+const FROM_EXP: (&str, &str) = ("AUTHMESH_DANGER_ISSUED_AT_FROM_EXP", "true");
+
+#[test]
+fn issued_at_from_exp_needs_an_explicit_lifetime() {
+    file(INTROSPECTION).assert_rejected_with(&[SECRET, FROM_EXP], "issuers[0].max_token_lifetime is missing");
+}
+
+#[test]
+fn issued_at_from_exp_causes_a_warning() {
+    let introspected = file(&format!("max_token_lifetime = \"24h\"\n{INTROSPECTION}"));
+    assert_one(
+        &introspected.warnings(&[SECRET, FROM_EXP]),
+        "accepted again after a sign-out",
+    );
+    assert_one(&file("").warnings(&[FROM_EXP]), "has no effect");
+}
+
 #[test]
 fn contradicting_upstream_settings_are_rejected() {
     for (more, expected) in [

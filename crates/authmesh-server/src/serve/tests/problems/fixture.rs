@@ -127,7 +127,8 @@ impl Fixture {
         let mut recheck_rules = UpstreamRules::recheck_every(RECHECK_LIFETIME);
         // The rechecks of a single token fall behind long before they open the circuit breaker.
         recheck_rules.failures = 20;
-        let mut opaque_rules = UpstreamRules::new(rules.clone().opaque(true));
+        let token_rules = rules.clone().danger_issued_at_from_exp(rules.max_token_lifetime);
+        let mut opaque_rules = UpstreamRules::new(token_rules.opaque(true));
         (opaque_rules.calls, opaque_rules.queue) = (1, 0);
         let provider = |select: SelectResponse| Arc::new(environment.mock(select));
         let table = Table::new(environment.mock(MemoryStore::default())).ring(ring());

@@ -62,6 +62,8 @@ pub(super) struct Conditions {
 pub(super) enum Response {
     #[default]
     Active,
+    /// Has `exp`, but no `iat`.
+    ActiveForDecades,
     Inactive,
     Declines,
     Fails(UpstreamFault),
@@ -111,6 +113,12 @@ impl TokenSource for Mock<SelectResponse> {
             Response::Fails(fault) => Err(UpstreamError::new(fault, "no route")),
             Response::FailsForClients(fault) if is_from_client => Err(UpstreamError::new(fault, "no route")),
             Response::Active if is_from_client => Ok(TokenState::Active(Box::new(ActiveToken {
+                claims: b"{}".to_vec(),
+                ..ActiveToken::default()
+            }))),
+            Response::ActiveForDecades if is_from_client => Ok(TokenState::Active(Box::new(ActiveToken {
+                audiences: Some(vec!["dev-api".to_owned()]),
+                expires_at: Some(u32::MAX.into()),
                 claims: b"{}".to_vec(),
                 ..ActiveToken::default()
             }))),

@@ -56,6 +56,7 @@ const CASES: &[Case] = &[
     ("provider_calls_dropped", "too many", Traffic::OpaquePairs, |c| c.is_provider_slow = true),
     ("token_checks_failing", "no route", Traffic::OpaqueSinceStart, |c| c.introspection = Response::FailsForClients(UpstreamFault::Configuration)),
     ("tokens_inactive", "every token as inactive", Traffic::OpaqueSinceStart, |c| c.introspection = Response::Inactive),
+    ("token_lifetime_exceeded", "more than 86400 s", Traffic::OpaqueSinceStart, |c| c.introspection = Response::ActiveForDecades),
     ("rechecks_failing", "no route", Traffic::Signed, |c| c.rechecks = Response::FailsForClients(UpstreamFault::INVALID_RESPONSE)),
     ("rechecks_reject_all", "every token as inactive", Traffic::SignedSinceStart, |c| c.rechecks = Response::Inactive),
     ("rechecks_behind", "after its recheck was due", Traffic::OneSigned, |c| c.rechecks = Response::FailsForClients(UpstreamFault::Timeout)),
