@@ -226,6 +226,11 @@ secretFiles: []
 #  - name: orders-idp
 #    secretName: orders-idp-client
 
+# The Jobs that write secrets.
+secretJobs:
+  # Annotations for their pods, such as the one that stops a service mesh from injecting a sidecar.
+  podAnnotations: {}
+
 serviceAccount:
   create: true
   name: ""

@@ -10,6 +10,7 @@ pub(crate) const NAME: &str = "orders-authmesh";
 /// Returns the results of rendering the chart once.
 pub(crate) fn rendered() -> &'static RenderResults {
     rendering::rendered(&RenderInputs {
+        variants: super::platform::variants(),
         refused: refused().into_iter().map(|(values, _)| values).collect(),
         settings: super::settings::cases().into_iter().map(|(values, _)| values).collect(),
         running: super::upgrades::cases(),

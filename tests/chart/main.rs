@@ -10,6 +10,7 @@ mod gateways;
 mod live;
 mod manifests;
 mod monitoring;
+mod platform;
 mod refusals;
 mod rendering;
 mod secrets;

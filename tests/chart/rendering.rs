@@ -21,6 +21,8 @@ pub(crate) const KUBERNETES: [&str; 3] = ["1.30", "1.33", "1.36"];
 pub(crate) struct RenderResults {
     /// The rendered chart for each `ci/NAME-values.yaml`, by NAME.
     pub(crate) shapes: BTreeMap<String, Shape>,
+    /// The rendered chart for each of [`RenderInputs::variants`].
+    pub(crate) variants: BTreeMap<String, Shape>,
     /// Schema errors in the rendered manifests and in the further ones.
     pub(crate) invalid: Vec<String>,
     /// Kinds of Kubernetes objects that have no schema, and so were not validated.
@@ -56,6 +58,8 @@ pub(crate) struct Shape {
     pub(crate) helm4: Vec<Value>,
     /// Manifests without access to Kubernetes, as GitOps tools render them.
     pub(crate) offline: Vec<Value>,
+    /// Keys that occur twice in one mapping of the offline manifests.
+    pub(crate) repeated_keys: Vec<String>,
     /// The notes that Helm prints after the installation.
     pub(crate) notes: String,
     /// The patch that adds a sidecar, if there is one.
@@ -144,6 +148,8 @@ pub(crate) fn directory() -> PathBuf {
 /// Further inputs of `tests/chart/tools/render.py`.
 #[derive(Debug)]
 pub(crate) struct RenderInputs {
+    /// Values that only some tests examine, by name.
+    pub(crate) variants: BTreeMap<&'static str, Value>,
     /// Values that must be refused.
     pub(crate) refused: Vec<Value>,
     /// Values that the chart must refuse if and only if a node refuses the resulting configuration.
@@ -171,6 +177,7 @@ pub(crate) fn rendered(inputs: &RenderInputs) -> &'static RenderResults {
             "chart": directory(),
             "authmesh": tools::authmesh_binary(),
             "versions": KUBERNETES,
+            "variants": inputs.variants,
             "bad": inputs.refused,
             "settings": inputs.settings,
             "running": inputs.running,

@@ -34,17 +34,31 @@ app.kubernetes.io/instance: {{ .Release.Name }}
 app.kubernetes.io/component: valkey
 {{- end -}}
 
-{{/* Labels of an object; no component, since most objects belong to several. */}}
+{{/* Merges a list of maps into YAML that has no key twice. Later maps win, even with an empty value, which `merge` would skip. */}}
+{{- define "authmesh.mergeMaps" -}}
+{{- $merged := dict -}}
+{{- range . -}}
+{{- range $key, $value := . -}}{{- $_ := set $merged $key $value -}}{{- end -}}
+{{- end -}}
+{{- toYaml $merged -}}
+{{- end -}}
+
+{{/* Labels of an object; no component, since most objects belong to several. Selectors use the name and the instance. */}}
 {{- define "authmesh.labels" -}}
-app.kubernetes.io/name: {{ include "authmesh.name" . }}
-app.kubernetes.io/instance: {{ .Release.Name }}
-app.kubernetes.io/version: {{ .Chart.AppVersion | quote }}
-app.kubernetes.io/managed-by: {{ .Release.Service }}
-app.kubernetes.io/part-of: authmesh
-helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" }}
-{{- with .Values.commonLabels }}
-{{ toYaml . }}
-{{- end }}
+{{- $defaults := dict "app.kubernetes.io/version" .Chart.AppVersion "app.kubernetes.io/managed-by" .Release.Service "app.kubernetes.io/part-of" "authmesh" -}}
+{{- $_ := set $defaults "helm.sh/chart" (printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_") -}}
+{{- $selected := dict "app.kubernetes.io/name" (include "authmesh.name" .) "app.kubernetes.io/instance" .Release.Name -}}
+{{- include "authmesh.mergeMaps" (list $defaults .Values.commonLabels $selected) -}}
+{{- end -}}
+
+{{/* Labels of an object that has further ones. Takes (dict "root" $ "labels" MAP). */}}
+{{- define "authmesh.labelsWith" -}}
+{{- include "authmesh.mergeMaps" (list (include "authmesh.labels" .root | fromYaml) .labels) -}}
+{{- end -}}
+
+{{/* Labels of a pod. Takes (dict "root" $ "selector" YAML), and optionally "labels". No value overrides the selector. */}}
+{{- define "authmesh.podLabels" -}}
+{{- include "authmesh.mergeMaps" (list .root.Values.commonLabels .labels (fromYaml .selector)) -}}
 {{- end -}}
 
 {{/* Nodes are found by this label, so that pods of yours with a sidecar are found as well. */}}

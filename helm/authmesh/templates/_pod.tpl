@@ -268,21 +268,12 @@ volumeMounts:
 
 {{/* metadata and spec of a pod of the chart's own. */}}
 {{- define "authmesh.pod" -}}
+{{- $selector := printf "%s\n%s" (include "authmesh.selector" .) (include "authmesh.memberLabel" .) -}}
 metadata:
   labels:
-    {{- include "authmesh.selector" . | nindent 4 }}
-    {{- include "authmesh.memberLabel" . | nindent 4 }}
-    {{- with .Values.commonLabels }}
-    {{- toYaml . | nindent 4 }}
-    {{- end }}
-    {{- with .Values.workload.podLabels }}
-    {{- toYaml . | nindent 4 }}
-    {{- end }}
+    {{- include "authmesh.podLabels" (dict "root" . "labels" .Values.workload.podLabels "selector" $selector) | nindent 4 }}
   annotations:
-    checksum/config: {{ include "authmesh.restartChecksum" . }}
-    {{- with .Values.workload.podAnnotations }}
-    {{- toYaml . | nindent 4 }}
-    {{- end }}
+    {{- include "authmesh.mergeMaps" (list (dict "checksum/config" (include "authmesh.restartChecksum" .)) .Values.workload.podAnnotations) | nindent 4 }}
 spec:
   serviceAccountName: {{ include "authmesh.serviceAccount" . }}
   automountServiceAccountToken: false

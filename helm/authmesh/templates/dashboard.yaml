@@ -5,10 +5,7 @@ metadata:
   name: {{ include "authmesh.fullname" . }}-dashboard
   namespace: {{ .Release.Namespace }}
   labels:
-    {{- include "authmesh.labels" . | nindent 4 }}
-    {{- with .Values.metrics.dashboard.labels }}
-    {{- toYaml . | nindent 4 }}
-    {{- end }}
+    {{- include "authmesh.labelsWith" (dict "root" . "labels" .Values.metrics.dashboard.labels) | nindent 4 }}
   {{- with .Values.metrics.dashboard.annotations }}
   annotations:
     {{- toYaml . | nindent 4 }}

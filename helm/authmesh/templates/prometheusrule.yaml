@@ -9,10 +9,7 @@ metadata:
   name: {{ include "authmesh.fullname" . }}
   namespace: {{ .Release.Namespace }}
   labels:
-    {{- include "authmesh.labels" . | nindent 4 }}
-    {{- with $rule.labels }}
-    {{- toYaml . | nindent 4 }}
-    {{- end }}
+    {{- include "authmesh.labelsWith" (dict "root" . "labels" $rule.labels) | nindent 4 }}
 spec:
   groups:
     - name: {{ include "authmesh.fullname" . }}

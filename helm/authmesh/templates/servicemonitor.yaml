@@ -5,10 +5,7 @@ metadata:
   name: {{ include "authmesh.fullname" . }}
   namespace: {{ .Release.Namespace }}
   labels:
-    {{- include "authmesh.labels" . | nindent 4 }}
-    {{- with .Values.metrics.serviceMonitor.labels }}
-    {{- toYaml . | nindent 4 }}
-    {{- end }}
+    {{- include "authmesh.labelsWith" (dict "root" . "labels" .Values.metrics.serviceMonitor.labels) | nindent 4 }}
 spec:
   selector:
     matchLabels:

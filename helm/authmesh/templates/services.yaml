@@ -8,8 +8,7 @@ metadata:
   name: {{ $name }}
   namespace: {{ .Release.Namespace }}
   labels:
-    {{- include "authmesh.labels" . | nindent 4 }}
-    app.kubernetes.io/component: node
+    {{- include "authmesh.labelsWith" (dict "root" . "labels" (dict "app.kubernetes.io/component" "node")) | nindent 4 }}
   {{- with .Values.service.annotations }}
   annotations:
     {{- toYaml . | nindent 4 }}

@@ -7,17 +7,18 @@ Does this in one process, because loading the schemas is slow. Reads one JSON ob
     chart      directory of the chart
     authmesh   path of the program, whose settings the chart's schema must contain
     versions   versions of Kubernetes, such as 1.33
+    variants   further values by name, which are rendered like the examples
     bad        list of values that must be refused
     settings   list of values that the chart must refuse if and only if a node refuses the resulting configuration
     running    list of [values, list of objects that exist before the installation]
     manifests  list of files with further manifests to validate
     broken     list of invalid manifests, to test the validation
 
-and prints one with `shapes` (manifests by example: `helm3`, `helm4` and `offline`), `invalid`, `unknown` (kinds without a schema),
-`judged` (number of validated manifests), `found` (number of errors for each of `broken`), `refusals` (errors of both Helms for
-each of `bad`, or null), `settings_refused` (error of Helm 4 and the configuration for the node, for each of `settings`), `beside`
-(manifests or the error for each of `running`), `lint`, `schema` and `settings` (expected content of the generated files),
-`values` (the defaults), and `manifests` (by file name).
+and prints one with `shapes` (manifests by example: `helm3`, `helm4` and `offline`), `variants`, `invalid`, `unknown`
+(kinds without a schema), `judged` (number of validated manifests), `found` (number of errors for each of `broken`), `refusals`
+(errors of both Helms for each of `bad`, or null), `settings_refused` (error of Helm 4 and the configuration for the node, for each
+of `settings`), `beside` (manifests or the error for each of `running`), `lint`, `schema` and `settings` (expected content of the
+generated files), `values` (the defaults), and `manifests` (by file name).
 """
 
 import copy
@@ -50,6 +51,16 @@ def documents(text):
     return [document for document in yaml.load_all(text, Loader=Loader) if document]
 
 
+def repeated_keys(node: yaml.Node) -> list[str]:
+    """Returns the keys that occur twice in a mapping. Loading the document would hide them."""
+    if isinstance(node, yaml.ScalarNode):
+        return []
+    if isinstance(node, yaml.SequenceNode):
+        return [key for item in node.value for key in repeated_keys(item)]
+    keys = [key.value for key, _ in node.value]
+    return [key for key in set(keys) if keys.count(key) > 1] + [key for _, value in node.value for key in repeated_keys(value)]
+
+
 class Helm:
     def __init__(self, program, chart):
         self.program, self.chart = program, chart
@@ -65,8 +76,11 @@ class Helm:
             raise RuntimeError(done.stdout + done.stderr)
         return done.stdout
 
+    def template(self, file: str, *options: str) -> str:
+        return self.run("template", RELEASE, self.chart, "--kube-version", "1.33.0", "--values", file, *options)
+
     def render(self, file, *options):
-        return documents(self.run("template", RELEASE, self.chart, "--kube-version", "1.33.0", "--values", file, *options))
+        return documents(self.template(file, *options))
 
     def notes(self, file):
         release = self.run("install", RELEASE, self.chart, "--dry-run=client", "--output=json", "--values", file)
@@ -176,7 +190,9 @@ def check_settings(helm, lax, file):
 def render_shape(helms, kubeconfig, file):
     online = ["--dry-run=server", "--disable-openapi-validation", "--kubeconfig", kubeconfig]
     shape = {name: helm.render(file, *online) for name, helm in helms.items()}
-    shape.update(offline=helms["helm3"].render(file), notes=helms["helm4"].notes(file))
+    offline = helms["helm3"].template(file)
+    shape.update(offline=documents(offline), notes=helms["helm4"].notes(file))
+    shape["repeated_keys"] = [key for node in yaml.compose_all(offline, Loader=Loader) for key in repeated_keys(node)]
     for document in shape["helm3"]:
         if "patch.yaml" in document.get("data", {}):
             key = "patch" if document["metadata"]["name"].endswith("-sidecar") else "member_patch"
@@ -206,14 +222,16 @@ def main():
             release, error = cluster.install(order["helm3"], order["chart"], RELEASE, NAMESPACE, *case)
             return [release and documents(release["manifest"]), error]
 
+        variants = {name: save(values) for name, values in order["variants"].items()}
         answer = {
             "shapes": dict(zip(files, pool.map(lambda file: render_shape(helms, kubeconfig, file), files.values()))),
+            "variants": dict(zip(variants, pool.map(lambda file: render_shape(helms, kubeconfig, file), variants.values()))),
             "lint": dict(zip(files, pool.map(lambda file: refusals(Helm.lint, file), files.values()))),
             "refusals": list(pool.map(lambda values: refusals(Helm.render, save(values)), order["bad"])),
             "settings_refused": list(pool.map(lambda values: check_settings(helms["helm4"], lax, save(values)), order["settings"])),
             "beside": list(pool.map(install_beside, order["running"])),
         }
-    for name, shape in answer["shapes"].items():
+    for name, shape in (answer["shapes"] | answer["variants"]).items():
         for document in shape["helm3"] + shape["offline"]:
             judge.judge(name, document)
         for key in shape.keys() & {"patch", "member_patch"}:

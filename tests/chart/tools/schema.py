@@ -137,6 +137,7 @@ EXPLICIT = {
             },
         },
     },
+    "secretJobs.podAnnotations": WORDS,
     "serviceAccount.annotations": WORDS,
     "podDisruptionBudget.maxUnavailable": {"oneOf": [at_least(1), {"type": "string", "pattern": "^[1-9][0-9]?%$"}]},
     "autoscaling.minReplicas": at_least(1),

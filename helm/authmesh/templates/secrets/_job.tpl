@@ -23,14 +23,22 @@ metadata:
 automountServiceAccountToken: false
 {{- end -}}
 
+{{- define "authmesh.job.selector" -}}
+app.kubernetes.io/name: {{ include "authmesh.name" . }}
+app.kubernetes.io/instance: {{ .Release.Name }}
+app.kubernetes.io/component: secrets
+{{- end -}}
+
 {{/* A pod's metadata, and its spec without containers and volumes. Takes (dict "root" $ "name" NAME). */}}
 {{- define "authmesh.job.pod" -}}
 {{- $root := .root -}}
 metadata:
   labels:
-    app.kubernetes.io/name: {{ include "authmesh.name" $root }}
-    app.kubernetes.io/instance: {{ $root.Release.Name }}
-    app.kubernetes.io/component: secrets
+    {{- include "authmesh.podLabels" (dict "root" $root "selector" (include "authmesh.job.selector" $root)) | nindent 4 }}
+  {{- with ($root.Values.secretJobs).podAnnotations }}
+  annotations:
+    {{- toYaml . | nindent 4 }}
+  {{- end }}
 spec:
   restartPolicy: OnFailure
   serviceAccountName: {{ .name }}
@@ -101,5 +109,6 @@ volumeMounts:
 
 {{/* The labels of the secrets, as JSON. Argo CD may prune an object that has the label `instance`. */}}
 {{- define "authmesh.job.secretLabels" -}}
-{{- dict "app.kubernetes.io/name" (include "authmesh.name" .) "app.kubernetes.io/part-of" "authmesh" | toJson -}}
+{{- $maps := list (dict "app.kubernetes.io/part-of" "authmesh") .Values.commonLabels (dict "app.kubernetes.io/name" (include "authmesh.name" .)) -}}
+{{- omit (include "authmesh.mergeMaps" $maps | fromYaml) "app.kubernetes.io/instance" | toJson -}}
 {{- end -}}

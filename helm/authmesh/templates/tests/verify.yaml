@@ -29,8 +29,7 @@ metadata:
   name: {{ include "authmesh.fullname" . }}-test
   namespace: {{ .Release.Namespace }}
   labels:
-    {{- include "authmesh.labels" . | nindent 4 }}
-    app.kubernetes.io/component: test
+    {{- include "authmesh.labelsWith" (dict "root" . "labels" (dict "app.kubernetes.io/component" "test")) | nindent 4 }}
   annotations:
     helm.sh/hook: test
     helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded

@@ -52,7 +52,7 @@ spec:
   template:
     metadata:
       labels:
-        {{- include "authmesh.valkey.selector" . | nindent 8 }}
+        {{- include "authmesh.podLabels" (dict "root" . "selector" (include "authmesh.valkey.selector" .)) | nindent 8 }}
       annotations:
         checksum/config: {{ printf "%s%s" (tpl (.Files.Get "files/valkey.conf") .) (.Files.Get "files/start.sh") | sha256sum }}
     spec:
@@ -186,7 +186,7 @@ spec:
   template:
     metadata:
       labels:
-        {{- include "authmesh.valkey.managerSelector" . | nindent 8 }}
+        {{- include "authmesh.podLabels" (dict "root" . "selector" (include "authmesh.valkey.managerSelector" .)) | nindent 8 }}
       annotations:
         checksum/script: {{ .Files.Get "files/manage.sh" | sha256sum }}
     spec:

@@ -1,0 +1,151 @@
+//! Tests what platforms expect of a chart: common labels, global values, service meshes and injected variables.
+
+use std::collections::BTreeMap;
+
+use serde_json::{Value, json};
+
+use super::cases::{NAME, rendered, with};
+use crate::rendering::Shape;
+
+/// Returns the values that these tests render, by name.
+pub(crate) fn variants() -> BTreeMap<&'static str, Value> {
+    BTreeMap::from([
+        ("labels", with_every_pod(labels())),
+        // MORE
+    ])
+}
+
+fn variant(name: &str) -> &'static Shape {
+    &rendered().variants[name]
+}
+
+fn list(value: &Value) -> impl Iterator<Item = &Value> {
+    value.as_array().into_iter().flatten()
+}
+
+/// Adds the values with which the chart creates each of its kinds of pods.
+fn with_every_pod(mut values: Value) -> Value {
+    values["redis"] = json!({"url": []});
+    values["valkey"] = json!({"enabled": true});
+    values["services"] = json!([{"name": "orders-api"}]);
+    with(values)
+}
+
+/// Labels of which several are also the chart's own, or are set by two values.
+fn labels() -> Value {
+    let monitor = json!({"enabled": true, "labels": {"team": "monitoring"}});
+    json!({
+        "commonLabels": {
+            "team": "identity",
+            "tier": "common",
+            "app.kubernetes.io/part-of": "shop",
+            "app.kubernetes.io/name": "other",
+            "app.kubernetes.io/instance": "other",
+            "app.kubernetes.io/component": "other",
+        },
+        "workload": {
+            "podLabels": {"tier": "pod", "authmesh.dev/cluster": "other"},
+            "podAnnotations": {"checksum/config": "fixed"},
+        },
+        "secretJobs": {"podAnnotations": {"sidecar.istio.io/inject": "false"}},
+        "metrics": {"serviceMonitor": monitor, "prometheusRule": monitor, "dashboard": monitor},
+    })
+}
+
+/// Kustomize and Flux refuse such manifests.
+#[test]
+fn no_key_is_written_twice() {
+    for (name, shape) in rendered().shapes.iter().chain(&rendered().variants) {
+        assert!(shape.repeated_keys.is_empty(), "{name}: {:?}", shape.repeated_keys);
+    }
+}
+
+#[test]
+fn every_object_has_the_common_labels() {
+    let shape = variant("labels");
+    for object in shape.helm3.iter().chain(&shape.offline) {
+        let metadata = &object["metadata"];
+        assert_eq!(metadata["labels"]["app.kubernetes.io/part-of"], "shop", "{metadata}");
+    }
+}
+
+#[test]
+fn every_pod_has_the_common_labels() {
+    for (owner, labels, _) in variant("labels").pods() {
+        assert_eq!(labels["team"], "identity", "{owner}");
+    }
+}
+
+fn jobs(shape: &Shape) -> Vec<&Value> {
+    let jobs: Vec<&Value> = shape.offline.iter().filter(|object| object["kind"] == "Job").collect();
+    assert_eq!(
+        jobs.len(),
+        2,
+        "one generates the chart's secrets, and one those of services"
+    );
+    jobs
+}
+
+/// Argo CD may prune a Secret that has the label `instance`.
+#[test]
+fn secrets_of_jobs_have_the_common_labels_except_for_the_instance() {
+    for job in jobs(variant("labels")) {
+        let mut variables = list(&job["spec"]["template"]["spec"]["containers"][0]["env"]);
+        let labels = variables.find(|variable| variable["name"] == "LABELS").unwrap();
+        let labels: Value = serde_json::from_str(labels["value"].as_str().unwrap()).unwrap();
+        assert_eq!(labels["team"], "identity");
+        assert!(labels["app.kubernetes.io/instance"].is_null(), "{labels}");
+    }
+}
+
+#[test]
+fn pods_of_jobs_have_their_own_annotations() {
+    for job in jobs(variant("labels")) {
+        let annotations = &job["spec"]["template"]["metadata"]["annotations"];
+        assert_eq!(*annotations, json!({"sidecar.istio.io/inject": "false"}));
+    }
+}
+
+#[test]
+fn labels_of_one_object_override_common_labels() {
+    let shape = variant("labels");
+    let pod = &shape.one("StatefulSet", NAME)["spec"]["template"];
+    assert_eq!(pod["metadata"]["labels"]["tier"], "pod");
+
+    let dashboard = format!("{NAME}-dashboard");
+    for (kind, name) in [
+        ("ServiceMonitor", NAME),
+        ("PrometheusRule", NAME),
+        ("ConfigMap", &dashboard),
+    ] {
+        assert_eq!(
+            shape.one(kind, name)["metadata"]["labels"]["team"],
+            "monitoring",
+            "{kind}"
+        );
+    }
+}
+
+#[test]
+fn no_value_overrides_a_label_that_a_selector_uses() {
+    let shape = variant("labels");
+    let assert_selects = |selector: &Value, object: &Value| {
+        for (key, value) in selector.as_object().unwrap() {
+            assert_eq!(object["metadata"]["labels"][key], *value, "{}", object["metadata"]);
+        }
+    };
+    for workload in shape.all("StatefulSet").chain(shape.all("Deployment")) {
+        assert_selects(
+            &workload["spec"]["selector"]["matchLabels"],
+            &workload["spec"]["template"],
+        );
+    }
+
+    let gossip = shape.one("Service", &format!("{NAME}-gossip"));
+    assert_selects(
+        &gossip["spec"]["selector"],
+        &shape.one("StatefulSet", NAME)["spec"]["template"],
+    );
+    let monitor = shape.one("ServiceMonitor", NAME);
+    assert_selects(&monitor["spec"]["selector"]["matchLabels"], shape.one("Service", NAME));
+}
