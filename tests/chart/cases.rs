@@ -137,6 +137,7 @@ pub(crate) fn refused() -> Vec<(Value, &'static [&'static str])> {
             json!({"image": {"repository": "registry.example.com:5000/authmesh:0.1.0"}}),
             &["image.tag"],
         ),
+        (json!({"enabled": false}), &["condition: authmesh.enabled"]),
         (json!({"issuers": []}), &["issuers is empty", "issuers[0].url"]),
         (
             json!({"issuers": [{"audience": "a"}]}),

@@ -1,11 +1,15 @@
 //! Tests what platforms expect of a chart: common labels, global values, service meshes and injected variables.
 
 use std::collections::BTreeMap;
+use std::fs;
+use std::process::Command;
 
+use authmesh_test_support::process::run;
+use authmesh_test_support::tools;
 use serde_json::{Value, json};
 
 use super::cases::{NAME, rendered, with};
-use crate::rendering::Shape;
+use crate::rendering::{self, Shape};
 
 /// Returns the values that these tests render, by name.
 pub(crate) fn variants() -> BTreeMap<&'static str, Value> {
@@ -148,4 +152,23 @@ fn no_value_overrides_a_label_that_a_selector_uses() {
     );
     let monitor = shape.one("ServiceMonitor", NAME);
     assert_selects(&monitor["spec"]["selector"]["matchLabels"], shape.one("Service", NAME));
+}
+
+#[test]
+fn a_parent_chart_switches_the_chart_on_and_off() {
+    let parent = tempfile::tempdir().unwrap();
+    let dependency = json!({"name": "authmesh", "version": "*", "condition": "authmesh.enabled"});
+    let chart = json!({"apiVersion": "v2", "name": "platform", "version": "1.0.0", "dependencies": [dependency]});
+    fs::write(parent.path().join("Chart.yaml"), chart.to_string()).unwrap();
+    let mut package = Command::new(tools::helm3());
+    package.arg("package").arg(rendering::directory());
+    run(package.arg("--destination").arg(parent.path().join("charts")));
+
+    for is_enabled in [true, false] {
+        let values = json!({"authmesh": with(json!({"enabled": is_enabled}))});
+        fs::write(parent.path().join("values.yaml"), values.to_string()).unwrap();
+        let mut template = Command::new(tools::helm3());
+        let manifests = run(template.args(["template", "--kube-version=1.33.0"]).arg(parent.path()));
+        assert_eq!(manifests.contains("kind: StatefulSet"), is_enabled, "{manifests}");
+    }
 }

@@ -3,6 +3,9 @@
 {{- define "authmesh.validate" -}}
 {{- $v := .Values -}}
 {{- $redis := include "authmesh.hasRedis" . -}}
+{{- if eq (toString $v.enabled) "false" -}}
+{{- fail "enabled is false, but only a parent chart can switch this chart off: add `condition: authmesh.enabled` to the dependency in its Chart.yaml" -}}
+{{- end -}}
 {{- if regexMatch "[^a-z0-9-]" (include "authmesh.fullname" .) -}}
 {{- fail "the release name contains a character that is not allowed in a Service name or a cluster name: set fullnameOverride to lower-case letters, digits and \"-\"" -}}
 {{- end -}}

@@ -248,6 +248,8 @@ def schema(program, chart):
     complete["properties"].update(program_part(program))
     # Helm adds global values.
     complete["properties"]["global"] = ANY_OBJECT
+    # The condition of a parent chart. A default in values.yaml would override the parent's tags.
+    complete["properties"]["enabled"] = {"type": "boolean"}
     complete = {"$schema": "http://json-schema.org/draft-07/schema#", "title": "Values of the chart authmesh", **complete}
     return json.dumps(complete, indent=2) + "\n"
 
