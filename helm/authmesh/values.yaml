@@ -13,7 +13,10 @@ image:
   # An image digest (sha256:...). It takes precedence over the tag.
   digest: ""
   pullPolicy: IfNotPresent
+# The chart adds those in global.imagePullSecrets.
 imagePullSecrets: []
+# Whether global.imageRegistry replaces the registry of every image.
+useGlobalImageRegistry: false
 
 # The issuers whose tokens are accepted. Each entry takes the keys of [[issuers]] in authmesh.toml (see `authmesh config default`).
 issuers: []

@@ -1,6 +1,6 @@
 //! Tests what platforms expect of a chart: common labels, global values, service meshes and injected variables.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::process::Command;
 
@@ -15,6 +15,8 @@ use crate::rendering::{self, Shape};
 pub(crate) fn variants() -> BTreeMap<&'static str, Value> {
     BTreeMap::from([
         ("labels", with_every_pod(labels())),
+        ("global values", with_every_pod(global_values(false))),
+        ("global registry", with_every_pod(global_values(true))),
         // MORE
     ])
 }
@@ -170,5 +172,58 @@ fn a_parent_chart_switches_the_chart_on_and_off() {
         let mut template = Command::new(tools::helm3());
         let manifests = run(template.args(["template", "--kube-version=1.33.0"]).arg(parent.path()));
         assert_eq!(manifests.contains("kind: StatefulSet"), is_enabled, "{manifests}");
+    }
+}
+
+fn global_values(uses_registry: bool) -> Value {
+    json!({
+        "global": {"imageRegistry": "mirror.example.com/hub", "imagePullSecrets": ["a", {"name": "b"}, "own"]},
+        "useGlobalImageRegistry": uses_registry,
+        "imagePullSecrets": [{"name": "own"}],
+        "image": {"repository": "registry.example.com:5000/team/authmesh"},
+        "test": {"image": {"repository": "curlimages/curl"}},
+    })
+}
+
+fn repositories(shape: &Shape) -> BTreeSet<&str> {
+    let pods = shape.pods().into_iter();
+    pods.flat_map(|(_, _, pod)| list(&pod["containers"]).chain(list(&pod["initContainers"])))
+        .map(|container| container["image"].as_str().unwrap().rsplit_once(':').unwrap().0)
+        .collect()
+}
+
+#[test]
+fn every_pod_has_the_global_pull_secrets_and_its_own() {
+    let expected = json!([{"name": "own"}, {"name": "a"}, {"name": "b"}]);
+    for (owner, _, pod) in variant("global values").pods() {
+        assert_eq!(pod["imagePullSecrets"], expected, "{owner}");
+    }
+}
+
+#[test]
+fn the_global_registry_alone_moves_no_image() {
+    let expected = [
+        "registry.example.com:5000/team/authmesh",
+        "docker.io/valkey/valkey",
+        "curlimages/curl",
+    ];
+    assert_eq!(repositories(variant("global values")), expected.into());
+}
+
+#[test]
+fn the_switch_moves_every_image_to_the_global_registry() {
+    let expected = [
+        "mirror.example.com/hub/team/authmesh",
+        "mirror.example.com/hub/valkey/valkey",
+        "mirror.example.com/hub/curlimages/curl",
+    ];
+    assert_eq!(repositories(variant("global registry")), expected.into());
+}
+
+#[test]
+fn notes_say_when_the_global_registry_is_ignored() {
+    for (name, shape) in &rendered().variants {
+        let has_note = shape.notes.contains("ignores global.imageRegistry");
+        assert_eq!(has_note, name == "global values", "{name}: {}", shape.notes);
     }
 }

@@ -66,13 +66,28 @@ app.kubernetes.io/component: valkey
 authmesh.dev/cluster: {{ include "authmesh.fullname" . }}
 {{- end -}}
 
-{{/* Takes (dict "image" ... "default" TAG). */}}
+{{/* Takes (dict "root" $ "image" MAP "default" TAG). */}}
 {{- define "authmesh.image" -}}
-{{- if .image.digest -}}
-{{- printf "%s@%s" .image.repository .image.digest -}}
-{{- else -}}
-{{- printf "%s:%s" .image.repository (default .default .image.tag) -}}
+{{- $repository := .image.repository -}}
+{{- $registry := (.root.Values.global).imageRegistry -}}
+{{- if and $registry .root.Values.useGlobalImageRegistry -}}
+{{- /* As in Docker, the first part of a name is a registry if it has a dot or a port, or is localhost. */ -}}
+{{- $repository = printf "%s/%s" (trimSuffix "/" $registry) (regexReplaceAll "^([^/]*[.:][^/]*|localhost)/" $repository "") -}}
 {{- end -}}
+{{- if .image.digest -}}
+{{- printf "%s@%s" $repository .image.digest -}}
+{{- else -}}
+{{- printf "%s:%s" $repository (default .default .image.tag) -}}
+{{- end -}}
+{{- end -}}
+
+{{/* The pull secrets of a pod, or nothing. Charts disagree on whether a global entry is a name or {name: NAME}. */}}
+{{- define "authmesh.imagePullSecrets" -}}
+{{- $secrets := default list .Values.imagePullSecrets -}}
+{{- range (.Values.global).imagePullSecrets -}}
+{{- $secrets = append $secrets (ternary . (dict "name" .) (kindIs "map" .)) -}}
+{{- end -}}
+{{- with $secrets -}}{{- uniq . | toYaml -}}{{- end -}}
 {{- end -}}
 
 {{- define "authmesh.serviceAccount" -}}

@@ -3,7 +3,7 @@
 {{- define "authmesh.container" -}}
 {{- $tls := include "authmesh.serverUsesTls" . -}}
 name: authmesh
-image: {{ include "authmesh.image" (dict "image" .Values.image "default" .Chart.AppVersion) | quote }}
+image: {{ include "authmesh.image" (dict "root" . "image" .Values.image "default" .Chart.AppVersion) | quote }}
 imagePullPolicy: {{ .Values.image.pullPolicy }}
 args: [serve]
 env:
@@ -279,9 +279,9 @@ spec:
   automountServiceAccountToken: false
   # Service links would add AUTHMESH_* variables that are not settings.
   enableServiceLinks: false
-  {{- with .Values.imagePullSecrets }}
+  {{- with include "authmesh.imagePullSecrets" . }}
   imagePullSecrets:
-    {{- toYaml . | nindent 4 }}
+    {{- . | nindent 4 }}
   {{- end }}
   {{- with .Values.workload.priorityClassName }}
   priorityClassName: {{ . }}

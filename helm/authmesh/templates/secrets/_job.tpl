@@ -44,9 +44,9 @@ spec:
   serviceAccountName: {{ .name }}
   automountServiceAccountToken: false
   enableServiceLinks: false
-  {{- with $root.Values.imagePullSecrets }}
+  {{- with include "authmesh.imagePullSecrets" $root }}
   imagePullSecrets:
-    {{- toYaml . | nindent 4 }}
+    {{- . | nindent 4 }}
   {{- end }}
   {{- with $root.Values.workload.nodeSelector }}
   nodeSelector:
@@ -73,7 +73,7 @@ securityContext:
 
 {{/* The container that runs the script. It ends with its mounts, so that the caller can add more. */}}
 {{- define "authmesh.job.container" -}}
-image: {{ include "authmesh.image" (dict "image" .Values.test.image "default" "latest") | quote }}
+image: {{ include "authmesh.image" (dict "root" . "image" .Values.test.image "default" "latest") | quote }}
 imagePullPolicy: {{ .Values.test.image.pullPolicy }}
 {{ include "authmesh.job.limits" . }}
 volumeMounts:

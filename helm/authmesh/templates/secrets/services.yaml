@@ -73,7 +73,7 @@ spec:
   initContainers:
     # Only this container mounts the key ring.
     - name: derive
-      image: {{ include "authmesh.image" (dict "image" $root.Values.image "default" $root.Chart.AppVersion) | quote }}
+      image: {{ include "authmesh.image" (dict "root" $root "image" $root.Values.image "default" $root.Chart.AppVersion) | quote }}
       imagePullPolicy: {{ $root.Values.image.pullPolicy }}
       args:
         - client-secret

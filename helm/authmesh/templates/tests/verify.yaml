@@ -38,15 +38,15 @@ spec:
   serviceAccountName: {{ include "authmesh.serviceAccount" . }}
   automountServiceAccountToken: false
   enableServiceLinks: false
-  {{- with .Values.imagePullSecrets }}
+  {{- with include "authmesh.imagePullSecrets" . }}
   imagePullSecrets:
-    {{- toYaml . | nindent 4 }}
+    {{- . | nindent 4 }}
   {{- end }}
   securityContext:
     {{- include "authmesh.podSecurity" . | nindent 4 }}
   containers:
     - name: test
-      image: {{ include "authmesh.image" (dict "image" $test.image "default" "latest") | quote }}
+      image: {{ include "authmesh.image" (dict "root" . "image" $test.image "default" "latest") | quote }}
       imagePullPolicy: {{ $test.image.pullPolicy }}
       command: [sh, /scripts/verify{{ if $tls }}-tls{{ end }}.sh]
       env:

@@ -60,9 +60,9 @@ spec:
       automountServiceAccountToken: false
       enableServiceLinks: false
       terminationGracePeriodSeconds: 30
-      {{- with .Values.imagePullSecrets }}
+      {{- with include "authmesh.imagePullSecrets" . }}
       imagePullSecrets:
-        {{- toYaml . | nindent 8 }}
+        {{- . | nindent 8 }}
       {{- end }}
       securityContext:
         {{- include "authmesh.podSecurity" . | nindent 8 }}
@@ -93,7 +93,7 @@ spec:
       {{- end }}
       containers:
         - name: valkey
-          image: {{ include "authmesh.image" (dict "image" $valkey.image "default" "latest") | quote }}
+          image: {{ include "authmesh.image" (dict "root" . "image" $valkey.image "default" "latest") | quote }}
           imagePullPolicy: {{ $valkey.image.pullPolicy }}
           command: [sh, /etc/valkey/start.sh]
           env:
@@ -193,9 +193,9 @@ spec:
       serviceAccountName: {{ include "authmesh.serviceAccount" . }}
       automountServiceAccountToken: false
       enableServiceLinks: false
-      {{- with .Values.imagePullSecrets }}
+      {{- with include "authmesh.imagePullSecrets" . }}
       imagePullSecrets:
-        {{- toYaml . | nindent 8 }}
+        {{- . | nindent 8 }}
       {{- end }}
       securityContext:
         {{- include "authmesh.podSecurity" . | nindent 8 }}
@@ -209,7 +209,7 @@ spec:
       {{- end }}
       containers:
         - name: manager
-          image: {{ include "authmesh.image" (dict "image" $valkey.image "default" "latest") | quote }}
+          image: {{ include "authmesh.image" (dict "root" . "image" $valkey.image "default" "latest") | quote }}
           imagePullPolicy: {{ $valkey.image.pullPolicy }}
           command: [sh, /etc/valkey/manage.sh]
           env:
