@@ -254,6 +254,8 @@ autoscaling:
 
 networkPolicy:
   enabled: true
+  # If false, the policies restrict only ingress, and the pods may connect to any destination.
+  restrictEgress: true
   # Peers (NetworkPolicyPeer entries) that may call /verify and read /metrics, besides the pods of `services`. An empty list allows all peers.
   askers: []
   # Additional peers that may read /metrics. Needed only if askers is set.

@@ -17,6 +17,12 @@ pub(crate) fn variants() -> BTreeMap<&'static str, Value> {
         ("labels", with_every_pod(labels())),
         ("global values", with_every_pod(global_values(false))),
         ("global registry", with_every_pod(global_values(true))),
+        ("collectors", with_variables(collector_variables())),
+        ("configured collector", configured_collector()),
+        (
+            "open egress",
+            with_every_pod(json!({"networkPolicy": {"restrictEgress": false}})),
+        ),
         // MORE
     ])
 }
@@ -225,5 +231,71 @@ fn notes_say_when_the_global_registry_is_ignored() {
     for (name, shape) in &rendered().variants {
         let has_note = shape.notes.contains("ignores global.imageRegistry");
         assert_eq!(has_note, name == "global values", "{name}: {}", shape.notes);
+    }
+}
+
+fn with_variables(variables: Value) -> Value {
+    let mut values = with(json!({}));
+    values["workload"]["extraEnv"] = variables;
+    values
+}
+
+fn collector_variables() -> Value {
+    json!([
+        {"name": "HOST_IP", "valueFrom": {"fieldRef": {"fieldPath": "status.hostIP"}}},
+        {"name": "TRACES_PORT", "value": "14318"},
+        {"name": "OTEL_EXPORTER_OTLP_ENDPOINT", "value": "http://$(HOST_IP):4318"},
+        {"name": "OTEL_EXPORTER_OTLP_TRACES_ENDPOINT", "value": "https://[$(HOST_IP)]:$(TRACES_PORT)/v1/traces"},
+        {"name": "OTEL_EXPORTER_OTLP_METRICS_ENDPOINT", "value": "http://metrics.example.com/a:1"},
+        {"name": "OTEL_EXPORTER_OTLP_LOGS_ENDPOINT", "valueFrom": {"secretKeyRef": {"name": "otel", "key": "url"}}},
+    ])
+}
+
+fn configured_collector() -> Value {
+    let mut values = with_variables(collector_variables());
+    values["config"]["telemetry"]["endpoint"] = "http://collector.example.com:5318".into();
+    values
+}
+
+/// Returns the ports of the egress rule for providers and collectors.
+fn provider_ports(shape: &Shape) -> BTreeSet<i64> {
+    let rule = list(&shape.one("NetworkPolicy", NAME)["spec"]["egress"])
+        .last()
+        .unwrap();
+    list(&rule["ports"])
+        .map(|port| port["port"].as_i64().unwrap())
+        .collect()
+}
+
+#[test]
+fn collectors_in_variables_are_reachable() {
+    assert_eq!(provider_ports(variant("collectors")), [80, 443, 4318, 14318].into());
+}
+
+#[test]
+fn variables_that_the_configuration_overrides_open_no_port() {
+    assert_eq!(provider_ports(variant("configured collector")), [443, 5318].into());
+}
+
+#[test]
+fn notes_name_each_collector_with_an_unknown_port() {
+    let notes = &variant("collectors").notes;
+    let unknown: Vec<&str> = notes
+        .lines()
+        .filter_map(|line| line.strip_prefix("The chart cannot see the collector's port in "))
+        .collect();
+    assert_eq!(unknown, ["OTEL_EXPORTER_OTLP_LOGS_ENDPOINT."]);
+}
+
+#[test]
+fn the_switch_for_egress_keeps_only_the_ingress_rules() {
+    for name in [NAME.to_owned(), format!("{NAME}-valkey")] {
+        let restricted = &variant("global values").one("NetworkPolicy", &name)["spec"];
+        let expected = json!({
+            "podSelector": restricted["podSelector"],
+            "policyTypes": ["Ingress"],
+            "ingress": restricted["ingress"],
+        });
+        assert_eq!(variant("open egress").one("NetworkPolicy", &name)["spec"], expected);
     }
 }

@@ -48,3 +48,40 @@ namespace that its name tells.
 {{ toYaml . }}
 {{- end }}
 {{- end -}}
+
+{{/* "true" unless the policies have no egress rules. With --reuse-values, the value may be missing. */}}
+{{- define "authmesh.restrictsEgress" -}}
+{{- if ne (toString .Values.networkPolicy.restrictEgress) "false" -}}true{{- end -}}
+{{- end -}}
+
+{{/*
+The OpenTelemetry collectors, as JSON: their `ports`, and the variables whose port is `unknown` until a pod starts. As in a node,
+AUTHMESH_TELEMETRY_ENDPOINT overrides the configuration, and both override OpenTelemetry's own variables.
+*/}}
+{{- define "authmesh.collectors" -}}
+{{- $variables := dict -}}
+{{- range .Values.workload.extraEnv -}}
+{{- $value := ternary (printf "$(%s)" .name) (toString (default "" .value)) (not (empty .valueFrom)) -}}
+{{- range $name, $earlier := $variables -}}{{- $value = replace (printf "$(%s)" $name) $earlier $value -}}{{- end -}}
+{{- $_ := set $variables .name $value -}}
+{{- end -}}
+
+{{- $urls := pick $variables "OTEL_EXPORTER_OTLP_ENDPOINT" "OTEL_EXPORTER_OTLP_TRACES_ENDPOINT" "OTEL_EXPORTER_OTLP_METRICS_ENDPOINT" "OTEL_EXPORTER_OTLP_LOGS_ENDPOINT" -}}
+{{- with dig "endpoint" "" .Values.config.telemetry -}}{{- $urls = dict "config.telemetry.endpoint" . -}}{{- end -}}
+{{- with $variables.AUTHMESH_TELEMETRY_ENDPOINT -}}{{- $urls = dict "AUTHMESH_TELEMETRY_ENDPOINT" . -}}{{- end -}}
+
+{{- $ports := list -}}
+{{- $unknown := list -}}
+{{- range $name, $url := $urls -}}
+{{- $origin := regexFind "^https?://[^/?#]+" (lower $url | trim) -}}
+{{- $port := regexFind ":[0-9]+$" $origin | trimPrefix ":" -}}
+{{- if $port -}}
+{{- $ports = append $ports (atoi $port) -}}
+{{- else if contains "$(" (default $url $origin) -}}
+{{- $unknown = append $unknown $name -}}
+{{- else if $origin -}}
+{{- $ports = append $ports (ternary 443 80 (hasPrefix "https" $origin)) -}}
+{{- end -}}
+{{- end -}}
+{{- dict "ports" $ports "unknown" $unknown | toJson -}}
+{{- end -}}

@@ -4,7 +4,7 @@
 The ports of issuers, of a collector and of Redis, as their URLs name them. Behind a Service in this cluster that is the port of the Service, and
 most networks judge a connection by the port of the pod that it is sent on to: issuerPodPorts and redisPodPorts open those.
 */}}
-{{- $urls := list (dig "endpoint" "" .Values.config.telemetry) }}
+{{- $urls := list }}
 {{- range $index, $_ := .Values.issuers }}
 {{- $urls = concat $urls (list (default "" .jwks_url) (dig "upstream" "endpoint" "" .)) }}
 {{- /* Any other url is only a name. */}}
@@ -23,6 +23,7 @@ most networks judge a connection by the port of the pod that it is sent on to: i
 {{- if include "authmesh.isOwnCluster" . }}{{ $urls = append $urls "https://kubernetes:6443" }}{{ end }}
 {{- end }}
 {{- $issuerPorts := default list $policy.issuerPodPorts }}
+{{- range (include "authmesh.collectors" . | fromJson).ports }}{{ $issuerPorts = prepend $issuerPorts (int .) }}{{ end }}
 {{- range without $urls "" }}
 {{- $url := urlParse . }}
 {{- $port := regexFind ":[0-9]+$" $url.host | trimPrefix ":" }}
@@ -46,7 +47,7 @@ spec:
   podSelector:
     matchLabels:
       {{- include "authmesh.selector" . | nindent 6 }}
-  policyTypes: [Ingress, Egress]
+  policyTypes: [Ingress{{ if include "authmesh.restrictsEgress" . }}, Egress{{ end }}]
   ingress:
     # Forward auth, services, health and metrics.
     - ports:
@@ -110,6 +111,7 @@ spec:
     {{- with $policy.extraIngress }}
     {{- toYaml . | nindent 4 }}
     {{- end }}
+  {{- if include "authmesh.restrictsEgress" . }}
   egress:
     {{- include "authmesh.names" . | nindent 4 }}
     {{- if .Values.gossip.enabled }}
@@ -164,4 +166,5 @@ spec:
     {{- with $policy.extraEgress }}
     {{- toYaml . | nindent 4 }}
     {{- end }}
+  {{- end }}
 {{- end }}

@@ -242,7 +242,7 @@ spec:
   podSelector:
     matchLabels:
       {{- include "authmesh.valkey.selector" . | nindent 6 }}
-  policyTypes: [Ingress, Egress]
+  policyTypes: [Ingress{{ if include "authmesh.restrictsEgress" . }}, Egress{{ end }}]
   ingress:
     - ports:
         - port: 6379
@@ -260,6 +260,7 @@ spec:
         - podSelector:
             matchLabels:
               {{- include "authmesh.valkey.selector" . | nindent 14 }}
+  {{- if include "authmesh.restrictsEgress" . }}
   egress:
     {{- include "authmesh.names" . | nindent 4 }}
     - ports:
@@ -269,6 +270,7 @@ spec:
         - podSelector:
             matchLabels:
               {{- include "authmesh.valkey.selector" . | nindent 14 }}
+  {{- end }}
 {{- end }}
 {{- end }}
 
