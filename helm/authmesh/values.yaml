@@ -94,7 +94,7 @@ resources:
   limits:
     memory: 512Mi
 
-# Address to which all listeners bind: 0.0.0.0, or [::] for IPv6 pods.
+# Address to which all listeners bind: 0.0.0.0, or [::] for IPv6 and IPv4.
 bindAddress: "0.0.0.0"
 
 service:

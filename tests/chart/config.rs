@@ -139,20 +139,19 @@ fn nodes_accept_all_rendered_configurations() {
         let root = Root::of(shape, &content);
         let (_, node) = shape.node();
         fs::write(root.path("/etc/authmesh/authmesh.toml"), root.text(shape.config())).unwrap();
-        let ip = if shape_name.contains("ipv6") {
-            "2001:db8::9"
-        } else {
-            "10.0.0.9"
-        };
-        let mut check = command(tools::authmesh_binary());
-        check.args(["config", "check"]);
-        check.envs(
-            root.variables(node, ip)
-                .into_iter()
-                .filter(|(name, _)| name != "POD_IP"),
-        );
-        let (good, text) = output(&mut check);
-        assert!(good, "{shape_name}: {text}\n{}", shape.config());
+        // Pods that listen on `[::]` may have a primary address of either family.
+        let ipv6 = shape_name.contains("ipv6").then_some("2001:db8::9");
+        for ip in ipv6.into_iter().chain(["10.0.0.9"]) {
+            let mut check = command(tools::authmesh_binary());
+            check.args(["config", "check"]);
+            check.envs(
+                root.variables(node, ip)
+                    .into_iter()
+                    .filter(|(name, _)| name != "POD_IP"),
+            );
+            let (good, text) = output(&mut check);
+            assert!(good, "{shape_name} at {ip}: {text}\n{}", shape.config());
+        }
     }
 }
 

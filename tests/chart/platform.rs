@@ -23,7 +23,7 @@ pub(crate) fn variants() -> BTreeMap<&'static str, Value> {
             "open egress",
             with_every_pod(json!({"networkPolicy": {"restrictEgress": false}})),
         ),
-        // MORE
+        ("own variables", with_variables(own_variables())),
     ])
 }
 
@@ -298,4 +298,40 @@ fn the_switch_for_egress_keeps_only_the_ingress_rules() {
         });
         assert_eq!(variant("open egress").one("NetworkPolicy", &name)["spec"], expected);
     }
+}
+
+/// Variables that the chart also sets.
+fn own_variables() -> Value {
+    json!([
+        {"name": "POD_IP", "valueFrom": {"fieldRef": {"fieldPath": "status.podIPs"}}},
+        {"name": "AUTHMESH_CLUSTER_UNIQUE_NAMES", "value": "false"},
+    ])
+}
+
+/// Helm 4 refuses a container that has a variable twice.
+#[test]
+fn extra_variables_replace_those_of_the_chart() {
+    let (_, node) = variant("own variables").node();
+    for variable in list(&own_variables()) {
+        let found: Vec<&Value> = list(&node["env"])
+            .filter(|own| own["name"] == variable["name"])
+            .collect();
+        assert_eq!(found, [variable]);
+    }
+}
+
+#[test]
+fn gossip_does_not_depend_on_an_extra_variable() {
+    let (_, node) = variant("own variables").node();
+    let variables: Vec<&Value> = list(&node["env"]).collect();
+    let position = variables
+        .iter()
+        .position(|variable| variable["name"] == "AUTHMESH_GOSSIP_ADVERTISE");
+    let position = position.unwrap();
+    let source = variables[position - 1];
+    assert_eq!(source["valueFrom"]["fieldRef"]["fieldPath"], "status.podIP");
+    assert_eq!(
+        variables[position]["value"],
+        format!("$({}):7946", source["name"].as_str().unwrap())
+    );
 }

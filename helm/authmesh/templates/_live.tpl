@@ -16,6 +16,17 @@
 {{- end -}}
 {{- end -}}
 
+{{/* "true" if the running nodes have a variable twice. They keep both, because a merge patch that removes one also removes the other. */}}
+{{- define "authmesh.runsWithRepeatedVariables" -}}
+{{- if and .Values.workload.extraEnv (ne .Values.workload.kind "Sidecar") -}}
+{{- range dig "spec" "template" "spec" "containers" list (include "authmesh.live" . | fromJson) -}}
+{{- $names := list -}}
+{{- range .env -}}{{- $names = append $names .name -}}{{- end -}}
+{{- if and (eq .name "authmesh") (ne (len $names) (len (uniq $names))) -}}true{{- end -}}
+{{- end -}}
+{{- end -}}
+{{- end -}}
+
 {{/*
 The value of spec.replicas, or nothing if only the autoscaler sets it. A count in the manifest would make a rollback undo the
 autoscaler's work, or fail with a conflict in Helm 4. However, removing a count resets the workload to one pod. The manifest therefore

@@ -7,40 +7,7 @@ image: {{ include "authmesh.image" (dict "root" . "image" .Values.image "default
 imagePullPolicy: {{ .Values.image.pullPolicy }}
 args: [serve]
 env:
-  - name: AUTHMESH_CONFIG
-    value: /etc/authmesh/authmesh.toml
-  - name: AUTHMESH_CLUSTER_NODE
-    valueFrom:
-      fieldRef:
-        fieldPath: metadata.name
-  {{- if include "authmesh.hasUniqueNames" . }}
-  # A variable, because pods with an older image also read the ConfigMap.
-  - name: AUTHMESH_CLUSTER_UNIQUE_NAMES
-    value: "true"
-  {{- end }}
-  {{- if .Values.gossip.enabled }}
-  # Set explicitly, because a node cannot derive its own address until the DNS names of its seeds resolve.
-  - name: POD_IP
-    valueFrom:
-      fieldRef:
-        fieldPath: status.podIP
-  - name: AUTHMESH_GOSSIP_ADVERTISE
-    value: {{ include "authmesh.advertise" . | quote }}
-  {{- end }}
-  {{- if (.Values.tls).existingSecret }}
-  # Variables, because during a rollout the ConfigMap also reaches pods that have other probes and no certificate.
-  - name: AUTHMESH_TLS_CERT_FILE
-    value: /run/secrets/authmesh/tls.crt
-  - name: AUTHMESH_TLS_KEY_FILE
-    value: /run/secrets/authmesh/tls.key
-  {{- if (.Values.config.tls).listeners }}
-  - name: AUTHMESH_TLS_LISTENERS
-    value: {{ include "authmesh.tlsListeners" . | fromJsonArray | join "," | quote }}
-  {{- end }}
-  {{- end }}
-  {{- with .Values.workload.extraEnv }}
-  {{- toYaml . | nindent 2 }}
-  {{- end }}
+  {{- include "authmesh.variables" . | nindent 2 }}
 ports:
   - name: {{ if eq .Values.workload.kind "Sidecar" }}authmesh{{ else }}{{ include "authmesh.scheme" . }}{{ end }}
     containerPort: 8400
@@ -142,11 +109,6 @@ volumeMounts:
 {{/* "true" if no two nodes have the same name. Pods of other releases may. */}}
 {{- define "authmesh.hasUniqueNames" -}}
 {{- if and (eq .Values.workload.kind "StatefulSet") (not .Values.gossip.extraSeeds) -}}true{{- end -}}
-{{- end -}}
-
-{{/* A pod's gossip address, from its variable POD_IP. */}}
-{{- define "authmesh.advertise" -}}
-{{- printf (ternary "[$(POD_IP)]:%d" "$(POD_IP):%d" (eq .Values.bindAddress "[::]")) (int64 .Values.gossip.port) -}}
 {{- end -}}
 
 {{/* Secrets are mounted as whole directories, so that a change reaches a running node: it reads key ring, password and certificates again. */}}

@@ -39,7 +39,7 @@ data:
                 - name: POD_IP
                   valueFrom: {fieldRef: {fieldPath: status.podIP}}
                 - name: AUTHMESH_GOSSIP_ADVERTISE
-                  value: {{ ternary (include "authmesh.advertise" $) "" $.Values.gossip.enabled | quote }}
+                  value: {{ include "authmesh.advertise" (dict "root" $ "ipVariable" "POD_IP") | quote }}
                 {{- /* A patch with `envFrom` would replace the container's own list. A move to another Redis sets EXISTING for a while. */}}
                 {{- range append (keys $variables) "AUTHMESH_CLUSTER_EXISTING" | uniq | sortAlpha }}
                 - name: {{ . }}

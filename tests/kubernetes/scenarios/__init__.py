@@ -32,4 +32,6 @@ SCENARIOS: list[Scenario] = [
     upgrade.resize_snapshot_volumes,
     upgrade.change_of_kind,
     upgrade.second_sidecar_patch,
+    upgrade.own_pod_ip_variable,
+    install.dual_stack_listeners,
 ]

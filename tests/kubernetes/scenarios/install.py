@@ -39,6 +39,14 @@ def uninstall_and_reinstall(release: Release) -> None:
     assert release.secrets()["authmesh-key-ring"] == secrets["authmesh-key-ring"]
 
 
+def dual_stack_listeners(release: Release) -> None:
+    """Nodes that listen on [::] form a cluster by gossip alone, although their pods have IPv4 addresses."""
+    release.values["bindAddress"] = "[::]"
+    release.install()
+    release.revoke("bob")
+    release.check()
+
+
 def pending_pods(release: Release) -> None:
     """The advice in the chart's notes helps if no volume can be provisioned."""
     namespace = release.namespace
