@@ -4,8 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::process::Command;
 
+use authmesh_test_support::manual::block;
 use authmesh_test_support::process::run;
-use authmesh_test_support::tools;
+use authmesh_test_support::{repository, tools};
 use serde_json::{Value, json};
 
 use super::cases::{NAME, rendered, with};
@@ -334,4 +335,37 @@ fn gossip_does_not_depend_on_an_extra_variable() {
         variables[position]["value"],
         format!("$({}):7946", source["name"].as_str().unwrap())
     );
+}
+
+/// A sidecar that detects protocols waits for the caller, but in gossip the callee speaks first.
+#[test]
+fn gossip_is_declared_as_plain_tcp() {
+    let service = rendered().shapes["minimal"].one("Service", &format!("{NAME}-gossip"));
+    let port = list(&service["spec"]["ports"]).find(|port| port["port"] == 7946 && port["protocol"] != "UDP");
+    assert_eq!(port.unwrap()["appProtocol"], "tcp");
+}
+
+/// Helm 3 and `kubectl apply` would apply a change of one such port to the other.
+#[test]
+fn no_service_has_two_ports_with_one_number() {
+    for (name, shape) in &rendered().shapes {
+        for service in shape.all("Service") {
+            let ports = &service["spec"]["ports"];
+            let numbers: BTreeSet<_> = list(ports).map(|port| port["port"].as_i64()).collect();
+            assert_eq!(numbers.len(), list(ports).count(), "{name}: {ports}");
+        }
+    }
+}
+
+#[test]
+fn values_for_istio_let_sidecars_reach_istiod() {
+    let example = block("helm/authmesh/README.md", "istio-system").text;
+    assert!(
+        repository::read("helm/authmesh/ci/istio-values.yaml").contains(&example),
+        "{example}"
+    );
+
+    let policy = rendered().shapes["istio"].one("NetworkPolicy", NAME);
+    let mut rules = list(&policy["spec"]["egress"]);
+    assert!(rules.any(|rule| rule["ports"] == json!([{"port": 15012}])), "{policy}");
 }

@@ -43,13 +43,22 @@ spec:
     {{- include "authmesh.memberLabel" . | nindent 4 }}
   ports:
     {{- if .Values.gossip.enabled }}
+    {{- /*
+    Helm 3 and `kubectl apply` identify a port by its number alone, so they cannot change the second of two ports with one number.
+    UDP therefore has another number, which nothing uses: nodes send to the addresses and ports of pods.
+
+    The TCP port has a name other than `gossip-tcp`, and no targetPort. Without both differences, a patch of a Service that has
+    the two ports under one number would drop this port.
+    */}}
     - name: gossip-udp
-      port: {{ .Values.gossip.port }}
+      port: {{ sub (int .Values.gossip.port) 1 | default 2 }}
       protocol: UDP
       targetPort: {{ .Values.gossip.port }}
-    - name: gossip-tcp
+    # The callee speaks first, so a service mesh must not wait for the caller's first bytes to detect the protocol.
+    - name: tcp-gossip
       port: {{ .Values.gossip.port }}
-      targetPort: {{ .Values.gossip.port }}
+      protocol: TCP
+      appProtocol: tcp
     {{- else }}
     - name: {{ $scheme }}
       port: 8400

@@ -46,7 +46,7 @@ class Release:
 
     def upgrade(self, *settings: str, wait: bool = True) -> str:
         options = [*self.value_options(*settings), *(WAIT if wait else ())]
-        return self.namespace.helm("upgrade", "authmesh", str(self.chart), *options)
+        return self.namespace.helm("upgrade", "--install", "authmesh", str(self.chart), *options)
 
     def rollback(self, *options: str) -> None:
         self.namespace.helm("rollback", "authmesh", *WAIT, *options)

@@ -32,6 +32,8 @@ SCENARIOS: list[Scenario] = [
     upgrade.resize_snapshot_volumes,
     upgrade.change_of_kind,
     upgrade.second_sidecar_patch,
+    upgrade.previous_chart_with_helm,
+    upgrade.previous_chart_with_gitops,
     upgrade.own_pod_ip_variable,
     install.dual_stack_listeners,
 ]

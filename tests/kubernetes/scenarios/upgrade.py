@@ -1,10 +1,12 @@
 """Upgrades that change more than a setting."""
 
+from collections.abc import Callable
 from pathlib import Path
 
 from harness import manifests
-from harness.namespace import REPOSITORY, CommandError
+from harness.namespace import REPOSITORY, CommandError, Object
 from harness.release import Release
+from scenarios.gitops import sync
 
 # A version of the chart that has its generated secrets in the release's manifest.
 EARLIER_COMMIT = "5c3da4aa"
@@ -39,6 +41,55 @@ def upgrade_from_earlier_chart(release: Release) -> None:
     release.chart = earlier_chart
     release.upgrade(wait=False)
     assert release.secrets() == secrets
+
+
+def read_stable_state(release: Release) -> Object:
+    """Returns what an upgrade must not change: secrets, network policies and selectors."""
+    state: Object = {"secrets": release.secrets()}
+    for found in release.namespace.find_all("networkpolicy,service,statefulset,pdb", "app.kubernetes.io/instance"):
+        kind, metadata, spec = found["kind"], found["metadata"], found["spec"]
+        state[f"{kind}/{metadata['name']}"] = (metadata["uid"], spec if kind == "NetworkPolicy" else spec["selector"])
+    return state
+
+
+def check_upgrade_from_previous_chart(release: Release, deploy: Callable[[], object]) -> None:
+    namespace, current_chart = release.namespace, release.chart
+    release.values |= {
+        "commonLabels": {"team": "identity", "app.kubernetes.io/part-of": "shop"},
+        "services": [{"name": "orders-api"}],
+        "config": {"telemetry": {"endpoint": "http://127.0.0.1:4318"}},
+    }
+    release.start_redis()
+    release.chart = extract_chart(release, PREVIOUS_COMMIT)
+    deploy()
+    release.revoke("bob")
+    before = read_stable_state(release)
+    assert "NetworkPolicy/authmesh" in before, list(before)
+
+    release.chart = current_chart
+    # A new image would also replace the pods.
+    release.values["config"]["log"] = {"format": "text"}
+    # A later patch could repair the ports, or damage them.
+    for _ in range(2):
+        deploy()
+        ports = namespace.find("service", "authmesh-gossip")["spec"]["ports"]
+        by_protocol = {port["protocol"]: (port["targetPort"], port.get("appProtocol")) for port in ports}
+        assert by_protocol == {"TCP": (7946, "tcp"), "UDP": (7946, None)}, ports
+        assert read_stable_state(release) == before
+        namespace.wait_for_rollout("statefulset/authmesh")
+        release.check()
+
+
+def previous_chart_with_helm(release: Release) -> None:
+    """An upgrade declares gossip's TCP port, and changes no selector, secret or policy. A rollback works too."""
+    check_upgrade_from_previous_chart(release, release.upgrade)
+    release.rollback("1")
+    release.check()
+
+
+def previous_chart_with_gitops(release: Release) -> None:
+    """`kubectl apply` declares gossip's TCP port, and changes no selector, secret or policy."""
+    check_upgrade_from_previous_chart(release, lambda: sync(release))
 
 
 def own_pod_ip_variable(release: Release) -> None:
