@@ -248,7 +248,8 @@ autoscaling:
   minReplicas: 3
   maxReplicas: 10
   # Whether the chart sets spec.replicas where omitting it would remove pods. With GitOps, set this to false
-  # after the first sync. Otherwise every sync resets the count to minReplicas.
+  # from the first sync on. Otherwise every sync resets the count to minReplicas.
+  # A running release needs the handover in README.md first, or it shrinks to one pod.
   setReplicas: true
   targetCPUUtilizationPercentage: 70
 
