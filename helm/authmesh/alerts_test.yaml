@@ -1,8 +1,58 @@
 # Tests that each alert fires when it should, and only then. To run them with `promtool test rules`, render the rules with
-# ci/redis-mtls-values.yaml and save them next to this file as alerts.yaml.
+# ci/redis-mtls-values.yaml as the release `orders` in the namespace `prod`, and save them next to this file as alerts.yaml.
+#
+# The series have no label `namespace`, like those of a site's own scrape job. tests/chart/tools/namespaces.py repeats each case with
+# the labels of a ServiceMonitor, beside the healthy release in another namespace.
 rule_files: [alerts.yaml]
 evaluation_interval: 15s
 tests:
+  # It is busy enough to hide any ratio of another release.
+  - name: a healthy release
+    interval: 15s
+    input_series:
+      - {series: 'up{job="orders-authmesh", pod="a"}', values: '1x200'}
+      - {series: 'authmesh_blind_seconds{job="orders-authmesh", node="a"}', values: '0x200'}
+      - {series: 'authmesh_revocations_loaded{job="orders-authmesh", node="a"}', values: '1x200'}
+      - {series: 'authmesh_commit_failing_seconds{job="orders-authmesh", node="a"}', values: '0x200'}
+      - {series: 'authmesh_problems{job="orders-authmesh", node="a", kind="rechecks_failing"}', values: '0x200'}
+      - {series: 'authmesh_gossip_lease_by_redis{job="orders-authmesh", node="a"}', values: '1x200'}
+      - {series: 'authmesh_gossip_lease_by_gossip{job="orders-authmesh", node="a"}', values: '1x200'}
+      - {series: 'authmesh_gossip_redis_proof_age_seconds{job="orders-authmesh", node="a"}', values: '0x200'}
+      - {series: 'authmesh_gossip_waits_for{job="orders-authmesh", node="a"}', values: '0x200'}
+      - {series: 'authmesh_gossip_datagrams_total{job="orders-authmesh", node="a", result="unopened"}', values: '0x200'}
+      - {series: 'authmesh_channel_events_total{job="orders-authmesh", node="a", event="suspect"}', values: '0x200'}
+      - {series: 'authmesh_channel_events_total{job="orders-authmesh", node="a", event="lost_writes"}', values: '0x200'}
+      - {series: 'authmesh_statements_total{job="orders-authmesh", node="a", direction="lost"}', values: '0x200'}
+      - {series: 'authmesh_unopened_total{job="orders-authmesh", node="a"}', values: '0x200'}
+      - {series: 'authmesh_inconsistencies_total{job="orders-authmesh", node="a", kind="marks"}', values: '0x200'}
+      - {series: 'authmesh_keys_circuit_open{job="orders-authmesh", node="a", issuer="https://i"}', values: '0x200'}
+      - {series: 'authmesh_upstream_open{job="orders-authmesh", node="a", issuer="https://i"}', values: '0x200'}
+      - {series: 'authmesh_keys_trusted_seconds{job="orders-authmesh", node="a", issuer="https://i"}', values: '80000x200'}
+      - {series: 'authmesh_keys_generation{job="orders-authmesh", node="a", issuer="https://i"}', values: '1x200'}
+      - {series: 'authmesh_keys_fetches_total{job="orders-authmesh", node="a", result="refused"}', values: '0x200'}
+      - {series: 'authmesh_upstream_calls_total{job="orders-authmesh", node="a", result="not_asked"}', values: '0x200'}
+      - {series: 'authmesh_issuers_total{job="orders-authmesh", node="a", event="refused"}', values: '0x200'}
+      - {series: 'authmesh_rechecks_total{job="orders-authmesh", node="a", result="active"}', values: '0+100000x200'}
+      - {series: 'authmesh_rechecks_total{job="orders-authmesh", node="a", result="failed"}', values: '0x200'}
+      - {series: 'authmesh_verify_answers_total{job="orders-authmesh", node="a", outcome="hit", level="l1"}', values: '0+100000x200'}
+      - {series: 'authmesh_verify_answers_total{job="orders-authmesh", node="a", outcome="verified", level="source"}', values: '0+1x200'}
+      - {series: 'authmesh_verify_answers_total{job="orders-authmesh", node="a", outcome="could_not_ask"}', values: '0x200'}
+      - {series: 'authmesh_l1_size_bytes{job="orders-authmesh", node="a"}', values: '970x200'}
+      - {series: 'authmesh_l1_limit_bytes{job="orders-authmesh", node="a"}', values: '1000x200'}
+      - {series: 'authmesh_marks{job="orders-authmesh", node="a"}', values: '10x200'}
+      - {series: 'authmesh_clock_offset_seconds{job="orders-authmesh", node="a"}', values: '0x200'}
+      - {series: 'authmesh_snapshot_failures_total{job="orders-authmesh", node="a"}', values: '0x200'}
+      - {series: 'authmesh_lines_dropped_total{job="orders-authmesh", node="a", kind="log"}', values: '0x200'}
+      - {series: 'authmesh_logouts_total{job="orders-authmesh", node="a", outcome="failed"}', values: '0x200'}
+      - {series: 'authmesh_follower_checks_total{job="orders-authmesh", node="a", follower="orders", outcome="hit"}', values: '0+100000x200'}
+      - {series: 'authmesh_follower_workers{job="orders-authmesh", node="a", follower="orders", state="coherent"}', values: '2x200'}
+      - {series: 'authmesh_follower_workers{job="orders-authmesh", node="a", follower="orders", state="blind"}', values: '0x200'}
+      - {series: 'authmesh_follower_last_report_seconds{job="orders-authmesh", node="a", follower="orders", kind="running"}', values: '0+15x200'}
+      - {series: 'authmesh_follower_last_report_seconds{job="orders-authmesh", node="a", follower="orders", kind="closing"}', values: '0x200'}
+    promql_expr_test:
+      - expr: count_over_time(ALERTS[30m])
+        eval_time: 30m
+        exp_samples: []
   - name: the last node goes down
     interval: 15s
     input_series:
@@ -16,7 +66,7 @@ tests:
       - alertname: AuthmeshAllNodesDown
         eval_time: 9m
         exp_alerts:
-          - exp_labels: {severity: "critical"}
+          - exp_labels: {namespace: "prod", severity: "critical"}
   - name: a node that cannot be scraped
     interval: 15s
     input_series:
@@ -29,7 +79,7 @@ tests:
       - alertname: AuthmeshNodeDown
         eval_time: 4m
         exp_alerts:
-          - exp_labels: {severity: "critical", job: "orders-authmesh", pod: "a"}
+          - exp_labels: {namespace: "prod", severity: "critical", job: "orders-authmesh", pod: "a"}
   - name: a blind node, and one that is blind for a moment
     interval: 15s
     input_series:
@@ -42,7 +92,7 @@ tests:
       - alertname: AuthmeshNodeBlind
         eval_time: 3m
         exp_alerts:
-          - exp_labels: {severity: "critical", job: "orders-authmesh", node: "a"}
+          - exp_labels: {namespace: "prod", severity: "critical", job: "orders-authmesh", node: "a"}
   - name: a node that starts in an outage, and one that loads within seconds
     interval: 15s
     input_series:
@@ -55,7 +105,7 @@ tests:
       - alertname: AuthmeshRevocationsMissing
         eval_time: 2m
         exp_alerts:
-          - exp_labels: {severity: "critical", job: "orders-authmesh", node: "a"}
+          - exp_labels: {namespace: "prod", severity: "critical", job: "orders-authmesh", node: "a"}
   - name: commits that keep failing, and commits that fail for a moment
     interval: 15s
     input_series:
@@ -68,7 +118,7 @@ tests:
       - alertname: AuthmeshCommitsFail
         eval_time: 2m
         exp_alerts:
-          - exp_labels: {severity: "critical", job: "orders-authmesh", node: "a"}
+          - exp_labels: {namespace: "prod", severity: "critical", job: "orders-authmesh", node: "a"}
   - name: Redis is unavailable, and gossip keeps the node coherent
     interval: 15s
     input_series:
@@ -82,7 +132,7 @@ tests:
       - alertname: AuthmeshRedisAway
         eval_time: 4m
         exp_alerts:
-          - exp_labels: {severity: "warning", job: "orders-authmesh", node: "a"}
+          - exp_labels: {namespace: "prod", severity: "warning", job: "orders-authmesh", node: "a"}
       - alertname: AuthmeshRedisAwayTooLong
         eval_time: 4m
         exp_alerts: []
@@ -109,7 +159,7 @@ tests:
       - alertname: AuthmeshRedisAwayTooLong
         eval_time: 41m
         exp_alerts:
-          - exp_labels: {severity: "critical", job: "orders-authmesh", node: "a"}
+          - exp_labels: {namespace: "prod", severity: "critical", job: "orders-authmesh", node: "a"}
   - name: a joining node that is never acknowledged
     interval: 15s
     input_series:
@@ -122,7 +172,7 @@ tests:
       - alertname: AuthmeshJoinerWaits
         eval_time: 6m
         exp_alerts:
-          - exp_labels: {severity: "warning", job: "orders-authmesh", node: "a"}
+          - exp_labels: {namespace: "prod", severity: "warning", job: "orders-authmesh", node: "a"}
   - name: pub/sub messages are missed repeatedly
     interval: 15s
     input_series:
@@ -135,7 +185,7 @@ tests:
       - alertname: AuthmeshChannelSuspect
         eval_time: 20m
         exp_alerts:
-          - exp_labels: {severity: "warning", node: "a"}
+          - exp_labels: {namespace: "prod", severity: "warning", node: "a"}
   - name: the log lost writes
     interval: 15s
     input_series:
@@ -148,7 +198,7 @@ tests:
       - alertname: AuthmeshLogLostWrites
         eval_time: 4m
         exp_alerts:
-          - exp_labels: {severity: "warning", node: "a"}
+          - exp_labels: {namespace: "prod", severity: "warning", node: "a"}
   - name: a statement was lost
     interval: 15s
     input_series:
@@ -161,7 +211,7 @@ tests:
       - alertname: AuthmeshStatementLost
         eval_time: 4m
         exp_alerts:
-          - exp_labels: {severity: "critical", node: "a"}
+          - exp_labels: {namespace: "prod", severity: "critical", node: "a"}
   - name: a value in Redis cannot be decrypted
     interval: 15s
     input_series:
@@ -174,7 +224,7 @@ tests:
       - alertname: AuthmeshForgedValues
         eval_time: 4m
         exp_alerts:
-          - exp_labels: {severity: "critical", node: "a"}
+          - exp_labels: {namespace: "prod", severity: "critical", node: "a"}
   - name: undecryptable gossip packets, and a few replays
     interval: 15s
     input_series:
@@ -188,7 +238,7 @@ tests:
       - alertname: AuthmeshForeignDatagrams
         eval_time: 12m
         exp_alerts:
-          - exp_labels: {severity: "warning", node: "a"}
+          - exp_labels: {namespace: "prod", severity: "warning", node: "a"}
   - name: an inconsistency
     interval: 15s
     input_series:
@@ -201,7 +251,7 @@ tests:
       - alertname: AuthmeshInconsistency
         eval_time: 4m
         exp_alerts:
-          - exp_labels: {severity: "critical", node: "a", kind: "marks"}
+          - exp_labels: {namespace: "prod", severity: "critical", node: "a", kind: "marks"}
   - name: JWKS fetches fail, and introspection calls fail
     interval: 15s
     input_series:
@@ -215,8 +265,8 @@ tests:
       - alertname: AuthmeshUpstreamDown
         eval_time: 3m
         exp_alerts:
-          - exp_labels: {severity: "warning", issuer: "https://i"}
-          - exp_labels: {severity: "warning", issuer: "https://p"}
+          - exp_labels: {namespace: "prod", severity: "warning", issuer: "https://i"}
+          - exp_labels: {namespace: "prod", severity: "warning", issuer: "https://p"}
   - name: a few rechecks fail for a quarter of an hour, and then all of them
     interval: 15s
     input_series:
@@ -229,7 +279,7 @@ tests:
       - alertname: AuthmeshRechecksFail
         eval_time: 28m
         exp_alerts:
-          - exp_labels: {severity: "warning"}
+          - exp_labels: {namespace: "prod", severity: "warning"}
   - name: the rechecks of a quiet issuer fail, beside those of a busy issuer
     interval: 15s
     input_series:
@@ -244,7 +294,7 @@ tests:
       - alertname: AuthmeshRechecksFail
         eval_time: 17m
         exp_alerts:
-          - exp_labels: {severity: "warning"}
+          - exp_labels: {namespace: "prod", severity: "warning"}
   - name: rechecks reject every token on two nodes, a node has a kind that the chart does not know, and one is blind for a minute
     interval: 15s
     input_series:
@@ -260,8 +310,8 @@ tests:
       - alertname: AuthmeshProblem
         eval_time: 8m
         exp_alerts:
-          - exp_labels: {severity: "warning", kind: "rechecks_reject_all"}
-          - exp_labels: {severity: "warning", kind: "a_later_kind"}
+          - exp_labels: {namespace: "prod", severity: "warning", kind: "rechecks_reject_all"}
+          - exp_labels: {namespace: "prod", severity: "warning", kind: "a_later_kind"}
   - name: trust in a JWKS ends in a few hours; another issuer has no JWKS yet
     interval: 15s
     input_series:
@@ -278,7 +328,7 @@ tests:
       - alertname: AuthmeshKeysTrustEnding
         eval_time: 7m
         exp_alerts:
-          - exp_labels: {severity: "critical", job: "orders-authmesh", node: "a", issuer: "https://i"}
+          - exp_labels: {namespace: "prod", severity: "critical", job: "orders-authmesh", node: "a", issuer: "https://i"}
   - name: limits on requests to providers are reached
     interval: 15s
     input_series:
@@ -293,9 +343,9 @@ tests:
       - alertname: AuthmeshIdpBudgetExhausted
         eval_time: 12m
         exp_alerts:
-          - exp_labels: {severity: "warning", node: "a"}
-          - exp_labels: {severity: "warning", node: "b"}
-          - exp_labels: {severity: "warning", node: "c"}
+          - exp_labels: {namespace: "prod", severity: "warning", node: "a"}
+          - exp_labels: {namespace: "prod", severity: "warning", node: "b"}
+          - exp_labels: {namespace: "prod", severity: "warning", node: "c"}
   - name: many requests get 503
     interval: 15s
     input_series:
@@ -308,7 +358,7 @@ tests:
       - alertname: AuthmeshCouldNotAsk
         eval_time: 10m
         exp_alerts:
-          - exp_labels: {severity: "critical"}
+          - exp_labels: {namespace: "prod", severity: "critical"}
   - name: a few get 503, and many are rejected
     interval: 15s
     input_series:
@@ -331,7 +381,7 @@ tests:
       - alertname: AuthmeshMissRateHigh
         eval_time: 30m
         exp_alerts:
-          - exp_labels: {severity: "warning"}
+          - exp_labels: {namespace: "prod", severity: "warning"}
   - name: misses at low traffic and rejected tokens do not count
     interval: 15s
     input_series:
@@ -353,7 +403,7 @@ tests:
       - alertname: AuthmeshMemoryFull
         eval_time: 30m
         exp_alerts:
-          - exp_labels: {severity: "warning", node: "a"}
+          - exp_labels: {namespace: "prod", severity: "warning", node: "a"}
   - name: L1 is full, but most tokens hit it
     interval: 15s
     input_series:
@@ -388,7 +438,7 @@ tests:
       - alertname: AuthmeshMarksNearCap
         eval_time: 6m
         exp_alerts:
-          - exp_labels: {severity: "critical", job: "orders-authmesh", node: "a"}
+          - exp_labels: {namespace: "prod", severity: "critical", job: "orders-authmesh", node: "a"}
   - name: one clock is behind permanently, one briefly, and one only slightly
     interval: 15s
     input_series:
@@ -402,7 +452,7 @@ tests:
       - alertname: AuthmeshClocksDiffer
         eval_time: 6m
         exp_alerts:
-          - exp_labels: {severity: "warning", job: "orders-authmesh", node: "a"}
+          - exp_labels: {namespace: "prod", severity: "warning", job: "orders-authmesh", node: "a"}
   - name: revocations cannot be written to disk
     interval: 15s
     input_series:
@@ -414,7 +464,7 @@ tests:
       - alertname: AuthmeshSnapshotFails
         eval_time: 4m
         exp_alerts:
-          - exp_labels: {severity: "warning", node: "a"}
+          - exp_labels: {namespace: "prod", severity: "warning", node: "a"}
   - name: one line of the audit trail is lost, and some of another node's log
     interval: 15s
     input_series:
@@ -428,8 +478,8 @@ tests:
       - alertname: AuthmeshLinesDropped
         eval_time: 4m
         exp_alerts:
-          - exp_labels: {severity: "warning", node: "a", kind: "audit"}
-          - exp_labels: {severity: "warning", node: "b", kind: "log"}
+          - exp_labels: {namespace: "prod", severity: "warning", node: "a", kind: "audit"}
+          - exp_labels: {namespace: "prod", severity: "warning", node: "b", kind: "log"}
   - name: logouts fail; a rejected logout token raises no alert
     interval: 15s
     input_series:
@@ -443,7 +493,7 @@ tests:
       - alertname: AuthmeshLogoutsFail
         eval_time: 12m
         exp_alerts:
-          - exp_labels: {severity: "warning", node: "a"}
+          - exp_labels: {namespace: "prod", severity: "warning", node: "a"}
   - name: a service is cut off after an earlier scale-down, and returns
     interval: 1m
     input_series:
@@ -462,7 +512,7 @@ tests:
       - alertname: AuthmeshServiceCutOff
         eval_time: 9m
         exp_alerts:
-          - exp_labels: {severity: "critical", follower: "orders"}
+          - exp_labels: {namespace: "prod", severity: "critical", follower: "orders"}
       - alertname: AuthmeshServiceCutOff
         eval_time: 14m
         exp_alerts: []
@@ -482,7 +532,7 @@ tests:
       - alertname: AuthmeshServiceCutOff
         eval_time: 15m
         exp_alerts:
-          - exp_labels: {severity: "critical", follower: "orders"}
+          - exp_labels: {namespace: "prod", severity: "critical", follower: "orders"}
   - name: one worker stays blind, and one is blind for a moment
     interval: 1m
     input_series:
@@ -501,7 +551,7 @@ tests:
       - alertname: AuthmeshServiceCutOff
         eval_time: 6m
         exp_alerts:
-          - exp_labels: {severity: "critical", follower: "orders"}
+          - exp_labels: {namespace: "prod", severity: "critical", follower: "orders"}
   - name: a healthy fleet, in which a service moves to another node and one has never run
     interval: 1m
     input_series:

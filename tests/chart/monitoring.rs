@@ -9,11 +9,13 @@ use authmesh_test_support::client::{http, send};
 use authmesh_test_support::cluster::Cluster;
 use authmesh_test_support::idp::Idp;
 use authmesh_test_support::ports::Port;
+use authmesh_test_support::process::run;
 use authmesh_test_support::{repository, tools};
 use serde_json::Value;
 
 use super::cases::{NAME, rendered};
 use super::live::output;
+use crate::rendering;
 
 fn groups() -> Value {
     rendered().shapes["redis-mtls"].one("PrometheusRule", NAME)["spec"].clone()
@@ -61,6 +63,30 @@ fn alerts_only_fire_when_they_should() {
     let (good, text) = promtool(folder.path(), &["test", "rules", "test.yaml"]);
     assert!(!good, "{text}");
     assert!(text.contains("AuthmeshNodeBlind"), "{text}");
+}
+
+#[test]
+fn alerts_fire_only_in_the_namespace_of_the_broken_release() {
+    let folder = tempfile::tempdir().unwrap();
+    let mut write_tests = Command::new(tools::python());
+    write_tests.arg(repository::root().join("tests/chart/tools/namespaces.py"));
+    let files = run(write_tests
+        .args([tools::helm3(), rendering::directory()])
+        .arg(folder.path()));
+
+    let arguments: Vec<&str> = ["test", "rules"].into_iter().chain(files.lines()).collect();
+    let (good, text) = promtool(folder.path(), &arguments);
+    assert!(good, "{text}");
+}
+
+/// The cases cannot show this for a selector whose series are equal in both releases.
+#[test]
+fn every_selector_of_an_alert_names_the_namespace() {
+    for alert in alerts() {
+        let query = alert["expr"].as_str().unwrap();
+        let selectors = query.matches(r#"{job="orders-authmesh", namespace=~"prod|""#).count();
+        assert_eq!(selectors, query.matches('{').count(), "{query}");
+    }
 }
 
 #[test]
@@ -134,6 +160,9 @@ fn alerts_and_thresholds_are_configurable() {
     );
 }
 
+/// The labels that queries use, and that Prometheus adds to the metrics of a node.
+const TARGET_LABELS: [&str; 2] = ["job", "namespace"];
+
 /// Metrics in queries, with the labels and values that the queries use.
 type Metrics = BTreeMap<String, BTreeMap<String, BTreeSet<String>>>;
 
@@ -153,10 +182,13 @@ fn add_metrics(query: &str, into: &mut Metrics) {
             let Some((label, value)) = matcher.split_once('=') else {
                 continue;
             };
+            if TARGET_LABELS.contains(&label) {
+                continue;
+            }
             let values = labels.entry(label.trim().to_owned()).or_default();
             let value = value.trim_start_matches('~').trim_matches('"');
             // Skip variables and patterns for any text.
-            if !value.starts_with('$') && value != ".+" && label != "job" {
+            if !value.starts_with('$') && value != ".+" {
                 values.extend(value.split('|').map(str::to_owned));
             }
         }
@@ -229,7 +261,7 @@ async fn alerts_and_dashboard_use_exported_metrics() {
         if lines.is_empty() {
             missing.push(metric.clone());
         }
-        for (label, values) in labels.iter().filter(|(label, _)| *label != "job") {
+        for (label, values) in labels {
             for value in values {
                 if !lines.iter().any(|line| line.contains(&format!("{label}=\"{value}\""))) {
                     missing.push(format!("{metric} with {label}={value:?}"));

@@ -4,7 +4,7 @@
 - alert: AuthmeshAllNodesDown
   severity: critical
   for: 2m
-  expr: absent(up{ {{- .job -}} } == 1)
+  expr: absent(up{ {{- .selector -}} } == 1)
   summary: No authmesh node is reachable
   description: >-
     Prometheus cannot scrape any node. Either all nodes are down and your proxies cannot verify tokens, or Prometheus has not
@@ -13,7 +13,7 @@
 - alert: AuthmeshNodeDown
   severity: critical
   for: 2m
-  expr: up{ {{- .job -}} } == 0
+  expr: up{ {{- .selector -}} } == 0
   summary: "{{ "{{ $labels.pod }}" }} is unreachable"
   description: >-
     Prometheus cannot scrape this node. If the node is down, the other nodes handle its requests.
@@ -21,7 +21,7 @@
 - alert: AuthmeshNodeBlind
   severity: critical
   for: 30s
-  expr: authmesh_blind_seconds{ {{- .job -}} } > {{ .t.blindSeconds }}
+  expr: authmesh_blind_seconds{ {{- .selector -}} } > {{ .t.blindSeconds }}
   summary: "{{ "{{ $labels.node }}" }} is blind and may have missed revocations"
   description: >-
     For {{ "{{ $value }}" }} s, the node has been unable to prove that it has every revocation. Sensitive routes return 503. Other
@@ -30,7 +30,7 @@
 - alert: AuthmeshRevocationsMissing
   severity: critical
   for: 30s
-  expr: authmesh_revocations_loaded{ {{- .job -}} } == 0
+  expr: authmesh_revocations_loaded{ {{- .selector -}} } == 0
   summary: "{{ "{{ $labels.node }}" }} has not loaded the revocations"
   description: >-
     The node has not loaded the cluster's revocations since it started. It returns 503 if Redis rejects its connection or if it has
@@ -39,7 +39,7 @@
 - alert: AuthmeshCommitsFail
   severity: critical
   for: 30s
-  expr: authmesh_commit_failing_seconds{ {{- .job -}} } > 0
+  expr: authmesh_commit_failing_seconds{ {{- .selector -}} } > 0
   summary: "Redis rejects the revocations of {{ "{{ $labels.node }}" }}"
   description: >-
     Redis responds, but the node's commits have been failing for {{ "{{ $value }}" }} s. Other nodes may accept tokens that were revoked
@@ -50,11 +50,11 @@
   severity: critical
   for: 2m
   expr: >-
-    sum by (follower) (authmesh_follower_workers{ {{- .job -}} , state="blind"}) > 0
+    sum by (follower) (authmesh_follower_workers{ {{- .selector -}} , state="blind"}) > 0
     or (
-    sum by (follower) (authmesh_follower_workers{ {{- .job -}} }) == 0
-    and (max by (follower) (max_over_time(authmesh_follower_last_report_seconds{ {{- .job -}} , kind="running"}[1d])) > time() - 86400)
-    > max by (follower) (max_over_time(authmesh_follower_last_report_seconds{ {{- .job -}} , kind="closing"}[1d]))
+    sum by (follower) (authmesh_follower_workers{ {{- .selector -}} }) == 0
+    and (max by (follower) (max_over_time(authmesh_follower_last_report_seconds{ {{- .selector -}} , kind="running"}[1d])) > time() - 86400)
+    > max by (follower) (max_over_time(authmesh_follower_last_report_seconds{ {{- .selector -}} , kind="closing"}[1d]))
     )
   summary: "The service {{ "{{ $labels.follower }}" }} is cut off from the revocations"
   description: >-
@@ -64,7 +64,7 @@
 - alert: AuthmeshProblem
   severity: warning
   for: 5m
-  expr: max by (kind) (authmesh_problems{ {{- .job -}} }) > 0
+  expr: max by (kind) (authmesh_problems{ {{- .selector -}} }) > 0
   summary: "A node has the problem {{ "{{ $labels.kind }}" }}"
   description: >-
     Run `authmesh status` on a node that has the problem. The command shows the cause and the remedy.
@@ -72,14 +72,14 @@
 - alert: AuthmeshRedisAway
   severity: warning
   for: 2m
-  expr: authmesh_gossip_lease_by_redis{ {{- .job -}} } == 0 and on (node) authmesh_gossip_lease_by_gossip{ {{- .job -}} } == 1 and on (node) authmesh_gossip_redis_proof_age_seconds{ {{- .job -}} } >= 0
+  expr: authmesh_gossip_lease_by_redis{ {{- .selector -}} } == 0 and on (node) authmesh_gossip_lease_by_gossip{ {{- .selector -}} } == 1 and on (node) authmesh_gossip_redis_proof_age_seconds{ {{- .selector -}} } >= 0
   summary: "{{ "{{ $labels.node }}" }} relies on gossip because Redis is unavailable"
   description: >-
     Redis is partly or fully unavailable. Gossip keeps the nodes up to date with all revocations for at most 1 hour.
 
 - alert: AuthmeshRedisAwayTooLong
   severity: critical
-  expr: authmesh_gossip_redis_proof_age_seconds{ {{- .job -}} } > 2400
+  expr: authmesh_gossip_redis_proof_age_seconds{ {{- .selector -}} } > 2400
   summary: "{{ "{{ $labels.node }}" }} will become blind in less than 20 minutes"
   description: >-
     Redis has been unavailable for {{ "{{ $value | humanizeDuration }}" }}. After 1 hour, gossip alone cannot prove that a node has
@@ -88,7 +88,7 @@
 - alert: AuthmeshJoinerWaits
   severity: warning
   for: 5m
-  expr: authmesh_gossip_waits_for{ {{- .job -}} } > 0
+  expr: authmesh_gossip_waits_for{ {{- .selector -}} } > 0
   summary: "{{ "{{ $labels.node }}" }} is waiting for {{ "{{ $value }}" }} nodes to acknowledge it"
   description: >-
     A joining node is blind (it cannot prove that it has every revocation) until all other nodes acknowledge it. The missing nodes may
@@ -97,21 +97,21 @@
 - alert: AuthmeshChannelSuspect
   severity: warning
   for: 5m
-  expr: sum by (node) (increase(authmesh_channel_events_total{ {{- .job -}} , event="suspect"}[10m])) > {{ .t.suspectsPer10m }}
+  expr: sum by (node) (increase(authmesh_channel_events_total{ {{- .selector -}} , event="suspect"}[10m])) > {{ .t.suspectsPer10m }}
   summary: "{{ "{{ $labels.node }}" }} keeps missing Redis pub/sub messages"
   description: >-
     The node repaired {{ "{{ $value | humanize }}" }} gaps in 10 minutes. Messages are being dropped between Redis and this node.
 
 - alert: AuthmeshLogLostWrites
   severity: warning
-  expr: sum by (node) (increase(authmesh_channel_events_total{ {{- .job -}} , event="lost_writes"}[15m])) > 0
+  expr: sum by (node) (increase(authmesh_channel_events_total{ {{- .selector -}} , event="lost_writes"}[15m])) > 0
   summary: Redis lost acknowledged writes
   description: >-
     A Redis failover or restart lost writes. The nodes detected the loss and wrote the revocations again.
 
 - alert: AuthmeshStatementLost
   severity: critical
-  expr: sum by (node) (increase(authmesh_statements_total{ {{- .job -}} , direction="lost"}[15m])) > 0
+  expr: sum by (node) (increase(authmesh_statements_total{ {{- .selector -}} , direction="lost"}[15m])) > 0
   summary: A revocation or cache invalidation was lost
   description: >-
     A node crashed before it could pass the update to another node. Cached values are still safe to use. Repeat any revocation whose
@@ -119,7 +119,7 @@
 
 - alert: AuthmeshForgedValues
   severity: critical
-  expr: sum by (node) (increase(authmesh_unopened_total{ {{- .job -}} }[10m])) > 0
+  expr: sum by (node) (increase(authmesh_unopened_total{ {{- .selector -}} }[10m])) > 0
   summary: "{{ "{{ $labels.node }}" }} found values in Redis that it cannot decrypt"
   description: >-
     Either another client is writing to authmesh's Redis keys, or the nodes have different key rings. An unreadable cache entry counts
@@ -128,14 +128,14 @@
 - alert: AuthmeshForeignDatagrams
   severity: warning
   for: 5m
-  expr: sum by (node) (increase(authmesh_gossip_datagrams_total{ {{- .job -}} , result=~"unopened|replayed"}[10m])) > 10
+  expr: sum by (node) (increase(authmesh_gossip_datagrams_total{ {{- .selector -}} , result=~"unopened|replayed"}[10m])) > 10
   summary: "{{ "{{ $labels.node }}" }} is receiving invalid gossip packets"
   description: >-
     The node dropped {{ "{{ $value | humanize }}" }} packets in 10 minutes because they could not be decrypted or were replays.
 
 - alert: AuthmeshInconsistency
   severity: critical
-  expr: sum by (node, kind) (increase(authmesh_inconsistencies_total{ {{- .job -}} }[1h])) > 0
+  expr: sum by (node, kind) (increase(authmesh_inconsistencies_total{ {{- .selector -}} }[1h])) > 0
   summary: "The consistency check found an inconsistency ({{ "{{ $labels.kind }}" }})"
   description: >-
     A node's state conflicts with its own revocations, with Redis or with another node. For example, the node may have cached a
@@ -144,7 +144,7 @@
 - alert: AuthmeshUpstreamDown
   severity: warning
   for: 1m
-  expr: max by (issuer) (authmesh_keys_circuit_open{ {{- .job -}} }) == 1 or max by (issuer) (authmesh_upstream_open{ {{- .job -}} }) == 1
+  expr: max by (issuer) (authmesh_keys_circuit_open{ {{- .selector -}} }) == 1 or max by (issuer) (authmesh_upstream_open{ {{- .selector -}} }) == 1
   summary: "Requests to {{ "{{ $labels.issuer }}" }} are failing"
   description: >-
     The circuit breaker for this provider is open, so nodes send only probe requests. Nodes keep using cached signing keys and
@@ -154,9 +154,9 @@
   severity: warning
   for: 10m
   expr: >-
-    sum(rate(authmesh_rechecks_total{ {{- .job -}} , result="failed"}[2m]))
-    > sum(rate(authmesh_rechecks_total{ {{- .job -}} , result="active"}[2m]))
-    or max(authmesh_problems{ {{- .job -}} , kind="rechecks_failing"}) > 0
+    sum(rate(authmesh_rechecks_total{ {{- .selector -}} , result="failed"}[2m]))
+    > sum(rate(authmesh_rechecks_total{ {{- .selector -}} , result="active"}[2m]))
+    or max(authmesh_problems{ {{- .selector -}} , kind="rechecks_failing"}) > 0
   summary: "Rechecks have failed for ten minutes"
   description: >-
     The rechecks of an issuer fail, so signatures decide. Users who are disabled at the provider keep their access, and sensitive routes
@@ -165,7 +165,7 @@
 - alert: AuthmeshKeysTrustEnding
   severity: critical
   for: 5m
-  expr: authmesh_keys_trusted_seconds{ {{- .job -}} } < 6 * 3600 and authmesh_keys_generation{ {{- .job -}} } > 0
+  expr: authmesh_keys_trusted_seconds{ {{- .selector -}} } < 6 * 3600 and authmesh_keys_generation{ {{- .selector -}} } > 0
   summary: "Trust in the signing keys of {{ "{{ $labels.issuer }}" }} ends in {{ "{{ $value | humanizeDuration }}" }}"
   description: >-
     The JWKS has not been refreshed, probably because the provider is unavailable. When the cached keys reach max_trust_age, requests
@@ -175,9 +175,9 @@
   severity: warning
   for: 5m
   expr: >-
-    sum by (node) (increase(authmesh_keys_fetches_total{ {{- .job -}} , result="refused"}[10m])) > 0
-    or sum by (node) (increase(authmesh_upstream_calls_total{ {{- .job -}} , result="not_asked"}[10m])) > 10
-    or sum by (node) (increase(authmesh_issuers_total{ {{- .job -}} , event="refused"}[10m])) > 0
+    sum by (node) (increase(authmesh_keys_fetches_total{ {{- .selector -}} , result="refused"}[10m])) > 0
+    or sum by (node) (increase(authmesh_upstream_calls_total{ {{- .selector -}} , result="not_asked"}[10m])) > 10
+    or sum by (node) (increase(authmesh_issuers_total{ {{- .selector -}} , event="refused"}[10m])) > 0
   summary: "{{ "{{ $labels.node }}" }} has reached its limit on requests to providers"
   description: >-
     Unknown key IDs, unknown issuers or unknown opaque tokens are triggering more requests than the limits allow. Cached tokens are
@@ -187,9 +187,9 @@
   severity: critical
   for: 2m
   expr: >-
-    sum(rate(authmesh_verify_answers_total{ {{- .job -}} , outcome=~"could_not_ask|blind_denied"}[5m]))
-    / sum(rate(authmesh_verify_answers_total{ {{- .job -}} }[5m])
-    or rate(authmesh_follower_checks_total{ {{- .job -}} , outcome="hit"}[5m])) > {{ .t.couldNotAskRatio }}
+    sum(rate(authmesh_verify_answers_total{ {{- .selector -}} , outcome=~"could_not_ask|blind_denied"}[5m]))
+    / sum(rate(authmesh_verify_answers_total{ {{- .selector -}} }[5m])
+    or rate(authmesh_follower_checks_total{ {{- .selector -}} , outcome="hit"}[5m])) > {{ .t.couldNotAskRatio }}
   summary: "{{ "{{ $value | humanizePercentage }}" }} of requests get 503"
   description: >-
     Nodes cannot verify these tokens. Either a provider is unavailable, or a node is blind (it cannot prove that it has every
@@ -199,11 +199,11 @@
   severity: warning
   for: 15m
   expr: >-
-    sum(rate(authmesh_verify_answers_total{ {{- .job -}} , level="source"}[10m]))
-    / sum(rate(authmesh_verify_answers_total{ {{- .job -}} , level=~".+"}[10m])
-    or rate(authmesh_follower_checks_total{ {{- .job -}} , outcome="hit"}[10m])) > {{ .t.missRatio }}
-    and sum(rate(authmesh_verify_answers_total{ {{- .job -}} , level=~".+"}[10m])
-    or rate(authmesh_follower_checks_total{ {{- .job -}} , outcome="hit"}[10m])) > 1
+    sum(rate(authmesh_verify_answers_total{ {{- .selector -}} , level="source"}[10m]))
+    / sum(rate(authmesh_verify_answers_total{ {{- .selector -}} , level=~".+"}[10m])
+    or rate(authmesh_follower_checks_total{ {{- .selector -}} , outcome="hit"}[10m])) > {{ .t.missRatio }}
+    and sum(rate(authmesh_verify_answers_total{ {{- .selector -}} , level=~".+"}[10m])
+    or rate(authmesh_follower_checks_total{ {{- .selector -}} , outcome="hit"}[10m])) > 1
   summary: "{{ "{{ $value | humanizePercentage }}" }} of accepted tokens missed the cache"
   description: >-
     Each miss costs a signature check or a call to the provider. The L1 cache may be too small, tokens may be very short-lived, or
@@ -213,10 +213,10 @@
   severity: warning
   for: 15m
   expr: >-
-    sum by (node) (rate(authmesh_verify_answers_total{ {{- .job -}} , level="source"}[10m]))
-    / sum by (node) (rate(authmesh_verify_answers_total{ {{- .job -}} , level=~".+"}[10m])
-    or rate(authmesh_follower_checks_total{ {{- .job -}} , outcome="hit"}[10m])) > {{ .t.missRatio }}
-    and on (node) authmesh_l1_size_bytes{ {{- .job -}} } / authmesh_l1_limit_bytes{ {{- .job -}} } > 0.9
+    sum by (node) (rate(authmesh_verify_answers_total{ {{- .selector -}} , level="source"}[10m]))
+    / sum by (node) (rate(authmesh_verify_answers_total{ {{- .selector -}} , level=~".+"}[10m])
+    or rate(authmesh_follower_checks_total{ {{- .selector -}} , outcome="hit"}[10m])) > {{ .t.missRatio }}
+    and on (node) authmesh_l1_size_bytes{ {{- .selector -}} } / authmesh_l1_limit_bytes{ {{- .selector -}} } > 0.9
   summary: "The L1 cache of {{ "{{ $labels.node }}" }} is too small"
   description: >-
     The L1 cache is more than 90% full, and {{ "{{ $value | humanizePercentage }}" }} of accepted tokens missed the cache.
@@ -224,7 +224,7 @@
 - alert: AuthmeshMarksNearCap
   severity: critical
   for: 5m
-  expr: authmesh_marks{ {{- .job -}} } > {{ .t.marks }}
+  expr: authmesh_marks{ {{- .selector -}} } > {{ .t.marks }}
   summary: "{{ "{{ $labels.node }}" }} holds {{ "{{ $value | humanize }}" }} revocations"
   description: >-
     The limit is 1,000,000 revocations. At the limit, new revocations fail. A client is probably revoking tokens one by one instead of
@@ -233,7 +233,7 @@
 - alert: AuthmeshClocksDiffer
   severity: warning
   for: 2m
-  expr: abs(authmesh_clock_offset_seconds{ {{- .job -}} }) >= 5
+  expr: abs(authmesh_clock_offset_seconds{ {{- .selector -}} }) >= 5
   summary: "The clock of {{ "{{ $labels.node }}" }} is off by {{ "{{ $value }}" }} s"
   description: >-
     The node's clock differs from the Redis clock. If the difference exceeds the leeway (30 s by default), the node may accept expired
@@ -241,14 +241,14 @@
 
 - alert: AuthmeshSnapshotFails
   severity: warning
-  expr: sum by (node) (increase(authmesh_snapshot_failures_total{ {{- .job -}} }[15m])) > 0
+  expr: sum by (node) (increase(authmesh_snapshot_failures_total{ {{- .selector -}} }[15m])) > 0
   summary: "{{ "{{ $labels.node }}" }} cannot write its revocation snapshot"
   description: >-
     The volume is probably full or read-only. No revocation is lost as long as Redis or another node is running.
 
 - alert: AuthmeshLinesDropped
   severity: warning
-  expr: sum by (node, kind) (increase(authmesh_lines_dropped_total{ {{- .job -}} }[15m])) > 0
+  expr: sum by (node, kind) (increase(authmesh_lines_dropped_total{ {{- .selector -}} }[15m])) > 0
   summary: "{{ "{{ $labels.node }}" }} dropped log or audit lines ({{ "{{ $labels.kind }}" }})"
   description: >-
     The log reader or the collector is down or too slow, or a disk is full. Requests are not affected. If the kind is audit, the audit
@@ -257,7 +257,7 @@
 - alert: AuthmeshLogoutsFail
   severity: warning
   for: 5m
-  expr: sum by (node) (increase(authmesh_logouts_total{ {{- .job -}} , outcome=~"failed|unconfirmed"}[10m])) > 0
+  expr: sum by (node) (increase(authmesh_logouts_total{ {{- .selector -}} , outcome=~"failed|unconfirmed"}[10m])) > 0
   summary: Back-channel logouts are failing
   description: >-
     The node could not apply or confirm some logouts, and its response asked the provider to retry. An unconfirmed logout is in effect

@@ -1,8 +1,9 @@
 {{- if .Values.metrics.prometheusRule.enabled }}
 {{- $rule := .Values.metrics.prometheusRule }}
 {{- $t := $rule.thresholds }}
-{{- $job := printf "job=%q" (include "authmesh.fullname" .) }}
-{{- $alerts := tpl (.Files.Get "files/alerts.yaml") (dict "Template" .Template "job" $job "t" $t) | fromYamlArray }}
+{{- /* Releases in other namespaces may have the same job. The series of a site's own scrape job may have no namespace. */}}
+{{- $selector := printf "job=%q, namespace=~\"%s|\"" (include "authmesh.fullname" .) .Release.Namespace }}
+{{- $alerts := tpl (.Files.Get "files/alerts.yaml") (dict "Template" .Template "selector" $selector "t" $t) | fromYamlArray }}
 apiVersion: monitoring.coreos.com/v1
 kind: PrometheusRule
 metadata:
@@ -22,6 +23,7 @@ spec:
           for: {{ . }}
           {{- end }}
           labels:
+            namespace: {{ $.Release.Namespace | quote }}
             severity: {{ .severity }}
           annotations:
             summary: {{ .summary | quote }}
