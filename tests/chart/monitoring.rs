@@ -10,8 +10,8 @@ use authmesh_test_support::cluster::Cluster;
 use authmesh_test_support::idp::Idp;
 use authmesh_test_support::ports::Port;
 use authmesh_test_support::process::run;
-use authmesh_test_support::{repository, tools};
-use serde_json::Value;
+use authmesh_test_support::{eventually, repository, tools};
+use serde_json::{Value, json};
 
 use super::cases::{NAME, rendered};
 use super::live::output;
@@ -195,19 +195,28 @@ fn add_metrics(query: &str, into: &mut Metrics) {
     }
 }
 
+fn dashboard() -> Value {
+    serde_json::from_str(&repository::read("helm/authmesh/dashboards/authmesh.json")).unwrap()
+}
+
+fn queries<'a>(panels: impl IntoIterator<Item = &'a Value>) -> Vec<&'a str> {
+    let targets = panels
+        .into_iter()
+        .filter_map(|panel| panel["targets"].as_array())
+        .flatten();
+    targets.map(|target| target["expr"].as_str().unwrap()).collect()
+}
+
 fn add_dashboard(into: &mut Metrics) {
-    let dashboard: Value = serde_json::from_str(&repository::read("helm/authmesh/dashboards/authmesh.json")).unwrap();
-    let mut queries = 0;
-    for panel in dashboard["panels"].as_array().unwrap() {
-        for target in panel["targets"].as_array().into_iter().flatten() {
-            queries += 1;
-            add_metrics(target["expr"].as_str().unwrap(), into);
-        }
+    let dashboard = dashboard();
+    let queries = queries(dashboard["panels"].as_array().unwrap());
+    assert!(queries.len() > 20, "{queries:?}");
+    for query in queries {
+        add_metrics(query, into);
     }
     for variable in dashboard["templating"]["list"].as_array().unwrap() {
         add_metrics(variable["query"].as_str().unwrap(), into);
     }
-    assert!(queries > 20, "{queries}");
 }
 
 /// Ensures that renamed metrics are also renamed in the chart.
@@ -247,6 +256,24 @@ async fn alerts_and_dashboard_use_exported_metrics() {
         .expect(404, "a namespace has metrics from its first use");
     let token = cluster.token("alice").await;
     node.verify(&token).await.expect(200, "a good token");
+
+    // A histogram is exported from its first measurement, and this one needs another node that confirms.
+    let peer_gossip = Port::reserve();
+    let joining = format!(
+        "\n[gossip]\nbind = \"{}\"\nseeds = [\"{}\"]\n",
+        peer_gossip.address(),
+        gossip.address()
+    );
+    let _peer = cluster.node("b").sections(&joining).start().await;
+    eventually("the other node has confirmed a revocation", async || {
+        node.revoke(&json!({"subject": "bob", "issuer": cluster.idp.issuer()}))
+            .await;
+        node.get("/metrics")
+            .await
+            .body
+            .contains("authmesh_propagation_duration_seconds")
+    })
+    .await;
     let metrics = node.get("/metrics").await.expect(200, "metrics").body.clone();
 
     let mut missing = Vec::new();
@@ -262,6 +289,7 @@ async fn alerts_and_dashboard_use_exported_metrics() {
             missing.push(metric.clone());
         }
         for (label, values) in labels {
+            assert_ne!(label, "endpoint", "{metric}: a ServiceMonitor renames this label");
             for value in values {
                 if !lines.iter().any(|line| line.contains(&format!("{label}=\"{value}\""))) {
                     missing.push(format!("{metric} with {label}={value:?}"));
@@ -285,4 +313,57 @@ fn dashboard_is_valid() {
         assert!(ids.insert(panel["id"].as_i64().unwrap()), "duplicate panel ID");
         assert!(!panel["title"].as_str().unwrap().is_empty());
     }
+}
+
+#[test]
+fn dashboard_shows_all_namespaces_by_default() {
+    let dashboard = dashboard();
+    let mut variables = dashboard["templating"]["list"].as_array().unwrap().iter();
+    let namespace = variables.find(|variable| variable["name"] == "namespace").unwrap();
+    assert_eq!(namespace["current"]["value"], "$__all");
+    // This also matches series without the label.
+    assert_eq!(namespace["allValue"], ".*");
+}
+
+#[test]
+fn every_selector_of_the_dashboard_names_the_namespace() {
+    for query in queries(dashboard()["panels"].as_array().unwrap()) {
+        let selectors = query.matches(r#"{namespace=~"$namespace", "#).count();
+        assert_eq!(selectors, query.matches("authmesh_").count(), "{query}");
+    }
+}
+
+#[test]
+fn top_row_of_the_dashboard_shows_problems_and_durations() {
+    let dashboard = dashboard();
+    let panels = dashboard["panels"].as_array().unwrap().iter();
+    let mut metrics = Metrics::new();
+    for query in queries(panels.filter(|panel| panel["gridPos"]["y"] == 1)) {
+        add_metrics(query, &mut metrics);
+    }
+
+    let expected = [
+        "authmesh_commit_duration_seconds_bucket",
+        "authmesh_l2_duration_seconds_bucket",
+        "authmesh_log_duration_seconds_bucket",
+        "authmesh_problems",
+        "authmesh_propagation_duration_seconds_bucket",
+        "authmesh_verify_duration_seconds_bucket",
+    ];
+    assert_eq!(metrics.keys().collect::<Vec<_>>(), expected);
+}
+
+#[test]
+fn prometheus_accepts_the_queries_of_the_dashboard() {
+    let dashboard = dashboard();
+    let rules: Vec<Value> = queries(dashboard["panels"].as_array().unwrap())
+        .iter()
+        .map(|query| json!({"record": "panel", "expr": query.replace("$__rate_interval", "1m")}))
+        .collect();
+    let folder = tempfile::tempdir().unwrap();
+    let groups = json!({"groups": [{"name": "dashboard", "rules": rules}]});
+    fs::write(folder.path().join("rules.yaml"), groups.to_string()).unwrap();
+
+    let (good, text) = promtool(folder.path(), &["check", "rules", "--lint=none", "rules.yaml"]);
+    assert!(good, "{text}");
 }

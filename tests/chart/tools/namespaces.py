@@ -2,8 +2,8 @@
 
     python3 namespaces.py HELM CHART FOLDER
 
-writes rules and test files for `promtool test rules` into the folder, and prints the names of the test files. Each case runs in
-`prod`, beside the healthy release in `staging`. It must raise its alerts in `prod`, and none in `staging`.
+writes rules and test files for `promtool test rules` into the folder, and prints the names of the test files. Each case
+runs in `prod`, beside the healthy release in `staging`. It must raise its alerts in `prod`, and none in `staging`.
 """
 
 import json
