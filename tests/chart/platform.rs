@@ -18,6 +18,7 @@ pub(crate) fn variants() -> BTreeMap<&'static str, Value> {
         ("labels", with_every_pod(labels())),
         ("global values", with_every_pod(global_values(false))),
         ("global registry", with_every_pod(global_values(true))),
+        ("one pull secret", with(json!({"global": {"imagePullSecrets": "a"}}))),
         ("collectors", with_variables(collector_variables())),
         ("configured collector", configured_collector()),
         (
@@ -205,6 +206,12 @@ fn every_pod_has_the_global_pull_secrets_and_its_own() {
     for (owner, _, pod) in variant("global values").pods() {
         assert_eq!(pod["imagePullSecrets"], expected, "{owner}");
     }
+}
+
+#[test]
+fn a_single_global_pull_secret_needs_no_list() {
+    let (pod, _) = variant("one pull secret").node();
+    assert_eq!(pod["imagePullSecrets"], json!([{"name": "a"}]));
 }
 
 #[test]

@@ -81,11 +81,14 @@ authmesh.dev/cluster: {{ include "authmesh.fullname" . }}
 {{- end -}}
 {{- end -}}
 
-{{/* The pull secrets of a pod, or nothing. Charts disagree on whether a global entry is a name or {name: NAME}. */}}
+{{/* The pull secrets of a pod, or nothing. Charts disagree on whether the global value is a name, {name: NAME}, or a list of either. */}}
 {{- define "authmesh.imagePullSecrets" -}}
 {{- $secrets := default list .Values.imagePullSecrets -}}
-{{- range (.Values.global).imagePullSecrets -}}
-{{- $secrets = append $secrets (ternary . (dict "name" .) (kindIs "map" .)) -}}
+{{- $global := (.Values.global).imagePullSecrets -}}
+{{- range ternary $global (list $global) (kindIs "slice" $global) -}}
+{{- $name := . -}}
+{{- if kindIs "map" . -}}{{- $name = .name -}}{{- end -}}
+{{- with $name -}}{{- $secrets = append $secrets (dict "name" (toString .)) -}}{{- end -}}
 {{- end -}}
 {{- with $secrets -}}{{- uniq . | toYaml -}}{{- end -}}
 {{- end -}}
