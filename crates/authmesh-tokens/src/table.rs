@@ -47,6 +47,8 @@ pub struct Table {
     signature: SigningAlgorithm,
     /// Whether API keys that were imported from another system are accepted.
     accepts_imported: bool,
+    /// How long a request may take, if the caller limits that.
+    request_timeout: Option<Duration>,
     pub(crate) metrics: Arc<Metrics>,
     /// Logs database errors, and keeps the latest for the health report.
     pub(crate) failures: Arc<Failures>,
@@ -117,6 +119,7 @@ impl Table {
             brand: Brand::default(),
             signature: SigningAlgorithm::default(),
             accepts_imported: false,
+            request_timeout: None,
             metrics,
             failures,
             meter: None,
@@ -170,6 +173,14 @@ impl Table {
     #[must_use]
     pub const fn with_imported(mut self) -> Self {
         self.accepts_imported = true;
+        self
+    }
+
+    /// While the database hangs, an expired verdict of an API key is served within half of this time. For the server.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn request_timeout(mut self, timeout: Duration) -> Self {
+        self.request_timeout = Some(timeout);
         self
     }
 
@@ -305,6 +316,9 @@ impl WithTokens for Builder {
             let mut upstream = UpstreamRules::new(api_key_rules);
             upstream.lifetime = HOUR;
             upstream.backoff_ceiling = MAX_LOOKUP_BACKOFF;
+            if let Some(timeout) = table.request_timeout {
+                upstream.soft_timeout = upstream.soft_timeout.min(timeout / 2);
+            }
 
             let source = ApiKeys {
                 store: Arc::clone(&table.store),

@@ -258,3 +258,21 @@ async fn without_the_database_a_cached_key_lasts_five_minutes_on_a_sensitive_rou
     assert!(matches!(error, VerifyError::CouldNotAsk { .. }), "{error}");
     ordinary.verify(&key.value).await.unwrap();
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_short_request_timeout_leaves_time_for_a_stale_verdict() {
+    const REQUEST_TIMEOUT: Duration = Duration::from_millis(500);
+    let store = FaultyStore::default();
+    let setup = TokenCluster::on_table(1, Table::new(store.clone()).request_timeout(REQUEST_TIMEOUT)).await;
+    let key = setup.tokens[0].create(NewToken::api_key("alice")).await.unwrap();
+    setup.mesh.verify(0, &key.value).await.unwrap();
+
+    // The verdict expires, and the next query hangs.
+    setup.mesh.clock().skip(Duration::from_secs(3601));
+    setup.mesh.wait_until_coherent().await;
+    store.crash_point.steps_left.store(1, Ordering::SeqCst);
+
+    let verification = tokio::time::timeout(REQUEST_TIMEOUT, setup.mesh.verify(0, &key.value));
+    verification.await.unwrap().unwrap();
+    assert_eq!(store.crash_point.steps_left.load(Ordering::SeqCst), 0);
+}

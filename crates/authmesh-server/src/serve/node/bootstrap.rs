@@ -140,7 +140,9 @@ fn configure(
     let Some((table, settings)) = table.zip(config.tokens.as_ref()) else {
         return Ok((builder, None));
     };
-    let table = token_table::configure(table, settings)?.meter(metrics.meter());
+    let table = token_table::configure(table, settings)?
+        .request_timeout(config.server.request_timeout)
+        .meter(metrics.meter());
     let builder = builder.tokens(&table, &settings.issuer, settings.audience.clone());
     Ok((builder, Some(table)))
 }
