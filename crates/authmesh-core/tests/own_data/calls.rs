@@ -11,11 +11,6 @@ use crate::support::{namer, rare_polling, until};
 const LAG: Duration = Duration::from_millis(20);
 const COMMIT_WAIT: Duration = Duration::from_secs(2);
 
-async fn timed<T>(call: impl IntoFuture<Output = T>) -> (T, Duration) {
-    let began = Instant::now();
-    (call.await, began.elapsed())
-}
-
 #[tokio::test(start_paused = true)]
 async fn a_write_counts_a_repeated_key_once() {
     let (_testbed, [a, _]) = pair(Transport::Redis).await;

@@ -4,6 +4,7 @@ mod batches;
 mod calls;
 mod counters;
 mod deploys;
+mod hanging_redis;
 mod loads;
 mod model;
 mod pair;
@@ -46,6 +47,11 @@ fn plain() -> Namespace {
 
 fn with_stale() -> Namespace {
     plain().stale_for(STALE_FOR)
+}
+
+async fn timed<T>(call: impl IntoFuture<Output = T>) -> (T, Duration) {
+    let began = Instant::now();
+    (call.await, began.elapsed())
 }
 
 struct Source {

@@ -85,7 +85,7 @@ impl CacheState {
         catch_up.await_positions(name, &[]).await;
         let read = node.machine().begin_read(node.now(), *name);
         let Some(read) = read else { return L2Lookup::Nothing };
-        let (head, value) = match node.call_l2_if_responsive("read", node.ports.store.read(*name)).await {
+        let (head, value) = match node.read_l2(*name).await {
             Some(StoreRead {
                 head: Some(head),
                 value: Some(value),
@@ -156,7 +156,7 @@ impl CacheState {
             return false;
         }
 
-        let read = node.call_l2_if_responsive("read", node.ports.store.read(*name)).await;
+        let read = node.read_l2(*name).await;
         read.and_then(|read| place_of_record(&read.value?)).is_some()
     }
 
@@ -205,7 +205,7 @@ impl CacheState {
     pub(super) async fn store(&self, name: EntryName, nonce: Nonce, record: Option<Vec<u8>>, ttl: Duration) {
         let node = &self.node;
         if let Some(record) = record {
-            node.call_l2("store", node.ports.store.store(name, nonce, record, ttl))
+            node.call_l2("store", name, node.ports.store.store(name, nonce, record, ttl))
                 .await;
         } else {
             node.release_lock(name, nonce).await;
@@ -223,7 +223,7 @@ impl CacheState {
     ) {
         let node = &self.node;
         if let Some(record) = record {
-            node.call_l2("store", node.ports.store.replace(name, old_record, record, ttl))
+            node.call_l2("store", name, node.ports.store.replace(name, old_record, record, ttl))
                 .await;
         } else {
             // Deletes the old record, which must not be served stale now that the source has a newer value.
@@ -234,7 +234,8 @@ impl CacheState {
     }
 
     pub(super) async fn store_if_absent(&self, name: &EntryName, value: &PreparedValue) -> Result<bool, PortError> {
-        let store = &self.node.ports.store;
+        let node = &self.node;
+        let store = &node.ports.store;
         if value.encoded.len() > limits::ENTRY_VALUE {
             return Err(PortError::Refused(format!(
                 "a value may have at most {} bytes",
@@ -256,7 +257,7 @@ impl CacheState {
         }
 
         let applied = |tag: ScopeId| self.node.machine().applied(tag.slot().channel);
-        let Some(head) = store.read(*name).await?.head else {
+        let Some(head) = node.observe_l2(*name, store.read(*name)).await?.head else {
             return Err(PortError::Unavailable("the channel has no log yet".into()));
         };
         let stale = match self.read_record(name).await {
@@ -266,10 +267,8 @@ impl CacheState {
             L2Lookup::Nothing | L2Lookup::Unknown => None,
         };
         let sealed = self.seal(name, head.place(), applied, value);
-        store
-            .insert_if_absent(*name, sealed, stale, value.lifespan.usable_for)
-            .await
-            .inspect_err(|error| self.node.report_if_full(error))
+        let insert = store.insert_if_absent(*name, sealed, stale, value.lifespan.usable_for);
+        node.observe_l2(*name, insert).await
     }
 
     /// Replaces a value without an invalidation. Only for a key that has one writer, and that no node keeps in L1.
@@ -286,7 +285,6 @@ impl CacheState {
         store
             .insert_if_absent(*name, sealed, old.value, value.lifespan.usable_for)
             .await
-            .inspect_err(|error| self.node.report_if_full(error))
     }
 
     /// Encrypts a value as a record. `applied` returns how far this node had applied the log of a tag's channel. The

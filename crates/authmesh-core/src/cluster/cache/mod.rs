@@ -416,8 +416,8 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
     pub async fn increment(&self, key: impl AsRef<[u8]>, by: i64, lifetime: Duration) -> Result<i64, CacheError<()>> {
         let name = self.shared.name(key.as_ref());
         let node = &self.shared.node;
-        let sum = node.ports.store.increment(name, by, lifetime).await;
-        Ok(sum.inspect_err(|error| node.report_if_full(error))?)
+        let increment = node.ports.store.increment(name, by, lifetime);
+        Ok(node.observe_l2(name, increment).await?)
     }
 
     /// The value of a counter. `None`: there is none.
@@ -427,7 +427,10 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
     pub async fn counter(&self, key: impl AsRef<[u8]>) -> Result<Option<i64>, CacheError<()>> {
         let name = self.shared.name(key.as_ref());
         let deletes_counter = false;
-        Ok(self.shared.node.ports.store.counter(name, deletes_counter).await?)
+        let node = &self.shared.node;
+        Ok(node
+            .observe_l2(name, node.ports.store.counter(name, deletes_counter))
+            .await?)
     }
 
     /// Deletes a counter, and returns its last value. The next increment begins again.
@@ -437,7 +440,10 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
     pub async fn reset(&self, key: impl AsRef<[u8]>) -> Result<Option<i64>, CacheError<()>> {
         let name = self.shared.name(key.as_ref());
         let deletes_counter = true;
-        Ok(self.shared.node.ports.store.counter(name, deletes_counter).await?)
+        let node = &self.shared.node;
+        Ok(node
+            .observe_l2(name, node.ports.store.counter(name, deletes_counter))
+            .await?)
     }
 }
 

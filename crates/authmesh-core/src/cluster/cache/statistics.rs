@@ -40,7 +40,8 @@ pub(crate) async fn keep_publishing_namespaces(node: Arc<Node>, caches: Arc<Cach
             && node.log_error().is_none()
             && let Ok(value) = shared.prepare(CacheValue::new(stats))
         {
-            node.call_l2("store", Box::pin(shared.overwrite(&name, &value))).await;
+            node.call_l2("store", name, Box::pin(shared.overwrite(&name, &value)))
+                .await;
         }
     }
 }

@@ -433,7 +433,7 @@ impl SourceWriter {
             let nonce = self.nonce;
             calls.spawn(async move {
                 let call = call(&*shared.node.ports.store, name, nonce);
-                shared.node.call_l2(operation, call).await
+                shared.node.call_l2_unless_down(operation, name, call).await
             });
         }
         let mut results = Vec::with_capacity(self.names.len());

@@ -108,7 +108,9 @@ impl Node {
 
     /// Whether Redis responds and accepts commits to this channel, as far as the node knows.
     pub(crate) fn is_log_available(&self, channel: ChannelId) -> bool {
-        self.log_error().is_none() && self.commit_outages.duration(channel) < MIN_OUTAGE
+        // The read of all heads also fails if only another shard is down.
+        let is_unreadable = self.l2_outages.is_failing(channel) && self.log_error().is_some();
+        !is_unreadable && self.commit_outages.duration(channel) < MIN_OUTAGE
     }
 }
 

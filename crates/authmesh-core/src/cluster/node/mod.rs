@@ -12,6 +12,7 @@ mod driver;
 mod feed;
 mod gossip;
 mod invalidations;
+mod l2_outages;
 mod members;
 mod ports;
 mod problems;
@@ -54,7 +55,7 @@ use crate::base::error::VerifyError;
 use crate::base::problems::Problems;
 use crate::base::reports::{CommitFailure, Reports};
 use crate::base::telemetry::{Attribute, Counters, Empty, Timer, Timing, Timings, attr_value, span};
-use crate::ports::{BoxFuture, Gossip, GossipRequest, LeaseOutcome, PortError};
+use crate::ports::{BoxFuture, Gossip, GossipRequest, LeaseOutcome, PortError, StoreRead};
 
 pub(crate) use authmesh_proto::node::{CommitProgress, SnapshotState};
 pub(crate) use catch_up::CatchUp;
@@ -64,6 +65,7 @@ pub use gossip::{GossipHealth, GossipStats};
 pub(crate) use gossip::{gossip_node, to_gossip_peer};
 pub(crate) use invalidations::History;
 use invalidations::Invalidations;
+pub(crate) use l2_outages::{any_name_in, keep_probing_l2};
 pub use members::Member;
 use ports::split_result;
 pub(crate) use ports::{Adapters, Ports};
@@ -99,6 +101,7 @@ pub(crate) struct Node {
     /// The statements that wait to be committed or confirmed.
     pub(crate) statements: statements::Statements,
     commit_outages: commit_waits::CommitOutages,
+    l2_outages: l2_outages::L2Outages,
     extensions: Vec<Arc<dyn Extension>>,
     pub(crate) counters: Counters,
     /// The statistics that the node publishes for operators, such as request rates.
@@ -220,6 +223,7 @@ impl Node {
             machine: Mutex::new(NodeMachine::new(config, origin, AllSafetyRules, now.boot)),
             statements: statements::Statements::default(),
             commit_outages: commit_waits::CommitOutages::default(),
+            l2_outages: l2_outages::L2Outages::new(lease),
             extensions: parts.extensions,
             counters: Counters::default(),
             statistics: Mutex::default(),
@@ -408,10 +412,11 @@ impl Node {
         )
     }
 
-    /// Calls L2 with [`L2_TIMEOUT`]. Returns `None` on failure, which counts as a miss.
+    /// Calls L2 about `name` with [`L2_TIMEOUT`]. Returns `None` on failure, which counts as a miss.
     pub(crate) async fn call_l2<T>(
         &self,
         operation: &'static str,
+        name: EntryName,
         call: BoxFuture<'_, Result<T, PortError>>,
     ) -> Option<T> {
         // Without a shared revocation log, L2 is in this process, so the call needs no client span.
@@ -422,14 +427,11 @@ impl Node {
         };
 
         let timer = self.start_timer();
-        let result = tokio::time::timeout(L2_TIMEOUT, call).instrument(span.clone()).await;
+        let sent_at = tokio::time::Instant::now();
+        let call = tokio::time::timeout(L2_TIMEOUT, self.observe_l2(name, call));
+        let result = call.instrument(span.clone()).await;
         if result.is_err() && self.ports.has_log {
-            self.ports
-                .l2_timed_out_at
-                .store(self.monotonic_now().as_nanos(), Ordering::Relaxed);
-        }
-        if let Ok(Err(error)) = &result {
-            self.report_if_full(error);
+            self.l2_outages.record_call_timeout(name.slot().channel, sent_at);
         }
 
         let (value, error) = split_result(result);
@@ -442,18 +444,44 @@ impl Node {
 
     /// Like [`Self::call_l2`], for a call that a request waits for.
     ///
-    /// If L2 hangs, only the first requests wait for it. Later requests skip L2 until a read of the revocation log,
-    /// which is in the same Redis, succeeds.
+    /// If L2 hangs, only the first requests wait for it. Later requests skip the channel until a call in it succeeds.
     pub(crate) async fn call_l2_if_responsive<T>(
         &self,
         operation: &'static str,
+        name: EntryName,
         call: BoxFuture<'_, Result<T, PortError>>,
     ) -> Option<T> {
-        if self.ports.l2_timed_out_at.load(Ordering::Relaxed) != 0 {
-            self.counters.cache_l2_failures.add();
+        let channel = name.slot().channel;
+        if self.l2_outages.hangs(channel) {
+            self.skip_l2(channel);
             return None;
         }
-        self.call_l2(operation, call).await
+        self.call_l2(operation, name, call).await
+    }
+
+    /// Like [`Self::call_l2_if_responsive`], for a call that protects coherence. One slow call is no reason to skip it.
+    pub(crate) async fn call_l2_unless_down<T>(
+        &self,
+        operation: &'static str,
+        name: EntryName,
+        call: BoxFuture<'_, Result<T, PortError>>,
+    ) -> Option<T> {
+        if self.l2_outages.is_down(name.slot().channel) {
+            self.call_l2_if_responsive(operation, name, call).await
+        } else {
+            self.call_l2(operation, name, call).await
+        }
+    }
+
+    fn skip_l2(&self, channel: ChannelId) {
+        self.counters.cache_l2_failures.add();
+        self.l2_outages.request_probe(channel);
+    }
+
+    /// Reads the value under a name, unless L2 hangs.
+    pub(crate) async fn read_l2(&self, name: EntryName) -> Option<StoreRead> {
+        self.call_l2_if_responsive("read", name, self.ports.store.read(name))
+            .await
     }
 
     /// Tries to take the single-flight lock on an L2 entry. The lock may replace the outdated value `stale`. Returns
@@ -466,17 +494,18 @@ impl Node {
         ttl: Duration,
     ) -> Option<LeaseOutcome> {
         let call = self.ports.store.lease(name, nonce, stale, ttl);
-        self.call_l2_if_responsive("lease", call).await
+        self.call_l2_if_responsive("lease", name, call).await
     }
 
     /// Extends a single-flight lock. Returns `false` if this node has lost the lock, or L2 failed.
     pub(crate) async fn renew_lock(&self, name: EntryName, nonce: Nonce, ttl: Duration) -> bool {
         let call = self.ports.store.renew(name, nonce, ttl);
-        self.call_l2("renew", call).await == Some(true)
+        self.call_l2("renew", name, call).await == Some(true)
     }
 
     pub(crate) async fn release_lock(&self, name: EntryName, nonce: Nonce) {
-        self.call_l2("release", self.ports.store.release(name, nonce)).await;
+        self.call_l2("release", name, self.ports.store.release(name, nonce))
+            .await;
     }
 
     fn record_call_end(

@@ -1,9 +1,7 @@
 //! The node's ports to Redis, gossip, the clock and the random source.
 
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
-use authmesh_proto::time::Moment;
 use parking_lot::Mutex;
 
 use super::clock::NodeClock;
@@ -26,8 +24,6 @@ pub(crate) struct Ports {
     pub(super) gossip: OnceLock<Arc<dyn Gossip>>,
     /// Why the last periodic read of the revocation logs failed. `None` if it succeeded.
     pub(super) log_error: Mutex<Option<String>>,
-    /// When L2 last timed out, in nanoseconds of the monotonic clock. Zero if never, or if Redis has responded since.
-    pub(super) l2_timed_out_at: AtomicU64,
 }
 
 impl Ports {
@@ -47,14 +43,6 @@ impl Ports {
             has_log,
             gossip: OnceLock::new(),
             log_error: Mutex::default(),
-            l2_timed_out_at: AtomicU64::new(0),
-        }
-    }
-
-    /// Records that the log has responded to a request sent at `sent_at`. L2 is on the same server, so it is up too.
-    pub(super) fn record_log_response(&self, sent_at: Moment) {
-        if sent_at.as_nanos() > self.l2_timed_out_at.load(Ordering::Relaxed) {
-            self.l2_timed_out_at.store(0, Ordering::Relaxed);
         }
     }
 }

@@ -22,8 +22,8 @@ use crate::cluster::cache::{Caches, keep_publishing_namespaces};
 use crate::cluster::capacity::{CacheMemory, resize_to_container};
 use crate::cluster::l1::Pool;
 use crate::cluster::node::{
-    Adapters, Codec, Driver, Node, NodeParts, Ports, SnapshotState, gossip_node, keep_publishing_stats, keep_reporting,
-    reencrypt_on_key_change,
+    Adapters, Codec, Driver, Node, NodeParts, Ports, SnapshotState, gossip_node, keep_probing_l2,
+    keep_publishing_stats, keep_reporting, reencrypt_on_key_change,
 };
 use crate::cluster::snapshot::{FormerIdentity, Snapshot};
 use crate::memory;
@@ -382,6 +382,7 @@ fn spawn_node_tasks(verifier: &Verifier, gossip: Option<GossipStream>, refusal_l
     node.reports.set_refusal_log_rate(refusal_logs_per_minute);
     node.tasks.spawn(keep_reviewing_problems(Arc::clone(state)));
     node.tasks.spawn(keep_reporting(Arc::clone(node)));
+    node.tasks.spawn(keep_probing_l2(Arc::clone(node)));
     node.tasks.spawn(reencrypt_on_key_change(Arc::clone(node)));
 }
 

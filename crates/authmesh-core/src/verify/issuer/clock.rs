@@ -116,19 +116,19 @@ impl Issuer {
         let name = self.offset_name(node);
         let store = &node.ports.store;
         let codec = &node.codec;
-        let previous = node.call_l2_if_responsive("read", store.read(name)).await?;
+        let previous = node.read_l2(name).await?;
         let ttl = self.machine.lock().policy().max_trust_age;
         let place = previous.head?.place();
         let expires = redis_time.saturating_add(ttl.as_secs());
         let sealed = IssuerOffset { ahead_secs }.seal(&codec.sealer(), &name, place, expires, codec.nonce());
         let call = store.insert_if_absent(name, sealed.encode(), previous.value, ttl);
-        node.call_l2("insert", call).await.map(drop)
+        node.call_l2("insert", name, call).await.map(drop)
     }
 
     /// Learns the issuer's clock from the offset that another node has stored.
     pub(super) async fn load_clock(&self, node: &Node) -> Option<()> {
         let name = self.offset_name(node);
-        let read = node.call_l2_if_responsive("read", node.ports.store.read(name)).await?;
+        let read = node.read_l2(name).await?;
         let stored = Stored::decode(&read.value?).ok()?;
         let Content::Record { expires, sealed } = stored.content else {
             return None;

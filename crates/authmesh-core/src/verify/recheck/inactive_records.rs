@@ -256,8 +256,9 @@ impl InactiveRecords {
         }
         let store = &self.node.ports.store;
         let delete = true;
-        let take = store.counter(self.node.codec.namer.entry(INACTIVE_NAMESPACE, &digest), delete);
-        if is_set_again(self.node.call_l2("store", take).await?) {
+        let name = self.node.codec.namer.entry(INACTIVE_NAMESPACE, &digest);
+        let take = store.counter(name, delete);
+        if is_set_again(self.node.call_l2("store", name, take).await?) {
             let restored = InactiveRecord {
                 set_at: self.node.monotonic_now(),
                 state: RecordState::Unshared,
@@ -286,7 +287,7 @@ impl InactiveRecords {
         let name = self.node.codec.namer.entry(namespace, digest);
         let delete = false;
         self.node
-            .call_l2_if_responsive("read", self.node.ports.store.counter(name, delete))
+            .call_l2_if_responsive("read", name, self.node.ports.store.counter(name, delete))
             .await
     }
 
@@ -298,7 +299,7 @@ impl InactiveRecords {
         let ttl = Duration::from_secs(expires_at.saturating_sub(self.issuer_time()).max(1));
         let name = node.codec.namer.entry(namespace, digest);
         let value = node
-            .call_l2("store", node.ports.store.increment(name, amount, ttl))
+            .call_l2("store", name, node.ports.store.increment(name, amount, ttl))
             .await?;
         Some((value, value == amount))
     }

@@ -77,6 +77,7 @@ async fn flush_l2(node: &Node, channel: ChannelId, nonce: Nonce) -> Option<CallR
     match try_call_redis(node, "commit", node.ports.log.flush_l2(channel, nonce)).await {
         Ok(true) => {
             node.commit_outages.end(channel);
+            node.l2_outages.record_success(channel, sent_at);
             node.reports.record_commit_success(id);
             Some(CallResult::Done)
         }
@@ -112,7 +113,7 @@ fn warn_of_new_cluster(node: &Node) {
 /// `None`: Redis did not respond. `Heads(None)`: it rejected the call.
 async fn read_heads(node: &Node) -> Option<CallResult> {
     let mut has_response = false;
-    let sent_at = node.monotonic_now();
+    let sent_at = Instant::now();
     let call = async {
         let registered = node.ports.members.is_registered(node.origin.0.to_vec());
         let (heads, registered) = tokio::join!(node.ports.log.heads(), registered);
@@ -126,10 +127,12 @@ async fn read_heads(node: &Node) -> Option<CallResult> {
     let last_error = std::mem::replace(&mut *node.ports.log_error.lock(), result.as_ref().err().cloned());
     let heads = result.ok();
     if heads.is_some() {
-        node.ports.record_log_response(sent_at);
+        node.l2_outages.record_success_everywhere(sent_at);
         if last_error.is_some() {
             node.commit_outages.end_all();
         }
+    } else {
+        node.l2_outages.request_probes();
     }
     has_response.then_some(CallResult::Heads(heads))
 }
@@ -179,6 +182,7 @@ async fn commit(node: &Node, statement: &Statement, is_log_only: bool) -> Option
     let result = try_call_redis(node, "commit", Box::pin(call)).await;
     if result.is_ok() || is_in_log {
         node.commit_outages.end(statement.id.channel);
+        node.l2_outages.record_success(statement.id.channel, sent_at);
     } else {
         node.commit_outages.record_failure(statement.id.channel, sent_at);
     }

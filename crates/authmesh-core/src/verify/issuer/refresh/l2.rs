@@ -74,14 +74,9 @@ impl Issuer {
     /// Reads the fetch record, then the JWKS. In the opposite order, the fetch record could be newer than the JWKS.
     /// `has_key` checks whether a JWKS has the key that callers need.
     pub(super) async fn read_l2(&self, node: &Node, has_key: &(dyn Fn(&KeySet) -> bool + Send + Sync)) -> L2State {
-        let fetch_record = node
-            .call_l2_if_responsive("read", node.ports.store.read(self.names.fetch_record))
-            .await;
+        let fetch_record = node.read_l2(self.names.fetch_record).await;
         let jwks = match fetch_record {
-            Some(_) => {
-                node.call_l2_if_responsive("read", node.ports.store.read(self.names.jwks))
-                    .await
-            }
+            Some(_) => node.read_l2(self.names.jwks).await,
             None => None,
         };
         let fetch_record = fetch_record.map_or(FetchState::Unknown, |read| self.decode_fetch_record(node, read));
@@ -239,11 +234,11 @@ impl Issuer {
         let window = policy.unknown_kid_period.saturating_mul(policy.unknown_kid_burst);
         let store = &node.ports.store;
         let call = store.increment(self.names.budget, 1, window);
-        if node.call_l2("increment", call).await? <= i64::from(policy.unknown_kid_burst) {
+        if node.call_l2("increment", self.names.budget, call).await? <= i64::from(policy.unknown_kid_burst) {
             return None;
         }
         let call = store.increment(self.names.over_budget, 1, policy.unknown_kid_period);
-        let attempts = node.call_l2("increment", call).await?;
+        let attempts = node.call_l2("increment", self.names.over_budget, call).await?;
         (attempts > 1).then_some(policy.unknown_kid_period)
     }
 
@@ -267,7 +262,7 @@ impl Issuer {
             .ports
             .store
             .store(self.names.fetch_record, nonce, sealed.encode(), ttl);
-        node.call_l2("store", call).await;
+        node.call_l2("store", self.names.fetch_record, call).await;
     }
 
     /// Announces the generation of the current JWKS if it is new. Stores the JWKS unless L2 has changed since it was
@@ -291,7 +286,7 @@ impl Issuer {
         let store = &node.ports.store;
         // Also replaces the entry if it still has the bytes that were read.
         let call = store.insert_if_absent(self.names.jwks, sealed.encode(), stored_jwks.bytes, ttl);
-        let was_stored = node.call_l2("insert", call).await;
+        let was_stored = node.call_l2("insert", self.names.jwks, call).await;
         if was_stored == Some(false) {
             tracing::debug!(target: "authmesh::issuer::level2", issuer = &*self.url, "another node has stored a JWKS in the meantime");
         }

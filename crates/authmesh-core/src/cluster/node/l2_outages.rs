@@ -1,0 +1,243 @@
+//! Tracks in which channels L2 fails, so that calls skip a hanging shard of Redis and still use the others.
+//!
+//! A channel without calls gives no evidence, and the read of all heads fails as a whole. So after a failure, the node
+//! probes each channel with a read of its own.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use authmesh_proto::ident::{ChannelId, EntryName};
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, timeout};
+
+use super::{L2_TIMEOUT, Node};
+use crate::ports::{BoxFuture, PortError};
+
+/// The pause between two rounds of probes.
+const PROBE_PAUSE: Duration = Duration::from_millis(500);
+
+#[derive(Debug)]
+pub(super) struct L2Outages {
+    /// After failures for this long, Redis is known to be down.
+    lease: Duration,
+    by_channel: Mutex<BTreeMap<ChannelId, Outage>>,
+    due_probes: Mutex<BTreeSet<ChannelId>>,
+    probe_requested: Notify,
+    /// Ends the pause between two rounds of probes.
+    hang_began: Notify,
+}
+
+#[derive(Debug, Clone, Copy)]
+struct Outage {
+    /// No call has succeeded since.
+    began_at: Instant,
+    last_failure_at: Instant,
+    has_timeout: bool,
+}
+
+impl Outage {
+    /// Returns whether the outage continues, because the call is older than the last failure.
+    fn survives_success(&mut self, sent_at: Instant) -> bool {
+        self.began_at = Instant::now();
+        sent_at < self.last_failure_at
+    }
+}
+
+impl L2Outages {
+    pub(super) fn new(lease: Duration) -> Self {
+        Self {
+            lease,
+            by_channel: Mutex::default(),
+            due_probes: Mutex::default(),
+            probe_requested: Notify::new(),
+            hang_began: Notify::new(),
+        }
+    }
+
+    pub(super) fn record_success(&self, channel: ChannelId, sent_at: Instant) {
+        let mut by_channel = self.by_channel.lock();
+        if let Some(outage) = by_channel.get_mut(&channel)
+            && !outage.survives_success(sent_at)
+        {
+            by_channel.remove(&channel);
+        }
+    }
+
+    /// The read of all heads needs every shard.
+    pub(super) fn record_success_everywhere(&self, sent_at: Instant) {
+        self.by_channel
+            .lock()
+            .retain(|_, outage| outage.survives_success(sent_at));
+    }
+
+    /// The first timeout counts for all channels, so that no second request waits for a Redis that hangs as a whole.
+    /// The probes clear the healthy channels within a round trip.
+    pub(super) fn record_call_timeout(&self, channel: ChannelId, sent_at: Instant) {
+        let is_first = !self.by_channel.lock().values().any(|outage| outage.has_timeout);
+        for channel in ChannelId::all().filter(|other| is_first || *other == channel) {
+            self.record_timeout(channel, sent_at);
+        }
+
+        self.request_probes();
+        if is_first {
+            self.hang_began.notify_one();
+        }
+    }
+
+    fn record_timeout(&self, channel: ChannelId, sent_at: Instant) {
+        self.record_failure(channel, sent_at, true);
+    }
+
+    fn record_error(&self, channel: ChannelId, sent_at: Instant) {
+        self.record_failure(channel, sent_at, false);
+    }
+
+    fn record_failure(&self, channel: ChannelId, sent_at: Instant, is_timeout: bool) {
+        let mut by_channel = self.by_channel.lock();
+        let earlier = by_channel.get(&channel);
+        let outage = Outage {
+            began_at: earlier.map_or(sent_at, |outage| outage.began_at),
+            last_failure_at: Instant::now(),
+            has_timeout: is_timeout || earlier.is_some_and(|outage| outage.has_timeout),
+        };
+        by_channel.insert(channel, outage);
+    }
+
+    fn outage(&self, channel: ChannelId) -> Option<Outage> {
+        self.by_channel.lock().get(&channel).copied()
+    }
+
+    pub(super) fn is_failing(&self, channel: ChannelId) -> bool {
+        self.outage(channel).is_some()
+    }
+
+    /// Whether a call has timed out, and no later call has succeeded.
+    pub(super) fn hangs(&self, channel: ChannelId) -> bool {
+        self.outage(channel).is_some_and(|outage| outage.has_timeout)
+    }
+
+    pub(super) fn is_down(&self, channel: ChannelId) -> bool {
+        self.outage(channel)
+            .is_some_and(|outage| outage.last_failure_at.saturating_duration_since(outage.began_at) >= self.lease)
+    }
+
+    pub(super) fn request_probe(&self, channel: ChannelId) {
+        self.due_probes.lock().insert(channel);
+        self.probe_requested.notify_one();
+    }
+
+    /// Finds out which channels a failure concerns. Those that are down are probed only when a call skips them.
+    pub(super) fn request_probes(&self) {
+        for channel in ChannelId::all().filter(|channel| !self.is_down(*channel)) {
+            self.request_probe(channel);
+        }
+    }
+}
+
+impl Node {
+    /// Runs a call to L2, and records whether Redis works in the channel of `name`.
+    pub(crate) async fn observe_l2<T>(
+        &self,
+        name: EntryName,
+        call: BoxFuture<'_, Result<T, PortError>>,
+    ) -> Result<T, PortError> {
+        let channel = name.slot().channel;
+        let sent_at = Instant::now();
+        let result = call.await;
+        match &result {
+            Ok(_) => self.l2_outages.record_success(channel, sent_at),
+            Err(error) => {
+                self.l2_outages.record_error(channel, sent_at);
+                self.report_if_full(error);
+            }
+        }
+        result
+    }
+
+    async fn probe_l2(&self, channel: ChannelId) {
+        let name = any_name_in(channel);
+        let sent_at = Instant::now();
+        let read = self.observe_l2(name, self.ports.store.read(name));
+        if timeout(L2_TIMEOUT, read).await.is_err() {
+            self.l2_outages.record_timeout(channel, sent_at);
+        }
+
+        if self.l2_outages.is_failing(channel) && !self.l2_outages.is_down(channel) {
+            self.l2_outages.request_probe(channel);
+        }
+    }
+}
+
+/// A name without a value. Reading it returns the head of the channel's log.
+pub(crate) fn any_name_in(channel: ChannelId) -> EntryName {
+    let names = (0..=u8::MAX).map(|byte| EntryName([byte; 32]));
+    let mut in_channel = names.filter(|name| name.slot().channel == channel);
+    in_channel.next().unwrap_or(EntryName([0; 32]))
+}
+
+pub(crate) async fn keep_probing_l2(node: Arc<Node>) {
+    let probe_on_request = async {
+        loop {
+            node.l2_outages.probe_requested.notified().await;
+            let channels = std::mem::take(&mut *node.l2_outages.due_probes.lock());
+            let mut probes = JoinSet::new();
+            for channel in channels {
+                let node = Arc::clone(&node);
+                probes.spawn(async move { node.probe_l2(channel).await });
+            }
+            while probes.join_next().await.is_some() {}
+            let _ = timeout(PROBE_PAUSE, node.l2_outages.hang_began.notified()).await;
+        }
+    };
+    node.tasks.shutdown.run_until_cancelled(probe_on_request).await;
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::time::advance;
+
+    use super::*;
+
+    const LEASE: Duration = Duration::from_secs(3);
+
+    #[test]
+    fn each_channel_has_a_name() {
+        assert!(ChannelId::all().all(|channel| any_name_in(channel).slot().channel == channel));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn only_a_call_that_was_sent_after_a_timeout_ends_it() {
+        let channel = ChannelId::new(0).unwrap();
+        let outages = L2Outages::new(LEASE);
+        let sent_at = Instant::now();
+        advance(L2_TIMEOUT).await;
+        outages.record_timeout(channel, sent_at);
+
+        outages.record_success(channel, sent_at);
+        outages.record_success_everywhere(sent_at);
+        assert!(outages.hangs(channel));
+        outages.record_success(channel, Instant::now());
+        assert!(!outages.hangs(channel));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_channel_is_down_after_a_lease_without_any_success() {
+        let channel = ChannelId::new(0).unwrap();
+        let outages = L2Outages::new(LEASE);
+        let began = Instant::now();
+        let fail_after = async |pause| {
+            advance(pause).await;
+            outages.record_error(channel, Instant::now());
+            outages.is_down(channel)
+        };
+
+        assert!(!fail_after(Duration::ZERO).await);
+        assert!(!fail_after(LEASE / 2).await);
+        outages.record_success(channel, began);
+        assert!(!fail_after(LEASE / 2).await);
+        assert!(fail_after(LEASE / 2).await);
+    }
+}
