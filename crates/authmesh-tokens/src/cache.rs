@@ -256,8 +256,12 @@ impl RecordCache {
 
     /// Tells nodes without database access that this node has the issuer's table.
     pub(crate) async fn announce(&self, issuer: &str, now: Unix) {
-        // Ignore errors: while L2 is unavailable, no node could read the announcement either.
-        let _ = self.try_lock_job(&announcement_key(issuer, now), DAY).await;
+        let key = announcement_key(issuer, now);
+        // Ignore other errors: while L2 is unavailable, no node could read the announcement either.
+        if self.job_locks.insert_if_absent(&key, ()).await == Err(CacheError::Undecided) {
+            // Readers miss a value that they cannot validate.
+            let _ = self.job_locks.insert(&key, ()).await;
+        }
     }
 
     /// Takes the cluster-wide lock for `job`, which lasts for `period`. Returns whether this node got the lock.
@@ -273,6 +277,10 @@ impl RecordCache {
 
     async fn try_lock_job(&self, job: &str, period: Duration) -> Result<bool, CacheError<()>> {
         let lock = CacheValue::new(()).lifetime(period);
-        self.job_locks.insert_if_absent(job, lock).await
+        match self.job_locks.insert_if_absent(job, lock).await {
+            // Another node has taken the lock within its period.
+            Err(CacheError::Undecided) => Ok(false),
+            result => result,
+        }
     }
 }

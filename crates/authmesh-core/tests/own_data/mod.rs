@@ -2,6 +2,7 @@
 
 mod batches;
 mod calls;
+mod claims;
 mod counters;
 mod deploys;
 mod hanging_redis;

@@ -1,10 +1,12 @@
 //! Two nodes that share a namespace.
 
 use authmesh_core::Builder;
+use authmesh_core::proto::crypto::ScopeKind;
 use authmesh_core::proto::ident::ChannelId;
+use tokio::task::JoinSet;
 
 use super::*;
-use crate::support::{Testbed, Wire, entry, until};
+use crate::support::{Testbed, Wire, entry, namer, until};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Transport {
@@ -66,4 +68,26 @@ pub(super) fn keys_in(channel: ChannelId) -> impl Iterator<Item = String> {
     (0..u32::MAX)
         .map(|n| format!("key-{n}"))
         .filter(move |key| channel_of(key) == channel)
+}
+
+/// The channel of a tag's invalidations. `None` stands for `clear`.
+pub(super) fn channel_of_tag(tag: Option<&str>) -> ChannelId {
+    let value = tag.map_or_else(String::new, |tag| format!("={tag}"));
+    namer().scope(ScopeKind::Tag, SPACE, value.as_bytes()).slot().channel
+}
+
+/// Appends invalidations of an unrelated key to a log.
+pub(super) async fn fill_log(cache: &Cache<String>, channel: ChannelId, entries: usize) {
+    const CONCURRENT_CALLS: usize = 64;
+
+    let key = keys_in(channel).next().unwrap();
+    let mut calls = JoinSet::new();
+    for _ in 0..entries {
+        if calls.len() == CONCURRENT_CALLS {
+            calls.join_next().await.unwrap().unwrap();
+        }
+        let (cache, key) = (cache.clone(), key.clone());
+        calls.spawn(async move { assert!(cache.remove(key).await.unwrap()) });
+    }
+    calls.join_all().await;
 }

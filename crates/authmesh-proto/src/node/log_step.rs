@@ -27,6 +27,7 @@ impl<S: SafetyRules> NodeMachine<S> {
                 log_reader::Action::Apply(statement, epoch, position) => {
                     let is_stored = log_only_id.take() != Some(statement.id);
                     self.apply_from_log(now, &statement, is_stored, (epoch, position), shared);
+                    super::tag_history::witness(&statement, position, shared);
                 }
                 log_reader::Action::NoteLogOnly(id) => log_only_id = Some(id),
                 log_reader::Action::NoteFlush(channel, head) => self.on_flush(now, channel, &head, shared),

@@ -9,7 +9,7 @@ use super::calls::CallPurpose;
 use super::io::Call;
 use super::{NodeMachine, SafetyRule, SafetyRules, SharedState};
 use crate::commit::InvalidationTarget;
-use crate::ident::{ChannelId, Epoch, Position, ScopeId};
+use crate::ident::{ChannelId, Epoch, Position, ScopeId, StatementId};
 use crate::log::Head;
 use crate::log_reader::{OpenedEntry, OpenedPayload};
 use crate::statement::Statement;
@@ -57,6 +57,19 @@ impl<S: SafetyRules> NodeMachine<S> {
         }
         let position_of = |tag| invalidated_at.get(&tag).copied().unwrap_or(start.head.position);
         shared.change(|table| table.backdate_tags(channel, head, position_of));
+
+        for entry in stretch {
+            if let OpenedPayload::Statement(statement) | OpenedPayload::LogOnly(statement) = &entry.payload {
+                witness(statement, entry.head.position, shared);
+            }
+        }
+    }
+}
+
+/// Notes where the log has a tag's invalidation. A restatement repeats an older invalidation, so it proves nothing.
+pub(super) fn witness(statement: &Statement, position: Position, shared: &impl SharedState) {
+    if let Some(tag) = tag_of(statement).filter(|_| statement.id.counter != StatementId::RESTATED) {
+        shared.change(|table| table.witness_tag(tag, position));
     }
 }
 

@@ -24,7 +24,7 @@ use crate::time::{Moment, Now, Unix};
 mod extensions;
 mod scopes;
 mod table;
-mod tags;
+pub(crate) mod tags;
 
 use table::{RevocationStore, RevocationValue, saturate};
 use tags::TagInvalidation;

@@ -1,7 +1,8 @@
 //! The log positions of the invalidated cache tags, which decide whether a tagged L2 value is valid.
 
 use super::{Buckets, RevocationTable, bucket_of};
-use crate::ident::{ChannelId, Epoch, Position, ScopeId};
+use crate::ident::{ChannelId, Epoch, Position, ScopeId, StreamId};
+use crate::record::TagPosition;
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct TagInvalidation {
@@ -9,14 +10,14 @@ pub(super) struct TagInvalidation {
     logged: Option<(Epoch, Position)>,
     /// The newest invalidation came in another way, such as gossip, so no L2 value can prove that it is newer.
     is_unpositioned: bool,
+    /// The newest log entry in which this node has read an invalidation, or zero. `logged` is only an upper bound.
+    witnessed: StreamId,
 }
 
 impl TagInvalidation {
-    const fn at(position: (Epoch, Position)) -> Self {
-        Self {
-            logged: Some(position),
-            is_unpositioned: false,
-        }
+    const fn place_at(&mut self, position: (Epoch, Position)) {
+        self.logged = Some(position);
+        self.is_unpositioned = false;
     }
 
     fn position(&self) -> Option<(Epoch, Position)> {
@@ -37,7 +38,24 @@ impl TagInvalidation {
     }
 }
 
+/// Whether the node has read an invalidation of a record's tag that follows the tag's fill position in the log. A
+/// record for which [`RevocationTable::tag_allows`] fails without this may still be valid.
+#[must_use]
+pub fn is_provably_invalidated(table: &RevocationTable, TagPosition { tag, applied }: &TagPosition) -> bool {
+    let invalidation = table.channel(*tag).tags.get(tag);
+    invalidation
+        .zip(*applied)
+        .is_some_and(|(invalidation, (_, filled_at))| filled_at.id < invalidation.witnessed)
+}
+
 impl RevocationTable {
+    /// Notes that the log has an invalidation of the tag at exactly this position.
+    pub(crate) fn witness_tag(&mut self, tag: ScopeId, position: Position) {
+        if let Some(invalidation) = self.channels[tag.slot().channel.index()].tags.get_mut(&tag) {
+            invalidation.witnessed = invalidation.witnessed.max(position.id);
+        }
+    }
+
     /// Whether this node knows of an invalidation of the cache tag.
     #[must_use]
     pub fn has_tag_invalidation(&self, tag: ScopeId) -> bool {
@@ -79,7 +97,7 @@ impl RevocationTable {
         for (scope, tag) in &mut self.channels[channel.index()].tags {
             let mut revocations = self.table.in_scope(*scope);
             if revocations.any(|(revocation, _)| buckets.contains(bucket_of(revocation.expires()))) {
-                *tag = TagInvalidation::at(at);
+                tag.place_at(at);
             }
         }
     }
@@ -89,7 +107,7 @@ impl RevocationTable {
         let tags = self.channels[channel.index()].tags.values_mut();
         let mut has_found = false;
         for tag in tags.filter(|tag| tag.is_unpositioned) {
-            *tag = TagInvalidation::at(flush);
+            tag.place_at(flush);
             has_found = true;
         }
         has_found

@@ -367,6 +367,10 @@ pub enum CacheError<E> {
     /// The loader was dropped after this [`load_timeout`](crate::Namespace::load_timeout). Nothing was cached.
     #[error("the loader did not finish within {0:?}")]
     Timeout(Duration),
+    /// [`Cache::insert_if_absent`](crate::Cache::insert_if_absent) has found a value, and cannot tell whether it is
+    /// older than an invalidation of its tags or its namespace. Nothing was stored.
+    #[error("the key has a value that may or may not have been invalidated; remove the key or wait until it expires")]
+    Undecided,
 }
 
 /// Why [`Cache::write`](crate::Cache::write) has no result. That call changes the database behind cached values.

@@ -15,7 +15,6 @@ use authmesh_proto::time::Unix;
 use serde::de::DeserializeOwned;
 
 use super::{CacheState, FillCapture, PreparedValue};
-use crate::base::limits;
 use crate::base::reports::label_for_record_error;
 use crate::cluster::node::CatchUp;
 use crate::jose::json;
@@ -160,7 +159,7 @@ impl CacheState {
         read.and_then(|read| place_of_record(&read.value?)).is_some()
     }
 
-    fn lifespan_of(&self, record: &Record, expires: Unix) -> Lifespan {
+    pub(super) fn lifespan_of(&self, record: &Record, expires: Unix) -> Lifespan {
         // In this order, a second that begins between the two readings can only shorten the lifespan.
         let fraction = self.node.ports.clock.system().wall_fraction();
         let now = Duration::from_secs(self.node.now().wall).saturating_add(fraction);
@@ -233,44 +232,6 @@ impl CacheState {
         node.release_lock(refresh_lock_name(name), nonce).await;
     }
 
-    pub(super) async fn store_if_absent(&self, name: &EntryName, value: &PreparedValue) -> Result<bool, PortError> {
-        let node = &self.node;
-        let store = &node.ports.store;
-        if value.encoded.len() > limits::ENTRY_VALUE {
-            return Err(PortError::Refused(format!(
-                "a value may have at most {} bytes",
-                limits::ENTRY_VALUE
-            )));
-        }
-        if !value.is_cacheable() {
-            return Err(PortError::Refused(format!(
-                "a value may have at most {} tags",
-                limits::ENTRY_TAGS
-            )));
-        }
-
-        // The late log entry would delete the value, and let a second caller succeed.
-        if !CatchUp::begin(&self.node).await_positions(name, &value.tags).await {
-            return Err(PortError::Unavailable(
-                "an invalidation of the key or of a tag has not reached the log yet".into(),
-            ));
-        }
-
-        let applied = |tag: ScopeId| self.node.machine().applied(tag.slot().channel);
-        let Some(head) = node.observe_l2(*name, store.read(*name)).await?.head else {
-            return Err(PortError::Unavailable("the channel has no log yet".into()));
-        };
-        let stale = match self.read_record(name).await {
-            L2Lookup::Valid((_, lifespan), bytes) if lifespan.fresh_for.is_zero() => Some(bytes),
-            L2Lookup::Valid(..) | L2Lookup::OnHold => return Ok(false),
-            L2Lookup::Void(bytes) | L2Lookup::Unproven(bytes) => Some(bytes),
-            L2Lookup::Nothing | L2Lookup::Unknown => None,
-        };
-        let sealed = self.seal(name, head.place(), applied, value);
-        let insert = store.insert_if_absent(*name, sealed, stale, value.lifespan.usable_for);
-        node.observe_l2(*name, insert).await
-    }
-
     /// Replaces a value without an invalidation. Only for a key that has one writer, and that no node keeps in L1.
     pub(super) async fn overwrite(&self, name: &EntryName, value: &PreparedValue) -> Result<bool, PortError> {
         let store = &self.node.ports.store;
@@ -289,7 +250,7 @@ impl CacheState {
 
     /// Encrypts a value as a record. `applied` returns how far this node had applied the log of a tag's channel. The
     /// record keeps that position, so that readers can tell whether the tag was invalidated later.
-    fn seal(
+    pub(super) fn seal(
         &self,
         name: &EntryName,
         place: Place,

@@ -5,6 +5,7 @@
 
 mod batch;
 mod caches;
+mod claim;
 mod collector;
 mod entry;
 mod fill;
@@ -391,8 +392,13 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
     /// Stores a value in Redis if there is none, and returns whether it was stored. If several nodes try at once, one
     /// succeeds; while the key's source is being written ([`Cache::write`]), none does.
     ///
+    /// Like `SET NX`, this suits work that should not run twice, but may. The value is lost when Redis loses data, and
+    /// when the nodes flush L2 after an outage. It goes to Redis even with [`Namespace::l2`] off, and reads then do not
+    /// find it.
+    ///
     /// # Errors
     /// When the value cannot be encoded, is too large or has too many tags, or when Redis is unavailable.
+    /// [`CacheError::Undecided`] if the node cannot tell whether the key's value was invalidated.
     pub async fn insert_if_absent(
         &self,
         key: impl AsRef<[u8]>,

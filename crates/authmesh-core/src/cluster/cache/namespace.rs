@@ -92,7 +92,8 @@ impl Namespace {
         self
     }
 
-    /// Whether nodes share entries through Redis. Default: yes.
+    /// Whether nodes share entries through Redis. Counters and [`Cache::insert_if_absent`](super::Cache::insert_if_absent)
+    /// always use Redis. Default: yes.
     #[must_use]
     pub fn l2(mut self, l2: bool) -> Self {
         self.l2 = l2;

@@ -277,6 +277,10 @@ impl From<CacheError<()>> for Problem {
             // The node did not accept the invalidation, for example because it is busy.
             CacheError::Statement(error) => error.into(),
             CacheError::Store(_) => Self::new(problem::STORE_UNAVAILABLE, "Redis is unavailable: try again"),
+            CacheError::Undecided => Self::new(
+                problem::STORE_UNAVAILABLE,
+                "this node cannot tell whether the key's value was invalidated: delete the key, or wait until it expires",
+            ),
             _ => Self::new(problem::INTERNAL, "the value could not be stored"),
         }
     }

@@ -1,5 +1,7 @@
 //! Random calls on two nodes give the same results as a plain map.
 
+mod winners;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::LazyLock;
