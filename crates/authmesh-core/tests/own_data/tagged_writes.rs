@@ -66,3 +66,34 @@ async fn a_write_of_tags_reports_an_outage() {
     assert!(!written.committed);
     assert!(!written.held);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_tag_of_16_bytes_also_invalidates_its_text_as_a_uuid() {
+    let (_testbed, [a, _b]) = pair(Transport::Redis).await;
+    let random_id = 0x6f1c_2b9e_3d47_4a58_9b0e_7c2d_5e8f_1a34_u128.to_be_bytes();
+    for (bytes, text) in [
+        (random_id, "6f1c2b9e-3d47-4a58-9b0e-7c2d5e8f1a34"),
+        // This UUID is valid UTF-8 too.
+        (7_u128.to_be_bytes(), "00000000-0000-0000-0000-000000000007"),
+        (*b"tenant:acme-corp", "tenant:acme-corp"),
+    ] {
+        a.cache.insert("list", value("old").tag(text)).await.unwrap();
+        assert!(a.cache.write_tagged([], [bytes], || async {}).await.unwrap().committed);
+        assert_eq!(a.get("list").await, None, "{text}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_uuid_counts_as_one_tag() {
+    let (_testbed, [a, _b]) = pair(Transport::Redis).await;
+    let ids = (0..64_u128).map(u128::to_be_bytes);
+    assert!(a.cache.write_tagged([], ids, || async {}).await.unwrap().committed);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_tag_that_no_value_can_have_fails_before_the_change() {
+    let (_testbed, [a, _b]) = pair(Transport::Redis).await;
+    let change = || async { panic!("the change has run") };
+    let written = a.cache.write_tagged([], [1000_u64.to_be_bytes()], change).await;
+    assert_eq!(written.err(), Some(WriteError::InvalidTag));
+}

@@ -399,6 +399,9 @@ pub enum WriteError {
         /// The maximum number of tags.
         most: usize,
     },
+    /// A tag is neither UTF-8 nor the 16 bytes of a UUID, so no value can have it. The write has not run.
+    #[error("a tag must be the string that `CacheValue::tag` got, or the bytes of a UUID; the write has not run")]
+    InvalidTag,
 }
 
 impl From<JwsError> for VerifyError {

@@ -473,9 +473,9 @@ impl CacheState {
         self.node.codec.namer.entry(&self.namespace.name, key)
     }
 
-    fn tag(&self, tag: impl AsRef<[u8]>) -> ScopeId {
+    fn tag(&self, tag: &str) -> ScopeId {
         // The `=` keeps an empty tag apart from the tag of the whole namespace, whose value is empty.
-        let value = [b"=", tag.as_ref()].concat();
+        let value = [b"=", tag.as_bytes()].concat();
         self.node
             .codec
             .namer

@@ -189,6 +189,9 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
     /// Like [`Cache::write`], and also invalidates these tags of the namespace after `write`, even after an error or a
     /// panic. At most 64 different tags. With a tag, `keys` may be empty.
     ///
+    /// A tag is the string that [`CacheValue::tag`](super::CacheValue::tag) got. A tag of 16 bytes, such as a `Uuid`,
+    /// also stands for its text as a UUID, in lower case and with hyphens. Any other tag must be UTF-8.
+    ///
     /// Tags have no hold, so their entries are served until `write` has ended. If this node dies or shuts down before
     /// that, they can stay until they expire.
     ///
@@ -226,7 +229,11 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
         T: Send + 'static,
     {
         let most = limits::MAX_TAGS_PER_WRITE;
-        let tags = distinct(tags.into_iter().map(|tag| self.shared.tag(tag)), most).ok_or(WriteError::Tags { most })?;
+        let tags =
+            distinct(tags.into_iter().map(|tag| tag.as_ref().to_vec()), most).ok_or(WriteError::Tags { most })?;
+        let spellings = tags.iter().map(|tag| spellings(tag)).collect::<Result<Vec<_>, _>>()?;
+        let tags: BTreeSet<ScopeId> = spellings.iter().flatten().map(|tag| self.shared.tag(tag)).collect();
+
         let most = limits::MAX_KEYS_PER_WRITE;
         let names = distinct(keys.into_iter().map(|key| self.shared.name(key.as_ref())), most)
             .filter(|names| !names.is_empty() || !tags.is_empty())
@@ -242,6 +249,22 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
             guard: node.begin_writing().map_err(|_| WriteError::ShutDown)?,
         };
         Ok(node.tasks.spawn(writer.run(write).in_current_span()))
+    }
+}
+
+/// The strings that a value may have for this tag. A `Uuid` gives its text to `CacheValue::tag`, but its bytes to a write.
+fn spellings(tag: &[u8]) -> Result<Vec<String>, WriteError> {
+    let text = str::from_utf8(tag).ok().map(str::to_owned);
+    let uuid = (tag.len() == 16).then(|| {
+        let groups = [0..4, 4..6, 6..8, 8..10, 10..16];
+        groups.map(|group| hex::encode(&tag[group])).join("-")
+    });
+
+    let spellings: Vec<String> = text.into_iter().chain(uuid).collect();
+    if spellings.is_empty() {
+        Err(WriteError::InvalidTag)
+    } else {
+        Ok(spellings)
     }
 }
 
