@@ -13,6 +13,7 @@ mod spans;
 mod stale;
 mod tag_limit;
 mod tagged_writes;
+mod workers;
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};

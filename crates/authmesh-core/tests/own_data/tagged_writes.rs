@@ -1,6 +1,6 @@
 //! A write invalidates its tags however it ends.
 
-use authmesh_core::WriteError;
+use authmesh_core::{WriteError, WriteOptions};
 use tokio::time::timeout;
 
 use super::pair::{Transport, pair};
@@ -65,6 +65,37 @@ async fn a_write_of_tags_reports_an_outage() {
     let written = a.cache.write_tagged([], [TAG], || async {}).await.unwrap();
     assert!(!written.committed);
     assert!(!written.held);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_shutdown_waits_for_the_tags_of_a_write_that_is_shorter_than_its_hold() {
+    let (_testbed, [a, b]) = pair(Transport::Redis).await;
+    timeout(MS, a.cache.write_tagged([], [TAG], || pass(9 * SECOND)))
+        .await
+        .unwrap_err();
+
+    let cache_old_list = async {
+        pass(8 * SECOND).await;
+        b.cache.insert("list", value("old")).await.unwrap();
+    };
+    tokio::join!(a.mesh.shutdown(), cache_old_list);
+    pass(MS).await;
+    assert_eq!(b.get("list").await, None);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_shutdown_gives_up_on_a_write_after_its_hold() {
+    let (_testbed, [a, _b]) = pair(Transport::Redis).await;
+    let write = a
+        .cache
+        .write_with(WriteOptions::default().hold(2 * SECOND), [KEY], || pass(FOREVER));
+    let shut_down = async {
+        pass(MS).await;
+        a.mesh.shutdown().await;
+    };
+
+    let both = timeout(3 * SECOND, async { tokio::join!(write, shut_down) }).await;
+    assert_eq!(both, Ok((Err(WriteError::StillRunning), ())));
 }
 
 #[tokio::test(start_paused = true)]

@@ -44,8 +44,10 @@ pub(super) enum Progress {
     Refreshing(Arc<Entry>),
     Loaded(Arc<Entry>),
     Failed(AnyError),
-    /// The loader panicked, or the node or the runtime is shutting down.
+    /// The loader panicked, or the node is shutting down.
     Aborted,
+    /// The runtime of the caller that started the fill has ended. Callers on other runtimes can still load.
+    Abandoned,
 }
 
 impl Progress {
@@ -70,6 +72,10 @@ impl Waiter {
             Progress::Refreshing(entry) => Some(Arc::clone(entry)),
             _ => None,
         }
+    }
+
+    pub(super) fn is_abandoned(&self) -> bool {
+        matches!(*self.progress.borrow(), Progress::Abandoned)
     }
 
     pub(super) async fn result<E: Clone + 'static>(&mut self) -> Result<Arc<Entry>, CacheError<E>> {
@@ -139,7 +145,12 @@ impl FlightHandle {
 impl Drop for FlightHandle {
     fn drop(&mut self) {
         if self.hedge.is_none() {
-            self.report(Progress::Aborted);
+            let has_panicked = std::thread::panicking();
+            self.report(if has_panicked {
+                Progress::Aborted
+            } else {
+                Progress::Abandoned
+            });
         }
     }
 }

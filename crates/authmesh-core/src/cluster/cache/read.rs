@@ -144,8 +144,7 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
         }
 
         let filter = loader.value_filter();
-        let (waiter, unused_loader) = self.join_or_start(name, loader);
-        let outcome = shared.await_flight(&name, waiter).await?;
+        let (outcome, unused_loader) = self.await_value(name, loader).await?;
 
         // A caller that joined a flight tries again if its filter rejects the value, or if a tag of the value was
         // invalidated, perhaps before this caller arrived.
@@ -158,12 +157,26 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
         {
             return Ok(outcome);
         }
-        let (waiter, unused_loader) = self.join_or_start(name, loader);
-        let outcome = shared.await_flight(&name, waiter).await?;
+        let (outcome, unused_loader) = self.await_value(name, loader).await?;
         if unused_loader.is_some() && !passes_filter(filter.as_ref(), &*outcome.entry.value) {
             return Err(CacheError::NoAnswer);
         }
         Ok(outcome)
+    }
+
+    /// Waits for a flight of the key, and for the next one if it is abandoned. Returns the loader if it was not needed.
+    async fn await_value<T: Loader<V, E>, E: Clone + Send + Sync + 'static>(
+        &self,
+        name: EntryName,
+        mut loader: T,
+    ) -> Result<(ReadOutcome, Option<T>), CacheError<E>> {
+        loop {
+            let (mut waiter, unused_loader) = self.join_or_start(name, loader);
+            match (self.shared.await_flight(&name, &mut waiter).await, unused_loader) {
+                (Err(_), Some(unused_loader)) if waiter.is_abandoned() => loader = unused_loader,
+                (outcome, unused_loader) => return Ok((outcome?, unused_loader)),
+            }
+        }
     }
 }
 
@@ -172,7 +185,7 @@ impl CacheState {
     async fn await_flight<E: Clone + 'static>(
         &self,
         name: &EntryName,
-        mut waiter: Waiter,
+        waiter: &mut Waiter,
     ) -> Result<ReadOutcome, CacheError<E>> {
         let mut old = self.fallback(name);
         if old.is_none() && self.namespace.serves_stale() {

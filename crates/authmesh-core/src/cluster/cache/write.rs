@@ -10,6 +10,7 @@
 
 use std::collections::BTreeSet;
 use std::future::Future;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -18,9 +19,9 @@ use authmesh_proto::ident::{EntryName, Nonce, ScopeId};
 use authmesh_proto::statement::StatementBody;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use tokio::task::{JoinHandle, JoinSet};
+use tokio::runtime::Handle;
+use tokio::task::{JoinError, JoinHandle, JoinSet};
 use tokio::time::{Instant, sleep, timeout_at};
-use tokio_util::sync::CancellationToken;
 use tracing::Instrument as _;
 
 use super::{Cache, CacheState};
@@ -31,8 +32,6 @@ use crate::ports::{BoxFuture, PortError, Store};
 
 /// Attempts to hold and invalidate a write's keys. If Redis loses a hold each time, the write runs anyway.
 const MAX_HOLD_ATTEMPTS: usize = 2;
-/// How long a write may continue after the shutdown has begun. Then its keys are invalidated and left on hold.
-const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// How long a write keeps nodes from caching its keys.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -58,7 +57,8 @@ impl Default for WriteOptions {
 
 impl WriteOptions {
     /// How long the keys stay uncached if this node dies during the write. Set it above the longest time that the
-    /// source may need for the write. At least 1 s. Default: 10 s.
+    /// source may need for the write. A shutdown waits that long for a write whose result it does not know. At least
+    /// 1 s. Default: 10 s.
     #[must_use]
     pub fn hold(mut self, hold: Duration) -> Self {
         self.hold = hold.max(Duration::from_secs(1));
@@ -146,7 +146,9 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
     /// # Ok(()) }
     /// ```
     ///
-    /// Cancel safety: the write runs in its own task, and is completed if the future is dropped.
+    /// Cancel safety: the write runs in its own task, and is completed if the future is dropped. If the caller's
+    /// runtime ends first, as that of an actix-web worker does, the source may still execute the write. The node then
+    /// keeps the keys uncached for [`WriteOptions::hold`], and invalidates them again.
     ///
     /// # Errors
     /// [`WriteError`], which says whether `write` has run.
@@ -192,8 +194,8 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
     /// A tag is the string that [`CacheValue::tag`](super::CacheValue::tag) got. A tag of 16 bytes, such as a `Uuid`,
     /// also stands for its text as a UUID, in lower case and with hyphens. Any other tag must be UTF-8.
     ///
-    /// Tags have no hold, so their entries are served until `write` has ended. If this node dies or shuts down before
-    /// that, they can stay until they expire.
+    /// Tags have no hold, so their entries are served until `write` has ended. If this node dies before that, they can
+    /// stay until they expire.
     ///
     /// Cancel safety: as [`Cache::write`].
     ///
@@ -248,11 +250,14 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
             rules,
             guard: node.begin_writing().map_err(|_| WriteError::ShutDown)?,
         };
-        Ok(node.tasks.spawn(writer.run(write).in_current_span()))
+        // `write` stays on the caller's runtime, which drives its connections.
+        let run = writer.run(write, Handle::current());
+        Ok(node.spawn_on_own_runtime(run.in_current_span()))
     }
 }
 
-/// The strings that a value may have for this tag. A `Uuid` gives its text to `CacheValue::tag`, but its bytes to a write.
+/// The strings that a value may have for this tag. A `Uuid` gives its text to `CacheValue::tag`, but its bytes to a
+/// write.
 fn spellings(tag: &[u8]) -> Result<Vec<String>, WriteError> {
     let text = str::from_utf8(tag).ok().map(str::to_owned);
     let uuid = (tag.len() == 16).then(|| {
@@ -303,32 +308,28 @@ enum HoldState {
 }
 
 impl SourceWriter {
-    async fn run<L, F, T>(self, write: L) -> Result<WriteOutcome<T>, WriteError>
+    async fn run<L, F, T>(self, write: L, callers_runtime: Handle) -> Result<WriteOutcome<T>, WriteError>
     where
         L: FnOnce() -> F + Send + 'static,
         F: Future<Output = T> + Send + 'static,
         T: Send + 'static,
     {
-        let shutdown = self.shared.node.tasks.shutdown.clone();
-        if shutdown.is_cancelled() {
+        if self.shared.node.is_shutting_down() {
             return Err(WriteError::ShutDown);
         }
         let mut is_protected = self.protect_in_time().await;
         let began = Instant::now();
         // The write has its own task, so that the keys are invalidated even if it panics (`NoAnswer`).
-        let mut task = tokio::spawn(async move { write().await }.in_current_span());
+        let task = callers_runtime.spawn(async move { write().await }.in_current_span());
+        let mut end = pin!(self.await_end(task));
         let result = loop {
             tokio::select! {
-                result = &mut task => break result.map_err(|_| WriteError::NoAnswer),
+                result = &mut end => break result,
                 () = sleep(self.rules.hold / 3) => is_protected &= self.renew_holds(began).await,
-                () = drain_expired(&shutdown) => break Err(WriteError::StillRunning),
             }
         };
 
-        let mut statements = self.invalidate_keys();
-        for tag in &self.tags {
-            statements.push(self.guard.invalidate(self.shared.tag_invalidation(*tag)));
-        }
+        let mut statements = self.invalidate_keys_and_tags();
         let deadline = Instant::now() + COMMIT_WAIT;
         let committed = self.await_commits(&mut statements, deadline).await;
         // Leave the holds to expire if the write may still take effect, or other nodes may lack the invalidations.
@@ -343,6 +344,25 @@ impl SourceWriter {
             held: is_protected,
             committed,
         })
+    }
+
+    /// Waits until the write can no longer take effect, or the shutdown gives up on it.
+    async fn await_end<T>(&self, task: JoinHandle<T>) -> Result<T, WriteError> {
+        let shutdown_overdue = async {
+            self.shared.node.tasks.shutdown.cancelled().await;
+            sleep(self.rules.hold).await;
+        };
+        let result = tokio::select! {
+            result = task => result,
+            () = shutdown_overdue => return Err(WriteError::StillRunning),
+        };
+
+        // The caller's runtime has ended. The source may have executed the write, or may do so without its client.
+        if result.as_ref().is_err_and(JoinError::is_cancelled) {
+            self.invalidate_keys_and_tags();
+            sleep(self.rules.hold).await;
+        }
+        result.map_err(|_| WriteError::NoAnswer)
     }
 
     /// [`Self::protect`], until [`WriteOptions::start_by`].
@@ -420,6 +440,14 @@ impl SourceWriter {
             .collect()
     }
 
+    fn invalidate_keys_and_tags(&self) -> Vec<Option<SubmittedStatement>> {
+        let mut statements = self.invalidate_keys();
+        for tag in &self.tags {
+            statements.push(self.guard.invalidate(self.shared.tag_invalidation(*tag)));
+        }
+        statements
+    }
+
     /// Returns whether all of the invalidations were committed in time.
     async fn await_commits(&self, statements: &mut [Option<SubmittedStatement>], deadline: Instant) -> bool {
         let mut is_committed = true;
@@ -465,10 +493,4 @@ impl SourceWriter {
         }
         results
     }
-}
-
-/// Resolves [`DRAIN_TIMEOUT`] after the shutdown has begun.
-async fn drain_expired(shutdown: &CancellationToken) {
-    shutdown.cancelled().await;
-    sleep(DRAIN_TIMEOUT).await;
 }

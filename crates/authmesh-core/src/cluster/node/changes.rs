@@ -2,7 +2,9 @@
 //! `docs/design/decisions/0132-a-change-runs-to-its-end.md`.
 
 use tokio::runtime::Handle;
+use tokio::task::JoinHandle;
 use tokio::time::timeout;
+use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tracing::Instrument as _;
 
@@ -18,6 +20,8 @@ pub(super) struct Changes {
     running: TaskTracker,
     /// The runtime that started the node. A caller's runtime, such as an actix worker, may stop earlier.
     runtime: Option<Handle>,
+    /// Cancelled when the node or its runtime has ended.
+    has_ended: CancellationToken,
 }
 
 impl Changes {
@@ -25,6 +29,7 @@ impl Changes {
         Self {
             running: TaskTracker::new(),
             runtime: Handle::try_current().ok(),
+            has_ended: CancellationToken::new(),
         }
     }
 }
@@ -59,14 +64,37 @@ impl Node {
         Ok(result)
     }
 
+    /// Runs a task that must outlast its caller's runtime.
+    pub(crate) fn spawn_on_own_runtime<T: Send + 'static>(
+        &self,
+        task: impl Future<Output = T> + Send + 'static,
+    ) -> JoinHandle<T> {
+        let runtime = self.own_runtime().cloned().unwrap_or_else(Handle::current);
+        self.tasks
+            .tracker
+            .spawn_on::<BoxFuture<'static, T>>(Box::pin(task), &runtime)
+    }
+
+    fn own_runtime(&self) -> Option<&Handle> {
+        let Changes { runtime, has_ended, .. } = &self.changes;
+        runtime.as_ref().filter(|_| !has_ended.is_cancelled())
+    }
+
+    /// A task for the node's runtime, which notices when that runtime ends.
+    pub(crate) fn watch_runtime(&self) -> impl Future<Output = ()> + use<> {
+        let guard = self.changes.has_ended.clone().drop_guard();
+        let shutdown = self.tasks.shutdown.clone();
+        async move {
+            shutdown.cancelled().await;
+            drop(guard);
+        }
+    }
+
     /// `None` if the node takes no further task.
     fn runtime_for_change(&self) -> Option<&Handle> {
-        let Changes { running, runtime } = &self.changes;
-        // A node without any task has lost its runtime.
-        let is_running = !running.is_closed() && !self.tasks.is_empty();
-        runtime
-            .as_ref()
-            .filter(|_| is_running && running.len() < MAX_RUNNING_CHANGES)
+        let running = &self.changes.running;
+        self.own_runtime()
+            .filter(|_| !running.is_closed() && running.len() < MAX_RUNNING_CHANGES)
     }
 
     /// Tells the node's tasks to end, as soon as the running changes no longer need them.

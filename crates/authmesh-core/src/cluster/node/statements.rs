@@ -138,10 +138,11 @@ impl Statements {
         self.awaited.lock().clear();
     }
 
-    /// Whether the driver can stop, because everything is committed or `deadline` has passed. Later submissions fail.
+    /// Whether the driver can stop, because no write is running, and everything is committed or `deadline` has passed.
+    /// Later submissions fail. During a shutdown, each write limits its own time.
     pub(super) fn try_end(&self, machine: &NodeMachine, deadline: Instant) -> bool {
-        let is_drained = machine.is_done() && self.running_writes.load(Ordering::Acquire) == 0;
-        let has_ended = is_drained || Instant::now() >= deadline;
+        let is_writing = self.running_writes.load(Ordering::Acquire) > 0;
+        let has_ended = !is_writing && (machine.is_done() || Instant::now() >= deadline);
         self.has_driver_ended.store(has_ended, Ordering::Release);
         has_ended
     }
@@ -244,7 +245,7 @@ impl Node {
         submitted.map(Deduplication::Submitted).ok_or(RevokeError::Busy)
     }
 
-    /// Registers a write to the database behind a cache. A shutdown briefly waits for the write's invalidations.
+    /// Registers a write to the database behind a cache. A shutdown waits for the write's invalidations.
     pub(crate) fn begin_writing(self: &Arc<Self>) -> Result<WriteGuard, RevokeError> {
         // Count the write before checking for a shutdown, so that the driver cannot end without seeing it.
         self.statements.running_writes.fetch_add(1, Ordering::AcqRel);

@@ -378,6 +378,7 @@ fn spawn_node_tasks(verifier: &Verifier, gossip: Option<GossipStream>, refusal_l
         issuer.start_comparing_names(node);
     }
     node.tasks.spawn(Driver::new(Arc::clone(node), gossip).run());
+    node.tasks.spawn(node.watch_runtime());
 
     node.reports.set_refusal_log_rate(refusal_logs_per_minute);
     node.tasks.spawn(keep_reviewing_problems(Arc::clone(state)));

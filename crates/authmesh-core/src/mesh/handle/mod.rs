@@ -677,6 +677,9 @@ impl AuthMesh {
     /// handles can verify tokens from L1 until the lease ends.
     /// Without gossip, sign-outs on other nodes wait for that lease. [`AuthMesh::leave`] avoids that wait.
     ///
+    /// It also waits for each [`Cache::write`] that is running or has ended with its runtime, for up to its
+    /// [`hold`](crate::WriteOptions::hold).
+    ///
     /// Cancel safety: the shutdown continues.
     pub async fn shutdown(&self) {
         let node = self.node();
