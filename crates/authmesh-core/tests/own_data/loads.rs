@@ -71,3 +71,46 @@ async fn a_caller_that_adds_a_load_gets_no_value_from_before_an_invalidation() {
     node.expect("new", 5 * SECOND).await;
     assert_eq!(first.await.unwrap(), "old");
 }
+
+#[tokio::test(start_paused = true)]
+async fn other_nodes_wait_10_s_for_a_slow_load() {
+    for (load_time, loads) in [(9 * SECOND, 1), (11 * SECOND, 2)] {
+        let setup = Setup::new();
+        let a = setup.node(plain()).await;
+        let b = setup.node(plain()).await;
+        setup.respond(load_time, Ok(value("slow")));
+        tokio::join!(a.text(), b.text());
+        assert_eq!(setup.calls(), loads, "{load_time:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn other_nodes_wait_only_2_s_for_token_records() {
+    let setup = Setup::new();
+    let mut nodes = [setup.node(plain()).await, setup.node(plain()).await];
+    for node in &mut nodes {
+        node.cache = node.mesh.own_cache(Namespace::new("authmesh-tokens/owners")).unwrap();
+    }
+    setup.respond(FOREVER, Err(DOWN));
+    nodes[0].spawn_read();
+    pass(MS).await;
+
+    setup.respond(Duration::ZERO, Ok(value("new")));
+    nodes[1].expect("new", 2 * SECOND).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn no_node_waits_longer_than_the_lock_lasts_for_a_dead_loader() {
+    let setup = Setup::new();
+    let a = setup.node(plain()).await;
+    let b = setup.node(plain()).await;
+    setup.respond(FOREVER, Err(DOWN));
+    a.spawn_read();
+    pass(MS).await;
+    a.wire.faults().cut();
+
+    setup.respond(Duration::ZERO, Ok(value("new")));
+    let (text, took) = timed(b.text()).await;
+    assert_eq!(text, "new");
+    assert!(took < SECOND + 100 * MS, "{took:?}");
+}

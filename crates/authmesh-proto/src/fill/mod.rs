@@ -28,7 +28,7 @@ use core::time::Duration;
 use crate::ident::{EntryName, Epoch, Nonce};
 use crate::time::Moment;
 
-mod stale;
+pub(crate) mod stale;
 mod state_hash;
 #[cfg(test)]
 mod tests;

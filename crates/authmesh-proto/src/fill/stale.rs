@@ -15,7 +15,7 @@ pub(super) const MAX_ERROR_DELAY: Duration = Duration::from_secs(2);
 /// After this long without a try, the source may have recovered, so readers wait for it again.
 const FAILURE_MEMORY: Duration = Duration::from_secs(10);
 /// How long a load without a timeout runs alone.
-const FIRST_HEDGE_DELAY: Duration = Duration::from_secs(10);
+pub const FIRST_HEDGE_DELAY: Duration = Duration::from_secs(10);
 
 /// A record with this tag may be served stale. No invalidation names it. Part of the format of L2.
 pub const STALE_TAG: ScopeId = ScopeId(*b"authmesh/stale/1");

@@ -28,7 +28,7 @@ pub(crate) trait Loader<V, E>: Send + 'static {
         None
     }
 
-    /// How long to wait for the load of another node before this loader runs too.
+    /// How long a token check waits for the load of another node before this loader runs too.
     fn wait_timeout(&self) -> Duration {
         FillConfig::DEFAULT.wait
     }

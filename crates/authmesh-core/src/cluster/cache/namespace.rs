@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use authmesh_proto::fill::FillConfig;
+use authmesh_proto::internal::FIRST_HEDGE_DELAY;
 
 use crate::base::error::BuildError;
 use crate::base::limits;
@@ -85,15 +86,15 @@ impl Namespace {
     /// otherwise none.
     ///
     /// Without a timeout, a new caller adds a load after 10 s, then after 20 s more, and so on. The first value serves
-    /// all callers, and the other loaders are dropped.
+    /// all callers, and the other loaders are dropped. Other nodes start their own load after 10 s.
     #[must_use]
     pub fn load_timeout(mut self, timeout: Duration) -> Self {
         self.load_timeout = Some(timeout);
         self
     }
 
-    /// Whether nodes share entries through Redis. Counters and [`Cache::insert_if_absent`](super::Cache::insert_if_absent)
-    /// always use Redis. Default: yes.
+    /// Whether nodes share entries through Redis. Counters and
+    /// [`Cache::insert_if_absent`](super::Cache::insert_if_absent) always use Redis. Default: yes.
     #[must_use]
     pub fn l2(mut self, l2: bool) -> Self {
         self.l2 = l2;
@@ -135,9 +136,11 @@ impl Namespace {
         self.load_timeout.is_none() && self.stale_for.is_none() && !self.holds_provider_responses
     }
 
-    pub(super) fn fill_config(&self, wait: Duration) -> FillConfig {
+    /// A token check waits `token_wait` for another node's load. Other reads wait as long as for a load on this node.
+    pub(super) fn fill_config(&self, token_wait: Duration) -> FillConfig {
+        let is_for_tokens = self.holds_provider_responses || self.reserved().is_some();
         FillConfig {
-            wait,
+            wait: if is_for_tokens { token_wait } else { FIRST_HEDGE_DELAY },
             load_timeout: self
                 .load_timeout
                 .or(self.serves_stale().then_some(DEFAULT_REFRESH_TIMEOUT)),
