@@ -1,8 +1,9 @@
 //! Caches names and lists of them from PostgreSQL, and keeps serving them while the database is down.
 //!
-//! `DATABASE_URL=postgres://... cargo run -p authmesh-examples --example postgres_cache`. It creates the table
-//! `example_names`. The guide is `docs/cache-data.md`.
+//! `DATABASE_URL=postgres://... cargo run -p authmesh-examples --example postgres_cache`. It creates the tables
+//! `example_names` and `example_prices`. The guide is `docs/cache-data.md`.
 
+use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,7 +13,7 @@ use authmesh::{AuthMesh, Cache, CacheValue, Namespace};
 use authmesh_examples::{Error, Login, listen, stop, try_this};
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
-use axum::routing::get;
+use axum::routing::{get, post, put};
 use axum::{Json, Router};
 use serde_json::{Value, json};
 use sqlx::PgPool;
@@ -26,8 +27,12 @@ struct App {
     names: Cache<Option<String>>,
     /// The IDs on each page of the directory.
     lists: Cache<Vec<String>>,
+    /// In cents, by the product's integer ID.
+    prices: Cache<Option<i64>>,
     pool: PgPool,
 }
+
+type Commit = Pin<Box<dyn Future<Output = Result<(), Error>> + Send>>;
 
 /// A missing row is `Ok(None)`. With `fetch_one` it would be an error, and the cache would serve the deleted name.
 async fn load_name(pool: PgPool, user: String) -> Result<Option<String>, Arc<sqlx::Error>> {
@@ -46,8 +51,13 @@ async fn load_list(pool: PgPool, page: u32) -> Result<CacheValue<Vec<String>>, A
     Ok(CacheValue::new(users).tag(ALL_LISTS))
 }
 
+async fn load_prices(pool: PgPool, ids: Vec<String>) -> Result<Vec<(String, i64)>, Arc<sqlx::Error>> {
+    let query = sqlx::query_as("SELECT id::text, cents FROM example_prices WHERE id = ANY($1::bigint[])").bind(ids);
+    Ok(query.fetch_all(&pool).await?)
+}
+
 /// Other readers see the change only at the commit, so only the commit runs inside the writes.
-async fn save_name(App { names, lists, pool }: App, user: String, name: String) -> Result<(), Error> {
+async fn save_name(App { names, lists, pool, .. }: App, user: String, name: String) -> Result<(), Error> {
     let query = sqlx::query("INSERT INTO example_names VALUES ($1, $2) ON CONFLICT (id) DO UPDATE SET name = $2");
     let mut transaction = pool.begin().await?;
     query.bind(&user).bind(name).execute(&mut *transaction).await?;
@@ -55,6 +65,23 @@ async fn save_name(App { names, lists, pool }: App, user: String, name: String) 
     let write_row = || async move { names.write([user], || transaction.commit()).await };
     let row_written = lists.write_tagged([], [ALL_LISTS], write_row).await?.into_result()?;
     Ok(row_written.into_result()?)
+}
+
+/// One `write` takes at most 64 keys, so the writes are nested, and the innermost one commits.
+async fn save_prices(App { prices, pool, .. }: App, ids: Vec<i64>, cents: i64) -> Result<(), Error> {
+    let query = sqlx::query(
+        "INSERT INTO example_prices SELECT DISTINCT unnest($1), $2 ON CONFLICT (id) DO UPDATE SET cents = $2",
+    );
+    let mut transaction = pool.begin().await?;
+    query.bind(&ids).bind(cents).execute(&mut *transaction).await?;
+
+    let mut commit: Commit = Box::pin(async move { Ok(transaction.commit().await?) });
+    for chunk in ids.chunks(64) {
+        let keys: Vec<String> = chunk.iter().map(i64::to_string).collect();
+        let prices = prices.clone();
+        commit = Box::pin(async move { prices.write(keys, || commit).await?.into_result() });
+    }
+    commit.await
 }
 
 fn unavailable(error: impl std::fmt::Display) -> StatusCode {
@@ -77,7 +104,7 @@ async fn read(State(App { names, pool, .. }): State<App>, auth: Auth) -> Result<
 
 /// Takes at most two queries: one for the list, and one for all of its names that are not cached.
 async fn directory(
-    State(App { names, lists, pool }): State<App>,
+    State(App { names, lists, pool, .. }): State<App>,
     Path(page): Path<u32>,
 ) -> Result<Json<Vec<String>>, StatusCode> {
     let list_pool = pool.clone();
@@ -102,10 +129,36 @@ async fn rename(State(app): State<App>, auth: Auth, name: String) -> Result<Stat
     Ok(StatusCode::NO_CONTENT)
 }
 
+async fn quote(
+    State(App { prices, pool, .. }): State<App>,
+    Json(ids): Json<Vec<i64>>,
+) -> Result<Json<Vec<Option<i64>>>, StatusCode> {
+    let keys = ids.iter().map(i64::to_string);
+    let prices = prices.get_or_load_many(keys, move |missing| load_prices(pool.clone(), missing));
+
+    let mut found = Vec::new();
+    for price in prices.await {
+        found.push(*price.map_err(unavailable)?);
+    }
+    Ok(Json(found))
+}
+
+async fn reprice(
+    State(app): State<App>,
+    Path(cents): Path<i64>,
+    Json(ids): Json<Vec<i64>>,
+) -> Result<StatusCode, StatusCode> {
+    save_prices(app, ids, cents).await.map_err(unavailable)?;
+    Ok(StatusCode::NO_CONTENT)
+}
+
 /// Serves until the process receives a stop signal.
 pub async fn run(login: Login, listener: TcpListener, database_url: String, lifetime: Duration) -> Result<(), Error> {
     let pool = PgPool::connect(&database_url).await?;
     sqlx::query("CREATE TABLE IF NOT EXISTS example_names (id text PRIMARY KEY, name text NOT NULL)")
+        .execute(&pool)
+        .await?;
+    sqlx::query("CREATE TABLE IF NOT EXISTS example_prices (id bigint PRIMARY KEY, cents bigint NOT NULL)")
         .execute(&pool)
         .await?;
 
@@ -120,12 +173,20 @@ pub async fn run(login: Login, listener: TcpListener, database_url: String, life
             .lifetime(lifetime)
             .stale_for(Duration::from_secs(3600)),
     )?;
+    let prices = mesh.cache(Namespace::new("prices").lifetime(lifetime))?;
 
     let app = Router::new()
         .route("/name", get(read).put(rename))
         .route("/directory/{page}", get(directory))
+        .route("/quote", post(quote))
+        .route("/prices/{cents}", put(reprice))
         .layer(mesh.layer())
-        .with_state(App { names, lists, pool });
+        .with_state(App {
+            names,
+            lists,
+            prices,
+            pool,
+        });
     axum::serve(listener, app).with_graceful_shutdown(stop()).await?;
     mesh.shutdown().await;
     Ok(())

@@ -8,7 +8,7 @@ use authmesh_test_support::postgres::Postgres;
 use axum::http::Method;
 use serde_json::json;
 
-use crate::{Example, postgres_cache};
+use crate::{Example, http, postgres_cache, send};
 
 #[tokio::test]
 async fn a_name_outlasts_an_outage_but_not_its_row() {
@@ -61,4 +61,32 @@ async fn a_new_name_changes_its_row_and_the_lists() {
 
     database.stop().await;
     assert_eq!(directory().await, json!(["Bob", "Zoe"]));
+}
+
+#[tokio::test]
+async fn one_transaction_changes_more_rows_than_one_write_takes() {
+    let database = Postgres::start().await;
+    let login = Login::Embedded(TestIssuer::new());
+    let token = login.token("alice", "profile", "s1");
+    let app =
+        Example::start(|listener| postgres_cache::run(login, listener, database.url(), Duration::from_secs(600))).await;
+    let ids: Vec<i64> = (0..200).collect();
+    let send_ids = async |method, path: &str| {
+        let request = http().request(method, format!("{}{path}", app.base));
+        send(request.bearer_auth(&token).json(&ids)).await
+    };
+    let quote = async || {
+        send_ids(Method::POST, "/quote")
+            .await
+            .expect(200, "it is available")
+            .json()
+    };
+    assert_eq!(quote().await, json!(vec![None::<i64>; ids.len()]));
+
+    for cents in [100, 250] {
+        send_ids(Method::PUT, &format!("/prices/{cents}"))
+            .await
+            .expect(204, "the database is up");
+        assert_eq!(quote().await, json!(vec![cents; ids.len()]));
+    }
 }

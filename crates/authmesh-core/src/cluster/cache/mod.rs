@@ -120,6 +120,30 @@ impl<V> From<V> for CacheValue<V> {
 ///
 /// Redis stores values as JSON, so that two versions of a program can share them. A float can change in its last
 /// digit there, unless your program enables the feature `float_roundtrip` of `serde_json`.
+///
+/// Read through the cache, and change the source inside [`Cache::write`]:
+///
+/// ```
+/// # use authmesh_core as authmesh;
+/// use std::time::Duration;
+///
+/// use authmesh::{AuthMesh, Cache, Namespace};
+///
+/// # async fn select_name(_id: u64) -> Result<String, String> { Ok("Alice".to_owned()) }
+/// # async fn update_name(_id: u64, _name: &str) -> Result<(), String> { Ok(()) }
+/// # async fn doc(mesh: AuthMesh) -> Result<(), Box<dyn std::error::Error>> {
+/// let names: Cache<String> = mesh.cache(Namespace::new("names").lifetime(Duration::from_secs(600)))?;
+/// let id = 7;
+///
+/// // On a miss, one node runs the query, and all nodes get its result.
+/// let name = names.get_or_load(id.to_string(), move || select_name(id)).await?;
+/// println!("{name}");
+///
+/// // Every node drops the old name.
+/// let written = names.write([id.to_string()], move || update_name(id, "Alice L.")).await?;
+/// written.into_result()?;
+/// # Ok(()) }
+/// ```
 pub struct Cache<V> {
     shared: Arc<CacheState>,
     _values: PhantomData<fn() -> V>,
