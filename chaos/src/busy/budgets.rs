@@ -87,6 +87,17 @@ pub(super) struct Failure {
     pub(super) reason: String,
 }
 
+impl Failure {
+    /// The node that took a value which did not reach the other nodes, whether it said so or a fetch found out.
+    fn unshared_at(&self) -> Option<usize> {
+        match self.operation {
+            Operation::MissedFetch { stored_at } => Some(stored_at),
+            Operation::Store if self.reason.starts_with("503") => Some(self.target),
+            _ => None,
+        }
+    }
+}
+
 #[derive(Debug)]
 pub(super) struct HealthSample {
     pub(super) at: Instant,
@@ -117,7 +128,7 @@ impl PastFault {
         }
 
         let since_end = failure.during.start.saturating_duration_since(self.during.end);
-        let is_miss = matches!(failure.operation, Operation::MissedFetch { .. });
+        let is_miss = failure.unshared_at().is_some();
         match self.kind {
             FaultKind::Deploy => self.is_miss_at_new_node(failure),
             FaultKind::CrashLoop => {
@@ -131,7 +142,7 @@ impl PastFault {
     }
 
     fn is_miss_at_new_node(&self, failure: &Failure) -> bool {
-        let Operation::MissedFetch { stored_at } = failure.operation else {
+        let Some(stored_at) = failure.unshared_at() else {
             return false;
         };
         self.starts.iter().any(|(node, start)| {

@@ -147,6 +147,12 @@ mod base {
     pub(crate) mod thread;
 }
 
+/// Items that only authmesh's own crates share. The SDK does not export them, and any release may change them.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::cluster::cache::{InsertOutcome, insert_with_outcome};
+}
+
 mod former_names;
 #[doc(hidden)]
 pub mod proto;

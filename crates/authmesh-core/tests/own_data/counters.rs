@@ -29,7 +29,7 @@ async fn each_event_is_counted() {
 
     let expected = json!([{
         "name": SPACE, "hits": 1, "l2": 0, "loads": 1, "failures": 1, "timeouts": 1, "stale": 2, "uncacheable": 1,
-        "misses": 1, "failing": false,
+        "misses": 1, "unshared": 0, "failing": false,
     }]);
     assert_eq!(json!(node.mesh.stats().namespaces), expected);
 }
@@ -69,9 +69,11 @@ async fn namespaces_beyond_the_limit_share_their_counters() {
 }
 
 #[test]
-fn the_counters_of_an_older_node_have_no_misses() {
+fn the_counters_of_an_older_node_lack_the_newer_fields() {
     let stats = NamespaceStats::default();
     let mut older = json!(stats);
-    older.as_object_mut().unwrap().remove("misses").unwrap();
+    for field in ["misses", "unshared"] {
+        older.as_object_mut().unwrap().remove(field).unwrap();
+    }
     assert_eq!(serde_json::from_value::<NamespaceStats>(older).unwrap(), stats);
 }

@@ -9,7 +9,7 @@ use crate::support::rare_polling;
 
 const L2_TIMEOUT: Duration = Duration::from_millis(250);
 /// A lease, and the time to notice the first failure.
-const LONG_OUTAGE: Duration = Duration::from_secs(6);
+pub(super) const LONG_OUTAGE: Duration = Duration::from_secs(6);
 
 fn channel_of_call(call: &Call) -> Option<ChannelId> {
     match call {
@@ -26,13 +26,13 @@ fn channel_of_call(call: &Call) -> Option<ChannelId> {
 }
 
 /// The shard has the channel of [`KEY`]. As in a Redis Cluster, the read of all heads hangs with it.
-fn hang_shard(peer: &Peer) -> Fault {
+pub(super) fn hang_shard(peer: &Peer) -> Fault {
     let channel = channel_of(KEY);
     let needs_shard = move |call: &Call| call.op() == Op::Heads || channel_of_call(call) == Some(channel);
     peer.wire.faults().when(needs_shard).hang()
 }
 
-fn key_on_healthy_shard() -> String {
+pub(super) fn key_on_healthy_shard() -> String {
     let channel = ChannelId::all().find(|channel| *channel != channel_of(KEY));
     keys_in(channel.unwrap()).next().unwrap()
 }

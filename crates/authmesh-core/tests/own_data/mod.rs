@@ -6,6 +6,7 @@ mod claims;
 mod counters;
 mod deploys;
 mod hanging_redis;
+mod inserts;
 mod loads;
 mod model;
 mod pair;

@@ -44,6 +44,9 @@ pub struct NamespaceStats {
     pub stale: u64,
     /// Values that had too many tags, or were too large for L2.
     pub uncacheable: u64,
+    /// Inserted values that other nodes may lack, because Redis failed or was slow.
+    #[serde(default)]
+    pub unshared: u64,
     /// Whether the loads keep failing.
     pub failing: bool,
 }
@@ -58,6 +61,7 @@ impl NamespaceStats {
         self.timeouts = self.timeouts.saturating_add(other.timeouts);
         self.stale = self.stale.saturating_add(other.stale);
         self.uncacheable = self.uncacheable.saturating_add(other.uncacheable);
+        self.unshared = self.unshared.saturating_add(other.unshared);
         self.failing |= other.failing;
     }
 }
@@ -69,6 +73,7 @@ pub(crate) struct NamespaceCounters {
     pub(crate) misses: Counter,
     pub(crate) stale: Counter,
     pub(crate) uncacheable: Counter,
+    pub(crate) unshared: Counter,
     loads: Counter,
     failures: Counter,
     timeouts: Counter,
@@ -120,6 +125,7 @@ impl NamespaceCounters {
             timeouts: self.timeouts.get(),
             stale: self.stale.get(),
             uncacheable: self.uncacheable.get(),
+            unshared: self.unshared.get(),
             failing: self
                 .streak
                 .lock()

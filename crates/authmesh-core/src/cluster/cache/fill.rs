@@ -315,7 +315,9 @@ impl FillRun<'_> {
                 let ttl = value.lifespan.usable_for;
                 match old_record {
                     Some(old_record) => writer.replace(name, nonce, old_record, record, ttl).await,
-                    None => writer.store(name, nonce, record, ttl).await,
+                    None => {
+                        writer.store(name, nonce, record, ttl).await;
+                    }
                 }
             });
         }

@@ -200,15 +200,22 @@ impl CacheState {
             .then(|| self.seal(name, place, |tag| captured.applied[tag.slot().channel.index()], value))
     }
 
-    /// Replaces the lock with the record, if the lock is still ours.
-    pub(super) async fn store(&self, name: EntryName, nonce: Nonce, record: Option<Vec<u8>>, ttl: Duration) {
+    /// Replaces the lock with the record. Returns whether the lock was still ours, or `None` if there is no record or
+    /// the call has failed.
+    pub(super) async fn store(
+        &self,
+        name: EntryName,
+        nonce: Nonce,
+        record: Option<Vec<u8>>,
+        ttl: Duration,
+    ) -> Option<bool> {
         let node = &self.node;
-        if let Some(record) = record {
-            node.call_l2("store", name, node.ports.store.store(name, nonce, record, ttl))
-                .await;
-        } else {
+        let Some(record) = record else {
             node.release_lock(name, nonce).await;
-        }
+            return None;
+        };
+        node.call_l2("store", name, node.ports.store.store(name, nonce, record, ttl))
+            .await
     }
 
     /// Stores a refreshed record, if L2 still has `old_record`, and releases the refresh lock.

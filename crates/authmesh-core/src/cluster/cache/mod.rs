@@ -10,6 +10,7 @@ mod collector;
 mod entry;
 mod fill;
 mod flight;
+mod insert;
 mod l2;
 mod loader;
 mod lock_guard;
@@ -33,7 +34,7 @@ use std::time::Duration;
 use authmesh_proto::crypto::ScopeKind;
 use authmesh_proto::fill::Lifespan;
 use authmesh_proto::freshness::{Dependency, Version};
-use authmesh_proto::ident::{EntryName, Epoch, Nonce, Position, ScopeId};
+use authmesh_proto::ident::{EntryName, Epoch, Position, ScopeId};
 use authmesh_proto::statement::{Note, Revocation, RevocationKey, StatementBody, to_full_hour};
 use authmesh_proto::time::{Moment, Unix};
 use serde::Serialize;
@@ -43,14 +44,13 @@ use crate::base::error::{BuildError, CacheError, RevokeError};
 use crate::base::limits;
 use crate::base::telemetry::NamespaceCounters;
 use crate::cluster::l1::{KeyDigester, RowState};
-use crate::cluster::node::{CatchUp, Coherence, History, Node, WhenBlind};
-use crate::ports::LeaseOutcome;
+use crate::cluster::node::{Coherence, History, Node, WhenBlind};
 
 pub(crate) use caches::Caches;
 use entry::Aging;
 pub(crate) use entry::Entry;
+pub use insert::{InsertOutcome, insert_with_outcome};
 pub(crate) use loader::{Loader, ValueFilter};
-use lock_guard::LockGuard;
 pub use namespace::Namespace;
 pub use read::CacheRead;
 pub(crate) use statistics::{cluster_namespaces, keep_publishing_namespaces};
@@ -313,6 +313,9 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
     /// not kept while the key's source is being written ([`Cache::write`]), if another insert came first, or if it has
     /// [too many tags](CacheValue::tag).
     ///
+    /// If Redis fails or is slow, only this node may have the new value. That is no error, and counts as
+    /// [`unshared`](crate::NamespaceStats::unshared).
+    ///
     /// A value from your own query can overwrite a newer change. Query inside [`Cache::get_or_load`] instead.
     ///
     /// The error does not implement `Display`, because `()` does not. Convert it like this:
@@ -328,48 +331,7 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
     /// # Errors
     /// When the value cannot be encoded, or the old one cannot be invalidated. Nothing has changed then.
     pub async fn insert(&self, key: impl AsRef<[u8]>, value: impl Into<CacheValue<V>>) -> Result<(), CacheError<()>> {
-        let name = self.shared.name(key.as_ref());
-        let prepared = self.shared.prepare(value.into()).map_err(CacheError::Encode)?;
-        let invalidation = self
-            .shared
-            .node
-            .invalidate_and_wait(StatementBody::KeyInvalidation(name))
-            .await;
-        invalidation.map_err(CacheError::Statement)?;
-        // Another node's earlier invalidation must not delete the new value either.
-        CatchUp::begin(&self.shared.node)
-            .await_positions(&name, &prepared.tags)
-            .await;
-
-        let captured = self.shared.capture();
-        let nonce = Nonce(self.shared.node.random());
-        let applied_epoch = captured.applied[name.slot().channel.index()].map(|(epoch, _)| epoch);
-        let guard = LockGuard::new(&self.shared.node, name, nonce);
-        let mut is_kept = true;
-        match self.shared.acquire_lock(&name, nonce, None).await {
-            // This node got the lock. The value records log positions, which are only comparable within one epoch. It
-            // is also bound to the L2 generation, whose change outdates all L2 values of the channel.
-            Some(LeaseOutcome::Taken(epoch, l2_generation)) if applied_epoch == Some(epoch) => {
-                let log_version = (epoch, l2_generation);
-                let record = self.shared.seal_loaded(&name, log_version, &captured, &prepared);
-                self.shared
-                    .store(name, nonce, record, prepared.lifespan.usable_for)
-                    .await;
-            }
-            // This value may be outdated: its source is being written, or another writer has stored a value or has the
-            // lock.
-            Some(LeaseOutcome::OnHold | LeaseOutcome::Present | LeaseOutcome::Held(_)) => is_kept = false,
-            // L2 is in another epoch than this node, so only L1 gets the value. Fills must not wait for the lock.
-            Some(LeaseOutcome::Taken(..)) => self.shared.node.release_lock(name, nonce).await,
-            // L2 failed: only L1 gets the value.
-            _ => {}
-        }
-        guard.dismiss();
-
-        if is_kept {
-            self.shared.keep_in_l1(&name, captured.version, &prepared);
-        }
-        Ok(())
+        insert_with_outcome(self, key.as_ref(), value.into()).await.map(drop)
     }
 
     /// Invalidates a key on every node. Returns `false` if the invalidation was not confirmed in time. It is still in

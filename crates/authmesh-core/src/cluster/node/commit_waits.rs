@@ -106,6 +106,11 @@ impl Node {
         }
     }
 
+    /// Whether the calls or the commits in this channel have failed for a whole lease.
+    pub(crate) fn is_redis_down(&self, channel: ChannelId) -> bool {
+        self.l2_outages.is_down(channel) || self.commit_outages.duration(channel) >= self.lease
+    }
+
     /// Whether Redis responds and accepts commits to this channel, as far as the node knows.
     pub(crate) fn is_log_available(&self, channel: ChannelId) -> bool {
         // The read of all heads also fails if only another shard is down.

@@ -43,6 +43,10 @@ impl SubmittedStatement {
         }
     }
 
+    pub(crate) fn is_in_log(&self) -> bool {
+        self.progress.borrow().is_in_log
+    }
+
     /// Waits until `is_enough` accepts the progress, or until the deadline. Returns the last progress. Cancel safe.
     pub(crate) async fn wait(
         &mut self,

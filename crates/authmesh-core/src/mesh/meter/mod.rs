@@ -215,6 +215,7 @@ fn register_namespaces(meter: &Meter, node: &Arc<Node>) {
                     ("timed_out", namespace.timeouts),
                     ("stale", namespace.stale),
                     ("uncacheable", namespace.uncacheable),
+                    ("unshared", namespace.unshared),
                 ];
                 for (event, count) in events {
                     let labels = [

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use authmesh_core::internal::{InsertOutcome, insert_with_outcome};
 use authmesh_core::jose::json::{DeserializeError, deserialize};
 use authmesh_core::{AuthMesh, Cache, CacheError, CacheValue, Namespace, RedisHealth};
 use axum::body::Body;
@@ -202,7 +203,7 @@ async fn write(
     query: Parameters,
     headers: HeaderMap,
     body: Body,
-) -> Result<StatusCode, Problem> {
+) -> Result<Response, Problem> {
     let (cache, key) = app.entry(path)?;
     let options = QueryOptions::read(query, &["ttl", "tag"])?;
     let body = axum::body::to_bytes(body, MAX_VALUE_BYTES).await.map_err(|_| {
@@ -221,17 +222,25 @@ async fn write(
     let entry = CacheValue::new(value).lifetime(options.ttl.unwrap_or(DEFAULT_TTL));
     let entry = options.tags.into_iter().fold(entry, CacheValue::tag);
     match headers.get(IF_NONE_MATCH).map(HeaderValue::as_bytes) {
-        None => cache.insert(key, entry).await?,
-        Some(b"*") if cache.insert_if_absent(key, entry).await? => {}
-        Some(b"*") => return Ok(StatusCode::PRECONDITION_FAILED),
-        Some(_) => {
-            return Err(Problem::new(
-                problem::BAD_VALUE,
-                "If-None-Match supports only the value *",
-            ));
-        }
+        None => respond_to_insert(insert_with_outcome(&cache, key.as_bytes(), entry).await?),
+        Some(b"*") if cache.insert_if_absent(key, entry).await? => Ok(StatusCode::NO_CONTENT.into_response()),
+        Some(b"*") => Ok(StatusCode::PRECONDITION_FAILED.into_response()),
+        Some(_) => Err(Problem::new(
+            problem::BAD_VALUE,
+            "If-None-Match supports only the value *",
+        )),
     }
-    Ok(StatusCode::NO_CONTENT)
+}
+
+fn respond_to_insert(outcome: InsertOutcome) -> Result<Response, Problem> {
+    match outcome {
+        InsertOutcome::Stored | InsertOutcome::Superseded => Ok(StatusCode::NO_CONTENT.into_response()),
+        InsertOutcome::Local => Ok((StatusCode::NO_CONTENT, [("x-authmesh-stored", "local")]).into_response()),
+        InsertOutcome::Failed => Err(Problem::new(
+            problem::STORE_UNAVAILABLE,
+            "Redis failed or was slow, so other nodes may lack the new value: try again",
+        )),
+    }
 }
 
 async fn remove(State(app): SharedState, path: EntryPath) -> Result<impl IntoResponse, Problem> {

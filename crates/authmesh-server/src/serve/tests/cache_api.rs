@@ -111,3 +111,35 @@ async fn a_parameter_that_does_not_apply_is_rejected() {
     }
     assert_eq!(client.send("GET", "p/a", &[], "").await.0, 200);
 }
+
+impl CacheApiClient {
+    /// Returns the status, and the header `X-Authmesh-Stored`.
+    async fn put(&self, path: &str) -> (u16, Option<String>) {
+        let bearer = format!("Bearer {CREDENTIAL}");
+        let headers = [("Authorization", bearer.as_str())];
+        let response = call(&self.0, "PUT", &format!("/v1/cache/{path}"), &headers, "1").await;
+        let stored = response.headers().get("X-Authmesh-Stored");
+        (
+            response.status().as_u16(),
+            stored.map(|stored| stored.to_str().unwrap().to_owned()),
+        )
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_put_fails_until_redis_is_known_to_be_down_and_then_says_where_the_value_is() {
+    let (setup, client) = client().await;
+    assert_eq!(client.put("p/shared").await, (204, None));
+
+    setup.cluster.set_available(false);
+    assert_eq!(client.put("p/early").await, (503, None));
+
+    tokio::time::sleep(Duration::from_secs(6)).await;
+    assert_eq!(client.put("p/early").await, (204, Some("local".to_owned())));
+}
+
+#[tokio::test]
+async fn a_value_that_is_too_short_lived_for_redis_is_no_failure() {
+    let (_setup, client) = client().await;
+    assert_eq!(client.put("p/k?ttl=500ms").await, (204, Some("local".to_owned())));
+}

@@ -10,6 +10,7 @@ const COUNTERS = {
   timeouts: "Timeouts",
   stale: "Stale reads",
   uncacheable: "Uncacheable",
+  unshared: "Unshared",
 };
 const SCOPE_NOTE = "Counted on all running nodes since their start. Without Redis, only this node counts.";
 

@@ -1,0 +1,120 @@
+//! Replaces a key's value on every node, and finds out whether the other nodes have got the new one.
+
+use authmesh_proto::ident::{EntryName, Nonce};
+use authmesh_proto::statement::StatementBody;
+use serde::Serialize;
+use tokio::time::Instant;
+
+use super::lock_guard::LockGuard;
+use super::{Cache, CacheState, CacheValue, FillCapture, PreparedValue};
+use crate::base::error::{CacheError, RevokeError};
+use crate::cluster::node::{COMMIT_WAIT, CatchUp};
+use crate::ports::LeaseOutcome;
+
+/// What became of an inserted value. The old value is invalidated in every case.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum InsertOutcome {
+    /// The value is stored for all nodes that share this node's L2.
+    Stored,
+    /// A concurrent write has replaced the value, or holds its key.
+    Superseded,
+    /// Only this node has the value, because Redis is known to be down or takes no such value.
+    Local,
+    /// The other nodes may lack the value, although Redis is not known to be down. Another try may succeed.
+    Failed,
+}
+
+/// Like [`Cache::insert`], and also says what became of the value.
+///
+/// # Errors
+/// As [`Cache::insert`].
+pub async fn insert_with_outcome<V: Serialize + Send + Sync + 'static>(
+    cache: &Cache<V>,
+    key: &[u8],
+    value: CacheValue<V>,
+) -> Result<InsertOutcome, CacheError<()>> {
+    let shared = &cache.shared;
+    let value = shared.prepare(value).map_err(CacheError::Encode)?;
+    let outcome = shared.insert(shared.name(key), &value).await;
+    outcome.map_err(CacheError::Statement)
+}
+
+/// What an insert has achieved in L2.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum L2Write {
+    Stored,
+    /// L2 has another value, or another writer has the lock or has removed ours.
+    Taken,
+    /// The key's source is being written, so this value may be outdated.
+    OnHold,
+    Failed,
+}
+
+impl CacheState {
+    async fn insert(&self, name: EntryName, value: &PreparedValue) -> Result<InsertOutcome, RevokeError> {
+        let node = &self.node;
+        let is_in_log = self.invalidate_through_log(name).await?;
+        // Another node's earlier invalidation must not delete the new value either.
+        let is_caught_up = CatchUp::begin(node).await_positions(&name, &value.tags).await;
+
+        let captured = self.capture();
+        let written = self.write_to_l2(name, &captured, value).await;
+        // Before the invalidation is in the log, L2 may still have the old value or the lock of its load.
+        if written == L2Write::OnHold || (written == L2Write::Taken && is_in_log) {
+            return Ok(InsertOutcome::Superseded);
+        }
+        self.keep_in_l1(&name, captured.version, value);
+
+        if !node.ports.has_log || (written == L2Write::Stored && is_in_log && is_caught_up) {
+            return Ok(InsertOutcome::Stored);
+        }
+        if !self.namespace.l2 || (is_in_log && !value.fits_l2()) {
+            return Ok(InsertOutcome::Local);
+        }
+        self.counters.unshared.add();
+        Ok(if node.is_redis_down(name.slot().channel) {
+            InsertOutcome::Local
+        } else {
+            InsertOutcome::Failed
+        })
+    }
+
+    /// Returns whether the invalidation has reached the log in time. Its commit deletes the value that L2 has then.
+    async fn invalidate_through_log(&self, name: EntryName) -> Result<bool, RevokeError> {
+        let node = &self.node;
+        let mut invalidation = node.submit_data_invalidation(StatementBody::KeyInvalidation(name))?;
+        let deadline = Instant::now() + COMMIT_WAIT;
+        if node.await_commit(&mut invalidation, deadline).await {
+            node.await_log_entry(&mut invalidation, deadline).await;
+        }
+        Ok(invalidation.is_in_log())
+    }
+
+    async fn write_to_l2(&self, name: EntryName, captured: &FillCapture, value: &PreparedValue) -> L2Write {
+        let nonce = Nonce(self.node.random());
+        let applied_epoch = captured.applied[name.slot().channel.index()].map(|(epoch, _)| epoch);
+        let guard = LockGuard::new(&self.node, name, nonce);
+        let written = match self.acquire_lock(&name, nonce, None).await {
+            // This node got the lock. The value records log positions, which are only comparable within one epoch. It
+            // is also bound to the L2 generation, whose change outdates all L2 values of the channel.
+            Some(LeaseOutcome::Taken(epoch, l2_generation)) if applied_epoch == Some(epoch) => {
+                let record = self.seal_loaded(&name, (epoch, l2_generation), captured, value);
+                match self.store(name, nonce, record, value.lifespan.usable_for).await {
+                    Some(true) => L2Write::Stored,
+                    Some(false) => L2Write::Taken,
+                    None => L2Write::Failed,
+                }
+            }
+            // L2 is in another epoch than this node. Fills must not wait for the lock.
+            Some(LeaseOutcome::Taken(..)) => {
+                self.node.release_lock(name, nonce).await;
+                L2Write::Failed
+            }
+            Some(LeaseOutcome::Present | LeaseOutcome::Held(_)) => L2Write::Taken,
+            Some(LeaseOutcome::OnHold) => L2Write::OnHold,
+            Some(LeaseOutcome::NO_LOG) | None => L2Write::Failed,
+        };
+        guard.dismiss();
+        written
+    }
+}

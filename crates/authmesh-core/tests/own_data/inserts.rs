@@ -1,0 +1,134 @@
+//! An insert knows whether the other nodes have got its value.
+
+use authmesh_core::WriteOptions;
+use authmesh_core::internal::{InsertOutcome, insert_with_outcome};
+use authmesh_testkit::Op;
+
+use super::hanging_redis::{LONG_OUTAGE, hang_shard, key_on_healthy_shard};
+use super::pair::{Peer, Transport, pair};
+use super::*;
+use crate::support::Testbed;
+
+const TRANSPORTS: [Transport; 2] = [Transport::Redis, Transport::RedisAndGossip];
+
+impl Peer {
+    async fn put(&self, key: &str, text: &str) -> InsertOutcome {
+        let outcome = insert_with_outcome(&self.cache, key.as_bytes(), value(text)).await;
+        outcome.unwrap()
+    }
+
+    fn unshared(&self) -> u64 {
+        self.mesh.stats().namespaces[0].unshared
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_stored_value_reaches_the_other_node() {
+    for transport in TRANSPORTS {
+        let (_testbed, [a, b]) = pair(transport).await;
+        assert_eq!(a.put(KEY, "new").await, InsertOutcome::Stored);
+        assert_eq!(b.get(KEY).await.as_deref(), Some("new"));
+        assert_eq!(a.unshared(), 0);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn one_slow_call_fails_the_insert_and_not_the_next_one() {
+    for op in [Op::Lease, Op::StoreValue] {
+        let (_testbed, [a, b]) = pair(Transport::Redis).await;
+        a.wire.faults().on(op).once().hang();
+        assert_eq!(a.put(KEY, "first").await, InsertOutcome::Failed, "{op:?}");
+        assert_eq!(a.unshared(), 1);
+
+        assert_eq!(a.put(KEY, "second").await, InsertOutcome::Stored, "{op:?}");
+        assert_eq!(b.get(KEY).await.as_deref(), Some("second"));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_late_commit_fails_the_insert_with_or_without_an_old_value() {
+    for transport in TRANSPORTS {
+        for key in [KEY, "absent"] {
+            let (_testbed, [a, _b]) = pair(transport).await;
+            a.put(KEY, "old").await;
+            a.wire.faults().on(Op::Commit).hang();
+            assert_eq!(a.put(key, "new").await, InsertOutcome::Failed, "{transport:?}, {key}");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn losing_to_a_hold_is_no_failure() {
+    let (_testbed, [a, b]) = pair(Transport::Redis).await;
+    let hold = b
+        .cache
+        .write_with(WriteOptions::default().linger(SECOND), [KEY], || async {});
+    assert!(hold.await.unwrap().held);
+
+    assert_eq!(a.put(KEY, "new").await, InsertOutcome::Superseded);
+    assert_eq!(a.get(KEY).await, None);
+}
+
+#[tokio::test(start_paused = true)]
+async fn losing_to_a_concurrent_insert_is_no_failure() {
+    for op in [Op::Lease, Op::StoreValue] {
+        let (_testbed, [a, b]) = pair(Transport::Redis).await;
+        a.wire.faults().on(op).delay(100 * MS);
+        let later_insert = async {
+            pass(50 * MS).await;
+            b.put(KEY, "second").await
+        };
+
+        let outcomes = tokio::join!(a.put(KEY, "first"), later_insert);
+        assert_eq!(outcomes, (InsertOutcome::Superseded, InsertOutcome::Stored), "{op:?}");
+        assert_eq!(a.get(KEY).await.as_deref(), Some("second"));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn in_a_known_outage_only_this_node_has_the_value() {
+    for transport in TRANSPORTS {
+        let (testbed, [a, _b]) = pair(transport).await;
+        testbed.cluster.set_available(false);
+        assert_eq!(a.put("early", "new").await, InsertOutcome::Failed, "{transport:?}");
+        pass(LONG_OUTAGE).await;
+
+        assert_eq!(a.put(KEY, "new").await, InsertOutcome::Local, "{transport:?}");
+        assert_eq!(a.get(KEY).await.as_deref(), Some("new"));
+        assert_eq!(a.unshared(), 2);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_redis_that_has_rejected_commits_for_a_lease_is_down() {
+    let (testbed, [a, _b]) = pair(Transport::Redis).await;
+    a.put(KEY, "old").await;
+    testbed.cluster.set_accepts_commits(false);
+    assert_eq!(a.put(KEY, "first").await, InsertOutcome::Failed);
+    pass(LONG_OUTAGE).await;
+
+    assert_eq!(a.put(KEY, "second").await, InsertOutcome::Local);
+    assert_eq!(a.get(KEY).await.as_deref(), Some("second"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_hanging_shard_fails_no_insert_on_another_shard() {
+    let (_testbed, [a, b]) = pair(Transport::RedisAndGossip).await;
+    hang_shard(&a);
+    // Gossip confirms the invalidation first.
+    a.wire.faults().on(Op::Commit).delay(100 * MS);
+    pass(LONG_OUTAGE).await;
+
+    let key = key_on_healthy_shard();
+    assert_eq!(a.put(&key, "new").await, InsertOutcome::Stored);
+    assert_eq!(b.get(&key).await.as_deref(), Some("new"));
+    assert_eq!(a.put(KEY, "new").await, InsertOutcome::Local);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_without_redis_has_no_one_to_share_with() {
+    let mesh = Testbed::new().builder("alone").start().await.unwrap();
+    let cache = mesh.cache(plain()).unwrap();
+    let outcome = insert_with_outcome(&cache, b"key", value("new").lifetime(MS)).await;
+    assert_eq!(outcome, Ok(InsertOutcome::Stored));
+}
