@@ -3,7 +3,7 @@
 use authmesh_proto::internal::HISTORY_ENTRIES;
 use authmesh_testkit::Op;
 
-use super::pair::{Transport, channel_of_tag, fill_log, pair_with};
+use super::pair::{Transport, channel_of, channel_of_tag, fill_log, pair_with};
 use super::*;
 use crate::support::rare_polling;
 
@@ -96,6 +96,32 @@ async fn a_key_that_a_lagging_node_wins_after_a_clear_stays_won() {
 
     assert_eq!(b.cache.insert_if_absent(KEY, value("first")).await, Ok(true));
     assert_eq!(a.cache.insert_if_absent(KEY, value("second")).await, Ok(false));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_that_cannot_validate_a_value_loses_only_if_it_knows_no_invalidation() {
+    for (order, expected) in [
+        (&["claim"][..], Ok(false)),
+        (&["clear", "claim"], Err(CacheError::Undecided)),
+        (&["claim", "clear"], Ok(true)),
+    ] {
+        let (_testbed, [a, b]) = pair_with(Transport::Redis, |builder| builder).await;
+        for step in order {
+            assert!(match *step {
+                "claim" => a.cache.insert_if_absent(KEY, value("first")).await.unwrap(),
+                _ => a.cache.clear().await.unwrap(),
+            });
+        }
+        pass(MS).await;
+        b.wire.faults().on([Op::Bell, Op::ReadLog]).hang();
+        fill_log(&a.cache, channel_of(KEY), 1).await;
+
+        assert_eq!(
+            b.cache.insert_if_absent(KEY, value("second")).await,
+            expected,
+            "{order:?}"
+        );
+    }
 }
 
 #[tokio::test(start_paused = true)]

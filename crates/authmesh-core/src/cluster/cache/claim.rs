@@ -13,12 +13,22 @@ use authmesh_proto::record::{Content, Record, Stored};
 use tokio::task::JoinSet;
 use tracing::Instrument as _;
 
-use super::l2::L2Lookup;
+use super::l2::{L2Lookup, place_of_record};
 use super::{CacheState, PreparedValue};
 use crate::base::error::CacheError;
 use crate::base::limits;
 use crate::cluster::node::{CatchUp, any_name_in};
-use crate::ports::PortError;
+use crate::ports::{PortError, StoreRead};
+
+/// What speaks against a record that this node cannot validate.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Evidence {
+    /// It has expired, or is older than an invalidation that this node has read from the log.
+    Gone,
+    /// One of its tags was invalidated, perhaps before it was stored.
+    Inconclusive,
+    Absent,
+}
 
 impl CacheState {
     pub(super) async fn store_if_absent(
@@ -40,15 +50,25 @@ impl CacheState {
             node.observe_l2(*name, store.read(*name)),
             self.newest_positions(&value.tags)
         );
-        let (Some(head), Some(positions)) = (read?.head, positions) else {
+        let StoreRead { head, value: stored } = read?;
+        let (Some(head), Some(positions)) = (head, positions) else {
             return Err(PortError::Unavailable("the channel has no log yet".into()).into());
         };
         let outdated = match self.read_record(name).await {
             L2Lookup::Valid((_, lifespan), bytes) if lifespan.fresh_for.is_zero() => Some(bytes),
             L2Lookup::Valid(..) | L2Lookup::OnHold => return Ok(false),
-            L2Lookup::Unproven(bytes) if !self.is_provably_gone(name, &bytes) => return Err(CacheError::Undecided),
-            L2Lookup::Void(bytes) | L2Lookup::Unproven(bytes) => Some(bytes),
-            L2Lookup::Nothing | L2Lookup::Unknown => None,
+            L2Lookup::Void(bytes) => Some(bytes),
+            L2Lookup::Nothing => None,
+            L2Lookup::Unproven(bytes) if self.judge(name, &bytes) == Evidence::Gone => Some(bytes),
+            L2Lookup::Unproven(_) => return Err(CacheError::Undecided),
+            L2Lookup::Unknown => {
+                let record = stored.filter(|bytes| place_of_record(bytes) == Some(head.place()));
+                match record.as_ref().map(|bytes| self.judge(name, bytes)) {
+                    Some(Evidence::Gone) => record,
+                    Some(Evidence::Inconclusive) => return Err(CacheError::Undecided),
+                    Some(Evidence::Absent) | None => None,
+                }
+            }
         };
 
         let position_of = |tag: ScopeId| positions.get(&tag.slot().channel).copied();
@@ -81,8 +101,7 @@ impl CacheState {
         Some(positions)
     }
 
-    /// Whether a record has expired, or is older than an invalidation that this node has read from the log.
-    fn is_provably_gone(&self, name: &EntryName, bytes: &[u8]) -> bool {
+    fn judge(&self, name: &EntryName, bytes: &[u8]) -> Evidence {
         let node = &self.node;
         let Ok(Stored {
             epoch,
@@ -90,14 +109,21 @@ impl CacheState {
             content: Content::Record { expires, sealed },
         }) = Stored::decode(bytes)
         else {
-            return false;
+            return Evidence::Absent;
         };
         let Ok(record) = Record::open(&node.codec.sealer(), name, (epoch, generation), expires, &sealed) else {
-            return false;
+            return Evidence::Absent;
         };
 
-        let is_invalidated = |tag| is_provably_invalidated(&node.revocations(), tag);
-        self.lifespan_of(&record, expires).fresh_for.is_zero() || record.tags.iter().any(is_invalidated)
+        let has_expired = self.lifespan_of(&record, expires).fresh_for.is_zero();
+        let table = node.revocations();
+        if has_expired || record.tags.iter().any(|tag| is_provably_invalidated(&table, tag)) {
+            Evidence::Gone
+        } else if record.tags.iter().any(|tag| table.has_tag_invalidation(tag.tag)) {
+            Evidence::Inconclusive
+        } else {
+            Evidence::Absent
+        }
     }
 }
 

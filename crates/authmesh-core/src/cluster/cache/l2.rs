@@ -286,7 +286,7 @@ impl CacheState {
 }
 
 /// `None` if the bytes are a lock, a hold or malformed.
-fn place_of_record(bytes: &[u8]) -> Option<Place> {
+pub(super) fn place_of_record(bytes: &[u8]) -> Option<Place> {
     let stored = Stored::decode(bytes).ok()?;
     matches!(stored.content, Content::Record { .. }).then_some((stored.epoch, stored.generation))
 }

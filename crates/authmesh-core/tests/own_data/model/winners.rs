@@ -102,11 +102,10 @@ async fn check(transport: Transport, lag: Duration, steps: Vec<(usize, usize, St
                 let began = Instant::now();
                 let result = cache.insert_if_absent(CLAIMED_KEYS[key], value).await;
 
+                // Gossip sends old invalidations to a new node, which must find them in the log first.
+                let is_searching = transport == Transport::RedisAndGossip && began < started_at[node] + SEARCH_TIME;
                 let is_allowed = match &winners[key] {
-                    // Gossip sends old invalidations to a new node, which must find them in the log first.
-                    _ if matches!(result, Err(CacheError::Store(_))) => {
-                        transport == Transport::RedisAndGossip && began < started_at[node] + SEARCH_TIME
-                    }
+                    _ if result.is_err() && is_searching => true,
                     Some(winner) => winner.allows(node, &result, began),
                     None => result == Ok(true),
                 };
