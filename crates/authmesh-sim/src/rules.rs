@@ -136,6 +136,8 @@ pub enum Defect {
     FlagsNotInherited,
     /// A new node takes the positions of tags from a stretch of the log with missing or unreadable entries.
     BrokenHistoryTrusted,
+    /// A node trusts the positions of its tags, although gossip could not supply some statements of their channel.
+    MissedTagsTrusted,
     /// A node without Redis keeps its own L2, although it has missed statements.
     PrivateL2Kept,
     /// Nothing replaces the lost invalidations that their origin has forgotten.
@@ -243,8 +245,8 @@ impl Defect {
         Self::ExcessTagsIgnored,
     ];
 
-    /// Defects in what a new node learns about tags.
-    pub const FOR_TAGS: [Self; 1] = [Self::BrokenHistoryTrusted];
+    /// Defects in what a node knows about tags whose statements it has not received.
+    pub const FOR_TAGS: [Self; 2] = [Self::BrokenHistoryTrusted, Self::MissedTagsTrusted];
 
     /// Defects in stale-serve and refreshes.
     pub const FOR_STALE_VALUES: [Self; 2] = [Self::StaleCheckedEarly, Self::RefreshOverInvalidation];
@@ -331,6 +333,7 @@ impl node::SafetyRules for EnabledRules {
                 SafetyRule::InvalidateAtFlush => Defect::FlushKeepsL1,
                 SafetyRule::InheritFlags => Defect::FlagsNotInherited,
                 SafetyRule::UnbrokenHistory => Defect::BrokenHistoryTrusted,
+                SafetyRule::ProofAfterMiss => Defect::MissedTagsTrusted,
                 SafetyRule::FlushPrivateL2 => Defect::PrivateL2Kept,
                 SafetyRule::FlushForgotten => Defect::ForgottenNotFlushed,
                 SafetyRule::RepeatLostFlushes => Defect::LostFlushNotRepeated,

@@ -205,6 +205,34 @@ async fn a_node_that_joins_after_an_overflow_reads_no_old_value() {
     assert_eq!(cache(&c.mesh).get("changed").await, None);
 }
 
+/// The table does not show a second invalidation of a tag, so only the tag's log does.
+#[tokio::test(start_paused = true)]
+async fn a_node_that_has_missed_statements_reads_no_tagged_value_until_it_has_read_the_log() {
+    let ring_cap = 2;
+    let (testbed, _provider, [a, b]) = warm_pair(ring_cap).await;
+    cache(&a.mesh).invalidate_tag("tag").await.unwrap();
+    load_tagged(&a.mesh, "old").await;
+    until_cached(&b.mesh, "tagged").await;
+
+    // The value's shard works, and that of the tag does not.
+    let faults = b.wire.faults();
+    let _outage = [
+        faults.on(Op::Bell).lose(),
+        faults.on(Op::Heads).hang(),
+        faults.on(Op::ReadLog).hang(),
+    ];
+    testbed.cut(&a, &b);
+    cache(&a.mesh).invalidate_tag("tag").await.unwrap();
+    for _ in 0..ring_cap {
+        cache(&a.mesh).remove("busy").await.unwrap();
+    }
+    pass(SETTLED_WITHIN).await;
+    testbed.reconnect(&a, &b);
+    Testbed::settled(&[&a, &b]).await;
+
+    assert_eq!(cache(&b.mesh).get("tagged").await, None);
+}
+
 #[tokio::test(start_paused = true)]
 async fn an_emptied_redis_costs_a_busy_cluster_one_epoch_and_no_provider_response() {
     let (testbed, provider, [a, b]) = warm_pair(GossipConfig::default().ring_cap).await;

@@ -43,9 +43,15 @@ impl<S: SafetyRules> NodeMachine<S> {
                 }
                 gossip::Action::Apply(statement) => self.apply_from_gossip(now, statement, shared),
                 gossip::Action::Merge(revocations) => self.merge_from_gossip(now, revocations, shared),
-                gossip::Action::InvalidateLocally(channel) => self.invalidate_local_values(channel, shared),
+                gossip::Action::InvalidateLocally(channel) => {
+                    self.misses.record(channel, now.boot);
+                    self.invalidate_local_values(channel, shared);
+                }
                 gossip::Action::InvalidateChannel(channel) => self.invalidate_channel(channel, shared),
-                gossip::Action::InvalidateIfMissed(channel, loss) => self.on_loss(now, channel, loss, shared),
+                gossip::Action::InvalidateIfMissed(channel, loss) => {
+                    self.misses.record(channel, now.boot);
+                    self.on_loss(now, channel, loss, shared);
+                }
                 gossip::Action::Flush(_) if !self.rules.on(SafetyRule::InheritFlags) => {}
                 gossip::Action::Flush(channel) => self.flag_channel(channel),
                 gossip::Action::Evicted(statement) => self.on_evicted(&statement),

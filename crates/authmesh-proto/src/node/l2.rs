@@ -124,6 +124,9 @@ impl<S: SafetyRules> NodeMachine<S> {
             if was_invalidated && self.rules.on(SafetyRule::SettledTags) {
                 self.log_reader.settled(channel).ok_or(L2Validity::Behind(channel))?;
             }
+            if was_invalidated && self.may_lack_statements(channel) {
+                return Err(L2Validity::Behind(channel));
+            }
             if !is_value_newer && self.tables.awaited_histories.contains(&channel) {
                 return Err(L2Validity::Behind(channel));
             }
@@ -142,6 +145,11 @@ impl<S: SafetyRules> NodeMachine<S> {
             Some(channel) => Err(L2Validity::BehindWriter(channel)),
             None => Ok(()),
         }
+    }
+
+    fn may_lack_statements(&self, channel: ChannelId) -> bool {
+        self.misses.needs_proof(channel, self.log_reader.proven_at(channel))
+            && self.rules.on(SafetyRule::ProofAfterMiss)
     }
 
     /// Whether this node has applied an invalidation of an entry or tag (`target`), but not yet read it from the log.

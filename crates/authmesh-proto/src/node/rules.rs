@@ -13,6 +13,9 @@ pub enum SafetyRule {
     SettledTags,
     /// A tagged L2 value is only valid if this node has applied the same log entries as the node that wrote it.
     KnownTags,
+    /// After gossip has invalidated a channel in place of statements, a value with an invalidated tag of that channel is
+    /// not used until a later read proves the log current.
+    ProofAfterMiss,
     /// A new node learns the positions of tags only from readable entries that lead to the loaded head without a gap.
     UnbrokenHistory,
     /// A failed commit is retried until the log has the statement.

@@ -57,6 +57,7 @@ impl<S: SafetyRules> NodeMachine<S> {
             overdue: _,
             has_left: _,
             deferred: _,
+            misses: _,
             flushes: _,
             calls,
             outage: _,

@@ -1,8 +1,9 @@
-//! What a new node learns about tags from the log.
+//! What a node knows about tags whose statements it has not received.
 
 use authmesh_sim::clock::{MS, SECOND};
+use authmesh_sim::node::QueueLimits;
 use authmesh_sim::rules::{Defect, EnabledRules};
-use authmesh_sim::scenario::{Fault, Scenario};
+use authmesh_sim::scenario::{Fault, LinkFault, Scenario, Trap};
 use authmesh_sim::simulate;
 
 use crate::{NOTICED_WITHIN, assert_seeds_hold};
@@ -28,4 +29,40 @@ fn a_new_node_trusts_only_an_unbroken_stretch_of_the_log() {
         .find(|seed| simulate(&restarts(*seed), EnabledRules { defect }).violation.is_some())
         .expect("a seed reveals the defect");
     assert_seeds_hold(seed..seed + 4, restarts);
+}
+
+/// A node loses one shard, and misses more statements than gossip keeps. It then has a gossip lease.
+fn overflow_beside_a_hanging_shard(seed: u64) -> Scenario {
+    let mut scenario = Scenario::trap(seed, Trap::RedisAlone);
+    scenario.bounds.queues = Some(QueueLimits {
+        revocations: 64,
+        invalidations: 64,
+        completed: 64,
+        gossip_buffer: 1,
+    });
+    scenario.shards = 2;
+    scenario.subjects = 4;
+    scenario.keys = 150;
+    scenario.write_rate = 60;
+    scenario.call_interval = 20 * MS;
+    scenario.faults = vec![
+        (20 * SECOND, Fault::Link(2, 1, LinkFault::Cut, 20 * SECOND)),
+        (20 * SECOND, Fault::Cut(0, 2, 11 * SECOND)),
+        (20 * SECOND, Fault::Cut(1, 2, 11 * SECOND)),
+    ];
+    scenario
+}
+
+#[test]
+fn a_node_that_has_missed_statements_needs_a_new_proof_for_its_tags() {
+    let defect = Some(Defect::MissedTagsTrusted);
+    let is_revealed = |seed: &u64| {
+        let outcome = simulate(&overflow_beside_a_hanging_shard(*seed), EnabledRules { defect });
+        outcome.violation.is_some()
+    };
+    // The search begins at a seed that is known to reveal it.
+    let seed = (83..NOTICED_WITHIN)
+        .find(is_revealed)
+        .expect("a seed reveals the defect");
+    assert_seeds_hold(seed..seed + 4, overflow_beside_a_hanging_shard);
 }
