@@ -16,9 +16,9 @@ pub(crate) const UNVERIFIED_REVOCATIONS_PERCENT: usize = 1;
 pub(crate) const WAITING_REVOCATIONS_WARNING: usize = 1024;
 /// The share of the revocation table that further revocations can fill, which nobody has asked for directly.
 pub(crate) const FURTHER_REVOCATIONS_PERCENT: usize = 50;
-/// A node makes no further revocation while Redis lacks this many of its revocations. That is more than a bulk
-/// revocation takes, and leaves room for the largest batch.
-pub(crate) const MAX_WAITING_FOR_FURTHER_REVOCATIONS: usize = 2048;
+/// A node makes no further revocation while Redis lacks this many of its revocations. That leaves room for the
+/// largest batch.
+pub(crate) const MAX_WAITING_FOR_FURTHER_REVOCATIONS: usize = 3072;
 /// The maximum number of revocations in one batch.
 pub(crate) const BATCH: usize = 1000;
 /// The longest subject, session ID or other value that can be revoked, in bytes.

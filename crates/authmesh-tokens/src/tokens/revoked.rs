@@ -8,7 +8,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use authmesh_core::WriteOptions;
+use authmesh_core::{RevocationRequest, WriteOptions};
 use authmesh_proto::crypto::ScopeKind;
 use authmesh_proto::time::Unix;
 use serde_json::Value as Json;
@@ -30,7 +30,6 @@ const MIN_SCAN_PAUSE: Duration = Duration::from_secs(2);
 const MAX_SCAN_PAUSE: Duration = Duration::from_secs(1800);
 /// The pause between scans, as a multiple of the scan's duration.
 const SCAN_PAUSE_FACTOR: u32 = 20;
-const MAX_WAIT_FOR_ROOM: Duration = Duration::from_secs(2);
 
 /// The target of a revocation, for [`Tokens::apply_revocations`].
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -57,12 +56,12 @@ pub struct ScanReport {
     pub unknown_sessions: u64,
 }
 
-/// How long a scan waits for the cluster before it ends a page of rows.
+/// What a scan waits for before it ends a page of rows.
 #[derive(Clone, Copy)]
 pub(super) struct ScanWaits {
     pub(super) for_cache: WriteOptions,
-    /// For room in the queue of revocations.
-    pub(super) for_room: Duration,
+    /// Whether to wait until the page's API keys are revoked by their IDs. Otherwise a task of its own does that.
+    pub(super) for_key_revocations: bool,
 }
 
 /// One page of the rows that a revocation can cover.
@@ -117,7 +116,7 @@ impl Tokens {
     pub async fn scan_revoked(&self, target: RevocationTarget<'_>) -> Result<ScanReport, Error> {
         let waits = ScanWaits {
             for_cache: WriteOptions::default(),
-            for_room: MAX_WAIT_FOR_ROOM,
+            for_key_revocations: true,
         };
         self.scan_revoked_with(waits, target).await
     }
@@ -273,9 +272,10 @@ impl Tokens {
             .filter(|(kind, row)| row.kind == API_KEY && kind.compares_time())
             .flat_map(|(_, row)| self.revocations_by_id(row.id, Some(API_KEY)))
             .collect();
-        let sign_outs = self.0.mesh.sign_outs();
-        if let Err(error) = sign_outs.revoke_in_spare_room(&key_revocations, waits.for_room).await {
-            tracing::warn!(target: "authmesh::tokens", %error, "could not revoke API keys by their IDs; their records are terminated anyway");
+        if waits.for_key_revocations {
+            self.clone().revoke_keys_by_id(key_revocations).await;
+        } else if !key_revocations.is_empty() {
+            tokio::spawn(self.clone().revoke_keys_by_id(key_revocations));
         }
 
         let kinds: Arc<HashMap<_, _>> = Arc::new(covered_rows.iter().map(|(kind, row)| (row.id, *kind)).collect());
@@ -284,6 +284,12 @@ impl Tokens {
             .end_rows(waits.for_cache, rows, move |rows| audit_ended(rows, &kinds))
             .await?;
         Ok(report)
+    }
+
+    async fn revoke_keys_by_id(self, revocations: Vec<RevocationRequest>) {
+        if let Err(error) = self.0.mesh.sign_outs().revoke_in_spare_room(&revocations).await {
+            tracing::warn!(target: "authmesh::tokens", %error, "could not revoke API keys by their IDs; their records are terminated anyway");
+        }
     }
 
     /// Ends the rows that new revocations cover, until the node shuts down.

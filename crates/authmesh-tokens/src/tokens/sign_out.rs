@@ -104,7 +104,7 @@ impl LocalRecords {
         let waits = ScanWaits {
             for_cache: WriteOptions::default().start_by(deadline - TIME_RESERVED_FOR_DATABASE),
             // The sign-out's next step covers late tokens, and waits for the cluster.
-            for_room: Duration::ZERO,
+            for_key_revocations: false,
         };
         // The scan revokes the records that an active revocation covers. `unknown_sessions` counts the sessions
         // that no condition can match, because their claims and client are not recorded.

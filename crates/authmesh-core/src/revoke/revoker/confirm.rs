@@ -73,14 +73,26 @@ impl Wait {
         }
     }
 
-    pub(super) fn deadline(&self) -> Instant {
-        let now = Instant::now();
-        let at_most = self.at_most.unwrap_or(match self.confirm {
+    /// The wait after this one has ended. A member that is overdue now has had its time, and gets only a short wait.
+    pub(super) fn for_further_revocations(&self) -> Self {
+        Self {
+            confirm: Confirm::Committed,
+            at_most: Some(self.duration()),
+        }
+    }
+
+    fn duration(&self) -> Duration {
+        self.at_most.unwrap_or(match self.confirm {
             Confirm::Committed => COMMIT_WAIT,
             Confirm::AllLive => ALL_LIVE_WAIT,
-        });
+        })
+    }
+
+    pub(super) fn deadline(&self) -> Instant {
+        let now = Instant::now();
         // A huge timeout would overflow an `Instant`. It becomes one day.
-        now.checked_add(at_most).unwrap_or(now + Duration::from_secs(86_400))
+        now.checked_add(self.duration())
+            .unwrap_or(now + Duration::from_secs(86_400))
     }
 }
 

@@ -1,5 +1,5 @@
 //! Makes *further revocations*: those that complete another revocation, and that nobody has asked for directly. They
-//! take only spare room in the table and in the queue, so that they never make a later sign-out fail.
+//! are paced, and take only spare room in the table and in the queue, so that they never make another sign-out fail.
 
 use std::time::Duration;
 
@@ -11,24 +11,27 @@ use super::submission::{self, SubmittedOrder};
 use super::{DatedReceipt, RevocationRequest, Revoker, Wait};
 use crate::base::error::RevokeError;
 use crate::base::limits::{FURTHER_REVOCATIONS_PERCENT, MAX_WAITING_FOR_FURTHER_REVOCATIONS};
+use crate::cluster::node::COMMIT_WAIT;
 
-const POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// A sign-out waits behind at most this many further revocations of one call.
+const PORTION: usize = 64;
+/// After this time, a call rejects its remaining revocations.
+const MAX_DURATION: Duration = Duration::from_secs(8);
 
 impl Revoker {
-    /// Returns a result for each order. Waits for room as long as for a commit, and then for the confirmations.
+    /// Returns a result for each order, once the members have confirmed it.
     pub(crate) async fn revoke_further(
         &self,
         orders: &[RevocationRequest],
         wait: Wait,
     ) -> Vec<Result<DatedReceipt, RevokeError>> {
-        let deadline = Wait::default().deadline();
         let mut submitted = Vec::new();
-        let mut outcomes = Vec::with_capacity(orders.len());
-        for order in orders {
-            let result = self.submit_in_spare_room(order, deadline).await;
-            outcomes.push(result.map(|order| submitted.push(order)));
-        }
+        let outcomes = self.submit_further(orders).await.into_iter();
+        let outcomes: Vec<_> = outcomes
+            .map(|result| result.map(|order| submitted.push(order)))
+            .collect();
 
+        let wait = wait.for_further_revocations();
         let mut receipts = submission::into_receipts(submitted, self.node(), &wait)
             .await
             .into_iter();
@@ -38,32 +41,38 @@ impl Revoker {
             .collect()
     }
 
-    /// Like [`Self::revoke_further`], but waits only for room, and stops at the first order that is rejected.
-    pub(crate) async fn submit_further(
-        &self,
-        orders: &[RevocationRequest],
-        deadline: Instant,
-    ) -> Result<(), RevokeError> {
-        for order in orders {
-            self.submit_in_spare_room(order, deadline).await?;
-        }
-        Ok(())
+    /// Like [`Self::revoke_further`], but waits for no member, and returns only the first error.
+    pub(crate) async fn start_further(&self, orders: &[RevocationRequest]) -> Result<(), RevokeError> {
+        let outcomes = self.submit_further(orders).await;
+        outcomes.into_iter().try_for_each(|outcome| outcome.map(drop))
     }
 
-    async fn submit_in_spare_room(
-        &self,
-        order: &RevocationRequest,
-        deadline: Instant,
-    ) -> Result<SubmittedOrder, RevokeError> {
-        let node = self.node();
+    /// Submits the orders in portions, and returns a result for each order.
+    async fn submit_further(&self, orders: &[RevocationRequest]) -> Vec<Result<SubmittedOrder, RevokeError>> {
+        let end = Instant::now() + MAX_DURATION;
+        let mut outcomes = Vec::with_capacity(orders.len());
+        for portion in orders.chunks(PORTION) {
+            if let Some(previous) = outcomes.last_chunk_mut()
+                && !(pause_after(previous).await && Instant::now() < end)
+            {
+                break;
+            }
+            for order in portion {
+                outcomes.push(self.submit_in_spare_room(order).await);
+            }
+        }
+
+        outcomes.resize_with(orders.len(), || Err(RevokeError::Busy));
+        outcomes
+    }
+
+    async fn submit_in_spare_room(&self, order: &RevocationRequest) -> Result<SubmittedOrder, RevokeError> {
         let order = order.prepare(self, &mut NewClaims::default()).await?;
         self.check_spare_table_room(&order.revocations)?;
 
-        let max_waiting = MAX_WAITING_FOR_FURTHER_REVOCATIONS;
-        while !node.has_room(order.revocations.len(), max_waiting) && Instant::now() < deadline {
-            sleep(POLL_INTERVAL).await;
-        }
-        let mut submitted = submission::submit(node, vec![order], |bodies| node.submit_within(bodies, max_waiting))?;
+        let node = self.node();
+        let submit_all = |bodies| node.submit_within(bodies, MAX_WAITING_FOR_FURTHER_REVOCATIONS);
+        let mut submitted = submission::submit(node, vec![order], submit_all)?;
         submitted.pop().ok_or(RevokeError::Busy)
     }
 
@@ -79,4 +88,20 @@ impl Revoker {
         }
         Ok(())
     }
+}
+
+/// Waits for the commit of a portion, and then as long again, which leaves half of the log's throughput to others.
+/// Returns `false` if the commit is late.
+async fn pause_after(portion: &mut [Result<SubmittedOrder, RevokeError>; PORTION]) -> bool {
+    let started_at = Instant::now();
+    for order in portion.iter_mut().flatten() {
+        let progress = order
+            .wait(started_at + COMMIT_WAIT, |progress| progress.distributed)
+            .await;
+        if !progress.distributed {
+            return false;
+        }
+    }
+    sleep(started_at.elapsed()).await;
+    true
 }

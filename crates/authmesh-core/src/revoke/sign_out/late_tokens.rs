@@ -3,7 +3,6 @@
 
 use std::slice;
 use std::sync::Arc;
-use std::time::Duration;
 
 use authmesh_proto::time::Unix;
 use tokio::time::Instant;
@@ -11,23 +10,20 @@ use tokio::time::Instant;
 use super::records::{RECORDS_TIMEOUT, RecordSelector, RecordsState};
 use super::{SignOutReceipt, SignOutRequest, SignOuts, Wait};
 use crate::base::error::RevokeError;
-use crate::revoke::revoker::{self, CommitState, Confirmer, DatedReceipt, RevocationRequest, this_node};
+use crate::revoke::revoker::{
+    self, API_KEYS_SUFFIX, CommitState, Confirmer, DatedReceipt, RevocationRequest, this_node,
+};
 
 const NOT_COMMITTED: &str = "their revocation is in effect on this node, but was not committed in time";
 const NO_ROOM_IN_TABLE: &str = "the remaining room in the table of revocations is kept for sign-outs";
 
 impl SignOuts {
-    /// Takes effect on this node, and is committed in the background. Leaves room for sign-outs, and waits at most
-    /// `max_wait` for the queue to drain.
+    /// Makes revocations at a pace that leaves room for sign-outs. Does not wait for the last ones to be committed.
     ///
     /// # Errors
-    /// For the first revocation that is rejected. The later ones are not made.
-    pub async fn revoke_in_spare_room(
-        &self,
-        orders: &[RevocationRequest],
-        max_wait: Duration,
-    ) -> Result<(), RevokeError> {
-        self.revoker.submit_further(orders, Instant::now() + max_wait).await
+    /// For the first revocation that is rejected.
+    pub async fn revoke_in_spare_room(&self, orders: &[RevocationRequest]) -> Result<(), RevokeError> {
+        self.revoker.start_further(orders).await
     }
 
     /// Call this after the records have ended. It never fails a sign-out, but can make its receipt incomplete.
@@ -82,10 +78,12 @@ impl SignOuts {
             return Ok(Vec::new());
         };
 
-        if request.order.own_cutoff().is_none() {
-            // Within the cutoff's second, no token can be late.
-            let has_moved = self.revoker.current_cutoff(issuer).is_some_and(|now| now > cutoff);
-            return Ok(Vec::from_iter(has_moved.then(|| request.order.clone())));
+        // Within the cutoff's second, no token can be late.
+        if self.revoker.current_cutoff(issuer).is_none_or(|now| now <= cutoff) {
+            return Ok(Vec::new());
+        }
+        if may_move_cutoff(request) {
+            return Ok(vec![request.order.clone()]);
         }
         if state != RecordsState::Ended {
             return Ok(Vec::new());
@@ -123,7 +121,7 @@ impl SignOuts {
     /// A member is missing if it lacks any of the sign-out's revocations.
     fn add_further_receipt(&self, request: &SignOutRequest, result: &mut SignOutReceipt, further: &DatedReceipt) {
         let receipt = &mut result.receipt;
-        if request.order.own_cutoff().is_none() {
+        if may_move_cutoff(request) {
             receipt.not_before = further.receipt.not_before;
             receipt.expires = further.receipt.expires;
         }
@@ -145,6 +143,13 @@ impl SignOuts {
             add_members(&mut result.receipt.missing, slice::from_ref(&node));
         }
     }
+}
+
+/// A later cutoff also covers the records that were created meanwhile. That costs a session only a new sign-in, but
+/// would destroy an API key that is already in use.
+fn may_move_cutoff(request: &SignOutRequest) -> bool {
+    let issuer = request.records.as_ref().and_then(|records| records.issuer.as_deref());
+    request.order.own_cutoff().is_none() && !issuer.is_some_and(|issuer| issuer.ends_with(API_KEYS_SUFFIX))
 }
 
 /// Adds those members that the list lacks, and sorts it by name.

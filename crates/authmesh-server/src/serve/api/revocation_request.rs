@@ -134,8 +134,8 @@ target_request! {
         /// If one revocation in a batch sets `all_live`, it applies to the whole batch.
         #[schemars(with = "Option<String>", extend("enum" = ["committed", "all_live"], "default" = "committed"))]
         wait_for: Option<Confirm>,
-        /// Maximum time to wait, in seconds. After this time, the response reports what has been confirmed so far. In a
-        /// batch, the longest deadline applies to all revocations.
+        /// Maximum time to wait for each revocation of a sign-out, in seconds. After this time, the response reports
+        /// what has been confirmed so far. In a batch, the longest deadline applies to all revocations.
         #[schemars(range(min = 0, max = 60), extend("default" = 2))]
         deadline_seconds: Option<f64>,
     }

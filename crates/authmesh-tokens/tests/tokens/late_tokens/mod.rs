@@ -5,11 +5,12 @@ pub(crate) mod site;
 
 use std::time::Duration;
 
-use authmesh_core::{RevocationRequest, SignOutReceipt, Subject, WholeIssuer};
+use authmesh_core::sign_out::Wait;
+use authmesh_core::{Confirm, RevocationRequest, SignOutReceipt, Subject, WholeIssuer};
 use authmesh_testkit::Op;
 use authmesh_tokens::{NewToken, RevocationTarget};
 use serde_json::json;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use self::site::{API_KEYS, Site, access_token, user, user_at, with_cutoff};
 use crate::setup::ISSUER;
@@ -159,10 +160,10 @@ async fn revocations_by_id_leave_room_in_the_table_for_sign_outs() {
     let site = Site::start(1, false, NEARBY, |builder| builder.max_revocations(20)).await;
     let session = site.sign_in("alice", "web").await;
     site.copy_row(session.id, 30, |_| "alice".to_owned()).await;
+    let cutoff = site.mesh.clock().unix();
+    site.sleep_until_next_second().await;
 
-    let receipt = site
-        .sign_out(with_cutoff(user("alice"), site.mesh.clock().unix()))
-        .await;
+    let receipt = site.sign_out(with_cutoff(user("alice"), cutoff)).await;
     assert_warns_of_late_tokens(&receipt, "room in the table");
     assert!(site.has_ended(session.id).await);
     revoke_others(&site, 10).await;
@@ -174,7 +175,7 @@ async fn more_api_keys_than_the_table_has_room_for_are_ended() {
     let key = site.tokens[0].create(NewToken::api_key("alice")).await.unwrap();
     site.copy_row(key.id, 30, |_| "alice".to_owned()).await;
 
-    assert_complete(&site.sign_out(user_at(API_KEYS, "alice")).await);
+    assert!(site.sign_out(user_at(API_KEYS, "alice")).await.succeeded());
     assert!(site.has_ended(key.id).await);
     revoke_others(&site, 10).await;
 }
@@ -197,9 +198,82 @@ async fn a_long_queue_makes_the_receipt_incomplete() {
     let site = Site::start(2, true, FAR, |builder| builder).await;
     let session = site.sign_in("alice", "web").await;
     site.mesh.cut_from_redis(&[0, 1]);
-    revoke_others(&site, 2048).await;
+    revoke_others(&site, 3072).await;
 
     let receipt = site.sign_out(user("alice")).await;
     assert_warns_of_late_tokens(&receipt, "waiting to be committed");
     assert!(site.has_ended(session.id).await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_that_lacks_only_the_revocation_of_a_keys_id_is_missing() {
+    let site = Site::start(2, false, FAR, |builder| builder).await;
+    site.tokens[0].create(NewToken::api_key("alice")).await.unwrap();
+    site.sleep_until_next_second().await;
+
+    let cut_later = async {
+        sleep(Duration::from_millis(5)).await;
+        site.mesh.cut_from_redis(&[1]);
+    };
+    let (receipt, ()) = tokio::join!(site.sign_out(user_at(API_KEYS, "alice")), cut_later);
+    assert!(receipt.succeeded());
+    assert_eq!(json!(receipt)["late_tokens_reason"], json!(null));
+    assert_eq!(receipt.revocation().missing.len(), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_api_key_that_is_created_during_a_sign_out_stays_valid() {
+    let site = Site::at_distances(&[FAR, NEARBY], false, |builder| builder).await;
+    site.tokens[0].create(NewToken::api_key("alice")).await.unwrap();
+    site.sleep_until_next_second().await;
+
+    let create_later = async {
+        site.sleep_until_next_second().await;
+        site.tokens[1].create(NewToken::api_key("alice")).await.unwrap()
+    };
+    let (receipt, key) = tokio::join!(site.sign_out(user_at(API_KEYS, "alice")), create_later);
+    assert_complete(&receipt);
+    site.mesh.verify(1, &key.value).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_sign_out_outwaits_the_lease_of_a_crashed_node_only_once() {
+    let mut site = Site::start(2, false, NEARBY, |builder| builder).await;
+    site.sign_in("alice", "web").await;
+    site.mesh.crash(1).await;
+
+    let started_at = Instant::now();
+    let wait = Wait {
+        confirm: Confirm::AllLive,
+        timeout: None,
+    };
+    let receipts = site.mesh[0].sign_outs().sign_out(vec![user("alice")], wait).await;
+    assert!(receipts.unwrap()[0].succeeded());
+    assert!(started_at.elapsed() < Duration::from_secs(4));
+}
+
+#[tokio::test(start_paused = true)]
+async fn many_late_tokens_do_not_delay_another_revocation() {
+    const COMMIT_TIME: Duration = Duration::from_millis(20);
+    let site = Site::start(1, false, NEARBY, |builder| builder).await;
+    let session = site.sign_in("alice", "web").await;
+    site.copy_row(session.id, 1000, |_| "alice".to_owned()).await;
+    let cutoff = site.mesh.clock().unix();
+    site.sleep_until_next_second().await;
+    site.mesh.node(0).redis_faults().on(Op::Commit).delay(COMMIT_TIME);
+
+    let mut slowest = Duration::ZERO;
+    let revoke_others = async {
+        for n in 0.. {
+            let started_at = Instant::now();
+            let other = Subject::exact(ISSUER, format!("other-{n}"));
+            site.mesh[0].revoke(other).await.unwrap();
+            slowest = slowest.max(started_at.elapsed());
+        }
+    };
+    tokio::select! {
+        receipt = site.sign_out(with_cutoff(user("alice"), cutoff)) => assert_complete(&receipt),
+        () = revoke_others => {}
+    }
+    assert!(slowest <= 8 * COMMIT_TIME, "{slowest:?}");
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use authmesh_core::sign_out::{RecordSelector, SignOutRequest};
-use authmesh_core::{Builder, Client, Session, WholeIssuer};
+use authmesh_core::{Client, Session, WholeIssuer};
 use authmesh_sim::rng::Rng;
 use authmesh_testkit::{Fault, Faults, eventually};
 use authmesh_tokens::{IssuedToken, NewToken, RevocationTarget, Tokens};
@@ -185,12 +185,7 @@ async fn accepts_any(site: &Site, running: usize, tokens: &[String]) -> bool {
 async fn run(way: Way, seed: u64) -> Option<bool> {
     let mut rng = Rng::new(seed);
     let latencies = [(20, 150), (1, 20), (1, 20)].map(|(low, high)| millis(&mut rng, low, high));
-    let build: fn(Builder) -> Builder = match way {
-        // Without room to revoke the key by its ID, only the second revocation can cover it.
-        Way::ApiKeys => |builder| builder.max_revocations(2),
-        _ => |builder| builder,
-    };
-    let mut site = Site::at_distances(&latencies, seed.is_multiple_of(2), build).await;
+    let mut site = Site::at_distances(&latencies, seed.is_multiple_of(2), |builder| builder).await;
     let key = site.tokens[0].create(NewToken::api_key("alice")).await.unwrap();
     let mut devices = Vec::new();
     for (user, client) in SESSIONS {

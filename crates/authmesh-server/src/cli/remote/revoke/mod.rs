@@ -132,8 +132,8 @@ pub(crate) struct RevokeArgs {
     /// every live member has confirmed it
     #[arg(long, value_name = "WHAT", value_parser = ["committed", "all-live"], default_value = "committed")]
     confirm: String,
-    /// Maximum time to wait, up to 60s. After the deadline, the node keeps distributing the revocation in the
-    /// background
+    /// Maximum time to wait for each revocation of a sign-out, up to 60s. After the deadline, the node keeps
+    /// distributing the revocation in the background
     #[arg(long, value_name = "TIME", value_parser = deadline, default_value = "2s")]
     deadline: Duration,
     /// Skip the confirmation prompt. Required for broad revocations and --from if standard input is not a terminal
