@@ -242,7 +242,14 @@ func TestASignOutEndsEarlierTokensAndANewSessionWorksAtOnce(t *testing.T) {
 			case "SignOutUser":
 				b.Eventually("the user is signed out", func() bool { return errorOf(b.Mesh.SignOutUser(ctx, claims, "")) == nil })
 			case "DeleteOwner":
-				equal(t, try(b.DeleteOwner(ctx, b.Alice)).inEffect(t).Count, 2)
+				// An unconfirmed deletion keeps the records, and must be repeated.
+				var deleted records.Ended
+				b.Eventually("the deletion is confirmed", func() bool {
+					var err error
+					deleted, err = b.DeleteOwner(ctx, b.Alice)
+					return err == nil
+				})
+				equal(t, deleted.Count, 2)
 			}
 			fresh := signIn(b.Alice)
 			b.Rejects(old.AccessToken, signed.AccessToken)
