@@ -411,7 +411,6 @@ impl RecentStatements {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::gossip::store::Placement;
     use crate::ident::EntryName;
     use crate::statement::StatementBody;
 
@@ -483,7 +482,7 @@ mod tests {
         assert_eq!(recent.len(), 2);
         recent.trim(at(602), |_| true);
         assert_eq!(recent.len(), 1, "one is not in the log yet");
-        recent.store.place(&invalidation(2).id, Placement::Read(at(602)));
+        recent.store.mark_positioned(&invalidation(2).id);
         recent.trim(at(603), |_| true);
         assert_eq!(recent.len(), 0);
         assert!(recent.contains(&invalidation(1).id));

@@ -6,7 +6,6 @@
 
 mod clocks;
 mod crashes;
-mod full_syncs;
 mod issuers;
 mod months;
 mod overflows;

@@ -8,7 +8,6 @@ use super::*;
 use crate::ident::EntryName;
 use crate::statement::StatementBody;
 
-mod batches;
 mod bootstrap;
 mod crashes;
 mod gone;
@@ -17,7 +16,6 @@ mod lapsed;
 mod net;
 mod pace;
 mod removed;
-mod starts;
 
 fn with_log() -> GossipConfig {
     GossipConfig {

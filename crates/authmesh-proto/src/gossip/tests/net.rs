@@ -8,9 +8,8 @@ use std::vec::Vec;
 use core::time::Duration;
 
 use crate::crypto::{KeyRing, Namer, ScopeKind};
-use crate::gossip::coverage::{Coverage, Logs, NamedHeads};
 use crate::gossip::message::Response;
-use crate::gossip::{Action, Event, Gossip, GossipConfig, Input, MemberInfo, NodeData, Registered, Speaks};
+use crate::gossip::{Action, Event, Gossip, GossipConfig, Input, MemberInfo, Registered, Speaks};
 use crate::ident::{ChannelId, EntryName, Origin, ScopeId, StatementId};
 use crate::revocations::{BUCKETS, RevocationTable};
 use crate::statement::{KINDS, Note, Revocation, RevocationKey, Statement, StatementBody};
@@ -53,19 +52,6 @@ pub(super) fn config() -> GossipConfig {
             kinds: KINDS.to_vec(),
         },
         ..GossipConfig::default()
-    }
-}
-
-/// These nodes have no log reader, so their full syncs omit nothing.
-struct UnreadLogs;
-
-impl Logs for UnreadLogs {
-    fn heads(&self) -> NamedHeads {
-        NamedHeads::default()
-    }
-
-    fn coverage(&self, _now: Moment, _heads: &NamedHeads) -> Coverage {
-        Coverage::default()
     }
 }
 
@@ -257,11 +243,7 @@ impl Net {
         let Some(node) = self.nodes.get_mut(&number) else {
             return;
         };
-        let data = NodeData {
-            revocations: &node.revocations,
-            logs: node.gossip.config.has_log.then_some(&UnreadLogs),
-        };
-        node.gossip.handle_with(now, input, data);
+        node.gossip.handle(now, input, &node.revocations);
         self.settle(number);
     }
 
@@ -483,19 +465,7 @@ impl Net {
         self.state(number, StatementBody::KeyInvalidation(EntryName([first; 32])))
     }
 
-    /// Invalidates data, for a caller that Redis answers at once.
-    pub(super) fn invalidate_data(&mut self, number: u8, first: u8) -> StatementId {
-        let body = StatementBody::KeyInvalidation(EntryName([first; 32]));
-        let id = self.create(number, body, Input::CreatedDataInvalidation);
-        self.input(number, Input::Unawait(id));
-        id
-    }
-
     pub(super) fn state(&mut self, number: u8, body: StatementBody) -> StatementId {
-        self.create(number, body, Input::Created)
-    }
-
-    fn create(&mut self, number: u8, body: StatementBody, created: fn(Statement) -> Input) -> StatementId {
         let now = self.now;
         let channel = body.slot().channel;
         let Some(node) = self.nodes.get_mut(&number) else {
@@ -513,7 +483,7 @@ impl Net {
         }
         node.applied.insert(id);
         let statement = Statement { id, body };
-        self.input(number, created(statement));
+        self.input(number, Input::Created(statement));
         self.input(number, Input::Await(id));
         id
     }
