@@ -253,7 +253,7 @@ async fn a_sign_out_outwaits_the_lease_of_a_crashed_node_only_once() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn many_late_tokens_do_not_delay_another_revocation() {
+async fn many_late_tokens_are_revoked_in_portions() {
     const COMMIT_TIME: Duration = Duration::from_millis(20);
     let site = Site::start(1, false, NEARBY, |builder| builder).await;
     let session = site.sign_in("alice", "web").await;
@@ -262,18 +262,17 @@ async fn many_late_tokens_do_not_delay_another_revocation() {
     site.sleep_until_next_second().await;
     site.mesh.node(0).redis_faults().on(Op::Commit).delay(COMMIT_TIME);
 
-    let mut slowest = Duration::ZERO;
-    let revoke_others = async {
-        for n in 0.. {
-            let started_at = Instant::now();
-            let other = Subject::exact(ISSUER, format!("other-{n}"));
-            site.mesh[0].revoke(other).await.unwrap();
-            slowest = slowest.max(started_at.elapsed());
+    let mut most_at_once = 0;
+    let watch_revocations = async {
+        loop {
+            let before = site.mesh[0].revocations_revision();
+            sleep(COMMIT_TIME).await;
+            most_at_once = most_at_once.max(site.mesh[0].revocations_revision() - before);
         }
     };
     tokio::select! {
         receipt = site.sign_out(with_cutoff(user("alice"), cutoff)) => assert_complete(&receipt),
-        () = revoke_others => {}
+        () = watch_revocations => {}
     }
-    assert!(slowest <= 8 * COMMIT_TIME, "{slowest:?}");
+    assert_eq!(most_at_once, 64);
 }
