@@ -88,12 +88,12 @@ pub(super) struct Failure {
 }
 
 impl Failure {
-    /// The node that took a value which did not reach the other nodes, whether it said so or a fetch found out.
-    fn unshared_at(&self) -> Option<usize> {
+    /// Whether a value did not reach the other nodes, as a fetch has found or the store itself has reported.
+    fn is_unshared_value(&self) -> bool {
         match self.operation {
-            Operation::MissedFetch { stored_at } => Some(stored_at),
-            Operation::Store if self.reason.starts_with("503") => Some(self.target),
-            _ => None,
+            Operation::MissedFetch { .. } => true,
+            Operation::Store => self.reason.starts_with("503"),
+            _ => false,
         }
     }
 }
@@ -128,7 +128,7 @@ impl PastFault {
         }
 
         let since_end = failure.during.start.saturating_duration_since(self.during.end);
-        let is_miss = failure.unshared_at().is_some();
+        let is_miss = failure.is_unshared_value();
         match self.kind {
             FaultKind::Deploy => self.is_miss_at_new_node(failure),
             FaultKind::CrashLoop => {
@@ -142,7 +142,7 @@ impl PastFault {
     }
 
     fn is_miss_at_new_node(&self, failure: &Failure) -> bool {
-        let Some(stored_at) = failure.unshared_at() else {
+        let Operation::MissedFetch { stored_at } = failure.operation else {
             return false;
         };
         self.starts.iter().any(|(node, start)| {
