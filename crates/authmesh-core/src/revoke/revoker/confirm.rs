@@ -58,9 +58,9 @@ impl From<MemberInfo> for Confirmer {
 /// What one call to revoke waits for, and for how long.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Wait {
-    pub(crate) confirm: Confirm,
+    pub(super) confirm: Confirm,
     /// `None` uses the default for the [`Confirm`] mode.
-    pub(crate) at_most: Option<Duration>,
+    pub(super) at_most: Option<Duration>,
 }
 
 impl Wait {

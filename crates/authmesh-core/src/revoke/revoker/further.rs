@@ -8,7 +8,7 @@ use tokio::time::{Instant, sleep};
 
 use super::combined::NewClaims;
 use super::submission::{self, SubmittedOrder};
-use super::{DatedReceipt, RevocationRequest, Revoker, Wait};
+use super::{Confirm, DatedReceipt, RevocationRequest, Revoker, Wait};
 use crate::base::error::RevokeError;
 use crate::base::limits::{FURTHER_REVOCATIONS_PERCENT, MAX_WAITING_FOR_FURTHER_REVOCATIONS};
 use crate::cluster::node::COMMIT_WAIT;
@@ -19,11 +19,13 @@ const PORTION: usize = 64;
 const MAX_DURATION: Duration = Duration::from_secs(8);
 
 impl Revoker {
-    /// Returns a result for each order, once the members have confirmed it.
+    /// Returns a result for each order, once the members have confirmed it. `confirm` and `at_most` are those of the
+    /// first revocation.
     pub(crate) async fn revoke_further(
         &self,
         orders: &[RevocationRequest],
-        wait: Wait,
+        confirm: Confirm,
+        at_most: Option<Duration>,
     ) -> Vec<Result<DatedReceipt, RevokeError>> {
         let mut submitted = Vec::new();
         let outcomes = self.submit_further(orders).await.into_iter();
@@ -31,7 +33,7 @@ impl Revoker {
             .map(|result| result.map(|order| submitted.push(order)))
             .collect();
 
-        let wait = wait.for_further_revocations();
+        let wait = Wait { confirm, at_most }.for_further_revocations();
         let mut receipts = submission::into_receipts(submitted, self.node(), &wait)
             .await
             .into_iter();

@@ -10,9 +10,7 @@ use tokio::time::Instant;
 use super::records::{RECORDS_TIMEOUT, RecordSelector, RecordsState};
 use super::{SignOutReceipt, SignOutRequest, SignOuts, Wait};
 use crate::base::error::RevokeError;
-use crate::revoke::revoker::{
-    self, API_KEYS_SUFFIX, CommitState, Confirmer, DatedReceipt, RevocationRequest, this_node,
-};
+use crate::revoke::revoker::{API_KEYS_SUFFIX, CommitState, Confirmer, DatedReceipt, RevocationRequest, this_node};
 
 const NOT_COMMITTED: &str = "their revocation is in effect on this node, but was not committed in time";
 const NO_ROOM_IN_TABLE: &str = "the remaining room in the table of revocations is kept for sign-outs";
@@ -47,11 +45,7 @@ impl SignOuts {
             return;
         }
 
-        let wait = revoker::Wait {
-            confirm: wait.confirm,
-            at_most: wait.timeout,
-        };
-        let outcomes = Box::pin(self.revoker.revoke_further(&orders, wait)).await;
+        let outcomes = Box::pin(self.revoker.revoke_further(&orders, wait.confirm, wait.timeout)).await;
         for (index, outcome) in result_indexes.into_iter().zip(outcomes) {
             let result = &mut results[index];
             match outcome {

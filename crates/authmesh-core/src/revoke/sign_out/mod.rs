@@ -1,6 +1,5 @@
-//! Signs users out. A *sign-out* checks the ID, revokes the tokens, terminates the sessions at the provider,
-//! revokes the token records, and then the tokens that they have issued meanwhile. [`SignOuts`] takes the steps in
-//! order.
+//! Signs users out. A *sign-out* checks the ID, revokes the tokens, terminates the sessions at the provider, and
+//! revokes the token records and their late tokens. [`SignOuts`] takes the steps in order.
 //!
 //! Only the items that the crate's root exports are stable. The others serve the batches and lists of the server.
 
