@@ -152,6 +152,16 @@ pub enum Defect {
     TagsCountAsRevocations,
     /// A tag beyond the limit invalidates nothing, instead of clearing its namespace.
     ExcessTagsIgnored,
+    /// A full sync sends a new node all recent invalidations.
+    OldInvalidationsSent,
+    /// A new node runs its full syncs before it has loaded the logs.
+    SyncBeforeLoad,
+    /// A full sync omits logged invalidations, although the responder does not know the requester's head.
+    UnknownHeadTrusted,
+    /// A full sync also omits the invalidations that follow the requester's head.
+    LaterEntriesOmitted,
+    /// A full sync omits invalidations that only a deposed primary may have.
+    DeposedEntriesOmitted,
     /// A node waits an hour for a crashed member that has never confirmed it.
     StrangersKept,
     /// A joining node is ready as soon as it has loaded the revocations.
@@ -200,6 +210,15 @@ impl Defect {
 
     /// Defects that make sign-outs fail after a crash.
     pub const FOR_DEPLOYMENTS: [Self; 2] = [Self::StrangersKept, Self::ReadyBeforeJoin];
+
+    /// Defects in what a full sync sends to a new node.
+    pub const FOR_FULL_SYNCS: [Self; 5] = [
+        Self::OldInvalidationsSent,
+        Self::SyncBeforeLoad,
+        Self::UnknownHeadTrusted,
+        Self::LaterEntriesOmitted,
+        Self::DeposedEntriesOmitted,
+    ];
 
     /// Defects that need more random seeds than a test can run. For the first, two primaries must alternate while a tag
     /// invalidation is lost. The second needs a late response just before a cut, and has a test of its own.
@@ -283,6 +302,7 @@ impl Defect {
             .chain(Self::FOR_REPLACEMENT)
             .chain(Self::FOR_OUTAGES)
             .chain(Self::FOR_DEPLOYMENTS)
+            .chain(Self::FOR_FULL_SYNCS)
             .chain(Self::FOR_AGE)
             .chain(Self::FOR_STARTS)
             .chain(Self::FOR_NEWCOMERS)
@@ -334,6 +354,13 @@ impl node::SafetyRules for EnabledRules {
                 SafetyRule::InheritFlags => Defect::FlagsNotInherited,
                 SafetyRule::UnbrokenHistory => Defect::BrokenHistoryTrusted,
                 SafetyRule::ProofAfterMiss => Defect::MissedTagsTrusted,
+                // Nodes of an older release run with this defect, and lack this rule too.
+                SafetyRule::SpareNewNodes if self.has_defect(Defect::ExpiredReturn) => Defect::ExpiredReturn,
+                SafetyRule::SpareNewNodes => Defect::OldInvalidationsSent,
+                SafetyRule::LoadBeforeSync => Defect::SyncBeforeLoad,
+                SafetyRule::KnownHeads => Defect::UnknownHeadTrusted,
+                SafetyRule::ReadBeforeHead => Defect::LaterEntriesOmitted,
+                SafetyRule::DoubtBeforeLoss => Defect::DeposedEntriesOmitted,
                 SafetyRule::FlushPrivateL2 => Defect::PrivateL2Kept,
                 SafetyRule::FlushForgotten => Defect::ForgottenNotFlushed,
                 SafetyRule::RepeatLostFlushes => Defect::LostFlushNotRepeated,

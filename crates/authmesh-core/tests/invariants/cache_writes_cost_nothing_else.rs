@@ -55,11 +55,15 @@ impl Provider {
     }
 }
 
-async fn site_with_buffer(testbed: &Testbed, provider: &Provider, name: &str, ring_cap: usize) -> Site {
-    let config = GossipConfig {
+fn with_buffer(ring_cap: usize) -> GossipConfig {
+    GossipConfig {
         ring_cap,
         ..GossipConfig::default()
-    };
+    }
+}
+
+async fn site_with_buffer(testbed: &Testbed, provider: &Provider, name: &str, ring_cap: usize) -> Site {
+    let config = with_buffer(ring_cap);
     testbed
         .site_with(name, |builder, _| provider.add_to(builder).gossip_config(config))
         .await
@@ -262,9 +266,15 @@ async fn a_node_that_joins_a_busy_cluster_after_an_emptied_redis_flushes_nothing
     testbed.cluster.wipe();
     pass(SETTLED_WITHIN).await;
 
-    let c = site_with_buffer(&testbed, &provider, "c", ring_cap).await;
+    // Without a load, the full syncs omit nothing.
+    let c = testbed.site_with("c", |builder, wire| {
+        wire.faults().on(Op::Load).fail();
+        provider.add_to(builder).gossip_config(with_buffer(ring_cap))
+    });
+    let c = c.await;
     let unpositioned = || c.mesh.stats().gossip.unwrap().unpositioned;
     until("c has what the log lacks", || unpositioned() > ring_cap / 2).await;
+    c.wire.faults().clear();
     remove_unused_keys(&a.mesh, ring_cap / 2).await;
     pass(SETTLED_WITHIN).await;
 

@@ -7,6 +7,7 @@
 mod a_bound_token_needs_its_proof;
 mod a_cluster_is_bootstrapped_once;
 mod a_dead_member_delays_nobody;
+mod a_deploy_loses_no_value;
 mod a_logout_is_idempotent;
 mod a_sign_out_needs_every_step;
 mod a_write_leaves_nothing_old;

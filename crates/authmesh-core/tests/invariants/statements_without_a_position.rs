@@ -97,7 +97,23 @@ async fn members_do_not_wait_for_a_dead_origins_backlog() {
     assert_eq!([&b, &c].map(unpositioned), [0, 0]);
 }
 
-/// A joiner receives every recent statement. If it committed them once more, each would invalidate on every node what
+/// Starts a node whose first loads fail, so that its full syncs omit nothing. Returns when it has loaded the logs.
+async fn joiner_with_late_load(testbed: &Testbed) -> Site {
+    let joiner = testbed.site_with("c", |builder, wire| {
+        wire.faults().on(Op::Load).fail();
+        builder
+    });
+    let joiner = joiner.await;
+    until("c has synced", || joiner.is_coherent()).await;
+    joiner.wire.faults().clear();
+    until("c has loaded the logs", || {
+        joiner.mesh.health().gossip.unwrap().coherent_by_redis
+    })
+    .await;
+    joiner
+}
+
+/// This joiner receives every recent statement. If it committed them once more, each would invalidate on every node what
 /// was stored since.
 #[tokio::test(start_paused = true)]
 async fn a_joiner_commits_nothing_that_the_log_has() {
@@ -109,7 +125,7 @@ async fn a_joiner_commits_nothing_that_the_log_has() {
     }
     assert_eq!(load(&a.mesh, KEY, "stored since").await, "stored since");
 
-    let c = testbed.site("c").await;
+    let c = joiner_with_late_load(&testbed).await;
     until("c has received everything", || {
         c.mesh.stats().counts.gossip_applied == 2 * users.len() as u64
     })
@@ -126,7 +142,7 @@ async fn a_joiner_searches_the_log_only_as_far_back_as_it_must() {
         let (testbed, [a, _b]) = Testbed::with_sites().await;
         assert!(cache(&a.mesh).remove(KEY).await.unwrap());
 
-        let c = testbed.site("c").await;
+        let c = joiner_with_late_load(&testbed).await;
         let reads_before = c.wire.faults().calls(Op::ReadLog);
         // The IDs of this log do not follow the time, so an empty read stands for a statement that is further back.
         c.wire.faults().on(Op::ReadLog).times(empty_reads).alter(|_, reply| {
@@ -147,7 +163,8 @@ async fn a_joiner_repeats_a_failed_search() {
     let (testbed, [a, _b]) = Testbed::with_sites().await;
     assert!(cache(&a.mesh).remove(KEY).await.unwrap());
 
-    let c = testbed.site("c").await;
+    let c = joiner_with_late_load(&testbed).await;
+    assert_eq!(unpositioned(&c), 1);
     c.wire.faults().on(Op::ReadLog).times(1).fail();
     pass(Duration::from_secs(10)).await;
     assert_eq!(unpositioned(&c), 0);

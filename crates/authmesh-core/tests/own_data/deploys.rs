@@ -87,6 +87,8 @@ async fn a_logged_invalidation_that_gossip_delivers_again_keeps_its_position() {
     let neighbor = invalidate_tag(&a.cache, &a.wire).await;
     a.cache.insert(KEY, value("kept")).await.unwrap();
     a.cache.remove(neighbor).await.unwrap();
+    // A full sync with the origin would spare the new node the statement.
+    a.mesh.leave().await;
 
     let builder = testbed.builder("c").join(faulty_wire(&testbed.cluster));
     let c = builder.gossip(Arc::new(testbed.hub.node()) as _).start().await.unwrap();

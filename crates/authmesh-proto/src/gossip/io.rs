@@ -106,6 +106,10 @@ pub enum Input {
     /// The instant of the newest Redis proof, see [`LogReader::proven`](crate::log_reader::LogReader::proven). This
     /// input also means that all revocations were loaded from Redis.
     Proven(Moment),
+    /// This node has loaded every log for the first time.
+    LogsLoaded,
+    /// A call to Redis has failed before that.
+    LoadFailed,
     /// This node has created a statement, and has applied it locally.
     Created(Statement),
     /// A caller waits until every member of the view has applied a statement of this node.

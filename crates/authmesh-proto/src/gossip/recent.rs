@@ -411,6 +411,7 @@ impl RecentStatements {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::gossip::store::Placement;
     use crate::ident::EntryName;
     use crate::statement::StatementBody;
 
@@ -482,7 +483,7 @@ mod tests {
         assert_eq!(recent.len(), 2);
         recent.trim(at(602), |_| true);
         assert_eq!(recent.len(), 1, "one is not in the log yet");
-        recent.store.mark_positioned(&invalidation(2).id);
+        recent.store.place(&invalidation(2).id, Placement::Read(at(602)));
         recent.trim(at(603), |_| true);
         assert_eq!(recent.len(), 0);
         assert!(recent.contains(&invalidation(1).id));

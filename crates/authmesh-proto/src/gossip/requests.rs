@@ -3,13 +3,13 @@
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
+use super::coverage::{BEHIND, Coverage, NamedHeads};
 use super::message::{
     AppliedCounters, Change, MAX_CONFIRM, MemberInfo, PAGE_BYTES, Poll, PollResponse, Request, Response, State,
     WireStatementId, parse_bucket,
 };
-use super::recent::Arrival;
 use super::round::LENGTH_BYTES;
-use super::{Action, Event, Gossip};
+use super::{Action, Event, Gossip, NodeData, target_of};
 use crate::ident::{CHANNELS, ChannelId, Digest, Origin, StatementId};
 use crate::revocations::{BUCKETS, RevocationTable};
 use crate::statement::{Revocation, RevocationKey};
@@ -30,7 +30,7 @@ impl Gossip {
         from: &MemberInfo,
         request: &[u8],
         limit: usize,
-        revocations: &RevocationTable,
+        data: NodeData<'_>,
     ) {
         let Ok(request) = Request::decode(request) else {
             self.actions.push_back(Action::Report(Event::Malformed(from.origin)));
@@ -48,8 +48,8 @@ impl Gossip {
                 counters,
                 digests,
                 after,
-            } => self.respond_with_full_sync(now, from.origin, &counters, &digests, after, limit, revocations),
-            Request::Buckets { buckets, after } => self.respond_with_buckets(&buckets, after, revocations),
+            } => self.respond_with_full_sync(now, from.origin, &counters, &digests, after, limit, data),
+            Request::Buckets { buckets, after } => self.respond_with_buckets(&buckets, after, data.revocations),
             Request::View => {
                 let (members, gone) = self.view.members_and_gone(self.me.clone());
                 Response::View { members, gone }
@@ -88,7 +88,7 @@ impl Gossip {
     }
 
     fn respond_to_poll(&mut self, now: Now, from: Origin, poll: &Poll, limit: usize) -> PollResponse {
-        self.receive_all(now, Some(from), &poll.push, Arrival::Unlogged);
+        self.receive_unsolicited(now, Some(from), &poll.push);
         // A requester that wants evidence relies on gossip for its lease. This node polls more often to supply it.
         if poll.evidence {
             self.speed_up(now.boot);
@@ -201,8 +201,9 @@ impl Gossip {
         }
     }
 
-    /// One page of the stored statements that the requester lacks. The first page also lists the buckets whose digests
-    /// differ from the requester's. `after` is the previous page's `next`, and `None` for the first page.
+    /// One page of the stored statements that the requester lacks, and that its heads do not cover. The first page also
+    /// lists the buckets whose digests differ from the requester's. `after` is the previous page's `next`, and `None`
+    /// for the first page.
     #[expect(clippy::too_many_arguments, reason = "the fields of one request")]
     fn respond_with_full_sync(
         &self,
@@ -212,9 +213,14 @@ impl Gossip {
         digests: &[Digest],
         after: Option<WireStatementId>,
         limit: usize,
-        revocations: &RevocationTable,
+        data: NodeData<'_>,
     ) -> Response {
         let applied = RequesterCounters::new(counters);
+        let heads = NamedHeads::from_wire(counters);
+        let coverage = data
+            .logs
+            .map(|logs| logs.coverage(now.boot, &heads))
+            .unwrap_or_default();
         let mut space = limit.min(PAGE_BYTES).saturating_sub(RESPONSE_OVERHEAD_BYTES);
 
         let is_first_page = after.is_none();
@@ -222,7 +228,11 @@ impl Gossip {
         let mut differing = Vec::new();
         if is_first_page {
             my_counters = self.recent.counters();
-            differing = Self::differing_buckets(digests, revocations);
+            // A node that has lost Redis will not catch up soon.
+            if coverage.is_behind() && now.boot < self.proof_deadline() {
+                my_counters.push(BEHIND);
+            }
+            differing = Self::differing_buckets(digests, data.revocations);
             // Upper estimates of the encoded sizes.
             let counter_bytes: usize = my_counters.iter().map(|entry| 20 + 20 * entry.channels.len()).sum();
             space = space.saturating_sub(counter_bytes + 2 * differing.len());
@@ -232,7 +242,7 @@ impl Gossip {
         let mut next = None;
         let mut last = after;
         for (id, statement) in self.recent.store.after(after.and_then(WireStatementId::parse)) {
-            if !applied.contains(&id) {
+            if !applied.contains(&id) && !self.is_covered(&id, statement, &coverage) {
                 if statement.len() + LENGTH_BYTES > space {
                     next = last.or(Some(WireStatementId::FIRST));
                     break;
@@ -251,6 +261,11 @@ impl Gossip {
             differing,
             dirty: self.unlogged.to_wire(),
         }
+    }
+
+    /// A revocation is never covered.
+    fn is_covered(&self, id: &StatementId, statement: &[u8], coverage: &Coverage) -> bool {
+        target_of(statement).is_some_and(|target| coverage.covers(id.channel, target, self.recent.store.placement(id)))
     }
 
     /// The buckets (channel, bucket) whose digest differs from the requester's.

@@ -32,9 +32,24 @@ struct StatementSpan {
     offset: usize,
     length: u32,
     class: StatementClass,
-    /// The log has the statement, or a flush replaces it.
-    positioned: bool,
+    placement: Placement,
     added_at: Moment,
+}
+
+impl StatementSpan {
+    fn is_positioned(&self) -> bool {
+        self.placement != Placement::Pending
+    }
+}
+
+/// Whether the log has a statement. Unless it is pending, the statement counts as *positioned*.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Placement {
+    Pending,
+    /// When this node last read it from the log.
+    Read(Moment),
+    /// When this node stopped committing it. A flush replaces it.
+    Dropped(Moment),
 }
 
 impl StatementStore {
@@ -55,7 +70,10 @@ impl StatementStore {
             offset: self.bytes.len(),
             length: encoded.len() as u32,
             class: StatementClass::of(&statement.body),
-            positioned: arrival == Arrival::Log,
+            placement: match arrival {
+                Arrival::Log => Placement::Read(now),
+                Arrival::Unlogged | Arrival::FullSync => Placement::Pending,
+            },
             added_at: now,
         };
         queue.insert(index, span);
@@ -84,7 +102,11 @@ impl StatementStore {
 
     /// `None`: the statement is not stored.
     pub(super) fn is_positioned(&self, id: &StatementId) -> Option<bool> {
-        self.span(id).map(|span| span.positioned)
+        self.span(id).map(StatementSpan::is_positioned)
+    }
+
+    pub(super) fn placement(&self, id: &StatementId) -> Placement {
+        self.span(id).map_or(Placement::Pending, |span| span.placement)
     }
 
     pub(super) fn is_invalidation(&self, id: &StatementId) -> bool {
@@ -92,16 +114,16 @@ impl StatementStore {
             .is_some_and(|span| span.class != StatementClass::Revocation)
     }
 
-    pub(super) fn mark_positioned(&mut self, id: &StatementId) {
+    pub(super) fn place(&mut self, id: &StatementId, placement: Placement) {
         if let Some(queue) = self.queues.get_mut(&(id.origin, id.channel))
             && let Ok(index) = search(queue, id.counter)
         {
-            queue[index].positioned = true;
+            queue[index].placement = placement;
         }
     }
 
     pub(super) fn all_positioned(&self) -> bool {
-        self.queues.values().flatten().all(|span| span.positioned)
+        self.queues.values().flatten().all(StatementSpan::is_positioned)
     }
 
     pub(super) fn has_origin(&self, origin: &Origin) -> bool {
@@ -141,7 +163,7 @@ impl StatementStore {
         let count = &mut self.count;
         self.queues.retain(|_, queue| {
             queue.retain(|span| {
-                let is_removed = span.added_at < cutoff && (include_unpositioned || span.positioned);
+                let is_removed = span.added_at < cutoff && (include_unpositioned || span.is_positioned());
                 *count -= usize::from(is_removed);
                 *unused += if is_removed { span.length as usize } else { 0 };
                 !is_removed
@@ -170,11 +192,11 @@ impl StatementStore {
             spans.sort_by_key(|(_, span)| span.added_at);
             let mut spared = 0;
             for (id, span) in spans.into_iter().take(excess) {
-                if !span.positioned && Some(span.added_at) <= self.synced_at && spared < cap {
+                if !span.is_positioned() && Some(span.added_at) <= self.synced_at && spared < cap {
                     spared += 1;
                     continue;
                 }
-                if !span.positioned {
+                if !span.is_positioned() {
                     unpositioned.extend(Statement::decode(self.read(&span)));
                 }
                 self.remove(&id);
@@ -204,7 +226,7 @@ impl StatementStore {
 
     /// The ID of each statement, and whether it is positioned.
     pub(super) fn ids(&self) -> impl Iterator<Item = (StatementId, bool)> {
-        self.spans().map(|(id, span)| (id, span.positioned))
+        self.spans().map(|(id, span)| (id, span.is_positioned()))
     }
 
     /// Compacts the buffer once more than half of it is unused.
@@ -275,7 +297,7 @@ mod tests {
         assert_eq!(store.len(), 2 * cap);
 
         for counter in 1..=5 {
-            store.mark_positioned(&statement(0, 0, counter).id);
+            store.place(&statement(0, 0, counter).id, Placement::Read(Moment::ORIGIN));
         }
         assert_eq!(store.evict_oldest(cap), []);
         assert_eq!(store.len(), cap);
@@ -299,7 +321,7 @@ mod tests {
                         model.entry(one.id).or_insert((one.clone(), false));
                     }
                     4 => {
-                        store.mark_positioned(&one.id);
+                        store.place(&one.id, Placement::Read(Moment::ORIGIN));
                         if let Some(entry) = model.get_mut(&one.id) {
                             entry.1 = true;
                         }

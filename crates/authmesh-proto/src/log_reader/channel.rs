@@ -18,6 +18,8 @@ const MAX_PAST_EPOCHS: usize = 8;
 pub(super) struct ChannelState {
     /// `None` before the first load.
     pub(super) watermark: Option<Head>,
+    /// The head of the last load, from which this node has followed the log.
+    pub(super) loaded_head: Option<Position>,
     /// The epochs that this node followed earlier, oldest first.
     pub(super) past_epochs: VecDeque<Epoch>,
     /// The most recently applied positions, each with the time when it was applied. The last one is the watermark.
@@ -105,6 +107,7 @@ impl ChannelState {
     pub(super) fn new(now: Moment) -> Self {
         Self {
             watermark: None,
+            loaded_head: None,
             past_epochs: VecDeque::new(),
             recent: VecDeque::new(),
             phase: Phase::Suspect { due: now },
@@ -194,6 +197,13 @@ impl ChannelState {
         self.recent.get(index + 1).is_none_or(|(_, time)| *time >= sent_at)
     }
 
+    pub(super) fn passed_at(&self, position: &Position) -> Option<Moment> {
+        // The history before the loaded head has the time of the load, although this node may have read it earlier.
+        let loaded_head = self.loaded_head?;
+        let index = self.find_recent(position).filter(|_| position.id >= loaded_head.id)?;
+        Some(self.recent.get(index + 1).map_or(Moment::NEVER, |(_, time)| *time))
+    }
+
     /// Whether something was applied since `sent_at`. If so, the read says nothing about the current watermark.
     pub(super) fn moved_since(&self, sent_at: Moment) -> bool {
         self.recent.back().is_some_and(|(_, time)| *time >= sent_at)
@@ -251,6 +261,7 @@ impl ChannelState {
             self.past_epochs.push_back(watermark.epoch());
         }
         self.recent.clear();
+        self.loaded_head = Some(head.position);
         self.dirty_before_new_epoch = false;
         self.advance(now, head);
         self.phase = Phase::Current;

@@ -176,6 +176,17 @@ impl LogReader {
         self.channels[channel.index()].knows(position)
     }
 
+    /// The head from which this node has followed a channel's log since its last load.
+    pub(crate) fn loaded_head(&self, channel: ChannelId) -> Option<Position> {
+        self.channels[channel.index()].loaded_head
+    }
+
+    /// When this node applied the entry after `position`, or [`Moment::NEVER`] for the watermark. `None`: the position
+    /// has not been the watermark since the last load, or that was too long ago.
+    pub(crate) fn passed_at(&self, channel: ChannelId, position: &Position) -> Option<Moment> {
+        self.channels[channel.index()].passed_at(position)
+    }
+
     /// Makes the log reader [know](Self::knows) the entries that lead to the head of its last load. Returns `false` if
     /// they end elsewhere.
     pub(crate) fn remember_history(&mut self, channel: ChannelId, entries: &[OpenedEntry]) -> bool {

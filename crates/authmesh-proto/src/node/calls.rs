@@ -8,6 +8,7 @@ use super::shared::SharedState;
 use super::tables::{ReadPurpose, Repair};
 use super::{NodeMachine, SafetyRule, SafetyRules, Work};
 use crate::commit::{self, Attempt};
+use crate::gossip;
 use crate::ident::{ChannelId, Epoch, Origin, Position, StatementId};
 use crate::log_reader;
 use crate::queue::take_first;
@@ -117,6 +118,9 @@ impl<S: SafetyRules> NodeMachine<S> {
         self.wait.has_redis_replied |= result.is_some();
         if matches!(result, Some(CallResult::LogOnly)) {
             self.raise_flag(now, SafetyRule::FlagOpenSlots);
+        }
+        if self.logs_loaded_at.is_none() && matches!(result, None | Some(CallResult::Heads(None))) {
+            self.work.push_back(Work::Gossip(gossip::Input::LoadFailed));
         }
 
         match (purpose, result) {

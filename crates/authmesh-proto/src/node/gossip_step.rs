@@ -3,12 +3,14 @@
 use alloc::vec::Vec;
 use core::time::Duration;
 
+use super::log_history::FollowedLogs;
 use super::{
     Action, Message, NodeMachine, Report, SafetyRule, SafetyRules, SharedState, StatementSource, Work, revocation_of,
     shared,
 };
 use crate::commit::{self, InvalidationTarget};
-use crate::gossip::{self, Gossip};
+use crate::gossip::coverage::Logs;
+use crate::gossip::{self, Gossip, NodeData};
 use crate::notice::Notice;
 use crate::statement::{Revocation, Statement};
 use crate::time::Now;
@@ -16,12 +18,23 @@ use crate::time::Now;
 impl<S: SafetyRules> NodeMachine<S> {
     /// Gives gossip an input, or with `None` runs its timers. Executes its actions at once, since leases rely on them.
     pub(super) fn gossip_step(&mut self, now: Now, input: Option<gossip::Input>, shared: &impl SharedState) {
+        let logs = FollowedLogs {
+            reader: &self.log_reader,
+            history: &self.log_history,
+            rules: &self.rules,
+        };
+        let logs = self.spares_new_nodes().then_some(&logs as &dyn Logs);
+
         let Some(gossip) = &mut self.gossip else { return };
         match input {
-            Some(input) => shared.read(|revocations| gossip.handle(now, input, revocations)),
+            Some(input) => shared.read(|revocations| gossip.handle_with(now, input, NodeData { revocations, logs })),
             None => gossip.tick(now),
         }
         self.drain_gossip(now, shared);
+    }
+
+    pub(super) fn spares_new_nodes(&self) -> bool {
+        self.config.shares_log && self.rules.on(SafetyRule::SpareNewNodes)
     }
 
     pub(super) fn drain_gossip(&mut self, now: Now, shared: &impl SharedState) {

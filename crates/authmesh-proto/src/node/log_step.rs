@@ -30,7 +30,10 @@ impl<S: SafetyRules> NodeMachine<S> {
                     super::tag_history::witness(&statement, position, shared);
                 }
                 log_reader::Action::NoteLogOnly(id) => log_only_id = Some(id),
-                log_reader::Action::NoteFlush(channel, head) => self.on_flush(now, channel, &head, shared),
+                log_reader::Action::NoteFlush(channel, head) => {
+                    self.log_history.record_flush(channel, now.boot);
+                    self.on_flush(now, channel, &head, shared);
+                }
                 log_reader::Action::InvalidateLocally(channel) => shared.invalidate(Invalidation::Channel(channel)),
                 log_reader::Action::InvalidateAfterLoss(channel) => {
                     self.invalidate_if_missed(now, Invalidation::LostChannel(channel), shared);
@@ -51,6 +54,7 @@ impl<S: SafetyRules> NodeMachine<S> {
 
         if self.logs_loaded_at.is_none() && self.log_reader.loaded() {
             self.logs_loaded_at = Some(now.boot);
+            self.work.push_back(Work::Gossip(gossip::Input::LogsLoaded));
         }
         self.forward_proof(now);
     }
@@ -68,6 +72,9 @@ impl<S: SafetyRules> NodeMachine<S> {
             Continuity::Intact if !self.rules.on(SafetyRule::TrustIntactLogs) => Continuity::Unknown,
             continuity => continuity,
         };
+        if continuity != Continuity::Intact {
+            self.log_history.record_loss(channel, now.boot);
+        }
 
         self.forward_to_gossip(match event {
             _ if continuity == Continuity::Lost => gossip::Input::AdoptedAfterLoss(channel, head.epoch()),

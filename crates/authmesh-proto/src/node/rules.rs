@@ -73,6 +73,16 @@ pub enum SafetyRule {
     InvalidateAtFlush,
     /// A full sync passes flags on.
     InheritFlags,
+    /// A full sync omits the invalidations that the requester's load of the logs covers.
+    SpareNewNodes,
+    /// A new node loads the logs before it runs a full sync.
+    LoadBeforeSync,
+    /// A full sync omits nothing in a channel whose named head the responder does not know.
+    KnownHeads,
+    /// A full sync omits only what the responder had read before it passed the named head.
+    ReadBeforeHead,
+    /// Soon after lost writes, a full sync omits nothing that the responder may have read from a deposed primary.
+    DoubtBeforeLoss,
     /// A node without Redis flushes its own L2 when it has missed statements.
     FlushPrivateL2,
     /// A flush replaces the invalidations that Redis may have lost, and that their origin has forgotten.

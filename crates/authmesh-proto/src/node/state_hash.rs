@@ -42,6 +42,7 @@ impl<S: SafetyRules> NodeMachine<S> {
             started: _,
             log_reader,
             logs_loaded_at: _,
+            log_history: _,
             searches,
             commits,
             gossip,

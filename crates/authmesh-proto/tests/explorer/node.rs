@@ -128,6 +128,7 @@ impl SafetyRules for DisabledRules {
         let is_searched = !matches!(
             rule,
             SafetyRule::ProofsOfMembers
+                | SafetyRule::LoadBeforeSync
                 | SafetyRule::AwaitMembers
                 | SafetyRule::FlagWriteBacks
                 | SafetyRule::FlagOpenSlots

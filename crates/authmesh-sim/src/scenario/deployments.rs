@@ -1,12 +1,14 @@
 //! Generates what happens to two Deployments whose pods form one cluster: rolling updates, releases that crash,
 //! rollbacks, and scaling. The nodes use the default periods, Redis keeps its data, and no operator helps.
 
-use super::{Direction, Fault, GossipScenario, SIGNED_OUT_WITHIN, Scenario, pick};
+use super::{Direction, Fault, GossipScenario, HEALED_WITHIN, SIGNED_OUT_WITHIN, Scenario, pick};
 use crate::clock::{MS, Nanos, SECOND};
 use crate::rng::Rng;
 
 /// This long after the last fault, every node must have completed a sign-out.
 const RECOVERED_WITHIN: Nanos = 60 * SECOND;
+/// This long after Redis has lost writes, a full sync again omits the invalidations from before the loss.
+const DOUBTED_WITHIN: Nanos = HEALED_WITHIN + 60 * SECOND;
 /// The hosts for pods beyond the replicas.
 const SPARE_HOSTS: usize = 4;
 
@@ -56,6 +58,48 @@ impl Scenario {
             checks_readiness: !has_network_faults,
             ..GossipScenario::healthy(hosts, &mut rng).with_default_periods()
         });
+        scenario
+    }
+
+    /// Rolling updates of a busy cache. Either its logs are short, or Redis was emptied earlier.
+    #[must_use]
+    pub fn busy_rollouts(seed: u64) -> Self {
+        let mut rng = Rng::new(seed ^ 0xb5_9107);
+        let replicas = rng.between(2, 3) as usize;
+        let hosts = replicas + 2;
+        let mut scenario = Self::with_nodes(seed, hosts);
+        scenario.clear_faults();
+        scenario.call_interval = *pick(&mut rng, &[10 * MS, 40 * MS]);
+        scenario.latency = *pick(&mut rng, &[(MS / 5, MS), (MS / 5, 5 * MS), (2 * MS, 40 * MS)]);
+
+        let mut deployment = Deployment {
+            replicas,
+            revision: 0,
+            crashes_within: None,
+            max_surge: rng.between(1, 2) as usize,
+            max_unavailable: rng.index(2),
+            restart_delay: SECOND,
+        };
+        scenario.faults.push((0, Fault::Apply(0, deployment)));
+
+        let mut at = 8 * SECOND;
+        if rng.per_mille(300) {
+            scenario.log_cap = 4096;
+            scenario.call_interval = 40 * MS;
+            scenario.faults.push((at, Fault::FlushAll));
+            at += DOUBTED_WITHIN;
+        } else {
+            scenario.log_cap = rng.between(4, 24) as usize;
+        }
+        for revision in 1..=2 {
+            deployment.revision = revision;
+            scenario.faults.push((at, Fault::Apply(0, deployment)));
+            at += rng.between(2 * SECOND, 10 * SECOND);
+        }
+
+        scenario.faults_end = at;
+        scenario.end = at + RECOVERED_WITHIN - SIGNED_OUT_WITHIN;
+        scenario.gossip = Some(GossipScenario::healthy(hosts, &mut rng).with_default_periods());
         scenario
     }
 

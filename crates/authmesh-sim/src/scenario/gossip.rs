@@ -146,7 +146,10 @@ impl Scenario {
     pub fn random(seed: u64) -> Self {
         let mut rng = Rng::new(seed ^ 0x0090_d5ed);
         if rng.per_mille(200) {
-            return Self::deployments(seed);
+            return match rng.per_mille(250) {
+                true => Self::busy_rollouts(seed),
+                false => Self::deployments(seed),
+            };
         }
 
         let scenario = if rng.per_mille(250) {

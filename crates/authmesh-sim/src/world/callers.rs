@@ -308,6 +308,7 @@ impl World {
         });
         let keys = keys.into_iter().map(|key| (key, self.source[key])).collect();
         self.checker.on_invalidate(id, elapsed, keys);
+        self.omissions.on_invalidate(id, self.now);
         let is_verdict =
             self.scenario.invalidates_verdicts && body == StatementBody::KeyInvalidation(self.keys[0].name);
         let is_submitted = is_verdict && node.invalidate_verdict(now, body.clone()).is_ok();

@@ -28,6 +28,7 @@ impl World {
                 | Fault::FailOver { lose: 1.., .. }
                 | Fault::TakeOver { lose: 1.., .. }
         );
+        self.calm_starts.on_fault(fault, self.now);
         match fault {
             Fault::Join(node) => self.start_node(node),
             Fault::Burst(node) => self.burst(node),
@@ -317,6 +318,7 @@ impl World {
         self.reset_swim(node);
         self.update_seeds(node);
         self.checker.on_start(node);
+        self.calm_starts.on_start(node, self.now);
         self.trace.record(self.now, &[Topic::Node(node)], 7, || {
             format!("node {node} starts as {origin:?}")
         });

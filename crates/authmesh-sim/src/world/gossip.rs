@@ -206,6 +206,7 @@ impl World {
         self.record_given_up(run.0, event);
         if matches!(event, GossipEvent::SelfJoined) && self.hosts[run.0].run == run.1 {
             self.record_join(run.0);
+            self.count_calm_start(run.0);
         }
         self.trace.record(
             self.now,
@@ -222,7 +223,10 @@ impl World {
     fn send_request(&mut self, run: RunId, exchange: u64, to: &MemberInfo, request: Vec<u8>, by_stream: bool) {
         let timeout = if by_stream { STREAM_TIMEOUT } else { DATAGRAM_TIMEOUT };
         self.gossip_after(timeout, run, GossipStep::Response(exchange, None));
-        self.network.streams += u64::from(by_stream);
+        if by_stream {
+            self.network.streams += 1;
+            self.track_sync_request(run, exchange, &request);
+        }
         let Some(node) = node_at(&to.address).filter(|node| *node < self.hosts.len()) else {
             return;
         };
@@ -258,6 +262,7 @@ impl World {
         let Some(request) = self.network.pending.remove(&request_id) else {
             return;
         };
+        self.check_omissions(run.0, request.requester, request.exchange, &response);
         let is_lost = !request.by_stream && self.draw_loss();
         // A stream needs both directions.
         let is_broken = request.by_stream && !self.can_reach(request.requester.0, run.0);

@@ -264,7 +264,9 @@ impl World {
                 head.generation
             )
         });
+        self.omissions.on_append(entry, self.now);
         if !at_deposed {
+            self.check_not_repeated(writer, entry);
             self.check_not_revived(writer, entry);
             self.check_idle_commit(writer, entry);
             self.track_log_only(entry);

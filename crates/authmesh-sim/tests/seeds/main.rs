@@ -6,6 +6,7 @@
 
 mod clocks;
 mod crashes;
+mod full_syncs;
 mod issuers;
 mod months;
 mod overflows;

@@ -101,11 +101,16 @@ fn emptying_redis_repairs_a_backup_that_no_node_can_decrypt() {
         events,
     });
     scenario.month.as_mut().unwrap().windows = windows.collect();
-    let tally = assert_seeds_hold(0..4, |seed| Scenario {
-        seed,
-        ..scenario.clone()
-    });
-    assert!(tally.excuses.periods(Excuse::UnreadableBackup) > 0, "{tally:?}");
+
+    // Only some timings leave an entry in the backup that no node has.
+    let needs_emptying = |seed| {
+        let tally = assert_seeds_hold(seed..seed + 1, |seed| Scenario {
+            seed,
+            ..scenario.clone()
+        });
+        tally.excuses.periods(Excuse::UnreadableBackup) > 0
+    };
+    assert!((0..32).any(needs_emptying));
 }
 
 /// An hour of a seed's cluster, in which users are signed out, and then a newcomer.

@@ -189,7 +189,7 @@ impl Gossip {
 
     /// Polls one member. Pushes the new statements `unsent`, or if there are none, those that it has yet to confirm.
     /// Returns the exchange ID, or `None` if the member has no address.
-    fn poll_member(&mut self, now: Moment, origin: Origin, unsent: &[StatementId]) -> Option<u64> {
+    pub(super) fn poll_member(&mut self, now: Moment, origin: Origin, unsent: &[StatementId]) -> Option<u64> {
         let to = self
             .view
             .member_info(&origin)

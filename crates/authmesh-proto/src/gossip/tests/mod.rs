@@ -16,6 +16,7 @@ mod lapsed;
 mod net;
 mod pace;
 mod removed;
+mod starts;
 
 fn with_log() -> GossipConfig {
     GossipConfig {

@@ -8,8 +8,9 @@ use std::vec::Vec;
 use core::time::Duration;
 
 use crate::crypto::{KeyRing, Namer, ScopeKind};
+use crate::gossip::coverage::{Coverage, Logs, NamedHeads};
 use crate::gossip::message::Response;
-use crate::gossip::{Action, Event, Gossip, GossipConfig, Input, MemberInfo, Registered, Speaks};
+use crate::gossip::{Action, Event, Gossip, GossipConfig, Input, MemberInfo, NodeData, Registered, Speaks};
 use crate::ident::{ChannelId, EntryName, Origin, ScopeId, StatementId};
 use crate::revocations::{BUCKETS, RevocationTable};
 use crate::statement::{KINDS, Note, Revocation, RevocationKey, Statement, StatementBody};
@@ -52,6 +53,19 @@ pub(super) fn config() -> GossipConfig {
             kinds: KINDS.to_vec(),
         },
         ..GossipConfig::default()
+    }
+}
+
+/// These nodes have no log reader, so their full syncs omit nothing.
+struct UnreadLogs;
+
+impl Logs for UnreadLogs {
+    fn heads(&self) -> NamedHeads {
+        NamedHeads::default()
+    }
+
+    fn coverage(&self, _now: Moment, _heads: &NamedHeads) -> Coverage {
+        Coverage::default()
     }
 }
 
@@ -243,7 +257,11 @@ impl Net {
         let Some(node) = self.nodes.get_mut(&number) else {
             return;
         };
-        node.gossip.handle(now, input, &node.revocations);
+        let data = NodeData {
+            revocations: &node.revocations,
+            logs: node.gossip.config.has_log.then_some(&UnreadLogs),
+        };
+        node.gossip.handle_with(now, input, data);
         self.settle(number);
     }
 

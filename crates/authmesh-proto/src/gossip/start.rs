@@ -1,0 +1,118 @@
+//! Lets a new node load the logs before it takes invalidations from gossip.
+//!
+//! Only a full sync can [omit](super::coverage) what that load covers. The node would commit any other old invalidation
+//! again if its log has trimmed it, and so delete a newer value.
+
+use alloc::collections::BTreeSet;
+use core::time::Duration;
+
+use crate::ident::Origin;
+use crate::time::Moment;
+
+const MAX_DURATION: Duration = Duration::from_secs(5);
+/// A member that has missed a notification reads the heads within a second. After this time, it follows another log.
+const MAX_MEMBER_LAG: Duration = Duration::from_millis(1500);
+
+/// The first seconds of a node with Redis. The default is a start that has ended.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Start {
+    ends_at: Moment,
+    loaded_at: Option<Moment>,
+    /// The members whose full syncs wait for the load.
+    postponed: BTreeSet<Origin>,
+}
+
+impl Start {
+    pub(super) fn begin(now: Moment) -> Self {
+        Self {
+            ends_at: now.plus(MAX_DURATION),
+            ..Self::default()
+        }
+    }
+
+    /// Call this when the node has joined, or a call to Redis has failed.
+    pub(super) const fn end(&mut self) {
+        self.ends_at = Moment::ORIGIN;
+    }
+
+    pub(super) const fn on_loaded(&mut self, now: Moment) {
+        self.loaded_at = Some(now);
+    }
+
+    pub(super) fn is_running(&self, now: Moment) -> bool {
+        now < self.ends_at
+    }
+
+    fn awaits_load(&self, now: Moment) -> bool {
+        self.is_running(now) && self.loaded_at.is_none()
+    }
+
+    /// Returns whether the full sync with this member has to wait.
+    pub(super) fn postpone_sync(&mut self, now: Moment, member: Origin) -> bool {
+        let must_wait = self.awaits_load(now);
+        self.postponed.extend(must_wait.then_some(member));
+        must_wait
+    }
+
+    /// The members whose full syncs need not wait any more.
+    pub(super) fn take_resumed(&mut self, now: Moment) -> BTreeSet<Origin> {
+        if self.awaits_load(now) {
+            return BTreeSet::new();
+        }
+        core::mem::take(&mut self.postponed)
+    }
+
+    /// Whether to repeat a full sync whose responder has yet to reach a loaded head.
+    pub(super) fn awaits_lagging_members(&self, now: Moment) -> bool {
+        self.is_running(now) && self.loaded_at.is_some_and(|at| now.since(at) < MAX_MEMBER_LAG)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MEMBER: Origin = Origin([1; 16]);
+
+    const fn at(millis: u64) -> Moment {
+        Moment::ORIGIN.plus(Duration::from_millis(millis))
+    }
+
+    fn with_postponed_sync() -> Start {
+        let mut start = Start::begin(at(0));
+        assert!(start.postpone_sync(at(1), MEMBER));
+        start
+    }
+
+    #[test]
+    fn a_sync_waits_for_five_seconds_at_most() {
+        let mut start = with_postponed_sync();
+        assert!(start.take_resumed(at(4999)).is_empty());
+        assert_eq!(start.take_resumed(at(5000)), [MEMBER].into());
+        assert!(!start.postpone_sync(at(5000), MEMBER));
+        assert!(start.take_resumed(at(5001)).is_empty());
+    }
+
+    #[test]
+    fn the_load_resumes_a_sync_and_does_not_end_the_start() {
+        let mut start = with_postponed_sync();
+        start.on_loaded(at(2));
+        assert_eq!(start.take_resumed(at(2)), [MEMBER].into());
+        assert!(start.is_running(at(2)));
+    }
+
+    #[test]
+    fn the_end_resumes_a_sync() {
+        let mut start = with_postponed_sync();
+        start.end();
+        assert_eq!(start.take_resumed(at(2)), [MEMBER].into());
+    }
+
+    #[test]
+    fn a_lagging_member_is_awaited_only_shortly_after_the_load() {
+        let mut start = Start::begin(at(0));
+        start.on_loaded(at(100));
+        assert!(start.awaits_lagging_members(at(1599)));
+        assert!(!start.awaits_lagging_members(at(1600)));
+    }
+}

@@ -1,0 +1,72 @@
+//! What a full sync sends to a new node, and what it omits.
+
+use authmesh_sim::clock::{MS, Nanos, SECOND};
+use authmesh_sim::rules::{Defect, EnabledRules};
+use authmesh_sim::scenario::{Fault, Scenario, Trap};
+use authmesh_sim::simulate;
+
+use crate::{NOTICED_WITHIN, SEEDS, assert_seeds_hold};
+
+const DELETES_NO_VALUE: &str = "availability: a start deletes no value";
+const OMITS_ONLY_COVERED: &str = "4: a full sync omits only what the logs cover";
+
+#[test]
+fn rollouts_of_a_busy_cache_delete_no_value() {
+    let tally = assert_seeds_hold(0..SEEDS, Scenario::busy_rollouts);
+    assert!(tally.calm_starts > 2 * SEEDS, "{tally:?}");
+    assert!(tally.omitted > 100 * SEEDS, "{tally:?}");
+}
+
+/// The third node starts `delay` after a replica has taken over.
+fn start_after_takeover(seed: u64, lose: usize, delay: Nanos) -> Scenario {
+    let take_over = Fault::TakeOver {
+        shard: 0,
+        lose,
+        linger: 4 * SECOND,
+        writes: true,
+    };
+    let mut scenario = Scenario::trap(seed, Trap::RedisAlone);
+    scenario.shards = 1;
+    scenario.log_cap = 4096;
+    scenario.write_rate = 1000;
+    scenario.faults = vec![(8 * SECOND, take_over), (8 * SECOND + delay, Fault::Join(2))];
+    scenario.faults_end = 14 * SECOND;
+    scenario.end = 40 * SECOND;
+    scenario
+}
+
+fn start_after_failover(seed: u64) -> Scenario {
+    start_after_takeover(seed, 40, 100 * MS)
+}
+
+/// A writer stays at the deposed primary while the other member adopts a new epoch.
+fn start_beside_deposed_primary(seed: u64) -> Scenario {
+    Scenario {
+        deposed_writes: true,
+        ..start_after_takeover(seed, 8, 3 * SECOND)
+    }
+}
+
+fn violated(scenario: &Scenario, defect: Option<Defect>) -> Option<&'static str> {
+    let violation = simulate(scenario, EnabledRules { defect }).violation;
+    violation.map(|violation| violation.invariant)
+}
+
+#[test]
+fn the_checker_notices_every_missing_rule_of_full_syncs() {
+    for defect in Defect::FOR_FULL_SYNCS {
+        let (scenario, invariant): (fn(u64) -> Scenario, _) = match defect {
+            Defect::UnknownHeadTrusted | Defect::LaterEntriesOmitted => (start_after_failover, OMITS_ONLY_COVERED),
+            Defect::DeposedEntriesOmitted => (start_beside_deposed_primary, OMITS_ONLY_COVERED),
+            _ => (Scenario::busy_rollouts, DELETES_NO_VALUE),
+        };
+
+        let seed = (0..NOTICED_WITHIN).find(|seed| violated(&scenario(*seed), Some(defect)) == Some(invariant));
+        let seed = seed.unwrap_or_else(|| panic!("no seed reveals {defect:?}"));
+        assert_eq!(
+            violated(&scenario(seed), None),
+            None,
+            "with the rule that {defect:?} lacks"
+        );
+    }
+}
