@@ -112,6 +112,8 @@ pub enum Input {
     LoadFailed,
     /// This node has created a statement, and has applied it locally.
     Created(Statement),
+    /// Like [`Input::Created`], for an invalidation of data. Its push may wait for others.
+    CreatedDataInvalidation(Statement),
     /// A caller waits until every member of the view has applied a statement of this node.
     Await(StatementId),
     /// The caller does not wait any more.

@@ -1,5 +1,6 @@
 //! Decides which members a node polls in each round, and which statements it pushes with each poll.
 
+mod batch;
 mod pace;
 mod push;
 
@@ -12,11 +13,14 @@ use super::{Action, Gossip};
 use crate::ident::{Origin, StatementId};
 use crate::time::Moment;
 
+pub(super) use batch::{Batch, Urgency};
 pub(super) use pace::{FETCHES_EVIDENCE, Pace};
 pub(super) use push::{DeferredBroadcast, PushBudget};
 
 /// The size of a poll or a broadcast without its statements.
 const FRAME_BYTES: usize = 32;
+/// The room for statements in one poll.
+const PUSH_SPACE: usize = MAX_DATAGRAM_BYTES - FRAME_BYTES;
 /// The size of a statement's length prefix.
 pub(super) const LENGTH_BYTES: usize = 3;
 /// The maximum size of one statement ID in [`Poll::confirm`], the list of statements that a member should confirm.
@@ -177,11 +181,11 @@ impl Gossip {
 
     /// The first of these statements that fit one poll, each with its encoded form.
     fn pushable(&self, ids: &[StatementId]) -> Vec<(StatementId, &[u8])> {
-        let mut space = MAX_DATAGRAM_BYTES - FRAME_BYTES;
+        let mut space = PUSH_SPACE;
         let ids = ids.iter().take(MAX_CONFIRM);
         let statements = ids.filter_map(|id| Some((*id, self.recent.statement(id)?)));
         let fitting = statements.map_while(|(id, statement)| {
-            space = space.checked_sub(statement.len() + LENGTH_BYTES + MAX_CONFIRMATION_BYTES)?;
+            space = space.checked_sub(pushed_size(statement.len()))?;
             Some((id, statement))
         });
         fitting.collect()
@@ -226,4 +230,9 @@ impl Gossip {
         self.actions.push_back(Action::RequestByUdp { exchange, to, request });
         Some(exchange)
     }
+}
+
+/// The room that a statement takes in a poll.
+const fn pushed_size(encoded_len: usize) -> usize {
+    encoded_len + LENGTH_BYTES + MAX_CONFIRMATION_BYTES
 }

@@ -21,6 +21,10 @@ const BROADCAST_DELAY: Duration = Duration::from_millis(50);
 /// budget is spent: `push_to` times this factor (1,024 pushes by default) in each round.
 const PUSH_BUDGET_FACTOR: usize = 64;
 
+/// How many pushes a member gets from one batch. The rest of a larger burst is broadcast, because the transport limits
+/// the requests in flight.
+const MAX_PUSHES_AT_ONCE: usize = 16;
+
 /// Counts the datagrams of pushes to all members, so that a stream of statements cannot overload their sender.
 #[derive(Debug, Clone, Copy, Default)]
 pub(in crate::gossip) struct PushBudget {
@@ -41,12 +45,27 @@ pub(in crate::gossip) struct DeferredBroadcast {
 }
 
 impl Gossip {
-    /// Pushes the unsent statements. Their broadcast is deferred only if every member gets a push with all of them.
-    pub(in crate::gossip) fn flush(&mut self, now: Moment) {
-        self.flush_at = Moment::NEVER;
-        self.last_flush = now;
-        let ids = core::mem::take(&mut self.unsent);
+    pub(in crate::gossip) const fn batch_due_at(&self) -> Moment {
+        self.batch.due_at(self.is_polling_slowly())
+    }
 
+    /// Pushes the unsent statements. Invalidations that fill a datagram get a push of their own, so that they neither
+    /// cause a broadcast nor keep a later revocation out of its push.
+    pub(in crate::gossip) fn flush(&mut self, now: Moment) {
+        let mut ids = self.batch.take(now);
+        for _ in 1..MAX_PUSHES_AT_ONCE {
+            let fitting = self.pushable(&ids).len();
+            if fitting == 0 || fitting == ids.len() || !self.are_invalidations(&ids[..fitting]) {
+                break;
+            }
+            let rest = ids.split_off(fitting);
+            self.push(now, core::mem::replace(&mut ids, rest));
+        }
+        self.push(now, ids);
+    }
+
+    /// The broadcast of the statements is deferred only if every member gets a push with all of them.
+    fn push(&mut self, now: Moment, ids: Vec<StatementId>) {
         // A node that polls slowly also pushes to members that it knows only from Redis, since SWIM may take a while to
         // find them.
         let mut targets: Vec<Origin> = self

@@ -8,6 +8,7 @@ use super::*;
 use crate::ident::EntryName;
 use crate::statement::StatementBody;
 
+mod batches;
 mod bootstrap;
 mod crashes;
 mod gone;

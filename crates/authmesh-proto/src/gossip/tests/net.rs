@@ -483,7 +483,19 @@ impl Net {
         self.state(number, StatementBody::KeyInvalidation(EntryName([first; 32])))
     }
 
+    /// Invalidates data, for a caller that Redis answers at once.
+    pub(super) fn invalidate_data(&mut self, number: u8, first: u8) -> StatementId {
+        let body = StatementBody::KeyInvalidation(EntryName([first; 32]));
+        let id = self.create(number, body, Input::CreatedDataInvalidation);
+        self.input(number, Input::Unawait(id));
+        id
+    }
+
     pub(super) fn state(&mut self, number: u8, body: StatementBody) -> StatementId {
+        self.create(number, body, Input::Created)
+    }
+
+    fn create(&mut self, number: u8, body: StatementBody, created: fn(Statement) -> Input) -> StatementId {
         let now = self.now;
         let channel = body.slot().channel;
         let Some(node) = self.nodes.get_mut(&number) else {
@@ -501,7 +513,7 @@ impl Net {
         }
         node.applied.insert(id);
         let statement = Statement { id, body };
-        self.input(number, Input::Created(statement));
+        self.input(number, created(statement));
         self.input(number, Input::Await(id));
         id
     }
