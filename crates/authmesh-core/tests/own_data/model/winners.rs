@@ -10,7 +10,6 @@ use crate::support::{Testbed, until};
 const CLAIMED_KEYS: [&str; 2] = ["first", "second"];
 const SHORT_LIFETIME: Duration = Duration::from_secs(3);
 const LONG_LIFETIME: Duration = Duration::from_secs(3600);
-const SEARCH_TIME: Duration = Duration::from_secs(5);
 
 /// A tag, or `None` for the whole namespace.
 type Scope = Option<&'static str>;
@@ -91,7 +90,6 @@ async fn check(transport: Transport, lag: Duration, steps: Vec<(usize, usize, St
         start(&testbed, transport, "b", lag).await,
     ];
     let mut winners: [Option<Winner>; 2] = [None, None];
-    let mut started_at = [Instant::now(); 2];
 
     for (number, (node, key, step)) in steps.into_iter().enumerate() {
         let cache = &peers[node].cache;
@@ -102,10 +100,7 @@ async fn check(transport: Transport, lag: Duration, steps: Vec<(usize, usize, St
                 let began = Instant::now();
                 let result = cache.insert_if_absent(CLAIMED_KEYS[key], value).await;
 
-                // Gossip sends old invalidations to a new node, which must find them in the log first.
-                let is_searching = transport == Transport::RedisAndGossip && began < started_at[node] + SEARCH_TIME;
                 let is_allowed = match &winners[key] {
-                    _ if result.is_err() && is_searching => true,
                     Some(winner) => winner.allows(node, &result, began),
                     None => result == Ok(true),
                 };
@@ -145,7 +140,6 @@ async fn check(transport: Transport, lag: Duration, steps: Vec<(usize, usize, St
             Step::ReplaceNode => {
                 peers[node].mesh.leave().await;
                 peers[node] = start(&testbed, transport, &format!("new-{number}"), lag).await;
-                started_at[node] = Instant::now();
                 for winner in winners.iter_mut().flatten() {
                     winner.invalidated_at.iter_mut().for_each(|times| times[node] = None);
                 }
