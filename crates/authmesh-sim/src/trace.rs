@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 use std::fmt;
+use std::hash::Hasher;
 
 use authmesh_proto::ident::ChannelId;
 
@@ -33,9 +34,43 @@ struct Line {
     text: String,
 }
 
+/// FNV-1a over 64-bit words, with an added rotation. Unlike the standard hasher, it is the same in every Rust version.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct TraceHasher(u64);
+
+impl TraceHasher {
+    const fn new() -> Self {
+        Self(0xcbf2_9ce4_8422_2325)
+    }
+
+    const fn fold(&mut self, value: u64) {
+        self.0 = (self.0 ^ value).wrapping_mul(0x0000_0100_0000_01b3).rotate_left(23);
+    }
+}
+
+impl Default for TraceHasher {
+    fn default() -> Self {
+        Self::new()
+    }
+}
+
+impl Hasher for TraceHasher {
+    fn write(&mut self, bytes: &[u8]) {
+        for chunk in bytes.chunks(8) {
+            let mut word = [0; 8];
+            word[..chunk.len()].copy_from_slice(chunk);
+            self.fold(u64::from_le_bytes(word));
+        }
+    }
+
+    fn finish(&self) -> u64 {
+        self.0
+    }
+}
+
 #[derive(Debug)]
 pub struct Trace {
-    hash: u64,
+    hasher: TraceHasher,
     events: u64,
     lines: Option<Vec<Line>>,
 }
@@ -49,7 +84,7 @@ impl Trace {
     #[must_use]
     pub const fn new(keep_text: bool) -> Self {
         Self {
-            hash: 0xcbf2_9ce4_8422_2325,
+            hasher: TraceHasher::new(),
             events: 0,
             lines: if keep_text { Some(Vec::new()) } else { None },
         }
@@ -87,14 +122,14 @@ impl Trace {
         }
     }
 
-    /// Mixes a value into the hash, as FNV-1a does, with an added rotation. The initial hash is FNV's too.
-    const fn fold(&mut self, value: u64) {
-        self.hash = (self.hash ^ value).wrapping_mul(0x0000_0100_0000_01b3).rotate_left(23);
+    /// Mixes a value into the hash, without counting an event.
+    pub(crate) const fn fold(&mut self, value: u64) {
+        self.hasher.fold(value);
     }
 
     #[must_use]
     pub const fn hash(&self) -> u64 {
-        self.hash
+        self.hasher.0
     }
 
     #[must_use]

@@ -3,6 +3,7 @@
 //! This module makes no decisions about coherence. Each Redis call that the machine requests becomes an
 //! [`Output::Send`] with a job number, which its response repeats.
 
+mod action_hash;
 mod cache;
 mod calls;
 mod cutoff;
@@ -343,6 +344,12 @@ impl Node {
         std::mem::take(&mut self.outputs)
     }
 
+    /// The hash of everything that the machine has done so far.
+    #[must_use]
+    pub fn action_hash(&self) -> u64 {
+        self.shared.actions.get()
+    }
+
     pub fn revocations(&self) -> Ref<'_, RevocationTable> {
         self.shared.revocations.borrow()
     }
@@ -475,6 +482,7 @@ impl Node {
     /// Executes the machine's pending actions, and updates the lease.
     fn drive(&mut self, now: Now) {
         while let Some(action) = self.machine.poll() {
+            self.shared.actions.add_action(&action);
             match action {
                 Action::Call(id, call) => self.make_call(now, id, call),
                 Action::Send(message) => self.outputs.push(Output::Gossip(message)),

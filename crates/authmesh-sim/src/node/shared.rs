@@ -11,6 +11,7 @@ use authmesh_proto::revocations::RevocationTable;
 use authmesh_proto::statement::{Revocation, Statement};
 use authmesh_proto::time::{Now, Unix};
 
+use super::action_hash::ActionHash;
 use super::{Bounds, Output};
 use crate::names;
 use crate::rng::Rng;
@@ -28,6 +29,7 @@ pub(super) struct NodeState {
     pub(super) has_redis_replied: bool,
     /// Events that wait to be passed to the simulation.
     pub(super) outputs: RefCell<Vec<Output>>,
+    pub(super) actions: ActionHash,
     /// An injected defect (`NoBump`), which the checker must notice.
     pub(super) ignores_channel_invalidations: bool,
     overflows_history: bool,
@@ -44,6 +46,7 @@ impl NodeState {
             redis_clock: Cell::new(None),
             has_redis_replied: false,
             outputs: RefCell::default(),
+            actions: ActionHash::default(),
             ignores_channel_invalidations,
             overflows_history: bounds.overflows_history,
         }
@@ -60,6 +63,7 @@ impl SharedState for NodeState {
     }
 
     fn invalidate(&self, invalidation: Invalidation) {
+        self.actions.add_text(invalidation);
         match invalidation {
             Invalidation::Entry(name) => {
                 self.history.invalidate((&name).into());
@@ -78,21 +82,32 @@ impl SharedState for NodeState {
         }
     }
 
-    fn revoked(&self, _scopes: &[ScopeId]) {
+    fn revoked(&self, scopes: &[ScopeId]) {
+        self.actions.add(scopes);
         self.revocation_counter.bump();
     }
 
     fn publish(&self, serving_state: ServingState) {
+        let ServingState {
+            coherent_until,
+            loaded,
+            cut_off,
+            forgotten,
+        } = serving_state;
+        self.actions.add((coherent_until, loaded, cut_off, forgotten));
         self.serving_state.set(serving_state);
     }
 
     /// Called before a statement takes effect on this node.
-    fn applies(&self, statement: &Statement, _from: StatementSource) {
+    fn applies(&self, statement: &Statement, from: StatementSource) {
+        self.actions.add_statement(statement);
+        self.actions.add(from as u8);
         self.outputs.borrow_mut().push(Output::Applied(statement.id));
     }
 
     /// Called for each revocation that this node applies.
     fn enforced(&self, revocation: &Revocation) {
+        self.actions.add(revocation);
         self.outputs
             .borrow_mut()
             .push(Output::RevocationApplied(revocation.key, revocation.not_before));
